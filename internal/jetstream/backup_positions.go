@@ -1,8 +1,12 @@
 package jetstream
 
 import (
+	"bufio"
+	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"petiole/internal/jetstream/command"
@@ -16,6 +20,8 @@ const (
 	positionsFormat = 1
 	// maxPositionBytes limits the memory that the positions in one backup need.
 	maxPositionBytes = 128 << 20
+	// maxPosition exceeds the bytes of one plausible position.
+	maxPosition = 32 << 10
 )
 
 var (
@@ -51,26 +57,38 @@ func encodePositions(list []command.LoadedExport) ([]byte, error) {
 	return b, nil
 }
 
-// decodePositions reads and checks a backup's extra data.
-func decodePositions(b []byte) (list []command.LoadedExport, err error) {
-	if len(b) == 0 {
-		return nil, nil
+// decodePositions reads and checks a backup's extra data, and calls fn for one position after another.
+func decodePositions(from *io.SectionReader, fn func(command.LoadedExport) error) error {
+	if from.Size() == 0 {
+		return nil
 	}
-	if b[0] != positionsFormat {
-		return nil, errPositionsDamaged
+	in := bufio.NewReaderSize(from, 2*maxPosition)
+	if format, err := in.ReadByte(); err != nil || format != positionsFormat {
+		return cmp.Or(err, errPositionsDamaged)
 	}
-	r, size, perEdge := varint.NewReader(b[1:]), 0, map[string]int{}
-	for r.Len() > 0 {
+	for size, perEdge := 0, map[[16]byte]int{}; ; {
+		b, err := in.Peek(maxPosition)
+		if len(b) == 0 && errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		r := varint.NewReader(b)
 		x := command.ReadLoadedExport(&r)
-		if perEdge[x.Edge]++; r.Failed() || !plausible(&x) || perEdge[x.Edge] > stream.MaxPositions {
-			return nil, errPositionsDamaged
+		sum := sha256.Sum256([]byte(x.Edge)) // the names of all edges would need much memory
+		edge := [16]byte(sum[:])
+		if perEdge[edge]++; r.Failed() || !plausible(&x) || perEdge[edge] > stream.MaxPositions {
+			return errPositionsDamaged
 		}
 		if size += x.Size(); size > maxPositionBytes {
-			return nil, errPositionsLarge
+			return errPositionsLarge
 		}
-		list = append(list, x)
+		if err := fn(x); err != nil {
+			return err
+		}
+		_, _ = in.Discard(len(b) - r.Len()) // these bytes are buffered
 	}
-	return list, nil
 }
 
 // plausible reports whether a position could be that of a working edge. An edge continues above the

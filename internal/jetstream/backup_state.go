@@ -1,8 +1,10 @@
 package jetstream
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
+	"io"
 	"iter"
 	"slices"
 
@@ -88,32 +90,57 @@ func encodeState(name, domain string, s *command.LoadedState) ([]byte, error) {
 // savedState reads and checks the state in a backup, one part at a time.
 type savedState struct {
 	name, domain string
-	rest         varint.Reader
+	rest         *bufio.Reader
 	parts        int
 	ids, copies  int
 }
 
-func openState(b []byte) (*savedState, error) {
-	r := varint.NewReader(b)
-	if r.Byte() != stateFormat {
+// openState returns nil if the backup has no such state.
+func openState(from *io.SectionReader) (*savedState, error) {
+	if from.Size() == 0 {
+		return nil, nil
+	}
+	s := &savedState{rest: bufio.NewReader(from)}
+	if format, err := s.rest.ReadByte(); err != nil || format != stateFormat {
 		return nil, errStateDamaged
 	}
-	name, domain := r.Bytes(), r.Bytes()
-	if r.Len() == 0 || max(len(name), len(domain)) > maxStatePart {
+	name, nameErr := s.field()
+	domain, domainErr := s.field()
+	if nameErr != nil || domainErr != nil || s.done() {
 		return nil, errStateDamaged
 	}
-	return &savedState{name: string(name), domain: string(domain), rest: r}, nil
+	s.name, s.domain = string(name), string(domain)
+	return s, nil
+}
+
+func (s *savedState) done() bool {
+	_, err := s.rest.Peek(1)
+	return errors.Is(err, io.EOF)
+}
+
+// field reads a length, and that many bytes.
+func (s *savedState) field() ([]byte, error) {
+	n, err := binary.ReadUvarint(s.rest)
+	if err != nil || n > maxStatePart {
+		return nil, errStateDamaged
+	}
+	b := make([]byte, n)
+	if _, err := io.ReadFull(s.rest, b); err != nil {
+		return nil, errStateDamaged
+	}
+	return b, nil
 }
 
 // next returns the next part, or nil after the last.
 func (s *savedState) next() (*command.LoadedState, error) {
-	if s.rest.Len() == 0 {
+	if s.done() {
 		return nil, nil
 	}
-	r := varint.NewReader(s.rest.Bytes())
-	if r.Len() > maxStatePart {
-		return nil, errStateDamaged
+	b, err := s.field()
+	if err != nil {
+		return nil, err
 	}
+	r := varint.NewReader(b)
 	part, first := command.ReadLoadedState(&r), s.parts == 0 // later versions may append fields
 	s.parts, s.ids, s.copies = s.parts+1, s.ids+len(part.IDs), s.copies+len(part.Copies)
 	switch {

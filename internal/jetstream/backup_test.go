@@ -300,12 +300,17 @@ func TestRestore_RefusesForgedPositions(t *testing.T) {
 		"history":     with(func(x *command.LoadedExport) { x.History = make([]command.ChainPoint, command.HistorySize+1) }),
 		"past":        with(func(x *command.LoadedExport) { x.Past = make([]command.IncarnationEnd, command.PastSize+1) }),
 	} {
-		if _, err := decodePositions(b); !errors.Is(err, errPositionsDamaged) {
+		if err := decodePositions(sectionOf(b), func(command.LoadedExport) error { return nil }); !errors.Is(err, errPositionsDamaged) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
 	faulty := command.LoadedExport{Edge: "F", Position: command.Position{Incarnation: 1 << 63}}
-	if got := must(decodePositions(must(encodePositions([]command.LoadedExport{faulty, good})))); !reflect.DeepEqual(got, []command.LoadedExport{good}) {
+	var got []command.LoadedExport
+	must(0, decodePositions(sectionOf(must(encodePositions([]command.LoadedExport{faulty, good}))), func(x command.LoadedExport) error {
+		got = append(got, x)
+		return nil
+	}))
+	if !reflect.DeepEqual(got, []command.LoadedExport{good}) {
 		t.Errorf("a backup with a faulty edge has %+v", got)
 	}
 }

@@ -45,6 +45,7 @@ type restore struct {
 	acc    *tenant.Account
 	cfg    *api.StreamConfig
 	hidden *Stream
+	usage  usage
 }
 
 // Restore creates a stream with the messages and consumers that from yields, on a server that is not
@@ -170,15 +171,17 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 	if err := r.loadMessages(ctx, loader, from); err != nil {
 		return err
 	}
-	saved := from.Stream()
-	exports, err := decodePositions(saved.Extra[natsformat.ExtraExports])
-	if err != nil {
+	if err := r.checkContents(ctx, from); err != nil {
 		return err
 	}
-	if r.cfg.Name == "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
-		exports = nil
+	saved := from.Stream()
+	if r.cfg.Name != "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
+		err := decodePositions(saved.Extra(natsformat.ExtraExports), func(x command.LoadedExport) error { return loader.AddExport(ctx, x) })
+		if err != nil {
+			return err
+		}
 	}
-	if err := loader.Finish(ctx, saved.State.LastSeq, saved.State.CopiedThrough, exports); err != nil {
+	if err := loader.Finish(ctx, saved.State.LastSeq, saved.State.CopiedThrough); err != nil {
 		return err
 	}
 	if err := r.loadState(ctx, loader, &saved); err != nil {
@@ -188,18 +191,14 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 	if err := r.order.Commit(); err != nil {
 		return err
 	}
-	// Check all consumers before the stream holds any of them in memory.
-	if err := r.eachConsumer(ctx, from, nil); err != nil {
-		return err
-	}
-	if err := r.eachConsumer(ctx, from, r.loadConsumer); err != nil {
+	if err := r.loadConsumers(ctx, from); err != nil {
 		return err
 	}
 	return r.save() // write most of the data now, before changes to other streams have to wait
 }
 
 func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from natsformat.Reader) error {
-	for checked := false; ; {
+	for {
 		m, err := from.Next()
 		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
 			return nil
@@ -207,17 +206,11 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 		if err == nil {
 			err = requests.CheckRestoredMessage(m)
 		}
-		if err == nil && m.Large() && !checked {
-			checked, err = true, r.checkAhead(ctx, from)
-		}
 		if err == nil {
 			err = loader.Add(ctx, &storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
 		}
-		if err == nil && m.Large() { // free each of its copies as early as possible
-			*m = natsformat.Message{}
-			r.o.returnMemory()
-			err = r.save()
-			r.o.returnMemory()
+		if err == nil {
+			err = r.account(m)
 		}
 		if err != nil {
 			return err
@@ -225,44 +218,59 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 	}
 }
 
-// checkAhead runs before the first large message, which takes four times its size to store. It refuses
-// a backup that would fail later for its size or its consumers.
-func (r *restore) checkAhead(ctx context.Context, from natsformat.Reader) error {
-	size := min(from.Stream().State.Bytes, math.MaxInt64/8)
-	if r.cfg.MaxBytes > 0 {
-		size = min(size, uint64(r.cfg.MaxBytes))
+// checkContents checks, in little memory, all that a backup has beside its messages.
+func (r *restore) checkContents(ctx context.Context, from natsformat.Contents) error {
+	saved := from.Stream()
+	if err := decodePositions(saved.Extra(natsformat.ExtraExports), func(command.LoadedExport) error { return ctx.Err() }); err != nil {
+		return err
 	}
-	if !r.cfg.IsMQTT() && !r.withinQuota(int64(size)-int64(r.hidden.State().Bytes)) {
-		return api.ErrStorageResourcesExceeded
+	state, err := openState(saved.Extra(natsformat.ExtraState))
+	for err == nil && state != nil && !state.done() {
+		_, err = state.next()
 	}
-	return r.eachConsumer(ctx, from, nil)
+	if err != nil {
+		return err
+	}
+	checked := r.restoredConsumers()
+	for c, err := range from.Consumers(natsformat.Outline) {
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			_, err = checked.Add(c)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// largeConsumer is the number of pending and redelivered messages above which a consumer's garbage is
-// collected before the next one is read.
-const largeConsumer = 1 << 17
-
-// eachConsumer checks the consumers, and calls fn for those that are to be restored. fn may be nil.
-func (r *restore) eachConsumer(ctx context.Context, from natsformat.Reader, fn func(*api.ConsumerConfig, *natsformat.Consumer) error) error {
-	checked := requests.RestoredConsumers{
+func (r *restore) restoredConsumers() *requests.RestoredConsumers {
+	return &requests.RestoredConsumers{
 		Stream: r.cfg, Limits: r.acc.ConsumerLimits(r.cfg.Replicas),
 		Full: func(n int) bool { return r.acc.ConsumersFull(r.cfg.Replicas, n) },
 	}
-	for saved, err := range from.Consumers() {
+}
+
+// largeConsumer is the number of pending and redelivered messages above which each copy of a
+// consumer's state is collected before the next is made.
+const largeConsumer = 1 << 17
+
+func (r *restore) loadConsumers(ctx context.Context, from natsformat.Reader) error {
+	checked := r.restoredConsumers()
+	for saved, err := range from.Consumers(natsformat.Whole) {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 		cfg, err := checked.Add(saved)
-		if cfg != nil && fn != nil {
-			err = fn(cfg, saved)
+		if cfg != nil {
+			err = r.loadConsumer(cfg, saved)
 		}
 		if err != nil {
 			return err
 		}
-		if len(saved.State.Pending)+len(saved.State.Redelivered) > largeConsumer {
-			*saved = natsformat.Consumer{}
-			r.o.returnMemory()
-		}
+	}
+	if checked.Exceeding > 0 {
+		r.log.Warn("restored consumers exceed the limits of the account or the server: change or delete them if that is not wanted",
+			"stream", r.id(r.cfg.Name).String(), "consumers", checked.Exceeding)
 	}
 	return nil
 }
@@ -272,6 +280,10 @@ func (r *restore) loadConsumer(cfg *api.ConsumerConfig, saved *natsformat.Consum
 	to.Lock()
 	state := to.Consumers.FromBackup(cfg, saved, r.cfg.Mirror != nil, time.Now().UTC())
 	to.Unlock()
+	if len(saved.State.Pending)+len(saved.State.Redelivered) > largeConsumer {
+		*saved = natsformat.Consumer{}
+		r.o.returnMemory()
+	}
 	return r.order.Propose(to.Group, nil, (&command.ConsumerState{Name: cfg.Name, State: state}).Append(nil))
 }
 

@@ -74,7 +74,7 @@ func (b *MQTTBackup) Stream() natsformat.Stream {
 }
 
 // Consumers implements [natsformat.Reader].
-func (b *MQTTBackup) Consumers() iter.Seq2[*natsformat.Consumer, error] {
+func (b *MQTTBackup) Consumers(natsformat.Detail) iter.Seq2[*natsformat.Consumer, error] {
 	return func(func(*natsformat.Consumer, error) bool) {}
 }
 

@@ -4,16 +4,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/natsformat"
 )
 
-// maxRestores limits the restores that a server runs at the same time, for all accounts. Each holds
-// about 5 MiB. Whatever needs more takes turns; see [natsformat.Room].
+// All restores of a server share 512 MiB of memory. Each part has one holder at a time:
+//
+//	120 MiB  5 MiB for each of maxRestores: two chunks, the decompressor, a small message and ownIndex
+//	 32 MiB  larger or further chunks; see package transfer
+//	 40 MiB  the short turn: the copies of one medium message
+//	320 MiB  the long turn: the copies of one large message, or of one consumer's state
+//
+// A restore gets a turn only for input that it has received; see [natsformat.Room].
 const maxRestores = maxTransfers + 8
 
 var errRestores = fmt.Errorf("the server already runs %d restores: wait for one to end", maxRestores)
@@ -40,9 +49,52 @@ func (b *restoreBudget) admit() bool {
 
 func (b *restoreBudget) leave() { <-b.running }
 
+const (
+	// The hidden stream's indexes may take ownIndex, plus indexPerByte for each byte received.
+	ownIndex     = 1 << 20
+	indexPerByte = 4
+	// sharedTables is divided among the memtables of restores that run at the same time.
+	sharedTables = 16 << 20
+	// A restore updates its usage after usageInterval bytes of messages.
+	usageInterval = 256 << 10
+)
+
+// usage estimates the memory of a restore's hidden stream.
+type usage struct {
+	index   int64 // bytes of all indexes
+	entries int64 // IDs, TTLs, schedules and gaps between sequences
+	longest int   // of the subjects
+	last    uint64
+	since   uint64 // bytes of messages since index was updated
+}
+
+// account notes the memory that a stored message takes, and frees what exceeds the restore's share.
+func (r *restore) account(m *natsformat.Message) error {
+	u, cfg := &r.usage, r.cfg
+	if m.Sequence != u.last+1 || len(m.Header) > 0 && (cfg.AllowMsgTTL || cfg.AllowMsgSchedules || time.Since(time.Unix(0, m.Time)) < cfg.Duplicates) {
+		u.entries++
+	}
+	u.last, u.longest = m.Sequence, max(u.longest, len(m.Subject))
+	if u.since += m.Size(); u.since < usageInterval {
+		return nil
+	}
+	u.since, u.index = 0, int64(r.hidden.State().Subjects)*int64(subjectMemory+u.longest)+u.entries*subjectMemory
+	size, running := m.Len(), int64(len(r.budget.running))
+	if size <= natsformat.SmallMessage && (running <= 1 || r.hidden.replica.Table().Bytes() < sharedTables/running) {
+		return nil
+	}
+	*m = natsformat.Message{} // free the copies of a message before its turn ends
+	if size > natsformat.MediumMessage {
+		r.o.returnMemory()
+		defer r.o.returnMemory()
+	}
+	return r.save()
+}
+
 // room is the [natsformat.Room] of one restore.
 type room struct {
 	ctx         context.Context
+	received    func() int64 // the bytes that the client has sent
 	r           *restore
 	short, long bool // the restore has that turn
 	files       map[*scratch]bool
@@ -71,6 +123,32 @@ func (m *room) EndShortTurn() {
 		m.short = false
 		<-m.r.budget.short
 	}
+}
+
+// Crowded lets a backup cost no more memory than a publisher that sends as many bytes, until it has
+// proved to be whole.
+func (m *room) Crowded() bool { return m.r.usage.index > ownIndex+indexPerByte*m.received() }
+
+func (m *room) CheckSubject(msg *natsformat.Message) error { return requests.CheckRestoredMessage(msg) }
+
+// Approve refuses a backup that would fail only after its first large message.
+func (m *room) Approve(from natsformat.Contents) error {
+	r := m.r
+	if r.cfg.IsMQTT() { // no quota applies, and only messages are restored
+		return nil
+	}
+	size := min(from.Stream().State.Bytes, math.MaxInt64/8)
+	if r.cfg.MaxBytes > 0 {
+		size = min(size, uint64(r.cfg.MaxBytes))
+	}
+	if n := int64(size) - int64(r.hidden.State().Bytes); !r.withinQuota(n) || !r.fitsOnDisk(n) {
+		return api.ErrStorageResourcesExceeded
+	}
+	if err := r.checkContents(m.ctx, from); err != nil {
+		return err
+	}
+	r.o.returnMemory() // the message needs the memory of the checks
+	return nil
 }
 
 // close removes the files, and ends the turns.

@@ -16,17 +16,17 @@ import (
 // all of it. For nats-server's files, the state comes from several places.
 func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *natsformat.Stream) error {
 	now := command.Restore{Last: r.hidden.State().Last, Time: time.Now().UnixNano()}
-	if len(from.Extra[natsformat.ExtraState]) == 0 {
+	saved, err := openState(from.Extra(natsformat.ExtraState))
+	if err != nil {
+		return err
+	}
+	if saved == nil {
 		for part := range splitState(r.natsState(loader, from, now)) {
 			if err := loader.AddState(ctx, part); err != nil {
 				return err
 			}
 		}
 		return nil
-	}
-	saved, err := openState(from.Extra[natsformat.ExtraState])
-	if err != nil {
-		return err
 	}
 	// An origin that the backup's state does not know was added to the configuration afterwards.
 	guessed := &command.LoadedState{Copies: loader.Positions(nil)}

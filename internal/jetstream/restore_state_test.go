@@ -1,8 +1,10 @@
 package jetstream
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"slices"
 	"strings"
@@ -200,6 +202,10 @@ func TestRestore_GuessesPositionsFromHeaders(t *testing.T) {
 	})
 }
 
+func sectionOf(b []byte) *io.SectionReader {
+	return io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b)))
+}
+
 func TestRestore_RefusesForgedState(t *testing.T) {
 	read := func(change func(*command.LoadedState)) error {
 		key := new(api.StreamSource).Key()
@@ -208,7 +214,7 @@ func TestRestore_RefusesForgedState(t *testing.T) {
 			Copies:  []command.LoadedCopy{{Key: key, Position: command.CopyPosition{Step: 1}}},
 		}
 		change(s)
-		saved := must(openState(must(encodeState("S", "", s))))
+		saved := must(openState(sectionOf(must(encodeState("S", "", s)))))
 		for {
 			if part, err := saved.next(); part == nil {
 				return err

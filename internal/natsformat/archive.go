@@ -112,8 +112,6 @@ func openArchive(in *bufio.Reader, extras *[extraKinds]extra, room Room) (Reader
 	return a, nil
 }
 
-var errDocument = errors.New("it is not the expected JSON document")
-
 // readName reads an entry with JSON up to its data.
 func readName(in *bufio.Reader, limit int64) (h entryHead, name string, err error) {
 	var b []byte
@@ -148,49 +146,27 @@ var (
 	errDocuments  = fmt.Errorf("the stream's consumers have more than %d MiB", maxDocuments>>20)
 )
 
-func (a *archiveReader) Consumers() iter.Seq2[*Consumer, error] {
-	return consumerWalk(a.walkConsumers).fitted(a.stream.State.LastSeq)
+func (a *archiveReader) Consumers(detail Detail) iter.Seq2[*Consumer, error] {
+	return consumerWalk(a.walkConsumers).fitted(detail, a.stream.State.LastSeq)
 }
 
-func (a *archiveReader) walkConsumers(each func(*Consumer) bool) error {
+func (a *archiveReader) walkConsumers(budget *consumerBudget, each func(*Consumer) bool) error {
 	r, err := a.consumers.open()
 	if err != nil {
 		return err
 	}
-	var budget consumerBudget
-	var data []byte
 	in := bufio.NewReader(r)
 	for range a.consumerCount {
 		h, name, err := readName(in, maxState)
 		if err != nil {
 			return err
 		}
-		if data, err = readExactly(in, data, int(h.data)); err != nil {
-			return inFile(name, err)
-		}
-		if c, err := budget.parseArchived(strings.TrimPrefix(name, consumerPrefix), data); err != nil || !each(c) {
+		c, err := budget.parseArchived(strings.TrimPrefix(name, consumerPrefix), io.LimitReader(in, int64(h.data)))
+		if err != nil || !each(c) {
 			return inFile(name, err)
 		}
 	}
 	return nil
-}
-
-func (b *consumerBudget) parseArchived(name string, data []byte) (*Consumer, error) {
-	if err := b.takeDocument(data); err != nil {
-		return nil, err
-	}
-	var doc archivedConsumer
-	switch {
-	case json.Unmarshal(data, &doc) != nil:
-		return nil, errDocument
-	case doc.State == nil || len(doc.Config) == 0 || doc.Config[0] != '{' || len(doc.Config) > maxConfig:
-		return nil, errNoConsumer
-	}
-	c := &Consumer{Name: name, Config: doc.Config, State: *doc.State}
-	if x := c.State.Exact; x != nil {
-		c.Created = timeOf(x.Created)
-	}
-	return c, b.add(c)
 }
 
 func (a *archiveReader) Stream() Stream { return a.stream }
@@ -209,14 +185,21 @@ func (a *archiveReader) Next() (*Message, error) {
 		return &a.message, nil
 	default:
 		a.tally.settle(&a.stream.State)
-		a.err = cmp.Or(inFile("", a.readExtras()), io.EOF)
+		a.dropBuffers()
+		a.err = cmp.Or(inFile("", a.openExtras()), io.EOF)
 	}
 	return nil, a.err
 }
 
-func (a *archiveReader) readExtras() (err error) {
+// dropBuffers frees the decompressor at the end of the input, before the reader waits for its turn.
+func (a *archiveReader) dropBuffers() {
+	a.in.Reset(nil)
+	a.buf = nil
+}
+
+func (a *archiveReader) openExtras() (err error) {
 	for kind := 0; kind < extraKinds && err == nil; kind++ {
-		a.stream.Extra[kind], err = a.extras[kind].bytes()
+		a.stream.extra[kind], err = a.extras[kind].open()
 	}
 	return err
 }
@@ -242,14 +225,14 @@ func (a *archiveReader) advance() (bool, error) {
 	switch size := int(h.size()); {
 	case !more:
 		return false, err
-	case size <= SmallMessage || a.spooled:
-		a.buf, err = readExactly(a.in, a.buf, size)
-	case size <= MediumMessage:
-		err = a.readMedium(size)
-	default:
+	case !a.spooled && (size > MediumMessage || a.room.Crowded()):
 		if err = a.spool(h); err == nil {
 			return a.advance()
 		}
+	case size <= SmallMessage || a.spooled:
+		a.buf, err = readExactly(a.in, a.buf, size)
+	default:
+		err = a.readMedium(size)
 	}
 	if err != nil {
 		return false, err
@@ -280,7 +263,7 @@ func (a *archiveReader) readMedium(size int) error {
 }
 
 // spool copies the message that h begins and all later ones to a file. If the snapshot is complete, the reader
-// continues there in its long turn.
+// continues there in its long turn, after the room has approved it.
 func (a *archiveReader) spool(h entryHead) (err error) {
 	rest := &part{room: a.room}
 	out := bufio.NewWriterSize(rest, 64<<10)
@@ -288,7 +271,16 @@ func (a *archiveReader) spool(h entryHead) (err error) {
 	for more := true; more; {
 		a.stream.State.Bytes += recordHead + h.size() + checksumSize
 		_, _ = out.Write(h.appendTo(out.AvailableBuffer())) // the next write returns the error
-		if err := copyN(out, a.in, h.size()); err != nil {
+		if a.buf, err = readExactly(a.in, a.buf, int(h.name)); err != nil {
+			return err
+		}
+		a.message.Sequence = h.sequence
+		a.message.setSubject(a.buf)
+		if err := a.room.CheckSubject(&a.message); err != nil {
+			return err
+		}
+		_, _ = out.Write(a.buf)
+		if err := copyN(out, a.in, h.header+h.data); err != nil {
 			return err
 		}
 		if h, more, err = a.nextHead(h.sequence); err != nil {
@@ -299,10 +291,17 @@ func (a *archiveReader) spool(h entryHead) (err error) {
 	if err := out.Flush(); err != nil {
 		return err
 	}
+	a.dropBuffers()
 	r, err := rest.open()
+	if err == nil {
+		err = a.openExtras()
+	}
+	if err != nil {
+		return err
+	}
 	a.in.Reset(r)
 	a.spooled = true
-	return err
+	return a.room.Approve(a)
 }
 
 // SnapshotWriter writes a snapshot of version 2. It starts no goroutine, so a caller may abandon it.
@@ -338,7 +337,11 @@ func NewSnapshotWriter(w io.Writer, state State, consumers []Consumer) (*Snapsho
 			return nil, err
 		}
 		// Apply the reader's limits, so that no snapshot fails only when it is needed.
-		err = cmp.Or(checkSize(int64(len(data)), maxState), checkSize(int64(len(c.Config)), maxConfig), budget.takeDocument(data), budget.add(c))
+		err = cmp.Or(checkSize(int64(len(data)), maxState), checkSize(int64(len(c.Config)), maxConfig),
+			budget.takeEntries(uint64(len(c.State.Pending)+len(c.State.Redelivered))), budget.add(c))
+		if x := c.State.Exact; x != nil {
+			err = cmp.Or(err, checkSize(int64(len(x.Due)+len(x.Lasts)), maxLists))
+		}
 		if total += len(name) + len(data) + binary.MaxVarintLen64; total > maxDocuments {
 			err = errDocuments
 		}

@@ -48,14 +48,17 @@ type file struct {
 	open func() (io.ReaderAt, func(), error) // the function closes the file
 }
 
-// block is a file of messages.
+// block is a file of messages. It is small, because a snapshot may have a million.
 type block struct {
-	file
-	number uint32
+	number   uint32
+	at, size int64 // at is its offset in a snapshot, or its place in a directory's list
 	// A survey finds these.
 	highestTombstone uint64
 	lastChecksum     uint64
 }
+
+// blockFiles returns the file of a block.
+type blockFiles func(*block) file
 
 // blockNumber parses a name such as "12.blk".
 func blockNumber(name string) (uint32, bool) {
@@ -70,6 +73,7 @@ type record struct {
 	time                  int64
 	erased, tombstone     bool
 	subject, header, data []byte
+	skipped               uint64 // bytes of the header and the data that the scanner has not kept
 	checksum              uint64
 }
 
@@ -81,23 +85,24 @@ type scanner struct {
 	name    string
 	offset  int64
 	head    [recordHead]byte
+	tail    [checksumSize]byte
 	body    []byte
 	record  record
 	release func()
 }
 
 // start begins to read an uncompressed block from r.
-func (s *scanner) start(stream string, b *block, r io.Reader) {
+func (s *scanner) start(stream, name string, number uint32, r io.Reader) {
 	if s.in == nil {
 		s.in = bufio.NewReaderSize(nil, 128<<10)
 	}
 	s.in.Reset(r)
-	s.sum = newChecksum(stream + "-" + strconv.FormatUint(uint64(b.number), 10))
-	s.name, s.offset = b.name, 0
+	s.sum = newChecksum(stream + "-" + strconv.FormatUint(uint64(number), 10))
+	s.name, s.offset = name, 0
 }
 
 // open begins to read a block's file.
-func (s *scanner) open(stream string, b *block) error {
+func (s *scanner) open(stream string, number uint32, b file) error {
 	s.close()
 	f, release, err := b.open()
 	if err != nil {
@@ -118,7 +123,7 @@ func (s *scanner) open(stream string, b *block) error {
 		s.inflate.Reset(io.NewSectionReader(f, at, end-at))
 		r = io.MultiReader(s.inflate, io.NewSectionReader(f, end, checksumSize))
 	}
-	s.start(stream, b, r)
+	s.start(stream, b.name, number, r)
 	return nil
 }
 
@@ -173,38 +178,50 @@ func (s *scanner) skim() error {
 	}
 }
 
-// next returns the block's next record, or nil at its end.
-func (s *scanner) next() (*record, error) {
+// next returns the block's next record, or nil at its end. Unless content is set, it verifies the header
+// and the data without keeping them.
+func (s *scanner) next(content bool) (*record, error) {
 	length, contentAt, err := s.readHead()
 	if length == 0 {
 		return nil, err
 	}
 	word, subjectLen := le.Uint32(s.head[:]), int(le.Uint16(s.head[20:]))
-	if s.body, err = readN(s.in, s.body, length-recordHead); err != nil {
+	size, kept := length-recordHead-contentAt-checksumSize, 0
+	if content {
+		kept = size
+	}
+	if s.body, err = readExactly(s.in, s.body, contentAt+kept); err != nil {
 		return nil, s.damaged(err)
 	}
-	end := len(s.body) - checksumSize
 	seq := le.Uint64(s.head[4:])
 	r := &s.record
 	*r = record{
 		sequence: seq & maxSequence, time: int64(le.Uint64(s.head[12:])),
 		erased: seq&erasedFlag != 0 || seq == 0, tombstone: seq&tombstoneFlag != 0,
-		subject: s.body[:subjectLen], data: s.body[contentAt:end], checksum: le.Uint64(s.body[end:]),
+		subject: s.body[:subjectLen], data: s.body[contentAt:], skipped: uint64(size - kept),
 	}
 	s.sum.Reset()
 	s.sum.Write(s.head[4:20])
 	s.sum.Write(r.subject)
 	s.sum.Write(r.data)
-	if s.sum.Sum64() != r.checksum {
+	if err = copyN(s.sum, s.in, r.skipped); err == nil {
+		_, err = io.ReadFull(s.in, s.tail[:])
+	}
+	if err != nil {
+		return nil, s.damaged(noEOF(err))
+	}
+	if r.checksum = le.Uint64(s.tail[:]); s.sum.Sum64() != r.checksum {
 		return nil, s.damaged(errChecksum)
 	}
 	if word&hasHeader != 0 {
 		// The checksum does not cover the header's length.
 		n := le.Uint32(s.body[subjectLen:])
-		if uint64(n) > uint64(len(r.data)) {
+		if uint64(n) > uint64(size) {
 			return nil, s.damaged(fmt.Errorf("the header's length %d is wrong", n))
 		}
-		r.header, r.data = r.data[:n], r.data[n:]
+		if content {
+			r.header, r.data = r.data[:n], r.data[n:]
+		}
 	}
 	s.offset += int64(length)
 	return r, nil

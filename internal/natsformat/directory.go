@@ -1,6 +1,7 @@
 package natsformat
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -110,6 +111,8 @@ func (s *StreamReader) listMessages(d directory, stream string) error {
 	if err := s.stream.readSchedules(d, dir); err != nil {
 		return err
 	}
+	var files []file
+	s.fileOf = func(b *block) file { return files[b.at] }
 	for _, e := range entries {
 		number, isBlock := blockNumber(e.Name())
 		if !isBlock && e.Name() != indexFile {
@@ -120,7 +123,8 @@ func (s *StreamReader) listMessages(d directory, stream string) error {
 			return err
 		}
 		if isBlock {
-			s.blocks = append(s.blocks, block{file: f, number: number})
+			s.blocks = append(s.blocks, block{number: number, at: int64(len(files))})
+			files = append(files, f)
 		} else if s.index, err = openIndex(s.config.Name, f); err != nil {
 			return err
 		}
@@ -129,14 +133,14 @@ func (s *StreamReader) listMessages(d directory, stream string) error {
 		return err
 	}
 	last := &s.blocks[len(s.blocks)-1]
-	last.lastChecksum, err = last.tail()
-	return inFile(last.name, err)
+	last.lastChecksum, err = files[last.at].tail()
+	return inFile(files[last.at].name, err)
 }
 
 // surveyDirectory reads all blocks of a server that was killed.
 func (s *StreamReader) surveyDirectory() error {
 	for i := range s.blocks {
-		if err := s.scanner.open(s.config.Name, &s.blocks[i]); err != nil {
+		if err := s.openBlock(&s.blocks[i]); err != nil {
 			return err
 		}
 		if err := s.survey(&s.blocks[i]); err != nil {
@@ -157,8 +161,8 @@ func (s *StreamReader) surveyDirectory() error {
 	return err
 }
 
-// tail returns the checksum of the block's last record. Compression leaves it at the end of the file.
-func (b *block) tail() (uint64, error) {
+// tail returns the checksum of a block's last record. Compression leaves it at the end of the file.
+func (b *file) tail() (uint64, error) {
 	if b.size < checksumSize {
 		return 0, nil
 	}
@@ -227,12 +231,11 @@ func (d directory) readMeta(dir string) (meta, sum []byte, err error) {
 
 // consumers reads the consumers of the stream in dir.
 func (d directory) consumers(stream, dir string) consumerWalk {
-	return func(each func(*Consumer) bool) error {
+	return func(budget *consumerBudget, each func(*Consumer) bool) error {
 		names, err := subdirectories(d.FS, path.Join(dir, consumersDir))
 		if err != nil {
 			return err
 		}
-		var budget consumerBudget
 		for _, name := range names {
 			own := path.Join(dir, consumersDir, name)
 			// A server that is killed while it creates or deletes a consumer can leave an empty directory.
@@ -247,7 +250,7 @@ func (d directory) consumers(stream, dir string) consumerWalk {
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
-			if c, err := budget.parseStored(stream, own, meta, sum, state); err != nil || !each(c) {
+			if c, err := budget.parseStored(stream, own, meta, sum, bytes.NewReader(state)); err != nil || !each(c) {
 				return err
 			}
 		}
@@ -255,9 +258,9 @@ func (d directory) consumers(stream, dir string) consumerWalk {
 	}
 }
 
-// ReadConsumers reads the consumers of the stream in dir, and none of its messages.
+// ReadConsumers reads the [Outline] of the consumers of the stream in dir, and none of its messages.
 func ReadConsumers(fsys fs.FS, dir string) iter.Seq2[*Consumer, error] {
-	return directory{fsys}.consumers(path.Base(dir), dir).fitted(maxSequence)
+	return directory{fsys}.consumers(path.Base(dir), dir).fitted(Outline, maxSequence)
 }
 
 // ReadConfig reads the configuration of the stream in dir; see [Stream.Config].

@@ -1,11 +1,12 @@
 package natsformat
 
 import (
-	"bytes"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"maps"
 	"path"
@@ -81,15 +82,16 @@ func parseConsumer(stream, name string, meta, sum []byte) (c Consumer, err error
 }
 
 // parseConsumerState decodes an o.dat. The file has no checksum. It is empty until the consumer has a position.
-func parseConsumerState(data []byte, budget *consumerBudget) (s ConsumerState, err error) {
-	if len(data) == 0 {
+func parseConsumerState(r io.ByteReader, budget *consumerBudget) (s ConsumerState, _ error) {
+	const magic, version = 22, 2
+	first, err := r.ReadByte()
+	if errors.Is(err, io.EOF) {
 		return s, nil
 	}
-	const magic, version = 22, 2
-	if len(data) < 2 || data[0] != magic || data[1] != version {
+	n := numbers{r: r, err: err}
+	if n.uint() != version || first != magic {
 		return s, errors.New("it is not a consumer's state from nats-server 2.10 to 2.15")
 	}
-	n := numbers{r: bytes.NewReader(data[2:])}
 	s.AckFloor = Position{Consumer: n.uint(), Stream: n.uint()}
 	s.Delivered = Position{Consumer: n.uint(), Stream: n.uint()}
 	// Sequences are relative to the floor, and may have wrapped around. Times are seconds before a base.
@@ -97,20 +99,18 @@ func parseConsumerState(data []byte, budget *consumerBudget) (s ConsumerState, e
 		if err := budget.takeEntries(count); err != nil {
 			return s, err
 		}
-		s.Pending = map[uint64]Pending{}
 		for base := n.int(); count > 0 && n.err == nil; count-- {
 			seq := s.AckFloor.Stream + n.uint()
-			s.Pending[seq] = Pending{Sequence: s.AckFloor.Consumer + n.uint(), Timestamp: (base - n.int()) * int64(time.Second)}
+			putEntry(budget, &s.Pending, seq, Pending{Sequence: s.AckFloor.Consumer + n.uint(), Timestamp: (base - n.int()) * int64(time.Second)})
 		}
 	}
 	if count := n.uint(); count > 0 {
 		if err := budget.takeEntries(count); err != nil {
 			return s, err
 		}
-		s.Redelivered = map[uint64]uint64{}
 		for ; count > 0 && n.err == nil; count-- {
 			seq := s.AckFloor.Stream + n.uint()
-			s.Redelivered[seq] = n.uint()
+			putEntry(budget, &s.Redelivered, seq, n.uint())
 		}
 	}
 	return s, n.err
@@ -120,47 +120,40 @@ const consumerOverhead = 512
 
 // consumerBudget counts the memory that a stream's consumers take, and refuses a name that comes twice.
 type consumerBudget struct {
-	used    uint64
-	entries uint64 // of the current consumer
-	names   map[string]bool
+	detail Detail
+	used   uint64
+	names  map[[16]byte]bool // by their hashes, because a name may be long
 }
 
 // add counts a consumer without its state, which takeEntries must have counted.
 func (b *consumerBudget) add(c *Consumer) error {
-	b.entries = 0
 	if c.Name == "" || len(c.Name) > 255 || strings.ContainsAny(c.Name, " \t\r\n\f.*>/\\") {
 		return errors.New("the consumer's name is invalid")
 	}
-	if b.names[c.Name] {
+	sum := sha256.Sum256([]byte(c.Name))
+	name := [16]byte(sum[:])
+	if b.names[name] {
 		return errors.New("the consumer exists twice")
 	}
 	if b.names == nil {
-		b.names = map[string]bool{}
+		b.names = map[[16]byte]bool{}
 	}
-	b.names[c.Name] = true
+	b.names[name] = true
 	return b.take(consumerOverhead + uint64(len(c.Config)))
 }
 
 // takeEntries counts pending or redelivered messages.
-func (b *consumerBudget) takeEntries(n uint64) error {
-	if err := b.take(min(n, maxConsumers) * 64); err != nil {
-		return err
-	}
-	if b.entries += n; b.entries > maxEntries {
-		return fmt.Errorf("the consumer has more than %d unacknowledged or redelivered messages", maxEntries)
-	}
-	return nil
-}
+func (b *consumerBudget) takeEntries(n uint64) error { return b.take(min(n, maxConsumers) * 64) }
 
-// takeDocument is takeEntries for a consumer's JSON, before it is parsed. The key of each entry ends with a digit.
-func (b *consumerBudget) takeDocument(doc []byte) error {
-	var n uint64
-	for i := 1; i < len(doc); i++ {
-		if doc[i] == '"' && doc[i-1]-'0' < 10 {
-			n++
-		}
+// putEntry keeps a pending or redelivered message, unless only the outline is wanted.
+func putEntry[T any](b *consumerBudget, into *map[uint64]T, seq uint64, v T) {
+	if b.detail == Outline {
+		return
 	}
-	return b.takeEntries(n)
+	if *into == nil {
+		*into = map[uint64]T{}
+	}
+	(*into)[seq] = v
 }
 
 func (b *consumerBudget) take(bytes uint64) error {
@@ -171,7 +164,7 @@ func (b *consumerBudget) take(bytes uint64) error {
 }
 
 // parseStored takes the files of a consumer. dir is their directory.
-func (b *consumerBudget) parseStored(stream, dir string, meta, sum, state []byte) (*Consumer, error) {
+func (b *consumerBudget) parseStored(stream, dir string, meta, sum []byte, state io.ByteReader) (*Consumer, error) {
 	c, err := parseConsumer(stream, path.Base(dir), meta, sum)
 	if err != nil {
 		return nil, inFile(path.Join(dir, metaFile), err)
@@ -191,12 +184,12 @@ func (s *ConsumerState) fit(last uint64) {
 }
 
 // consumerWalk calls each for one consumer after another, until it returns false.
-type consumerWalk func(each func(*Consumer) bool) error
+type consumerWalk func(budget *consumerBudget, each func(*Consumer) bool) error
 
 // fitted returns the consumers of a stream whose last sequence is last.
-func (walk consumerWalk) fitted(last uint64) iter.Seq2[*Consumer, error] {
+func (walk consumerWalk) fitted(detail Detail, last uint64) iter.Seq2[*Consumer, error] {
 	return func(yield func(*Consumer, error) bool) {
-		if err := walk(func(c *Consumer) bool {
+		if err := walk(&consumerBudget{detail: detail}, func(c *Consumer) bool {
 			c.State.fit(last)
 			return yield(c, nil)
 		}); err != nil {

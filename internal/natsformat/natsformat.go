@@ -3,6 +3,7 @@
 package natsformat
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -89,8 +90,8 @@ type Stream struct {
 	Config  json.RawMessage
 	Created time.Time
 	State   State
-	// Extra is the data of [SnapshotWriter.WriteExtra], by kind. It is set when Next has returned io.EOF.
-	Extra [extraKinds][]byte
+	// extra is the data of [SnapshotWriter.WriteExtra], by kind; see [Stream.Extra].
+	extra [extraKinds]*io.SectionReader
 
 	// Current is set for the stream in a store. A snapshot is an older state, and lacks the fields below.
 	Current bool
@@ -103,18 +104,39 @@ type Stream struct {
 	SchedulesFrom uint64
 }
 
+// Extra returns a new reader of the data of [SnapshotWriter.WriteExtra]. It is empty if there is none.
+func (s *Stream) Extra(kind uint8) *io.SectionReader {
+	r := cmp.Or(s.extra[kind], new(io.SectionReader))
+	return io.NewSectionReader(r, 0, r.Size())
+}
+
 // Reader yields one stream. Its messages may exceed the stream's limits, have expired, or have invalid subjects.
 type Reader interface {
 	// Next returns the next message, in the order of sequences. The message and its slices are valid until the
 	// next call, and the caller may clear it. Next returns io.EOF only after it has read and checked the whole input.
 	Next() (*Message, error)
+	Contents
+}
+
+// Contents is what a stream has beside its messages. It is complete when [Reader.Next] has returned
+// io.EOF, and in [Room.Approve].
+type Contents interface {
 	// Stream describes the stream. Its State is an estimate until Next has returned io.EOF. Then it counts
 	// exactly the messages that Next has returned. LastSeq never decreases.
 	Stream() Stream
-	// Consumers reads one consumer after another, and ends after an error. Call it when Next has returned
-	// io.EOF or a [Message.Large] one. It may be called again.
-	Consumers() iter.Seq2[*Consumer, error]
+	// Consumers reads one consumer after another, and ends after an error. It may be called again.
+	Consumers(Detail) iter.Seq2[*Consumer, error]
 }
+
+// Detail says how much of a consumer a reader keeps. It always checks all of it.
+type Detail bool
+
+const (
+	// Outline leaves out the pending and the redelivered messages, and so needs little memory.
+	Outline Detail = false
+	// Whole leaves out nothing.
+	Whole Detail = true
+)
 
 // Error reports a file that is damaged, or that cannot be read.
 type Error struct {
@@ -160,9 +182,9 @@ const (
 	maxSum       = 1 << 10
 	maxState     = 64 << 20  // of a consumer
 	maxConsumers = 256 << 20 // all consumers of a stream, as consumerBudget counts them
-	maxEntries   = 1 << 21   // the pending and the redelivered messages of one consumer
+	maxLists     = 9 << 20   // the lists in a consumer's ExactState
 	maxDocuments = 1 << 30   // all consumers of a stream, as JSON
-	maxBlocks    = 1 << 18
+	maxBlocks    = 1 << 20
 	maxSequence  = 1<<62 - 1 // a block uses the two highest bits as flags
 )
 
@@ -175,8 +197,8 @@ func (m *Message) Size() uint64 {
 	return uint64(n)
 }
 
-// Large reports whether the message needs the long turn. A Reader has then received all of its input.
-func (m *Message) Large() bool { return len(m.Subject)+len(m.Header)+len(m.Data) > MediumMessage }
+// Len returns the bytes of the subject, the header and the data. They decide which turn the message needs.
+func (m *Message) Len() int { return len(m.Subject) + len(m.Header) + len(m.Data) }
 
 func (m *Message) setSubject(subject []byte) {
 	if m.Subject != string(subject) {

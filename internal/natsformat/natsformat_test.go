@@ -85,7 +85,7 @@ func readAll(r Reader, err error) (c content, _ error) {
 		return c, err
 	}
 	c.Stream = r.Stream()
-	for consumer, err := range r.Consumers() {
+	for consumer, err := range r.Consumers(Whole) {
 		if err != nil {
 			return c, err
 		}
@@ -118,6 +118,8 @@ func (c content) snapshot() []byte {
 type memoryRoom struct {
 	full        bool
 	short, long int
+	subjects    int
+	approved    uint64 // bytes
 }
 
 type memoryScratch struct {
@@ -127,10 +129,13 @@ type memoryScratch struct {
 
 var errFull = errors.New("full")
 
-func (r *memoryRoom) Scratch() (Scratch, error) { return &memoryScratch{full: r.full}, nil }
-func (r *memoryRoom) ShortTurn() error          { r.short++; return nil }
-func (r *memoryRoom) EndShortTurn()             {}
-func (r *memoryRoom) LongTurn() error           { r.long = 1; return nil }
+func (r *memoryRoom) Scratch() (Scratch, error)   { return &memoryScratch{full: r.full}, nil }
+func (r *memoryRoom) ShortTurn() error            { r.short++; return nil }
+func (r *memoryRoom) CheckSubject(*Message) error { r.subjects++; return nil }
+func (r *memoryRoom) Approve(c Contents) error    { r.approved = c.Stream().State.Bytes; return nil }
+func (r *memoryRoom) Crowded() bool               { return false }
+func (r *memoryRoom) EndShortTurn()               {}
+func (r *memoryRoom) LongTurn() error             { r.long = 1; return nil }
 
 func (s *memoryScratch) Close() error { return nil }
 
@@ -361,7 +366,7 @@ func TestExtraDataIsCheckedAndSkipped(t *testing.T) {
 	}
 	want := bytes.Repeat([]byte("extra"), extraBlockSize/4)
 	data := write(want)
-	if got := must(readSnapshot(data)).Extra[ExtraState]; !bytes.Equal(got, want) {
+	if got := must(io.ReadAll(new(must(readSnapshot(data))).Extra(ExtraState))); !bytes.Equal(got, want) {
 		t.Errorf("read %d bytes of extra data, want %d", len(got), len(want))
 	}
 	if !bytes.Equal(inflate(data), inflate(write(nil))) {
@@ -446,7 +451,7 @@ func TestLargePartsTakeTurns(t *testing.T) {
 	}{
 		"small":    {messages(1, 1<<20), memoryRoom{}},
 		"medium":   {messages(2<<20, 1, 2<<20), memoryRoom{short: 2}},
-		"large":    {messages(1, MediumMessage, 1, 2<<20), memoryRoom{long: 1}},
+		"large":    {messages(1, MediumMessage, 1, 2<<20), memoryRoom{long: 1, subjects: 3, approved: 4*31 + 2 + MediumMessage + 2<<20}},
 		"consumer": {busy, memoryRoom{long: 1}},
 	} {
 		data, room := c.snapshot(), memoryRoom{}
@@ -461,10 +466,35 @@ func TestLargePartsTakeTurns(t *testing.T) {
 	}
 }
 
+func TestLargeRecordIsApprovedFirst(t *testing.T) {
+	record := func(seq uint64, size int) string {
+		b := le.AppendUint64(le.AppendUint64(le.AppendUint32(nil, uint32(recordHead+1+size+checksumSize)), seq), 1)
+		return string(withChecksums("msgs/1.blk", append(append(b, 1, 0, 'a'), make([]byte, size+checksumSize)...)))
+	}
+	entries := entriesOf(fixture("2.15.2"), "stopped/jetstream/A/streams/JOBS", metaFile, sumFile)
+	room := memoryRoom{}
+	r := must(NewSnapshotReader(bytes.NewReader(tarOf(append(entries, "msgs/1.blk", record(1, MediumMessage)+record(2, 1))...)), &room))
+	if want := (memoryRoom{long: 1, subjects: 2, approved: 2*31 + MediumMessage + 1}); room != want {
+		t.Errorf("before the first message the room has %+v, want %+v", room, want)
+	}
+	if got := must(readAll(r, nil)); len(got.messages) != 2 || len(got.messages[0].Data) != MediumMessage {
+		t.Errorf("read the messages %v", got.sequences())
+	}
+}
+
 func TestConsumerBeyondTheLimitsIsNeitherReadNorWritten(t *testing.T) {
-	doc := `{"config":{},"state":{"pending":{` + strings.Repeat(`"1":{},`, maxEntries) + `"1":{}}}}`
-	if _, err := new(consumerBudget).parseArchived("c", []byte(doc)); err == nil || !strings.Contains(err.Error(), "more than 2097152") {
-		t.Errorf("reading gives %v", err)
+	for doc, want := range map[string]string{
+		`{"config":{},"state":{"pending":{` + strings.Repeat(`"1":{},`, 16) + `"1":{}}}}`: "more than 256 MiB",
+		`{"config":{},` + strings.Repeat(" ", 1<<20) + `"state":{}}`:                      errDocument.Error(),
+		`{"config":{},"state":{"redelivered":{"` + strings.Repeat("0", 1<<20) + `1":1}}}`: errDocument.Error(),
+		`{"config":{},"state":{}}{}`:           errDocument.Error(),
+		`{"config":{},"state":{"pending":[]}}`: errDocument.Error(),
+		`{"config":{}}`:                        errNoConsumer.Error(),
+	} {
+		budget := consumerBudget{used: maxConsumers - 1024}
+		if _, err := budget.parseArchived("c", strings.NewReader(doc)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("reading %.50s gives %v", doc, err)
+		}
 	}
 	large := []Consumer{{Name: "c", Config: fmt.Appendf(nil, `{"description":"%s"}`, strings.Repeat("x", maxConfig))}}
 	if _, err := NewSnapshotWriter(io.Discard, State{}, large); err == nil || !strings.Contains(err.Error(), "could not be restored") {

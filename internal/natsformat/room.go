@@ -37,6 +37,14 @@ type Room interface {
 	// LongTurn waits until the reader may hold parts of any size. The turn lasts until the owner has
 	// finished with the reader. Further calls return at once.
 	LongTurn() error
+	// Crowded reports that the messages so far cost the owner much memory. The reader then checks the
+	// whole rest of the snapshot, as before a large message.
+	Crowded() bool
+	// CheckSubject and Approve let the owner refuse that rest before the reader returns any of it.
+	// CheckSubject gets each message that is still to come, without its content.
+	CheckSubject(*Message) error
+	// Approve comes last. The state of the stream then counts the bytes of all messages.
+	Approve(Contents) error
 }
 
 // part collects bytes in memory, and in a file once they exceed smallPart.
@@ -66,22 +74,11 @@ func (p *part) Write(b []byte) (_ int, err error) {
 }
 
 // open returns a reader of the collected bytes. If they are in a file, it waits for the long turn.
-func (p *part) open() (io.Reader, error) {
+func (p *part) open() (*io.SectionReader, error) {
 	if p.file == nil {
-		return bytes.NewReader(p.memory), nil
+		return io.NewSectionReader(bytes.NewReader(p.memory), 0, p.size), nil
 	}
 	return io.NewSectionReader(p.file, 0, p.size), p.room.LongTurn()
-}
-
-func (p *part) bytes() ([]byte, error) {
-	if p.file == nil {
-		return p.memory, nil
-	}
-	r, err := p.open()
-	if err != nil {
-		return nil, err
-	}
-	return readExactly(r, nil, int(p.size))
 }
 
 // readExactly reads n bytes that are known to exist into buf, which it reuses.

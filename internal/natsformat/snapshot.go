@@ -21,7 +21,7 @@ const maxS2Block = 1 << 20
 // Version 1 says only after its messages which of them are deleted. So the function copies all of r to a
 // file, uncompressed, and the Reader reads from there in its long turn.
 func NewSnapshotReader(r io.Reader, room Room) (Reader, error) {
-	extras, total, options := new([extraKinds]extra), new(int), []s2.ReaderOption{s2.ReaderMaxBlockSize(maxS2Block)}
+	extras, total, options := new([extraKinds]extra), new(int), []s2.ReaderOption{s2.ReaderMaxBlockSize(maxS2Block), s2.ReaderAllocBlock(64 << 10)}
 	for kind := range extras {
 		extras[kind] = extra{part: part{room: room}, total: total}
 		options = append(options, s2.ReaderSkippableCB(extraBlockID+uint8(kind), extras[kind].readBlock))

@@ -14,6 +14,9 @@ type StreamReader struct {
 	stream Stream
 	config streamConfig
 	blocks []block // ascending
+	fileOf blockFiles
+	// rehearsal leaves the content out of the messages.
+	rehearsal bool
 
 	consumers consumerWalk
 
@@ -43,8 +46,8 @@ func (s *StreamReader) Name() string { return s.config.Name }
 func (s *StreamReader) Stream() Stream { return s.stream }
 
 // Consumers implements Reader.
-func (s *StreamReader) Consumers() iter.Seq2[*Consumer, error] {
-	return s.consumers.fitted(s.stream.State.LastSeq)
+func (s *StreamReader) Consumers(detail Detail) iter.Seq2[*Consumer, error] {
+	return s.consumers.fitted(detail, s.stream.State.LastSeq)
 }
 
 // Uncertain reports whether the stream has blocks that its index does not describe, as after a kill. Then the reader
@@ -60,10 +63,14 @@ func (s *StreamReader) Close() {
 	}
 }
 
+func (s *StreamReader) openBlock(b *block) error {
+	return s.scanner.open(s.config.Name, b.number, s.fileOf(b))
+}
+
 // survey reads the block that the scanner has begun, and notes what is needed in place of an exact index.
 func (s *StreamReader) survey(b *block) error {
 	for {
-		r, err := s.scanner.next()
+		r, err := s.scanner.next(false)
 		if r == nil {
 			return err
 		}
@@ -81,7 +88,7 @@ func (s *StreamReader) sortBlocks() error {
 	slices.SortFunc(s.blocks, func(a, b block) int { return cmp.Compare(a.number, b.number) })
 	for i := 1; i < len(s.blocks); i++ {
 		if s.blocks[i].number == s.blocks[i-1].number {
-			return inFile(s.blocks[i].name, fmt.Errorf("block %d exists twice", s.blocks[i].number))
+			return inFile(s.fileOf(&s.blocks[i]).name, fmt.Errorf("block %d exists twice", s.blocks[i].number))
 		}
 	}
 	return nil
@@ -103,7 +110,7 @@ func (s *StreamReader) prepare() {
 		*state = s.index.state
 	}
 	if !s.exact {
-		s.tombstones = &tombstones{stream: s.config.Name, blocks: s.blocks, window: tombstoneWindow}
+		s.tombstones = &tombstones{stream: s.config.Name, blocks: s.blocks, fileOf: s.fileOf, window: tombstoneWindow}
 		if s.highest > state.LastSeq {
 			state.LastSeq, state.LastTime = s.highest, timeOf(s.highestTime)
 		}
@@ -145,6 +152,7 @@ func (s *StreamReader) advance() error {
 		m.setSubject(r.subject)
 		m.Sequence, m.Time, m.Header, m.Data = r.sequence, r.time, r.header, r.data
 		s.tally.add(m)
+		s.tally.bytes += r.skipped
 		return nil
 	}
 }
@@ -153,12 +161,12 @@ func (s *StreamReader) advance() error {
 func (s *StreamReader) nextMessageRecord() (*record, error) {
 	for s.current < len(s.blocks) {
 		if !s.reading {
-			if err := s.scanner.open(s.config.Name, &s.blocks[s.current]); err != nil {
+			if err := s.openBlock(&s.blocks[s.current]); err != nil {
 				return nil, err
 			}
 			s.reading, s.before = true, s.passed
 		}
-		r, err := s.scanner.next()
+		r, err := s.scanner.next(!s.rehearsal)
 		switch {
 		case err != nil:
 			return nil, err

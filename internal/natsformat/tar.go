@@ -16,8 +16,9 @@ import (
 // meta.sum, the uncompressed blocks and index.db, and then meta.inf, meta.sum and o.dat of each consumer.
 // No name from the snapshot reaches the file system.
 type tarReader struct {
-	in  zeroCounter
-	tar *tar.Reader
+	in     zeroCounter
+	tar    *tar.Reader
+	blocks int // that check has found
 }
 
 func newTarReader(r io.Reader) *tarReader {
@@ -48,13 +49,15 @@ func (c *zeroCounter) Read(p []byte) (int, error) {
 func openTar(in *bufio.Reader, room Room) (Reader, error) {
 	copied, s := &part{room: room}, &StreamReader{}
 	out := bufio.NewWriterSize(copied, 64<<10)
-	consumersAt, err := newTarReader(io.TeeReader(in, out)).check(s)
+	first := newTarReader(io.TeeReader(in, out))
+	consumersAt, err := first.check(s)
 	if err == nil {
 		err = cmp.Or(checkEnd(in), inFile("", out.Flush()))
 	}
 	if err != nil {
 		return nil, err
 	}
+	in.Reset(nil) // free the decompressor before the wait for the turn
 	var data io.ReaderAt = copied.file
 	if copied.file == nil {
 		data = bytes.NewReader(copied.memory)
@@ -62,18 +65,27 @@ func openTar(in *bufio.Reader, room Room) (Reader, error) {
 	if err := room.LongTurn(); err != nil {
 		return nil, err
 	}
+	s.blocks = make([]block, 0, first.blocks)
 	if err := newTarReader(io.NewSectionReader(data, 0, copied.size)).readMessages(s, data); err != nil {
 		return nil, err
 	}
-	s.consumers = func(each func(*Consumer) bool) error {
+	s.consumers = func(budget *consumerBudget, each func(*Consumer) bool) error {
 		if consumersAt == 0 {
 			return nil
 		}
-		return newTarReader(io.NewSectionReader(data, consumersAt, copied.size-consumersAt)).readConsumers(s.config.Name, each)
+		return newTarReader(io.NewSectionReader(data, consumersAt, copied.size-consumersAt)).readConsumers(s.config.Name, budget, each)
 	}
 	if err := s.sortBlocks(); err != nil {
 		return nil, err
 	}
+	if err := s.rehearse(room); err != nil {
+		return nil, err
+	}
+	s.prepareSnapshot()
+	return s, nil
+}
+
+func (s *StreamReader) prepareSnapshot() {
 	// A busy server writes the index later than the blocks, and may have removed a block meanwhile. So even
 	// an index that knows the same newest record is not taken as exact: a message that it lists may be absent.
 	late := s.index != nil && s.index.state.LastSeq > s.highest && !s.indexIsExact()
@@ -83,7 +95,27 @@ func openTar(in *bufio.Reader, room Room) (Reader, error) {
 		// A bucket would lose keys. The caller applies the limits to what the blocks have.
 		s.Close()
 	}
-	return s, nil
+}
+
+// rehearse reads a snapshot without the content of its messages, so that the room can refuse it.
+func (s *StreamReader) rehearse(room Room) (err error) {
+	trial := *s
+	trial.rehearsal, trial.scanner = true, scanner{}
+	if s.index != nil {
+		if trial.index, err = openIndex(s.config.Name, s.index.file); err != nil {
+			return err
+		}
+	}
+	trial.prepareSnapshot()
+	for err == nil {
+		if err = trial.advance(); err == nil {
+			err = room.CheckSubject(&trial.message)
+		}
+	}
+	if err != io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
+		return err
+	}
+	return room.Approve(&trial)
 }
 
 // next returns the next entry, or nil at the end.
@@ -179,7 +211,7 @@ func (t *tarReader) check(s *StreamReader) (consumersAt int64, _ error) {
 		return 0, inFile(metaFile, err)
 	}
 	var budget consumerBudget
-	for blocks, indexed := 0, false; ; {
+	for indexed := false; ; {
 		const tarBlock = 512
 		at := (t.in.read + tarBlock - 1) / tarBlock * tarBlock
 		h, err := t.next()
@@ -187,11 +219,11 @@ func (t *tarReader) check(s *StreamReader) (consumersAt int64, _ error) {
 			return consumersAt, err
 		}
 		switch kind, _ := kindOf(h.Name); {
-		case kind == blockEntry && blocks == maxBlocks:
+		case kind == blockEntry && t.blocks == maxBlocks:
 			err = fmt.Errorf("the snapshot has more than %d blocks", maxBlocks)
 		case kind == blockEntry:
-			blocks++
-			s.scanner.start(s.config.Name, &block{file: file{name: h.Name}}, t.tar)
+			t.blocks++
+			s.scanner.start(s.config.Name, h.Name, 0, t.tar)
 			err = s.scanner.skim()
 		case kind == indexFileEntry && !indexed:
 			// An index has the subjects of the messages in the blocks, and those that a busy server has stored since.
@@ -237,21 +269,23 @@ func (t *tarReader) skipConsumer(h *tar.Header, budget *consumerBudget) error {
 
 // readMessages verifies the blocks and the index of a snapshot that has passed check. data has the snapshot.
 func (t *tarReader) readMessages(s *StreamReader, data io.ReaderAt) error {
+	section := func(name string, at, size int64) file {
+		return file{name: name, size: size, open: func() (io.ReaderAt, func(), error) { return io.NewSectionReader(data, at, size), func() {}, nil }}
+	}
+	s.fileOf = func(b *block) file { return section(fmt.Sprintf("%s/%d.blk", messagesDir, b.number), b.at, b.size) }
 	for {
 		h, err := t.next()
 		if h == nil {
 			return err
 		}
-		part := io.NewSectionReader(data, t.in.read, h.Size)
-		f := file{name: h.Name, size: h.Size, open: func() (io.ReaderAt, func(), error) { return part, func() {}, nil }}
 		switch kind, number := kindOf(h.Name); kind {
 		case blockEntry:
-			b := block{file: f, number: number}
-			s.scanner.start(s.config.Name, &b, t.tar)
+			b := block{number: number, at: t.in.read, size: h.Size}
+			s.scanner.start(s.config.Name, h.Name, number, t.tar)
 			err = s.survey(&b)
 			s.blocks = append(s.blocks, b)
 		case indexFileEntry:
-			s.index, err = openIndex(s.config.Name, f)
+			s.index, err = openIndex(s.config.Name, section(h.Name, t.in.read, h.Size))
 		}
 		if err != nil {
 			return inFile(h.Name, err)
@@ -259,8 +293,8 @@ func (t *tarReader) readMessages(s *StreamReader, data io.ReaderAt) error {
 	}
 }
 
-func (t *tarReader) readConsumers(stream string, each func(*Consumer) bool) error {
-	var budget consumerBudget
+func (t *tarReader) readConsumers(stream string, budget *consumerBudget, each func(*Consumer) bool) error {
+	state := bufio.NewReader(nil)
 	for {
 		h, err := t.next()
 		if h == nil {
@@ -274,10 +308,10 @@ func (t *tarReader) readConsumers(stream string, each func(*Consumer) bool) erro
 			return inFile(h.Name, err)
 		}
 		dir := path.Dir(h.Name)
-		state, err := t.expect(path.Join(dir, stateFile), maxState)
-		if err != nil {
+		if _, err := t.find(path.Join(dir, stateFile)); err != nil {
 			return err
 		}
+		state.Reset(t.tar)
 		if c, err := budget.parseStored(stream, dir, meta, sum, state); err != nil || !each(c) {
 			return err
 		}

@@ -10,6 +10,7 @@ const tombstoneWindow = 1 << 20
 type tombstones struct {
 	stream string
 	blocks []block
+	fileOf blockFiles
 	window int
 
 	lowest  []uint64 // ascending
@@ -37,11 +38,11 @@ func (t *tombstones) collect(from uint64) error {
 		if t.blocks[i].highestTombstone < from {
 			continue
 		}
-		if err := t.scanner.open(t.stream, &t.blocks[i]); err != nil {
+		if err := t.scanner.open(t.stream, t.blocks[i].number, t.fileOf(&t.blocks[i])); err != nil {
 			return err
 		}
 		for {
-			r, err := t.scanner.next()
+			r, err := t.scanner.next(false)
 			if err != nil {
 				return err
 			}

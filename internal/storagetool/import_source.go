@@ -184,7 +184,7 @@ func (s *natsStore) open(at natsformat.Location) (*natsStream, error) {
 // checkConsumers finds the consumers that are left out.
 func (n *natsStream) checkConsumers() error {
 	checked := requests.RestoredConsumers{Stream: n.config}
-	for c, err := range n.StreamReader.Consumers() {
+	for c, err := range n.StreamReader.Consumers(natsformat.Outline) {
 		if err != nil {
 			return n.store.unreadable(err)
 		}
@@ -200,9 +200,9 @@ func (n *natsStream) checkConsumers() error {
 	return nil
 }
 
-func (n *natsStream) Consumers() iter.Seq2[*natsformat.Consumer, error] {
+func (n *natsStream) Consumers(detail natsformat.Detail) iter.Seq2[*natsformat.Consumer, error] {
 	return func(yield func(*natsformat.Consumer, error) bool) {
-		for c, err := range n.StreamReader.Consumers() {
+		for c, err := range n.StreamReader.Consumers(detail) {
 			n.failed = cmp.Or(n.failed, err)
 			if (err != nil || !n.left[c.Name]) && !yield(c, err) {
 				return

@@ -95,13 +95,19 @@ func CheckRestoredMessage(m *natsformat.Message) error {
 	return nil
 }
 
-// RestoredConsumers checks the consumers in a stream's backup. They exist already, so the stream's
-// max_consumers and consumer_limits neither change nor refuse them. The account's limits apply.
+// maxExcessConsumers is the number of consumers that a backup may have beyond the account's
+// max_consumers. The limit may have been lowered since, but a forged backup must not void it.
+const maxExcessConsumers = 1024
+
+// RestoredConsumers checks the consumers in a stream's backup. They exist already, so as after a
+// restart the limits of the stream, the account and the server neither change nor refuse them.
 type RestoredConsumers struct {
 	Stream *api.StreamConfig
 	Limits consumer.Limits
 	// Full reports whether the account allows no more than n consumers. It may be nil.
 	Full func(n int) bool
+	// Exceeding counts the consumers that Limits or Full would refuse if they were new.
+	Exceeding int
 
 	count  int
 	others []consumer.Other
@@ -113,8 +119,8 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	stream := *r.Stream
 	stream.MaxConsumers, stream.ConsumerLimits = -1, api.ConsumerLimits{}
 	c := ConsumerChange{
-		CreateConsumerRequest: &api.CreateConsumerRequest{}, Stream: &stream, Limits: r.Limits,
-		Others: r.others, Full: r.Full != nil && r.Full(r.count),
+		CreateConsumerRequest: &api.CreateConsumerRequest{}, Stream: &stream,
+		Others: r.others, Full: r.Full != nil && r.Full(r.count-maxExcessConsumers),
 	}
 	cfg := &c.Config
 	err := json.Unmarshal(saved.Config, cfg)
@@ -136,6 +142,9 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	}
 	if cfg.ForCopy() {
 		return cfg, nil
+	}
+	if r.Full != nil && r.Full(r.count) || consumer.Validate(cfg, &stream, r.Limits) != nil {
+		r.Exceeding++
 	}
 	r.count++
 	if stream.Retention == api.WorkQueuePolicy {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -35,8 +34,9 @@ type Loader struct {
 	last    uint64                     // sequence of the last message
 	sources map[string][]*loadedSource // the configured sources, by the first field of Nats-Stream-Source
 
-	body []byte // the messages of the next record
-	msgs int
+	body    []byte // the messages of the next record
+	msgs    int
+	exports []command.LoadedExport
 
 	flying  []int // the sizes of the records in flight, oldest first
 	applied chan proposal.Result
@@ -141,20 +141,24 @@ func (l *Loader) AddState(ctx context.Context, part *command.LoadedState) error 
 	return l.await(ctx, 0)
 }
 
+// AddExport adds the position of an edge that filled the stream. Call it after the last message.
+func (l *Loader) AddExport(ctx context.Context, x command.LoadedExport) error {
+	if l.exports = append(l.exports, x); len(l.exports) < loadExports {
+		return nil
+	}
+	c := &command.Load{Exports: l.exports}
+	l.exports = nil
+	return l.propose(ctx, c, nil)
+}
+
 // Finish waits until all messages are stored. last is the last sequence that the stream had used.
-// copied is the backup's value of [stream.Machine.CopiedThrough], and exports has the
-// positions of the edges that filled the stream.
-func (l *Loader) Finish(ctx context.Context, last, copied uint64, exports []command.LoadedExport) error {
+// copied is the backup's value of [stream.Machine.CopiedThrough].
+func (l *Loader) Finish(ctx context.Context, last, copied uint64) error {
 	if last > stream.MaxFirstSeq {
 		return fmt.Errorf("the last sequence %d is too high", last)
 	}
-	for some := range slices.Chunk(exports, loadExports) {
-		if err := l.propose(ctx, &command.Load{Exports: some}, nil); err != nil {
-			return err
-		}
-	}
 	l.last = max(last, l.last)
-	c := &command.Load{Through: l.last}
+	c := &command.Load{Through: l.last, Exports: l.exports}
 	if copied > 0 {
 		c.Origins = append(c.Origins, command.LoadedOrigin{Key: stream.AnyOrigin, Through: min(copied, c.Through)})
 	}

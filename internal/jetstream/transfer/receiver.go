@@ -12,19 +12,19 @@ import (
 	"petiole/internal/broker"
 )
 
-// A client sends a chunk when the one before is answered. One that does not wait may be maxQueued
-// chunks and ownQueue bytes ahead. It may have more bytes while all receivers together have less
-// than sharedQueue.
+// A client sends a chunk when the one before is answered, so a receiver holds two. It may hold
+// maxQueued chunks and ownQueue bytes. It gets more bytes while all receivers together have less than
+// sharedQueue. Its own two chunks do not count for that, so that a single client may use any size.
 const (
 	maxQueued   = 1024
-	ownQueue    = 1 << 20
-	sharedQueue = 16 << 20
+	ownQueue    = 2 << 20
+	sharedQueue = 32 << 20
 )
 
 var (
 	errStalled = errors.New("the client has sent no chunk for " + Patience.String())
 	errNoReply = errors.New("each chunk needs a reply subject")
-	errOverrun = errors.New("the client has sent too many chunks without waiting for the replies")
+	errOverrun = errors.New("the client has sent more than the server can hold: send chunks of at most 1 MiB, and wait for each reply")
 )
 
 type chunk struct{ reply, data []byte }
@@ -38,12 +38,13 @@ type Receiver struct {
 	fail   context.CancelCauseFunc
 	stop   <-chan struct{} // closed when the server stops
 	queue  chan chunk
-	queued atomic.Int64  // bytes in queue
-	shared *atomic.Int64 // bytes in the queues of all receivers
+	queued atomic.Int64  // bytes in queue, and of the current chunk
+	shared *atomic.Int64 // the sum of queued for all receivers
 
 	mu     sync.Mutex
 	closed bool // onChunk queues no more
 
+	held  int    // the size of the current chunk
 	rest  []byte // the unread part of the current chunk
 	final []byte // the reply subject of the empty chunk, once it has come
 	bytes int64
@@ -73,9 +74,13 @@ func (r *Receiver) onChunk(m *broker.Msg) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	own, others := r.queued.Load(), r.shared.Load()
+	if len(r.queue) == 0 {
+		others -= own
+	}
 	switch {
 	case r.closed:
-	case len(r.queue) == maxQueued || r.queued.Load() >= ownQueue && r.shared.Load() >= sharedQueue:
+	case len(r.queue) == maxQueued || len(m.Data) > 0 && own+int64(len(m.Data)) > ownQueue && others >= sharedQueue:
 		r.fail(errOverrun)
 	default:
 		r.count(len(m.Data))
@@ -98,11 +103,13 @@ func (r *Receiver) drop() {
 
 // next waits for a chunk until done is closed, or the client is silent for too long.
 func (r *Receiver) next(done <-chan struct{}) (c chunk, ok bool) {
+	r.count(-r.held)
+	r.held, r.rest = 0, nil
 	timer := time.NewTimer(Patience)
 	defer timer.Stop()
 	select {
 	case c = <-r.queue:
-		r.count(-len(c.data))
+		r.held = len(c.data)
 		return c, true
 	case <-timer.C:
 		r.fail(errStalled)

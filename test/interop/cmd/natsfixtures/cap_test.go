@@ -27,11 +27,11 @@ func TestRefusalsUnderAMemoryCap(t *testing.T) {
 	capped := filepath.Join(work, "capped")
 	check(os.WriteFile(capped, fmt.Appendf(nil, "#!/bin/sh\nulimit -d 262144 && exec %q \"$@\"\n", p.Edge), 0o700))
 
-	snapshot := func(consumers []natsformat.Consumer, extra []byte, sizes ...int) []byte {
+	snapshot := func(consumers []natsformat.Consumer, extra []byte, sizes ...int) []byte { // the size 0 has an invalid subject
 		var b bytes.Buffer
 		w := must(natsformat.NewSnapshotWriter(&b, natsformat.State{FirstSeq: 1, Messages: 1, LastSeq: 1 << 30}, consumers))
 		for i, size := range sizes {
-			check(w.Write(&natsformat.Message{Sequence: uint64(i + 1), Subject: "a", Data: make([]byte, size)}))
+			check(w.Write(&natsformat.Message{Sequence: uint64(i + 1), Subject: "a"[:min(size, 1)], Data: make([]byte, size)}))
 		}
 		check(w.WriteExtra(natsformat.ExtraState, extra))
 		check(w.Close())
@@ -43,12 +43,22 @@ func TestRefusalsUnderAMemoryCap(t *testing.T) {
 	for seq := range uint64(1 << 20) {
 		busy.State.Pending[seq+1] = natsformat.Pending{}
 	}
+	var longSubjects bytes.Buffer
+	w := must(natsformat.NewSnapshotWriter(&longSubjects, natsformat.State{}, nil))
+	for seq := range uint64(3000) {
+		check(w.Write(&natsformat.Message{Sequence: seq + 1, Subject: fmt.Sprint(strings.Repeat("s", 32000), seq)}))
+	}
+	check(w.Close())
 	archives := [][]byte{
 		truncated(snapshot(nil, nil, 64<<20, 64<<20)),
 		truncated(snapshot(nil, nil, 8<<20, 8<<20, 1<<20, 1<<20)),
 		snapshot([]natsformat.Consumer{busy}, nil),
 		snapshot([]natsformat.Consumer{{Name: "c", Config: busy.Config}}, nil, 64<<20),
 		snapshot(nil, make([]byte, 32<<20)),
+		// These are faulty only after a large message, or after large indexes.
+		snapshot(nil, []byte("state"), 64<<20),
+		snapshot(nil, nil, 64<<20, 0),
+		truncated(longSubjects.Bytes()),
 	}
 	withServer(capped, work, filepath.Join(work, "store"), func(a, _ client) {
 		var uploads sync.WaitGroup
