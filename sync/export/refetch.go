@@ -1,6 +1,7 @@
 package export
 
 import (
+	"slices"
 	"strings"
 
 	"petiole/internal/jetstream"
@@ -15,29 +16,34 @@ import (
 
 // Refetcher is a stream whose messages all come from one stream that outlives a restore of the edge.
 type Refetcher struct {
-	streams []*jetstream.Stream // the stream, and the import through which it reads, if any
+	streams []*jetstream.Stream // the stream, and the local copies through which it reads
 }
 
-// RefetcherOf reports whether src is a mirror or the only source of a stream in another domain, or of an
-// import. With several inputs, the messages would not return under the same sequences.
-func RefetcherOf(sources Sources, account string, src Source) (Refetcher, bool) {
-	st, ok := src.(*jetstream.Stream)
-	if !ok {
-		return Refetcher{}, false
+// RefetcherOf reports whether src copies one stream in another domain, or one import. It may do so
+// through other local copies. With several inputs, the messages would not return under the same
+// sequences.
+func RefetcherOf(sources Sources, account string, src Source) (r Refetcher, _ bool) {
+	for {
+		st, ok := src.(*jetstream.Stream)
+		if !ok || slices.Contains(r.streams, st) {
+			return Refetcher{}, false
+		}
+		r.streams = append(r.streams, st)
+		if IsImport(st) {
+			return r, true
+		}
+		cfg := st.Config()
+		origins := cfg.Origins()
+		if len(origins) != 1 || len(cfg.Subjects) > 0 {
+			return Refetcher{}, false
+		}
+		if ext := origins[0].External; ext != nil {
+			return r, strings.HasPrefix(ext.APIPrefix, "$JS.")
+		}
+		if src, ok = sources.Stream(account, origins[0].Name); !ok {
+			return Refetcher{}, false
+		}
 	}
-	cfg := st.Config()
-	origins := cfg.Origins()
-	if len(origins) != 1 || len(cfg.Subjects) > 0 {
-		return Refetcher{}, false
-	}
-	if ext := origins[0].External; ext != nil {
-		return Refetcher{[]*jetstream.Stream{st}}, strings.HasPrefix(ext.APIPrefix, "$JS.")
-	}
-	origin, ok := sources.Stream(account, origins[0].Name)
-	if !ok || !IsImport(origin) {
-		return Refetcher{}, false
-	}
-	return Refetcher{[]*jetstream.Stream{st, origin.(*jetstream.Stream)}}, true
 }
 
 // Lags reports whether the origin is known to have messages that the stream still lacks.

@@ -1,8 +1,13 @@
 package export
 
 import (
+	"encoding/json"
 	"testing"
 
+	"petiole/internal/accounts"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 )
 
@@ -48,6 +53,43 @@ func TestAdoptRefetched(t *testing.T) {
 		next := map[bool]uint64{true: 13, false: 4}[c.want]
 		if d, err := Resume(st, f, hub, true); err != nil || d.Next != next {
 			t.Errorf("%s: continues at %d, want %d: %v", c.name, d.Next, next, err)
+		}
+	}
+}
+
+// Only a chain of single copies that ends outside the edge fetches the same messages again.
+func TestRefetcherOf(t *testing.T) {
+	b, err := broker.New(broker.Options{NoListen: true, JetStream: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := jetstream.Open(jetstream.Options{Account: b.Account(), Dir: t.TempDir(), SegmentSize: 64 << 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	for _, c := range []struct {
+		config string
+		want   bool
+	}{
+		{`{"name":"OWN","subjects":["a"]}`, false},
+		{`{"name":"OF_OWN","mirror":{"name":"OWN"}}`, false},
+		{`{"name":"FAR","mirror":{"name":"JOBS","external":{"api":"$JS.hub.API"}}}`, true},
+		{`{"name":"OF_FAR","sources":[{"name":"FAR"}]}`, true},
+		{`{"name":"BOTH","sources":[{"name":"FAR"},{"name":"OWN"}]}`, false},
+		{`{"name":"ORPHAN","mirror":{"name":"GONE"}}`, false},
+	} {
+		var cfg api.StreamConfig
+		if err := json.Unmarshal([]byte(c.config), &cfg); err != nil {
+			t.Fatal(err)
+		}
+		var st *jetstream.Stream
+		e.Place(func(p jetstream.Placer) { st, err = p.Create(accounts.Global, &cfg, jetstream.Plan{}) })
+		if err != nil {
+			t.Fatal(cfg.Name, err)
+		}
+		if _, got := RefetcherOf(Engine(e), accounts.Global, st); got != c.want {
+			t.Errorf("%s: %v", cfg.Name, got)
 		}
 	}
 }
