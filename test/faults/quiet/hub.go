@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nkeys"
@@ -40,6 +41,27 @@ func (e *empty) NoteRuns(list ...export.Run) error {
 	return nil
 }
 
+// filled is a fake stream that has as many messages as last says.
+type filled struct {
+	empty
+	last *atomic.Uint64
+}
+
+func (f *filled) Stream(string, string) (export.Source, bool) { return f, true }
+
+func (f *filled) DurableState() storage.State {
+	n := f.last.Load()
+	return storage.State{First: 1, Last: n, Msgs: n, Bytes: 100 * n}
+}
+
+func (f *filled) Range(from uint64, fn func(storage.Message) bool) error {
+	m := storage.Message{Seq: from, Time: time.Now().UnixNano(), Subject: subject, Data: make([]byte, 100)}
+	for last := f.last.Load(); m.Seq <= last && fn(m); {
+		m.Seq++
+	}
+	return nil
+}
+
 // states is an in-memory state store.
 type states struct{ m sync.Map }
 
@@ -60,9 +82,11 @@ type crowd struct {
 	edges []*link.Edge
 	// overlap is how many edges may still be connecting when the method grow starts the next one.
 	overlap int
-	// held returns the streams with the backlog of edge i, which the hub refuses to take. If held
-	// is nil, the edges have no messages.
+	// held returns the streams with the backlog of edge i, which the hub refuses to take. It may
+	// be nil.
 	held func(i int) export.Sources
+	// messages is how many messages each edge has otherwise. Change it only while the hub is down.
+	messages atomic.Uint64
 }
 
 func (c *crowd) close() {
@@ -80,7 +104,7 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 		if err != nil {
 			return err
 		}
-		var sources export.Sources = &empty{uid: [16]byte{byte(i), byte(i >> 8), 1}}
+		var sources export.Sources = &filled{empty{uid: [16]byte{byte(i), byte(i >> 8), 1}}, &c.messages}
 		login := auth.Login{User: rig.EdgeUser, Password: rig.EdgePassword}
 		if c.held != nil {
 			sources, login = c.held(i), auth.Login{User: rig.LimitedUser, Password: rig.LimitedPassword}

@@ -26,7 +26,7 @@
 //
 //	go run ./test/faults/quiet
 //	go run ./test/faults/quiet -short
-//	go run ./test/faults/quiet -cases return -edges 2000
+//	go run ./test/faults/quiet -cases return -edges 2000 -backlog 10
 //	go run ./test/faults/quiet -cases fleet
 package main
 
@@ -47,8 +47,9 @@ type options struct {
 	cases   []string
 	count   int // number of messages
 	edges   int
-	invited int // number of edges in the case "fleet"
-	readers int // number of edges in the case "readers"
+	invited int    // number of edges in the case "fleet"
+	readers int    // number of edges in the case "readers"
+	backlog uint64 // messages of each edge in the case "return", before the restart and again during it
 	pings   int
 	short   bool
 	sample  time.Duration // how long the hub's CPU time is measured
@@ -84,6 +85,7 @@ func run(ctx context.Context, args []string) error {
 	cmd.NeedsHub, cmd.Timeout = true, 10*time.Minute
 	cmd.Choice(&o.cases, "cases", names, "which cases to run")
 	edges := cmd.Int("edges", 0, "how many edges there are in the cases that have many (default 500, in fleet 400, in readers 200; 200, 16 and 4 in the short form)")
+	cmd.Uint64Var(&o.backlog, "backlog", 0, "in the case return, how many messages each edge sends before the hub's restart, and again after it")
 	cmd.BoolVar(&o.short, "short", false, "short form: fewer messages, pings and edges")
 	if err := cmd.Parse(args); err != nil {
 		return err

@@ -27,12 +27,17 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 	}
 	c := &crowd{site: s, overlap: 16}
 	defer c.close()
+	c.messages.Add(o.backlog)
 	if err := c.grow(ctx, o.edges); err != nil {
+		return err
+	}
+	if err := c.await(ctx, "in step", inStep); err != nil {
 		return err
 	}
 	if err := s.Hub.Stop(rig.StopTimeout); err != nil {
 		return err
 	}
+	c.messages.Add(o.backlog)
 	err := c.restart(ctx, "a restart")
 	if s.Hub == nil { // the hub did not start
 		return err
@@ -63,13 +68,16 @@ func (o options) outage(ctx context.Context, s *rig.Site) error {
 	return c.restart(ctx, "an outage")
 }
 
+// inStep reports whether an edge's export runs, and the hub has all of its messages.
+func inStep(st link.EdgeStatus) bool { return st.Exports[0].Active && st.Exports[0].LagMsgs == 0 }
+
 // restart starts the hub, and measures how long the edges take to reconnect.
 func (c *crowd) restart(ctx context.Context, after string) error {
 	began := time.Now()
 	if err := c.site.StartHub(); err != nil {
 		return err
 	}
-	back := func(st link.EdgeStatus) bool { return st.Connected && st.Since.After(began) && st.Exports[0].Active }
+	back := func(st link.EdgeStatus) bool { return st.Connected && st.Since.After(began) && inStep(st) }
 	if err := c.await(ctx, "back", back); err != nil {
 		return err
 	}
