@@ -18,6 +18,9 @@ var _ app.FleetReporter = edges{}
 func (e edges) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = hubedges.Streams(r.Edges, e.scope.Measure)
+	for i := range r.Hub.Streams {
+		r.Hub.Streams[i].Advice = r.DamageAdvice(&r.Hub.Streams[i])
+	}
 	e.markPending(&r)
 	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))
 	for _, i := range e.invited.Unused() {

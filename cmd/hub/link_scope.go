@@ -32,7 +32,7 @@ func (e edges) openScope() (node.EdgeScope, error) {
 	member := clusterNode(n)
 	if member == nil {
 		return node.SingleScope(hubedges.Open(hubedges.Options{
-			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
+			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, NotifyDamage: e.Hub.NotifyDamage, Log: n.Log,
 		}), n.Engine, e.Hub, e.whyHere), nil
 	}
 	urls, _, err := e.urls(nil)

@@ -21,6 +21,11 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	for _, advice := range r.Advice {
 		fmt.Fprintln(out, advice)
 	}
+	for _, s := range r.Hub.Streams {
+		if s.Advice != "" {
+			fmt.Fprintln(out, s.Advice)
+		}
+	}
 	if r.MoreStrangers > 0 {
 		fmt.Fprintf(out, "refused edges that have never linked and are not listed: %d\n", r.MoreStrangers)
 	}

@@ -116,7 +116,7 @@ groups:
           summary: "{{ $labels.edge }} does not import {{ $labels.stream }}"
           description: "`hub edges` and the page say why."
       - alert: PetioleMessagesLost
-        expr: increase(petiole_export_lost_messages_total[1h]) > 0 or increase(petiole_damaged_messages_total[1h]) > 0
+        expr: increase(petiole_export_lost_messages_total[1h]) > 0 or increase(petiole_damaged_messages_total[1h]) > 0 or increase(petiole_stream_damaged_messages_total[1h]) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.edge $labels.instance }} has lost messages"

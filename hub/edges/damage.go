@@ -1,7 +1,9 @@
 package edges
 
 import (
+	"maps"
 	"slices"
+	"time"
 
 	"petiole/internal/fleet"
 )
@@ -9,7 +11,8 @@ import (
 // Damage at the hub leaves an export's position intact, so the edge cannot notice it. The stream
 // counts the lost messages, but does not know whose they were. If only one edge fills the stream,
 // the tracker moves them from stored to lost in that edge's ledger. It does so in each report, and
-// keeps the ledger that the edge has reported unchanged.
+// keeps the ledger that the edge has reported unchanged. It also sends the count to the edge, which
+// does the same.
 
 // measureDamage asks the streams that the edges fill for their damage. A stream that is offline or
 // has no leader keeps its last count.
@@ -23,12 +26,12 @@ func (b *Tracker) measureDamage() {
 	streams := Streams(edges, b.o.Measure)
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	maps.DeleteFunc(b.damaged, func(_ fleet.Stream, c fleet.Count) bool { return c.Msgs == 0 })
 	for _, s := range streams {
-		if key := streamKey(s.Account, s.Name); s.Damaged.Msgs > 0 && !s.Own {
-			b.damaged[key] = s.Damaged
-		} else {
-			delete(b.damaged, key)
+		if s.Own {
+			s.Damaged = fleet.Count{}
 		}
+		b.damaged[streamKey(s.Account, s.Name)] = s.Damaged
 	}
 }
 
@@ -39,6 +42,9 @@ func (b *Tracker) chargeDamage(edges []fleet.Edge) {
 		return
 	}
 	for key, damaged := range b.damaged {
+		if damaged.Msgs == 0 {
+			continue
+		}
 		var fillers []*fleet.Edge
 		for i := range edges {
 			e := &edges[i]
@@ -58,9 +64,7 @@ func charge(e *fleet.Edge, to string, damaged fleet.Count) {
 	for i := range e.Exports {
 		x := &e.Exports[i]
 		if l := x.Counts(); x.To == to && min(damaged.Msgs, l.Stored) > 0 {
-			n := min(damaged.Msgs, l.Stored)
-			l.Stored, damaged.Msgs = l.Stored-n, damaged.Msgs-n
-			l.Lost[fleet.HubDamaged].Add(n, damaged.Last)
+			damaged.Msgs -= l.ChargeDamage(damaged)
 			x.SetLedger(l)
 		}
 	}
@@ -70,11 +74,58 @@ func charge(e *fleet.Edge, to string, damaged fleet.Count) {
 func discharge(e *fleet.Edge) {
 	e.Exports = slices.Clone(e.Exports)
 	for i := range e.Exports {
-		x := &e.Exports[i]
-		if l := x.Counts(); l.Lost[fleet.HubDamaged].Msgs > 0 {
-			l.Stored += l.Lost[fleet.HubDamaged].Msgs
-			l.Lost[fleet.HubDamaged] = fleet.Count{}
-			x.SetLedger(l)
+		e.Exports[i].DischargeDamage()
+	}
+}
+
+// sentDamage is the last notice of damage that an edge was sent. An older edge never confirms one,
+// so the same is not sent twice on a connection.
+type sentDamage struct {
+	connected time.Time
+	exports   map[string]uint64
+}
+
+// notifyDamage sends a notice to each connected edge whose counts of damage differ from those in the
+// report. The caller holds b.writing.
+func (b *Tracker) notifyDamage(edges []fleet.Edge) {
+	if b.o.NotifyDamage == nil {
+		return
+	}
+	sent := map[id]sentDamage{}
+	for i := range edges {
+		e := &edges[i]
+		news := b.damageNews(e)
+		if len(news) == 0 {
+			continue
+		}
+		last := b.sentDamage[idOf(e)]
+		if last.connected.Equal(e.Connected) && maps.Equal(last.exports, news) || b.o.NotifyDamage(fleet.DamageNotice{Account: e.Account, Edge: e.ID, Exports: news}) {
+			sent[idOf(e)] = sentDamage{e.Connected, news}
 		}
 	}
+	b.sentDamage = sent
+}
+
+// damageNews returns the counts of damage that a connected edge lacks, by the exports' keys.
+func (b *Tracker) damageNews(e *fleet.Edge) (news map[string]uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		if _, measured := b.damaged[streamKey(e.Account, x.To)]; !measured || !e.Online || x.Key == "" || x.Ledger == nil {
+			continue
+		}
+		n := x.Ledger.Lost[fleet.HubDamaged].Msgs
+		if x.Carried != nil { // so many may have come from replaced hardware
+			n -= min(n, x.Carried.Stored)
+		}
+		if n == x.KnownDamage {
+			continue
+		}
+		if news == nil {
+			news = map[string]uint64{}
+		}
+		news[x.Key] = n
+	}
+	return news
 }

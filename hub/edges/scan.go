@@ -25,6 +25,7 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	defer b.writing.Unlock()
 	b.measureDamage()
 	r := b.report(now)
+	b.notifyDamage(r.Edges)
 	b.countImports(now)
 	for account, list := range b.changes(now, &r, pause) {
 		if err := b.put(account, now, list); err != nil {

@@ -41,6 +41,8 @@ type Options struct {
 	Count func([]Position) []Backlog
 	// Measure is [Measure] for all streams of the hub. If it is nil, the tracker asks Engine.
 	Measure func([]fleet.Stream) []fleet.Stream
+	// NotifyDamage sends a notice to an edge, and reports whether the edge is connected. It may be nil.
+	NotifyDamage func(fleet.DamageNotice) bool
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
 	// Started is when the hub began to accept edges. Zero means now.
@@ -80,11 +82,12 @@ type Tracker struct {
 	refused       bool                 // a key-value bucket has refused a write since the last flush
 	lastHeartbeat time.Time            // when the last heartbeat was written
 	nextCount     time.Time            // the earliest time at which to count what imports lack
+	sentDamage    map[id]sentDamage
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	stopped time.Time  // when the hub was last known to be running before this start
 	edges   map[id]*entry
-	damaged map[fleet.Stream]fleet.Count // the damage of the streams that only edges fill, by streamKey
+	damaged map[fleet.Stream]fleet.Count // the damage of the measured streams, by streamKey; zero for one that clients fill too
 	curve   fleet.Curve                  // the history of the number of silent or lagging edges
 }
 

@@ -54,6 +54,9 @@ func (m *Member) serveFleet() {
 		}
 		return tracker.Forget(name), nil
 	})
+	serveListener(m, serviceDamage, func(_ context.Context, l *Listener, n fleet.DamageNotice) (bool, error) {
+		return l.Hub.NotifyDamage(n), nil
+	})
 	serve(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
 		return edges.Measure(m.o.Engine, list), nil
 	})
@@ -159,9 +162,19 @@ func (l *Listener) closeTracker(how func(*edges.Tracker)) {
 func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	c := &collector{l: l, nodes: map[string]connected{}}
 	return edges.Options{
-		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Count: l.count, Measure: l.Measure,
+		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
 	}
+}
+
+// notifyDamage is [edges.Options.NotifyDamage] for the edges of all nodes.
+func (l *Listener) notifyDamage(n fleet.DamageNotice) bool {
+	for _, sent := range callAll[bool](l, serviceDamage, n) {
+		if sent {
+			return true
+		}
+	}
+	return false
 }
 
 // created is [edges.Options.Created] for the streams of all nodes.

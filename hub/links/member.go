@@ -39,6 +39,7 @@ const (
 	serviceForget      = "edges.forget"
 	serviceStreams     = "edges.streams"
 	serviceBacklogs    = "edges.backlogs"
+	serviceDamage      = "edges.damage"
 	serviceNode        = "edges.node"
 	serviceOlder       = "edges.older"
 	serviceMove        = "edges.move"

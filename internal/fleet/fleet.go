@@ -59,6 +59,8 @@ type Stream struct {
 	Damaged Count `json:"damaged,omitzero"`
 	// Own is true if the stream also has messages of the hub's clients. It is set only with Damaged.
 	Own bool `json:"own,omitempty"`
+	// Advice is the result of [Report.DamageAdvice], for the page.
+	Advice string `json:"advice,omitempty"`
 }
 
 // Node is a server of the hub.
@@ -170,6 +172,9 @@ type Export struct {
 	Epoch uint32 `json:"epoch,omitempty"`
 	// Provisional is true while messages that count as lost may still turn out to be at the hub.
 	Provisional bool `json:"provisional,omitempty"`
+	// KnownDamage is the count of [HubDamaged] that the edge has. Its reports carry that here, and
+	// not in Ledger, because older hubs do not know the cause.
+	KnownDamage uint64 `json:"known_hub_damage,omitempty"`
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`

@@ -103,6 +103,30 @@ func (l *Ledger) Add(o *Ledger) {
 	}
 }
 
+// ChargeDamage moves messages from Stored to the losses by [HubDamaged]. It returns how many it has
+// moved, which is at most Stored.
+func (l *Ledger) ChargeDamage(damaged Count) uint64 {
+	n := min(damaged.Msgs, l.Stored)
+	l.Stored -= n
+	l.Lost[HubDamaged].Add(n, damaged.Last)
+	return n
+}
+
+// DischargeDamage undoes [Ledger.ChargeDamage] for the export's ledger.
+func (x *Export) DischargeDamage() {
+	if l := x.Counts(); l.Lost[HubDamaged].Msgs > 0 {
+		l.Stored += l.Lost[HubDamaged].Msgs
+		l.Lost[HubDamaged] = Count{}
+		x.SetLedger(l)
+	}
+}
+
+// DamageNotice tells an edge how many of its messages the hub has lost to damage.
+type DamageNotice struct {
+	Account, Edge string            // as Edge.Account and Edge.ID
+	Exports       map[string]uint64 // by Export.Key; other exports keep their counts
+}
+
 // Recent reports whether messages were lost, refused or stored twice within the last day.
 func (l *Ledger) Recent(now time.Time) bool {
 	counts := l.Alarms()

@@ -139,7 +139,8 @@ type View struct {
 	Key                  string
 	Epoch                uint32
 	Provisional, Retired bool
-	Unreported           bool // no hub has been sent the latest loss yet
+	KnownDamage          uint64 // as in [fleet.Export]
+	Unreported           bool   // no hub has been sent the latest loss yet
 	// Sending is how many of the messages in Counts.Stored came from the stream that is being sent.
 	// It is nil if no stream is being sent.
 	Sending *uint64
@@ -216,6 +217,10 @@ func (x *Ledger) view() View {
 		if counts.Waiting > 0 && l.src != nil {
 			v.backlogs = append(v.backlogs, backlog{l.src, l.Only, l.Through, counts.Waiting})
 		}
+	}
+	if x.first {
+		v.KnownDamage = r.HubDamage.Msgs
+		v.Counts.ChargeDamage(r.HubDamage)
 	}
 	return v
 }

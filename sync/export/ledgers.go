@@ -106,6 +106,9 @@ func (ls *Ledgers) Update(now time.Time) {
 	}
 	for _, r := range ls.records {
 		r.Rest.Review(now)
+		if r.HubDamage.Last.After(now) { // the clock has gone back
+			r.HubDamage.Last = fleet.Second(now)
+		}
 		for _, l := range r.Streams {
 			l.Counts.Review(now)
 			if l.src != nil {
@@ -123,6 +126,23 @@ func (ls *Ledgers) Reported(now time.Time) {
 	defer ls.mu.Unlock()
 	for _, r := range ls.records {
 		r.reported(now)
+	}
+}
+
+// SetHubDamage records how many messages the hub has lost to damage, by the exports' keys.
+func (ls *Ledgers) SetHubDamage(exports map[string]uint64, now time.Time) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, r := range ls.records {
+		n, listed := exports[r.key()]
+		if !listed {
+			continue
+		}
+		if n > r.HubDamage.Msgs {
+			ls.log.Warn("acknowledged messages are lost to the hub: "+fleet.HubDamaged.Text(), "to", r.To, "messages", n-r.HubDamage.Msgs, "cause", fleet.HubDamaged.String())
+			r.HubDamage.Last = fleet.Second(now)
+		}
+		r.HubDamage.Msgs = n
 	}
 }
 

@@ -22,6 +22,9 @@ type record struct {
 	Rest    fleet.Ledger    `json:"rest,omitzero"` // refused publishes, and the summed counts of old streams that were dropped from Streams
 	Streams []*streamLedger `json:"lives"`         // the counts for each stream that the export has used, oldest first
 	Latest  latest          `json:"latest,omitzero"`
+	// HubDamage counts the stored messages that the hub has since lost to damage, as it last said.
+	// The other counts include them as stored, like the hub's positions.
+	HubDamage fleet.Count `json:"hub_damage,omitzero"`
 	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
 	// Unreported has a bit for each [fleet.Cause] by which the export has lost messages since the edge
@@ -74,7 +77,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, HubDamage: r.HubDamage, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -83,7 +86,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})

@@ -37,6 +37,7 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 		Notices: map[string]func([]byte){
 			topicNodes:             func(data []byte) { e.learnNodes(strings.Fields(string(data))) },
 			topicObstacles:         s.watchdog.onWarning,
+			topicDamage:            e.learnDamage,
 			topicMove:              s.onMove,
 			auth.TopicCertificates: e.learnCertificates,
 		},

@@ -174,6 +174,8 @@ func (o *Observer) state(now time.Time) []*document {
 		if !o.gauges[i].behind && v.Queued == 0 { // the export keeps up: omit its backlog and rate
 			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
 		}
+		x.DischargeDamage()
+		x.KnownDamage = v.KnownDamage
 		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
 		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}

@@ -91,7 +91,7 @@ func (r *document) changeSince(r0 *document) int {
 
 func exportChange(a, b *fleet.Export) int {
 	switch {
-	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, !slices.Equal(a.Subjects, b.Subjects),
+	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !slices.Equal(a.Subjects, b.Subjects),
 		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
 		return urgent
 	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:

@@ -41,6 +41,11 @@ func (s *Sender) UpdateLedgers(now time.Time) {
 // Reported is [export.Ledgers.Reported].
 func (s *Sender) Reported(now time.Time) { s.ledgers.Reported(now) }
 
+// SetHubDamage is [export.Ledgers.SetHubDamage].
+func (s *Sender) SetHubDamage(exports map[string]uint64, now time.Time) {
+	s.ledgers.SetHubDamage(exports, now)
+}
+
 // saveLedgers stores the ledgers that have changed. Exports go on if that fails, because the next
 // attempt catches up.
 func (s *Sender) saveLedgers(now time.Time) {

@@ -21,7 +21,7 @@ const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked
 // drawIll lists the nodes in trouble, and the causes that many edges share, below the verdict of any view.
 export function drawIll() {
   $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
-    ...(fleet.advice || []).map(text => html('li', html('strong.act', 'The hub'), ': ', ...prose(text))),
+    ...[...fleet.advice || [], ...(fleet.hub.streams || []).flatMap(stream => stream.advice || [])].map(text => html('li', html('strong.act', 'The hub'), ': ', ...prose(text))),
     dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }

@@ -100,6 +100,8 @@ func (s *scrape) jetstream() {
 		s.put("stream_messages", float64(state.Msgs), account, name)
 		s.put("stream_bytes", float64(state.Bytes), account, name)
 		s.put("stream_last_sequence", float64(state.Last), account, name)
+		damaged, _ := stream.Damaged()
+		s.put("stream_damaged_messages_total", float64(damaged), account, name)
 		if stream.Leading() && stream.SharedConfig().Import == nil { // imports have metrics of their own
 			s.copies(account, name, stream.Copies())
 		}

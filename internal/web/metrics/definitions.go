@@ -51,6 +51,7 @@ var definitions = []definition{
 	{"stream_up", "account stream", "1 if the stream is served, 0 if its files are damaged."},
 	{"stream_messages", "account stream", "Messages that the stream holds."},
 	{"stream_bytes", "account stream", "Bytes that the stream holds."},
+	{"stream_damaged_messages_total", "account stream", "Stored messages that the stream has ever lost to damage, including those that storage salvage has removed."},
 	{"stream_last_sequence", "account stream", "Sequence of the stream's last message; its rate is how fast messages come."},
 	{"copy_lag_messages", "account stream origin", "Messages that a mirror or source lacked when it last heard its origin."},
 	{"copy_failing", "account stream origin", "1 if a mirror or source makes no progress; the status says why."},

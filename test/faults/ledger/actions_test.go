@@ -111,11 +111,27 @@ func (r *run) verify() {
 	r.settle()
 	r.unconfirmed = r.unconfirmed && !r.flowing()
 	r.model.follow(r.site, r.removal)
-	edge := r.link.Fleet()
+	edge := r.atEdge()
 	r.model.verify(&edge)
 	if r.connected() {
 		agree(r.atHub(), &edge, r.restored, r.pause != notPaused, r.hub.damaged)
 	}
+	if r.flowing() && !r.replaced {
+		got, want := sum(r.link.Fleet().Exports), sum(r.atHub().Exports)
+		if got.Lost[fleet.HubDamaged].Msgs != want.Lost[fleet.HubDamaged].Msgs {
+			failf("the damage differs: the edge has %s, the hub %s", describe(&got), describe(&want))
+		}
+	}
+}
+
+// atEdge returns the edge as it reports itself. It counts the messages that the hub has lost to
+// damage as stored, as the model does.
+func (r *run) atEdge() fleet.Edge {
+	e := r.link.Fleet()
+	for i := range e.Exports {
+		e.Exports[i].DischargeDamage()
+	}
+	return e
 }
 
 // atHub returns the edge as the hub reports it.
@@ -312,7 +328,7 @@ func (r *run) restoreEdge() bool {
 	r.exports = r.configure("a>A", "b>B", "xy>X")
 	r.startEdge()
 	r.settle()
-	edge := r.link.Fleet()
+	edge := r.atEdge()
 	for _, x := range r.atHub().Exports {
 		i := slices.IndexFunc(before, func(was fleet.Export) bool { return was.Key == x.Key && !was.Provisional })
 		if i < 0 {
@@ -357,7 +373,7 @@ func (r *run) replace() bool {
 	if gone := after.Lost[fleet.EdgeReplaced]; !gone.Unknown || after.Lost.Total().Msgs != want {
 		failf("the hub had %s before the replacement, and has %s", describe(&before), describe(&after))
 	}
-	edge := r.link.Fleet()
+	edge := r.atEdge()
 	r.beginModel(&edge)
 	return true
 }

@@ -130,6 +130,40 @@ func TestLossOfRemovedExport(t *testing.T) {
 	})
 }
 
+// An edge counts what the hub has lost to damage, also after a restart without a link, and until a
+// restore brings the messages back.
+func TestEdgeKnowsHubDamage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler)}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.exports, s.hub.damaged = s.newDir(), s.newDir(), r.configure("a>A"), map[int]string{}
+		s.startHub()
+		s.startEdge()
+		r.send("a", false)
+		r.send("a", false)
+		r.verify()
+		r.restoreHub() // the first call makes the backup
+		for _, c := range []struct {
+			what string
+			do   func()
+			lost uint64
+		}{
+			{"damage", func() { r.damageAtHub() }, 1},
+			{"a restart", func() { s.cut(true); s.killEdge() }, 1},
+			{"a restore", func() { s.cut(false); r.restoreHub() }, 0},
+		} {
+			c.do()
+			r.verify()
+			if l := sum(s.link.Fleet().Exports); l.Lost[fleet.HubDamaged].Msgs != c.lost || l.Acknowledged() != 2 || l.Recent(time.Now()) != (c.lost > 0) {
+				t.Errorf("after %s: %s", c.what, describe(&l))
+			}
+		}
+	})
+}
+
 // A paused export still captures its subjects after its stream was deleted.
 func TestPausedExportKeepsCapturing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

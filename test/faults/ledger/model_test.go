@@ -208,7 +208,7 @@ func describe(l *fleet.Ledger) string {
 }
 
 // agree compares the hub's ledgers with the edge's. A restored edge may have forgotten some losses.
-// Only the hub knows how many messages damage has destroyed there.
+// The edge's ledgers must count the damaged messages as stored.
 func agree(hub, edge *fleet.Edge, restored, paused bool, damaged map[int]string) {
 	want, got := sum(edge.Exports), sum(hub.Exports)
 	for _, x := range hub.Exports {

@@ -257,7 +257,7 @@ func (s *site) startHub() {
 	check(s.server.Start())
 	s.pinned = s.server.Fingerprint()
 	s.book = edges.Open(edges.Options{
-		Engine: s.hub.engine, Links: s.server.Fleet, Hub: func() fleet.Hub { return fleet.Hub{} }, Log: log,
+		Engine: s.hub.engine, Links: s.server.Fleet, NotifyDamage: s.server.NotifyDamage, Hub: func() fleet.Hub { return fleet.Hub{} }, Log: log,
 		Devices: func() []devices.Device {
 			s.mu.Lock()
 			defer s.mu.Unlock()

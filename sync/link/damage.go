@@ -1,0 +1,34 @@
+package link
+
+import (
+	"encoding/json"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// topicDamage is the hub's notice of messages that it has lost to damage. Its data is
+// [fleet.DamageNotice.Exports] in JSON. Older edges ignore it.
+const topicDamage = "damage"
+
+// NotifyDamage sends a notice to its edge. It reports false if the edge is not connected here.
+func (h *Hub) NotifyDamage(n fleet.DamageNotice) bool {
+	data, _ := json.Marshal(n.Exports) // strings and numbers always encode
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := h.edges[login{n.Account, n.Edge}]
+	if c == nil || !c.welcomed {
+		return false
+	}
+	c.Notify(topicDamage, data)
+	return true
+}
+
+// learnDamage records the hub's notice in the ledgers. It ignores one that it cannot read, which may
+// come from a later version.
+func (e *Edge) learnDamage(data []byte) {
+	var exports map[string]uint64
+	if json.Unmarshal(data, &exports) == nil {
+		e.sender.SetHubDamage(exports, time.Now())
+	}
+}
