@@ -55,6 +55,16 @@ func (r *Rights) claim(name string) names.Claim {
 	if r.Manage {
 		c.Use |= names.Domain
 	}
+	if prefix := r.DefaultPrefix(); strings.Contains(name, ".") && strings.Contains(prefix, name) {
+		c.Prefix = prefix
+	}
+	var reach []string
+	for _, l := range r.Live {
+		if strings.Contains(l.Prefix, name) {
+			reach = append(reach, l.HubSubject())
+		}
+	}
+	c.Reach = strings.Join(reach, " ")
 	return c
 }
 
@@ -83,57 +93,59 @@ func (s *state) inUse(name string, now time.Time) bool {
 // neighbors holds the edges and invitations whose prefixes may lie within each other without the
 // operator having said so. An invitation with only exports takes {name} unchanged, so the prefix of
 // "berlin.mitte" lies within that of "berlin".
-type neighbors struct{ all, dotted []*Target }
+type neighbors struct{ all, dotted []*names.Claim }
 
-func neighborsOf(all []Target) *neighbors {
+// neighbors returns those of this cluster, which has the targets all, and of the other clusters.
+func (b *Registry) neighbors(all []Target) *neighbors {
 	n := &neighbors{}
 	for i := range all {
-		n.add(&all[i])
+		n.add(all[i].claim(all[i].Name))
+	}
+	if b.names != nil {
+		for _, c := range b.names.Elsewhere() {
+			n.add(c)
+		}
 	}
 	return n
 }
 
-func (n *neighbors) add(t *Target) {
-	n.all = append(n.all, t)
-	if t.hasDottedPrefix() {
-		n.dotted = append(n.dotted, t)
+func (n *neighbors) add(c names.Claim) {
+	n.all = append(n.all, &c)
+	if c.Prefix != "" {
+		n.dotted = append(n.dotted, &c)
 	}
 }
 
-func (t *Target) hasDottedPrefix() bool {
-	return strings.Contains(t.Name, ".") && strings.Contains(t.DefaultPrefix(), t.Name)
-}
-
-// check returns an error if one of the entries would connect t with a neighbor.
-func (n *neighbors) check(t *Target, entries []plan.Live) error {
+// check returns an error if one of the entries would connect the edge c with a neighbor.
+func (n *neighbors) check(c names.Claim, entries []plan.Live) error {
 	others := n.dotted
-	if t.hasDottedPrefix() {
+	if c.Prefix != "" {
 		others = n.all
 	}
 	for _, other := range others {
-		if other.Name == t.Name || other.Account != t.Account {
+		if other.Label == c.Label || other.Account != c.Account {
 			continue
 		}
 		for _, l := range entries {
-			if t.reachesInto(l, other) || other.overlapsInner(l, t) {
-				return fmt.Errorf("%q would reach the edge %q too, because the prefix of one lies within that of the other: give this entry another --prefix, or narrower subjects", l.String(), other.Name)
+			outward := strings.Contains(l.Prefix, c.Label) && reachesInto(&c, l.HubSubject(), other)
+			if outward || coversInner(other, l.HubSubject(), &c) {
+				return fmt.Errorf("%q would reach the edge %q too, because the prefix of one lies within that of the other: give this entry another --prefix, or narrower subjects", l.String(), other.Label)
 			}
 		}
 	}
 	return nil
 }
 
-// reachesInto reports whether t's entry l covers subjects below the prefix of inner, which is made
-// from a name that continues t's.
-func (t *Target) reachesInto(l plan.Live, inner *Target) bool {
-	return inner.hasDottedPrefix() && strings.HasPrefix(inner.Name, t.Name+".") && strings.Contains(l.Prefix, t.Name) &&
-		subject.Overlaps(l.HubSubject(), inner.DefaultPrefix()+".>")
+// reachesInto reports whether a pattern of outer covers subjects below the prefix of inner, which is
+// made from a name that continues outer's.
+func reachesInto(outer *names.Claim, pattern string, inner *names.Claim) bool {
+	return inner.Prefix != "" && strings.HasPrefix(inner.Label, outer.Label+".") && subject.Overlaps(pattern, inner.Prefix+".>")
 }
 
-// overlapsInner reports whether an entry of t already covers subjects of inner's entry l.
-func (t *Target) overlapsInner(l plan.Live, inner *Target) bool {
-	for _, own := range t.Live {
-		if t.reachesInto(own, inner) && subject.Overlaps(own.HubSubject(), l.HubSubject()) {
+// coversInner reports whether an entry of outer already covers subjects of a pattern of inner.
+func coversInner(outer *names.Claim, pattern string, inner *names.Claim) bool {
+	for own := range strings.FieldsSeq(outer.Reach) {
+		if reachesInto(outer, own, inner) && subject.Overlaps(own, pattern) {
 			return true
 		}
 	}

@@ -70,6 +70,50 @@ func TestDottedNames(t *testing.T) {
 	}
 }
 
+func TestDottedNamesElsewhere(t *testing.T) {
+	request := func(name string, entry plan.Live) Request {
+		entry.Prefix = name
+		r := Request{Name: name, Rights: Rights{Prefix: name}, Valid: time.Hour, UniqueToken: true}
+		r.Live = []plan.Live{entry}
+		return r
+	}
+	outer, inner := request("berlin", plan.Live{Down: ">"}), request("berlin.mitte", plan.Live{Down: "cmd.>"})
+	for _, order := range [][2]Request{{outer, inner}, {inner, outer}} {
+		north, south := open(t, &memory{}), open(t, &memory{})
+		there, here := names.New("north"), names.New("south")
+		north.Announce(there)
+		south.Announce(here)
+		if _, err := north.Invite(order[0]); err != nil {
+			t.Fatal(err)
+		}
+		changes, err := there.Await(t.Context(), names.ClusterClaims, names.Cursor{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		here.Apply(names.Source{Cluster: "north"}, changes)
+		_, err = south.Invite(order[1])
+		refused(t, err, "would reach the edge")
+	}
+
+	b := open(t, &memory{})
+	made, err := b.Invite(outer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Join("U1", made[0].Secret.String()); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Revoke("berlin"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Invite(inner); err != nil {
+		t.Fatal(err)
+	}
+	outer.UniqueToken = false // as for an edge that gets its former rights back
+	_, err = b.Invite(outer)
+	refused(t, err, "would reach the edge")
+}
+
 func TestNewPrefix(t *testing.T) {
 	up, down := plan.Live{Up: "alarm"}, plan.Live{Down: "cmd"}
 	for name, c := range map[string]struct {

@@ -58,7 +58,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 		}
 		done = nil
 		all := s.targets(now)
-		tokens, neighbors := tokensOf(all), neighborsOf(all)
+		tokens, neighbors := tokensOf(all), b.neighbors(all)
 		var changes []Entry
 		for _, t := range matching(all, u.Pattern) {
 			next, err := u.Edit(t)
@@ -72,7 +72,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 				tokens.add(&Target{Name: t.Name, Rights: next})
 			}
 			if err == nil && !u.SpelledPrefix {
-				err = neighbors.check(&Target{Name: t.Name, Rights: next}, addedLive(t.Live, next.Live))
+				err = neighbors.check(next.claim(t.Name), addedLive(t.Live, next.Live))
 			}
 			if err != nil {
 				return nil, fmt.Errorf("edge %q: %w", t.Name, err)
@@ -200,7 +200,7 @@ func (b *Registry) fieldsReady(name string, before, next *Rights) error {
 // newInvitations returns the changes that create invitations, and their secrets.
 func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) (changes []Entry, made []Invited, err error) {
 	all := s.targets(now)
-	taken, neighbors := tokensOf(all), neighborsOf(all)
+	taken, neighbors := tokensOf(all), b.neighbors(all)
 	changes = s.forget(now)
 	for _, r := range requests {
 		if !r.ExportsOnly() {
@@ -214,11 +214,14 @@ func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) 
 		if err == nil {
 			err = taken.check(r.Name, &r.Rights, r.UniqueToken || r.UsesToken(r.Name))
 		}
-		if err == nil && r.UniqueToken {
-			err = neighbors.check(t, r.Live)
+		// While an edge was revoked, its neighbors may have got entries within its own.
+		former := s.devices[r.Name]
+		readmitted := !former.Revoked.IsZero() && r.Same(&former.Plan)
+		if err == nil && (r.UniqueToken || readmitted) {
+			err = neighbors.check(r.claim(r.Name), r.Live)
 		}
 		taken.add(t)
-		neighbors.add(t)
+		neighbors.add(r.claim(r.Name))
 		if err != nil {
 			return nil, nil, err
 		}

@@ -45,7 +45,7 @@ type conn struct {
 	leaf        *broker.Leaf
 	account     *broker.Account
 	rights      rights
-	domain      domainClaim
+	domain      domainClaims
 	compression Compression // as configured
 	auto        bool        // the level of compression follows the round-trip time
 	headers     bool        // the peer understands headers

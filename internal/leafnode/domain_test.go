@@ -28,3 +28,21 @@ func TestDomainOfAnInvitedEdge(t *testing.T) {
 		same(t, crossing(), 2)
 	})
 }
+
+func TestDomainBehindALeafNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		known := names.New("")
+		t.Cleanup(known.Close)
+		known.SetInvited([]names.Claim{{Account: "$G", Name: "s1", Label: "s1", Kind: names.Invited, Use: names.Domain, Holder: "key"}})
+		hub := newNode(t, broker.Options{}, Options{Listener: &Listener{}, Names: known})
+		p := hub.join("region", `,"domain":"region"`)
+		p.say("LS+ $JS.s1.API.INFO", "LS+ $JS.s1.API.STREAM.>", "LS+ $JS.s2.API.INFO")
+		hub.publish("$JS.s1.API.INFO", "", "x")
+		hub.publish("$JS.s2.API.INFO", "", "x")
+		same(t, len(p.messages())/2, 1)
+		p.say("LS- $JS.s1.API.INFO")
+		same(t, len(known.Conflicts()), 1)
+		p.say("LS- $JS.s1.API.STREAM.>")
+		same(t, len(known.Conflicts()), 0)
+	})
+}

@@ -150,6 +150,7 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 		return nil
 	case n <= 0:
 		sub.Close()
+		c.domain.subscribed(in.Subject, -1)
 		c.mu.Lock()
 		delete(state.subs, in)
 		c.mu.Unlock()
@@ -158,8 +159,10 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 	case len(state.subs) >= maxSubs:
 		return errTooManySubs
 	default:
+		c.domain.subscribed(in.Subject, 1)
 		// The broker refuses nats-server's own queue group, which no message of this server is for.
 		if sub, _ = c.leaf.Subscribe(in.Subject, in.Queue); sub == nil {
+			c.domain.subscribed(in.Subject, -1)
 			return nil
 		}
 		sub.SetWeight(n)

@@ -347,7 +347,7 @@ func (s *Server) join(c *conn) error {
 	if before != nil {
 		c.takeOver(before.expected)
 	}
-	c.domain.acquire(s.options().Names, a)
+	c.domain.begin(s.options().Names, a)
 	c.log = c.log.With("name", a.Name, "account", a.Account)
 	client := broker.ClientInfo{ID: a.ID, Name: a.Name, User: a.User, Version: a.Version, IP: a.IP, Port: a.Port, Headers: c.headers}
 	if c.login != nil {

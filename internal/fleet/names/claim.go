@@ -49,8 +49,14 @@ type Claim struct {
 	User    string `json:"user,omitempty"`
 	Cluster string `json:"cluster,omitempty"` // the hub's cluster; the directory sets it
 
+	// An invited edge's prefix may lie within another's; see package petiole/hub/devices. Prefix is
+	// set if it is made from a name with a dot. Reach lists, separated by blanks, the hub's subjects
+	// of the live entries whose prefix is made from the name.
+	Prefix string `json:"prefix,omitempty"`
+	Reach  string `json:"reach,omitempty"`
+
 	// Since is when the holder first made the claim, in Unix nanoseconds. For a Connection it is
-	// above that of all earlier ones. Until is when an Invitation expires.
+	// above that of all earlier ones. Until is when an Invitation expires, or when a claim went offline.
 	Since int64 `json:"since,omitempty"`
 	Until int64 `json:"until,omitempty"`
 	// Offline is set when the holder's connection has ended, or its node or cluster is unreachable.
@@ -85,11 +91,21 @@ func beats(a, c *Claim) bool {
 	return earlier(a, c)
 }
 
-// invitedTwice reports whether two clusters that reach each other have each given out the name.
-// Different names with the same token are a conflict only if an edge uses that token.
+// invitedTwice reports whether two clusters have each given out the name. Different names with the
+// same token are a conflict only if an edge uses that token.
 func invitedTwice(a, b *Claim) bool {
 	return a.Kind == Invited && b.Kind == Invited && a.Cluster != b.Cluster && a.Holder != b.Holder &&
-		!a.Offline && !b.Offline && (a.Label == b.Label || a.Use|b.Use != 0)
+		!succeeds(a, b) && !succeeds(b, a) && (a.Label == b.Label || a.Use|b.Use != 0)
+}
+
+// succeeds reports whether the edge a has joined since the cluster of b became unreachable.
+func succeeds(a, b *Claim) bool { return b.Offline && a.Since > b.Until }
+
+// goOffline marks the claim as offline from now on.
+func (c *Claim) goOffline() {
+	if !c.Offline {
+		c.Offline, c.Until = true, time.Now().UnixNano()
+	}
 }
 
 func earlier(a, b *Claim) bool {

@@ -142,7 +142,7 @@ func (d *Directory) disconnect(e *entry) {
 		return
 	}
 	c := e.Claim
-	c.Offline = true
+	c.goOffline()
 	d.put(e.entryID, c)
 }
 
@@ -298,12 +298,28 @@ func (d *Directory) InvitedElsewhere(c Claim) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, e := range d.byName[key{c.Account, c.Name}] {
-		given := e.Kind == Invited || e.Kind == Invitation && time.Now().UnixNano() < e.Until
-		if given && !e.Offline && e.Cluster != d.cluster && (e.Label == c.Label || e.Use|c.Use != 0) {
+		if d.givenElsewhere(e) && (e.Label == c.Label || e.Use|c.Use != 0) {
 			return e.Cluster
 		}
 	}
 	return ""
+}
+
+// Elsewhere returns the invited edges and open invitations of the other clusters that are reachable.
+func (d *Directory) Elsewhere() (list []Claim) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, e := range d.entries {
+		if d.givenElsewhere(e) {
+			list = append(list, e.Claim)
+		}
+	}
+	return list
+}
+
+func (d *Directory) givenElsewhere(e *entry) bool {
+	given := e.Kind == Invited || e.Kind == Invitation && time.Now().UnixNano() < e.Until
+	return given && !e.deleted && !e.Offline && e.Cluster != d.cluster
 }
 
 // Foreign reports whether a message from another cluster names a shop that two clusters have invited,

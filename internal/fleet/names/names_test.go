@@ -42,6 +42,7 @@ func TestWhoGivesWay(t *testing.T) {
 		"two leaf nodes":           {leaf("a"), leaf("b"), ""},
 		"two clusters":             {invited("a", 0, 0), south(invited("b", 0, 0)), "second"},
 		"a cluster is gone":        {offline(south(invited("a", 0, 0))), invited("b", 0, 0), ""},
+		"one of two is down":       {with(offline(south(invited("a", 0, 0))), func(c *Claim) { c.Until = 3 }), invited("b", 0, 0), "second"},
 		"an unused token":          {invited("a", 0, 0), with(south(invited("b", 0, 0)), func(c *Claim) { c.Label = "other" }), ""},
 	} {
 		c.first.Since, c.second.Since = 1, 2
@@ -172,12 +173,15 @@ func TestClaimsOutlastARestart(t *testing.T) {
 		}
 		d, far := start(), invited("far", 0, 1)
 		far.Name, far.Cluster = "store-2", "south"
-		d.Apply(Source{Cluster: "south"}, &Changes{Put: map[string]Claim{"1": far}})
+		uninvited := login("far login", Domain)
+		uninvited.Cluster = "south"
+		d.Apply(Source{Cluster: "south"}, &Changes{Put: map[string]Claim{"1": far, "2": uninvited}})
 		expect(t, d.Acquire(login("first", Commands), nil), "")
 		d.Close()
 
 		d = start()
 		expect(t, d.Acquire(login("a later one", Commands), nil), "first")
+		expect(t, d.Acquire(login("another one", Domain), nil), "far login")
 		expect(t, d.Acquire(login("first", Commands), nil), "")
 		if !d.Invited(account, "store-2") || d.InvitedElsewhere(far) != "" {
 			t.Error("an unreachable cluster's name must be reserved, but free for an invitation")

@@ -25,10 +25,10 @@ type saver struct {
 	saving  sync.Mutex  // orders the writes
 }
 
-// saved reports whether a claim outlasts a restart: that of a connection to this node, or of another
-// cluster's invited edge.
+// saved reports whether a claim outlasts a restart. Edges' claims do so also if they come from another
+// node, because that may be down at the start.
 func (e *entry) saved() bool {
-	return e.source == local && e.Kind != Connection || e.source.Cluster != "" && e.Kind == Invited
+	return e.Kind == Login || e.Kind == LeafNode && e.source == local || e.Kind == Invited && e.source.Cluster != ""
 }
 
 // Persist loads what an earlier run has saved as offline claims, and passes later states to save.
@@ -40,7 +40,7 @@ func (d *Directory) Persist(doc []byte, save func([]byte)) (err error) {
 	}
 	d.change(func() {
 		for _, c := range list {
-			c.Offline = true
+			c.goOffline()
 			if c.Source == local {
 				c.Cluster = d.cluster // a single hub may have joined a cluster
 			}
