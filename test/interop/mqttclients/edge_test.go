@@ -53,6 +53,7 @@ func TestClients(t *testing.T) {
 		t.Log("mosquitto's files are not tested; install mosquitto")
 	} else {
 		run("mosquitto's files", func(t *testing.T) { sameRights(t, programs) })
+		compareScenarios(run, programs)
 	}
 	run("Paho 3.1", func(t *testing.T) { paho3(t, plain, "tcp://127.0.0.1:"+plain.mqttPort, 3) })
 	run("Paho 3.1.1 TLS", func(t *testing.T) { paho3(t, secure, "ssl://127.0.0.1:"+secure.mqttPort, 4) })
