@@ -64,7 +64,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	if lc.Clustered {
 		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
 	}
-	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Retained(), n.LostAtLink, n.Log)
+	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Retained(), n.LostAtLink, n.Engine.Meta(), n.Log)
 	feeds := node.Feeds(n.Engine, clusterNode(n), n.Log)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
 		liveHub.Describe(id, e)
@@ -129,6 +129,7 @@ func (e edges) Close(ctx context.Context) error {
 	return app.CloseWithin(ctx, "link to the edges", func() error {
 		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
 		defer e.invited.Close()
+		defer e.live.Save()
 		return e.Hub.Close()
 	})
 }

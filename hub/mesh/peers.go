@@ -29,6 +29,14 @@ func (m *Mesh) Peers() []Peer {
 	return list
 }
 
+// PeerNames is [Mesh.Peers] for the names alone.
+func (m *Mesh) PeerNames() (names []string) {
+	for _, p := range m.Peers() {
+		names = append(names, p.Name)
+	}
+	return names
+}
+
 // Watch registers fn to be called when a node comes up or goes down. fn is called in the order of
 // the events, on one goroutine, until Close. A node's frames, calls and byte streams wait until fn
 // has been told that the node is up, so fn must not wait for other nodes.

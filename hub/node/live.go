@@ -21,13 +21,17 @@ const liveVersion = 2
 
 // Live returns the hub's end of the live subjects, which forward core NATS messages between edges
 // and hub. member is nil for a single hub, and retained if the hub serves no MQTT.
-// mqttLost is as in [live.HubOptions].
-func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, retained live.RetainedStore, mqttLost func(), log *slog.Logger) *live.Hub {
+// mqttLost and meta are as in [live.HubOptions].
+func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, retained live.RetainedStore, mqttLost func(), meta live.Meta, log *slog.Logger) *live.Hub {
 	var nodes live.Nodes
 	if member != nil {
 		nodes = member.Mesh
 	}
-	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Nodes: nodes, Retained: retained, MQTTLost: mqttLost, Replaced: invited.Replaced, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
+	revoked := func(key string) bool {
+		name, _ := invited.Revoked(key)
+		return name != ""
+	}
+	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Nodes: nodes, Retained: retained, MQTTLost: mqttLost, Meta: meta, Revoked: revoked, Replaced: invited.Replaced, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
 		if member != nil {
 			if err := member.Cluster.State().Require(liveVersion); err != nil {
 				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)

@@ -22,10 +22,19 @@ func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, er
 	return a.NewHandlerSet(fn).handle(subj, "", setRetainedTerm)
 }
 
-// Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. It goes to the retained
-// messages, and to subscribers if deliver is set, but to no stream and no queue group. done is called like
+// Reach says who gets the copy of a retained message, beside the retained messages. No queue group does.
+type Reach uint8
+
+// The values of Reach.
+const (
+	ReachNone Reach = iota
+	ReachSubscribers
+	ReachStreams // and subscribers
+)
+
+// Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. done is called like
 // [Receipt.Done], for the retained messages, unless the verdict refuses the message.
-func (b *LeafBatch) Retain(m *LeafMsg, deliver bool, done func([]Lack)) Verdict {
+func (b *LeafBatch) Retain(m *LeafMsg, reach Reach, done func([]Lack)) Verdict {
 	with := *m
 	with.AllGroups, with.Groups, with.Request = false, nil, false
 	with.route = func(p *Publisher, msg *message) bool {
@@ -36,8 +45,8 @@ func (b *LeafBatch) Retain(m *LeafMsg, deliver bool, done func([]Lack)) Verdict 
 			p.retain(&stored)
 		}
 		r.seal()
-		p.leaves.noStream = true
-		return deliver && p.route(p.cache.Lookup(msg.to), msg)
+		p.leaves.noStream = reach != ReachStreams
+		return reach != ReachNone && p.route(p.cache.Lookup(msg.to), msg)
 	}
 	return b.Publish(&with)
 }
@@ -52,14 +61,14 @@ type AbsentLeaf struct {
 
 // NewAbsentLeaf returns a leaf without subscriptions, which the caller must close. uplink is as in
 // [LeafOptions]. missed is called for each message that the leaf would have got, unless an export or an
-// import's write takes it to the hub. missed must not block.
-func (a *Account) NewAbsentLeaf(uplink bool, missed func(subject []byte, retained bool)) *AbsentLeaf {
+// import's write takes it to the hub. missed must not block, or keep m.
+func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool)) *AbsentLeaf {
 	if uplink {
 		a.srv.uplinks.Add(1) // streams then say whether they export a message
 	}
 	return &AbsentLeaf{uplink: uplink, set: a.NewHandlerSet(func(m *Msg) {
 		if r := m.pub.parent.first().leaves; r == nil || !r.exported && !r.claimed {
-			missed(m.Subject, a.srv.wantsRetain(m.Header))
+			missed(m, a.srv.wantsRetain(m.Header))
 		}
 	})}
 }

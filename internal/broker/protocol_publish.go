@@ -73,22 +73,33 @@ func (v verdict) public() Verdict {
 
 // PublishChecked publishes a message that has passed [Conn.Check]. It is like [Account.Publish], but
 // obeys [HeaderRetain]. The caller must hold no lock, because handlers may block.
-func (a *Account) PublishChecked(m *wire.Event) {
+func (a *Account) PublishChecked(m *wire.Event) { a.publishChecked(m, source{}) }
+
+// PublishCheckedWithReceipt is [Account.PublishChecked] for a message with a receipt.
+func (a *Account) PublishCheckedWithReceipt(m *wire.Event, r *Receipt) {
+	a.publishChecked(m, source{receipt: r})
+}
+
+// PublishWill is [Account.PublishCheckedWithReceipt] for a client's will. r is nil at QoS 0.
+func (a *Account) PublishWill(m *wire.Event, r *Receipt) {
+	a.publishChecked(m, source{receipt: r, will: true})
+}
+
+func (a *Account) publishChecked(m *wire.Event, src source) {
+	msg := &message{src, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
+	if src.receipt != nil {
+		p := a.pool.Get().(*Publisher)
+		p.publishWithReceipt(msg)
+		p.FlushRead()
+		a.pool.Put(p)
+		return
+	}
 	p := a.NewPublisher()
-	msg := &message{source{}, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
 	if a.srv.wantsRetain(m.Header) {
 		p.retain(msg)
 	}
 	p.route(p.cache.Lookup(m.Subject), msg)
 	p.FlushRead()
-}
-
-// PublishCheckedWithReceipt is [Account.PublishChecked] for a message with a receipt.
-func (a *Account) PublishCheckedWithReceipt(m *wire.Event, r *Receipt) {
-	p := a.pool.Get().(*Publisher)
-	p.publishWithReceipt(&message{source{receipt: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
-	p.FlushRead()
-	a.pool.Put(p)
 }
 
 // PublishToGroup gives m to one member of a queue group in this cluster, and to no other subscriber.

@@ -38,8 +38,6 @@ type Receipt struct {
 	// Sender is like Producer, for a message that has none. It serves only streams beyond a link, whose
 	// answer may be lost. It is optional.
 	Sender Producer
-	// Will marks a client's will. The server publishes it, but it is a write of that client.
-	Will bool
 
 	patient atomic.Int32 // the parts that have a time limit of their own; see Part.Remote
 

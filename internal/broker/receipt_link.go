@@ -8,11 +8,11 @@ import (
 // the hub's stream. The hub routes the message with a receipt of its own, and returns the outcome.
 
 // HandleWrites registers a handler that passes clients' messages on to a stream beyond a link. It gets
-// requests, as with [Requests], the further attempts of their receipts, and the account's wills with a receipt.
+// requests, as with [Requests], the further attempts of their receipts, and the account's wills.
 func (a *Account) HandleWrites(subj string, h Handler) (*Subscription, error) {
 	requests := Requests(h)
 	s := &Subscription{place: place{acc: a, subject: subj}, local: nodeLocal(subj), forWrites: true, handler: func(m *Msg) {
-		if r := m.receipt(); r != nil && (len(r.Only) > 0 || r.Will && m.pub.parent.outer == nil) {
+		if p := m.pub.parent; p.src.will && p.outer == nil || p.src.receipt != nil && len(p.src.receipt.Only) > 0 {
 			h(m)
 		} else {
 			requests(m)
@@ -73,12 +73,15 @@ type Write struct {
 }
 
 // Write is [LeafBatch.Publish] for a message that a stream must store. done is called like [Receipt.Done],
-// unless the verdict refuses the message. Its argument is nil if the stream has the message.
+// unless the verdict refuses the message. Its argument is nil if the stream has the message, and the
+// sessions and retained messages that want it have it too.
 func (b *LeafBatch) Write(m *LeafMsg, w Write, done func(*Lack)) Verdict {
 	r := &Receipt{Producer: w.Producer}
 	r.Done = func(lacks []Lack) {
 		if i := slices.IndexFunc(lacks, func(l Lack) bool { return l.subject != "" }); i >= 0 {
 			done(&lacks[i])
+		} else if len(lacks) > 0 {
+			done(&lacks[0])
 		} else if slices.ContainsFunc(r.parts, func(p *Part) bool { return p.subject != "" && p.stream.Name != "" }) {
 			done(nil)
 		} else {

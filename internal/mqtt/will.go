@@ -120,11 +120,11 @@ func (s *Server) PublishWill(ctx context.Context, account string, w *session.Wil
 		m.Data = withTimestamp(m.Data, time.Now())
 	}
 	if headerQoS(header) == 0 {
-		acc.PublishChecked(m)
+		acc.PublishWill(m, nil)
 		return
 	}
 	done := make(chan []broker.Lack, 1)
-	acc.PublishCheckedWithReceipt(m, &broker.Receipt{Will: true, Done: func(lacks []broker.Lack) { done <- lacks }})
+	acc.PublishWill(m, &broker.Receipt{Done: func(lacks []broker.Lack) { done <- lacks }})
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Load().Timeout)
 	defer cancel()
 	select {

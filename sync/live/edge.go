@@ -77,11 +77,12 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
-	e.known, e.total.mqttLost = newKnownTopics(o.Meta), o.MQTTLost
+	e.known, e.total.mqttLost = newKnownTopics(o.Meta, retainedBucket, ""), o.MQTTLost
 	if err := e.known.load(); err != nil {
 		o.Log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
 	}
 	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
+	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
 	e.other.parent, e.counted = &e.total, tallies{}
 	e.memory.limit.Store(edgeMemory)
 	e.memory.links = func() []*Link {

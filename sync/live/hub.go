@@ -49,6 +49,10 @@ type HubOptions struct {
 	Retained RetainedStore
 	// MQTTLost is as in [EdgeOptions].
 	MQTTLost func()
+	// Meta may be nil. The node then forgets its absent edges when it stops.
+	Meta Meta
+	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
+	Revoked func(key string) bool
 
 	mutants mutants
 }
@@ -83,10 +87,16 @@ func NewHub(o HubOptions) *Hub {
 	if o.SharesToken == nil {
 		o.SharesToken = func(string, string) bool { return false }
 	}
+	if o.Retained == nil { // only MQTT needs it
+		o.Meta = nil
+	}
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}, absences: map[device]*absence{}}
-	h.total.mqttLost, h.cleared.topics = o.MQTTLost, map[[2]string]bool{}
+	h.total.mqttLost, h.cleared.topics = o.MQTTLost, newKnownTopics(o.Meta, clearedBucket, "")
 	h.memory.limit.Store(hubMemory)
 	h.memory.links = h.all
+	if err := h.restoreAbsences(); err != nil {
+		o.Log.Warn("the edges' last subscriptions cannot be read, so their drops are not counted until they connect", "err", err)
+	}
 	return h
 }
 
@@ -122,7 +132,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		h.keepPast(id, p)
 	}
 	s.Register(service)
-	l.attachMQTT(h.absenceOf(id), h.o.Retained, &h.cleared)
+	l.attachMQTT(h.absenceOf(deviceOf(id)), h.o.Retained, &h.cleared)
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add

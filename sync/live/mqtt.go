@@ -1,6 +1,7 @@
 package live
 
 import (
+	"sync"
 	"time"
 
 	mqtt "petiole/internal/jetstream/session"
@@ -11,10 +12,10 @@ import (
 
 // This file joins a link with the parts that serve MQTT:
 //
-//	mqtt_writes.go     writes to imports whose publisher waits for the hub's stream
-//	mqtt_missed.go     counts the messages at QoS 1 and 2 that an absent peer misses
+//	mqtt_writes*.go    writes to imports whose publisher waits for the hub's stream
+//	mqtt_missed*.go    counts the messages at QoS 1 and 2 that an absent peer misses
 //	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
-//	mqtt_known.go      what an edge remembers for that
+//	mqtt_known.go      the lists of topics that an end remembers for that
 //	mqtt_local.go      what the receiver's own clients do to those topics
 
 // RetainedStore reads the retained MQTT messages.
@@ -34,6 +35,9 @@ type mqttLink struct {
 	absence  *absence         // of the peer, across connections
 	mature   bool             // the connection is older than settleWithin; guarded by Link.work
 	retained *retainedSync    // nil if this end has no retained messages
+
+	inboxOnce sync.Once
+	inbox     string // see ackInbox
 }
 
 // attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and cleared is nil
@@ -45,7 +49,9 @@ func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
 		l.mqtt.writes = &a.edge.confirmed
 		confirm.Notices = map[string]func([]byte){writtenTopic: l.onWritten}
 	}
-	l.s.Register(confirm)
+	if l.mutants.without&frame.FeatureConfirm == 0 {
+		l.s.Register(confirm)
+	}
 	time.AfterFunc(settleWithin, func() {
 		l.work.Lock()
 		defer l.work.Unlock()

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"math"
@@ -38,15 +39,19 @@ const unknownPlace = math.MaxUint64
 type crossing struct {
 	version uint64 // at the sender
 	place   uint64 // going up: the hub's values at later places are newer
-	hash    uint64 // going down
+	hash    uint64 // going down, and in missedScope
 	// overridden says that a client of the edge has since replaced or cleared a value that came down.
 	overridden bool
+	expires    bool // in missedScope: the message has a Message Expiry
 }
 
 func (c crossing) encode() []byte {
 	b := []byte{0}
 	if c.overridden {
-		b[0] = 1
+		b[0] |= 1
+	}
+	if c.expires {
+		b[0] |= 2
 	}
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, c.version), c.place), c.hash)
 }
@@ -54,17 +59,19 @@ func (c crossing) encode() []byte {
 // decodeCrossing returns an unverified crossing for a damaged record.
 func decodeCrossing(b []byte) crossing {
 	in := varint.NewReader(b)
-	c := crossing{overridden: in.Byte() == 1, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
+	flags := in.Byte()
+	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
 	if in.Failed() {
 		return crossing{}
 	}
 	return c
 }
 
-// knownTopics is an edge's list of the retained topics that have crossed the link. A hub uses one without
-// storage, for the topics that an absent edge has missed.
+// knownTopics is an edge's list of the retained topics that have crossed the link. A hub has one for
+// the topics that each absent edge has missed, and one for its [clearings].
 type knownTopics struct {
-	meta Meta // may be nil
+	meta           Meta   // may be nil
+	bucket, prefix string // of its keys
 
 	saving sync.Mutex // orders the writes; taken before mu
 
@@ -76,8 +83,8 @@ type knownTopics struct {
 	saved  time.Time
 }
 
-func newKnownTopics(meta Meta) *knownTopics {
-	return &knownTopics{meta: meta, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, saved: time.Now()}
+func newKnownTopics(meta Meta, bucket, prefix string) *knownTopics {
+	return &knownTopics{meta: meta, bucket: bucket, prefix: prefix, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, saved: time.Now()}
 }
 
 // load reads the saved list. Call it before the other methods.
@@ -85,7 +92,8 @@ func (k *knownTopics) load() error {
 	if k.meta == nil {
 		return nil
 	}
-	return k.meta.ForEach(retainedBucket, "", func(key string, value []byte) error {
+	return k.meta.ForEach(k.bucket, k.prefix, func(key string, value []byte) error {
+		key = key[len(k.prefix):]
 		n := strings.IndexByte(key, ' ') + 1
 		k.topics(key[:n])[key[n:]] = decodeCrossing(value)
 		return nil
@@ -146,13 +154,46 @@ func (k *knownTopics) verify(scope, subject string, version, hash uint64) {
 	}
 }
 
-func (k *knownTopics) remove(scope, subject string) {
+// remove reports whether the scope had the topic.
+func (k *knownTopics) remove(scope, subject string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if _, ok := k.scopes[scope][subject]; ok {
+	_, ok := k.scopes[scope][subject]
+	if ok {
 		delete(k.scopes[scope], subject)
-		k.touch(scope, subject, scope == missedScope)
+		k.touch(scope, subject, scope == missedScope || k.bucket == clearedBucket)
+		k.saveSoon()
 	}
+	return ok
+}
+
+// take empties a scope, and returns its topics.
+func (k *knownTopics) take(scope string) map[string]crossing {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	topics := k.scopes[scope]
+	delete(k.scopes, scope)
+	for subject := range topics {
+		k.touch(scope, subject, true)
+	}
+	k.saveSoon()
+	return topics
+}
+
+// setBounded is set for a scope of at most n topics. Beyond that, it forgets a sixteenth of them, those with the
+// lowest places.
+func (k *knownTopics) setBounded(scope, subject string, c crossing, n int) {
+	k.set(scope, subject, c)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if topics := k.scopes[scope]; len(topics) > n {
+		byPlace := slices.SortedFunc(maps.Keys(topics), func(a, b string) int { return cmp.Compare(topics[a].place, topics[b].place) })
+		for _, old := range byPlace[:n/16] {
+			delete(topics, old)
+			k.touch(scope, old, false)
+		}
+	}
+	k.saveSoon()
 }
 
 // saveSoon saves the urgent changes in the background, also without a link. The caller holds k.mu.
@@ -183,7 +224,7 @@ func (k *knownTopics) save(all bool) error {
 	}
 	dirty, kvs := k.dirty, make([]metadb.KV, 0, len(k.dirty))
 	for key := range dirty {
-		kv := metadb.KV{Key: key[0] + key[1]}
+		kv := metadb.KV{Key: k.prefix + key[0] + key[1]}
 		if c, ok := k.scopes[key[0]][key[1]]; ok {
 			kv.Value = c.encode()
 		}
@@ -193,7 +234,7 @@ func (k *knownTopics) save(all bool) error {
 	k.mu.Unlock()
 	slices.SortFunc(kvs, func(a, b metadb.KV) int { return strings.Compare(a.Key, b.Key) })
 	for part := range slices.Chunk(kvs, maxSaved) {
-		if err := k.meta.Put(retainedBucket, part...); err != nil {
+		if err := k.meta.Put(k.bucket, part...); err != nil {
 			k.mu.Lock()
 			maps.Copy(k.dirty, dirty)
 			k.mu.Unlock()
@@ -207,16 +248,17 @@ func (k *knownTopics) save(all bool) error {
 // are those of this end.
 const missedScope = "missed "
 
-// miss adds a topic to missedScope. It reports false if the topic is there already, or does not fit.
-func (k *knownTopics) miss(subject string) bool {
+// miss adds a message to missedScope. It reports false if it replaces another one, or does not fit.
+func (k *knownTopics) miss(subject string, c crossing) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	topics := k.topics(missedScope)
-	if _, again := topics[subject]; again || len(topics) >= maxChanged {
+	_, again := topics[subject]
+	if !again && len(topics) >= maxChanged {
 		return false
 	}
-	topics[subject] = crossing{}
-	k.touch(missedScope, subject, true)
+	topics[subject] = c
+	k.touch(missedScope, subject, !again) // further ones are losses anyway, and must not wear the flash
 	k.saveSoon()
-	return true
+	return !again
 }

@@ -4,10 +4,14 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/plan"
 )
@@ -81,39 +85,39 @@ func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
 	})
 }
 
-// maxClearings limits the topics in [clearings].
+// maxClearings limits the topics of an account in [clearings].
 const maxClearings = 1 << 16
 
-// clearings has the topics of upward entries that were cleared at a hub since the node's start. A replaced
-// value needs no record, because its place shows that it is newer.
+// clearings has the topics of upward entries that were cleared at a hub. A replaced value needs no record,
+// because its place shows that it is newer.
 type clearings struct {
 	watches watches
-
-	mu     sync.Mutex
-	topics map[[2]string]bool // account and subject
+	topics  *knownTopics // with a scope for each account, and the time as the place
 }
 
+func clearedScope(account string) string { return fmt.Sprintf("%x ", account) }
+
 func (c *clearings) watch(acc *broker.Account, subject string) {
+	scope := clearedScope(acc.Name())
 	c.watches.ensure(acc, subject, func(m *broker.Msg) {
-		key := [2]string{acc.Name(), string(m.Subject)}
-		c.mu.Lock()
-		defer c.mu.Unlock()
 		if len(m.Data) > 0 {
-			delete(c.topics, key)
-			return
+			c.topics.remove(scope, string(m.Subject))
+		} else {
+			c.add(acc.Name(), string(m.Subject))
 		}
-		for old := range c.topics {
-			if len(c.topics) < maxClearings {
-				break
-			}
-			delete(c.topics, old)
-		}
-		c.topics[key] = true
 	})
 }
 
+func (c *clearings) add(account, subject string) {
+	c.topics.setBounded(clearedScope(account), subject, crossing{place: uint64(time.Now().Unix())}, maxClearings)
+}
+
 func (c *clearings) has(acc *broker.Account, subject string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.topics[[2]string{acc.Name(), subject}]
+	_, ok := c.topics.get(clearedScope(acc.Name()), subject)
+	return ok
+}
+
+// list returns the cleared topics that match one of the subjects.
+func (c *clearings) list(account string, subjects []string) []string {
+	return slices.Collect(maps.Keys(c.topics.list(clearedScope(account), func(topic string) bool { return guard.Matches(subjects, topic, "") })))
 }

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +17,6 @@ import (
 	"petiole/internal/plan"
 	"petiole/internal/wire"
 	"petiole/storage/metadb"
-	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
@@ -26,9 +24,6 @@ import (
 // last subscriptions stay in the broker, and each such message that they match counts as a drop.
 
 const dropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; export or import subjects that must arrive"
-
-// forgetAbsent is how long a hub counts for an edge that does not return.
-const forgetAbsent = 30 * 24 * time.Hour
 
 // An edge saves the hub's subscriptions under this key, saveInterestAfter after a change.
 const (
@@ -51,11 +46,21 @@ type peerInterest struct {
 type absence struct {
 	log    *slog.Logger
 	edge   *Edge        // nil at a hub
+	hub    *Hub         // nil at an edge
 	missed *knownTopics // for its missedScope
+	linked atomic.Bool  // the peer has a connection to this node, and so to no other
+
+	// The place of the peer's subscriptions. meta may be nil.
+	meta        Meta
+	bucket, key string
 
 	mu       sync.Mutex
+	link     *Link // the latest open connection
+	peer     savedInterest
 	flows    []*absentFlow
-	saving   *time.Timer // at an edge, set while a change of the hub's subscriptions is not saved
+	round    int         // counts the calls of stop
+	unseen   []owedDrops // wait for a connection that has their entries
+	saving   *time.Timer // set while a change of the peer's subscriptions is not saved
 	saved    string
 	restored bool
 }
@@ -64,7 +69,6 @@ type absence struct {
 type absentFlow struct {
 	live    plan.Live
 	leaf    *broker.AbsentLeaf
-	linked  atomic.Bool   // the peer has a connection to this node, and so to no other
 	unseen  atomic.Uint64 // at a hub, the drops that no open connection has counted
 	lastNew atomic.Int64  // the time of the latest of those
 }
@@ -77,13 +81,24 @@ func isAcknowledged(header []byte) bool {
 
 // follows reports whether a retained message will reach the subscribers when the link is back, and arranges
 // that. Only a topic's last value does, so each further message stands for a loss. No queue group gets it.
-func (a *absence) follows(in *peerInterest, subj []byte) bool {
-	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return item.Queue != "" && plan.Matches(item.Subject, subj) })
-	return in.Retains && !shared && a.missed.miss(string(subj))
+func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
+	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return item.Queue != "" && plan.Matches(item.Subject, m.Subject) })
+	if !in.Retains || shared {
+		return false
+	}
+	_, expires := wire.HeaderValue(m.Header, mqtt.HeaderExpiry)
+	return a.missed.miss(string(m.Subject), crossing{hash: hashOf(&mqtt.Message{Header: m.Header, Data: m.Data}), expires: expires})
+}
+
+// loseMissed counts a message that an absent peer has missed for good.
+func (t *tally) loseMissed() {
+	t.loseMQTT()
+	t.drop(dropMissed, time.Now())
 }
 
 // interestOf returns the subscriptions that the peer has announced and may have. The caller holds l.work.
-func interestOf(l *Link) (list []peerInterest) {
+func interestOf(l *Link) savedInterest {
+	var list []peerInterest
 	for _, channel := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[channel]
 		in := peerInterest{Entry: e.Live, Retains: !e.NoRetain && l.s.Has(frame.FeatureRetained), tally: e.tally}
@@ -99,7 +114,7 @@ func interestOf(l *Link) (list []peerInterest) {
 			list = append(list, in)
 		}
 	}
-	return list
+	return savedInterest{l.account.Name(), list, l.describeEdge()}
 }
 
 // settleWithin is how long the subscriptions of the last connection hold on a new one that names no entry.
@@ -109,17 +124,24 @@ const settleWithin = 15 * time.Second
 func (a *absence) update(l *Link) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, f := range a.flows {
-		if f.linked.Store(l.isCurrent()); l.isCurrent() && l.Leaf() != nil {
-			f.handOver(l)
-		}
+	current := l.isCurrent()
+	if a.linked.Store(current); current {
+		a.link = l
+	}
+	if current && l.Leaf() != nil {
+		a.collect()
+		a.unseen = slices.DeleteFunc(a.unseen, l.countOwed)
 	}
 	settled := l.knowsInterest() && (len(l.entries) > 0 || l.mqtt.mature)
 	switch {
 	case l.isCurrent() && !l.Away():
 		if settled {
 			a.stop()
+			a.unseen = nil
 			a.saveSoon(l)
+			if a.hub != nil && l.Leaf() == nil && a.saved != "" { // the edge has no entries any more
+				a.forget(true)
+			}
 		}
 	case l.Leaf() != nil && (len(a.flows) == 0 || settled && !l.isCurrent()):
 		a.start(l.account, interestOf(l), l)
@@ -129,16 +151,25 @@ func (a *absence) update(l *Link) {
 // isCurrent reports whether l is the peer's open connection.
 func (l *Link) isCurrent() bool { return l.s.Context().Err() == nil && !l.claims.superseded.Load() }
 
-// handOver adds the drops since the last connection to the counts of a new one, which the fleet view shows.
-func (f *absentFlow) handOver(l *Link) {
+// countOwed adds drops since the last connection to the counts of l, which the fleet view shows. It reports false
+// if l has no such entry. The caller holds l.work.
+func (l *Link) countOwed(d owedDrops) bool {
 	for _, e := range l.entries {
-		if !succeeds(e.Live, f.live) {
-			continue
-		}
-		if n := f.unseen.Swap(0); n > 0 {
-			c := Counters{Dropped: n, LastDrop: time.Unix(0, f.lastNew.Load()), DropReason: dropMissed}
+		if succeeds(e.Live, d.Entry) {
+			c := Counters{Dropped: d.Count, LastDrop: time.Unix(0, d.Last), DropReason: dropMissed}
 			e.tally.add(c)
 			e.tally.parent.add(c)
+			return true
+		}
+	}
+	return false
+}
+
+// collect moves the flows' drops to a.unseen. The caller holds a.mu.
+func (a *absence) collect() {
+	for _, f := range a.flows {
+		if n := f.unseen.Swap(0); n > 0 {
+			a.unseen = append(a.unseen, owedDrops{f.live, n, f.lastNew.Load()})
 		}
 	}
 }
@@ -148,77 +179,56 @@ func (a *absence) stop() {
 	for _, f := range a.flows {
 		f.leaf.Close()
 	}
+	a.collect()
 	a.flows = nil
+	a.round++
 }
 
 // start replaces the subscriptions. l is their connection, or nil after a restart. The caller holds a.mu.
-func (a *absence) start(acc *broker.Account, list []peerInterest, l *Link) {
+func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 	a.stop()
-	var id *auth.Identity
-	var replies string
-	if l != nil && l.id != nil {
-		id, replies = l.id, l.replyPrefix+strings.Repeat("A", broker.LinkTagLen)+".x"
+	a.peer = peer
+	edge, open, warned := peer.Edge, l != nil && l.isCurrent(), new(atomic.Bool)
+	a.linked.Store(open)
+	var linked func() bool
+	if edge != nil {
+		linked = edge.linkedSomewhere(acc)
+		a.expire(edge, linked, cmp.Or(edge.Since, time.Now()).Add(forgetAbsent), false)
 	}
-	open, warned := l != nil && l.isCurrent(), new(atomic.Bool)
-	for _, in := range list {
+	for _, in := range peer.Entries {
 		f := &absentFlow{live: in.Entry}
-		f.linked.Store(open)
-		elsewhere := func() bool { return !f.linked.Load() && acc.HasInterest(replies) } // the edge is linked to another node
-		f.leaf = acc.NewAbsentLeaf(id == nil, func(subj []byte, retained bool) {
+		f.leaf = acc.NewAbsentLeaf(edge == nil, func(m *broker.Msg, retained bool) {
 			if l != nil {
 				if _, holding := l.successor(); holding {
 					return
 				}
 			}
-			t, now := in.tally, time.Now()
-			if id == nil {
-				t = a.edge.tallyFor(subj)
-			} else if _, ok := f.live.ToEdge(string(subj)); !ok || elsewhere() || guard.Matches(id.Rights().Subscribe.Deny, subj, "") {
+			t := in.tally
+			if edge == nil {
+				t = a.edge.tallyFor(m.Subject)
+			} else if _, ok := f.live.ToEdge(string(m.Subject)); !ok || !a.linked.Load() && linked() || guard.Matches(edge.Deny, m.Subject, "") {
 				t = nil
 			}
-			if t == nil || retained && a.follows(&in, subj) {
+			if t == nil || retained && a.follows(&in, m) {
 				return
 			}
-			t.loseMQTT()
-			if id != nil && !open {
-				f.lastNew.Store(now.UnixNano())
+			if edge != nil && !open {
+				f.lastNew.Store(time.Now().UnixNano())
 				f.unseen.Add(1)
 			}
-			if t.drop(dropMissed, now); !warned.Swap(true) {
+			if t.loseMissed(); !warned.Swap(true) {
 				attrs := []any{"entry", f.live.String(), "reason", dropMissed}
-				if id != nil {
-					attrs = append(attrs, "edge", id.Name)
+				if edge != nil {
+					attrs = append(attrs, "edge", edge.Name)
 				}
 				a.log.Warn("live messages are dropped", attrs...)
 			}
 		})
-		if id != nil {
-			a.expire(f, time.Now().Add(forgetAbsent), elsewhere)
-		}
 		for _, item := range in.Items {
 			f.leaf.Subscribe(item.Subject, item.Queue)
 		}
 		a.flows = append(a.flows, f)
 	}
-}
-
-// expire ends a flow at a hub when the edge has returned to another node, or at the deadline.
-func (a *absence) expire(f *absentFlow, deadline time.Time, elsewhere func() bool) {
-	time.AfterFunc(time.Minute, func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		switch i := slices.Index(a.flows, f); {
-		case i < 0:
-		case elsewhere() || time.Now().After(deadline):
-			f.leaf.Close()
-			a.flows = slices.Delete(a.flows, i, i+1)
-			for subj := range a.missed.list(missedScope, func(string) bool { return true }) { // the other node sends them
-				a.missed.remove(missedScope, subj)
-			}
-		default:
-			a.expire(f, deadline, elsewhere)
-		}
-	})
 }
 
 // tallyFor returns the tally of the entry that sends subj to the hub, or nil.
@@ -232,27 +242,28 @@ func (e *Edge) tallyFor(subj []byte) *tally {
 	return nil
 }
 
-// savedInterest is what an edge keeps of its last connection.
+// savedInterest is what an end keeps of the peer's last connection.
 type savedInterest struct {
 	Account string         `json:"account"`
 	Entries []peerInterest `json:"entries"`
+	Edge    *savedEdge     `json:"edge,omitempty"` // nil at an edge
 }
 
-// saveSoon makes an edge save the hub's subscriptions. The caller holds a.mu.
+// saveSoon saves the peer's subscriptions. The caller holds a.mu.
 func (a *absence) saveSoon(l *Link) {
-	if a.edge == nil || a.edge.o.Meta == nil || a.saving != nil || l.Leaf() == nil {
+	if a.meta == nil || a.saving != nil || l.Leaf() == nil {
 		return
 	}
 	a.saving = time.AfterFunc(saveInterestAfter, func() {
 		l.work.Lock()
-		doc, _ := json.Marshal(savedInterest{l.account.Name(), interestOf(l)}) // cannot fail: only strings
+		doc, _ := json.Marshal(interestOf(l)) // cannot fail: only strings
 		a.mu.Lock()
 		changed := a.saved != string(doc)
 		a.saving, a.saved = nil, string(doc)
 		a.mu.Unlock()
 		l.work.Unlock()
 		if changed {
-			_ = a.edge.o.Meta.Put(metaBucket, metadb.KV{Key: interestKey, Value: doc}) // the next start then counts by older subscriptions
+			_ = a.meta.Put(a.bucket, metadb.KV{Key: a.key, Value: doc}) // the next start then counts by older subscriptions
 		}
 	})
 }
@@ -269,32 +280,20 @@ func (a *absence) end() {
 func (a *absence) restore() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.edge.o.Meta == nil || a.restored {
+	if a.meta == nil || a.restored {
 		return
 	}
 	a.restored = true
-	err := a.edge.o.Meta.ForEach(metaBucket, interestKey, func(_ string, doc []byte) error {
+	err := a.meta.ForEach(a.bucket, a.key, func(_ string, doc []byte) error {
 		var saved savedInterest
 		if err := json.Unmarshal(doc, &saved); err != nil {
 			return err
 		}
 		a.saved = string(doc)
-		a.start(a.edge.o.Broker.Account().Named(cmp.Or(saved.Account, accounts.Global)), saved.Entries, nil)
+		a.start(a.edge.o.Broker.Account().Named(cmp.Or(saved.Account, accounts.Global)), saved, nil)
 		return nil
 	})
 	if err != nil {
 		a.log.Warn("the hub's last subscriptions cannot be read, so drops are not counted until the link is up", "err", err)
 	}
-}
-
-// absenceOf returns the counter for an edge.
-func (h *Hub) absenceOf(id *auth.Identity) *absence {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	a := h.absences[deviceOf(id)]
-	if a == nil {
-		a = &absence{log: h.o.Log, missed: newKnownTopics(nil)}
-		h.absences[deviceOf(id)] = a
-	}
-	return a
 }

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -9,9 +10,11 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/plan"
+	"petiole/storage/metadb"
 	"petiole/sync/link"
 )
 
@@ -142,4 +145,115 @@ func TestValueFollowsWhenTheReceiverHasRoom(t *testing.T) {
 		w.equal("copies from the retries", heard(device), "")
 		w.has("with room", pair)
 	})
+}
+
+func TestReplacedMissedMessageCounts(t *testing.T) {
+	bothWays(t, func(w *way) {
+		device := w.subscriber("t/#")
+		w.outage(w.edge, func() {
+			retain(w.sender, "t/a=close")
+			w.sender.Publish(mqtttest.Message{Topic: "t/a", Payload: "idle", Retain: true})
+			w.sender.Publish(mqtttest.Message{Topic: "t/b", Payload: "brief", QoS: 1, Retain: true, Properties: mqtttest.Int(packet.MessageExpiry, 1)})
+			time.Sleep(3 * time.Second)
+		})
+		w.equal("the messages", heard(device), "t/a=idle")
+		w.equal("losses, of which the expired message is none", w.losses.Load(), 1)
+	})
+}
+
+// restored lets a hub's stream report the places that it had at a backup.
+type restored struct {
+	RetainedStore
+	place atomic.Uint64 // if not 0, the place of t.a
+}
+
+func (s *restored) ReadRetained(account string, q mqtt.RetainedQuery) (mqtt.RetainedPage, error) {
+	page, err := s.RetainedStore.ReadRetained(account, q)
+	for i, m := range page.Messages {
+		if place := s.place.Load(); place != 0 && m.Subject == "t.a" {
+			page.Messages[i].Place = place
+		}
+	}
+	return page, err
+}
+
+func TestClearingSurvivesRestoreOfHub(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", ""))
+		hub := r.single()
+		store := &restored{RetainedStore: r.engine}
+		hub.live.o.Retained = store
+		e := r.edge("s1", plan.Live{Up: "t.>"})
+		device, local := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
+		retain(device, "t/a=1", "t/b=1")
+		r.equal("at first", r.state(hub.broker, "t/#"), "t/a=1 t/b=1")
+		retain(device, "t/a=", "t/b=")
+		r.equal("after the clearings", r.state(hub.broker, "t/#"), "")
+		r.outage(e, func() {
+			retain(local, "t/a=1", "t/b=newer")
+			store.place.Store(1)
+		})
+		r.equal("after the restore", r.state(hub.broker, "t/#"), "t/b=newer")
+	})
+}
+
+// twoNodes joins two hubs that share a broker.
+type twoNodes struct{ other *Hub }
+
+func (twoNodes) Name() string                 { return "new" }
+func (twoNodes) PeerNames() []string          { return []string{"old"} }
+func (twoNodes) Settle(context.Context) error { return nil }
+
+func (n twoNodes) Call(ctx context.Context, _, _ string, request []byte) ([]byte, error) {
+	return n.other.ServeRelay(ctx, request)
+}
+
+func TestHubRemembersAbsentEdge(t *testing.T) {
+	for _, change := range []string{"restart", "other node"} {
+		t.Run(change, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				meta := must(metadb.Open(t.TempDir() + "/meta"))
+				defer meta.Close()
+				r.mqtt = true
+				r.rights.Store(permit("state.>", "cmd.>"))
+				hub := r.single()
+				replace := func(o HubOptions) {
+					hub.link.Close()
+					hub.live = NewHub(o)
+					r.listen(hub, false)
+				}
+				var losses atomic.Int64
+				o := hub.live.o
+				o.Meta, o.MQTTLost = meta, func() { losses.Add(1) }
+				replace(o)
+				e := r.edge("s1", plan.Live{Up: "state.>"}, plan.Live{Down: "cmd.>"})
+				device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
+				device.Subscribe("cmd/#", 1)
+				retain(device, "state/a=1", "state/b=1")
+				time.Sleep(3 * saveInterestAfter)
+				retain(operator, "cmd/a=close", "state/a=")
+				heard(device)
+
+				r.outage(e, func() {
+					retain(operator, "cmd/a=close")
+					old := hub.live
+					if change == "restart" {
+						old.Save()
+						for _, a := range old.absences {
+							a.end()
+						}
+					} else {
+						o.Meta, o.Nodes = nil, twoNodes{old}
+					}
+					replace(o)
+					operator.Publish(mqtttest.Message{Topic: "cmd/b", QoS: 1})
+				})
+				r.equal("the repeated command", heard(device), "cmd/a=close")
+				r.equal("the hub's values", r.state(hub.broker, "state/#"), "state/b=1")
+				time.Sleep(5 * time.Minute)
+				r.equal("losses, and drops of the new connection", []any{losses.Load(), hub.live.Links()[0].Dropped}, "[1 1]")
+			})
+		})
+	}
 }

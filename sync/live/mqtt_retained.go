@@ -26,7 +26,7 @@ import (
 // At the start of a connection, the edge compares its retained messages with [knownTopics] to find what has
 // changed. Then it sends a digest for each entry, in buckets, and the sender offers its topics in the buckets
 // that differ. That repairs a restore or a purge. Going down, the edge clears the other topics of those
-// buckets. So a hub stores nothing.
+// buckets. Going up, it offers its latest clearings again. So a hub stores no list of an edge's topics.
 //
 //	mqtt_retained_send.go     the sender
 //	mqtt_retained_receive.go  the receiver
@@ -44,7 +44,7 @@ const (
 const (
 	modeAgain  = 0 // the value may have crossed before, so it gives way to a later change at the receiver
 	modeNew    = 1
-	modeMissed = 2 // subscribers have missed the value, so they get it even if it equals the last one
+	modeMissed = 2 // subscribers and streams have missed the value, so they get it even if it equals the last one
 	modeStore  = 3 // subscribers have got the value, but the receiver could not store it
 )
 
@@ -176,6 +176,9 @@ const retryRetained = 10 * time.Second
 func (r *retainedSync) run() error {
 	ctx := r.l.s.Context()
 	defer r.setFlows(&noEntries)
+	if h := r.l.hub; h != nil {
+		h.fetchOwed(r.l)
+	}
 	var retry <-chan time.Time
 	for failed := false; ; {
 		select {
@@ -254,6 +257,12 @@ func (r *retainedSync) flow(channel uint64) *retainedFlow {
 	defer r.mu.Unlock()
 	return r.flows[channel]
 }
+
+// maxGone limits the topics in the goneScope of an entry.
+const maxGone = 4096
+
+// goneScope has the topics that an edge has cleared at the hub. A restore there may bring their values back.
+func (f *retainedFlow) goneScope() string { return "gone:" + f.scope }
 
 func (f *retainedFlow) covers(subject string) bool { return plan.Matches(f.Subject(), subject) }
 

@@ -153,14 +153,23 @@ func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
 }
 
 // appendPlaces completes a hub's answer. Where the hub has another value than the edge, that one is newer.
+// A cleared topic has the place of the hub's last message.
 func (r *retainedSync) appendPlaces(answers []byte, local []string, hashes []uint64, have map[string]storedValue) []byte {
 	if r.known != nil {
 		return answers
+	}
+	var last uint64
+	if slices.Contains(hashes, cleared) {
+		if page, err := r.store.ReadRetained(r.l.account.Name(), mqtt.RetainedQuery{}); err == nil && page.Next != nil {
+			last = page.Next.Through
+		}
 	}
 	for i, subj := range local {
 		place := have[subj].place
 		if subj == "" {
 			place = unknownPlace
+		} else if place == 0 && hashes[i] == cleared {
+			place = last
 		} else if place > 0 && have[subj].hash != hashes[i] {
 			place--
 		}
@@ -204,12 +213,12 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 		answers[i] = answerDone
 		switch ours := have[local[i]]; {
 		case local[i] == "":
-		case modes[i] == modeMissed && hashes[i] != cleared:
+		case modes[i] == modeMissed:
 			answers[i] = answerWant
 		case ours.hash == hashes[i]:
 			r.received(f, topic, stamps[i], hashes[i])
 		case r.known == nil:
-			if modes[i] != modeAgain || ours.place <= stamps[i] && !r.cleared.has(r.l.account, local[i]) {
+			if modes[i] != modeAgain || ours.place <= stamps[i] && (hashes[i] == cleared || !r.cleared.has(r.l.account, local[i])) {
 				answers[i] = answerWant
 			}
 		case r.isNews(f, topic, modes[i], stamps[i], hashes[i]):
@@ -253,7 +262,17 @@ type retainedValue struct {
 	topic        string
 	version      uint64
 	header, data []byte
-	quiet        bool // see modeStore
+	mode         byte
+}
+
+func (v *retainedValue) reach() broker.Reach {
+	switch v.mode {
+	case modeStore:
+		return broker.ReachNone
+	case modeMissed:
+		return broker.ReachStreams
+	}
+	return broker.ReachSubscribers
 }
 
 func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
@@ -267,7 +286,7 @@ func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (
 			req.Fail()
 			return nil
 		}
-		v.topic, v.quiet = offer.topics[index], offer.modes[index] == modeStore
+		v.topic, v.mode = offer.topics[index], offer.modes[index]
 		values = append(values, v)
 	}
 	if f == nil || f.channel != offer.channel || req.Failed() {
@@ -329,7 +348,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 		if r.known != nil && hashes[i] != cleared { // first, because a subscriber may override it at once
 			r.known.set(f.scope, v.topic, crossing{hash: hashes[i]})
 		}
-		verdict := b.Retain(&m, !v.quiet, func(lacks []broker.Lack) { results <- result{i, lacks} })
+		verdict := b.Retain(&m, v.reach(), func(lacks []broker.Lack) { results <- result{i, lacks} })
 		r.applying.Unlock()
 		switch verdict {
 		case broker.Delivered, broker.NoReceiver:
@@ -352,7 +371,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 				continue
 			}
 			answers[res.index] = answerFull
-			if res.lacks[0].Cause == broker.Rejected && !v.quiet {
+			if res.lacks[0].Cause == broker.Rejected && v.mode != modeStore {
 				f.tally.drop("a retained message is not stored yet: "+res.lacks[0].Reason, time.Now())
 			}
 		case <-timeout:

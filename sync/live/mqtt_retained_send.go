@@ -101,8 +101,8 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 	if err := r.offerAll(f, changed); err != nil {
 		return err
 	}
-	if len(known) > 0 {
-		if err := r.compare(f, hashes); err != nil {
+	if gone := r.known.list(f.goneScope(), f.covers); len(known)+len(gone) > 0 {
+		if err := r.compare(f, hashes, gone); err != nil {
 			return err
 		}
 	}
@@ -110,14 +110,14 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 	return nil
 }
 
-// compare offers an edge's topics again in the buckets in which the hub has other values.
-func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64) error {
+// compare offers an edge's values and clearings again in the buckets in which the hub has other values.
+func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64, gone map[string]crossing) error {
 	n, again := bucketsFor(len(hashes)), map[string]change{}
 	answers, _, err := r.ask(append(beginRequest(kindCompare, f), digestOf(hashes, n)...), n)
 	if err != nil {
 		return err
 	}
-	for topic := range hashes {
+	for _, topic := range slices.AppendSeq(slices.Collect(maps.Keys(hashes)), maps.Keys(gone)) {
 		if bucket, _ := bucketOf(topic, 0, n); answers[bucket] != answerDone && !r.changedAgain(f, topic) {
 			again[topic] = change{cleared: true}
 		}
@@ -195,7 +195,9 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	c := change{due: time.Now().Add(offerAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
 		c.mode = modeAgain
-		r.missed.remove(missedScope, string(m.Subject))
+		if r.missed.remove(missedScope, string(m.Subject)) { // this message has replaced it
+			f.tally.loseMissed()
+		}
 	}
 	r.mu.Lock()
 	old, waits := f.changed[topic]
@@ -290,8 +292,11 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		switch delete(open, topic); {
 		case r.known == nil:
 		case version == cleared:
-			r.known.remove(f.scope, topic)
+			if r.known.remove(f.scope, topic); place != 0 && place != unknownPlace {
+				r.known.setBounded(f.goneScope(), topic, crossing{place: place}, maxGone)
+			}
 		default:
+			r.known.remove(f.goneScope(), topic)
 			r.known.set(f.scope, topic, crossing{version: version, place: place})
 		}
 	}
@@ -303,17 +308,12 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 			settle(topic, cleared, 0)
 			continue
 		}
-		if _, ok := r.missed.get(missedScope, f.prefix+topic); ok {
+		if r.isOwed(f, topic, v.hash) {
 			mode = modeMissed
 		}
 		stamp := v.version
 		if r.known != nil {
-			c, ok := r.known.get(f.scope, topic)
-			if !ok || c.version != v.version {
-				c = crossing{place: unknownPlace}
-				r.known.set(f.scope, topic, c)
-			}
-			stamp = c.place
+			stamp = r.placeOf(f, topic, v.version)
 		}
 		topics = append(topics, topic)
 		req = binary.AppendUvarint(binary.AppendUvarint(append(appendField(req, topic), mode), v.hash), stamp)
@@ -333,6 +333,33 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		}
 	}
 	return r.sendValues(f, wanted, open, settle)
+}
+
+// isOwed reports whether the peer has missed the present value of a topic. It counts a missed message that
+// another one has replaced.
+func (r *retainedSync) isOwed(f *retainedFlow, topic string, hash uint64) bool {
+	c, ok := r.missed.get(missedScope, f.prefix+topic)
+	if !ok || c.hash == hash {
+		return ok
+	}
+	if r.missed.remove(missedScope, f.prefix+topic) && (hash != cleared || !c.expires) {
+		f.tally.loseMissed()
+	}
+	return false
+}
+
+// placeOf returns the place after which the hub's values are newer than an edge's version of a topic. It notes
+// a version that has not crossed yet.
+func (r *retainedSync) placeOf(f *retainedFlow, topic string, version uint64) uint64 {
+	c, ok := r.known.get(f.scope, topic)
+	if !ok && version == cleared {
+		c, ok = r.known.get(f.goneScope(), topic)
+	}
+	if !ok || c.version != version {
+		c = crossing{place: unknownPlace}
+		r.known.set(f.scope, topic, c)
+	}
+	return c.place
 }
 
 var clearHeader = []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n")

@@ -5,17 +5,20 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/plan"
 	"petiole/internal/testwait"
 	"petiole/storage/metadb"
+	"petiole/sync/frame"
 )
 
 // retained returns the retained messages of the broker that started last, or nil.
@@ -128,7 +131,7 @@ func TestRetainedMessagesStayCurrent(t *testing.T) {
 	}
 }
 
-func TestRetainedMessagesObeyRightsAndSkipStreams(t *testing.T) {
+func TestRetainedMessagesObeyRightsAndReachStreamsOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.mqtt = true
 		rights := permit("up.>", "down.>")
@@ -146,7 +149,11 @@ func TestRetainedMessagesObeyRightsAndSkipStreams(t *testing.T) {
 		r.equal("at the edge", r.state(e.broker, "down/+") == "down/large="+string(large)+" down/open=1", true)
 		r.outage(e, func() { retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "up/open=1", "up/secret=1") })
 		r.equal("at the hub", r.state(hub.broker, "up/+"), "up/open=1")
-		r.equal("messages in the hub's stream", admin.stored("UP"), 0)
+		r.equal("messages in the hub's stream", admin.stored("UP"), 1)
+		r.must(must(admin.js("").Stream(ctx, api.MQTTRetained)).Purge(ctx))
+		r.outage(e, func() {})
+		r.equal("after a repair", r.state(hub.broker, "up/+"), "up/open=1")
+		r.equal("messages in the stream after it", admin.stored("UP"), 1)
 	})
 }
 
@@ -186,11 +193,11 @@ func TestEdgeRemembersAcrossRestart(t *testing.T) {
 		hub := r.single()
 		entry := plan.Live{Up: "alarm.>", Prefix: "s1"}
 		e := r.edge("s1")
-		e.live.o.Meta = meta
+		e.live.absence.meta = meta
 		e.live.Set(&plan.Settings{Live: []plan.Live{entry}})
 		r.client(hub.broker).listen("s1.alarm.fire", "")
 		time.Sleep(3 * saveInterestAfter)
-		known, topic := newKnownTopics(meta), crossing{7, 8, 9, true}
+		known, topic := newKnownTopics(meta, retainedBucket, ""), crossing{7, 8, 9, true, true}
 		known.set("scope ", "alarm.fire", topic)
 		r.must(known.save(false))
 		lost := 0
@@ -206,8 +213,13 @@ func TestEdgeRemembersAcrossRestart(t *testing.T) {
 }
 
 func TestMQTTWriteToImport(t *testing.T) {
+	t.Run("current", func(t *testing.T) { writeToImport(t, 0) })
+	t.Run("older hub", func(t *testing.T) { writeToImport(t, frame.FeatureConfirm) })
+}
+
+func writeToImport(t *testing.T, without uint64) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.mqtt = true
+		r.mqtt, r.mutants.without = true, without
 		e, hub, _ := r.importing("jobs.done")
 		r.imports(e, "JOBS")
 		limit := func(n int64) {
@@ -225,7 +237,9 @@ func TestMQTTWriteToImport(t *testing.T) {
 		v3.Quiet(10 * time.Second)
 		limit(9)
 		v3.Answer(packet.Pubrec, 1)
-		r.equal("what a subscriber has seen of a held message", seen(), "jobs.done")
+		if without == 0 {
+			r.equal("what a subscriber has seen of a held message", seen(), "jobs.done")
+		}
 
 		// The hub stores the message, and its answer is lost.
 		job.ID = 2
@@ -234,10 +248,37 @@ func TestMQTTWriteToImport(t *testing.T) {
 		r.outage(e, func() {
 			r.equal("while the hub is away", v5.Publish(job), packet.UnspecifiedError)
 			r.equal("messages before the retry", hub.stored("JOBS"), 3)
-			v3.Quiet(5 * time.Minute)
+			if without == 0 { // otherwise only the stream's duplicate window knows the message
+				v3.Quiet(5 * time.Minute)
+			}
 		})
 		v3.Answer(packet.Pubrec, 2)
 		r.equal("messages after the retry", hub.stored("JOBS"), 3)
+
+		for qos := range uint8(2) {
+			r.dial(e.broker, packet.V5, mqtttest.Connect{Will: &mqtttest.Message{Topic: "jobs/done", QoS: qos}}).Send(mqtttest.Disconnect(packet.DisconnectWithWill, nil))
+		}
+		settle()
+		r.equal("messages after two wills", hub.stored("JOBS"), 5)
+	})
+}
+
+func TestMQTTWriteWaitsForSessionsAtHub(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		e, hub, _ := r.importing("jobs.done")
+		r.imports(e, "JOBS")
+		var attempts atomic.Int64
+		must(r.nodes[0].broker.Account().NewHandlerSet(func(m *broker.Msg) {
+			if part, _ := m.JoinInternal("queue"); attempts.Add(1) < 3 {
+				part.Fail(broker.RetryLater, "it has no leader")
+			} else {
+				part.Stored()
+			}
+		}).Handle("jobs.>", broker.SetMember{}))
+		r.dial(e.broker, packet.V311, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "jobs/done", QoS: 2})
+		r.equal("attempts", attempts.Load(), 3)
+		r.equal("messages", hub.stored("JOBS"), 1)
 	})
 }
 

@@ -66,7 +66,8 @@ func (e *Edge) writeConfirmed(m *broker.Msg) {
 		return
 	}
 	msg := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}
-	if !l.s.Has(frame.FeatureConfirm) { // an older hub does not answer
+	older := !l.s.Has(frame.FeatureConfirm)
+	if older && (len(m.Reply) > 0 || l.Leaf() == nil) { // the responder needs the reply subject, or the write is refused
 		l.settleWrite(part, m.Subject, l.sendWrite(msg, channelWrite))
 		return
 	}
@@ -77,8 +78,14 @@ func (e *Edge) writeConfirmed(m *broker.Msg) {
 		sum := sha256.Sum256([]byte(p.Name))
 		name = sum[:16]
 	}
-	msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
-	if refused := l.sendWrite(msg, channelConfirmed); refused != "" {
+	var channel uint64 = channelConfirmed
+	if older {
+		channel = channelWrite
+		l.askForPubAck(msg, number, name, p)
+	} else {
+		msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
+	}
+	if refused := l.sendWrite(msg, channel); refused != "" {
 		l.settleWrite(l.mqtt.writes.take(number), m.Subject, refused)
 	}
 }

@@ -29,6 +29,8 @@ const (
 // Nodes connects a hub's node to the other nodes of its cluster.
 type Nodes interface {
 	Name() string
+	// PeerNames lists the other nodes that are up.
+	PeerNames() []string
 	// Call calls a service on another node.
 	Call(ctx context.Context, node, service string, request []byte) ([]byte, error)
 	// Settle waits until all nodes know this node's subscriptions.
@@ -40,6 +42,7 @@ type relayRequest struct {
 	Device  string    `json:"device"`
 	Earlier *arrivals `json:"earlier,omitempty"` // what the edge has got from the old node
 	Fetch   bool      `json:"fetch,omitempty"`   // step 3; the new node repeats it until it gets no message
+	Owed    bool      `json:"owed,omitempty"`    // instead of these steps; see Hub.fetchOwed
 }
 
 type relayResponse struct {
@@ -56,6 +59,9 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	d := device{req.Account, req.Device}
+	if req.Owed {
+		return json.Marshal(h.takeOwed(d))
+	}
 	held := h.holdOf(ctx, d)
 	if held == nil || h.o.Nodes == nil {
 		return nil, errNoHold
@@ -117,7 +123,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	defer cancel()
 	d := deviceOf(l.id)
 	call := func(fetch bool) (resp relayResponse, err error) {
-		data, _ := json.Marshal(relayRequest{d.account, d.key, start.Earlier, fetch}) // cannot fail: only strings and numbers
+		data, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Earlier: start.Earlier, Fetch: fetch}) // cannot fail: only strings and numbers
 		if data, err = h.o.Nodes.Call(ctx, node, RelayService, data); err == nil {
 			err = json.Unmarshal(data, &resp)
 		}

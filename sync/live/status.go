@@ -52,7 +52,7 @@ type EntryStatus struct {
 
 const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes; split the entry, or use fewer groups"
 
-const olderPeer = "the %s is older: pulls outlive their clients, a change of entries or of the connection may lose messages, and such losses are not counted; upgrade it"
+const olderPeer = "the %s is older: pulls outlive their clients, a change of entries or of the connection may lose messages, and such losses are not counted%s; upgrade it"
 
 func (l *Link) peerName() string {
 	if l.id == nil {
@@ -75,7 +75,7 @@ func (l *Link) status() Status {
 		st.State = StateAway
 	}
 	if l.started && !l.s.Has(frame.FeatureLiveChanges) {
-		st.Upgrade = fmt.Sprintf(olderPeer, l.peerName())
+		st.Upgrade = fmt.Sprintf(olderPeer, l.peerName(), l.mqttLacks())
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

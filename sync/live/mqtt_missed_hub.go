@@ -1,0 +1,247 @@
+package live
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/storage/metadb"
+)
+
+// A hub's node saves what it knows about its edges for MQTT: their subscriptions, the retained messages that they
+// have missed, and the clearings of their topics. The next node that an edge connects to fetches what it is owed.
+
+// forgetAbsent is how long a hub counts for an edge that does not return.
+const forgetAbsent = 30 * 24 * time.Hour
+
+// The buckets in a hub's meta database. The first has a [savedInterest] for each edge, and the others [knownTopics].
+const (
+	edgesBucket   = "live-edges"
+	missedBucket  = "live-missed"
+	clearedBucket = "live-cleared"
+)
+
+// savedEdge is what a hub needs to count for an edge without its connection.
+type savedEdge struct {
+	Account string    `json:"account,omitempty"` // as in its identity
+	Key     string    `json:"key"`
+	Name    string    `json:"name"`
+	Deny    []string  `json:"deny,omitempty"`
+	Up      []string  `json:"up,omitempty"`   // the subjects at the hub on which its retained messages arrive
+	Since   time.Time `json:"since,omitzero"` // the first start of the node that the edge was absent at
+}
+
+// describeEdge returns nil at an edge.
+func (l *Link) describeEdge() *savedEdge {
+	if l.id == nil {
+		return nil
+	}
+	e := &savedEdge{Account: l.id.Account, Key: l.id.EdgeID, Name: l.id.Name, Deny: l.id.Rights().Subscribe.Deny}
+	for _, in := range l.entries {
+		if in.accepted && in.IsUp() && !in.NoRetain {
+			e.Up = append(e.Up, in.prefix+in.Subject())
+		}
+	}
+	slices.Sort(e.Up)
+	return e
+}
+
+// linkedSomewhere reports whether a node of the hub has a connection to the edge.
+func (e *savedEdge) linkedSomewhere(acc *broker.Account) func() bool {
+	reply := broker.LinkReplyPrefix + replyID(e.Key) + "." + strings.Repeat("A", broker.LinkTagLen) + ".x"
+	return func() bool { return acc.HasInterest(reply) }
+}
+
+// absenceOf returns the counter for an edge.
+func (h *Hub) absenceOf(d device) *absence {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	a := h.absences[d]
+	if a == nil {
+		key := fmt.Sprintf("%x:%s/", d.account, d.key)
+		a = &absence{log: h.o.Log, hub: h, meta: h.o.Meta, bucket: edgesBucket, key: key, missed: newKnownTopics(h.o.Meta, missedBucket, key)}
+		h.absences[d] = a
+	}
+	return a
+}
+
+// restoreAbsences counts for the edges that this node had before its start.
+func (h *Hub) restoreAbsences() error {
+	if h.o.Meta == nil {
+		return nil
+	}
+	if err := h.cleared.topics.load(); err != nil {
+		return err
+	}
+	var stamped []metadb.KV
+	err := h.o.Meta.ForEach(edgesBucket, "", func(key string, doc []byte) error {
+		var saved savedInterest
+		if err := json.Unmarshal(doc, &saved); err != nil || saved.Edge == nil {
+			return err
+		}
+		if saved.Edge.Since.IsZero() {
+			saved.Edge.Since = time.Now().UTC()
+			doc, _ = json.Marshal(saved) // cannot fail: it was decoded from JSON
+			stamped = append(stamped, metadb.KV{Key: key, Value: doc})
+		}
+		a, acc := h.absenceOf(device{saved.Edge.Account, saved.Edge.Key}), h.o.Broker.Account().Named(saved.Account)
+		for _, subject := range saved.Edge.Up {
+			h.cleared.watch(acc, subject)
+		}
+		for i := range saved.Entries {
+			saved.Entries[i].tally = &tally{parent: &h.total}
+		}
+		err := a.missed.load()
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.saved = string(doc)
+		a.start(acc, saved, nil)
+		return err
+	})
+	if err != nil || len(stamped) == 0 {
+		return err
+	}
+	return h.o.Meta.Put(edgesBucket, stamped...)
+}
+
+// Save writes what the next start must know. Call it after the connections have ended.
+func (h *Hub) Save() {
+	h.mu.Lock()
+	lists := []*knownTopics{h.cleared.topics}
+	for _, a := range h.absences {
+		lists = append(lists, a.missed)
+	}
+	h.mu.Unlock()
+	for _, k := range lists {
+		if err := k.save(true); err != nil {
+			h.o.Log.Warn("the latest changes of retained messages for absent edges are not saved", "err", err)
+			return
+		}
+	}
+}
+
+// expire ends the counting when the edge has returned to another node, is revoked, or at the deadline. elsewhere
+// says that it had another node a minute ago, which has had the time to fetch. The caller holds a.mu.
+func (a *absence) expire(edge *savedEdge, linked func() bool, deadline time.Time, elsewhere bool) {
+	round := a.round
+	time.AfterFunc(time.Minute, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		moved := !a.linked.Load() && linked()
+		revoked := a.hub.o.Revoked != nil && a.hub.o.Revoked(edge.Key)
+		switch l := a.link; {
+		case a.round != round:
+		case l != nil && l.isCurrent() && !a.linked.Load(): // an earlier connection has ended after this one began
+			a.stop()
+		case moved && elsewhere || revoked || time.Now().After(deadline):
+			a.stop()
+			a.forget(!revoked)
+		default:
+			a.expire(edge, linked, deadline, moved)
+		}
+	})
+}
+
+// forget removes the edge's records. If lost is set, the messages that it is still owed count as drops. The
+// caller holds a.mu.
+func (a *absence) forget(lost bool) {
+	for range a.missed.take(missedScope) {
+		if lost {
+			a.hub.total.loseMissed()
+		}
+	}
+	a.saved, a.peer = "", savedInterest{}
+	if a.meta != nil {
+		_ = a.meta.Put(a.bucket, metadb.KV{Key: a.key}) // the next start then expires the record again
+	}
+}
+
+// owed is what a node passes on to the node that an edge has returned to.
+type owed struct {
+	Missed  []owedTopic `json:"missed,omitempty"`
+	Cleared [][]byte    `json:"cleared,omitempty"`
+	Drops   []owedDrops `json:"drops,omitempty"`
+}
+
+type owedTopic struct {
+	Subject  []byte `json:"subject"` // not a string, because JSON would replace invalid UTF-8
+	Crossing []byte `json:"crossing"`
+}
+
+// owedDrops are an entry's drops that no connection has counted.
+type owedDrops struct {
+	Entry plan.Live `json:"entry"`
+	Count uint64    `json:"count"`
+	Last  int64     `json:"last"`
+}
+
+// takeOwed returns and forgets what this node owes an edge.
+func (h *Hub) takeOwed(d device) (o owed) {
+	h.mu.Lock()
+	a := h.absences[d]
+	h.mu.Unlock()
+	if a == nil {
+		return o
+	}
+	for subject, c := range a.missed.take(missedScope) {
+		o.Missed = append(o.Missed, owedTopic{[]byte(subject), c.encode()})
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.collect()
+	o.Drops, a.unseen = a.unseen, nil
+	if edge := a.peer.Edge; edge != nil {
+		for _, subject := range h.cleared.list(a.peer.Account, edge.Up) {
+			o.Cleared = append(o.Cleared, []byte(subject))
+		}
+	}
+	return o
+}
+
+// fetchOwed asks the other nodes what they owe the edge of l. A node that does not answer counts it as lost.
+func (h *Hub) fetchOwed(l *Link) {
+	if h.o.Nodes == nil || !l.await(0) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), relayTimeout) // an answer must not be lost with the link
+	defer cancel()
+	d := deviceOf(l.id)
+	request, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Owed: true}) // cannot fail: only strings
+	var calls sync.WaitGroup
+	for _, node := range h.o.Nodes.PeerNames() {
+		calls.Go(func() {
+			var o owed
+			if data, err := h.o.Nodes.Call(ctx, node, RelayService, request); err == nil && json.Unmarshal(data, &o) == nil {
+				l.adoptOwed(&o)
+			}
+		})
+	}
+	calls.Wait()
+}
+
+func (l *Link) adoptOwed(o *owed) {
+	a := l.mqtt.absence
+	for _, t := range o.Missed {
+		if !a.missed.miss(string(t.Subject), decodeCrossing(t.Crossing)) {
+			l.hub.total.loseMissed()
+		}
+	}
+	for _, subject := range o.Cleared {
+		l.hub.cleared.add(l.account.Name(), string(subject))
+	}
+	if len(o.Drops) == 0 {
+		return
+	}
+	l.work.Lock()
+	defer l.work.Unlock()
+	a.mu.Lock()
+	a.unseen = append(a.unseen, o.Drops...)
+	a.mu.Unlock()
+	a.update(l)
+}
