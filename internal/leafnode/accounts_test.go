@@ -134,31 +134,23 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 	})
 }
 
-// TestAcksNameTheirServer acknowledges one server's delivery at that server after its restart, and at
-// another that has a consumer of the same name.
-func TestAcksNameTheirServer(t *testing.T) {
+// TestAcksAfterARestart acknowledges a delivery at a server that has started since.
+func TestAcksAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const ack = "$JS.ACK.S.C.1.20.3.4.0"
-		start := func(identity string) (*node, *peer) {
-			n := newNode(t, broker.Options{}, Options{
-				Listener: &Listener{}, Identity: identity,
-				Unacknowledged: func(context.Context, string) []string { return []string{"S.C"} },
-			})
-			return n, n.join("site", "")
+		const marked = "$JS.ACK.S.C.01.20.3.4.0"
+		mute := &broker.Permissions{Subscribe: broker.SubjectPermission{Allow: []string{"out"}}}
+		n := newNode(t, broker.Options{Users: []broker.User{{Name: "u", Password: "p", Permissions: mute}}}, Options{
+			Listener:       &Listener{},
+			Unacknowledged: func(context.Context, string) []string { return []string{"S.C"} },
+		})
+		p := n.join("site", `,"user":"u","pass":"p"`)
+		if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.S.C.*.*.*.*.*") {
+			t.Errorf("the server asks for %q", lines)
 		}
-		first, p := start("one")
-		p.say("LS+ out")
-		first.acc.NewPublisher().Deliver("out", "out", []byte(ack), nil, nil)
-		marked := strings.Fields(p.messages()[0])[2]
-		for identity, want := range map[string]string{"one": "[" + ack + "]", "two": "[]"} {
-			n, p := start(identity)
-			if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.S.C.*.*.*.*.*") {
-				t.Errorf("%s asks for %q", identity, lines)
-			}
-			got := n.listen("$JS.ACK.>", "")
-			p.say("LMSG "+marked+" 0", "")
-			same(t, got(), want)
-		}
+		got := n.listen("$JS.ACK.>", "")
+		// This peer may not tell of its consumers, so an unmarked acknowledgement may be for one of them.
+		p.say("LMSG "+marked+" 0", "", "LMSG $JS.ACK.S.C.1.21.3.4.0 0", "")
+		same(t, got(), []string{marked})
 	})
 }
 

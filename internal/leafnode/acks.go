@@ -3,6 +3,7 @@ package leafnode
 import (
 	"bytes"
 	"cmp"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -23,8 +24,11 @@ import (
 // the same names, and a wrong acknowledgement loses a message. So:
 //
 //   - The peer's short subjects appear here in the long form, with a HASH that names the peer.
-//   - Ours go out in the short form, which all versions understand, but with this server's [ackMark]. An
-//     acknowledgement without it is for a consumer of the peer, or of another server beyond it.
+//   - Ours go out in the short form, which all versions understand, but with a leading zero in
+//     DELIVERIES. Their acknowledgements keep that zero. It makes the consumer compare TIME with its
+//     message's, because another server beyond the peer may have made the delivery.
+//   - An acknowledgement without the zero is for the peer's own consumer, if it has one of those names.
+//     Otherwise it gets the zero: the nats-server whose store was imported here may have delivered.
 //   - If the peer has a consumer of the same names, ours go out in the long form. That form is the
 //     exception because permissions and old mirrors expect the short one.
 //   - The peer learns of our interest in a consumer's acknowledgements with its first delivery, or
@@ -37,7 +41,9 @@ const (
 	shortAckTokens = 9
 	longAckTokens  = 11
 
-	// markRelayed precedes DELIVERIES for the consumer of a third server whose subject was shortened.
+	// The marks that precede DELIVERIES: for this server's consumers, and for those of a third
+	// server whose subject was shortened. Add no more digits: older versions read 20 in a number.
+	markOwn     = "0"
 	markRelayed = "00"
 
 	// maxExpected bounds the consumers whose acknowledgements the peer is asked for.
@@ -53,16 +59,20 @@ type acks struct {
 	prefix    string // "$JS.ACK.DOMAIN.HASH.", which begins the peer's subjects here
 	own       string // the same for this server's subjects at the peer
 	ownDomain string // as a token
-	mark      ackMark
-	shortOnly bool // the peer's mirrors and sources do not understand the long form
+	shortOnly bool   // the peer's mirrors and sources do not understand the long form
 
 	// expected holds the subjects that the peer is asked for, without their wildcards. The
 	// connection's mu guards it.
 	expected map[string]*expectation
-	// twins holds "$JS.ACK.STREAM.CONSUMER." for each consumer of the peer. Only the read loop changes
-	// it, under the connection's mu.
-	twins map[string]bool
+	// twins holds the twinKey of each consumer of the peer. Only the read loop changes it, under the
+	// connection's mu.
+	twins map[uint64]bool
 }
+
+var twinSeed = maphash.MakeSeed()
+
+// twinKey stands for "$JS.ACK.STREAM.CONSUMER.", so that a peer's long names cost no memory.
+func twinKey(consumer []byte) uint64 { return maphash.Bytes(twinSeed, consumer) }
 
 // expectation is the interest in one consumer's acknowledgements or flow control.
 type expectation struct {
@@ -74,9 +84,8 @@ type expectation struct {
 // newAcks returns the state for a peer. ownName names this server's cluster, or the server, and
 // stays the same over restarts.
 func newAcks(peer *Info, ownDomain, ownName string) acks {
-	a := acks{ownDomain: cmp.Or(ownDomain, "_"), expected: map[string]*expectation{}, twins: map[string]bool{}}
-	own := ownName + "\n" + ownDomain + "\n" + peer.Account
-	a.own, a.mark = ackPrefix+a.ownDomain+"."+hash(own, 12)+".", newAckMark(own)
+	a := acks{ownDomain: cmp.Or(ownDomain, "_"), expected: map[string]*expectation{}, twins: map[uint64]bool{}}
+	a.own = ackPrefix + a.ownDomain + "." + hash(ownName+"\n"+ownDomain+"\n"+peer.Account, 12) + "."
 	domain := peer.Domain
 	if !subject.ValidLiteral(domain) || strings.ContainsAny(domain, ". \t\r\n@") || len(domain) > 64 {
 		domain = "leaf"
@@ -145,19 +154,19 @@ func (c *conn) appendAck(dst, ack []byte) []byte {
 	a, n := &c.replies.acks, subject.NumTokens(ack)
 	if n == shortAckTokens {
 		consumer, numbers := cutTokens(ack, 4)
-		if a.twins[string(consumer)] {
+		if a.twins[twinKey(consumer)] {
 			long := append(append(dst, a.own...), consumer[len(ackPrefix):]...)
 			c.expect(long[len(dst):], "*.*.*.*.*")
 			return append(long, numbers...)
 		}
 		c.expect(consumer, "*.*.*.*.*")
-		return a.mark.apply(append(dst, consumer...), numbers)
+		return append(append(append(dst, consumer...), markOwn...), numbers...)
 	}
 	if n == longAckTokens && a.shortOnly {
 		origin, rest := cutTokens(ack[len(ackPrefix):], 2)
 		names, numbers := cutTokens(rest, 2)
 		short := append(append(dst, ackPrefix...), names...)
-		if a.twins[string(short[len(dst):])] {
+		if a.twins[twinKey(short[len(dst):])] {
 			return append(dst, ack...)
 		}
 		e := c.expect(short[len(dst):], "*.*.*.*.*")
@@ -175,7 +184,7 @@ func (c *conn) appendAck(dst, ack []byte) []byte {
 // for the peer's own consumer.
 func (c *conn) ackHere(subj []byte) []byte {
 	r := &c.replies
-	if hasPrefix(subj, r.acks.own) {
+	if hasPrefix(subj, r.acks.own) && subject.NumTokens(subj) == longAckTokens {
 		r.target = append(append(r.target[:0], ackPrefix...), subj[len(r.acks.own):]...)
 		return r.target
 	}
@@ -186,16 +195,29 @@ func (c *conn) ackHere(subj []byte) []byte {
 		return subj
 	}
 	consumer, numbers := cutTokens(subj, 4)
-	var ours bool
-	if r.target, ours = r.acks.mark.remove(append(r.target[:0], consumer...), numbers); ours {
-		return r.target
-	}
-	if !hasPrefix(numbers, markRelayed) || hasPrefix(numbers, markRelayed+"0") {
+	switch {
+	case hasPrefix(numbers, markRelayed):
+		return c.relayedAck(consumer, numbers)
+	case hasPrefix(numbers, markOwn):
+		return subj
+	case c.mayHaveTwin(consumer):
 		return nil
 	}
+	r.target = append(append(append(r.target[:0], consumer...), markOwn...), numbers...)
+	return r.target
+}
+
+// mayHaveTwin reports whether the peer has a consumer of these names, or could not tell us of one.
+func (c *conn) mayHaveTwin(consumer []byte) bool {
+	twins := c.replies.acks.twins
+	return twins[twinKey(consumer)] || len(twins) >= maxTwins || !c.rights.send.PermitsSome(string(consumer)+"*.*.*.*.*", "")
+}
+
+// relayedAck returns the long form of a third server's subject that appendAck has shortened, or nil.
+func (c *conn) relayedAck(consumer, numbers []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := r.acks.expected[string(consumer)]
+	e := c.replies.acks.expected[string(consumer)]
 	if e == nil || e.relayed == "" {
 		return nil
 	}
@@ -209,9 +231,9 @@ func (c *conn) setTwin(filter []byte, present bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if twins := c.replies.acks.twins; !present {
-		delete(twins, string(consumer))
-	} else if len(twins) < maxTwins && len(consumer) <= 2*maxName {
-		twins[string(consumer)] = true
+		delete(twins, twinKey(consumer))
+	} else if len(twins) < maxTwins {
+		twins[twinKey(consumer)] = true
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"math/big"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -287,16 +286,15 @@ func TestAcknowledgements(t *testing.T) {
 		pub.Deliver("out", "orders.new", []byte(ack), nil, nil)
 		hub.publish(ack, "", "")
 		acks()
-		marked := string(hub.list(true)[0].replies.acks.mark.apply([]byte("$JS.ACK.S.C."), []byte("1.2.3.4.5")))
+		const marked = "$JS.ACK.S.C.01.2.3.4.5"
 		same(t, p.lines(), "[LS+ $JS.ACK.S.C.*.*.*.*.* LMSG out "+marked+"@orders.new 0]")
-		same(t, regexp.MustCompile(`\.0+`).ReplaceAllString(marked, "."), ack)
 
 		p = hub.join("a", `,"domain":"d"`)
 		if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.S.C.*.*.*.*.*") {
 			t.Errorf("a new connection does not ask for acknowledgements: %q", lines)
 		}
-		p.say("LMSG "+ack+" 5", "their", "LMSG "+marked+" 3", "our")
-		same(t, acks(), []string{ack + " our"})
+		p.say("LMSG "+ack+" 8", "imported", "LMSG "+marked+" 3", "our")
+		same(t, acks(), []string{marked + " imported", marked + " our"})
 
 		for _, theirs := range []string{ack, "$JS.ACK._.H.S.C.1.2.3.4.5"} {
 			p.say("LMSG in "+theirs+"@orders.a@b 0", "")
@@ -310,6 +308,7 @@ func TestAcknowledgements(t *testing.T) {
 
 		acks()
 		p.say("LS+ out", "LS+ $JS.ACK.S.C.*.*.*.*.*") // the peer has a consumer of the same name
+		p.say("LMSG "+ack+" 5", "their")
 		pub.Deliver("out", "a", []byte(ack), nil, nil)
 		long, _, _ := strings.Cut(strings.Fields(p.messages()[0])[2], "@")
 		p.say("LMSG "+long+" 0", "")

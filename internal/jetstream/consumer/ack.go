@@ -177,6 +177,7 @@ func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 		return "", "", AckRef{}, false
 	}
 	ref.Deliveries, _ = parseUint(t[2])
+	ref.ViaLeaf = len(t[2]) > 1 && t[2][0] == '0'
 	ref.Seq, ok = parseUint(t[3])
 	if !ok {
 		return "", "", AckRef{}, false

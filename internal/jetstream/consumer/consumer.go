@@ -134,4 +134,7 @@ type AckRef struct {
 	ConsumerSeq uint64
 	Time        int64 // when the message was stored, Unix ns
 	Pending     uint64
+	// ViaLeaf is set if the delivery count has a leading zero, which a leaf-node connection adds.
+	// Another server's consumer of the same name may then have made the delivery.
+	ViaLeaf bool
 }

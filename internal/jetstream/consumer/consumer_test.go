@@ -891,9 +891,10 @@ func TestPinned(t *testing.T) {
 
 func TestParseAck(t *testing.T) {
 	for in, want := range map[string]AckRef{
-		"$JS.ACK.S.C.1.2.3.4.5":               {1, 2, 3, 4, 5},
-		"$JS.ACK._.hash.S.C.1.2.3.4.5":        {1, 2, 3, 4, 5},
-		"$JS.ACK._.hash.S.C.1.2.3.4.5.random": {1, 2, 3, 4, 5},
+		"$JS.ACK.S.C.1.2.3.4.5":               {1, 2, 3, 4, 5, false},
+		"$JS.ACK.S.C.01.2.3.4.5":              {1, 2, 3, 4, 5, true},
+		"$JS.ACK._.hash.S.C.1.2.3.4.5":        {1, 2, 3, 4, 5, false},
+		"$JS.ACK._.hash.S.C.1.2.3.4.5.random": {1, 2, 3, 4, 5, false},
 	} {
 		s, c, ref, ok := ParseAck(in)
 		if !ok || s != "S" || c != "C" || ref != want {

@@ -95,7 +95,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	d.r.Lock()
 	defer d.r.Unlock()
 	c = d.served(name)
-	if c == nil || c.m.Config().AckPolicy == api.AckNone || d.ambiguous(m) && !d.matches(c, ref) {
+	if c == nil || c.m.Config().AckPolicy == api.AckNone || (ref.ViaLeaf || d.ambiguous(m)) && !d.matches(c, ref) {
 		return nil, nil
 	}
 	if c.backlogged() {
