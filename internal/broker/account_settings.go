@@ -106,14 +106,25 @@ func (cs changes) at(a *Account) *change {
 func (s *Server) setImports(a *Account, imports []accounts.Import, cs changes) {
 	old := a.imports
 	a.imports = nil
+	var specs []importRouteSpec
 	for _, im := range imports {
 		spec := importRouteSpec{importer: a.name, Import: im}
 		if e := s.account(im.Account).set.Load().offer.Grants(&im, a.name); e != nil {
 			spec.answers, spec.threshold, spec.latency = e.Answers, e.Threshold, e.Latency
 			spec.traces = im.AllowTrace || e.AllowTrace
 		}
+		specs = append(specs, spec)
+		if long, ok := longAckImport(im, imports); ok {
+			spec.Import = long
+			specs = append(specs, spec)
+		}
+	}
+	for _, spec := range specs {
 		if a.imports == nil {
-			a.imports = make(map[importRouteSpec]*importRoute, len(imports))
+			a.imports = make(map[importRouteSpec]*importRoute, len(specs))
+		}
+		if a.imports[spec] != nil { // two imports can have the same long form
+			continue
 		}
 		x := old[spec]
 		if x == nil {
@@ -127,7 +138,7 @@ func (s *Server) setImports(a *Account, imports []accounts.Import, cs changes) {
 	for _, x := range old {
 		// Close the route only if its import is gone. If the import merely changed, publishers that
 		// have already looked up the old route can still use it, so no message is lost.
-		x.closed.Store(!slices.ContainsFunc(imports, x.Same))
+		x.closed.Store(!slices.ContainsFunc(specs, func(spec importRouteSpec) bool { return x.Same(spec.Import) }))
 		c := cs.at(x.acc)
 		c.out = append(c.out, x)
 	}

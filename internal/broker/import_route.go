@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"petiole/internal/accounts"
+	"petiole/internal/guard"
 	"petiole/internal/mutant"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
@@ -39,6 +40,21 @@ type importRouteSpec struct {
 	traces    bool
 }
 
+// longAckImport returns the import for the long form of the acknowledgements that im imports in the short
+// form. The consumers beyond the exporting account's leaf nodes deliver with that form. It reports false
+// if im is no such import, or if one of all the account's imports names the long form already.
+func longAckImport(im accounts.Import, all []accounts.Import) (_ accounts.Import, ok bool) {
+	long, ok := guard.LongAcks(im.Subject)
+	if !ok || !im.Service || im.To != "" && im.To != im.Subject {
+		return im, false
+	}
+	im.Subject, im.To = long, ""
+	return im, !slices.ContainsFunc(all, func(other accounts.Import) bool {
+		namesStream := subject.NumTokens(other.Subject) > 5 // $JS.ACK.DOMAIN.HASH.STREAM.…
+		return other.Service && other.Account == im.Account && (subject.Subset(long, other.Subject) || namesStream && subject.Overlaps(long, other.Subject))
+	})
+}
+
 func (s *Server) newImportRoute(spec importRouteSpec) *importRoute {
 	r, _ := spec.Route(spec.importer) // cannot fail: the import was validated with the settings
 	return &importRoute{
@@ -61,13 +77,18 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	q := p.borrow(x.into)
 	defer q.release()
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
-	if len(p.hdr) > 0 && x.widensRollup(p, q.mapped) {
-		return false
-	}
+	widens := len(p.hdr) > 0 && x.widensRollup(p, q.mapped)
 	dryRun := p.src.trace != nil && p.src.trace.dryRun != nil
 	if !x.Service {
 		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, receipt: p.src.receipt, hideInTrace: !x.traces && !dryRun}
-		return q.routeImported(src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
+		hdr := p.hdr
+		if widens {
+			hdr = withLiteralRollup(hdr)
+		}
+		return q.routeImported(src, q.mapped, p.shown(), p.reply, hdr, p.data)
+	}
+	if widens {
+		return false // the requester gets "no responders"
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {

@@ -100,7 +100,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 	perms := l.perms.Load()
 	switch {
-	case len(msg.hdr) > 0 && RollsUpPattern(msg.to, msg.hdr) && (m.Answer || !perms.mayPublishAll(msg.to)):
+	case len(msg.hdr) > 0 && RollsUpPattern(msg.to, msg.hdr) && (m.Answer || !l.mayPublishAll(perms, msg.to)):
 		return DeniedSubject
 	case m.Answer: // no permission check: the requester chose this subject, not the leaf
 		msg.src.request = m.Request && srv.serverReply(msg.to)

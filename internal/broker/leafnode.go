@@ -26,6 +26,9 @@ type LeafNode struct {
 	Spoke bool
 	// Isolated keeps the interest of all other leaves from this one.
 	Isolated bool
+	// Rights are what the other end may publish. The caller matches them with the subject on the wire.
+	// The broker asks them if a message affects more than its own subject.
+	Rights Permissions
 	// Crowded is like [LeafOptions.Congested], for a queue that is so long that publishers should
 	// pause too. The field may be nil.
 	Crowded func() <-chan struct{}
@@ -107,6 +110,14 @@ func (p *Publisher) noteRefusal(l *Leaf, why string) {
 		r.refusers = append(r.refusers, l)
 		l.o.Node.Refused(p.to, why)
 	}
+}
+
+// mayPublishAll reports whether the leaf, whose permissions are p, may publish to every subject of pattern.
+func (l *Leaf) mayPublishAll(p *perms, pattern []byte) bool {
+	if n := l.o.Node; n != nil {
+		p = newPerms(&n.Rights)
+	}
+	return p.mayPublishAll(pattern)
 }
 
 // mayUseReply reports whether the leaf's message may have this reply subject.

@@ -43,7 +43,8 @@ func (p *perms) mayPublish(subj []byte) bool {
 		return true
 	}
 	// With a response permission and an empty allow list, only responses are permitted.
-	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "") && (p.topics == nil || p.topics.MayPublish(subj))
+	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "") && p.pub.PermitsOriginal(subj, "") &&
+		(p.topics == nil || p.topics.MayPublish(subj))
 }
 
 // maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
@@ -66,7 +67,7 @@ func (p *perms) denied(subj []byte, queue string) bool {
 	if p == nil {
 		return false
 	}
-	if guard.Matches(p.sub.Deny, subj, queue) {
+	if guard.Matches(p.sub.Deny, subj, queue) || !p.sub.PermitsOriginal(subj, queue) {
 		return true
 	}
 	if guard.MadeByLink(subj) {

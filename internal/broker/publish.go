@@ -76,7 +76,7 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 		v.outcome = deniedSubject
 	case m.HasHdr && v.entry.Note&noteLiteral == 0 && RollsUpPattern(m.Subject, m.Header) && !c.perms.Load().mayPublishAll(m.Subject):
 		v.outcome = deniedSubject
-	case len(m.Reply) > 0 && !c.perms.Load().mayUseReply(m.Reply):
+	case len(m.Reply) > 0 && (!c.perms.Load().mayUseReply(m.Reply) || !c.mayAnswerInto(m.Reply)):
 		v.outcome = deniedReply
 	default:
 		v.outcome, v.request = accepted, permitted || c.srv.serverReply(m.Subject)

@@ -3,7 +3,6 @@ package broker
 import (
 	"bytes"
 
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -18,21 +17,21 @@ func RollsUpPattern(subj, hdr []byte) bool {
 
 // mayPublishAll reports whether every subject of pattern is permitted.
 func (p *perms) mayPublishAll(pattern []byte) bool {
-	if p == nil {
-		return true
-	}
-	allowed := len(p.pub.Allow) == 0 && p.responses == nil || guard.Covers(p.pub.Allow, string(pattern), "")
-	inner := guard.Inner(pattern) // a message to a gateway's or a link's reply subject ends there
-	return allowed && !guard.Overlaps(p.pub.Deny, string(pattern), "") && !guard.Overlaps(p.pub.Deny, string(inner), "")
+	return p == nil || (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.PermitsAll(string(pattern))
 }
 
 // headerForStream returns the current message's header block as a stream gets it. Nobody has checked
 // the right to the subject of a consumer's delivery, so its rollup must stay literal.
 func (p *Publisher) headerForStream() []byte {
 	if RollsUpPattern(p.subj, p.hdr) && !p.isPublication() {
-		return wire.WithHeader(nil, p.hdr, wire.HeaderRolledUp, wire.RolledUpLiteral)
+		return withLiteralRollup(p.hdr)
 	}
 	return p.hdr
+}
+
+// withLiteralRollup returns a copy of hdr by which a rollup replaces only its literal subject.
+func withLiteralRollup(hdr []byte) []byte {
+	return wire.WithHeader(nil, hdr, wire.HeaderRolledUp, wire.RolledUpLiteral)
 }
 
 // widensRollup reports whether the current message would roll up more, as subj in the other account,

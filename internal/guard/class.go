@@ -150,6 +150,9 @@ func (c Class) Answerable() bool {
 	}
 }
 
+// HoldsData reports whether streams store any message of the class, also one that is no request.
+func (c Class) HoldsData() bool { return c == Bucket || c == MQTTStore }
+
 // Controls reports whether the class controls a server or holds its data. MQTT clients do not reach
 // such subjects.
 func (c Class) Controls() bool {

@@ -52,6 +52,8 @@ type Permission struct {
 	Deny  []string `json:"deny,omitempty"`
 }
 
+var mqttCopies = []string{MQTTQueuePrefix + ">", MQTTRetainedPrefix + ">"}
+
 // IsZero reports whether p has no entries.
 func (p Permission) IsZero() bool { return len(p.Allow)+len(p.Deny) == 0 }
 
@@ -72,7 +74,8 @@ func (p Permission) PermitsSome(filter, queue string) bool {
 }
 
 // PermitsSubscription reports in ok whether a client may subscribe to filter. partly is true if some
-// of its subjects are denied, so that each delivery must be checked against Deny.
+// of its subjects are denied, so that each delivery must be checked against Deny and
+// [Permission.PermitsOriginal].
 //
 // If allow entries that name queue groups cover filter, the queue group must match one of them. An
 // allow entry without a queue group then does not permit other groups.
@@ -91,16 +94,31 @@ func (p Permission) PermitsSubscription(filter, queue string) (ok, partly bool) 
 	if !ok || Covers(p.Deny, filter, queue) {
 		return false, false
 	}
-	return true, Overlaps(p.Deny, filter, queue)
+	return true, Overlaps(p.Deny, filter, queue) || !p.IsZero() && Overlaps(mqttCopies, filter, "")
 }
 
-// PermitsCopy reports false if subj is that of an MQTT message's copy, and the message's own subject is
-// not permitted.
-func (p Permission) PermitsCopy(subj []byte) bool {
+// PermitsAll reports whether a message on every subject of pattern is permitted.
+func (p Permission) PermitsAll(pattern string) bool {
+	// A message to a gateway's or a link's reply subject ends at the inner one.
+	return (len(p.Allow) == 0 || Covers(p.Allow, pattern, "")) && !Overlaps(p.Deny, pattern, "") && !Overlaps(p.Deny, Inner(pattern), "")
+}
+
+// PermitsOriginal reports false if subj stands for another subject that p forbids. The copy of an MQTT
+// message needs the permission for the message's own subject. A denial of an acknowledgement's short
+// form holds for its long form too.
+func (p Permission) PermitsOriginal(subj []byte, queue string) bool {
+	if !Internal(subj) {
+		return true
+	}
 	for _, prefix := range [...]string{MQTTQueuePrefix, MQTTRetainedPrefix} {
 		if HasPrefix(subj, prefix) {
-			return p.Permits(subj[len(prefix):], "")
+			return p.Permits(subj[len(prefix):], queue)
 		}
 	}
-	return true
+	if len(p.Deny) == 0 {
+		return true
+	}
+	var room [256]byte
+	short, isLong := appendShortAck(room[:0], subj)
+	return !isLong || !Matches(p.Deny, short, queue)
 }

@@ -126,16 +126,24 @@ func cutDelivery(reply []byte) (ack, shown []byte) {
 }
 
 // wrap appends the subject that subscribers here get for the peer's acknowledgement subject. A long
-// one that names our own domain keeps its DOMAIN and HASH in a last token.
-func (a *acks) wrap(dst, ack []byte) []byte {
-	switch n := subject.NumTokens(ack); {
-	case n == shortAckTokens:
+// one stays as it is if the peer may publish to it, unless it names our own domain. Any other leads
+// only back to the peer, so that an answer cannot acknowledge what the peer must not. It keeps its
+// HASH, or "DOMAIN~HASH", in a last token.
+func (a *acks) wrap(dst, ack []byte, permitted bool) []byte {
+	n := subject.NumTokens(ack)
+	if n == shortAckTokens {
 		return append(append(dst, a.prefix...), ack[len(ackPrefix):]...)
-	case n >= longAckTokens && string(subject.Token(ack, 2)) == a.ownDomain:
-		_, rest := cutTokens(ack, 4)
-		return append(append(append(append(dst, a.prefix...), rest...), '.'), subject.Token(ack, 3)...)
 	}
-	return append(dst, ack...)
+	domain := subject.Token(ack, 2)
+	if n < longAckTokens || permitted && string(domain) != a.ownDomain {
+		return append(dst, ack...)
+	}
+	_, rest := cutTokens(ack, 4)
+	dst = append(append(append(dst, a.prefix...), rest...), '.')
+	if string(domain) != a.ownDomain {
+		dst = append(append(dst, domain...), '~')
+	}
+	return append(dst, subject.Token(ack, 3)...)
 }
 
 // unwrap undoes wrap for a subject that begins with a.prefix.
@@ -145,7 +153,17 @@ func (a *acks) unwrap(subj []byte) []byte {
 		return slices.Concat([]byte(ackPrefix), rest)
 	}
 	dot := bytes.LastIndexByte(rest, '.')
-	return slices.Concat([]byte(ackPrefix+a.ownDomain), rest[dot:], []byte("."), rest[:dot])
+	domain, hash := []byte(a.ownDomain), rest[dot+1:]
+	if i := bytes.LastIndexByte(hash, '~'); i > 0 && i < len(hash)-1 {
+		domain, hash = hash[:i], hash[i+1:]
+	}
+	return bytes.Join([][]byte{slices.Concat([]byte(ackPrefix), domain), hash, rest[:dot]}, []byte("."))
+}
+
+// mayAcknowledge reports whether the peer's user may publish to an acknowledgement subject.
+func (c *conn) mayAcknowledge(ack []byte) bool {
+	p := c.rights.user
+	return p == nil || (len(p.Publish.Allow) > 0 || p.Responses == nil) && p.Publish.Permits(ack, "") && p.Publish.PermitsOriginal(ack, "")
 }
 
 // appendAck appends the subject that the peer gets for an acknowledgement subject. The caller holds

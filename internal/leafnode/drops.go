@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 )
 
 // warnEvery limits the warnings about one connection's dropped messages of one cause.
@@ -74,7 +75,13 @@ func (c *conn) dropOutbound(why cause, subj []byte, reason string) {
 // onVerdict counts a message of the peer if the broker has refused it.
 func (c *conn) onVerdict(v broker.Verdict, subj []byte) {
 	switch v {
-	case broker.DeniedSubject, broker.DeniedReply: // the broker has no permissions for a leaf node
+	case broker.DeniedSubject: // admits has checked the subject itself
+		if guard.Classify(subj).ServersOnly() {
+			c.dropInbound(causeReserved, subj, v.String())
+		} else {
+			c.dropInbound(causeDenied, subj, v.String())
+		}
+	case broker.DeniedReply:
 		c.dropInbound(causeReserved, subj, v.String())
 	case broker.Malformed:
 		c.dropInbound(causeMalformed, subj, v.String())
@@ -90,6 +97,8 @@ func (c *conn) onRefused(subj []byte, reason string) {
 	switch reason {
 	case refusedReply, refusedNoClient:
 		c.dropOutbound(causeReserved, subj, reason)
+	case refusedRollup:
+		c.dropOutbound(causeDenied, subj, reason)
 	case refusedTooLong:
 		c.dropOutbound(causeMalformed, subj, reason)
 	}

@@ -223,13 +223,10 @@ func (c *conn) admits(subj []byte) (bool, error) {
 	if hasPrefix(subj, responsePrefix) {
 		return true, nil
 	}
-	if !r.PermitsCopy(subj) {
-		return false, nil
-	}
-	permitted := r.Permits(subj, "")
+	permitted := r.Permits(subj, "") && r.PermitsOriginal(subj, "")
 	if guard.MadeByLink(subj) { // as for a client, the original reply subject can permit and deny the message
 		inner := guard.Inner(subj)
-		permitted = r.Permits(inner, "") || permitted && !guard.Matches(r.Deny, inner, "")
+		permitted = (r.Permits(inner, "") || permitted && !guard.Matches(r.Deny, inner, "")) && r.PermitsOriginal(inner, "")
 	}
 	if permitted && (!responds || len(r.Allow) > 0) {
 		return true, nil

@@ -84,6 +84,7 @@ func (c *conn) announce(in broker.Interest, delta int) {
 const (
 	refusedClosed   = "the leaf-node connection has ended"
 	refusedDenied   = "the leaf-node connection denies the subject"
+	refusedRollup   = "the leaf-node connection denies some subjects of the rollup's pattern"
 	refusedOwnAck   = "the acknowledgement is for a consumer of this server"
 	refusedNoClient = "only the requests of clients reach the APIs of a leaf node"
 	refusedReply    = "the reply subject leads to a bucket or an API, so the request does not cross a leaf-node connection"
@@ -107,10 +108,12 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedDomain
 	case isShortAck(m.Target()):
 		return refusedOwnAck
-	case len(subj) == 0, !c.rights.send.Permits(plain, queue), !c.rights.send.PermitsCopy(plain):
+	case len(subj) == 0, !c.rights.send.Permits(plain, queue), !c.rights.send.PermitsOriginal(plain, queue):
 		return refusedDenied
 	case guard.MadeByLink(plain) && guard.Matches(c.rights.send.Deny, guard.Inner(plain), queue):
 		return refusedDenied
+	case len(m.To) == 0 && broker.RollsUpPattern(plain, m.Header) && !c.rights.send.PermitsAll(string(plain)):
+		return refusedRollup
 	case (!m.Request || len(m.To) > 0) && (guard.Classify(plain).IsRequest() || hasPrefix(plain, ackPrefix)):
 		return refusedNoClient
 	case len(m.Reply) > 0 && !c.account.Answerable(m.Reply):

@@ -134,7 +134,7 @@ func (c *conn) replyHere(reply []byte) (here, shown []byte) {
 	switch {
 	case hasPrefix(x, ackPrefix):
 		ack, shown := cutDelivery(x)
-		r.reply = r.acks.wrap(r.reply[:0], ack)
+		r.reply = r.acks.wrap(r.reply[:0], ack, c.mayAcknowledge(ack))
 		return r.reply, shown
 	case len(x) == len(reply), hasPrefix(x, flowPrefix):
 		return x, nil
