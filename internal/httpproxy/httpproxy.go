@@ -57,11 +57,15 @@ func Parse(text string) (*Proxy, error) {
 	return &Proxy{Addr: net.JoinHostPort(u.Hostname(), port), scheme: u.Scheme, login: u.User}, nil
 }
 
-// Choose returns the configured proxy, or else that of HTTPS_PROXY, or nil.
+// Choose returns the configured proxy, or else that of HTTPS_PROXY, or nil. The value "none" turns
+// the variable off.
 func Choose(configured string) (*Proxy, error) {
 	env := func(name string) string { return cmp.Or(os.Getenv(name), os.Getenv(strings.ToLower(name))) }
 	text := cmp.Or(configured, env("HTTPS_PROXY"))
-	if text == "" {
+	if text == "" && env("ALL_PROXY") != "" {
+		return nil, errors.New("ALL_PROXY does not apply to the link; set HTTPS_PROXY, or `proxy` in `link`")
+	}
+	if text == "" || configured == "none" {
 		return nil, nil
 	}
 	p, err := Parse(text)
@@ -73,6 +77,12 @@ func Choose(configured string) (*Proxy, error) {
 	p.except, p.ambient = env("NO_PROXY"), configured == ""
 	return p, nil
 }
+
+// Secure reports whether each request to the proxy takes a TLS handshake.
+func (p *Proxy) Secure() bool { return p.scheme == "https" }
+
+// HasLogin reports whether requests to the proxy carry a login.
+func (p *Proxy) HasLogin() bool { return p.login != nil }
 
 // Serves reports whether connections to host go through p, which may be nil. They do not if host is
 // loopback or NO_PROXY names it. A proxy from the environment also serves no address of this machine.

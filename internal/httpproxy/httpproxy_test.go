@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestParse(t *testing.T) {
@@ -92,6 +93,41 @@ func TestTunnel(t *testing.T) {
 	}
 }
 
+func TestRetryAfter(t *testing.T) {
+	p, _ := Parse("proxy")
+	for _, value := range []string{"300", "Sun, 06 Nov 1994 08:54:37 GMT"} {
+		a := answer{http.StatusTooManyRequests, http.Header{"Retry-After": {value}, "Date": {"Sun, 06 Nov 1994 08:49:37 GMT"}}}
+		if got := p.explain(a, "hub:7423").RetryAfter; got != 5*time.Minute {
+			t.Errorf("%s: %v", value, got)
+		}
+	}
+}
+
+func TestAllProxyIsNamed(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "")
+	t.Setenv("https_proxy", "")
+	t.Setenv("ALL_PROXY", "socks5://proxy")
+	if p, err := Choose(""); p != nil || err == nil || !strings.Contains(err.Error(), "ALL_PROXY") {
+		t.Errorf("%v, %v", p, err)
+	}
+}
+
+// A proxy that restarts is no foreign server, so the edge may ask it again at once.
+func TestHangUp(t *testing.T) {
+	for _, scheme := range []string{"http", "https", "socks5"} {
+		p, _ := Parse(scheme + "://proxy")
+		near, far := net.Pipe()
+		go func() {
+			far.Read(make([]byte, maxAnswer))
+			far.Close()
+		}()
+		_, err := p.Open(t.Context(), near, "hub:7423")
+		if e, ok := errors.AsType[*Error](err); !ok || e.Lasting || !strings.Contains(e.Error(), "closes the connection") {
+			t.Errorf("%s: %v", scheme, err)
+		}
+	}
+}
+
 func TestSOCKS(t *testing.T) {
 	const login, connect = "\x01\x01u\x01p", "\x05\x01\x00\x03\x03hub\x1c\xff"
 	reply := func(code string) string { return "\x05" + code + "\x00\x01\x00\x00\x00\x00\x00\x00" }
@@ -105,6 +141,7 @@ func TestSOCKS(t *testing.T) {
 		{"", "needs a login", true, true, []string{"\x05\x01\x00", "\x05\xff"}},
 		{"", "forbids connections to hub:7423", true, false, []string{"\x05\x01\x00", "\x05\x00", connect, reply("\x02")}},
 		{"", "cannot reach hub:7423 (connection refused)", false, false, []string{"\x05\x01\x00", "\x05\x00", connect, reply("\x05")}},
+		{"", "closes the connection", false, false, []string{"\x05\x01\x00", "\x05\x00", connect, ""}},
 		{"", "does not answer like a SOCKS5 proxy", true, false, []string{"\x05\x01\x00", "HT"}},
 	} {
 		p, _ := Parse("socks5://" + c.proxy + "proxy")

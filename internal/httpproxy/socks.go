@@ -39,6 +39,8 @@ func (p *Proxy) socks(ctx context.Context, sock net.Conn, addr string) error {
 	switch {
 	case strings.Contains(reply, "authentication"), strings.Contains(reply, "username/password"):
 		return p.refusesLogin(reply)
+	case isHangUp(op.Err):
+		return p.hangsUp(addr)
 	case !replied:
 		return p.foreign("a SOCKS5")
 	case strings.Contains(reply, "not allowed"), strings.Contains(reply, "not supported"):

@@ -53,6 +53,17 @@ func (p *Proxy) foreign(kind string) *Error {
 	return &Error{Lasting: true, text: fmt.Sprintf("%s does not answer like %s proxy; check the proxy's scheme, address and port", p.Addr, kind)}
 }
 
+// hangsUp is for a proxy that is restarting, or that does not say why it cannot connect.
+func (p *Proxy) hangsUp(addr string) *Error {
+	return p.passing("closes the connection to %s without an answer; check that the hub runs, and the proxy's scheme and log", addr)
+}
+
+// isHangUp reports whether err says that the socket has ended.
+func isHangUp(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && (op.Op == "read" || op.Op == "write")
+}
+
 func (p *Proxy) forbids(addr string, why any) *Error {
 	remedy := "give the hub `edges { tcp: 443 }`"
 	if p.remote {
@@ -87,6 +98,8 @@ func (p *Proxy) Open(ctx context.Context, sock net.Conn, addr string) (net.Conn,
 			return nil, p.general("has a certificate that this machine does not trust for that name; install its authority, or name that in SSL_CERT_FILE")
 		case ctx.Err() != nil:
 			return nil, p.passing("does not complete TLS; check its scheme and port")
+		case isHangUp(err):
+			return nil, p.hangsUp(addr)
 		case err != nil:
 			return nil, p.foreign("an https://")
 		}
@@ -109,12 +122,15 @@ func (p *Proxy) Tunnel(ctx context.Context, sock net.Conn, addr string) error {
 	stop := context.AfterFunc(ctx, func() { sock.SetDeadline(time.Now()) })
 	_, err := io.WriteString(sock, request+"\r\n")
 	var a answer
-	for r := bufio.NewReader(io.LimitReader(byteReader{sock}, maxAnswer)); err == nil && !a.final(); {
+	head := &io.LimitedReader{R: byteReader{sock}, N: maxAnswer}
+	for r := bufio.NewReader(head); err == nil && !a.final(); {
 		a, err = readAnswer(r)
 	}
 	switch {
 	case !stop():
 		return p.silent(addr)
+	case err != nil && head.N == maxAnswer:
+		return p.hangsUp(addr)
 	case err != nil:
 		return p.foreign("an HTTP")
 	case a.code/100 == 2:
@@ -174,8 +190,15 @@ func (p *Proxy) explain(a answer, addr string) *Error {
 		return p.forbids(addr, code)
 	case http.StatusTooManyRequests:
 		e := p.general("limits the number of requests (%d); the edge asks again later", code)
-		seconds, _ := strconv.ParseUint(a.header.Get("Retry-After"), 10, 16) // a date counts as no value
+		seconds, _ := strconv.ParseUint(a.header.Get("Retry-After"), 10, 16) // a date gives 0
 		e.RetryAfter = time.Duration(seconds) * time.Second
+		if at, err := http.ParseTime(a.header.Get("Retry-After")); err == nil {
+			now, err := http.ParseTime(a.header.Get("Date")) // this machine's clock may be wrong
+			if err != nil {
+				now = time.Now()
+			}
+			e.RetryAfter = max(at.Sub(now), 0)
+		}
 		return e
 	case http.StatusRequestTimeout:
 		return p.passing("did not get the request in time (%d); check the line to it", code)
