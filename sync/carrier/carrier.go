@@ -39,6 +39,10 @@ type Prober interface {
 	// Nudge asks the dialing end for a probe. Nudged receives a value there.
 	Nudge()
 	Nudged() <-chan struct{}
+	// AskLater asks the listening end for two packets: one at once, and one after d. Later reports which
+	// of the latest two have arrived.
+	AskLater(d time.Duration)
+	Later() (first, second bool)
 }
 
 // Names of the carriers.

@@ -17,7 +17,10 @@ import (
 	"petiole/internal/linktest"
 	"petiole/internal/testwait"
 	"petiole/internal/udprelay"
+	"petiole/sync/carrier"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/link"
+	"petiole/sync/session"
 )
 
 // arrived returns a function that reports whether every export is active and the hub has its
@@ -236,4 +239,46 @@ func TestListensAgain(t *testing.T) {
 		r.sink.WaitCount(t, "PLANT", 3)
 		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 3)
 	})
+}
+
+// oneSource is a socket behind a firewall that passes only packets from the address that was dialed.
+type oneSource struct {
+	net.PacketConn
+	probes *atomic.Int32 // counts those that have passed
+}
+
+func (s oneSource) ReadFrom(p []byte) (int, net.Addr, error) {
+	for {
+		n, from, err := s.PacketConn.ReadFrom(p)
+		if err != nil {
+			return n, from, err
+		}
+		if from.(*net.UDPAddr).IP.Equal(net.IPv4(127, 0, 0, 2)) {
+			if p[0]&0xc0 == 0 {
+				s.probes.Add(1)
+			}
+			return n, from, nil
+		}
+	}
+}
+
+// A hub that listens on all addresses sends its probes from the one that the edge has dialed.
+func TestProbesKeepTheAddress(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has several loopback addresses")
+	}
+	r := newRig(t)
+	r.startHub(t, "0.0.0.0:0", nil)
+	var probes atomic.Int32
+	var current atomic.Pointer[session.Session]
+	e := r.edge(t, fmt.Sprintf("quic://127.0.0.2:%d", r.hub.Addr().(*net.UDPAddr).Port), func(o *link.EdgeOptions) {
+		o.Services = append(o.Services, current.Store)
+		o.Carrier = &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+			sock, err := net.ListenUDP(network, addr)
+			return oneSource{sock, &probes}, err
+		}}
+	})
+	testwait.Until(t, "a link", func() bool { return e.Status().Connected })
+	current.Load().Window().Conn.(carrier.Prober).Probe(t.Context())
+	testwait.Until(t, "the hub's answer", func() bool { return probes.Load() > 0 })
 }

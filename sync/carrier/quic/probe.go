@@ -2,6 +2,8 @@ package quic
 
 import (
 	"context"
+	"encoding/binary"
+	"math"
 	"net"
 	"sync/atomic"
 	"time"
@@ -10,7 +12,7 @@ import (
 )
 
 // Probes share the connection's sockets, but are no QUIC packets: their first two bits are 0 (RFC 9443).
-// Older programs ignore them. The hub returns each probe unchanged, so it sends no more than it gets.
+// Older programs ignore them. The hub returns each probe unchanged, and at most one small one later.
 //
 //	probe = kind | token | padding
 //
@@ -22,6 +24,8 @@ const (
 	probeWide
 	probeNarrow
 	probeNudge // from the hub
+	probeAsk   // its padding is a delay: two bytes of milliseconds
+	probeLater // from the hub, after that delay
 )
 
 const (
@@ -37,10 +41,12 @@ type probes struct {
 	token  token
 	socket *quicgo.Transport
 	narrow atomic.Bool
+	later  *time.Timer // sends probeLater; only the listener's readProbes uses it
 
 	// Only the dialing end has these.
 	nudged, large chan struct{}
 	small         atomic.Int32 // small probes that have returned
+	first, second atomic.Bool  // see Later
 }
 
 func newConn(qc *quicgo.Conn, socket *quicgo.Transport) *conn {
@@ -71,6 +77,10 @@ func (c *conn) onProbe(p []byte, _ net.Addr, of token) {
 	case of != c.token:
 	case p[0] == probeNudge:
 		signal = c.nudged
+	case p[0] == probeAsk:
+		c.first.Store(true)
+	case p[0] == probeLater:
+		c.second.Store(true)
 	case len(p) == packetSize:
 		signal = c.large
 	default:
@@ -92,15 +102,35 @@ func (l *listener) onProbe(p []byte, from net.Addr, of token) {
 	if p[0] == probeWide || p[0] == probeNarrow {
 		c.narrow.Store(p[0] == probeNarrow)
 	}
-	_, _ = l.transport.WriteTo(p, from) // a failure counts as a lost packet
+	if p[0] == probeAsk && len(p) >= smallProbe+2 {
+		if c.later != nil {
+			c.later.Stop()
+		}
+		c.later = time.AfterFunc(time.Duration(binary.BigEndian.Uint16(p[smallProbe:]))*time.Millisecond, func() {
+			if c.Err() == nil {
+				c.sendProbe(probeLater, smallProbe)
+			}
+		})
+	}
+	c.send(p)
 }
 
-func (c *conn) sendProbe(kind byte, size int) {
+func (c *conn) newProbe(kind byte, size int) []byte {
 	p := make([]byte, size)
 	p[0] = kind
 	copy(p[1:], c.token[:])
-	_, _ = c.socket.WriteTo(p, c.RemoteAddr()) // a failure counts as a lost packet
+	return p
 }
+
+func (c *conn) sendProbe(kind byte, size int) { c.send(c.newProbe(kind, size)) }
+
+func (c *conn) AskLater(d time.Duration) {
+	c.first.Store(false)
+	c.second.Store(false)
+	c.send(binary.BigEndian.AppendUint16(c.newProbe(probeAsk, smallProbe), uint16(min(d.Milliseconds(), math.MaxUint16))))
+}
+
+func (c *conn) Later() (first, second bool) { return c.first.Load(), c.second.Load() }
 
 func (c *conn) sendVerdict() {
 	if c.Narrow() {

@@ -15,6 +15,13 @@ func limitUnsent(sock net.Conn) {
 	})
 }
 
+// limitSegments makes a new socket send and ask for segments of at most smallSegment bytes.
+var limitSegments = func(_, _ string, raw syscall.RawConn) error {
+	return raw.Control(func(fd uintptr) { // ignore the option's error: the packets then stay large
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, smallSegment)
+	})
+}
+
 // repeats returns the payload and the number of the packets that the system has sent again.
 func repeats(sock net.Conn) (bytes, packets uint64) {
 	withDescriptor(sock, func(fd int) {
@@ -26,6 +33,16 @@ func repeats(sock net.Conn) (bytes, packets uint64) {
 		}
 	})
 	return bytes, packets
+}
+
+// bareAcks returns the number of packets without data that the system has sent.
+func bareAcks(sock net.Conn) (packets uint64) {
+	withDescriptor(sock, func(fd int) {
+		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil && info.Data_segs_out > 0 { // Linux counts them since 4.6
+			packets = uint64(info.Segs_out - info.Data_segs_out)
+		}
+	})
+	return packets
 }
 
 // withDescriptor calls fn if sock is an open socket of the system.

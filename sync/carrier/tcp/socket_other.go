@@ -2,10 +2,19 @@
 
 package tcp
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
+
+// limitSegments is nil: only Linux is asked for small packets.
+var limitSegments func(_, _ string, raw syscall.RawConn) error
 
 // limitUnsent does nothing on this system.
 func limitUnsent(net.Conn) {}
+
+// bareAcks returns 0: only Linux is asked for packets without data.
+func bareAcks(net.Conn) uint64 { return 0 }
 
 // repeats returns nothing: only Linux is asked for repeated packets.
 func repeats(net.Conn) (bytes, packets uint64) { return 0, 0 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"petiole/sync/carrier"
@@ -23,6 +24,9 @@ type Carrier struct {
 	// Count is called with an estimate of the bytes that dialed connections take on the wire,
 	// including IP headers and failed attempts. It may be nil.
 	Count func(sent, received int)
+	// Small makes new connections use small packets in both directions, for a path that drops large
+	// ones and does not say so. It works only on Linux.
+	Small atomic.Bool
 }
 
 // Dial implements [carrier.Carrier].
@@ -37,11 +41,15 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 // Open makes a TCP connection to "host:port", for [Client]. In between, the caller may ask a proxy
 // for a tunnel, or wait for another carrier.
 func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err error) {
-	began := time.Now()
+	began, size := time.Now(), packet
+	dialer := net.Dialer{KeepAlive: -1} // the link has its own pings, and the system's would cost more than they do
+	if c.Small.Load() && limitSegments != nil {
+		dialer.Control, size = limitSegments, smallPacket
+	}
 	if c.Connect != nil {
 		sock, err = c.Connect(ctx, addr)
-	} else { // the link has its own pings, and the system's would cost more than they do
-		sock, err = (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", addr)
+	} else {
+		sock, err = dialer.DialContext(ctx, "tcp", addr)
 	}
 	if c.Count != nil {
 		c.Count(openingCost(time.Since(began), err))
@@ -51,7 +59,7 @@ func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err err
 	}
 	limitUnsent(sock)
 	if c.Count != nil {
-		sock = newMetered(sock, c.Count)
+		sock = newMetered(sock, c.Count, size)
 	}
 	return sock, nil
 }

@@ -291,3 +291,19 @@ func TestForeignServers(t *testing.T) {
 		}
 	})
 }
+
+// A proxy's answer is read a byte at a time, and still counts as one packet.
+func TestSmallReadsAreOnePacket(t *testing.T) {
+	near, far := net.Pipe()
+	go func() {
+		far.Write(make([]byte, 100))
+		far.Close()
+	}()
+	total := 0
+	m := newMetered(near, func(sent, received int) { total += sent + received }, packet)
+	for _, err := m.Read(make([]byte, 1)); err == nil; _, err = m.Read(make([]byte, 1)) {
+	}
+	if want := 100 + header4*3/2; total != want {
+		t.Errorf("%d bytes, want %d", total, want)
+	}
+}

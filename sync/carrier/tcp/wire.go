@@ -24,6 +24,10 @@ type wire struct {
 	partial bool   // bytes have arrived since the last whole segment
 	stalled func() // called before a read that waits for the rest of a segment; nil during the handshake
 
+	// Only overhead uses these.
+	acks      uint64 // packets without data that the system has sent
+	acksAsked time.Time
+
 	// Only the handshake uses these.
 	asked time.Time     // its first write
 	rtt   time.Duration // from then to the next arrival
@@ -52,17 +56,22 @@ func (w *wire) Write(p []byte) (int, error) {
 	}
 	n, err := w.Conn.Write(p)
 	w.sent.Add(uint64(n))
-	w.packets.Add(uint64((n + packet - 1) / packet))
+	size := packetSize(w.Conn)
+	w.packets.Add(uint64((n + size - 1) / size))
 	return n, err
 }
 
-// overhead estimates the bytes that TCP and IP have added to those sent.
+// overhead estimates the bytes that TCP and IP have added to those sent. The caller holds the
+// connection's lock.
 func (w *wire) overhead() uint64 {
-	n := w.packets.Load() * uint64(headerSize(w.Conn))
-	if m, ok := w.Conn.(*metered); ok {
-		n += m.repeated.Load()
+	sock, repeated := w.Conn, uint64(0)
+	if m, ok := sock.(*metered); ok {
+		sock, repeated = m.Conn, m.repeated.Load()
 	}
-	return n
+	if time.Since(w.acksAsked) >= 5*askEvery {
+		w.acks, w.acksAsked = max(bareAcks(sock), w.acks), time.Now()
+	}
+	return (w.packets.Load()+w.acks)*uint64(headerSize(sock)) + repeated
 }
 
 // silence returns the time since the latest arrival.
@@ -74,6 +83,9 @@ const (
 	header6 = 40 + 32
 	syn     = header4 + 8
 	packet  = 1400 // the payload of a full packet
+
+	smallSegment = 536               // the maximum segment size that every path carries (RFC 9293, section 3.7.1)
+	smallPacket  = smallSegment - 12 // its payload beside timestamps
 )
 
 // openingCost estimates the traffic of a connect call that ended with err after the time took.
@@ -94,17 +106,27 @@ func openingCost(took time.Duration, err error) (sent, received int) {
 // acknowledged by one without data. It adds the packets that the system has repeated, if that tells them.
 type metered struct {
 	net.Conn
-	count  func(sent, received int)
-	header int
-	closed sync.Once
+	count   func(sent, received int)
+	header  int
+	packet  int // the payload of a full packet
+	closed  sync.Once
+	partial int // bytes read of a packet whose rest may still wait; only Read uses it
 
 	mu       sync.Mutex
 	asked    time.Time     // when the system was last asked for repeated packets
 	repeated atomic.Uint64 // their bytes so far, with headers
 }
 
-func newMetered(sock net.Conn, count func(sent, received int)) *metered {
-	return &metered{Conn: sock, count: count, header: headerSize(sock)}
+func newMetered(sock net.Conn, count func(sent, received int), packet int) *metered {
+	return &metered{Conn: sock, count: count, header: headerSize(sock), packet: packet}
+}
+
+// packetSize returns the payload of a socket's full packets.
+func packetSize(sock net.Conn) int {
+	if m, ok := sock.(*metered); ok {
+		return m.packet
+	}
+	return packet
 }
 
 // headerSize returns the bytes of IP and TCP headers in each packet of a socket.
@@ -117,7 +139,7 @@ func headerSize(sock net.Conn) int {
 
 // cost returns the traffic of n bytes in their own direction, and in the other.
 func (m *metered) cost(n int) (along, back int) {
-	packets := (n + packet - 1) / packet
+	packets := (n + m.packet - 1) / m.packet
 	return n + packets*m.header, packets * m.header / 2
 }
 
@@ -140,8 +162,13 @@ func (m *metered) newRepeats(pause time.Duration) int {
 
 func (m *metered) Read(p []byte) (int, error) {
 	n, err := m.Conn.Read(p)
-	received, sent := m.cost(n)
-	m.count(sent+m.newRepeats(askEvery), received)
+	whole := m.partial + n
+	m.partial = 0
+	if n == len(p) { // a full buffer ends no packet
+		m.partial = whole % m.packet
+	}
+	received, sent := m.cost(whole - m.partial)
+	m.count(sent+m.newRepeats(askEvery), received-(whole-m.partial)+n)
 	return n, err
 }
 
