@@ -24,6 +24,11 @@ type nodeState struct {
 	Edges   int          `json:"edges"`             // the number of connected edges
 	URLs    []string     `json:"urls,omitempty"`    // the URLs at which edges reach the node; empty if other nodes must not move edges to it
 	Refused []fleet.Edge `json:"refused,omitempty"` // see [link.Hub.RefusedEdges]
+	Peers   []string     `json:"peers,omitempty"`   // the nodes that it reaches
+
+	// Only a node's own state has these: the nodes that others reach and it does not, in this survey
+	// and also in the one before.
+	missed, unreached []string
 }
 
 // survey holds each node's description of itself, by node name. Nodes of older versions and nodes
@@ -36,9 +41,12 @@ func (m *Member) SetDescribe(fn func() fleet.Node) { m.describe.Store(&fn) }
 func (m *Member) serveNodes() {
 	serve(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
 		s.Node = (*m.describe.Load())()
+		for _, p := range m.o.Mesh.Peers() {
+			s.Peers = append(s.Peers, p.Name)
+		}
 		if l := m.listener.Load(); l != nil {
 			s.Edges, s.Refused = l.Hub.Links(), l.Hub.RefusedEdges()
-			if l.Hub.Err() == nil && !(leaders{Options: m.o}).Isolated() {
+			if l.Hub.Err() == nil && !(leaders{Options: m.o}).Isolated() && len(m.unreached()) == 0 {
 				s.URLs = l.Advertise
 			}
 		}
@@ -88,6 +96,7 @@ func (m *Member) keepSurvey() {
 		case <-m.wanted:
 		}
 		all := m.survey(ctx)
+		all.findUnreached(m.o.Mesh.Name(), *m.surveyed.Load())
 		m.surveyed.Store(&all)
 		select {
 		case <-ctx.Done():

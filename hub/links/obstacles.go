@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"petiole/internal/accounts"
@@ -17,7 +18,7 @@ const obstacleTimeout = 2 * time.Second
 // Obstacles implements [link.HubOptions.Obstacles].
 func (m *Member) Obstacles(ctx context.Context, account string, streams []string) (o link.Obstacles) {
 	if m.o.Cluster.MetaLeader() == "" {
-		return link.Obstacles{Count: len(streams) + 1, Text: frame.ErrIsolated.Error()}
+		return link.Obstacles{Count: len(streams) + 2, Text: frame.ErrIsolated.Error()}
 	}
 	account = cmp.Or(account, accounts.Global)
 	reached := map[string]bool{"": false, m.o.Mesh.Name(): true}
@@ -26,7 +27,37 @@ func (m *Member) Obstacles(ctx context.Context, account string, streams []string
 			o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
 		}
 	}
+	if nodes := m.unreached(); len(nodes) > 0 { // live messages cross no third node
+		text := fmt.Sprintf("node %q of the hub does not reach node %q, so live messages miss the clients there: mend the network between the nodes", m.o.Mesh.Name(), nodes[0])
+		o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
+	}
 	return o
+}
+
+// unreached returns the nodes that other nodes reach and this one does not. A node that is down is not
+// among them, because no other node would do better.
+func (m *Member) unreached() []string { return (*m.surveyed.Load())[m.o.Mesh.Name()].unreached }
+
+// findUnreached completes the state of the node self. A node must be missed in two surveys, because the
+// nodes do not notice its start or end at the same moment.
+func (all survey) findUnreached(self string, before survey) {
+	own, ok := all[self]
+	if !ok {
+		return
+	}
+	for _, s := range all {
+		for _, node := range s.Peers {
+			if node == self || slices.Contains(own.Peers, node) || slices.Contains(own.missed, node) {
+				continue
+			}
+			own.missed = append(own.missed, node)
+			if slices.Contains(before[self].missed, node) {
+				own.unreached = append(own.unreached, node)
+			}
+		}
+	}
+	slices.Sort(own.unreached)
+	all[self] = own
 }
 
 // obstacle returns why this node cannot serve a stream, or "". reached remembers the nodes that it has
