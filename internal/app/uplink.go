@@ -138,6 +138,7 @@ func Uplink(n *Node) (Link, error) {
 		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, n.planService(c)},
 		Live:     live.Fleet,
 		Imports:  imports.Fleet,
+		Origins:  imports.Origins,
 		Budget:   meter.Fleet,
 		Traffic:  meter.Traffic,
 		Carrier:  &quic.Carrier{Log: n.Log, Count: meter.Count},
@@ -264,6 +265,9 @@ func (u noUplink) Close(context.Context) error { return nil }
 func (u uplink) Describe(st *admin.Status) {
 	s := u.Status()
 	s.BytesSent, s.BytesReceived = u.meter.Traffic()
+	if _, err := httpproxy.Choose(u.node.Config().Link.Proxy); err != nil {
+		s.ProxyError = err.Error()
+	}
 	st.Hub, st.Live, st.Plan = &s, u.live.status(), u.node.planStatus()
 	st.Imports = u.imports.Status()
 }

@@ -142,6 +142,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("jetstream", "off")
 	}
 	if h := st.Hub; h != nil {
+		if h.ProxyError != "" {
+			row("proxy", "none is used: %s", h.ProxyError)
+		}
 		switch {
 		case h.Connected:
 			row("hub", "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))

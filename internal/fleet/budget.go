@@ -82,7 +82,7 @@ func (e *Edge) budgetAdvice() string {
 	held := slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Paused == TooLarge }) ||
 		slices.ContainsFunc(e.Imports, func(im Import) bool { return im.Paused == TooLarge })
 	if held && !e.Budget.StopsBulk() {
-		return "Raise its monthly budget, or wait for the next month: " + TooLarge + "."
+		return "Raise its monthly budget: " + TooLarge + "."
 	}
 	return e.Budget.advice()
 }

@@ -105,7 +105,7 @@ func (m *Meter) Attach(s *session.Session) {
 	m.session, m.asked, m.limits = s, false, window.Limits{}
 	m.enableWindow()
 	m.apply()
-	s.Register(session.Service{Welcomed: func() {
+	s.Register(session.Service{Prompt: []string{clockTopic}, Welcomed: func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.askTime()

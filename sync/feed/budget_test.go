@@ -40,6 +40,28 @@ func TestBudgetStopsImports(t *testing.T) {
 	})
 }
 
+// A message that the hub removes during the pause does not arrive after it.
+func TestPauseKeepsNoMessages(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{})
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		got := must(r.edge.nc.SubscribeSync("till"))
+		must(r.edge.js.CreatePushConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "till", DeliverSubject: "till", AckPolicy: natsjs.AckNonePolicy}))
+		r.session.Load().Window().SetLimits(lanes.Limits{Stopped: lanes.SetOf(carrier.UrgencyBulk)})
+		time.Sleep(time.Second)
+		r.publish("s.a=1")
+		time.Sleep(time.Second)
+		check(s.Purge(r.ctx))
+		r.publish("s.a=2")
+		r.session.Load().Window().SetLimits(lanes.Limits{})
+		if m := must(got.NextMsg(time.Minute)); string(m.Data) != "2" {
+			t.Errorf("the consumer gets %q", m.Data)
+		}
+	})
+}
+
 func TestImportIsBehindWhileALargeMessageArrives(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})
@@ -56,5 +78,28 @@ func TestImportIsBehindWhileALargeMessageArrives(t *testing.T) {
 			t.Errorf("20 s after the publish at %v: %+v", published, st)
 		}
 		r.await(Current, "")
+	})
+}
+
+// A message that does not fit the budget pauses only its own import.
+func TestTooLargePausesOneImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "T", Subjects: []string{"t.>"}}))
+		r.permit("S", "T")
+		r.imports("S", "T")
+		r.connect()
+		r.await(Current, "")
+		w := r.session.Load().Window()
+		w.SetLeft(100_000)
+		w.SetLimits(lanes.Limits{Allowance: 60_000})
+		time.Sleep(time.Second)
+		data := make([]byte, 200_000)
+		rand.Read(data)
+		must(r.hub.js.Publish(r.ctx, "s.a", data))
+		time.Sleep(time.Second)
+		if st := r.edgeFeeds.Status(); st[0].Paused != fleet.TooLarge || st[1].Paused != "" || st[1].State != Current {
+			t.Errorf("%+v", st)
+		}
 	})
 }

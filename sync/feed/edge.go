@@ -77,6 +77,7 @@ type Edge struct {
 	changed  chan struct{}  // closed and replaced whenever the field settings or link changes
 	copies   map[copyKey]*copyState
 	imports  map[string]*importState
+	followed map[copyKey]followed
 }
 
 // copyKey identifies an import, mirror or source by its local stream and the hub stream that it
@@ -98,7 +99,7 @@ func NewEdge(o EdgeOptions) *Edge {
 	e := &Edge{
 		o: o, wake: lifecycle.NewSignal(), reopen: lifecycle.NewSignal(), stop: make(chan struct{}), swapping: make(chan struct{}, 1), changed: make(chan struct{}),
 		copies: map[copyKey]*copyState{}, imports: map[string]*importState{}, writes: map[writeRoute]*broker.Subscription{},
-		chunks: chunkWatch{timers: map[string]*time.Timer{}},
+		chunks: chunkWatch{timers: map[string]*time.Timer{}}, followed: map[copyKey]followed{},
 	}
 	if o.Write != nil {
 		e.o.Write = e.watchingPuts(o.Write)
@@ -168,6 +169,7 @@ func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, erro
 	f := &edgeFeed{edge: e, req: req, state: state, isImport: isImport}
 	err := f.open(ctx)
 	if err == nil {
+		e.follow(req, false)
 		return f, nil
 	}
 	f.fail(ctx, err)
@@ -229,6 +231,7 @@ func plain(err error) error {
 func (e *Edge) Release(_ context.Context, req *origin.Request) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	delete(e.followed, keyOf(req))
 	if state := e.copies[keyOf(req)]; state != nil {
 		state.forget()
 		delete(e.copies, keyOf(req))
@@ -337,11 +340,12 @@ func (l *edgeSession) onEnd(content []byte) error {
 
 // onLane passes a lane that the hub has opened to the goroutine that reads the feed. It blocks
 // until the feed ends, because returning would cancel the lane.
-func (l *edgeSession) onLane(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error {
+func (l *edgeSession) onLane(lane carrier.ReceiveLane, r *frame.Reader, first []byte) error {
 	f, _, err := l.find(first)
 	if f == nil {
 		return err
 	}
+	f.laneID.Store(new(lane.ID()))
 	r.Handles = isFeedType
 	r.SetLimit(maxContent)
 	select {

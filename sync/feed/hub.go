@@ -18,6 +18,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	lanes "petiole/sync/window"
 )
 
 // maxFeeds bounds the number of streams that one edge may copy from the hub at a time. Each feed
@@ -257,7 +258,7 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	var lane carrier.SendLane
+	var lane *lanes.Lane
 	urgency := carrier.BulkUrgency(f.req.Priority)
 	if err := e.s.Window().Await(ctx, urgency); err != nil { // a feed that fails would be requested again and again
 		return err
@@ -268,16 +269,35 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 			return nil
 		}
 		if lane == nil {
-			if lane, err = e.s.Conn().OpenLane(ctx); err != nil {
+			if lane, err = e.s.Window().Open(ctx); err != nil {
 				return err
 			}
 			context.AfterFunc(ctx, lane.Cancel)
 			lane.SetUrgency(urgency)
 			frames = append(control(typeWant, f.id, nil)(nil), frames...)
 		}
+		if retry := lane.Begin(len(frames)); retry != nil {
+			return awaitBudget(ctx, lane, len(frames), retry)
+		}
 		_, err = lane.Write(frames)
 		return err
 	})
+}
+
+// errResumed makes the edge request a feed again after a pause.
+var errResumed = &frame.Error{Code: frame.CodeMoved, Text: "the import's pause has ended"}
+
+// awaitBudget waits until n bytes fit the monthly budget, and returns the error that ends the feed. The
+// pause may last for weeks, and the stream may remove the messages that were read before it.
+func awaitBudget(ctx context.Context, lane *lanes.Lane, n int, retry <-chan struct{}) error {
+	for ; retry != nil; retry = lane.Begin(n) {
+		select {
+		case <-retry:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return errResumed
 }
 
 func (e *hubSession) note(f *hubFeed, p progress) {

@@ -340,7 +340,11 @@ func (e *Edge) Status() (list []Status) {
 func (e *Edge) paused(im plan.Import) string {
 	if _, link, _ := e.state(); link != nil && link.s.Window().Stopped(carrier.BulkUrgency(im.Priority)) != nil {
 		return fleet.Exhausted
-	} else if link != nil && link.s.Window().Refuses(carrier.BulkUrgency(im.Priority)) {
+	}
+	e.mu.Lock()
+	feed := e.importOf(im.Stream).feed
+	e.mu.Unlock()
+	if feed.tooLarge() {
 		return fleet.TooLarge
 	}
 	if !im.Schedule.Open(time.Now()) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream"
@@ -51,6 +52,7 @@ type edgeFeed struct {
 	end   context.CancelCauseFunc
 	lanes chan *frame.Reader
 
+	laneID    atomic.Pointer[uint64] // nil until the hub has opened the lane
 	lane      *frame.Reader
 	origin    string
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
@@ -296,6 +298,15 @@ func (f *edgeFeed) Alive() bool {
 	return f.ctx.Err() == nil && f.link.s.Window().Stopped(carrier.BulkUrgency(f.priority)) == nil
 }
 
+// tooLarge reports whether the feed's next message does not fit the monthly budget. f may be nil.
+func (f *edgeFeed) tooLarge() bool {
+	if f == nil {
+		return false
+	}
+	id := f.laneID.Load()
+	return id != nil && f.link.s.Window().Refuses(*id)
+}
+
 // overgrown reports whether an import without keys lags behind and is more than twice as large as the
 // hub's stream.
 func (f *edgeFeed) overgrown() bool {
@@ -401,6 +412,7 @@ func (f *edgeFeed) fail(ctx context.Context, err error) {
 			most = time.Second
 		}
 		f.state.retry, f.refused = min(max(2*f.state.retry, minRetry), most), code != frame.CodeNone
+		f.edge.follow(f.req, f.refused && code != frame.CodeDenied)
 	}
 }
 

@@ -107,6 +107,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 func (c *edgeConn) attachServices() {
 	h := c.h
 	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureObstacles | frame.FeatureInquiry}
+	own.Prompt = []string{topicMove}
 	own.Requests = map[string]session.Responder{topicObstacles: c.onInquiry}
 	if h.conf.Clustered {
 		own.Options |= frame.FeatureNodes | frame.FeatureMove

@@ -44,6 +44,7 @@ type site struct {
 	bytes                          atomic.Int64       // the edge's traffic with headers
 	tunnels                        atomic.Int32       // requests to the proxy
 	forgets                        atomic.Int64       // if not 0, a UDP socket that was idle for so long gets another port
+	closes                         atomic.Int64       // if not 0, a UDP socket that has sent nothing for so long receives nothing
 	mtu                            atomic.Int32       // if not 0, larger UDP payloads are dropped in both directions
 	options                        func(*EdgeOptions) // adjusts the edges; may be nil
 }
@@ -99,12 +100,14 @@ func (s *site) runEdge(mod func(*EdgeConfig)) *Edge {
 // filtered is a UDP socket behind the site's firewall.
 type filtered struct {
 	net.PacketConn
-	s    *site
-	sent atomic.Int32
+	s     *site
+	sent  atomic.Int32
+	wrote atomic.Int64 // when, in Unix nanoseconds
 }
 
 func (f *filtered) WriteTo(p []byte, to net.Addr) (int, error) {
 	f.s.bytes.Add(int64(len(p) + 28))
+	f.wrote.Store(time.Now().UnixNano())
 	n, limit := f.sent.Add(1), f.s.udpLimit.Load()
 	if knock := len(p) == 43 && n <= quickKnocks; f.s.dropUDP.Load() || knock && f.s.dropKnocks.Load() || limit > 0 && n > limit || f.s.exceedsMTU(len(p)) {
 		return len(p), nil
@@ -118,7 +121,7 @@ func (f *filtered) ReadFrom(p []byte) (int, net.Addr, error) {
 		if err != nil {
 			return n, from, err
 		}
-		if !f.s.exceedsMTU(n) {
+		if closes := f.s.closes.Load(); !f.s.exceedsMTU(n) && (closes == 0 || time.Now().UnixNano()-f.wrote.Load() < closes) {
 			f.s.bytes.Add(int64(n + 28))
 			return n, from, nil
 		}
@@ -356,6 +359,23 @@ func TestQUICBreaks(t *testing.T) {
 	})
 }
 
+// TCP connections that stall after their handshake make the edge try small packets.
+func TestTCPBreaks(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.TCP })
+		for i, want := range []bool{false, true} {
+			s.awaitCarrier(e, carrier.TCP)
+			s.line.Partition([]string{"edge"}, []string{"hub"})
+			s.stream.AddN(1, 100)
+			s.awaitCarrier(e, "")
+			s.line.Heal()
+			if s.awaitCarrier(e, carrier.TCP); e.tcp.Small.Load() != want {
+				s.t.Errorf("after stall %d: want small packets %v", i+1, want)
+			}
+		}
+	})
+}
+
 // A hub that crashes, and is back just when the edge gives up, looks like a path that breaks QUIC. So do
 // short outages. Neither may slow down the later returns where only UDP passes.
 func TestSilenceThatIsNoBreak(t *testing.T) {
@@ -497,6 +517,27 @@ func TestProxyLoginIsNotRepeated(t *testing.T) {
 	})
 }
 
+// A proxy that needs seconds to refuse a login gets no second one meanwhile.
+func TestProxyRefusesSlowly(t *testing.T) {
+	simulateSite(t, 2*time.Millisecond, func(s *site) {
+		var open atomic.Int32
+		s.serve("proxy", ":3128", func(sock net.Conn) {
+			if s.tunnels.Add(1); open.Add(1) > 1 {
+				s.t.Error("two logins at a time")
+			}
+			time.Sleep(3 * time.Second)
+			open.Add(-1)
+			http.ReadRequest(bufio.NewReader(sock))
+			io.WriteString(sock, "HTTP/1.1 407 No\r\n\r\n")
+		})
+		s.dropUDP.Store(true)
+		s.runEdge(through("u:expired@proxy:3128"))
+		if time.Sleep(30 * time.Second); s.tunnels.Load() != 3 {
+			s.t.Errorf("%d logins, want 3", s.tunnels.Load())
+		}
+	})
+}
+
 // The hub leaves a TCP port to another of its listeners, and runs without one that is taken. Only a
 // port that its operator has listed is required.
 func TestTCPPorts(t *testing.T) {
@@ -522,9 +563,9 @@ func TestRounds(t *testing.T) {
 	to := e.targets[0]
 	to.dialedAt = time.Now().Add(time.Hour)
 	for down, want := range map[time.Duration]round{
-		0:                {length: time.Second, quic: true, dial: true, knocks: 4, connects: 4},
-		time.Minute:      {length: time.Second, quic: true, knocks: 4, connects: 4},
-		10 * time.Minute: {length: time.Second, quic: true, knocks: 1, connects: 1},
+		0:                {length: time.Second, quic: true, dial: true, knocks: 4, connects: 4, wary: true},
+		time.Minute:      {length: time.Second, quic: true, knocks: 4, connects: 4, wary: true},
+		10 * time.Minute: {length: time.Second, quic: true, knocks: 1, connects: 1, wary: true},
 	} {
 		if got := e.nextRound(to, 1, down); got != want {
 			t.Errorf("after %v: %+v, want %+v", down, got, want)

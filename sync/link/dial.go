@@ -32,6 +32,7 @@ type target struct {
 	deaf        atomic.Bool                    // knocks got no answer while QUIC worked
 	good        atomic.Pointer[netip.AddrPort] // where QUIC last had an answer
 	inquiries   backoff                        // only the watchdog uses it
+	sentAway    time.Time                      // when the node last told the edge to go elsewhere
 	lures       lures
 	connectedAt time.Time // the last round that tried all routes
 	routes      []*route  // the ways over TCP
@@ -244,6 +245,9 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 			t.backoff, t.next = 0, time.Now()
 		}
 		err = fmt.Errorf("no answer from %s within %v; check that the hub runs and that UDP port %s is open on the way to it", t.url, e.conf.Timing.Attempt, t.port())
+		if t.lures.onlyKnocks(began) {
+			err = fmt.Errorf("%s answers only small packets, so %s", t.url, narrowPath)
+		}
 	default:
 		err = fmt.Errorf("connect to %s: %w", t.url, err)
 	}

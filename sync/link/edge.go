@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nkeys"
+	"golang.org/x/time/rate"
 
 	"petiole/internal/fleet"
 	"petiole/sync/auth"
@@ -51,6 +52,8 @@ type EdgeOptions struct {
 	Live func() []fleet.Live
 	// Imports describes the imports, for the status and for reports. It may be nil.
 	Imports func() []fleet.Import
+	// Origins returns the hub's streams that mirrors and sources read, and whether each fails. It may be nil.
+	Origins func() map[string]bool
 	// Budget describes the link's budget, for the status and for reports. It may be nil.
 	Budget func() *fleet.Budget
 	// Traffic returns the bytes that the carriers have counted, which pace the attempts of a long
@@ -73,6 +76,7 @@ type Edge struct {
 	services []func(*session.Session)
 	live     func() []fleet.Live
 	imports  func() []fleet.Import
+	origins  func() map[string]bool
 	budget   func() *fleet.Budget
 	traffic  func() (sent, received int64)
 	carrier  carrier.Carrier
@@ -92,6 +96,7 @@ type Edge struct {
 	tcpUntil   atomic.Pointer[time.Time] // until then TCP goes first; see breaks
 	proxyGate  proxyGate
 	keepAlives keepAlives
+	handshakes *rate.Limiter // see spareHandshakes
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -115,7 +120,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
-		proxyGate: proxyGate{turn: make(chan struct{}, 1)},
+		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, handshakes: newHandshakes(&c.Timing),
 	}
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Log: e.log}
@@ -222,11 +227,7 @@ func (e *Edge) run(ctx context.Context) {
 			break
 		}
 		e.noteLoss(s)
-		if broken.ended(s) {
-			e.tcpUntil.Store(new(time.Now().Add(slowAfter * e.conf.Timing.Reconnect)))
-		} else if s.d.route == nil && s.lasted() { // QUIC works after all
-			e.tcpUntil.Store(nil)
-		}
+		e.adapt(s, broken.ended(s))
 		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) && !errors.Is(err, errDetour) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}
@@ -288,6 +289,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 	if code == frame.CodeMoved { // record the reason as each export's error, so that it stays visible: the next node may accept the edge, yet be cut off from the cluster too
 		kind = code.String()
 		e.sender.SentAway(fe)
+		t.sentAway = now
 	}
 	if code == frame.CodeSuperseded {
 		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, auth.DeviceFile)

@@ -172,19 +172,24 @@ func (h *Hub) MergeKeyring(shared []byte) (update []byte, err error) {
 	update, changed, err := h.certs.Merge(shared)
 	if changed {
 		h.log.Info("this node presents the cluster's certificate to edges", "certificate", h.Fingerprint())
-		h.Notify(auth.TopicCertificates, h.certs.Announcement())
+		pins := h.certs.Announcement()
+		h.eachWelcomed(func(c *edgeConn) { c.Notify(auth.TopicCertificates, pins) })
 	}
 	return update, err
 }
 
-// Notify sends a one-way notice to all connected edges, and does not wait for them. Edges that
-// connect later do not get it, and must request the data themselves.
-func (h *Hub) Notify(topic string, data []byte) {
+// Notify tells all connected edges of an item that has changed, and does not wait for them; see
+// [session.Session.NotifyItem]. Edges that connect later must request the data themselves.
+func (h *Hub) Notify(topic string, item []byte) {
+	h.eachWelcomed(func(c *edgeConn) { c.NotifyItem(topic, item) })
+}
+
+func (h *Hub) eachWelcomed(fn func(*edgeConn)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, c := range h.edges {
 		if c.welcomed {
-			c.Notify(topic, data)
+			fn(c)
 		}
 	}
 }

@@ -106,6 +106,7 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	e.proxyGate.least = maxProxyPause // a mistyped password is tried once
 	failures := make(chan failure)
 	done := make(chan struct{})
 	e.failed = func(f failure) {

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"petiole/sync/carrier"
+	"petiole/sync/frame"
 	"petiole/sync/session"
 )
 
 // A NAT or a proxy may forget an idle connection sooner than the default keep-alive comes. Over QUIC the
 // hub then sees a new address, and validates it with a padded packet. Over TCP the connection ends,
-// although the hub answers the next dial at once. The edge shortens its interval after either sign.
+// although the hub answers the next dial at once. A firewall that keeps the port gives neither sign; see
+// echoTest. The edge shortens its interval after any of them.
 
 const (
 	keepAliveKey = "/keep-alive" // in the state store
@@ -144,6 +146,7 @@ func (s *uplink) keepAlive() error {
 		pause                time.Duration // the latest long one
 		wait                 int           // ticks until it is judged
 		pinged               bool
+		echoes               echoTest
 	)
 	for {
 		select {
@@ -154,15 +157,22 @@ func (s *uplink) keepAlive() error {
 		read, now, interval := s.BytesRead(), s.Conn().Stats(), e.keepAlive(name)
 		s.quiet += step
 		if now.Arrivals != last.Arrivals {
-			if s.quiet >= interval*3/4 && wait == 0 {
+			if s.quiet >= min(interval*3/4, e.conf.Timing.minKeepAlive()) && wait == 0 {
 				paused, pausedRead, pause, wait = last, lastRead, s.quiet, settling+1+int(now.RTT/step)
+			}
+			if s.quiet >= interval-step && e.conf.KeepAlive == 0 && s.IsReady() {
+				s.testEchoes(&echoes, interval, step)
 			}
 			s.quiet, pinged = 0, false
 		}
 		last, lastRead = now, read
 		if wait == 1 && e.conf.KeepAlive == 0 {
 			if name == carrier.QUIC && validated(&paused, &now, read-pausedRead) {
-				e.learnKeepAlive(name, func(p *pace) { p.forgotten(time.Now(), interval*3/5, true) })
+				idle, plain := interval, pause >= interval*3/4
+				if !plain { // other traffic has ended the pause
+					idle = pause
+				}
+				e.learnKeepAlive(name, func(p *pace) { p.forgotten(time.Now(), idle*3/5, plain) })
 			} else if pause >= interval-step {
 				e.learnKeepAlive(name, func(p *pace) { p.survived(time.Now(), e.conf.Timing.defaultKeepAlive(name)) })
 			}
@@ -172,6 +182,42 @@ func (s *uplink) keepAlive() error {
 			pinged = true
 			s.KeepAlive()
 		}
+	}
+}
+
+// echoTest finds out whether the hub's packets still pass at the end of a pause. It runs on an idle
+// link, once for each interval.
+type echoTest struct {
+	interval time.Duration
+	asked    int // pauses that were tested
+	missed   int // those in which only the hub's first packet has arrived
+	done     bool
+}
+
+// testEchoes judges the pause that has just ended, and prepares the next.
+func (s *uplink) testEchoes(t *echoTest, interval, step time.Duration) {
+	const misses, tries = 2, 5 // one packet may simply be lost, and some paths pass no probes at all
+	prober, ok := s.d.Conn.(carrier.Prober)
+	if !ok || !s.Has(frame.FeatureObstacles) || interval <= max(s.e.conf.Timing.minKeepAlive(), 5*step) {
+		return
+	}
+	if t.interval != interval {
+		*t = echoTest{interval: interval}
+	}
+	if t.done {
+		return
+	}
+	first, second := prober.Later()
+	if t.asked > 0 && first && !second {
+		t.missed++
+	}
+	t.done = t.asked > 0 && second || t.missed == misses || t.asked == tries
+	if t.missed == misses {
+		s.e.learnKeepAlive(carrier.QUIC, func(p *pace) { *p = pace{Interval: interval * 3 / 5, Changed: time.Now()} })
+	}
+	if !t.done {
+		t.asked++
+		prober.AskLater(interval - 3*step - s.Conn().Stats().RTT)
 	}
 }
 

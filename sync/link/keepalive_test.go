@@ -57,6 +57,33 @@ func TestNATForgets(t *testing.T) {
 	})
 }
 
+// A firewall may forget a connection, and keep its port.
+func TestFirewallForgets(t *testing.T) {
+	for closes, want := range map[time.Duration]time.Duration{20 * time.Second: 15 * time.Second, 30 * time.Second: DefaultPing} {
+		simulateSite(t, 40*time.Millisecond, func(s *site) {
+			s.closes.Store(int64(closes))
+			e := s.runEdge(nil)
+			time.Sleep(3 * time.Minute)
+			s.expectIdleCost(e, want, 30)
+		})
+	}
+}
+
+// The edge also learns from pauses that its own traffic ends before a ping is due.
+func TestNATForgetsBetweenMessages(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.forgets.Store(int64(10 * time.Second))
+		e := s.runEdge(nil)
+		for range 5 {
+			time.Sleep(15 * time.Second)
+			s.stream.AddN(1, 10)
+		}
+		if got := e.Status().KeepAlive; got >= 10*time.Second || got < 7*time.Second {
+			s.t.Errorf("the interval is %v", got)
+		}
+	})
+}
+
 // forgetful is a proxy's socket that gives up after 30 s without a byte from the edge.
 type forgetful struct{ net.Conn }
 

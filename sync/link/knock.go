@@ -47,17 +47,19 @@ func (s *uplink) returnToQUIC() error {
 	e, t, ctx := s.e, s.d.t, s.Context()
 	every, long := e.conf.Timing.tcpPing(), slowAfter*e.conf.Timing.Reconnect
 	pause, dialedAt := max(every, e.avoidsQUIC()), time.Now()
+	failed := every // the pause after the latest failed dial
 	for sleep(ctx, pause) {
 		pause = every
 		addr, answered := e.knock(ctx, t, netip.AddrPort{}, 1, 0)
-		if !answered && (!t.deaf.Load() || time.Since(dialedAt) < long) {
+		if !answered && (!t.deaf.Load() || time.Since(dialedAt) < long) || !e.mayCheck() {
 			continue
 		}
 		dialedAt = time.Now()
-		d, err := e.dialAt(ctx, t, addr, !answered)
+		d, err := e.dialAt(ctx, t, addr, !answered || failed > every)
 		if err != nil {
 			e.log.Debug("QUIC does not work yet; the link stays on TCP", "url", t.url, "error", err)
-			pause = long
+			failed = min(2*failed, long)
+			pause = failed
 			continue
 		}
 		if !s.Has(frame.FeatureLiveChanges) {
@@ -96,10 +98,11 @@ func (e *Edge) avoidsQUIC() time.Duration {
 	return 0
 }
 
-// breaks detects a path that passes QUIC's handshake and then drops its packets, as some firewalls
-// do. Its sign is a session that soon falls silent, although the hub answers the next dial at once.
+// breaks detects a path that passes the handshake and then drops packets: some firewalls do so with
+// QUIC, and a small MTU does so with TCP. Its sign is a session that soon falls silent, although the hub answers the next dial at once.
 type breaks struct {
 	at    time.Time     // when the last session ended, if it was such a one
+	tcp   bool          // it used TCP
 	count int           // such sessions in a row
 	hub   frame.Welcome // of the last one; zero if it had none
 }
@@ -111,11 +114,16 @@ func (b *breaks) connected(t *Timing) {
 	}
 }
 
-// ended records the end of a session, and reports whether TCP should go first.
+// ended records the end of a session, and reports whether the path breaks its carrier.
 func (b *breaks) ended(s *uplink) bool {
-	if s.d.route != nil || !s.silent || s.lasted() {
+	t := &s.e.conf.Timing
+	forgotten := s.d.route != nil && s.quiet >= t.Idle+t.minKeepAlive() // the keep-alive takes care of that
+	if !s.silent || s.lasted() || forgotten {
 		*b = breaks{}
 		return false
+	}
+	if tcp := s.d.route != nil; tcp != b.tcp {
+		*b = breaks{tcp: tcp}
 	}
 	var hub frame.Welcome
 	if s.IsReady() {
@@ -128,6 +136,22 @@ func (b *breaks) ended(s *uplink) bool {
 	}
 	b.at, b.count, b.hub = time.Now(), b.count+1, hub
 	return b.count > 1 && len(s.d.t.routes) > 0
+}
+
+// adapt prepares the next connection for a path that has broken the session, or has not.
+func (e *Edge) adapt(s *uplink, broken bool) {
+	switch overTCP := s.d.route != nil; {
+	case overTCP && broken:
+		if !e.tcp.Small.Swap(true) {
+			e.log.Warn("TCP connections stall soon after their handshake, so the edge tries small packets; check the path's MTU", "url", s.d.t.url)
+		}
+	case overTCP && time.Since(s.began) > trialEvery:
+		e.tcp.Small.Store(false)
+	case broken:
+		e.tcpUntil.Store(new(time.Now().Add(slowAfter * e.conf.Timing.Reconnect)))
+	case !overTCP && s.lasted(): // QUIC works after all
+		e.tcpUntil.Store(nil)
+	}
 }
 
 // lasted reports whether the session has lived for longer than one on a path that breaks it.

@@ -23,8 +23,8 @@ const topicObstacles = "obstacles"
 
 // Obstacles are what keeps a node from serving an edge, and need not keep another node from it.
 type Obstacles struct {
-	// Count is the number of the edge's streams that the node cannot serve. It is one more than all if
-	// the node is cut off from its cluster.
+	// Count is the number of the edge's streams that the node cannot serve, plus one if it misses clients
+	// at other nodes. It is higher than all that if the node is cut off from its cluster.
 	Count int    `json:"count,omitempty"`
 	Text  string `json:"text,omitempty"` // the cause and remedy of one
 }
@@ -104,7 +104,7 @@ func (h *Hub) patrol() {
 	step := h.silence() / patrolTicks
 	tick := time.NewTicker(step)
 	defer tick.Stop()
-	for cutOff := 0; ; { // the ticks for which this node has been cut off
+	for cutOff := 0; ; { // the ticks for which this node has been cut off from other nodes
 		select {
 		case <-h.ctx.Done():
 			return

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"petiole/sync/carrier"
 )
 
@@ -19,9 +21,10 @@ const (
 
 // outage is the time from the end of one link to the next.
 type outage struct {
-	began time.Time
-	last  *target       // of the latest link; nil if there was none
-	rtt   time.Duration // of that link
+	began    time.Time
+	last     *target       // of the latest link; nil if there was none
+	rtt      time.Duration // of that link
+	flapping bool          // it includes short links
 
 	// The slow rounds use these.
 	next          time.Time
@@ -33,12 +36,37 @@ type outage struct {
 	probes, dials int
 }
 
-// after begins a new outage when a session has ended, unless the hub has refused that.
+// after begins a new outage when a session has ended, unless the hub has refused that. If there are
+// more short links than a used-up budget permits, the rest belong to one long outage.
 func (o *outage) after(s *uplink) {
-	if s.IsReady() && (s.d.t.backoff == 0 || time.Since(s.began) > s.e.conf.Timing.RetryMax) {
-		*o = outage{began: time.Now(), last: s.d.t, rtt: s.Conn().Stats().RTT}
+	e := s.e
+	if !s.IsReady() || s.d.t.backoff > 0 && time.Since(s.began) <= e.conf.Timing.RetryMax {
+		return
 	}
+	unit := e.conf.Timing.Reconnect
+	if e.usedUp() && time.Since(s.began) < rareEvery*unit && (o.flapping || !e.handshakes.Allow()) {
+		o.began, o.flapping = time.Now().Add(-quickUntil*unit), true
+	} else {
+		*o = outage{began: time.Now()}
+	}
+	o.last, o.rtt = s.d.t, s.Conn().Stats().RTT
 }
+
+// spareHandshakes is the number of handshakes that an edge with a used-up budget may save up, for short
+// links and the watchdog's checks. It gains one an hour.
+const spareHandshakes = 24
+
+func newHandshakes(t *Timing) *rate.Limiter {
+	return rate.NewLimiter(rate.Every(slowAfter*t.Reconnect), spareHandshakes)
+}
+
+// mayCheck reports whether the watchdog may spend as many bytes as a handshake takes. It leaves half of
+// the spare ones to links.
+func (e *Edge) mayCheck() bool {
+	return !e.usedUp() || e.handshakes.Tokens() > spareHandshakes/2 && e.handshakes.Allow()
+}
+
+func (e *Edge) usedUp() bool { return e.budget != nil && e.budget().StopsLive() }
 
 // metered reports whether the link has a monthly budget.
 func (e *Edge) metered() bool {
@@ -52,7 +80,7 @@ func (e *Edge) metered() bool {
 // slowedDown reports whether the time of slow rounds has come. A used-up budget hastens that.
 func (e *Edge) slowedDown() bool {
 	down, unit := time.Since(e.outage.began), e.conf.Timing.Reconnect
-	return down >= slowAfter*unit || down >= quickUntil*unit && e.budget != nil && e.budget().StopsLive()
+	return down >= slowAfter*unit || down >= quickUntil*unit && e.usedUp()
 }
 
 // dialSlots returns the number of dials in rareEvery. It is higher where knocks cannot replace them.
@@ -120,6 +148,10 @@ func (e *Edge) slowRound(targets []*target, now time.Time) (*target, round) {
 			r.addr = t.lastAddr()
 		}
 		o.dialed, o.dials, r.narrow = now, o.dials+1, slot > 0 && r.quic
+		if rt := e.onlyRoute(t, turn); rt != nil && !r.narrow {
+			r.narrow, r.only = true, rt
+			rt.endSparing()
+		}
 		if slot == 0 || o.credit >= 0 {
 			return t, r
 		}
@@ -134,6 +166,18 @@ func (e *Edge) slowRound(targets []*target, now time.Time) (*target, round) {
 		r.knocks = 1
 	}
 	return t, r
+}
+
+// onlyRoute returns the single route that a rare dial tries, if t's routes lead through a proxy. All of
+// them would cost more than the allowance. It returns nil if they are direct.
+func (e *Edge) onlyRoute(t *target, turn int) *route {
+	if len(t.routes) == 0 || t.routes[0].proxy == nil {
+		return nil
+	}
+	if last := e.lastRoute.Load(); slices.Contains(t.routes, last) {
+		return last
+	}
+	return t.routes[turn%len(t.routes)]
 }
 
 // nextWay chooses what a cheap round tries: a route, or a knock if that is nil. Three rounds of four

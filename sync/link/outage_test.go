@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/httpproxy"
 	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -87,6 +88,38 @@ func TestMeteredEdgeKnocks(t *testing.T) {
 		s.runHub(nil)
 		s.linkedWithin(e, time.Second)
 	})
+}
+
+// A request to a proxy costs far more than a knock, so a metered edge soon makes them rare.
+func TestMeteredEdgeSparesItsProxy(t *testing.T) {
+	simulateSite(t, 2*time.Millisecond, func(s *site) {
+		s.options = func(o *EdgeOptions) {
+			o.Budget = func() *fleet.Budget { return &fleet.Budget{Budget: plan.Budget{Monthly: 5e6}} }
+		}
+		s.runHub(alsoAt443)
+		s.runProxy(false)
+		e := s.runEdge(through("u:p@proxy:3128"))
+		s.linkedWithin(e, 5*time.Second)
+		s.hub.Close()
+		if time.Sleep(10 * time.Minute); s.tunnels.Load() > 45 {
+			t.Errorf("%d requests to the proxy", s.tunnels.Load())
+		}
+		s.runHub(alsoAt443)
+		s.linkedWithin(e, 35*time.Second)
+	})
+}
+
+// In a long outage a rare dial asks the proxy for one port only.
+func TestRareDialTriesOneTunnel(t *testing.T) {
+	e := idleEdge(t, nil)
+	to := e.targets[0]
+	proxy, _ := httpproxy.Parse("https://proxy")
+	to.routes = []*route{{port: "7423", proxy: proxy}, {port: webPort, proxy: proxy}}
+	e.lastRoute.Store(to.routes[1])
+	e.outage.settled, e.outage.dialed = time.Now(), time.Now()
+	if _, r := e.slowRound(e.targets, time.Now().Add(time.Hour)); !r.dial || !r.narrow || r.only != to.routes[1] {
+		t.Errorf("%+v", r)
+	}
 }
 
 // Without a budget the slow rounds begin after an hour.

@@ -34,11 +34,13 @@ type route struct {
 
 	tunnels, handshakes chan struct{} // semaphores for the attempts at these steps
 
-	mu      sync.Mutex
-	problem string        // why the last attempt failed
-	useless bool          // the last attempt was left out, because the hub is local or has no address
-	backoff time.Duration // the current pause after a lasting failure
-	next    time.Time     // earliest next attempt
+	mu          sync.Mutex
+	problem     string        // why the last attempt failed
+	useless     bool          // the last attempt was left out, because the hub is local or has no address
+	backoff     time.Duration // the current pause after a lasting failure
+	next        time.Time     // earliest next attempt
+	spared      time.Duration // the current pause under a monthly budget; see spare
+	sparedUntil time.Time
 }
 
 // newTarget returns the target for a URL of the hub, with its routes over TCP.
@@ -81,7 +83,7 @@ type routeError struct{ error }
 // dialQUIC once the hub is known to listen. It returns errOvertaken if it makes no attempt.
 func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.Duration, patient bool, dialQUIC func()) (*dialed, error) {
 	r.mu.Lock()
-	paused := time.Until(r.next) > 0
+	paused := time.Until(r.next) > 0 || time.Until(r.sparedUntil) > 0
 	r.mu.Unlock()
 	if paused {
 		return nil, errOvertaken
@@ -92,7 +94,7 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	began, timing := time.Now(), &e.conf.Timing
 	sock, err := e.openRoute(ctx, t, r, patience)
 	if err != nil {
-		return nil, r.failed(ctx, timing, err)
+		return nil, e.routeFailed(ctx, r, err)
 	}
 	if !acquire(r.handshakes) {
 		sock.Close()
@@ -120,7 +122,36 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	case untrusted:
 		err = fmt.Errorf("%w (its certificate is %s)", tcp.ErrForeign, cert.Actual)
 	}
-	return nil, r.failed(ctx, timing, err)
+	return nil, e.routeFailed(ctx, r, err)
+}
+
+// routeFailed records the failure of an attempt, and returns the error to report.
+func (e *Edge) routeFailed(ctx context.Context, r *route, cause error) error {
+	err := r.failed(ctx, &e.conf.Timing, cause)
+	if r.proxy != nil && e.metered() && !errors.Is(err, errOvertaken) && !errors.Is(cause, errNoProxy) {
+		r.spare(e.conf.Timing.Reconnect)
+	}
+	return err
+}
+
+// spare pauses a route through a proxy, for twice as long each time. A request to a proxy costs as much
+// as ten connects, and seven times that with TLS.
+func (r *route) spare(unit time.Duration) {
+	most := 30 * unit
+	if r.proxy.Secure() {
+		most *= 7
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spared = min(max(2*r.spared, unit), most)
+	r.sparedUntil = time.Now().Add(r.spared)
+}
+
+// endSparing ends that pause.
+func (r *route) endSparing() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sparedUntil = time.Time{}
 }
 
 // openRoute returns a socket that leads to the hub. A direct connect gives up after patience.
@@ -163,7 +194,7 @@ func briefly(err error) string {
 func (r *route) worked() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.problem, r.backoff = "", 0
+	r.problem, r.backoff, r.spared = "", 0, 0
 }
 
 // failed records the failure of an attempt. It pauses the route if that is a refusal.

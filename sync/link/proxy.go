@@ -17,9 +17,11 @@ var errNoProxy = errors.New("cannot reach proxy")
 // proxyGate paces the requests of all routes to the edge's proxy, because a few wrong logins may lock
 // its account. Requests take turns, so that a refusal stops those that follow.
 type proxyGate struct {
-	turn chan struct{}
+	turn  chan struct{}
+	least time.Duration // the shortest pause after a refusal, if it is longer than Timing.RetryMin
 
 	mu      sync.Mutex
+	opened  bool  // the proxy has once opened a tunnel
 	refusal error // the latest refusal that holds for every route
 	backoff time.Duration
 	next    time.Time // the end of the pause after it
@@ -40,10 +42,9 @@ func (e *Edge) tunnel(ctx context.Context, r *route, hub string) (net.Conn, erro
 	case <-ctx.Done():
 		return nil, errOvertaken
 	}
-	// A proxy refuses a login quickly. If it takes longer, it waits for a node that is down.
 	pass := sync.OnceFunc(func() { <-g.turn })
 	defer pass()
-	defer time.AfterFunc(2*timing.Reconnect, pass).Stop()
+	defer time.AfterFunc(g.patience(timing, r.proxy), pass).Stop()
 	if refusal := g.paused(); refusal != nil {
 		return nil, refusal
 	}
@@ -62,6 +63,20 @@ func (e *Edge) tunnel(ctx context.Context, r *route, hub string) (net.Conn, erro
 	return conn, nil
 }
 
+// patience returns how long a request keeps its turn without an answer. The proxy may be waiting for a
+// node that is down, or for a directory that checks the login.
+func (g *proxyGate) patience(timing *Timing, p *httpproxy.Proxy) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.backoff > 0:
+		return timing.Attempt
+	case p.HasLogin() && !g.opened:
+		return timing.Attempt / 2
+	}
+	return 2 * timing.Reconnect
+}
+
 func (g *proxyGate) paused() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -77,8 +92,8 @@ func (g *proxyGate) record(timing *Timing, err error) {
 	defer g.mu.Unlock()
 	if refusal, ok := errors.AsType[*httpproxy.Error](err); ok && refusal.General {
 		g.refusal, g.backoff = err, min(max(2*g.backoff, timing.RetryMin), timing.RetryMax)
-		g.next = time.Now().Add(max(g.backoff, min(refusal.RetryAfter, maxProxyPause)))
+		g.next = time.Now().Add(max(g.backoff, g.least, min(refusal.RetryAfter, maxProxyPause)))
 	} else if err == nil {
-		g.backoff = 0
+		g.backoff, g.opened = 0, true
 	}
 }

@@ -89,8 +89,8 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 	case e.canKnock(t) && down >= dialFirst*unit && since < dialEvery*unit:
 		r.dial = false
 	}
-	r.wary = e.metered()
-	if r.wary && down >= quickUntil*unit {
+	r.wary = true
+	if e.metered() && down >= quickUntil*unit {
 		r.narrow, r.only, r.patience = time.Since(t.connectedAt) < slowEvery*unit, e.lastRoute.Load(), e.briefConnect()
 	}
 	return r
@@ -114,7 +114,8 @@ func jittered(d time.Duration) time.Duration { return d*9/10 + rand.N(d/5+1) }
 type lures struct {
 	mu    sync.Mutex
 	count int
-	last  time.Time
+	last  time.Time // the latest of them
+	heard time.Time // the latest answer to a knock
 }
 
 func (l *lures) reset() {
@@ -123,10 +124,22 @@ func (l *lures) reset() {
 	l.count = 0
 }
 
-// follow reports whether another such dial is due. The pause doubles from unit to that of rare dials.
-func (l *lures) follow(unit time.Duration) bool {
+// onlyKnocks reports whether the hub has answered knocks since then, after they have caused several dials in vain.
+func (l *lures) onlyKnocks(since time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.count > 1 && !l.heard.Before(since)
+}
+
+// follow records an answer to a knock, and reports whether a dial is due. If wary is set, the pause
+// doubles from unit to that of rare dials.
+func (l *lures) follow(wary bool, unit time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.heard = time.Now()
+	if !wary {
+		return true
+	}
 	if l.count > 0 && time.Since(l.last) < min(unit<<min(l.count, 10), rareEvery*unit) {
 		return false
 	}
@@ -160,7 +173,7 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 					return
 				}
 			}
-			if addr, answered := e.knock(ctx, t, netip.AddrPort{}, n, interval); answered && (!r.wary || t.lures.follow(e.conf.Timing.Reconnect)) {
+			if addr, answered := e.knock(ctx, t, netip.AddrPort{}, n, interval); answered && t.lures.follow(r.wary, e.conf.Timing.Reconnect) {
 				dialAt(addr, false)
 			}
 		})

@@ -25,6 +25,7 @@ type EdgeStatus struct {
 	RTT           time.Duration           `json:"rtt_ns,omitempty"`
 	Carrier       string                  `json:"carrier,omitempty"`              // "quic" or "tcp", while connected
 	CarrierReason string                  `json:"carrier_reason,omitempty"`       // how and why the link uses TCP
+	ProxyError    string                  `json:"proxy_error,omitempty"`          // why the link ignores the proxy variable
 	Obstacle      string                  `json:"obstacle,omitempty"`             // as in [fleet.Edge]
 	KeepAlive     time.Duration           `json:"keepalive_ns,omitempty"`         // between the pings of an idle link, while connected
 	IdleCost      int64                   `json:"idle_bytes_per_month,omitempty"` // an estimate of what they take

@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -26,6 +27,10 @@ var errDetour = &frame.Error{Text: "the edge has found a better path"}
 
 // narrowPath is the obstacle that [carrier.Prober] finds.
 const narrowPath = "the path drops UDP packets of 1,200 bytes, which QUIC needs: raise its MTU, or permit TCP to the hub"
+
+// shunFor is how long the watchdog skips a node that has sent the edge away, in Timing.Reconnect. Only an
+// older node does that, and it cannot be asked whether it has recovered.
+const shunFor = 300
 
 // backoff spaces out a check that costs bytes. Each pause is twice the one before, until the check has
 // not been needed for a while. The zero value is due at once.
@@ -71,7 +76,7 @@ func describeObstacle(conn carrier.Conn, found *Obstacles) string {
 	return ""
 }
 
-// work is a summary of the edge's exports and imports.
+// work is a summary of the edge's exports, imports, mirrors and sources.
 type work struct {
 	streams []string // at the hub
 	failing int
@@ -94,6 +99,11 @@ func (e *Edge) work() (w work) {
 	if e.imports != nil {
 		for _, im := range e.imports() {
 			add(im.Stream, im.Error != "")
+		}
+	}
+	if e.origins != nil {
+		for stream, failing := range e.origins() {
+			add(stream, failing)
 		}
 	}
 	slices.Sort(w.streams)
@@ -143,13 +153,16 @@ func (s *uplink) watchWork() error {
 			ask, last = ask || stalled || blocked || now.failing > 0, now
 		}
 		var better *dialed
-		if probe && canProbe && probes.due() {
+		if probe && canProbe && probes.due() && s.e.mayCheck() {
 			prober.Probe(s.Context())
 			probe = false
 			if prober.Narrow() {
 				better = s.avoidNarrowPath()
 			}
 			probes.done(2*step, 300*step)
+		}
+		if better == nil && canProbe && prober.Narrow() && s.e.usedUp() { // QUIC would repeat its packets for as long as the link lasts
+			return errors.New(narrowPath)
 		}
 		if ask && better == nil && inquiries.due() && s.Has(frame.FeatureObstacles) {
 			if time.Since(inquiries.next) > 15*step {
@@ -213,7 +226,7 @@ func (s *uplink) avoidObstacles(streams []string) *dialed {
 	var wg sync.WaitGroup
 	var better atomic.Pointer[dialed]
 	for _, t := range targets {
-		if !t.inquiries.due() {
+		if !t.inquiries.due() || time.Since(t.sentAway) < shunFor*unit || !e.mayCheck() {
 			continue
 		}
 		wg.Go(func() {

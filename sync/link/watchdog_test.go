@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"crypto/rand"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,6 +65,48 @@ func TestMTUShrinks(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The edge returns to QUIC soon after the path has healed. With a used-up budget it gives up a path on
+// which QUIC only repeats itself.
+func TestAfterANarrowPath(t *testing.T) {
+	for _, usedUp := range []bool{false, true} {
+		simulateSite(t, 40*time.Millisecond, func(s *site) {
+			if s.refuseTCP.Store(usedUp); usedUp {
+				s.usedUp()
+			}
+			e := s.runEdge(nil)
+			time.Sleep(10 * time.Second)
+			s.mtu.Store(1000)
+			noise := make([]byte, 20_000)
+			rand.Read(noise)
+			s.stream.Add(noise)
+			if time.Sleep(100 * time.Second); e.Status().Connected == usedUp {
+				t.Errorf("with a used-up budget: %v: %+v", usedUp, e.Status())
+			}
+			s.mtu.Store(0)
+			if usedUp {
+				s.linkedWithin(e, 15*time.Minute)
+			} else if took := s.awaitCarrier(e, carrier.QUIC); took > 2*time.Minute {
+				t.Errorf("back after %v", took)
+			}
+		})
+	}
+}
+
+// An edge that gets no link on a narrow path names the cause, and does not follow each knock with a dial.
+func TestNarrowFromTheStart(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.mtu.Store(1000)
+		s.refuseTCP.Store(true)
+		e := s.runEdge(nil)
+		time.Sleep(2 * time.Minute)
+		if st := e.Status(); !strings.Contains(st.LastError, "raise its MTU") || st.Attempts > 20 {
+			t.Errorf("%+v", st)
+		}
+		s.mtu.Store(0)
+		s.linkedWithin(e, 35*time.Second)
+	})
 }
 
 // No path helps against a slow disk.

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/window"
 )
 
 // Each message and each subscription change on the link has a channel number that says what kind it
@@ -144,7 +145,7 @@ func (l *Link) watch(e *entry) {
 	if current {
 		return
 	}
-	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers}
+	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
 	a.tellsStandby = l.s.Has(frame.FeatureStandby)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
@@ -193,20 +194,33 @@ func (l *Link) watch(e *entry) {
 // limits postpone them, are never sent.
 func (l *Link) appendInterest(dst []byte) []byte {
 	l.mu.Lock()
-	changed, needed := l.announced != l.version, l.needed > l.announced
+	changed, needed := l.announced != l.version || l.withheld, l.needed > l.announced
 	l.mu.Unlock()
-	if !changed || !needed && l.s.Window().Postponed() {
+	if !changed {
 		return dst
 	}
+	postponed := l.s.Window().Postponed(window.Interest)
+	if postponed && !needed {
+		return dst
+	}
+	// Under a used-up budget no message waits for the changes of entries without high priority.
+	onlyHigh := postponed && l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive)
 	l.mu.Lock()
 	changes := l.pushes.appendChanges(nil)
+	l.withheld = false
 	for _, a := range l.announcers {
-		changes = a.appendChanges(changes)
+		if onlyHigh && !a.high && a.sent != nil {
+			l.withheld = l.withheld || a.dirty
+		} else {
+			changes = a.appendChanges(changes)
+		}
 	}
 	l.announced = l.version
 	out := frame.AppendInterest(dst, l.version, changes)
 	l.mu.Unlock()
-	l.s.Window().Charge(len(out) - len(dst))
+	if !onlyHigh { // otherwise high priority would starve the other entries
+		l.s.Window().Charge(window.Interest, len(out)-len(dst))
+	}
 	return out
 }
 

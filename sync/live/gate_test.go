@@ -114,6 +114,22 @@ func TestInterestIsUpkeep(t *testing.T) {
 		if mb := (r.wire() - before) * 30 * 86400 / seconds / 1e6; mb > 20 {
 			t.Errorf("%d MB a month", mb)
 		}
+		r.atHub.serve("shop.alarm.beat", "", "")
+		time.Sleep(time.Second)
+		beats := func(churn int) int64 {
+			before := r.wire()
+			for i := range 50 {
+				for k := range churn {
+					defer r.atEdge.serve(fmt.Sprintf("cmd.%d.%d.%x", i, k, noise(40)), "", "").Unsubscribe()
+				}
+				time.Sleep(time.Second)
+				r.atEdge.publish("alarm.beat")
+			}
+			return r.wire() - before
+		}
+		if alone, both := beats(0), beats(4); both > alone+50*150 {
+			t.Errorf("messages of high priority take %d bytes, and %d beside new subscriptions", alone, both)
+		}
 		r.atHub.serve("shop.log.last", "", "hub")
 		got := r.atHub.listen("shop.alarm.fire", "firemen")
 		time.Sleep(sc.rtt)

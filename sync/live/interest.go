@@ -30,6 +30,7 @@ type announcer struct {
 	prefix    string // this end's prefix before the live subject's pattern; it is stripped from announced subjects
 	pattern   string
 	broadcast bool
+	high      bool // the entry has high priority
 
 	maxMembers   int  // older peers take fewer
 	tellsStandby bool // the peer tells absent sessions from subscribers

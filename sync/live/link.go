@@ -140,6 +140,7 @@ type Link struct {
 	announcers map[uint64]*announcer
 	version    uint64 // counts the changes of this end's subscriptions
 	announced  uint64 // the value of version when changes were last sent to the peer
+	withheld   bool   // some of those changes still wait for the budget
 	needed     uint64 // changes up to this version must not wait for the link's rate or budget
 	applied    uint64 // the version number of the peer's latest subscription change that this end has applied
 	received   uint64 // the messages that have arrived on this connection
@@ -176,6 +177,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 		}},
 		Pending: l.appendInterest,
+		Prompt:  []string{topic, domainTopic, leaveTopic, retainedTopic, writtenTopic},
 	}
 }
 

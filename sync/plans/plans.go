@@ -43,6 +43,7 @@ type Edge struct {
 func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 	s.Register(session.Service{
 		Feature: frame.FeaturePlan,
+		Prompt:  []string{topic},
 		Notices: map[string]func([]byte){topic: func(data []byte) { offered(bytes.Clone(data)) }},
 		Welcomed: func() {
 			if s.Has(frame.FeaturePlan) {
@@ -119,7 +120,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		return
 	}
 	h.s, h.id = s, id
-	s.Register(session.Service{Feature: frame.FeaturePlan, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
+	s.Register(session.Service{Feature: frame.FeaturePlan, Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
 }
 
 func (h *Hub) onStatus(data []byte) {

@@ -15,6 +15,7 @@ import (
 	"petiole/sync/replay"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/window"
 )
 
 // gauge detects whether an export is falling behind its stream.
@@ -122,9 +123,14 @@ func (o *Observer) Run(ctx context.Context) {
 		// negligible. A link with sparse traffic is never busy and needs no pings.
 		ping := o.opts.Ping()
 		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
+		if s.Window().Postponed(window.Reports) {
+			continue
+		}
 		for _, r := range rep.next(now, o.state(now), along) {
 			if doc := r.encode(); doc != nil {
-				s.Send(func(b []byte) []byte { return wire.Append(b, doc) })
+				report := wire.Append(nil, doc)
+				s.Window().Charge(window.Reports, len(report))
+				s.Send(func(b []byte) []byte { return append(b, report...) })
 			}
 		}
 	}

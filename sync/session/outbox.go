@@ -15,6 +15,7 @@ const (
 )
 
 // Send queues the frames that fn appends, and never blocks. It ends the session if the peer does not read.
+// No budget holds them back, so they must follow from the traffic of a lane, or keep the pace of a window.Class.
 func (s *Session) Send(fn func(dst []byte) []byte) { s.out.add(fn) }
 
 // Flush makes the session collect and send the frames of [Service.Pending] soon.
@@ -90,7 +91,7 @@ const maxSpare = 4 << 10
 func (o *outbox) take() []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	out := o.s.conn.AppendPending(o.buf)
+	out := o.s.appendNotices(o.s.conn.AppendPending(o.buf))
 	for i := range o.s.services {
 		if pending := o.s.services[i].Pending; pending != nil {
 			out = pending(out)

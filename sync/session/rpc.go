@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"petiole/sync/frame"
+	"petiole/sync/window"
 )
 
 // Errors of [Session.Request].
@@ -49,13 +50,6 @@ func (r *rpc) fits(n int) error {
 	return &frame.Error{Code: frame.CodeTooLarge, Text: fmt.Sprintf("%d bytes are more than the other end takes at a time, %d", n, r.limit-rpcOverhead)}
 }
 
-// Notify sends a request that wants no response, unless the peer is too old for requests.
-func (s *Session) Notify(topic string, data []byte) {
-	if s.Has(frame.FeatureRequests) {
-		s.Send((&frame.Request{Topic: topic, Data: data}).Append)
-	}
-}
-
 // Request sends a request and returns the response. The session must be ready. The peer's refusal
 // is a [*frame.Error].
 func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byte, error) {
@@ -65,6 +59,11 @@ func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byt
 	r := &s.rpc
 	if err := r.fits(len(topic) + len(data)); err != nil {
 		return nil, err
+	}
+	if !s.prompt(topic) {
+		if err := s.conn.AwaitTurn(ctx, len(topic)+len(data)); err != nil {
+			return nil, err
+		}
 	}
 	got := make(chan frame.Response, 1)
 	r.mu.Lock()
@@ -101,6 +100,7 @@ func (r *rpc) onResponse(content []byte) error {
 		return err
 	}
 	a.Data = bytes.Clone(a.Data)
+	r.s.conn.Charge(window.Requests, len(content)) // the end that asks pays, so responses need not wait
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if got := r.waiting[a.ID]; got != nil {

@@ -53,6 +53,10 @@ type Service struct {
 	// Requests handles the requests that want a response, by topic or under [AnyTopic]. Each call
 	// runs on its own goroutine.
 	Requests map[string]Responder
+	// Prompt lists the topics whose notices and requests this end sends at once, and in order with
+	// its other frames. They must follow from the traffic of a lane, or from an operator's change. All
+	// other topics keep the pace of [window.Requests].
+	Prompt []string
 	// Lanes reads the one-way lanes that the peer opens, by the type of their first frame. Each has
 	// its own goroutine, and is canceled when the handler returns.
 	Lanes map[frame.Type]LaneHandler
@@ -91,6 +95,7 @@ type Session struct {
 	services []Service // constant after Start
 	out      outbox
 	rpc      rpc
+	notices  notices
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc

@@ -263,16 +263,12 @@ func (c *Conn) SetLeft(left int64) (reserved int64) {
 	return reserved
 }
 
-// Refuses reports whether an edge has refused the hub a message of that urgency, which still waits.
-func (c *Conn) Refuses(u carrier.Urgency) bool {
+// Refuses reports whether an edge has refused a message on that lane of the hub, which still waits.
+func (c *Conn) Refuses(lane uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k, r := range c.gate.refused {
-		if k.hub && r.urgency == u {
-			return true
-		}
-	}
-	return false
+	_, refused := c.gate.refused[laneKey{lane, true}]
+	return refused
 }
 
 // Stopped returns nil if lanes of that urgency may send. Otherwise it returns a channel that is
@@ -312,7 +308,9 @@ func (c *Conn) wake() {
 		close(c.changed)
 		c.changed = nil
 	}
-	if c.upkeep.waiting {
-		c.upkeep.timer.Reset(0)
+	for i := range c.upkeep {
+		if u := &c.upkeep[i]; u.waiting {
+			u.timer.Reset(0)
+		}
 	}
 }

@@ -56,13 +56,13 @@ func TestBothEndsShareTheBudget(t *testing.T) {
 				if first.Begin(600_000) != nil {
 					t.Fatal("a message that fits is refused")
 				}
-				_, second, _ := hub.write(carrier.UrgencyBulkLow, 600_000)
-				_, small, _ := hub.write(carrier.UrgencyBulk, 200_000)
+				waiting, second, _ := hub.write(carrier.UrgencyBulkLow, 600_000)
+				passing, small, _ := hub.write(carrier.UrgencyBulk, 200_000)
 				_, high, _ := hub.write(carrier.UrgencyBulkHigh, 5_000_000)
 				e.expect(second, 0)
 				e.expect(small, 200_000)
 				e.expect(high, 5_000_000)
-				if !e.Refuses(carrier.UrgencyBulkLow) || e.Refuses(carrier.UrgencyBulk) {
+				if !e.Refuses(waiting.ID()) || e.Refuses(passing.ID()) {
 					t.Error("the edge does not know which message waits")
 				}
 				makeRoom(e, first)
@@ -103,11 +103,11 @@ func TestUpkeepIsPaced(t *testing.T) {
 			e.reporter.flush = func() { due <- struct{}{} }
 			sent := 0
 			for began := time.Now(); time.Since(began) < time.Hour; {
-				if e.Postponed() {
+				if e.Postponed(Interest) {
 					<-due
 					continue
 				}
-				e.Charge(40)
+				e.Charge(Interest, 40)
 				sent += 40 + pieceOverhead
 			}
 			if sent < c.want*95/100 || sent > c.want*105/100 {

@@ -7,7 +7,7 @@
 //	window.go      the connection
 //	lane.go        its writers' waits
 //	gate.go        the monthly budget, which every write to a lane passes
-//	upkeep.go      the pace of control frames that clients cause
+//	upkeep.go      the pace of control frames
 //	reporter.go    the reading end's reports
 //
 // The decisions have no I/O: scheduler.go (who writes next), flight.go (a lane's unread bytes),
@@ -34,7 +34,7 @@ type Conn struct {
 	scheduler scheduler
 	timer     *time.Timer // calls dispatch while writers wait
 	gate      gate
-	upkeep    upkeep
+	upkeep    [classes]upkeep
 	limits    Limits
 	retries   uint64        // rises when a refused reservation has come to fit
 	edge      bool          // this end sets the limits
@@ -91,6 +91,11 @@ func (c *Conn) announcement() frame.Window {
 func (c *Conn) setLimits(l Limits) {
 	if l == c.limits {
 		return
+	}
+	if l.Stopped.Has(carrier.UrgencyLive) != c.limits.Stopped.Has(carrier.UrgencyLive) {
+		for i := range c.upkeep { // a debt from the time of the rate would take hours to pay
+			c.upkeep[i].debt = 0
+		}
 	}
 	c.limits = l
 	c.scheduler.bucket.setRate(time.Now(), c.Stats().WireSent(), l.Rate)

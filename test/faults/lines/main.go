@@ -11,6 +11,7 @@
 //	rate    the bytes on the wire under `link { rate }`
 //	monthly the bytes on the wire under `link { monthly }`, with ten crashes of the edge
 //	mtu     the change to TCP when the path begins to drop large UDP packets
+//	idle    the cost of an idle link on a clean line
 //	nat     the cost of an idle link behind a NAT that forgets after 20 s
 //	outage  the cost of a long outage
 //
@@ -19,7 +20,7 @@
 //	go run ./test/faults/lines -short
 //
 // The short form reports times but does not judge them, because they depend on the machine's load.
-// It leaves out the cases monthly and outage, which take minutes.
+// It leaves out the cases monthly, idle and outage, which take minutes.
 package main
 
 import (
@@ -46,23 +47,23 @@ func run(ctx context.Context, args []string) error {
 	var o options
 	c := rig.NewCommand("lines")
 	c.Timeout = 25 * time.Minute // the case outage takes 17
-	c.Choice(&o.cases, "cases", []string{"drain", "switch", "proxy", "return", "rate", "monthly", "mtu", "nat", "outage"}, "which cases to run")
+	c.Choice(&o.cases, "cases", []string{"drain", "switch", "proxy", "return", "rate", "monthly", "mtu", "idle", "nat", "outage"}, "which cases to run")
 	c.BoolVar(&o.short, "short", false, "short form: fewer messages, requests and outages")
 	if err := c.Parse(args); err != nil {
 		return err
 	}
 	if o.short {
-		o.cases = slices.DeleteFunc(o.cases, func(name string) bool { return name == "monthly" || name == "outage" })
+		o.cases = slices.DeleteFunc(o.cases, func(name string) bool { return name == "monthly" || name == "idle" || name == "outage" })
 	}
 	if len(o.cases) == 0 {
-		return errors.New("the cases monthly and outage have no short form: leave out -short")
+		return errors.New("the cases monthly, idle and outage have no short form: leave out -short")
 	}
 	c.NeedsHub = true
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
 		o.dir, o.programs = dir, p
 		cases := map[string]func(context.Context) error{
 			"drain": o.drain, "switch": o.switchCarriers, "proxy": o.proxy, "return": o.comeBack, "rate": o.rate, "monthly": o.monthly,
-			"mtu": o.mtu, "nat": o.nat, "outage": o.outage,
+			"mtu": o.mtu, "idle": o.idle, "nat": o.nat, "outage": o.outage,
 		}
 		// The cases mostly wait for their lines, so they run side by side.
 		return each(o.cases, func(name string) error {

@@ -55,6 +55,20 @@ func (o *options) judgeCost(ctx context.Context, s *site, what string, sample ti
 	return nil
 }
 
+// idle measures a link without work, once its start has passed.
+func (o *options) idle(ctx context.Context) error {
+	limits := map[string]float64{"quic": 15, "tcp": 25}
+	return each([]string{"quic", "tcp"}, func(carrier string) error {
+		return o.withSite("idle-"+carrier, shopLine, func(s *site) error {
+			s.line.DropUDP.Store(carrier == "tcp")
+			if err := errors.Join(s.linked(ctx, ""), rig.Pause(ctx, 2*time.Minute)); err != nil {
+				return err
+			}
+			return o.judgeCost(ctx, s, "an idle link over "+carrier, 550*time.Second, limits[carrier]) // whole intervals of both carriers
+		})
+	})
+}
+
 // nat puts an idle edge behind a NAT that forgets a binding after 20 s.
 func (o *options) nat(ctx context.Context) error {
 	return o.withSite("nat", shopLine, func(s *site) error {
