@@ -60,8 +60,9 @@ func (p *pacer) next(links int, live, allocated uint64) int {
 }
 
 // tuneGC keeps adjusting GOGC to the number of connected edges, which links returns, until stop is
-// called. It does nothing if the user has set GOGC.
-func tuneGC(links func() int) (stop func()) {
+// called. While crowded reports that many edges connect at once, their handshakes get the usual
+// percentage. It does nothing if the user has set GOGC.
+func tuneGC(links func() int, crowded func() bool) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
@@ -80,7 +81,11 @@ func tuneGC(links func() int) (stop func()) {
 			case <-tick.C:
 			}
 			metrics.Read(heap)
-			if next := p.next(links(), heap[0].Value.Uint64(), heap[1].Value.Uint64()); next != current {
+			next := p.next(links(), heap[0].Value.Uint64(), heap[1].Value.Uint64())
+			if crowded() {
+				next = usualGCPercent
+			}
+			if next != current {
 				debug.SetGCPercent(next) // this call briefly pauses all goroutines
 				current = next
 			}

@@ -110,7 +110,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
 	}
 	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
-	e.unwatch, e.untune = node.WatchLogins(n.Broker, hub), tuneGC(hub.Links)
+	e.unwatch, e.untune = node.WatchLogins(n.Broker, hub), tuneGC(hub.Links, hub.Crowded)
 	return e, nil
 }
 

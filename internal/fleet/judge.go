@@ -66,9 +66,22 @@ func (r *Report) Judge() {
 		e.Verdict = r.judge(e, site(e.Name) != "" && online[site(e.Name)] != "", off)
 	}
 	r.share()
-	slices.SortStableFunc(r.Edges, func(a, b Edge) int {
-		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(zeroLast(a.Since), zeroLast(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name))
+	r.sortEdges()
+}
+
+// sortEdges puts the worst edges first. It sorts indexes, because an Edge is large.
+func (r *Report) sortEdges() {
+	edges, order := slices.Clone(r.Edges), make([]int, len(r.Edges))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(i, j int) int {
+		a, b := &edges[i], &edges[j]
+		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(zeroLast(a.Since), zeroLast(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), i-j)
 	})
+	for to, from := range order {
+		r.Edges[to] = edges[from]
+	}
 }
 
 // zeroLast is a sort key that puts zero times last.

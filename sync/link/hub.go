@@ -88,6 +88,7 @@ type Hub struct {
 	large  *transfer.Budget
 
 	pendingLogins *pending.Set // connections that have not logged in
+	queue         *handshakeQueue
 	refused       atomic.Uint64
 
 	mu           sync.Mutex
@@ -114,6 +115,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	h := &Hub{
 		conf: c, opts: o, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), large: transfer.NewBudget(c.MaxMessage),
 		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),
+		queue: newHandshakeQueue(maxHandshakes, c.Timing.Attempt),
 	}
 	if o.CountOlder == nil {
 		h.opts.CountOlder = h.CountOlder
@@ -146,8 +148,9 @@ func (h *Hub) greet(conn carrier.Conn) {
 		h.refused.Add(1)
 		conn.Close(&frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})
 	}
-	if known, ok := h.pendingLogins.Add(conn.RemoteAddr(), func() { go away() }); ok {
-		h.serve(conn, known)
+	peer := conn.RemoteAddr()
+	if known, ok := h.pendingLogins.Add(peer, func() { go away() }); ok {
+		h.serve(conn, func() { known(); h.queue.leave(peer) })
 		return
 	}
 	away()

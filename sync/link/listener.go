@@ -93,7 +93,7 @@ func (h *Hub) tcpAddrs() (addrs []string) {
 
 func (h *Hub) open(addr string) (carrier.Listener, error) {
 	// The hub sends no pings: those of the edges are enough.
-	o := carrier.Options{TLS: h.certs.Config(), Handshake: session.HelloTimeout, Idle: h.silence(), Key: h.certs.Key}
+	o := carrier.Options{TLS: h.queue.pace(h.ctx, h.certs.Config()), Handshake: session.HelloTimeout, Idle: h.silence(), Key: h.certs.Key}
 	if h.conf.Clustered {
 		o.Node = h.conf.Name
 	}
