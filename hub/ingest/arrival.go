@@ -91,16 +91,17 @@ func (t *target) shared() bool {
 	return t.other != "" || t.stream.Own()
 }
 
-// overtaken reports whether the batch is older than the stream's last message, and the edge fills the
-// stream by another export too. Timestamps never decrease, so the batch cannot keep its own. The mere
-// position of another export does not suffice: an edge's stream leaves one whenever it is recreated.
+// overtaken reports whether the batch is older than the stream's last message, and another export has
+// filled the stream too: one of this edge, or of a revoked device. Timestamps never decrease, so the
+// batch cannot keep its own. The mere position of another export does not suffice: an edge's stream
+// leaves one whenever it is recreated.
 func (t *target) overtaken(in *command.Ingest) bool {
 	if len(in.Msgs) == 0 {
 		return false
 	}
 	first, last := in.Msgs[0].Time, t.stream.State().LastTime
-	if n := t.writers.newest.Load(); n != nil && n.export.Edge == t.req.Edge {
-		if n.export.UID != t.req.UID && first < n.time {
+	if n := t.writers.newest.Load(); n != nil {
+		if *n.export != t.req.exportKey && first < n.time {
 			return true
 		}
 		last = max(last, n.time)
@@ -113,5 +114,5 @@ func (t *target) overtaken(in *command.Ingest) bool {
 			return true
 		}
 	}
-	return false
+	return t.stream.FindSender(func(edge string) bool { return edge != t.req.Edge }) != ""
 }

@@ -132,6 +132,7 @@ func TestTimestampAtTheHub(t *testing.T) {
 		{"far ahead", "", time.Hour, false},
 		{"after another edge", "OTHER", -time.Hour, false},
 		{"after a revoked edge", "REVOKED", -time.Hour, true},
+		{"older than a revoked edge's", "REVOKED", -3 * time.Hour, false},
 		{"after a client", "client", -time.Hour, false},
 	} {
 		subtest(t, c.name, func(t *testing.T) {
