@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
@@ -217,6 +218,29 @@ func TestLinksFollowARenamedStore(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A rollup of the whole stream supersedes only the messages on its own subject. The others are lost.
+func TestRollupOfAllIsReported(t *testing.T) {
+	for stream, cause := range map[string]fleet.Cause{"SALES": fleet.Deleted, "KV_cfg": fleet.StaleKeys} {
+		subtest(t, stream, func(t *testing.T) {
+			edge, h, js, _ := pair(t, nil)
+			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: stream, Subjects: []string{"$KV.cfg.>"}, AllowRollup: true, MaxMsgsPerSubject: 5})
+			must(t, err)
+			h.stop()
+			l := startEdge(t, edge, h, transfer.Export{Stream: stream})
+			time.Sleep(time.Second)
+			for _, key := range []string{"a", "b", "total"} {
+				_, err = js.Publish(t.Context(), "$KV.cfg."+key, nil)
+				must(t, err)
+			}
+			_, err = js.PublishMsg(t.Context(), &nats.Msg{Subject: "$KV.cfg.total", Header: nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupAll}}})
+			must(t, err)
+			if got := l.Status().Exports[0].Ledger; got.Lost[cause].Msgs != 2 || got.Superseded != 1 || got.Waiting != 1 {
+				t.Errorf("%+v", got)
+			}
+		})
+	}
 }
 
 // A key's deletion that never reaches the hub is reported. A value that a later one replaces is not.

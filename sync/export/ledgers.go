@@ -252,7 +252,7 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	if l.src == src {
 		return
 	}
-	l.src, l.seen = src, Tally{}
+	l.src, l.seen, l.staleKeys, l.deleted = src, Tally{}, 0, 0
 	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
 		l.catchUp(t.Hold.Through, &t)

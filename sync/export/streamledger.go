@@ -34,6 +34,8 @@ type streamLedger struct {
 	inFlight uint64 // number of messages that were read for sending and are not acknowledged yet
 	recount  bool   // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
 	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
+	// staleKeys and deleted are the parts of seen.Keys and seen.Deleted that have explained a loss.
+	staleKeys, deleted uint64
 }
 
 // balance holds the counters and positions of a stream ledger that are stored on disk.
@@ -174,7 +176,9 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 		removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), t.DroppedAt)
 	}
 	if replayed := first && t.KeysAt <= l.KeysAt; !replayed && t.KeysAt > after {
-		removed(fleet.StaleKeys, share(t.Keys-l.seen.Keys), t.KeysAt)
+		n := share(t.Keys - l.seen.Keys)
+		removed(fleet.StaleKeys, n, t.KeysAt)
+		l.staleKeys += n
 	}
 	switch {
 	case t.PurgedAt > max(after, l.PurgedAt):
@@ -182,7 +186,9 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	case h.replaces:
 		replayed := first && t.DeletedAt <= l.DeletedAt
 		if !h.bucket && !replayed && t.DeletedAt > after {
-			removed(fleet.Deleted, share(t.Deleted-l.seen.Deleted), t.DeletedAt)
+			n := share(t.Deleted - l.seen.Deleted)
+			removed(fleet.Deleted, n, t.DeletedAt)
+			l.deleted += n
 		}
 		l.Counts.Superseded += left
 		if !l.sending && l.Synced {
@@ -225,8 +231,8 @@ func (l *streamLedger) pause() {
 // rewind records that no messages are in flight any more.
 func (l *streamLedger) rewind() {
 	if l.inFlight > 0 { // the stream may have removed messages while they were in flight, which was not counted; rewind, so that the next comparison finds the cause
-		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
-		l.seen.Keys = 0
+		l.DroppedAt, l.PurgedAt, l.seen.Dropped = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0
+		l.seen.Keys, l.seen.Deleted = min(l.seen.Keys, l.staleKeys), min(l.seen.Deleted, l.deleted)
 	}
 	l.looked = min(l.looked, l.Through)
 	l.reading, l.read, l.inFlight, l.recount = false, 0, 0, true

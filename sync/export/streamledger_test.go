@@ -93,3 +93,17 @@ func TestResolve(t *testing.T) {
 		}
 	}
 }
+
+// A deleted key explains one loss, even if the link then breaks with superseded messages in flight.
+func TestStaleKeyCountsOnce(t *testing.T) {
+	l := streamLedger{sending: true, read: 2, inFlight: 2}
+	tally := Tally{Taken: 4, Pending: 1}
+	tally.Keys, tally.KeysAt = 1, 4
+	for range 2 {
+		l.compare(&tally, hints{replaces: true, bucket: true}, time.Now())
+		l.pause()
+	}
+	if got := l.ledger(); got.Lost[fleet.StaleKeys].Msgs != 1 || got.Superseded != 2 {
+		t.Errorf("%+v", got)
+	}
+}

@@ -503,11 +503,11 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 	}
 	switch {
 	case p.pattern:
-		_, err = m.doPurge(p.msg.Subject, 0, 0)
+		err = m.rollUpOthers(p.msg.Subject, p.msg.Subject)
 	case p.h.rollup == "sub":
 		err = m.keepLast(p.msg.Subject, 0)
 	case p.h.rollup == "all":
-		_, err = m.doPurge("", 0, 0)
+		err = m.rollUpOthers("", p.msg.Subject)
 	}
 	if err != nil {
 		return fmt.Errorf("rolling up %s of %q: %w", p.h.rollup, p.msg.Subject, err)

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -91,6 +92,18 @@ func (m *Machine) purgedKeys(pattern string, keep, n, last uint64) {
 	if n > 0 && keep == 0 && storage.HasWildcard(pattern) && m.hasKeys(pattern) {
 		m.removed.Keys, m.removed.KeysAt = m.removed.Keys+n, max(m.removed.KeysAt, last)
 	}
+}
+
+// rollUpOthers purges a pattern, or the whole stream, for a rollup on the subject own. The rollup
+// replaces only the messages on that subject. The others count as purged.
+func (m *Machine) rollUpOthers(pattern, own string) error {
+	replaced, _ := m.store.Subject(own)
+	n, err := m.doPurge(pattern, 0, 0)
+	n -= min(n, replaced.Msgs)
+	last := m.store.State().Last
+	m.removed.deleted(n, last)
+	m.purgedKeys(cmp.Or(pattern, ">"), 0, n, last)
+	return err
 }
 
 // Removed returns the hints about removed messages.
