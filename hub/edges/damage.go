@@ -17,17 +17,23 @@ import (
 // measureDamage asks the streams that the edges fill for their damage. A stream that is offline or
 // has no leader keeps its last count.
 func (b *Tracker) measureDamage() {
+	filled := map[fleet.Stream]bool{}
 	b.mu.Lock()
-	edges := b.remembered()
+	for _, e := range b.edges {
+		for i := range e.edge.Exports {
+			filled[streamKey(e.edge.Account, e.edge.Exports[i].To)] = true
+		}
+	}
 	b.mu.Unlock()
-	if len(edges) == 0 {
+	if len(filled) == 0 {
 		return
 	}
-	streams := Streams(edges, b.o.Measure)
+	streams := b.o.Measure(slices.Collect(maps.Keys(filled)))
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.damaged, func(_ fleet.Stream, c fleet.Count) bool { return c.Msgs == 0 })
 	for _, s := range streams {
+		s.Damaged.Msgs -= min(s.Damaged.Msgs, s.Reset)
 		if s.Own {
 			s.Damaged = fleet.Count{}
 		}

@@ -48,7 +48,9 @@ func Measure(e *jetstream.Engine, streams []fleet.Stream) (led []fleet.Stream) {
 			s.Msgs, s.Bytes = have.Msgs, have.Bytes
 			n, found := st.Damaged()
 			s.Damaged.Add(n, found)
-			s.Own = n > 0 && st.Own()
+			if n > 0 {
+				s.Own, s.Reset = st.Own(), min(n, st.Unattributed())
+			}
 			led = append(led, s)
 		}
 	}

@@ -59,6 +59,9 @@ type Stream struct {
 	Damaged Count `json:"damaged,omitzero"`
 	// Own is true if the stream also has messages of the hub's clients. It is set only with Damaged.
 	Own bool `json:"own,omitempty"`
+	// Reset is the part of Damaged that took the exports' positions with it. The edges notice that
+	// themselves: they send those messages again, or count them as lost.
+	Reset uint64 `json:"damaged_with_positions,omitempty"`
 	// Advice is the result of [Report.DamageAdvice], for the page.
 	Advice string `json:"advice,omitempty"`
 }

@@ -63,6 +63,14 @@ func (s *Stream) Damaged() (msgs uint64, found time.Time) {
 	return t.Msgs, time.Unix(0, t.Time)
 }
 
+// Unattributed returns how many of the stream's sequences no export's position counts as stored.
+func (s *Stream) Unattributed() uint64 {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	next, m := s.replica.Store.State().Last+1, s.replica.Machine
+	return next - min(next, max(m.Config().FirstSeq, 1)+m.Ingested())
+}
+
 // RangeApplied is [Stream.Range], but includes messages that are not durable yet.
 func (s *Stream) RangeApplied(from uint64, fn func(storage.Message) bool) error {
 	return s.replica.Store.Range(from, fn)

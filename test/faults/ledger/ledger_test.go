@@ -1,11 +1,13 @@
 package ledger
 
 import (
+	"bytes"
 	"flag"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"strings"
 	"testing"
@@ -13,6 +15,7 @@ import (
 
 	"petiole/internal/bubble"
 	"petiole/internal/fleet"
+	"petiole/sync/transfer"
 )
 
 var (
@@ -159,6 +162,40 @@ func TestEdgeKnowsHubDamage(t *testing.T) {
 			r.verify()
 			if l := sum(s.link.Fleet().Exports); l.Lost[fleet.HubDamaged].Msgs != c.lost || l.Acknowledged() != 2 || l.Recent(time.Now()) != (c.lost > 0) {
 				t.Errorf("after %s: %s", c.what, describe(&l))
+			}
+		}
+	})
+}
+
+// Damage that takes the export's position too counts once, and spares later messages.
+func TestHubLosesFile(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler)}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), []transfer.Export{{Stream: "RING", To: "R"}}
+		s.startHub()
+		s.startEdge()
+		for range 10 { // RING keeps six
+			r.send("r", false)
+			time.Sleep(time.Second)
+		}
+		s.stopHub()
+		for _, path := range must(filepath.Glob(filepath.Join(s.hub.dir, "streams", "*", "msgs.db"))) {
+			if bytes.Contains(must(os.ReadFile(path)), payload(1, false)) {
+				check(os.Remove(path))
+			}
+		}
+		s.startHub()
+		s.settle()
+		r.send("r", false)
+		s.settle()
+		st, _ := s.hub.engine.Stream("R")
+		for _, l := range []fleet.Ledger{sum(r.atHub().Exports), sum(s.link.Fleet().Exports)} {
+			if has := st.State().Msgs; l.Stored != has || l.Lost.Total().Msgs != 11-has {
+				t.Errorf("the hub has %d messages, and a ledger %s", has, describe(&l))
 			}
 		}
 	})
