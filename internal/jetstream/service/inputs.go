@@ -121,11 +121,12 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 
 // matches reports whether the timestamp in an acknowledgement's subject equals that of the stored
 // message, which shows that the acknowledgement is for this stream. An explicit acknowledgement of
-// a removed message is harmless, so it counts as a match. The caller holds the lock.
+// a removed message is harmless, so it counts as a match. So is any that precedes the first
+// message. The caller holds the lock.
 func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 	m, err := d.r.Store.Load(ref.Seq)
 	if err != nil {
-		return c.m.Config().AckPolicy == api.AckExplicit
+		return c.m.Config().AckPolicy == api.AckExplicit || ref.Seq < d.r.Store.State().First
 	}
 	return m.Time == ref.Time
 }
