@@ -36,11 +36,37 @@ func (d *siteDifference) String() string {
 // meant reports whether the difference is one that README.md lists. It changes no state, so the
 // history goes on.
 func (d *siteDifference) meant(st step) bool {
-	// group-behind-the-import: the lines are equal, apart from one for each group of account B.
-	// The hub gives the group's copy to its plain subscribers too.
-	if subj, _ := st.args["subject"].(string); st.verb != "pair-pub" || d.petioleAt != atLeaf || !strings.HasPrefix(subj, "leaf.event.") {
+	subj, _ := st.args["subject"].(string)
+	switch {
+	case st.verb != "pair-pub":
+		return false
+	case strings.HasPrefix(subj, d.petioleAt+".service."):
+		return st.args["account"] == "B" && st.args["at"] != d.petioleAt && d.groupBesideTheService(st.args["ask"] == true)
+	default:
+		return d.petioleAt == atLeaf && strings.HasPrefix(subj, "leaf.event.") && d.groupBehindTheImport()
+	}
+}
+
+// groupBesideTheService reports whether a group of account B has the request, and the lines are equal
+// apart from one for each group of account A, and that account's one response.
+func (d *siteDifference) groupBesideTheService(asked bool) bool {
+	if !strings.Contains(d.wants, "group B") || strings.Contains(d.wants, "group A") || !strings.Contains(d.petiole, "group A") {
 		return false
 	}
+	lines := strings.Split(d.wants, "\n")
+	for _, line := range slices.Compact(strings.Split(d.petiole, "\n")) {
+		if strings.HasPrefix(line, "group A") {
+			lines = append(lines, line)
+		}
+	}
+	slices.Sort(lines)
+	wants := strings.Join(lines, "\n")
+	return d.petiole == wants || asked && d.petiole == "caller: response\n"+wants
+}
+
+// groupBehindTheImport reports whether the lines are equal, apart from one for each group of account B.
+// The hub gives the group's copy to its plain subscribers too.
+func (d *siteDifference) groupBehindTheImport() bool {
 	wants, seen := slices.Collect(strings.Lines(d.wants+"\n")), map[string]bool{}
 	grouped := false // the lines are sorted, so groups precede subscribers
 	rest := slices.DeleteFunc(slices.Collect(strings.Lines(d.petiole+"\n")), func(line string) bool {
