@@ -31,24 +31,21 @@ func (b *Tracker) measureDamage() {
 	streams := b.o.Measure(slices.Collect(maps.Keys(filled)))
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.damaged, func(_ fleet.Stream, c fleet.Count) bool { return c.Msgs == 0 })
+	maps.DeleteFunc(b.damaged, func(_, s fleet.Stream) bool { return s.Damaged.Msgs == 0 })
 	for _, s := range streams {
 		s.Damaged.Msgs -= min(s.Damaged.Msgs, s.Reset)
-		if s.Own {
-			s.Damaged = fleet.Count{}
-		}
-		b.damaged[streamKey(s.Account, s.Name)] = s.Damaged
+		b.damaged[streamKey(s.Account, s.Name)] = s
 	}
 }
 
-// chargeDamage counts a stream's damage as lost for the edge that fills it alone. The caller holds
-// b.mu.
+// chargeDamage counts a stream's damage as lost for the edge that fills it alone. That count stays
+// with the edge when others join, unless a restore undoes the damage. The caller holds b.mu.
 func (b *Tracker) chargeDamage(edges []fleet.Edge) {
 	if fleet.Omits(fleet.HubDamaged.String()) {
 		return
 	}
-	for key, damaged := range b.damaged {
-		if damaged.Msgs == 0 {
+	for key, s := range b.damaged {
+		if s.Damaged.Msgs == 0 || s.Own {
 			continue
 		}
 		var fillers []*fleet.Edge
@@ -59,9 +56,28 @@ func (b *Tracker) chargeDamage(edges []fleet.Edge) {
 			}
 		}
 		if len(fillers) == 1 {
-			charge(fillers[0], key.Name, damaged)
+			b.edges[idOf(fillers[0])].setDamage(key.Name, s.Damaged)
 		}
 	}
+	for i := range edges {
+		e := &edges[i]
+		known := b.edges[idOf(e)]
+		for to, damaged := range known.damage {
+			if s, measured := b.damaged[streamKey(e.Account, to)]; measured {
+				damaged.Msgs = min(damaged.Msgs, s.Damaged.Msgs)
+				known.setDamage(to, damaged)
+			}
+			charge(e, to, damaged)
+		}
+	}
+}
+
+// setDamage records how many of the edge's messages one of the hub's streams has lost.
+func (e *entry) setDamage(to string, damaged fleet.Count) {
+	if e.damage == nil {
+		e.damage = map[string]fleet.Count{}
+	}
+	e.damage[to] = damaged
 }
 
 // charge moves damaged messages from stored to lost in an edge's exports to a stream.
@@ -76,11 +92,16 @@ func charge(e *fleet.Edge, to string, damaged fleet.Count) {
 	}
 }
 
-// discharge undoes charge, for a record that was read from the bucket.
-func discharge(e *fleet.Edge) {
-	e.Exports = slices.Clone(e.Exports)
-	for i := range e.Exports {
-		e.Exports[i].DischargeDamage()
+// loadDamage undoes charge for a record that was read from the bucket, and keeps its counts.
+func (e *entry) loadDamage() {
+	e.edge.Exports = slices.Clone(e.edge.Exports)
+	for i := range e.edge.Exports {
+		x := &e.edge.Exports[i]
+		if damaged := x.Counts().Lost[fleet.HubDamaged]; damaged.Msgs > 0 {
+			damaged.Msgs += e.damage[x.To].Msgs
+			e.setDamage(x.To, damaged)
+		}
+		x.DischargeDamage()
 	}
 }
 

@@ -16,8 +16,9 @@ type entry struct {
 	lost    map[route]*loss // lost messages by export, for an older edge that does not keep lifetime counts (ledgers) itself
 	gone    bool            // the edge was replaced or forgotten, and its record is to be deleted from the key-value bucket
 
-	omitted map[string]time.Time // since when the connected edge has omitted an import, by stream
-	counted map[string]uint64    // the position of each import when its backlog was last counted, by stream
+	damage  map[string]fleet.Count // the edge's messages that the hub has lost to damage, by the hub's stream
+	omitted map[string]time.Time   // since when the connected edge has omitted an import, by stream
+	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket

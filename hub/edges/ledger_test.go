@@ -235,6 +235,36 @@ func TestDamageAtTheHub(t *testing.T) {
 	}
 }
 
+// Damage that has counted for an edge stays with it when a second edge joins, also across a restart.
+// Later damage counts for the stream.
+func TestDamageStaysWithItsEdge(t *testing.T) {
+	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
+	for _, step := range []struct {
+		what          string
+		do            func()
+		damaged, lost uint64
+	}{
+		{"alone", func() {}, 10, 10},
+		{"with a second edge", func() { h.edges = append(h.edges, reporting("U2", 1, 0, 0)) }, 10, 10},
+		{"after a restart", func() { h.open() }, 10, 10},
+		{"after more damage", func() {}, 15, 10},
+		{"after a restore", func() {}, 0, 0},
+		{"after new damage", func() {}, 5, 0},
+	} {
+		step.do()
+		stream := fleet.Stream{Name: "SALES"}
+		stream.Damaged.Add(step.damaged, noon)
+		h.o.Measure = func([]fleet.Stream) []fleet.Stream { return []fleet.Stream{stream} }
+		h.pass(time.Minute, scanInterval)
+		for _, e := range h.report(h.now).Edges {
+			want := map[string]uint64{"U1": step.lost}[e.ID]
+			if l := e.Exports[0].Counts(); l.Lost[fleet.HubDamaged].Msgs != want || l.Acknowledged() != 100 {
+				t.Errorf("%s, %s: %+v", step.what, e.ID, l)
+			}
+		}
+	}
+}
+
 // A new connection is no message, on an export of an older edge or on a live subject.
 func TestQuietSurvivesReconnect(t *testing.T) {
 	var e entry

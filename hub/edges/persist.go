@@ -134,7 +134,7 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	}
 	e := &entry{edge: was, stored: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}
 	e.stored.History, e.edge.History, e.edge.Verdict, e.edge.Refused = nil, nil, fleet.Verdict{}, ""
-	discharge(&e.edge)
+	e.loadDamage()
 	e.loadLosses()
 	b.edges[idOf(&was)] = e
 }

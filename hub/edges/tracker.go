@@ -87,8 +87,8 @@ type Tracker struct {
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	stopped time.Time  // when the hub was last known to be running before this start
 	edges   map[id]*entry
-	damaged map[fleet.Stream]fleet.Count // the damage of the measured streams, by streamKey; zero for one that clients fill too
-	curve   fleet.Curve                  // the history of the number of silent or lagging edges
+	damaged map[fleet.Stream]fleet.Stream // the measured streams, by streamKey
+	curve   fleet.Curve                   // the history of the number of silent or lagging edges
 }
 
 // Open reads the buckets, and returns a tracker that updates them until Close.
@@ -116,7 +116,7 @@ func Open(o Options) *Tracker {
 func newTracker(o Options, now time.Time) *Tracker {
 	b := &Tracker{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
-		failed: map[string]time.Time{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Count{},
+		failed: map[string]time.Time{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
