@@ -132,6 +132,9 @@ func (s *size) queueDelay(now time.Time, delay time.Duration) time.Duration {
 		}
 		s.base = delay
 	}
+	if delay < s.base-targetQueue/2 { // earlier samples have taken a queue for the path, or the path has become shorter
+		s.empty = 0
+	}
 	if s.base = min(s.base, delay); delay-s.base < targetQueue/4 {
 		s.confirmed = now
 	}
