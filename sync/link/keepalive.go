@@ -168,6 +168,7 @@ func (s *uplink) keepAlive() error {
 		last, lastRead = now, read
 		if wait == 1 && e.conf.KeepAlive == 0 {
 			if name == carrier.QUIC && validated(&paused, &now, read-pausedRead) {
+				echoes.needless = true
 				idle, plain := interval, pause >= interval*3/4
 				if !plain { // other traffic has ended the pause
 					idle = pause
@@ -192,13 +193,14 @@ type echoTest struct {
 	asked    int // pauses that were tested
 	missed   int // those in which only the hub's first packet has arrived
 	done     bool
+	needless bool // the path changes the port, which is a plainer sign
 }
 
 // testEchoes judges the pause that has just ended, and prepares the next.
 func (s *uplink) testEchoes(t *echoTest, interval, step time.Duration) {
 	const misses, tries = 2, 5 // one packet may simply be lost, and some paths pass no probes at all
 	prober, ok := s.d.Conn.(carrier.Prober)
-	if !ok || !s.Has(frame.FeatureObstacles) || interval <= max(s.e.conf.Timing.minKeepAlive(), 5*step) {
+	if !ok || t.needless || !s.Has(frame.FeatureObstacles) || interval <= max(s.e.conf.Timing.minKeepAlive(), 5*step) {
 		return
 	}
 	if t.interval != interval {

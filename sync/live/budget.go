@@ -72,6 +72,22 @@ func (q *queue) dropLost(now time.Time) {
 	}
 }
 
+// announceFor is announce for a batch of messages, and returns the version that the batch names. Under a
+// used-up budget that covers only the changes that never wait.
+func (l *Link) announceFor(version uint64) uint64 {
+	l.mu.Lock()
+	sent := max(l.announced, l.needed)
+	l.mu.Unlock()
+	switch {
+	case version <= sent:
+	case l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive):
+		return sent
+	default:
+		l.announce(version)
+	}
+	return version
+}
+
 // announce sends the changes of this end's subscriptions up to version at once, whatever the limits.
 // The peer waits for them before it publishes a message that names that version.
 func (l *Link) announce(version uint64) {

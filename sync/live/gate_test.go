@@ -127,7 +127,7 @@ func TestInterestIsUpkeep(t *testing.T) {
 			}
 			return r.wire() - before
 		}
-		if alone, both := beats(0), beats(4); both > alone+50*150 {
+		if alone, both := beats(0), beats(4); both > alone+50*20 {
 			t.Errorf("messages of high priority take %d bytes, and %d beside new subscriptions", alone, both)
 		}
 		r.atHub.serve("shop.log.last", "", "hub")

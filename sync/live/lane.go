@@ -215,7 +215,7 @@ func (l *Link) write(ln *lane) error {
 		if !w.admit() {
 			continue
 		}
-		l.announce(version)
+		version = l.announceFor(version)
 		l.sent.Add(uint64(len(w.batch)))
 		w.part, w.next = binary.AppendUvarint(w.part[:0], version), frame.TypeMessages
 		for i := range w.batch {
