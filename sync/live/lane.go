@@ -220,6 +220,7 @@ func (l *Link) write(ln *lane) error {
 		w.part, w.next = binary.AppendUvarint(w.part[:0], version), frame.TypeMessages
 		for i := range w.batch {
 			w.batch[i].route.countSent()
+			l.noteSent(&w.batch[i])
 			ln.codec.encode(&w.batch[i], &f)
 			w.head = f.AppendHead(w.head[:0])
 			w.add(w.head)

@@ -44,6 +44,7 @@ type pastFlow struct {
 	tally     *tally
 	sent      uint64
 	discarded uint64 // messages that were still queued at the end
+	acked     ackedRuns
 }
 
 // countSent counts a message that a writer has taken.
@@ -107,7 +108,7 @@ func (l *Link) remember() *past {
 	for _, e := range l.allEntries() {
 		switch n := e.crossed.Load(); {
 		case e.outbound && n+queued[e] > 0:
-			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, queued[e]}
+			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, queued[e], l.mqtt.acked[e.channel]}
 			p.other.sent -= n
 		case !e.outbound && n > 0:
 			p.got.Entries[e.channel] = n
@@ -165,6 +166,7 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 			lost = f.sent - min(arrived, f.sent)
 		}
 		f.tally.lose(lost, p.ended)
+		f.acked.loseAfter(f.sent-lost, f.tally)
 		report(f, lost, known)
 	}
 	rest := got.All

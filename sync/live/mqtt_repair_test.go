@@ -257,3 +257,22 @@ func TestHubRemembersAbsentEdge(t *testing.T) {
 		})
 	}
 }
+
+func TestMessagesLostOnTheWayCount(t *testing.T) {
+	bothWays(t, func(w *way) {
+		device := w.subscriber("t/#")
+		publish := func() {
+			for _, qos := range []uint8{1, 0, 2, 1, 0} {
+				w.sender.Publish(mqtttest.Message{Topic: "t/a", QoS: qos})
+			}
+			settle()
+		}
+		publish()
+		heard(device)
+		w.net.SetBlackhole(true)
+		publish()
+		w.outage(w.edge, func() {})
+		w.equal("what has arrived", heard(device), "")
+		w.equal("losses", w.losses.Load(), 3)
+	})
+}
