@@ -371,6 +371,9 @@ func (s *SnapshotWriter) Write(m *Message) error {
 	if m.Sequence <= s.last {
 		return fmt.Errorf("message %d cannot follow message %d in a snapshot", m.Sequence, s.last)
 	}
+	if err := checkSize(int64(len(m.Header)+len(m.Data)), maxMessage); err != nil {
+		return fmt.Errorf("message %d could not be restored: %w; use `storage backup`", m.Sequence, err)
+	}
 	s.last = m.Sequence
 	return s.writeEntry(m)
 }

@@ -176,7 +176,7 @@ func inFile(name string, err error) error {
 
 // These limits bound the memory that any input can take.
 const (
-	maxMessage   = 64 << 20 // header and data; the highest max_payload of nats-server
+	maxMessage   = 64<<20 + 256<<10 // header and data: the highest max_payload, and the headers that a server adds
 	maxSubject   = 1<<16 - 1
 	maxConfig    = 1 << 20 // of a stream or a consumer
 	maxSum       = 1 << 10

@@ -12,34 +12,38 @@ import (
 // A backup is compressed and untrusted. These limits bound the memory of a restore, whatever the
 // backup claims.
 const (
-	maxHead     = 64 << 10  // bytes of backup.json
-	maxManifest = 256 << 20 // bytes of manifest.json, which is never in memory as a whole
-	maxEntry    = 32 << 10  // bytes of one file's entry in the manifest
-	maxFields   = 4 << 20   // bytes of the manifest's other fields
-	maxFiles    = 1 << 18
-	maxName     = 4096
-	maxNames    = 32 << 20 // bytes of the names of all files and of their directories
+	maxHead      = 64 << 10  // bytes of backup.json
+	maxManifest  = 256 << 20 // bytes of manifest.json, which is never in memory as a whole
+	maxEntry     = 32 << 10  // bytes of one file's entry in the manifest
+	maxFields    = 4 << 20   // bytes of the manifest's other fields
+	maxFiles     = 1 << 20
+	maxName      = 4096
+	namesPerFile = 128 // bytes of names, with those of the directories, on average
+	// A compressed backup may have freeFiles, and one more for each bytesPerFile of its size. A stream's
+	// files and their checksums take more than that.
+	freeFiles    = 1 << 18
+	bytesPerFile = 32
 )
 
 // fileBudget counts the files of a backup.
-type fileBudget struct{ files, names int }
+type fileBudget struct{ limit, files, names int }
 
 func (b *fileBudget) add(name string) error {
 	b.files, b.names = b.files+1, b.names+len(name)*(1+strings.Count(name, "/"))
 	switch {
 	case len(name) > maxName:
 		return fmt.Errorf("the name %.80q… has more than %d bytes", name, maxName)
-	case b.files > maxFiles:
-		return fmt.Errorf("it holds more than %d files", maxFiles)
-	case b.names > maxNames:
-		return fmt.Errorf("the names of its files and directories exceed %d MiB", maxNames>>20)
+	case b.files > b.limit:
+		return fmt.Errorf("it holds more than %d files", b.limit)
+	case b.names > b.limit*namesPerFile:
+		return fmt.Errorf("the names of its files and directories exceed %d MiB", b.limit*namesPerFile>>20)
 	}
 	return nil
 }
 
 // checkLimits returns an error if a restore would refuse the backup for its files.
 func (m *Manifest) checkLimits() error {
-	var budget fileBudget
+	budget := fileBudget{limit: maxFiles}
 	for _, f := range m.Files {
 		if err := budget.add(f.Name); err != nil {
 			return fmt.Errorf("the backup could not be restored: %w", err)

@@ -152,7 +152,7 @@ func readBackup(ctx context.Context, from string, isDir bool, put func(name stri
 func unpack(ctx context.Context, r backupReader, put func(name string, size int64, data io.Reader) (string, error)) (*Manifest, error) {
 	found := map[string]BackupFile{}
 	var m *Manifest
-	var budget fileBudget
+	budget := fileBudget{limit: r.fileLimit()}
 	for first := true; ; first = false {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -283,6 +283,7 @@ func errOr(err error) error {
 type backupReader interface {
 	next() (name string, size int64, data io.Reader, err error)
 	rest() error
+	fileLimit() int
 	close() error
 }
 
@@ -325,6 +326,14 @@ func (r *tarReader) rest() error {
 	const enough = 256 << 20
 	_, err := io.Copy(io.Discard, io.LimitReader(r.z, enough)) // zstd verifies the stream's checksum only at the end
 	return err
+}
+
+func (r *tarReader) fileLimit() int {
+	fi, err := r.f.Stat()
+	if err != nil {
+		return freeFiles
+	}
+	return int(min(freeFiles+fi.Size()/bytesPerFile, maxFiles))
 }
 
 func (r *tarReader) close() error {
@@ -389,6 +398,8 @@ func (r *dirReader) next() (string, int64, io.Reader, error) {
 }
 
 func (r *dirReader) rest() error { return nil }
+
+func (r *dirReader) fileLimit() int { return maxFiles }
 
 func (r *dirReader) close() error {
 	f := r.cur

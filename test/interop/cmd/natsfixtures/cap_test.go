@@ -1,10 +1,13 @@
 package main
 
 import (
+	"archive/tar"
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -12,21 +15,73 @@ import (
 	"testing"
 	"time"
 
+	"github.com/klauspost/compress/zstd"
+
 	"petiole/internal/natsformat"
 	"petiole/test/interop/programs"
 )
 
-// Restores that are refused fit into 256 MiB together, whatever their archives unpack to.
-func TestRefusalsUnderAMemoryCap(t *testing.T) {
+// cappedEdge returns an edge program that may use 256 MiB.
+func cappedEdge(t *testing.T) string {
+	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux counts mapped memory against the limit")
 	}
 	p := programs.Programs{Edge: *edge, NatsServer: *natsServer}
 	check(p.Missing(t.Context(), t.TempDir()))
-	work := t.TempDir()
-	capped := filepath.Join(work, "capped")
+	capped := filepath.Join(t.TempDir(), "capped")
 	check(os.WriteFile(capped, fmt.Appendf(nil, "#!/bin/sh\nulimit -d 262144 && exec %q \"$@\"\n", p.Edge), 0o700))
+	return capped
+}
 
+// Restores that are refused fit into 256 MiB, whatever their archives unpack to.
+func TestRefusalsUnderAMemoryCap(t *testing.T) {
+	capped := cappedEdge(t)
+	t.Run("stores", func(t *testing.T) { refuseStores(t, capped) })
+	t.Run("streams", func(t *testing.T) { refuseStreams(t, capped) })
+}
+
+func refuseStores(t *testing.T, capped string) {
+	z := must(zstd.NewReader(bytes.NewReader(must(os.ReadFile("../../../../internal/storagetool/testdata/3560237/store.backup")))))
+	defer z.Close()
+	genuine := tar.NewReader(z)
+	headName, head := must(genuine.Next()).Name, must(io.ReadAll(genuine))
+	add := func(w *tar.Writer, name string, data []byte) {
+		check(w.WriteHeader(&tar.Header{Name: name, Size: int64(len(data))}))
+		must(w.Write(data))
+	}
+	manifest := func(begin, repeated string) func(*tar.Writer) {
+		return func(w *tar.Writer) {
+			add(w, "manifest.json", append([]byte(begin), bytes.Repeat([]byte(repeated), 100<<20/len(repeated))...))
+		}
+	}
+	for want, write := range map[string]func(*tar.Writer){
+		"is not what its manifest says": manifest(`{"format":1,"files":[`, "{},"),
+		"a value is too long":           manifest(`{"format":1,"files":[{"name":"`, "x"),
+		"make room":                     func(w *tar.Writer) { check(w.WriteHeader(&tar.Header{Name: "store/meta.db", Size: 1 << 60})) },
+		"it holds more than": func(w *tar.Writer) {
+			for i := range 350_000 {
+				add(w, fmt.Sprint("store/", i), nil)
+			}
+		},
+	} {
+		var b bytes.Buffer
+		packed := must(zstd.NewWriter(&b, zstd.WithEncoderLevel(zstd.SpeedFastest)))
+		w := tar.NewWriter(packed)
+		add(w, headName, head)
+		write(w)
+		check(packed.Close())
+		name, parent := filepath.Join(t.TempDir(), "backup"), t.TempDir()
+		check(os.WriteFile(name, b.Bytes(), 0o600))
+		out, err := exec.CommandContext(t.Context(), capped, "storage", "restore", name, "-sd", filepath.Join(parent, "store")).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) || len(must(os.ReadDir(parent))) > 0 {
+			t.Errorf("%d bytes give %v and %.300s, want %q and nothing left", b.Len(), err, out, want)
+		}
+	}
+}
+
+func refuseStreams(t *testing.T, capped string) {
+	work := t.TempDir()
 	snapshot := func(consumers []natsformat.Consumer, extra []byte, sizes ...int) []byte { // the size 0 has an invalid subject
 		var b bytes.Buffer
 		w := must(natsformat.NewSnapshotWriter(&b, natsformat.State{FirstSeq: 1, Messages: 1, LastSeq: 1 << 30}, consumers))
