@@ -109,8 +109,8 @@ func (t *target) overtaken(in *command.Ingest) bool {
 	if first >= last {
 		return false
 	}
-	for uid, msgs := range t.stream.StoredOf(t.req.Edge) {
-		if uid != t.req.UID && msgs > 0 {
+	for uid, other := range t.stream.StoredOf(t.req.Edge) {
+		if uid != t.req.UID && other.Msgs > 0 {
 			return true
 		}
 	}

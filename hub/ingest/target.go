@@ -67,9 +67,9 @@ func (t *target) start() error {
 		t.pos.Past = append(t.pos.Past, frame.IncarnationEnd(r))
 	}
 	t.pos.Others = []frame.OtherStream{}
-	for uid, msgs := range t.stream.StoredOf(t.req.Edge) {
+	for uid, other := range t.stream.StoredOf(t.req.Edge) {
 		if uid != t.req.UID {
-			t.pos.Others = append(t.pos.Others, frame.OtherStream{UID: uid, Msgs: msgs})
+			t.pos.Others = append(t.pos.Others, frame.OtherStream{UID: uid, Msgs: other.Msgs, Through: other.Through})
 		}
 	}
 	return context.Cause(t.ctx)

@@ -178,7 +178,8 @@ func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Ado
 
 // unpack restores the stream from a backup in either of nats-server's formats.
 func (r *restore) unpack(ctx context.Context, from *transfer.Receiver) (*Stream, error) {
-	shared := &room{ctx: ctx, r: r, received: from.Bytes, files: map[*scratch]bool{}}
+	r.received = from.Bytes
+	shared := &room{ctx: ctx, r: r, files: map[*scratch]bool{}}
 	err := r.read(ctx, from, shared)
 	shared.close()
 	if err == nil {

@@ -128,6 +128,7 @@ func (r *request) identify(s *Stream, identity string) error {
 		return api.ErrInsufficientResources
 	}
 	defer release()
+	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, s.replica.Lineage))
 	if shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}

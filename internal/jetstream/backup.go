@@ -122,7 +122,7 @@ func (b *backup) writeExtra(w *natsformat.SnapshotWriter) error {
 	if err != nil {
 		return err
 	}
-	state, err := encodeState(b.s.Name(), b.s.env.o.Server.Domain, b.other)
+	state, err := encodeState(b.s.Name(), b.s.env.o.Server.Domain, b.s.Account(), b.other)
 	if err != nil {
 		return err
 	}

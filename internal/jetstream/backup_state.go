@@ -18,9 +18,9 @@ import (
 
 // A backup has the state that its messages do not show as extra data:
 //
-//	stateFormat name domain {length command.LoadedState}
+//	stateFormat name domain account {length command.LoadedState}
 //
-// name and domain are those of the stream that was backed up. The first part has its lineage.
+// name, domain and account are those of the stream that was backed up. The first part has its lineage.
 const (
 	stateFormat = 1
 	// maxStatePart limits the bytes of one part. The writer stays below that by the counts that follow.
@@ -45,7 +45,7 @@ func stateOf(s *Stream) *command.LoadedState {
 	restores := r.Lineage.Restores[max(len(r.Lineage.Restores)+1-command.MaxRestores, 0):]
 	state.Lineage = &command.Lineage{
 		Identity: s.Identity(),
-		Restores: append(slices.Clip(restores), command.Restore{Identity: r.Lineage.ForNATS(s.ownIdentity())}), // the restore completes the entry
+		Restores: append(slices.Clip(restores), command.Restore{Identity: r.Lineage.ForNATS(s.ownIdentity()), UID: s.UID()}), // the restore completes the entry
 	}
 	cfg := r.Config()
 	for _, src := range cfg.Origins() {
@@ -73,7 +73,7 @@ func splitState(s *command.LoadedState) iter.Seq[*command.LoadedState] {
 	return slices.Values(parts)
 }
 
-func encodeState(name, domain string, s *command.LoadedState) ([]byte, error) {
+func encodeState(name, domain, account string, s *command.LoadedState) ([]byte, error) {
 	if len(s.Copies) > maxBackupCopies || len(s.Lineage.Consumers) > maxBackupCopies {
 		return nil, errManyOrigins
 	}
@@ -81,6 +81,7 @@ func encodeState(name, domain string, s *command.LoadedState) ([]byte, error) {
 	add := func(part []byte) { b = append(binary.AppendUvarint(b, uint64(len(part))), part...) }
 	add([]byte(name))
 	add([]byte(domain))
+	add([]byte(account))
 	for part := range splitState(s) {
 		add(part.AppendTo(nil))
 	}
@@ -89,10 +90,10 @@ func encodeState(name, domain string, s *command.LoadedState) ([]byte, error) {
 
 // savedState reads and checks the state in a backup, one part at a time.
 type savedState struct {
-	name, domain string
-	rest         *bufio.Reader
-	parts        int
-	ids, copies  int
+	name, domain, account string
+	rest                  *bufio.Reader
+	parts                 int
+	ids, copies           int
 }
 
 // openState returns nil if the backup has no such state.
@@ -106,10 +107,11 @@ func openState(from *io.SectionReader) (*savedState, error) {
 	}
 	name, nameErr := s.field()
 	domain, domainErr := s.field()
-	if nameErr != nil || domainErr != nil || s.done() {
+	account, accountErr := s.field()
+	if nameErr != nil || domainErr != nil || accountErr != nil || s.done() {
 		return nil, errStateDamaged
 	}
-	s.name, s.domain = string(name), string(domain)
+	s.name, s.domain, s.account = string(name), string(domain), string(account)
 	return s, nil
 }
 

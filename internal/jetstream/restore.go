@@ -46,6 +46,8 @@ type restore struct {
 	cfg    *api.StreamConfig
 	hidden *Stream
 	usage  usage
+	// received returns the bytes that the client has sent. It is nil for an import.
+	received func() int64
 }
 
 // Restore creates a stream with the messages and consumers that from yields, on a server that is not
@@ -90,6 +92,9 @@ func (a *restorer) begin(acc *tenant.Account, cfg *api.StreamConfig, created tim
 		MaxMsgs: cfg.MaxMsgs, MaxBytes: cfg.MaxBytes, MaxMsgsPer: cfg.MaxMsgsPer, MaxMsgSize: -1, MaxConsumers: -1,
 		Duplicates: cfg.Duplicates, AllowMsgTTL: cfg.AllowMsgTTL, AllowMsgSchedules: cfg.AllowMsgSchedules,
 	}
+	if !cfg.IsMQTT() { // only max_bytes bounds the streams of MQTT
+		staged.Discard = cfg.Discard
+	}
 	a.placing.Lock()
 	defer a.placing.Unlock()
 	a.mu.Lock()
@@ -111,10 +116,7 @@ func (a *restorer) begin(acc *tenant.Account, cfg *api.StreamConfig, created tim
 			return nil, err
 		}
 	}
-	if cfg.MaxBytes > 0 {
-		size = min(size, uint64(cfg.MaxBytes))
-	}
-	if n := int64(min(size, math.MaxInt64/8)); n > 0 && (!r.withinQuota(n) || !r.fitsOnDisk(n)) {
+	if n := r.stored(size); n > 0 && (!r.withinQuota(n) || !r.fitsOnDisk(n)) {
 		return nil, api.ErrStorageResourcesExceeded
 	}
 	if err := a.proposeCreate(acc, staged.Name, staged, [16]byte(newUID()), created); err != nil {
@@ -129,6 +131,14 @@ func (a *restorer) begin(acc *tenant.Account, cfg *api.StreamConfig, created tim
 }
 
 func (r *restore) id(name string) catalog.ID { return catalog.ID{Account: r.acc.Name(), Name: name} }
+
+// stored returns how many of a backup's bytes the stream will keep.
+func (r *restore) stored(size uint64) int64 {
+	if c := r.cfg; c.MaxBytes > 0 && (c.Discard != api.DiscardNew || c.IsMQTT()) {
+		size = min(size, uint64(c.MaxBytes))
+	}
+	return int64(min(size, math.MaxInt64/8))
+}
 
 func (r *restore) taken(name string) bool {
 	s, offline := r.streams.lookup(r.id(name))

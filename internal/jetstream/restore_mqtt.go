@@ -7,10 +7,12 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/natsformat"
+	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
 
@@ -50,7 +52,7 @@ func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
 	if id := r.id(r.cfg.Name).String(); b.queue {
 		r.log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.Skipped)
 	} else if b.Skipped > 0 {
-		r.log.Warn("some retained MQTT messages of nats-server are invalid, and are not restored", "stream", id, "messages", b.Skipped)
+		r.log.Warn("some retained MQTT messages are invalid, and are not restored", "stream", id, "messages", b.Skipped)
 	}
 	return nil
 }
@@ -82,16 +84,22 @@ func (b *MQTTBackup) Consumers(natsformat.Detail) iter.Seq2[*natsformat.Consumer
 func (b *MQTTBackup) Next() (*natsformat.Message, error) {
 	for {
 		m, err := b.Reader.Next()
-		if err != nil || !b.queue && !strings.HasPrefix(m.Subject, natsRetainedPrefix) {
-			return m, err
+		if err != nil {
+			return nil, err
 		}
-		switch converted := convertRetained(m); {
-		case b.queue || converted == nil:
+		foreign := strings.HasPrefix(m.Subject, natsRetainedPrefix)
+		if foreign {
+			m = convertRetained(m)
+		}
+		switch {
+		case b.queue || m == nil:
 			b.Skipped++
-		case len(converted.Data) == 0:
+		case foreign && len(m.Data) == 0:
 			b.Cleared++
+		case !subject.ValidLiteral(m.Subject) || !guard.Retainable(m.Subject):
+			b.Skipped++
 		default:
-			return converted, nil
+			return m, nil
 		}
 	}
 }

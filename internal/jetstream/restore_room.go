@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,10 +31,13 @@ var errRestores = fmt.Errorf("the server already runs %d restores: wait for one 
 type restoreBudget struct {
 	running, short, long chan struct{}
 	queued               atomic.Int64 // bytes of chunks that clients have sent ahead
+
+	mu      sync.Mutex
+	scratch map[string]int64 // bytes of files, by account
 }
 
 func newRestoreBudget() *restoreBudget {
-	return &restoreBudget{running: make(chan struct{}, maxRestores), short: make(chan struct{}, 1), long: make(chan struct{}, 1)}
+	return &restoreBudget{running: make(chan struct{}, maxRestores), short: make(chan struct{}, 1), long: make(chan struct{}, 1), scratch: map[string]int64{}}
 }
 
 // admit reports whether another restore may begin. If so, the caller must call leave.
@@ -47,6 +50,17 @@ func (b *restoreBudget) admit() bool {
 	}
 }
 
+// addScratch counts n more bytes in the files of an account's restores, and returns their sum.
+func (b *restoreBudget) addScratch(account string, n int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	sum := b.scratch[account] + n
+	if b.scratch[account] = sum; sum == 0 {
+		delete(b.scratch, account)
+	}
+	return sum
+}
+
 func (b *restoreBudget) leave() { <-b.running }
 
 const (
@@ -57,7 +71,13 @@ const (
 	sharedTables = 16 << 20
 	// A restore updates its usage after usageInterval bytes of messages.
 	usageInterval = 256 << 10
+	// The stream's limits may remove ownRemoved of a backup, plus removedPerByte for each byte that was
+	// received or that stays. No quota bounds the work for those messages.
+	ownRemoved     = 64 << 20
+	removedPerByte = 16
 )
+
+var errRemoved = errors.New("the stream's limits remove nearly all messages of the backup: restore it with higher limits, and lower them afterwards")
 
 // usage estimates the memory of a restore's hidden stream.
 type usage struct {
@@ -65,6 +85,7 @@ type usage struct {
 	entries int64 // IDs, TTLs, schedules and gaps between sequences
 	longest int   // of the subjects
 	last    uint64
+	bytes   uint64 // of all messages
 	since   uint64 // bytes of messages since index was updated
 }
 
@@ -75,10 +96,15 @@ func (r *restore) account(m *natsformat.Message) error {
 		u.entries++
 	}
 	u.last, u.longest = m.Sequence, max(u.longest, len(m.Subject))
-	if u.since += m.Size(); u.since < usageInterval {
+	u.bytes, u.since = u.bytes+m.Size(), u.since+m.Size()
+	if u.since < usageInterval {
 		return nil
 	}
-	u.since, u.index = 0, int64(r.hidden.State().Subjects)*int64(subjectMemory+u.longest)+u.entries*subjectMemory
+	st := r.hidden.State()
+	if r.received != nil && u.bytes > ownRemoved+st.Bytes+removedPerByte*(st.Bytes+uint64(r.received())) {
+		return errRemoved
+	}
+	u.since, u.index = 0, int64(st.Subjects)*int64(subjectMemory+u.longest)+u.entries*subjectMemory
 	size, running := m.Len(), int64(len(r.budget.running))
 	if size <= natsformat.SmallMessage && (running <= 1 || r.hidden.replica.Table().Bytes() < sharedTables/running) {
 		return nil
@@ -94,11 +120,9 @@ func (r *restore) account(m *natsformat.Message) error {
 // room is the [natsformat.Room] of one restore.
 type room struct {
 	ctx         context.Context
-	received    func() int64 // the bytes that the client has sent
 	r           *restore
 	short, long bool // the restore has that turn
 	files       map[*scratch]bool
-	size        int64 // of all files
 }
 
 func (m *room) take(turn chan struct{}, held *bool) error {
@@ -127,7 +151,7 @@ func (m *room) EndShortTurn() {
 
 // Crowded lets a backup cost no more memory than a publisher that sends as many bytes, until it has
 // proved to be whole.
-func (m *room) Crowded() bool { return m.r.usage.index > ownIndex+indexPerByte*m.received() }
+func (m *room) Crowded() bool { return m.r.usage.index > ownIndex+indexPerByte*m.r.received() }
 
 func (m *room) CheckSubject(msg *natsformat.Message) error { return requests.CheckRestoredMessage(msg) }
 
@@ -137,11 +161,7 @@ func (m *room) Approve(from natsformat.Contents) error {
 	if r.cfg.IsMQTT() { // no quota applies, and only messages are restored
 		return nil
 	}
-	size := min(from.Stream().State.Bytes, math.MaxInt64/8)
-	if r.cfg.MaxBytes > 0 {
-		size = min(size, uint64(r.cfg.MaxBytes))
-	}
-	if n := int64(size) - int64(r.hidden.State().Bytes); !r.withinQuota(n) || !r.fitsOnDisk(n) {
+	if n := r.stored(from.Stream().State.Bytes) - int64(r.hidden.State().Bytes); !r.withinQuota(n) || !r.fitsOnDisk(n) {
 		return api.ErrStorageResourcesExceeded
 	}
 	if err := r.checkContents(m.ctx, from); err != nil {
@@ -165,7 +185,7 @@ func (m *room) close() {
 	}
 }
 
-// scratchSlack is how much a restore's files may exceed twice the free quota. nats-server's blocks
+// scratchSlack is how much the files of an account's restores may exceed twice the free quota. nats-server's blocks
 // also hold removed messages.
 const scratchSlack = 64 << 20
 
@@ -189,9 +209,10 @@ func (m *room) Scratch() (natsformat.Scratch, error) {
 
 // Write leaves as much disk space free as the files have, because the messages will need it.
 func (f *scratch) Write(p []byte) (int, error) {
-	m, before := f.room, f.room.size
-	f.size, m.size = f.size+int64(len(p)), m.size+int64(len(p))
-	if before>>20 != m.size>>20 && (!m.r.fitsOnDisk(m.size) || m.size > scratchSlack && !m.r.withinQuota((m.size-scratchSlack)/2)) {
+	r, more := f.room.r, int64(len(p))
+	f.size += more
+	all := r.budget.addScratch(r.acc.Name(), more)
+	if (all-more)>>20 != all>>20 && !r.fitsOnDisk(all) || all > scratchSlack && !r.withinQuota((all-scratchSlack)/2) {
 		return 0, api.ErrStorageResourcesExceeded
 	}
 	n, err := f.file.Write(p)
@@ -205,6 +226,6 @@ func (f *scratch) ReadAt(p []byte, at int64) (int, error) { return f.file.ReadAt
 
 func (f *scratch) Close() error {
 	delete(f.room.files, f)
-	f.room.size -= f.size
+	f.room.r.budget.addScratch(f.room.r.acc.Name(), -f.size)
 	return errors.Join(f.file.Close(), os.Remove(f.file.Name()))
 }

@@ -44,6 +44,11 @@ func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *n
 			newest := &l.Restores[len(l.Restores)-1]
 			newest.Last, newest.Time = now.Last, now.Time
 			l.Consumers = r.formerConsumers(l.Consumers, saved)
+			if saved.name != r.cfg.Name || saved.account != r.acc.Name() {
+				for i := range l.Restores {
+					l.Restores[i].UID = [16]byte{}
+				}
+			}
 		}
 		if r.cfg.Retention != api.WorkQueuePolicy {
 			part.Consumed = nil
@@ -57,20 +62,24 @@ func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *n
 // formerConsumers decides what becomes of the consumers through which the stream in a backup read its
 // origins. That stream may still run elsewhere, and must then keep them.
 func (r *restore) formerConsumers(list []command.FormerConsumer, saved *savedState) (own []command.FormerConsumer) {
-	if saved.name != r.cfg.Name {
-		return nil
-	}
 	names := map[string]string{}
 	for _, c := range list {
 		names[c.Key] = c.Name
 	}
 	for _, src := range r.cfg.Origins() {
-		// Beside its origin, no other stream has this name. Elsewhere only a domain shows that this
-		// server takes the place of the former one.
-		beside := src.External == nil
-		if name := names[src.Key()]; name != "" && src.Consumer == nil && (beside || saved.domain != "" && saved.domain == r.o.Server.Domain) {
-			own = append(own, command.FormerConsumer{Key: src.Key(), Name: name, Reuse: beside})
+		c := command.FormerConsumer{Key: src.Key(), Name: names[src.Key()], Fate: command.Keep}
+		// Beside its origin, no other stream has this name. Elsewhere only a domain and an account show
+		// that this stream takes the place of the former one.
+		switch {
+		case c.Name == "" || src.Consumer != nil:
+			continue
+		case saved.name != r.cfg.Name:
+		case src.External == nil:
+			c.Fate = command.Reuse
+		case saved.domain != "" && saved.domain == r.o.Server.Domain && saved.account == r.acc.Name():
+			c.Fate = command.Retire
 		}
+		own = append(own, c)
 	}
 	return own
 }
@@ -85,17 +94,24 @@ func (r *restore) natsState(loader *service.Loader, from *natsformat.Stream, now
 		now.Identity = l.Identity
 		l.Restores = []command.Restore{now}
 	}
-	for _, src := range r.cfg.Origins() {
-		if src.Consumer == nil && (from.Current || src.External == nil) {
-			name := origin.NATSConsumerName(r.cfg, src, r.acc.Name(), r.o.Server.Domain)
-			l.Consumers = append(l.Consumers, command.FormerConsumer{Key: src.Key(), Name: name, Reuse: true})
-		}
-	}
 	s := &command.LoadedState{Lineage: l, Copies: loader.Positions(from)}
+	for _, src := range r.cfg.Origins() {
+		c := command.FormerConsumer{Key: src.Key(), Name: origin.NATSConsumerName(r.cfg, src, r.acc.Name(), r.o.Server.Domain), Fate: command.Reuse}
+		switch {
+		case src.Consumer != nil:
+			continue
+		case src.External == nil:
+		case !from.Current:
+			c.Fate = command.Keep
+		case slices.ContainsFunc(s.Copies, func(at command.LoadedCopy) bool { return at.Key == c.Key }):
+			c.Fate = command.Retire // a store may be imported in many places; without a position only the consumer knows what is copied
+		}
+		l.Consumers = append(l.Consumers, c)
+	}
 	for i := range s.Copies {
 		c := &s.Copies[i]
 		named := slices.ContainsFunc(r.cfg.Origins(), func(src *api.StreamSource) bool { return src.Consumer != nil && src.Key() == c.Key })
-		if l.Consumer(c.Key).Reuse || named && from.Current { // that consumer repeats what the stream had not acknowledged
+		if l.Consumer(c.Key).Fate == command.Reuse || named && from.Current { // that consumer repeats what the stream had not acknowledged
 			c.Position.Newest = command.CopyMark{Seq: c.Position.Through, Time: command.UnknownTime}
 		}
 	}

@@ -214,7 +214,7 @@ func TestRestore_RefusesForgedState(t *testing.T) {
 			Copies:  []command.LoadedCopy{{Key: key, Position: command.CopyPosition{Step: 1}}},
 		}
 		change(s)
-		saved := must(openState(sectionOf(must(encodeState("S", "", s)))))
+		saved := must(openState(sectionOf(must(encodeState("S", "", "", s)))))
 		for {
 			if part, err := saved.next(); part == nil {
 				return err
@@ -299,4 +299,83 @@ func TestRestore_ConvertsRetainedMessages(t *testing.T) {
 			t.Errorf("%q %q: got %q, want %q", c.header, c.data, got, c.want)
 		}
 	}
+}
+
+// The origin moves between branches of its history. Its limit removes the messages that would show that.
+func TestRestore_CopiesNoticeAnotherBranch(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+		must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"*"}, MaxMsgsPerSubject: 1}))
+		publish := func(subjects ...string) {
+			for _, s := range subjects {
+				must(r.js.Publish(ctx, s, nil))
+			}
+			time.Sleep(5 * time.Second)
+		}
+		restore := func(b *transfertest.Backup) {
+			must(0, r.js.DeleteStream(ctx, "S"))
+			time.Sleep(time.Second)
+			must(b.Restore(r.nc))
+		}
+		publish("base")
+		monday := must(transfertest.Take(r.nc, "S", nil))
+		publish("price", "n", "n")
+		tuesday := must(transfertest.Take(r.nc, "S", nil))
+		restore(monday)
+		must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "S"}}))
+		must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "SOURCE", Sources: []*jetstream.StreamSource{{Name: "S"}}}))
+		publish("wrong", "other")
+		restore(tuesday)
+		publish("new")
+		restore(monday)
+		publish("last")
+		var got []string
+		for seq := range must2(r.e.Stream("SOURCE")).State().Last {
+			got = append(got, must(must(r.js.Stream(ctx, "SOURCE")).GetMsg(ctx, seq+1)).Subject)
+		}
+		if want := []string{"base", "wrong", "other", "price", "n", "new", "last"}; !slices.Equal(got, want) {
+			t.Errorf("the source has %v, want %v", got, want)
+		}
+		if stop := must2(r.e.Stream("MIRROR")).Copies()[0].Position.Stop; stop != command.StopRestored {
+			t.Errorf("the mirror has the reason %d to stop", stop)
+		}
+	})
+}
+
+func TestRestore_KeepsWhatARestartKeeps(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+		cfg := r.fill(jetstream.StreamConfig{Name: "JOBS", Discard: jetstream.DiscardNew}, 5, 1).CachedInfo().Config
+		cfg.MaxMsgs = 2
+		must(r.js.UpdateStream(ctx, cfg))
+		r.fill(jetstream.StreamConfig{Name: "KEYS", AllowMsgTTL: true, AllowRollup: true, SubjectDeleteMarkerTTL: time.Second}, 0, 0)
+		must(r.js.Publish(ctx, "KEYS.a", nil, jetstream.WithMsgTTL(time.Minute)))
+		jobs, keys := must(transfertest.Take(r.nc, "JOBS", nil)), must(transfertest.Take(r.nc, "KEYS", nil))
+		time.Sleep(2 * time.Minute)
+		to := newBackupRig(t, t.TempDir())
+		if st := must(jobs.Restore(to.nc)).State; st.Msgs != 5 {
+			t.Errorf("a stream above its limit has %+v", st)
+		}
+		must(keys.Restore(to.nc))
+		time.Sleep(time.Second)
+		if st := must2(to.e.Stream("KEYS")).State(); st.Last != 2 {
+			t.Errorf("a key has expired without its marker: %+v", st)
+		}
+	})
+}
+
+func TestRestore_ExportsKnowTheFormerStreamOnlyByItsName(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newBackupRig(t, t.TempDir())
+		r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1)
+		b, former := must(transfertest.Take(r.nc, "S", nil)), must2(r.e.Stream("S")).UID()
+		must(0, r.js.DeleteStream(t.Context(), "S"))
+		for name, want := range map[string][16]byte{"S": former, "TWIN": {}} {
+			b.Config.Name, b.Config.Subjects = name, []string{name}
+			must(b.Restore(r.nc))
+			if got := must2(r.e.Stream(name)).Lineage().Restores; len(got) != 1 || got[0].UID != want || got[0].Last != 3 {
+				t.Errorf("%s has the restores %+v", name, got)
+			}
+		}
+	})
 }

@@ -49,8 +49,8 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	return t
 }
 
-// StoredOf returns how many messages the stream has stored from each of an edge's streams, by UID.
-func (s *Stream) StoredOf(edge string) map[[16]byte]uint64 {
+// StoredOf returns the position of each of an edge's streams, by UID. The positions are immutable.
+func (s *Stream) StoredOf(edge string) map[[16]byte]*command.Position {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.StoredOf(edge)

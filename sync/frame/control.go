@@ -230,8 +230,9 @@ type Position struct {
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
 type OtherStream struct {
-	UID  UID
-	Msgs uint64
+	UID     UID
+	Msgs    uint64
+	Through uint64 // the hub's position; 0 from an older hub
 }
 
 // MaxOthers bounds Position.Others. A list of that length may be incomplete.
@@ -329,6 +330,9 @@ func (a *Accept) Append(dst []byte) []byte {
 		for _, o := range others {
 			c = binary.AppendUvarint(append(c, o.UID[:]...), o.Msgs)
 		}
+		for _, o := range others {
+			c = binary.AppendUvarint(c, o.Through)
+		}
 	}
 	return Append(dst, TypeAccept, c, false)
 }
@@ -343,6 +347,11 @@ func DecodeAccept(content []byte) (Accept, error) {
 	}
 	if in.Len() > 0 {
 		a.Position.Others = readOthers(&in)
+	}
+	if in.Len() > 0 {
+		for i := range a.Position.Others {
+			a.Position.Others[i].Through = in.Uint()
+		}
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

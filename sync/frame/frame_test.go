@@ -292,7 +292,7 @@ func TestControlRoundTrips(t *testing.T) {
 			a.Position.Past[i] = IncarnationEnd{Incarnation: uint64(i) << 40, Through: uint64(i)}
 		}
 		for i := range rapid.IntRange(0, MaxOthers).Draw(t, "others") {
-			a.Position.Others = append(a.Position.Others, OtherStream{UID{byte(i)}, uint64(i) << 30})
+			a.Position.Others = append(a.Position.Others, OtherStream{UID{byte(i)}, uint64(i) << 30, uint64(i)})
 		}
 		ga, err := DecodeAccept(next(t, a.Append(nil), TypeAccept))
 		same(t, ga, a, err)

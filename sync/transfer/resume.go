@@ -15,11 +15,14 @@ const refetchPatience = 30 * time.Second
 // resume decides where the export continues. A restored copy of a remote stream first gets time to
 // fetch the messages again that the hub has from it; see [export.Refetcher].
 func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (export.Decision, error) {
+	x := r.x
+	if !a.Known {
+		export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, a.Position.Others)
+	}
 	d, err := export.Resume(st, src, a.Position, a.Known)
 	if err != nil || d.Action != export.Renew {
 		return d, err
 	}
-	x := r.x
 	copied, ok := export.RefetcherOf(x.sender.opts.Sources, x.conf.Account, src)
 	if !ok {
 		return d, nil

@@ -25,6 +25,9 @@ const (
 	// message. nats-server knows neither header.
 	HeaderNewestCopied  = "Petiole-Newest-Copied"
 	HeaderSharedThrough = "Petiole-Shared-Through"
+	// HeaderRestores is in the response to HeaderNewestCopied. It says "true" if the origin has that
+	// message, and then lists the time and the last sequence of each restore in the origin's history.
+	HeaderRestores = "Petiole-Restores"
 )
 
 // StreamSource names a stream to copy from, the origin of a mirror or a source.

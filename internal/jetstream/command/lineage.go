@@ -25,16 +25,25 @@ type Restore struct {
 	Identity string // by which nats-server knew the stream before; see [Lineage.ForNATS]
 	Last     uint64 // the backup's last sequence
 	Time     int64
+	// UID is that of the stream that was backed up. It is zero if that had another name or account.
+	UID [16]byte
 }
 
 // FormerConsumer is the consumer of a mirror or a source that has since been restored or imported.
 type FormerConsumer struct {
 	Key  string // see api.StreamSource.Key
 	Name string
-	// Reuse is set if the stream continues with this consumer. Otherwise it deletes the consumer once
-	// it has its own.
-	Reuse bool
+	Fate Fate
 }
+
+// Fate says what becomes of a [FormerConsumer].
+type Fate uint8
+
+const (
+	Retire Fate = iota // the stream deletes it once it has its own, if it is idle
+	Reuse              // the stream continues with it
+	Keep               // the former stream may still need it
+)
 
 // Consumer returns the former consumer at an origin, or the zero value.
 func (l *Lineage) Consumer(key string) FormerConsumer {
@@ -68,15 +77,11 @@ func (l *Lineage) Shared(at int64) uint64 {
 func (l *Lineage) AppendTo(dst []byte) []byte {
 	dst = appendUints(appendBytes(dst, l.Identity), uint64(len(l.Restores)))
 	for _, r := range l.Restores {
-		dst = appendUints(appendBytes(dst, r.Identity), r.Last, uint64(r.Time))
+		dst = append(appendUints(appendBytes(dst, r.Identity), r.Last, uint64(r.Time)), r.UID[:]...)
 	}
 	dst = appendUints(dst, uint64(len(l.Consumers)))
 	for _, c := range l.Consumers {
-		reuse := uint64(0)
-		if c.Reuse {
-			reuse = 1
-		}
-		dst = appendUints(appendBytes(appendBytes(dst, c.Key), c.Name), reuse)
+		dst = appendUints(appendBytes(appendBytes(dst, c.Key), c.Name), uint64(c.Fate))
 	}
 	return dst
 }
@@ -85,10 +90,12 @@ func (l *Lineage) AppendTo(dst []byte) []byte {
 func ReadLineage(r *varint.Reader) *Lineage {
 	l := &Lineage{Identity: r.Text()}
 	for range r.Count(3) {
-		l.Restores = append(l.Restores, Restore{r.Text(), r.Uint(), int64(r.Uint())})
+		x := Restore{Identity: r.Text(), Last: r.Uint(), Time: int64(r.Uint())}
+		r.Fill(x.UID[:])
+		l.Restores = append(l.Restores, x)
 	}
 	for range r.Count(32) {
-		l.Consumers = append(l.Consumers, FormerConsumer{r.Text(), r.Text(), r.Uint() != 0})
+		l.Consumers = append(l.Consumers, FormerConsumer{r.Text(), r.Text(), Fate(min(r.Uint(), uint64(Keep)))})
 	}
 	return l
 }

@@ -38,12 +38,15 @@ type client struct {
 	rerouted lifecycle.Signal // signals that the origin's API has gained or lost subscribers; nil unless domain is set
 	timeout  time.Duration
 	// grace is how late the first delivery or heartbeat of a new consumer in another domain may be.
-	grace time.Duration
+	grace  time.Duration
+	branch branch // that the copying stream has stored
+	// retired is set once the former consumer is gone, or has been reported.
+	retired bool
 }
 
 func newClient(req *Request) client {
 	c := client{
-		req: req, prefix: localPrefix, timeout: minTimeout, grace: minGrace,
+		req: req, prefix: localPrefix, timeout: minTimeout, grace: minGrace, branch: req.Epochs,
 		self: &broker.ClientInfo{Account: req.Account.Name(), Name: "copy " + req.Config.Name, Headers: true, NoResponders: true},
 	}
 	if x := req.Source.External; x != nil && x.APIPrefix != "" {
@@ -117,6 +120,8 @@ type consumerInfo struct {
 	subject   string // the subject on which the deliveries arrive in the account of the copying stream
 	identity  string // the identity of the origin stream
 	shared    []byte // the value of api.HeaderSharedThrough; empty unless the origin has found that it was restored
+	branch    branch // empty if the origin names none
+	hasNewest bool   // the origin has the last message that was copied
 	selection uint64 // see command.CopyPosition.Selection
 }
 
@@ -172,6 +177,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 		info.selection = selectionOf(info.Config)
 	}
 	info.shared, _ = wire.HeaderValue(header, api.HeaderSharedThrough)
+	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
+	info.branch, info.hasNewest = parseBranch(restores)
 	return &info, nil
 }
 

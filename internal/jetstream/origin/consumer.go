@@ -3,6 +3,7 @@ package origin
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -52,6 +53,7 @@ type consumerFeed struct {
 	unwatch func()
 
 	session *session // the current consumer's deliveries; nil while there is no consumer
+	reading branch   // of that consumer
 	current *batch   // the batch that awaits Confirm
 	pause   time.Duration
 	// doubtful is set if the last consumer failed without sending anything. Successfully creating
@@ -109,7 +111,10 @@ func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
 	for {
 		b, err := f.next(ctx)
 		if err == nil {
-			f.current = b
+			f.current, b.Epochs = b, nil
+			if !slices.Equal(f.reading, f.branch) {
+				b.Epochs = f.reading
+			}
 			answerEarly(f.session, b)
 			return &b.Batch, nil
 		}
@@ -142,6 +147,7 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	if err := f.checkHistory(ctx, c, &f.pos, time.Since(began)); err != nil {
 		return err
 	}
+	f.reading = c.branch
 	f.grace = max(f.grace, min(4*time.Since(began), maxGrace)) // where requests are slow, deliveries are slow too
 	f.session, err = newSession(&f.client, &f.all.queued, c, f.start(c), !f.doubtful)
 	if err == nil {
@@ -188,6 +194,9 @@ func (f *consumerFeed) fail(ctx context.Context, err error) {
 }
 
 func (f *consumerFeed) Confirm(pos command.CopyPosition) {
+	if pos.Step != f.pos.Step && len(f.reading) > 0 {
+		f.branch = f.reading
+	}
 	f.pos = pos
 	f.session.confirm(f.current)
 	f.current = nil

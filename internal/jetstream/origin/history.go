@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -16,15 +18,59 @@ import (
 // An origin that was restored from a backup gives new messages the sequences of copied ones. A feed
 // must neither skip nor acknowledge them. This file has the checks that detect such an origin.
 
+// branch names one history of an origin, because a backup may be restored many times. It lists the
+// restores that have led to that history, after the entry branchRoot. The copying stream keeps the
+// branch that it has read in place of the origin's epochs. Any other list means that it is unknown.
+type branch []command.Epoch
+
+var branchRoot = command.Epoch{ID: 1}
+
+// parseBranch reads the value of [api.HeaderRestores]. Other servers and older versions send none.
+func parseBranch(value []byte) (b branch, hasNewest bool) {
+	fields := strings.Fields(string(value))
+	if len(fields)%2 == 0 || len(fields)/2 > command.MaxRestores {
+		return nil, false
+	}
+	b = branch{branchRoot}
+	for pair := range slices.Chunk(fields[1:], 2) {
+		id, idErr := strconv.ParseUint(pair[0], 10, 64)
+		last, lastErr := strconv.ParseUint(pair[1], 10, 64)
+		if idErr != nil || lastErr != nil {
+			return nil, false
+		}
+		b = append(b, command.Epoch{ID: max(id, branchRoot.ID+1), Last: last})
+	}
+	return b, fields[0] == "true"
+}
+
+// sharedWith returns the last sequence that means the same in both histories. That is math.MaxUint64
+// if they are the same, or if one is unknown.
+func (b branch) sharedWith(other branch) uint64 {
+	shared := uint64(math.MaxUint64)
+	if len(b) == 0 || len(other) == 0 || b[0] != branchRoot || other[0] != branchRoot {
+		return shared
+	}
+	for _, e := range slices.Concat(b, other) {
+		if !slices.Contains(b, e) || !slices.Contains(other, e) {
+			shared = min(shared, e.Last)
+		}
+	}
+	return shared
+}
+
 // checkHistory returns [DivergedError] if the origin stream was restored to a state before pos.
 //
-// A Petiole origin says so in its response. The other sign is a last sequence below pos, for which
+// A Petiole origin says so in its response, or names another branch. The other sign is a last sequence below pos, for which
 // checkHistory asks for the origin's stream info. A request that permissions deny gets no response
 // at all. So it waits only four times rtt, the duration of the previous request, but at least
 // maxPause. It skips that check if no response comes.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
+	forked := info.branch.sharedWith(c.branch)
 	if shared, err := strconv.ParseUint(string(info.shared), 10, 64); err == nil {
-		return c.restored(ctx, info, pos, min(shared, pos.Through))
+		return c.restored(ctx, info, pos, min(shared, forked, pos.Through))
+	}
+	if forked < pos.Through && !info.hasNewest { // a restored origin that is itself a copy may have got the same messages again
+		return c.restored(ctx, info, pos, forked)
 	}
 	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // nothing was copied yet, and the configured start sequence may legitimately lie beyond the origin's last message
 	if unread || info.NumPending > 0 && info.Delivered.Stream >= pos.Through {
@@ -58,7 +104,7 @@ func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.
 	default:
 		shared = max(src.OptStartSeq, 1) - 1
 	}
-	return &DivergedError{Resume: command.CopyPosition{Origin: pos.Origin, Through: shared}}
+	return &DivergedError{Resume: command.CopyPosition{Origin: pos.Origin, Through: shared}, Epochs: info.branch}
 }
 
 // checkRepeat examines a delivery whose sequence the position pos already covers. It returns

@@ -33,6 +33,9 @@ type Request struct {
 	// Position is how far the origin has been copied. The start options of Source apply only while
 	// [command.CopyPosition.Started] is false.
 	Position command.CopyPosition
+	Epochs   []command.Epoch // that the copying stream has stored with Position
+	// ReportFormer says that the origin still has the consumer Former, and whether that has a subscriber.
+	ReportFormer func(bound bool)
 	// Report sets the error that STREAM.INFO and the server's status show for this origin, until
 	// the next batch arrives. A feed calls Report if it has a problem but keeps waiting. Report may
 	// be called from any goroutine.
@@ -100,6 +103,7 @@ var ErrNotServed = errors.New("the link does not serve this origin")
 // was already copied. A mirror then stops permanently, and a source continues at the position
 // Resume. A feed that reads for an import must not return this error.
 type DivergedError struct {
+	Epochs []command.Epoch // to store with Resume; may be empty
 	// Resume has the origin's current identity, and the last sequence that both histories share.
 	// An identity other than the position's means that the origin was recreated. The same identity
 	// means that it was restored to an older state.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
@@ -109,8 +110,7 @@ type RestoredConsumers struct {
 	// Exceeding counts the consumers that Limits or Full would refuse if they were new.
 	Exceeding int
 
-	count  int
-	others []consumer.Other
+	count int
 }
 
 // Add checks the next consumer, and returns its configuration. That is nil if the consumer is not to
@@ -120,7 +120,7 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	stream.MaxConsumers, stream.ConsumerLimits = -1, api.ConsumerLimits{}
 	c := ConsumerChange{
 		CreateConsumerRequest: &api.CreateConsumerRequest{}, Stream: &stream,
-		Others: r.others, Full: r.Full != nil && r.Full(r.count-maxExcessConsumers),
+		Full: r.Full != nil && r.Full(r.count-maxExcessConsumers),
 	}
 	cfg := &c.Config
 	err := json.Unmarshal(saved.Config, cfg)
@@ -133,6 +133,12 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	}
 	if err == nil {
 		_, err = ConsumerName(cfg)
+	}
+	// Filters are not compared with each other: a forged backup could make that take hours.
+	filters := cfg.FilterSubjects
+	if i := slices.IndexFunc(filters, func(f string) bool { return !subject.Valid(f) }); len(filters) > 1 {
+		cfg.FilterSubjects = filters[max(i, 0):][:1]
+		defer func() { cfg.FilterSubjects = filters }()
 	}
 	if err == nil {
 		_, err = c.Resolve()
@@ -147,8 +153,5 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 		r.Exceeding++
 	}
 	r.count++
-	if stream.Retention == api.WorkQueuePolicy {
-		r.others = append(r.others, consumer.Other{Name: cfg.Name, Filters: cfg.Filters()})
-	}
 	return cfg, nil
 }

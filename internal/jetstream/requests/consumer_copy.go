@@ -72,6 +72,21 @@ func Restored(newest []byte, store storage.Store, l *command.Lineage) (shared ui
 	return 0, false
 }
 
+// Restores returns the value of [api.HeaderRestores]. newest is that of [api.HeaderNewestCopied].
+func Restores(newest []byte, store storage.Store, l *command.Lineage) string {
+	var mark command.CopyMark
+	has := false
+	if _, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time); err == nil && mark.Seq > 0 {
+		m, err := store.Load(mark.Seq)
+		has = err == nil && m.Time == mark.Time
+	}
+	value := fmt.Append(nil, has)
+	for _, r := range l.Restores {
+		value = fmt.Appendf(value, " %d %d", uint64(r.Time), r.Last)
+	}
+	return string(value)
+}
+
 // AdaptToOrigin adjusts cfg, the consumer that a mirror or a source asks for, to the retention
 // policy of the stream being copied. old is the existing consumer of that name, or nil.
 //

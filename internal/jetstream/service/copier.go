@@ -55,10 +55,11 @@ type driver struct {
 
 	// Only the driver's goroutine uses the following fields.
 	pos        command.CopyPosition
-	unsynced   bool      // applied records may not be durable yet
-	unfinished bool      // the last Copy record did not remove all the messages that it named, so another must follow
-	fullSince  time.Time // when an import ran out of room; zero once it has caught up
-	direct     bool      // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
+	unsynced   bool            // applied records may not be durable yet
+	unfinished bool            // the last Copy record did not remove all the messages that it named, so another must follow
+	epochs     []command.Epoch // of the origin, when the feed was opened
+	fullSince  time.Time       // when an import ran out of room; zero once it has caught up
+	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
@@ -130,7 +131,7 @@ func (c *Copier) stop(cause error) {
 func (d *driver) run() {
 	for pause := minPause; d.ctx.Err() == nil; pause = min(2*pause, maxPause) {
 		d.r.Lock()
-		d.pos = d.r.Machine.CopyPosition(d.key)
+		d.pos, d.epochs = d.r.Machine.CopyPosition(d.key), d.r.Machine.Epochs(d.key)
 		d.r.Unlock()
 		if d.pos.Stop != 0 {
 			d.answerDirect(false)
@@ -189,7 +190,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 func (d *driver) request() *origin.Request {
 	return &origin.Request{
 		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID, Former: d.r.Lineage.Consumer(d.key),
-		Source: d.source, Mirror: d.mirror, Position: d.pos, Report: d.report,
+		Source: d.source, Mirror: d.mirror, Position: d.pos, Epochs: d.epochs, Report: d.report, ReportFormer: d.reportFormer,
 	}
 }
 
@@ -272,7 +273,7 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 		resume = d.pos
 		resume.Stop = reason
 	}
-	if err := d.store(d.ctx, &command.Copy{To: resume}); err != nil {
+	if err := d.store(d.ctx, &command.Copy{To: resume, Epochs: diverged.Epochs}); err != nil {
 		return err
 	}
 	if !stops && read > 0 {
@@ -330,6 +331,16 @@ func (d *driver) report(err error) {
 	if warn {
 		d.env.Log.Warn("a stream cannot copy its origin", "stream", d.r.ID.String(), "origin", d.source.Name, "err", err)
 	}
+}
+
+// reportFormer logs a consumer that the origin keeps for the stream from which this one was restored.
+func (d *driver) reportFormer(bound bool) {
+	log := d.env.Log.Warn
+	if bound {
+		log = d.env.Log.Info
+	}
+	log("a restored stream's origin keeps messages for the stream that was backed up: once that stream is gone, delete its consumer with `nats consumer rm`",
+		"stream", d.r.ID.String(), "origin", d.source.Name, "consumer", d.r.Lineage.Consumer(d.key).Name, "in_use", bound)
 }
 
 // CopyStatus describes the progress of a mirror or a source.

@@ -43,6 +43,9 @@ func (e *Expiry) applied(removed uint64) {
 
 // next returns when the next Expire command is due.
 func (e *Expiry) next() (int64, bool) {
+	if e.r.ID.Restoring() { // a delete marker needs a sequence after all messages of the backup
+		return 0, false
+	}
 	at, ok := e.r.Machine.NextExpiry()
 	if !e.r.Replicated {
 		return at, ok

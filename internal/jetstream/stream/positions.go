@@ -102,12 +102,12 @@ const MaxPositions = 256
 // position.
 func (m *Machine) NumPositions(edge string) int { return len(m.senders.keys[edge]) }
 
-// StoredOf returns the number of messages stored from each of an edge's streams, by UID.
-func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
-	stored := map[[16]byte]uint64{}
+// StoredOf returns the position of each of an edge's streams, by UID. The positions are immutable.
+func (m *Machine) StoredOf(edge string) map[[16]byte]*command.Position {
+	stored := map[[16]byte]*command.Position{}
 	for _, key := range m.senders.keys[edge] {
 		if uid, err := hex.DecodeString(key[len(edge)+1:]); err == nil && len(uid) == 16 {
-			stored[[16]byte(uid)] = m.positions[key].Msgs
+			stored[[16]byte(uid)] = m.positions[key]
 		}
 	}
 	return stored

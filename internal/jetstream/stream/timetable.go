@@ -11,6 +11,7 @@ import (
 	"petiole/internal/cron"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/storage"
 )
@@ -250,7 +251,7 @@ func (m *Machine) skipPastFirings(msg *storage.Message, now int64) {
 // machine knows the age clock's time at that moment.
 func (m *Machine) addSchedule(msg *storage.Message, at int64, live bool) {
 	s, ok := parseSchedule(msg.Header)
-	if !ok || s.target == "" {
+	if !ok || !subject.ValidLiteral(s.target) || len(s.target) > storage.MaxSubject || s.source != "" && !subject.ValidLiteral(s.source) { // a backup may be forged
 		return
 	}
 	a := &appointment{seq: msg.Seq, due: [2]int64{at, never}} // if this node lacks the time zone, Firings tries again
