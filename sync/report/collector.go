@@ -133,7 +133,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 			if stored, ok := c.Stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
 				l.Stored += stored - min(l.Stored, *r.Sending)
 			}
-			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) {
+			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
 				continue
 			}
 		}

@@ -128,6 +128,9 @@ func (r *run) verify() {
 // damage as stored, as the model does.
 func (r *run) atEdge() fleet.Edge {
 	e := r.link.Fleet()
+	e.Exports = slices.DeleteFunc(e.Exports, func(x fleet.Export) bool { // a restore of the hub has undone the only loss of this removed export
+		return x.Retired && x.Waiting == 0 && x.Lost == 0 && x.Ledger.Refused.Msgs == 0
+	})
 	for i := range e.Exports {
 		e.Exports[i].DischargeDamage()
 	}

@@ -47,6 +47,7 @@ func TestRareSeeds(t *testing.T) {
 	for seed, what := range map[uint64]string{
 		524:  "a small loss on a link with sparse traffic",
 		1361: "a deleted bucket with unacknowledged messages",
+		1411: "damage at the hub, and then its export is removed",
 	} {
 		if err := simulate(t, seed); err != nil {
 			t.Errorf("%s: %v", what, err)
