@@ -119,7 +119,7 @@ func (i *invitation) flags(c *cobra.Command) {
 	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
 	i.Valid = 24 * time.Hour
 	fl.Var((*input.DurationFlag)(&i.Valid), "expires", "`duration` for which the invitation is valid, such as 2h or 30d")
-	fl.StringSliceVar(&i.URLs, "url", nil, "`address` at which edges reach the hub, host or host:port; may be repeated (default: this machine's addresses)")
+	fl.Var((*input.ListFlag)(&i.URLs), "url", "`address` at which edges reach the hub, host or host:port; may be repeated (default: this machine's addresses)")
 	fl.Bool("json", false, "print JSON")
 }
 

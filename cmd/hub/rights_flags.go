@@ -31,11 +31,11 @@ type rightsFlags struct {
 func (r *rightsFlags) define(c *cobra.Command) {
 	fl := c.Flags()
 	fl.SortFlags = false
-	fl.Var((*listFlag)(&r.streams), "streams", "`streams` of the hub that the edge may fill; * matches any characters")
+	fl.Var((*input.ListFlag)(&r.streams), "streams", "`streams` of the hub that the edge may fill; * matches any characters")
 	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
-	fl.Var((*listFlag)(&r.up), "up", "`subjects` whose messages go from the edge to the hub as they are published")
-	fl.Var((*listFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
-	fl.Var((*listFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
+	fl.Var((*input.ListFlag)(&r.up), "up", "`subjects` whose messages go from the edge to the hub as they are published")
+	fl.Var((*input.ListFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
+	fl.Var((*input.ListFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
 	fl.BoolVar(&r.noRetain, "no-retain", false, "do not keep the retained MQTT messages of this command's live subjects current at the other end")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
 	r.maxBytes.define(c, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
@@ -51,9 +51,13 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.BoolVar(&r.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
 	fl.BoolVar(&r.manage, "manage", false, "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
 	fl.BoolVar(&r.hubAPI, "hub-api", false, "let the edge's clients use the hub's JetStream as the domain hub, as far as --publish permits")
-	fl.Var((*listFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
-	fl.Var((*listFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
+	fl.Var((*input.ListFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
+	fl.Var((*input.ListFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
+	for _, name := range []string{"prefix", "priority", "schedule", "expect", "max-bytes", "rate", "monthly", "keep", "on-full"} {
+		f := fl.Lookup(name)
+		f.Value = &singleFlag{Value: f.Value}
+	}
 }
 
 // entries returns the plan entries (such as exports and imports) and the rights that the flags

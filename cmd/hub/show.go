@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -97,6 +99,9 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		}
 		if view != nil {
 			writePlan(&text, view, e.Plan)
+		}
+		for _, to := range slices.Sorted(maps.Keys(e.Expect)) {
+			fmt.Fprintf(&text, "expects a message within %v: %s\n", e.Expect[to], cmp.Or(to, "of any kind"))
 		}
 		if e.Budget != nil {
 			fmt.Fprintf(&text, "budget: %v\n", e.Budget)

@@ -1,54 +1,55 @@
 package main
 
 import (
-	"encoding/csv"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"petiole/internal/config"
 	"petiole/internal/input"
 	"petiole/internal/plan"
 )
 
-// listFlag collects the comma-separated items of a flag that may be repeated. An item in double
-// quotes may contain commas.
-type listFlag []string
+// singleFlag records the values of a flag of which only the last one counts.
+type singleFlag struct {
+	pflag.Value
+	given []string
+}
 
-func (*listFlag) String() string { return "" }
-func (*listFlag) Type() string   { return "strings" }
-
-func (l *listFlag) Set(text string) error {
-	if text == "" {
-		return nil
+func (f *singleFlag) Set(text string) error {
+	if !slices.Contains(f.given, text) {
+		f.given = append(f.given, text)
 	}
-	r := csv.NewReader(strings.NewReader(text))
-	r.TrimLeadingSpace = true
-	items, err := r.Read()
-	for _, item := range items {
-		*l = append(*l, strings.TrimSpace(item))
-	}
-	return err
+	return f.Value.Set(text)
 }
 
 // warn prints a line for each value of the flags that is almost surely a slip.
 func (r *rightsFlags) warn(cmd *cobra.Command) {
 	warn := func(flag string, slip *input.Slip) {
 		if slip != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s: %v\n", cmd.Root().Name(), flag, slip)
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s: %s; %s\n", cmd.Root().Name(), flag, slip.What(), flagRemedy(slip))
 		}
 	}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if single, ok := f.Value.(*singleFlag); ok && len(single.given) > 1 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --%s is given as %q, and the last one counts for all entries; give entries with other options their own `hub edges set`\n",
+				cmd.Root().Name(), f.Name, single.given)
+		}
+	})
 	subjects := func(flag string, items []string) {
 		for _, item := range items {
-			s, _, _ := strings.Cut(item, " ") // a queue group may follow
-			warn(flag, input.CheckSubject(s))
+			warn(flag, input.CheckPermission(item))
 		}
 	}
 	stream := func(flag, name string) {
 		if bare := input.Unquote(name); bare != name {
 			warn(flag, &input.Slip{Typed: name, Why: "has quotes, which count as part of the stream's name", Meant: []string{bare}})
+			return
 		}
+		warn(flag, input.CheckStreams(name))
 	}
 	imports := func(flag string, items []string) {
 		for _, item := range items {
@@ -73,4 +74,12 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	imports("--import", r.imports)
 	imports("--read", r.read)
 	warn("--prefix", input.CheckPrefix(r.prefix))
+}
+
+// flagRemedy is [input.Slip.Remedy] for a flag, which has no syntax for every list.
+func flagRemedy(s *input.Slip) string {
+	if len(s.Meant) == 1 {
+		return s.Remedy()
+	}
+	return "repeat the flag for each of " + strings.Join(s.Meant, ", ")
 }

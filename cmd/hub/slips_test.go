@@ -71,3 +71,30 @@ func TestFlagsAndFilesAgree(t *testing.T) {
 		}
 	}
 }
+
+func TestFlagSlips(t *testing.T) {
+	for args, want := range map[string]string{
+		"--export|a.>=A|--keep|30d|--export|b.>=B|--keep|1h": `--keep is given as ["30d" "1h"]`,
+		"--export|a.>=A|--keep|1h|--export|b.>=B|--keep|1h":  "",
+		"--subscribe|a.> b.>":                                "each of a.>, b.>",
+		"--subscribe|a.> workers":                            "",
+		"--streams|A;B":                                      "each of A, B",
+		"--streams|[A,B]":                                    `write "A"`,
+		"--streams|{name},B":                                 "",
+		"--import|A,B":                                       "each of A, B",
+		"--export|a.>=A,B":                                   "is one stream",
+	} {
+		var flags rightsFlags
+		var advice strings.Builder
+		cmd := &cobra.Command{}
+		cmd.SetErr(&advice)
+		flags.define(cmd)
+		if err := cmd.ParseFlags(strings.Split(args, "|")); err != nil {
+			t.Fatal(err)
+		}
+		flags.warn(cmd)
+		if got := advice.String(); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: the advice is %q, want %q", args, got, want)
+		}
+	}
+}

@@ -242,9 +242,9 @@ func (n *Node) reloadCommand(request []byte) (any, error) {
 	}
 	result, err := n.reloadWithResult(*load)
 	if err != nil {
-		code := ExitCode(err)
-		if errors.Is(err, ErrNoFile) {
-			code = ExitConfig
+		code := ExitConfig // also for a port that is taken: the program runs, and has refused the file
+		if errors.Is(err, errStopping) {
+			code = ExitCode(err)
 		}
 		return nil, Exit(code, errors.New(strings.Join(ErrorLines(err), "\n")))
 	}

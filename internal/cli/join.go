@@ -71,7 +71,7 @@ link.conf in the store, as is --proxy. Where UDP is blocked, the command uses TC
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
-	c.Flags().StringSliceVar(&choices.Deny, "deny", nil, "`subjects` that no plan of the hub may touch, such as 'hr.>'")
+	c.Flags().Var((*input.ListFlag)(&choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>'")
 	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
 	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
 	c.Flags().Var((*input.DurationFlag)(&patience), "timeout", "how long to try to reach the hub")

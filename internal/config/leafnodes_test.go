@@ -56,6 +56,7 @@ func TestLeafMistakes(t *testing.T) {
 		{Edge, remote(`proxy { url: "http://p", tls {} }`), "tls needs a URL that begins with https://"},
 		{Edge, remote("}, { url: a"), "the same remote appears twice"},
 		{Hub, port(""), "anyone who reaches port 1"},
+		{Hub, "no_auth_user: g, authorization { users: [{ user: g }] }, " + port(""), "anyone who reaches port 1"},
 		{Hub, "leafnodes { authorization { user: a, password: b } }", "without a port"},
 		{Hub, port("authorization { user: a }"), "has no password"},
 		{Hub, port("authorization { user: a, password: b, account: A }"), `there is no account "A"`},

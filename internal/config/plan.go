@@ -34,6 +34,9 @@ type Choices struct {
 
 // ParseChoices parses the contents of [LinkFile]. name is the file name for error messages.
 func ParseChoices(name string, text []byte) (c Choices, _ error) {
+	if isBlank(text) {
+		return c, &Error{Problems: []*Problem{emptyProblem(name)}}
+	}
 	tree, err := conf.ParseWithChecks(string(text))
 	if err != nil {
 		return c, &Error{Problems: []*Problem{syntax(name, err)}}

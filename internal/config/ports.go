@@ -159,8 +159,12 @@ func (c *Config) openPorts() (warnings []string) {
 	if m := c.MQTT; m != nil && m.PlainPort != 0 && !loopback(m.PlainHost) && m.open(c, false) {
 		warn(m.PlainPort, "add `password_file`, or put 127.0.0.1 into `plain_listen`")
 	}
-	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && !c.leafNeedsLogin() && (l.TLS == nil || !l.TLS.Verify) {
-		warn(l.Port, "add `authorization`, or `host: 127.0.0.1` in `leafnodes`")
+	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && (l.TLS == nil || !l.TLS.Verify) {
+		if !c.leafNeedsLogin() {
+			warn(l.Port, "add `authorization`, or `host: 127.0.0.1` in `leafnodes`")
+		} else if len(l.Users) == 0 && c.unrestricted(c.Auth.NoAuthUser, "LEAFNODE") {
+			warn(l.Port, restrictGuests+"add `host: 127.0.0.1` in `leafnodes`")
+		}
 	}
 	if h := &c.HTTP; h.On() && h.Login == LoginNever && !loopback(cmp.Or(h.Host, c.Host)) {
 		warn(cmp.Or(h.Port, h.TLSPort), "remove `http_login: never`, or listen on 127.0.0.1 only")

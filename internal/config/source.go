@@ -45,14 +45,20 @@ func bomProblem(path string) *Problem {
 	return &Problem{File: path, Line: 1, What: "the file begins with a byte-order mark", Remedy: `save it as UTF-8 without one ("without BOM")`}
 }
 
+func isBlank(text []byte) bool { return len(bytes.Trim(text, "\x00 \t\r\n")) == 0 }
+
+func emptyProblem(path string) *Problem {
+	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty}
+}
+
 // checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include
 // cycles. The parameter from lists the chain of files that included this one.
 func checkSource(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
 		return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
-	case len(bytes.Trim(text, "\x00 \t\r\n")) == 0 && regular(path) && (len(from) == 0 || bytes.IndexByte(text, 0) >= 0): // an empty include gets a warning later
-		return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty}
+	case isBlank(text) && regular(path) && (len(from) == 0 || bytes.IndexByte(text, 0) >= 0): // an empty include gets a warning later
+		return emptyProblem(path)
 	case len(from) > 0 && bytes.HasPrefix(text, []byte(byteOrderMark)):
 		return bomProblem(path)
 	}

@@ -31,6 +31,9 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 				return
 			}
 			d.warnSlip(item, input.CheckPermission(text), "")
+			if plan.HasPlaceholder(strings.ToLower(text)) {
+				d.checkBraces(item, text)
+			}
 			*to = append(*to, text)
 		})
 	}

@@ -46,6 +46,7 @@ func TestSlipsAndRepeats(t *testing.T) {
 		{`server_name: s, link { deny: "{name}.hr.>" }`, "deny s.hr.> {name}.hr.>", ""},
 		{`link { deny: "{shop}.hr.>" }`, "deny {shop}.hr.>", "{shop} is used as typed"},
 		{`authorization { user: u, password: p, permissions { subscribe { deny: "a.>, b.>" } } }`, "", `["a.>", "b.>"]`},
+		{`authorization { user: u, password: p, permissions { subscribe { deny: "{Name}.hr.>" } } }`, "", "{Name} is used as typed"},
 		{`live: [{ up: "a.>, b.*" }]`, "up a.>; up b.*", ""},
 		{`live: [{ down: "cmd>" }]`, "down cmd>", `write "cmd.>"`},
 		{`imports: ["JOBS:jobs/#"]`, "", `write "jobs.>"`},
@@ -85,6 +86,9 @@ func TestDenialsAddUpInTheStore(t *testing.T) {
 	c, err := ParseChoices(LinkFile, []byte("link { deny: \"hr/#\" }\nlink { plan: ask }"))
 	if got := c.AddTo(Default().Link).Deny; err != nil || !slices.Contains(got, "hr.>") || len(c.Warnings) != 2 {
 		t.Errorf("denied %q, warnings %v, error %v", got, c.Warnings, err)
+	}
+	if _, err := ParseChoices(LinkFile, nil); err == nil {
+		t.Error("an empty file lifts the denials")
 	}
 }
 

@@ -54,6 +54,7 @@ func (r *Report) quietAdvice(e *Edge) string {
 		return fmt.Sprintf("Check the applications there, and their subjects: %s had no message for %s, and expects one within %v.", what, Span(now.Sub(since)), expect)
 	}
 	newest := e.LiveQuiet
+	var began time.Time              // when the first of the exports without a message began
 	latest := map[string]time.Time{} // by target stream, because several local streams may fill one
 	for i := range e.Exports {
 		x := &e.Exports[i]
@@ -67,7 +68,13 @@ func (r *Report) quietAdvice(e *Edge) string {
 		if !x.Retired && since.After(latest[x.To]) {
 			latest[x.To] = since
 		}
-		if !x.Retired && since.After(newest) {
+		switch {
+		case x.Retired:
+		case since.Equal(x.Began): // a further export is no sign of life
+			if began.IsZero() || since.Before(began) {
+				began = since
+			}
+		case since.After(newest):
 			newest = since
 		}
 	}
@@ -79,7 +86,7 @@ func (r *Report) quietAdvice(e *Edge) string {
 			}
 		}
 	}
-	newest = cmp.Or(newest, e.Connected)
+	newest = cmp.Or(newest, began, e.Connected)
 	if e.Expect[""].Missed(newest, now) {
 		return advice("it has", newest, e.Expect[""])
 	}

@@ -45,6 +45,18 @@ func TestExpect(t *testing.T) {
 	}
 }
 
+func TestNewExportEndsNoAlarm(t *testing.T) {
+	now := time.Now()
+	r := Report{Time: now, Edges: []Edge{{
+		Online: true, Connected: now, Expect: map[string]plan.Expect{"": {Within: time.Hour}},
+		Exports: []Export{{To: "SALES", Activity: Activity{Began: now.Add(-2 * time.Hour)}}, {To: "LOGS", Activity: Activity{Began: now}}},
+	}}}
+	r.Judge()
+	if e := r.Edges[0]; e.State != Check {
+		t.Errorf("%+v", e.Verdict)
+	}
+}
+
 func TestSharedCauses(t *testing.T) {
 	now := time.Now()
 	for name, c := range map[string]struct {
@@ -55,8 +67,8 @@ func TestSharedCauses(t *testing.T) {
 		"silent in turn":   {func(i int) Edge { return Edge{Seen: now.Add(-time.Duration(i) * time.Hour)} }, ""},
 		"others are there": {func(i int) Edge { return Edge{Seen: now, Online: i < 2} }, ""},
 		"one site":         {func(i int) Edge { return Edge{Name: fmt.Sprint("York / ", i), Seen: now} }, ""},
-		"one stream":       {func(int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: "it is full"}}} }, "stream S, and the exports to it: it is full. This affects 5"},
-		"one import":       {func(int) Edge { return Edge{Online: true, Imports: []Import{{Stream: "S", Error: "it is missing"}}} }, "imports of it: it is missing. This affects 5"},
+		"one stream":       {func(int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: "it is full"}}} }, "exports to the hub's stream S. Each edge says: it is full. This affects 5"},
+		"one import":       {func(int) Edge { return Edge{Online: true, Imports: []Import{{Stream: "S", Error: "it is missing"}}} }, "imports of the hub's stream S. Each edge says: it is missing. This affects 5"},
 		"own errors":       {func(i int) Edge { return Edge{Online: true, Exports: []Export{{To: "S", Error: fmt.Sprint(i)}}} }, ""},
 		"the clock":        {func(int) Edge { return Edge{Online: true, Clock: time.Hour} }, "at the hub: its clock is 1 h slow"},
 	} {

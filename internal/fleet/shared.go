@@ -30,12 +30,12 @@ func (r *Report) share() {
 			for _, e := range group {
 				e.Shared = true
 			}
-			r.Advice = append(r.Advice, fmt.Sprintf("%s This affects %s edges.", cause, Number(uint64(len(group)))))
+			r.Advice = append(r.Advice, fmt.Sprintf("%s This affects %s edges, such as %s.", cause, Number(uint64(len(group))), group[0].Name))
 		}
 	}
 }
 
-// cause returns the advice about the hub that fits the edge's verdict if many edges have it, or "".
+// cause returns the advice that fits the edge's verdict if many edges have it, or "".
 func (e *Edge) cause() string {
 	if strings.HasPrefix(e.Advice, hubClockAdvice) || strings.HasPrefix(e.Advice, hubNodeAdvice) {
 		return e.Advice
@@ -48,12 +48,12 @@ func (e *Edge) cause() string {
 	}
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" && strings.Contains(e.Advice, strings.TrimSuffix(x.Error, ".")) {
-			return fmt.Sprintf("Look at the hub's stream %s, and the exports to it: %s.", x.To, strings.TrimSuffix(x.Error, "."))
+			return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", x.To, strings.TrimSuffix(x.Error, "."))
 		}
 	}
 	for i := range e.Imports {
 		if im := &e.Imports[i]; im.Problem() != "" && e.Advice == e.importAdvice() {
-			return fmt.Sprintf("Look at the hub's stream %s, and the imports of it: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
+			return fmt.Sprintf("Look at the imports of the hub's stream %s. Each edge says: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
 		}
 	}
 	return ""

@@ -53,6 +53,12 @@ func TestSlips(t *testing.T) {
 		"{a.>,b.>}":       "a.> b.>",
 		"pos.>=SALES":     "pos.>",
 		"pos>=SALES":      "pos.>",
+		`hr.\>`:           "hr.>",
+		"hr.&gt;":         "hr.>",
+		"hr.＞":            "hr.>",
+		"h\u200br.>":      "hr.>",
+		"hr.{a,b}.>":      "hr.a.> hr.b.>",
+		"{a,b}.{c,d}":     "a.c a.d b.c b.d",
 		"a.b[0]":          "",
 		"[a].b":           "",
 		"{name}":          "",
@@ -86,6 +92,9 @@ func TestDenied(t *testing.T) {
 		"[hr.a":        "hr.a",
 		"hr.>=HR":      "hr.a",
 		"hr>":          "hr.a hr>",
+		"hr.pay*":      "hr.pay hr.payroll hr.payroll.a",
+		`hr.\>`:        "hr.a",
+		"hr.{a,b}.>":   "hr.a.x hr.b.x",
 		"'hr.>,b.#'":   "hr.a b.c",
 		"hr.>, pay.>":  "hr.a pay.a",
 	} {
@@ -123,6 +132,17 @@ func TestPermissionSlips(t *testing.T) {
 		}
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q, want %q", typed, got, want)
+		}
+	}
+}
+
+func TestListFlag(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "a, b": "a b", `"a,b",c`: "a,b c", "a,b\r\nc\n\n": "a b c", "a.{b,c},d": "a.{b,c} d", "{name}.a,{n}": "{name}.a {n}",
+	} {
+		var got ListFlag
+		if err := got.Set(text); err != nil || !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
 }

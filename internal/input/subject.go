@@ -76,9 +76,34 @@ func (s *Slip) String() string { return s.What() + "; " + s.Remedy() }
 // listSeparator matches a comma, and a semicolon or a bar after a wildcard.
 var listSeparator = regexp.MustCompile(`,|([>*#])[;|]`)
 
+// alternatives matches what a shell expands, as in "hr.{pay,bonus}.>".
+var alternatives = regexp.MustCompile(`\{[\pL\pN_-]+(,[\pL\pN_-]+)+\}`)
+
+// maxExpanded bounds the subjects that the braces of one value expand to.
+const maxExpanded = 256
+
+// expand returns a list of the subjects that a shell would make of text.
+func expand(text string) string {
+	list := []string{text}
+	for i := 0; i < len(list) && len(list) < maxExpanded; {
+		s := list[i]
+		at := alternatives.FindStringIndex(s)
+		if at == nil {
+			i++
+			continue
+		}
+		words := strings.Split(s[at[0]+1:at[1]-1], ",")
+		for k, word := range words {
+			words[k] = s[:at[0]] + word + s[at[1]:]
+		}
+		list = slices.Replace(list, i, i+1, words...)
+	}
+	return strings.Join(list, ",")
+}
+
 // CheckSubject returns the slip in a subject, or nil.
 func CheckSubject(typed string) *Slip {
-	items := splitAll(listSeparator.ReplaceAllString(typed, "$1,"))
+	items := splitAll(listSeparator.ReplaceAllString(expand(typed), "$1,"))
 	if len(items) == 1 && items[0] == typed {
 		return CheckPrefix(typed)
 	}
@@ -117,6 +142,7 @@ var rules = []struct {
 	correct func(string) string
 }{
 	{"has invisible characters, which count as part of the subject", withoutInvisible},
+	{"has an escaped wildcard, which matches only itself", unescape.Replace},
 	{"has quotes, which count as part of the subject", Unquote},
 	{"has the brackets of a list, which count as part of the subject", withoutBrackets},
 	{"looks like an MQTT topic, but is read as a NATS subject", fromTopic},
@@ -127,8 +153,14 @@ var rules = []struct {
 // Unquote removes the quotes that a shell or a word processor has left at either end of a value.
 func Unquote(s string) string { return strings.Trim(s, "\"'`“”„‟‘’‚‛«»‹›") }
 
+var (
+	unescape = strings.NewReplacer(`\>`, ">", `\*`, "*", `\#`, "#", "&gt;", ">", "＞", ">", "＊", "*")
+	// zeroWidth lacks the joiners, which some scripts need within words.
+	zeroWidth = strings.NewReplacer("\u200b", "", "\u2060", "", "\ufeff", "")
+)
+
 func withoutInvisible(s string) string {
-	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+	return strings.TrimFunc(zeroWidth.Replace(s), func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 }
 
 // withoutBrackets removes the brackets of a list from either end of an item. It keeps those of
@@ -171,7 +203,7 @@ func CheckPermission(typed string) *Slip {
 // CheckStreams returns the slip in an item of a list of streams, or nil.
 func CheckStreams(typed string) *Slip {
 	items := splitAll(strings.NewReplacer(";", ",", "|", ",").Replace(typed))
-	if len(items) == 0 || items[0] == typed {
+	if len(items) == 0 || withoutBrackets(items[0]) == typed {
 		return nil
 	}
 	for i := range items {
@@ -247,6 +279,9 @@ func fromGlob(s string) string {
 	return strings.Join(tokens, ".")
 }
 
+// stemGlob matches a subject whose last token is the beginning of a word, as in "hr.pay*".
+var stemGlob = regexp.MustCompile(`^(.+\.)[^.*]+\*$`)
+
 // Denied returns the subjects that a list of denials covers: each value as it is typed, and every
 // other reading of it. A denial that is misread must not fail open.
 func Denied(typed []string) (all []string) {
@@ -262,6 +297,11 @@ func Denied(typed []string) (all []string) {
 			slip := CheckSubject(s)
 			if slip == nil {
 				continue
+			}
+			for _, item := range splitAll(s) {
+				if m := stemGlob.FindStringSubmatch(item); m != nil {
+					add(m[1] + ">") // no narrower subject covers "hr.payroll"
+				}
 			}
 			for _, meant := range slip.Meant {
 				add(meant)

@@ -100,6 +100,8 @@ func TestMirrorFollowsRollupOfAPattern(t *testing.T) {
 		"renamed":          {published(), []api.SubjectTransform{{Source: "b.*", Destination: "a.$1"}}, last, both},
 		"delivered":        {published(wire.HeaderRolledUp, "2", wire.HeaderRolledUp, wire.RolledUpLiteral), nil, both, both},
 		"republished":      {published(wire.HeaderRolledUp, "2", "Nats-Stream", "OTHER"), nil, both, both},
+		"a similar header": {published("X-Nats-Stream", "a"), nil, last, last},
+		"a continued line": {published("X-Nats-Stream", "OTHER", "Nats-Subject", "a"), nil, both, both},
 		"exported, marked": {exported, nil, both, both},
 	} {
 		origin := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })

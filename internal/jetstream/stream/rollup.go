@@ -22,8 +22,7 @@ func (m *Machine) checkPatternRollup(p *prepared, published string, b *staged) *
 	if m.rules < RulesFourth || !storage.HasWildcard(published) || !subject.Valid(p.msg.Subject) {
 		return nil
 	}
-	// Search the whole block: a blank line in it hides what a server has appended from wire.HeaderValue.
-	if bytes.Contains(p.msg.Header, []byte("Nats-Stream:")) || bytes.Contains(p.msg.Header, []byte(wire.HeaderRolledUp+": "+wire.RolledUpLiteral)) {
+	if isRelayed(p.msg.Header) {
 		return nil
 	}
 	switch t := m.cfg.SubjectTransform; {
@@ -36,6 +35,14 @@ func (m *Machine) checkPatternRollup(p *prepared, published string, b *staged) *
 	unmarkRollup(&p.msg)
 	p.msg.Header = wire.WithHeader(nil, p.msg.Header, wire.HeaderRolledUp, strconv.FormatUint(m.store.State().Last+1, 10))
 	return m.checkSize(&p.msg)
+}
+
+// isRelayed reports whether a server has marked a message as republished or delivered. It searches the
+// whole block, because a blank line hides what was appended from wire.HeaderValue. The first appended
+// header may continue an unfinished line, and the next one cannot.
+func isRelayed(hdr []byte) bool {
+	has := func(text string) bool { return bytes.Contains(hdr, []byte(text)) }
+	return has("\nNats-Stream:") || has("Nats-Stream:") && has("\nNats-Subject:") || has(wire.HeaderRolledUp+": "+wire.RolledUpLiteral)
 }
 
 // unmarkRollup removes [wire.HeaderRolledUp]. Only the stream's own mark may reach its mirrors.
