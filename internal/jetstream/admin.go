@@ -28,8 +28,9 @@ import (
 // the limits, then proposes it.
 type admin struct {
 	*resources
-	streams *streamSet
-	stores  *stores
+	streams  *streamSet
+	stores   *stores
+	withRoom func(create func() error) error // see reclaimer.withRoom
 	// wantedHolds returns the retention holds that exports want on a stream. A hold keeps messages
 	// until the hub has stored them; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
@@ -112,6 +113,14 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 // until the stream exists. name equals cfg.Name, except for an import that is still being built
 // under a hidden name.
 func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
+	create := func() error { return a.tryCreate(acc, name, cfg, uid, created) }
+	if cfg.Import != nil {
+		return create()
+	}
+	return a.withRoom(create)
+}
+
+func (a *admin) tryCreate(acc *tenant.Account, name string, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
 	b, err := json.Marshal(cfg)
 	if err != nil {
 		return err

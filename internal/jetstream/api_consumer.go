@@ -79,7 +79,13 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	if fresh && cfg.DeliverSubject != "" {
 		r.answered = svc.Delivery.Hold(name)
 	}
-	if err := svc.Delivery.Put(name, cfg, created); err != nil {
+	put := func() error { return svc.Delivery.Put(name, cfg, created) }
+	if s.replica.Config().Import != nil || !consumer.Kept(cfg, s.replica.Config(), s.Replicated()) { // the consumer needs the import's messages, or no disk
+		err = put()
+	} else {
+		err = r.front.admin.withRoom(put)
+	}
+	if err != nil {
 		return nil, err
 	}
 	switch {
@@ -109,6 +115,9 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	identity, mismatch := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), requests.CopiedThrough(cfg))
 	if err := r.identify(s, identity); err != nil {
 		return err
+	}
+	if s.replica.Config().Import != nil && mismatch == nil {
+		s.admitReader(cfg, r.front.streams.all())
 	}
 	old, _ := s.consumerConfig(cfg.Name)
 	requests.AdaptToOrigin(cfg, old, s.replica.Config())

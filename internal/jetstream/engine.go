@@ -130,8 +130,9 @@ func newEngine(o Options) *Engine {
 	res.clock = clock.New(o.Now, o.Log, res.housekeeping.Wake)
 	res.files = filestore.NewBudget(o.openFileLimit, max(o.MaxOpenStores/2, 2))
 	writes := &writeCounter{resources: res}
+	e := &Engine{resources: res, async: lifecycle.NewQueue(), interest: lifecycle.NewQueue(), repairer: &repairer{}}
 	res.space = space.New(space.Options{
-		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity,
+		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity, Shrinkable: e.hasLargeImport,
 		Stored: func() bool {
 			_, used := res.accounts.Quota.Bounds(false)
 			return used >= space.FirstBallast || writes.messages.Load() >= space.FirstBallast
@@ -146,7 +147,6 @@ func newEngine(o Options) *Engine {
 	})
 	res.journal = journal.New(o.Log, res.space, o.WALBudget, res.life.Closing)
 
-	e := &Engine{resources: res, async: lifecycle.NewQueue(), interest: lifecycle.NewQueue(), repairer: &repairer{}}
 	res.repairs = repair.New(repair.Options{
 		Dir: res.dir, Log: o.Log, Space: res.space, Streams: e.repairer, Records: res.journal, Long: o.longRepair, Salvage: o.salvage,
 		Ending: res.life.Context(), Stopping: res.life.Stopping, Spawn: res.life.Go, Fail: res.life.Fail,
@@ -166,6 +166,7 @@ func newEngine(o Options) *Engine {
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.reclaimer = newReclaimer(e.maintenance, e.admin)
+	e.admin.withRoom = e.reclaimer.withRoom
 	e.housekeeper.whileFull = e.reclaimer.compactWhileFull
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewResponseLimiter(), apiSlots: make(chan struct{}, maxInflight)}
 	e.frontend.restorer = &restorer{admin: e.admin, reclaimer: e.reclaimer, budget: newRestoreBudget(), lockName: e.replicated.names.lock}

@@ -120,6 +120,8 @@ func (s *Stream) changeImportLocked(change func(*api.StreamConfig)) error {
 type Continuity struct {
 	Same   bool   // both copy the same stream of the hub, which may have been restored
 	Shared uint64 // the last sequence up to which both have the same history
+	// Former is like Shared for each history in the old import's [api.ImportState.Former].
+	Former []uint64
 }
 
 // SwapImport gives next, an import that was built under a hidden name, its real name. If an older
@@ -177,15 +179,19 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 }
 
 // inherit records in a rebuilt import what it takes over from old: the identity that mirrors and
-// sources know, and the number of messages that are lost with old. The caller holds consumersMu.
+// sources know, the former histories, and the number of messages that are lost with old. The caller
+// holds consumersMu.
 func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stream) (lost uint64, err error) {
-	if lost, err = old.unprocessed(c, s.replica.Config().Mirror.FilterSubject, old.readers(streams)); err != nil {
+	copies := old.localCopies(streams)
+	if lost, err = old.unprocessed(c, s.replica.Config().Mirror.FilterSubject, old.readers(c, copies)); err != nil {
 		return 0, err
 	}
-	had := old.replica.Config().Import.Local
-	local := api.ImportState{Lost: had.Lost, LostAt: had.LostAt}
-	if c.Same {
+	local := old.replica.Config().Import.Local
+	local.Identity, local.GaveUp, local.Partial, local.Former = "", false, false, old.formerAfter(c, copies)
+	if back := returned(local.Former, c.Shared); c.Same {
 		local.Identity = old.Identity()
+	} else if len(back) > 0 {
+		local.Identity = back[0].Identity
 	}
 	if now := time.Now(); lost > 0 {
 		if now.Sub(time.Unix(local.LostAt, 0)).Abs() > 24*time.Hour {
@@ -217,9 +223,13 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 	}
 	next.replica.Unlock()
 	if old != nil {
+		back := returned(next.replica.Config().Import.Local.Former, shared)
 		old.replica.Lock()
 		for name, c := range old.replica.Consumers.All() {
-			records = append(records, (&command.ConsumerState{Name: name, State: c.Machine.Rewound(shared)}).Append(nil))
+			if c.Machine.Config().Direct && len(back) > 0 { // its source asks for a new one, which skips what it has
+				continue
+			}
+			records = append(records, (&command.ConsumerState{Name: name, State: movedState(c.Machine, shared, back)}).Append(nil))
 		}
 		old.replica.Unlock()
 	}

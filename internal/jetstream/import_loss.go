@@ -1,10 +1,15 @@
 package jetstream
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
 	"petiole/storage"
 )
@@ -17,7 +22,7 @@ type importReader interface {
 	Unfinished(seq uint64, subj string) bool
 }
 
-// copyReader is a mirror or a source on this server. Its consumer may be far ahead of what it has
+// copyReader is a mirror or a source. Its consumer may be far ahead of what it has
 // stored, so only its stored position counts.
 type copyReader struct {
 	through uint64
@@ -30,24 +35,88 @@ func (c copyReader) Unfinished(seq uint64, subj string) bool {
 	return seq > c.through && (len(c.filters) == 0 || slices.ContainsFunc(c.filters, func(f string) bool { return subject.Matches(f, subj) }))
 }
 
-// readers returns the import's durable consumers, and its mirrors and sources. streams are all the
-// streams of this server.
-func (s *Stream) readers(streams map[catalog.ID]*Stream) (list []importReader) {
+// localCopy is a mirror or a source that reads an import on the same server, in the same account.
+type localCopy struct {
+	*Stream
+	src *api.StreamSource
+}
+
+// id tells the copy from all others, also from one that was restored from its backup.
+func (c localCopy) id() string { return c.ownIdentity() + " " + c.src.Key() }
+
+// reads reports whether the consumer of that name is the copy's.
+func (c localCopy) reads(name string) bool {
+	r := c.replica
+	req := origin.Request{FirstUID: r.FirstUID(), Former: r.Lineage.Consumer(c.src.Key()), Source: c.src, Mirror: r.Config().Mirror != nil}
+	return strings.HasPrefix(name, req.ConsumerName())
+}
+
+// localCopies returns the mirrors and sources of s among streams.
+func (s *Stream) localCopies(streams map[catalog.ID]*Stream) (list []localCopy) {
+	for _, other := range streams {
+		for _, src := range other.replica.Config().Origins() {
+			if src.External == nil && src.Name == s.Name() && other.Account() == s.Account() {
+				list = append(list, localCopy{other, src})
+			}
+		}
+	}
+	return list
+}
+
+// copiedThrough returns how far c has copied the history that s has now. A full source may not have
+// noticed the last rebuild yet.
+func (s *Stream) copiedThrough(c localCopy) (through uint64) {
+	pos := c.CopyPosition(c.src)
+	if pos.Origin != s.Identity() {
+		return 0
+	}
+	_ = s.View(func(store storage.Store, _ sync.Locker) error { // after an error, nothing counts as copied
+		shared, restored := requests.Restored(fmt.Append(nil, pos.Newest.Seq, pos.Newest.Time), store, s.replica.Lineage)
+		if through = pos.Through; restored {
+			through = shared
+		}
+		return nil
+	})
+	return through
+}
+
+// admitReader prepares the import s for the consumer cfg of a mirror or a source. The caller holds
+// consumersMu.
+func (s *Stream) admitReader(cfg *api.ConsumerConfig, streams map[catalog.ID]*Stream) {
+	for _, c := range s.localCopies(streams) {
+		if c.reads(cfg.Name) {
+			s.skipCopied(c, cfg)
+			return
+		}
+	}
+	if err := s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.ReadElsewhere = true }); err != nil {
+		s.env.log.Debug("an import has not recorded its reader yet", "stream", s.replica.ID.String(), "err", err)
+	}
+}
+
+// readers returns the import's durable consumers, and its mirrors and sources.
+//
+// Only the consumer shows how far a copy on another server has come. That consumer is ahead of what
+// the copy has stored, and ends with the connection. So such a copy is taken to need all that a restore
+// removes, and without a connection all that a recreated stream lacks.
+func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader) {
+	connected := false
 	s.replica.Lock()
-	for _, r := range s.replica.Consumers.All() {
-		if cfg := r.Machine.Config(); cfg.Durable != "" || cfg.ForCopy() && s.acc.Listens(cfg.DeliverSubject, cfg.DeliverGroup) {
+	for name, r := range s.replica.Consumers.All() {
+		cfg := r.Machine.Config()
+		remote := cfg.ForCopy() && s.acc.Listens(cfg.DeliverSubject, cfg.DeliverGroup) &&
+			!slices.ContainsFunc(copies, func(c localCopy) bool { return c.reads(name) })
+		if connected = connected || remote; remote || cfg.Durable != "" {
 			list = append(list, r.Machine.Clone())
 		}
 	}
 	s.replica.Unlock()
-	for _, other := range streams {
-		for _, src := range other.replica.Config().Origins() {
-			if src.External != nil || src.Name != s.Name() || other.Account() != s.Account() {
-				continue
-			}
-			if pos := other.CopyPosition(src); pos.Stop == 0 {
-				list = append(list, copyReader{max(pos.Through, max(src.OptStartSeq, 1)-1), src.Filters()})
-			}
+	if cfg := s.replica.Config(); cfg.Import.Local.ReadElsewhere && !cfg.ImportsBucket() && (c.Same || !connected) {
+		list = append(list, copyReader{through: c.Shared})
+	}
+	for _, other := range copies {
+		if other.CopyPosition(other.src).Stop == 0 {
+			list = append(list, copyReader{max(s.copiedThrough(other), max(other.src.OptStartSeq, 1)-1), other.src.Filters()})
 		}
 	}
 	return list

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 )
@@ -26,8 +27,34 @@ const (
 
 // ImportRoom implements [service.Reclaimer].
 func (rc *reclaimer) ImportRoom(r *replica.Replica, want int64) (room int64, limit string) {
+	if room, limit = rc.roomWith(r, want, kept{}); room < want && limit != service.OwnLimit {
+		if k := rc.kept(r.ID.Account); k.all > 0 {
+			return rc.roomWith(r, want, k)
+		}
+	}
+	return room, limit
+}
+
+// kept is the size of the messages that stay only for an export's keep: all, and those in one account.
+type kept struct{ all, own int64 }
+
+func (rc *reclaimer) kept(account string) (k kept) {
+	for _, s := range rc.streams.all() {
+		if svc := s.serving(); svc != nil && !s.replica.Memory {
+			n := svc.Expiry.SpareBytes()
+			if k.all += n; s.Account() == account {
+				k.own += n
+			}
+		}
+	}
+	return k
+}
+
+// roomWith is like ImportRoom, and counts k as free.
+func (rc *reclaimer) roomWith(r *replica.Replica, want int64, k kept) (room int64, limit string) {
+	old := rc.replaced(r)
 	part := int64(reservePart)
-	if rc.replaced(r) != nil {
+	if old != nil {
 		part *= 2
 	}
 	room = math.MaxInt64
@@ -36,19 +63,25 @@ func (rc *reclaimer) ImportRoom(r *replica.Replica, want int64) (room int64, lim
 			room, limit = left, name
 		}
 	}
+	if most := rc.feeds.MaxBytes(r.Config().Name); most > 0 {
+		if old != nil && old.replica.Config().GaveUp() { // it may stay for long, so the two share the limit
+			most -= int64(old.State().Bytes)
+		}
+		within(service.OwnLimit, most-int64(r.Store.State().Bytes))
+	}
 	if most, used := rc.accounts.Quota.Bounds(false); most > 0 {
-		within("max_file", most-most/part-used)
+		within("max_file", most-most/part-used+k.all)
 	}
 	acc := rc.accounts.Get(r.ID.Account)
 	if l := acc.Limits(); l == nil || l.For(1).MaxStore < 0 {
 		within("the account's limit", 0)
 	} else if most := l.For(1).MaxStore; most > 0 {
-		within("the account's limit", most-most/part-acc.Used()[0].Store)
+		within("the account's limit", most-most/part-acc.Used()[0].Store+k.own)
 	}
 	if most := rc.o.capacity; most > 0 {
 		within("the address space", most-most/part-rc.space.FileBytes.Load()-rc.checkpointer.TableBytes())
 	}
-	within(diskLimit, rc.diskRoom(r, want, part))
+	within(diskLimit, rc.diskRoom(r, want, part, k.all))
 	return room, limit
 }
 
@@ -56,15 +89,15 @@ const diskLimit = "the disk"
 
 // diskRoom returns how many bytes the disk has for the import r. It counts the free pages of r's
 // file only if the result would otherwise be less than want.
-func (rc *reclaimer) diskRoom(r *replica.Replica, want, part int64) int64 {
+func (rc *reclaimer) diskRoom(r *replica.Replica, want, part, kept int64) int64 {
 	free := rc.free()
 	if free == math.MaxInt64 {
 		return free
 	}
 	_, used := rc.accounts.Quota.Bounds(false)
 	unsaved := rc.checkpointer.TableBytes()
-	room := free - unsaved - unsaved/4 - min(max((free+used)/part, space.Margin), maxDiskReserve)
-	if free < space.Margin || rc.space.Full.Load() { // even the log's growth would make room scarce
+	room := free + kept - unsaved - unsaved/4 - min(max((free+used)/part, space.Margin), maxDiskReserve)
+	if free+kept < space.Margin || kept == 0 && rc.space.Full.Load() { // even the log's growth would make room scarce
 		return min(room, 0)
 	}
 	if room < want {
@@ -102,6 +135,9 @@ func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error 
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	room, limit := rc.ImportRoom(r, need)
+	if limit == service.OwnLimit && !old.replica.Config().GaveUp() { // the room of old does not count against that limit
+		return nil
+	}
 	if room >= next || need-room > int64(had.Bytes)+int64(had.Bytes/16) { // the margin allows for an estimate that is too high
 		return nil
 	}
@@ -114,6 +150,17 @@ func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error 
 		return rc.fatal(err)
 	}
 	return nil
+}
+
+// BoundImport makes the import s give up its oldest messages if it is larger than most bytes.
+func (e *Engine) BoundImport(s *Stream, most uint64) {
+	s.replica.Lock() // a record stores a key's new value before it removes the old one
+	size := s.State().Bytes
+	s.replica.Unlock()
+	if size > most {
+		v := e.reclaimer.importVictim(s)
+		v.evict(size - most)
+	}
 }
 
 // releaseFile makes an outdated import give up its file, on a disk that has no room even to begin its
@@ -142,6 +189,19 @@ func (rc *reclaimer) imports() (list []victim) {
 	}
 	slices.SortFunc(list, compareVictims)
 	return list
+}
+
+// hasLargeImport reports whether an import could give room back on a full disk.
+func (e *Engine) hasLargeImport() bool {
+	if !e.hasImports.Load() {
+		return false
+	}
+	for _, s := range e.streams.all() {
+		if s.replica.Config().Import != nil && s.State().Bytes >= minDiskGain {
+			return true
+		}
+	}
+	return false
 }
 
 // importBytes returns the size of all imports, and of those in one account.
@@ -209,6 +269,11 @@ func (s *Stream) beginGivingUp() error {
 		"free some space, raise the limit, or filter the import", "stream", s.replica.ID.String())
 	s.env.watchers.changed()
 	return nil
+}
+
+// SetChunks records the subjects of the chunks that puts through the import may have left behind.
+func (s *Stream) SetChunks(subjects []string) error {
+	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Chunks = subjects })
 }
 
 // SetPartial records whether the import has removed old values whose successors have not arrived.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
@@ -77,10 +78,11 @@ type victim struct {
 }
 
 // victims returns the streams that can make room for a message of the stream to, and for which
-// selected reports true. They are sorted in the order in which to evict from them.
+// selected reports true. They are sorted in the order in which to evict from them. to is nil if
+// the room is for a new stream or consumer.
 func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica) bool) (list []victim) {
 	// The origin of a mirror or a source keeps the messages that do not fit, so nothing is given up for them.
-	onlyCopies := to.Config().IsCopy() && len(to.Config().Subjects) == 0
+	onlyCopies := to != nil && to.Config().IsCopy() && len(to.Config().Subjects) == 0
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
 		if svc == nil || s.Replicated() || !selected(s.replica) {
@@ -221,13 +223,43 @@ func (rc *reclaimer) Copies(r *replica.Replica, n int) {
 	}
 }
 
+// withRoom calls create, which adds a stream, a consumer or a small file. If the disk has no room for
+// that, copies give way and it calls create again. It does not take mu, because its caller may hold an
+// export's lock, for which a publisher waits under mu.
+func (rc *reclaimer) withRoom(create func() error) error {
+	if !rc.hasVictims() {
+		return create()
+	}
+	relieve := func() {
+		if err := rc.relieve(nil, 0); err != nil && !space.IsFull(err) && !rc.life.Closing() {
+			rc.log.Error("copies cannot give up their room", "err", rc.fatal(err))
+		}
+	}
+	if rc.space.LogFull.Load() { // create must not use up the log's reserve, which an eviction needs too
+		relieve()
+	}
+	err := create()
+	if !errors.Is(err, api.ErrInsufficientResources) && !space.IsFull(err) {
+		return err
+	}
+	relieve()
+	return create()
+}
+
+// awaitLog waits until a full log has found the space that was just freed. It looks once a second.
+func (rc *reclaimer) awaitLog() {
+	for end := time.Now().Add(2 * space.Retry); rc.space.LogFull.Load() && time.Now().Before(end) && !rc.life.Closing(); {
+		time.Sleep(space.FilesRetry)
+	}
+}
+
 // noteFailure postpones the next attempt to make room for r. The caller holds mu.
 func (rc *reclaimer) noteFailure(r *replica.Replica) {
 	maps.DeleteFunc(rc.failed, func(_ storage.GroupID, at time.Time) bool { return time.Since(at) >= space.Retry })
 	rc.failed[r.Group] = time.Now()
 }
 
-// relieve makes room on the disk for the next messages of a stream.
+// relieve makes room on the disk for the next messages of the stream r, which may be nil.
 func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	onDisk := func(o *replica.Replica) bool {
 		return !o.Memory && !o.Repairing() && (o.Config().Import == nil || rc.fileSize(o)+o.Store.TableBytes() >= minDiskGain)
@@ -235,7 +267,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	if len(rc.victims(r, onDisk)) == 0 {
 		return nil
 	}
-	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil { // checkpointAll also trims the log
+	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil && !space.IsFull(err) { // checkpointAll also trims the log
 		return err
 	}
 	want := int64(reusable) + 2*int64(n)
@@ -250,7 +282,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 		// If the stream that needs room has messages that the hub already has, evict those and
 		// leave the other streams alone, unless the disk is already full.
 		reuses := own >= 0 && list[own].kind == delivered && !rc.space.Full.Load()
-		if v.kind == unsent || reuses || rc.free() >= diskLow+int64(n) {
+		if v.kind == unsent || reuses || rc.free() >= diskLow+int64(n) && !space.NoAddresses(rc.space.Tight()) {
 			break
 		}
 		if err := rc.shrink(v); err != nil {
@@ -259,6 +291,11 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 		if v.kind.isImport() { // whatever an import has freed must benefit this very message
 			enough = 0
 		}
+	}
+	if why := rc.space.Tight(); enough == 0 && why == nil {
+		rc.awaitLog()
+	} else if enough == 0 { // the room may suffice for MQTT
+		rc.space.Low(why)
 	}
 	if rc.space.Full.Load() && rc.space.Tight() == nil && rc.free() >= enough {
 		rc.space.Found()
@@ -297,12 +334,19 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 // shrink evicts all of a stream's messages that the hub has too, and compacts its file if the
 // disk has space for the new file.
 func (rc *reclaimer) shrink(v *victim) error {
+	if v.kind.isImport() && !rc.space.Provide(space.MinBallast/2) { // without room for an empty file, giving up would free nothing
+		return nil
+	}
 	v.evict(math.MaxUint64)
 	w, saved, err := rc.save(v)
 	if !saved || w.File-w.After < space.LowWater && !v.kind.isImport() {
 		return err
 	}
-	_, err = rc.compactNow(v.replica, w)
+	postponed, err := rc.compactNow(v.replica, w)
+	// The housekeeper may have begun to compact the emptied import first. The caller needs the result.
+	for end := time.Now().Add(space.Retry); postponed && v.kind.isImport() && rc.fileSize(v.replica) >= w.File && time.Now().Before(end); {
+		time.Sleep(space.FilesRetry)
+	}
 	return err
 }
 

@@ -107,5 +107,8 @@ func (rc *reclaimer) reuse(r *replica.Replica, n int) error {
 }
 
 // WithReserve calls write, which saves a small file beside the store. If the disk is full, it frees
-// the reserved space and calls write again. The file may hold the remedy, such as an import's filter.
-func (e *Engine) WithReserve(write func() error) error { return e.space.With(write) }
+// the reserved space, and then that of copies, and calls write again. The file may hold the remedy,
+// such as an import's filter.
+func (e *Engine) WithReserve(write func() error) error {
+	return e.reclaimer.withRoom(func() error { return e.space.With(write) })
+}

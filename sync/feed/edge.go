@@ -118,6 +118,7 @@ func (e *Edge) Set(s *plan.Settings) {
 		e.cancels = append(e.cancels, e.o.Engine.WatchStreams(e.wake.Wake), func() { e.o.Engine.SetLinkFeed(nil) })
 		if e.o.Write != nil {
 			e.cancels = append(e.cancels, e.o.Engine.OnImportWrite(e.o.Write, e.stale))
+			e.loadChunks()
 		}
 		e.routeWrites(s)
 		e.o.Engine.SetLinkFeed(e)
@@ -129,6 +130,7 @@ func (e *Edge) Set(s *plan.Settings) {
 func (e *Edge) Close() {
 	close(e.stop)
 	e.manager.Wait()
+	e.saveChunks()
 	e.chunks.close()
 	e.routeWrites(&plan.Settings{})
 	for _, cancel := range e.cancels {

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
@@ -78,6 +80,19 @@ func sharedMessages(was, is storage.Store) (through uint64, _ error) {
 		return same
 	})
 	return through, err
+}
+
+// sharedFormer is like shared for a history that the import has left. is has the messages of the
+// rebuilt import, and origin and epochs are those of the hub's stream.
+func sharedFormer(was *api.FormerImport, is storage.Store, origin string, epochs []command.Epoch) uint64 {
+	r := varint.NewReader(was.Epochs)
+	if through, found := shared(command.ReadEpochs(&r), was.Through, epochs, is.State().Last); found {
+		return through
+	}
+	if m, err := is.Load(was.First); was.Origin != origin && (err != nil || m.Time != was.FirstTime) {
+		return 0
+	}
+	return min(was.Through, max(is.SeqAtTime(was.LastTime+1), 1)-1)
 }
 
 // sharedByTime is like shared for a mirror or a source, whose newest message has the mark newest.

@@ -133,6 +133,11 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	e.swapping <- struct{}{}
 	defer func() { <-e.swapping }()
 	hidden, visible := e.streams(account, im.Stream)
+	for _, st := range []*jetstream.Stream{hidden, visible} {
+		if st != nil && st.SharedConfig().Import != nil && im.MaxBytes > 0 {
+			e.o.Engine.BoundImport(st, uint64(im.MaxBytes))
+		}
+	}
 	e.mu.Lock()
 	building, following := hidden != nil && e.usable(hidden, im), visible != nil && e.usable(visible, im)
 	e.mu.Unlock()
@@ -258,7 +263,12 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 		})
 	}
 	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
-	return c, err
+	return c, cmp.Or(err, f.local(func(is storage.Store) error {
+		for _, was := range old.SharedConfig().Import.Local.Former {
+			c.Former = append(c.Former, sharedFormer(&was, is, f.origin, f.epochs))
+		}
+		return nil
+	}))
 }
 
 // setArriving records that a frame of the feed f has begun to arrive, or has arrived.

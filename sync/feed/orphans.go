@@ -3,6 +3,8 @@ package feed
 import (
 	"crypto/rand"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,17 +23,70 @@ const (
 	orphanAfter = 10 * time.Minute
 	// maxWatchedChunks bounds the number of chunk subjects that the edge remembers.
 	maxWatchedChunks = 1024
+	// saveChunksAfter is how soon the imports record a change of those subjects, for the next start.
+	saveChunksAfter = time.Second
 )
 
 // chunkWatch has a timer for each chunk subject that a put through an import may leave behind.
 type chunkWatch struct {
 	mu     sync.Mutex
 	timers map[string]*time.Timer // nil once the edge is closed
+	save   *time.Timer            // nil unless the subjects have changed since they were saved
+
+	saving sync.Mutex // taken before mu
+}
+
+// loadChunks watches the subjects that the edge's last run has saved.
+func (e *Edge) loadChunks() {
+	for _, st := range e.o.Engine.Streams() {
+		if im := st.SharedConfig().Import; im != nil {
+			for _, subj := range im.Local.Chunks {
+				e.watchChunks(subj)
+			}
+		}
+	}
+}
+
+// chunksChanged schedules saveChunks. The caller holds the watch's mu.
+func (e *Edge) chunksChanged() {
+	if w := &e.chunks; w.save == nil && w.timers != nil {
+		w.save = time.AfterFunc(saveChunksAfter, e.saveChunks)
+	}
+}
+
+// saveChunks records the watched subjects in their imports, if they have changed.
+func (e *Edge) saveChunks() {
+	w := &e.chunks
+	w.saving.Lock()
+	defer w.saving.Unlock()
+	w.mu.Lock()
+	save, all := w.save, slices.Sorted(maps.Keys(w.timers))
+	w.save = nil
+	w.mu.Unlock()
+	if save == nil {
+		return
+	}
+	save.Stop()
+	for _, st := range e.o.Engine.Streams() {
+		if st.SharedConfig().Import == nil || st.Hidden() {
+			continue
+		}
+		own := slices.DeleteFunc(slices.Clone(all), func(subj string) bool { return "OBJ_"+subject.Token(subj, 1) != st.Name() })
+		if st.SetChunks(own) != nil {
+			w.mu.Lock()
+			e.chunksChanged()
+			w.mu.Unlock()
+		}
+	}
 }
 
 func (w *chunkWatch) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.save != nil {
+		w.save.Stop()
+		w.save = nil
+	}
 	for _, t := range w.timers {
 		t.Stop()
 	}
@@ -90,9 +145,11 @@ func (e *Edge) watchChunks(subj string) {
 	if t := w.timers[subj]; t != nil {
 		t.Reset(orphanAfter)
 	} else if w.timers != nil && len(w.timers) < maxWatchedChunks && !storage.HasWildcard(subj) {
+		e.chunksChanged()
 		w.timers[subj] = time.AfterFunc(orphanAfter, func() {
 			w.mu.Lock()
 			delete(w.timers, subj)
+			e.chunksChanged()
 			w.mu.Unlock()
 			e.removeOrphans(subj)
 		})

@@ -10,6 +10,7 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
@@ -120,6 +121,128 @@ func TestRebuildReportsWhatReadersLack(t *testing.T) {
 		r.imports("S:s.b")
 		r.expect("S", "4=4")
 		equal(t, "lost with those of the consumer", r.edgeFeeds.Status()[0].Lost, 5)
+	})
+}
+
+// A consumer and a source repeat nothing when a restore brings back a history that the import had left.
+func TestHistoryReturns(t *testing.T) {
+	recreate := func(r *rig, _ string) {
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.stream(natsjs.StreamConfig{})
+		r.expect("S", "")
+	}
+	for name, c := range map[string]struct {
+		noEpochs bool
+		detour   func(r *rig, early string)
+		work     string // what the source copies on the detour
+	}{
+		"created empty":  {detour: recreate},
+		"without epochs": {detour: recreate, noEpochs: true},
+		"created twice, with a job": {work: "x ", detour: func(r *rig, early string) {
+			recreate(r, early)
+			r.publish("s.a=x")
+			r.expect("S", "1=x")
+			equal(r.t, "delivered on the detour", fmt.Sprint(must(r.fetch("C", 9, true))), "[1]")
+			time.Sleep(time.Minute)
+			recreate(r, early)
+		}},
+		"an older backup first": {detour: func(r *rig, early string) {
+			r.restoreHub(early)
+			r.expect("S", "1=1")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				r.stream(natsjs.StreamConfig{})
+				r.publish("s.a=1")
+				r.imports("S")
+				if !c.noEpochs {
+					r.connect()
+					r.await(Current, "")
+				}
+				early := r.image(r.hub.dir)
+				r.publish("s.a=2", "s.a=3", "s.a=4")
+				backup := r.image(r.hub.dir)
+				r.publish("s.a=5")
+				if c.noEpochs {
+					r.connect()
+				}
+				r.awaitEqual("S")
+				must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}}))
+				must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C", AckWait: time.Hour}))
+				must(r.fetch("C", 2, true))
+				must(r.fetch("C", 1, false))
+				must(r.fetch("C", 2, true))
+				r.expect("WORK", "1=1 2=2 3=3 4=4 5=5")
+
+				c.detour(r, early)
+				time.Sleep(time.Minute)
+				r.disconnect()
+				r.killEdge()
+				r.connect()
+				r.restoreHub(backup)
+				r.publish("s.a=6")
+				r.expect("S", "1=1 2=2 3=3 4=4 5=6")
+				time.Sleep(time.Minute)
+				equal(t, "delivered", fmt.Sprint(must(r.fetch("C", 9, true))), "[3 5]")
+				var work []string
+				for _, m := range r.edge.messages("WORK") {
+					work = append(work, string(m.Data))
+				}
+				equal(t, "copied", strings.Join(work, " "), "1 2 3 4 5 "+c.work+"6")
+			})
+		})
+	}
+}
+
+// A source on another server may lack what a restore removes, although the edge's own readers are done.
+func TestRebuildReportsForAnAbsentSource(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		backup := r.image(r.hub.dir)
+		must(r.edge.nc.Request("$JS.API.CONSUMER.CREATE.S", []byte(
+			`{"stream_name":"S","config":{"name":"JS_SRC_far","deliver_subject":"far","ack_policy":"none","direct":true,"sourcing":true}}`), time.Second))
+		r.publish("s.a=2", "s.a=3")
+		r.awaitEqual("S")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		must(r.fetch("C", 3, true))
+		r.disconnect()
+		r.killEdge()
+		r.connect()
+		r.restoreHub(backup)
+		r.expect("S", "1=1")
+		equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 2)
+	})
+}
+
+// The edge purges the chunks of a put that has left no description, also after a crash.
+func TestOrphanedChunks(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		store := must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		must(store.PutString(r.ctx, "whole", "1"))
+		r.publish("$O.F.C.elsewhere=2")
+		r.imports("OBJ_F")
+		r.connect()
+		r.await(Current, "")
+		check(r.edge.nc.Publish("$O.F.C.failed", []byte("3")))
+		time.Sleep(2 * saveChunksAfter)
+		equal(t, "messages after the put", len(r.hub.messages("OBJ_F")), 4)
+		r.disconnect()
+		r.killEdge()
+		r.connect()
+		time.Sleep(orphanAfter + time.Minute)
+		equal(t, "orphans", len(r.hub.messages("OBJ_F", "$O.F.C.failed")), 0)
+		equal(t, "other messages", len(r.hub.messages("OBJ_F")), 3)
+		st, _ := r.edge.engine.Stream("OBJ_F")
+		equal(t, "subjects still watched", len(st.SharedConfig().Import.Local.Chunks), 0)
+	}, func(r *rig) {
+		r.write = func(m *broker.Msg) bool {
+			return r.hub.nc.PublishRequest(string(m.Subject), "reply", m.Data) == nil
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,14 +66,16 @@ type rig struct {
 	edgeLink  *link.Edge
 	settings  *plan.Settings
 	stored    func(*edgeFeed)
+	write     jetstream.ImportWriter
 	session   atomic.Pointer[session.Session] // the edge's latest session with the hub
 }
 
 // smallDisk reports the free space of a disk that holds only the files in dir. Writes never fail.
 type smallDisk struct {
 	vfs.FS
-	dir  string
-	size atomic.Int64
+	dir    string
+	size   atomic.Int64
+	strict atomic.Bool // the log gets no new file while the disk is full
 }
 
 func (d *smallDisk) used() (n int64) {
@@ -89,6 +92,13 @@ func (d *smallDisk) used() (n int64) {
 func (d *smallDisk) leave(free int64) { d.size.Store(d.used() + free) }
 
 func (d *smallDisk) Free(string) (int64, error) { return max(d.size.Load()-d.used(), 0), nil }
+
+func (d *smallDisk) Open(path string, create bool) (vfs.File, error) {
+	if create && d.strict.Load() && d.used() >= d.size.Load() {
+		return nil, syscall.ENOSPC
+	}
+	return d.FS.Open(path, create)
+}
 
 type lockedLog struct {
 	mu   sync.Mutex
@@ -232,7 +242,7 @@ func (r *rig) startEdge(dir string) {
 		sweep = 2
 	}
 	r.edge = r.startServer("edge", dir, sweep)
-	r.edgeFeeds = NewEdge(EdgeOptions{Engine: r.edge.engine, Log: r.logger("edge"), stored: func(f *edgeFeed) {
+	r.edgeFeeds = NewEdge(EdgeOptions{Engine: r.edge.engine, Write: r.write, Log: r.logger("edge"), stored: func(f *edgeFeed) {
 		if r.stored != nil {
 			r.stored(f)
 		}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	mqtt "petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/plan"
@@ -437,5 +439,118 @@ func TestImportYieldsTheDiskToMQTT(t *testing.T) {
 			retain(fmt.Sprint("t.", i))
 		}
 		equal(t, "messages of the import", r.edgeFeeds.Status()[0].Messages, 0)
+	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+}
+
+// On a full disk an import gives up its file for a new stream, and for a new MQTT session.
+func TestImportYieldsTheDiskToCreations(t *testing.T) {
+	connect := func(r *rig, id string) error {
+		_, _, err := r.edge.engine.ServeSessions(mqtt.Options{}).Connect(r.ctx, accounts.Global, &mqtt.Connect{ClientID: id, Expiry: 60}, idleClient{})
+		return err
+	}
+	for name, create := range map[string]func(*rig) error{
+		"stream": func(r *rig) (err error) {
+			r.disk.strict.Store(true)
+			for i := 0; err == nil && i < 30 && r.edgeFeeds.Status()[0].Messages > 0; i++ { // until the log is full
+				_, err = r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: fmt.Sprint("OWN", i), Metadata: map[string]string{"a": strings.Repeat("x", 100_000)}})
+			}
+			return err
+		},
+		"session": func(r *rig) error { return connect(r, "second") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				check(connect(r, "first"))
+				r.importLarge()
+				synctest.Wait()
+				r.disk.leave(0)
+				r.edge.engine.ReserveMargin() // makes the engine look at the disk
+				time.Sleep(2 * space.Retry)
+				r.disk.leave(0)
+				equal(t, "error", create(r), nil)
+				equal(t, "messages of the import", r.edgeFeeds.Status()[0].Messages, 0)
+			}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+		})
+	}
+}
+
+type idleClient struct{}
+
+func (idleClient) Ready()      {}
+func (idleClient) Ended(error) {}
+
+// The messages of an export's keep do not stop an import, and stay as far as there is room. Unsent
+// ones do stop it.
+func TestImportBesideKeptMessages(t *testing.T) {
+	for name, limit := range map[string]func(r *rig){
+		"max_file": func(r *rig) { r.edge.engine.SetLimits(0, 100_000) },
+		"account":  func(r *rig) { r.edge.engine.SetAccount(accounts.Global, &jetstream.AccountLimits{MaxStore: 100_000}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				limit(r)
+				r.sell(0)
+				own, _ := r.edge.engine.Stream("OWN")
+				hold := command.Hold{To: "SALES", Rules: command.HoldFrees | command.HoldKeep(24*time.Hour)}
+				check(own.Hold(&hold))
+				r.sell(90)
+				r.stream(natsjs.StreamConfig{})
+				r.fill("s.%d", 1, 30)
+				r.imports("S")
+				r.connect()
+				r.await(Offline, "no room")
+				equal(t, "unsent messages", own.State().Msgs, 90)
+				hold.Through = 80
+				check(own.Hold(&hold))
+				r.awaitEqual("S")
+				if n := own.State().Msgs; n < 50 || n > 66 {
+					t.Errorf("%d messages are kept", n)
+				}
+			})
+		})
+	}
+}
+
+// A lower max_bytes makes an import give up its oldest messages, which it fetches again once they fit.
+func TestLowerMaxBytes(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 40)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		must(r.fetch("C", 38, true))
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 21_000}}})
+		r.await(Building, api.ImportIncomplete)
+		time.Sleep(time.Minute)
+		var size uint64
+		for _, st := range r.edge.engine.Streams() {
+			size += st.State().Bytes
+		}
+		if size > 21_000 || size < 18_000 {
+			t.Errorf("the import and its rebuild have %d bytes", size)
+		}
+		equal(t, "delivered meanwhile", fmt.Sprint(must(r.fetch("C", 1, true))), "[39]")
+		check(s.Purge(r.ctx, natsjs.WithPurgeKeep(15)))
+		time.Sleep(10 * time.Minute)
+		r.awaitEqual("S")
+		equal(t, "delivered", fmt.Sprint(must(r.fetch("C", 9, true))), "[40]")
+	})
+}
+
+// An import can give up its file although another program has also taken the ballast's space.
+func TestImportYieldsAfterTheBallast(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.importLarge()
+		synctest.Wait()
+		r.disk.leave(0)
+		equal(t, "error", r.edge.engine.WithReserve(func() error {
+			if must(r.disk.Free("")) > 4<<20 && r.edgeFeeds.Status()[0].Messages == 0 {
+				return nil
+			}
+			r.disk.leave(0)
+			return syscall.ENOSPC
+		}), nil)
 	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
 }

@@ -55,6 +55,36 @@ type ImportState struct {
 	// the filter no longer had them. LostAt is the time of that rebuild, in Unix seconds.
 	Lost   uint64 `json:"lost,omitempty"`
 	LostAt int64  `json:"lost_at,omitempty"`
+	// ReadElsewhere is set once a mirror or a source on another server has read the import.
+	ReadElsewhere bool `json:"read_elsewhere,omitempty"`
+	// Former has the histories that rebuilds have left, newest first.
+	Former []FormerImport `json:"former,omitempty"`
+	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
+	Chunks []string `json:"chunks,omitempty"`
+}
+
+// FormerImport is a history of the hub's stream that a rebuild has left, and how far the import's
+// readers had come in it. They continue there if a restore brings the history back.
+type FormerImport struct {
+	Identity string `json:"identity"` // the import's
+	Origin   string `json:"origin"`   // the identity of the hub's stream
+	Epochs   []byte `json:"epochs"`   // see command.AppendEpochs
+	Through  uint64 `json:"through"`
+	// First, FirstTime and LastTime identify the history in a backup that has no epochs.
+	First     uint64 `json:"first"`
+	FirstTime int64  `json:"first_time"`
+	LastTime  int64  `json:"last_time"`
+	// Shared is the last sequence up to which the import has this history now.
+	Shared    uint64                      `json:"shared,omitempty"`
+	Consumers map[string]ConsumerProgress `json:"consumers,omitempty"`
+	Sources   map[string]uint64           `json:"sources,omitempty"` // the last sequence that each source on this server had copied
+}
+
+// ConsumerProgress says which messages a consumer has finished: all below Next, except for Waiting.
+type ConsumerProgress struct {
+	Created int64    `json:"created"` // tells the consumer from a later one of its name
+	Next    uint64   `json:"next"`
+	Waiting []uint64 `json:"waiting,omitempty"` // ascending
 }
 
 // GaveUp reports whether the stream is an import that has given up messages; see [ImportState].

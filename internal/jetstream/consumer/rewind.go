@@ -3,13 +3,15 @@ package consumer
 import (
 	"maps"
 	"slices"
+
+	"petiole/internal/jetstream/api"
 )
 
-// Rewound returns a snapshot of the consumer for use in a rebuilt stream, in which the messages
-// after seq may differ from the old ones. In the snapshot, the consumer has forgotten its
+// Rewound returns a copy of the consumer for use in a rebuilt stream, in which the messages
+// after seq may differ from the old ones. In the copy, the consumer has forgotten its
 // deliveries after seq, so it delivers these sequences as new. Its consumer sequence continues, so
 // ordered clients see no gap.
-func (m *Machine) Rewound(seq uint64) []byte {
+func (m *Machine) Rewound(seq uint64) *Machine {
 	c := m.Clone()
 	maps.DeleteFunc(c.pend, func(s uint64, _ pending) bool { return s > seq })
 	maps.DeleteFunc(c.redeliv, func(s, _ uint64) bool { return s > seq })
@@ -21,7 +23,42 @@ func (m *Machine) Rewound(seq uint64) []byte {
 	if len(c.pend) == 0 && len(m.pend) > 0 {
 		c.settle()
 	}
-	return c.Snapshot()
+	return c
+}
+
+// Progress returns which messages the consumer has finished. If more than most are waiting, it counts
+// the messages after those as unfinished too.
+func (m *Machine) Progress(most int) api.ConsumerProgress {
+	p := api.ConsumerProgress{Created: m.created.UnixNano(), Next: m.backlogFrom()}
+	p.Waiting = slices.AppendSeq(slices.Collect(maps.Keys(m.pend)), m.skip.all())
+	slices.Sort(p.Waiting)
+	if len(p.Waiting) > most {
+		p.Next, p.Waiting = p.Waiting[most], p.Waiting[:most]
+	}
+	return p
+}
+
+// Resume makes a result of Rewound skip the messages in (after, through] that it had finished
+// according to p. It does nothing unless the consumer has reached after.
+func (m *Machine) Resume(p api.ConsumerProgress, after, through uint64) {
+	next := min(p.Next, through+1)
+	if p.Created != m.created.UnixNano() || m.backlogFrom() != after+1 || next <= after+1 {
+		return
+	}
+	waiting := slices.Collect(m.skip.all())
+	for _, seq := range p.Waiting {
+		if seq > after && seq < next {
+			waiting = append(waiting, seq)
+		}
+	}
+	m.skip, m.sseq = newSeqList(waiting), next
+	if len(waiting) > 0 {
+		m.sseq, m.resume = waiting[0], next
+	}
+	m.lastS = max(m.lastS, m.sseq-1)
+	if len(m.pend) == 0 {
+		m.settle()
+	}
 }
 
 // Finished returns a sequence up to which the consumer needs no message.

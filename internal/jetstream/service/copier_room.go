@@ -32,49 +32,47 @@ type noRoomError struct {
 }
 
 func (e *noRoomError) Error() string {
-	if e.limit == ownLimit {
+	if e.limit == OwnLimit {
 		return "the import has no room for the hub's messages within its max_bytes: raise that, or filter the import"
 	}
 	return "the import has no room for the hub's messages, because it leaves the rest of " + e.limit +
 		" to this edge's own: free some space, raise the limit, or filter the import"
 }
 
-const ownLimit = "max_bytes"
+// OwnLimit names the limit that the link's settings give to one import.
+const OwnLimit = "max_bytes"
 
 // room returns by how many bytes the import may grow, and names the tightest limit. A result of want
 // or more may be too low.
 func (d *driver) room(want int64) (room int64, limit string) {
 	d.r.Lock()
-	st := d.r.Store.State()
 	if !d.closed {
 		d.r.MeasureLocked() // count the last batch
 	}
 	d.r.Unlock()
-	room, limit = d.env.Reclaimer.ImportRoom(d.r, want)
-	if most := d.env.Feeds.MaxBytes(d.r.Config().Name); most > 0 && most-int64(st.Bytes) <= room {
-		return most - int64(st.Bytes), ownLimit
-	}
-	return room, limit
+	return d.env.Reclaimer.ImportRoom(d.r, want)
 }
 
-// checkRoom returns an error if the stream has no room for msgs. An import evicts nothing.
+// checkRoom returns an error if the stream has no room for msgs. Like a mirror, an import evicts
+// only the messages of an export's keep.
 func (d *driver) checkRoom(msgs []command.CopyMsg) error {
 	size := 0
 	for i := range msgs {
 		size += copySize(&msgs[i])
 	}
-	switch {
-	case d.r.Config().Import == nil:
-		if refused := d.intake.checkSpace(size); refused != nil {
-			return refused
+	if d.r.Config().Import != nil {
+		size += len(msgs) * recordOverhead
+		switch room, limit := d.room(int64(size)); {
+		case d.r.Unsettled():
+			return api.ErrInsufficientResources
+		case size == 0 || room < int64(size) && d.needsNoRoom(msgs):
+			return nil
+		case room < int64(size):
+			return &noRoomError{size, limit}
 		}
-		return nil
-	case d.r.Unsettled():
-		return api.ErrInsufficientResources
 	}
-	size += len(msgs) * recordOverhead
-	if room, limit := d.room(int64(size)); room < int64(size) && !d.needsNoRoom(msgs) {
-		return &noRoomError{size, limit}
+	if refused := d.intake.checkSpace(size); refused != nil {
+		return refused
 	}
 	return nil
 }
@@ -85,7 +83,7 @@ const recordOverhead = 34
 // needsNoRoom reports whether the import does not grow by storing msgs, because
 // they replace older messages of their subjects.
 func (d *driver) needsNoRoom(msgs []command.CopyMsg) bool {
-	if len(msgs) > 0 && d.diskShort() {
+	if d.diskShort() {
 		return false
 	}
 	growth, seen := 0, map[string]bool{}
@@ -124,9 +122,6 @@ func (d *driver) makeRoom(full *noRoomError) error {
 		d.mu.Lock()
 		lag := d.lag
 		d.mu.Unlock()
-		if full.limit == ownLimit {
-			return
-		}
 		if err := d.env.Reclaimer.GiveWay(d.r, lag, size); err != nil {
 			d.report(err)
 		}

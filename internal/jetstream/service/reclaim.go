@@ -20,8 +20,9 @@ type Reclaimer interface {
 	// Copies frees disk space for n more bytes of r by evicting only copies from other streams. It does
 	// not decide whether the message may be stored.
 	Copies(r *replica.Replica, n int)
-	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit. It
-	// evicts nothing. A result of want or more may be too low.
+	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit. The
+	// messages of an export's keep count as room, but it evicts none. A result of want or more may be
+	// too low.
 	ImportRoom(r *replica.Replica, want int64) (room int64, limit string)
 	// GiveWay takes room from the import that r is to replace, if that lets r store the msgs messages
 	// that it lacks. next is the size of the first one.
@@ -84,6 +85,16 @@ func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 		return 0, false
 	}
 	return e.r.Machine.Spare(unsent, e.env.Clock.Now().UnixNano())
+}
+
+// SpareBytes estimates the size of the messages that stay only for an export's keep.
+func (e *Expiry) SpareBytes() int64 {
+	e.r.Lock()
+	defer e.r.Unlock()
+	if e.closed {
+		return 0
+	}
+	return int64(e.r.Machine.SpareBytes(e.env.Clock.Now().UnixNano()))
 }
 
 // Evict removes evictable messages and returns their number. The usage totals are current when it

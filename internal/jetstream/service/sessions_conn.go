@@ -72,6 +72,9 @@ func (c *sessionConn) session() (*session.Session, error) {
 
 func (c *sessionConn) storeWill() {
 	q := c.q
+	if q.env.Space.Exhausted.Load() {
+		q.intake.reclaimCopies(0)
+	}
 	q.r.Lock()
 	defer q.r.Unlock()
 	if q.conns[c.id] != c {

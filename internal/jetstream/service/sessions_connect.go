@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -98,6 +99,10 @@ func (q *Sessions) Connect(ctx context.Context, req *session.Connect, client ses
 	}
 	defer release()
 	old, err := q.takeOver(req)
+	if errors.Is(err, api.ErrInsufficientResources) {
+		q.intake.reclaimCopies(0)
+		old, err = q.takeOver(req)
+	}
 	if err != nil {
 		return nil, nil, err
 	}

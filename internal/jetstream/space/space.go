@@ -48,14 +48,17 @@ const (
 	ballastRetry = 15 * time.Second
 )
 
-// Options configure a Space. All fields are required except Capacity. The functions must not block.
+// Options configure a Space. All fields are required except Capacity and Shrinkable. The functions must not block.
 type Options struct {
-	FS              vfs.FS
-	Dir             string
-	Log             *slog.Logger
-	Capacity        int64        // limit of the bytes in use in all streams' files; 0: no limit
-	Stored          func() bool  // reports whether the streams have stored enough messages that the disk reserve should grow beyond FirstBallast
-	Used            func() int64 // returns the bytes of messages in the streams' files
+	FS       vfs.FS
+	Dir      string
+	Log      *slog.Logger
+	Capacity int64        // limit of the bytes in use in all streams' files; 0: no limit
+	Stored   func() bool  // reports whether the streams have stored enough messages that the disk reserve should grow beyond FirstBallast
+	Used     func() int64 // returns the bytes of messages in the streams' files
+	// Shrinkable reports whether a stream's file can be given up. That needs room for an empty file, so
+	// the last MinBallast of the ballast then stay for [Space.Provide].
+	Shrinkable      func() bool
 	WakeHousekeeper func()
 	Retry           func() // retries all work that needs disk space
 	Closing         func() bool
@@ -133,7 +136,7 @@ func (s *Space) Lacks(err error) {
 	s.Exhausted.Store(true)
 	s.Full.Store(true)
 	if !NoAddresses(err) {
-		s.dropBallast()
+		s.spendBallast()
 	}
 	s.changed(err)
 	s.Try()
@@ -298,6 +301,26 @@ func (s *Space) Provide(n int64) bool {
 	return true
 }
 
+// spendBallast frees the ballast's space, except for what [Options.Shrinkable] asks to keep.
+func (s *Space) spendBallast() {
+	if s.o.Shrinkable == nil || !s.o.Shrinkable() {
+		s.dropBallast()
+		return
+	}
+	fi, err := s.o.FS.Stat(s.ballastPath())
+	if err != nil || fi.Size() <= MinBallast {
+		return
+	}
+	f, err := s.o.FS.Open(s.ballastPath(), false)
+	if err != nil || errors.Join(f.Truncate(MinBallast), f.Close()) != nil {
+		s.dropBallast()
+		return
+	}
+	s.ballast.Store(MinBallast)
+	s.o.Log.Warn("the disk is full: the ballast file was shortened to free its reserved space", "file", s.ballastPath(), "bytes", fi.Size()-MinBallast)
+	time.AfterFunc(ballastRetry, s.o.WakeHousekeeper)
+}
+
 // dropBallast deletes the file that reserves disk space, so that checkpoints can use that space.
 func (s *Space) dropBallast() {
 	size := s.ballast.Swap(0)
@@ -337,7 +360,7 @@ func (s *Space) With(fn func() error) error {
 	}
 	if IsFull(err) && !NoAddresses(err) {
 		if _, serr := s.o.FS.Stat(s.ballastPath()); serr == nil {
-			s.dropBallast()
+			s.spendBallast()
 			err = fn()
 		}
 	}

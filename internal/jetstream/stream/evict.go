@@ -31,6 +31,30 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 	return m.store.State().FirstTime, ok
 }
 
+// SpareBytes estimates the size of the messages that the hub already has and that can be evicted. It
+// takes them to be of average size.
+func (m *Machine) SpareBytes(now int64) uint64 {
+	if _, ok := m.nextCopy(now); !ok {
+		return 0
+	}
+	st := m.store.State()
+	through := st.Last
+	for i := range m.holds.list {
+		through = min(through, m.holds.list[i].Through)
+	}
+	spare := []storage.Span{{First: st.First, Last: through}}
+	if _, unused := m.firstUnused(&st); !unused {
+		spare[0].Last = min(through, m.store.SeqAtTime(now-int64(m.cfg.MaxAge)+1)-1)
+	} else if m.cfg.Retention == api.WorkQueuePolicy {
+		spare = spare[:0]
+		for _, s := range m.holds.consumed {
+			spare = append(spare, storage.Span{First: s.First, Last: min(s.Last, through)})
+		}
+	}
+	spare = slices.DeleteFunc(spare, func(s storage.Span) bool { return s.First > s.Last })
+	return m.store.NumIn(storage.Filter{}, spare) * (st.Bytes / st.Msgs)
+}
+
 // evict applies an Evict record. It removes no more messages than one record is allowed to; see
 // removalBatch.
 func (m *Machine) evict(c command.Evict, r *Result) error {

@@ -1,0 +1,89 @@
+package jetstream
+
+import (
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+)
+
+// A history that an import has left may return: the hub's stream is created empty and restored
+// afterwards, or restored from an old backup and then from a newer one. So the import remembers how
+// far its readers had come. See [api.FormerImport].
+
+const (
+	maxFormer = 4
+	// maxFormerWaiting bounds the unfinished sequences that one history lists for all consumers. A
+	// consumer with more would get its messages again from the first unfinished one.
+	maxFormerWaiting = 8192
+)
+
+// formerAfter returns the histories that the successor of s has to remember, newest first.
+func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImport {
+	cfg := s.replica.Config()
+	list := slices.Clone(cfg.Import.Local.Former)
+	for i := range list {
+		if list[i].Shared = 0; i < len(c.Former) {
+			list[i].Shared = c.Former[i]
+		}
+	}
+	st, pos := s.State(), s.CopyPosition(cfg.Mirror)
+	if pos.Through <= c.Shared {
+		return list
+	}
+	f := api.FormerImport{
+		Identity: s.Identity(), Origin: pos.Origin, Epochs: command.AppendEpochs(nil, s.OriginEpochs(cfg.Mirror)),
+		First: st.First, FirstTime: st.FirstTime, Through: pos.Through, LastTime: st.LastTime, Shared: c.Shared,
+		Consumers: map[string]api.ConsumerProgress{}, Sources: map[string]uint64{},
+	}
+	for _, other := range copies {
+		if through := s.copiedThrough(other); through > c.Shared {
+			f.Sources[other.id()] = through
+		}
+	}
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	left := maxFormerWaiting
+	for name, r := range s.replica.Consumers.All() {
+		if p := r.Machine.Progress(left); r.Machine.Config().Durable != "" && p.Next > c.Shared+1 {
+			f.Consumers[name], left = p, left-len(p.Waiting)
+		}
+	}
+	if len(f.Consumers)+len(f.Sources) == 0 {
+		return list
+	}
+	return slices.Insert(list[:min(len(list), maxFormer-1)], 0, f)
+}
+
+// returned returns the former histories of which a rebuilt import has more than of its predecessor's,
+// which it has through shared. Each reaches further than the one before.
+func returned(former []api.FormerImport, shared uint64) (list []api.FormerImport) {
+	for _, f := range former {
+		if f.Shared > shared {
+			list, shared = append(list, f), f.Shared
+		}
+	}
+	return list
+}
+
+// movedState returns a consumer's state for a rebuilt import. back is the result of returned.
+func movedState(m *consumer.Machine, shared uint64, back []api.FormerImport) []byte {
+	moved := m.Rewound(shared)
+	for _, f := range back {
+		moved.Resume(f.Consumers[m.Name()], shared, f.Shared)
+		shared = f.Shared
+	}
+	return moved.Snapshot()
+}
+
+// skipCopied moves the start of a source's consumer past the messages that the source has copied
+// from a former history.
+func (s *Stream) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
+	for _, f := range s.replica.Config().Import.Local.Former {
+		through := min(f.Sources[other.id()], f.Shared)
+		if through > 0 && through >= cfg.OptStartSeq {
+			cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = api.DeliverByStartSequence, through+1, nil
+		}
+	}
+}
