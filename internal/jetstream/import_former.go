@@ -46,7 +46,7 @@ func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImpor
 	defer s.replica.Unlock()
 	left := maxFormerWaiting
 	for name, r := range s.replica.Consumers.All() {
-		if p := r.Machine.Progress(left); r.Machine.Config().Durable != "" && p.Next > c.Shared+1 {
+		if p := r.Machine.Progress(left); processes(r.Machine.Config()) && p.Next > c.Shared+1 {
 			f.Consumers[name], left = p, left-len(p.Waiting)
 		}
 	}

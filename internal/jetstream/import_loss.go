@@ -94,7 +94,17 @@ func (s *Stream) admitReader(cfg *api.ConsumerConfig, streams map[catalog.ID]*St
 	}
 }
 
-// readers returns the import's durable consumers, and its mirrors and sources.
+// processes reports whether a consumer has to get each message, unlike a watcher or a browser.
+func processes(cfg *api.ConsumerConfig) bool {
+	return cfg.Durable != "" || cfg.AckPolicy != api.AckNone
+}
+
+// Unprocessed counts the messages of the import s that its consumers, mirrors and sources still need.
+func (e *Engine) Unprocessed(s *Stream) (uint64, error) {
+	return s.unprocessed(Continuity{}, "", s.readers(Continuity{}, s.localCopies(e.streams.all())))
+}
+
+// readers returns the import's consumers that process messages, and its mirrors and sources.
 //
 // Only the consumer shows how far a copy on another server has come. That consumer is ahead of what
 // the copy has stored, and ends with the connection. So such a copy is taken to need all that a restore
@@ -106,7 +116,7 @@ func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader)
 		cfg := r.Machine.Config()
 		remote := cfg.ForCopy() && s.acc.Listens(cfg.DeliverSubject, cfg.DeliverGroup) &&
 			!slices.ContainsFunc(copies, func(c localCopy) bool { return c.reads(name) })
-		if connected = connected || remote; remote || cfg.Durable != "" {
+		if connected = connected || remote; remote || processes(cfg) {
 			list = append(list, r.Machine.Clone())
 		}
 	}

@@ -3,11 +3,13 @@ package jetstream
 import (
 	"math"
 	"slices"
+	"sync"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/subject"
 	"petiole/storage"
 )
 
@@ -298,16 +300,33 @@ func (s *Stream) missing(from uint64) error {
 }
 
 // missingFor is like missing for the messages that a new consumer would deliver. It admits a reader
-// of one key or object that the import has.
+// of one key or object if the import has all that the reader asks for.
 func (s *Stream) missingFor(cfg *api.ConsumerConfig) error {
 	err := s.missing(cfg.OptStartSeq)
 	if err == nil || cfg.DeliverPolicy == api.DeliverNew {
 		return nil
 	}
 	if f := cfg.Filters(); len(f) == 1 && !storage.HasWildcard(f[0]) && s.replica.Config().ImportsBucket() {
-		if _, ok := s.replica.Store.Subject(f[0]); ok {
+		if s.hasWhole(f[0], cfg.DeliverPolicy == api.DeliverLast || cfg.DeliverPolicy == api.DeliverLastPerSubject) {
 			return nil
 		}
 	}
 	return err
+}
+
+// hasWhole reports whether an imported bucket is certain to have all messages of a subject, or the last one.
+func (s *Stream) hasWhole(subj string, onlyLast bool) bool {
+	has, ok := s.replica.Store.Subject(subj)
+	if !ok || onlyLast || subject.Matches("$O.*.M.>", subj) { // an object has one description
+		return ok
+	}
+	if _, chunks := chunksOf(s.Name(), subj); chunks {
+		var o api.Object
+		err := s.View(func(storage.Store, sync.Locker) (err error) {
+			o, err = s.objectOf(subj)
+			return err
+		})
+		return err == nil && o.Chunks == has.Msgs
+	}
+	return int64(has.Msgs) == s.replica.Config().Import.MaxMsgsPer
 }

@@ -186,6 +186,12 @@ func (r *request) keepsChunks(s *Stream, subj string) (bool, error) {
 
 // Describes reports whether an object of the store consists of the chunks on the subject subj.
 func (s *Stream) Describes(subj string) (bool, error) {
+	o, err := s.objectOf(subj)
+	return o.Chunks > 0, err
+}
+
+// objectOf returns the object that consists of the chunks on the subject subj, or the zero value.
+func (s *Stream) objectOf(subj string) (none api.Object, _ error) {
 	id, _ := chunksOf(s.Name(), subj)
 	chunks, ok := s.replica.Store.Subject(subj)
 	descriptions := storage.Filter{Patterns: []string{strings.TrimSuffix(subj, "C."+id) + "M.>"}}
@@ -194,12 +200,12 @@ func (s *Stream) Describes(subj string) (bool, error) {
 		if errors.Is(err, storage.ErrEOF) {
 			break
 		} else if err != nil {
-			return false, err
+			return none, err
 		}
 		if o, ok := api.DescribedObject(m.Data); ok && o.NUID == id {
-			return true, nil
+			return o, nil
 		}
 		seq = m.Seq + 1
 	}
-	return false, nil
+	return none, nil
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -81,8 +82,10 @@ type victim struct {
 // selected reports true. They are sorted in the order in which to evict from them. to is nil if
 // the room is for a new stream or consumer.
 func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica) bool) (list []victim) {
-	// The origin of a mirror or a source keeps the messages that do not fit, so nothing is given up for them.
+	// No unsent message is evicted for a mirror or a source, because its origin may still have what does
+	// not fit. An import gives way only if that origin has the edge's own messages.
 	onlyCopies := to != nil && to.Config().IsCopy() && len(to.Config().Subjects) == 0
+	own := !onlyCopies || rc.hasOriginals(to.ID.Account, to.Config(), map[string]bool{})
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
 		if svc == nil || s.Replicated() || !selected(s.replica) {
@@ -90,16 +93,31 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 		}
 		if oldest, ok := svc.Expiry.Spare(false); ok {
 			list = append(list, victim{s, svc.Expiry, delivered, oldest})
-		} else if onlyCopies {
+		} else if !own {
 			continue
 		} else if s.replica.Config().Import != nil && s.State().Msgs > 0 {
 			list = append(list, rc.importVictim(s))
-		} else if oldest, ok := svc.Expiry.Spare(true); ok {
+		} else if oldest, ok := svc.Expiry.Spare(true); ok && !onlyCopies {
 			list = append(list, victim{s, svc.Expiry, unsent, oldest})
 		}
 	}
 	slices.SortFunc(list, compareVictims)
 	return list
+}
+
+// hasOriginals reports whether messages that clients of this server have published can reach the
+// stream cfg. seen has the streams that were examined already.
+func (rc *reclaimer) hasOriginals(account string, cfg *api.StreamConfig, seen map[string]bool) bool {
+	if cfg == nil || seen[cfg.Name] {
+		return false
+	}
+	seen[cfg.Name] = true
+	return len(cfg.Subjects) > 0 || slices.ContainsFunc(cfg.Origins(), func(src *api.StreamSource) bool {
+		if src.External != nil { // another domain, or else another account
+			return !strings.HasPrefix(src.External.APIPrefix, "$JS.")
+		}
+		return rc.hasOriginals(account, rc.streams.configOf(account)(src.Name), seen)
+	})
 }
 
 func compareVictims(a, b victim) int {

@@ -98,9 +98,13 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 		if _, wanted := listed(s, st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
 			continue
 		}
+		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same
 		if err := st.Delete(); err != nil {
 			e.o.Log.Warn("cannot delete an import that is no longer configured; trying again", "stream", st.Name(), "err", err)
 			ok = false
+		} else if lost > 0 && !st.Hidden() {
+			e.o.Log.Error("deleted an import that is no longer configured, and has lost its unprocessed messages; import the stream again if the hub has them, or publish them again",
+				"stream", st.Name(), "messages", lost)
 		} else if !st.Hidden() {
 			e.o.Log.Info("deleted an import that is no longer configured", "stream", st.Name())
 		}
@@ -385,7 +389,9 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	}
 	if visible != nil {
 		local := visible.SharedConfig().Import.Local
-		if local.GaveUp {
+		if local.GaveUp && s.Error != "" { // the rebuild's error says why the messages do not return
+			s.Error += "; " + api.ImportIncomplete
+		} else if local.GaveUp {
 			s.Error = api.ImportIncomplete
 		}
 		if time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
@@ -399,7 +405,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		s.State = Building
 	case s.Paused != "": // the edge does not hear of changes
 		s.State = Offline
-	case state.equal && !state.arriving:
+	case state.equal && !state.arriving && s.Error == "":
 		s.State, s.CurrentAt = Current, time.Now()
 	case state.feed != nil && s.Error == "" || s.Error == errSlowLine.Error():
 		s.State = Behind

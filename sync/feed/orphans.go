@@ -163,11 +163,7 @@ func (e *Edge) removeOrphans(subj string) {
 	if st == nil {
 		return
 	}
-	e.mu.Lock()
-	state := e.imports[st.Name()]
-	current := state != nil && state.equal
-	e.mu.Unlock()
-	if !current {
+	if e.stale(st) {
 		e.watchChunks(subj)
 		return
 	}

@@ -195,6 +195,29 @@ func TestHistoryReturns(t *testing.T) {
 	}
 }
 
+// The jobs of a consumer without a durable name count too, and so do those of an import that is removed.
+func TestLossOfANamedConsumer(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		backup := r.image(r.hub.dir)
+		r.publish("s.a=2", "s.a=3")
+		r.awaitEqual("S")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Name: "till", InactiveThreshold: time.Hour}))
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "audit"}))
+		must(r.fetch("audit", 3, true))
+		r.restoreHub(backup)
+		r.expect("S", "1=1")
+		equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 2)
+		r.imports()
+		r.expect("S", "")
+		equal(t, "logged", strings.Contains(r.log.String(), `publish them again" at=edge stream=S messages=1`), true)
+	})
+}
+
 // A source on another server may lack what a restore removes, although the edge's own readers are done.
 func TestRebuildReportsForAnAbsentSource(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -452,6 +453,7 @@ func TestImportYieldsTheDiskToCreations(t *testing.T) {
 		"stream": func(r *rig) (err error) {
 			r.disk.strict.Store(true)
 			for i := 0; err == nil && i < 30 && r.edgeFeeds.Status()[0].Messages > 0; i++ { // until the log is full
+				r.disk.leave(0)
 				_, err = r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: fmt.Sprint("OWN", i), Metadata: map[string]string{"a": strings.Repeat("x", 100_000)}})
 			}
 			return err
@@ -553,4 +555,78 @@ func TestImportYieldsAfterTheBallast(t *testing.T) {
 			return syscall.ENOSPC
 		}), nil)
 	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+}
+
+// An import gives way to a source of the edge's own messages, but not to a source of itself.
+func TestImportYieldsToASource(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 40_000)
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 25)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		source := func(name, origin string) {
+			must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: name, Sources: []*natsjs.StreamSource{{Name: origin}}}))
+			time.Sleep(time.Minute)
+		}
+		source("WORK", "S")
+		equal(t, "messages beside its own source", r.edgeFeeds.Status()[0].Messages, 25)
+		check(r.edge.js.DeleteStream(r.ctx, "WORK"))
+		r.sell(12)
+		source("ALL", "OWN")
+		equal(t, "messages of the source", len(r.edge.messages("ALL")), 12)
+	})
+}
+
+// A reader of one key or object gets an error if the import has given up a part of what it asks for.
+func TestPartOfASubjectIsGivenUp(t *testing.T) {
+	lower := func(r *rig, stream string, bytes plan.Volume) {
+		r.imports(stream)
+		r.connect()
+		r.await(Current, "")
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: stream, MaxBytes: bytes}}})
+		r.await(Building, api.ImportIncomplete)
+	}
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B", History: 2}))
+		r.publish("$KV.B.cut=1")
+		r.fill("$KV.B.%d", 1, 10)
+		r.publish("$KV.B.cut=2", "$KV.B.whole=1", "$KV.B.whole=2")
+		lower(r, "KV_B", 5_000)
+		kv := must(r.edge.js.KeyValue(r.ctx, "B"))
+		_, err := kv.History(r.ctx, "cut")
+		r.incomplete("a history", err)
+		equal(t, "a whole history", len(must(kv.History(r.ctx, "whole"))), 2)
+		check(must(kv.Watch(r.ctx, "cut")).Stop())
+	})
+	simulate(t, func(t *testing.T, r *rig) {
+		store := must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		must(store.Put(r.ctx, natsjs.ObjectMeta{Name: "cut", Opts: &natsjs.ObjectMetaOptions{ChunkSize: 1000}}, bytes.NewReader(make([]byte, 10_000))))
+		must(store.PutString(r.ctx, "whole", "1"))
+		lower(r, "OBJ_F", 6_000)
+		store = must(r.edge.js.ObjectStore(r.ctx, "F"))
+		_, err := store.Get(r.ctx, "cut")
+		r.incomplete("an object", err)
+		equal(t, "a whole object", must(store.GetString(r.ctx, "whole")), "1")
+
+		check(r.hub.js.DeleteObjectStore(r.ctx, "F"))
+		r.await(Building, "has no stream")
+	})
+}
+
+// A bucket that has no room for the hub's next message is not current, and guards its removals.
+func TestFullImportIsStale(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.publish("$KV.B.k=old")
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B", MaxBytes: 500}}})
+		r.connect()
+		r.await(Current, "")
+		r.fill("$KV.B.%d", 1, 1)
+		time.Sleep(5 * time.Second)
+		equal(t, "state", r.edgeFeeds.Status()[0].State, Offline)
+		header := r.edgeFeeds.GuardRemoval([]byte("$KV.B.k"), []byte("NATS/1.0\r\nKV-Operation: PURGE\r\nNats-Rollup: sub\r\n\r\n"), nil)
+		equal(t, "guarded", strings.Contains(string(header), "Nats-Expected-Last-Subject-Sequence: 1"), true)
+	})
 }

@@ -89,11 +89,11 @@ func expectingChunks(m *broker.Msg) *broker.Msg {
 	return &described
 }
 
-// stale reports whether the import st is paused, cut off or still catching up. A current import lacks
+// stale reports whether the import st is paused, cut off, out of room or still catching up. A current import lacks
 // only messages that are on their way, such as the one that a client has just written.
 func (e *Edge) stale(st *jetstream.Stream) bool {
 	settings, _, _ := e.state()
-	if im, ok := listed(settings, st); !ok || e.paused(im) != "" {
+	if im, ok := listed(settings, st); !ok || e.paused(im) != "" || st.Copies()[0].Error != nil {
 		return true
 	}
 	e.mu.Lock()
