@@ -152,7 +152,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 		return nil, err
 	}
 	reports := map[string]*fleet.Edge{} // the edges' health, by public device key; it is read before the device registry is locked
-	if len(req.Edit.Entries.Exports) > 0 && !req.Force {
+	if len(req.Edit.Entries.Exports)+len(req.Edit.Entries.Imports) > 0 || req.Force {
 		r := e.scope.Report()
 		for i := range r.Edges {
 			reports[r.Edges[i].ID] = &r.Edges[i]
@@ -198,6 +198,7 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 		for _, l := range req.Edit.Leftovers(&u.Before, &u.Rights) {
 			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
 		}
+		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
 		results = append(results, r)
 		if u.Changed && !slices.Contains(review, u.Account) {
 			review = append(review, u.Account)
@@ -211,6 +212,20 @@ func (e edges) set(ctx context.Context, req *setRequest) ([]setResult, error) {
 		e.Review(review...)
 	}
 	return results, nil
+}
+
+// abandoned returns a note for each import of edge e that has unprocessed messages, and that the
+// edge's next plan lacks. e may be nil.
+func abandoned(e *fleet.Edge, next []plan.Import) (notes []string) {
+	if e == nil {
+		return nil
+	}
+	for _, im := range e.Imports {
+		if im.Pending > 0 && !slices.ContainsFunc(next, func(n plan.Import) bool { return n.Stream == im.Stream }) {
+			notes = append(notes, fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; messages still pending for them: %s", im.Stream, fleet.Number(im.Pending)))
+		}
+	}
+	return notes
 }
 
 // backlog returns a text that says why edge e may still have unsent messages for export x, or "" if

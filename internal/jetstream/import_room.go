@@ -199,7 +199,7 @@ func (e *Engine) hasLargeImport() bool {
 		return false
 	}
 	for _, s := range e.streams.all() {
-		if s.replica.Config().Import != nil && s.State().Bytes >= minDiskGain {
+		if cfg := s.replica.Config(); cfg.Import != nil && s.State().Bytes >= minDiskGain || cfg.GaveUp() && e.fileSize(s.replica) >= reusable {
 			return true
 		}
 	}

@@ -38,7 +38,8 @@ type reclaimer struct {
 	// attempt is made for the duration [space.Retry].
 	failed map[storage.GroupID]time.Time
 
-	compactAt time.Time // when compactWhileFull may try again; only the housekeeper uses it
+	compacting commitLock // a publisher must wait for the housekeeper's compaction, and not find the file busy
+	compactAt  time.Time  // when compactWhileFull may try again; only the housekeeper uses it
 }
 
 var _ service.Reclaimer = (*reclaimer)(nil)
@@ -264,13 +265,6 @@ func (rc *reclaimer) withRoom(create func() error) error {
 	return create()
 }
 
-// awaitLog waits until a full log has found the space that was just freed. It looks once a second.
-func (rc *reclaimer) awaitLog() {
-	for end := time.Now().Add(2 * space.Retry); rc.space.LogFull.Load() && time.Now().Before(end) && !rc.life.Closing(); {
-		time.Sleep(space.FilesRetry)
-	}
-}
-
 // noteFailure postpones the next attempt to make room for r. The caller holds mu.
 func (rc *reclaimer) noteFailure(r *replica.Replica) {
 	maps.DeleteFunc(rc.failed, func(_ storage.GroupID, at time.Time) bool { return time.Since(at) >= space.Retry })
@@ -294,7 +288,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	}
 	list := rc.victims(r, onDisk)
 	own := slices.IndexFunc(list, func(v victim) bool { return v.replica == r })
-	enough := int64(diskLow / 2)
+	enough, before := int64(diskLow/2), rc.free()
 	for i := range list {
 		v := &list[i]
 		// If the stream that needs room has messages that the hub already has, evict those and
@@ -310,10 +304,11 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 			enough = 0
 		}
 	}
-	if why := rc.space.Tight(); enough == 0 && why == nil {
-		rc.awaitLog()
-	} else if enough == 0 { // the room may suffice for MQTT
-		rc.space.Low(why)
+	if enough == 0 && rc.free() > before {
+		rc.journal.WAL().Retry()
+		if why := rc.space.Tight(); why != nil { // the room may suffice for MQTT
+			rc.space.Low(why)
+		}
 	}
 	if rc.space.Full.Load() && rc.space.Tight() == nil && rc.free() >= enough {
 		rc.space.Found()
@@ -352,19 +347,18 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 // shrink evicts all of a stream's messages that the hub has too, and compacts its file if the
 // disk has space for the new file.
 func (rc *reclaimer) shrink(v *victim) error {
-	if v.kind.isImport() && !rc.space.Provide(space.MinBallast/2) { // without room for an empty file, giving up would free nothing
+	if v.kind.isImport() && !rc.space.CanProvide(space.MinBallast/2) { // without room for an empty file, giving up would free nothing
 		return nil
 	}
 	v.evict(math.MaxUint64)
 	w, saved, err := rc.save(v)
+	if !saved && v.kind.isImport() && rc.space.Provide(space.MinBallast/2) { // as late as possible, or other checkpoints would take the room
+		w, saved, err = rc.save(v)
+	}
 	if !saved || w.File-w.After < space.LowWater && !v.kind.isImport() {
 		return err
 	}
-	postponed, err := rc.compactNow(v.replica, w)
-	// The housekeeper may have begun to compact the emptied import first. The caller needs the result.
-	for end := time.Now().Add(space.Retry); postponed && v.kind.isImport() && rc.fileSize(v.replica) >= w.File && time.Now().Before(end); {
-		time.Sleep(space.FilesRetry)
-	}
+	_, err = rc.compactNow(v.replica, w)
 	return err
 }
 

@@ -21,8 +21,8 @@ import (
 const compactRetry = 30 * time.Second
 
 // fileSize returns the length of a stream's file without opening it, or 0.
-func (rc *reclaimer) fileSize(r *replica.Replica) int64 {
-	fi, err := os.Stat(rc.dir.StoreFile(r.Group))
+func (res *resources) fileSize(r *replica.Replica) int64 {
+	fi, err := os.Stat(res.dir.StoreFile(r.Group))
 	if err != nil {
 		return 0
 	}
@@ -73,6 +73,8 @@ func (rc *reclaimer) compactWhileFull() error {
 // compactNow compacts a stream's file if the new one fits on the disk. Its purpose is to free space,
 // so it may use all that is left, and the ballast too. It reports whether an attempt has failed.
 func (rc *reclaimer) compactNow(r *replica.Replica, w msgstore.Waste) (postponed bool, _ error) {
+	rc.compacting.Lock()
+	defer rc.compacting.Unlock()
 	if !rc.space.Provide(w.After + w.After/4 + space.MinBallast/4) {
 		return false, nil
 	}

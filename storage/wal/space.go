@@ -325,6 +325,7 @@ func (l *Log) allocator() {
 		case vfs.IsNoSpace(err):
 			l.noRetry = true
 			retry.Reset(allocRetry)
+			l.space.Broadcast() // for Retry
 			l.setFull(err)
 		default:
 			l.fail(err)
@@ -339,6 +340,16 @@ func (l *Log) tryAgain() {
 	defer l.mu.Unlock()
 	l.noRetry = false
 	l.alloc.Signal()
+}
+
+// Retry makes a full log look for space now, and waits for the result. Call it after freeing space.
+func (l *Log) Retry() {
+	l.tryAgain()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.full != nil && !l.noRetry && l.unwritten == nil && l.err == nil && !l.closing {
+		l.space.Wait()
+	}
 }
 
 // setUnwritten records why appended records cannot be written yet, or nil once they can. The

@@ -245,8 +245,8 @@ func TestRebuildReportsForAnAbsentSource(t *testing.T) {
 // The edge purges the chunks of a put that has left no description, also after a crash.
 func TestOrphanedChunks(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		store := must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
-		must(store.PutString(r.ctx, "whole", "1"))
+		must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		r.putObject("whole", "1", 1)
 		r.publish("$O.F.C.elsewhere=2")
 		r.imports("OBJ_F")
 		r.connect()

@@ -1,7 +1,8 @@
 package feed
 
 import (
-	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"os"
@@ -31,6 +32,19 @@ func (r *rig) fill(format string, first, last int) {
 	for i := first; i <= last; i++ {
 		r.publish(fmt.Sprintf(format, i) + "=" + strings.Repeat("x", 1000))
 	}
+}
+
+// putObject stores an object of n equal chunks in the hub's store F. The client's Put can leave a
+// goroutine behind if it ends quickly, which fails a simulation.
+func (r *rig) putObject(name, chunk string, n int) {
+	for range n {
+		r.publish("$O.F.C." + name + "=" + chunk)
+	}
+	sum := sha256.Sum256([]byte(strings.Repeat(chunk, n)))
+	must(r.hub.js.Publish(r.ctx, "$O.F.M."+base64.URLEncoding.EncodeToString([]byte(name)), mustJSON(&natsjs.ObjectInfo{
+		ObjectMeta: natsjs.ObjectMeta{Name: name}, Bucket: "F", NUID: name, Size: uint64(n * len(chunk)), Chunks: uint32(n),
+		Digest: "SHA-256=" + base64.URLEncoding.EncodeToString(sum[:]),
+	})))
 }
 
 // awaitEqual waits until the import has the hub's messages.
@@ -450,12 +464,13 @@ func TestImportYieldsTheDiskToCreations(t *testing.T) {
 		return err
 	}
 	for name, create := range map[string]func(*rig) error{
-		"stream": func(r *rig) (err error) {
+		"stream": func(r *rig) error {
 			r.disk.strict.Store(true)
-			for i := 0; err == nil && i < 30 && r.edgeFeeds.Status()[0].Messages > 0; i++ { // until the log is full
-				r.disk.leave(0)
-				_, err = r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: fmt.Sprint("OWN", i), Metadata: map[string]string{"a": strings.Repeat("x", 100_000)}})
+			cfg := natsjs.StreamConfig{Name: "OWN"}
+			for i := range 100 { // the record needs a log segment of its own
+				cfg.Subjects = append(cfg.Subjects, fmt.Sprint(i, strings.Repeat("x", 3000)))
 			}
+			_, err := r.edge.js.CreateStream(r.ctx, cfg)
 			return err
 		},
 		"session": func(r *rig) error { return connect(r, "second") },
@@ -601,11 +616,11 @@ func TestPartOfASubjectIsGivenUp(t *testing.T) {
 		check(must(kv.Watch(r.ctx, "cut")).Stop())
 	})
 	simulate(t, func(t *testing.T, r *rig) {
-		store := must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
-		must(store.Put(r.ctx, natsjs.ObjectMeta{Name: "cut", Opts: &natsjs.ObjectMetaOptions{ChunkSize: 1000}}, bytes.NewReader(make([]byte, 10_000))))
-		must(store.PutString(r.ctx, "whole", "1"))
+		must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		r.putObject("cut", strings.Repeat("x", 1000), 10)
+		r.putObject("whole", "1", 1)
 		lower(r, "OBJ_F", 6_000)
-		store = must(r.edge.js.ObjectStore(r.ctx, "F"))
+		store := must(r.edge.js.ObjectStore(r.ctx, "F"))
 		_, err := store.Get(r.ctx, "cut")
 		r.incomplete("an object", err)
 		equal(t, "a whole object", must(store.GetString(r.ctx, "whole")), "1")

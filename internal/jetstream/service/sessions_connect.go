@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/space"
 	"petiole/internal/mutant"
 )
 
@@ -98,10 +99,9 @@ func (q *Sessions) Connect(ctx context.Context, req *session.Connect, client ses
 		return nil, nil, err
 	}
 	defer release()
-	old, err := q.takeOver(req)
+	old, err := q.takeOver(req, q.env.Space.Exhausted.Load())
 	if errors.Is(err, api.ErrInsufficientResources) {
-		q.intake.reclaimCopies(0)
-		old, err = q.takeOver(req)
+		old, err = q.takeOver(req, !q.reclaimDisk())
 	}
 	if err != nil {
 		return nil, nil, err
@@ -127,8 +127,18 @@ func (q *Sessions) Connect(ctx context.Context, req *session.Connect, client ses
 	return c, state, nil
 }
 
-// takeOver checks a CONNECT, and then ends the client ID's previous connection.
-func (q *Sessions) takeOver(req *session.Connect) (old predecessor, err error) {
+// reclaimDisk makes copies give way on a full disk, and reports whether there is room for a session
+// now. The checkpointer may not have noticed that yet.
+func (q *Sessions) reclaimDisk() bool {
+	before, _ := q.env.Space.Free() // after an error, only the checkpointer's view counts
+	q.intake.reclaimCopies(0)
+	after, _ := q.env.Space.Free()
+	return !q.env.Space.Exhausted.Load() || after > before && after >= space.LowWater
+}
+
+// takeOver checks a CONNECT, and then ends the client ID's previous connection. If the disk is full,
+// it refuses a new persistent session.
+func (q *Sessions) takeOver(req *session.Connect, full bool) (old predecessor, err error) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	c, s := q.conns[req.ClientID], q.m.Get(req.ClientID)
@@ -143,7 +153,7 @@ func (q *Sessions) takeOver(req *session.Connect) (old predecessor, err error) {
 	case stored || req.Expiry == 0:
 	case q.m.Persistent()+q.creating >= cmp.Or(q.options().MaxSessions, session.DefaultMaxSessions):
 		return old, session.ErrTooMany
-	case q.env.Space.Exhausted.Load():
+	case full:
 		return old, unavailable(api.ErrInsufficientResources)
 	}
 	now := q.now()

@@ -289,16 +289,23 @@ func (s *Space) preallocate(path string, size int64) error {
 // Provide reports whether n bytes are free for work that will free more. It removes the ballast if
 // that makes the difference.
 func (s *Space) Provide(n int64) bool {
-	free, err := s.Free()
-	if err != nil || free >= n {
+	if free, err := s.Free(); err != nil || free >= n {
 		return true
 	}
-	fi, err := s.o.FS.Stat(s.ballastPath())
-	if err != nil || free+fi.Size() < n {
+	if !s.CanProvide(n) {
 		return false
 	}
 	s.dropBallast()
 	return true
+}
+
+// CanProvide reports whether Provide would succeed, and leaves the ballast.
+func (s *Space) CanProvide(n int64) bool {
+	free, err := s.Free()
+	if fi, serr := s.o.FS.Stat(s.ballastPath()); serr == nil {
+		free += fi.Size()
+	}
+	return err != nil || free >= n
 }
 
 // spendBallast frees the ballast's space, except for what [Options.Shrinkable] asks to keep.
