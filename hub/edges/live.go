@@ -64,7 +64,7 @@ func hubCounts(e *fleet.Edge) (list []fleet.Live) {
 		l.AtLeast = l.AtLeast && !l.AtLeastAtEdge
 		l.AtLeastAtEdge = false
 		listed := slices.ContainsFunc(list, func(other fleet.Live) bool { return other.Is(&l) })
-		if l.Msgs+l.Dropped > 0 && !listed && len(list) <= plan.MaxEntries {
+		if (l.Msgs+l.Dropped > 0 || l.AtLeast) && !listed && len(list) <= plan.MaxEntries {
 			list = append(list, l)
 		}
 	}

@@ -96,6 +96,25 @@ func (l *Listener) shed(all survey) {
 	}
 }
 
+// MoveAway asks this node's edges to move to the other nodes, in equal parts. It returns how many it
+// has asked.
+func (m *Member) MoveAway(ctx context.Context) (asked int) {
+	l := m.listener.Load()
+	if l == nil {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	all := m.survey(ctx)
+	loads := m.loads(all)
+	delete(loads, m.o.Mesh.Name())
+	share := l.Hub.Links()/max(len(loads), 1) + 1
+	for node := range loads {
+		asked += l.Hub.Move(all[node].URLs, share, false)
+	}
+	return asked
+}
+
 // Rebalance evens out the edges across the nodes. It returns how many edges have moved, and how
 // many more would have to move.
 func (m *Member) Rebalance(ctx context.Context) (moved, left int) {

@@ -80,11 +80,12 @@ func (n *Node) refuseNodeStore() error {
 		dir, CommandName(config.Hub)))
 }
 
-// handOver transfers the leadership of this node's Raft groups to the other nodes.
+// handOver transfers the leadership of this node's Raft groups to the other nodes, and then its edges.
 func (n *Node) handOver(ctx context.Context) {
 	if n.cluster == nil {
 		return
 	}
+	defer n.moveEdges(ctx)
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	if err := n.cluster.Leave(ctx); err != nil {

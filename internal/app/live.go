@@ -29,13 +29,52 @@ func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	return liveEdge{Edge: e}, err
 }
 
-// leaveTimeout is how long a restart of the link waits for the live messages under way.
-const leaveTimeout = 3 * time.Second
+// LiveLink is a [Link] that carries live messages.
+type LiveLink interface {
+	// MoveAway lets the edges move to other nodes, and waits for that until ctx ends.
+	MoveAway(ctx context.Context)
+	// Finish sends the queued live messages before the program stops, until ctx ends.
+	Finish(ctx context.Context)
+}
+
+// moveTimeout is how long a stopping node waits for its edges to move.
+const moveTimeout = 5 * time.Second
+
+// MoveAway implements LiveLink. An edge has no other nodes.
+func (uplink) MoveAway(context.Context) {}
+
+// Finish implements LiveLink.
+func (u uplink) Finish(ctx context.Context) { u.live.Finish(ctx) }
+
+// moveEdges hands this node's edges to the other nodes.
+func (n *Node) moveEdges(ctx context.Context) {
+	if l, ok := n.currentLink().(LiveLink); ok {
+		ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+		defer cancel()
+		l.MoveAway(ctx)
+	}
+}
+
+// stopLink closes the link at the end of the program.
+func (n *Node) stopLink(link Link) error {
+	if l, ok := link.(LiveLink); ok {
+		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+		defer cancel()
+		l.Finish(ctx)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+	defer cancel()
+	err := link.Close(ctx)
+	if u, ok := link.(uplink); ok && err == nil {
+		u.live.Save()
+	}
+	return err
+}
 
 // holdLive makes live messages wait while an edge's link restarts, if it leads to the same hub afterwards.
 func holdLive(old Link, cur, next *config.Config) {
 	if u, ok := old.(uplink); ok && reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
-		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), live.LeaveTime)
 		defer cancel()
 		u.live.Leave(ctx)
 	}

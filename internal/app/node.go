@@ -472,9 +472,7 @@ func (n *Node) Stop() error {
 	n.reloading.Unlock()
 	if link != nil {
 		n.sendWills(link)
-		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
-		err := link.Close(ctx)
-		cancel()
+		err := n.stopLink(link)
 		if errors.Is(err, context.DeadlineExceeded) {
 			// Only warn: a slow disk or peer must not make Stop fail.
 			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)

@@ -16,7 +16,9 @@ import (
 
 // Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
-	maxBulkQueued = 8 << 20 // for the queue of one link; a larger message is accepted if the queue is empty
+	// maxBulkQueued is for the queue of one link. It is far above maxPauseAt, because a consumer on
+	// another node pauses only after a route's buffers have filled.
+	maxBulkQueued = 64 << 20
 	minPauseAt    = 32 << 10
 	maxPauseAt    = 2 << 20
 )
@@ -25,7 +27,7 @@ const (
 // sent.
 const bulkWait = 2 * time.Second
 
-const dropBulkFull = "more than 8 MiB of deliveries were waiting for the line; use flow control or smaller batches"
+const dropBulkFull = "more than 64 MiB of deliveries were waiting for the line; use flow control or smaller batches"
 
 // nextPauseAt adapts the queue size at which consumers pause to the speed of the network, and
 // returns the new value. waited is how long the oldest message has been in the queue, and queued is

@@ -95,6 +95,9 @@ func (l *Link) onDomainNotice(data []byte) {
 	}
 	l.domains.heard = n
 	l.refresh()
+	if len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
+		l.claimConnection()
+	}
 }
 
 // applyDomains updates the broker's subscriptions for the peer's JetStream to match the settings

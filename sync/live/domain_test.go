@@ -361,14 +361,13 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		flood := func(name string, mib int) *Link {
 			l := node.live.Link("", name)
 			to := l.replyPrefix + string(l.newCodec().tags.Append(nil, carrier.UrgencyBulk, []byte("x"))) + ".x"
+			data := noise(256 << 10)
 			for range 4 * mib {
-				data := make([]byte, 256<<10)
-				rand.Read(data)
 				node.broker.Account().Publish(to, "", nil, data)
 			}
 			return l
 		}
-		long := flood("s1", 12)
+		long := flood("s1", maxBulkQueued>>20+4)
 		equal(t, "one edge's limit", long.status().DropReason, dropBulkFull)
 		node.live.memory.limit.Store(9 << 20)
 		equal(t, "the shorter queue", flood("s2", 4).status().DropReason, "")

@@ -54,6 +54,7 @@ type Edge struct {
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
+	running      atomic.Bool // see markRunning
 
 	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
@@ -63,6 +64,9 @@ type Edge struct {
 	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
 	lost     lostObjects            // the objects of which a write to an import has lost a chunk
 	link     *Link                  // nil without a connection that the hub has welcomed
+
+	crashed       bool              // the last run has not stopped in order, and Set has not yet marked the entries
+	droppedBefore map[*tally]uint64 // the counts when the stop began
 }
 
 // NewEdge returns an edge with no live subjects configured.
@@ -84,6 +88,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
 	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
 	e.other.parent, e.counted = &e.total, tallies{}
+	e.restore()
 	e.memory.limit.Store(edgeMemory)
 	e.memory.links = func() []*Link {
 		if l := e.Link(); l != nil {
@@ -106,8 +111,11 @@ func (e *Edge) Set(s *plan.Settings) {
 	tallies := map[plan.Live]*tally{}
 	for _, live := range s.Live {
 		tallies[live] = e.counted.of(live, s.Live, &e.total)
+		if e.crashed && live.IsUp() {
+			tallies[live].doubt(1)
+		}
 	}
-	e.settings, e.tallies = s, tallies
+	e.settings, e.tallies, e.crashed = s, tallies, false
 	e.mu.Unlock()
 	e.handleWrites(s)
 	if !s.HubAPI && e.Link() == nil {
@@ -207,6 +215,10 @@ func (e *Edge) offer(l *Link) {
 		}
 		e.mu.Unlock()
 		l.notify(start)
+		l.s.Go(func() error {
+			e.markRunning()
+			return nil
+		})
 	}
 	var edits []notice
 	var replaced []plan.Live // the removed entries that carried messages

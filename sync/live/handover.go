@@ -20,6 +20,9 @@ import (
 
 const leaveTopic = "live.leave"
 
+// LeaveTime is the longest time that an edge may spend in [Edge.Leave].
+const LeaveTime = 30 * time.Second
+
 // farewell is the request to leave, and the response.
 type farewell struct {
 	Sent uint64 `json:"sent"`           // the messages that the sender has written to the connection
@@ -27,7 +30,8 @@ type farewell struct {
 }
 
 // Leave prepares the planned end of the connection, which must follow. Messages wait for the next
-// one. Leave returns when all that were under way have arrived, or when ctx ends.
+// one. Leave returns when all that were under way have arrived, when the hub stops answering, or when
+// ctx ends.
 func (e *Edge) Leave(ctx context.Context) {
 	l := e.Link()
 	if l == nil || l.Away() || !l.s.Has(frame.FeatureLiveChanges) {
@@ -38,21 +42,36 @@ func (e *Edge) Leave(ctx context.Context) {
 		return
 	}
 	e.hold.Store(h)
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := l.whilePresent(ctx)
 	defer cancel()
-	defer context.AfterFunc(l.s.Context(), cancel)()
-	if !l.awaitWriters(ctx) {
-		return
+	if l.awaitWriters(ctx) {
+		l.sayFarewell(ctx, leaveTopic)
 	}
+}
+
+// whilePresent returns a context that also ends with the session, and when the peer stops answering.
+func (l *Link) whilePresent(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		defer context.AfterFunc(l.s.Context(), cancel)()
+		l.until(ctx, l.away.Load)
+	}()
+	return ctx, cancel
+}
+
+// sayFarewell tells the peer how many messages it has to get, and waits for all of the peer's.
+func (l *Link) sayFarewell(ctx context.Context, topic string) {
 	request, _ := json.Marshal(farewell{Sent: l.sent.Load()}) // cannot fail: only a number
-	var hub farewell
-	if data, err := l.s.Request(ctx, leaveTopic, request); err != nil || json.Unmarshal(data, &hub) != nil {
+	l.wrote()
+	var peer farewell
+	if data, err := l.s.Request(ctx, topic, request); err != nil || json.Unmarshal(data, &peer) != nil {
 		return
 	}
-	drained := l.until(ctx, func() bool { return l.received >= hub.Sent })
+	drained := l.until(ctx, func() bool { return l.received >= peer.Sent })
 	l.work.Lock()
 	defer l.work.Unlock()
-	l.drained, l.heldAt = drained, hub.Node
+	l.drained, l.heldAt = drained, peer.Node
 }
 
 // awaitHandover waits until a planned change of the connection is over.
@@ -72,7 +91,7 @@ func (h *Hub) onLeave(ctx context.Context, l *Link, request []byte) ([]byte, err
 		h.mu.Lock()
 		h.holds[deviceOf(l.id)] = held
 		h.mu.Unlock()
-		time.AfterFunc(holdTime, func() {
+		time.AfterFunc(LeaveTime+holdTime, func() {
 			l.s.Cancel(&frame.Error{Code: frame.CodeTimeout, Text: "the edge has asked to leave, and stayed"})
 		})
 	}

@@ -115,9 +115,9 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
-	service.Requests = map[string]session.Responder{leaveTopic: func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	service.Requests[leaveTopic] = func(ctx context.Context, _ string, request []byte) ([]byte, error) {
 		return h.onLeave(ctx, l, request)
-	}}
+	}
 	service.Start = func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -6,6 +6,7 @@
 //	edit.go           changes of entries and limits on an open link
 //	handover.go       a planned change of the connection, with hold.go and relay.go
 //	losses.go         what an ended connection has lost
+//	stop.go           the end of a program
 //	route.go          the checks of each message, on its way out and in
 //	lane.go           writing and reading messages
 //	domain.go         the names under which each end knows the other's JetStream
@@ -103,6 +104,9 @@ type Link struct {
 	active   atomic.Pointer[table]
 	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
+	stopping atomic.Bool // this end or the peer is about to stop
+	hasAll   atomic.Bool // the peer sends no more, and all its messages have arrived
+	unsure   atomic.Bool // at a hub, the edge's last connection may have lost messages that this node cannot count
 
 	mqtt mqttLink
 
@@ -158,6 +162,8 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 		Options: (frame.FeatureLiveChanges | frame.FeatureStandby) &^ l.mutants.without,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
+
+		Requests: map[string]session.Responder{stopTopic: l.onStop},
 		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {
 			var n notice
 			if err := json.Unmarshal(data, &n); err != nil {
@@ -177,7 +183,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 		}},
 		Pending: l.appendInterest,
-		Prompt:  []string{topic, domainTopic, leaveTopic, retainedTopic, writtenTopic},
+		Prompt:  []string{topic, domainTopic, leaveTopic, stopTopic, retainedTopic, writtenTopic},
 	}
 }
 
@@ -199,8 +205,9 @@ func (l *Link) Settings() *plan.Settings { return l.settings.Load() }
 // both ends have started.
 func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 
-// Away reports whether the peer has stopped answering, or has left for a newer connection.
-func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() }
+// Away reports whether the peer has stopped answering, has left for a newer connection, or takes no more
+// messages because one end stops.
+func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() || l.stopping.Load() }
 
 // open registers the link with the broker's account, and subscribes to replies to the peer's
 // requests. The caller holds l.work, and has set the keys and limits. The link takes over the leaf of
@@ -319,6 +326,7 @@ func (l *Link) tick() {
 	}
 	if away := l.presence.away; l.away.Swap(away) != away {
 		l.refreshSoon()
+		l.progress.wake()
 	}
 	if l.presence.due && !l.closed {
 		l.ticker.Reset(presenceTick)

@@ -25,6 +25,17 @@ type arrivals struct {
 	Connection uint64            `json:"connection"`
 	All        uint64            `json:"all"`
 	Entries    map[uint64]uint64 `json:"entries,omitempty"` // by channel
+	// Whole is set by an edge that has missed none of the hub's messages.
+	Whole bool `json:"whole,omitempty"`
+}
+
+// other returns the number of messages that belong to no entry.
+func (a *arrivals) other() uint64 {
+	rest := a.All
+	for _, n := range a.Entries {
+		rest -= min(n, rest)
+	}
+	return rest
 }
 
 // past is what one end remembers of its last connection.
@@ -91,7 +102,7 @@ func (l *Link) remember() *past {
 		return nil
 	}
 	p := &past{
-		ended: time.Now(), got: arrivals{l.connection, l.received, map[uint64]uint64{}},
+		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
 		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{},
 	}
 	if l.id == nil {
@@ -104,7 +115,10 @@ func (l *Link) remember() *past {
 		}
 	}
 	p.other.discarded = queued[nil]
-	clean := frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
+	whole := l.hasAll.Load()
+	if !l.s.Has(frame.FeatureLiveChanges) { // an older hub never says what it has sent, and the status says so
+		whole = frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
+	}
 	for _, e := range l.allEntries() {
 		switch n := e.crossed.Load(); {
 		case e.outbound && n+queued[e] > 0:
@@ -113,13 +127,17 @@ func (l *Link) remember() *past {
 		case !e.outbound && n > 0:
 			p.got.Entries[e.channel] = n
 		}
-		if l.id == nil && !e.outbound && !clean && l.announcers[e.channel].hasInterest() {
+		if l.id == nil && !e.outbound && !whole && l.announcers[e.channel].hasInterest() {
 			p.inbound = append(p.inbound, e.tally)
 		}
+	}
+	if l.id == nil && !whole && p.got.other() > 0 {
+		p.inbound = append(p.inbound, l.tally)
 	}
 	if p.heldAt = l.heldAt; l.drained {
 		p.other.sent, p.entries, p.inbound = 0, nil, nil
 	}
+	p.got.Whole = l.id == nil && len(p.inbound) == 0
 	p.doubt(1)
 	return p
 }
@@ -169,17 +187,24 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 		f.acked.loseAfter(f.sent-lost, f.tally)
 		report(f, lost, known)
 	}
-	rest := got.All
 	for channel, f := range p.entries {
 		count(f, got.Entries[channel])
-		rest -= min(got.Entries[channel], rest)
 	}
-	count(p.other, rest)
+	count(p.other, got.other())
 }
 
 // settleAtHub counts what the edge's last connection to this node has lost. The fleet view has only
 // the counts of open connections, so the new one takes over those that were made after the end.
+//
+// If that connection was at another node, or before a restart, its counts are out of reach.
 func (l *Link) settleAtHub(p *past, got *arrivals) {
+	crashed := got != nil && got.Connection == 0
+	if got != nil && !got.Whole && (p == nil || p.got.Connection != got.Connection && !crashed) {
+		l.unsure.Store(true)
+		if got.other() > 0 {
+			l.tally.add(Counters{AtLeast: true})
+		}
+	}
 	p.settle(got, func(f pastFlow, lost uint64, known bool) {
 		t := l.tally
 		if f.live != (plan.Live{}) {

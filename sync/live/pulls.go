@@ -32,8 +32,8 @@ const pullStem = 6
 
 // pulls holds a link's state for the peer's pulls. The mutex Link.work guards it.
 type pulls struct {
-	// served maps the peer's announcements to their subscriptions, which are nil while the peer may not
-	// pull. The subject of a key is TAG.PATTERN, and its queue is STREAM.CONSUMER.
+	// served maps the peer's announcements to their subscriptions, which are nil while the peer is away
+	// or may not pull. The subject of a key is TAG.PATTERN, and its queue is STREAM.CONSUMER.
 	served map[broker.Interest]*broker.LeafSubscription
 	hubAPI bool // the edge had the setting hub_api at the last refresh
 }
@@ -115,15 +115,20 @@ func (l *Link) changePulls(c frame.Interest) {
 }
 
 // subscribePulls subscribes to the reply subjects of the pulls that item stands for. It unsubscribes
-// instead if the peer may not pull from the consumer.
+// instead if the peer may not pull from the consumer, or is away.
 func (l *Link) subscribePulls(item broker.Interest) {
-	switch sub, wanted := l.pulls.served[item], l.refusesUse(apiPrefix+opPull+item.Queue) == ""; {
-	case wanted && sub == nil:
-		l.pulls.served[item], _ = l.Leaf().Subscribe(l.pullReplies(item), "") // fails only if the link has ended
-	case !wanted:
+	sub := l.pulls.served[item]
+	switch {
+	case l.refusesUse(apiPrefix+opPull+item.Queue) != "":
 		l.endPulls(item)
-		l.pulls.served[item] = nil
+		sub = nil
+	case l.Away() && sub != nil: // the queued deliveries stay, because the line may return
+		sub.Close()
+		sub = nil
+	case !l.Away() && sub == nil:
+		sub, _ = l.Leaf().Subscribe(l.pullReplies(item), "") // fails only if the link has ended
 	}
+	l.pulls.served[item] = sub
 }
 
 func (l *Link) pullReplies(item broker.Interest) string {
@@ -131,8 +136,11 @@ func (l *Link) pullReplies(item broker.Interest) string {
 }
 
 func (l *Link) endPulls(item broker.Interest) {
-	if sub := l.pulls.served[item]; sub != nil {
+	sub := l.pulls.served[item]
+	if sub != nil {
 		sub.Close()
+	}
+	if sub != nil || l.Away() {
 		l.discardDeliveries(l.pullReplies(item))
 	}
 	delete(l.pulls.served, item)

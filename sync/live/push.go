@@ -267,7 +267,7 @@ func (l *Link) subscribeListeners() {
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
-// unsubscribes instead while the peer may not use the consumer.
+// unsubscribes instead while the peer is away, or may not use the consumer.
 func (l *Link) subscribeListener(item broker.Interest) {
 	var wanted []string
 	if l.servesPushes() {
@@ -280,14 +280,17 @@ func (l *Link) subscribeListener(item broker.Interest) {
 	l.mu.Unlock()
 	subs := l.pushes.listeners[item]
 	for to, sub := range subs {
-		if !slices.Contains(wanted, to) {
+		permitted := slices.Contains(wanted, to)
+		if !permitted || l.Away() {
 			sub.Close()
 			delete(subs, to)
+		}
+		if !permitted {
 			l.discardDeliveries(to)
 		}
 	}
 	for _, to := range wanted {
-		if subs[to] != nil {
+		if subs[to] != nil || l.Away() {
 			continue
 		}
 		if sub, err := l.Leaf().Subscribe(to, item.Queue); err == nil { // a queue group with a reserved name simply gets no messages

@@ -131,6 +131,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	}
 	list, err := call(false)
 	if err != nil {
+		l.unsure.Store(true)
 		l.tally.doubt(1)
 		return nil
 	}
@@ -154,6 +155,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	for {
 		page, err := call(true)
 		if err != nil {
+			l.unsure.Store(true)
 			l.tally.doubt(1)
 		}
 		if len(page.Messages) == 0 {

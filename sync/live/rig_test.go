@@ -45,6 +45,7 @@ type rig struct {
 	oldHub  bool // hub nodes started from now on do not support live subjects
 	oldEdge bool
 	device  nkeys.KeyPair // if set, the device key of the edges started from now on
+	meta    Meta          // if set, their meta database
 
 	jetStream bool   // brokers started from now on have JetStream
 	domain    string // the JetStream domain of those brokers
@@ -195,7 +196,7 @@ func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
 		device = linktest.Device(r.t)
 	}
 	var err error
-	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, mutants: r.mutants})
+	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, Meta: r.meta, mutants: r.mutants})
 	r.must(err)
 	e.live.Set(&plan.Settings{Live: entries})
 	o := link.EdgeOptions{

@@ -60,6 +60,9 @@ func (l *Link) route(m *broker.LeafMsg) Route {
 
 func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 	to := m.Target()
+	if hasPrefix(to, guard.LinkPrefix) && l.claims.superseded.Load() { // the newer connection has the same reply subjects
+		return Route{Refused: refusedAway}
+	}
 	if n := l.answerPrefix(to); n > 0 {
 		if tag, _, ok := splitTag(to[n:]); ok {
 			return Route{Channel: ChannelAnswer, Strip: n, Urgency: answerUrgency(tag)}

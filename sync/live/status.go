@@ -92,6 +92,9 @@ func (l *Link) status() Status {
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
 		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.tally], Counters: e.tally.counters()}
+		if e.outbound && l.unsure.Load() {
+			es.AtLeast, st.AtLeast = true, true
+		}
 		if a := l.announcers[id]; a != nil {
 			es.Interest = len(a.sent)
 			if a.overflows() {

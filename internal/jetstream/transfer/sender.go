@@ -16,6 +16,7 @@ import (
 	"unicode"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/wire"
 )
 
@@ -29,9 +30,17 @@ const (
 	interestPoll = 2 * time.Millisecond
 )
 
+// A link may drop messages, and may be slow. So a client beyond one must acknowledge each chunk, in
+// order, before it is told that the backup is whole.
+const (
+	linkChunk    = 16 << 10    // crosses at any max_payload, and within seconds on a slow line
+	linkPatience = time.Minute // replaces Patience while the client subscribes
+)
+
 var (
 	errNoInterest = errors.New("no interest")
 	errNoFlow     = errors.New("no flow response")
+	errLost       = errors.New("the link has lost a part of the backup; repeat it")
 )
 
 func newID() string { return rand.Text()[:22] }
@@ -46,18 +55,24 @@ type Sender struct {
 	to      string
 	prefix  string // of the acknowledgements' subjects
 	window  int64  // the most chunks that may be unacknowledged
+	linked  bool   // the client is beyond a link
 
 	chunk []byte // the next chunk; its capacity is the chunk size
 	sent  int64
 	acked atomic.Int64 // the highest index that the client has acknowledged
+	lost  atomic.Bool  // the client beyond a link has missed a chunk
 	ack   chan struct{}
 }
 
 // NewSender prepares to send a stream's backup to the subject to. Sizes are in bytes. The caller
 // must call Close.
 func NewSender(ctx context.Context, acc *broker.Account, stream, to string, chunk, window int) (_ *Sender, err error) {
+	linked := guard.MadeByLink(to)
+	if linked {
+		chunk = min(chunk, linkChunk)
+	}
 	s := &Sender{
-		ctx: ctx, acc: acc, pub: acc.NewPublisher(), to: to, prefix: "$JS.SNAPSHOT.ACK." + stream + "." + newID(),
+		linked: linked, ctx: ctx, acc: acc, pub: acc.NewPublisher(), to: to, prefix: "$JS.SNAPSHOT.ACK." + stream + "." + newID(),
 		window: int64(window / chunk), chunk: make([]byte, 0, chunk), ack: make(chan struct{}, 1),
 	}
 	if s.sub, err = acc.Handle(s.prefix+".>", broker.Requests(s.onAck)); err == nil {
@@ -66,10 +81,14 @@ func NewSender(ctx context.Context, acc *broker.Account, stream, to string, chun
 	return s, err
 }
 
-// onAck takes an acknowledgement for all chunks up to its own, so one that is lost does no harm.
+// onAck takes an acknowledgement for all chunks up to its own, so one that is lost does no harm. Beyond a
+// link, the chunk itself may be lost.
 func (s *Sender) onAck(m *broker.Msg) {
 	index, _ := strconv.ParseInt(string(m.Subject[bytes.LastIndexByte(m.Subject, '.')+1:]), 10, 64)
 	for old := s.acked.Load(); index > old; old = s.acked.Load() {
+		if s.linked && index > old+1 {
+			s.lost.Store(true)
+		}
 		if s.acked.CompareAndSwap(old, index) {
 			select {
 			case s.ack <- struct{}{}:
@@ -86,12 +105,15 @@ func (s *Sender) Write(p []byte) (n int, _ error) {
 		if s.chunk, n = append(s.chunk, p[n:n+k]...), n+k; len(s.chunk) < cap(s.chunk) {
 			break
 		}
-		if err := s.send(fmt.Sprintf("%s.%d.%d", s.prefix, len(s.chunk), s.sent+1)); err != nil {
+		if err := s.send(s.reply()); err != nil {
 			return n, err
 		}
 	}
 	return n, nil
 }
+
+// reply returns the subject on which the client acknowledges the next chunk.
+func (s *Sender) reply() string { return fmt.Sprintf("%s.%d.%d", s.prefix, len(s.chunk), s.sent+1) }
 
 func (s *Sender) send(reply string) error {
 	if err := s.awaitClient(); err != nil {
@@ -105,28 +127,79 @@ func (s *Sender) send(reply string) error {
 
 // awaitClient waits until the client can take another chunk.
 func (s *Sender) awaitClient() error {
-	ctx, cancel := context.WithTimeoutCause(s.ctx, Patience, errNoFlow)
-	defer cancel()
 	for waited := time.Duration(0); s.sent == 0 && waited < interestWait && !s.acc.Listens(s.to, ""); waited += interestPoll {
 		select {
 		case <-time.After(interestPoll):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		case <-s.ctx.Done():
+			return context.Cause(s.ctx)
 		}
 	}
 	if !s.acc.HasInterest(s.to) {
 		return errNoInterest
 	}
-	for s.sent-s.acked.Load() >= s.window && ctx.Err() == nil {
+	return s.patiently(func(ctx context.Context) error {
+		if err := s.awaitAcks(ctx, s.window-1); err != nil {
+			return err
+		}
+		if !s.pub.Await([]byte(s.to), ctx.Done()) && ctx.Err() == nil {
+			return errNoInterest
+		}
+		return context.Cause(ctx)
+	})
+}
+
+// patiently calls wait with a context that ends after Patience. Beyond a link it calls wait again,
+// while acknowledgements come or linkPatience lasts.
+func (s *Sender) patiently(wait func(context.Context) error) error {
+	for silent := Patience; ; silent += Patience {
+		acked := s.acked.Load()
+		ctx, cancel := context.WithTimeoutCause(s.ctx, Patience, errNoFlow)
+		err := wait(ctx)
+		cancel()
+		switch {
+		case !s.linked || !errors.Is(err, errNoFlow):
+			return err
+		case s.acked.Load() > acked:
+			silent = 0
+		case silent >= linkPatience || !s.acc.Listens(s.to, ""):
+			return err
+		}
+	}
+}
+
+// awaitAcks waits until at most n chunks are unacknowledged.
+func (s *Sender) awaitAcks(ctx context.Context, n int64) error {
+	for {
+		acked := s.acked.Load() // before lost, which onAck sets first
+		if s.lost.Load() {
+			return errLost
+		}
+		if s.sent-acked <= n {
+			return nil
+		}
 		select {
 		case <-s.ack:
 		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 	}
-	if !s.pub.Await([]byte(s.to), ctx.Done()) && ctx.Err() == nil {
-		return errNoInterest
+}
+
+// finish sends the last chunk.
+func (s *Sender) finish() error {
+	reply := ""
+	if s.linked {
+		reply = s.reply()
 	}
-	return context.Cause(ctx)
+	if len(s.chunk) > 0 {
+		if err := s.send(reply); err != nil {
+			return err
+		}
+	}
+	if !s.linked {
+		return nil
+	}
+	return s.patiently(func(ctx context.Context) error { return s.awaitAcks(ctx, 0) })
 }
 
 // Close ends the transfer. If err is nil, it sends the last chunk, and otherwise it tells the client
@@ -134,8 +207,8 @@ func (s *Sender) awaitClient() error {
 func (s *Sender) Close(err error) error {
 	defer s.sub.Close()
 	defer s.unwatch()
-	if err == nil && len(s.chunk) > 0 {
-		err = s.send("")
+	if err == nil {
+		err = s.finish()
 	}
 	var status []byte
 	switch {
