@@ -138,7 +138,7 @@ func New(o Options) *Mesh {
 	}
 	o.Broker.PaceInterest(o.Interest.await)
 	o.Broker.AnswerReceipts(m.answerReceipt)
-	m.services = peering.Services{tiesService: m.serveTies, splitService: m.split, dialService: m.dialBack}
+	m.services = peering.Services{tiesService: m.serveTies, splitService: m.split, dialService: m.dialBack, markService: m.serveMark}
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m

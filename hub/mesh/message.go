@@ -102,6 +102,8 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 			n.await(n.advance)
 		}
 		return err
+	case peering.TypeMark:
+		n.onMark(content)
 	case peering.TypeBye:
 		n.inbox.Drain()
 		return errStopped

@@ -33,6 +33,9 @@ const interestWindow = 2048
 type node struct {
 	*peering.Sender
 
+	marks    sync.Map // a channel for each mark that is awaited; see marks.go
+	lastMark atomic.Uint64
+
 	m       *Mesh
 	hello   peering.Hello
 	token   string          // the subject token that stands for the node in reply subjects that cross a gateway

@@ -148,8 +148,9 @@ type LeafSubscription struct {
 	place
 	leaf       *Leaf
 	weight     weight
-	term       uint64 // for SubscribeLeader: the subscription with the highest term gets the message
-	precision  int    // how specific the subject is; see subject.Precision
+	retired    atomic.Bool // see Retire
+	term       uint64      // for SubscribeLeader: the subscription with the highest term gets the message
+	precision  int         // how specific the subject is; see subject.Precision
 	prev, next *LeafSubscription
 }
 

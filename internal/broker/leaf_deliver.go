@@ -178,7 +178,7 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 		}
 	}
 	switch {
-	case s.closed.Load():
+	case s.closed.Load() && (!s.retired.Load() || l.closed.Load()):
 		return refusedEnded
 	case s.isStandby() && !p.setTakes(s.term, false):
 		return refusedStandby

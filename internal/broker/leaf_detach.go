@@ -16,6 +16,13 @@ func (l *Leaf) Detach() (subs []*LeafSubscription) {
 	return subs
 }
 
+// Retire is [LeafSubscription.Close] for a subscription that another one of the leaf has replaced. A
+// publisher that has looked it up before its successor came still delivers to it.
+func (s *LeafSubscription) Retire() {
+	s.retired.Store(true)
+	s.Close()
+}
+
 // standInGroup begins the queue groups of [Leaf.SubscribeStandIn]. No client can use such a name.
 const standInGroup = "stand-in "
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -36,14 +37,24 @@ type PushConsumer struct {
 	Stream, Name string
 	Filter       string // empty unless the consumer has exactly one
 	Durable      bool
+	// Origin is the value of [OriginKey]. If it is set, ParsePushConsumer returns no other field.
+	Origin string
 }
 
-// ShowPushConsumer tells all nodes which consumer delivers to the subject to, if that leads over a link.
-// The link's node can then check the edge's rights. The consumer is the queue group of a handler below
+// OriginKey is the key in a push consumer's metadata that a link sets. Its value is "_PR_.ID." for the
+// end that has created the consumer, followed by the request's subject without "$JS.API.".
+const OriginKey = "_nats.link"
+
+// ShowPushConsumer tells all nodes which consumer delivers to the subject to, if that may lead over a link.
+// The link's node can then check the peer's rights. The consumer is the queue group of a handler below
 // [ListenerWatchPrefix]. Call it before [Account.WatchListeners].
 func (a *Account) ShowPushConsumer(to string, c PushConsumer) (cancel func()) {
-	if isLinkReply(bytesOf(to)) {
-		group := fmt.Sprintf("%t.%s.%s.%s", c.Durable, c.Stream, c.Name, c.Filter)
+	linked := strings.HasPrefix(c.Origin, LinkReplyPrefix) && subject.Valid(c.Origin)
+	if linked || isLinkReply(bytesOf(to)) || !guard.Internal(to) {
+		group := c.Origin
+		if !linked {
+			group = fmt.Sprintf("%t.%s.%s.%s", c.Durable, c.Stream, c.Name, c.Filter)
+		}
 		if marker, err := a.HandleQueue(ListenerWatchPrefix+to, strings.TrimSuffix(group, "."), (*Msg).Decline); err == nil { // an invalid subject has no subscribers
 			return marker.Close
 		}
@@ -53,6 +64,9 @@ func (a *Account) ShowPushConsumer(to string, c PushConsumer) (cancel func()) {
 
 // ParsePushConsumer returns the consumer that [Account.ShowPushConsumer] has made the queue group for.
 func ParsePushConsumer(group string) (c PushConsumer, ok bool) {
+	if strings.HasPrefix(group, LinkReplyPrefix) {
+		return PushConsumer{Origin: group}, true
+	}
 	parts := append(strings.SplitN(group, ".", 4), "")
 	if len(parts) < 4 {
 		return c, false

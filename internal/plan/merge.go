@@ -53,6 +53,8 @@ type Settings struct {
 	Manage, HubAPI bool
 	Budget         Budget    // the lower of the edge's and the plan's value, for each limit
 	Refused        []Refusal // the parts of the plan that are not applied
+	// Unrestricted means that the edge applies any live entry of a plan, without asking.
+	Unrestricted bool
 	// PlanUnknown means that the hub's plan cannot be read. An import that is not listed may be part of it.
 	PlanUnknown bool
 }
@@ -71,6 +73,7 @@ func Merge(own *Local, p *Plan) *Settings {
 		p = &Plan{}
 	}
 	s.Budget = own.Budget.Within(p.Budget)
+	s.Unrestricted = own.Plan == Accept && len(own.Deny) == 0 && !own.HasRemote
 	permitted := func(entry, reason string) bool {
 		if reason != "" {
 			s.Refused = append(s.Refused, Refusal{entry, reason})

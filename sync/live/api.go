@@ -162,9 +162,13 @@ func (c *codec) decodeAPI(f *frame.Message, m *broker.LeafMsg) (refused string) 
 		return refusedNoRequest
 	}
 	if createsConsumer(f.Subject) {
+		m.Data, refused = c.l.recordOrigin(f.Subject, m.Data)
+	}
+	refused = cmp.Or(c.l.refusesUse(string(m.Subject)), refused, c.l.refusesDeliverSubject(f.Subject, m.Data))
+	if createsConsumer(f.Subject) {
 		m.Data = c.l.restoreInherited(m.Data)
 	}
-	return cmp.Or(c.l.refusesUse(string(m.Subject)), c.l.refusesDeliverSubject(f.Subject, f.Data))
+	return refused
 }
 
 // refusesUse returns why the peer may not publish to subj, a subject of this end's JetStream. It

@@ -12,7 +12,8 @@ import (
 // The bulk lane is the low-priority lane that carries consumers' deliveries and status messages.
 // Unlike other live messages, these are not dropped when they have waited too long. Instead the
 // consumers pause while the lane's queue is long. A consumer that delivers through a live entry
-// pauses for that entry's lane in the same way.
+// uses this lane too, unless the entry is a broadcast or has high priority. It then pauses for the
+// entry's lane in the same way.
 
 // Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
@@ -46,7 +47,10 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 // to must pause, it returns a channel that is closed when the consumer may continue. Otherwise it
 // returns nil.
 func (l *Link) congested(to []byte) <-chan struct{} {
-	r := l.routeBySubject(&broker.LeafMsg{Subject: to})
+	r := l.routeBySubject(&broker.LeafMsg{To: to})
+	if r.Refused == refusedRevoked { // the consumer keeps its messages, and asks again
+		return l.s.Context().Done()
+	}
 	if r.Refused != "" || r.entry == nil && r.Urgency != carrier.UrgencyBulk {
 		return nil
 	}

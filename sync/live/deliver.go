@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
+	"petiole/internal/broker"
 	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 )
@@ -29,10 +31,24 @@ func createsConsumer(op []byte) bool {
 	return hasPrefix(op, "CONSUMER.CREATE.") || hasPrefix(op, "CONSUMER.DURABLE.CREATE.")
 }
 
-// wrappable reports whether a deliver subject is valid, short, and needs no escaping in JSON.
+// wrappable reports whether a deliver subject is valid and short.
 func wrappable(x string) bool {
-	return len(x) <= maxDeliverLength && subject.ValidLiteral(x) &&
-		!strings.ContainsFunc(x, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) })
+	return len(x) <= maxDeliverLength && subject.ValidLiteral(x) && utf8.ValidString(x) && !strings.ContainsFunc(x, unicode.IsControl)
+}
+
+// cutString splits JSON that begins after a string's opening quote into that string's value, and what
+// follows the string.
+func cutString(data []byte) (value string, rest []byte) {
+	for i := 0; i < len(data); i++ {
+		switch data[i] {
+		case '\\':
+			i++
+		case '"':
+			_ = json.Unmarshal(append([]byte(`"`), data[:i+1]...), &value) // an invalid string stays empty
+			return value, data[i+1:]
+		}
+	}
+	return "", nil
 }
 
 // isInbox reports whether the deliver subject x is a private inbox that a client, mirror or source
@@ -42,23 +58,14 @@ func isInbox(x string) bool {
 }
 
 // isOwnInbox reports whether x is an inbox of a client with an inbox prefix of its own. The reply
-// subject of its request has that prefix too. A subject that a live entry brings here unchanged needs
-// no wrapping.
+// subject of its request has that prefix too.
 func (l *Link) isOwnInbox(x string, reply []byte) bool {
 	const nuidLength = 22
 	prefix := x[:strings.LastIndexByte(x, '.')+1]
 	if i := len(prefix) - nuidLength - 1; i > 1 && prefix[i-1] == '.' && strings.Count(prefix[i:], ".") == 1 { // x lies below the client's inbox for responses
 		prefix = prefix[:i]
 	}
-	if prefix == "" || !hasPrefix(guard.Inner(reply), prefix) || !wrappable(x) || !l.answerable([]byte(x)) {
-		return false
-	}
-	for _, e := range l.table().inbound {
-		if e.Prefix == "" && plan.Matches(e.Subject(), x) {
-			return false
-		}
-	}
-	return true
+	return prefix != "" && hasPrefix(guard.Inner(reply), prefix) && wrappable(x) && l.answerable([]byte(x))
 }
 
 // deliverSubject returns the deliver subject of the request op, or "". It decodes the JSON as the
@@ -93,7 +100,7 @@ func (c *codec) wrapDeliverSubject(op, body, reply []byte) []byte {
 	if err != nil || !isInbox(x) && !c.l.isOwnInbox(x, reply) || json.Unmarshal(body, &req) != nil {
 		return body
 	}
-	wrapped := []byte(`"` + c.wrap(x) + `"`)
+	wrapped, _ := json.Marshal(c.wrap(x)) // cannot fail: a string
 	switch {
 	case !createsConsumer(op):
 		req["deliver_subject"] = wrapped
@@ -105,6 +112,36 @@ func (c *codec) wrapDeliverSubject(op, body, reply []byte) []byte {
 	}
 	body, _ = json.Marshal(req)
 	return body
+}
+
+// recordOrigin puts the peer and its request op into the metadata of a push consumer. The consumer
+// delivers to the peer only while the peer has the right to that request.
+func (l *Link) recordOrigin(op, body []byte) (_ []byte, refused string) {
+	var req map[string]json.RawMessage
+	if x, _ := deliverSubject(op, body); x == "" || json.Unmarshal(body, &req) != nil {
+		return body, ""
+	}
+	object := func(data json.RawMessage) (m map[string]json.RawMessage, ok bool) {
+		ok = data == nil || json.Unmarshal(data, &m) == nil
+		if m == nil {
+			m = map[string]json.RawMessage{}
+		}
+		return m, ok
+	}
+	config, valid := object(req["config"])
+	metadata, ok := object(config["metadata"])
+	origin := l.replyPrefix + string(op)
+	metadata[broker.OriginKey], _ = json.Marshal(origin) // these cannot fail: the values are valid JSON
+	config["metadata"], _ = json.Marshal(metadata)
+	req["config"], _ = json.Marshal(config)
+	body, _ = json.Marshal(req)
+	var seen struct { // keys that differ only in case could replace the record
+		Config struct{ Metadata map[string]string }
+	}
+	if !valid || !ok || json.Unmarshal(body, &seen) != nil || seen.Config.Metadata[broker.OriginKey] != origin {
+		return body, "the request is not valid JSON"
+	}
+	return body, ""
 }
 
 // encodeResponse rewrites the deliver subjects in a response of this end's JetStream.
@@ -133,8 +170,8 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 		if out = append(out, before...); !found {
 			return out
 		}
-		value, _, _ := bytes.Cut(after, []byte(`"`))
-		if tag, x, ok := splitTag(value); ok && c.tags.Check(tag, x) {
+		value, _ := cutString(after)
+		if tag, x, ok := splitTag([]byte(value)); ok && c.tags.Check(tag, x) {
 			out, data = append(out, deliverKey...), after[len(tag)+1:]
 		} else {
 			out, data = append(out, wrapped...), after
@@ -146,11 +183,12 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 // server publishes to the request's deliver subject. So an edge must have the right to publish to that
 // subject, unless the subject only routes the messages back to the same edge.
 func (l *Link) refusesDeliverSubject(op, body []byte) string {
-	if l.id == nil {
-		return ""
-	}
 	to, err := deliverSubject(op, body)
 	switch {
+	case l.id == nil && strings.HasPrefix(to, "_INBOX") && l.Why(to) == refusedNoEntry:
+		return fmt.Sprintf("the link cannot carry the deliver subject %.256q; use an inbox of at most %d bytes, or upgrade the hub if this is one", to, maxDeliverLength)
+	case l.id == nil:
+		return ""
 	case err != nil:
 		return "the request is not valid JSON"
 	case to == "", strings.HasPrefix(to, l.replyPrefix), l.id.Rights().MayPublish(to):

@@ -36,6 +36,8 @@ type domainNotice struct {
 	HubAPI bool `json:"hub_api,omitempty"` // from the edge: the edge's clients want to use the hub's JetStream API
 	Writes bool `json:"writes,omitempty"`  // from the edge: it has imports, whose writes go to the hub
 
+	NoJetStream bool `json:"no_jetstream,omitempty"` // from an edge with Manage: the link's account has no JetStream
+
 	// Publish is the edge's right to publish. The hub sends it if the edge has set Writes, so that
 	// the edge can refuse a write while its client is still at hand.
 	Publish *plan.Permission `json:"publish,omitempty"`
@@ -50,7 +52,8 @@ type domainNotice struct {
 
 // domains holds a link's state concerning JetStream domains. The mutex Link.work guards it.
 type domains struct {
-	own         string // this end's configured domain
+	own         string                    // this end's configured domain
+	serves      func(account string) bool // see EdgeOptions.Serves
 	sent, heard domainNotice
 	term        uint64 // at a hub, when the edge connected; if two nodes subscribe for the same edge, the newer connection gets the messages
 	subs        map[string]*broker.LeafSubscription
@@ -113,6 +116,7 @@ func (l *Link) applyDomains() {
 		if s.Manage || s.HubAPI {
 			n = domainNotice{Domain: d.own, Manage: s.Manage, HubAPI: s.HubAPI}
 		}
+		n.NoJetStream = s.Manage && d.serves != nil && !d.serves(l.account.Name())
 		n.Writes = len(s.Imports) > 0
 		l.publishRight.Store(d.heard.Publish)
 		names = slices.DeleteFunc(slices.Compact([]string{hubDomain, d.heard.Domain}), func(name string) bool {

@@ -24,6 +24,8 @@ type EdgeOptions struct {
 	Broker *broker.Server
 	Device nkeys.KeyPair // the device key; the key that authenticates reply subjects is derived from it
 	Log    *slog.Logger
+	// Serves reports whether an account has JetStream. It may be nil.
+	Serves func(account string) bool
 	// Retained is nil unless the edge serves MQTT.
 	Retained RetainedStore
 	// Meta may be nil. The edge then forgets its last connection when it stops.
@@ -164,7 +166,7 @@ func (e *Edge) Attach(s *session.Session) {
 	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
-	l.inboxes = &e.inboxes
+	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves
 	l.answered = func() {
 		e.checkInterest(l)
 		l.tryResume()

@@ -60,20 +60,15 @@ func (l *Link) releaseLingering() {
 	if len(l.lingering) == 0 || !l.knowsInterest() {
 		return
 	}
-	closeAfterOverlap(l.lingering)
+	retire(l.lingering)
 	l.lingering = nil
 }
 
-// overlap is how long a subscription stays beside its successor. A message may have been routed to it
-// a moment before the successor came, here or at another node.
-const overlap = 200 * time.Millisecond
-
-func closeAfterOverlap(subs []*broker.LeafSubscription) {
-	time.AfterFunc(overlap, func() {
-		for _, sub := range subs {
-			sub.Close()
-		}
-	})
+// retire ends subscriptions that have successors.
+func retire(subs []*broker.LeafSubscription) {
+	for _, sub := range subs {
+		sub.Retire()
+	}
 }
 
 // entryOf returns the entry that takes a message from the peer, or nil.

@@ -25,6 +25,8 @@ const (
 	channelPulls     = 8  // only for subscription changes: announces the sender's subscriptions that wait for the receiver's pull consumers
 	channelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on channelPulls
 	channelInherited = 10 // only for subscription changes, from the hub: announces the push consumers of devices that the edge has replaced
+	channelCrowded   = 11 // only for subscription changes: names an entry whose pattern the sender announces in place of too many subscriptions
+	channelAsk       = 12 // only for subscription changes: asks for the subscriptions to one subject of such an entry
 	FirstEntry       = 16 // the channel of the first configured live subject
 )
 
@@ -36,17 +38,19 @@ const maxEntries = 2 * plan.MaxEntries
 // wire are the edge's, and the hub adds the prefix.
 type entry struct {
 	plan.Live
-	channel  uint64
-	outbound bool   // this end sends the entry's messages
-	prefix   string // prefix that this end adds to received subjects and strips from sent ones; empty, or ends with a dot
-	tally    *tally
-	crossed  atomic.Uint64 // the messages that this end has sent or received on the channel
+	channel   uint64
+	outbound  bool   // this end sends the entry's messages
+	prefix    string // prefix that this end adds to received subjects and strips from sent ones; empty, or ends with a dot
+	tally     *tally
+	crossed   atomic.Uint64 // the messages that this end has sent or received on the channel
+	consumers entryConsumers
 
 	// The mutex Link.work guards these fields.
 	accepted      bool
 	refused       string // why the hub has refused the entry; empty if it has not
 	broken        string // why the entry was switched off, such as a limit that the peer has exceeded; it stays off until the connection ends
 	unwatch       func()
+	pins          map[string]func()                            // ends the watch for each subject that the peer has asked about
 	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
 	peerOverflows bool
 	peerKnown     bool      // the peer has announced its subscriptions
@@ -101,6 +105,7 @@ func (l *Link) applyEntries() {
 			t.receiving[e.channel] = e
 		}
 		if e.isActive() && e.outbound {
+			l.applyConsumers(e)
 			t.outbound = append(t.outbound, e)
 		} else if e.isActive() {
 			t.inbound[e.channel] = e
@@ -126,6 +131,7 @@ func (l *Link) applyEntries() {
 // end's subscriptions.
 func (l *Link) stop(e *entry) {
 	l.forgetPeer(e)
+	l.stopConsumers(e)
 	if e.unwatch != nil {
 		e.unwatch()
 		e.unwatch = nil
@@ -146,7 +152,7 @@ func (l *Link) watch(e *entry) {
 		return
 	}
 	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
-	a.tellsStandby = l.s.Has(frame.FeatureStandby)
+	a.tellsStandby, a.tellsCrowded = l.s.Has(frame.FeatureStandby), l.s.Has(frame.FeatureLiveChanges)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
 	}
@@ -241,6 +247,10 @@ func (l *Link) onInterest(content []byte) error {
 			l.changeListener(c)
 		case c.Channel == channelPulls && l.s.Has(frame.FeatureLiveChanges):
 			l.changePulls(c)
+		case c.Channel == channelCrowded:
+			l.changeCrowded(c)
+		case c.Channel == channelAsk:
+			l.changePin(c)
 		case c.Channel == channelResume && l.id != nil:
 			l.inboxes.resume(c)
 		case c.Channel == channelInherited && l.id == nil:
@@ -323,6 +333,7 @@ func (l *Link) forgetPeer(e *entry) {
 		l.forgetItem(e, item)
 	}
 	e.peerOverflows = false
+	e.consumers.crowded.Store(false)
 }
 
 // advance records that the peer's subscription changes up to version have been applied, and wakes

@@ -46,6 +46,9 @@ func (l *Link) Outgoing(subj string, offered bool) Crossing {
 	}
 	if offered {
 		c.Stopped = l.whyOverBudget(l.urgencyOf(subj))
+		if e != nil && e.consumers.crowded.Load() {
+			c.Condition = "if a client there subscribes to it: the entry has too many subscriptions to list"
+		}
 	} else if c.Stopped == "" {
 		c.Stopped = cmp.Or(l.Why(subj), e.whyNotOffered(subj))
 	}

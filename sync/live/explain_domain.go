@@ -39,6 +39,8 @@ func (l *Link) toDomain(subj string) (c Crossing, ok bool) {
 		c.Stopped = cmp.Or(r.Refused, l.refusesWrite([]byte(op)))
 	case routed && l.id == nil:
 		c.Stopped, c.Condition = r.Refused, "if the hub permits it, which `hub why` shows"
+	case routed && d.heard.NoJetStream:
+		c.Stopped = cmp.Or(r.Refused, "the account of the edge's link has no JetStream; enable it there, or change `link { account }`")
 	case routed:
 		c.Stopped = r.Refused
 	case l.id == nil && (domain == d.own || domain != hubDomain && domain != d.heard.Domain),

@@ -174,7 +174,7 @@ func (h *hold) end() {
 				}
 			}
 		}
-		closeAfterOverlap(h.subs)
+		retire(h.subs)
 		h.onEnd(h, h.dropped)
 		close(h.done)
 	})

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -35,7 +36,7 @@ type inboxKey struct{ pattern, consumer string }
 type inbox struct {
 	used    uint64    // the value of inboxes.clock at the latest pull
 	unwatch func()    // nil if the inbox is polled
-	reply   string    // the reply subject that is polled
+	reply   string    // the reply subject of the latest pull, if it is known
 	after   time.Time // when polling begins
 }
 
@@ -126,7 +127,7 @@ func (in *inboxes) track(reply, consumer string) {
 	}
 	local := watchedSubject(reply)
 	if pattern := in.account.Listener(local); pattern != "" && len(reply) <= maxInboxName {
-		in.watch(inboxKey{reply[:len(reply)-len(local)] + pattern, consumer})
+		in.follow(reply, pattern, consumer)
 		return
 	}
 	key, box := inboxKey{reply, consumer}, &inbox{reply: reply}
@@ -139,6 +140,15 @@ func (in *inboxes) track(reply, consumer string) {
 		key.pattern = ">"
 	}
 	in.poll(key, box)
+}
+
+// follow adds the subscription to pattern, which gets the answers to reply.
+func (in *inboxes) follow(reply, pattern, consumer string) {
+	key := inboxKey{strings.TrimSuffix(reply, watchedSubject(reply)) + pattern, consumer}
+	in.watch(key)
+	if box := in.open[key]; box != nil {
+		box.reply = reply
+	}
 }
 
 // watchedSubject returns the subject to which the client of a reply subject has subscribed. A
@@ -174,7 +184,15 @@ func (in *inboxes) watch(key inboxKey) {
 	box.unwatch = account.WatchListeners(subj, "", func(bool) {
 		in.mu.Lock()
 		defer in.mu.Unlock()
-		if in.open[key] == box && !account.Listens(subj, "") {
+		if in.open[key] != box || account.Listens(subj, "") {
+			return
+		}
+		if box.reply != "" { // another subscription may take over; one to all subjects is a monitor's
+			if other := account.Listener(watchedSubject(box.reply)); other != "" && other[0] != '>' && other[0] != '*' {
+				in.follow(box.reply, other, key.consumer)
+			}
+		}
+		if in.open[key] == box { // follow may have made room
 			in.remove(key)
 		}
 	})

@@ -2,6 +2,7 @@ package live
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,6 +21,8 @@ import (
 // under that tag, and shows X in the consumer's description. The consumer itself does not change.
 
 const dropStray = "a client subscribes to %.256q, the deliver subject of another edge's push consumer, and gets nothing; give each edge its own, or share a pull consumer"
+
+const dropInherited = "a push consumer of the replaced device delivers to %.256q, and `link { deny }` or `plan: ask` keeps the hub from that subject; delete the consumer, and let its client create it again"
 
 // formerPrefixes returns "_PR_.ID." for each device that the edge has replaced.
 func (h *Hub) formerPrefixes(l *Link) (prefixes []string) {
@@ -47,14 +50,18 @@ func (l *Link) inherit(prefix, tagged string, present bool) {
 }
 
 // changeInherited handles the hub's announcement of an inherited consumer, at an edge. The hub learns a
-// tag for the inbox, so that must be a subject which no live entry could carry. The caller holds l.work.
+// tag for the inbox, which lets it publish there. So that must be a subject which no live entry could
+// carry, unless the hub may add any entry anyway. The caller holds l.work.
 func (l *Link) changeInherited(c frame.Interest) {
 	x := c.Subject
-	if isInbox(x) || strings.HasPrefix(x, "_") && guard.Classify(x) == guard.Ordinary {
+	switch ordinary := guard.Classify(x) == guard.Ordinary; {
+	case isInbox(x), ordinary && (strings.HasPrefix(x, "_") || l.Settings().Unrestricted):
 		c.Subject = string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte(x))) + "." + x
 		if c.Op != frame.InterestAdd || l.Settings().HubAPI {
 			l.changeConsumer(c)
 		}
+	case c.Op == frame.InterestAdd && l.Settings().HubAPI:
+		l.tally.drop(fmt.Sprintf(dropInherited, x), time.Now())
 	}
 }
 
@@ -102,12 +109,13 @@ func (l *Link) restoreInherited(body []byte) []byte {
 		return body
 	}
 	before, after, _ := bytes.Cut(body, []byte(deliverKey+l.replyPrefix))
-	tagged, rest, _ := bytes.Cut(after, []byte(`"`))
-	_, x, _ := splitTag(tagged)
+	tagged, rest := cutString(after)
+	_, x, _ := strings.Cut(tagged, ".")
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if list := l.pushes.inherited[string(x)]; len(list) > 0 {
-		return slices.Concat(before, []byte(deliverKey+list[0]+`"`), rest)
+	if list := l.pushes.inherited[x]; len(list) > 0 {
+		to, _ := json.Marshal(list[0]) // cannot fail: a string
+		return slices.Concat(before, []byte(deliverKey), to[1:], rest)
 	}
 	return body
 }

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"maps"
 	"strings"
 
 	"petiole/internal/broker"
@@ -34,13 +35,16 @@ type announcer struct {
 
 	maxMembers   int  // older peers take fewer
 	tellsStandby bool // the peer tells absent sessions from subscribers
+	tellsCrowded bool // the peer knows channelCrowded
 
 	plain, members interestSet
-	standby        interestSet // like plain, for MQTT sessions, which may be away
-	groups         interestSet // each queue group with the entry's pattern
+	standby        interestSet             // like plain, for MQTT sessions, which may be away
+	groups         interestSet             // each queue group with the entry's pattern
+	pinned         map[broker.Interest]int // the subscriptions that are announced although they are too many; see consumers.go
 
 	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
 	overflow bool                         // the peer has been told that there are too many queue groups to announce
+	crowded  bool                         // the peer has been told that the entry's pattern stands for many subscriptions
 	dirty    bool
 }
 
@@ -111,6 +115,24 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	return changed
 }
 
+// pin records that a subscription which the peer has asked about has begun or ended.
+func (a *announcer) pin(item broker.Interest, present bool) {
+	if a.pinned == nil {
+		a.pinned = map[broker.Interest]int{}
+	}
+	delete(a.pinned, item)
+	if present && len(a.pinned) < maxSubjects && len(item.Subject)+len(item.Queue) <= maxInterest && (item.Queue == "" || !a.broadcast) {
+		a.pinned[item] = 1
+	}
+	a.dirty = true
+}
+
+// unpin forgets the pinned subscriptions to a subject.
+func (a *announcer) unpin(subj string) {
+	maps.DeleteFunc(a.pinned, func(item broker.Interest, _ int) bool { return item.Subject == subj })
+	a.dirty = true
+}
+
 // stale reports whether the announcer should be replaced by a new one. That is the case if it
 // exceeded a limit and stopped tracking single subscriptions, but so many have ended since that
 // they may fit again.
@@ -130,7 +152,7 @@ func (a *announcer) overflows() bool { return a.groups.over() }
 // then sends only the differences. old may be nil.
 func (a *announcer) succeed(old *announcer) {
 	if a.dirty = true; old != nil {
-		a.sent, a.overflow = old.sent, old.overflow
+		a.sent, a.overflow, a.crowded, a.pinned = old.sent, old.overflow, old.crowded, old.pinned
 	}
 }
 
@@ -145,7 +167,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby})
 	}
 	if a.sent == nil || a.overflow != a.overflows() {
-		a.sent, a.overflow = map[broker.Interest]struct{}{}, a.overflows()
+		a.sent, a.overflow, a.crowded = map[broker.Interest]struct{}{}, a.overflows(), false
 		if a.overflow {
 			emit(frame.InterestOverflow, broker.Interest{})
 		} else {
@@ -154,6 +176,10 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	if a.overflow {
 		return dst
+	}
+	if crowded := a.tellsCrowded && (a.plain.over() || a.members.over()); crowded != a.crowded {
+		a.crowded = crowded
+		dst = append(dst, frame.Interest{Op: interestOp(crowded), Channel: channelCrowded, Subject: channelName(a.channel)})
 	}
 	plain := a.plain.items
 	if a.plain.over() {
@@ -169,12 +195,12 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	wanted := func(item broker.Interest) bool {
 		if !item.Standby {
-			return plain[item]+members[item] > 0
+			return plain[item]+members[item]+a.pinned[item] > 0
 		}
 		connected := broker.Interest{Subject: item.Subject, Queue: item.Queue} // it gets all that item would
 		return standby[item]+members[item] > 0 && plain[connected]+members[connected] == 0
 	}
-	for _, items := range []map[broker.Interest]int{plain, standby, members} {
+	for _, items := range []map[broker.Interest]int{plain, standby, members, a.pinned} {
 		for item := range items {
 			if _, known := a.sent[item]; !known && wanted(item) {
 				a.sent[item] = struct{}{}

@@ -61,6 +61,7 @@ type scenario struct {
 	priorities  []plan.Priority // of the exports; nil: one of normal priority
 	limits      window.Limits
 	onlyExports bool
+	jetStream   bool
 	edit        func(*link.EdgeOptions) // makes further changes to the edge; may be nil
 }
 
@@ -105,6 +106,7 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 				sc.edit(o)
 			}
 		}
+		r.jetStream = sc.jetStream
 		r.atHub = r.client(r.hub(1).broker)
 		if sc.onlyExports {
 			r.shop = r.edge("shop")

@@ -13,6 +13,7 @@
 //	names.go          the claims by which one name reaches one connection
 //	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
 //	pulls.go          pulls at the consumer's end; inboxes.go has the client's end
+//	consumers.go      push consumers that deliver through an entry
 //	deliver.go        the deliver subjects in requests and responses
 //	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries

@@ -201,9 +201,9 @@ func TestClearingSurvivesRestoreOfHub(t *testing.T) {
 // twoNodes joins two hubs that share a broker.
 type twoNodes struct{ other *Hub }
 
-func (twoNodes) Name() string                 { return "new" }
-func (twoNodes) PeerNames() []string          { return []string{"old"} }
-func (twoNodes) Settle(context.Context) error { return nil }
+func (twoNodes) Name() string                         { return "new" }
+func (twoNodes) PeerNames() []string                  { return []string{"old"} }
+func (twoNodes) SettleMessages(context.Context) error { return nil }
 
 func (n twoNodes) Call(ctx context.Context, _, _ string, request []byte) ([]byte, error) {
 	return n.other.ServeRelay(ctx, request)

@@ -7,7 +7,6 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/guard"
-	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
@@ -74,10 +73,14 @@ func (l *Link) servesPushes() bool {
 	return l.domains.heard.HubAPI && len(l.id.Rights().Publish.Allow) > 0
 }
 
-// mayConsume reports whether the edge has the right to create the push consumer, by one of the
-// requests that can do that.
-func mayConsume(r *plan.Rights, c broker.PushConsumer) bool {
+// mayConsume reports whether the peer has the right to the request that has created the push consumer.
+// An older version has not recorded the request, so any that can create the consumer will do.
+func (l *Link) mayConsume(c broker.PushConsumer) bool {
+	if origin := strings.SplitN(c.Origin, ".", 3); len(origin) == 3 {
+		return l.refusesUse(apiPrefix+origin[2]) == ""
+	}
 	const create = apiPrefix + "CONSUMER.CREATE."
+	r := l.id.Rights()
 	named := create + c.Stream + "." + c.Name
 	usual, old := strings.TrimSuffix(named+"."+c.Filter, "."), create+c.Stream
 	if c.Durable {
@@ -116,7 +119,7 @@ func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool))
 			fn(s, present)
 		} else if c, ok := broker.ParsePushConsumer(in.Queue); ok && l.id != nil {
 			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
-			if !mayConsume(l.id.Rights(), c) {
+			if !l.mayConsume(c) {
 				l.refreshSoon()
 			}
 		}
@@ -176,8 +179,12 @@ func (l *Link) announcePush(item pushItem, op frame.InterestOp) {
 // appendChanges appends the queued changes of consumers and subscriptions to dst, and empties the
 // queue. The caller holds the link's mu.
 func (p *pushes) appendChanges(dst []frame.Interest) []frame.Interest {
-	for item, op := range p.changes {
-		dst = append(dst, frame.Interest{Op: op, Channel: item.channel, Subject: item.Subject, Queue: item.Queue})
+	for _, adds := range []bool{true, false} { // so that a subscription can replace another without a gap
+		for item, op := range p.changes {
+			if adds == (op == frame.InterestAdd) {
+				dst = append(dst, frame.Interest{Op: op, Channel: item.channel, Subject: item.Subject, Queue: item.Queue})
+			}
+		}
 	}
 	p.changes = nil
 	return dst
@@ -275,7 +282,7 @@ func (l *Link) subscribeListener(item broker.Interest) {
 	}
 	l.mu.Lock()
 	wanted = slices.DeleteFunc(wanted, func(to string) bool {
-		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !mayConsume(l.id.Rights(), c) })
+		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !l.mayConsume(c) })
 	})
 	l.mu.Unlock()
 	subs := l.pushes.listeners[item]

@@ -17,6 +17,8 @@ import (
 //  2. The new node subscribes with stand-ins too.
 //  3. The old node unsubscribes, and returns its messages.
 //  4. The new node subscribes as usual.
+//
+// After each step, a node waits for the messages that the others have routed by the earlier subscriptions.
 
 // RelayService is the name under which each node must serve [Hub.ServeRelay].
 const RelayService = "live.relay"
@@ -33,8 +35,9 @@ type Nodes interface {
 	PeerNames() []string
 	// Call calls a service on another node.
 	Call(ctx context.Context, node, service string, request []byte) ([]byte, error)
-	// Settle waits until all nodes know this node's subscriptions.
-	Settle(ctx context.Context) error
+	// SettleMessages waits until all nodes know this node's subscriptions, and until the messages that
+	// they have sent before have been delivered here.
+	SettleMessages(ctx context.Context) error
 }
 
 type relayRequest struct {
@@ -83,10 +86,9 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 			}
 		}
 		h.settle(ctx)
-		time.Sleep(overlap)
 		for _, sub := range subs {
 			if sub.Interest().Plain() {
-				sub.Close()
+				sub.Retire()
 			}
 		}
 		return json.Marshal(resp)
@@ -110,7 +112,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 func (h *Hub) settle(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout/6)
 	defer cancel()
-	_ = h.o.Nodes.Settle(ctx)
+	_ = h.o.Nodes.SettleMessages(ctx)
 }
 
 // fetchHold moves the edge's hold from another node to this one. It returns nil if there is none.
@@ -165,6 +167,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 			earlier = append(earlier, queued{msg: m.Keep()})
 		}
 	}
+	h.settle(ctx) // a message that the old node has got, or has passed on, must not meet a plain subscription here
 	for _, in := range list.Subscriptions {
 		if in.Plain() {
 			_, _ = leaf.Subscribe(in.Subject, "")

@@ -79,11 +79,16 @@ func (l *Link) routeBySubject(m *broker.LeafMsg) Route {
 			continue
 		}
 		r := Route{Channel: e.channel, Strip: len(e.prefix), Urgency: e.urgency(), tally: e.tally, entry: e}
+		delivery, revoked := e.consumers.lookup(to)
 		if hasPrefix(to, objectPrefix) {
 			r.Urgency = objectUrgency
+		} else if delivery && e.Broadcast == "" && e.Priority != plan.High {
+			r.Urgency = carrier.UrgencyBulk
 		}
 		if l.Away() {
 			r.Refused = refusedAway
+		} else if revoked && len(m.To) > 0 {
+			r.Refused = refusedRevoked
 		} else if l.id != nil && !mayReceive(l.id.Rights(), string(to), m.Groups) {
 			r.Refused = refusedReceive
 		}

@@ -51,6 +51,7 @@ const (
 	TypeResume                     // resumes a route after the node was silent; holds the sender's current Hello.Opaque; needs CapResume
 	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 	TypeReceipt                    // the number of a part of a receipt; then, unless its stream has the message, a broker.Cause and the reason
+	TypeMark                       // repeats the request for it, after the messages that the sender had queued by then
 )
 
 const (

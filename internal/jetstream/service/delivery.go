@@ -150,6 +150,7 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 func (d *Delivery) watchInterest(c *liveConsumer) {
 	cfg := c.m.Config()
 	to := listener{cfg.DeliverSubject, cfg.DeliverGroup, broker.PushConsumer{Stream: d.r.Config().Name, Name: c.m.Name(), Filter: cfg.FilterSubject, Durable: cfg.Durable != ""}}
+	to.of.Origin = cfg.Metadata[broker.OriginKey]
 	if c.cancel != nil {
 		if c.watched == to {
 			return

@@ -1,0 +1,189 @@
+package live
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/broker"
+	"petiole/internal/plan"
+	"petiole/internal/subject"
+	"petiole/sync/frame"
+)
+
+// This file serves the push consumers whose deliver subject an entry carries. The sending end knows
+// them from their markers; see [broker.Account.ShowPushConsumer].
+//
+//   - Their deliveries take the bulk lane, so that no command waits behind them.
+//   - One that the peer has created stops with the peer's right to that request.
+//   - They need a subscription to their exact subject. If the peer announces only the whole entry, the
+//     sending end asks it about each deliver subject.
+
+const refusedRevoked = "the other end has created the consumer, and may no longer do that"
+
+// entryConsumers holds the push consumers that deliver through an outbound entry.
+type entryConsumers struct {
+	any     atomic.Bool // the field by is not empty
+	crowded atomic.Bool // the peer announces the entry's pattern in place of its subscriptions
+
+	mu      sync.Mutex                       // no other lock is taken while it is held
+	by      map[string][]broker.PushConsumer // by deliver subject
+	revoked map[string]bool                  // the deliver subjects that are closed to the peer
+
+	// The mutex Link.work guards these fields.
+	unwatch func()
+	asked   []string // the deliver subjects that the peer was asked about, sorted
+}
+
+// lookup reports whether a consumer delivers to the subject, and whether the peer has lost its right to it.
+func (c *entryConsumers) lookup(to []byte) (found, revoked bool) {
+	if !c.any.Load() {
+		return false, false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.by[string(to)]) > 0, c.revoked[string(to)]
+}
+
+// applyConsumers applies the current rights to the consumers of an outbound entry. The caller holds l.work.
+func (l *Link) applyConsumers(e *entry) {
+	c := &e.consumers
+	if c.unwatch == nil {
+		l.watchEntryConsumers(e)
+	}
+	var ask []string
+	served := l.servesPushes()
+	c.mu.Lock()
+	c.revoked = nil
+	for to, list := range c.by {
+		if slices.ContainsFunc(list, func(p broker.PushConsumer) bool { return l.madeByPeer(p) && (!served || !l.mayConsume(p)) }) {
+			if c.revoked == nil {
+				c.revoked = map[string]bool{}
+			}
+			c.revoked[to] = true
+		}
+	}
+	if c.crowded.Load() {
+		ask = slices.Sorted(maps.Keys(c.by))
+	}
+	c.mu.Unlock()
+	l.ask(e, ask[:min(len(ask), maxSubjects)])
+}
+
+func (l *Link) watchEntryConsumers(e *entry) {
+	c, marker := &e.consumers, broker.ListenerWatchPrefix+e.prefix
+	c.unwatch, _ = l.Leaf().Watch(marker+e.Subject(), func(in broker.Interest, present bool) { // it fails only if the link has ended
+		x, marked := strings.CutPrefix(in.Subject, marker)
+		p, named := broker.ParsePushConsumer(in.Queue)
+		if !marked || !named || subject.HasWildcard(x) || !plan.Matches(e.Subject(), x) {
+			return
+		}
+		c.mu.Lock()
+		c.by = setMember(c.by, e.prefix+x, p, present)
+		c.any.Store(len(c.by) > 0)
+		c.mu.Unlock()
+		if l.madeByPeer(p) || c.crowded.Load() {
+			l.mu.Lock()
+			l.refreshSoon()
+			l.mu.Unlock()
+		}
+	})
+}
+
+// madeByPeer reports whether the peer, or a device that it has replaced, has created the consumer.
+func (l *Link) madeByPeer(p broker.PushConsumer) bool {
+	made := func(prefix string) bool { return strings.HasPrefix(p.Origin, prefix) }
+	return made(l.replyPrefix) || slices.ContainsFunc(l.formerPrefixes, made)
+}
+
+// ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.
+func (l *Link) ask(e *entry, subjects []string) {
+	change := func(list, other []string, op frame.InterestOp) {
+		for _, to := range list {
+			if _, both := slices.BinarySearch(other, to); !both && len(to) <= maxInterest {
+				l.announceItem(pushItem{channelAsk, broker.Interest{Subject: to[len(e.prefix):], Queue: channelName(e.channel)}}, op)
+			}
+		}
+	}
+	change(e.consumers.asked, subjects, frame.InterestRemove)
+	change(subjects, e.consumers.asked, frame.InterestAdd)
+	e.consumers.asked = subjects
+}
+
+// stopConsumers ends what an entry does for consumers, at either end. The caller holds l.work.
+func (l *Link) stopConsumers(e *entry) {
+	c := &e.consumers
+	if c.unwatch != nil {
+		c.unwatch()
+		c.unwatch = nil
+		c.mu.Lock()
+		c.by = nil
+		c.mu.Unlock()
+	}
+	l.ask(e, nil)
+	for _, cancel := range e.pins {
+		cancel()
+	}
+	e.pins = nil
+}
+
+func channelName(channel uint64) string { return strconv.FormatUint(channel, 10) }
+
+// namedEntry returns the active entry whose channel has that name, or nil.
+func (l *Link) namedEntry(name string, outbound bool) *entry {
+	channel, _ := strconv.ParseUint(name, 10, 64)
+	if e := l.entries[channel]; e != nil && e.isActive() && e.outbound == outbound {
+		return e
+	}
+	return nil
+}
+
+// changeCrowded records whether the peer announces a whole entry. The caller holds l.work.
+func (l *Link) changeCrowded(c frame.Interest) {
+	if e := l.namedEntry(c.Subject, true); e != nil {
+		e.consumers.crowded.Store(c.Op == frame.InterestAdd)
+		l.applyConsumers(e)
+	}
+}
+
+// changePin starts or stops announcing the subscriptions to a deliver subject that the peer asks about.
+// The caller holds l.work.
+func (l *Link) changePin(c frame.Interest) {
+	e := l.namedEntry(c.Queue, false)
+	if e == nil {
+		return
+	}
+	change := func(fn func(*announcer)) {
+		l.mu.Lock()
+		if a := l.announcers[e.channel]; a != nil {
+			fn(a)
+			l.version++
+		}
+		l.mu.Unlock()
+		l.s.Flush()
+	}
+	switch cancel := e.pins[c.Subject]; {
+	case cancel != nil && c.Op != frame.InterestAdd:
+		cancel()
+		delete(e.pins, c.Subject)
+		change(func(a *announcer) { a.unpin(c.Subject) })
+	case cancel != nil, c.Op != frame.InterestAdd, len(e.pins) >= 2*maxSubjects:
+	case len(c.Subject) <= maxInterest && subject.ValidLiteral(c.Subject) && plan.Matches(e.Subject(), c.Subject):
+		to := e.prefix + c.Subject
+		cancel, err := l.Leaf().Watch(to, func(in broker.Interest, present bool) {
+			if in.Subject == to && !in.Standby {
+				change(func(a *announcer) { a.pin(broker.Interest{Subject: c.Subject, Queue: in.Queue}, present) })
+			}
+		})
+		if err != nil {
+			return
+		}
+		if e.pins == nil {
+			e.pins = map[string]func(){}
+		}
+		e.pins[c.Subject] = cancel
+	}
+}
