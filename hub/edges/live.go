@@ -35,6 +35,18 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 	}
 }
 
+// doubtLive marks the counts of what the hub has sent to an edge that is now offline. The next
+// connection tells what was lost, or that this stays unknown. So the mark has the form of the
+// edge's own, which hubCounts does not keep.
+func (e *entry) doubtLive() {
+	e.edge.Live = slices.Clone(e.edge.Live)
+	for i := range e.edge.Live {
+		if l := &e.edge.Live[i]; l.Direction != "up" && l.Msgs+l.Waiting > 0 {
+			l.Add(&fleet.Live{AtLeast: true, AtLeastAtEdge: true})
+		}
+	}
+}
+
 // noteLive records since when no live message has come from the edge. Call it after mergeLive.
 func (e *entry) noteLive(now time.Time, is *fleet.Edge) {
 	is.LiveQuiet = e.edge.LiveQuiet

@@ -231,6 +231,7 @@ func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
 	for id, e := range b.edges {
 		if e.edge.Online && !online[id] {
 			e.edge.Online = false
+			e.doubtLive()
 		}
 	}
 }
