@@ -64,7 +64,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	// hub knows of.
 	kept := e.exports[:0]
 	for j, was := range e.exports {
-		if !reported[j] && was.Carried != nil && was.Carried.Recent(now) {
+		if !reported[j] && was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now)) {
 			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)

@@ -50,6 +50,11 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		x.SetLedger(sum)
 		e.show(x)
 	}
+	for to, damaged := range former.damage {
+		if damaged.Msgs > e.damage[to].Msgs {
+			e.setDamage(to, damaged)
+		}
+	}
 	former.exports, e.wrote = nil, time.Time{} // force a write of the new edge, so that the bucket gets it together with the old edge's removal
 }
 

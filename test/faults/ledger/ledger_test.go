@@ -168,6 +168,32 @@ func TestEdgeKnowsHubDamage(t *testing.T) {
 	})
 }
 
+// The damage of a removed export stays listed when the edge is replaced.
+func TestDamageOutlivesHardware(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler)}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.exports, s.hub.damaged = s.newDir(), s.newDir(), r.configure("a>A"), map[int]string{}
+		s.startHub()
+		s.startEdge()
+		r.send("a", false)
+		r.verify()
+		r.damageAtHub()
+		r.verify()
+		s.stopLink()
+		s.exports = r.configure()
+		s.startLink()
+		r.verify()
+		r.replace()
+		if l := sum(r.atHub().Exports); l.Lost[fleet.HubDamaged].Msgs != 1 {
+			t.Error(describe(&l))
+		}
+	})
+}
+
 // Damage that takes the export's position too counts once, and spares later messages.
 func TestHubLosesFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
