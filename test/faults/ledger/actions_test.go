@@ -114,7 +114,14 @@ func (r *run) verify() {
 	edge := r.atEdge()
 	r.model.verify(&edge)
 	if r.connected() {
-		agree(r.atHub(), &edge, r.restored, r.pause != notPaused, r.hub.damaged)
+		hub := r.atHub()
+		for i := range hub.Exports {
+			// The ledgers learn of a stream's deletion at the next offer. Until then its damage still counts.
+			if _, exists := r.hub.engine.Stream(hub.Exports[i].To); !exists {
+				hub.Exports[i].DischargeDamage()
+			}
+		}
+		agree(hub, &edge, r.restored, r.pause != notPaused, r.hub.damaged)
 	}
 	if r.flowing() && !r.replaced {
 		got, want := sum(r.link.Fleet().Exports), sum(r.atHub().Exports)
