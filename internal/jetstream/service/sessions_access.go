@@ -65,7 +65,7 @@ func (q *Sessions) awaitReview() {
 		return
 	}
 	select {
-	case <-last:
+	case <-last: //nolint:errcheck // the next review repeats a record that has failed
 	case <-time.After(reviewAgain):
 	}
 }
