@@ -104,6 +104,7 @@ var direct = []string{
 	"github.com/quic-go/quic-go",
 	"github.com/rogpeppe/go-internal", // used only by tests
 	"github.com/spf13/cobra",
+	"github.com/spf13/pflag", // cobra's flags
 	"go.etcd.io/bbolt",
 	"go.etcd.io/raft/v3", // used only by the hub
 	"golang.org/x/crypto",
