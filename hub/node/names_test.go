@@ -51,10 +51,19 @@ func TestNameOfTwoClusters(t *testing.T) {
 			leaf.Close()
 		}
 
+		// A cluster that is down may return, so the conflict lasts. A shop that joins meanwhile gets the name.
 		near.Kill(0)
 		rest(time.Minute)
-		if list := far.Nodes[0].Node.Names.Conflicts(); len(list) > 0 {
-			t.Errorf("conflicts with a cluster that is gone: %q", list)
+		known := far.Nodes[0].Node.Names
+		if list := known.Conflicts(); len(list) != 1 {
+			t.Errorf("conflicts with a cluster that is down: %q", list)
+		}
+		for _, n := range far.Nodes {
+			n.Node.Names.SetInvited([]names.Claim{{Account: "$G", Name: "s1", Label: "s1", Kind: names.Invited, Holder: "2", Since: time.Now().UnixNano()}})
+		}
+		rest(time.Second)
+		if list := known.Conflicts(); len(list) > 0 {
+			t.Errorf("conflicts of a shop that has joined since: %q", list)
 		}
 	})
 }
