@@ -3,6 +3,7 @@ package live
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,15 +17,16 @@ import (
 )
 
 // lastValue is a Meta that keeps one value for each bucket.
-type lastValue map[string]metadb.KV
+type lastValue struct{ buckets sync.Map }
 
-func (m lastValue) Put(bucket string, kvs ...metadb.KV) error {
-	m[bucket] = kvs[0]
+func (m *lastValue) Put(bucket string, kvs ...metadb.KV) error {
+	m.buckets.Store(bucket, kvs[0])
 	return nil
 }
 
-func (m lastValue) ForEach(bucket, _ string, fn func(string, []byte) error) error {
-	if kv, ok := m[bucket]; ok && bucket == lastRunBucket {
+func (m *lastValue) ForEach(bucket, _ string, fn func(string, []byte) error) error {
+	v, _ := m.buckets.Load(bucket)
+	if kv, ok := v.(metadb.KV); ok && bucket == lastRunBucket {
 		return fn(kv.Key, kv.Value)
 	}
 	return nil
@@ -55,7 +57,7 @@ func TestEdgeStops(t *testing.T) {
 	for how, want := range map[string]string{"in order": "3 0", "on a cut line": "0 3", "by a crash": "0 at least 0"} {
 		simulate(t, func(t *testing.T, r *rig) {
 			node := r.hub(1)
-			r.device, r.meta = linktest.Device(t), lastValue{}
+			r.device, r.meta = linktest.Device(t), &lastValue{}
 			e, got := r.shop("s1"), counter(node.broker, "s1.alarm.a")
 			settle()
 			r.net.SetBlackhole(how != "in order")
