@@ -76,8 +76,13 @@ func (c client) restore(name string, config json.RawMessage, snapshot []byte) {
 	}
 	check(json.Unmarshal(c.request("STREAM.RESTORE."+name, fmt.Sprintf(`{"config":%s,"state":{}}`, config)), &reply))
 	for _, chunk := range [][]byte{snapshot, nil} {
-		if got := must(c.nc.Request(reply.Subject, chunk, time.Minute)).Data; strings.Contains(string(got), `"error"`) {
-			panic(fmt.Sprintf("restore %s: %s", name, got))
+		// Only the response's own error counts: a mirror has one too until its origin is restored.
+		var response struct{ Error json.RawMessage }
+		if got := must(c.nc.Request(reply.Subject, chunk, time.Minute)).Data; len(got) > 0 {
+			check(json.Unmarshal(got, &response))
+		}
+		if response.Error != nil {
+			panic(fmt.Sprintf("restore %s: %s", name, response.Error))
 		}
 	}
 }
