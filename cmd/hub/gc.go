@@ -14,11 +14,11 @@ import (
 // the default would double the memory that it needs. So the hub allows less garbage for that part
 // of the heap, and the usual amount for the rest.
 //
-// An idle edge takes 83 KB of the hub's memory with this tuning, and 102 KB without. To compare,
+// An idle edge takes 87 KB of the hub's memory with this tuning, and over 100 KB without. To compare,
 // run test/faults/quiet -cases memory with GOGC unset and with GOGC=100.
 const (
-	linkHeap       = 40_000 // live heap bytes of an idle link, mostly QUIC and TLS
-	linkGCPercent  = 25
+	linkHeap       = 46_000 // live heap bytes of an idle link, mostly QUIC and TLS
+	linkGCPercent  = 15
 	usualGCPercent = 100
 )
 
@@ -35,7 +35,7 @@ const (
 )
 
 // pacer chooses the garbage collector's GOGC percentage. A busy hub gets the usual percentage,
-// because with the lowered one the collector would scan all edge connections up to four times as
+// because with the lowered one the collector would scan all edge connections up to seven times as
 // often.
 type pacer struct {
 	links     int

@@ -7,7 +7,7 @@ func TestGCPercent(t *testing.T) {
 		links int
 		live  uint64
 		want  int
-	}{{0, 0, 100}, {1, 4e6, 100}, {2000, 80e6, 25}, {2000, 40e6, 25}, {2000, 160e6, 63}, {2000, 8e9, 100}} {
+	}{{0, 0, 100}, {1, 4e6, 100}, {2000, 92e6, 15}, {2000, 40e6, 15}, {2000, 184e6, 58}, {2000, 8e9, 100}} {
 		if got := gcPercent(tc.links, tc.live); got != tc.want {
 			t.Errorf("%d links in %d bytes: %d%%, want %d%%", tc.links, tc.live, got, tc.want)
 		}
@@ -22,11 +22,11 @@ func TestBusyHubCollectsAsUsual(t *testing.T) {
 		garbage           uint64
 		want              int
 	}{
-		{"edges connect", 10, 200, 100e6, 25},
-		{"a burst", 2, 0, 100e6, 25},
+		{"edges connect", 10, 200, 100e6, 15},
+		{"a burst", 2, 0, 100e6, 15},
 		{"busy", 60, 0, 100e6, 100},
 		{"a pause", 2, 0, 5e6, 100},
-		{"idle", 5, 0, 5e6, 25},
+		{"idle", 5, 0, 5e6, 15},
 	} {
 		var got int
 		for range phase.seconds {
