@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/udprelay"
+	"petiole/sync/link"
 	"petiole/test/faults/rig"
 )
 
@@ -173,24 +174,39 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 	if err := m.quiet(ctx, 5*pause); err != nil {
 		return err
 	}
-	m.take()
-	m.mu.Lock()
-	began := m.times[len(m.times)-1]
-	m.mu.Unlock()
-	for range o.pings {
+	latest := func() time.Time {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return m.times[len(m.times)-1]
+	}
+	exchange := func() error {
 		select {
 		case <-m.passed:
+			return m.quiet(ctx, pause)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if err := m.quiet(ctx, pause); err != nil {
+	}
+	// Between its first two pings, a connection tests whether a firewall forgets it. That does not
+	// recur, so it has a limit of its own.
+	m.take()
+	for began := latest(); latest().Sub(began) < 2*link.DefaultPing-time.Second/2; {
+		if err := exchange(); err != nil {
+			return err
+		}
+	}
+	_, first := m.take()
+	if err := limit("first two pings, with the firewall's test", float64(first), 300, "bytes"); err != nil {
+		return err
+	}
+	began := latest()
+	for range o.pings {
+		if err := exchange(); err != nil {
 			return err
 		}
 	}
 	packets, bytes := m.take()
-	m.mu.Lock()
-	took := m.times[len(m.times)-1].Sub(began)
-	m.mu.Unlock()
+	took := latest().Sub(began)
 	fmt.Printf("  idle link: %d packets of %d bytes in %v\n", packets, bytes, took.Round(time.Millisecond))
 	per := func(headers int) float64 {
 		return float64(bytes+packets*headers) * float64(month) / float64(took) / 1e6
