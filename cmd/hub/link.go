@@ -64,7 +64,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	if lc.Clustered {
 		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
 	}
-	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Retained(), n.LostAtLink, n.Engine.Meta(), n.Log)
+	liveHub := node.Live(n.Broker, invited, n.Names, clusterNode(n), n.Retained(), n.LostAtLink, n.UnsureAtLink, n.Engine.Meta(), n.Log)
 	feeds := node.Feeds(n.Engine, clusterNode(n), n.Log)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
 		liveHub.Describe(id, e)

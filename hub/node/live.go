@@ -21,8 +21,8 @@ const liveVersion = 2
 
 // Live returns the hub's end of the live subjects, which forward core NATS messages between edges
 // and hub. member is nil for a single hub, and retained if the hub serves no MQTT.
-// mqttLost and meta are as in [live.HubOptions].
-func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, retained live.RetainedStore, mqttLost func(), meta live.Meta, log *slog.Logger) *live.Hub {
+// mqttLost, mqttUnsure and meta are as in [live.HubOptions].
+func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, member *Node, retained live.RetainedStore, mqttLost, mqttUnsure func(), meta live.Meta, log *slog.Logger) *live.Hub {
 	var nodes live.Nodes
 	if member != nil {
 		nodes = member.Mesh
@@ -31,7 +31,7 @@ func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, m
 		name, _ := invited.Revoked(key)
 		return name != ""
 	}
-	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Nodes: nodes, Retained: retained, MQTTLost: mqttLost, Meta: meta, Revoked: revoked, Replaced: invited.Replaced, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
+	h := live.NewHub(live.HubOptions{Broker: b, Log: log, Nodes: nodes, Retained: retained, MQTTLost: mqttLost, MQTTUnsure: mqttUnsure, Meta: meta, Revoked: revoked, Replaced: invited.Replaced, Names: known, Invited: Invited(invited, known), SharesToken: invited.SharesToken, Key: func() ([]byte, error) {
 		if member != nil {
 			if err := member.Cluster.State().Require(liveVersion); err != nil {
 				return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
@@ -41,6 +41,9 @@ func Live(b *broker.Server, invited *devices.Registry, known *names.Directory, m
 	}})
 	if member != nil {
 		member.live.Store(h)
+		for _, name := range member.Mesh.PeerNames() {
+			h.NodeUp(name)
+		}
 	}
 	return h
 }

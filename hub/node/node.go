@@ -80,8 +80,10 @@ func New(o Options) (*Node, error) {
 	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
 	n.Mesh.Serve(live.RelayService, n.serveRelay)
-	n.Mesh.Watch(func(_ mesh.Peer, up bool) {
-		if h := n.live.Load(); h != nil && !up {
+	n.Mesh.Watch(func(p mesh.Peer, up bool) {
+		if h := n.live.Load(); h != nil && up {
+			h.NodeUp(p.Name)
+		} else if h != nil {
 			h.NodeLost()
 		}
 	})

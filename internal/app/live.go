@@ -24,7 +24,7 @@ func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	if e := n.live.Load(); e != nil && e.Serves(device) {
 		return liveEdge{Edge: e}, nil
 	}
-	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log, Serves: n.Engine.Serves, Retained: n.Retained(), Meta: n.Engine.Meta(), MQTTLost: n.LostAtLink})
+	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log, Serves: n.Engine.Serves, Retained: n.Retained(), Meta: n.Engine.Meta(), MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink})
 	n.live.Store(e)
 	return liveEdge{Edge: e}, err
 }

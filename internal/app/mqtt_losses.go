@@ -50,14 +50,17 @@ func openMQTTLosses(meta *metadb.DB, log *slog.Logger) *mqttLosses {
 }
 
 // add counts one message. It does not block.
-func (l *mqttLosses) add(cause mqtt.Drop) {
+func (l *mqttLosses) add(cause mqtt.Drop) { l.record(cause, 1) }
+
+// record counts n messages. 0 stands for an unknown number that may have been lost.
+func (l *mqttLosses) record(cause mqtt.Drop, n uint64) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.loss.Recent(now) {
-		l.loss.Msgs = 0
+		l.loss = fleet.MQTTLoss{}
 	}
-	l.loss, l.dirty = fleet.MQTTLoss{Msgs: l.loss.Msgs + 1, Last: now.UTC().Truncate(time.Second), Cause: string(cause)}, true
+	l.loss, l.dirty = fleet.MQTTLoss{Msgs: l.loss.Msgs + n, AtLeast: l.loss.AtLeast || n == 0, Last: now.UTC().Truncate(time.Second), Cause: string(cause)}, true
 	if l.timer == nil {
 		l.pause, l.timer = 100*time.Millisecond, time.AfterFunc(0, l.tick)
 	}
@@ -114,6 +117,14 @@ func (n *Node) mqttLoss() *fleet.MQTTLoss {
 func (n *Node) LostAtLink() {
 	if n.mqtt != nil {
 		n.mqtt.losses.add("link")
+	}
+}
+
+// UnsureAtLink records that the link may have lost acknowledged messages, and cannot count them.
+func (n *Node) UnsureAtLink() {
+	if n.mqtt != nil {
+		n.Log.Warn("acknowledged MQTT messages may have been lost: they were on the link when this end or the other stopped; export or import the subjects that must arrive")
+		n.mqtt.losses.record("link", 0)
 	}
 }
 

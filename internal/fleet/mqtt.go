@@ -12,11 +12,13 @@ type MQTTLoss struct {
 	Msgs  uint64    `json:"msgs"`
 	Last  time.Time `json:"last"`
 	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total, or "link"
+	// AtLeast says that messages were on the link when an end stopped, and may have been lost too.
+	AtLeast bool `json:"at_least,omitempty"`
 }
 
 // Recent reports whether the loss still needs an operator's attention. l may be nil.
 func (l *MQTTLoss) Recent(now time.Time) bool {
-	return l != nil && l.Msgs > 0 && now.Sub(l.Last) < recentLoss
+	return l != nil && (l.Msgs > 0 || l.AtLeast) && now.Sub(l.Last) < recentLoss
 }
 
 // Alike reports whether next adds little to l. Both may be nil.
@@ -24,7 +26,7 @@ func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 	if l == nil || next == nil {
 		return l == next
 	}
-	return next.Last.Sub(l.Last).Abs() <= time.Minute && next.Msgs >= l.Msgs && next.Msgs-l.Msgs <= l.Msgs/8
+	return next.AtLeast == l.AtLeast && next.Last.Sub(l.Last).Abs() <= time.Minute && next.Msgs >= l.Msgs && next.Msgs-l.Msgs <= l.Msgs/8
 }
 
 // mqttRemedies has what to do for each cause.
@@ -43,6 +45,11 @@ func (l *MQTTLoss) Advice(now time.Time) string {
 	if !l.Recent(now) {
 		return ""
 	}
-	return fmt.Sprintf("%s: %s dropped.", cmp.Or(mqttRemedies[l.Cause], "Look for MQTT in its log"),
-		plural(l.Msgs, "acknowledged message was", "acknowledged messages were"))
+	what := plural(l.Msgs, "acknowledged message was", "acknowledged messages were") + " dropped"
+	if l.Msgs == 0 {
+		what = "acknowledged messages may have been lost at a restart"
+	} else if l.AtLeast {
+		what += ", and more may have been lost at a restart"
+	}
+	return fmt.Sprintf("%s: %s.", cmp.Or(mqttRemedies[l.Cause], "Look for MQTT in its log"), what)
 }

@@ -32,6 +32,8 @@ type EdgeOptions struct {
 	Meta Meta
 	// MQTTLost is called for each acknowledged MQTT message that the link drops. It must not block, and may be nil.
 	MQTTLost func()
+	// MQTTUnsure is like MQTTLost, for an unknown number of messages that may have been lost.
+	MQTTUnsure func()
 
 	mutants mutants
 }
@@ -53,6 +55,7 @@ type Edge struct {
 	known     *knownTopics
 	watches   watches
 	confirmed confirmedWrites
+	flights   flights
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
@@ -91,6 +94,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
 	e.other.parent, e.counted = &e.total, tallies{}
 	e.restore()
+	e.flights.restore(o.Meta, o.MQTTUnsure)
 	e.memory.limit.Store(edgeMemory)
 	e.memory.links = func() []*Link {
 		if l := e.Link(); l != nil {

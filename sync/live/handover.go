@@ -27,6 +27,8 @@ const LeaveTime = 30 * time.Second
 type farewell struct {
 	Sent uint64 `json:"sent"`           // the messages that the sender has written to the connection
 	Node string `json:"node,omitempty"` // from a hub in a cluster: the node that holds the edge's messages
+	// Arrived is set in a second notice of a stop: the sender has got all messages of the receiver.
+	Arrived bool `json:"arrived,omitempty"`
 }
 
 // Leave prepares the planned end of the connection, which must follow. Messages wait for the next

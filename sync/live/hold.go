@@ -68,6 +68,7 @@ type hold struct {
 	ending  bool                       // no link may take the port any more
 	ended   bool
 	dropped uint64
+	flight  *flight // nil until the hold has an acknowledged MQTT message
 	timer   *time.Timer
 }
 
@@ -94,7 +95,7 @@ func (l *Link) beginHold(onEnd func(*hold, uint64)) *hold {
 	l.port.hold.Store(h)
 	l.eachLane(func(ln *lane) {
 		for len(ln.items) > 0 {
-			h.queue.push(ln.pop())
+			h.push(ln.pop())
 		}
 		h.queue.lost = append(h.queue.lost, ln.lost...)
 		ln.resume()
@@ -116,9 +117,17 @@ func (h *hold) add(m *broker.LeafMsg, r Route) bool {
 	case h.queue.memory.used.Load() > h.queue.memory.limit.Load():
 		h.drop(item, dropMemory)
 	default:
-		h.queue.push(item)
+		h.push(item)
 	}
 	return true
+}
+
+// push adds a message to the queue. The caller holds h.mu.
+func (h *hold) push(m queued) {
+	h.queue.push(m)
+	if h.flight == nil && isPromised(m.msg, &m.route) {
+		h.flight = h.port.link.Load().flights().begin()
+	}
 }
 
 // drop counts a message that will not be sent. The caller holds h.mu.
@@ -174,6 +183,7 @@ func (h *hold) end() {
 				}
 			}
 		}
+		h.flight.end(true)
 		retire(h.subs)
 		h.onEnd(h, h.dropped)
 		close(h.done)

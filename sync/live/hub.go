@@ -47,8 +47,8 @@ type HubOptions struct {
 	Log      *slog.Logger
 	// Retained is nil unless the hub serves MQTT.
 	Retained RetainedStore
-	// MQTTLost is as in [EdgeOptions].
-	MQTTLost func()
+	// MQTTLost and MQTTUnsure are as in [EdgeOptions].
+	MQTTLost, MQTTUnsure func()
 	// Meta may be nil. The node then forgets its absent edges when it stops.
 	Meta Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
@@ -65,6 +65,10 @@ type Hub struct {
 
 	memory  memory
 	cleared clearings
+	flights flights
+
+	recording sync.Mutex  // orders the changes of the edges' records; taken before mu and absence.mu
+	stopped   atomic.Bool // set by Save
 
 	mu     sync.Mutex
 	links  map[*auth.Identity]*Link
@@ -94,6 +98,7 @@ func NewHub(o HubOptions) *Hub {
 	h.total.mqttLost, h.cleared.topics = o.MQTTLost, newKnownTopics(o.Meta, clearedBucket, "")
 	h.memory.limit.Store(hubMemory)
 	h.memory.links = h.all
+	h.flights.restore(o.Meta, o.MQTTUnsure)
 	if err := h.restoreAbsences(); err != nil {
 		o.Log.Warn("the edges' last subscriptions cannot be read, so their drops are not counted until they connect", "err", err)
 	}
@@ -130,6 +135,9 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		defer h.mu.Unlock()
 		delete(h.links, id)
 		h.keepPast(id, p)
+		if p != nil && l.mqtt.reported != nil {
+			p.settleMQTT(l.mqtt.reported)
+		}
 	}
 	s.Register(service)
 	l.attachMQTT(h.absenceOf(deviceOf(id)), h.o.Retained, &h.cleared)
@@ -143,6 +151,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		l.started, l.connection = true, n.Connection
 		l.peerLimit.Store(int64(n.MaxPayload))
 		p := h.takePast(deviceOf(l.id))
+		l.mqtt.earlier = n.Earlier
 		l.settleAtHub(p, n.Earlier)
 		l.s.Go(func() error { return h.start(l, n, p.arrivals()) })
 		return nil
@@ -277,9 +286,11 @@ func (l *Link) remedy() string {
 }
 
 // NodeLost tells the edges that use the hub's JetStream that another node has gone. Their mirrors
-// and sources then create new consumers, instead of waiting for missed heartbeats.
+// and sources then create new consumers, instead of waiting for missed heartbeats. Another
+// node takes over the counting for that node's edges.
 func (h *Hub) NodeLost() {
 	h.nodesLost.Add(1)
+	h.adoptAfter(0)
 	for _, l := range h.all() {
 		l.work.Lock()
 		if l.domains.heard.HubAPI {

@@ -120,6 +120,7 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 		return refused
 	}
 	ln.push(queued{kept, r, now})
+	l.noteQueued(kept, &r, now)
 	if ln.isCrowded(now) {
 		l.crowdedLane.Store(ln)
 	}
@@ -330,6 +331,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 				l.answerWrite(m.Reply, refused)
 			default:
 				t.drop(refused, time.Now())
+				t.loseArrived(&f)
 			}
 			continue
 		}
@@ -352,6 +354,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 			}
 		default:
 			t.drop("the broker refused a message: "+v.String(), time.Now())
+			t.loseArrived(&f)
 		}
 	}
 	return nil

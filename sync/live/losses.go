@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -47,6 +48,9 @@ type past struct {
 	heldAt  string              // see farewell.Node
 	pulls   []broker.Interest   // at an edge, the keys of pulls.served
 	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
+
+	flight      *flight // may be nil
+	settledMQTT atomic.Bool
 }
 
 // pastFlow holds the counts of one entry on a connection that has ended.
@@ -103,7 +107,7 @@ func (l *Link) remember() *past {
 	}
 	p := &past{
 		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
-		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{},
+		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(),
 	}
 	if l.id == nil {
 		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
@@ -172,6 +176,7 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 	if p == nil {
 		return
 	}
+	p.settleMQTT(got)
 	known := got != nil && got.Connection == p.got.Connection
 	if known {
 		p.doubt(-1)
@@ -184,7 +189,6 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 			lost = f.sent - min(arrived, f.sent)
 		}
 		f.tally.lose(lost, p.ended)
-		f.acked.loseAfter(f.sent-lost, f.tally)
 		report(f, lost, known)
 	}
 	for channel, f := range p.entries {

@@ -15,6 +15,7 @@ import (
 //	mqtt_writes*.go    writes to imports whose publisher waits for the hub's stream
 //	mqtt_missed*.go    counts the messages at QoS 1 and 2 that an absent peer misses
 //	mqtt_lost.go       counts those that were on the way when a connection ended
+//	mqtt_flight.go     reports a doubt if a restart prevents that count
 //	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
 //	mqtt_known.go      the lists of topics that an end remembers for that
 //	mqtt_local.go      what the receiver's own clients do to those topics
@@ -35,9 +36,13 @@ type mqttLink struct {
 	writes   *confirmedWrites // nil at a hub
 	absence  *absence         // of the peer, across connections
 	mature   bool             // the connection is older than settleWithin; guarded by Link.work
+	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
+	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu
 	retained *retainedSync    // nil if this end has no retained messages
 
-	acked map[uint64]ackedRuns // by channel; guarded by Link.mu
+	// Guarded by Link.mu.
+	acked  map[uint64]ackedRuns // by channel
+	flight *flight              // nil if all acknowledged messages have arrived
 
 	inboxOnce sync.Once
 	inbox     string // see ackInbox
@@ -46,7 +51,7 @@ type mqttLink struct {
 // attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and cleared is nil
 // at an edge.
 func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
-	l.mqtt.absence, l.mqtt.acked = a, map[uint64]ackedRuns{}
+	l.mqtt.absence = a
 	confirm := session.Service{Feature: frame.FeatureConfirm}
 	if a.edge != nil {
 		l.mqtt.writes = &a.edge.confirmed

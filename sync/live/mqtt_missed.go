@@ -63,6 +63,7 @@ type absence struct {
 	saving   *time.Timer // set while a change of the peer's subscriptions is not saved
 	saved    string
 	restored bool
+	yielded  bool // another node counts for the edge
 }
 
 // absentFlow counts for one entry.
@@ -114,7 +115,7 @@ func interestOf(l *Link) savedInterest {
 			list = append(list, in)
 		}
 	}
-	return savedInterest{l.account.Name(), list, l.describeEdge()}
+	return savedInterest{Account: l.account.Name(), Entries: list, Edge: l.describeEdge()}
 }
 
 // settleWithin is how long the subscriptions of the last connection hold on a new one that names no entry.
@@ -126,7 +127,7 @@ func (a *absence) update(l *Link) {
 	defer a.mu.Unlock()
 	current := l.isCurrent()
 	if a.linked.Store(current); current {
-		a.link = l
+		a.link, a.yielded = l, false
 	}
 	if current && l.Leaf() != nil {
 		a.collect()
@@ -139,11 +140,11 @@ func (a *absence) update(l *Link) {
 			a.stop()
 			a.unseen = nil
 			a.saveSoon(l)
-			if a.hub != nil && l.Leaf() == nil && a.saved != "" { // the edge has no entries any more
+			if a.hub != nil && l.Leaf() == nil { // the edge has no entries any more
 				a.forget(true)
 			}
 		}
-	case l.Leaf() != nil && (len(a.flows) == 0 || settled && !l.isCurrent()):
+	case l.Leaf() != nil && !a.yielded && (len(a.flows) == 0 || settled && !l.isCurrent()):
 		a.start(l.account, interestOf(l), l)
 	}
 }
@@ -246,7 +247,8 @@ func (e *Edge) tallyFor(subj []byte) *tally {
 type savedInterest struct {
 	Account string         `json:"account"`
 	Entries []peerInterest `json:"entries"`
-	Edge    *savedEdge     `json:"edge,omitempty"` // nil at an edge
+	Edge    *savedEdge     `json:"edge,omitempty"`  // nil at an edge
+	Owner   *ownership     `json:"owner,omitempty"` // nil outside a cluster
 }
 
 // saveSoon saves the peer's subscriptions. The caller holds a.mu.
@@ -258,11 +260,15 @@ func (a *absence) saveSoon(l *Link) {
 		l.work.Lock()
 		doc, _ := json.Marshal(interestOf(l)) // cannot fail: only strings
 		a.mu.Lock()
-		changed := a.saved != string(doc)
-		a.saving, a.saved = nil, string(doc)
+		changed := a.saved != string(doc) && !a.yielded
+		if a.saving = nil; changed {
+			a.saved = string(doc)
+		}
 		a.mu.Unlock()
 		l.work.Unlock()
-		if changed {
+		if changed && a.hub != nil {
+			a.hub.saveRecord(a)
+		} else if changed {
 			_ = a.meta.Put(a.bucket, metadb.KV{Key: a.key, Value: doc}) // the next start then counts by older subscriptions
 		}
 	})

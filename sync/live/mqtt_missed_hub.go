@@ -1,6 +1,7 @@
 package live
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/plan"
-	"petiole/storage/metadb"
 )
 
 // A hub's node saves what it knows about its edges for MQTT: their subscriptions, the retained messages that they
@@ -58,13 +58,16 @@ func (e *savedEdge) linkedSomewhere(acc *broker.Account) func() bool {
 	return func() bool { return acc.HasInterest(reply) }
 }
 
+// recordKey returns the edge's key in edgesBucket, which is also the prefix of its keys in missedBucket.
+func (d device) recordKey() string { return fmt.Sprintf("%x:%s/", d.account, d.key) }
+
 // absenceOf returns the counter for an edge.
 func (h *Hub) absenceOf(d device) *absence {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	a := h.absences[d]
 	if a == nil {
-		key := fmt.Sprintf("%x:%s/", d.account, d.key)
+		key := d.recordKey()
 		a = &absence{log: h.o.Log, hub: h, meta: h.o.Meta, bucket: edgesBucket, key: key, missed: newKnownTopics(h.o.Meta, missedBucket, key)}
 		h.absences[d] = a
 	}
@@ -79,39 +82,35 @@ func (h *Hub) restoreAbsences() error {
 	if err := h.cleared.topics.load(); err != nil {
 		return err
 	}
-	var stamped []metadb.KV
-	err := h.o.Meta.ForEach(edgesBucket, "", func(key string, doc []byte) error {
-		var saved savedInterest
-		if err := json.Unmarshal(doc, &saved); err != nil || saved.Edge == nil {
-			return err
-		}
-		if saved.Edge.Since.IsZero() {
-			saved.Edge.Since = time.Now().UTC()
-			doc, _ = json.Marshal(saved) // cannot fail: it was decoded from JSON
-			stamped = append(stamped, metadb.KV{Key: key, Value: doc})
-		}
-		a, acc := h.absenceOf(device{saved.Edge.Account, saved.Edge.Key}), h.o.Broker.Account().Named(saved.Account)
-		for _, subject := range saved.Edge.Up {
-			h.cleared.watch(acc, subject)
-		}
-		for i := range saved.Entries {
-			saved.Entries[i].tally = &tally{parent: &h.total}
-		}
-		err := a.missed.load()
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.saved = string(doc)
-		a.start(acc, saved, nil)
-		return err
+	missed := map[string]bool{}
+	err := h.o.Meta.ForEach(missedBucket, "", func(key string, _ []byte) error {
+		missed[key[:strings.IndexByte(key, '/')+1]] = true
+		return nil
 	})
-	if err != nil || len(stamped) == 0 {
-		return err
+	list, unread := h.records("")
+	var stamped []savedInterest
+	for _, s := range list {
+		h.watchClearings(&s)
+		counts := h.owns(&s) && !s.isEmpty()
+		if !counts && !missed[s.device().recordKey()] {
+			continue
+		}
+		if s.Edge.Since.IsZero() {
+			s.Edge.Since = time.Now().UTC()
+			stamped = append(stamped, s)
+		}
+		a := h.absenceOf(s.device())
+		err = cmp.Or(err, a.missed.load())
+		h.follow(a, s)
 	}
-	return h.o.Meta.Put(edgesBucket, stamped...)
+	h.storeRecords(stamped...)
+	return cmp.Or(err, unread)
 }
 
 // Save writes what the next start must know. Call it after the connections have ended.
 func (h *Hub) Save() {
+	h.stopped.Store(true)
+	h.flights.flush()
 	h.mu.Lock()
 	lists := []*knownTopics{h.cleared.topics}
 	for _, a := range h.absences {
@@ -158,7 +157,7 @@ func (a *absence) forget(lost bool) {
 	}
 	a.saved, a.peer = "", savedInterest{}
 	if a.meta != nil {
-		_ = a.meta.Put(a.bucket, metadb.KV{Key: a.key}) // the next start then expires the record again
+		go a.hub.saveRecord(a)
 	}
 }
 
@@ -181,14 +180,15 @@ type owedDrops struct {
 	Last  int64     `json:"last"`
 }
 
-// takeOwed returns and forgets what this node owes an edge.
-func (h *Hub) takeOwed(d device) (o owed) {
+// takeOwed returns and forgets what this node owes an edge. got is what the edge got on its last connection, or nil.
+func (h *Hub) takeOwed(d device, got *arrivals) (o owed) {
 	h.mu.Lock()
 	a := h.absences[d]
 	h.mu.Unlock()
 	if a == nil {
 		return o
 	}
+	h.settleMoved(a, d, got)
 	for subject, c := range a.missed.take(missedScope) {
 		o.Missed = append(o.Missed, owedTopic{[]byte(subject), c.encode()})
 	}
@@ -204,6 +204,21 @@ func (h *Hub) takeOwed(d device) (o owed) {
 	return o
 }
 
+// settleMoved counts what this node has lost on its last connection to an edge that has another node now. If that
+// connection still seems open, the count waits for its end.
+func (h *Hub) settleMoved(a *absence, d device, got *arrivals) {
+	a.mu.Lock()
+	l := a.link
+	a.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if l != nil && h.links[l.id] != nil {
+		l.mqtt.reported = cmp.Or(l.mqtt.reported, got, &arrivals{})
+	} else if p := h.past[d]; p != nil {
+		p.settleMQTT(got)
+	}
+}
+
 // fetchOwed asks the other nodes what they owe the edge of l. A node that does not answer counts it as lost.
 func (h *Hub) fetchOwed(l *Link) {
 	if h.o.Nodes == nil || !l.await(0) {
@@ -212,7 +227,7 @@ func (h *Hub) fetchOwed(l *Link) {
 	ctx, cancel := context.WithTimeout(context.Background(), relayTimeout) // an answer must not be lost with the link
 	defer cancel()
 	d := deviceOf(l.id)
-	request, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Owed: true}) // cannot fail: only strings
+	request, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Owed: true, Earlier: l.mqtt.earlier}) // cannot fail: only strings and numbers
 	var calls sync.WaitGroup
 	for _, node := range h.o.Nodes.PeerNames() {
 		calls.Go(func() {

@@ -118,7 +118,7 @@ func (q *queue) refuses(m *broker.LeafMsg, now time.Time) string {
 func (q *queue) drop(m queued, reason string, now time.Time) {
 	q.lost.add(m.msg.Target())
 	m.route.tally.drop(reason, now)
-	if m.route.entry != nil && isAcknowledged(m.msg.Header) {
+	if isPromised(m.msg, &m.route) {
 		m.route.tally.loseMQTT()
 	}
 }

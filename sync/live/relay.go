@@ -46,6 +46,10 @@ type relayRequest struct {
 	Earlier *arrivals `json:"earlier,omitempty"` // what the edge has got from the old node
 	Fetch   bool      `json:"fetch,omitempty"`   // step 3; the new node repeats it until it gets no message
 	Owed    bool      `json:"owed,omitempty"`    // instead of these steps; see Hub.fetchOwed
+
+	// Instead of all other fields; see Hub.share.
+	Records    []savedInterest `json:"records,omitempty"`
+	RecordsFor string          `json:"records_for,omitempty"`
 }
 
 type relayResponse struct {
@@ -62,8 +66,12 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, err
 	}
 	d := device{req.Account, req.Device}
+	if len(req.Records) > 0 || req.RecordsFor != "" {
+		h.takeRecords(&req)
+		return nil, nil
+	}
 	if req.Owed {
-		return json.Marshal(h.takeOwed(d))
+		return json.Marshal(h.takeOwed(d, req.Earlier))
 	}
 	held := h.holdOf(ctx, d)
 	if held == nil || h.o.Nodes == nil {
@@ -178,7 +186,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 		earlier = append(earlier, held.queue.pop())
 	}
 	for _, m := range earlier {
-		held.queue.push(m)
+		held.push(m)
 	}
 	held.mu.Unlock()
 	held.park()

@@ -47,6 +47,8 @@ type rig struct {
 	device  nkeys.KeyPair // if set, the device key of the edges started from now on
 	meta    Meta          // if set, their meta database
 
+	mqttLost, mqttUnsure func() // if set, their callbacks
+
 	jetStream bool   // brokers started from now on have JetStream
 	domain    string // the JetStream domain of those brokers
 	invited   string // the name of an invited edge
@@ -196,7 +198,7 @@ func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
 		device = linktest.Device(r.t)
 	}
 	var err error
-	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, Meta: r.meta, mutants: r.mutants})
+	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, Meta: r.meta, MQTTLost: r.mqttLost, MQTTUnsure: r.mqttUnsure, mutants: r.mutants})
 	r.must(err)
 	e.live.Set(&plan.Settings{Live: entries})
 	o := link.EdgeOptions{

@@ -66,6 +66,7 @@ func (l *Link) finish(ctx context.Context) {
 	}
 	if drained && l.s.Has(frame.FeatureLiveChanges) {
 		l.sayFarewell(ctx, stopTopic)
+		l.confirmArrival(ctx)
 	}
 }
 
@@ -80,6 +81,10 @@ func (l *Link) onStop(ctx context.Context, _ string, request []byte) ([]byte, er
 	var peer farewell
 	if err := json.Unmarshal(request, &peer); err != nil {
 		return nil, frame.Errorf(frame.CodeProtocol, "the notice of a stop is malformed")
+	}
+	if peer.Arrived {
+		l.land()
+		return nil, nil
 	}
 	l.stopAccepting()
 	if !l.until(ctx, func() bool { return l.received >= peer.Sent }) {
@@ -116,6 +121,7 @@ type savedFlow struct {
 
 // Save stores what the stop may have lost. The next run shows it. Call it after [Edge.Finish].
 func (e *Edge) Save() {
+	e.flights.flush()
 	if !e.running.Load() {
 		return
 	}

@@ -1,0 +1,205 @@
+package live
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petiole/internal/linktest"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+	"petiole/internal/plan"
+	"petiole/internal/testwait"
+	"petiole/storage/metadb"
+)
+
+// process is the database of one run of a program. A dead one writes nothing.
+type process struct {
+	*metadb.DB
+	dead atomic.Bool
+}
+
+func (p *process) Put(bucket string, kvs ...metadb.KV) error {
+	if p.dead.Load() {
+		return nil
+	}
+	return p.DB.Put(bucket, kvs...)
+}
+
+func (r *rig) database() *metadb.DB {
+	db := must(metadb.Open(r.t.TempDir() + "/meta"))
+	r.t.Cleanup(func() { db.Close() })
+	return db
+}
+
+// fakeCluster joins hubs that share a broker.
+type fakeCluster struct{ up sync.Map } // *Hub by name
+
+type fakeNode struct {
+	*fakeCluster
+	name string
+}
+
+func (n fakeNode) Name() string                       { return n.name }
+func (fakeNode) SettleMessages(context.Context) error { return nil }
+
+func (n fakeNode) PeerNames() (names []string) {
+	for name := range n.up.Range {
+		if name != n.name {
+			names = append(names, name.(string))
+		}
+	}
+	return names
+}
+
+func (n fakeNode) Call(ctx context.Context, node, _ string, request []byte) ([]byte, error) {
+	if h, ok := n.up.Load(node); ok {
+		return h.(*Hub).ServeRelay(ctx, request)
+	}
+	return nil, errors.New("the node is down")
+}
+
+func TestOneNodeCountsForAbsentEdge(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("state.>", "cmd.>"))
+		hub, cluster := r.single(), new(fakeCluster)
+		var losses atomic.Int64
+		o, disks := hub.live.o, map[string]*metadb.DB{"a": r.database(), "b": r.database(), "c": r.database()}
+		start := func(name string) *Hub {
+			o.Nodes, o.Meta, o.MQTTLost = fakeNode{cluster, name}, &process{DB: disks[name]}, func() { losses.Add(1) }
+			h := NewHub(o)
+			cluster.up.Store(name, h)
+			for _, peer := range o.Nodes.PeerNames() {
+				h.NodeUp(peer)
+			}
+			return h
+		}
+		kill := func(name string) {
+			v, _ := cluster.up.LoadAndDelete(name)
+			h := v.(*Hub)
+			h.o.Meta.(*process).dead.Store(true)
+			h.Save()
+			h.mu.Lock()
+			absences := maps.Clone(h.absences)
+			h.mu.Unlock()
+			for _, a := range absences {
+				a.end()
+			}
+			for _, other := range cluster.up.Range {
+				other.(*Hub).NodeLost()
+			}
+		}
+		serve := func(h *Hub) {
+			hub.link.Close()
+			hub.live = h
+			r.listen(hub, false)
+		}
+		start("b")
+		serve(start("a"))
+		e := r.edge("s1", plan.Live{Up: "state.>"}, plan.Live{Down: "cmd.>"})
+		device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
+		device.Subscribe("cmd/#", 1)
+		retain(device, "state/a=1", "state/b=1")
+		time.Sleep(3 * saveInterestAfter)
+		start("c") // it gets the record late
+		countsOnce := func(when string) {
+			time.Sleep(time.Second)
+			operator.Publish(mqtttest.Message{Topic: "cmd/a", QoS: 1})
+			r.equal("losses "+when, losses.Swap(0), 1)
+		}
+		r.outage(e, func() {
+			countsOnce("with all nodes")
+			retain(operator, "state/a=")
+			kill("a")
+			countsOnce("without the edge's node")
+			kill("b")
+			countsOnce("without the next one")
+			start("a")
+			countsOnce("after the first has returned")
+			kill("c")
+			countsOnce("without the third")
+			last := start("c")
+			countsOnce("after that has returned")
+			serve(last)
+		})
+		r.equal("the hub's values", r.state(hub.broker, "state/#"), "state/b=1")
+		operator.Publish(mqtttest.Message{Topic: "cmd/a", QoS: 1})
+		r.equal("with the link", []any{heard(device), losses.Load()}, "[cmd/a= 0]")
+		r.outage(e, func() { countsOnce("in the next outage") })
+	})
+}
+
+func TestRestartHidesNoMessageInFlight(t *testing.T) {
+	for _, c := range []struct {
+		cut, crash bool
+		quiet      time.Duration
+		doubt      bool
+	}{
+		{},
+		{crash: true, quiet: 2 * landAfter},
+		{cut: true, doubt: true},
+		{cut: true, crash: true, doubt: true},
+		{cut: true, crash: true, quiet: 2 * landAfter, doubt: true},
+	} {
+		for _, entry := range []plan.Live{{Up: "t.>"}, {Down: "t.>"}} {
+			for _, end := range []string{"edge", "hub"} {
+				t.Run(fmt.Sprint(c, entry.Direction(), end), func(t *testing.T) {
+					simulate(t, func(_ *testing.T, r *rig) {
+						var doubts, losses atomic.Int64
+						r.rights.Store(permit("t.>", "t.>"))
+						r.mqtt = true
+						hub, atHub, atEdge := r.single(), &process{DB: r.database()}, &process{DB: r.database()}
+						o := hub.live.o
+						o.MQTTLost, o.MQTTUnsure = func() { losses.Add(1) }, func() { doubts.Add(1) }
+						startHub := func() {
+							o.Meta = atHub
+							hub.live = NewHub(o)
+							r.listen(hub, false)
+						}
+						hub.link.Close()
+						startHub()
+						r.device, r.meta, r.mqttLost, r.mqttUnsure = linktest.Device(t), atEdge, o.MQTTLost, o.MQTTUnsure
+						e := r.edge("s1", entry)
+						from, to := e.broker, hub.broker
+						if !entry.IsUp() {
+							from, to = to, from
+						}
+						counter(to, "t.a")
+						settle()
+						r.net.SetBlackhole(c.cut)
+						from.Account().Publish("t.a", "", []byte("NATS/1.0\r\nNmqtt-Pub: 1\r\n\r\n"), nil)
+						time.Sleep(delay + c.quiet)
+
+						if end == "edge" {
+							if atEdge.dead.Store(c.crash); !c.crash {
+								e.live.Finish(ctx)
+							}
+							r.must(e.link.Close())
+							e.live.Save()
+							r.meta = &process{DB: atEdge.DB}
+							e = r.startEdge("s1", entry)
+						} else {
+							if atHub.dead.Store(c.crash); !c.crash {
+								hub.live.Finish(ctx)
+							}
+							r.must(hub.link.Close())
+							hub.live.Save()
+							atHub = &process{DB: atHub.DB}
+							startHub()
+						}
+						r.net.SetBlackhole(false)
+						testwait.Until(t, "the link", func() bool { return len(hub.live.Links()) == 1 && e.link.Status().Connected })
+						time.Sleep(time.Minute)
+						r.equal("an alarm", doubts.Load()+losses.Load() > 0, c.doubt)
+					})
+				})
+			}
+		}
+	}
+}
