@@ -1,6 +1,10 @@
 package export
 
-import "time"
+import (
+	"time"
+
+	"petiole/internal/subject"
+)
 
 // latest dates an export's newest message.
 type latest struct {
@@ -41,4 +45,23 @@ func (r *record) noteLatest(now time.Time) {
 		r.Latest.Time = now.Unix()
 	}
 	r.Latest.Acked = acked
+}
+
+// inheritLatest gives each configured export the time of a former export of the same messages. So
+// another target does not end an alarm for silence.
+func inheritLatest(records []*record) {
+	for _, r := range records {
+		for _, old := range records {
+			if r.retired || !old.retired || old.Latest.Time == 0 || r.Account != old.Account || r.Stream != old.Stream ||
+				r.Stream == "" && !subject.AnyOverlap(r.Subjects, old.Subjects) {
+				continue
+			}
+			own, former := &r.Latest, old.Latest
+			newerMessage := former.Some && (!own.Some || former.Time > own.Time)
+			longerWait := !former.Some && !own.Some && (own.Time == 0 || former.Time < own.Time)
+			if newerMessage || longerWait {
+				own.Time, own.Some = former.Time, former.Some
+			}
+		}
+	}
 }

@@ -59,6 +59,7 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	for _, s := range ls.store.index() {
 		ls.record(&s)
 	}
+	inheritLatest(ls.records)
 	now := time.Now()
 	ls.Changed()
 	ls.Update(now)
