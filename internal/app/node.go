@@ -56,6 +56,11 @@ type Link interface {
 // called when accounts have changed.
 type Reviewer interface{ Review(accounts ...string) }
 
+// Prober is a Link that can find out whether its successor could listen, before a reload closes it.
+type Prober interface {
+	Probe(next *config.Config) error
+}
+
 // Node is a running program: broker, JetStream engine if it is on, the link
 // if one is configured, and the admin socket.
 type Node struct {

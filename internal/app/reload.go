@@ -341,6 +341,12 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, Exit(ExitConfig, err)
 	}
 
+	if p, ok := n.currentLink().(Prober); ok && relink {
+		if err := p.Probe(next); err != nil {
+			return nil, err
+		}
+	}
+
 	// Do the steps that can fail first. Each of them is undone if a later one fails.
 	if next.PIDFile != cur.PIDFile {
 		if err := writePID(next.PIDFile); err != nil {
@@ -352,12 +358,21 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 			removePID(next.PIDFile)
 		}
 	}
+	if n.log != nil {
+		if err := n.log.set(next.Log); err != nil {
+			undo()
+			return nil, fileError("-l", "log_file", next.Log.File, err)
+		}
+	}
 	both := streamLimits(cur)
 	maps.Copy(both, streamLimits(next))
 	n.limitStreams(both) // enable JetStream for new accounts first, because their clients and edges may publish at once
 	files := undo
 	undo = func() {
 		files()
+		if n.log != nil {
+			_ = n.log.set(cur.Log) // ignore the error: the old settings worked a moment ago
+		}
 		n.limitStreams(streamLimits(cur))
 	}
 	if relink {
@@ -378,17 +393,8 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	opts.Host, opts.Port = "", 0 // a reload does not change the listener
 	opts.Admit = n.admit(next)
 	n.acceptWebSocketLeafs(&opts, next)
-	if n.log != nil {
-		if err := n.log.set(next.Log); err != nil {
-			undo()
-			return nil, fileError("-l", "log_file", next.Log.File, err)
-		}
-	}
 	if err := n.Broker.Reload(opts); err != nil {
 		undo()
-		if n.log != nil {
-			_ = n.log.set(cur.Log) // ignore the error: the old settings worked a moment ago
-		}
 		return nil, Exit(ExitConfig, err)
 	}
 	if next.SystemAccount != cur.SystemAccount {
