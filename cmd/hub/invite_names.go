@@ -13,6 +13,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/input"
 	"petiole/internal/invite"
 )
 
@@ -47,6 +48,11 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 	}
 	if above > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`, or as a heading: %d\n", cmd.Root().Name(), above)
+	}
+	for _, n := range names {
+		if what, remedy := input.Unseen(n.Name); what != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --names, line %d: the name %s; %s\n", cmd.Root().Name(), n.Line, what, remedy)
+		}
 	}
 	return names, nil
 }

@@ -60,6 +60,9 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	}
 	for _, x := range r.exports {
 		subjects("--export", x.Subjects)
+		if list := strings.Join(x.Subjects, ","); len(x.Subjects) > 1 && !strings.ContainsAny(list, ".*>") {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --export: %q is a list of subjects, not of streams; to export streams, repeat the flag for each\n", cmd.Root().Name(), list)
+		}
 		warn("--export", input.CheckSubject(x.Stream)) // "plant/#" has no dot, so it counts as a stream
 		stream("--export", x.To)
 	}

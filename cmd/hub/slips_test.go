@@ -81,6 +81,10 @@ func TestFlagSlips(t *testing.T) {
 		"--streams|A;B":                                      "each of A, B",
 		"--streams|[A,B]":                                    `write "A"`,
 		"--streams|{name},B":                                 "",
+		"--export|A,B=S":                                     "is a list of subjects, not of streams",
+		"--export|a,b.c=S":                                   "",
+		"--export|a;b=S":                                     "each of a, b",
+		"--up|${name}.x":                                     `write "{name}.x"`,
 		"--import|A,B":                                       "each of A, B",
 		"--export|a.>=A,B":                                   "is one stream",
 	} {

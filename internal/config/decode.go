@@ -201,7 +201,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		if d.leaksKey(c) {
 			continue
 		}
-		d.checkQuotes(c)
+		d.checkPasted(c)
 		k.set(d, c, k.accepts)
 	}
 	return true
@@ -265,7 +265,7 @@ func (d *decoder) list(v value, fn func(value)) {
 			c.key = fmt.Sprintf("%s[%d]", v.key, i)
 		}
 		if !d.leaksKey(c) {
-			d.checkQuotes(c)
+			d.checkPasted(c)
 			fn(c)
 		}
 	}

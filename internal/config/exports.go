@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -42,6 +43,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			return
 		}
 		d.checkPlaceholders(item, &e)
+		d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To)), "")
 		own := e.To != ""
 		if !own {
 			e.To = e.Stream

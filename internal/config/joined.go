@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/nats-io/nats-server/v2/conf"
 
@@ -18,7 +19,7 @@ const JoinedFile = "joined.conf"
 // Joined parses the contents of [JoinedFile]: the connection to the hub, and the exports from the
 // invitation. name is the file name for error messages.
 func Joined(name string, text []byte) (*Uplink, []Export, error) {
-	tree, err := conf.ParseWithChecks(string(text))
+	tree, err := conf.ParseWithChecks(strings.TrimPrefix(string(text), byteOrderMark))
 	if err != nil {
 		return nil, nil, &Error{Problems: []*Problem{syntax(name, err)}}
 	}

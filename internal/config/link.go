@@ -1,10 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"petiole/internal/input"
 	"petiole/internal/plan"
 )
 
@@ -85,7 +87,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 		if bucket != "" {
 			i.Stream = plan.BucketPrefix + bucket
 		}
-		d.warnSlip(item, FilterSlip(i), "")
+		d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
 		addEntry(d, item, &c.Link.Imports, i)
 	})
 }
@@ -169,7 +171,7 @@ func rightsKeys(r *plan.Rights) []key {
 					return
 				}
 				i := plan.ParseImport(text)
-				d.warnSlip(item, FilterSlip(i), "")
+				d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
 				r.Read = append(r.Read, i)
 			})
 		}},

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"petiole/internal/accounts"
+	"petiole/internal/input"
 	"petiole/internal/mqtt/mosquitto"
 )
 
@@ -56,7 +57,7 @@ func (m *MQTT) mosquittoKeys() []key {
 	}
 }
 
-// fileKey passes the contents of the file that a key names to use.
+// fileKey passes the contents of mosquitto's file that a key names to use.
 func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		var path string
@@ -70,6 +71,12 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 			return
 		}
 		use(d, v, path, file)
+		for n, line := range mosquitto.Lines(file) {
+			if what, remedy := input.Unseen(line); what != "" {
+				v.file, v.line = path, n
+				d.warn(v, "the line "+what, remedy)
+			}
+		}
 	}
 }
 

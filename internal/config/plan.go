@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -34,8 +35,14 @@ type Choices struct {
 
 // ParseChoices parses the contents of [LinkFile]. name is the file name for error messages.
 func ParseChoices(name string, text []byte) (c Choices, _ error) {
+	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
 	if isBlank(text) {
-		return c, &Error{Problems: []*Problem{emptyProblem(name)}}
+		p := emptyProblem(name)
+		if bytes.IndexByte(text, 0) >= 0 {
+			return c, &Error{Problems: []*Problem{p}}
+		}
+		p.What += ", so it denies nothing" // earlier releases link with such a file
+		return Choices{Warnings: []*Problem{p}}, nil
 	}
 	tree, err := conf.ParseWithChecks(string(text))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/input"
 	"petiole/internal/secret"
 )
 
@@ -93,14 +94,17 @@ const typographicQuotes = "“”„‟‘’‚‛«»‹›"
 
 const hasTypographicQuotes = "is enclosed in typographic quotes, which count as part of the value"
 
-// checkQuotes warns about a value between curly quotes, which the parser treats as part of the
-// value. The warning omits the value, because it may be a password.
-func (d *decoder) checkQuotes(v value) {
+// checkPasted warns about curly quotes around a value, and about a no-break space or the like. The
+// parser treats both as part of the value. The warning omits the value, because it may be a password.
+func (d *decoder) checkPasted(v value) {
 	text, _ := v.raw.(string)
 	first, n := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text[n:])
 	if strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last) {
 		d.warn(v, hasTypographicQuotes, `replace them with straight quotes (")`)
+	}
+	if what, remedy := input.Unseen(text); what != "" {
+		d.warn(v, what, remedy)
 	}
 }
 

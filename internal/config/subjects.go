@@ -102,7 +102,7 @@ func denyKey(to *[]string) func(*decoder, value, string) {
 				return
 			}
 			for _, s := range subjects {
-				d.warnSlip(item, input.CheckSubject(s), ", so both readings are denied")
+				d.warnSlip(item, input.CheckSubject(s), ", so it denies "+secret.MaskKeys(input.DeniedText(s)))
 			}
 			d.checkBraces(item, text)
 			*to = append(*to, text)

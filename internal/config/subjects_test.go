@@ -52,7 +52,13 @@ func TestSlipsAndRepeats(t *testing.T) {
 		{`imports: ["JOBS:jobs/#"]`, "", `write "jobs.>"`},
 		{`imports: [{ bucket: B, filter: "dir/key" }]`, "", ""},
 		{`link { deny: "hr.>,pay.>" }`, "deny hr.> hr.>,pay.> pay.>", ""},
-		{`link { deny: "hr/#" }`, "deny hr hr.> hr/#", `both readings are denied; write "hr.>"`},
+		{`link { deny: "hr/#" }`, "deny hr hr.> hr/#", `so it denies "hr/#", "hr.>", "hr"; write "hr.>"`},
+		{`link { deny: "hr*" }`, "deny hr hr* hr.>", `so it denies all that "hr*" matches as a glob, "hr.>", "hr"; write`},
+		{`server_name: s, link { deny: "${name}.hr" }`, "deny $s.hr ${name}.hr s.hr {name}.hr", `write "{name}.hr"`},
+		{`exports: [{ subjects: a, to: "A,B" }]`, `["a"]=A,B keep 0s`, "is one stream"},
+		{`imports: ["A,B"]`, "", "is one stream"},
+		{"server_name:\u00a0s", "", "server_name: has the invisible character U+00A0"},
+		{"authorization { user: u, password: \"p\u200b\" }", "", "password: has the invisible character U+200B"},
 		{`authorization { user: u, password: p, permissions { subscribe { deny: "spBv1.0.> q" } } }`, "", `write "spBv1//0.>"`},
 		{`websocket { port: 80, no_tls: true, no_auth_user: "" }, log_file: ""`, "", ""},
 
@@ -83,12 +89,16 @@ func TestSlipsAndRepeats(t *testing.T) {
 }
 
 func TestDenialsAddUpInTheStore(t *testing.T) {
-	c, err := ParseChoices(LinkFile, []byte("link { deny: \"hr/#\" }\nlink { plan: ask }"))
+	c, err := ParseChoices(LinkFile, []byte("\ufefflink { deny: \"hr/#\" }\nlink { plan: ask }"))
 	if got := c.AddTo(Default().Link).Deny; err != nil || !slices.Contains(got, "hr.>") || len(c.Warnings) != 2 {
 		t.Errorf("denied %q, warnings %v, error %v", got, c.Warnings, err)
 	}
-	if _, err := ParseChoices(LinkFile, nil); err == nil {
-		t.Error("an empty file lifts the denials")
+	c, err = ParseChoices(LinkFile, []byte("\n"))
+	if err != nil || len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0].What, "denies nothing") || c.AddTo(Default().Link).Plan != "ask" {
+		t.Errorf("an empty file: warnings %v, error %v", c.Warnings, err)
+	}
+	if _, err := ParseChoices(LinkFile, make([]byte, 80)); err == nil {
+		t.Error("a file of zeros lifts the denials")
 	}
 }
 
@@ -158,5 +168,16 @@ func TestOpenByNoAuthUser(t *testing.T) {
 		if got := cfg.ListenerWarnings(); len(got) != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
+	}
+}
+
+func TestUnseenInMosquittosFiles(t *testing.T) {
+	acl := write(t, "acl", "# Ko\u0308ln\nuser Jo\u0308rg\ntopic a")
+	c, err := Load(write(t, "x.conf", fmt.Sprintf("mqtt { port: 1, acl_file: %q }", acl)), Edge)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0].String(), "acl:2: mqtt.acl_file: the line has the accent U+0308") {
+		t.Errorf("warnings: %v", c.Warnings)
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/subject"
+	"petiole/internal/plan"
 )
 
 func TestSubjects(t *testing.T) {
@@ -62,6 +62,12 @@ func TestSlips(t *testing.T) {
 		"a.b[0]":          "",
 		"[a].b":           "",
 		"{name}":          "",
+		"a;b":             "a b",
+		"hr.a;pay/#;":     "hr.a pay.>",
+		"${name}.x":       "{name}.x",
+		"s${n}.$name":     "s{n}.{name}",
+		"$names.a":        "",
+		"user.auth0|7":    "",
 		"a.>;b.>":         "a.> b.>",
 
 		"pos.>": "", "*.a": "", "{name}.cmd.>": "", "spBv1//0.>": "", "spBv1//0": "", "/.a.>": "", "a./20b": "",
@@ -92,20 +98,27 @@ func TestDenied(t *testing.T) {
 		"[hr.a":        "hr.a",
 		"hr.>=HR":      "hr.a",
 		"hr>":          "hr.a hr>",
-		"hr.pay*":      "hr.pay hr.payroll hr.payroll.a",
+		"hr.pay*":      "hr.pay hr.payroll hr.payroll.a *.payroll hr.*.a hr.>",
+		"hr*":          "hr hr.a hrx hrx.a.b hrx.> *.a",
+		"'hr-*',b*":    "hr-1 hr-1.a bonus.>",
+		"hr/pay*":      "hr.payroll",
+		"hr.a;pay.b":   "hr.a pay.b",
 		`hr.\>`:        "hr.a",
 		"hr.{a,b}.>":   "hr.a.x hr.b.x",
 		"'hr.>,b.#'":   "hr.a b.c",
 		"hr.>, pay.>":  "hr.a pay.a",
 	} {
-		denied := Denied([]string{typed})
+		own := &plan.Local{Deny: Denied([]string{typed})}
+		denies := func(s string) bool {
+			return len(plan.Merge(own, &plan.Plan{Exports: []plan.Export{{Subjects: []string{s}, To: "S"}}}).Exports) == 0
+		}
 		for _, s := range strings.Fields(covered) {
-			if !subject.AnyOverlap([]string{s}, denied) {
-				t.Errorf("%q denies %q, but not %q", typed, denied, s)
+			if !denies(s) {
+				t.Errorf("%q denies %q, but not %q", typed, own.Deny, s)
 			}
 		}
-		if subject.AnyOverlap([]string{"pos.>"}, denied) {
-			t.Errorf("%q denies too much: %q", typed, denied)
+		if denies("pos.>") || denies("xhr.a") || typed == "hr.pay*" && denies("hr.news") {
+			t.Errorf("%q denies too much: %q", typed, own.Deny)
 		}
 	}
 }
@@ -143,6 +156,17 @@ func TestListFlag(t *testing.T) {
 		var got ListFlag
 		if err := got.Set(text); err != nil || !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestUnseen(t *testing.T) {
+	for text, want := range map[string]string{
+		"\u00a0a": "U+00A0", "a\u00a0b": "U+00A0", "a\u200b": "U+200B", "a\x00": "U+0000", "\u3000a": "U+3000", "Ko\u0308ln": "U+0308",
+		"": "", "Köln Süd": "", "a\tb\n": "", "東京\u3000駅": "", "می\u200cروم": "", "हिंदी": "",
+	} {
+		if got, _ := Unseen(text); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"petiole/internal/mqtt/topic"
+	"petiole/internal/plan"
 	"petiole/internal/subject"
 )
 
@@ -73,8 +74,13 @@ func (s *Slip) Remedy() string {
 
 func (s *Slip) String() string { return s.What() + "; " + s.Remedy() }
 
-// listSeparator matches a comma, and a semicolon or a bar after a wildcard.
-var listSeparator = regexp.MustCompile(`,|([>*#])[;|]`)
+// listSeparator matches a comma, a semicolon, and a bar after a wildcard. Other bars are common in IDs.
+var listSeparator = regexp.MustCompile(`[,;]|([>*#])\|`)
+
+// listItems splits text wherever it may be meant as a list.
+func listItems(text string) []string {
+	return splitAll(listSeparator.ReplaceAllString(expand(unescape.Replace(text)), "$1,"))
+}
 
 // alternatives matches what a shell expands, as in "hr.{pay,bonus}.>".
 var alternatives = regexp.MustCompile(`\{[\pL\pN_-]+(,[\pL\pN_-]+)+\}`)
@@ -103,8 +109,8 @@ func expand(text string) string {
 
 // CheckSubject returns the slip in a subject, or nil.
 func CheckSubject(typed string) *Slip {
-	items := splitAll(listSeparator.ReplaceAllString(expand(typed), "$1,"))
-	if len(items) == 1 && items[0] == typed {
+	items := listItems(typed)
+	if len(items) == 1 && items[0] == strings.TrimSpace(unescape.Replace(typed)) {
 		return CheckPrefix(typed)
 	}
 	s := &Slip{Typed: typed, Why: "is one subject, not a list"}
@@ -124,31 +130,47 @@ func CheckSubject(typed string) *Slip {
 
 // CheckPrefix is like [CheckSubject] for a value that cannot be a list.
 func CheckPrefix(typed string) *Slip {
-	meant, why := typed, ""
-	for _, rule := range rules {
-		if next := rule.correct(meant); next != meant {
-			meant, why = next, rule.why
-		}
-	}
+	meant, why := correct(typed, rules)
 	if why == "" || !subject.Valid(meant) {
 		return nil
 	}
 	return &Slip{Typed: typed, Why: why, Meant: []string{meant}}
 }
 
-// rules are applied in this order. Each returns its argument if it finds nothing to correct.
-var rules = []struct {
+// rule corrects one kind of slip. It returns its argument if it finds nothing to correct.
+type rule struct {
 	why     string
 	correct func(string) string
-}{
-	{"has invisible characters, which count as part of the subject", withoutInvisible},
-	{"has an escaped wildcard, which matches only itself", unescape.Replace},
-	{"has quotes, which count as part of the subject", Unquote},
-	{"has the brackets of a list, which count as part of the subject", withoutBrackets},
-	{"looks like an MQTT topic, but is read as a NATS subject", fromTopic},
-	{"has a wildcard that is no token of its own, and so matches only itself", fromGlob},
-	{"has a > within a token, where it is no wildcard", endAtWildcard},
 }
+
+var (
+	// spellingRules leave a glob as it is.
+	spellingRules = []rule{
+		{"has invisible characters, which count as part of the subject", withoutInvisible},
+		{"has an escaped wildcard, which matches only itself", unescape.Replace},
+		{"has quotes, which count as part of the subject", Unquote},
+		{"has the brackets of a list, which count as part of the subject", withoutBrackets},
+		{"has a $ before a placeholder, which counts as part of the subject", func(s string) string { return variable.ReplaceAllString(s, "{$1$2}") }},
+		{"looks like an MQTT topic, but is read as a NATS subject", fromTopic},
+	}
+	rules = slices.Concat(spellingRules, []rule{
+		{"has a wildcard that is no token of its own, and so matches only itself", fromGlob},
+		{"has a > within a token, where it is no wildcard", endAtWildcard},
+	})
+)
+
+// correct applies the rules in order. why is that of the last one that changed s, or "".
+func correct(s string, rules []rule) (meant, why string) {
+	for _, rule := range rules {
+		if next := rule.correct(s); next != s {
+			s, why = next, rule.why
+		}
+	}
+	return s, why
+}
+
+// variable matches {name} or {n} as a shell would write it.
+var variable = regexp.MustCompile(`\$\{(name|n)\}|\$(name)\b`)
 
 // Unquote removes the quotes that a shell or a word processor has left at either end of a value.
 func Unquote(s string) string { return strings.Trim(s, "\"'`“”„‟‘’‚‛«»‹›") }
@@ -279,11 +301,9 @@ func fromGlob(s string) string {
 	return strings.Join(tokens, ".")
 }
 
-// stemGlob matches a subject whose last token is the beginning of a word, as in "hr.pay*".
-var stemGlob = regexp.MustCompile(`^(.+\.)[^.*]+\*$`)
-
 // Denied returns the subjects that a list of denials covers: each value as it is typed, and every
-// other reading of it. A denial that is misread must not fail open.
+// other reading of it. A denial that is misread must not fail open. The result may include globs;
+// see [plan.IsGlob].
 func Denied(typed []string) (all []string) {
 	seen := map[string]bool{}
 	add := func(s string) {
@@ -298,9 +318,9 @@ func Denied(typed []string) (all []string) {
 			if slip == nil {
 				continue
 			}
-			for _, item := range splitAll(s) {
-				if m := stemGlob.FindStringSubmatch(item); m != nil {
-					add(m[1] + ">") // no narrower subject covers "hr.payroll"
+			for _, item := range listItems(s) {
+				if glob, _ := correct(item, spellingRules); plan.IsGlob(glob) {
+					add(glob)
 				}
 			}
 			for _, meant := range slip.Meant {
@@ -314,4 +334,16 @@ func Denied(typed []string) (all []string) {
 		add(text)
 	}
 	return all
+}
+
+// DeniedText lists what a denial of the typed subject covers.
+func DeniedText(typed string) string {
+	all := Denied([]string{typed})
+	for i, s := range all {
+		all[i] = strconv.Quote(s)
+		if plan.IsGlob(s) {
+			all[i] = "all that " + all[i] + " matches as a glob"
+		}
+	}
+	return strings.Join(all, ", ")
 }

@@ -71,3 +71,13 @@ func TestParseExport(t *testing.T) {
 		}
 	}
 }
+
+func TestTokenSavedOnWindows(t *testing.T) {
+	want := &Token{URLs: []string{"quic://hub:1"}, Pins: []string{"sha256:" + strings.Repeat("0", 64)}, Secret: NewSecret()}
+	line := "edge join " + want.String() + "\r\n"
+	for _, text := range []string{"\ufeff" + line, "\xff\xfe" + strings.Join(strings.Split(line, ""), "\x00") + "\x00"} {
+		if got, err := Parse(text); err != nil || got.Secret != want.Secret {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}

@@ -76,8 +76,11 @@ func sealed(b []byte) string {
 }
 
 // Parse decodes a token. It also accepts the whole command that `hub invite` prints, and a token
-// that a mail program has wrapped or quoted.
+// that a mail program has wrapped or quoted, or that Windows has saved.
 func Parse(text string) (*Token, error) {
+	if plain, err := plainText([]byte(text)); err == nil {
+		text = plain
+	}
 	text, _, _ = strings.Cut(text, "#") // drop the comment with the edge's name
 	words := strings.Fields(strings.Trim(strings.TrimSpace(text), "\"'`"))
 	if len(words) > 2 && words[1] == "join" {

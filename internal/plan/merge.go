@@ -26,7 +26,7 @@ type Local struct {
 	// Account is the edge account that has the live subjects, the imports and the plan's exports.
 	// Empty is the global account.
 	Account string
-	Deny    []string // subjects that no entry of a plan may touch
+	Deny    []string // subjects or globs that no entry of a plan may touch
 	Plan    Consent
 	// Manage and HubAPI override the fields of the same name in the hub's [Plan], unless they are
 	// nil.
@@ -128,7 +128,11 @@ func conflict[E Entry[E]](e E, own []E) string {
 // denies returns the reason why Deny forbids the pattern, or "".
 func (own *Local) denies(pattern string, overlaps func(pattern, denied string) bool) string {
 	for _, d := range own.Deny {
-		if overlaps(pattern, d) {
+		readings := []string{d}
+		if IsGlob(d) {
+			readings = globReadings(d, pattern)
+		}
+		if slices.ContainsFunc(readings, func(s string) bool { return overlaps(pattern, s) }) {
 			return fmt.Sprintf("it may carry %q, which the edge's `link { deny }` forbids", d)
 		}
 	}

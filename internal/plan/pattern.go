@@ -2,6 +2,8 @@ package plan
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -30,6 +32,33 @@ func Overlaps(pattern, subscribed string) bool {
 
 // entriesOverlap reports whether some subject matches the patterns of two live entries.
 func entriesOverlap(a, b string) bool { return Overlaps(a, b) && Overlaps(b, a) }
+
+// IsGlob reports whether a token of s has a "*" beside other characters, as in "hr*".
+func IsGlob(s string) bool {
+	return slices.ContainsFunc(strings.Split(s, "."), func(token string) bool { return token != "*" && strings.Contains(token, "*") })
+}
+
+// globReadings returns the subjects that stand for a glob when it is compared with pattern. A "*"
+// matches any characters of a token, and at the glob's end any further tokens too.
+func globReadings(glob, pattern string) []string {
+	tokens, others := strings.Split(glob, "."), strings.Split(pattern, ".")
+	open := strings.HasSuffix(glob, "*") && tokens[len(tokens)-1] != "*"
+	for i, token := range tokens[:min(len(tokens), len(others))] {
+		if other := others[i]; other != ">" && other != "*" && IsGlob(token) && globMatches(token, other) {
+			tokens[i] = other
+		}
+	}
+	reading := strings.Join(tokens, ".")
+	if open {
+		return []string{reading, reading + ".>"}
+	}
+	return []string{reading}
+}
+
+func globMatches(glob, token string) bool {
+	matches, err := regexp.MatchString("^"+strings.ReplaceAll(regexp.QuoteMeta(glob), `\*`, ".*")+"$", token)
+	return matches || err != nil
+}
 
 // printable reports whether s is short, and safe to show on a terminal.
 func printable(s string) bool {

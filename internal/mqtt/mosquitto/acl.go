@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"petiole/internal/guard"
 	"petiole/internal/mqtt/topic"
@@ -68,7 +69,7 @@ func (g *grants) add(a access, f topic.Filter) {
 // ParseACL reads an access control list. One bad line fails it, because that may be a denial.
 func ParseACL(file []byte) (*ACL, *LineError) {
 	acl, user := &ACL{users: map[string]*grants{}}, ""
-	for n, line := range lines(file) {
+	for n, line := range Lines(file) {
 		keyword, rest := cutWord(line)
 		switch {
 		case !slices.Contains([]string{"user", "topic", "pattern"}, keyword):
@@ -102,8 +103,9 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 	return acl, nil
 }
 
+// cutWord also cuts at a no-break space, which would otherwise make a topic of "deny TOPIC".
 func cutWord(s string) (word, rest string) {
-	if i := strings.IndexAny(s, " \t"); i >= 0 {
+	if i := strings.IndexFunc(s, unicode.IsSpace); i >= 0 {
 		return s[:i], strings.TrimSpace(s[i:])
 	}
 	return s, ""

@@ -91,3 +91,18 @@ func TestBadLines(t *testing.T) {
 		}
 	}
 }
+
+func TestPastedFiles(t *testing.T) {
+	for _, text := range []string{"# all\rtopic #\rtopic deny hr\r", "topic #\ntopic deny\u00a0hr"} {
+		acl, err := ParseACL([]byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := acl.For("", "a"); !r.MayPublish([]byte("pos")) || r.MayPublish([]byte("hr")) {
+			t.Errorf("%q is misread", text)
+		}
+	}
+	if hashes, skipped := ParsePasswords([]byte("a:" + hash + "\rb:" + hash)); len(hashes) != 2 {
+		t.Errorf("hashes %v, skipped %v", hashes, skipped)
+	}
+}

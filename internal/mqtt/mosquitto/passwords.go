@@ -17,11 +17,13 @@ type LineError struct {
 
 func (e *LineError) Error() string { return fmt.Sprintf("line %d: %s; %s", e.Line, e.What, e.Remedy) }
 
-// lines yields the trimmed lines with their numbers, without comments and blank lines.
-func lines(file []byte) iter.Seq2[int, string] {
+var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+
+// Lines yields the trimmed lines with their numbers, without comments and blank lines.
+func Lines(file []byte) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		n := 0
-		for line := range strings.Lines(strings.TrimPrefix(string(file), "\ufeff")) {
+		for line := range strings.Lines(lineEnds.Replace(strings.TrimPrefix(string(file), "\ufeff"))) {
 			n++
 			line = strings.TrimSpace(line)
 			if line != "" && line[0] != '#' && !yield(n, line) {
@@ -35,7 +37,7 @@ func lines(file []byte) iter.Seq2[int, string] {
 func ParsePasswords(file []byte) (hashes map[string]string, skipped []*LineError) {
 	hashes = map[string]string{}
 	defined := map[string]int{}
-	for n, line := range lines(file) {
+	for n, line := range Lines(file) {
 		user, hash, _ := strings.Cut(line, ":")
 		user, hash = strings.TrimSpace(user), strings.TrimSpace(hash)
 		if user == "" || !secret.IsHash(hash) {
