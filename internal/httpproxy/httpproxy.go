@@ -3,6 +3,7 @@ package httpproxy
 
 import (
 	"cmp"
+	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -23,10 +24,11 @@ var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "10
 
 // Proxy is an HTTP or SOCKS5 proxy.
 type Proxy struct {
-	Addr string // "host:port"
+	Addr  string         // "host:port"
+	Roots *x509.CertPool // for https; nil: the system's
 
 	scheme  string
-	roots   *x509.CertPool // for https; nil: the system's
+	tickets tls.ClientSessionCache // for https
 	login   *url.Userinfo
 	except  string // the value of NO_PROXY
 	ambient bool   // the proxy comes from the environment
@@ -54,7 +56,7 @@ func Parse(text string) (*Proxy, error) {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, errors.New("has no valid port; use 1 to 65535")
 	}
-	return &Proxy{Addr: net.JoinHostPort(u.Hostname(), port), scheme: u.Scheme, login: u.User}, nil
+	return &Proxy{Addr: net.JoinHostPort(u.Hostname(), port), scheme: u.Scheme, login: u.User, tickets: tls.NewLRUClientSessionCache(1)}, nil
 }
 
 // Choose returns the configured proxy, or else that of HTTPS_PROXY, or nil. The value "none" turns

@@ -175,7 +175,7 @@ func TestHTTPS(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	p, _ := Parse(server.URL)
-	p.roots = x509.NewCertPool()
+	p.Roots = x509.NewCertPool()
 	for _, want := range []string{"does not trust", "hub:7423"} {
 		sock, err := net.Dial("tcp", p.Addr)
 		if err != nil {
@@ -191,6 +191,6 @@ func TestHTTPS(t *testing.T) {
 		if !strings.Contains(string(got), want) {
 			t.Errorf("%q, want %q", got, want)
 		}
-		p.roots.AddCert(server.Certificate())
+		p.Roots.AddCert(server.Certificate())
 	}
 }

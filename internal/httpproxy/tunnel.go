@@ -83,6 +83,10 @@ func (p *Proxy) refusesLogin(why any) *Error {
 	return p.general("refuses the login (%v); correct the user and password", why)
 }
 
+// curves omits the hybrid key exchanges, which add 2 kB to each handshake. With that and resumed sessions,
+// the requests of an outage fit its allowance.
+var curves = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
+
 // Open returns a connection to addr, "host:port", through the proxy at the other end of sock. After an
 // error the caller must close sock.
 func (p *Proxy) Open(ctx context.Context, sock net.Conn, addr string) (net.Conn, error) {
@@ -91,7 +95,7 @@ func (p *Proxy) Open(ctx context.Context, sock net.Conn, addr string) (net.Conn,
 		return sock, p.socks(ctx, sock, addr)
 	case "https":
 		host, _, _ := net.SplitHostPort(p.Addr) // cannot fail: Parse has built it
-		secure := tls.Client(sock, &tls.Config{ServerName: host, RootCAs: p.roots})
+		secure := tls.Client(sock, &tls.Config{ServerName: host, RootCAs: p.Roots, ClientSessionCache: p.tickets, CurvePreferences: curves})
 		err := secure.HandshakeContext(ctx)
 		switch {
 		case errors.As(err, new(*tls.CertificateVerificationError)):
