@@ -5,12 +5,14 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync"
 
 	"petiole/internal/monitor"
 	"petiole/internal/resolver"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/session"
 )
 
 // This file lets an edge fetch account JWTs from its hub, by requests over the link, and cache
@@ -54,12 +56,15 @@ func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byt
 	if c == nil {
 		return nil
 	}
+	var one sync.Mutex // the hub would refuse a burst of requests
 	return func(ctx context.Context, about string, accounts []byte) ([]byte, error) {
 		if about != resolver.Topic {
 			return nil, unknownTopic(about)
 		}
 		if list := strings.Fields(string(accounts)); len(list) > 0 {
-			return nil, c.Refresh(ctx, list...)
+			one.Lock()
+			defer one.Unlock()
+			return nil, c.Refresh(session.Prompt(ctx), list...) // the change may be a revocation
 		}
 		return nil, errors.New("no account is named")
 	}

@@ -5,6 +5,7 @@ package app
 import (
 	"context"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	"github.com/nats-io/jwt/v2"
@@ -12,10 +13,13 @@ import (
 
 	"petiole/internal/resolver"
 	"petiole/sync/auth"
+	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/window"
 )
 
 // nowhere is a hub's sink for tests in which no edge exports anything.
@@ -55,11 +59,13 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var current atomic.Pointer[session.Session]
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + hub.Addr().String()}, Auth: auth.Login{User: "till", Password: "p"}, TLS: auth.ClientTLS{Pinned: hub.Fingerprint()},
 		},
 		Device: device, Sources: export.Engine(n.Engine), States: export.Meta(n.Engine.Meta()), Respond: handleAccountUpdates(cache),
+		Services: []func(*session.Session){current.Store},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -103,6 +109,9 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		return err == nil
 	})
 	has()
+	usedUp := current.Load().Window() // a change passes a budget that has no room for other requests
+	usedUp.SetLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive)})
+	usedUp.Charge(window.Requests, 1<<20)
 	account.Limits.Conn = 5
 	push()
 	if got := next(t, changed); got != key {

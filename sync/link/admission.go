@@ -118,9 +118,12 @@ func (c *edgeConn) attachServices() {
 		}
 	}
 	if carrier.Name(c.Conn()) == carrier.TCP {
-		own.Notices = map[string]func([]byte){topicCarrier: func(data []byte) {
-			c.whyTCP.Store(new(display.Readable(display.Shorten(string(data), maxCarrierReason))))
-		}}
+		own.Notices = map[string]func([]byte){
+			topicCarrier: func(data []byte) {
+				c.whyTCP.Store(new(display.Readable(display.Shorten(string(data), maxCarrierReason))))
+			},
+			topicStalls: func([]byte) { c.patrolled.stalls.Store(true) },
+		}
 	}
 	c.Register(own)
 	c.receiver = transfer.NewReceiver(c.Session, c.id, transfer.ReceiverOptions{

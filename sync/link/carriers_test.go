@@ -192,11 +192,29 @@ func (s *site) webServer() func(net.Conn) {
 
 // runProxy starts a proxy that permits the login u:p and port 443. It is the edge's only way out.
 // With inspect it answers TLS itself.
-func (s *site) runProxy(inspect bool) {
+func (s *site) runProxy(inspect bool) { s.serveProxy(s.httpProxy(inspect)) }
+
+func (s *site) serveProxy(handle func(net.Conn)) {
 	s.line.Partition([]string{"edge"}, []string{"hub"})
 	s.line.Slow("proxy", "hub", 100*time.Millisecond)
+	s.serve("proxy", ":3128", handle)
+}
+
+// relay copies both ways until the sockets end.
+func relay(a, b net.Conn) {
+	var wg sync.WaitGroup
+	for _, pair := range [][2]net.Conn{{a, b}, {b, a}} {
+		wg.Go(func() {
+			io.Copy(pair[0], pair[1])
+			pair[0].Close()
+		})
+	}
+	wg.Wait()
+}
+
+func (s *site) httpProxy(inspect bool) func(net.Conn) {
 	web := s.webServer()
-	s.serve("proxy", ":3128", func(sock net.Conn) {
+	return func(sock net.Conn) {
 		r, err := http.ReadRequest(bufio.NewReader(sock))
 		if err != nil {
 			return
@@ -214,16 +232,9 @@ func (s *site) runProxy(inspect bool) {
 			answer(http.StatusServiceUnavailable)
 		} else {
 			answer(http.StatusOK)
-			var wg sync.WaitGroup
-			for _, pair := range [][2]net.Conn{{far, sock}, {sock, far}} {
-				wg.Go(func() {
-					io.Copy(pair[0], pair[1])
-					pair[0].Close()
-				})
-			}
-			wg.Wait()
+			relay(far, sock)
 		}
-	})
+	}
 }
 
 func through(url string) func(*EdgeConfig) {
@@ -359,20 +370,35 @@ func TestQUICBreaks(t *testing.T) {
 	})
 }
 
-// TCP connections that stall after their handshake make the edge try small packets.
+// TCP connections that stall after their handshake make the edge try small packets. Both ends name the
+// cause, and call it an obstacle if that does not help.
 func TestTCPBreaks(t *testing.T) {
+	if !tcp.CanBeSmall() {
+		t.Skip("this system has no small packets")
+	}
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
 		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.TCP })
-		for i, want := range []bool{false, true} {
+		check := func(when string, small bool, obstacle string) {
+			time.Sleep(time.Second)
+			st, f := e.Status(), s.hub.Fleet(time.Now())[0]
+			if e.tcp.Small.Load() != small || strings.Contains(st.CarrierReason, "MTU") != small || st.Obstacle != obstacle {
+				s.t.Errorf("%s: %+v", when, st)
+			}
+			if f.CarrierReason != st.CarrierReason || f.Obstacle != obstacle {
+				s.t.Errorf("%s the hub says %q and %q", when, f.CarrierReason, f.Obstacle)
+			}
+		}
+		for i, obstacle := range []string{"", "", stallingTCP} {
 			s.awaitCarrier(e, carrier.TCP)
 			s.line.Partition([]string{"edge"}, []string{"hub"})
 			s.stream.AddN(1, 100)
 			s.awaitCarrier(e, "")
 			s.line.Heal()
-			if s.awaitCarrier(e, carrier.TCP); e.tcp.Small.Load() != want {
-				s.t.Errorf("after stall %d: want small packets %v", i+1, want)
-			}
+			s.awaitCarrier(e, carrier.TCP)
+			check(fmt.Sprint("after stall ", i+1), i > 0, obstacle)
 		}
+		time.Sleep(time.Minute)
+		check("when the link has lasted", true, "")
 	})
 }
 

@@ -94,9 +94,11 @@ type Edge struct {
 
 	lastRoute  atomic.Pointer[route]     // the route of the latest connection; nil if that used QUIC
 	tcpUntil   atomic.Pointer[time.Time] // until then TCP goes first; see breaks
+	stalls     atomic.Bool               // TCP connections keep stalling, and small packets are no remedy
 	proxyGate  proxyGate
 	keepAlives keepAlives
-	handshakes *rate.Limiter // see spareHandshakes
+	upkeep     upkeep
+	checks     *rate.Limiter // see spareChecks
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -120,7 +122,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
-		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, handshakes: newHandshakes(&c.Timing),
+		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, checks: newChecks(&c.Timing),
 	}
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Log: e.log}
@@ -211,6 +213,7 @@ func (e *Edge) run(ctx context.Context) {
 			e.noteReturn(d)
 		}
 		e.lastRoute.Store(d.route)
+		e.upkeepLeft() // charges the attempts
 		s := newUplink(ctx, e, d)
 		e.mu.Lock()
 		e.session = s
@@ -226,8 +229,12 @@ func (e *Edge) run(ctx context.Context) {
 		if d = s.successor.Load(); ctx.Err() != nil {
 			break
 		}
+		e.chargeLink(s)
 		e.noteLoss(s)
 		e.adapt(s, broken.ended(s))
+		if s.d.route != nil && e.stalls.Load() {
+			err = fmt.Errorf("%w; %s", err, stallingTCP)
+		}
 		if !errors.Is(err, errMoving) && !errors.Is(err, errToQUIC) && !errors.Is(err, errDetour) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}

@@ -181,10 +181,10 @@ func (h *Hub) MergeKeyring(shared []byte) (update []byte, err error) {
 	return update, err
 }
 
-// Notify tells all connected edges of an item that has changed, and does not wait for them; see
-// [session.Session.NotifyItem]. Edges that connect later must request the data themselves.
-func (h *Hub) Notify(topic string, item []byte) {
-	h.eachWelcomed(func(c *edgeConn) { c.NotifyItem(topic, item) })
+// Notify tells all connected edges of an operator's change. Like a plan, it waits for no budget. Edges that
+// connect later must request the data themselves.
+func (h *Hub) Notify(topic string, data []byte) {
+	h.eachWelcomed(func(c *edgeConn) { c.NotifyNow(topic, data) })
 }
 
 func (h *Hub) eachWelcomed(fn func(*edgeConn)) {

@@ -260,7 +260,6 @@ func (e *Edge) noteReturn(d *dialed) {
 
 // idleCost estimates the bytes that an idle link takes in a month of 30 days.
 func (s *uplink) idleCost() int64 {
-	const month = 30 * 24 * time.Hour
 	name, ip := carrier.Name(s.d), int64(20)
 	if host, _, _ := net.SplitHostPort(s.d.RemoteAddr().String()); net.ParseIP(host).To4() == nil {
 		ip = 40

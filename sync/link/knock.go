@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/sync/carrier"
+	"petiole/sync/carrier/tcp"
 	"petiole/sync/frame"
 )
 
@@ -140,9 +141,11 @@ func (b *breaks) ended(s *uplink) bool {
 
 // adapt prepares the next connection for a path that has broken the session, or has not.
 func (e *Edge) adapt(s *uplink, broken bool) {
-	switch overTCP := s.d.route != nil; {
+	overTCP := s.d.route != nil
+	e.stalls.Store(overTCP && broken && (e.tcp.Small.Load() || !tcp.CanBeSmall()))
+	switch {
 	case overTCP && broken:
-		if !e.tcp.Small.Swap(true) {
+		if tcp.CanBeSmall() && !e.tcp.Small.Swap(true) {
 			e.log.Warn("TCP connections stall soon after their handshake, so the edge tries small packets; check the path's MTU", "url", s.d.t.url)
 		}
 	case overTCP && time.Since(s.began) > trialEvery:

@@ -78,6 +78,9 @@ func (c *edgeConn) finishInquiry(ctl carrier.Lane, w *frame.Welcome) {
 
 // obstacle returns what keeps the edge's work from advancing on this path, or "".
 func (c *edgeConn) obstacle() string {
+	if c.patrolled.stalls.Load() && time.Since(c.since) < c.h.silence() {
+		return stallingTCP
+	}
 	return describeObstacle(c.Window().Conn, c.patrolled.found.Load())
 }
 
@@ -88,7 +91,8 @@ type patrolled struct {
 	arrivals, sent uint64
 	quiet          int // ticks without a packet
 	nudges         backoff
-	warned         bool // the edge knows that this node is cut off
+	warned         bool        // the edge knows that this node is cut off
+	stalls         atomic.Bool // see topicStalls
 }
 
 // patrolTicks is the number of Hub.patrol's ticks in the idle timeout: one each 2.5 s by default.

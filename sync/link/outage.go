@@ -4,27 +4,24 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"petiole/sync/carrier"
 )
 
 // A long outage has one allowance for all URLs, addresses and routes. Each slow round tries a single
 // way, as long as the bytes that the carriers have counted leave room. A dial follows every rareEvery
-// in any case, and the cheap rounds pay its debt.
+// even so, and the cheap rounds pay its debt. Only dials that keep costing more than the allowance wait.
 
 const (
 	outageRate    = 8.5    // bytes per Timing.Reconnect: 22 MB a month
 	outageSavings = 4_000  // the most bytes that may be saved up
-	outageDebt    = 16_000 // and owed
+	outageDebt    = 32_000 // and owed
 )
 
 // outage is the time from the end of one link to the next.
 type outage struct {
-	began    time.Time
-	last     *target       // of the latest link; nil if there was none
-	rtt      time.Duration // of that link
-	flapping bool          // it includes short links
+	began time.Time
+	last  *target       // of the latest link; nil if there was none
+	rtt   time.Duration // of that link
 
 	// The slow rounds use these.
 	next          time.Time
@@ -36,34 +33,12 @@ type outage struct {
 	probes, dials int
 }
 
-// after begins a new outage when a session has ended, unless the hub has refused that. If there are
-// more short links than a used-up budget permits, the rest belong to one long outage.
+// after begins a new outage when a session has ended, unless the hub has refused that.
 func (o *outage) after(s *uplink) {
-	e := s.e
-	if !s.IsReady() || s.d.t.backoff > 0 && time.Since(s.began) <= e.conf.Timing.RetryMax {
+	if !s.IsReady() || s.d.t.backoff > 0 && time.Since(s.began) <= s.e.conf.Timing.RetryMax {
 		return
 	}
-	unit := e.conf.Timing.Reconnect
-	if e.usedUp() && time.Since(s.began) < rareEvery*unit && (o.flapping || !e.handshakes.Allow()) {
-		o.began, o.flapping = time.Now().Add(-quickUntil*unit), true
-	} else {
-		*o = outage{began: time.Now()}
-	}
-	o.last, o.rtt = s.d.t, s.Conn().Stats().RTT
-}
-
-// spareHandshakes is the number of handshakes that an edge with a used-up budget may save up, for short
-// links and the watchdog's checks. It gains one an hour.
-const spareHandshakes = 24
-
-func newHandshakes(t *Timing) *rate.Limiter {
-	return rate.NewLimiter(rate.Every(slowAfter*t.Reconnect), spareHandshakes)
-}
-
-// mayCheck reports whether the watchdog may spend as many bytes as a handshake takes. It leaves half of
-// the spare ones to links.
-func (e *Edge) mayCheck() bool {
-	return !e.usedUp() || e.handshakes.Tokens() > spareHandshakes/2 && e.handshakes.Allow()
+	*o = outage{began: time.Now(), last: s.d.t, rtt: s.Conn().Stats().RTT}
 }
 
 func (e *Edge) usedUp() bool { return e.budget != nil && e.budget().StopsLive() }
@@ -80,7 +55,7 @@ func (e *Edge) metered() bool {
 // slowedDown reports whether the time of slow rounds has come. A used-up budget hastens that.
 func (e *Edge) slowedDown() bool {
 	down, unit := time.Since(e.outage.began), e.conf.Timing.Reconnect
-	return down >= slowAfter*unit || down >= quickUntil*unit && e.usedUp()
+	return e.upkeepLeft() < upkeepReserve || down >= slowAfter*unit || down >= quickUntil*unit && e.usedUp()
 }
 
 // dialSlots returns the number of dials in rareEvery. It is higher where knocks cannot replace them.
@@ -99,12 +74,7 @@ func (e *Edge) briefConnect() time.Duration {
 
 // settle adds the allowance for the time that has passed, and charges what the carriers have counted.
 func (e *Edge) settle(now time.Time) {
-	o := &e.outage
-	var counted int64
-	if e.traffic != nil {
-		sent, received := e.traffic()
-		counted = sent + received
-	}
+	o, counted := &e.outage, e.counted()
 	if o.settled.IsZero() {
 		o.dialed, o.slowed = now, now
 		for _, t := range e.allTargets() { // keep the pace of the dials so far
@@ -115,7 +85,7 @@ func (e *Edge) settle(now time.Time) {
 	} else if o.settled.After(o.slowed) { // until the second round, the count includes earlier attempts that were still under way
 		o.credit += outageRate*float64(now.Sub(o.settled))/float64(e.conf.Timing.Reconnect) - float64(counted-o.counted)
 	}
-	o.settled, o.counted, o.credit = now, counted, min(max(o.credit, -outageDebt), outageSavings)
+	o.settled, o.counted, o.credit = now, counted, min(o.credit, outageSavings)
 }
 
 // slowRound returns the next slow round and its target. The target is nil if nothing is due.
@@ -123,6 +93,9 @@ func (e *Edge) slowRound(targets []*target, now time.Time) (*target, round) {
 	o, r := &e.outage, e.single()
 	o.next = now.Add(jittered(slowEvery * r.length))
 	e.settle(now)
+	if o.credit < -outageDebt || e.upkeepLeft() < 0 {
+		return nil, r
+	}
 	refuser := slices.MaxFunc(targets, func(a, b *target) int { return a.refusedAt.Compare(b.refusedAt) })
 	if refuser.refusedAt.After(o.dialed) { // knocks would be answered, and each would cost a handshake
 		if now.Sub(refuser.refusedAt) < rareEvery*r.length || refuser.next.After(now) {

@@ -35,13 +35,13 @@ func (s *site) linkedWithin(e *Edge, limit time.Duration) {
 	}
 }
 
+func revoke(o *HubOptions) {
+	o.Admit = func(*auth.Identity) error { return &frame.Error{Code: frame.CodeDenied, Text: "revoked"} }
+}
+
 func TestCostOfAnOutage(t *testing.T) {
 	cut := func(s *site) { s.line.Partition([]string{"edge"}, []string{"hub"}) }
-	refuse := func(s *site) {
-		s.runHub(func(o *HubOptions) {
-			o.Admit = func(*auth.Identity) error { return &frame.Error{Code: frame.CodeDenied, Text: "revoked"} }
-		})
-	}
+	refuse := func(s *site) { s.runHub(revoke) }
 	for name, c := range map[string]struct {
 		prepare, fail func(*site)
 		back          time.Duration

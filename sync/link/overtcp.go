@@ -255,15 +255,29 @@ func (t *target) tcpProblems() string {
 // topicCarrier is the notice by which an edge tells the hub why it uses TCP.
 const topicCarrier = "carrier"
 
-// maxCarrierReason bounds that notice, in bytes.
+// topicStalls is the notice by which an edge tells the hub that it has the obstacle stallingTCP.
+const topicStalls = "stalls"
+
+// stallingTCP is the obstacle of a young connection whose predecessors have stalled; see breaks.
+const stallingTCP = "TCP connections stall soon after their handshake, as on a path that drops large packets: raise its MTU, or let its routers clamp TCP's segment size"
+
+// maxCarrierReason bounds the notice of topicCarrier, in bytes.
 const maxCarrierReason = 400
 
 // carrierReason says why and how the connection uses TCP, or returns "" for QUIC.
 func (s *uplink) carrierReason() string {
+	switch {
+	case s.d.route == nil:
+		return ""
+	case s.e.tcp.Small.Load():
+		return s.whyTCP() + "; with small packets, because large ones have stalled: check the path's MTU"
+	}
+	return s.whyTCP()
+}
+
+func (s *uplink) whyTCP() string {
 	r := s.d.route
 	switch {
-	case r == nil:
-		return ""
 	case s.e.conf.Carrier == carrier.TCP:
 		return fmt.Sprintf("%s, as link { carrier } says", r)
 	case s.d.narrow:

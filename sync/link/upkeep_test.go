@@ -3,18 +3,24 @@ package link
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
+	"petiole/sync/frame"
 	"petiole/sync/session"
 	"petiole/sync/window"
 )
+
+// usedUpSession makes the edge's sessions keep the pace of a used-up budget.
+func usedUpSession(s *session.Session) {
+	s.Window().SetLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+}
 
 // Notices, requests and reports keep their pace under a used-up budget, and none is lost.
 func TestUpkeepIsFixed(t *testing.T) {
@@ -28,67 +34,168 @@ func TestUpkeepIsFixed(t *testing.T) {
 			o.Respond = func(context.Context, *auth.Identity, string, []byte) ([]byte, error) { return make([]byte, 500), nil }
 		})
 		s.options = func(o *EdgeOptions) {
-			o.Services = append(o.Services, current.Store)
+			o.Config.Timing.Idle = 20 * time.Second // fewer ticks
+			o.Services = append(o.Services, current.Store, usedUpSession)
 			o.Disk = func() fleet.Disk { return fleet.Disk{Free: free.Load(), Limit: fmt.Sprint(free.Load())} }
-			o.Respond = func(_ context.Context, _ string, items []byte) ([]byte, error) {
-				for item := range strings.FieldsSeq(string(items)) {
-					heard.Store(item, true)
-				}
+			o.Respond = func(_ context.Context, _ string, data []byte) ([]byte, error) {
+				heard.Store(string(data), true)
 				return nil, nil
 			}
 		}
 		e := s.runEdge(nil)
 		s.linkedWithin(e, time.Second)
-		current.Load().Window().SetLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive)})
-		flood := func(d time.Duration) (mb float64) {
-			before := s.bytes.Load()
-			for i := range int(d / (2 * time.Second)) {
-				s.hub.Notify("changed", fmt.Append(nil, i%20))
-				free.Add(1)
-				ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Second)
-				e.Request(ctx, "lookup", []byte("unknown"))
-				<-ctx.Done()
-				cancel()
-			}
-			return float64(s.bytes.Load()-before) * float64(30*24*time.Hour) / float64(d) / 1e6
+		ask := func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+			defer cancel()
+			_, err := e.Request(ctx, "lookup", []byte("unknown"))
+			return err
 		}
-		flood(3 * time.Minute) // uses up the savings
-		s.hub.Notify("changed", []byte("revoked"))
+		atHub := s.hub.conns()[0]
+		flood := func(d, pause time.Duration) (mb float64) {
+			before, began := s.bytes.Load(), time.Now()
+			for ; time.Since(began) < d; time.Sleep(pause) {
+				atHub.Notify("changed", fmt.Append(nil, free.Add(1)))
+				ask(s.t.Context())
+			}
+			return float64(s.bytes.Load()-before) * float64(month) / float64(time.Since(began)) / 1e6
+		}
+		flood(3*time.Minute, time.Second) // uses up the savings
 		answered := make(chan error, 1)
 		go func() {
 			_, err := e.Request(s.t.Context(), "refresh", nil)
 			answered <- err
 		}()
-		mb := flood(40 * time.Minute)
+		mb := flood(simulated(), 30*time.Second)
 		t.Logf("%.1f MB a month", mb)
-		if _, ok := heard.Load("revoked"); mb > 15+3*2.6 || !ok || len(answered) == 0 || <-answered != nil {
-			t.Errorf("the notice has arrived: %v; the status is %+v", ok, e.Status())
+		if mb > 15+3*2.6 || len(answered) == 0 || <-answered != nil {
+			t.Errorf("the status is %+v", e.Status())
 		}
 
-		s.hub.Notify("changed", []byte("last"))
+		flood(10*time.Second, time.Second)
+		s.hub.Notify("changed", []byte("revoked"))
+		err := ask(session.Prompt(s.t.Context()))
+		if _, ok := heard.Load("revoked"); !ok || err != nil {
+			t.Errorf("the operator's change has arrived: %v; the request for it: %v", ok, err)
+		}
+
+		atHub.Notify("changed", []byte("last"))
 		current.Load().Window().SetLimits(window.Limits{})
-		time.Sleep(3 * time.Second)
+		time.Sleep(5 * time.Second)
 		if _, ok := heard.Load("last"); !ok || s.hub.Fleet(time.Now())[0].Disk.Free != free.Load() {
 			t.Errorf("with a higher budget the notice has arrived: %v; the hub knows %+v", ok, s.hub.Fleet(time.Now())[0].Disk)
 		}
 	})
 }
 
-// Links that end soon after their handshake become as rare under a used-up budget as the dials of an outage.
+// Periodic requests leave room for one that a client waits for, such as the first login to an account.
+func TestPatientRequestsLeaveRoom(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.runHub(func(o *HubOptions) {
+			o.Respond = func(context.Context, *auth.Identity, string, []byte) ([]byte, error) { return nil, nil }
+		})
+		s.options = func(o *EdgeOptions) { o.Services = append(o.Services, usedUpSession) }
+		e := s.runEdge(nil)
+		go func() {
+			for err := error(nil); err == nil; {
+				_, err = e.Request(s.t.Context(), "refresh", make([]byte, 1000))
+			}
+		}()
+		time.Sleep(time.Minute)
+		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+		defer cancel()
+		if _, err := e.Request(ctx, "lookup", nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// An edge handles each notice of a burst, however slowly.
+func TestBurstOfNotices(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		var handled atomic.Int32
+		e := r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Respond = func(context.Context, string, []byte) ([]byte, error) {
+				time.Sleep(time.Second)
+				handled.Add(1)
+				return nil, nil
+			}
+		})
+		e.Await(t.Context())
+		time.Sleep(time.Second)
+		for range 100 {
+			r.hub.Notify("changed", nil)
+		}
+		if time.Sleep(2 * time.Second); handled.Load() != 100 {
+			t.Errorf("%d of 100", handled.Load())
+		}
+	})
+}
+
+// However often links end, and whatever each costs, a used-up budget loses only the idle link and 25 MB.
 func TestCostOfFlapping(t *testing.T) {
+	for name, c := range map[string]struct {
+		up, down time.Duration
+		plan     int // bytes that the hub sends on each link
+	}{
+		"at once":      {5 * time.Second, 0, 0},
+		"large plan":   {5 * time.Second, 0, 20_000},
+		"with outages": {15 * time.Minute, 2 * time.Minute, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateSite(t, 40*time.Millisecond, func(s *site) {
+				var flapping atomic.Bool
+				s.usedUp()
+				s.runHub(func(o *HubOptions) {
+					o.Services = append(o.Services, func(link *session.Session, _ *auth.Identity) {
+						link.Register(session.Service{Start: func() {
+							link.NotifyNow("large", make([]byte, c.plan))
+							link.Go(func() error {
+								if !sleep(link.Context(), c.up) || !flapping.Load() {
+									return nil
+								}
+								if c.down > 0 {
+									time.AfterFunc(50*time.Millisecond, func() { s.line.Partition([]string{"edge"}, []string{"hub"}) })
+									time.AfterFunc(c.down, s.line.Heal)
+								}
+								return &frame.Error{Code: frame.CodeShutdown}
+							})
+						}})
+					})
+				})
+				flapping.Store(true)
+				e := s.runEdge(func(c *EdgeConfig) { c.Timing.Idle = time.Minute }) // fewer ticks
+				time.Sleep(4 * time.Hour)                                           // uses up the savings
+				before := e.Status().Connects
+				mb := s.monthly(simulated())
+				each := simulated() / time.Duration(max(e.Status().Connects-before, 1))
+				t.Logf("%.1f MB a month, a link every %v", mb, each.Round(time.Second))
+				// A sample may end just after a link, so it gets that on top.
+				if limit := 12.4 + 25 + float64(10_000+c.plan)*float64(month/simulated())/1e6; mb > limit || each > 45*time.Minute {
+					t.Errorf("want at most %.1f MB: %+v", limit, e.Status())
+				}
+				flapping.Store(false)
+				s.linkedWithin(e, time.Hour)
+			})
+		})
+	}
+}
+
+// Links with traffic of high priority do not use up the allowance.
+func TestHighPriorityLinksAreFree(t *testing.T) {
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
 		s.usedUp()
-		s.udpLimit.Store(8)
-		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.QUIC })
-		e.handshakes.AllowN(time.Now(), spareHandshakes-2)
-		time.Sleep(20 * time.Minute)
-		mb := s.monthly(4 * 14 * time.Minute)
-		t.Logf("%.1f MB a month, %d links", mb, e.Status().Connects)
-		if mb > 40 || e.Status().Connects < 6 {
-			t.Errorf("want at most 40 MB: %+v", e.Status())
+		usedUp := s.options
+		s.options = func(o *EdgeOptions) {
+			usedUp(o)
+			o.Config.NoCompression, o.Config.Exports[0].Priority = true, plan.High
 		}
-		s.udpLimit.Store(0)
-		time.Sleep(15 * time.Minute)
-		s.linkedWithin(e, time.Minute)
+		e := s.runEdge(nil)
+		for i := range 20 {
+			s.stream.AddN(1, 50_000)
+			s.linkedWithin(e, 2*time.Second)
+			s.sink.WaitCount(s.t, "PLANT", i+1)
+			s.hub.conns()[0].Cancel(&frame.Error{Code: frame.CodeShutdown})
+			time.Sleep(time.Second)
+		}
 	})
 }

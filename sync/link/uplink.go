@@ -134,6 +134,9 @@ func (s *uplink) onWelcome() {
 	} else {
 		attrs = append(attrs, "carrier", reason)
 		s.Notify(topicCarrier, []byte(reason))
+		if e.stalls.Load() {
+			s.Notify(topicStalls, nil)
+		}
 		if e.conf.Carrier != carrier.TCP {
 			s.Go(s.returnToQUIC)
 		}

@@ -64,7 +64,12 @@ func (w *watchdog) onWarning([]byte) {
 }
 
 // obstacle returns what keeps work from advancing on this path, or "".
-func (s *uplink) obstacle() string { return describeObstacle(s.d.Conn, s.watchdog.found.Load()) }
+func (s *uplink) obstacle() string {
+	if s.d.route != nil && s.e.stalls.Load() && !s.lasted() {
+		return stallingTCP
+	}
+	return describeObstacle(s.d.Conn, s.watchdog.found.Load())
+}
 
 func describeObstacle(conn carrier.Conn, found *Obstacles) string {
 	if p, ok := conn.(carrier.Prober); ok && p.Narrow() {

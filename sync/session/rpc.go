@@ -50,6 +50,11 @@ func (r *rpc) fits(n int) error {
 	return &frame.Error{Code: frame.CodeTooLarge, Text: fmt.Sprintf("%d bytes are more than the other end takes at a time, %d", n, r.limit-rpcOverhead)}
 }
 
+type promptKey struct{}
+
+// Prompt returns a context whose requests never wait, whatever their topic. The rule of [Service.Prompt] applies.
+func Prompt(ctx context.Context) context.Context { return context.WithValue(ctx, promptKey{}, true) }
+
 // Request sends a request and returns the response. The session must be ready. The peer's refusal
 // is a [*frame.Error].
 func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byte, error) {
@@ -60,7 +65,7 @@ func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byt
 	if err := r.fits(len(topic) + len(data)); err != nil {
 		return nil, err
 	}
-	if !s.prompt(topic) {
+	if !s.prompt(topic) && ctx.Value(promptKey{}) == nil {
 		if err := s.conn.AwaitTurn(ctx, len(topic)+len(data)); err != nil {
 			return nil, err
 		}
@@ -118,6 +123,14 @@ func (r *rpc) onRequest(content []byte) error {
 	}
 	if notice := lookup(r.s, q.Topic, func(v *Service) map[string]func([]byte) { return v.Notices }); notice != nil && q.ID == 0 {
 		notice(q.Data)
+		return nil
+	}
+	if q.ID == 0 && r.s.side == Edge { // the hub would not learn of a refusal, and its notice may announce a revocation
+		q.Data = bytes.Clone(q.Data)
+		r.s.Go(func() error {
+			_, _ = r.responder(q.Topic)(r.s.ctx, q.Topic, q.Data) // a notice gets no response
+			return nil
+		})
 		return nil
 	}
 	r.mu.Lock()

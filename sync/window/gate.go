@@ -44,6 +44,14 @@ func exempt(u carrier.Urgency) bool {
 	return u == carrier.UrgencyLiveHigh || u == carrier.UrgencyBulkHigh
 }
 
+// Carried reports whether this end has sent messages of high priority, or read more than the heads of lanes.
+func (c *Conn) Carried() bool {
+	read := c.BytesRead()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.carried || read > step
+}
+
 // ChargeAs makes the gate treat the lane as one of another urgency. Call it after SetUrgency.
 func (l *Lane) ChargeAs(u carrier.Urgency) {
 	l.c.mu.Lock()
@@ -62,7 +70,9 @@ func (l *Lane) Begin(n int) (retry <-chan struct{}) {
 	defer c.mu.Unlock()
 	end := l.flight.sent + uint64(n)
 	switch {
-	case l.closed, end <= max(l.begun, laneHead), exempt(l.charged): // the carrier reports the end of a closed lane
+	case l.closed, end <= max(l.begun, laneHead): // the carrier reports the end of a closed lane
+	case exempt(l.charged):
+		c.carried = true
 	case c.limits.Stopped.Has(l.charged):
 		return c.changes()
 	case c.limits.Allowance == 0, c.unreserved()+int64(n) <= c.limits.Allowance:

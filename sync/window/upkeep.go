@@ -43,7 +43,10 @@ type upkeep struct {
 }
 
 // settleUpkeep pays off a class's debt, and returns the time until it may send. The caller holds mu.
-func (c *Conn) settleUpkeep(class Class) time.Duration {
+func (c *Conn) settleUpkeep(class Class) time.Duration { return c.settleUpkeepTo(class, 1) }
+
+// settleUpkeepTo is settleUpkeep for a sender that may use only a share of the savings.
+func (c *Conn) settleUpkeepTo(class Class, share float64) time.Duration {
 	u, now := &c.upkeep[class], time.Now()
 	rate, burst := float64(c.limits.Rate)/upkeepShare, max(float64(c.limits.Rate)*upkeepBurst, savings[class])
 	if c.limits.Stopped.Has(carrier.UrgencyLive) {
@@ -54,7 +57,7 @@ func (c *Conn) settleUpkeep(class Class) time.Duration {
 		return 0
 	}
 	u.debt, u.at = max(u.debt-rate*now.Sub(u.at).Seconds(), 0), now
-	return time.Duration(max(u.debt-burst, 0) / rate * float64(time.Second))
+	return time.Duration(max(u.debt-share*burst, 0) / rate * float64(time.Second))
 }
 
 // Postponed reports whether the frames of a class have to wait. The connection then asks for a write
@@ -91,12 +94,18 @@ func (c *Conn) Charge(class Class, n int) {
 }
 
 // AwaitTurn charges a request of n bytes, and waits until it may be written. It fails at once if that
-// would be after ctx's deadline, so a flood of short-lived requests starves no patient one.
+// would be after ctx's deadline, so a flood of short-lived requests starves no patient one. A request
+// without a deadline leaves half of the savings to those that have one.
 func (c *Conn) AwaitTurn(ctx context.Context, n int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	wait := c.settleUpkeep(Requests)
-	if deadline, ok := ctx.Deadline(); ok && wait > 0 && time.Until(deadline) < wait {
+	deadline, hurried := ctx.Deadline()
+	share := 0.5
+	if hurried {
+		share = 1
+	}
+	wait := c.settleUpkeepTo(Requests, share)
+	if hurried && wait > 0 && time.Until(deadline) < wait {
 		return ErrUpkeep
 	}
 	c.upkeep[Requests].debt += float64(n + pieceOverhead)
@@ -110,7 +119,7 @@ func (c *Conn) AwaitTurn(ctx context.Context, n int) error {
 		case <-c.Context().Done():
 		}
 		c.mu.Lock()
-		wait = min(time.Until(turn), c.settleUpkeep(Requests))
+		wait = min(time.Until(turn), c.settleUpkeepTo(Requests, share))
 	}
 	return context.Cause(ctx)
 }

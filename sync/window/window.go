@@ -41,6 +41,7 @@ type Conn struct {
 	changed   chan struct{} // closed when limits change; nil if no caller waits for that
 	wanted    bool          // this edge wants the window
 	agreed    bool          // the hub has [frame.FeatureWindow]; set only at an edge
+	carried   bool          // a lane of high priority has passed the gate
 	announced frame.Window  // what this edge has last sent to the hub
 }
 

@@ -29,6 +29,9 @@ type Carrier struct {
 	Small atomic.Bool
 }
 
+// CanBeSmall reports whether [Carrier.Small] works on this system.
+func CanBeSmall() bool { return limitSegments != nil }
+
 // Dial implements [carrier.Carrier].
 func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
 	sock, err := c.Open(ctx, netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()).String())
@@ -43,7 +46,7 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err error) {
 	began, size := time.Now(), packet
 	dialer := net.Dialer{KeepAlive: -1} // the link has its own pings, and the system's would cost more than they do
-	if c.Small.Load() && limitSegments != nil {
+	if c.Small.Load() && CanBeSmall() {
 		dialer.Control, size = limitSegments, smallPacket
 	}
 	if c.Connect != nil {

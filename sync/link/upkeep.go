@@ -1,0 +1,78 @@
+package link
+
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// A session paces its own frames under a used-up budget; see [window.Class]. That does not bound what
+// links cost that keep ending: each takes a handshake, a plan and reports, and quick rounds before them.
+// So the edge keeps one allowance across links, and charges it with what the carriers count.
+
+// Sizes of the allowance, in bytes.
+const (
+	upkeepRate    = 9.2     // per Timing.Reconnect, beside the idle link: 24 MB a month
+	upkeepSavings = 600_000 // the most that may be saved up
+	upkeepReserve = 100_000 // quick rounds leave this much to the links
+	upkeepPerLink = 50_000  // the most that one link takes from the savings, so no wait exceeds about an hour
+)
+
+// month is the period of all monthly figures.
+const month = 30 * 24 * time.Hour
+
+// upkeep is that allowance. Only Edge.run uses it. The zero value has all its savings.
+type upkeep struct {
+	spent   float64 // of the savings
+	idle    float64 // what the latest link cost per Timing.Reconnect while it was idle
+	usedUp  bool    // the budget at the latest settlement
+	at      time.Time
+	counted int64
+}
+
+// counted returns the bytes that the carriers have counted.
+func (e *Edge) counted() int64 {
+	if e.traffic == nil {
+		return 0
+	}
+	sent, received := e.traffic()
+	return sent + received
+}
+
+// settleUpkeep charges the traffic since the latest call, but at most limit bytes more than the allowance
+// has gained. It returns what is left of the savings, which may be negative.
+func (e *Edge) settleUpkeep(limit float64) (left float64) {
+	u, now, counted, usedUp := &e.upkeep, time.Now(), e.counted(), e.usedUp()
+	if u.usedUp && usedUp {
+		gained := (upkeepRate + u.idle) * float64(now.Sub(u.at)) / float64(e.conf.Timing.Reconnect)
+		u.spent = max(u.spent+min(float64(counted-u.counted)-gained, limit), 0)
+	} else {
+		u.spent = 0
+	}
+	u.usedUp, u.at, u.counted = usedUp, now, counted
+	return upkeepSavings - u.spent
+}
+
+// upkeepLeft is settleUpkeep for the time between links.
+func (e *Edge) upkeepLeft() float64 { return e.settleUpkeep(upkeepSavings) }
+
+// chargeLink settles the allowance for a session that has ended. One with traffic of high priority is free.
+func (e *Edge) chargeLink(s *uplink) {
+	e.upkeep.idle = float64(s.idleCost()) * float64(e.conf.Timing.Reconnect) / float64(month)
+	if s.Window().Carried() {
+		e.settleUpkeep(0)
+	} else {
+		e.settleUpkeep(upkeepPerLink)
+	}
+}
+
+// spareChecks is the number of the watchdog's checks that an edge with a used-up budget may save up. It
+// gains one an hour.
+const spareChecks = 12
+
+func newChecks(t *Timing) *rate.Limiter {
+	return rate.NewLimiter(rate.Every(slowAfter*t.Reconnect), spareChecks)
+}
+
+// mayCheck reports whether the watchdog may spend as many bytes as a handshake takes.
+func (e *Edge) mayCheck() bool { return !e.usedUp() || e.checks.Allow() }
