@@ -21,12 +21,27 @@ func (p *perms) mayPublishAll(pattern []byte) bool {
 }
 
 // headerForStream returns the current message's header block as a stream gets it. Nobody has checked
-// the right to the subject of a consumer's delivery, so its rollup must stay literal.
+// the right to the subject of a consumer's delivery, so its rollup must stay literal, and purge no stream.
 func (p *Publisher) headerForStream() []byte {
-	if RollsUpPattern(p.subj, p.hdr) && !p.isPublication() {
-		return withLiteralRollup(p.hdr)
+	if !bytes.Contains(p.hdr, []byte("Nats-Rollup")) || p.isPublication() {
+		return p.hdr
 	}
-	return p.hdr
+	hdr := withoutPurge(p.hdr)
+	if RollsUpPattern(p.subj, hdr) {
+		return withLiteralRollup(hdr)
+	}
+	return hdr
+}
+
+// withoutPurge returns a copy of hdr without "Nats-Rollup: all". Like a stream, it reads every line.
+func withoutPurge(hdr []byte) []byte {
+	kept := make([]byte, 0, len(hdr))
+	for line := range bytes.SplitAfterSeq(hdr, []byte("\r\n")) {
+		if value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:")); !ok || !bytes.EqualFold(bytes.TrimSpace(value), []byte("all")) {
+			kept = append(kept, line...)
+		}
+	}
+	return kept
 }
 
 // withLiteralRollup returns a copy of hdr by which a rollup replaces only its literal subject.
