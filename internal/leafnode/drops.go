@@ -15,14 +15,15 @@ const warnEvery = time.Minute
 type cause uint8
 
 const (
-	causeDenied    cause = iota // the permissions forbid the subject
-	causeReserved               // the subject or the reply subject is reserved
-	causeTooLarge               // the message exceeds max_payload
-	causeMalformed              // a subject is invalid or too long
+	causeDenied     cause = iota // the permissions forbid the subject
+	causeReserved                // the subject or the reply subject is reserved
+	causeTooLarge                // the message exceeds max_payload
+	causeMalformed               // a subject is invalid or too long
+	causeForeignAck              // an acknowledgement may be for another server's consumer
 	causes
 )
 
-var causeNames = [causes]string{"denied", "reserved", "too_large", "malformed"}
+var causeNames = [causes]string{"denied", "reserved", "too_large", "malformed", "foreign_ack"}
 
 // Drops counts dropped messages by cause.
 type Drops [causes]uint64

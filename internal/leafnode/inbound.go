@@ -177,6 +177,12 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 	return nil
 }
 
+// Reasons for which targetHere finds no subject.
+const (
+	refusedForeignAck  = "the acknowledgement may be for a consumer of the same name at another server; if it was for this one, the message is delivered again"
+	refusedTwoGateways = "the subject has the prefixes of two gateways"
+)
+
 // onMessage handles LMSG and HMSG.
 func (c *conn) onMessage(ev *wire.LeafEvent) error {
 	size := len(ev.Header) + len(ev.Data)
@@ -186,7 +192,11 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		return wire.ErrMaxPayload
 	}
 	target, plain := c.targetHere(ev.Subject)
-	if target == nil { // an acknowledgement for another server's consumer
+	if target == nil && hasPrefix(plain, ackPrefix) {
+		c.dropInbound(causeForeignAck, ev.Subject, refusedForeignAck)
+		return nil
+	} else if target == nil {
+		c.dropInbound(causeReserved, ev.Subject, refusedTwoGateways)
 		return nil
 	}
 	if ok, err := c.admits(plain); !ok {

@@ -309,6 +309,7 @@ func TestAcknowledgements(t *testing.T) {
 		acks()
 		p.say("LS+ out", "LS+ $JS.ACK.S.C.*.*.*.*.*") // the peer has a consumer of the same name
 		p.say("LMSG "+ack+" 5", "their")
+		same(t, hub.Stats().Dropped, Drops{causeForeignAck: 1})
 		pub.Deliver("out", "a", []byte(ack), nil, nil)
 		long, _, _ := strings.Cut(strings.Fields(p.messages()[0])[2], "@")
 		p.say("LMSG "+long+" 0", "")
