@@ -2,11 +2,13 @@ package jetstream
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
 )
@@ -32,4 +34,35 @@ func TestMarkedAckMustMatchItsMessage(t *testing.T) {
 	ask(marked, "")
 	ask("$JS.API.STREAM.PURGE.S", "")
 	ask(marked, "") // a client repeats it if the confirmation is lost
+}
+
+// With ack_policy all, the acknowledgement of a removed message still covers the earlier ones.
+func TestMarkedAckOfARemovedMessage(t *testing.T) {
+	for removed := 2; removed <= 3; removed++ {
+		runInBubble(t, fmt.Sprint(removed), func(t *testing.T) {
+			ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+			s := r.fill(jetstream.StreamConfig{Name: "S"}, 0, 0)
+			c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckAllPolicy}))
+			var times []int64
+			for range 3 {
+				time.Sleep(time.Second)
+				must(r.js.Publish(ctx, "S.x", nil))
+				times = append(times, must(must(c.Next()).Metadata()).Timestamp.UnixNano())
+			}
+			must(0, s.DeleteMsg(ctx, uint64(removed)))
+			ack := func(consumerSeq int, at int64) error {
+				_, err := r.nc.Request(fmt.Sprintf("$JS.ACK.S.C.01.%d.%d.%d.0", removed, consumerSeq, at), nil, time.Minute)
+				return err
+			}
+			for _, err := range []error{ack(removed, times[0]-1), ack(removed, times[2]+1), ack(4, times[removed-1])} {
+				if !errors.Is(err, nats.ErrNoResponders) {
+					t.Errorf("another server's acknowledgement: %v", err)
+				}
+			}
+			must(0, ack(removed, times[removed-1]))
+			if n := must(c.Info(ctx)).NumAckPending; n != 3-removed {
+				t.Errorf("%d messages are pending, want %d", n, 3-removed)
+			}
+		})
+	}
 }

@@ -106,6 +106,11 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 // have delivered later ones.
 func (m *Machine) delivered(seq uint64) bool { _, ok := m.pend[seq]; return ok }
 
+// MayHaveDelivered reports whether the consumer has passed both sequences of an acknowledgement.
+func (m *Machine) MayHaveDelivered(ref AckRef) bool {
+	return ref.Seq < m.sseq && ref.ConsumerSeq < m.dseq
+}
+
 func (m *Machine) ackOne(kind command.Kind, t int64, seq uint64, replyTo string) {
 	dseq := m.pend[seq].dseq
 	m.setAcked(seq, t)

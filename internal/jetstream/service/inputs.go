@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"errors"
 	"strconv"
 	"time"
 	"unsafe"
@@ -10,6 +11,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/wire"
+	"petiole/storage"
 )
 
 // Pull handles a pull request. It reports whether this node serves the consumer.
@@ -122,13 +124,28 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 // matches reports whether the timestamp in an acknowledgement's subject equals that of the stored
 // message, which shows that the acknowledgement is for this stream. An explicit acknowledgement of
 // a removed message is harmless, so it counts as a match. So is any that precedes the first
-// message. The caller holds the lock.
+// message. Any other also acknowledges earlier messages, so it must fit its place in the stream and in
+// the consumer. The caller holds the lock.
 func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
-	m, err := d.r.Store.Load(ref.Seq)
-	if err != nil {
-		return c.m.Config().AckPolicy == api.AckExplicit || ref.Seq < d.r.Store.State().First
+	store := d.r.Store
+	if m, err := store.Load(ref.Seq); err == nil {
+		return m.Time == ref.Time
 	}
-	return m.Time == ref.Time
+	if c.m.Config().AckPolicy == api.AckExplicit || ref.Seq < store.State().First {
+		return true
+	}
+	if !c.m.MayHaveDelivered(ref) {
+		return false
+	}
+	before, err := store.LoadLast(">", ref.Seq)
+	if err != nil || before.Time > ref.Time {
+		return false
+	}
+	after, err := store.LoadNext(storage.Filter{}, ref.Seq)
+	if errors.Is(err, storage.ErrEOF) {
+		return ref.Time <= store.State().LastTime
+	}
+	return err == nil && ref.Time <= after.Time
 }
 
 // FlowReply handles a client's flow control response.
