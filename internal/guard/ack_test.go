@@ -25,3 +25,19 @@ func TestPermitsOriginal(t *testing.T) {
 		}
 	}
 }
+
+func TestDenialsOfTopicsForbidRestoringRetainedMessages(t *testing.T) {
+	for deny, want := range map[string]bool{
+		"door.>": false, "*.front": false, "$door": false, "$SYS.>": true, "$JS.API.STREAM.DELETE.*": true, "$KV.>": true, "door.> workers": true,
+	} {
+		p := Permission{Deny: []string{deny}}
+		for _, subj := range []string{"$JS.API.STREAM.RESTORE.$MQTT_rmsgs", "$JS.hub.API.STREAM.RESTORE.$MQTT_rmsgs"} {
+			if got := p.PermitsOriginal([]byte(subj), ""); got != want {
+				t.Errorf("deny %s: %s is permitted: %v", deny, subj, got)
+			}
+		}
+		if !p.PermitsOriginal([]byte("$JS.API.STREAM.RESTORE.ORDERS"), "") {
+			t.Errorf("deny %s forbids the restore of another stream", deny)
+		}
+	}
+}

@@ -105,7 +105,7 @@ func (p Permission) PermitsAll(pattern string) bool {
 
 // PermitsOriginal reports false if subj stands for another subject that p forbids. The copy of an MQTT
 // message needs the permission for the message's own subject. A denial of an acknowledgement's short
-// form holds for its long form too.
+// form holds for its long form too. A denial of any topic forbids the restore of retained messages.
 func (p Permission) PermitsOriginal(subj []byte, queue string) bool {
 	if !Internal(subj) {
 		return true
@@ -118,7 +118,26 @@ func (p Permission) PermitsOriginal(subj []byte, queue string) bool {
 	if len(p.Deny) == 0 {
 		return true
 	}
+	if !PermitsRestore(p.Deny, subj) {
+		return false
+	}
 	var room [256]byte
 	short, isLong := appendShortAck(room[:0], subj)
 	return !isLong || !Matches(p.Deny, short, queue)
+}
+
+// restoreRetained ends the subject of the request that restores an account's retained messages.
+const restoreRetained = ".API.STREAM.RESTORE.$MQTT_rmsgs"
+
+// PermitsRestore reports false if subj asks for the restore of retained messages, and deny forbids a
+// subject that may be retained. The backup can have any topic, and another node may read it. Allow
+// lists do not count, because a user for backups may publish to no topic.
+func PermitsRestore[S subject.Chars](deny []string, subj S) bool {
+	if n := len(subj) - len(restoreRetained); n < 0 || string(subj[n:]) != restoreRetained || Classify(subj) != API {
+		return true
+	}
+	return !slices.ContainsFunc(deny, func(entry string) bool {
+		pattern, _, applies := split(entry, "")
+		return applies && Retainable(pattern)
+	})
 }

@@ -52,7 +52,9 @@ func (r Rights) IsZero() bool {
 }
 
 // MayPublish reports whether the edge may publish a message on subj.
-func (r *Rights) MayPublish(subj string) bool { return r.Publish.covers(subj, "", false) }
+func (r *Rights) MayPublish(subj string) bool {
+	return r.Publish.covers(subj, "", false) && guard.PermitsRestore(r.Publish.Deny, subj)
+}
 
 // MayPublishAll reports whether the edge may publish on every subject of pattern.
 func (r *Rights) MayPublishAll(pattern string) bool {
