@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
 	"petiole/internal/natsformat"
 	"petiole/storage"
@@ -46,6 +47,8 @@ type restore struct {
 	cfg    *api.StreamConfig
 	hidden *Stream
 	usage  usage
+	// disarmed counts the schedules that will not fire.
+	disarmed int
 	// received returns the bytes that the client has sent. It is nil for an import.
 	received func() int64
 }
@@ -184,6 +187,10 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 	if err := r.checkContents(ctx, from); err != nil {
 		return err
 	}
+	if r.disarmed > 0 {
+		r.log.Warn("restored schedules will not fire, because the stream would refuse their targets: publish them again",
+			"stream", r.id(r.cfg.Name).String(), "schedules", r.disarmed)
+	}
 	saved := from.Stream()
 	if r.cfg.Name != "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
 		err := decodePositions(saved.Extra(natsformat.ExtraExports), func(x command.LoadedExport) error { return loader.AddExport(ctx, x) })
@@ -208,6 +215,7 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 }
 
 func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from natsformat.Reader) error {
+	copied := from.Stream().State.CopiedThrough
 	for {
 		m, err := from.Next()
 		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
@@ -217,7 +225,7 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 			err = requests.CheckRestoredMessage(m)
 		}
 		if err == nil {
-			err = loader.Add(ctx, &storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
+			err = r.loadMessage(ctx, loader, m, copied)
 		}
 		if err == nil {
 			err = r.account(m)
@@ -226,6 +234,21 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 			return err
 		}
 	}
+}
+
+// loadMessage stores a message. The schedules up to the sequence copied never fire.
+func (r *restore) loadMessage(ctx context.Context, loader *service.Loader, m *natsformat.Message, copied uint64) error {
+	msg := storage.Message{Seq: m.Sequence, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data}
+	if r.received != nil && msg.Seq > copied { // a client may have forged the backup
+		disarmed, err := stream.DisarmSchedule(r.cfg, &msg)
+		if err != nil {
+			return err
+		}
+		if disarmed {
+			r.disarmed++
+		}
+	}
+	return loader.Add(ctx, &msg)
 }
 
 // checkContents checks, in little memory, all that a backup has beside its messages.
@@ -278,9 +301,9 @@ func (r *restore) loadConsumers(ctx context.Context, from natsformat.Reader) err
 			return err
 		}
 	}
-	if checked.Exceeding > 0 {
-		r.log.Warn("restored consumers exceed the limits of the account or the server: change or delete them if that is not wanted",
-			"stream", r.id(r.cfg.Name).String(), "consumers", checked.Exceeding)
+	if checked.Lowered > 0 {
+		r.log.Warn("max_ack_pending or max_batch of restored consumers was lowered to the limit of the account or the server",
+			"stream", r.id(r.cfg.Name).String(), "consumers", checked.Lowered)
 	}
 	return nil
 }

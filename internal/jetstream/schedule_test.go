@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/natsformat"
 	"petiole/internal/wire"
 	"petiole/sync/frame"
 )
@@ -200,5 +201,28 @@ func TestReplicatedSchedule(t *testing.T) {
 			time.Sleep(11 * time.Second)
 		}
 		g.expectEqual(5)
+	})
+}
+
+// Only the schedule that a publisher could have stored fires, also after the next backup.
+func TestRestoredSchedulesStayInTheirStream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var data bytes.Buffer
+		w := must(natsformat.NewSnapshotWriter(&data, natsformat.State{}, nil))
+		for i, h := range [][2]string{{"s.out", ""}, {"other", ""}, {"$JS.API.STREAM.DELETE.T", ""}, {"a b", ""}, {"s.all", "all"}} {
+			header := wire.AppendHeader(nil, "Nats-Schedule", "@every 10s", "Nats-Schedule-Target", h[0], "Nats-Schedule-Rollup", h[1])
+			must(0, w.Write(&natsformat.Message{Sequence: uint64(i + 1), Time: time.Now().UnixNano(), Subject: fmt.Sprint("s.", i), Header: header}))
+		}
+		must(0, w.Close())
+		b := &transfertest.Backup{Config: api.StreamConfig{Name: "S", Subjects: []string{"s.*"}, AllowMsgSchedules: true}, Data: data.Bytes()}
+		for round := range 2 {
+			r := newBackupRig(t, t.TempDir())
+			must(b.Restore(r.nc))
+			time.Sleep(11 * time.Second)
+			if got := r.messages("S"); len(got) != 6+round || got[5+round].Subject != "s.out" {
+				t.Fatalf("round %d: the stream has %+v", round, got)
+			}
+			b = must(transfertest.Take(r.nc, "S", nil))
+		}
 	})
 }

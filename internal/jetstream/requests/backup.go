@@ -3,6 +3,7 @@ package requests
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -96,19 +97,16 @@ func CheckRestoredMessage(m *natsformat.Message) error {
 	return nil
 }
 
-// maxExcessConsumers is the number of consumers that a backup may have beyond the account's
-// max_consumers. The limit may have been lowered since, but a forged backup must not void it.
-const maxExcessConsumers = 1024
-
 // RestoredConsumers checks the consumers in a stream's backup. They exist already, so as after a
-// restart the limits of the stream, the account and the server neither change nor refuse them.
+// restart the stream's limits neither change nor refuse them. The limits of the account and the server
+// apply, because a tenant can forge a backup.
 type RestoredConsumers struct {
 	Stream *api.StreamConfig
 	Limits consumer.Limits
 	// Full reports whether the account allows no more than n consumers. It may be nil.
 	Full func(n int) bool
-	// Exceeding counts the consumers that Limits or Full would refuse if they were new.
-	Exceeding int
+	// Lowered counts the consumers whose settings were lowered to Limits.
+	Lowered int
 
 	count int
 }
@@ -120,7 +118,7 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	stream.MaxConsumers, stream.ConsumerLimits = -1, api.ConsumerLimits{}
 	c := ConsumerChange{
 		CreateConsumerRequest: &api.CreateConsumerRequest{}, Stream: &stream,
-		Full: r.Full != nil && r.Full(r.count-maxExcessConsumers),
+		Full: r.Full != nil && r.Full(r.count),
 	}
 	cfg := &c.Config
 	err := json.Unmarshal(saved.Config, cfg)
@@ -143,15 +141,28 @@ func (r *RestoredConsumers) Add(saved *natsformat.Consumer) (*api.ConsumerConfig
 	if err == nil {
 		_, err = c.Resolve()
 	}
+	if errors.Is(err, api.ErrMaximumConsumersLimit) {
+		err = fmt.Errorf("%w; raise the account's max_consumers, or back up without consumers", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("consumer %.255q: %w", saved.Name, err)
 	}
-	if cfg.ForCopy() {
-		return cfg, nil
+	if r.lower(cfg) {
+		r.Lowered++
 	}
-	if r.Full != nil && r.Full(r.count) || consumer.Validate(cfg, &stream, r.Limits) != nil {
-		r.Exceeding++
+	if !cfg.ForCopy() {
+		r.count++
 	}
-	r.count++
 	return cfg, nil
+}
+
+// lower brings a consumer within Limits, and reports whether that changed it.
+func (r *RestoredConsumers) lower(cfg *api.ConsumerConfig) (changed bool) {
+	if most := r.Limits.MaxAckPending; most > 0 && cfg.MaxAckPending > most {
+		cfg.MaxAckPending, changed = most, true
+	}
+	if most := r.Limits.MaxRequestBatch; most > 0 && !cfg.Push() && (cfg.MaxRequestBatch == 0 || cfg.MaxRequestBatch > most) {
+		cfg.MaxRequestBatch, changed = most, true
+	}
+	return changed
 }

@@ -10,24 +10,22 @@ import (
 	"petiole/internal/natsformat"
 )
 
-func TestRestoredConsumers_OutliveLoweredLimits(t *testing.T) {
+func TestRestoredConsumers_ObeyOnlyTheOperatorsLimits(t *testing.T) {
 	const allowed = 2
 	r := RestoredConsumers{
-		Stream: &api.StreamConfig{Name: "S", Replicas: 1}, Limits: consumer.Limits{MaxAckPending: 10, MaxRequestBatch: 10},
-		Full: func(n int) bool { return n >= allowed },
+		Stream: &api.StreamConfig{Name: "S", Replicas: 1, MaxConsumers: 1, ConsumerLimits: api.ConsumerLimits{MaxAckPending: 1}},
+		Limits: consumer.Limits{MaxAckPending: 10, MaxRequestBatch: 10},
+		Full:   func(n int) bool { return n >= allowed },
 	}
 	add := func(n, maxAckPending int) (*api.ConsumerConfig, error) {
 		return r.Add(&natsformat.Consumer{Name: fmt.Sprint("C", n), Config: fmt.Appendf(nil, `{"ack_policy":"explicit","max_ack_pending":%d}`, maxAckPending)})
 	}
-	if cfg, err := add(0, 100); err != nil || cfg.MaxAckPending != 100 || cfg.MaxRequestBatch != 0 || r.Exceeding != 1 {
-		t.Fatalf("got %+v and %v, with %d beyond the limits", cfg, err, r.Exceeding)
-	}
-	for n := 1; n < allowed+maxExcessConsumers; n++ {
-		if _, err := add(n, 1); err != nil {
-			t.Fatal(err)
+	for n, c := range [allowed]struct{ saved, want int }{{100, 10}, {5, 5}} {
+		if cfg, err := add(n, c.saved); err != nil || cfg.MaxAckPending != c.want || cfg.MaxRequestBatch != 10 || r.Lowered != n+1 {
+			t.Fatalf("got %+v and %v, with %d lowered", cfg, err, r.Lowered)
 		}
 	}
-	if _, err := add(-1, 1); !errors.Is(err, api.ErrMaximumConsumersLimit) || r.Exceeding != 1+maxExcessConsumers {
-		t.Errorf("one more gives %v, with %d beyond the limits", err, r.Exceeding)
+	if _, err := add(allowed, 1); !errors.Is(err, api.ErrMaximumConsumersLimit) {
+		t.Errorf("one more gives %v", err)
 	}
 }

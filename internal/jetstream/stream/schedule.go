@@ -2,6 +2,7 @@ package stream
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -105,9 +106,9 @@ func (m *Machine) checkSchedule(p *prepared) *api.Error {
 		return api.ErrMessageSchedulesTargetInvalid
 	case s.source != "" && (!subject.ValidLiteral(s.source) || s.source == s.target || s.source == p.msg.Subject):
 		return api.ErrMessageSchedulesSourceInvalid
-	case !m.listensOn(s.target):
+	case !listensOn(&m.cfg, s.target):
 		return api.ErrMessageSchedulesTargetInvalid
-	case s.source != "" && !m.listensOn(s.source):
+	case s.source != "" && !listensOn(&m.cfg, s.source):
 		return api.ErrMessageSchedulesSourceInvalid
 	case p.h.rollup == "":
 		p.h.rollup, p.msg.Header = "sub", wire.WithHeader(nil, p.msg.Header, HeaderRollup, "sub")
@@ -117,8 +118,25 @@ func (m *Machine) checkSchedule(p *prepared) *api.Error {
 	return nil
 }
 
-func (m *Machine) listensOn(name string) bool {
-	return slices.ContainsFunc(m.cfg.Subjects, func(pattern string) bool { return subject.Matches(pattern, name) })
+func listensOn(cfg *api.StreamConfig, name string) bool {
+	return slices.ContainsFunc(cfg.Subjects, func(pattern string) bool { return subject.Matches(pattern, name) })
+}
+
+// DisarmSchedule marks a backup's message as a copy, so that it never fires, if it is a schedule that
+// would write where no publisher of the stream can. It reports whether it did.
+func DisarmSchedule(cfg *api.StreamConfig, msg *storage.Message) (bool, error) {
+	if !cfg.AllowMsgSchedules || headerText(msg.Header, HeaderSchedule) == "" || markedCopied(msg) {
+		return false, nil
+	}
+	rollup := headerText(msg.Header, headerScheduleRollup)
+	if listensOn(cfg, headerText(msg.Header, headerScheduleTarget)) && (rollup == "" || rollup == "sub") {
+		return false, nil
+	}
+	markCopied(msg, cfg.Name)
+	if !markedCopied(msg) {
+		return false, fmt.Errorf("message %d is a schedule with malformed headers", msg.Seq)
+	}
+	return true, nil
 }
 
 // checkScheduling checks the headers that create or cancel a schedule, in a stream that allows them.
