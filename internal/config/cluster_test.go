@@ -120,7 +120,7 @@ func TestClusterWithSystemAuthorities(t *testing.T) {
 	if c, err := cfg.Cluster.TLS.Read(); err != nil || c.RootCAs != nil || c.ClientCAs != nil || c.ClientAuth != tls.RequireAndVerifyClientCert {
 		t.Errorf("%+v, %v: want mutual verification by the system's authorities", c, err)
 	}
-	if w := cfg.Exposure(); len(w) != 1 || !strings.Contains(w[0], "public authority") {
+	if w := cfg.Exposure(); len(w) != 2 || !strings.Contains(w[0], "public authority") || !strings.Contains(w[1], "port 8222") {
 		t.Errorf("warnings %q", w)
 	}
 }

@@ -166,8 +166,12 @@ func (c *Config) openPorts() (warnings []string) {
 			warn(l.Port, restrictGuests+"add `host: 127.0.0.1` in `leafnodes`")
 		}
 	}
-	if h := &c.HTTP; h.On() && h.Login == LoginNever && !loopback(cmp.Or(h.Host, c.Host)) {
+	switch h := &c.HTTP; {
+	case !h.On(), loopback(cmp.Or(h.Host, c.Host)):
+	case h.Login == LoginNever:
 		warn(cmp.Or(h.Port, h.TLSPort), "remove `http_login: never`, or listen on 127.0.0.1 only")
+	case !c.needsLogin():
+		warn(cmp.Or(h.Port, h.TLSPort), "the monitoring endpoints list clients and subjects, so let them listen on 127.0.0.1 only")
 	}
 	return warnings
 }
