@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -239,17 +240,19 @@ and continues from the last point that both agree on.`,
 			printLeftovers(cmd, storagetool.Leftovers(dir))
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
+			// A forged backup's window and list of files may take 120 MiB. Garbage must not double that.
+			defer debug.SetGCPercent(debug.SetGCPercent(20))
 			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.kind().String()})
 			if err != nil {
 				return storageError(err)
 			}
 			p := &printer{out: cmd.OutOrStdout()}
-			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(len(m.Files)), "file"), size(m.Bytes()))
+			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(m.FileCount), "file"), size(m.FileBytes))
 			if storagetool.IsNodeStore(dir) {
 				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.CommandName(f.kind()))
 			}
 			if len(m.Behind) > 0 {
-				p.line("note: %s", behindText(m))
+				p.line("note: %s", behindText(&m.Manifest))
 			}
 			if m.Damaged {
 				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", app.CommandName(f.kind()))

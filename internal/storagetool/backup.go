@@ -453,28 +453,21 @@ func (w *tarWriter) abort() {
 
 type dirWriter struct {
 	root    string
-	dirs    map[string]bool // directories in which files were created
-	inherit bool            // new files get the directory's owner
+	dir     string // the directory of the last file, which is not synced yet; or ""
+	inherit bool   // new files get the directory's owner
 }
 
 func newDirWriter(root string) (*dirWriter, error) {
 	if err := os.Mkdir(root, 0o700); err != nil {
 		return nil, err
 	}
-	return &dirWriter{root: root, dirs: map[string]bool{root: true}}, nil
+	return &dirWriter{root: root}, nil
 }
 
 func (w *dirWriter) add(name string, size int64, mode fs.FileMode, _ time.Time, r io.Reader) error {
 	p := filepath.Join(w.root, filepath.FromSlash(name))
-	for dir := filepath.Dir(p); !w.dirs[dir]; dir = filepath.Dir(dir) {
-		if w.inherit {
-			if err := vfs.OS.MkdirAll(dir); err != nil {
-				return err
-			}
-		} else if err := os.MkdirAll(dir, 0o700); err != nil {
-			return err
-		}
-		w.dirs[dir] = true
+	if err := w.enter(filepath.Dir(p)); err != nil {
+		return err
 	}
 	f, err := os.OpenFile(p, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
 	if err != nil {
@@ -492,12 +485,23 @@ func (w *dirWriter) add(name string, size int64, mode fs.FileMode, _ time.Time, 
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
+// enter creates the directory for the next file, and syncs that of the last one.
+func (w *dirWriter) enter(dir string) error {
+	if dir == w.dir {
+		return nil
+	}
+	if err := w.close(); err != nil {
+		return err
+	}
+	w.dir = dir
+	return vfs.OS.MkdirAll(dir)
+}
+
 func (w *dirWriter) abort() {}
 
 func (w *dirWriter) close() error {
-	var errs []error
-	for dir := range w.dirs {
-		errs = append(errs, vfs.OS.SyncDir(dir))
+	if w.dir == "" {
+		return nil
 	}
-	return errors.Join(errs...)
+	return vfs.OS.SyncDir(w.dir)
 }

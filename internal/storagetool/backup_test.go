@@ -71,8 +71,8 @@ func TestBackupAndRestore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !slices.Equal(got.Files, m.Files) {
-				t.Errorf("restored %+v of %+v", got.Files, m.Files)
+			if got.FileCount != len(m.Files) || got.FileBytes != m.Bytes() {
+				t.Errorf("restored %+v of %+v", got, m.Files)
 			}
 			if !maps.EqualFunc(want, kept(t, target), bytes.Equal) {
 				t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))

@@ -201,7 +201,7 @@ func (s *Store) copyEngineFiles(to string) error {
 			return fmt.Errorf("%w: %s is a symbolic link; import into a new directory, and make the link afterwards", ErrExists, s.path(name))
 		}
 	}
-	w := &dirWriter{root: to, dirs: map[string]bool{to: true}, inherit: true}
+	w := &dirWriter{root: to, inherit: true}
 	err := s.walk(func(name string, fi fs.FileInfo) error {
 		top, _, _ := strings.Cut(name, "/")
 		switch wanted := slices.Contains(engineFiles, top); {

@@ -2,6 +2,8 @@ package storagetool
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,37 +21,72 @@ const (
 	maxFiles     = 1 << 20
 	maxName      = 4096
 	namesPerFile = 128 // bytes of names, with those of the directories, on average
-	// A compressed backup may have freeFiles, and one more for each bytesPerFile of its size. A stream's
-	// files and their checksums take more than that.
-	freeFiles    = 1 << 18
-	bytesPerFile = 32
 )
 
 // fileBudget counts the files of a backup.
-type fileBudget struct{ limit, files, names int }
+type fileBudget struct{ files, names int }
 
 func (b *fileBudget) add(name string) error {
 	b.files, b.names = b.files+1, b.names+len(name)*(1+strings.Count(name, "/"))
 	switch {
 	case len(name) > maxName:
 		return fmt.Errorf("the name %.80q… has more than %d bytes", name, maxName)
-	case b.files > b.limit:
-		return fmt.Errorf("it holds more than %d files", b.limit)
-	case b.names > b.limit*namesPerFile:
-		return fmt.Errorf("the names of its files and directories exceed %d MiB", b.limit*namesPerFile>>20)
+	case b.files > maxFiles:
+		return fmt.Errorf("it holds more than %d files", maxFiles)
+	case b.names > maxFiles*namesPerFile:
+		return fmt.Errorf("the names of its files and directories exceed %d MiB", maxFiles*namesPerFile>>20)
 	}
 	return nil
 }
 
 // checkLimits returns an error if a restore would refuse the backup for its files.
 func (m *Manifest) checkLimits() error {
-	budget := fileBudget{limit: maxFiles}
+	var budget fileBudget
 	for _, f := range m.Files {
 		if err := budget.add(f.Name); err != nil {
 			return fmt.Errorf("the backup could not be restored: %w", err)
 		}
 	}
 	return nil
+}
+
+// fileSet has the files that a restore has read. It keeps only digests, so that maxFiles take 50 MiB
+// whatever their names are.
+type fileSet struct {
+	digests map[[16]byte]uint64 // of size and SHA-256, by the digest of the name
+	summed  bool                // the files' SHA-256 are known
+}
+
+func (s *fileSet) key(name string) [16]byte {
+	sum := sha256.Sum256([]byte(name))
+	return [16]byte(sum[:])
+}
+
+func (s *fileSet) digest(f BackupFile) uint64 {
+	if !s.summed {
+		return uint64(f.Size)
+	}
+	sum := sha256.Sum256(binary.AppendVarint([]byte(f.SHA256), f.Size))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+func (s *fileSet) has(name string) bool {
+	_, ok := s.digests[s.key(name)]
+	return ok
+}
+
+// add adds a file. Either all files have their SHA-256, or none.
+func (s *fileSet) add(f BackupFile) {
+	s.summed = f.SHA256 != ""
+	s.digests[s.key(f.Name)] = s.digest(f)
+}
+
+// take removes a file, and reports whether it was as f says.
+func (s *fileSet) take(f BackupFile) bool {
+	key := s.key(f.Name)
+	digest, ok := s.digests[key]
+	delete(s.digests, key)
+	return ok && digest == s.digest(f)
 }
 
 // rationed is a reader that fails when it has yielded left bytes. Its user sets left for each value.
@@ -69,9 +106,9 @@ func (r *rationed) Read(p []byte) (int, error) {
 
 // readManifest reads a manifest, and compares each entry at once with the files that were found. It
 // removes those from found.
-func readManifest(data io.Reader, found map[string]BackupFile) (*Manifest, error) {
+func readManifest(data io.Reader, found *fileSet) (*Restored, error) {
 	in := &rationed{r: data, left: maxFields}
-	d, fields, files, held := json.NewDecoder(in), map[string]json.RawMessage{}, []BackupFile{}, len(found)
+	d, fields, m, held := json.NewDecoder(in), map[string]json.RawMessage{}, &Restored{}, len(found.digests)
 	expect := func(want json.Delim) error {
 		t, err := d.Token()
 		if err == nil && t != want {
@@ -87,12 +124,10 @@ func readManifest(data io.Reader, found map[string]BackupFile) (*Manifest, error
 			if err := d.Decode(&f); err != nil {
 				return err
 			}
-			g, ok := found[f.Name]
-			if !ok || g.Size != f.Size || g.SHA256 != "" && g.SHA256 != f.SHA256 || len(f.SHA256) != 64 {
+			if len(f.SHA256) != 64 || !found.take(f) {
 				return &mismatchError{f.Name}
 			}
-			delete(found, f.Name)
-			files = append(files, f)
+			m.FileCount, m.FileBytes = m.FileCount+1, m.FileBytes+f.Size
 		}
 		if err != nil {
 			return err
@@ -117,12 +152,10 @@ func readManifest(data io.Reader, found map[string]BackupFile) (*Manifest, error
 	if err == nil {
 		err = expect('}')
 	}
-	m := &Manifest{}
 	if err == nil {
 		b, marshalErr := json.Marshal(fields)
-		err = cmp.Or(marshalErr, json.Unmarshal(b, m))
+		err = cmp.Or(marshalErr, json.Unmarshal(b, &m.Manifest))
 	}
-	m.Files = files
 	switch mismatch, _ := errors.AsType[*mismatchError](err); {
 	case mismatch != nil:
 		return nil, mismatch
@@ -132,8 +165,8 @@ func readManifest(data io.Reader, found map[string]BackupFile) (*Manifest, error
 		return nil, fmt.Errorf("its manifest makes no sense: %.200s", err.Error())
 	case m.Format != backupFormat:
 		return nil, fmt.Errorf("its manifest is of format %d", m.Format)
-	case len(files) != held:
-		return nil, fmt.Errorf("it holds %d files, its manifest names %d", held, len(files))
+	case m.FileCount != held:
+		return nil, fmt.Errorf("it holds %d files, its manifest names %d", held, m.FileCount)
 	}
 	return m, nil
 }

@@ -36,7 +36,7 @@ func TestRestoreRefusesLargeClaimsInLittleMemory(t *testing.T) {
 		"many keys":    {manifest(`{"format":1,`, `"a":0,`, `"files":[]}`), ErrBadBackup},
 		"long name":    {func(w *tar.Writer) { add(w, storePrefix+strings.Repeat("x", maxName+1), "") }, ErrBadBackup},
 		"deep names": {func(w *tar.Writer) {
-			for i := range 10 {
+			for i := range 20 {
 				add(w, fmt.Sprint(storePrefix, i, strings.Repeat("/x", 2000)), "")
 			}
 			must(0, w.WriteHeader(&tar.Header{Name: storePrefix + "unreached", Size: 1 << 60}))

@@ -32,13 +32,21 @@ type RestoreOptions struct {
 	Program string
 }
 
+// Restored describes a backup that was restored. Manifest.Files is empty, because a forged list could
+// take much memory.
+type Restored struct {
+	Manifest
+	FileCount int
+	FileBytes int64
+}
+
 // Restore unpacks the backup at from, in either form, into the directory dir, which must be empty
 // or not exist. It unpacks beside dir, compares the files with the manifest and verifies the store.
 // Only then does it move the store into place, so an error leaves dir unchanged.
 //
 // A restored edge may be older than the data at its hub. It detects that when it connects, and
 // continues from the last point on which both agree (see sync/export).
-func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Manifest, err error) {
+func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Restored, err error) {
 	if dir, err = realPath(dir); err == nil {
 		err = createStore(dir, func(tmp string) (err error) {
 			m, err = restoreTo(ctx, from, tmp)
@@ -57,7 +65,7 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Manife
 	return m, nil
 }
 
-func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
+func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	fi, err := os.Stat(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w %s; check its name", ErrNoBackup, from)
@@ -79,7 +87,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 	}); err != nil {
 		return nil, err
 	}
-	w := &dirWriter{root: tmp, dirs: map[string]bool{tmp: true}, inherit: true}
+	w := &dirWriter{root: tmp, inherit: true}
 	m, err := readBackup(ctx, from, fi.IsDir(), func(name string, size int64, data io.Reader) (string, error) {
 		h := sha256.New()
 		// Ignore the permissions recorded in the backup. As in a new store, only the files' owner
@@ -129,7 +137,7 @@ func (e *roomError) Unwrap() error { return syscall.ENOSPC }
 
 // readBackup calls put for each file in a backup, and compares the files' names and lengths with
 // the backup's manifest. If put returns a SHA-256, readBackup compares that too.
-func readBackup(ctx context.Context, from string, isDir bool, put func(name string, size int64, data io.Reader) (sum string, err error)) (*Manifest, error) {
+func readBackup(ctx context.Context, from string, isDir bool, put func(name string, size int64, data io.Reader) (sum string, err error)) (*Restored, error) {
 	var r backupReader
 	var err error
 	if isDir {
@@ -149,10 +157,10 @@ func readBackup(ctx context.Context, from string, isDir bool, put func(name stri
 }
 
 // unpack is readBackup for a backup that is already open.
-func unpack(ctx context.Context, r backupReader, put func(name string, size int64, data io.Reader) (string, error)) (*Manifest, error) {
-	found := map[string]BackupFile{}
-	var m *Manifest
-	budget := fileBudget{limit: r.fileLimit()}
+func unpack(ctx context.Context, r backupReader, put func(name string, size int64, data io.Reader) (string, error)) (*Restored, error) {
+	found := &fileSet{digests: map[[16]byte]uint64{}}
+	var m *Restored
+	var budget fileBudget
 	for first := true; ; first = false {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -205,10 +213,9 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 			if !ok || !filepath.IsLocal(filepath.FromSlash(rel)) || rel != path.Clean(rel) || leftOut(rel) {
 				return nil, fmt.Errorf("%w: it holds a file %q", ErrBadBackup, name)
 			}
-			if _, twice := found[rel]; twice {
+			if found.has(rel) {
 				return nil, fmt.Errorf("%w: it holds %q twice", ErrBadBackup, name)
 			}
-			rel = strings.Clone(rel) // the name may be a part of a much larger header
 			in := &noting{r: data}
 			sum, err := put(rel, size, in)
 			if early(in.err) {
@@ -218,7 +225,7 @@ func unpack(ctx context.Context, r backupReader, put func(name string, size int6
 			} else if err != nil {
 				return nil, fmt.Errorf("unpack %s: %w", rel, err)
 			}
-			found[rel] = BackupFile{Name: rel, Size: size, SHA256: sum}
+			found.add(BackupFile{Name: rel, Size: size, SHA256: sum})
 		}
 	}
 }
@@ -283,7 +290,6 @@ func errOr(err error) error {
 type backupReader interface {
 	next() (name string, size int64, data io.Reader, err error)
 	rest() error
-	fileLimit() int
 	close() error
 }
 
@@ -326,14 +332,6 @@ func (r *tarReader) rest() error {
 	const enough = 256 << 20
 	_, err := io.Copy(io.Discard, io.LimitReader(r.z, enough)) // zstd verifies the stream's checksum only at the end
 	return err
-}
-
-func (r *tarReader) fileLimit() int {
-	fi, err := r.f.Stat()
-	if err != nil {
-		return freeFiles
-	}
-	return int(min(freeFiles+fi.Size()/bytesPerFile, maxFiles))
 }
 
 func (r *tarReader) close() error {
@@ -398,8 +396,6 @@ func (r *dirReader) next() (string, int64, io.Reader, error) {
 }
 
 func (r *dirReader) rest() error { return nil }
-
-func (r *dirReader) fileLimit() int { return maxFiles }
 
 func (r *dirReader) close() error {
 	f := r.cur

@@ -50,26 +50,32 @@ func refuseStores(t *testing.T, capped string) {
 		check(w.WriteHeader(&tar.Header{Name: name, Size: int64(len(data))}))
 		must(w.Write(data))
 	}
-	manifest := func(begin, repeated string) func(*tar.Writer) {
-		return func(w *tar.Writer) {
-			add(w, "manifest.json", append([]byte(begin), bytes.Repeat([]byte(repeated), 100<<20/len(repeated))...))
+	manifest := func(begin, repeated string) func(*tar.Writer, io.Writer) {
+		return func(w *tar.Writer, _ io.Writer) {
+			block := bytes.Repeat([]byte(repeated), 1<<20/len(repeated))
+			check(w.WriteHeader(&tar.Header{Name: "manifest.json", Size: int64(len(begin) + 100*len(block))}))
+			must(w.Write([]byte(begin)))
+			for range 100 {
+				must(w.Write(block))
+			}
 		}
 	}
-	for want, write := range map[string]func(*tar.Writer){
+	for want, write := range map[string]func(w *tar.Writer, raw io.Writer){
 		"is not what its manifest says": manifest(`{"format":1,"files":[`, "{},"),
 		"a value is too long":           manifest(`{"format":1,"files":[{"name":"`, "x"),
-		"make room":                     func(w *tar.Writer) { check(w.WriteHeader(&tar.Header{Name: "store/meta.db", Size: 1 << 60})) },
-		"it holds more than": func(w *tar.Writer) {
-			for i := range 350_000 {
-				add(w, fmt.Sprint("store/", i), nil)
-			}
+		"make room": func(w *tar.Writer, _ io.Writer) {
+			check(w.WriteHeader(&tar.Header{Name: "store/meta.db", Size: 1 << 60}))
+		},
+		"it holds more than 1048576 files": func(w *tar.Writer, raw io.Writer) {
+			check(w.Flush())
+			writeEmptyFiles(raw, 1<<20+1)
 		},
 	} {
 		var b bytes.Buffer
-		packed := must(zstd.NewWriter(&b, zstd.WithEncoderLevel(zstd.SpeedFastest)))
+		packed := must(zstd.NewWriter(&b, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(64<<20))) // the largest window
 		w := tar.NewWriter(packed)
 		add(w, headName, head)
-		write(w)
+		write(w, packed)
 		check(packed.Close())
 		name, parent := filepath.Join(t.TempDir(), "backup"), t.TempDir()
 		check(os.WriteFile(name, b.Bytes(), 0o600))
@@ -77,6 +83,22 @@ func refuseStores(t *testing.T, capped string) {
 		if err == nil || !strings.Contains(string(out), want) || len(must(os.ReadDir(parent))) > 0 {
 			t.Errorf("%d bytes give %v and %.300s, want %q and nothing left", b.Len(), err, out, want)
 		}
+	}
+}
+
+// writeEmptyFiles writes the tar headers of n files. It patches one header, which is much faster than
+// a tar.Writer. Each digit of a name has its complement, so the checksum stays the same.
+func writeEmptyFiles(to io.Writer, n int) {
+	const dir, digits = "store/", 6
+	var b bytes.Buffer
+	check(tar.NewWriter(&b).WriteHeader(&tar.Header{Name: dir + strings.Repeat("ap", digits)}))
+	header := b.Bytes()
+	for i := range n {
+		for d := range digits {
+			digit := byte(i >> (4 * d) & 15)
+			header[len(dir)+2*d], header[len(dir)+2*d+1] = 'a'+digit, 'p'-digit
+		}
+		must(to.Write(header))
 	}
 }
 
