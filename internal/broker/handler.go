@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"petiole/internal/callout"
 	"petiole/internal/guard"
@@ -41,6 +42,7 @@ type Subscription struct {
 	forStream bool         // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
 	forWrites bool         // see HandleWrites
 	local     bool         // the handler is not announced to other nodes; see nodeLocal
+	busy      atomic.Bool  // see SetBusy
 	set       *HandlerSet  // the set whose handler runs in place of the field handler, or nil
 	access    guard.Access // see SetMember
 	term      uint64       // for SubscribeLeader: the subscription with the highest term gets the message
@@ -135,7 +137,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.set != nil {
-		takes := p.setTakes(s.term, s.term == setConnectedTerm) && guard.Accessible(s.access, p.subj)
+		takes := p.setTakes(s.term, s.term == setConnectedTerm) && guard.Accessible(s.access, p.subj) && (!p.skipSlow || !s.busy.Load())
 		if takes {
 			s.set.record(p, s.queue)
 		}

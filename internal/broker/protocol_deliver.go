@@ -96,6 +96,9 @@ func (s *ConnSubscription) Close() {
 // Queue returns the subscription's queue group, or "".
 func (s *ConnSubscription) Queue() string { return s.sub.queue }
 
+// Group returns the name of that group in permissions.
+func (s *ConnSubscription) Group() string { return s.group }
+
 // Delivery is a message on its way to MQTT clients. It is valid only during [Protocol.Deliver].
 type Delivery struct {
 	Subject, Reply, Header, Data []byte
@@ -139,6 +142,9 @@ func (s *ConnSubscription) deliver(p *Publisher) bool {
 	}
 	if sub.filter.Load() {
 		if perms := sub.c.perms.Load(); s.denied.Load() || perms.denied(p.to, s.group) || perms.denied(p.subj, s.group) {
+			if sub.queue != "" {
+				s.noteWithheld(p)
+			}
 			return false
 		}
 	}

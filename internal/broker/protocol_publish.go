@@ -103,18 +103,19 @@ func (a *Account) publishChecked(m *wire.Event, src source) {
 }
 
 // PublishToGroup gives m to one member of a queue group in this cluster, and to no other subscriber.
-// The caller must hold no lock.
-func (a *Account) PublishToGroup(m *wire.Event, queue string) {
+// It reports whether a member took it. The caller must hold no lock.
+func (a *Account) PublishToGroup(m *wire.Event, queue string) (taken bool) {
 	p := a.pool.Get().(*Publisher)
 	e := p.cache.Lookup(m.Subject)
 	if g := findGroup(e, "", queue); g != nil {
 		p.begin(&message{source{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 		p.several = false
-		p.endGroup(p.deliverMember(g) || p.deliverAgain(e, m.Subject, queue))
+		taken = p.endGroup(p.deliverMember(g) || p.deliverAgain(e, m.Subject, queue))
 		p.end()
 	}
 	p.FlushRead()
 	a.pool.Put(p)
+	return taken
 }
 
 // wantsRetain reports whether the server serves MQTT, and hdr has [HeaderRetain].

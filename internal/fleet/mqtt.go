@@ -33,6 +33,7 @@ func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 var mqttRemedies = map[string]string{
 	"queue_full": "Remove the MQTT sessions of clients that are gone, or raise mqtt.max_queued or mqtt.max_queue_store",
 	"link":       "Export or import the live subjects whose MQTT messages must arrive",
+	"discarded":  "See in its log why MQTT messages were discarded",
 	"denied":     "Check the permissions of the MQTT publishers",
 	"revoked":    "Check the permissions of the MQTT subscribers",
 	"rejected":   "Check the limits of the streams that store MQTT messages",

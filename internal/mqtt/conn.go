@@ -238,6 +238,7 @@ func (c *conn) Farewell(why error, accepted bool) []byte {
 // PermissionsChanged implements [broker.Protocol]. The broker has already paused the subscriptions that
 // the client may no longer have.
 func (c *conn) PermissionsChanged() {
+	c.recheckWaiting()
 	if c.resumed.Load() {
 		c.stored.recheck()
 	}
@@ -255,6 +256,7 @@ func (c *conn) Closed(why error) {
 	}
 	if c.stored != nil {
 		c.stored.out.close()
+		c.stored.surrender(why)
 	}
 	c.leaveSession()
 }

@@ -35,7 +35,11 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.maxPacket = intProperty(p, packet.MaximumPacketSize, packet.MaxSize)
 	c.outbox.window = min(intProperty(p, packet.ReceiveMaximum, c.opts.MaxAckPending), c.opts.MaxAckPending)
 	c.ending.Expiry = c.sessionExpiry(p)
+	if c.bridge { // its will is its own message too
+		c.origin = originHeaders(c.id, "")
+	}
 	will, err := c.checkWill(fields.Will)
+	c.origin = ""
 	if err != nil {
 		return err
 	}
@@ -88,10 +92,12 @@ func (c *conn) sessionExpiry(p *packet.Packet) uint32 {
 	case p.Connect.CleanStart:
 		return 0
 	case limit > 0:
-		return uint32(min(max(limit/time.Second, 1), session.Never))
+		return expirySeconds(limit)
 	}
 	return session.Never
 }
+
+func expirySeconds(d time.Duration) uint32 { return uint32(min(max(d/time.Second, 1), session.Never)) }
 
 // owner returns the name or key that the client has proved. Without users it is empty, whatever
 // name the client has sent.

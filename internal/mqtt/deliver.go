@@ -58,7 +58,7 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 			l.subIDs = append(l.subIDs, id)
 		}
 	}
-	d.subIDs = l.subIDs
+	d.subIDs, d.share = l.subIDs, subs[0].Group()
 	switch {
 	case !wanted:
 		return false
@@ -72,8 +72,8 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		qos := d.qos
 		in.IfUnclaimed(func() { c.dropTooLarge(l.topic, qos > 0) })
 		return false
-	case d.qos > 0 && subs[0].Queue() != "":
-		d.queue = subs[0].Queue()
+	case d.qos > 0 && subs[0].Queue() != "" && in.Publication(): // passOn would publish a stored message under another subject
+		d.queue, d.fromLeaf = subs[0].Queue(), in.FromLeaf()
 		return c.outbox.offer(in, l, d)
 	case d.qos > 0 || c.outbox.busy.Load():
 		return c.outbox.offer(in, l, d)
@@ -87,19 +87,23 @@ func (c *conn) sendLive(in *broker.Delivery, l *live, d *delivery) (ok bool) {
 	return ok && in.Send(l.head)
 }
 
-// passOn gives the shared messages that a closed connection has not acknowledged to other members. It
-// leaves out the flag RETAIN, because the topic may have a newer value by now.
+// passOn gives the shared messages that a closed connection has not acknowledged to other members. Without
+// one, the subscription has ended, unless the group has members at the server that the message came from.
 func (c *conn) passOn(list []delivery) {
 	for i := range list {
-		d := &list[i]
-		if d.expired() {
-			continue
+		if d := &list[i]; !d.expired() && !c.offerToGroup(d) && d.fromLeaf {
+			c.srv.discarded(c.acc.Name(), "the member of a shared subscription has left, and the message cannot return over the link")
 		}
-		p := packet.Packet{QoS: d.message.qos, Properties: d.appendProperties(nil)}
-		m := wire.Event{Subject: topic.AppendSubject(nil, d.topic), Header: appendHeader(nil, &p, ""), Data: d.data}
-		if name, ok := d.props.Bytes(packet.ResponseTopic); ok {
-			m.Reply = topic.AppendSubject(nil, name)
-		}
-		c.acc.PublishToGroup(&m, d.queue)
 	}
+}
+
+// offerToGroup reports whether another member takes the message. It leaves out the flag RETAIN, because the
+// topic may have a newer value by now.
+func (c *conn) offerToGroup(d *delivery) bool {
+	p := packet.Packet{QoS: d.message.qos, Properties: d.appendProperties(nil)}
+	m := wire.Event{Subject: topic.AppendSubject(nil, d.topic), Header: appendHeader(nil, &p, ""), Data: d.data}
+	if name, ok := d.props.Bytes(packet.ResponseTopic); ok {
+		m.Reply = topic.AppendSubject(nil, name)
+	}
+	return c.acc.PublishToGroup(&m, d.queue)
 }

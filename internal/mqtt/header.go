@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/mutant"
@@ -20,7 +21,6 @@ const (
 	headerPrefix      = "Nmqtt-"
 	headerPub         = "Nmqtt-Pub" // the QoS; absent for 0
 	headerRetain      = broker.HeaderRetain
-	headerFrom        = "Nmqtt-From" // the publisher, for No Local in persistent sessions
 	headerFormat      = "Nmqtt-Format"
 	headerExpiry      = "Nmqtt-Expiry" // seconds
 	headerContentType = "Nmqtt-Content-Type"
@@ -30,15 +30,13 @@ const (
 )
 
 // appendHeader appends the header block for a PUBLISH to dst, or nothing if it needs none. origin is
-// the value of headerFrom, or empty.
+// empty, or comes from originHeaders.
 func appendHeader(dst []byte, p *packet.Packet, origin string) []byte {
 	const first = "NATS/1.0\r\n"
 	b := append(dst, first...)
 	if p.QoS > 0 {
 		b = appendNumber(b, headerPub, uint32(p.QoS))
-		if origin != "" {
-			b = appendText(b, headerFrom, []byte(origin))
-		}
+		b = append(b, origin...)
 	}
 	if p.Retain {
 		b = appendNumber(b, headerRetain, 1)
@@ -64,6 +62,15 @@ func appendHeader(dst []byte, p *packet.Packet, origin string) []byte {
 		return b[:len(dst)]
 	}
 	return append(b, "\r\n"...)
+}
+
+// originHeaders returns the lines by which a persistent session knows its own messages. home may be empty.
+func originHeaders(clientID, home string) string {
+	b := appendText(nil, session.HeaderOrigin, []byte(session.Origin(clientID)))
+	if home != "" {
+		b = appendText(b, session.HeaderHome, []byte(home))
+	}
+	return string(b)
 }
 
 func appendNumber(b []byte, key string, n uint32) []byte {

@@ -81,6 +81,8 @@ type delivery struct {
 	subIDs       []uint32      // the identifiers of the matching subscriptions
 	waited       time.Duration // since the message was published
 	queue        string        // the queue group, if a shared subscription gets it live at QoS 1 or 2
+	share        string        // the name of that group in permissions, at any QoS
+	fromLeaf     bool          // see broker.Delivery.FromLeaf; set with queue
 }
 
 // expired reports whether the message has waited for longer than its publisher allowed.

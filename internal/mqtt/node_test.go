@@ -25,6 +25,7 @@ type node struct {
 
 	limits    session.Limits
 	logins    *broker.MQTTLogins
+	admit     func(context.Context, *broker.Login) (*broker.Admission, error)
 	holdWills chan struct{}
 	losses    chan mqtt.Drop
 
@@ -50,7 +51,7 @@ func startNode(t testing.TB, opts mqtt.Options) *node {
 func (n *node) options() broker.Options {
 	deny := broker.SubjectPermission{Deny: []string{"denied"}}
 	return broker.Options{
-		NoListen: true, JetStream: true, NoAuthUser: "guest", MQTTLogins: n.logins,
+		NoListen: true, JetStream: true, NoAuthUser: "guest", MQTTLogins: n.logins, Admit: n.admit,
 		Users: append([]broker.User{
 			{Name: "guest", Password: "guest", Permissions: &broker.Permissions{Publish: deny, Subscribe: deny}},
 			{Name: "admin", Password: "admin"},

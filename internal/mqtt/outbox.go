@@ -43,12 +43,13 @@ type waiter struct {
 type flight struct {
 	awaits packet.Type // PUBACK, PUBREC or PUBCOMP
 	// The other fields serve resends and shared subscriptions, at QoS 1.
-	msg    *message
-	queue  string // see delivery
-	waited time.Duration
-	retain bool
-	order  uint64
-	sent   time.Time
+	msg      *message
+	queue    string // see delivery
+	waited   time.Duration
+	retain   bool
+	fromLeaf bool
+	order    uint64
+	sent     time.Time
 }
 
 const (
@@ -124,7 +125,7 @@ func (o *outbox) track(d *delivery) {
 	}
 	if o.keeps(d) {
 		o.sent++
-		f.queue, f.waited = d.queue, d.waited
+		f.queue, f.waited, f.fromLeaf = d.queue, d.waited, d.fromLeaf
 		f.msg, f.retain, f.order, f.sent = d.message, d.retain, o.sent, time.Now()
 		if o.flightBytes += d.size(); o.resend == nil && o.c.resends() {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.resendOverdue)
@@ -160,6 +161,24 @@ func (o *outbox) drain() {
 	if o.bytes <= slowFrom/2 || o.holds > 0 {
 		o.changed.raise()
 	}
+}
+
+// withdraw removes and returns the waiting messages that match.
+func (o *outbox) withdraw(match func(*delivery) bool) (list []delivery) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.waiting = slices.DeleteFunc(o.waiting, func(w waiter) bool {
+		gone := match(&w.delivery)
+		if gone {
+			w.waited = time.Since(w.since)
+			list, o.bytes = append(list, w.delivery), o.bytes-w.size()
+		}
+		return gone
+	})
+	if len(list) > 0 {
+		o.drain()
+	}
+	return list
 }
 
 // onAck handles the client's PUBACK, PUBREC or PUBCOMP.
@@ -280,7 +299,7 @@ func (o *outbox) close() (shared []delivery) {
 	}
 	for _, id := range o.inOrder() {
 		if f := o.flights[id]; f.queue != "" && f.awaits == packet.Puback {
-			shared = append(shared, delivery{message: f.msg, queue: f.queue, waited: f.waited + time.Since(f.sent)})
+			shared = append(shared, delivery{message: f.msg, queue: f.queue, fromLeaf: f.fromLeaf, waited: f.waited + time.Since(f.sent)})
 		}
 	}
 	for _, w := range o.waiting {

@@ -18,7 +18,8 @@ import (
 // The session's callbacks may run under the queue's lock. So no code calls the session while it holds
 // a lock that a callback takes.
 type stored struct {
-	c *conn
+	c    *conn
+	home string // see session.Home
 
 	// batch collects the changes that the packets of one read cause, for one record. It belongs to the
 	// read loop.
@@ -30,7 +31,7 @@ type stored struct {
 }
 
 func newStored(c *conn, state *session.State) *stored {
-	s := &stored{c: c}
+	s := &stored{c: c, home: session.Home(state.Queue)}
 	s.in.restore(string(state.Queue[:])+c.id, state)
 	s.out.c = c
 	return s

@@ -81,7 +81,7 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 		next.Subjects = sub.filter.Subjects()
 	}
 	if next.NoLocal {
-		s.c.origin = session.Origin(s.c.id)
+		s.c.origin = originHeaders(s.c.id, s.home)
 	}
 	have := s.subs.byFilter[sub.text]
 	if next.Access = have.Access; !reflect.DeepEqual(next, have) {

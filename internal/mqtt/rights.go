@@ -2,12 +2,14 @@ package mqtt
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"petiole/internal/broker"
 	"petiole/internal/guard"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/topic"
+	"petiole/internal/wire"
 )
 
 // Each stored subscription has the part of its user's permissions that concerns it, and the queue takes only what
@@ -55,15 +57,59 @@ func configuredAccess(set broker.Settings) func(account, user, clientID string) 
 		switch u := users[user]; {
 		case set.Admit != nil: // only the client's credentials could tell, and they are not stored
 			return nil
+		case user != "" && (user == port.User || isWebSocketUser(&set, user)):
 		case u != nil && cmp.Or(u.Account, broker.GlobalAccount) == account:
 			p, user = *cmp.Or(u.Permissions, &p), u.Name
-		case u != nil, !own.Admits(user) && user != port.User && (!set.Guests || user != "$guest"):
-			return nil
+		case user == "", set.Guests && user == "$guest": // a token or no login, on any port
+		case u != nil, !own.Admits(user) || cmp.Or(own.Account, broker.GlobalAccount) != account:
+			return func(*session.Subscription) guard.Access { return guard.NoAccess }
 		}
 		if own.ACL != nil {
 			p.Topics = own.ACL.For(user, clientID)
 		}
 		return func(sub *session.Subscription) guard.Access { return accessOf(&p, sub) }
+	}
+}
+
+// isWebSocketUser reports whether the port for WebSocket has that user, whom MQTT may then admit too.
+func isWebSocketUser(set *broker.Settings, user string) bool {
+	return set.WebSocket != nil && user != "" && user == set.WebSocket.User
+}
+
+// surrender is called when the connection has closed. If its login has ended, the other members of shared
+// subscriptions get its QoS 1 messages in flight. A revoked user's session takes nothing until it resumes.
+func (s *stored) surrender(why error) {
+	revoked := errors.Is(why, wire.ErrRevoked)
+	if !revoked && !errors.Is(why, wire.ErrAuthorization) && !errors.Is(why, wire.ErrExpired) && !errors.Is(why, wire.ErrAccountExpired) {
+		return
+	}
+	u := session.Update{Yield: true}
+	t := &s.subs
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, have := range t.byFilter {
+		if revoked {
+			u.Permits = append(u.Permits, session.Permit{Filter: have.Filter, Access: guard.NoAccess})
+		}
+	}
+	s.c.propose(&u, nil)
+}
+
+// Withheld implements [broker.Withholder].
+func (c *conn) Withheld(subject []byte) {
+	c.srv.dropped(DropShared, "account", c.acc.Name(), "mqtt_client", c.id, "subject", string(subject))
+}
+
+// recheckWaiting removes the live messages that wait for the client, and that it may no longer get.
+func (c *conn) recheckWaiting() {
+	withdrawn := c.outbox.withdraw(func(d *delivery) bool {
+		return !c.client.MayReceive(string(topic.AppendSubject(nil, d.topic)), d.share)
+	})
+	for i := range withdrawn {
+		if d := &withdrawn[i]; d.qos > 0 && !d.expired() && (d.queue == "" || !c.offerToGroup(d)) {
+			c.srv.lost(DropRevoked)
+			c.srv.dropped(DropRevoked, "account", c.acc.Name(), "mqtt_client", c.id, "topic", string(d.topic))
+		}
 	}
 }
 

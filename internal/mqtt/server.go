@@ -106,7 +106,10 @@ func (s *Server) Reload(o Options) {
 func (s *Server) SessionOptions(limits session.Limits) session.Options {
 	o := session.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
-		Access: configuredAccess(s.broker.Settings()),
+		Access: configuredAccess(s.broker.Settings()), Discarded: s.discarded,
+	}
+	if limit := s.opts.Load().SessionExpiry; limit > 0 {
+		o.ImposedExpiry = expirySeconds(limit)
 	}
 	if store := s.retained.Load(); store != nil {
 		o.Retained = (*store).ReadRetained

@@ -31,13 +31,14 @@ type Drop string
 
 // The causes of lost messages.
 const (
-	DropDenied   Drop = "denied"    // the publisher lacks the permission, or the topic is reserved
-	DropRejected Drop = "rejected"  // a stream can never store the message, usually because of its size
-	DropWill     Drop = "will"      // a stream has not confirmed a will, which gets one attempt
-	DropNoTopic  Drop = "no_topic"  // no topic maps to the message's subject
-	DropTooLarge Drop = "too_large" // the message exceeds the subscriber's Maximum Packet Size
-	DropRevoked  Drop = "revoked"   // the subscriber has lost the permission for a message that was queued for it
-	DropShared   Drop = "shared"    // no persistent member of a shared subscription can get a message at QoS 0
+	DropDenied    Drop = "denied"    // the publisher lacks the permission, or the topic is reserved
+	DropRejected  Drop = "rejected"  // a stream can never store the message, usually because of its size
+	DropWill      Drop = "will"      // a stream has not confirmed a will, which gets one attempt
+	DropNoTopic   Drop = "no_topic"  // no topic maps to the message's subject
+	DropTooLarge  Drop = "too_large" // the message exceeds the subscriber's Maximum Packet Size
+	DropRevoked   Drop = "revoked"   // the subscriber has lost the permission for a message that was queued for it
+	DropShared    Drop = "shared"    // no member of a shared subscription can get a message at QoS 0, or may get one from another server
+	DropDiscarded Drop = "discarded" // a message waited for a subscriber, and was removed for another reason than a limit
 )
 
 // DropQueueFull is the cause for the messages that a full queue has dropped. The queues count these.
@@ -45,13 +46,14 @@ const DropQueueFull Drop = "queue_full"
 
 // dropTexts has the log line for each cause.
 var dropTexts = map[Drop]string{
-	DropDenied:   "MQTT message dropped: the client may not publish it; check the user's permissions, and avoid reserved topics such as $JS and $SYS",
-	DropRejected: "MQTT message dropped: a stream can never store it; check the stream's limits",
-	DropWill:     "a stream has not confirmed an MQTT will; check the stream's limits and state",
-	DropNoTopic:  "message not sent to MQTT subscribers: no topic maps to its subject; avoid /, + and # in the subject",
-	DropTooLarge: "message not sent to an MQTT subscriber: it exceeds the client's Maximum Packet Size",
-	DropRevoked:  "queued MQTT message dropped: the subscriber has lost the permission for it; check the user's permissions",
-	DropShared:   "QoS 0 message of a shared MQTT subscription dropped: no member can receive it; check their permissions and Maximum Packet Size",
+	DropDenied:    "MQTT message dropped: the client may not publish it; check the user's permissions, and avoid reserved topics such as $JS and $SYS",
+	DropRejected:  "MQTT message dropped: a stream can never store it; check the stream's limits",
+	DropWill:      "a stream has not confirmed an MQTT will; check the stream's limits and state",
+	DropNoTopic:   "message not sent to MQTT subscribers: no topic maps to its subject; avoid /, + and # in the subject",
+	DropTooLarge:  "message not sent to an MQTT subscriber: it exceeds the client's Maximum Packet Size",
+	DropRevoked:   "queued MQTT message dropped: the subscriber has lost the permission for it; check the user's permissions",
+	DropShared:    "message of a shared MQTT subscription dropped: no member here can receive it; check their permissions and Maximum Packet Size",
+	DropDiscarded: "MQTT message dropped while it waited for a subscriber",
 }
 
 // logEvery is the least time between two log lines with the same text.
@@ -118,6 +120,12 @@ func (s *Server) lost(cause Drop) {
 	if report := s.opts.Load().Lost; report != nil {
 		report(cause)
 	}
+}
+
+// discarded counts a loss with the cause [DropDiscarded].
+func (s *Server) discarded(account, reason string) {
+	s.lost(DropDiscarded)
+	s.dropped(DropDiscarded, "account", account, "reason", reason)
 }
 
 // countRefused records a negative acknowledgement for a message that a stream may take later.

@@ -203,3 +203,19 @@ func TestRestartHidesNoMessageInFlight(t *testing.T) {
 		}
 	}
 }
+
+func TestNoLocalTellsNamesakesApart(t *testing.T) {
+	bothWays(t, func(w *way) {
+		bridge := mqtttest.Connect{ClientID: "bridge", Bridge: true, Resume: true}
+		from := w.edge.broker
+		if from == w.to {
+			from = w.nodes[0].broker
+		}
+		sender, receiver := w.dial(from, packet.V311, bridge), w.dial(w.to, packet.V311, bridge)
+		sender.Subscribe("t/#", 1)
+		receiver.Subscribe("t/#", 1)
+		settle()
+		sender.Publish(mqtttest.Message{Topic: "t/a", QoS: 1})
+		w.equal("the messages of both", []string{heard(sender), heard(receiver)}, []string{"", "t/a="})
+	})
+}

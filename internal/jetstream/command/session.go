@@ -183,6 +183,9 @@ type SessionUpdate struct {
 	// Permits also applies to a session without a connection. Older rules ignore it, and older versions do not
 	// read that far.
 	Permits []Permit
+	// Yield says that the connection's login has ended. It takes no more messages, and returns those of shared
+	// subscriptions at QoS 1. It is stored and ignored like Permits.
+	Yield bool
 }
 
 // AppendTo appends the record to dst.
@@ -194,11 +197,14 @@ func (c *SessionUpdate) AppendTo(dst []byte) []byte {
 	for i := range c.Subscribed {
 		dst = c.Subscribed[i].AppendTo(dst)
 	}
-	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 {
+	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 || c.Yield {
 		dst = appendUints(dst, uint64(len(c.Permits)))
 	}
 	for _, p := range c.Permits {
 		dst = AppendAccess(appendBytes(dst, p.Filter), p.Access)
+	}
+	if c.Yield {
+		dst = append(dst, 1)
 	}
 	return dst
 }
@@ -217,6 +223,7 @@ func (c *SessionUpdate) Decode(b []byte) error {
 		for range r.Count(2) {
 			c.Permits = append(c.Permits, Permit{r.Text(), ReadAccess(&r)})
 		}
+		c.Yield = r.Len() > 0 && r.Byte() == 1
 	}
 	if r.Failed() {
 		return malformed(KindSessionUpdate)

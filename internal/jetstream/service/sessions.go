@@ -46,7 +46,8 @@ type Sessions struct {
 	handlers *broker.HandlerSet
 	withdraw func() // tells receipts that the handlers no longer have all subscriptions
 	interest map[interestKey]*interest
-	turn     uint64 // counts the QoS 0 messages of shared subscriptions
+	members  map[string][]*broker.Subscription // the interest of connected sessions, by group
+	turn     uint64                            // counts the QoS 0 messages of shared subscriptions
 	drops    drops
 }
 
@@ -58,7 +59,7 @@ func startSessions(t *term, in *Intake) *Sessions {
 	q := &Sessions{
 		term: t, intake: in, ended: make(chan struct{}), began: time.Now(), m: t.r.Sessions, epoch: t.r.Sessions.Epoch(),
 		conns: map[string]*sessionConn{}, claims: map[string]chan struct{}{}, timers: map[string]*time.Timer{},
-		interest: map[interestKey]*interest{},
+		interest: map[interestKey]*interest{}, members: map[string][]*broker.Subscription{},
 	}
 	q.handlers = t.acc.NewHandlerSet(q.onPublish)
 	q.noteStart()

@@ -128,6 +128,7 @@ func (c *sessionConn) hurry(s *session.Session) {
 
 // Ready implements [session.Observer].
 func (q *Sessions) Ready(s *session.Session) {
+	q.markBusy(s)
 	if c := q.conns[s.ClientID]; c != nil && c.epoch == s.Epoch {
 		if c.hurry(s); s.LastFlight() > c.fetched {
 			c.wake()
@@ -203,7 +204,7 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 				return nil, unavailable(err)
 			default:
 				e, _ := session.ReadEnvelope(msg.Header)
-				d.Message = session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.Unwrap(msg.Header), Data: msg.Data}
+				d.Message = session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.WithoutForeignOrigin(session.Unwrap(msg.Header), q.r.UID), Data: msg.Data}
 				d.Step, d.Waited, d.Screened = session.StepPublish, waited(&e, now), e.Screened
 				if strings.HasPrefix(e.Reply, "$JS.ACK.") { // older versions queued the deliveries of consumers
 					d.Step = session.StepSkip

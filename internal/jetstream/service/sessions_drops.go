@@ -37,6 +37,10 @@ func (d *drops) stop() {
 // Dropped implements [session.Observer].
 func (q *Sessions) Dropped(d session.Drop) {
 	o := q.options()
+	if d.Removed {
+		q.discard("its queue was purged or damaged")
+		return
+	}
 	if d.Seq != 0 && q.expired(d.Seq) {
 		return
 	}
@@ -47,6 +51,33 @@ func (q *Sessions) Dropped(d session.Drop) {
 	q.dropped(why, d.Filter)
 	if o.Lost != nil {
 		o.Lost()
+	}
+}
+
+func (q *Sessions) discard(reason string) {
+	if report := q.options().Discarded; report != nil {
+		report(q.acc.Name(), reason)
+	}
+}
+
+// Abandoned implements [session.Observer]. If the group has no other member, its subscription has ended, and
+// nothing is lost.
+func (q *Sessions) Abandoned(group string, seqs []uint64) {
+	for i, seq := range seqs {
+		if msg, err := q.r.Store.Load(seq); err == nil {
+			if q.acc.HasMember(msg.Subject, group) {
+				q.discardAll(seqs[i:], "the last persistent member of its shared subscription has ended")
+			}
+			return
+		}
+	}
+}
+
+func (q *Sessions) discardAll(seqs []uint64, reason string) {
+	for _, seq := range seqs {
+		if seq != 0 && seq != session.DroppedSeq && q.r.Store.Has(seq) && !q.expired(seq) {
+			q.discard(reason)
+		}
 	}
 }
 

@@ -42,10 +42,26 @@ func (q *Sessions) addInterest(sub *session.Subscription, connected bool, delta 
 			}
 			in = &interest{sub: handle}
 			q.interest[key] = in
+			if connected {
+				q.members[sub.Group] = append(q.members[sub.Group], handle)
+			}
 		}
 		if in.sessions += delta; in.sessions == 0 {
 			in.sub.Close()
 			delete(q.interest, key)
+			q.members[sub.Group] = slices.DeleteFunc(q.members[sub.Group], func(s *broker.Subscription) bool { return s == in.sub })
+			if len(q.members[sub.Group]) == 0 {
+				delete(q.members, sub.Group)
+			}
+		}
+	}
+}
+
+// markBusy lets other members go first in those groups of s in which no session has room.
+func (q *Sessions) markBusy(s *session.Session) {
+	for group, room := range s.Groups() {
+		for _, sub := range q.members[group] {
+			sub.SetBusy(!room)
 		}
 	}
 }

@@ -136,6 +136,9 @@ func (q *Sessions) due(id string) (*command.SessionClose, *session.Will) {
 	case s.Connected:
 		return q.lost(s), nil
 	case ends && end <= q.now():
+		if s.Expiry == q.options().ImposedExpiry {
+			q.discardAll(s.Owed(), "consumer_inactive_threshold has ended its session")
+		}
 		return &command.SessionClose{Epoch: s.Epoch, DropWill: true}, s.Will
 	case s.Will != nil && willDue(s) <= q.now():
 		return &command.SessionClose{Epoch: s.Epoch, At: s.ClosedAt, Expiry: s.Expiry, DropWill: true}, s.Will

@@ -64,6 +64,9 @@ func (m *Machine) permit(s *Session, list []Permit) {
 			next := sub.Subscription
 			next.Access = p.Access
 			m.subscribe(s, &next)
+			if sub.Group != "" && !s.Connected && p.Access.Equal(guard.NoAccess) {
+				m.recall(s, sub.Filter)
+			}
 			m.touch(s)
 		}
 	}

@@ -102,6 +102,9 @@ func (m *Machine) leave(sub *subscription) {
 	if b.members > 0 {
 		return
 	}
+	if b.group != "" {
+		m.abandon(b.group, b.seqs(0)...)
+	}
 	for len(b.entries) > 0 {
 		m.pop(b)
 	}

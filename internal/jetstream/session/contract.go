@@ -212,11 +212,17 @@ type Options struct {
 	// connection from before the service's start never replaces a message that was retained since.
 	Retained func(account string, q RetainedQuery) (RetainedPage, error)
 
+	// ImposedExpiry is the expiry that the server gives the sessions of MQTT 3, or 0. Their clients have not
+	// agreed to lose their messages by it.
+	ImposedExpiry uint32
+
 	// The following functions may be nil. They run under the queue's lock, and must not block.
 
 	// Access returns a function that gives the access of a session's subscriptions by the configuration. It
-	// returns nil if the configuration does not know the user. The subscriptions then keep their access.
+	// returns nil if the configuration cannot tell. The subscriptions then keep their access.
 	Access func(account, user, clientID string) func(*Subscription) guard.Access
 	// Lost is called for each acknowledged message that a limit has dropped.
 	Lost func()
+	// Discarded is like Lost, for the other reasons.
+	Discarded func(account, reason string)
 }

@@ -16,6 +16,8 @@ const (
 	HeaderQoS = "Nmqtt-Pub"
 	// HeaderOrigin holds the [Origin] of a publisher that has a No Local subscription.
 	HeaderOrigin = "Nmqtt-From"
+	// HeaderHome holds the [Home] of that publisher. Older versions do not set it.
+	HeaderHome = "Nmqtt-Home"
 	// HeaderExpiry holds the seconds after which a message expires.
 	HeaderExpiry = "Nmqtt-Expiry"
 )
@@ -37,6 +39,17 @@ func Expired(header []byte, age time.Duration) bool {
 
 // Origin returns the value of [HeaderOrigin] for a client ID.
 func Origin(clientID string) string { return hashOf(clientID) }
+
+// Home returns the value of [HeaderHome] for a queue's UID. Client IDs are unique only within a queue.
+func Home(queue [16]byte) string { return hashOf(string(queue[:]))[:16] }
+
+// WithoutForeignOrigin removes [HeaderOrigin] if the publisher has its session in another queue.
+func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
+	if home, ok := wire.HeaderValue(header, HeaderHome); !ok || string(home) == Home(queue) {
+		return header
+	}
+	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == HeaderOrigin })
+}
 
 func hashOf(s string) string {
 	sum := sha256.Sum256([]byte(s))

@@ -54,9 +54,41 @@ func (m *Machine) dropFlight(s *Session) (size uint32) {
 // holder is a backlog, or the flights of a session.
 type holder struct {
 	bytes   uint64
+	others  uint64 // the size of the smaller backlogs of a session that waits for this one
 	name    string // breaks ties in the same way on all replicas
 	backlog *backlog
 	session *Session
+}
+
+func (h *holder) weight() uint64 {
+	if h.bytes == 0 {
+		return 0
+	}
+	return h.bytes + h.others
+}
+
+// weighSessions returns holder.others for the backlogs. So a session's backlogs count together, and its largest
+// gives way first. The backlogs must be trimmed.
+func (m *Machine) weighSessions() map[*backlog]uint64 {
+	others := map[*backlog]uint64{}
+	var list []*backlog
+	for _, s := range m.sessions {
+		list = list[:0]
+		for _, sub := range s.subs {
+			if b := sub.backlog; b != nil && b.bytes > 0 && (b.group != "" || b.find(sub.next) == 0) {
+				list = append(list, b)
+			}
+		}
+		slices.SortFunc(list, func(a, b *backlog) int { return cmp.Or(cmp.Compare(a.bytes, b.bytes), cmp.Compare(a.key, b.key)) })
+		sum := uint64(0)
+		for _, b := range slices.Compact(list) {
+			if sum > others[b] {
+				others[b] = sum
+			}
+			sum += b.bytes
+		}
+	}
+	return others
 }
 
 // holders is a heap with the largest holder first.
@@ -68,7 +100,7 @@ func (h *holders) Push(x any)   { *h = append(*h, x.(holder)) }
 
 func (h holders) Less(i, j int) bool {
 	a, b := &h[i], &h[j]
-	return cmp.Or(cmp.Compare(b.bytes, a.bytes), cmp.Compare(bit(a.session != nil), bit(b.session != nil)), cmp.Compare(a.name, b.name)) < 0
+	return cmp.Or(cmp.Compare(b.weight(), a.weight()), cmp.Compare(bit(a.session != nil), bit(b.session != nil)), cmp.Compare(a.name, b.name)) < 0
 }
 
 func (h *holders) Pop() any {
@@ -86,7 +118,10 @@ func (m *Machine) listHolders() (list holders) {
 	}
 	for _, b := range m.backlogs {
 		m.trimGone(b)
-		h := holder{bytes: b.bytes, name: b.key, backlog: b}
+	}
+	others := m.weighSessions()
+	for _, b := range m.backlogs {
+		h := holder{bytes: b.bytes, others: others[b], name: b.key, backlog: b}
 		for _, o := range b.returned {
 			h.bytes += uint64(m.refs[o.seq].size)
 		}

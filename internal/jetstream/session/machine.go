@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/mutant"
 	"petiole/internal/subject"
@@ -30,6 +31,8 @@ type Observer interface {
 	Connected(sub *Subscription, delta int)
 	// Dropped reports that a limit has dropped a message for which a session waited.
 	Dropped(d Drop)
+	// Abandoned reports the messages of a shared subscription whose last session has left. Some may be gone already.
+	Abandoned(group string, seqs []uint64)
 }
 
 // Drop describes a message that a limit has dropped.
@@ -37,6 +40,8 @@ type Drop struct {
 	Seq    uint64 // the message is still stored during the call, unless this is 0
 	Filter string // of the subscription that has lost the message; may be empty
 	Full   bool   // the whole queue was full, and not only the subscription's backlog
+	// Removed says that no limit was the cause, but a purge or damage.
+	Removed bool
 }
 
 // Env is what a machine needs from its stream.
@@ -227,6 +232,11 @@ func (m *Machine) close(c *command.SessionClose) bool {
 	s.Expiry, s.ClosedAt = c.Expiry, c.At
 	m.setConnected(s, false)
 	m.rejoin(s)
+	for _, filter := range slices.Sorted(maps.Keys(s.subs)) {
+		if sub := s.subs[filter]; sub.Group != "" && sub.Access.Equal(guard.NoAccess) {
+			m.recall(s, filter)
+		}
+	}
 	if m.touch(s); m.obs != nil {
 		m.obs.Closed(s)
 	}
@@ -241,6 +251,9 @@ func (m *Machine) end(s *Session) {
 	for i := range s.flights {
 		f := &s.flights[i]
 		if f.qos == 1 { // the standard forbids this at QoS 2, because the client may have the message
+			if f.loan != nil && m.backlogs[groupKey(f.loan.group)] == nil {
+				m.abandon(f.loan.group, f.seq)
+			}
 			returned = m.giveBack(f, returned)
 		}
 		m.release(f.seq)
@@ -256,8 +269,8 @@ func (m *Machine) end(s *Session) {
 
 func (m *Machine) update(c *command.SessionUpdate) bool {
 	s := m.byEpoch[c.Epoch]
-	if len(c.Permits) > 0 && !m.env.Screens() {
-		c.Permits = nil
+	if (len(c.Permits) > 0 || c.Yield) && !m.env.Screens() {
+		c.Permits, c.Yield = nil, false
 	}
 	if s == nil {
 		return false
@@ -308,6 +321,10 @@ func (m *Machine) update(c *command.SessionUpdate) bool {
 			sub.Retained, sub.Place, sub.LiveFrom = false, 0, 0
 			s.count(sub, 1)
 		}
+	}
+	if c.Yield {
+		s.window = 0
+		m.recall(s, "")
 	}
 	m.touch(s)
 	m.fill(s)

@@ -106,7 +106,7 @@ func (m *Machine) free(n uint64) error {
 
 // reconcile forgets the messages that the stream itself has removed, for a limit, a purge or
 // damage. stored is a new message that the machine does not know yet, or 0. full says that the removals
-// made room for a message, and so count as drops. Flights keep their packet identifiers, because the
+// made room for a message. Flights keep their packet identifiers, because the
 // client may know them.
 func (m *Machine) reconcile(stored uint64, full bool) {
 	st := m.env.Store.State()
@@ -119,8 +119,8 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 		return
 	}
 	forget := func(seq uint64, r ref) {
-		if delete(m.refs, seq); r.n > 0 && full {
-			m.dropped(Drop{Full: true})
+		if delete(m.refs, seq); r.n > 0 {
+			m.dropped(Drop{Full: full, Removed: !full})
 		}
 		m.gone++
 	}
@@ -132,7 +132,13 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 		}
 	}
 	if len(m.refs) != want {
-		maps.DeleteFunc(m.refs, func(seq uint64, _ ref) bool { return !m.env.Store.Has(seq) })
+		maps.DeleteFunc(m.refs, func(seq uint64, r ref) bool {
+			gone := !m.env.Store.Has(seq)
+			if gone && r.n > 0 {
+				m.dropped(Drop{Removed: true})
+			}
+			return gone
+		})
 		for _, b := range m.backlogs {
 			m.prune(b)
 		}

@@ -165,3 +165,64 @@ func (m *Machine) Members(group string, turn uint64) iter.Seq2[*Session, string]
 		}
 	}
 }
+
+// Groups returns the session's groups, and whether a connected member of each has room for a message.
+func (s *Session) Groups() iter.Seq2[string, bool] {
+	return func(yield func(string, bool) bool) {
+		for _, sub := range s.shared {
+			room := s.hasRoom() || slices.ContainsFunc(sub.backlog.online, func(other *subscription) bool { return other.session.hasRoom() })
+			if !yield(sub.Group, room) {
+				return
+			}
+		}
+	}
+}
+
+// recall returns the QoS 1 messages that a session has in flight through a shared subscription, or through all if
+// filter is empty. The session must take no messages.
+func (m *Machine) recall(s *Session, filter string) {
+	var returned []*backlog
+	s.flights = slices.DeleteFunc(s.flights, func(f flight) bool {
+		lent := (filter == "" || f.via == filter) && f.qos == 1 && f.loan != nil && m.backlogs[groupKey(f.loan.group)] != nil
+		if lent {
+			returned = m.giveBack(&f, returned)
+			m.release(f.seq)
+		}
+		return lent
+	})
+	m.shareAll(returned)
+}
+
+// abandon reports the messages of a group whose last session has left.
+func (m *Machine) abandon(group string, seqs ...uint64) {
+	if m.obs != nil && len(seqs) > 0 {
+		m.obs.Abandoned(group, seqs)
+	}
+}
+
+// seqs returns the messages that wait in a backlog, from the given sequence on.
+func (b *backlog) seqs(from uint64) (list []uint64) {
+	for _, o := range b.returned {
+		list = append(list, o.seq)
+	}
+	for _, e := range b.entries[b.find(from):] {
+		list = append(list, e.seq)
+	}
+	return list
+}
+
+// Owed returns the messages that would be lost if the session ended now. Some may be gone already.
+func (s *Session) Owed() (seqs []uint64) {
+	for _, sub := range s.subs {
+		if b := sub.backlog; b != nil && b.group == "" {
+			seqs = append(seqs, b.seqs(sub.next)...)
+		}
+	}
+	for _, f := range s.flights {
+		if f.loan == nil && !f.retained {
+			seqs = append(seqs, f.seq)
+		}
+	}
+	slices.Sort(seqs)
+	return slices.Compact(seqs)
+}
