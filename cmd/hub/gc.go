@@ -44,13 +44,16 @@ type pacer struct {
 }
 
 // next returns the GOGC percentage to use. It is called once a second, with the total bytes
-// allocated.
-func (p *pacer) next(links int, live, allocated uint64) int {
+// allocated. crowded says that many edges connect at once.
+func (p *pacer) next(links int, crowded bool, live, allocated uint64) int {
 	garbage := float64(allocated-p.allocated) - float64(max(links-p.links, 0))*handshakeGarbage
 	p.links, p.allocated = links, allocated
-	if garbage > float64(live)*linkGCPercent/100 {
+	switch {
+	case crowded:
+		p.load = 2 * busySeconds
+	case garbage > float64(live)*linkGCPercent/100:
 		p.load = min(p.load+1, 2*busySeconds)
-	} else {
+	default:
 		p.load = max(p.load-1, 0)
 	}
 	if p.load >= busySeconds {
@@ -60,8 +63,7 @@ func (p *pacer) next(links int, live, allocated uint64) int {
 }
 
 // tuneGC keeps adjusting GOGC to the number of connected edges, which links returns, until stop is
-// called. While crowded reports that many edges connect at once, their handshakes get the usual
-// percentage. It does nothing if the user has set GOGC.
+// called. It does nothing if the user has set GOGC.
 func tuneGC(links func() int, crowded func() bool) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
@@ -81,10 +83,7 @@ func tuneGC(links func() int, crowded func() bool) (stop func()) {
 			case <-tick.C:
 			}
 			metrics.Read(heap)
-			next := p.next(links(), heap[0].Value.Uint64(), heap[1].Value.Uint64())
-			if crowded() {
-				next = usualGCPercent
-			}
+			next := p.next(links(), crowded(), heap[0].Value.Uint64(), heap[1].Value.Uint64())
 			if next != current {
 				debug.SetGCPercent(next) // this call briefly pauses all goroutines
 				current = next

@@ -19,18 +19,22 @@ func TestBusyHubCollectsAsUsual(t *testing.T) {
 	for _, phase := range []struct {
 		name              string
 		seconds, newLinks int
+		crowded           bool
 		garbage           uint64
 		want              int
 	}{
-		{"edges connect", 10, 200, 100e6, 15},
-		{"a burst", 2, 0, 100e6, 15},
-		{"busy", 60, 0, 100e6, 100},
-		{"a pause", 2, 0, 5e6, 100},
-		{"idle", 5, 0, 5e6, 15},
+		{"edges connect", 10, 200, false, 100e6, 15},
+		{"a burst", 2, 0, false, 100e6, 15},
+		{"busy", 60, 0, false, 100e6, 100},
+		{"a pause", 2, 0, false, 5e6, 100},
+		{"idle", 5, 0, false, 5e6, 15},
+		{"a crowd returns", 1, 200, true, 100e6, 100},
+		{"its rest", 3, 200, false, 100e6, 100},
+		{"idle again", 5, 0, false, 5e6, 15},
 	} {
 		var got int
 		for range phase.seconds {
-			got = p.next(p.links+phase.newLinks, 80e6, p.allocated+phase.garbage)
+			got = p.next(p.links+phase.newLinks, phase.crowded, 80e6, p.allocated+phase.garbage)
 		}
 		if got != phase.want {
 			t.Errorf("%s: %d%%, want %d%%", phase.name, got, phase.want)
