@@ -32,6 +32,9 @@ func importCells(now time.Time, im *fleet.Import) string {
 	if im.Pending > 0 {
 		state += ", " + fleet.Number(im.Pending) + " pending"
 	}
+	if im.Lost > 0 {
+		state += ", " + fleet.Number(im.Lost) + " lost"
+	}
 	return fmt.Sprintf("import %s (%s)\t%s\t-\t-\t-", im.Label(), state, importLag(now, im))
 }
 
@@ -42,7 +45,7 @@ func writeImports(out io.Writer, now time.Time, edges []fleet.Edge, stream strin
 	for i := range edges {
 		switch e, im := &edges[i], edges[i].Import(stream); {
 		case e.Stranger || e.State == fleet.Revoked:
-		case im == nil:
+		case im == nil || im.Removed:
 			without = append(without, e)
 		case im.Current:
 			current = append(current, e)

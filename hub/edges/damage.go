@@ -86,7 +86,8 @@ func charge(e *fleet.Edge, to string, damaged fleet.Count) {
 	for i := range e.Exports {
 		x := &e.Exports[i]
 		if l := x.Counts(); x.To == to && min(damaged.Msgs, l.Stored) > 0 {
-			damaged.Msgs -= l.ChargeDamage(damaged)
+			x.Charged = l.ChargeDamage(damaged)
+			damaged.Msgs -= x.Charged
 			x.SetLedger(l)
 		}
 	}
@@ -97,8 +98,8 @@ func (e *entry) loadDamage() {
 	e.edge.Exports = slices.Clone(e.edge.Exports)
 	for i := range e.edge.Exports {
 		x := &e.edge.Exports[i]
-		if damaged := x.Counts().Lost[fleet.HubDamaged]; damaged.Msgs > 0 {
-			damaged.Msgs += e.damage[x.To].Msgs
+		if damaged := x.Counts().Lost[fleet.HubDamaged]; x.Charged > 0 {
+			damaged.Msgs = x.Charged + e.damage[x.To].Msgs
 			e.setDamage(x.To, damaged)
 		}
 		x.DischargeDamage()
@@ -142,7 +143,7 @@ func (b *Tracker) damageNews(e *fleet.Edge) (news map[string]uint64) {
 		if _, measured := b.damaged[streamKey(e.Account, x.To)]; !measured || !e.Online || x.Key == "" || x.Ledger == nil {
 			continue
 		}
-		n := x.Ledger.Lost[fleet.HubDamaged].Msgs
+		n := x.Charged
 		if x.Carried != nil { // so many may have come from replaced hardware
 			n -= min(n, x.Carried.Stored)
 		}

@@ -86,7 +86,7 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 			if now.Sub(since) < importGrace {
 				is.Imports, omitted[had.Stream] = append(is.Imports, had), since
 			}
-		case !im.Current && im.Filter == had.Filter:
+		case !im.Current && !im.Removed && im.Filter == had.Filter:
 			if im.Through == 0 && !im.Building { // only the edge's report lists this import, and that has no position
 				im.Through = had.Through
 			}
@@ -108,7 +108,7 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 		e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 		for i := range e.edge.Imports {
 			im := &e.edge.Imports[i]
-			if e.gone || e.edge.Online && im.Current {
+			if e.gone || im.Removed || e.edge.Online && im.Current {
 				continue
 			}
 			p := Position{id.account, im.Stream, im.Selection().Subject(), im.Through}
@@ -169,7 +169,7 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 		a, b := &had.Imports[i], &is.Imports[i]
 		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Current != b.Current
 		switch {
-		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Building != b.Building,
+		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building,
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
 		case moved && since >= countEvery:

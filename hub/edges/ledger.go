@@ -156,6 +156,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 		// restored, or to count them again after a power cut. So the hub keeps them, except for
 		// provisional counts and for messages that the edge can still deliver.
 		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
+		forgotten.Lost[fleet.HubDamaged] = fleet.Count{}
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {

@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 )
 
-// Streams describes the hub's streams that the edges write to, sorted by account and name. The
-// function measure supplies the streams' sizes, as [Measure] does.
+// Streams describes the hub's streams that the edges write to, and those with recent damage that they
+// once wrote to. It sorts them by account and name. The function measure supplies the streams' sizes, as [Measure] does.
 func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fleet.Stream {
 	rates := map[fleet.Stream]float64{}
 	for i := range of {
@@ -19,7 +20,7 @@ func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fle
 			rates[streamKey(of[i].Account, x.To)] += x.Leaves
 		}
 	}
-	var filled []fleet.Stream
+	filled := []fleet.Stream{anyDamaged}
 	for s, rate := range rates {
 		s.Rate = rate
 		filled = append(filled, s)
@@ -40,8 +41,31 @@ func streamKey(account, name string) fleet.Stream {
 	return fleet.Stream{Account: account, Name: name}
 }
 
+// anyDamaged asks [Measure] for the streams with recent damage that an export has filled at any time.
+var anyDamaged = fleet.Stream{}
+
+// withDamaged adds the streams that anyDamaged stands for.
+func withDamaged(e *jetstream.Engine, streams []fleet.Stream) []fleet.Stream {
+	streams = slices.Clone(streams)
+	for _, st := range e.Streams() {
+		var damaged fleet.Count
+		damaged.Add(st.Damaged())
+		key := streamKey(st.Account(), st.Name())
+		if !damaged.Recent(time.Now()) || slices.ContainsFunc(streams, func(s fleet.Stream) bool { return streamKey(s.Account, s.Name) == key }) {
+			continue
+		}
+		if st.SharedConfig().Metadata[jetstream.MetaIngest] == "true" || st.FindSender(func(string) bool { return true }) != "" {
+			streams = append(streams, key)
+		}
+	}
+	return streams
+}
+
 // Measure returns the sizes and the damage of the given streams. It omits streams that the engine does not lead.
 func Measure(e *jetstream.Engine, streams []fleet.Stream) (led []fleet.Stream) {
+	if slices.Contains(streams, anyDamaged) {
+		streams = withDamaged(e, streams)
+	}
 	for _, s := range streams {
 		if st, ok := e.StreamOf(cmp.Or(s.Account, accounts.Global), s.Name); ok && st.Leading() {
 			have := st.DurableState()
@@ -49,7 +73,7 @@ func Measure(e *jetstream.Engine, streams []fleet.Stream) (led []fleet.Stream) {
 			n, found := st.Damaged()
 			s.Damaged.Add(n, found)
 			if n > 0 {
-				s.Own, s.Reset = st.Own(), min(n, st.Unattributed())
+				s.Own, s.Reset = st.Own(), st.DamagedWithPositions()
 			}
 			led = append(led, s)
 		}

@@ -71,7 +71,11 @@ func (t *target) start() error {
 		if uid != t.req.UID {
 			t.pos.Others = append(t.pos.Others, frame.OtherStream{UID: uid, Msgs: other.Msgs, Through: other.Through})
 		}
+		if uid == t.req.UID || !known {
+			t.pos.Marks = append(t.pos.Marks, t.stream.SourceMarks(t.req.Edge, uid)...)
+		}
 	}
+	t.pos.Damaged = t.stream.DamagedWithPositions()
 	return context.Cause(t.ctx)
 }
 

@@ -15,8 +15,8 @@ type importsEdge struct {
 // newImports returns the service that maintains the edge's imports (its copies of the hub's
 // streams). The service normally deletes imports that are no longer configured. It keeps them if
 // the edge starts with neither a configuration file nor a plan from the hub.
-func (n *Node) newImports(c *config.Config, write jetstream.ImportWriter) importsEdge {
-	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, Log: n.Log})}
+func (n *Node) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore) importsEdge {
+	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: n.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Log: n.Log})}
 }
 
 func (i importsEdge) close() {

@@ -125,7 +125,7 @@ func Uplink(n *Node) (Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	imports := n.newImports(c, live.Write)
+	imports := n.newImports(c, live.Write, states)
 	live.GuardBuckets(imports.GuardRemoval)
 	meter := budget.New(states, n.Log)
 	edge, err := link.NewEdge(link.EdgeOptions{

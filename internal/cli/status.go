@@ -302,6 +302,9 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 
 // ImportText describes the state of an import in one line.
 func ImportText(im *fleet.Import, now time.Time) string {
+	if im.Removed {
+		return im.Problem()
+	}
 	text := fmt.Sprintf("%s, has the hub's messages through %d", im.State(), im.Through)
 	if im.Lacks > 0 {
 		text += ", lacks " + count(im.Lacks, "message")

@@ -175,9 +175,11 @@ type Export struct {
 	Epoch uint32 `json:"epoch,omitempty"`
 	// Provisional is true while messages that count as lost may still turn out to be at the hub.
 	Provisional bool `json:"provisional,omitempty"`
-	// KnownDamage is the count of [HubDamaged] that the edge has. Its reports carry that here, and
+	// KnownDamage is the count for Charged that the edge has. Its reports carry that here, and
 	// not in Ledger, because older hubs do not know the cause.
 	KnownDamage uint64 `json:"known_hub_damage,omitempty"`
+	// Charged is the part of the ledger's [HubDamaged] that the hub's position still counts as stored.
+	Charged uint64 `json:"charged_hub_damage,omitempty"`
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`

@@ -31,8 +31,10 @@ type Import struct {
 	Error   string `json:"error,omitempty"`  // why the import makes no progress
 	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
-	// the hub's stream was restored or recreated without them, or a new filter does not select them.
+	// the hub's stream was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
+	// Removed is true if the import no longer exists, and is listed only for Lost.
+	Removed bool `json:"removed,omitempty"`
 }
 
 // Selection returns the stream and the filter.
@@ -49,9 +51,11 @@ func (i *Import) Lag(now time.Time) time.Duration {
 	return max(now.Sub(i.Oldest), 0)
 }
 
-// State returns "failing", "paused", "building", "behind" or "current".
+// State returns "removed", "failing", "paused", "building", "behind" or "current".
 func (i *Import) State() string {
 	switch {
+	case i.Removed:
+		return "removed"
 	case i.Error != "":
 		return "failing"
 	case i.Paused != "":
@@ -69,7 +73,10 @@ func (i *Import) Problem() string {
 	if i.Error != "" || i.Lost == 0 {
 		return i.Error
 	}
-	return fmt.Sprintf("the hub's stream was restored or recreated, or the filter has changed, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
+	if i.Removed {
+		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
+	}
+	return fmt.Sprintf("the hub's stream was restored or recreated, or the import was filtered or removed, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
 }
 
 // Import returns the edge's import of a stream, or nil.

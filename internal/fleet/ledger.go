@@ -20,10 +20,11 @@ type Ledger struct {
 	Refused Count `json:"refused,omitzero"`
 	// Superseded counts messages that were removed before they were sent, by a newer message on the
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
-	// so they count neither as acknowledged nor as lost.
+	// so they count neither as acknowledged nor as lost. Nor do the messages that a restored stream
+	// has copied again, and that the hub has.
 	Superseded uint64 `json:"superseded_msgs,omitempty"`
 	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
-	// the hub has stored messages twice.
+	// the hub has stored messages twice. After a restore of a copy it is an upper bound.
 	Surplus Count `json:"surplus,omitzero"`
 }
 
@@ -114,11 +115,17 @@ func (l *Ledger) ChargeDamage(damaged Count) uint64 {
 
 // DischargeDamage undoes [Ledger.ChargeDamage] for the export's ledger.
 func (x *Export) DischargeDamage() {
-	if l := x.Counts(); l.Lost[HubDamaged].Msgs > 0 {
-		l.Stored += l.Lost[HubDamaged].Msgs
-		l.Lost[HubDamaged] = Count{}
-		x.SetLedger(l)
+	if x.Charged == 0 {
+		return
 	}
+	l := x.Counts()
+	lost := &l.Lost[HubDamaged]
+	n := min(x.Charged, lost.Msgs)
+	l.Stored, lost.Msgs, x.Charged = l.Stored+n, lost.Msgs-n, 0
+	if lost.Msgs == 0 {
+		*lost = Count{}
+	}
+	x.SetLedger(l)
 }
 
 // DamageNotice tells an edge how many of its messages the hub has lost to damage.

@@ -65,7 +65,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	}
 	if latest.Msgs == 0 {
 		if l.Surplus.Recent(now) {
-			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored %s more than the edge has accepted.", x.To, plural(l.Surplus.Msgs, "message", "messages"))
+			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.To, plural(l.Surplus.Msgs, "message", "messages"))
 		}
 		if l.Refused.Recent(now) {
 			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))

@@ -70,13 +70,13 @@ func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, err
 	case offline != nil:
 		return nil, offline
 	case old != nil && old.replica.Config().Import == nil:
-		return nil, fmt.Errorf("this edge has a stream %q of its own, so the import waits: delete that stream", cfg.Name)
+		return nil, fmt.Errorf("this edge has a stream %q of its own, so the import waits: delete that stream at the edge", cfg.Name)
 	case old != nil:
 		return old, nil
 	}
 	for id, subjects := range a.streams.subjects {
 		if id.Account == account && subject.AnyOverlap(subjects, cfg.ImportedSubjects()) {
-			return nil, fmt.Errorf("this edge's stream %q has the same subjects, so the import waits: change that stream, or filter the import", id.Name)
+			return nil, fmt.Errorf("this edge's stream %q has the same subjects, so the import waits: change that stream at the edge, or filter the import", id.Name)
 		}
 	}
 	return nil, nil

@@ -273,6 +273,18 @@ func (s *Stream) beginGivingUp() error {
 	return nil
 }
 
+// Starved returns the number of consumers that wait for messages which the import has given up.
+func (s *Stream) Starved() (n int) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	for _, c := range s.replica.Consumers.All() {
+		if c.Machine.Starved() {
+			n++
+		}
+	}
+	return n
+}
+
 // SetChunks records the subjects of the chunks that puts through the import may have left behind.
 func (s *Stream) SetChunks(subjects []string) error {
 	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Chunks = subjects })

@@ -23,9 +23,10 @@ import (
 // which log records must be kept.
 type maintenance struct {
 	*resources
-	streams  *streamSet
-	stores   *stores
-	repairer *repairer
+	streams    *streamSet
+	stores     *stores
+	repairer   *repairer
+	compacting compactionLock
 }
 
 // replicas yields the replica of each online stream, converted to the interface S by the function
@@ -174,6 +175,7 @@ func (m *maintenance) compact() error {
 			return m.repairer.contain(k.(replica.Compactable).Replica, err)
 		},
 		Damaged: (*filestore.Store).Report,
+		Turn:    m.compacting.background,
 		Log:     m.log,
 	})
 	return c.Run(ctx)

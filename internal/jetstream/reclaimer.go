@@ -38,8 +38,7 @@ type reclaimer struct {
 	// attempt is made for the duration [space.Retry].
 	failed map[storage.GroupID]time.Time
 
-	compacting commitLock // a publisher must wait for the housekeeper's compaction, and not find the file busy
-	compactAt  time.Time  // when compactWhileFull may try again; only the housekeeper uses it
+	compactAt time.Time // when compactWhileFull may try again; only the housekeeper uses it
 }
 
 var _ service.Reclaimer = (*reclaimer)(nil)
@@ -279,6 +278,9 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	if len(rc.victims(r, onDisk)) == 0 {
 		return nil
 	}
+	if rc.space.Full.Load() {
+		rc.compacting.interrupt()
+	}
 	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil && !space.IsFull(err) { // checkpointAll also trims the log
 		return err
 	}
@@ -347,6 +349,9 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 // shrink evicts all of a stream's messages that the hub has too, and compacts its file if the
 // disk has space for the new file.
 func (rc *reclaimer) shrink(v *victim) error {
+	if v.kind.isImport() {
+		rc.compacting.interrupt()
+	}
 	if v.kind.isImport() && !rc.space.CanProvide(space.MinBallast/2) { // without room for an empty file, giving up would free nothing
 		return nil
 	}

@@ -73,9 +73,8 @@ func (rc *reclaimer) compactWhileFull() error {
 // compactNow compacts a stream's file if the new one fits on the disk. Its purpose is to free space,
 // so it may use all that is left, and the ballast too. It reports whether an attempt has failed.
 func (rc *reclaimer) compactNow(r *replica.Replica, w msgstore.Waste) (postponed bool, _ error) {
-	rc.compacting.Lock()
-	defer rc.compacting.Unlock()
-	if !rc.space.Provide(w.After + w.After/4 + space.MinBallast/4) {
+	defer rc.compacting.urgent()()
+	if !rc.space.Provide(w.Least()) {
 		return false, nil
 	}
 	err := r.File().With(func(b filestore.Backing) error {

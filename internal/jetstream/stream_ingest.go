@@ -7,6 +7,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
+	"petiole/sync/frame"
 )
 
 // This file has the methods through which a hub stores the messages that edges export to it.
@@ -63,6 +64,13 @@ func (s *Stream) DurablePosition(edge string, uid [16]byte) (command.Position, b
 		return command.Position{}, false, err
 	}
 	return p, ok, nil
+}
+
+// SourceMarks returns the latest messages that an export has brought from each source of its stream.
+func (s *Stream) SourceMarks(edge string, uid [16]byte) []frame.SourceMark {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.SourceMarks(edge, uid)
 }
 
 // FindSender returns an edge that has exported to the stream and for which match is true, or "".

@@ -63,12 +63,16 @@ func (s *Stream) Damaged() (msgs uint64, found time.Time) {
 	return t.Msgs, time.Unix(0, t.Time)
 }
 
-// Unattributed returns how many of the stream's sequences no export's position counts as stored.
-func (s *Stream) Unattributed() uint64 {
+// DamagedWithPositions returns the part of [Stream.Damaged] that no export's position counts as stored.
+func (s *Stream) DamagedWithPositions() uint64 {
+	damaged, _ := s.Damaged()
+	if damaged == 0 {
+		return 0
+	}
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	next, m := s.replica.Store.State().Last+1, s.replica.Machine
-	return next - min(next, max(m.Config().FirstSeq, 1)+m.Ingested())
+	return min(damaged, next-min(next, max(m.Config().FirstSeq, 1)+m.Ingested()))
 }
 
 // RangeApplied is [Stream.Range], but includes messages that are not durable yet.

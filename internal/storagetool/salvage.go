@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -195,16 +196,25 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) ([]Compacted, err
 	if err != nil {
 		return nil, err
 	}
+	dirs = slices.DeleteFunc(dirs, func(d directory) bool {
+		_, err := os.Stat(filepath.Join(d.path, msgstore.FileName))
+		return errors.Is(err, fs.ErrNotExist)
+	})
 	out := []Compacted{}
 	for _, d := range dirs {
-		if _, err := os.Stat(filepath.Join(d.path, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
 		c, err := s.compact(ctx, d, o.All)
 		if err != nil {
 			return out, err
 		}
 		out = append(out, c)
+	}
+	for i, d := range dirs { // a later file may have made room
+		if out[i].Remedy != remedyRoom {
+			continue
+		}
+		if out[i], err = s.compact(ctx, d, o.All); err != nil {
+			return out, err
+		}
 	}
 	return out, nil
 }
@@ -231,8 +241,11 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	if err != nil || !c.Waste.Worth && !all {
 		return c, err
 	}
-	o := msgstore.CompactOptions{BytesPerSecond: -1, SliceBytes: 4 << 20, Free: s.free}
-	s.spendBallast(c.Waste.Need())
+	o := msgstore.CompactOptions{BytesPerSecond: -1, SliceBytes: 4 << 20, Free: func(string) (int64, error) { return math.MaxInt64, nil }}
+	if lacks := s.provide(c.Waste.Least()); lacks > 0 { // the stopped program needs no margin
+		c.Problem, c.Remedy = fmt.Sprintf("%v: its new file needs %d KiB more than the file system has", msgstore.ErrPostponed, (lacks+1023)>>10), remedyRoom
+		return c, nil
+	}
 	r, err := st.Compact(ctx, o)
 	switch {
 	case err == nil:
@@ -240,19 +253,25 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	case errors.Is(err, storage.ErrCorrupt):
 		c.Problem, c.Remedy, err = reason(err), remedy, nil
 	case errors.Is(err, msgstore.ErrPostponed):
-		c.Problem, c.Remedy, err = err.Error(), "make room on the file system", nil
+		c.Problem, c.Remedy, err = err.Error(), remedyRoom, nil
 	}
 	return c, err
 }
 
-// spendBallast removes the file that reserves disk space, if only that makes need bytes free. The next
-// start creates it again.
-func (s *Store) spendBallast(need int64) {
+const remedyRoom = "make room on the file system, or start the program and delete a stream, which needs none"
+
+// provide returns by how much the free space falls short of need. It removes the file that reserves
+// disk space if that makes the difference. The next start creates it again.
+func (s *Store) provide(need int64) (lacks int64) {
 	path := filepath.Join(s.dir, "ballast")
 	free, err := s.free(s.dir)
-	if fi, serr := os.Stat(path); err == nil && serr == nil && free < need && free+fi.Size() >= need {
-		_ = os.Remove(path) // if this fails, the compaction reports the lack of room
+	if err != nil || free >= need {
+		return 0
 	}
+	if fi, err := os.Stat(path); err == nil && free+fi.Size() >= need && os.Remove(path) == nil {
+		return 0
+	}
+	return need - free
 }
 
 // reason returns the file and the cause from a corruption error.

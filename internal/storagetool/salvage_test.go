@@ -12,6 +12,21 @@ import (
 
 // TestSalvageAndCompact repairs the one file that is damaged, and leaves
 // others alone.
+// A full disk stops a compaction only if even the reserve is too small for the new file.
+func TestCompactOnFullDisk(t *testing.T) {
+	dir := fill(t, nil)
+	s := open(t, dir)
+	s.free = func(string) (int64, error) { return 0, nil }
+	for _, reserve := range []int{0, 1 << 20} {
+		if err := os.WriteFile(filepath.Join(dir, "ballast"), make([]byte, reserve), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if c := must(s.Compact(t.Context(), CompactOptions{All: true}))[0]; (c.Report == nil) != (reserve == 0) || (c.Remedy == remedyRoom) != (reserve == 0) {
+			t.Errorf("with a reserve of %d: %+v", reserve, c)
+		}
+	}
+}
+
 func TestSalvageAndCompact(t *testing.T) {
 	dir := fill(t, nil)
 	s := open(t, dir)

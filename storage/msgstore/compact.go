@@ -135,6 +135,9 @@ func (i Info) Waste() Waste {
 // Need returns the free disk space that Compact requires.
 func (w Waste) Need() int64 { return w.After + w.After/4 + min(max(2*w.After, 1<<20), spareRoom) }
 
+// Least returns the free disk space that the new file takes, without the margin for other writers.
+func (w Waste) Least() int64 { return w.After + w.After/4 + 256<<10 }
+
 // estimate computes Free, After and Worth from the sizes and the state.
 func (w *Waste) estimate(st storage.State, last *compacted) {
 	w.Free = w.File - w.Used

@@ -38,6 +38,7 @@ type Batch struct {
 	First   uint64           // first sequence covered
 	End     frame.ChainPoint // last sequence covered, and the value of the hash chain at that sequence
 	Msgs    uint64           // number of messages
+	Repeats uint64           // number of messages that are left out because the hub has them; see [Repeats]
 	Gaps    uint64           // number of gaps (ranges of missing sequences)
 	Missing uint64           // number of sequences in the gaps
 	Bytes   int64            // total size of the messages' subjects, headers and data
@@ -72,6 +73,7 @@ type Cursor struct {
 	literal     bool     // the hub rejects subjects with wildcards
 	lost        []uint64 // sequences in the current batch that were lost to damage
 	filter      subjectFilter
+	repeats     Repeats
 	soft        int64 // current batch size limit in bytes; grows from firstBatch
 	packing     int64 // the factor by which the latest batch was compressed
 	maxBatch    int64 // see SetMaxBatch
@@ -93,7 +95,7 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
 		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch,
-		filter: subjectFilter{only: d.State.Only},
+		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats,
 	}
 }
 
@@ -132,6 +134,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	begin, seed, sent, passed := c.next, c.chain, len(out), c.filter.through
 	gaps := false
 	var damaged []uint64
+	var repeats uint64
 	emit := func() {
 		if c.b.Empty() {
 			return
@@ -141,6 +144,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		b.First, b.End = c.next, c.b.End()
 		b.Msgs, b.Gaps, b.Missing, b.Bytes = c.b.Counts()
 		b.Damaged, damaged = append(damaged, c.lost...), nil
+		b.Repeats, repeats = repeats, 0
 		c.lost = nil
 		gaps = gaps || b.Gaps > 0
 		c.next, c.chain = b.End.Through+1, b.End.Chain
@@ -187,7 +191,12 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			c.pass(m.Seq-1, st.First)
 		}
 		c.gap(m.Seq-1, st.First)
-		c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
+		if c.repeats.within(m.Seq, m.Seq) {
+			c.b.Gap(m.Seq, frame.GapOther)
+			repeats++
+		} else {
+			c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
+		}
 		return true
 	}
 	err := c.src.Range(max(c.next, c.filter.through+1), each)

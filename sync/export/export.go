@@ -109,6 +109,8 @@ type State struct {
 	RunsRecorded bool
 	// Only lists the exported subjects if the stream also has others. It is not encoded.
 	Only []string
+	// Repeats lists messages that are left out. It is stored under a key of its own.
+	Repeats Repeats
 	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then
 	// say nothing about another hub.
 	MultiHub bool

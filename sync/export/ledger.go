@@ -60,12 +60,16 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		if t.Stopped {
 			return
 		}
-		l.resume(hub, known, d, &t, now)
+		cause := r.causeAtHub(hub, known)
+		l.resume(hub, known, cause, d, &t, now)
+		if d.Relisted {
+			r.doubt(l, hub.Incarnation, d.Doubtful, now)
+		}
 		if d.Action == Renew { // the edge went back to an older state; how many unsent messages it lost cannot be known
 			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
 		}
 		if hub.Others != nil {
-			r.reconcile(l, hub.Others, known, d.Action == Renew, now)
+			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 		}
 		r.report(x.all.log)
 	})
@@ -84,21 +88,22 @@ func (x *Ledger) Read(batches []*Batch, through uint64) {
 		}
 		l.read = through
 		for _, b := range batches {
-			l.inFlight += b.Msgs
+			l.inFlight += b.Msgs + b.Repeats
 			l.skipped += uint64(len(b.Damaged))
 		}
 	})
 }
 
 // Acknowledged records that the hub has acknowledged msgs more messages, up to the sequence
-// through. stored is the hub's total message count, or nil if the acknowledgement had the short
-// form, which omits it.
-func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
+// through, and that repeats others were left out. stored is the hub's total message count, or nil
+// if the acknowledgement had the short form, which omits it.
+func (x *Ledger) Acknowledged(through, msgs, repeats uint64, stored *uint64) {
 	x.with(func(l *streamLedger) {
 		if !l.sending {
 			return
 		}
-		l.Through, l.inFlight = through, l.inFlight-min(l.inFlight, msgs)
+		l.Through, l.inFlight = through, l.inFlight-min(l.inFlight, msgs+repeats)
+		l.leftOut(repeats)
 		l.Counts.Stored += msgs
 		if stored == nil {
 			return
@@ -139,7 +144,7 @@ type View struct {
 	Key                  string
 	Epoch                uint32
 	Provisional, Retired bool
-	KnownDamage          uint64 // as in [fleet.Export]
+	KnownDamage, Charged uint64 // as in [fleet.Export]
 	Unreported           bool   // no hub has been sent the latest loss yet
 	// Sending is how many of the messages in Counts.Stored came from the stream that is being sent.
 	// It is nil if no stream is being sent.
@@ -220,7 +225,7 @@ func (x *Ledger) view() View {
 	}
 	if x.first {
 		v.KnownDamage = r.HubDamage.Msgs
-		v.Counts.ChargeDamage(r.HubDamage)
+		v.Charged = v.Counts.ChargeDamage(r.HubDamage)
 	}
 	return v
 }

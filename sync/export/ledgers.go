@@ -336,7 +336,7 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 		return
 	}
 	next := tally(l.src, r.To, after, false)
-	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported, fleet.HubRestored, fleet.HubDeleted)
+	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported, fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged)
 	l.Only, l.Taken, l.seen = next.Hold.Subjects, next.Taken, next
 	l.rebase(next.Pending)
 }

@@ -25,6 +25,8 @@ type record struct {
 	// HubDamage counts the stored messages that the hub has since lost to damage, as it last said.
 	// The other counts include them as stored, like the hub's positions.
 	HubDamage fleet.Count `json:"hub_damage,omitzero"`
+	// HubReset is [frame.Position.Damaged] in the hub's last response.
+	HubReset uint64 `json:"hub_reset,omitempty"`
 	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
 	// Unreported has a bit for each [fleet.Cause] by which the export has lost messages since the edge
@@ -77,7 +79,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, HubDamage: r.HubDamage, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -86,7 +88,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})
@@ -101,12 +103,41 @@ func (r *record) sum() fleet.Ledger {
 	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Surplus: sum.Surplus}
 }
 
+// causeAtHub returns why the hub has lost messages, if its response shows that it has.
+func (r *record) causeAtHub(hub *frame.Position, known bool) fleet.Cause {
+	had := r.HubReset
+	r.HubReset = hub.Damaged
+	switch {
+	case hub.Damaged > had:
+		return fleet.HubDamaged
+	case !known:
+		return fleet.HubDeleted
+	}
+	return fleet.HubRestored
+}
+
+// doubt counts n messages that the hub may store twice after its incarnation. Until the export has
+// sent a batch, each offer finds that number again.
+func (r *record) doubt(l *streamLedger, after, n uint64, now time.Time) {
+	if l.DoubledAfter != after {
+		l.Doubled = 0
+	}
+	r.Rest.Surplus.Add(n-min(n, l.Doubled), now)
+	if n > l.Doubled {
+		l.Doubled, l.DoubledAfter = n, after
+	}
+}
+
 // reconcile checks the ledgers of streams that are not being sent against the hub's counts for
 // them.
-func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, known, restored bool, now time.Time) {
-	cause := fleet.HubRestored
-	if !known && len(others) == 0 {
+func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, known, damaged, restored bool, now time.Time) {
+	cause, emptied := fleet.HubRestored, !known && len(others) == 0
+	if damaged {
+		cause = fleet.HubDamaged
+	} else if emptied {
 		cause = fleet.HubDeleted
+	}
+	if emptied {
 		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.Surplus.Msgs), now)
 		r.Rest.Stored, r.Rest.Surplus = 0, fleet.Count{}
 	}

@@ -48,14 +48,13 @@ func RefetcherOf(sources Sources, account string, src Source) (r Refetcher, _ bo
 
 // Lags reports whether the origin is known to have messages that the stream still lacks.
 func (r Refetcher) Lags() bool {
-	for _, st := range r.streams {
-		for _, c := range st.Copies() {
-			if c.Lag > 0 {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.streams, func(st *jetstream.Stream) bool { return Lags(st) })
+}
+
+// Lags reports whether src is a mirror or has sources, and is known to lack messages of an origin.
+func Lags(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && slices.ContainsFunc(st.Copies(), func(c jetstream.CopyStatus) bool { return c.Lag > 0 })
 }
 
 // AdoptRefetched compares the hub's latest batches after the sequence agreed with the stream. If
@@ -63,6 +62,14 @@ func (r Refetcher) Lags() bool {
 // continues after it. The origin only ever loses earlier messages, so equal batches also show that
 // the stream has nothing before them that the hub was not sent.
 func AdoptRefetched(st *State, src Source, hub frame.Position, agreed uint64) (adopted bool, err error) {
+	if adopted, err = refetched(st, src, hub, agreed); !adopted || err != nil {
+		return false, err
+	}
+	return true, src.NoteRuns(Run{Incarnation: hub.Incarnation, Acked: hub.Through, Last: hub.Through})
+}
+
+// refetched reports whether the stream has the hub's latest batches after the sequence agreed.
+func refetched(st *State, src Source, hub frame.Position, agreed uint64) (same bool, err error) {
 	have, points := src.DurableState(), hubPoints(st, hub, false)
 	if have.Last < hub.Through {
 		return false, nil
@@ -78,12 +85,9 @@ func AdoptRefetched(st *State, src Source, hub frame.Position, agreed uint64) (a
 			}
 			break // limits have removed the beginning of this batch
 		}
-		adopted = adopted || msgs > 0
+		same = same || msgs > 0
 	}
-	if !adopted {
-		return false, nil
-	}
-	return true, src.NoteRuns(Run{Incarnation: hub.Incarnation, Acked: hub.Through, Last: hub.Through})
+	return same, nil
 }
 
 // rechain continues the hash chain over one batch as a cursor would, with gaps for the sequences

@@ -1,9 +1,11 @@
 package export
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/sync/frame"
 )
@@ -19,21 +21,21 @@ type Descendant interface {
 //
 // A restored stream has a UID and a position of its own, so that one backup may be restored in many
 // places. Only the store that has exported the former stream knows that the hub's position stands for
-// the messages in the backup.
-func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream) {
+// the messages in the backup. SkipRestored returns what else the hub has from the former streams.
+func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream) (o Overlap) {
 	restored, ok := src.(Descendant)
 	if !ok {
-		return
+		return o
 	}
 	shared, origin := uint64(math.MaxUint64), uint64(0)
 	for _, r := range slices.Backward(restored.Lineage().Restores) {
 		shared = min(shared, r.Last)
-		b, err := states.Get(Key(r.UID, to))
-		if err != nil || b == nil {
+		former, ok := formerState(states, r.UID, to)
+		if !ok {
 			continue
 		}
-		former, err := DecodeState(b)
-		if err != nil || former.Regressions > 0 { // the hub may have other messages under these sequences
+		o.Former, o.Alone = append(o.Former, r.UID), true
+		if former.Regressions > 0 { // the hub may have other messages under these sequences
 			continue
 		}
 		origin = max(origin, 1)
@@ -44,4 +46,49 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	if origin > 0 { // this may move it back: the hub may have lost the former stream's messages since
 		st.Origin = origin
 	}
+	for _, other := range others {
+		if slices.ContainsFunc(restored.Lineage().Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
+			through := cmp.Or(other.Through, other.Msgs) // an older hub does not name its position
+			o.Msgs += min(other.Msgs, through-min(through, max(st.Origin, 1)-1))
+			o.Resent = max(o.Resent, min(through, shared)-min(through, shared, max(st.Origin, 1)-1))
+		}
+	}
+	return o
+}
+
+func formerState(states StateStore, uid frame.UID, to string) (State, bool) {
+	b, err := states.Get(Key(uid, to))
+	if err != nil || b == nil {
+		return State{}, false
+	}
+	st, err := DecodeState(b)
+	return st, err == nil
+}
+
+// FormerMirror returns the state of the export from which the hub has later messages of src, if src
+// is a restored mirror. Its history ends within the hub's position, and is not empty.
+func FormerMirror(src Source, states StateStore, to string, o Overlap, others []frame.OtherStream) (State, bool) {
+	st, ok := src.(*jetstream.Stream)
+	if !ok || st.SharedConfig().Mirror == nil || o.Msgs == 0 || len(o.Former) == 0 {
+		return State{}, false
+	}
+	i := slices.IndexFunc(others, func(other frame.OtherStream) bool { return other.UID == o.Former[0] })
+	former, ok := formerState(states, o.Former[0], to)
+	if i < 0 || !ok || former.Regressions > 0 {
+		return State{}, false
+	}
+	former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > others[i].Through })
+	return former, len(former.History) > 0
+}
+
+// SkipMirrored moves the beginning of a restored mirror's export past the former export's batches, if
+// the mirror has the same messages again.
+func SkipMirrored(st *State, o *Overlap, src Source, former *State) error {
+	end, agreed := former.History[len(former.History)-1], max(st.Origin, 1)-1
+	sent := frame.Position{Incarnation: former.Incarnation, Through: end.Through, Chain: end.Chain, History: former.History}
+	same, err := refetched(former, src, sent, agreed)
+	if same && err == nil {
+		st.Origin, o.Msgs = end.Through+1, o.Msgs-min(o.Msgs, end.Through-agreed)
+	}
+	return err
 }

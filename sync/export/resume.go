@@ -51,6 +51,10 @@ type Decision struct {
 	Chain frame.Chain
 	// Verified is false if the hub's position was accepted only because nothing contradicts it.
 	Verified bool
+	// Relisted says that State.Repeats was made for this position. Doubtful is then how many other
+	// messages the hub may store twice.
+	Relisted bool
+	Doubtful uint64
 	// Reason explains the decision, for the log.
 	Reason string
 }
@@ -102,7 +106,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	if own.copied(&st, hub) {
 		return Decision{}, ErrCopied
 	}
-	a, err := own.agree(&st, have, hub, Chain(src, st.Only))
+	a, err := own.agree(&st, have, hub, st.Repeats.avoiding(Chain(src, st.Only)))
 	if err != nil {
 		return Decision{}, err
 	}

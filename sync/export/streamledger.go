@@ -58,6 +58,12 @@ type balance struct {
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
 	// Removals says where in the stream the earliest losses in Doubt were.
 	Removals removals `json:"removals,omitzero"`
+	// Repeats is how many messages of the export's [Repeats] have been passed. They count as superseded.
+	Repeats uint64 `json:"repeats,omitempty"`
+	// Doubled is how many messages the hub may store twice after the latest restore, and DoubledAfter
+	// the hub's incarnation at that time.
+	Doubled      uint64 `json:"doubled,omitempty"`
+	DoubledAfter uint64 `json:"doubled_after,omitempty"`
 	// Synced says that a hub has answered, so that Counts.Stored is known.
 	Synced bool `json:"synced,omitempty"`
 	// Agreed is set while Acked has grown only by accepted messages since a hub's last response.
@@ -140,6 +146,12 @@ func (l *streamLedger) dropSurplus(n uint64) uint64 {
 		l.Counts.Surplus = fleet.Count{}
 	}
 	return n - k
+}
+
+// leftOut counts n messages that the export has passed because the hub has them already.
+func (l *streamLedger) leftOut(n uint64) {
+	l.Repeats += n
+	l.Counts.Superseded += n
 }
 
 // lose counts n messages as lost.
@@ -239,19 +251,24 @@ func (l *streamLedger) rewind() {
 }
 
 // resume records a hub's response to an offer of the export. t must count the stream's messages
-// from the sequence d.Next on.
-func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
+// from the sequence d.Next on. cause applies if the hub has fewer messages than it had.
+func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause, d *Decision, t *Tally, now time.Time) {
+	if d.Relisted {
+		l.Repeats = 0
+	}
+	unheard := d.State.Repeats.count(d.Next - 1) // the acknowledgements of some repeats may be lost
+	unheard -= min(unheard, l.Repeats)
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
 	response := incarnations{Hub: hub.Incarnation, Sent: d.State.Incarnation}
 	l.take(t.Taken)
 	l.dropSurplus(l.Counts.Stored - min(l.Counts.Stored, hub.Msgs))
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
+	l.leftOut(min(unheard, uint64(max(l.missing(t.Pending), 0))))
+	l.Repeats = d.State.Repeats.count(d.Next - 1)
 	switch n := l.missing(t.Pending); {
 	case !l.Synced: // this is the first response of a hub, so a difference may predate the ledger and is not counted
-	case n > 0 && !known:
-		l.lose(fleet.HubDeleted, uint64(n), now)
 	case n > 0 && back:
-		l.lose(fleet.HubRestored, uint64(n), now)
+		l.lose(cause, uint64(n), now)
 	case n > 0 && d.Action == Renew:
 		l.lose(fleet.EdgeRestored, uint64(n), now)
 	case n > 0:
@@ -261,8 +278,8 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, d *Decision, t *T
 		if back { // the hub's position went back, so messages that counted as lost are sent again
 			found = l.recover(found, fleet.Rejected, fleet.Damaged, fleet.Unexported)
 		}
-		found = l.recover(found, fleet.HubRestored, fleet.HubDeleted) // this hub has messages that counted as lost at a hub earlier
-		found -= min(found, l.Counts.Lost[fleet.Damaged].Msgs)        // those may have been damaged after they were sent
+		found = l.recover(found, fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged) // this hub has messages that counted as lost at a hub earlier
+		found -= min(found, l.Counts.Lost[fleet.Damaged].Msgs)                          // those may have been damaged after they were sent
 		if l.Agreed.precede(response) {
 			l.Counts.Surplus.Add(found, now)
 		}
@@ -281,7 +298,7 @@ func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool
 	more := stored - l.Counts.Stored
 	left := more
 	if !restored {
-		left = l.recover(l.resolve(more, l.Through+more), fleet.HubRestored, fleet.HubDeleted) // each message has advanced the position by at least one
+		left = l.recover(l.resolve(more, l.Through+more), fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged) // each message has advanced the position by at least one
 	}
 	l.Counts.Stored += more - left
 	if l.Ended { // only for a stream that the export has finished with; otherwise the stream may still store these messages, and its next offer corrects the count

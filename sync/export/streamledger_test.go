@@ -55,11 +55,11 @@ func TestSurplus(t *testing.T) {
 	} {
 		var l streamLedger
 		if c.known {
-			l.resume(&frame.Position{}, false, &Decision{Action: Start, Next: 1, State: State{Incarnation: first}}, &Tally{}, time.Now())
+			l.resume(&frame.Position{}, false, fleet.HubDeleted, &Decision{Action: Start, Next: 1, State: State{Incarnation: first}}, &Tally{}, time.Now())
 			l.pause()
 		}
 		d := &Decision{Action: Continue, Next: 16, State: State{Incarnation: c.sent}}
-		l.resume(&frame.Position{Incarnation: c.hub, Through: 15, Msgs: 25}, true, d, &Tally{Taken: 15}, time.Now())
+		l.resume(&frame.Position{Incarnation: c.hub, Through: 15, Msgs: 25}, true, fleet.HubRestored, d, &Tally{Taken: 15}, time.Now())
 		if got := l.ledger(); got.Surplus.Msgs != c.surplus || got.Acknowledged() != 25-c.surplus || got.Waiting != 0 || got.Recent(time.Now()) != (c.surplus > 0) {
 			t.Errorf("%s: %+v", c.name, got)
 		}

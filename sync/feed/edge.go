@@ -48,7 +48,9 @@ type EdgeOptions struct {
 	KeepUnlisted bool
 	// Write passes a client's write to an import on to the hub. If it is nil, imports take no writes.
 	Write jetstream.ImportWriter
-	Log   *slog.Logger
+	// States keeps the losses of removed imports. If it is nil, a restart forgets them.
+	States StateStore
+	Log    *slog.Logger
 
 	stored func(*edgeFeed) // test hook; called after the edge has stored each batch
 }
@@ -78,6 +80,8 @@ type Edge struct {
 	copies   map[copyKey]*copyState
 	imports  map[string]*importState
 	followed map[copyKey]followed
+	removals []removal
+	unsaved  bool // removals has changed since it was stored
 }
 
 // copyKey identifies an import, mirror or source by its local stream and the hub stream that it
@@ -104,6 +108,7 @@ func NewEdge(o EdgeOptions) *Edge {
 	if o.Write != nil {
 		e.o.Write = e.watchingPuts(o.Write)
 	}
+	e.loadRemovals()
 	return e
 }
 
@@ -292,6 +297,9 @@ func (e *Edge) Attach(s *session.Session) {
 		defer e.mu.Unlock()
 		if up {
 			e.link = l
+			if len(e.removals) > 0 {
+				e.wake.Wake()
+			}
 		} else if e.link == l {
 			e.link = nil
 		}

@@ -3,6 +3,7 @@ package feed
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -80,6 +81,7 @@ func (e *Edge) manage() {
 		settings, _, _ := e.state()
 		e.routeWrites(settings)
 		ok := e.prune(settings)
+		ok = e.saveRemovals() && ok
 		for _, im := range settings.Imports {
 			ok = e.provide(accountOf(settings), im) && ok
 		}
@@ -99,6 +101,9 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 			continue
 		}
 		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same
+		if lost > 0 && !st.Hidden() {
+			e.noteRemoval(st, lost)
+		}
 		if err := st.Delete(); err != nil {
 			e.o.Log.Warn("cannot delete an import that is no longer configured; trying again", "stream", st.Name(), "err", err)
 			ok = false
@@ -312,6 +317,7 @@ const (
 	Behind   State = "behind"   // the import is receiving changes and has not caught up yet
 	Current  State = "current"  // the import has the same messages as the hub's stream
 	Offline  State = "offline"  // the import receives nothing from the hub at the moment, but keeps its messages
+	Removed  State = "removed"  // the import was deleted with unprocessed messages
 )
 
 // Status describes an import at its edge.
@@ -330,15 +336,16 @@ type Status struct {
 	CurrentAt time.Time `json:"current_at,omitzero"`
 	Error     string    `json:"error,omitempty"`  // why the import makes no progress
 	Paused    string    `json:"paused,omitempty"` // the schedule or budget for which it waits
-	// Lost is the number of unprocessed messages that a rebuild has dropped within the last day,
-	// because the hub no longer had them.
+	// Lost is the number of unprocessed messages that a rebuild or a removal has dropped within
+	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
 }
 
-// lossShown is how long the status shows the messages that a rebuild has lost.
+// lossShown is how long the status shows the messages that an import has lost.
 const lossShown = 24 * time.Hour
 
-// Status describes the imports, in the order of the settings.
+// Status describes the imports, in the order of the settings, and then the removed ones that
+// have lost messages.
 func (e *Edge) Status() (list []Status) {
 	settings, _, _ := e.state()
 	if settings == nil {
@@ -347,7 +354,7 @@ func (e *Edge) Status() (list []Status) {
 	for _, im := range settings.Imports {
 		list = append(list, e.statusOf(accountOf(settings), im))
 	}
-	return list
+	return e.withRemovals(list)
 }
 
 // paused returns why the monthly budget or its schedule holds an import back, or "".
@@ -365,6 +372,19 @@ func (e *Edge) paused(im plan.Import) string {
 		return im.Schedule.Paused()
 	}
 	return ""
+}
+
+// incomplete describes an import that has given up messages. cause is its rebuild's error, which says
+// why they do not return, or "".
+func incomplete(st *jetstream.Stream, cause string) string {
+	text := api.ImportGaveUp
+	if n := st.Starved(); n > 0 {
+		text += fmt.Sprintf(", and consumers wait for them (%d; reset one to sequence %d to skip them)", n, st.State().First)
+	}
+	if cause == "" {
+		return text + ": free some space, or read at the hub"
+	}
+	return text + ": " + cause
 }
 
 func (e *Edge) statusOf(account string, im plan.Import) Status {
@@ -389,10 +409,8 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	}
 	if visible != nil {
 		local := visible.SharedConfig().Import.Local
-		if local.GaveUp && s.Error != "" { // the rebuild's error says why the messages do not return
-			s.Error += "; " + api.ImportIncomplete
-		} else if local.GaveUp {
-			s.Error = api.ImportIncomplete
+		if local.GaveUp {
+			s.Error = incomplete(visible, s.Error)
 		}
 		if time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
 			s.Lost = local.Lost

@@ -97,6 +97,32 @@ func TestUnprocessedMessagesAreReported(t *testing.T) {
 	})
 }
 
+// The unprocessed messages of a removed import are reported, until the hub has known of them for a day.
+func TestRemovalReportsUnprocessedMessages(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2", "s.a=3")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		must(r.fetch("C", 1, true))
+		r.disconnect()
+		r.imports()
+		time.Sleep(2 * lossShown)
+		r.killEdge()
+		r.connect()
+		time.Sleep(time.Minute)
+		r.disconnect()
+		r.killEdge()
+		if list := r.edgeFeeds.Fleet(); len(list) != 1 || list[0].State() != "removed" || !strings.Contains(list[0].Problem(), "with 2 messages") {
+			t.Errorf("the imports are %+v", list)
+		}
+		time.Sleep(lossShown)
+		equal(t, "imports a day later", len(r.edgeFeeds.Fleet()), 0)
+	})
+}
+
 // A rebuild reports what a full source has not stored, and what a new filter takes from a consumer.
 func TestRebuildReportsWhatReadersLack(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

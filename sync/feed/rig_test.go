@@ -29,6 +29,7 @@ import (
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
+	"petiole/sync/export"
 	"petiole/sync/link"
 	"petiole/sync/session"
 )
@@ -242,7 +243,7 @@ func (r *rig) startEdge(dir string) {
 		sweep = 2
 	}
 	r.edge = r.startServer("edge", dir, sweep)
-	r.edgeFeeds = NewEdge(EdgeOptions{Engine: r.edge.engine, Write: r.write, Log: r.logger("edge"), stored: func(f *edgeFeed) {
+	r.edgeFeeds = NewEdge(EdgeOptions{Engine: r.edge.engine, Write: r.write, States: export.Meta(r.edge.engine.Meta()), Log: r.logger("edge"), stored: func(f *edgeFeed) {
 		if r.stored != nil {
 			r.stored(f)
 		}

@@ -228,13 +228,35 @@ func TestImportYieldsTheDisk(t *testing.T) {
 			}
 			time.Sleep(2 * space.Retry)
 		}
-		r.await(Building, api.ImportIncomplete)
+		r.await(Building, api.ImportGaveUp)
 		equal(t, "messages", r.edgeFeeds.Status()[0].Messages, 0)
 		check(own.Purge(r.ctx))
 		r.disk.leave(1 << 30)
 		r.connect()
 		r.awaitEqual("S")
 	}, func(r *rig) { r.disk = &smallDisk{FS: vfs.OS} })
+}
+
+// Without the hub's stream, the status names the cause and a way to the messages that are left.
+func TestGivenUpMessagesDoNotReturn(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.edge.engine.SetLimits(0, 40_000)
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 30)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.sell(20)
+		r.await(Building, "hub has no stream")
+		_, err := r.fetch("C", 1, true)
+		r.incomplete("a pull", err)
+		first := must(r.edge.js.Stream(r.ctx, "S")).CachedInfo().State.FirstSeq
+		r.await(Building, fmt.Sprintf("consumers wait for them (1; reset one to sequence %d", first))
+		must(r.edge.nc.Request("$JS.API.CONSUMER.RESET.S.C", fmt.Appendf(nil, `{"seq":%d}`, first), time.Second))
+		equal(t, "after a reset", fmt.Sprint(must(r.fetch("C", 1, true))), fmt.Sprint([]uint64{first}))
+	})
 }
 
 // An import gives up its oldest messages for the edge's own, and fetches them again. No reader takes
@@ -257,7 +279,7 @@ func TestImportGivesRoomBack(t *testing.T) {
 		r.killEdge()
 		r.edge.engine.SetLimits(0, 40_000)
 
-		r.await(Building, api.ImportIncomplete)
+		r.await(Building, api.ImportGaveUp)
 		s := must(r.edge.js.Stream(r.ctx, "S"))
 		_, err := s.GetMsg(r.ctx, 3)
 		r.incomplete("a get", err)
@@ -393,7 +415,7 @@ func TestOversizedImportReturns(t *testing.T) {
 		r.connect()
 		r.await(Offline, "no room")
 		own := r.sell(10)
-		r.await(Building, api.ImportIncomplete)
+		r.await(Building, api.ImportGaveUp)
 		check(own.Purge(r.ctx))
 		r.await(Offline, "no room")
 		must(must(r.edge.js.Stream(r.ctx, "S")).GetMsg(r.ctx, 1))
@@ -539,7 +561,7 @@ func TestLowerMaxBytes(t *testing.T) {
 		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
 		must(r.fetch("C", 38, true))
 		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 21_000}}})
-		r.await(Building, api.ImportIncomplete)
+		r.await(Building, api.ImportGaveUp)
 		time.Sleep(time.Minute)
 		var size uint64
 		for _, st := range r.edge.engine.Streams() {
@@ -601,7 +623,7 @@ func TestPartOfASubjectIsGivenUp(t *testing.T) {
 		r.connect()
 		r.await(Current, "")
 		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: stream, MaxBytes: bytes}}})
-		r.await(Building, api.ImportIncomplete)
+		r.await(Building, api.ImportGaveUp)
 	}
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B", History: 2}))

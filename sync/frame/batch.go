@@ -19,7 +19,7 @@ const (
 	GapDeleted GapReason = 2
 	// GapDamaged: the messages are damaged on the edge's disk.
 	GapDamaged GapReason = 3
-	// GapOther: the messages exist, but their subjects are not exported.
+	// GapOther: the messages exist, but their subjects are not exported, or the hub has them already.
 	GapOther GapReason = 4
 )
 

@@ -226,6 +226,11 @@ type Position struct {
 	// Others lists the edge's other streams that have written to the hub's stream. Only an Accept
 	// carries it. It is nil from an older hub.
 	Others []OtherStream
+	// Damaged counts the messages that the hub's stream has lost together with positions. Marks has
+	// the export's source marks, or without a position those of the other streams. Only an Accept
+	// carries them.
+	Damaged uint64
+	Marks   []SourceMark
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
@@ -333,6 +338,9 @@ func (a *Accept) Append(dst []byte) []byte {
 		for _, o := range others {
 			c = binary.AppendUvarint(c, o.Through)
 		}
+		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 {
+			c = AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
+		}
 	}
 	return Append(dst, TypeAccept, c, false)
 }
@@ -352,6 +360,9 @@ func DecodeAccept(content []byte) (Accept, error) {
 		for i := range a.Position.Others {
 			a.Position.Others[i].Through = in.Uint()
 		}
+	}
+	if in.Len() > 0 {
+		a.Position.Damaged, a.Position.Marks = in.Uint(), ReadMarks(&in)
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

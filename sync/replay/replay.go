@@ -48,6 +48,7 @@ type Item struct {
 	Wire    int64            // bytes on the wire
 	Bytes   int64            // bytes of its messages
 	Msgs    uint64
+	Repeats uint64   // messages that are left out because the hub has them
 	Gaps    uint64   // number of gaps (ranges of missing sequences)
 	Missing uint64   // number of sequences in the gaps
 	Damaged []uint64 // sequences that are missing because of damage

@@ -71,9 +71,8 @@ func (t *Collector) onReport(rest []byte) error {
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused = display.Readable(x.Paused)
-	x.Key, x.Carried, x.Replaced, x.Rejected = display.Readable(x.Key), nil, nil, 0 // clear the fields that only the hub may set
+	x.Key, x.Carried, x.Replaced, x.Rejected, x.Charged = display.Readable(x.Key), nil, nil, 0, 0 // clear the fields that only the hub may set
 	if x.Ledger != nil {
-		x.Ledger.Lost[fleet.HubDamaged] = fleet.Count{}
 		x.SetLedger(*x.Ledger)
 	}
 	for i := range x.Subjects {

@@ -22,6 +22,7 @@ type importReport struct {
 	Error   string `json:"error,omitempty"`
 	Paused  string `json:"paused,omitempty"`
 	Lost    uint64 `json:"lost,omitempty"`
+	Removed bool   `json:"removed,omitempty"`
 }
 
 // stalled reports whether the import fails, is paused or has lost messages.
@@ -31,7 +32,7 @@ func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" |
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed}); r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 {
 			pending = append(pending, r)
@@ -47,7 +48,7 @@ func importsChange(was, is []importReport) int {
 	stalled := func(list []importReport) (streams []string) {
 		for _, r := range list {
 			if r.stalled() {
-				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", r.Lost))
+				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", r.Lost, r.Removed))
 			}
 		}
 		return streams
@@ -65,7 +66,7 @@ func importsChange(was, is []importReport) int {
 // show.
 func acceptImports(list []importReport) (safe []importReport) {
 	for _, r := range list[:min(len(list), maxImports)] {
-		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost})
+		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost, r.Removed})
 	}
 	return safe
 }
@@ -79,6 +80,9 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		} else if im == nil {
 			e.Imports = append(e.Imports, fleet.Import{Stream: r.Stream, Filter: r.Filter})
 			im = &e.Imports[len(e.Imports)-1]
+		}
+		if r.Removed { // the hub may still list the last feed
+			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Current = r.Error, false

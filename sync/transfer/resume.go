@@ -2,8 +2,12 @@ package transfer
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
+	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
@@ -12,34 +16,89 @@ import (
 // The wait starts again while the stream makes progress and lags behind its origin.
 const refetchPatience = 30 * time.Second
 
-// resume decides where the export continues. A restored copy of a remote stream first gets time to
-// fetch the messages again that the hub has from it; see [export.Refetcher].
+// resume decides where the export continues, and which messages it leaves out. A restored mirror or
+// source first gets time to fetch the messages again that the hub has from it; see
+// [export.Refetcher] and [export.Recopier].
 func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (export.Decision, error) {
 	x := r.x
-	if !a.Known {
-		export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, a.Position.Others)
+	var err error
+	if st.Repeats, err = export.LoadRepeats(x.sender.opts.States, st.UID, x.conf.To); errors.Is(err, storage.ErrCorrupt) {
+		x.sender.log.Error("an export's list of repeated messages is damaged; the hub may store them twice", "stream", x.conf.String(), "to", x.conf.To)
+	} else if err != nil {
+		return export.Decision{}, err
 	}
-	d, err := export.Resume(st, src, a.Position, a.Known)
-	if err != nil || d.Action != export.Renew {
+	d, overlap, err := r.agree(st, src, a)
+	if err != nil || overlap.Msgs == 0 && a.Known && a.Position.Incarnation > st.Repeats.After && d.Action == export.Continue {
 		return d, err
 	}
-	copied, ok := export.RefetcherOf(x.sender.opts.Sources, x.conf.Account, src)
-	if !ok {
+	var list export.Repeats
+	d.Doubtful = min(overlap.Resent, overlap.Msgs)
+	if copied, ok := export.RecopierOf(x.sender.opts.Sources, x.conf.Account, src, overlap, &a.Position); ok {
+		if err := r.awaitRefetch(src, copied.Lacks, copied.Lags); err != nil {
+			return d, err
+		}
+		if s, ok := src.(export.Syncer); ok { // the sources' positions may be ahead of the durable messages
+			if err := s.Sync(); err != nil {
+				return d, err
+			}
+		}
+		if list, d.Doubtful, err = copied.Find(d.Next, st.Only); err != nil {
+			return d, fmt.Errorf("find the messages that the hub has: %w", err)
+		}
+	}
+	list.After = a.Position.Incarnation
+	d.State.Repeats, d.Relisted = list, true
+	if slices.Equal(list.Spans, st.Repeats.Spans) && (len(list.Spans) == 0 || list.After == st.Repeats.After) {
 		return d, nil
 	}
-	x.sender.log.Info("an export waits until its stream has copied again what the hub has", "stream", x.conf.String(), "to", x.conf.To, "hub_has", a.Position.Through)
-	if err := awaitRefetch(r.ctx, src, copied, a.Position.Through); err != nil {
-		return d, err
-	}
-	if adopted, err := export.AdoptRefetched(&st, src, a.Position, d.Next-1); !adopted || err != nil {
-		return d, err
-	}
-	return export.Resume(st, src, a.Position, a.Known)
+	return d, list.Save(x.sender.opts.States, st.UID, x.conf.To)
 }
 
-// awaitRefetch waits until the stream has reached the sequence through, or is not going to. It fails
-// only if ctx ends.
-func awaitRefetch(ctx context.Context, src export.Source, copied export.Refetcher, through uint64) error {
+// agree finds the sequence at which the export continues, and what the hub has beyond it.
+func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d export.Decision, o export.Overlap, err error) {
+	x, hub := r.x, a.Position
+	lacks := func(through uint64) func() uint64 {
+		return func() uint64 { return through - min(through, src.DurableState().Last) }
+	}
+	if !a.Known {
+		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others)
+		if former, ok := export.FormerMirror(src, x.sender.opts.States, x.conf.To, o, hub.Others); ok {
+			through := former.History[len(former.History)-1].Through
+			if err := r.awaitRefetch(src, lacks(through), func() bool { return export.Lags(src) }); err != nil {
+				return d, o, err
+			}
+			if err := export.SkipMirrored(&st, &o, src, &former); err != nil {
+				return d, o, err
+			}
+		}
+		d, err = export.Resume(st, src, hub, false)
+		return d, o, err
+	}
+	if d, err = export.Resume(st, src, hub, true); err != nil {
+		return d, o, err
+	}
+	if copied, ok := export.RefetcherOf(x.sender.opts.Sources, x.conf.Account, src); ok && d.Action == export.Renew {
+		if err := r.awaitRefetch(src, lacks(hub.Through), copied.Lags); err != nil {
+			return d, o, err
+		}
+		adopted, err := export.AdoptRefetched(&st, src, hub, d.Next-1)
+		if adopted && err == nil {
+			d, err = export.Resume(st, src, hub, true)
+		}
+		if err != nil {
+			return d, o, err
+		}
+	}
+	return d, export.Overlap{Former: []frame.UID{st.UID}, Msgs: min(hub.Through-min(hub.Through, d.Next-1), hub.Msgs)}, nil
+}
+
+// awaitRefetch waits until the stream lacks nothing, or is not going to get it. It fails only if the
+// attempt ends.
+func (r *run) awaitRefetch(src export.Source, lacks func() uint64, lags func() bool) error {
+	if lacks() == 0 {
+		return nil
+	}
+	r.x.sender.log.Info("an export waits until its stream has copied again what the hub has", "stream", r.x.conf.String(), "to", r.x.conf.To)
 	grew := make(chan struct{}, 1)
 	defer src.Watch(func() {
 		select {
@@ -49,17 +108,17 @@ func awaitRefetch(ctx context.Context, src export.Source, copied export.Refetche
 	})()
 	patience := time.NewTicker(refetchPatience)
 	defer patience.Stop()
-	for had := src.DurableState().Last; src.DurableState().Last < through; {
+	for had := lacks(); lacks() > 0; {
 		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		case <-r.ctx.Done():
+			return context.Cause(r.ctx)
 		case <-grew:
 		case <-patience.C:
-			last := src.DurableState().Last
-			if last == had || !copied.Lags() {
+			left := lacks()
+			if left == had || !lags() {
 				return nil
 			}
-			had = last
+			had = left
 		}
 	}
 	return nil

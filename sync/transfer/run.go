@@ -222,7 +222,7 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 				return nil
 			}
 			it := replay.Item{
-				End: b.End, Wire: int64(len(b.Frames)), Bytes: b.Bytes, Msgs: b.Msgs,
+				End: b.End, Wire: int64(len(b.Frames)), Bytes: b.Bytes, Msgs: b.Msgs, Repeats: b.Repeats,
 				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged,
 			}
 			for {
@@ -320,10 +320,11 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 	again := false
 	if x.win != nil && r.ctx.Err() == nil {
 		again, x.errLogged = x.errLogged && p.Through > x.through, x.errLogged && p.Through <= x.through
-		sent, through := x.sent, x.through
+		sent, through, repeats := x.sent, x.through, uint64(0)
 		err = x.win.Ack(p.Through, p.Chain, now, func(it replay.Item) {
 			x.state.Acknowledge(it.End)
 			x.sent += it.Msgs
+			repeats += it.Repeats
 			x.gaps += it.Gaps
 			x.gapped += it.Missing
 			x.damaged += uint64(len(it.Damaged))
@@ -333,7 +334,7 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 			x.dirty = true
 		})
 		if x.through > through {
-			x.ledger.Acknowledged(x.through, x.sent-sent, stored)
+			x.ledger.Acknowledged(x.through, x.sent-sent, repeats, stored)
 		}
 	}
 	x.mu.Unlock()

@@ -168,8 +168,12 @@ func DescribedObject(description []byte) (o Object, ok bool) {
 	return o, err == nil && !o.Deleted && o.Chunks > 0
 }
 
-// ImportIncomplete says why an import cannot answer a read.
-const ImportIncomplete = "the import has given up messages for lack of room, and fetches them again when there is room: free some space, or read at the hub"
+const (
+	// ImportGaveUp begins each text about messages that an import has given up.
+	ImportGaveUp = "the import has given up messages for lack of room"
+	// ImportIncomplete says why an import cannot answer a read.
+	ImportIncomplete = ImportGaveUp + ", and needs room and the hub's stream to fetch them again: see the edge's status, or read at the hub"
+)
 
 // ErrImportIncomplete is the error for a read of messages that an import has given up.
 var ErrImportIncomplete = ErrStreamOfflineReason.With("err", ImportIncomplete)

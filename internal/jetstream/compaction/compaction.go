@@ -38,7 +38,10 @@ type Options struct {
 	Settle func(Stream, error) error
 	// Damaged schedules the repair of a file.
 	Damaged func(*filestore.Store, error)
-	Log     *slog.Logger
+	// Turn is called before each compaction, and done after it. The compaction is abandoned if the
+	// returned context ends.
+	Turn func(context.Context) (_ context.Context, done func())
+	Log  *slog.Logger
 }
 
 // Defaults of Options.
@@ -98,10 +101,14 @@ func (c *Compactor) compactAll(ctx context.Context) error {
 			c.s.small(s, st)
 			continue
 		}
+		abandoned := false
 		if err == nil {
-			err = c.compact(ctx, s, f)
+			turn, done := c.o.Turn(ctx)
+			err = c.compact(turn, s, f)
+			abandoned = turn.Err() != nil
+			done()
 		}
-		if err := c.compacted(ctx, s, err); err != nil {
+		if err := c.compacted(s, err, abandoned || ctx.Err() != nil); err != nil {
 			return err
 		}
 	}
@@ -138,8 +145,8 @@ func (c *Compactor) compact(ctx context.Context, s Stream, f *filestore.Store) e
 }
 
 // compacted handles the outcome of a compaction.
-func (c *Compactor) compacted(ctx context.Context, s Stream, err error) error {
-	switch outcomeOf(err, ctx.Err() != nil) {
+func (c *Compactor) compacted(s Stream, err error, ending bool) error {
+	switch outcomeOf(err, ending) {
 	case done:
 		s.Postponed(nil)
 		c.s.done(s)

@@ -168,9 +168,9 @@ func (m *Machine) reconcile(span storage.Span) {
 	m.dirty = true
 }
 
-// starved reports whether the consumer may need a message that its stream, an import, has given up.
+// Starved reports whether the consumer may need a message that its stream, an import, has given up.
 // It then delivers nothing, so that it skips nothing.
-func (m *Machine) starved() bool {
+func (m *Machine) Starved() bool {
 	return m.env.Stream.GaveUp() && m.Finished()+1 < m.env.Messages.State().First
 }
 

@@ -202,7 +202,7 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 		refuse("409 Consumer is push based")
 		return
 	}
-	if m.starved() {
+	if m.Starved() {
 		refuse("409 " + api.ImportIncomplete)
 		return
 	}

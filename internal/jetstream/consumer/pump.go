@@ -15,7 +15,7 @@ import (
 // it after messages are appended, and after the methods that ask for it.
 func (m *Machine) Pump(now time.Time) (more bool) {
 	m.hold = 0
-	if !m.live || m.paused || m.starved() {
+	if !m.live || m.paused || m.Starved() {
 		return false
 	}
 	t := now.UnixNano()

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -116,6 +117,25 @@ func EachPosition(meta *metadb.DB, g storage.GroupID, at storage.LSN, fn func(ex
 		}
 		return nil
 	}, damaged)
+}
+
+// DropLaterPositions removes the backups that belong to checkpoints after the LSN at. A repaired stream
+// continues without those positions. If a later start restored them, its replay would refuse the
+// batches that the stream has acknowledged since.
+func DropLaterPositions(meta *metadb.DB, g storage.GroupID, at storage.LSN) error {
+	var kvs []metadb.KV
+	err := meta.ForEachIntact(bucketPositions, positionKey(g, ""), func(key string, value []byte) error {
+		list, _ := parseCopies(value) // an unreadable backup is never restored
+		n := len(list)
+		if list = slices.DeleteFunc(list, func(c posCopy) bool { return c.lsn > at }); len(list) < n {
+			kvs = append(kvs, metadb.KV{Key: key, Value: appendCopies(nil, list...)})
+		}
+		return nil
+	}, func(string, error) {})
+	if err != nil || len(kvs) == 0 {
+		return err
+	}
+	return meta.Put(bucketPositions, kvs...)
 }
 
 // DropPositions removes the backups of a deleted stream's export positions.

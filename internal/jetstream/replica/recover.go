@@ -55,6 +55,9 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	if err := r.restorePositions(); err != nil {
 		return err
 	}
+	if err := exports.DropLaterPositions(r.env.Meta, r.Group, r.Store.Applied()); err != nil && !errors.Is(err, storage.ErrCorrupt) {
+		return err
+	}
 	if err := r.readSpilled(); err != nil {
 		return err
 	}

@@ -83,6 +83,9 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			next.Gaps++
 			continue
 		}
+		if c.Msgs[i].Header != nil && c.Arrival.Time != 0 { // older nodes apply the other records too
+			m.marks.note(key, c.UID, &c.Msgs[i])
+		}
 		next.Msgs++
 		next.Updated = m.lastTime
 	}

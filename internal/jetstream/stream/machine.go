@@ -125,6 +125,7 @@ type Machine struct {
 	removed   Removed
 	unused    unused
 	ended     ended
+	marks     marks
 	obs       Observer // may be nil
 	// needed reports whether any consumer needs a message. It is nil until SetNeeded.
 	needed func(seq uint64, subject string) bool
@@ -233,6 +234,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			if p := decodeProducer(key, value); p != nil {
 				savedProducers = append(savedProducers, p)
 			} else {
+				m.unreadable = append(m.unreadable, key)
+			}
+		case strings.HasPrefix(key, PrefixMarks):
+			if !m.marks.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixPast):
@@ -532,6 +537,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
+	kvs = m.marks.changes(kvs)
 	if m.cfg.AllowMsgSchedules {
 		kvs = m.timetable.changes(kvs)
 	}
@@ -549,6 +555,7 @@ func (m *Machine) Touch() {
 	for key := range m.past {
 		m.dirtyPast[key] = struct{}{}
 	}
+	m.marks.touch()
 	m.origins.touch()
 	m.epochs.touch()
 	m.producers.touch()
@@ -569,6 +576,7 @@ func (m *Machine) Saved() {
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
+	clear(m.marks.dirty)
 	clear(m.origins.dirty)
 	clear(m.epochs.dirty)
 	clear(m.producers.dirty)

@@ -142,6 +142,7 @@ func (m *Machine) prunePositions(edge string) {
 		m.senders.msgs -= m.positions[key].Msgs
 		delete(m.positions, key)
 		delete(m.past, key)
+		m.marks.drop(key)
 		m.dirtyPos[key], m.dirtyPast[key] = struct{}{}, struct{}{}
 	}
 	m.senders.keys[edge] = slices.Delete(lives, 0, excess)

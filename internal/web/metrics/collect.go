@@ -212,7 +212,7 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 // imports reports an edge's imports.
 func (s *scrape) imports(r *fleet.Report, e *fleet.Edge, edge string) {
 	for i := range e.Imports {
-		if im := &e.Imports[i]; e.Import(im.Stream) == im { // no two series may have the same labels
+		if im := &e.Imports[i]; e.Import(im.Stream) == im && !im.Removed { // no two series may have the same labels
 			s.put("import_lag_seconds", im.Lag(r.Time).Seconds(), edge, im.Stream)
 			s.put("import_paused", boolValue(im.Paused != ""), edge, im.Stream)
 			s.put("import_failing", boolValue(im.Error != ""), edge, im.Stream)

@@ -32,6 +32,7 @@ import (
 	"petiole/sync/budget"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
+	"petiole/sync/feed"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 	"petiole/sync/session"
@@ -189,6 +190,8 @@ type site struct {
 	exports  []transfer.Export
 	link     *link.Edge
 	meter    *budget.Meter
+	reads    bool       // the edge's mirrors and sources may read the hub's streams
+	feeds    *feed.Edge // nil unless reads is set
 	pause    pause
 	client   *nats.Conn
 
@@ -247,7 +250,16 @@ func (s *site) startHub() {
 	log := s.log.With("at", "hub")
 	s.hub.start(0, log)
 	sink := ingest.New(ingest.Options{Engine: s.hub.engine, Template: api.StreamConfig{MaxMsgSize: hubMaxMsg}, Log: log})
+	var rights func(*auth.Identity) *plan.Rights
+	var services []func(*session.Session, *auth.Identity)
+	if s.reads {
+		rights = func(*auth.Identity) *plan.Rights {
+			return &plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}}}
+		}
+		services = append(services, feed.NewHub(feed.HubOptions{Engine: s.hub.engine}).Attach)
+	}
 	s.server = must(link.NewHub(link.HubOptions{
+		Rights: rights, Services: services,
 		Sink: gate{sink, &s.blocked}, Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
 		Config: link.HubConfig{
 			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: auth.ServerTLS{Dir: s.root}, Timing: timing,
@@ -328,8 +340,14 @@ func (s *site) startLink() {
 	}
 	s.meter = budget.New(export.Meta(s.edge.engine.Meta()), log)
 	s.applyBudget()
+	services := []func(*session.Session){s.meter.Attach}
+	if s.reads {
+		s.feeds = feed.NewEdge(feed.EdgeOptions{Engine: s.edge.engine})
+		s.feeds.Set(&plan.Settings{})
+		services = append(services, s.feeds.Attach)
+	}
 	s.link = must(link.NewEdge(link.EdgeOptions{
-		Services: []func(*session.Session){s.meter.Attach},
+		Services: services,
 		Device:   must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
 		Sources: export.SubjectSources(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
 		Config: link.EdgeConfig{
@@ -351,6 +369,9 @@ func (s *site) stopLink() {
 		s.link = nil
 		check(l.Close())
 		s.meter.Close()
+		if s.reads {
+			s.feeds.Close()
+		}
 	}
 }
 

@@ -1,0 +1,93 @@
+package frame
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"hash/fnv"
+	"strconv"
+
+	"petiole/internal/varint"
+)
+
+// Limits of the marks.
+const (
+	MarkLength = 8   // messages in a mark
+	MaxMarks   = 256 // marks of one export, and in one Accept
+)
+
+// SourceMark identifies the latest messages that the hub has from one source of an edge's stream.
+// A restored stream copies them again under other sequences, and recognizes them by the mark.
+type SourceMark struct {
+	UID    UID       // of the edge's stream
+	Source uint64    // see [SourceID]
+	Latest []Sourced // ascending, and not empty
+}
+
+// Sourced identifies a message that a source has copied.
+type Sourced struct {
+	Seq uint64 // in the origin
+	Sum uint32 // of the header Nats-Stream-Source and the data
+}
+
+// SourceID returns the number by which marks name a source. The arguments are its parts of the
+// header Nats-Stream-Source.
+func SourceID(name, filters, destinations []byte) uint64 {
+	h := fnv.New64a()
+	for _, part := range [...][]byte{name, filters, destinations} {
+		h.Write(part)
+		h.Write([]byte{' '})
+	}
+	return h.Sum64()
+}
+
+// ParseSourced identifies a message by the value of its header Nats-Stream-Source and its data.
+func ParseSourced(value, data []byte) (source uint64, m Sourced, ok bool) {
+	space := []byte{' '}
+	name, rest, _ := bytes.Cut(value, space)
+	number, rest, _ := bytes.Cut(rest, space)
+	filters, rest, _ := bytes.Cut(rest, space)
+	destinations, _, ok := bytes.Cut(rest, space)
+	if !ok {
+		return 0, m, false
+	}
+	seq, err := strconv.ParseUint(string(number), 10, 64)
+	return SourceID(name, filters, destinations), Sourced{seq, crc32.Update(crc32.ChecksumIEEE(value), crc32.IEEETable, data)}, err == nil
+}
+
+// AppendMarks appends the binary form of at most MaxMarks marks.
+func AppendMarks(dst []byte, marks []SourceMark) []byte {
+	marks = marks[:min(len(marks), MaxMarks)]
+	dst = binary.AppendUvarint(dst, uint64(len(marks)))
+	for _, k := range marks {
+		dst = binary.AppendUvarint(append(dst, k.UID[:]...), k.Source)
+		dst = binary.AppendUvarint(dst, uint64(len(k.Latest)))
+		for _, m := range k.Latest {
+			dst = binary.AppendUvarint(binary.AppendUvarint(dst, m.Seq), uint64(m.Sum))
+		}
+	}
+	return dst
+}
+
+// ReadMarks reads what AppendMarks wrote.
+func ReadMarks(in *varint.Reader) (marks []SourceMark) {
+	n := in.Uint()
+	if n > MaxMarks {
+		in.Fail()
+	}
+	for ; n > 0 && !in.Failed(); n-- {
+		var k SourceMark
+		in.Fill(k.UID[:])
+		k.Source = in.Uint()
+		length := in.Uint()
+		if length == 0 || length > MarkLength {
+			in.Fail()
+			return nil
+		}
+		for range length {
+			k.Latest = append(k.Latest, Sourced{in.Uint(), uint32(in.Uint())})
+		}
+		marks = append(marks, k)
+	}
+	return marks
+}

@@ -1,0 +1,233 @@
+package ledger
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/hub/edges"
+	"petiole/internal/bubble"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/sync/transfer"
+)
+
+// script runs test on a site whose edge has one export and reads the hub's streams.
+func script(t *testing.T, x transfer.Export, test func(*testing.T, *run)) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler), reads: true, exports: []transfer.Export{x}}
+		defer time.Sleep(time.Minute)
+		defer s.stopHub()
+		defer s.stopEdge()
+		s.hub.dir, s.edge.dir, s.hub.damaged = s.newDir(), s.newDir(), map[int]string{}
+		s.startHub()
+		s.startEdge()
+		test(t, &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()})
+	})
+}
+
+// ask sends a request to one of the two servers.
+func (n *node) ask(subject string, data []byte) {
+	nc := must(nats.Connect("", nats.InProcessServer(n.broker), nats.NoReconnect()))
+	defer nc.Close()
+	check(transfertest.Ask(nc, subject, data, new(json.RawMessage)))
+}
+
+func (n *node) create(cfg api.StreamConfig) {
+	n.ask("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)))
+}
+
+func (n *node) put(subject string, ids ...int) {
+	for _, id := range ids {
+		n.ask(subject, payload(id, false))
+	}
+}
+
+// expectAll lets the export finish, and compares the hub's stream ALL and both ledgers.
+func (r *run) expectAll(t *testing.T, want string, surplus uint64) {
+	t.Helper()
+	time.Sleep(time.Minute)
+	r.settle()
+	var ids []int
+	r.hub.messages(func(stream string, id int) {
+		if stream == "ALL" {
+			ids = append(ids, id)
+		}
+	})
+	if slices.Sort(ids); fmt.Sprint(ids) != want {
+		t.Errorf("the hub has %v, want %s", ids, want)
+	}
+	for _, e := range []fleet.Edge{r.link.Fleet(), *r.atHub()} {
+		if l := sum(e.Exports); l.Stored != uint64(len(ids)) || l.Waiting+l.Lost.Total().Msgs > 0 || l.Surplus.Msgs != surplus {
+			t.Errorf("with %v at the hub: %s, surplus %d", ids, describe(&l), l.Surplus.Msgs)
+		}
+	}
+}
+
+// A restored stream copies its origins' messages again, and exports each once.
+func TestRestoredCopies(t *testing.T) {
+	hub := &api.ExternalStream{APIPrefix: api.HubAPIPrefix}
+	store := func(r *run) func() {
+		backup := r.snapshot(r.edge.dir)
+		return func() {
+			r.stopEdge()
+			r.edge.dir = backup
+			r.startEdge()
+		}
+	}
+	stream := func(r *run) func() {
+		backup := must(transfertest.Take(r.client, "MIX", nil))
+		return func() {
+			r.edge.ask("$JS.API.STREAM.DELETE.MIX", nil)
+			must(backup.Restore(r.client))
+		}
+	}
+	mix := api.StreamConfig{Name: "MIX", Subjects: []string{"own"}, Sources: []*api.StreamSource{{Name: "P", External: hub}, {Name: "Q", External: hub}, {Name: "ORIGIN"}}}
+	prepare := func(r *run, cfg api.StreamConfig) {
+		r.hub.create(api.StreamConfig{Name: "P", Subjects: []string{"p"}})
+		r.hub.create(api.StreamConfig{Name: "Q", Subjects: []string{"q"}})
+		r.edge.create(cfg)
+		r.hub.put("p", 1)
+	}
+	all := transfer.Export{Stream: "MIX", To: "ALL"}
+	for name, backUp := range map[string]func(*run) func(){"store": store, "stream": stream} {
+		t.Run(name+"/several inputs", func(t *testing.T) {
+			script(t, all, func(t *testing.T, r *run) {
+				prepare(r, mix)
+				r.edge.put("n", 2)
+				r.expectAll(t, "[1 2]", 0)
+				restore := backUp(r)
+				r.hub.put("p", 3, 4, 5, 6, 7, 8, 9, 10, 11, 12)
+				r.hub.put("q", 13)
+				r.edge.put("own", 14)
+				r.edge.put("n", 15)
+				r.expectAll(t, "[1 2 3 4 5 6 7 8 9 10 11 12 13 14 15]", 0)
+				r.killHub()
+				r.cut(true)
+				restore()
+				r.edge.put("own", 14) // these two are new, although they look the same
+				r.edge.put("n", 15)
+				r.hub.put("q", 16)
+				r.cut(false)
+				want := "[1 2 3 4 5 6 7 8 9 10 11 12 13 14 14 15 15 16]"
+				r.expectAll(t, want, 0)
+				r.killEdge()
+				r.expectAll(t, want, 0)
+			})
+		})
+		t.Run(name+"/mirror", func(t *testing.T) {
+			script(t, all, func(t *testing.T, r *run) {
+				prepare(r, api.StreamConfig{Name: "MIX", Mirror: &api.StreamSource{Name: "P", External: hub}})
+				r.expectAll(t, "[1]", 0)
+				restore := backUp(r)
+				r.hub.put("p", 2, 3)
+				r.expectAll(t, "[1 2 3]", 0)
+				restore()
+				r.hub.put("p", 4)
+				r.expectAll(t, "[1 2 3 4]", 0)
+			})
+		})
+		t.Run(name+"/the origin has other messages", func(t *testing.T) {
+			script(t, all, func(t *testing.T, r *run) {
+				prepare(r, mix)
+				r.expectAll(t, "[1]", 0)
+				restore := backUp(r)
+				nc := must(nats.Connect("", nats.InProcessServer(r.hub.broker), nats.NoReconnect()))
+				defer nc.Close()
+				r.hub.put("p", 2)
+				origin := must(transfertest.Take(nc, "P", nil))
+				r.hub.put("p", 3, 4)
+				r.expectAll(t, "[1 2 3 4]", 0)
+				r.cut(true)
+				r.hub.ask("$JS.API.STREAM.DELETE.P", nil)
+				must(origin.Restore(nc))
+				r.hub.put("p", 5, 4)
+				restore()
+				r.cut(false)
+				r.expectAll(t, "[1 2 3 4 4 5]", 0)
+			})
+		})
+	}
+	t.Run("a repeat without proof is reported", func(t *testing.T) {
+		script(t, all, func(t *testing.T, r *run) {
+			inner := mix
+			inner.Name = "INNER"
+			prepare(r, inner)
+			r.edge.create(api.StreamConfig{Name: "MIX", Sources: []*api.StreamSource{{Name: "INNER"}}})
+			r.expectAll(t, "[1]", 0)
+			restore := store(r)
+			r.hub.put("p", 2, 3)
+			r.expectAll(t, "[1 2 3]", 0)
+			restore()
+			r.expectAll(t, "[1 2 2 3 3]", 2)
+			if e := r.atHub(); !e.Act || !strings.Contains(e.Advice, "duplicates in ALL") {
+				t.Errorf("the verdict is %+v", e.Verdict)
+			}
+		})
+	})
+}
+
+// loseFile removes the file of the hub's stream A while the hub is stopped.
+func (r *run) loseFile() {
+	r.stopHub()
+	for _, path := range must(filepath.Glob(filepath.Join(r.hub.dir, "streams", "*", "msgs.db"))) {
+		if strings.Contains(string(must(os.ReadFile(path))), string(payload(1, false))) {
+			check(os.Remove(path))
+		}
+	}
+	r.startHub()
+}
+
+// A lost file takes the export's position with it. The cause is damage all the same.
+func TestLostFileIsDamage(t *testing.T) {
+	script(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
+		r.edge.put("a", 1, 2, 3)
+		r.settle()
+		r.stopEdge()
+		r.loseFile()
+		r.startEdge()
+		r.edge.put("a", 4)
+		for range 2 {
+			r.settle()
+			time.Sleep(time.Minute)
+			st, _ := r.hub.engine.Stream("A")
+			has := st.State().Msgs
+			for _, e := range []fleet.Edge{r.link.Fleet(), *r.atHub()} {
+				if l := sum(e.Exports); has == 4 || l.Stored != has || l.Lost[fleet.HubDamaged].Msgs != 4-has || l.Lost.Total().Msgs != 4-has {
+					t.Errorf("the hub has %d messages: %s", has, describe(&l))
+				}
+			}
+			r.killHub()
+			r.killEdge()
+		}
+	})
+}
+
+// Damage fails the check for the stream if no export fills it any more.
+func TestDamageAfterTheExport(t *testing.T) {
+	script(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
+		r.edge.put("a", 1, 2)
+		r.settle()
+		r.stopLink()
+		r.exports = nil
+		r.startLink()
+		r.settle()
+		r.loseFile()
+		r.settle()
+		report := r.book.Report()
+		streams := edges.Streams(report.Edges, func(list []fleet.Stream) []fleet.Stream { return edges.Measure(r.hub.engine, list) })
+		if len(streams) != 1 || !strings.Contains(report.DamageAdvice(&streams[0]), "2 messages of A") {
+			t.Errorf("the streams are %+v", streams)
+		}
+	})
+}
