@@ -203,29 +203,28 @@ func (b *Registry) newInvitations(s *state, now time.Time, requests ...Request) 
 	taken, neighbors := tokensOf(all), b.neighbors(all)
 	changes = s.forget(now)
 	for _, r := range requests {
+		former, claim := s.devices[r.Name], r.claim(r.Name)
 		if !r.ExportsOnly() {
 			err = b.plansReady()
 		}
 		if err == nil {
-			former := s.devices[r.Name].Rights
-			err = b.fieldsReady(r.Name, &former, &r.Rights)
+			err = b.fieldsReady(r.Name, &former.Rights, &r.Rights)
 		}
 		t := &Target{Name: r.Name, Rights: r.Rights}
 		if err == nil {
 			err = taken.check(r.Name, &r.Rights, r.UniqueToken || r.UsesToken(r.Name))
 		}
 		// While an edge was revoked, its neighbors may have got entries within its own.
-		former := s.devices[r.Name]
 		readmitted := !former.Revoked.IsZero() && r.Same(&former.Plan)
 		if err == nil && (r.UniqueToken || readmitted) {
-			err = neighbors.check(r.claim(r.Name), r.Live)
+			err = neighbors.check(claim, r.Live)
 		}
 		taken.add(t)
-		neighbors.add(r.claim(r.Name))
+		neighbors.add(claim)
 		if err != nil {
 			return nil, nil, err
 		}
-		r.Changed = s.devices[r.Name].Changed
+		r.Changed = former.Changed
 		r.Touch(now)
 		i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
 		made = append(made, i)
