@@ -16,7 +16,7 @@ const markService = "mesh.mark"
 
 // SettleMessages is like [Mesh.Settle]. It also waits until this node has delivered to its subscribers
 // what the other nodes had sent before they knew the current subscriptions. It returns an error for a
-// node of an older version.
+// node of an older version, and for one that is silent and may yet send its messages.
 func (m *Mesh) SettleMessages(ctx context.Context) error {
 	all := m.connected()
 	errs := make([]error, len(all))
@@ -24,6 +24,8 @@ func (m *Mesh) SettleMessages(ctx context.Context) error {
 	for i, n := range all {
 		if up := n.whileUp(); up != nil {
 			wg.Go(func() { errs[i] = n.awaitMark(ctx, up) })
+		} else {
+			errs[i] = n.silentError()
 		}
 	}
 	wg.Wait()
@@ -41,10 +43,19 @@ func (n *node) awaitMark(ctx, up context.Context) error {
 	select {
 	case <-arrived:
 	case <-up.Done():
+		return n.silentError()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	return nil
+}
+
+// silentError returns the result of SettleMessages for a node that is not up.
+func (n *node) silentError() error {
+	if n.Gone() { // the route has counted what it has dropped
+		return nil
+	}
+	return notConnected(n.hello.Name)
 }
 
 func (m *Mesh) serveMark(_ context.Context, from string, mark []byte) ([]byte, error) {

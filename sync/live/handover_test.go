@@ -69,6 +69,41 @@ func TestMoveLosesNothing(t *testing.T) {
 	})
 }
 
+// slowNodes is a cluster whose marks take time.
+type slowNodes struct {
+	Nodes
+	takes time.Duration
+}
+
+func (n slowNodes) SettleMessages(ctx context.Context) error {
+	select {
+	case <-time.After(n.takes):
+		return n.Nodes.SettleMessages(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// A move waits for slow marks. If one never comes, to either node, the counts show "at least".
+func TestMoveWithSlowMarks(t *testing.T) {
+	for takes, unsure := range map[[2]time.Duration]bool{{time.Second, time.Second}: false, {time.Hour, 0}: true, {0, time.Hour}: true} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.hub(2)
+			e := r.shop("s1")
+			from, to := r.nodes[0], r.nodes[1]
+			if from.live.Link("", "s1") == nil {
+				from, to = to, from
+			}
+			from.live.o.Nodes, to.live.o.Nodes = slowNodes{from.live.o.Nodes, takes[0]}, slowNodes{to.live.o.Nodes, takes[1]}
+			commands := newStream(from.broker, "s1.cmd.a", e.broker, "cmd.a")
+			from.link.Move([]string{"quic://" + to.addr}, 1, true)
+			time.Sleep(holdTime)
+			equal(t, "missing", commands.end(t, false), 0)
+			equal(t, fmt.Sprint("in doubt after ", takes), to.live.Link("", "s1").status().Entries[1].AtLeast, unsure)
+		})
+	}
+}
+
 // An edge that reconnects to the same node, as it does for another carrier, loses nothing. If it does
 // not return, both ends count what they have held.
 func TestReconnectionLosesNothing(t *testing.T) {

@@ -19,13 +19,16 @@ import (
 //  4. The new node subscribes as usual.
 //
 // After each step, a node waits for the messages that the others have routed by the earlier subscriptions.
+// If it cannot be sure that they have come, the edge's counts show "at least".
 
 // RelayService is the name under which each node must serve [Hub.ServeRelay].
 const RelayService = "live.relay"
 
 const (
-	relayTimeout = 3 * time.Second // for all steps together
-	relayPage    = 256 << 10       // bytes of messages in one response, unless one message is larger
+	relayTimeout = holdTime - time.Second // for all steps together
+	settleTime   = relayTimeout * 2 / 3   // for the other nodes' messages after one step
+	briefSettle  = relayTimeout / 18      // the same, once the counts are in doubt
+	relayPage    = 256 << 10              // bytes of messages in one response, unless one message is larger
 )
 
 // Nodes connects a hub's node to the other nodes of its cluster.
@@ -45,6 +48,7 @@ type relayRequest struct {
 	Device  string    `json:"device"`
 	Earlier *arrivals `json:"earlier,omitempty"` // what the edge has got from the old node
 	Fetch   bool      `json:"fetch,omitempty"`   // step 3; the new node repeats it until it gets no message
+	Unsure  bool      `json:"unsure,omitempty"`  // an earlier step may have missed a message
 	Owed    bool      `json:"owed,omitempty"`    // instead of these steps; see Hub.fetchOwed
 
 	// Instead of all other fields; see Hub.share.
@@ -55,6 +59,7 @@ type relayRequest struct {
 type relayResponse struct {
 	Subscriptions []broker.LeafInterest `json:"subscriptions,omitempty"`
 	Messages      []*broker.LeafMsg     `json:"messages,omitempty"`
+	Unsure        bool                  `json:"unsure,omitempty"` // as in the request, including this step
 }
 
 var errNoHold = errors.New("this node holds nothing for the edge")
@@ -85,7 +90,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	if taken {
 		return nil, errNoHold
 	}
-	var resp relayResponse
+	resp := relayResponse{Unsure: req.Unsure}
 	if !req.Fetch {
 		for _, sub := range subs {
 			in := sub.Interest()
@@ -93,7 +98,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 				_, _ = leaf.SubscribeStandIn(in.Subject, d.key) // it fails only if the hold has ended, and ends with the leaf
 			}
 		}
-		h.settle(ctx)
+		h.settle(ctx, &resp.Unsure)
 		for _, sub := range subs {
 			if sub.Interest().Plain() {
 				sub.Retire()
@@ -101,14 +106,11 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		}
 		return json.Marshal(resp)
 	}
-	leaf.Close()  // the broker passes messages that are still on their way on to the new node
-	h.settle(ctx) // also lets running publishers add theirs
-	held.mu.Lock()
-	for size := 0; size < relayPage && len(held.queue.items) > 0; {
-		m := held.queue.pop().msg
-		resp.Messages, size = append(resp.Messages, m), size+m.Size()+queuedOverhead
+	leaf.Close() // the broker passes messages that are still on their way on to the new node
+	if resp.Messages = held.page(); len(resp.Messages) == 0 {
+		h.settle(ctx, &resp.Unsure) // also lets running publishers add theirs
+		resp.Messages = held.page()
 	}
-	held.mu.Unlock()
 	if len(resp.Messages) == 0 {
 		held.end()
 		h.takePast(d).settle(req.Earlier, func(pastFlow, uint64, bool) {})
@@ -116,11 +118,29 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	return json.Marshal(resp)
 }
 
-// settle waits briefly for the other nodes. One that does not answer sends no messages either.
-func (h *Hub) settle(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, relayTimeout/6)
+// page removes and returns the messages for one response.
+func (h *hold) page() (list []*broker.LeafMsg) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for size := 0; size < relayPage && len(h.queue.items) > 0; {
+		m := h.queue.pop().msg
+		list, size = append(list, m), size+m.Size()+queuedOverhead
+	}
+	return list
+}
+
+// settle waits for the other nodes' messages, and sets unsure if some may still come. After that it
+// waits only briefly, so that the remaining steps have time.
+func (h *Hub) settle(ctx context.Context, unsure *bool) {
+	wait := settleTime
+	if *unsure {
+		wait = briefSettle
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	_ = h.o.Nodes.SettleMessages(ctx)
+	if h.o.Nodes.SettleMessages(ctx) != nil {
+		*unsure = true
+	}
 }
 
 // fetchHold moves the edge's hold from another node to this one. It returns nil if there is none.
@@ -131,18 +151,23 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	}
 	ctx, cancel := context.WithTimeout(l.s.Context(), relayTimeout)
 	defer cancel()
-	d := deviceOf(l.id)
+	d, unsure := deviceOf(l.id), false
+	defer func() {
+		if unsure {
+			l.unsure.Store(true)
+			l.tally.doubt(1)
+		}
+	}()
 	call := func(fetch bool) (resp relayResponse, err error) {
-		data, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Earlier: start.Earlier, Fetch: fetch}) // cannot fail: only strings and numbers
+		data, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Earlier: start.Earlier, Fetch: fetch, Unsure: unsure}) // cannot fail: only strings and numbers
 		if data, err = h.o.Nodes.Call(ctx, node, RelayService, data); err == nil {
 			err = json.Unmarshal(data, &resp)
 		}
+		unsure = unsure || resp.Unsure || err != nil
 		return resp, err
 	}
 	list, err := call(false)
 	if err != nil {
-		l.unsure.Store(true)
-		l.tally.doubt(1)
 		return nil
 	}
 	held := newHold(nil, l.memory, &h.total, h.holdEnded(d))
@@ -160,22 +185,18 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 			_, _ = leaf.Subscribe(in.Subject, in.Queue)
 		}
 	}
-	h.settle(ctx)
+	h.settle(ctx, &unsure)
 	var earlier []queued
 	for {
 		page, err := call(true)
-		if err != nil {
-			l.unsure.Store(true)
-			l.tally.doubt(1)
-		}
-		if len(page.Messages) == 0 {
+		if err != nil || len(page.Messages) == 0 {
 			break
 		}
 		for _, m := range page.Messages {
 			earlier = append(earlier, queued{msg: m.Keep()})
 		}
 	}
-	h.settle(ctx) // a message that the old node has got, or has passed on, must not meet a plain subscription here
+	h.settle(ctx, &unsure) // a message that the old node has got, or has passed on, must not meet a plain subscription here
 	for _, in := range list.Subscriptions {
 		if in.Plain() {
 			_, _ = leaf.Subscribe(in.Subject, "")
