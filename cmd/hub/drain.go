@@ -38,7 +38,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 		Short: "Move streams and leaderships off a node before maintenance",
 		Long: `Move streams and leaderships off a node, by default the one that this command connects to.
 Until --undo, even across restarts, the node holds only the replicas that no other node can
-take. It keeps its clients.
+take. It keeps its clients and edges. The edges move to other nodes when it stops.
 
 The exit code is 0 if the node can stop without interrupting a stream.`,
 		Args: optionalArg(&req.Node, "node"),

@@ -34,8 +34,8 @@ var guarded = [guard.Classes + 2]string{
 	guard.JetStream: "$JS.EVENT.x", guard.JetStreamSync: "$JSC.R.x", guard.Bucket: "$KV.b.k", guard.SystemRequest: "$SYS.REQ.PROBE",
 	guard.SystemInbox: "$SYS._INBOX.x", guard.System: "$SYS.ACCOUNT.x", guard.Raft: "$NRG.x", guard.MQTTStore: "$MQTT.sess.x",
 	guard.Loop: "$LDS.x", guard.GatewayReply: "$GR.x", guard.LinkReply: "_PR_.UP.123456789012.x", guard.Response: "_R_.a.b",
-	guard.Transfer: "$JS.SNAPSHOT.ACK.S.x",
-	guard.Classes:  "mapped", guard.Classes + 1: "imported.PROBE",
+	guard.Transfer: "$JS.SNAPSHOT.ACK.S.x", guard.Marker: "$JS.PUSH.x",
+	guard.Classes: "mapped", guard.Classes + 1: "imported.PROBE",
 }
 
 // waysIn says what a hub gets of each subject in guarded: R is a request that handlers act on, m is an
@@ -49,15 +49,15 @@ var waysIn = []struct {
 	// and names it, if a user at the hub may only answer.
 	published, answered, asked string
 }{
-	{"client", nil, "RRRRRRRRRRR-RR-RRRR", "mm-RRmmmmmmmmm-m--m", "mm-RRmmmmmmmmm-m--m"},
-	{"mqtt", []string{"internal/mqtt"}, "R------------R-RRRR", "m------------m-m-mm", "m------------m-m--m"},
-	{"link", []string{"sync/live"}, "R----------------RR", "m--RRmm------m-m---", "-------------------"},
-	{"leaf", []string{"internal/leafnode"}, "R-RRRRR-RRR-RR-RRRR", "m--RRmm------m-m---", "m--RRmm------m-m---"},
-	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RRRR", "mm-RRmmmmmmmmm-m--m", "mm-RRmmmmmmmmm-m--m"},
-	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RRRR", "mm-RRmmmmmmmmm-m--m", "mm-RRmmmmmmmmm-m--m"},
-	{"retained", nil, "m------------m----m", "", ""},
-	{"republish", nil, "mmmmmmmmmmmmmmmmm-m", "", ""},
-	{"schedule", nil, "-------------------", "", ""},
+	{"client", nil, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
+	{"mqtt", []string{"internal/mqtt"}, "R------------R-RR-RR", "m------------m-m--mm", "m------------m-m---m"},
+	{"link", []string{"sync/live"}, "R-----------------RR", "m--RRmm------m-m----", "--------------------"},
+	{"leaf", []string{"internal/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
+	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
+	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
+	{"retained", nil, "m------------m-----m", "", ""},
+	{"republish", nil, "mmmmmmmmmmmmmmmmmm-m", "", ""},
+	{"schedule", nil, "--------------------", "", ""},
 }
 
 // TestEveryWayInHasItsRow fails if a package begins to give the broker the messages of others, or to

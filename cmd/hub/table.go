@@ -117,7 +117,7 @@ func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 		add("import "+e.Imports[i].Label(), e.Imports[i].Problem())
 	}
 	for i := range e.Live {
-		add(e.Live[i].Label(), e.Live[i].Refused)
+		add(e.Live[i].Label(), e.Live[i].Problem())
 	}
 	add("domain", e.DomainRefused)
 	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {

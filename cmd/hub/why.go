@@ -62,7 +62,7 @@ func (e edges) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	slices.SortStableFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
 	here := admin.Path{From: "published at the hub", Steps: append(app.Steps(rest), links...)}
 	if q.Edge != "" && len(arrivals) > 0 {
-		arrivals[0].Steps = append(arrivals[0].Steps, pausedExports(&known[0])...)
+		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0]), stoppedAtEdge(&known[0], q.Subject))
 	}
 	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, q)), nil
 }
@@ -123,6 +123,16 @@ func pausedExports(edge *fleet.Edge) (steps []admin.Step) {
 	for i := range edge.Exports {
 		if x := &edge.Exports[i]; x.Paused != "" {
 			steps = append(steps, app.PausedExportStep(cmp.Or(strings.Join(x.Subjects, " "), x.Stream), x.To, x.Paused))
+		}
+	}
+	return steps
+}
+
+// stoppedAtEdge returns a step for each stopped consumer that the edge has reported for an entry with subj.
+func stoppedAtEdge(edge *fleet.Edge, subj string) (steps []admin.Step) {
+	for i := range edge.Live {
+		if l := &edge.Live[i]; l.Stopped != "" && l.Direction == "up" && plan.Matches(l.HubSubject(), subj) {
+			steps = append(steps, admin.Step{To: "consumer for hub", Detail: l.Stopped})
 		}
 	}
 	return steps
@@ -214,6 +224,7 @@ func (e edges) whyHere(q admin.WhyRequest) []admin.Path {
 		if q.Edge != "" || down != live.Uncovered {
 			paths[0].Steps = append(paths[0].Steps, app.CrossingStep("edge "+name, toExportedStream(down, exports[l.Identity().EdgeID])))
 		}
+		paths[0].Steps = append(paths[0].Steps, app.StoppedSteps("edge "+name, l.Stopped(), x, cmp.Or(x.MappedTo, q.Subject))...)
 		if q.Edge != "" && down != live.TooOld {
 			up, arrived := l.Incoming(q.Subject)
 			paths = append(paths, fromExportedStream("edge "+name, up, arrived, exports[l.Identity().EdgeID]))

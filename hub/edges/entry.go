@@ -197,7 +197,7 @@ func alike(a, b fleet.Export) bool {
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in
 // their message counts.
-func alikeLive(a, b fleet.Live) bool { return a.Is(&b) && a.Refused == b.Refused }
+func alikeLive(a, b fleet.Live) bool { return a.Is(&b) && a.Problem() == b.Problem() }
 
 // differs reports whether b differs from a by more than a/n.
 func differs(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }

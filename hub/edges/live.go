@@ -74,7 +74,7 @@ func hubCounts(e *fleet.Edge) (list []fleet.Live) {
 	for _, l := range slices.Concat(e.Live, e.EarlierLive) {
 		l.Dropped, l.DroppedAtEdge, l.Refused, l.Waiting = l.Dropped-min(l.DroppedAtEdge, l.Dropped), 0, "", 0
 		l.AtLeast = l.AtLeast && !l.AtLeastAtEdge
-		l.AtLeastAtEdge = false
+		l.AtLeastAtEdge, l.Stopped = false, ""
 		listed := slices.ContainsFunc(list, func(other fleet.Live) bool { return other.Is(&l) })
 		if (l.Msgs+l.Dropped > 0 || l.AtLeast) && !listed && len(list) <= plan.MaxEntries {
 			list = append(list, l)

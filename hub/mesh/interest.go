@@ -40,6 +40,9 @@ func (i *Interest) addToCluster(k peering.Key, delta int) {
 		k.Queue, k.Term = broker.AnyLeader, 0
 	} else {
 		k.Queue = broker.QueueName(k.Queue) // announce the queue group's plain name, so that other clusters treat group members at edges as ordinary clients
+		if k.Term == broker.LinkTerm {
+			k.Term = 0
+		}
 	}
 	i.cluster.Add(k, delta)
 }

@@ -104,6 +104,8 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 		return err
 	case peering.TypeMark:
 		n.onMark(content)
+	case peering.TypeEcho:
+		n.out[calls].Send(peering.TypeEcho, nil)
 	case peering.TypeBye:
 		n.inbox.Drain()
 		return errStopped

@@ -35,6 +35,7 @@ type node struct {
 
 	marks    sync.Map // a channel for each mark that is awaited; see marks.go
 	lastMark atomic.Uint64
+	window   window
 
 	m       *Mesh
 	hello   peering.Hello
@@ -206,6 +207,9 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		return err
 	case peering.TypePause, peering.TypeSlowReader, peering.TypeProgress:
 		return n.Frame(t, content)
+	case peering.TypeEcho:
+		n.window.onEcho()
+		return nil
 	case peering.TypeReceipt:
 		return n.receipts.Frame(content)
 	case peering.TypeEnd:

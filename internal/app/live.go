@@ -24,9 +24,21 @@ func (n *Node) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	if e := n.live.Load(); e != nil && e.Serves(device) {
 		return liveEdge{Edge: e}, nil
 	}
-	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log, Serves: n.Engine.Serves, Retained: n.Retained(), Meta: n.Engine.Meta(), MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink})
+	e, err := live.NewEdge(live.EdgeOptions{Broker: n.Broker, Device: device, Log: n.Log, Serves: n.Engine.Serves, Retained: n.Retained(), Meta: n.Engine.Meta(), Unrecorded: n.unrecorded, MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink})
 	n.live.Store(e)
 	return liveEdge{Edge: e}, err
+}
+
+// findUnrecorded notes which of an edge's push consumers an earlier release may have created for the hub.
+func (n *Node) findUnrecorded() {
+	if n.program.Program != config.Edge {
+		return
+	}
+	var err error
+	n.unrecorded, err = live.FindUnrecorded(n.Engine.Meta(), n.Broker, n.Config().LinkSettings())
+	if err != nil {
+		n.Log.Warn("push consumers that you create now may stop when `manage` ends; free disk space, and restart", "err", err)
+	}
 }
 
 // LiveLink is a [Link] that carries live messages.

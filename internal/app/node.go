@@ -71,6 +71,7 @@ type Node struct {
 
 	program    Program
 	live       atomic.Pointer[live.Edge]     // see newLive
+	unrecorded live.Unrecorded               // see findUnrecorded
 	conf       atomic.Pointer[config.Config] // replaced by Reload
 	settled    atomic.Pointer[config.Config] // the configuration for which Start has prepared the exported streams, so that the link does not prepare them again when it first starts
 	log        *logger                       // nil if the caller of Start supplied the logger
@@ -182,6 +183,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		n.Broker.EachAccount(n.Engine.RegisterAccount)
 		n.persistNames()
+		n.findUnrecorded()
 	}
 	if n.cluster != nil {
 		if err := n.cluster.Open(n); err != nil {

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
@@ -110,6 +111,9 @@ func (n *Node) whyAtEdge(q admin.WhyRequest, s *plan.Settings, x broker.Explanat
 	refusedInPlan(&down, s, q.Subject, "down", "broadcast")
 	if x.Verdict != broker.DroppedByMapping {
 		here.Steps = append(here.Steps, CrossingStep("hub", up))
+	}
+	if l != nil {
+		here.Steps = append(here.Steps, StoppedSteps("hub", l.Stopped(), x, mapped)...)
 	}
 	for _, im := range n.importsOf(s, mapped) {
 		stopped := off
@@ -219,6 +223,21 @@ func CrossingStep(to string, c live.Crossing) admin.Step {
 		step.Detail = way(c) + ": " + c.Stopped
 	}
 	return step
+}
+
+// StoppedSteps returns a step for each consumer that keeps its messages from the edge or hub named to, if
+// it delivers to subj, or if its stream stores the message in the dry run x.
+func StoppedSteps(to string, stopped []live.StoppedConsumer, x broker.Explanation, subj string) (steps []admin.Step) {
+	for _, c := range stopped {
+		stores := func(r broker.Receiver) bool {
+			stream := r.Kind == broker.KindStream && r.Name == c.Stream || r.Kind == broker.KindNode && r.Leader == c.Stream
+			return stream && (c.Filter == "" || subject.Matches(c.Filter, r.As))
+		}
+		if guard.Inner(c.To) == subj || slices.ContainsFunc(x.Receivers, stores) {
+			steps = append(steps, admin.Step{To: "consumer for " + to, Detail: c.Reason})
+		}
+	}
+	return steps
 }
 
 // way names the live entry or the domain that concerns a message.

@@ -111,7 +111,10 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 				return nil, b
 			}
 		case *PeerSubscription:
-			if b := s.backlog(to); b != nil && p.base.via.reachesPeer(s) {
+			if !p.base.via.reachesPeer(s) {
+				continue
+			}
+			if b := s.consumerBacklog(to); b != nil {
 				return nil, b
 			}
 		}
@@ -139,7 +142,7 @@ next:
 				if !p.base.via.reachesPeer(s) {
 					continue
 				}
-				if peer = s.backlog(to); peer == nil {
+				if peer = s.consumerBacklog(to); peer == nil {
 					continue next
 				}
 			default:

@@ -32,7 +32,7 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64) (
 	}
 	if IsLeaderGroup(queue) {
 		s.key = AnyLeader + subj
-	} else {
+	} else if term != LinkTerm { // an older node passes it on
 		s.setTerm = term
 	}
 	defer a.recent.remove(subj)

@@ -33,6 +33,10 @@ const (
 	setStandbyTerm   = 5 // see Leaf.SubscribeStandby
 )
 
+// LinkTerm is the term with which a node announces the other subscriptions of an edge. It belongs to no
+// set; see [Windowed].
+const LinkTerm = 6
+
 func isQueueTerm(term uint64) bool { return term == setMemberTerm || term == setConnectedTerm }
 
 // SetMember describes a subscription of a [HandlerSet].

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -193,7 +194,7 @@ func (l *Leaf) subscribe(subj, group string, term uint64) (*LeafSubscription, er
 	switch {
 	case !subject.Valid(subj):
 		err = subject.ErrInvalid
-	case !s.permitted(subj):
+	case !s.permitted(subj), !guard.Classify(subj).Subscribable():
 		err = ErrNotPermitted
 	case !l.link(s):
 		err = ErrLeafClosed

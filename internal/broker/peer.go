@@ -94,6 +94,9 @@ func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 		c.Term = s.term
 	case *LeafSubscription:
 		c.Term = s.term
+		if s.term == 0 && s.leaf.o.Node == nil && !IsLeaderGroup(s.queue) {
+			c.Term = LinkTerm
+		}
 	}
 	a.srv.interest(c)
 }
@@ -126,7 +129,7 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) 
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
 	if IsLeaderGroup(queue) {
 		s.key = LeaderKey(queue)
-	} else {
+	} else if term != LinkTerm {
 		s.setTerm = term
 	}
 	return s.open()
@@ -178,6 +181,20 @@ func (s *PeerSubscription) backlog(to []byte) Backlog {
 		return s.paused()
 	}
 	return s.pauser.SlowReader(s.acc.name, text(to))
+}
+
+// consumerBacklog is like backlog, for a sender that pauses.
+func (s *PeerSubscription) consumerBacklog(to []byte) Backlog {
+	b := s.backlog(to)
+	if b != nil || s.term != LinkTerm || s.key != "" {
+		return b
+	}
+	if w, ok := s.peer.(Windowed); ok {
+		if open := w.WindowFull(); open != nil {
+			return leafBacklog(open)
+		}
+	}
+	return nil
 }
 
 // Reaches reports whether a message on subj would go to the peer. With a nil peer it reports

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"sync/atomic"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/internal/wire"
 )
@@ -44,9 +45,9 @@ func (c *client) onSub(ev *wire.Event) {
 		c:     c, sid: bytes.Clone(ev.SID), precision: subject.Precision(ev.Subject),
 	}
 	perms := c.perms.Load()
-	if perms != nil || sub.queue == systemGroup {
+	if reserved := sub.queue == systemGroup || !guard.Classify(sub.subject).Subscribable(); perms != nil || reserved {
 		ok, filter := false, false
-		if sub.queue != systemGroup {
+		if !reserved {
 			ok, filter = perms.maySubscribe(sub.subject, sub.queue)
 		}
 		if !ok {

@@ -127,13 +127,6 @@ func (a *Account) refreshWatches() {
 	}
 }
 
-// ListenerWatchPrefix lets [Account.WatchListeners] work for a subject whose subscribers are across
-// a link, that is, one that begins with [LinkReplyPrefix]. While such a watch lasts, a handler is
-// registered for this prefix followed by the watched subject. All nodes see that handler's
-// subscription. So the node that has the link learns that it must ask the other end whether the
-// subject has subscribers. Nothing is ever published to these subjects.
-const ListenerWatchPrefix = "$JS.PUSH."
-
 // WatchListeners calls fn whenever the result of [Account.Listens] for the subject and queue group
 // changes. Call Listens afterwards for the initial state.
 //
@@ -152,8 +145,8 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	w.last = a.Listens(subject, queue)
 	w.mu.Unlock()
 	var marker *Subscription
-	if isLinkReply(bytesOf(subject)) {
-		marker, _ = a.Handle(ListenerWatchPrefix+subject, (*Msg).Decline) // ignore the error: it means an invalid subject, which cannot have subscribers
+	if isLinkReply(bytesOf(subject)) { // the link's node must ask the other end whether the subject has subscribers
+		marker, _ = a.Handle(MarkerOf(subject), (*Msg).Decline) // ignore the error: it means an invalid subject, which cannot have subscribers
 	}
 	return func() {
 		if !w.gone.Swap(true) {

@@ -2,6 +2,8 @@ package broker
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 
 	"petiole/internal/guard"
@@ -32,12 +34,24 @@ func (a *Account) Listener(subj string) (pattern string) {
 	return pattern
 }
 
+// MarkerOf returns the subject of the markers for a deliver subject, or for a pattern of those. A marker
+// is a handler that gets no messages. All nodes see its subscription, so the link's node learns of
+// consumers on any node.
+func MarkerOf(to string) string {
+	if isLinkReply(bytesOf(to)) {
+		return guard.MarkerPrefix + to
+	}
+	return guard.MarkerPrefix + "TO." + to // without that token, "API.x" would name a domain's API
+}
+
 // PushConsumer identifies a push consumer by what the request to create it names.
 type PushConsumer struct {
+	To           string // the deliver subject
 	Stream, Name string
+	Created      int64  // in Unix nanoseconds
 	Filter       string // empty unless the consumer has exactly one
 	Durable      bool
-	// Origin is the value of [OriginKey]. If it is set, ParsePushConsumer returns no other field.
+	// Origin is the value of [OriginKey]. If it is set, a marker shows neither Filter nor Durable.
 	Origin string
 }
 
@@ -45,31 +59,52 @@ type PushConsumer struct {
 // end that has created the consumer, followed by the request's subject without "$JS.API.".
 const OriginKey = "_nats.link"
 
-// ShowPushConsumer tells all nodes which consumer delivers to the subject to, if that may lead over a link.
-// The link's node can then check the peer's rights. The consumer is the queue group of a handler below
-// [ListenerWatchPrefix]. Call it before [Account.WatchListeners].
-func (a *Account) ShowPushConsumer(to string, c PushConsumer) (cancel func()) {
-	linked := strings.HasPrefix(c.Origin, LinkReplyPrefix) && subject.Valid(c.Origin)
-	if linked || isLinkReply(bytesOf(to)) || !guard.Internal(to) {
-		group := c.Origin
-		if !linked {
-			group = fmt.Sprintf("%t.%s.%s.%s", c.Durable, c.Stream, c.Name, c.Filter)
-		}
-		if marker, err := a.HandleQueue(ListenerWatchPrefix+to, strings.TrimSuffix(group, "."), (*Msg).Decline); err == nil { // an invalid subject has no subscribers
-			return marker.Close
-		}
+// ShowPushConsumer makes a marker for a consumer whose deliveries may cross a link. The link's node can
+// then check the peer's rights. The marker's queue group describes the consumer. Call it before
+// [Account.WatchListeners].
+func (a *Account) ShowPushConsumer(c PushConsumer) (cancel func()) {
+	if !isLinkReply(bytesOf(c.To)) && slices.ContainsFunc(guard.NeverLive, func(p string) bool { return strings.HasPrefix(c.To, p) }) {
+		return func() {}
 	}
-	return func() {}
+	kind, rest := strconv.FormatBool(c.Durable), c.Filter
+	if strings.HasPrefix(c.Origin, LinkReplyPrefix) && subject.Valid(c.Origin) {
+		kind, rest = "link", c.Origin
+	}
+	group := strings.TrimSuffix(fmt.Sprintf("%s.%d.%s.%s.%s", kind, c.Created, c.Stream, c.Name, rest), ".")
+	marker, err := a.HandleQueue(MarkerOf(c.To), group, (*Msg).Decline)
+	if err != nil { // an invalid subject has no subscribers
+		return func() {}
+	}
+	return marker.Close
 }
 
-// ParsePushConsumer returns the consumer that [Account.ShowPushConsumer] has made the queue group for.
-func ParsePushConsumer(group string) (c PushConsumer, ok bool) {
-	if strings.HasPrefix(group, LinkReplyPrefix) {
-		return PushConsumer{Origin: group}, true
-	}
-	parts := append(strings.SplitN(group, ".", 4), "")
-	if len(parts) < 4 {
+// ParsePushConsumer returns the consumer that [Account.ShowPushConsumer] has made the marker for.
+func ParsePushConsumer(marker Interest) (c PushConsumer, ok bool) {
+	to, marked := strings.CutPrefix(marker.Subject, guard.MarkerPrefix)
+	parts := append(strings.SplitN(marker.Queue, ".", 5), "")
+	if !marked || len(parts) < 5 || subject.HasWildcard(to) {
 		return c, false
 	}
-	return PushConsumer{Stream: parts[1], Name: parts[2], Filter: parts[3], Durable: parts[0] == "true"}, true
+	created, err := strconv.ParseInt(parts[1], 10, 64)
+	c = PushConsumer{To: strings.TrimPrefix(to, "TO."), Stream: parts[2], Name: parts[3], Created: created}
+	if parts[0] == "link" {
+		c.Origin = parts[4]
+	} else {
+		c.Filter, c.Durable = parts[4], parts[0] == "true"
+	}
+	return c, err == nil
+}
+
+// PushConsumers returns the consumers of all nodes that have a marker for a subject of the pattern.
+func (a *Account) PushConsumers(pattern string) (list []PushConsumer) {
+	a.index.Overlapping(MarkerOf(pattern), func(markers []destination) {
+		for _, d := range markers {
+			if in, ok := interestOf(d); ok && !in.indirect {
+				if c, ok := ParsePushConsumer(in.Interest); ok {
+					list = append(list, c)
+				}
+			}
+		}
+	})
+	return list
 }

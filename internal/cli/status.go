@@ -338,6 +338,8 @@ func liveText(l *fleet.Live, now time.Time) string {
 	}
 	if l.Refused != "" {
 		text += ", off: " + l.Refused
+	} else if l.Stopped != "" {
+		text += "; " + l.Stopped
 	}
 	return text
 }

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -18,6 +19,8 @@ type Live struct {
 	Subject   string `json:"subject"`   // the subject as it is used at the edge
 	Prefix    string `json:"prefix,omitempty"`
 	Refused   string `json:"refused,omitempty"` // why the entry was refused and is not in effect
+	// Stopped names a push consumer that delivers nothing this way for lack of a right, and the remedy.
+	Stopped string `json:"stopped_consumer,omitempty"`
 
 	Msgs uint64 `json:"msgs,omitempty"` // messages that have crossed the link
 	// Waiting is the number of messages queued for the link, at the edge or hub that made this
@@ -61,6 +64,9 @@ func (l *Live) Is(other *Live) bool {
 	return l.Direction == other.Direction && l.Subject == other.Subject && l.Prefix == other.Prefix
 }
 
+// Problem returns why the entry is off, or else why one of its consumers is, or "".
+func (l *Live) Problem() string { return cmp.Or(l.Refused, l.Stopped) }
+
 // DroppedText returns the number of dropped messages for people.
 func (l *Live) DroppedText() string {
 	if l.AtLeast {
@@ -78,8 +84,8 @@ func (l *Live) Dropping(now time.Time) bool {
 // A refusal takes precedence over recently dropped messages.
 func (e *Edge) liveAdvice(now time.Time) string {
 	for i := range e.Live {
-		if l := &e.Live[i]; l.Refused != "" {
-			return fmt.Sprintf("Look at its live traffic (%s): %s.", l.Label(), strings.TrimSuffix(l.Refused, "."))
+		if l := &e.Live[i]; l.Problem() != "" {
+			return fmt.Sprintf("Look at its live traffic (%s): %s.", l.Label(), strings.TrimSuffix(l.Problem(), "."))
 		}
 	}
 	if e.DomainRefused != "" {

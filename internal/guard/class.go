@@ -29,6 +29,7 @@ const (
 	GatewayReply        // _GR_.> and the older $GR.>
 	LinkReply           // _PR_.>
 	Response            // _R_.>
+	Marker              // $JS.PUSH.>: subscriptions by which servers show their push consumers to the link
 
 	// Classes is the number of classes.
 	Classes
@@ -39,6 +40,8 @@ const (
 	APIPrefix  = "$JS.API."
 	AckPrefix  = "$JS.ACK."
 	FlowPrefix = "$JS.FC."
+	// MarkerPrefix begins the subject of a marker. Nothing is published to it.
+	MarkerPrefix = "$JS.PUSH."
 	// LoopPrefix begins the subject to which each server subscribes at its leaf nodes. A server that
 	// gets its own subscription back has found a loop.
 	LoopPrefix = "$LDS."
@@ -79,6 +82,8 @@ func Classify[S subject.Chars](s S) Class {
 			return API
 		case string(second) == "SNAPSHOT" && len(rest) > 0:
 			return Transfer
+		case string(second) == "PUSH" && len(rest) > 0:
+			return Marker
 		}
 		return JetStream
 	case "$JSC":
@@ -137,13 +142,17 @@ func (c Class) ServerReply() bool {
 }
 
 // ServersOnly reports whether no client may publish to the class, whatever its permissions.
-func (c Class) ServersOnly() bool { return c == Raft || c == GatewayReply }
+func (c Class) ServersOnly() bool { return c == Raft || c == GatewayReply || c == Marker }
+
+// Subscribable reports whether a client or a leaf may subscribe to a subject of the class. The link
+// trusts the subscriptions to markers.
+func (c Class) Subscribable() bool { return c != Marker }
 
 // Answerable reports whether a request with a reply subject of the class may cross to another server.
 // The response returns with the rights of that connection, not with the requester's.
 func (c Class) Answerable() bool {
 	switch c {
-	case API, Bucket, SystemRequest, SystemInbox, System, Raft, MQTTStore:
+	case API, Bucket, SystemRequest, SystemInbox, System, Raft, MQTTStore, Marker:
 		return false
 	default:
 		return true

@@ -17,8 +17,8 @@ import (
 
 // Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
-	// maxBulkQueued is for the queue of one link. It is far above maxPauseAt, because a consumer on
-	// another node pauses only after a route's buffers have filled.
+	// maxBulkQueued is for the queue of one link. It is far above maxPauseAt, because a consumer in
+	// another cluster, or on an older node, pauses only after the buffers on its way have filled.
 	maxBulkQueued = 64 << 20
 	minPauseAt    = 32 << 10
 	maxPauseAt    = 2 << 20

@@ -31,7 +31,8 @@ type entryConsumers struct {
 
 	mu      sync.Mutex                       // no other lock is taken while it is held
 	by      map[string][]broker.PushConsumer // by deliver subject
-	revoked map[string]bool                  // the deliver subjects that are closed to the peer
+	revoked map[string][]broker.PushConsumer // those that the peer may no longer use; they close their deliver subject
+	served  bool                             // the result of Link.servesPushes
 
 	// The mutex Link.work guards these fields.
 	unwatch func()
@@ -45,7 +46,7 @@ func (c *entryConsumers) lookup(to []byte) (found, revoked bool) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.by[string(to)]) > 0, c.revoked[string(to)]
+	return len(c.by[string(to)]) > 0, len(c.revoked[string(to)]) > 0
 }
 
 // applyConsumers applies the current rights to the consumers of an outbound entry. The caller holds l.work.
@@ -57,13 +58,10 @@ func (l *Link) applyConsumers(e *entry) {
 	var ask []string
 	served := l.servesPushes()
 	c.mu.Lock()
-	c.revoked = nil
-	for to, list := range c.by {
-		if slices.ContainsFunc(list, func(p broker.PushConsumer) bool { return l.madeByPeer(p) && (!served || !l.mayConsume(p)) }) {
-			if c.revoked == nil {
-				c.revoked = map[string]bool{}
-			}
-			c.revoked[to] = true
+	c.revoked, c.served = nil, served
+	for _, list := range c.by {
+		for _, p := range list {
+			l.judgeConsumer(c, p, true)
 		}
 	}
 	if c.crowded.Load() {
@@ -73,19 +71,27 @@ func (l *Link) applyConsumers(e *entry) {
 	l.ask(e, ask[:min(len(ask), maxSubjects)])
 }
 
+// judgeConsumer records whether the peer has lost its right to a consumer. The caller holds c.mu.
+func (l *Link) judgeConsumer(c *entryConsumers, p broker.PushConsumer, present bool) {
+	revoked := present && l.madeByPeer(p) && (!c.served || !l.mayConsume(p))
+	if revoked || c.revoked != nil {
+		c.revoked = setMember(c.revoked, p.To, p, revoked)
+	}
+}
+
 func (l *Link) watchEntryConsumers(e *entry) {
-	c, marker := &e.consumers, broker.ListenerWatchPrefix+e.prefix
-	c.unwatch, _ = l.Leaf().Watch(marker+e.Subject(), func(in broker.Interest, present bool) { // it fails only if the link has ended
-		x, marked := strings.CutPrefix(in.Subject, marker)
-		p, named := broker.ParsePushConsumer(in.Queue)
-		if !marked || !named || subject.HasWildcard(x) || !plan.Matches(e.Subject(), x) {
+	c := &e.consumers
+	c.unwatch, _ = l.Leaf().Watch(broker.MarkerOf(e.prefix+e.Subject()), func(in broker.Interest, present bool) { // it fails only if the link has ended
+		p, ok := broker.ParsePushConsumer(in)
+		if x, prefixed := strings.CutPrefix(p.To, e.prefix); !ok || !prefixed || !plan.Matches(e.Subject(), x) {
 			return
 		}
 		c.mu.Lock()
-		c.by = setMember(c.by, e.prefix+x, p, present)
+		c.by = setMember(c.by, p.To, p, present)
+		l.judgeConsumer(c, p, present)
 		c.any.Store(len(c.by) > 0)
 		c.mu.Unlock()
-		if l.madeByPeer(p) || c.crowded.Load() {
+		if c.crowded.Load() {
 			l.mu.Lock()
 			l.refreshSoon()
 			l.mu.Unlock()
@@ -93,10 +99,11 @@ func (l *Link) watchEntryConsumers(e *entry) {
 	})
 }
 
-// madeByPeer reports whether the peer, or a device that it has replaced, has created the consumer.
+// madeByPeer reports whether the peer, or a device that it has replaced, has created the consumer. One
+// that an earlier release may have created for the peer counts too.
 func (l *Link) madeByPeer(p broker.PushConsumer) bool {
 	made := func(prefix string) bool { return strings.HasPrefix(p.Origin, prefix) }
-	return made(l.replyPrefix) || slices.ContainsFunc(l.formerPrefixes, made)
+	return made(l.replyPrefix) || slices.ContainsFunc(l.formerPrefixes, made) || l.edge != nil && l.edge.o.Unrecorded.has(p)
 }
 
 // ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.
@@ -120,7 +127,7 @@ func (l *Link) stopConsumers(e *entry) {
 		c.unwatch()
 		c.unwatch = nil
 		c.mu.Lock()
-		c.by = nil
+		c.by, c.revoked = nil, nil
 		c.mu.Unlock()
 	}
 	l.ask(e, nil)

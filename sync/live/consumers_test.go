@@ -1,16 +1,21 @@
 package live
 
 import (
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/broker"
 	"petiole/internal/plan"
 	"petiole/internal/simnet"
+	"petiole/internal/testwait"
+	"petiole/sync/frame"
 )
 
 func (c client) push(domain, name, to string) {
@@ -38,9 +43,122 @@ func TestConsumerOnAnEntryEndsWithItsRight(t *testing.T) {
 			e.live.Set(&plan.Settings{Live: entries})
 			settle()
 			equal(t, "without it", fmt.Sprint(near.pending("J", theirs), near.pending("J", own)), "1 3")
+			stopped := func() (text string) {
+				for _, st := range []Status{e.live.Status(), node.live.Link("", "s1").status()} {
+					for _, l := range st.fleet() {
+						text += l.Stopped
+					}
+				}
+				return text
+			}
+			contains(t, "the status", stopped(), "push consumer THEIRS of stream J is stopped")
 			e.live.Set(&plan.Settings{Live: entries, Manage: true, HubAPI: true})
 			settle()
 			equal(t, "with the right again", near.pending("J", theirs), 4)
+			equal(t, "the status then", stopped(), "")
+		})
+	}
+}
+
+// The status names a consumer for an inbox that has lost its right, also on the next connection.
+func TestStoppedConsumerIsNamed(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		node, e := r.single(), r.opened("s1")
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		hub.jobs("J")
+		shop.jobs("J")
+		hub.push("s1", "UP", "_INBOX.up")
+		shop.push("hub", "DOWN", "_INBOX.down")
+		both := func() string { return e.live.Status().Stopped + node.live.Link("", "s1").status().Stopped }
+		equal(t, "with the rights", both(), "")
+		e.live.Set(&plan.Settings{})
+		for range 2 {
+			time.Sleep(2 * askWithin)
+			contains(t, "at the edge", both(), "UP of stream J is stopped: the hub has created it, and `manage` is off")
+			contains(t, "at the hub", both(), "DOWN of stream J is stopped: the edge has created it, and `hub_api` is off")
+			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
+		}
+		time.Sleep(2 * askWithin)
+		r.must(hub.js("").DeleteConsumer(ctx, "J", "DOWN"))
+		r.must(shop.js("").DeleteConsumer(ctx, "J", "UP"))
+		equal(t, "after their deletion", both(), "")
+	})
+}
+
+// The consumers that an edge had before its upgrade stop with `manage`, if the hub may have created them.
+func TestUnrecordedConsumers(t *testing.T) {
+	entries := []plan.Live{{Up: "s1.alarm.>"}}
+	for want, atUpgrade := range map[string]*plan.Settings{
+		"0 2 earlier release": {Manage: true},
+		"0 2 `manage` is off": {Refused: []plan.Refusal{{Entry: "manage"}}},
+		"1 2 ":                {},
+	} {
+		simulate(t, func(t *testing.T, r *rig) {
+			node, e := r.single(), r.opened("s1", entries...)
+			hub, shop, meta := r.client(node.broker), r.client(e.broker), &lastValue{}
+			shop.jobs("J")
+			old, later := must(hub.SubscribeSync("s1.alarm.old")), must(hub.SubscribeSync("s1.alarm.later"))
+			shop.push("", "OLD", "s1.alarm.old")
+			must(FindUnrecorded(meta, e.broker, atUpgrade))
+			shop.push("", "LATER", "s1.alarm.later")
+			e.live.o.Unrecorded = must(FindUnrecorded(meta, e.broker, &plan.Settings{Manage: true})) // the next start
+			e.live.Set(&plan.Settings{Live: entries})
+			settle()
+			equal(t, "jobs", fmt.Sprint(shop.pending("J", old), shop.pending("J", later)), want[:3])
+			contains(t, "the status", e.live.Status().Entries[0].Stopped, want[4:])
+		})
+	}
+}
+
+// Only a server makes markers.
+func TestMarkersAreReserved(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		b := r.single().broker
+		marker, group := broker.MarkerOf("API.x"), "true.1.S.C"
+		c := r.client(b)
+		c.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
+		must(c.QueueSubscribeSync(marker, group))
+		r.must(c.Flush())
+		contains(t, "a client", fmt.Sprint(c.LastError()), "Permissions Violation")
+		leaf := b.Account().NewLeaf(broker.LeafOptions{})
+		defer leaf.Close()
+		_, err := leaf.Subscribe(marker, group)
+		equal(t, "a leaf is refused", errors.Is(err, broker.ErrNotPermitted), true)
+		equal(t, "consumers", len(b.Account().PushConsumers(">")), 0)
+	})
+}
+
+// A consumer on another node pauses before much is under way to a stuck edge.
+func TestPauseCrossesRoutes(t *testing.T) {
+	for _, group := range []string{"", "workers"} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.hub(2)
+			e := r.shop("s1")
+			at, other := r.nodes[0], r.nodes[1]
+			if at.live.Link("", "s1") == nil {
+				at, other = other, at
+			}
+			const messages, to = 300, "s1.cmd.feed"
+			stuck, got := make(chan struct{}), new(atomic.Int64)
+			must(e.broker.Account().HandleQueue("cmd.feed", group, func(*broker.Msg) { <-stuck; got.Add(1) }))
+			settle()
+			p, data, sent := other.broker.Account().NewPublisher(), noise(64<<10), 0
+			pump := func() {
+				for ; sent < messages && !p.Congested(to); sent++ {
+					p.Deliver(to, "J.x", nil, nil, data)
+				}
+				p.Flush()
+			}
+			for range 100 {
+				pump()
+				time.Sleep(delay)
+			}
+			if queued := at.live.memory.used.Load(); queued == 0 || queued > maxPauseAt+3<<20 {
+				t.Errorf("%d bytes wait for the line", queued)
+			}
+			close(stuck)
+			testwait.Until(t, "all deliveries", func() bool { pump(); return got.Load() == messages })
 		})
 	}
 }

@@ -30,6 +30,8 @@ type EdgeOptions struct {
 	Retained RetainedStore
 	// Meta may be nil. The edge then forgets its last connection when it stops.
 	Meta Meta
+	// Unrecorded is the result of [FindUnrecorded].
+	Unrecorded Unrecorded
 	// MQTTLost is called for each acknowledged MQTT message that the link drops. It must not block, and may be nil.
 	MQTTLost func()
 	// MQTTUnsure is like MQTTLost, for an unknown number of messages that may have been lost.
@@ -167,7 +169,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
-	l := &Link{s: s, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
+	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
 	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves

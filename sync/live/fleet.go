@@ -42,10 +42,11 @@ func (st Status) fleet() (list []fleet.Live) {
 	for _, e := range st.Entries {
 		l := e.Counters.fleet()
 		l.Direction, l.Subject, l.Prefix = e.Direction(), e.Subject(), e.Prefix
-		l.Refused, l.Waiting = cmp.Or(e.Refused, st.Reason), uint64(e.Backlog)
+		l.Refused, l.Stopped, l.Waiting = cmp.Or(e.Refused, st.Reason), e.Stopped, uint64(e.Backlog)
 		list = append(list, l)
 	}
-	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast {
+	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast || st.Stopped != "" {
+		other.Stopped = st.Stopped
 		list = append(list, other)
 	}
 	return list

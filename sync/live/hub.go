@@ -124,6 +124,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		return h.onLeave(ctx, l, request)
 	}
 	service.Start = func() {
+		l.Refresh()
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.links[id] = l

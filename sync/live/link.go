@@ -14,6 +14,8 @@
 //	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
 //	pulls.go          pulls at the consumer's end; inboxes.go has the client's end
 //	consumers.go      push consumers that deliver through an entry
+//	stopped.go        the push consumers that have lost their right
+//	unrecorded.go     those that an earlier release has created
 //	deliver.go        the deliver subjects in requests and responses
 //	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries
@@ -78,6 +80,7 @@ type Link struct {
 	settings     atomic.Pointer[plan.Settings] // nil at a hub
 	tally        *tally                        // counts the messages that belong to no configured live subject; its parent counts all messages
 	hub          *Hub                          // nil at an edge
+	edge         *Edge                         // nil at a hub
 	log          *slog.Logger
 	memory       *memory
 	mutants      mutants
@@ -242,7 +245,9 @@ func (l *Link) refresh() {
 	if l.s.Context().Err() != nil {
 		return
 	}
-	if l.decide(); l.Leaf() == nil {
+	l.decide()
+	l.pushes.stopped = len(l.stoppedForInboxes()) > 0
+	if l.Leaf() == nil {
 		return
 	}
 	l.announceLimit()

@@ -35,6 +35,7 @@ const dropPushes = "more than 4096 push consumers deliver over the link; delete 
 // noted.
 type pushes struct {
 	watching bool // this end has started to announce its push consumers to the peer
+	stopped  bool // the last refresh has found a consumer for the peer's inboxes that lacks its right
 	// listeners maps the peer's subscriptions to deliver subjects to their local counterparts, by
 	// subject. There are none while the peer may not use the consumer.
 	listeners map[broker.Interest]map[string]*broker.LeafSubscription
@@ -76,6 +77,9 @@ func (l *Link) servesPushes() bool {
 // mayConsume reports whether the peer has the right to the request that has created the push consumer.
 // An older version has not recorded the request, so any that can create the consumer will do.
 func (l *Link) mayConsume(c broker.PushConsumer) bool {
+	if l.id == nil {
+		return l.Settings().Manage
+	}
 	if origin := strings.SplitN(c.Origin, ".", 3); len(origin) == 3 {
 		return l.refusesUse(apiPrefix+origin[2]) == ""
 	}
@@ -108,7 +112,7 @@ func (l *Link) applyPushes() {
 // consumers. fn gets the rest of the subject. The watch ends with the link. watchConsumers reports
 // false if the link has ended.
 func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool)) bool {
-	marker := broker.ListenerWatchPrefix + prefix
+	marker := broker.MarkerOf(prefix)
 	_, err := l.Leaf().Watch(marker+">", func(in broker.Interest, present bool) {
 		s, ok := strings.CutPrefix(in.Subject, marker)
 		if !ok || len(s) > maxInterest || subject.HasWildcard(s) {
@@ -117,7 +121,7 @@ func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool))
 		l.mu.Lock()
 		if in.Queue == "" {
 			fn(s, present)
-		} else if c, ok := broker.ParsePushConsumer(in.Queue); ok && l.id != nil {
+		} else if c, ok := broker.ParsePushConsumer(in); ok && l.id != nil {
 			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
 			if !l.mayConsume(c) {
 				l.refreshSoon()

@@ -32,6 +32,9 @@ type Status struct {
 	Other    Counters      `json:"other"` // the messages that belong to no configured live subject, such as replies
 	Entries  []EntryStatus `json:"entries,omitempty"`
 
+	// Stopped names a push consumer for the other end's inboxes that lacks its right, and the remedy.
+	Stopped string `json:"stopped_consumer,omitempty"`
+
 	// Upgrade says what the link cannot do because the other end is older, and what to upgrade.
 	Upgrade string `json:"upgrade,omitempty"`
 
@@ -44,9 +47,10 @@ type Status struct {
 // EntryStatus describes one configured live subject.
 type EntryStatus struct {
 	plan.Live
-	Refused  string `json:"refused,omitempty"` // why this live subject carries no messages; empty if it works
-	Interest int    `json:"interest"`          // number of subscriptions (subjects and queue groups) that the receiving end has announced
-	Backlog  int    `json:"backlog"`           // messages queued for sending at this end
+	Refused  string `json:"refused,omitempty"`          // why this live subject carries no messages; empty if it works
+	Stopped  string `json:"stopped_consumer,omitempty"` // as in Status, for a consumer that delivers through the entry
+	Interest int    `json:"interest"`                   // number of subscriptions (subjects and queue groups) that the receiving end has announced
+	Backlog  int    `json:"backlog"`                    // messages queued for sending at this end
 	Counters
 }
 
@@ -77,6 +81,9 @@ func (l *Link) status() Status {
 	if l.started && !l.s.Has(frame.FeatureLiveChanges) {
 		st.Upgrade = fmt.Sprintf(olderPeer, l.peerName(), l.mqttLacks())
 	}
+	if l.pushes.stopped {
+		st.Stopped = l.stoppedText(l.stoppedForInboxes())
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	backlog := map[*tally]int{}
@@ -92,6 +99,7 @@ func (l *Link) status() Status {
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
 		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.tally], Counters: e.tally.counters()}
+		es.Stopped = l.stoppedText(e.consumers.stopped())
 		if e.outbound && l.unsure.Load() {
 			es.AtLeast, st.AtLeast = true, true
 		}

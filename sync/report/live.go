@@ -20,8 +20,8 @@ const maxLive = 8
 // the hub already has. If there are too many, it keeps those with the latest drops.
 func troubled(all []fleet.Live) (list []fleet.Live) {
 	for _, l := range all {
-		if l.Refused != "" || l.Dropped > 0 || l.AtLeast {
-			l.Refused, l.DropReason, l.Msgs, l.Waiting = bounded(l.Refused), bounded(l.DropReason), 0, 0
+		if l.Problem() != "" || l.Dropped > 0 || l.AtLeast {
+			l.Refused, l.Stopped, l.DropReason, l.Msgs, l.Waiting = bounded(l.Refused), bounded(l.Stopped), bounded(l.DropReason), 0, 0
 			l.DroppedLast = l.DroppedLast.Truncate(time.Second).UTC()
 			list = append(list, l)
 		}
@@ -42,7 +42,7 @@ func liveChange(was, is []fleet.Live) (how int) {
 	}
 	for i := range is {
 		switch a, b := &was[i], &is[i]; {
-		case !a.Is(b), a.Refused != b.Refused, b.DroppedLast.Sub(a.DroppedLast).Abs() > time.Minute:
+		case !a.Is(b), a.Problem() != b.Problem(), b.DroppedLast.Sub(a.DroppedLast).Abs() > time.Minute:
 			return urgent
 		case a.Dropped != b.Dropped, a.AtLeast != b.AtLeast:
 			how = minor
@@ -58,7 +58,8 @@ func acceptLive(list []fleet.Live) []fleet.Live {
 	for i, l := range list {
 		list[i] = fleet.Live{
 			Direction: display.Printable(l.Direction), Subject: display.Readable(l.Subject), Prefix: display.Readable(l.Prefix),
-			Refused: display.Readable(l.Refused), Dropped: l.Dropped, DroppedAtEdge: l.Dropped, AtLeast: l.AtLeast, AtLeastAtEdge: l.AtLeast, DroppedLast: l.DroppedLast, DropReason: display.Readable(l.DropReason),
+			Refused: display.Readable(l.Refused), Stopped: display.Readable(l.Stopped),
+			Dropped: l.Dropped, DroppedAtEdge: l.Dropped, AtLeast: l.AtLeast, AtLeastAtEdge: l.AtLeast, DroppedLast: l.DroppedLast, DropReason: display.Readable(l.DropReason),
 		}
 	}
 	return list
@@ -80,7 +81,7 @@ func addLive(e *fleet.Edge, reported []fleet.Live, now time.Time) {
 			continue
 		}
 		l := &e.Live[i]
-		l.Refused = cmp.Or(l.Refused, r.Refused)
+		l.Refused, l.Stopped = cmp.Or(l.Refused, r.Refused), cmp.Or(l.Stopped, r.Stopped)
 		l.Add(&r)
 	}
 }

@@ -52,6 +52,7 @@ const (
 	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 	TypeReceipt                    // the number of a part of a receipt; then, unless its stream has the message, a broker.Cause and the reason
 	TypeMark                       // repeats the request for it, after the messages that the sender had queued by then
+	TypeEcho                       // empty: follows messages, and returns after the reports of their slow readers
 )
 
 const (

@@ -122,15 +122,15 @@ func (o *Outbox) SendJSON(t Type, doc any) {
 // Pending returns the bytes that are not written yet.
 func (o *Outbox) Pending() int { return int(o.pending.Load()) }
 
-// end returns the offset, in the connection's outgoing byte stream, just after the last queued
+// End returns the offset, in the connection's outgoing byte stream, just after the last queued
 // byte.
-func (o *Outbox) end() int64 {
+func (o *Outbox) End() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.written + o.pending.Load()
 }
 
-// ahead returns how many bytes are still unwritten before an offset that the method end has
+// ahead returns how many bytes are still unwritten before an offset that the method End has
 // returned, and a channel that is closed when that number changes.
 func (o *Outbox) ahead(position int64) (int, <-chan struct{}) {
 	o.mu.Lock()

@@ -125,7 +125,7 @@ func (s *Sender) Full() bool { return s.o.Out.Pending() > s.o.MaxPending/2 }
 // Await implements [broker.Backlog]. It counts only the bytes that were queued before the call, so
 // publishers resume in the order in which they began to wait.
 func (s *Sender) Await(w broker.Wait) {
-	end := s.o.Out.end()
+	end := s.o.Out.End()
 	timer := time.NewTimer(w.Patience)
 	defer timer.Stop()
 	for late := false; ; {

@@ -149,8 +149,10 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 // caller holds the lock.
 func (d *Delivery) watchInterest(c *liveConsumer) {
 	cfg := c.m.Config()
-	to := listener{cfg.DeliverSubject, cfg.DeliverGroup, broker.PushConsumer{Stream: d.r.Config().Name, Name: c.m.Name(), Filter: cfg.FilterSubject, Durable: cfg.Durable != ""}}
-	to.of.Origin = cfg.Metadata[broker.OriginKey]
+	to := listener{cfg.DeliverSubject, cfg.DeliverGroup, broker.PushConsumer{
+		To: cfg.DeliverSubject, Stream: d.r.Config().Name, Name: c.m.Name(), Created: c.m.Created().UnixNano(),
+		Filter: cfg.FilterSubject, Durable: cfg.Durable != "", Origin: cfg.Metadata[broker.OriginKey],
+	}}
 	if c.cancel != nil {
 		if c.watched == to {
 			return
@@ -163,7 +165,7 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 	}
 	c.watched = to
 	listens := func() bool { return d.acc.Listens(to.subject, to.group) }
-	hide := d.acc.ShowPushConsumer(to.subject, to.of)
+	hide := d.acc.ShowPushConsumer(to.of)
 	// The callback may run under any stream's lock, including this one's, so it must leave the work
 	// to a queue.
 	unwatch := d.acc.WatchListeners(to.subject, to.group, func(bool) {

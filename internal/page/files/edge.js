@@ -55,7 +55,7 @@ function live(l) {
   const way = { up: 'to the hub', down: 'from the hub' }[l.direction] || 'from the hub, to all edges';
   const state = l.refused ? 'off' : l.waiting_msgs ? `${number(l.waiting_msgs)} waiting` : plural(l.msgs || 0, 'message');
   return html('li', pair(l.subject ? `${l.subject} ${way}` : 'Replies', state), l.prefix ? html('div.soft', `At the hub: ${l.prefix}.${l.subject}`) : '',
-    l.refused ? html('div.act', ...prose(l.refused)) : '',
+    l.refused || l.stopped_consumer ? html('div.act', ...prose(l.refused || l.stopped_consumer)) : '',
     l.dropped_msgs ? html(dropping(l) ? 'div.act' : 'div', `${l.dropped_at_least ? 'At least ' : ''}${number(l.dropped_msgs)} dropped${l.dropped_last ? `, last ${when(Date.parse(l.dropped_last))}` : ''}: `, ...prose(l.drop_reason || '')) : '');
 }
 
