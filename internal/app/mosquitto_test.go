@@ -141,3 +141,42 @@ func TestCommonNameBesideAPlainPort(t *testing.T) {
 		t.Errorf("the first message is on %s", got)
 	}
 }
+
+func TestMQTTLoginsOverrideNoAuthUser(t *testing.T) {
+	for _, key := range []string{"allow_anonymous: false", fmt.Sprintf("password_file: %q", putFile(t, t.TempDir(), "passwd", "press:"+hashOfSecret))} {
+		n, _, _ := startNode(t, portsConf(t.TempDir(), "", key)+"\nauthorization { users: [{ user: app, password: p }] }\nno_auth_user: app")
+		for _, connType := range []string{broker.ConnMQTT, broker.ConnMQTTWS} {
+			if dialMQTT(t, n, connType).Connect(mqtttest.Connect{}).Reason == packet.Success {
+				t.Errorf("with %s, %s needs no login", key, connType)
+			}
+			connectMQTT(t, n, connType, mqtttest.Connect{Username: "app", Password: "p"})
+		}
+	}
+}
+
+// The list names topics as clients write them, and limits responses too.
+func TestACLBesideMappingsAndResponses(t *testing.T) {
+	acl := putFile(t, t.TempDir(), "acl", "user boss\ntopic #\nuser dev\ntopic write dev/#\ntopic write pub/#\ntopic read req\ntopic write ok")
+	for _, mappings := range []string{"", `mappings { "dev.>": "site.dev.>", "door.>": "pub.door.>", "dev.hr": hr }`} {
+		n, _, _ := startNode(t, portsConf(t.TempDir(), "", fmt.Sprintf("acl_file: %q", acl))+"\n"+mappings+`
+			authorization { users: [{ user: boss, password: p }, { user: dev, password: p,
+				permissions: { publish: { allow: ["dev.>", "site.>", "pub.>"] }, allow_responses: true } }] }`)
+		boss := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{ClientID: "boss", Username: "boss", Password: "p"})
+		dev := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{ClientID: "dev", Username: "dev", Password: "p", Will: &mqtttest.Message{Topic: "dev/will"}})
+		dev.Subscribe("req", 0)
+		for _, response := range []string{"ok", "gate"} {
+			boss.Publish(mqtttest.Message{Topic: "req", Properties: mqtttest.Text(packet.ResponseTopic, response)})
+			dev.Receive()
+		}
+		for topic, want := range map[string]bool{"ok": true, "gate": false, "dev/1": true, "door/1": false, "dev/hr": mappings == ""} {
+			if got := dev.Publish(mqtttest.Message{Topic: topic, QoS: 1}); got.Failed() == want {
+				t.Errorf("with %q, %s gets %v", mappings, topic, got)
+			}
+		}
+		boss.Subscribe("#", 0)
+		dev.Send(mqtttest.Disconnect(packet.DisconnectWithWill, nil))
+		if got := boss.Receive().Topic; got != "dev/will" && got != "site/dev/will" {
+			t.Errorf("with %q, got %s for the will", mappings, got)
+		}
+	}
+}

@@ -15,7 +15,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt"
-	"petiole/sync/live"
+	"petiole/sync/feed"
 )
 
 // mqttService holds the parts that serve MQTT.
@@ -63,10 +63,15 @@ func (n *Node) holdImportWrites() (release func()) {
 	if n.mqtt != nil {
 		for _, s := range n.Engine.Streams() {
 			if im := s.SharedConfig().Import; im != nil {
-				x := n.Engine.BrokerAccount(s.Account()).ExpectStream(live.HubStream)
+				x := n.Engine.BrokerAccount(s.Account()).ExpectStream(broker.HubStream)
 				x.Set(im.Subjects)
 				held = append(held, x)
 			}
+		}
+		if account, subjects := feed.NewImportSubjects(n.Config().LinkSettings(), n.Engine); len(subjects) > 0 {
+			x := n.Engine.BrokerAccount(account).ExpectStream(broker.HubStream)
+			x.Set(subjects)
+			held = append(held, x)
 		}
 	}
 	return func() {

@@ -15,6 +15,7 @@ type Expectation struct {
 	acc    *Account
 	stream string
 	queue  bool
+	atHub  bool
 	reason string         // see Lack.Reason
 	remote *remoteCapture // nil unless the stream is in another cluster
 
@@ -32,6 +33,15 @@ func (a *Account) ExpectStream(name string) *Expectation {
 // ExpectExports is [Account.ExpectStream] for the subjects of exports, which any stream may store.
 func (a *Account) ExpectExports() *Expectation {
 	return &Expectation{acc: a, reason: "an export lists the subject, but no stream stores it; status shows why"}
+}
+
+// HubStream stands for the hub's stream in receipts. No real stream has a name with spaces.
+const HubStream = "at the hub"
+
+// ExpectAtHub is [Account.ExpectStream] for subjects that a stream of the hub may have. Their messages lack it with
+// [Unavailable] while the expectation lasts, unless a local stream has the subject.
+func (a *Account) ExpectAtHub(reason string) *Expectation {
+	return &Expectation{acc: a, stream: HubStream, atHub: true, reason: reason}
 }
 
 // Set replaces the subjects in one step. They must be valid. Set(nil) ends the expectation.
@@ -77,7 +87,11 @@ func (a *Account) checkExpected(m *message, queueServed bool) {
 			if !x.queue {
 				t.subject = string(m.subj)
 			}
-			m.src.receipt.expect(t, x.reason)
+			if x.atHub {
+				m.src.receipt.expectAtHub(t, x.reason)
+			} else {
+				m.src.receipt.expect(t, x.reason)
+			}
 		}
 	}
 }

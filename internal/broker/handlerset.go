@@ -120,7 +120,12 @@ func (p *Publisher) isPublication() bool {
 	case p.src.receipt != nil, p.src.request, p.first().src.request:
 		return true
 	}
-	return !bytes.HasPrefix(InnerReply(p.reply), ackPrefix) && !answersDirectGet(p.hdr)
+	return !readsStream(&p.message)
+}
+
+// readsStream reports whether m looks like a consumer's delivery or a direct get's answer.
+func readsStream(m *message) bool {
+	return bytes.HasPrefix(InnerReply(m.reply), ackPrefix) || answersDirectGet(m.hdr)
 }
 
 // answersDirectGet reports whether hdr ends in the headers of a direct get's answer. Routes and links carry

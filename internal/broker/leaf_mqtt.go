@@ -114,6 +114,9 @@ func (p *Publisher) retainCopy(m *message) {
 
 // handleMQTT does for a leaf's message what its MQTT headers ask for. A leaf node makes its own copies.
 func (p *Publisher) handleMQTT(l *Leaf, m *message) {
+	if (l.o.Node != nil || !m.src.request) && readsStream(m) { // a leaf node may mark no message as an answer
+		return
+	}
 	if p.acc.srv.wantsRetain(m.hdr) && subject.ValidLiteral(m.to) {
 		p.retainHere(m)
 		if l.o.Node == nil {

@@ -53,7 +53,7 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 	if m := o.MQTTLogins; m != nil {
 		mqtt.auth.mqtt, mqtt.auth.noAnonymous = m, m.Passwords != nil
 		mqtt.auth.guests = mqtt.auth.guests && m.Passwords == nil
-		if a.guests && !mqtt.auth.guests && mqttOptions.NoAuthUser == "" {
+		if m.Passwords != nil && mqttOptions.NoAuthUser == "" {
 			mqtt.auth.noAuth = nil
 		}
 	}

@@ -47,6 +47,21 @@ func (p *perms) mayPublish(subj []byte) bool {
 		(p.topics == nil || p.topics.MayPublish(subj))
 }
 
+// withoutTopics returns the permissions to publish, without those of an access control list. p may be nil.
+func (p *perms) withoutTopics() *perms {
+	if p == nil || p.topics == nil {
+		return p
+	}
+	return &perms{pub: p.pub, responses: p.responses}
+}
+
+// mayWriteTopic applies the access control list of MQTT. That names topics as the client writes them, before
+// any mapping, and limits responses too.
+func (c *client) mayWriteTopic(subj []byte) bool {
+	p := c.perms.Load()
+	return p == nil || p.topics == nil || p.topics.MayPublish(c.srv.originalReply(subj))
+}
+
 // maySubscribe reports in ok whether the subscription is permitted. filter is true if some matching
 // subjects are denied, so each delivery must be checked.
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {

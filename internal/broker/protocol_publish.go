@@ -85,6 +85,22 @@ func (a *Account) PublishWill(m *wire.Event, r *Receipt) {
 	a.publishChecked(m, source{receipt: r, will: true})
 }
 
+// RetainWill only retains a will. r completes when the retained messages have answered.
+func (a *Account) RetainWill(m *wire.Event, r *Receipt) {
+	p := a.pool.Get().(*Publisher)
+	if a.srv.wantsRetain(m.Header) {
+		p.retainHere(&message{source{receipt: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+	}
+	r.seal()
+	p.FlushRead()
+	a.pool.Put(p)
+}
+
+// PublishRetainedWill is [Account.PublishWill] after [Account.RetainWill].
+func (a *Account) PublishRetainedWill(m *wire.Event, r *Receipt) {
+	a.publishChecked(m, source{receipt: r, will: true, retained: true})
+}
+
 func (a *Account) publishChecked(m *wire.Event, src source) {
 	msg := &message{src, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
 	if src.receipt != nil {
@@ -133,7 +149,9 @@ func asksToRetain(hdr []byte) bool {
 
 // retain makes m a retained message, here and at leaf nodes.
 func (p *Publisher) retain(m *message) {
-	p.retainHere(m)
+	if !m.src.retained {
+		p.retainHere(m)
+	}
 	p.copyRetained(m)
 }
 

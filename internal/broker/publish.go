@@ -62,6 +62,10 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 		}
 	}
 	if c.maps != nil {
+		if !c.mayWriteTopic(m.Subject) {
+			v.outcome = deniedSubject
+			return v
+		}
 		to, keep := c.pub.applyMappings(c.maps, m.Subject, v.trace)
 		if !keep {
 			v.outcome = droppedByMapping
@@ -71,8 +75,11 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	}
 	v.entry = c.pub.cache.Lookup(m.Subject)
 	permitted := v.entry.Note&notePermitted != 0
+	if !permitted && c.maps != nil { // the note applies the topics to the mapped subject
+		permitted = c.srv.mayPublish(c.perms.Load().withoutTopics(), m.Subject)
+	}
 	switch {
-	case !permitted && !c.mayRespond(m.Subject):
+	case !permitted && (c.maps == nil && !c.mayWriteTopic(m.Subject) || !c.mayRespond(m.Subject)):
 		v.outcome = deniedSubject
 	case m.HasHdr && v.entry.Note&noteLiteral == 0 && RollsUpPattern(m.Subject, m.Header) && !c.perms.Load().mayPublishAll(m.Subject):
 		v.outcome = deniedSubject

@@ -100,6 +100,7 @@ type Lack struct {
 	subject string   // see target
 	taken   []string // see Receipt.noteTaken
 	sent    bool     // see Part.MarkSent
+	assumed bool     // see Account.ExpectAtHub
 }
 
 // target is a stream as the receiver of one message.

@@ -51,11 +51,20 @@ func (r *Receipt) wasSent(t target) bool {
 // apply meanwhile, because a line may be slow.
 func (r *Receipt) Patient() bool { return r.patient.Load() > 0 }
 
+// expectAtHub is [Receipt.expect] for [Account.ExpectAtHub].
+func (r *Receipt) expectAtHub(t target, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.absent(t) {
+		r.lacks = append(r.lacks, Lack{Stream: t.stream, Cause: Unavailable, Reason: reason, subject: t.subject, assumed: true})
+	}
+}
+
 // expectRemote keeps the lack of a stream beyond a link if no handler has joined for it this time. The
 // handlers are gone while a link restarts.
 func (r *Receipt) expectRemote() {
 	for _, l := range r.Only {
-		if l.Cause != Unavailable {
+		if l.Cause != Unavailable || l.assumed {
 			continue
 		}
 		r.mu.Lock()

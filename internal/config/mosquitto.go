@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"unicode/utf8"
 
 	"petiole/internal/accounts"
 	"petiole/internal/input"
@@ -75,6 +76,9 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 			if what, remedy := input.Unseen(line); what != "" {
 				v.file, v.line = path, n
 				d.warn(v, "the line "+what, remedy)
+			} else if !utf8.ValidString(line) {
+				v.file, v.line = path, n
+				d.warn(v, "the line is not UTF-8, so it matches no topic and no user", "save the file as UTF-8")
 			}
 		}
 	}

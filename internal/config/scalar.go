@@ -165,7 +165,7 @@ func secretKey(to *string) func(*decoder, value, string) {
 		if err := secret.Check(*to); err != nil {
 			d.fail(v, err.Error(), "", "")
 		} else if secret.Unverifiable(*to) {
-			d.warn(v, "is a hash of an unknown or damaged kind, so no client can log in with it", `make one with "nats server passwd" or mosquitto_passwd`)
+			d.warn(v, "is a hash of an unknown or damaged kind, or has other text around it, so no client can log in with it", `give the hash alone, or make one with "nats server passwd" or mosquitto_passwd`)
 		}
 	}
 }

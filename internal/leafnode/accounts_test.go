@@ -180,6 +180,10 @@ func TestMQTTCopies(t *testing.T) {
 			p.say(fmt.Sprintf("HMSG $MQTT.rmsgs.%s %d %[2]d", subj, len(theirs)), theirs)
 		}
 		same(t, <-retained, `c "NATS/1.0\r\nNmqtt-Retain: 1\r\nNmqtt-Pub: 1\r\n\r\n"`)
+
+		const read = "NATS/1.0\r\nNmqtt-Retain: 1\r\nNats-Stream: S\r\nNats-Time-Stamp: 1\r\n\r\n" // a direct get's answer
+		p.say(fmt.Sprintf("HMSG _INBOX.1 %d %d", len(read), len(read)+1), read+"x")
+		synctest.Wait()
 		same(t, []any{len(retained), p.messages()}, "[0 []]")
 	})
 }

@@ -41,6 +41,7 @@ type conn struct {
 
 	// These fields are set if the connection has a will.
 	willSubject string
+	willWritten string        // willSubject before any mapping
 	gone        chan struct{} // is closed when the session knows how the connection has ended
 
 	left    atomic.Bool   // the connection has given up its session

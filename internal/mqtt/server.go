@@ -112,7 +112,7 @@ func (s *Server) SessionOptions(limits session.Limits) session.Options {
 		o.ImposedExpiry = expirySeconds(limit)
 	}
 	if store := s.retained.Load(); store != nil {
-		o.Retained = (*store).ReadRetained
+		o.Retained, o.PublishLateWill = (*store).ReadRetained, s.publishLateWill
 	}
 	return o
 }

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"petiole/internal/broker"
@@ -16,7 +16,8 @@ import (
 )
 
 // willUser begins a line that precedes the header block of a [session.Will]. The line names the user
-// whose rights decide on the will, and is not published.
+// whose rights decide on the will, and is not published. If an access control list has permitted a subject that
+// a mapping then changed, a tab and that subject follow.
 const willUser = "Nmqtt-User"
 
 // checkWill applies mappings and permissions to the will in a CONNECT. It returns nil if the client
@@ -29,7 +30,7 @@ func (c *conn) checkWill(w *packet.Will) (*session.Will, error) {
 	if err != nil {
 		return nil, err
 	}
-	verdict := reserved(m)
+	written, verdict := string(m.Subject), reserved(m)
 	if verdict == broker.Delivered {
 		verdict = c.client.Check(m)
 	}
@@ -41,25 +42,37 @@ func (c *conn) checkWill(w *packet.Will) (*session.Will, error) {
 		return nil, breach(packet.NotAuthorized, "the client may not publish its will to %q: %v", m.Subject, verdict)
 	}
 	delay, _ := w.Properties.Int(packet.WillDelay)
-	header := append(appendText(nil, willUser, []byte(owner(c.client.Info()))), m.Header...)
+	header := appendEscaped([]byte(willUser+": "), []byte(owner(c.client.Info())), '%')
+	if user := c.client.Info().Admission.User; written != string(m.Subject) && user != nil && user.Permissions != nil && user.Permissions.Topics != nil {
+		header = append(append(header, '\t'), written...)
+	}
+	header = append(append(header, "\r\n"...), m.Header...)
+	c.willWritten = written
 	return &session.Will{
 		Subject: string(m.Subject), Reply: string(m.Reply), Header: header, Data: bytes.Clone(m.Data),
 		Retain: w.Retain, Delay: delay,
 	}, nil
 }
 
-// cutWillUser splits the header of a will into its user and its header block.
-func cutWillUser(header []byte) (user string, block []byte) {
-	rest, ok := bytes.CutPrefix(header, []byte(willUser+": "))
+// cutWillUser returns the user of a will, its subject before any mapping, and its header block.
+func cutWillUser(w *session.Will) (user, written string, block []byte) {
+	rest, ok := bytes.CutPrefix(w.Header, []byte(willUser+": "))
 	if !ok {
-		return "", header
+		return "", w.Subject, w.Header
 	}
-	name, block, _ := bytes.Cut(rest, []byte("\r\n"))
-	user, err := url.PathUnescape(string(name))
-	if err != nil {
-		return string(name), block
+	line, block, _ := bytes.Cut(rest, []byte("\r\n"))
+	name, subject, _ := bytes.Cut(line, []byte("\t"))
+	return string(unescape(name)), cmp.Or(string(subject), w.Subject), block
+}
+
+// permitsWill reports whether p, which may be nil, permits a will that a mapping leads from written to subject.
+func permitsWill(p *broker.Permissions, written, subject string) bool {
+	if p == nil {
+		return true
 	}
-	return user, block
+	rest := *p
+	rest.Topics = nil
+	return rest.MayPublish(subject) && (p.Topics == nil || p.Topics.MayPublish([]byte(written)))
 }
 
 // recheckWill discards the will of a closing connection whose login no longer allows it. This also
@@ -69,7 +82,7 @@ func (c *conn) recheckWill(why error) {
 		return
 	}
 	user := c.client.Info().Admission.User
-	if errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked) || user != nil && !user.Permissions.MayPublish(c.willSubject) {
+	if errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked) || user != nil && !permitsWill(user.Permissions, c.willWritten, c.willSubject) {
 		c.ending.DropWill = true
 		c.srv.dropped(DropDenied, "account", c.acc.Name(), "mqtt_client", c.id, "subject", c.willSubject, "reason", reasonWillDenied)
 	}
@@ -78,14 +91,19 @@ func (c *conn) recheckWill(why error) {
 const reasonWillDenied = "the user has lost the right to publish its will"
 
 // configAllows reports whether the configuration lets user publish to subject in account. user is
-// empty after a login with a token, or without credentials.
-func configAllows(set broker.Settings, account, user, subject string) bool {
+// empty after a login with a token, or without credentials. written is the subject before any mapping.
+func configAllows(set broker.Settings, account, user, written, subject string) bool {
 	port := cmp.Or(set.MQTT, &broker.ListenerOptions{})
 	own := cmp.Or(set.MQTTLogins, &broker.MQTTLogins{})
-	listed := slices.ContainsFunc(set.Users, func(u broker.User) bool { return u.Name == user })
+	name, listed := user, user != "" && user == port.User
+	if i := slices.IndexFunc(set.Users, func(u broker.User) bool { return cmp.Or(u.Name, u.NKey) == user }); i >= 0 {
+		name, listed = set.Users[i].Name, true // an nkey has no name in the access control list
+	}
 	switch {
-	case own.ACL != nil && !own.ACL.MayPublishAs(user, []byte(subject)):
+	case own.ACL != nil && !own.ACL.MayPublishAs(name, []byte(written)):
 		return false
+	case user == "" && account == broker.GlobalAccount && cmp.Or(port.Token, set.AuthToken) != "" && port.User == "":
+		return true
 	case own.Admits(user) && !listed:
 		return cmp.Or(own.Account, broker.GlobalAccount) == account
 	case own.Passwords != nil && !set.AuthRequired && port.User == "" && port.Token == "":
@@ -109,35 +127,79 @@ func configAllows(set broker.Settings, account, user, subject string) bool {
 // PublishWill makes one attempt to publish a will, if its user still has the right. At QoS 1 and 2 it
 // returns when the streams have answered, or the time for that has passed.
 func (s *Server) PublishWill(ctx context.Context, account string, w *session.Will) {
-	user, header := cutWillUser(w.Header)
-	if !configAllows(s.broker.Settings(), account, user, w.Subject) {
-		s.dropped(DropDenied, "account", account, "subject", w.Subject, "reason", reasonWillDenied)
+	if m := s.willMessage(account, w); m != nil {
+		s.sendWill(ctx, account, m, s.broker.Account().Named(account).PublishWill)
+	}
+}
+
+// publishLateWill implements [session.Options.PublishLateWill]. It retains the will first, so that no subscriber
+// gets one that the retained messages refuse.
+func (s *Server) publishLateWill(ctx context.Context, account string, w *session.Will, through uint64, superseded func() bool) {
+	m := s.willMessage(account, w)
+	if m == nil {
 		return
 	}
-	acc := s.broker.Account().Named(account)
+	acc, guarded := s.broker.Account().Named(account), *m
+	guarded.Header = wire.WithHeader(nil, m.Header, session.HeaderReplaces, strconv.FormatUint(through, 10))
+	lacks, err := s.awaitWill(ctx, &guarded, acc.RetainWill)
+	if len(lacks) > 0 && lacks[0].Reason == session.ReasonSuperseded || superseded() {
+		return
+	}
+	s.reportWill(account, m, lacks, err)
+	s.sendWill(ctx, account, m, acc.PublishRetainedWill)
+}
+
+// willMessage returns the message of a will, or nil if its user has lost the right.
+func (s *Server) willMessage(account string, w *session.Will) *wire.Event {
+	user, written, header := cutWillUser(w)
+	if !configAllows(s.broker.Settings(), account, user, written, w.Subject) {
+		s.dropped(DropDenied, "account", account, "subject", w.Subject, "reason", reasonWillDenied)
+		return nil
+	}
 	m := &wire.Event{Subject: []byte(w.Subject), Reply: []byte(w.Reply), Header: header, Data: w.Data}
 	if isNodeDeath(m.Subject) {
 		m.Data = withTimestamp(m.Data, time.Now())
 	}
-	if headerQoS(header) == 0 {
-		acc.PublishWill(m, nil)
+	return m
+}
+
+func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, publish func(*wire.Event, *broker.Receipt)) {
+	if headerQoS(m.Header) == 0 {
+		publish(m, nil)
 		return
 	}
+	lacks, err := s.awaitWill(ctx, m, publish)
+	s.reportWill(account, m, lacks, err)
+}
+
+// awaitWill publishes m with a receipt, and waits for the streams.
+func (s *Server) awaitWill(ctx context.Context, m *wire.Event, publish func(*wire.Event, *broker.Receipt)) ([]broker.Lack, error) {
 	done := make(chan []broker.Lack, 1)
-	acc.PublishWill(m, &broker.Receipt{Done: func(lacks []broker.Lack) { done <- lacks }})
+	publish(m, &broker.Receipt{Done: func(lacks []broker.Lack) { done <- lacks }})
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Load().Timeout)
 	defer cancel()
 	select {
 	case lacks := <-done:
-		for _, l := range lacks {
-			s.lost(DropWill)
-			s.dropped(DropWill, "account", account, "subject", w.Subject, "stream", l.Stream.Name, "reason", l.Reason)
-		}
+		return lacks, nil
 	case <-ctx.Done():
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // after a stop the next start publishes a stored will
+		return nil, ctx.Err()
+	}
+}
+
+// reportWill counts the results of awaitWill.
+func (s *Server) reportWill(account string, m *wire.Event, lacks []broker.Lack, err error) {
+	promised := headerQoS(m.Header) > 0
+	for _, l := range lacks {
+		if promised {
 			s.lost(DropWill)
 		}
-		s.dropped(DropWill, "account", account, "subject", w.Subject, "reason", reasonTimeout)
+		s.dropped(DropWill, "account", account, "subject", string(m.Subject), "stream", l.Stream.Name, "reason", l.Reason)
+	}
+	if promised && errors.Is(err, context.DeadlineExceeded) { // after a stop the next start publishes a stored will
+		s.lost(DropWill)
+	}
+	if err != nil {
+		s.dropped(DropWill, "account", account, "subject", string(m.Subject), "reason", reasonTimeout)
 	}
 }
 

@@ -23,6 +23,13 @@ func TestHashesOfOtherPrograms(t *testing.T) {
 			t.Errorf("masked as %s", got)
 		}
 	}
+	for _, hash := range []string{pbkdf2, "$2a$04$" + strings.Repeat("a", 53)} {
+		for _, form := range []string{"dev:H", "H ", " H", "'H'", "{CRYPT}H", "dev:H:19000:0:::", "a:H\nb:H", "\u00a0H"} {
+			if text := strings.ReplaceAll(form, "H", hash); Matches(text, text) || !Unverifiable(text) {
+				t.Errorf("%q is a password", text)
+			}
+		}
+	}
 	for _, password := range []string{"$6", "$7$ave$money", "a$6$b$0123456789abcdef"} {
 		if !Matches(password, password) || Unverifiable(password) {
 			t.Errorf("%s is no password", password)

@@ -96,7 +96,7 @@ func Matches(configured, given string) bool {
 		return h.matches(given)
 	case hash.MatchString(configured):
 		return bcrypt.CompareHashAndPassword([]byte(configured), []byte(given)) == nil
-	case isForeign(configured):
+	case Unverifiable(configured):
 		return false
 	}
 	want, got := sha256.Sum256([]byte(configured)), sha256.Sum256([]byte(given))

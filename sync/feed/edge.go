@@ -69,6 +69,7 @@ type Edge struct {
 	manager  sync.WaitGroup
 	cancels  []func()                            // end the registrations with the engine
 	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
+	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
 	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
 	chunks   chunkWatch
 

@@ -54,6 +54,22 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 	return routes
 }
 
+// NewImportSubjects returns the subjects that may belong to imports which clients cannot see yet. It omits an import of a
+// whole stream, whose subjects only the hub knows, and one whose subjects a live entry with a prefix takes.
+func NewImportSubjects(s *plan.Settings, engine *jetstream.Engine) (account string, subjects []string) {
+	for _, im := range s.Imports {
+		st, ok := engine.StreamOf(accountOf(s), im.Stream)
+		bound := im.Bound()
+		prefixed := func(live plan.Live) bool {
+			return live.IsUp() && live.Prefix != "" && subject.Subset(bound, live.Subject())
+		}
+		if (!ok || st.SharedConfig().Import == nil) && bound != ">" && !slices.ContainsFunc(s.Live, prefixed) {
+			subjects = append(subjects, bound)
+		}
+	}
+	return accountOf(s), subjects
+}
+
 // WhyNoWrite returns why the import im would not take a client's publish to subj, or "" if it would
 // pass the message to the link.
 func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
@@ -137,6 +153,7 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 	if e.o.Write == nil {
 		return
 	}
+	account, awaited := NewImportSubjects(s, e.o.Engine) // first, so that an import that appears now is in one of the lists
 	streams := e.o.Engine.Streams()
 	routes := writeRoutes(s, streams)
 	reserved := slices.DeleteFunc(ownSubjects(s, streams), func(own string) bool {
@@ -160,5 +177,14 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 			sub.Close()
 			delete(e.writes, r)
 		}
+	}
+	old := e.awaited
+	e.awaited = nil
+	if len(awaited) > 0 {
+		e.awaited = e.o.Engine.BrokerAccount(account).ExpectAtHub("the import has not arrived from the hub yet; status shows why")
+		e.awaited.Set(awaited)
+	}
+	if old != nil {
+		old.Set(nil)
 	}
 }

@@ -28,9 +28,6 @@ type written struct {
 	Reason string       `json:"reason,omitempty"`
 }
 
-// HubStream stands for the hub's stream in receipts. No real stream has a name with spaces.
-const HubStream = "at the hub"
-
 // confirmWithin is how long an edge waits for the answer of a hub that is not away.
 const confirmWithin = time.Minute
 
@@ -56,7 +53,7 @@ type waitingWrite struct {
 
 // writeConfirmed is [Edge.Write] for a message with a receipt.
 func (e *Edge) writeConfirmed(m *broker.Msg) {
-	part, store := m.Join(HubStream)
+	part, store := m.Join(broker.HubStream)
 	if !store {
 		return
 	}

@@ -28,6 +28,10 @@ type Retainer struct {
 	// Fence is the sequence up to which a stored message is written again if it is repeated.
 	Fence atomic.Uint64
 
+	// turn is held while a message with [session.HeaderReplaces] is checked and proposed. A message that is
+	// pending before that fails the check, and any other waits.
+	turn sync.RWMutex
+
 	mu      sync.Mutex
 	pending map[string]int // the number of proposals without a result, by subject
 	bytes   int            // their size
@@ -73,7 +77,21 @@ func (r *Retainer) Put(m *session.Message, part *broker.Part, lost func(error)) 
 		}
 		return
 	}
-	if waiting := r.count(subject, 1, size); part == nil && waiting <= maxLazy {
+	var waiting int
+	if through, guarded := wire.HeaderValue(m.Header, session.HeaderReplaces); guarded && part != nil {
+		r.turn.Lock()
+		defer r.turn.Unlock()
+		if r.changed(subject, through) {
+			part.Fail(broker.Rejected, session.ReasonSuperseded)
+			return
+		}
+		waiting = r.count(subject, 1, size)
+	} else {
+		r.turn.RLock()
+		waiting = r.count(subject, 1, size)
+		r.turn.RUnlock()
+	}
+	if part == nil && waiting <= maxLazy {
 		propose = in.env.Order.ProposeLazy
 	}
 	call := &proposal.Call{Done: func(res proposal.Result) {
@@ -103,12 +121,25 @@ func (r *Retainer) count(subject string, n, size int) int {
 	return r.bytes
 }
 
+func (r *Retainer) busy(subject string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.pending[subject] > 0
+}
+
+// changed reports whether the subject has a message after the place through, or is about to get one.
+func (r *Retainer) changed(subject string, through []byte) bool {
+	if r.busy(subject) {
+		return true
+	}
+	place, _ := strconv.ParseUint(string(through), 10, 64) // a malformed place permits only a new subject
+	old, err := r.in.r.Store.LoadLast(subject, 0)
+	return err == nil && old.Seq > place
+}
+
 // has reports whether the stream already has this message, and no proposal is about to replace it.
 func (r *Retainer) has(subject string, header, data []byte) bool {
-	r.mu.Lock()
-	busy := r.pending[subject] > 0
-	r.mu.Unlock()
-	if busy {
+	if r.busy(subject) {
 		return false
 	}
 	old, err := r.in.r.Store.LoadLast(subject, 0)

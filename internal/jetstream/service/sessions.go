@@ -79,6 +79,7 @@ func (q *Sessions) close() {
 	default:
 	}
 	q.withdraw()
+	q.start.close()
 	q.m.Observe(nil)
 	for _, in := range q.interest {
 		in.sub.Close()

@@ -78,6 +78,8 @@ func (q *Sessions) schedule(id string, pause time.Duration) {
 	switch {
 	case s.Connected: // the record of the close has failed
 		at, pause = 0, sessionRetry
+	case s.Will != nil && q.start.superseded(s.Epoch):
+		at = 0
 	case s.Will != nil:
 		at = willDue(s)
 	case !ok:
@@ -88,7 +90,7 @@ func (q *Sessions) schedule(id string, pause time.Duration) {
 
 // settle does what is due for a session without a connection.
 func (q *Sessions) settle(id string) {
-	if hold := q.options().HoldWills; hold != nil { // before the claim, for which the client's CONNECT would wait
+	if hold := q.options().HoldWills; hold != nil && !q.willSuperseded(id) { // before the claim, for which the client's CONNECT would wait
 		select {
 		case <-hold:
 		case <-q.ended:
@@ -106,7 +108,9 @@ func (q *Sessions) settle(id string) {
 	if record == nil {
 		return
 	}
-	q.publishWill(will, record.Epoch)
+	if will != nil {
+		q.publishWill(will, record.Epoch)
+	}
 	for errors.Is(q.closeSession(record), session.ErrUnavailable) && q.pause() { // keep the claim, or the will would be published again
 	}
 }
@@ -140,7 +144,7 @@ func (q *Sessions) due(id string) (*command.SessionClose, *session.Will) {
 			q.discardAll(s.Owed(), "consumer_inactive_threshold has ended its session")
 		}
 		return &command.SessionClose{Epoch: s.Epoch, DropWill: true}, s.Will
-	case s.Will != nil && willDue(s) <= q.now():
+	case s.Will != nil && (willDue(s) <= q.now() || q.start.superseded(s.Epoch)):
 		return &command.SessionClose{Epoch: s.Epoch, At: s.ClosedAt, Expiry: s.Expiry, DropWill: true}, s.Will
 	}
 	return nil, nil

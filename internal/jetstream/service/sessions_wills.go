@@ -2,20 +2,33 @@ package service
 
 import (
 	"sync"
+	"sync/atomic"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/session"
 )
 
 // The will of a connection that ended before the service began is published late. Its device may be back
 // under another client ID by then, and must keep the state that it has retained.
+//
+// A watch cancels the will when its topic is retained or cleared, and a record makes that last. The watch
+// hears of a message only after it is stored. So the retained messages also refuse a will that would
+// replace one from after the start.
 
 // sessionsStart is what a service found when it began.
 type sessionsStart struct {
-	epoch uint64 // the highest epoch; 0 if no session had a will to retain
+	epoch uint64   // the highest epoch; 0 if no session had a will to retain
+	wills sync.Map // the *lateWill of each epoch
 
 	once     sync.Once
 	retained uint64 // the place of the newest retained message
 	known    bool   // the field retained is set
+}
+
+// lateWill watches the topic of a stored will that is to be retained.
+type lateWill struct {
+	watch      *broker.Subscription
+	superseded atomic.Bool
 }
 
 // noteStart records the stored wills as late ones. The caller holds the lock.
@@ -23,49 +36,96 @@ func (q *Sessions) noteStart() {
 	for s := range q.m.All() {
 		if s.Will != nil && s.Will.Retain {
 			q.start.epoch = q.m.Epoch()
-			q.env.Life.Go(q.findRetainedStart)
-			return
+			q.watchWill(s.ClientID, s.Epoch, s.Will.Subject)
 		}
+	}
+	if q.start.epoch != 0 {
+		q.env.Life.Go(q.findRetainedStart)
+	}
+}
+
+func (q *Sessions) watchWill(id string, epoch uint64, subject string) {
+	late := new(lateWill)
+	watch, err := q.acc.WatchRetained(subject, func(*broker.Msg) {
+		if late.superseded.CompareAndSwap(false, true) {
+			q.env.Life.Go(func() {
+				q.r.Lock()
+				defer q.r.Unlock()
+				q.schedule(id, 0)
+			})
+		}
+	})
+	if err == nil { // otherwise nothing can be retained on the subject
+		late.watch = watch
+		q.start.wills.Store(epoch, late)
+	}
+}
+
+// superseded reports whether the watch has cancelled the will of an epoch.
+func (s *sessionsStart) superseded(epoch uint64) bool {
+	late, ok := s.wills.Load(epoch)
+	return ok && late.(*lateWill).superseded.Load()
+}
+
+// willSuperseded is [sessionsStart.superseded] for a client ID. The caller holds no lock.
+func (q *Sessions) willSuperseded(id string) bool {
+	q.r.Lock()
+	defer q.r.Unlock()
+	s := q.m.Get(id)
+	return s != nil && q.start.superseded(s.Epoch)
+}
+
+func (s *sessionsStart) unwatch(epoch uint64) {
+	if late, ok := s.wills.LoadAndDelete(epoch); ok {
+		late.(*lateWill).watch.Close()
+	}
+}
+
+func (s *sessionsStart) close() {
+	for _, late := range s.wills.Range {
+		late.(*lateWill).watch.Close()
 	}
 }
 
 // findRetainedStart notes where the retained messages end, the first time that MQTT is served. The caller
 // holds no lock.
 func (q *Sessions) findRetainedStart() {
-	read := q.options().Retained
-	if read == nil || q.start.epoch == 0 {
-		return
+	if q.options().Retained != nil && q.start.epoch != 0 {
+		q.start.once.Do(func() { q.start.retained, q.start.known = q.retainedEnd() })
 	}
-	q.start.once.Do(func() {
-		page, err := read(q.acc.Name(), session.RetainedQuery{Fence: true})
-		if page.Next != nil {
-			q.start.retained = page.Next.Through
-		}
-		q.start.known = err == nil
-	})
 }
 
-// superseded reports whether a message was retained on the subject since the start. In doubt it reports
-// false, because a missing will leaves a device online for ever.
-func (q *Sessions) superseded(subject string) bool {
-	read := q.options().Retained
-	if read == nil {
-		return false
+// retainedEnd returns the place of the newest retained message. Each later message gets a higher one.
+func (q *Sessions) retainedEnd() (place uint64, ok bool) {
+	page, err := q.options().Retained(q.acc.Name(), session.RetainedQuery{Fence: true})
+	if page.Next != nil {
+		place = page.Next.Through
 	}
-	q.findRetainedStart()
-	if !q.start.known {
-		return false
-	}
-	page, _ := read(q.acc.Name(), session.RetainedQuery{Subjects: []string{subject}, After: q.start.retained, Max: 1})
-	return len(page.Messages) > 0
+	return place, err == nil
 }
 
 // publishWill makes one attempt to publish w, which may be nil. epoch is that of its stored session, or 0
 // for a connection of this service. The caller holds no lock.
 func (q *Sessions) publishWill(w *session.Will, epoch uint64) {
-	publish := q.options().PublishWill
-	if w == nil || publish == nil || w.Retain && epoch != 0 && epoch <= q.start.epoch && q.superseded(w.Subject) {
+	defer q.start.unwatch(epoch)
+	o, superseded := q.options(), func() bool { return q.start.superseded(epoch) }
+	if w == nil || o.PublishWill == nil || superseded() {
 		return
 	}
-	publish(q.env.Life.Context(), q.acc.Name(), w)
+	var through uint64
+	var guarded bool
+	if w.Retain && epoch != 0 && epoch <= q.start.epoch && o.Retained != nil && o.PublishLateWill != nil {
+		q.findRetainedStart()
+		through, guarded = q.start.retained, q.start.known
+		if !guarded {
+			through, guarded = q.retainedEnd()
+		}
+	}
+	switch ctx := q.env.Life.Context(); {
+	case superseded():
+	case guarded:
+		o.PublishLateWill(ctx, q.acc.Name(), w, through, superseded)
+	default: // also in doubt, because a missing will leaves a device online for ever
+		o.PublishWill(ctx, q.acc.Name(), w)
+	}
 }

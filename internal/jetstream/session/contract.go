@@ -205,10 +205,13 @@ type Options struct {
 	// PublishWill makes one attempt to publish a will, and returns when its outcome is known. It is
 	// called without a lock, on the node that leads the queue.
 	PublishWill func(ctx context.Context, account string, w *Will)
+	// PublishLateWill is PublishWill for a retained will from before the service's start; see Retained. It does nothing
+	// if the subject's retained message has a place after through. It publishes nothing once superseded reports true.
+	PublishLateWill func(ctx context.Context, account string, w *Will, through uint64, superseded func() bool)
 	// HoldWills, if set, delays the wills of stored sessions until it is closed. A CONNECT still publishes
 	// the will of its client ID at once.
 	HoldWills <-chan struct{}
-	// Retained, if set, reads the retained messages, whichever node leads them. With it, the will of a
+	// Retained, if set, reads the retained messages, whichever node leads them. With PublishLateWill, the will of a
 	// connection from before the service's start never replaces a message that was retained since.
 	Retained func(account string, q RetainedQuery) (RetainedPage, error)
 

@@ -13,6 +13,13 @@ import (
 // DefaultMaxRetained is the default limit on the bytes of an account's retained messages.
 const DefaultMaxRetained = 256 << 20
 
+// HeaderReplaces holds the highest place of a retained message that this one may replace. If its subject has a later
+// one, it is refused with ReasonSuperseded. The header is not stored.
+const (
+	HeaderReplaces   = "Nats-Mqtt-Replaces"
+	ReasonSuperseded = "the topic has a newer retained message"
+)
+
 // RetainedConfig returns the configuration of the stream that has one retained message for each
 // subject. A maxBytes of 0 means the default.
 func RetainedConfig(maxBytes int64) api.StreamConfig {

@@ -1,6 +1,7 @@
 package mosquitto
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -86,11 +87,10 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 				return nil, &LineError{n, fmt.Sprintf("%.40q is no kind of access", word), "write read, write, readwrite or deny before the topic"}
 			}
 		}
-		f, err := topic.ParseFilter(rest)
+		f, err := topic.ParsePattern(rest)
 		switch {
 		case err != nil:
 			return nil, &LineError{n, err.Error(), "correct the topic"}
-		case f.Share != "": // permissions apply to the topics of messages, and none begins with $share
 		case keyword == "pattern":
 			acl.patterns = append(acl.patterns, pattern{a, rest})
 		default:
@@ -139,6 +139,10 @@ func (a *ACL) MayPublishAs(user string, subject []byte) bool {
 				levels[i] = "+"
 			}
 		}
+		if strings.HasPrefix(filter, "%c") && bytes.HasPrefix(subject, []byte("$")) { // which "+" does not match
+			name, _ := topic.AppendName(nil, subject)
+			levels[0], _, _ = strings.Cut(string(name), "/")
+		}
 		return strings.Join(levels, "/"), true
 	}).MayPublish(subject)
 }
@@ -155,7 +159,7 @@ func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Righ
 			continue
 		}
 		text, ok := fill(p.filter)
-		f, err := topic.ParseFilter(text)
+		f, err := topic.ParsePattern(text)
 		switch {
 		case ok && err == nil && (!named || !strings.ContainsAny(user, "+#/")):
 			r.patterns.add(p.access, f)

@@ -106,3 +106,24 @@ func TestPastedFiles(t *testing.T) {
 		t.Errorf("hashes %v, skipped %v", hashes, skipped)
 	}
 }
+
+// A line's topic is no subscription, so $share is a level like any other.
+func TestShareIsOneLevel(t *testing.T) {
+	acl, err := ParseACL([]byte("pattern %c/data/#\npattern %u/x/#\npattern deny %c/data/key\ntopic $share/#\ntopic $share/+/jobs/#\n" +
+		"pattern $share/+/%u/#\ntopic $share/g\ntopic caf\xe9/#\npattern caf\xe9/%c"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, user := range []string{"", "bob", "$share"} {
+		r := acl.For(user, "$share")
+		for _, subject := range []string{"door.open", "jobs.1", "bob.1", "café.1"} {
+			if r.MayReceive([]byte(subject)) || r.MayPublish([]byte(subject)) || acl.MayPublishAs(user, []byte(subject)) {
+				t.Errorf("%q may use %s", user, subject)
+			}
+		}
+	}
+	r, own := acl.For("bob", "$share"), []byte("$share.data.1")
+	if !r.MayPublish(own) || !acl.MayPublishAs("bob", own) || r.MayPublish([]byte("$share.data.key")) {
+		t.Error("the client ID is not one literal level")
+	}
+}

@@ -31,15 +31,25 @@ func ParseFilter[T Chars](filter T) (Filter, error) {
 	if !validText([]byte(filter)) {
 		return Filter{}, ErrFilterText
 	}
-	var f Filter
-	text := string(filter)
+	text, share := string(filter), ""
 	if rest, shared := strings.CutPrefix(text, "$share/"); shared {
 		var group string
 		if group, text, _ = strings.Cut(rest, "/"); group == "" || text == "" || strings.ContainsAny(group, "+#") {
 			return Filter{}, ErrShare
 		}
-		f.Share = string(appendToken(nil, group))
+		share = string(appendToken(nil, group))
 	}
+	f, err := ParsePattern(text)
+	if err == nil {
+		f.Share = share
+	}
+	return f, err
+}
+
+// ParsePattern maps a pattern for topics, such as a permission. Unlike in a filter, $share is an ordinary
+// level, and the text may have any bytes.
+func ParsePattern(text string) (Filter, error) {
+	var f Filter
 	mapped := make([]byte, 0, len(text)+8)
 	for more := true; more; {
 		var level string

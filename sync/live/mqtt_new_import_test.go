@@ -1,0 +1,36 @@
+package live
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+	"petiole/internal/plan"
+)
+
+func TestMQTTWriteBeforeTheImportArrives(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		e, hub, shop := r.importing("jobs.>")
+		must(hub.js("").UpdateStream(ctx, jetstream.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.done"}}))
+		must(shop.js("").CreateStream(ctx, jetstream.StreamConfig{Name: "OWN", Subjects: []string{"jobs.own"}}))
+		v5, v3 := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(e.broker, packet.V311, mqtttest.Connect{})
+		r.outage(e, func() {
+			e.feeds.Set(&plan.Settings{Imports: []plan.Import{plan.ParseImport("JOBS:jobs.>")}})
+			settle()
+			r.equal("in the filter", v5.Publish(mqtttest.Message{Topic: "jobs/done", QoS: 1}), packet.UnspecifiedError)
+			r.equal("for the edge's own stream", v5.Publish(mqtttest.Message{Topic: "jobs/own", QoS: 1}), packet.Success)
+			r.equal("outside the filter", v5.Publish(mqtttest.Message{Topic: "other", QoS: 1}), packet.Success)
+			v3.Send(mqtttest.Message{Topic: "jobs/done", QoS: 1, ID: 1}.Encode(packet.V311))
+			v3.Send(mqtttest.Message{Topic: "jobs/unstored", QoS: 1, ID: 2}.Encode(packet.V311))
+			v3.Quiet(10 * time.Second)
+		})
+		r.imports(e, "JOBS:jobs.>")
+		v3.Answer(packet.Puback, 1)
+		v3.Answer(packet.Puback, 2) // the hub's stream turns out not to have this subject
+		r.equal("messages at the hub", hub.stored("JOBS"), 1)
+	})
+}
