@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -102,16 +103,17 @@ type sim struct {
 	done       int
 	sure       int // how many of the operations in ops are known to be on disk, after a kill or a clean stop
 
-	count   int // source of unique numbers
-	life    int // counter of stream creations
-	now     int64
-	spans   []span          // the earlier periods of uptime during which the node may have last saved its clock
-	lead    int64           // upper bound of how far the clock by which messages age is ahead of the wall clock
-	oldIDs  int             // message IDs numbered up to this value may or may not be in the duplicate window
-	started int64           // when the node last started, Unix ns
-	sent    map[string]bool // acknowledgements sent; the keys come from ackKey
-	durable map[string]durable
-	edges   map[string]*edge
+	count      int // source of unique numbers
+	life       int // counter of stream creations
+	now        int64
+	spans      []span          // the earlier periods of uptime during which the node may have last saved its clock
+	lead       int64           // upper bound of how far the clock by which messages age is ahead of the wall clock
+	oldIDs     int             // message IDs numbered up to this value may or may not be in the duplicate window
+	started    int64           // when the node last started, Unix ns
+	sent       map[string]bool // acknowledgements sent; the keys come from ackKey
+	sentBefore map[string]bool // those sent before the node last started
+	durable    map[string]durable
+	edges      map[string]*edge
 
 	// The following state belongs to the node as it has been running since its last start.
 	slice    int  // Options.SweepSlice of the engine
@@ -385,7 +387,7 @@ func (s *sim) open() bool {
 	}
 	s.far = make(farOrigin, 4)
 	s.e.SetLinkFeed(s.far)
-	s.started = time.Now().UnixNano()
+	s.started, s.sentBefore = time.Now().UnixNano(), maps.Clone(s.sent)
 	s.srv, s.pub = srv, srv.Account().NewPublisherFor(&broker.ClientInfo{ID: 1})
 	s.replies, s.arrived, s.deliver, s.waiting = nil, nil, nil, map[int]*op{}
 	s.inboxes = map[string]*broker.Subscription{}

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/storage"
 	"petiole/sync/frame"
 )
 
@@ -351,7 +352,7 @@ func (s *sim) publishTo(st *mstream) {
 	case 5:
 		p.expLast = int64(st.last) + int64(s.rng.IntN(3))
 	case 6:
-		if st.cfg.MaxAge == 0 && st.cfg.MaxBytes <= 0 { // only without these limits is the subject's last sequence predictable: with them, its message may have expired or be about to be removed
+		if s.predictable(st, p.subject) {
 			p.expSubj = int64(st.lastOf(p.subject))
 		}
 	case 7:
@@ -371,6 +372,18 @@ func (s *sim) publishTo(st *mstream) {
 	}
 	reply := s.issue(o, "publish %s %q, %d bytes", p.subject, strings.ReplaceAll(string(p.header), "\r\n", "|"), len(p.data))
 	s.send(p.subject, reply, p.header, p.data)
+}
+
+// predictable reports whether the model knows the last sequence of a subject. It does not if a message
+// may have expired or be about to be removed. Nor does it if an acknowledgement may have survived a
+// crash unseen: an export or another consumer kept the message then, and may have released it since.
+func (s *sim) predictable(st *mstream, subject string) bool {
+	if st.cfg.MaxAge > 0 || st.cfg.MaxBytes > 0 {
+		return false
+	}
+	return st.cfg.Retention == api.LimitsPolicy || !slices.ContainsFunc(st.msgs, func(m storage.Message) bool {
+		return m.Subject == subject && s.sentBefore[ackKey(st.cfg.Name, st.life, anybody, m.Seq)]
+	})
 }
 
 // ingest submits a batch from an edge.
