@@ -45,7 +45,7 @@ import (
 
 type options struct {
 	cases   []string
-	count   int // number of messages
+	count   int // number of messages in the cases "disk" and "card"
 	edges   int
 	invited int    // number of edges in the case "fleet"
 	readers int    // number of edges in the case "readers"

@@ -226,6 +226,10 @@ func (o options) linger(ctx context.Context, s *rig.Site) error {
 	return o.oneASecond(ctx, s, fmt.Sprintf("90 B once a second, linger %v, UDP payload", s.Linger), 60)
 }
 
+// readings is how many messages oneASecond counts, also in the short form. QUIC repeats packets when a
+// busy machine delays a program, and one such event outweighs the margin of ten messages.
+const readings = 60
+
 // oneASecond publishes one message per second after a warm-up, and counts the bytes on the link.
 // Counting starts and ends while the link is silent.
 func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most float64) error {
@@ -256,10 +260,10 @@ func (o options) oneASecond(ctx context.Context, s *rig.Site, what string, most 
 	if _, _, err := send(3); err != nil {
 		return err
 	}
-	packets, bytes, err := send(o.count)
+	packets, bytes, err := send(readings)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("  %d messages: %d packets of %d bytes\n", o.count, packets, bytes)
-	return limit(what, float64(bytes)/float64(o.count), most, "bytes a message")
+	fmt.Printf("  %d messages: %d packets of %d bytes\n", readings, packets, bytes)
+	return limit(what, float64(bytes)/readings, most, "bytes a message")
 }
