@@ -49,12 +49,12 @@ var waysIn = []struct {
 	// and names it, if a user at the hub may only answer.
 	published, answered, asked string
 }{
-	{"client", nil, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
+	{"client", nil, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"mqtt", []string{"internal/mqtt"}, "R------------R-RR-RR", "m------------m-m--mm", "m------------m-m---m"},
 	{"link", []string{"sync/live"}, "R-----------------RR", "m--RRmm------m-m----", "--------------------"},
 	{"leaf", []string{"internal/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
-	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
-	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m---m", "mm-RRmmmmmmmmm-m---m"},
+	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
+	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"retained", nil, "m------------m-----m", "", ""},
 	{"republish", nil, "mmmmmmmmmmmmmmmmmm-m", "", ""},
 	{"schedule", nil, "--------------------", "", ""},
