@@ -91,7 +91,7 @@ func TestDropsAreCounted(t *testing.T) {
 			"LMSG in other.STREAM.DELETE.S 0", "", "LMSG in $KV.b.k 0", "")
 		b.publish("out", "other.STREAM.DELETE.S", "")
 		same(t, []any{got(), p.messages()}, "[[] []]")
-		const want = "map[denied:1 foreign_ack:0 malformed:1 reserved:3 too_large:1]"
+		const want = "map[closed:0 denied:1 foreign_ack:0 malformed:1 reserved:3 too_large:1]"
 		same(t, b.Conns()[0].Dropped.ByCause(), want)
 		b.Kick(b.Conns()[0].ID)
 		synctest.Wait()

@@ -203,9 +203,9 @@ func (c *conn) writeLoop() error {
 			if chunk == nil {
 				continue
 			}
-			c.out.torn = len(*chunk) == writeBlock
+			c.out.torn = len(chunk.bytes) == writeBlock
 			c.out.setLevel(level)
-			if err := c.out.write(*chunk); err != nil {
+			if err := c.out.write(chunk.bytes); err != nil {
 				return err
 			}
 			c.mu.Lock()

@@ -20,10 +20,11 @@ const (
 	causeTooLarge                // the message exceeds max_payload
 	causeMalformed               // a subject is invalid or too long
 	causeForeignAck              // an acknowledgement may be for another server's consumer
+	causeClosed                  // the connection ended before the message was written
 	causes
 )
 
-var causeNames = [causes]string{"denied", "reserved", "too_large", "malformed", "foreign_ack"}
+var causeNames = [causes]string{"denied", "reserved", "too_large", "malformed", "foreign_ack", "closed"}
 
 // Drops counts dropped messages by cause.
 type Drops [causes]uint64

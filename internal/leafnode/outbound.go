@@ -169,6 +169,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	line = append(strconv.AppendInt(line, int64(size), 10), "\r\n"...)
 	c.replies.line = line
 	c.enqueue(line, hdr, m.Data, line[len(line)-2:])
+	c.queue.countMessage()
 	c.counters.outMsgs.Add(1)
 	c.counters.outBytes.Add(uint64(size))
 }

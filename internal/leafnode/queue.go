@@ -10,14 +10,18 @@ import (
 // wait behind that many bytes of a backlog.
 const congestedFrom = 1 << 20
 
-var chunks = sync.Pool{New: func() any {
-	chunk := make([]byte, 0, writeBlock)
-	return &chunk
-}}
+// chunk is the unit in which the queue is written.
+type chunk struct {
+	bytes []byte
+	msgs  int // the messages that end in it
+}
+
+var chunks = sync.Pool{New: func() any { return &chunk{bytes: make([]byte, 0, writeBlock)} }}
 
 // queue holds the bytes that wait for the peer. The connection's mu guards it.
 type queue struct {
-	chunks []*[]byte
+	chunks []*chunk
+	msgs   int   // the messages that are not wholly written, or were refused
 	size   int64 // includes the chunk that is being written
 	limit  int64
 	full   bool          // something was refused, so nothing may follow
@@ -67,41 +71,51 @@ func (q *queue) add(parts [][]byte) bool {
 	}
 	for _, p := range parts {
 		for q.size += int64(len(p)); len(p) > 0; {
-			if n := len(q.chunks); n == 0 || len(*q.chunks[n-1]) >= writeBlock {
-				q.chunks = append(q.chunks, chunks.Get().(*[]byte))
+			if n := len(q.chunks); n == 0 || len(q.chunks[n-1].bytes) >= writeBlock {
+				q.chunks = append(q.chunks, chunks.Get().(*chunk))
 			}
 			last := q.chunks[len(q.chunks)-1]
-			n := min(len(p), writeBlock-len(*last))
-			*last, p = append(*last, p[:n]...), p[n:]
+			n := min(len(p), writeBlock-len(last.bytes))
+			last.bytes, p = append(last.bytes, p[:n]...), p[n:]
 		}
 	}
 	q.resized()
 	return true
 }
 
+// countMessage records that the parts of the last call to add were a message.
+func (q *queue) countMessage() {
+	q.msgs++
+	if !q.full {
+		q.chunks[len(q.chunks)-1].msgs++
+	}
+}
+
 // take returns the next chunk, or nil. The caller passes it to written afterwards.
-func (q *queue) take() (chunk *[]byte) {
+func (q *queue) take() *chunk {
 	if len(q.chunks) == 0 {
 		return nil
 	}
-	chunk = q.chunks[0]
+	c := q.chunks[0]
 	if q.chunks = slices.Delete(q.chunks, 0, 1); len(q.chunks) > 0 {
 		q.signal()
 	}
-	return chunk
+	return c
 }
 
-func (q *queue) written(chunk *[]byte) {
-	q.size -= int64(len(*chunk))
-	*chunk = (*chunk)[:0]
-	chunks.Put(chunk)
+func (q *queue) written(c *chunk) {
+	q.size -= int64(len(c.bytes))
+	q.msgs -= c.msgs
+	*c = chunk{bytes: c.bytes[:0]}
+	chunks.Put(c)
 	q.resized()
 }
 
-// close drops the queue, and releases all who wait for it.
-func (q *queue) close() {
+// close drops the queue, and releases all who wait for it. It returns the number of dropped messages.
+func (q *queue) close() (msgs int) {
 	q.chunks, q.size, q.full = nil, 0, true
 	q.resized()
+	return q.msgs
 }
 
 func (q *queue) resized() {

@@ -405,7 +405,7 @@ func (s *Server) connected(c *conn) {
 // leave counts a connection that has ended, and undoes join.
 func (s *Server) leave(c *conn, why error) {
 	c.mu.Lock()
-	c.queue.close()
+	c.drops[causeClosed].n.Add(uint64(c.queue.close()))
 	c.mu.Unlock()
 	i, recent := c.info(), c.recentExpectations()
 	s.mu.Lock()
