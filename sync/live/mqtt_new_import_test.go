@@ -27,6 +27,9 @@ func TestMQTTWriteBeforeTheImportArrives(t *testing.T) {
 			v3.Send(mqtttest.Message{Topic: "jobs/done", QoS: 1, ID: 1}.Encode(packet.V311))
 			v3.Send(mqtttest.Message{Topic: "jobs/unstored", QoS: 1, ID: 2}.Encode(packet.V311))
 			v3.Quiet(10 * time.Second)
+			if err := shop.js("").DeleteStream(ctx, "OWN"); err != nil { // an import waits while a stream has its subjects
+				t.Fatal(err)
+			}
 		})
 		r.imports(e, "JOBS:jobs.>")
 		v3.Answer(packet.Puback, 1)
