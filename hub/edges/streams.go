@@ -12,7 +12,8 @@ import (
 )
 
 // Streams describes the hub's streams that the edges write to, and those with recent damage that they
-// once wrote to. It sorts them by account and name. The function measure supplies the streams' sizes, as [Measure] does.
+// once wrote to. It sorts them by account and name. The function measure supplies the streams' sizes, as
+// [Measure] does.
 func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fleet.Stream {
 	rates := map[fleet.Stream]float64{}
 	for i := range of {
