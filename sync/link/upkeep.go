@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"petiole/internal/plan"
 )
 
 // A session paces its own frames under a used-up budget; see [window.Class]. That does not bound what
@@ -53,8 +55,25 @@ func (e *Edge) settleUpkeep(limit float64) (left float64) {
 	return upkeepSavings - u.spent
 }
 
-// upkeepLeft is settleUpkeep for the time between links.
-func (e *Edge) upkeepLeft() float64 { return e.settleUpkeep(upkeepSavings) }
+// upkeepLeft is settleUpkeep for the time between links. The allowance does not apply while messages of
+// high priority wait.
+func (e *Edge) upkeepLeft() float64 {
+	if e.usedUp() && e.highPriorityWaits() {
+		e.settleUpkeep(0)
+		return upkeepSavings
+	}
+	return e.settleUpkeep(upkeepSavings)
+}
+
+func (e *Edge) highPriorityWaits() bool {
+	status := e.sender.Status(time.Now())
+	for i, x := range e.conf.Exports {
+		if x.Priority == plan.High && status[i].LagMsgs > 0 {
+			return true
+		}
+	}
+	return false
+}
 
 // chargeLink settles the allowance for a session that has ended. One with traffic of high priority is free.
 func (e *Edge) chargeLink(s *uplink) {

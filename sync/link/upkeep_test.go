@@ -199,3 +199,31 @@ func TestHighPriorityLinksAreFree(t *testing.T) {
 		}
 	})
 }
+
+// A message of high priority does not wait until earlier links are paid for.
+func TestHighPriorityPassesTheAllowance(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		s.usedUp()
+		usedUp := s.options
+		s.options = func(o *EdgeOptions) {
+			usedUp(o)
+			o.Config.Exports[0].Priority = plan.High
+		}
+		e := s.runEdge(nil)
+		for links := 0; ; links++ { // until the savings are gone
+			if time.Sleep(time.Minute); !e.Status().Connected {
+				break
+			}
+			if links == 1000 {
+				t.Fatal("the allowance has no end")
+			}
+			c := s.hub.conns()[0]
+			c.NotifyNow("large", make([]byte, 45_000))
+			time.Sleep(time.Second)
+			c.Cancel(&frame.Error{Code: frame.CodeShutdown})
+		}
+		s.stream.AddN(1, 10)
+		s.linkedWithin(e, 30*time.Second)
+		s.sink.WaitCount(t, "PLANT", 1)
+	})
+}
