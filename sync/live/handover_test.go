@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 // member is a test node's connection to the other nodes.
 type member struct {
 	Nodes
-	node *hubNode
+	node     *hubNode
+	markTime atomic.Int64 // the time that SettleMessages takes first
 }
 
 var members sync.Map // *member by *broker.Server
@@ -69,16 +71,10 @@ func TestMoveLosesNothing(t *testing.T) {
 	})
 }
 
-// slowNodes is a cluster whose marks take time.
-type slowNodes struct {
-	Nodes
-	takes time.Duration
-}
-
-func (n slowNodes) SettleMessages(ctx context.Context) error {
+func (m *member) SettleMessages(ctx context.Context) error {
 	select {
-	case <-time.After(n.takes):
-		return n.Nodes.SettleMessages(ctx)
+	case <-time.After(time.Duration(m.markTime.Load())):
+		return m.Nodes.SettleMessages(ctx)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -94,7 +90,8 @@ func TestMoveWithSlowMarks(t *testing.T) {
 			if from.live.Link("", "s1") == nil {
 				from, to = to, from
 			}
-			from.live.o.Nodes, to.live.o.Nodes = slowNodes{from.live.o.Nodes, takes[0]}, slowNodes{to.live.o.Nodes, takes[1]}
+			from.live.o.Nodes.(*member).markTime.Store(int64(takes[0]))
+			to.live.o.Nodes.(*member).markTime.Store(int64(takes[1]))
 			commands := newStream(from.broker, "s1.cmd.a", e.broker, "cmd.a")
 			from.link.Move([]string{"quic://" + to.addr}, 1, true)
 			time.Sleep(holdTime)
