@@ -67,8 +67,8 @@ type Options struct {
 	KeepAlive time.Duration // idle time after which the carrier sends its own ping; 0: never
 
 	// Answered is used only by Dial, which calls it when the first packet from the peer arrives. If
-	// it returns false, Dial gives up.
-	Answered func() bool
+	// it returns false, Dial gives up. crowded says that many peers are connecting to that listener.
+	Answered func(crowded bool) bool
 	// Sparing is used only by a Dial over UDP. It then sends a single packet until the peer answers.
 	Sparing bool
 	// Key is used only by Listen. It returns a secret that is the same after a restart and on all

@@ -37,6 +37,7 @@ type edgeConn struct {
 
 	number      uint64    // unique number of the connection; see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
+	turn        int       // see turns; set by register
 	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
 	askedToMove time.Time // when the hub last asked this edge to move to another node; under the hub's lock
 
@@ -78,6 +79,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	}
 	leave()
 	c.SendWelcome(welcome)
+	c.announceTurn()
 	h.mu.Lock() // hold the lock, so that no change is missed between sending these notices and setting c.welcomed
 	c.Notify(auth.TopicCertificates, h.certs.Announcement())
 	if h.nodes != nil && c.knowsNodes() {
@@ -198,12 +200,14 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	h.mu.Lock()
 	switch older = h.edges[c.login()]; {
 	case older != nil:
+		c.turn = older.turn
 	case len(h.edges) >= h.conf.MaxEdges:
 		refusal = &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
 	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // other edges were admitted since the limit was checked
 		refusal = tooManyEdges(c.limits.Edges)
 	default:
 		h.perAccount[c.id.Account]++
+		c.turn = h.turns.take()
 	}
 	if refusal == nil {
 		h.edges[c.login()] = c
@@ -224,6 +228,7 @@ func (h *Hub) unregister(c *edgeConn) {
 		return
 	}
 	delete(h.edges, c.login())
+	h.turns.release(c.turn)
 	if h.perAccount[c.id.Account]--; h.perAccount[c.id.Account] == 0 {
 		delete(h.perAccount, c.id.Account)
 	}

@@ -114,8 +114,9 @@ const quietAttempts = 4
 // running, because the new attempt would slow that one down.
 const starved = 250 * time.Millisecond
 
-// connect starts rounds of attempts until one succeeds; it fails only when ctx ends.
-func (e *Edge) connect(ctx context.Context) (*dialed, error) {
+// runRounds starts rounds of attempts until one succeeds or finds the hub crowded, or ctx ends. If first
+// is not nil, that target has just answered, and is dialed before all others.
+func (e *Edge) runRounds(ctx context.Context, first *target) attempt {
 	actx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results, ended := make(chan attempt), make(chan *target)
@@ -124,7 +125,33 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 		t.lures.reset()
 	}
 	running, runningTo := 0, map[*target]int{}
-	for {
+	start := func(t *target, r round, began time.Time) {
+		if running++; running > quietAttempts && !t.learned {
+			e.setWaiting(e.noAnswerYet(t))
+		}
+		runningTo[t]++
+		go func() {
+			e.try(actx, t, r, func(d *dialed, err error) {
+				select {
+				case results <- attempt{d, t, began, err}:
+				case <-actx.Done():
+					d.discard()
+				}
+			})
+			select {
+			case ended <- t:
+			case <-actx.Done():
+			}
+		}()
+	}
+	if first != nil {
+		r, now := e.single(), time.Now()
+		r.addr = first.lastAddr()
+		e.schedule(targets, now.Add(r.length))
+		start(first, r, now)
+	}
+	// An edge whose first round is answered has not waited for the hub, so it has not come with the crowd.
+	for waited := false; ; {
 		var t *target
 		for _, c := range targets {
 			if t == nil || c.next.Before(t.next) {
@@ -139,7 +166,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 		select {
 		case <-ctx.Done():
 			timer.Stop()
-			return nil, ctx.Err()
+			return attempt{err: ctx.Err()}
 		case <-timer.C:
 			if !slow && runningTo[t] > 0 && time.Since(set) > wait+t.starved {
 				t.next = time.Now().Add(e.conf.Timing.Reconnect)
@@ -153,34 +180,19 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			} else if t, r = e.slowRound(targets, began); t == nil {
 				continue
 			}
-			if running++; running > quietAttempts && !t.learned {
-				e.setWaiting(e.noAnswerYet(t))
-			}
-			runningTo[t]++
-			go func() {
-				e.try(actx, t, r, func(d *dialed, err error) {
-					select {
-					case results <- attempt{d, t, began, err}:
-					case <-actx.Done():
-						d.discard()
-					}
-				})
-				select {
-				case ended <- t:
-				case <-actx.Done():
-				}
-			}()
+			r.yields, waited = waited && e.turn.Load() > 0, true
+			start(t, r, began)
 		case t := <-ended:
 			timer.Stop()
 			running--
 			runningTo[t]--
 		case a := <-results:
 			timer.Stop()
-			if a.err == nil {
-				return a.d, nil
+			if a.err == nil || errors.Is(a.err, errCrowded) {
+				return a
 			}
 			if ctx.Err() != nil {
-				return nil, ctx.Err()
+				return attempt{err: ctx.Err()}
 			}
 			if !errors.Is(a.err, errOvertaken) {
 				e.attemptFailed(a.t, a.began, a.err)
@@ -267,12 +279,17 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 // dial connects to one URL of the hub by QUIC. It returns errOvertaken if it gives up because the hub has
 // answered another attempt first.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
-	return e.dialAt(ctx, t, netip.AddrPort{}, false)
+	return e.dialAt(ctx, t, netip.AddrPort{}, dialing{})
 }
 
-// dialAt is dial with a given address of the URL. It chooses one if addr is zero. For sparing see
-// [carrier.Options].
-func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, sparing bool) (_ *dialed, err error) {
+// dialing says how a dial behaves.
+type dialing struct {
+	sparing bool // see [carrier.Options]
+	yields  bool // it ends with errCrowded if the hub is crowded
+}
+
+// dialAt is dial with a given address of the URL. It chooses one if addr is zero.
+func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, how dialing) (_ *dialed, err error) {
 	// The hub's first packet cancels the attempt's timeout, so that the handshake can finish
 	// however busy both ends are. Starting over would only add to their load.
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -302,10 +319,15 @@ func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, spari
 	}
 	timing := &e.conf.Timing
 	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
-		TLS: tc, Idle: timing.silence(), KeepAlive: e.ownKeepAlive(carrier.QUIC), Sparing: sparing,
+		TLS: tc, Idle: timing.silence(), KeepAlive: e.ownKeepAlive(carrier.QUIC), Sparing: how.sparing,
 		Handshake: 3 * timing.Attempt, // this applies only once the hub has answered; until then the attempt's own timer expires first
-		Answered: func() bool {
+		Answered: func(crowded bool) bool {
 			if t.race.win(ctx) != nil {
+				return false
+			}
+			if crowded && how.yields {
+				t.good.Store(&addr)
+				cancel(errCrowded)
 				return false
 			}
 			timeout.Stop()

@@ -95,6 +95,7 @@ type Edge struct {
 	lastRoute  atomic.Pointer[route]     // the route of the latest connection; nil if that used QUIC
 	tcpUntil   atomic.Pointer[time.Time] // until then TCP goes first; see breaks
 	stalls     atomic.Bool               // TCP connections keep stalling, and small packets are no remedy
+	turn       atomic.Int64              // a time.Duration; see topicTurn
 	proxyGate  proxyGate
 	keepAlives keepAlives
 	upkeep     upkeep
@@ -246,6 +247,9 @@ func (e *Edge) run(ctx context.Context) {
 		}
 		// Many edges lose a hub at the same moment. Jitter spreads their reconnects.
 		jitter = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect / 5)))
+		if frame.CodeOf(err) == frame.CodeShutdown { // all have been told at once
+			jitter = max(jitter, time.Duration(e.turn.Load()))
+		}
 	}
 	if d != nil {
 		d.Close(&frame.Error{Code: frame.CodeShutdown, Text: "the edge is shutting down"})

@@ -94,7 +94,8 @@ type Hub struct {
 	mu           sync.Mutex
 	edges        map[login]*edgeConn
 	perAccount   map[string]int // number of edges by account
-	nodes        []byte         // the URLs of the cluster's nodes, as sent to edges; nil: not known yet
+	turns        turns
+	nodes        []byte // the URLs of the cluster's nodes, as sent to edges; nil: not known yet
 	err          string
 	errTime      time.Time
 	logged       map[string]*refusals   // logged refusals by peer

@@ -56,7 +56,7 @@ func (s *uplink) returnToQUIC() error {
 			continue
 		}
 		dialedAt = time.Now()
-		d, err := e.dialAt(ctx, t, addr, !answered || failed > every)
+		d, err := e.dialAt(ctx, t, addr, dialing{sparing: !answered || failed > every})
 		if err != nil {
 			e.log.Debug("QUIC does not work yet; the link stays on TCP", "url", t.url, "error", err)
 			failed = min(2*failed, long)

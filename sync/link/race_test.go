@@ -23,7 +23,7 @@ type muteCarrier struct {
 
 type muteAttempt struct {
 	port   uint16
-	answer func() bool
+	answer func(crowded bool) bool
 }
 
 func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
@@ -78,7 +78,7 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 		}
 		e.Start()
 		defer e.Close()
-		answered.Store(mute.await(t, 1).answer())
+		answered.Store(mute.await(t, 1).answer(false))
 		for range 5 {
 			mute.await(t, 2)
 		}
@@ -118,7 +118,7 @@ func TestFirstAnswerEndsOtherAttempts(t *testing.T) {
 			under = append(under, mute.await(t, 1))
 		}
 		for i, a := range under {
-			if a.answer() != (i == 0) {
+			if a.answer(false) != (i == 0) {
 				t.Errorf("attempt %d: only the first to be answered may go on", i)
 			}
 		}

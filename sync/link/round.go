@@ -39,6 +39,7 @@ type round struct {
 
 	addr    netip.AddrPort // for the dial at once; zero: any address of the URL
 	sparing bool           // that dial sends a single packet until it is answered
+	yields  bool           // the edge waits for its turn if the hub is crowded
 	wary    bool           // answered knocks whose dials fail are followed more and more rarely
 	lead    time.Duration  // the head start of TCP
 	narrow  bool           // the round tries no route but only, which may be nil
@@ -154,7 +155,7 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 	defer wg.Wait()
 	dialAt := func(addr netip.AddrPort, sparing bool) {
 		if r.lead == 0 || sleep(ctx, r.lead) {
-			report(e.dialAt(ctx, t, addr, sparing))
+			report(e.dialAt(ctx, t, addr, dialing{sparing: sparing, yields: r.yields}))
 		}
 	}
 	dial := sync.OnceFunc(func() {

@@ -38,6 +38,7 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 			topicNodes:             func(data []byte) { e.learnNodes(strings.Fields(string(data))) },
 			topicObstacles:         s.watchdog.onWarning,
 			topicDamage:            e.learnDamage,
+			topicTurn:              e.learnTurn,
 			topicMove:              s.onMove,
 			auth.TopicCertificates: e.learnCertificates,
 		},

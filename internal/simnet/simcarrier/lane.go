@@ -118,7 +118,7 @@ func (l *lane) setDeadline(deadline *time.Time, t time.Time) error {
 type tlsLane struct {
 	net.Conn
 	lane     *lane
-	answered func() bool // the callback Answered of [carrier.Options]; nil after the first read
+	answered func(bool) bool // the callback Answered of [carrier.Options]; nil after the first read
 }
 
 func (t *tlsLane) Write(p []byte) (int, error) { return t.lane.Write(p) }
@@ -127,7 +127,7 @@ func (t *tlsLane) RemoteAddr() net.Addr        { return t.lane.c.RemoteAddr() }
 func (t *tlsLane) Read(p []byte) (int, error) {
 	n, err := t.lane.Read(p)
 	if answered := t.answered; err == nil && answered != nil {
-		if t.answered = nil; !answered() {
+		if t.answered = nil; !answered(false) {
 			return 0, net.ErrClosed
 		}
 	}

@@ -135,7 +135,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	t.ConnectionIDLength, t.StatelessResetKey, t.TokenGeneratorKey = 8, (*quicgo.StatelessResetKey)(&reset), (*quicgo.TokenGeneratorKey)(&token)
 	// When many edges connect at once, the hub answers with a QUIC Retry packet, which costs them a
 	// round trip. That keeps out packets with forged source addresses, and lets each edge cancel
-	// its other attempts early (see Options.Answered).
+	// its other attempts early, or wait for its turn (see Options.Answered).
 	limit := rate.NewLimiter(10, 50)
 	t.VerifySourceAddress = func(net.Addr) bool { return !limit.Allow() }
 	conf := config(&o)

@@ -74,24 +74,27 @@ func TestTranslate(t *testing.T) {
 }
 
 // Options.Answered is called for the first packet of any kind, long before the handshake ends. If
-// it returns false, the dial fails.
+// it returns false, the dial fails. Only a Retry packet says that the listener is crowded.
 func TestAnswered(t *testing.T) {
-	hub, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer hub.Close()
-	go func() {
-		if _, from, err := hub.ReadFrom(make([]byte, 2*packetSize)); err == nil {
-			_, _ = hub.WriteTo([]byte{0}, from) // ignore the error: if the write fails, the test times out
+	for firstByte, wantCrowded := range map[byte]bool{0: false, 0xc3: false, 0xe1: false, 0x7f: false, 0xf5: true} {
+		hub, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}()
-	var calls atomic.Int32
-	_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), carrier.Options{
-		TLS: &tls.Config{ServerName: "hub", NextProtos: []string{frame.ALPN}}, Handshake: testwait.Patience,
-		Answered: func() bool { calls.Add(1); return false },
-	})
-	if err == nil || carrier.KindOf(err) == carrier.HandshakeTimeout || calls.Load() != 1 {
-		t.Errorf("%d calls, %v", calls.Load(), err)
+		defer hub.Close()
+		go func() {
+			if _, from, err := hub.ReadFrom(make([]byte, 2*packetSize)); err == nil {
+				_, _ = hub.WriteTo([]byte{firstByte}, from) // ignore the error: if the write fails, the test times out
+			}
+		}()
+		var calls atomic.Int32
+		var crowded atomic.Bool
+		_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), carrier.Options{
+			TLS: &tls.Config{ServerName: "hub", NextProtos: []string{frame.ALPN}}, Handshake: testwait.Patience,
+			Answered: func(c bool) bool { calls.Add(1); crowded.Store(c); return false },
+		})
+		if err == nil || carrier.KindOf(err) == carrier.HandshakeTimeout || calls.Load() != 1 || crowded.Load() != wantCrowded {
+			t.Errorf("first byte %#x: %d calls, crowded %v, %v", firstByte, calls.Load(), crowded.Load(), err)
+		}
 	}
 }

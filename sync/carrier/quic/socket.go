@@ -45,7 +45,7 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 // watch returns a socket that counts its traffic, and that applies o.Sparing and o.Answered.
 // Simulated sockets ignore o.Answered.
 func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Options) net.PacketConn {
-	w := watcher{count: c.Count, header: 20 + 8, first: func() bool { return true }}
+	w := watcher{count: c.Count, header: 20 + 8}
 	if networkOf(peer) == "udp6" {
 		w.header = 40 + 8
 	}
@@ -54,7 +54,7 @@ func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Opt
 		w.sparing = new(sparing)
 	}
 	if isUDP && o.Answered != nil {
-		w.first = sync.OnceValue(o.Answered)
+		w.first = &firstPacket{answered: o.Answered}
 	} else if c.Count == nil && !o.Sparing {
 		return sock
 	}
@@ -68,9 +68,29 @@ func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Opt
 type watcher struct {
 	count   func(sent, received int) // may be nil
 	header  int                      // bytes of a datagram's IP and UDP headers
-	first   func() bool
-	sparing *sparing // may be nil
+	first   *firstPacket             // may be nil
+	sparing *sparing                 // may be nil
 }
+
+// firstPacket calls [carrier.Options.Answered] once.
+type firstPacket struct {
+	once     sync.Once
+	answered func(crowded bool) bool
+	goOn     bool
+}
+
+// accepts reports whether the dial goes on, now that packet has arrived.
+func (f *firstPacket) accepts(packet []byte) bool {
+	if f == nil {
+		return true
+	}
+	f.once.Do(func() { f.goOn = f.answered(isRetry(packet)) })
+	return f.goOn
+}
+
+// isRetry reports whether packet has the type Retry (RFC 9000, section 17.2.5), with which a crowded
+// listener answers.
+func isRetry(packet []byte) bool { return len(packet) > 0 && packet[0]&0xb0 == 0xb0 }
 
 // sparing holds back all packets but the first, until one arrives. The peer acknowledges even a part of
 // TLS's first message, and QUIC then repeats the rest.
@@ -86,15 +106,16 @@ func (w *watcher) wrote(n int) {
 	}
 }
 
-// read counts n bytes in the given number of datagrams. It fails if the dial has been given up.
-func (w *watcher) read(n, datagrams int) error {
+// read counts n bytes in the given number of datagrams, of which first is the first. It fails if the
+// dial has been given up.
+func (w *watcher) read(first []byte, n, datagrams int) error {
 	if w.count != nil {
 		w.count(0, n+datagrams*w.header)
 	}
 	if w.sparing != nil {
 		w.sparing.answered.Store(true)
 	}
-	if !w.first() {
+	if !w.first.accepts(first) {
 		return net.ErrClosed
 	}
 	return nil
@@ -110,7 +131,7 @@ type watchedSocket struct {
 func (s *watchedSocket) ReadFrom(p []byte) (int, net.Addr, error) {
 	n, addr, err := s.PacketConn.ReadFrom(p)
 	if err == nil {
-		err = s.read(n, 1)
+		err = s.read(p[:n], n, 1)
 	}
 	return n, addr, err
 }
@@ -148,7 +169,7 @@ func (s *watchedUDP) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	for i := range ms[:n] {
 		size += ms[i].N
 	}
-	if err := s.plain.read(size, n); err != nil {
+	if err := s.plain.read(ms[0].Buffers[0][:ms[0].N], size, n); err != nil {
 		return 0, err
 	}
 	return n, nil

@@ -1,0 +1,70 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+)
+
+// The handshake queue protects the hub, but the edges in it keep sending: they repeat packets, knock and
+// try TCP. That cost grows with the square of their number. So the hub gives each linked edge its own
+// turn: a time for which it stays silent when the hub has shut down, or is crowded on its return. An
+// edge that returns alone does not wait.
+
+// topicTurn is the notice by which the hub gives an edge its turn, as milliseconds in decimal.
+const topicTurn = "turn"
+
+const (
+	turnLength = 3 * time.Millisecond // about twice the processor time that a link's start costs the hub
+	latestTurn = defaultMaxEdges * turnLength
+)
+
+// turns numbers the linked edges of a hub. It reuses the numbers of those that have left.
+type turns struct {
+	next int
+	free []int
+}
+
+func (t *turns) take() (turn int) {
+	if n := len(t.free); n > 0 {
+		turn, t.free = t.free[n-1], t.free[:n-1]
+		return turn
+	}
+	t.next++
+	return t.next - 1
+}
+
+func (t *turns) release(turn int) { t.free = append(t.free, turn) }
+
+// announceTurn tells the edge its turn. The first turn needs no notice.
+func (c *edgeConn) announceTurn() {
+	if wait := time.Duration(c.turn) * turnLength % latestTurn; wait > 0 {
+		c.Notify(topicTurn, strconv.AppendInt(nil, wait.Milliseconds(), 10))
+	}
+}
+
+func (e *Edge) learnTurn(data []byte) {
+	if ms, err := strconv.ParseUint(string(data), 10, 32); err == nil {
+		e.turn.Store(int64(min(time.Duration(ms)*time.Millisecond, latestTurn)))
+	}
+}
+
+// errCrowded ends an attempt of an edge that has to wait for its turn.
+var errCrowded = errors.New("many edges are connecting to the hub")
+
+// connect tries the hub until it has a connection; it fails only when ctx ends. It waits for the turn
+// of the last link once at most.
+func (e *Edge) connect(ctx context.Context) (*dialed, error) {
+	a := e.runRounds(ctx, nil)
+	wait := time.Duration(e.turn.Swap(0))
+	if errors.Is(a.err, errCrowded) {
+		e.fail(failureUnreachable, "hub is crowded", a.t.url, fmt.Errorf("many edges are connecting to %s; this edge waits %v for its turn", a.t.url, wait))
+		if !sleep(ctx, wait) {
+			return nil, ctx.Err()
+		}
+		a = e.runRounds(ctx, a.t)
+	}
+	return a.d, a.err
+}
