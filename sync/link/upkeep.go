@@ -1,11 +1,13 @@
 package link
 
 import (
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"petiole/internal/plan"
+	"petiole/sync/transfer"
 )
 
 // A session paces its own frames under a used-up budget; see [window.Class]. That does not bound what
@@ -41,9 +43,9 @@ func (e *Edge) counted() int64 {
 	return sent + received
 }
 
-// settleUpkeep charges the traffic since the latest call, but at most limit bytes more than the allowance
+// chargeUpkeep charges the traffic since the latest call, but at most limit bytes more than the allowance
 // has gained. It returns what is left of the savings, which may be negative.
-func (e *Edge) settleUpkeep(limit float64) (left float64) {
+func (e *Edge) chargeUpkeep(limit float64) (left float64) {
 	u, now, counted, usedUp := &e.upkeep, time.Now(), e.counted(), e.usedUp()
 	if u.usedUp && usedUp {
 		gained := (upkeepRate + u.idle) * float64(now.Sub(u.at)) / float64(e.conf.Timing.Reconnect)
@@ -55,17 +57,20 @@ func (e *Edge) settleUpkeep(limit float64) (left float64) {
 	return upkeepSavings - u.spent
 }
 
-// upkeepLeft is settleUpkeep for the time between links. The allowance does not apply while messages of
+// upkeepLeft is chargeUpkeep for the time between links. The allowance does not apply while messages of
 // high priority wait.
 func (e *Edge) upkeepLeft() float64 {
 	if e.usedUp() && e.highPriorityWaits() {
-		e.settleUpkeep(0)
+		e.chargeUpkeep(0)
 		return upkeepSavings
 	}
-	return e.settleUpkeep(upkeepSavings)
+	return e.chargeUpkeep(upkeepSavings)
 }
 
 func (e *Edge) highPriorityWaits() bool {
+	if !slices.ContainsFunc(e.conf.Exports, func(x transfer.Export) bool { return x.Priority == plan.High }) {
+		return false
+	}
 	status := e.sender.Status(time.Now())
 	for i, x := range e.conf.Exports {
 		if x.Priority == plan.High && status[i].LagMsgs > 0 {
@@ -79,9 +84,9 @@ func (e *Edge) highPriorityWaits() bool {
 func (e *Edge) chargeLink(s *uplink) {
 	e.upkeep.idle = float64(s.idleCost()) * float64(e.conf.Timing.Reconnect) / float64(month)
 	if s.Window().Carried() {
-		e.settleUpkeep(0)
+		e.chargeUpkeep(0)
 	} else {
-		e.settleUpkeep(upkeepPerLink)
+		e.chargeUpkeep(upkeepPerLink)
 	}
 }
 
