@@ -36,6 +36,7 @@ type Publisher struct {
 	message
 	several   bool         // the message may have more than one receiver
 	skipSlow  bool         // receivers with a long queue refuse the message
+	sawFull   bool         // see Delivery.NoteFull
 	head      []byte       // start of the control line, "HMSG subject "; MSG uses head[1:]
 	tail      []byte       // end of the control line for MSG, "[reply ]size\r\n"; built on first use
 	hTail     []byte       // end of the control line for HMSG, "[reply ]header total\r\n"; built on first use

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/wire"
@@ -74,11 +75,27 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		return false
 	case d.qos > 0 && subs[0].Queue() != "" && in.Publication(): // passOn would publish a stored message under another subject
 		d.queue, d.fromLeaf = subs[0].Queue(), in.FromLeaf()
-		return c.outbox.offer(in, l, d)
+		taken := !c.leavesToQueue(in) && c.outbox.offer(in, l, d)
+		if !taken {
+			in.NoteFull()
+		}
+		return taken
 	case d.qos > 0 || c.outbox.busy.Load():
 		return c.outbox.offer(in, l, d)
 	}
 	return c.sendLive(in, l, &d)
+}
+
+// leavesToQueue reports whether the client is too far behind for a message from the backlog of its group. The queue's
+// leader on another node cannot see that.
+func (c *conn) leavesToQueue(in *broker.Delivery) bool {
+	o := &c.outbox
+	if !o.busy.Load() || !session.Passed(in.Header) {
+		return false
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.bytes > slowFrom
 }
 
 // sendLive queues d, which stands for the message in. It reports false if the client does not get it.

@@ -143,7 +143,8 @@ func TestFullSessionLetsCleanMemberGoFirst(t *testing.T) {
 		w.equal("what the worker gets", len(takeAll(worker)), 20)
 
 		w.dial(mqtttest.Connect{ClientID: "stuck"}, false)
-		w.equal("the losses at the end of the session", w.node.takeLosses(), []mqtt.Drop{mqtt.DropDiscarded})
+		w.equal("what the worker gets at the end of the session", takeAll(worker), []string{"j"})
+		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop(nil))
 	})
 }
 

@@ -158,7 +158,7 @@ func (o *outbound) skip(d *session.Delivery, u *session.Update) {
 func (o *outbound) prepare(d *session.Delivery) (out *delivery, declined bool) {
 	c := o.c
 	if d.Step != session.StepPublish {
-		return nil, false
+		return nil, d.Step == session.StepDecline
 	}
 	var group string
 	if d.Share != "" {

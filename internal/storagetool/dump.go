@@ -230,6 +230,9 @@ func sessionFields(k command.Kind, b []byte) (kind, fields string, err error) {
 	default:
 		var c command.SessionSweep
 		err = c.Decode(b)
+		if len(c.Passed) > 0 {
+			return "session-sweep", fmt.Sprintf("group %q passed %d", c.Group, c.Passed), err
+		}
 		return "session-sweep", fmt.Sprintf("bytes %d", c.Free), err
 	}
 }

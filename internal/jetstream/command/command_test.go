@@ -44,6 +44,7 @@ var samples = []decoder{
 	&SessionUpdate{Epoch: 3, Permits: []Permit{{"a/#", guard.Access{{Allow: []string{"a.b.>"}, Deny: []string{"a.b.c"}}}}, {"b", nil}}},
 	&SessionClose{Epoch: 3, At: -4, Expiry: 5, DropWill: true},
 	&SessionSweep{Free: 100},
+	&SessionSweep{Group: "g", Passed: []uint64{3, 300}},
 	&Copy{
 		Key: "k", Time: 9, Steady: 8, From: CopyPosition{Origin: "o", Through: 1, Step: 1, Skipped: 2},
 		To:    CopyPosition{Origin: "o", Through: 5, Epoch: 3, Version: 4, Newest: CopyMark{5, -6}, Selection: 7, Stop: StopRestored},

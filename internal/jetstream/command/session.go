@@ -260,17 +260,32 @@ func (c *SessionClose) Decode(b []byte) error {
 type SessionSweep struct {
 	// Free is a number of bytes to free by dropping the oldest messages, because the disk is full.
 	Free uint64
+	// Passed has messages of the shared subscription Group that members without a persistent session have taken. Older
+	// rules ignore both, and older versions do not read that far.
+	Group  string
+	Passed []uint64
 }
 
 // AppendTo appends the record to dst.
 func (c *SessionSweep) AppendTo(dst []byte) []byte {
-	return appendUints(append(dst, byte(KindSessionSweep)), c.Free)
+	dst = appendUints(append(dst, byte(KindSessionSweep)), c.Free)
+	if len(c.Passed) == 0 {
+		return dst
+	}
+	return appendUints(appendUints(appendBytes(dst, c.Group), uint64(len(c.Passed))), c.Passed...)
 }
 
 // Decode reads a record.
 func (c *SessionSweep) Decode(b []byte) error {
 	r := newReader(b, KindSessionSweep)
-	if c.Free = r.Uint(); r.Failed() {
+	*c = SessionSweep{Free: r.Uint()}
+	if r.Len() > 0 {
+		c.Group = r.Text()
+		for range r.Count(1) {
+			c.Passed = append(c.Passed, r.Uint())
+		}
+	}
+	if r.Failed() {
 		return malformed(KindSessionSweep)
 	}
 	return nil

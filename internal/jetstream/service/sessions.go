@@ -21,6 +21,7 @@ import (
 //	sessions_conn.go      serves one connection
 //	sessions_timers.go    starts what is due: wills, and the ends of sessions
 //	sessions_queue.go     stores the messages that sessions subscribe to
+//	sessions_feed.go      passes shared messages to members without a persistent session
 //	sessions_access.go    applies the configuration's permissions to stored subscriptions
 //	sessions_drops.go     counts and reports the messages that limits drop
 //	sessions_wills.go     publishes wills
@@ -49,6 +50,7 @@ type Sessions struct {
 	members  map[string][]*broker.Subscription // the interest of connected sessions, by group
 	turn     uint64                            // counts the QoS 0 messages of shared subscriptions
 	drops    drops
+	passing  passing
 }
 
 // startSessions returns nil unless the stream is a queue. The caller holds the lock.
@@ -62,6 +64,7 @@ func startSessions(t *term, in *Intake) *Sessions {
 		interest: map[interestKey]*interest{}, members: map[string][]*broker.Subscription{},
 	}
 	q.handlers = t.acc.NewHandlerSet(q.onPublish)
+	q.passing.init()
 	q.noteStart()
 	q.closeOrphans() // before any message, which would go in flight to a connection that is gone
 	q.reviewAccess()
@@ -93,6 +96,7 @@ func (q *Sessions) close() {
 	if q.review != nil {
 		q.review.Stop()
 	}
+	q.stopFeeds()
 	q.drops.stop()
 	close(q.ended)
 }

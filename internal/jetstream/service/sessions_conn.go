@@ -151,7 +151,7 @@ func (c *sessionConn) Fetch(n int) ([]session.Delivery, error) {
 	if err != nil {
 		return nil, err
 	}
-	flights := s.Flights(c.fetched, min(max(n, 0), fetchMessages))
+	flights := c.untilHeld(s.Flights(c.fetched, min(max(n, 0), fetchMessages)))
 	list, err := c.load(s, flights)
 	if err != nil {
 		return nil, err
@@ -211,6 +211,9 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 				}
 				if s.Mark(&d, f.Via); !f.Retained {
 					d.Share = f.Via
+				}
+				if d.Step == session.StepPublish && s.WasDenied(d.Share, f.Seq, msg.Subject) {
+					d.Step = session.StepDecline
 				}
 			}
 		}

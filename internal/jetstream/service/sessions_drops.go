@@ -60,19 +60,6 @@ func (q *Sessions) discard(reason string) {
 	}
 }
 
-// Abandoned implements [session.Observer]. If the group has no other member, its subscription has ended, and
-// nothing is lost.
-func (q *Sessions) Abandoned(group string, seqs []uint64) {
-	for i, seq := range seqs {
-		if msg, err := q.r.Store.Load(seq); err == nil {
-			if q.acc.HasMember(msg.Subject, group) {
-				q.discardAll(seqs[i:], "the last persistent member of its shared subscription has ended")
-			}
-			return
-		}
-	}
-}
-
 func (q *Sessions) discardAll(seqs []uint64, reason string) {
 	for _, seq := range seqs {
 		if seq != 0 && seq != session.DroppedSeq && q.r.Store.Has(seq) && !q.expired(seq) {

@@ -79,7 +79,10 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	e := session.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
-	e.Screened = q.screened.Load()
+	e.Screened, e.Origin = q.screened.Load(), session.LocalOrigin(m.Header, q.r.UID)
+	if len(groups) > 0 && qos > 0 && session.Passed(m.Header) {
+		q.passing.returnedAt.Store(q.now())
+	}
 	header, data := broker.WithoutRequester(m.Header), m.Data
 	if mayHoldLocks(m) {
 		subject, header, data, e.Groups = slices.Clone(subject), slices.Clone(header), slices.Clone(data), slices.Clone(groups)
@@ -150,13 +153,21 @@ func (q *Sessions) shareWith(group string, msg session.Message, declined []uint6
 
 // PassOn implements [session.Conn].
 func (c *sessionConn) PassOn(d *session.Delivery) (bool, error) {
-	c.q.r.Lock()
-	defer c.q.r.Unlock()
+	q := c.q
+	q.r.Lock()
 	s, err := c.session()
 	if err != nil {
+		q.r.Unlock()
 		return false, err
 	}
-	return c.q.shareWith(s.Group(d.Share), d.Message, append(slices.Clip(d.Declined), c.epoch)), nil
+	group := s.Group(d.Share)
+	passed := q.shareWith(group, d.Message, append(slices.Clip(d.Declined), c.epoch))
+	q.r.Unlock()
+	if passed {
+		return true, nil
+	}
+	how := broker.GroupOffer{Queue: group, Local: session.Passed(d.Header), Insist: true}
+	return q.offer(&d.Message, how, true) == broker.OfferTaken, nil
 }
 
 // PushRetained implements [session.Conn].

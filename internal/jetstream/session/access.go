@@ -14,11 +14,39 @@ import (
 //
 // A subscription whose access changes keeps the messages that wait for it, in a backlog of its own. It shares one
 // again when it has none left at the end of a connection.
+//
+// The members of a group share one backlog. So a member remembers its former access for as long as the queue has
+// messages from that time.
 
 // carried lists the messages that waited for a subscription when its access changed.
 type carried struct {
 	since uint64   // the access applies from this sequence on; 0 if nothing was carried
 	seqs  []uint64 // ascending, and below since
+}
+
+// formerAccess is the access that a member of a group had for the messages below a sequence.
+type formerAccess struct {
+	before uint64
+	access guard.Access
+}
+
+// keepAccess records a member's access before it changes.
+func (m *Machine) keepAccess(sub *subscription) {
+	st := m.env.Store.State()
+	sub.former = slices.DeleteFunc(sub.former, func(f formerAccess) bool { return st.Msgs == 0 || f.before <= st.First })
+	if n := len(sub.former); st.Msgs > 0 && (n == 0 || sub.former[n-1].before <= st.Last) {
+		sub.former = append(sub.former, formerAccess{st.Last + 1, sub.Access})
+	}
+}
+
+// WasDenied reports whether the shared subscription with that filter had no access to a message when it was queued.
+func (s *Session) WasDenied(filter string, seq uint64, subj string) bool {
+	sub := s.subs[filter]
+	if sub == nil {
+		return false
+	}
+	i := slices.IndexFunc(sub.former, func(f formerAccess) bool { return seq < f.before })
+	return i >= 0 && !guard.Accessible(sub.former[i].access, subj)
 }
 
 // key returns the key of the subscription's backlog, or "" if it needs none. The members of a group share one,
@@ -30,6 +58,9 @@ func (sub *subscription) key() string {
 	}
 	if key += sub.Access.Key(); sub.carried.since != 0 {
 		key += fmt.Sprintf("\r%d %q %q", sub.carried.since, sub.session.ClientID, sub.Filter)
+	}
+	if sub.noEcho {
+		key += "\v" + sub.session.ownOrigin()
 	}
 	return key
 }
@@ -79,8 +110,8 @@ func (m *Machine) waitingFor(sub *subscription) []entry {
 }
 
 // move replaces an unshared subscription with one that needs another backlog, and keeps the messages that wait.
-func (m *Machine) move(sub *subscription, c *Subscription) {
-	next := &subscription{Subscription: *c, session: sub.session, next: m.env.Store.State().Last + 1}
+func (m *Machine) move(sub *subscription, c *Subscription, noEcho bool) {
+	next := &subscription{Subscription: *c, session: sub.session, noEcho: noEcho, next: m.env.Store.State().Last + 1}
 	waiting := m.waitingFor(sub)
 	if len(waiting) > 0 {
 		next.carried.since, next.next = next.next, waiting[0].seq
@@ -99,7 +130,7 @@ func (m *Machine) move(sub *subscription, c *Subscription) {
 func (m *Machine) rejoin(s *Session) {
 	for _, sub := range s.subs {
 		if sub.carried.since != 0 && len(m.waitingFor(sub)) == 0 {
-			m.move(sub, &sub.Subscription)
+			m.move(sub, &sub.Subscription, sub.noEcho)
 		}
 	}
 }

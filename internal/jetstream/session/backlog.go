@@ -18,13 +18,14 @@ type backlog struct {
 	subjects []string
 	access   guard.Access
 	group    string
+	skips    string // the origin of the messages that it leaves out, or empty; see nolocal.go
 	floor    uint64 // messages below this sequence were dropped, or taken by a member of the group
 
-	entries  []entry // ascending
-	bytes    uint64  // the size of their messages
-	returned []offer // ascending, and below the floor; see shared.go
-	caughtUp int32   // cursors after the last entry
-	members  int
+	entries  []entry         // ascending
+	bytes    uint64          // the size of their messages
+	returned []offer         // ascending, and below the floor; see shared.go
+	caughtUp int32           // cursors after the last entry
+	members  []*subscription // in no particular order
 	online   []*subscription // the members of connected sessions, sorted by client ID
 }
 
@@ -57,6 +58,11 @@ func (b *backlog) find(seq uint64) int {
 	return i
 }
 
+func (b *backlog) has(seq uint64) bool {
+	i := b.find(seq)
+	return i < len(b.entries) && b.entries[i].seq == seq
+}
+
 // cursors returns the counter of the cursors at index i, which may be the end.
 func (b *backlog) cursors(i int) *int32 {
 	if i == len(b.entries) {
@@ -77,12 +83,15 @@ func (m *Machine) join(sub *subscription) (created bool) {
 		if m.backlogs[key] = b; b.group == "" {
 			b.subjects, b.access = sub.Subjects, sub.Access
 		}
+		if sub.noEcho {
+			b.skips = sub.session.ownOrigin()
+		}
 		for _, s := range b.access.Narrow(b.subjects) {
 			_ = m.index.Insert(s, "", b) // an invalid subject matches nothing
 		}
 	}
-	b.members++
-	sub.backlog = b
+	sub.backlog, sub.place = b, int32(len(b.members))
+	b.members = append(b.members, sub)
 	m.announce(sub, 1)
 	return created
 }
@@ -95,11 +104,15 @@ func (m *Machine) leave(sub *subscription) {
 		return
 	}
 	m.announce(sub, -1)
-	if b.members--; b.group == "" {
+	last := len(b.members) - 1
+	b.members[last].place = sub.place
+	b.members[sub.place] = b.members[last]
+	b.members = slices.Delete(b.members, last, last+1)
+	if b.group == "" {
 		*b.cursors(b.find(sub.next))--
 		m.trimTaken(b)
 	}
-	if b.members > 0 {
+	if len(b.members) > 0 {
 		return
 	}
 	if b.group != "" {
@@ -158,7 +171,7 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 		list = list[:0]
 	}
 	list = slices.DeleteFunc(list, func(b *backlog) bool {
-		return subj[0] == '$' && !matchesAny(b.subjects, subj) || !guard.Accessible(b.access, subj)
+		return subj[0] == '$' && !matchesAny(b.subjects, subj) || !guard.Accessible(b.access, subj) || b.skips != "" && b.skips == e.Origin
 	})
 	for _, g := range e.Groups {
 		if b := m.backlogs[groupKey(g)]; b != nil {
@@ -190,6 +203,9 @@ func (m *Machine) enqueue(msg *storage.Message) {
 		return
 	}
 	backlogs := m.backlogsOf(msg.Subject, &e)
+	if m.stopEcho(backlogs, e.Origin) {
+		backlogs = m.backlogsOf(msg.Subject, &e)
+	}
 	for _, b := range backlogs { // all of them before any session takes the message, so that each takes it once
 		m.trimGone(b)
 		m.push(b, msg.Seq, e.QoS)
@@ -300,7 +316,9 @@ func (m *Machine) takeAll(sub *subscription) {
 	for seq := m.oldestWaiting(s); sub.waiting; seq = m.oldestWaiting(s) {
 		if b := sub.backlog; len(s.flights) >= maxInFlight-MaxPush {
 			for _, e := range b.entries[b.find(sub.next):] {
-				m.dropped(Drop{Seq: e.seq, Filter: sub.Filter})
+				if !s.awaits(e.seq, sub) {
+					m.dropped(Drop{Seq: e.seq, Filter: sub.Filter})
+				}
 			}
 			return
 		}

@@ -144,6 +144,7 @@ const (
 	StepPublish Step = iota // send PUBLISH
 	StepRelease             // send PUBREL: the client's PUBREC is durable
 	StepSkip                // the message is gone, or not meant for this client
+	StepDecline             // the message is for the other members of its shared subscription
 )
 
 // Delivery is a packet in flight to a client. To skip one, the connection completes it. But if it

@@ -20,6 +20,9 @@ const (
 	HeaderHome = "Nmqtt-Home"
 	// HeaderExpiry holds the seconds after which a message expires.
 	HeaderExpiry = "Nmqtt-Expiry"
+	// HeaderPassed marks a shared message that the queue has passed to a member without a persistent session. A
+	// member that refuses it returns it to the queue.
+	HeaderPassed = "Nmqtt-Passed"
 )
 
 // QoS returns the QoS with which a message was published.
@@ -45,15 +48,48 @@ func Home(queue [16]byte) string { return hashOf(string(queue[:]))[:16] }
 
 // WithoutForeignOrigin removes [HeaderOrigin] if the publisher has its session in another queue.
 func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
-	if home, ok := wire.HeaderValue(header, HeaderHome); !ok || string(home) == Home(queue) {
+	if !isForeign(header, queue) {
 		return header
 	}
 	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == HeaderOrigin })
 }
 
+// LocalOrigin returns [Envelope.Origin] for a header. The publisher may have written anything there.
+func LocalOrigin(header []byte, queue [16]byte) string {
+	v, ok := wire.HeaderValue(header, HeaderOrigin)
+	if !ok || len(v) != originLen || len(bytes.Trim(v, "0123456789abcdef")) > 0 || isForeign(header, queue) {
+		return ""
+	}
+	return string(v)
+}
+
+func isForeign(header []byte, queue [16]byte) bool {
+	home, ok := wire.HeaderValue(header, HeaderHome)
+	return ok && string(home) != Home(queue)
+}
+
+// Passed reports whether a header has [HeaderPassed].
+func Passed(header []byte) bool {
+	_, ok := wire.HeaderValue(header, HeaderPassed)
+	return ok
+}
+
+// Aged returns the header for a message that leaves the queue at the given age, with what remains of its expiry.
+func Aged(header []byte, age time.Duration) []byte {
+	v, _ := wire.HeaderValue(header, HeaderExpiry)
+	seconds, err := strconv.ParseUint(string(v), 10, 32)
+	if err != nil {
+		return header
+	}
+	seconds -= min(uint64(age/time.Second), seconds)
+	return wire.ReplaceHeader(nil, header, HeaderExpiry, strconv.FormatUint(seconds, 10))
+}
+
+const originLen = 32
+
 func hashOf(s string) string {
 	sum := sha256.Sum256([]byte(s))
-	return hex.EncodeToString(sum[:16])
+	return hex.EncodeToString(sum[:originLen/2])
 }
 
 func publishedBy(header []byte, clientID string) bool {
@@ -73,6 +109,8 @@ type Envelope struct {
 	GroupsOnly bool
 	// Screened is set if the queue knew the subscriptions' access. Otherwise it took the message for all of them.
 	Screened bool
+	// Origin is the value of [HeaderOrigin], if the publisher has its session in this queue.
+	Origin string
 
 	// These fields address a retained message to one subscription.
 	Epoch, Place uint64
@@ -99,6 +137,9 @@ func (e *Envelope) Wrap(dst, header []byte) []byte {
 	}
 	if e.Screened {
 		dst = append(dst, " s"...)
+	}
+	if e.Origin != "" {
+		dst = append(append(dst, " n"...), e.Origin...)
 	}
 	if e.Epoch != 0 {
 		dst = strconv.AppendUint(append(dst, " e"...), e.Epoch, 10)
@@ -146,6 +187,8 @@ func ReadEnvelope(stored []byte) (e Envelope, ok bool) {
 			e.GroupsOnly = true
 		case 's':
 			e.Screened = true
+		case 'n':
+			e.Origin = string(v)
 		case 'e':
 			e.Epoch = number(v)
 		case 'p':

@@ -22,7 +22,8 @@ func (m *Machine) overfull() bool {
 	return most > 0 && m.env.Store.State().Bytes > most
 }
 
-// dropOldest drops the first message of a backlog, and returns its size. There must be one.
+// dropOldest drops the first message of a backlog, and returns its size. There must be one. That is no loss if
+// all its sessions still get the message through other filters.
 func (m *Machine) dropOldest(b *backlog, full bool) (size uint32) {
 	d := Drop{Filter: b.filter, Full: full}
 	if len(b.returned) > 0 {
@@ -33,8 +34,21 @@ func (m *Machine) dropOldest(b *backlog, full bool) (size uint32) {
 		m.setFloor(b, d.Seq+1)
 		m.pop(b)
 	}
-	m.dropped(d)
+	misses := func(sub *subscription) bool { return sub.next <= d.Seq && !sub.session.awaits(d.Seq, sub) }
+	if b.group != "" || m.refs[d.Seq].n == 0 || slices.ContainsFunc(b.members, misses) {
+		m.dropped(d)
+	}
 	return m.refs[d.Seq].size
+}
+
+// awaits reports whether a message waits for one of the session's unshared subscriptions, other than except.
+func (s *Session) awaits(seq uint64, except *subscription) bool {
+	for _, sub := range s.subs {
+		if b := sub.backlog; sub != except && b != nil && b.group == "" && sub.next <= seq && b.has(seq) {
+			return true
+		}
+	}
+	return false
 }
 
 // dropFlight drops the message of a session's oldest flight that has one, and returns its size. The flight

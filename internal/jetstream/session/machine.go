@@ -31,6 +31,8 @@ type Observer interface {
 	Connected(sub *Subscription, delta int)
 	// Dropped reports that a limit has dropped a message for which a session waited.
 	Dropped(d Drop)
+	// Waiting reports that a shared subscription has messages which no session takes now.
+	Waiting(group string)
 	// Abandoned reports the messages of a shared subscription whose last session has left. Some may be gone already.
 	Abandoned(group string, seqs []uint64)
 }
@@ -56,7 +58,8 @@ type Env struct {
 	// MaxBytes returns [Limits.MaxStore], or 0 while the stream itself removes its oldest messages at that
 	// limit. Its result must depend only on the log.
 	MaxBytes func() uint64
-	// Screens reports whether [Update.Permits] applies. Its result must depend only on the log.
+	// Screens reports whether [Update.Permits], [Envelope.Origin] and the passed messages of a sweep apply. Its result
+	// must depend only on the log.
 	Screens func() bool
 }
 
@@ -89,6 +92,9 @@ func (m *Machine) Observe(o Observer) {
 		for _, sub := range s.subs {
 			m.announce(sub, 1)
 		}
+	}
+	for _, b := range m.backlogs {
+		m.reportWaiting(b)
 	}
 }
 
@@ -147,6 +153,7 @@ func (m *Machine) Apply(record []byte) (stale bool, err error) {
 	case command.KindSessionSweep:
 		var c command.SessionSweep
 		if err = c.Decode(record); err == nil {
+			m.removePassed(c.Group, c.Passed)
 			err = m.free(c.Free)
 		}
 	default:
@@ -248,15 +255,19 @@ func (m *Machine) end(s *Session) {
 		m.leave(sub)
 	}
 	var returned []*backlog
+	abandoned := map[string][]uint64{}
 	for i := range s.flights {
 		f := &s.flights[i]
 		if f.qos == 1 { // the standard forbids this at QoS 2, because the client may have the message
 			if f.loan != nil && m.backlogs[groupKey(f.loan.group)] == nil {
-				m.abandon(f.loan.group, f.seq)
+				abandoned[f.loan.group] = append(abandoned[f.loan.group], f.seq)
 			}
 			returned = m.giveBack(f, returned)
 		}
 		m.release(f.seq)
+	}
+	for group, seqs := range abandoned {
+		m.abandon(group, seqs...)
 	}
 	m.shareAll(returned)
 	if !s.WillOnly {
@@ -337,9 +348,12 @@ func (m *Machine) update(c *command.SessionUpdate) bool {
 func (m *Machine) subscribe(s *Session, c *Subscription) {
 	sub := s.subs[c.Filter]
 	if sub != nil && sub.backlog != nil && backlogKey(&sub.Subscription) == backlogKey(c) {
-		if c.Group == "" && !sub.Access.Equal(c.Access) {
-			m.move(sub, c)
+		if c.Group == "" && (!sub.Access.Equal(c.Access) || sub.noEcho && !c.NoLocal) {
+			m.move(sub, c, sub.noEcho && c.NoLocal)
 			return
+		}
+		if !sub.Access.Equal(c.Access) {
+			m.keepAccess(sub)
 		}
 		old := *sub
 		s.count(sub, -1)

@@ -55,6 +55,7 @@ func (q *queue) Ready(*Session)                        {}
 func (q *queue) Closed(*Session)                       {}
 func (q *queue) Subscribed(_ *Subscription, delta int) { q.interest += delta }
 func (q *queue) Connected(_ *Subscription, delta int)  { q.interest += delta << 16 }
+func (q *queue) Waiting(string)                        {}
 func (q *queue) Abandoned(string, []uint64)            {}
 
 func (q *queue) Dropped(d Drop) {
@@ -178,10 +179,13 @@ func walk(t *testing.T, seed uint64) {
 		switch n := r.IntN(100); {
 		case n < 40:
 			subj, e := subjects[r.IntN(len(subjects))], Envelope{QoS: byte(1 + r.IntN(2)), Groups: []string{"g", "h"}[:r.IntN(3)]}
+			if s != nil && s.Connected && n < 12 {
+				e.Origin = Origin(id)
+			}
 			for s := range live.All() {
 				o := owed{seq: live.store.State().Last + 1}
 				for _, sub := range s.Subscriptions() {
-					if sub.Group == "" && sub.QoS > 0 && matchesAny(sub.Subjects, subj) && guard.Accessible(sub.Access, subj) {
+					if sub.Group == "" && sub.QoS > 0 && (!sub.NoLocal || e.Origin != Origin(s.ClientID)) && matchesAny(sub.Subjects, subj) && guard.Accessible(sub.Access, subj) {
 						o.filters = append(o.filters, sub.Filter)
 					}
 				}
@@ -199,6 +203,9 @@ func walk(t *testing.T, seed uint64) {
 				}
 				q.check(q.Changed(0))
 			})
+		case n == 43, n == 44:
+			last := live.store.State().Last
+			apply(&command.SessionSweep{Group: f.Group, Passed: []uint64{last - min(last, 4), last - min(last, 1)}})
 		case s == nil, n < 50, !s.Connected && n < 60:
 			clean := r.IntN(8) == 0
 			if clean {
@@ -212,7 +219,7 @@ func walk(t *testing.T, seed uint64) {
 		case n < 55:
 			apply(&command.SessionClose{Epoch: s.Epoch, At: 5, Expiry: 9})
 		case n < 66:
-			f.QoS, f.Retained = byte(r.IntN(3)), r.IntN(6) == 0
+			f.QoS, f.Retained, f.NoLocal = byte(r.IntN(3)), r.IntN(6) == 0, f.Group == "" && r.IntN(2) == 0
 			apply(&Update{Epoch: s.Epoch, Subscribed: []Subscription{f}, Opened: []Inbound{{Packet: uint16(n), Epoch: s.Epoch}}})
 		case n < 69:
 			forget(id, f.Filter)
@@ -396,6 +403,67 @@ func TestSharedMessagesGoToConnectedMembers(t *testing.T) {
 	equal(t, "the messages that were kept", q.seqs("away"), []uint64{22, 23})
 }
 
+func TestPassedMessagesLeaveTheirGroup(t *testing.T) {
+	for old, want := range map[bool][]uint64{false: {DroppedSeq, 2, 4}, true: {1, 2, 3, 4}} {
+		q := newQueue(t, 9, 9)
+		q.oldRules = old
+		q.connect("c", 1, Subscription{Filter: "g", Subjects: []string{"a"}, Group: "g", QoS: 2})
+		for range 4 {
+			q.publish("a", Envelope{QoS: 2, Groups: []string{"g"}})
+		}
+		q.apply(&command.SessionSweep{Group: "g", Passed: []uint64{1, 3}})
+		q.restore()
+		q.connect("c", 9)
+		equal(t, "in flight", q.seqs("c"), want)
+	}
+}
+
+func TestOwnMessagesTakeNoRoom(t *testing.T) {
+	for old, want := range map[bool][]uint64{false: {1, 6}, true: {4, 5, 6}} {
+		q, noLocal := newQueue(t, 3, 9), sub(1, ">")
+		q.oldRules, noLocal.NoLocal = old, true
+		q.connect("bridge", 0, noLocal)
+		q.connect("other", 9, noLocal)
+		for _, from := range []string{"x", "bridge", "bridge", "bridge", "bridge", "x"} {
+			q.publish("a", Envelope{QoS: 1, Origin: Origin(from)})
+			q.restore()
+		}
+		q.connect("bridge", 9)
+		equal(t, "in flight", [][]uint64{q.seqs("bridge"), q.seqs("other")}, [][]uint64{want, {1, 2, 3, 4, 5, 6}})
+		equal(t, "whether there are drops", len(q.drops) > 0, old)
+	}
+}
+
+func TestLocalOrigin(t *testing.T) {
+	queue, own := [16]byte{1}, Origin("c")
+	for lines, want := range map[string]string{
+		own: own,
+		own + "\r\n" + HeaderHome + ": " + Home(queue):       own,
+		own + "\r\n" + HeaderHome + ": " + Home([16]byte{2}): "",
+		own[:20] + " gother " + own[:4]:                      "",
+	} {
+		equal(t, lines, LocalOrigin([]byte(headerStart+HeaderOrigin+": "+lines+"\r\n\r\n"), queue), want)
+	}
+}
+
+func TestMessageThatAnotherFilterKeepsIsNoLoss(t *testing.T) {
+	q := newQueue(t, 2, 99)
+	publish := func(subjects ...string) {
+		for _, subj := range subjects {
+			q.publish(subj, Envelope{QoS: 1})
+		}
+	}
+	q.connect("both", 0, sub(1, "t.>"), sub(1, "t.alarm"))
+	publish("t.alarm")
+	q.connect("wide", 0, sub(1, "t.>"))
+	publish("t.alarm", "t.x")
+	equal(t, "drops while each session has its messages", q.drops, nil)
+	publish("t.x")
+	equal(t, "drops when one session lacks a message", q.drops, []string{"t.>"})
+	q.connect("both", 9)
+	equal(t, "in flight", q.seqs("both"), []uint64{1, 2, 3, 4})
+}
+
 func TestPacketIdentifierInUseIsSkipped(t *testing.T) {
 	s := &Session{}
 	s.launch(flight{})
@@ -410,7 +478,7 @@ func TestPacketIdentifierInUseIsSkipped(t *testing.T) {
 }
 
 func TestEnvelope(t *testing.T) {
-	e := Envelope{QoS: 2, Millis: 5, Reply: "r.1", Groups: []string{"g", "h"}, GroupsOnly: true, Screened: true, Epoch: 3, Place: 4, Filter: "a b/\r\n#"}
+	e := Envelope{QoS: 2, Millis: 5, Reply: "r.1", Groups: []string{"g", "h"}, GroupsOnly: true, Screened: true, Origin: Origin("c"), Epoch: 3, Place: 4, Filter: "a b/\r\n#"}
 	forged := []byte(envelopeStart + " q1 gother\r\n\r\n")
 	for _, header := range [][]byte{nil, forged} {
 		stored := e.Wrap(nil, header)

@@ -188,7 +188,7 @@ func (s *Session) appendTo(b []byte) []byte {
 	for _, filter := range filters {
 		sub := s.subs[filter]
 		b = appendUints(sub.AppendTo(b), sub.next)
-		plain = plain && len(sub.Access) == 0 && sub.carried.since == 0
+		plain = plain && len(sub.Access) == 0 && sub.carried.since == 0 && len(sub.former) == 0 && !sub.noEcho
 	}
 	for i := 0; i < len(filters) && !plain; i++ { // older versions wrote nothing here
 		b = s.subs[filters[i]].appendAccess(b)
@@ -202,6 +202,10 @@ func (sub *subscription) appendAccess(b []byte) []byte {
 	for _, seq := range seqs {
 		b, last = appendUints(b, seq-last), seq
 	}
+	b = appendUints(b, bit(sub.noEcho), uint64(len(sub.former)))
+	for _, f := range sub.former {
+		b = command.AppendAccess(appendUints(b, f.before), f.access)
+	}
 	return b
 }
 
@@ -211,6 +215,10 @@ func (sub *subscription) readAccess(r *varint.Reader) {
 	for range r.Count(1) {
 		seq += r.Uint()
 		sub.carried.seqs = append(sub.carried.seqs, seq)
+	}
+	sub.noEcho = r.Uint() != 0
+	for range r.Count(2) {
+		sub.former = append(sub.former, formerAccess{r.Uint(), command.ReadAccess(r)})
 	}
 }
 

@@ -29,6 +29,7 @@ type Session struct {
 
 	// The fields below follow from the others.
 
+	origin    string          // see Origin; empty until it is needed
 	waiting   []*subscription // while connected: at least those unshared subscriptions for which messages wait
 	shared    []*subscription
 	retaining int // subscriptions with Retained
@@ -41,8 +42,11 @@ type subscription struct {
 	backlog *backlog // nil if the subscription needs no queue
 	next    uint64   // the session has taken the backlog's messages below this sequence; unused if shared
 	carried carried
-	waiting bool   // it is in Session.waiting
-	unseen  uint64 // the connection has declined all returned messages below this sequence; only speeds up the search
+	former  []formerAccess // of a shared subscription, oldest first
+	place   int32          // its index in backlog.members
+	noEcho  bool           // its backlog leaves out the session's own messages
+	waiting bool           // it is in Session.waiting
+	unseen  uint64         // the connection has declined all returned messages below this sequence; only speeds up the search
 }
 
 // flight is a message that has a packet identifier.

@@ -81,6 +81,7 @@ func (m *Machine) share(b *backlog, seq uint64) {
 		}
 		m.ready(sub.session)
 	}
+	m.reportWaiting(b)
 }
 
 // takeShared puts a member's next message in flight. There must be one.

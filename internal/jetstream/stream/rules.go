@@ -27,7 +27,7 @@ const (
 	// RulesThird takes the subject of a rollup literally, also if it has wildcards.
 	RulesThird Rules = 3
 	// RulesFourth needs version 3 of the cluster protocol. It checks api.HeaderExpectedMsgs, and makes the largest
-	// backlog of an MQTT queue give way. That queue obeys command.Permit.
+	// backlog of an MQTT queue give way. That queue obeys all that session.Env.Screens names.
 	// A stream and its mirrors take the subject of a rollup as a pattern.
 	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
