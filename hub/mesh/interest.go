@@ -20,7 +20,7 @@ func NewInterest() *Interest {
 // Change records that a subscription was added or removed. Other nodes learn of the change before
 // they get any message that is published later.
 func (i *Interest) Change(c broker.InterestChange) {
-	k := peering.Key{Account: c.Account, Subject: c.Subject, Queue: c.Queue, Term: c.Term}
+	k := peering.Key{Account: c.Account, Subject: c.Subject, Queue: c.Queue, Term: c.Term, Access: c.Access}
 	i.local.Add(k, c.Delta)
 	i.addToCluster(k, c.Delta)
 }
@@ -36,6 +36,7 @@ func (i *Interest) await(done <-chan struct{}) {
 func (i *Interest) Cluster() *peering.Table { return i.cluster }
 
 func (i *Interest) addToCluster(k peering.Key, delta int) {
+	k.Access = "" // gateways do not carry it
 	if broker.IsLeaderGroup(k.Queue) {
 		k.Queue, k.Term = broker.AnyLeader, 0
 	} else {

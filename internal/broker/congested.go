@@ -51,7 +51,7 @@ func (x *importRoute) congested(p *Publisher, to string) bool {
 	q := p.borrow(x.into)
 	defer q.release()
 	to = x.mapSubject(to)
-	return best(q.cache.Lookup(bytesOf(to))) == subject.Precision(to) && q.lags(bytesOf(to))
+	return best(q.cache.Lookup(bytesOf(to))) == precisionOf(to) && q.lags(bytesOf(to))
 }
 
 // Await waits until the subject is not [Publisher.Congested]. It reports false if the subject has
@@ -158,7 +158,7 @@ next:
 
 // best returns how specific the most specific client subscription in e is, as ranked by
 // [subject.Precision].
-func best(e *subject.Entry[destination]) int {
+func best(e *subject.Entry[destination]) int32 {
 	best := precision(e.Plain)
 	for i := range e.Queues {
 		best = max(best, precision(e.Queues[i].Members))
@@ -186,8 +186,8 @@ func hasOneReceiver(e *subject.Entry[destination]) bool {
 // precision returns how specific the most specific subscription in list is, as ranked by
 // [subject.Precision]. Only the subscriptions of clients count, here or on other servers. It
 // returns -1 if there is none.
-func precision(list []destination) int {
-	best := -1
+func precision(list []destination) int32 {
+	best := int32(-1)
 	for _, d := range list {
 		switch s := d.(type) {
 		case *clientSub:

@@ -1,6 +1,10 @@
 package broker
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"petiole/internal/subject"
+)
 
 // A destination is a receiver in an account's index: a client's subscription, a handler, an import
 // route, a peer or a leaf. All kinds share one index, so a publisher finds them with one lookup.
@@ -17,7 +21,14 @@ type place struct {
 	subject string
 	queue   string      // queue group; empty if none
 	closed  atomic.Bool // set when the destination is removed; stops deliveries even by publishers that have cached it
+	// precision ranks how specific the subject of a client's subscription is, here or on another server; see
+	// subject.Precision. Congestion checks use it to tell a message's intended receiver from monitors that
+	// subscribe with wider wildcards.
+	precision int32
+	access    atomic.Pointer[access] // changes only while the index is locked
 }
+
+func precisionOf(subj string) int32 { return int32(subject.Precision(subj)) }
 
 func (at *place) at() *place { return at }
 

@@ -56,7 +56,7 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	case remoteGroup:
 		return !hasGroup(e, g.Name[1:]) && p.deliverRemote(e, g.Name[1:])
 	case leafGroup:
-		return findGroup(e, "", g.Name[1:]) == nil && p.deliverBeyondClients(e, to, g.Name[1:])
+		return findGroup(e, "", g.Name[1:]) == nil && p.endGroup(p.deliverBeyondClients(e, to, g.Name[1:]))
 	}
 	if isStandby(g.Members[0]) && p.deliverPastStandby(e, g) {
 		return p.endGroup(true)

@@ -2,7 +2,9 @@ package broker
 
 import (
 	"slices"
+	"strings"
 
+	"petiole/internal/mqtt/topic"
 	"petiole/internal/subject"
 )
 
@@ -27,15 +29,15 @@ func (p *Publisher) fromLeaf() bool {
 	return r != nil && r.from != nil
 }
 
-// Withholder is a [Protocol] that counts the messages from leaves which no member of a queue group may get.
-type Withholder interface {
-	Withheld(subject []byte)
-}
-
-// noteWithheld is called when permissions keep the current message from a member.
-func (s *ConnSubscription) noteWithheld(p *Publisher) {
-	if w, ok := s.conn.proto.(Withholder); ok && p.fromLeaf() && hasQoS(p.hdr) && p.isPublication() {
-		to := p.to
-		p.ensureGathering().unclaimed = func() { w.Withheld(to) }
+// noteWithheld is called when permissions keep the current message from a member of a shared subscription. A
+// leaf chooses such a member if it does not know the member's access, or not yet.
+func (p *Publisher) noteWithheld(queue string) {
+	if !strings.HasPrefix(queue, topic.SharePrefix) {
+		return
+	}
+	m, r := p.acc.srv.mqtt.Load(), p.first().leaves
+	if m != nil && m.Withheld != nil && p.fromLeaf() && r.limited && slices.Contains(r.groups, queue) && hasQoS(p.hdr) && p.isPublication() {
+		acc, to := p.acc, p.to
+		p.ensureGathering().unclaimed = func() { m.Withheld(acc, to) }
 	}
 }

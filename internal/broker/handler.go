@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/callout"
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -39,13 +38,12 @@ type Handler func(*Msg)
 type Subscription struct {
 	place
 	handler   Handler
-	forStream bool         // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
-	forWrites bool         // see HandleWrites
-	local     bool         // the handler is not announced to other nodes; see nodeLocal
-	busy      atomic.Bool  // see SetBusy
-	set       *HandlerSet  // the set whose handler runs in place of the field handler, or nil
-	access    guard.Access // see SetMember
-	term      uint64       // for SubscribeLeader: the subscription with the highest term gets the message
+	forStream bool        // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
+	forWrites bool        // see HandleWrites
+	local     bool        // the handler is not announced to other nodes; see nodeLocal
+	busy      atomic.Bool // see SetBusy
+	set       *HandlerSet // the set whose handler runs in place of the field handler, or nil
+	term      uint64      // for SubscribeLeader: the subscription with the highest term gets the message
 }
 
 // Close ends the registration. It does not wait for running calls of the handler. Further calls of
@@ -137,7 +135,13 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.set != nil {
-		takes := p.setTakes(s.term, s.term == setConnectedTerm) && guard.Accessible(s.access, p.subj) && (!p.skipSlow || !s.busy.Load())
+		if s.excludes(p) {
+			if isQueueTerm(s.term) {
+				p.noteWithheld(s.queue)
+			}
+			return false
+		}
+		takes := p.setTakes(s.term, s.term == setConnectedTerm) && (!p.skipSlow || !s.busy.Load())
 		if takes {
 			s.set.record(p, s.queue)
 		}

@@ -30,7 +30,7 @@ const (
 	setConnectedTerm = 2 // see SetMember.Connected
 	setAbsentTerm    = 3 // see AbsentLeaf
 	setRetainedTerm  = 4 // see Leaf.WatchRetained
-	setStandbyTerm   = 5 // see Leaf.SubscribeStandby
+	setStandbyTerm   = 5 // see Leaf.SubscribeInterest
 )
 
 // LinkTerm is the term with which a node announces the other subscriptions of an edge. It belongs to no
@@ -52,15 +52,15 @@ type SetMember struct {
 
 // Handle adds a subscription for publications at QoS 1 and 2. It fails only if subj is invalid.
 func (s *HandlerSet) Handle(subj string, m SetMember) (*Subscription, error) {
-	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: m.Queue}, set: s, term: setMemberTerm, access: m.Access}
 	if m.Connected {
-		sub.term = setConnectedTerm
+		return s.handle(subj, m.Queue, setConnectedTerm, m.Access)
 	}
-	return sub.open()
+	return s.handle(subj, m.Queue, setMemberTerm, m.Access)
 }
 
-func (s *HandlerSet) handle(subj, queue string, term uint64) (*Subscription, error) {
+func (s *HandlerSet) handle(subj, queue string, term uint64, access guard.Access) (*Subscription, error) {
 	sub := &Subscription{place: place{acc: s.all.acc, subject: subj, queue: queue}, set: s, term: term}
+	sub.access.Store(newAccess(access.Within(subj)))
 	return sub.open()
 }
 

@@ -151,7 +151,6 @@ type LeafSubscription struct {
 	weight     weight
 	retired    atomic.Bool // see Retire
 	term       uint64      // for SubscribeLeader: the subscription with the highest term gets the message
-	precision  int         // how specific the subject is; see subject.Precision
 	prev, next *LeafSubscription
 }
 
@@ -159,37 +158,40 @@ type LeafSubscription struct {
 // client of this cluster takes it. Each call for a group adds one member; see also
 // [LeafSubscription.SetWeight].
 func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
-	return l.subscribeMember(subj, queue, 0)
+	return l.SubscribeInterest(Interest{Subject: subj, Queue: queue})
 }
 
-// SubscribeStandby is [Leaf.Subscribe] for an [Interest] with Standby. Like [HandlerSet.Handle], it takes
-// only publications at QoS 1 and 2, is no listener or responder, and comes last in its queue group.
-func (l *Leaf) SubscribeStandby(subj, queue string) (*LeafSubscription, error) {
-	return l.subscribeMember(subj, queue, setStandbyTerm)
+// SubscribeInterest is [Leaf.Subscribe] for the messages that in.Access permits. With in.Standby it is like
+// [HandlerSet.Handle]: it takes only publications at QoS 1 and 2, is no listener or responder, and comes last
+// in its queue group.
+func (l *Leaf) SubscribeInterest(in Interest) (*LeafSubscription, error) {
+	var group string
+	var term uint64
+	if in.Queue == systemGroup || strings.ContainsAny(in.Queue, " \t\r\n") {
+		return nil, fmt.Errorf("subscribe a leaf to %q: %w %q", in.Subject, errQueueName, in.Queue)
+	}
+	if in.Queue != "" {
+		group = leafGroup + in.Queue
+	}
+	if in.Standby {
+		term = setStandbyTerm
+	}
+	return l.subscribe(in.Subject, group, term, guard.ParseAccess(in.Access))
 }
 
 func (s *LeafSubscription) isStandby() bool {
 	return s.term == setStandbyTerm && !IsLeaderGroup(s.queue)
 }
 
-func (l *Leaf) subscribeMember(subj, queue string, term uint64) (*LeafSubscription, error) {
-	if queue == "" {
-		return l.subscribe(subj, "", term)
-	}
-	if queue == systemGroup || strings.ContainsAny(queue, " \t\r\n") {
-		return nil, fmt.Errorf("subscribe a leaf to %q: %w %q", subj, errQueueName, queue)
-	}
-	return l.subscribe(subj, leafGroup+queue, term)
-}
-
 // SubscribeLeader is [Account.SubscribeLeader] for a leaf. The highest term wins even on a single
 // server, so a leaf's new connection takes over from an old one that is still open.
 func (l *Leaf) SubscribeLeader(subj, key string, term uint64) (*LeafSubscription, error) {
-	return l.subscribe(subj, AnyLeader+key, term)
+	return l.subscribe(subj, AnyLeader+key, term, nil)
 }
 
-func (l *Leaf) subscribe(subj, group string, term uint64) (*LeafSubscription, error) {
-	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group}, leaf: l, term: term, precision: subject.Precision(subj)}
+func (l *Leaf) subscribe(subj, group string, term uint64, access guard.Access) (*LeafSubscription, error) {
+	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group, precision: precisionOf(subj)}, leaf: l, term: term}
+	s.access.Store(newAccess(access))
 	var err error
 	switch {
 	case !subject.Valid(subj):

@@ -163,6 +163,7 @@ const (
 	refusedReturn  = "the message came over this link"
 	refusedFromHub = "the message came from the hub"
 	refusedNoRight = "the permissions of the link forbid the subject"
+	refusedAccess  = "the permissions of the subscribers at the other end forbid the subject"
 	refusedStandby = "only MQTT sessions that are away subscribe, and they keep only publications at QoS 1 and 2"
 )
 
@@ -182,6 +183,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 		return refusedEnded
 	case s.isStandby() && !p.setTakes(s.term, false):
 		return refusedStandby
+	case s.excludes(p):
+		return refusedAccess
 	case !s.permitted(text(p.to)):
 		return refusedNoRight
 	case l.o.Refuses != nil:
@@ -199,6 +202,9 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 func (s *LeafSubscription) deliver(p *Publisher) bool {
 	if why := s.refusal(p); why != "" {
 		p.noteRefusal(s.leaf, why)
+		if why == refusedAccess {
+			p.noteWithheld(QueueName(s.queue))
+		}
 		return false
 	}
 	if p.skipSlow && s.backlog(p.to) != nil {

@@ -31,7 +31,7 @@ func isStandIn(group string) bool { return strings.HasPrefix(group, standInGroup
 // SubscribeStandIn is a plain subscription, except that only one of the cluster's leaves with the same
 // key gets each message. A subscription can so move to another node without a gap or a duplicate.
 func (l *Leaf) SubscribeStandIn(subj, key string) (*LeafSubscription, error) {
-	return l.subscribe(subj, leafGroup+standInGroup+key, 0)
+	return l.subscribe(subj, leafGroup+standInGroup+key, 0, nil)
 }
 
 // LeafInterest holds the arguments with which a leaf has subscribed.
@@ -40,17 +40,20 @@ type LeafInterest struct {
 	Queue   string `json:"queue,omitempty"`
 	Leader  string `json:"leader,omitempty"` // the key of [Leaf.SubscribeLeader]
 	Term    uint64 `json:"term,omitempty"`
+	Access  string `json:"access,omitempty"`
 }
 
 // Plain reports whether the subscription belongs to no group.
 func (in LeafInterest) Plain() bool { return in.Queue == "" && in.Leader == "" }
 
-// Standby reports whether the subscription was made by [Leaf.SubscribeStandby].
-func (in LeafInterest) Standby() bool { return in.Leader == "" && in.Term == setStandbyTerm }
+// Member returns the argument of [Leaf.SubscribeInterest] for a subscription without a Leader.
+func (in LeafInterest) Member() Interest {
+	return Interest{in.Subject, in.Queue, in.Term == setStandbyTerm, in.Access}
+}
 
 // Interest describes the subscription.
 func (s *LeafSubscription) Interest() LeafInterest {
-	in := LeafInterest{Subject: s.subject, Queue: QueueName(s.queue), Term: s.term}
+	in := LeafInterest{Subject: s.subject, Queue: QueueName(s.queue), Term: s.term, Access: s.access.Load().announced()}
 	if IsLeaderGroup(s.queue) {
 		in.Leader = LeaderKey(s.queue)
 	}

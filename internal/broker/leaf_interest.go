@@ -23,8 +23,11 @@ import (
 type Interest struct {
 	Subject, Queue string
 	// Standby is set for the interest of MQTT sessions, which lasts while they are away. A connected session
-	// has an interest without it too. See [Leaf.SubscribeStandby].
+	// has an interest without it too. See [Leaf.SubscribeInterest].
 	Standby bool `json:",omitempty"`
+	// Access is the [guard.Access.ShortKey] of what the subscribers' permissions leave of Subject. If it is
+	// empty, they may want every message.
+	Access string `json:",omitempty"`
 }
 
 // Watch reports the interest that overlaps filter, other than the leaf's own. It calls fn for the
@@ -39,13 +42,23 @@ type Interest struct {
 // no caller of the broker may hold a lock that fn takes. No call of fn follows cancel or
 // [Leaf.Close].
 func (l *Leaf) Watch(filter string, fn func(in Interest, present bool)) (cancel func(), err error) {
+	return l.watch(filterKey{filter: filter}, fn)
+}
+
+// WatchAccess is [Leaf.Watch], but tells subscribers apart by [Interest.Access].
+func (l *Leaf) WatchAccess(filter string, fn func(in Interest, present bool)) (cancel func(), err error) {
+	return l.watch(filterKey{filter: filter, access: true}, fn)
+}
+
+func (l *Leaf) watch(key filterKey, fn func(Interest, bool)) (cancel func(), err error) {
+	filter := key.filter
 	if !subject.Valid(filter) {
 		return nil, fmt.Errorf("watch %q: %w", filter, subject.ErrInvalid)
 	}
 	l.acc.ensureInterestWatches()
 	l.acc.deriveInterest()
 	w := &interestWatcher{leaf: l, fn: fn}
-	if !l.acc.addWatcher(filterKey{filter: filter}, w) {
+	if !l.acc.addWatcher(key, w) {
 		return nil, fmt.Errorf("watch %q: %w", filter, ErrLeafClosed)
 	}
 	return func() {
@@ -92,6 +105,8 @@ type filterKey struct {
 	imported bool
 	// counted is set for the table of [Leaf.WatchAll].
 	counted bool
+	// access is set if the table keeps [Interest.Access].
+	access bool
 }
 
 // interestTable holds the subscribed subjects that overlap one subject filter, for all watchers of
@@ -171,7 +186,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	default:
 		return in, false
 	}
-	in.Interest = Interest{at.subject, QueueName(at.queue), isStandby(d)}
+	in.Interest = Interest{at.subject, QueueName(at.queue), isStandby(d), at.access.Load().announced()}
 	return in, true
 }
 
@@ -185,8 +200,8 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	if in.indirect && !t.counted { // only leaf nodes learn the queue groups of importing accounts
 		in.Queue = ""
 	}
-	if t.counted { // the protocol of leaf nodes has no such interest
-		in.Standby = false
+	if !t.access {
+		in.Access = ""
 	}
 	holders := t.holders[in.Interest]
 	before := audienceOf(holders)
@@ -235,11 +250,17 @@ func (ws *interestWatches) add(in receiverInterest, delta int) {
 
 // membersChanged reports that a subject has delta more receivers. The caller has locked the index.
 func (a *Account) membersChanged(p subject.Place[destination], delta int) {
+	a.announce(p, accessOf(p.V), delta)
+}
+
+// announce is membersChanged for receivers with the access x.
+func (a *Account) announce(p subject.Place[destination], x *access, delta int) {
 	if a.srv.interest != nil {
-		a.reportInterest(p, delta)
+		a.reportInterest(p, x, delta)
 	}
 	if ws := a.interestWatches.Load(); ws != nil {
 		if in, ok := interestOf(p.V); ok {
+			in.Access = x.announced()
 			a.srv.interestMu.Lock()
 			defer a.srv.interestMu.Unlock()
 			ws.add(in, delta)
@@ -365,13 +386,15 @@ type importWatch struct {
 // Instead, all subjects of the import count as having a subscriber.
 func (w *importWatch) changed(in Interest, present bool) {
 	x, subj, delta := w.route, w.route.subject, -1
-	if (x.To == "" || x.To == subj) && subject.Subset(in.Subject, subj) {
+	if x.To != "" && x.To != subj {
+		in.Access = ""
+	} else if subject.Subset(in.Subject, subj) {
 		subj = in.Subject
 	}
 	if present {
 		delta = 1
 	}
-	w.into.derive(Interest{subj, in.Queue, in.Standby}, delta)
+	w.into.derive(Interest{subj, in.Queue, in.Standby, in.Access}, delta)
 }
 
 // deriveInterest updates the account's interest watches after its mappings or import routes have
@@ -390,7 +413,7 @@ func (a *Account) deriveInterest() {
 			if current[x] = true; !x.Service && ws.imports[x] == nil {
 				w := &importWatch{route: x, into: ws}
 				w.fn, ws.imports[x] = w.changed, w
-				x.into.addWatcher(filterKey{filter: x.route.Target(), imported: true}, &w.interestWatcher)
+				x.into.addWatcher(filterKey{filter: x.route.Target(), imported: true, access: true}, &w.interestWatcher)
 			}
 		}
 	}

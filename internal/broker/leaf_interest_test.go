@@ -57,7 +57,7 @@ func TestWatchSources(t *testing.T) {
 	stream(t, a, "S", "stored.>", false)
 	counter(t, a, "_INBOX.x", "")
 	addLeaf(t, a, LeafOptions{}, "own", "work q")
-	_, err := a.SubscribePeerTerm(&route{}, "led", AnyLeader+"S", 1)
+	_, err := a.SubscribePeerTerm(&route{}, "led", AnyLeader+"S", 1, "")
 	check(t, err)
 	same(t, "with all", v.String(), "ask, cmd.>, cmd.open, led, news.>, old, own, stored.>, work q")
 	same(t, "a later watch", l.watch("*.*").String(), "cmd.>, cmd.open, news.>, stored.>")
@@ -104,7 +104,7 @@ func TestWatchModel(t *testing.T) {
 	}
 	step := func(c *actor) {
 		pick := func(from ...string) string { return from[c.rand.IntN(len(from))] }
-		in := Interest{pick("", "a.", "*.", "a.b.", "b.*.") + pick("a", "b", "*", ">"), pick("", "", "q"), false}
+		in := Interest{pick("", "a.", "*.", "a.b.", "b.*.") + pick("a", "b", "*", ">"), pick("", "", "q"), false, ""}
 		switch n := c.rand.IntN(12); {
 		case n < len(c.subs):
 			c.subs[n].close()

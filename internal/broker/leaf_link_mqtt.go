@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -14,12 +15,12 @@ func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscrip
 	return l.acc.NewHandlerSet(func(m *Msg) {
 		r := m.pub.parent.leaves
 		fn(m, r != nil && slices.ContainsFunc(r.copies, func(c leafCopy) bool { return c.leaf == l }))
-	}).handle(subj, "", setRetainedTerm)
+	}).handle(subj, "", setRetainedTerm, nil)
 }
 
 // WatchRetained is like [Leaf.WatchRetained], but needs no leaf.
 func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, error) {
-	return a.NewHandlerSet(fn).handle(subj, "", setRetainedTerm)
+	return a.NewHandlerSet(fn).handle(subj, "", setRetainedTerm, nil)
 }
 
 // Reach says who gets the copy of a retained message, beside the retained messages. No queue group does.
@@ -74,11 +75,11 @@ func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool))
 }
 
 // Subscribe adds a subscription. It ignores an invalid subject.
-func (l *AbsentLeaf) Subscribe(subj, queue string) {
-	if queue != "" {
-		queue = leafGroup + queue
+func (l *AbsentLeaf) Subscribe(in Interest) {
+	if in.Queue != "" {
+		in.Queue = leafGroup + in.Queue
 	}
-	if sub, err := l.set.handle(subj, queue, setAbsentTerm); err == nil {
+	if sub, err := l.set.handle(in.Subject, in.Queue, setAbsentTerm, guard.ParseAccess(in.Access)); err == nil {
 		l.subs = append(l.subs, sub)
 	}
 }

@@ -81,7 +81,7 @@ func (l *Leaf) learns(subj string, by *Leaf) bool {
 func (l *Leaf) WatchAll(fn func(in Interest, delta int)) {
 	l.acc.ensureInterestWatches()
 	l.acc.deriveInterest()
-	l.acc.addWatcher(filterKey{filter: ">", counted: true}, &interestWatcher{leaf: l, count: fn})
+	l.acc.addWatcher(filterKey{filter: ">", counted: true, access: true}, &interestWatcher{leaf: l, count: fn})
 }
 
 // AwaitInterest waits while other nodes are far behind in learning of subscriptions. A caller that
@@ -103,7 +103,7 @@ func (p *Publisher) holdForLeafNode(n *LeafNode, size int) {
 
 // noteRefusal calls [LeafNode.Refused], unless it has done so for the current message.
 func (p *Publisher) noteRefusal(l *Leaf, why string) {
-	if l.o.Node == nil || l.o.Node.Refused == nil || why == refusedReturn {
+	if l.o.Node == nil || l.o.Node.Refused == nil || why == refusedReturn || why == refusedStandby || why == refusedAccess {
 		return
 	}
 	if r := p.ensureLeaves(); !slices.Contains(r.refusers, l) {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/internal/guard"
 	"petiole/internal/subject"
 )
 
@@ -79,11 +80,12 @@ type InterestChange struct {
 	Account, Subject, Queue string
 	Delta                   int    // the change in the number of receivers
 	Term                    uint64 // for SubscribeLeader: the subscription with the highest term gets the message
+	Access                  string // see Interest.Access
 }
 
 // reportInterest passes changes of the account's index to Options.Interest.
-func (a *Account) reportInterest(p subject.Place[destination], delta int) {
-	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
+func (a *Account) reportInterest(p subject.Place[destination], x *access, delta int) {
+	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta, Access: x.announced()}
 	switch s := p.V.(type) {
 	case *PeerSubscription, *importRoute: // these are not reported to other servers, because every server has its own import routes and peers
 		return
@@ -104,29 +106,30 @@ func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 // PeerSubscription is the interest of a peer in a subject.
 type PeerSubscription struct {
 	place
-	weight    weight
-	peer      Peer
-	gateway   Gateway // the peer, if it is another cluster
-	pauser    Pauser  // the peer, if it implements Pauser
-	key       string  // the key given to SubscribeLeader at the peer; passed to pauser.Paused
-	group     string  // the queue group as the peer knows it
-	term      uint64  // for SubscribeLeader: the subscription with the highest term gets the message
-	setTerm   uint64  // the term, if the subscription belongs to a HandlerSet at the peer
-	precision int     // how specific the subject is; see subject.Precision
+	weight  weight
+	peer    Peer
+	gateway Gateway // the peer, if it is another cluster
+	pauser  Pauser  // the peer, if it implements Pauser
+	key     string  // the key given to SubscribeLeader at the peer; passed to pauser.Paused
+	group   string  // the queue group as the peer knows it
+	term    uint64  // for SubscribeLeader: the subscription with the highest term gets the message
+	setTerm uint64  // the term, if the subscription belongs to a HandlerSet at the peer
 }
 
 // SubscribePeer forwards messages on subj to the peer. For a queue group, call it once per member
 // at the peer, so that members on all servers are equally likely. It fails if subj is invalid.
 func (a *Account) SubscribePeer(peer Peer, subj, queue string) (*PeerSubscription, error) {
-	return a.SubscribePeerTerm(peer, subj, queue, 0)
+	return a.SubscribePeerTerm(peer, subj, queue, 0, "")
 }
 
-// SubscribePeerTerm is [Account.SubscribePeer] for interest that may be a leader subscription.
-func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) (*PeerSubscription, error) {
+// SubscribePeerTerm is [Account.SubscribePeer] for interest that may be a leader subscription, or have
+// an [Interest.Access].
+func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64, access string) (*PeerSubscription, error) {
 	if strings.HasPrefix(queue, remoteGroup) {
 		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
 	}
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
+	s.access.Store(newAccess(guard.ParseAccess(access)))
 	if IsLeaderGroup(queue) {
 		s.key = LeaderKey(queue)
 	} else if term != LinkTerm {
@@ -140,7 +143,7 @@ func (s *PeerSubscription) open() (*PeerSubscription, error) {
 		return nil, fmt.Errorf("subscribe a peer to %q: %w", s.subject, subject.ErrInvalid)
 	}
 	s.pauser, _ = s.peer.(Pauser)
-	s.precision = subject.Precision(s.subject)
+	s.precision = precisionOf(s.subject)
 	s.enter(s, true)
 	s.acc.own.Add(1)
 	return s, nil
@@ -219,6 +222,12 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 		return false
 	}
 	if s.setTerm != 0 && !p.setTakes(s.setTerm, s.group != "" && isQueueTerm(s.setTerm)) { // older servers do not announce connected sessions
+		return false
+	}
+	// The peer passes on what its members may not read. But from members at leaves it cannot return to clients,
+	// and it does not know that a message has come from a leaf.
+	if s.queue != "" && s.excludes(p) && (AtLeaves(s.queue) || p.fromLeaf() && p.src.receipt == nil) {
+		p.noteWithheld(QueueName(s.queue))
 		return false
 	}
 	if p.src.receipt != nil && s.formerQueue(p) {

@@ -71,7 +71,7 @@ func (k *Conn) Subscribe(subj, queue, group string, owner any) (*ConnSubscriptio
 	s := &ConnSubscription{Owner: owner, conn: k, id: k.Info().ID, group: group}
 	sub := &s.sub
 	sub.acc, sub.subject, sub.queue = c.acc, subj, queue
-	sub.c, sub.foreign, sub.sid, sub.precision = c, s, strconv.AppendUint(nil, k.lastSID, 10), subject.Precision(subj)
+	sub.c, sub.foreign, sub.sid, sub.precision = c, s, strconv.AppendUint(nil, k.lastSID, 10), precisionOf(subj)
 	c.mu.Lock()
 	if most := c.maxSubs(); most != 0 && len(c.subs) >= most {
 		c.mu.Unlock()
@@ -143,7 +143,7 @@ func (s *ConnSubscription) deliver(p *Publisher) bool {
 	if sub.filter.Load() {
 		if perms := sub.c.perms.Load(); s.denied.Load() || perms.denied(p.to, s.group) || perms.denied(p.subj, s.group) {
 			if sub.queue != "" {
-				s.noteWithheld(p)
+				p.noteWithheld(sub.queue)
 			}
 			return false
 		}

@@ -218,9 +218,13 @@ func (c *client) recheck(sub *clientSub) {
 	if sub.foreign != nil {
 		sub.foreign.denied.Store(!ok)
 		sub.filter.Store(filter || !ok)
+		sub.updateAccess()
 		return
 	}
 	sub.filter.Store(filter)
+	if ok {
+		sub.updateAccess()
+	}
 	if ok || sub.closed.Load() {
 		return
 	}

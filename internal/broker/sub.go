@@ -17,14 +17,12 @@ const systemGroup = "_sys_"
 // clientSub is one SUB of a client.
 type clientSub struct {
 	place
-	c   *client
-	sid []byte
-	// precision ranks how specific the subject is; see subject.Precision. Congestion checks use it
-	// to tell a message's intended receiver from monitors that subscribe with wider wildcards.
-	precision int
-	filter    atomic.Bool // some matching subjects are denied, so each delivery must be checked
-	names     atomic.Pointer[inboxName]
-	foreign   *ConnSubscription // set if the client speaks MQTT
+	c       *client
+	sid     []byte
+	filter  atomic.Bool // some matching subjects are denied, so each delivery must be checked
+	indexed bool        // it is in the index, whose lock guards this field
+	names   atomic.Pointer[inboxName]
+	foreign *ConnSubscription // set if the client speaks MQTT
 
 	// Guarded by the client's out.mu.
 	delivered int
@@ -42,8 +40,9 @@ func (s *clientSub) group() string {
 func (c *client) onSub(ev *wire.Event) {
 	sub := &clientSub{
 		place: place{acc: c.acc, subject: string(ev.Subject), queue: string(ev.Queue)},
-		c:     c, sid: bytes.Clone(ev.SID), precision: subject.Precision(ev.Subject),
+		c:     c, sid: bytes.Clone(ev.SID),
 	}
+	sub.precision = precisionOf(sub.subject)
 	perms := c.perms.Load()
 	if reserved := sub.queue == systemGroup || !guard.Classify(sub.subject).Subscribable(); perms != nil || reserved {
 		ok, filter := false, false
@@ -84,6 +83,8 @@ func (c *client) onSub(ev *wire.Event) {
 	c.mu.Unlock()
 	if c.perms.Load() != perms {
 		c.recheck(sub) // the permissions changed meanwhile, and that change may not have checked this new subscription
+	} else if sub.filter.Load() {
+		sub.updateAccess()
 	}
 	sub.enter(sub, false)
 	c.ok()

@@ -53,6 +53,9 @@ func (a *Account) indexChanged(p subject.Place[destination], delta int) {
 	if wantsMQTTCopies(p.V) {
 		a.mqttCopies.Add(int64(delta))
 	}
+	if s, ok := p.V.(*clientSub); ok {
+		s.indexed = delta > 0
+	}
 	n := weightOf(p.V)
 	if n > 1 {
 		a.extraMembers.Add(int64(delta * (n - 1)))

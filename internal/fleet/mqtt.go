@@ -36,6 +36,7 @@ var mqttRemedies = map[string]string{
 	"discarded":  "See in its log why MQTT messages were discarded",
 	"denied":     "Check the permissions of the MQTT publishers",
 	"revoked":    "Check the permissions of the MQTT subscribers",
+	"shared":     "Give the members of shared MQTT subscriptions equal permissions, or upgrade the other end",
 	"rejected":   "Check the limits of the streams that store MQTT messages",
 	"will":       "Check the streams that store MQTT wills",
 	"too_large":  "Raise the Maximum Packet Size of the MQTT subscribers",

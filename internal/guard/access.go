@@ -111,3 +111,61 @@ func (a Access) Key() (key string) {
 	}
 	return key
 }
+
+// The limits for an access that servers exchange. A larger one is left out, as if it permitted all.
+const (
+	maxAccessKey      = 1024
+	maxAccessPatterns = 64
+)
+
+func isShort(key string) bool {
+	return len(key) <= maxAccessKey && strings.Count(key, " ")+2*strings.Count(key, "\n") <= maxAccessPatterns
+}
+
+// ShortKey is [Access.Key] for another server. It is empty if a is too large.
+func (a Access) ShortKey() string {
+	if key := a.Key(); isShort(key) {
+		return key
+	}
+	return ""
+}
+
+// ParseAccess undoes [Access.ShortKey]. For any other text it returns the empty value.
+func ParseAccess(key string) (a Access) {
+	if !strings.HasPrefix(key, "\n") || !isShort(key) {
+		return nil
+	}
+	patterns := func(list string) []string { return strings.FieldsFunc(list, func(r rune) bool { return r == ' ' }) }
+	invalid := func(pattern string) bool { return !subject.Valid(pattern) }
+	for line := range strings.SplitSeq(key[1:], "\n") {
+		allow, deny, ok := strings.Cut(line, "\t")
+		p := Permission{Allow: patterns(allow), Deny: patterns(deny)}
+		if !ok || slices.ContainsFunc(p.Allow, invalid) || slices.ContainsFunc(p.Deny, invalid) {
+			return nil
+		}
+		a = append(a, p)
+	}
+	return a
+}
+
+// Within returns the part of a that concerns filter.
+func (a Access) Within(filter string) Access {
+	if len(a) == 0 {
+		return nil
+	}
+	return AccessTo([]string{filter}, "", a)
+}
+
+// Renamed returns a with each pattern replaced by the result of rename.
+func (a Access) Renamed(rename func(pattern string) string) (b Access) {
+	all := func(patterns []string) (list []string) {
+		for _, pattern := range patterns {
+			list = append(list, rename(pattern))
+		}
+		return list
+	}
+	for _, p := range a {
+		b = append(b, Permission{Allow: all(p.Allow), Deny: all(p.Deny)})
+	}
+	return b
+}

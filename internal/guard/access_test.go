@@ -53,3 +53,20 @@ func TestAccessHasOnlyWhatMatters(t *testing.T) {
 		}
 	}
 }
+
+func TestParseAccess(t *testing.T) {
+	for _, a := range []Access{nil, NoAccess, {{Allow: []string{"a.*", "b"}, Deny: []string{"a.x"}}, {Allow: []string{"c"}}}} {
+		if got := ParseAccess(a.ShortKey()); !got.Equal(a) {
+			t.Errorf("%v comes back as %v", a, got)
+		}
+	}
+	large := Access{{Deny: make([]string, maxAccessPatterns)}}
+	for i := range large[0].Deny {
+		large[0].Deny[i] = "a"
+	}
+	for _, key := range []string{"a", "\na", "\na..b\t", "\na\tb\tc", large.Key(), large.ShortKey()} {
+		if got := ParseAccess(key); got != nil {
+			t.Errorf("%q is read as %v", key, got)
+		}
+	}
+}

@@ -26,11 +26,12 @@ const (
 // inbound is the state of the read loop.
 type inbound struct {
 	// subs holds the peer's subscriptions. Only the read loop changes it, under the connection's mu.
-	subs    map[broker.Interest]*broker.LeafSubscription
-	changes int
-	maxSubs int // the configured limit for subs; 0 is none
-	maxLine int // max_control_line
-	payload int // the login's limit for one message; 0 is none
+	subs     map[broker.Interest]*broker.LeafSubscription
+	variants variants
+	changes  int
+	maxSubs  int // the configured limit for subs; 0 is none
+	maxLine  int // max_control_line
+	payload  int // the login's limit for one message; 0 is none
 
 	batch  *broker.LeafBatch
 	msg    broker.LeafMsg
@@ -109,7 +110,7 @@ func (c *conn) loadLimits() {
 
 // onInterest handles LS+ and LS-.
 func (c *conn) onInterest(ev *wire.LeafEvent) error {
-	in := broker.Interest{Subject: string(ev.Subject), Queue: string(ev.Queue)}
+	in := c.interestHere(string(ev.Subject), string(ev.Queue))
 	switch subj := in.Subject; {
 	case isShortAck(subj):
 		c.setTwin(ev.Subject, ev.Op == wire.OpSub)
@@ -132,7 +133,7 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	default:
 		return nil
 	}
-	if most := c.inbound.maxSubs; most != 0 && len(c.inbound.subs) >= most && c.inbound.subs[in] == nil {
+	if c.inbound.exceeds(in) {
 		return wire.ErrMaxSubs
 	}
 	return c.setMembers(in, min(ev.Weight, maxWeight))
@@ -154,6 +155,7 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 		c.mu.Lock()
 		delete(state.subs, in)
 		c.mu.Unlock()
+		state.countVariant(in, -1)
 	case sub != nil:
 		sub.SetWeight(n)
 	case len(state.subs) >= maxSubs:
@@ -161,11 +163,12 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 	default:
 		c.domain.subscribed(in.Subject, 1)
 		// The broker refuses nats-server's own queue group, which no message of this server is for.
-		if sub, _ = c.leaf.Subscribe(in.Subject, in.Queue); sub == nil {
+		if sub, _ = c.leaf.SubscribeInterest(in); sub == nil {
 			c.domain.subscribed(in.Subject, -1)
 			return nil
 		}
 		sub.SetWeight(n)
+		state.countVariant(in, 1)
 		c.mu.Lock()
 		state.subs[in] = sub
 		c.mu.Unlock()

@@ -27,7 +27,7 @@ func (c *conn) announceAll() {
 		if c.wants(in) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.announce(in, delta)
+			c.announce(c.forPeer(in), delta)
 		}
 	})
 	c.mu.Lock()
@@ -68,14 +68,15 @@ func (c *conn) announce(in broker.Interest, delta int) {
 		delete(c.announced, in)
 		verb = "LS- "
 	}
-	switch {
-	case in.Queue == "" && before > 0 == (now > 0):
+	if in.Queue == "" && before > 0 == (now > 0) {
 		return
-	case in.Queue == "":
+	}
+	switch group := c.groupOnWire(in); {
+	case group == "":
 	case now > 0:
-		args += " " + in.Queue + " " + strconv.Itoa(now)
+		args += " " + group + " " + strconv.Itoa(now)
 	default:
-		args += " " + in.Queue
+		args += " " + group
 	}
 	c.enqueue([]byte(verb + args + "\r\n"))
 }

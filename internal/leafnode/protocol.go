@@ -35,7 +35,7 @@ type info struct {
 	// URLs must not be null, or nats-server 2.10 takes the port for that of clients.
 	URLs []string `json:"leafnode_urls"`
 
-	Origins bool `json:"petiole_origins,omitempty"` // see notRequest
+	Origins bool `json:"petiole_origins,omitempty"` // see notRequest and markedGroup
 
 	InfoOnConnect bool `json:"info_on_connect,omitempty"` // the acceptor answers CONNECT with INFO
 
@@ -69,7 +69,7 @@ type connect struct {
 	Deny        []string `json:"deny_pub,omitempty"` // the solicitor's deny_imports
 	Isolate     bool     `json:"isolate,omitempty"`
 	Compression string   `json:"compress_mode,omitempty"`
-	Origins     bool     `json:"petiole_origins,omitempty"` // see notRequest
+	Origins     bool     `json:"petiole_origins,omitempty"` // see notRequest and markedGroup
 
 	// Only callers that have come to the wrong port set these.
 	Lang    string `json:"lang,omitempty"`

@@ -523,8 +523,11 @@ func (s *Server) Subjects(id uint64) (list []string) {
 		return nil
 	}
 	m.mu.Lock()
+	seen := map[broker.Interest]bool{}
 	for in := range m.inbound.subs {
-		list = append(list, in.Subject)
+		if !seen[unmarked(in)] {
+			seen[unmarked(in)], list = true, append(list, in.Subject)
+		}
 	}
 	m.mu.Unlock()
 	slices.Sort(list)

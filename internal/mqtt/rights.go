@@ -95,9 +95,10 @@ func (s *stored) surrender(why error) {
 	s.c.propose(&u, nil)
 }
 
-// Withheld implements [broker.Withholder].
-func (c *conn) Withheld(subject []byte) {
-	c.srv.dropped(DropShared, "account", c.acc.Name(), "mqtt_client", c.id, "subject", string(subject))
+// withheld implements [broker.MQTT.Withheld]. The sender may have passed over a member that could read the message.
+func (s *Server) withheld(acc *broker.Account, subject []byte) {
+	s.lost(DropShared)
+	s.dropped(DropShared, "account", acc.Name(), "subject", string(subject))
 }
 
 // recheckWaiting removes the live messages that wait for the client, and that it may no longer get.

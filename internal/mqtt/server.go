@@ -81,7 +81,7 @@ type account struct {
 func New(b *broker.Server, opts Options) *Server {
 	s := &Server{broker: b, started: time.Now(), log: cmp.Or(opts.Log, slog.New(slog.DiscardHandler))}
 	s.Reload(opts)
-	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain})
+	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld})
 	return s
 }
 

@@ -9,7 +9,7 @@ import (
 
 // Frame types of [FeatureLive]. Either end sends them.
 //
-//	interest = version | change…      change  = op | channel | subject | queue
+//	interest = version | change…      change  = op | channel | subject | queue | [access]
 //	messages = version | message…     message = flags | channel | subject | [shown] | [reply] |
 //	live lane = urgency                         [count | group…] | header | data
 //
@@ -26,7 +26,7 @@ const (
 // without loss, counts what a connection has lost, and reports the subscribers of pulls.
 const FeatureLiveChanges uint64 = 1 << 20
 
-// FeatureStandby says that an end understands [Interest.Standby].
+// FeatureStandby says that an end understands [Interest.Standby] and [Interest.Access].
 const FeatureStandby uint64 = 1 << 29
 
 // InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
@@ -45,11 +45,15 @@ type Interest struct {
 	Op             InterestOp
 	Channel        uint64
 	Subject, Queue string
-	Standby        bool // the subscribers are MQTT sessions that are away; needs [FeatureStandby]
+	Standby        bool   // the subscribers are MQTT sessions that are away; needs [FeatureStandby]
+	Access         string // what their permissions leave of Subject, as guard.Access.ShortKey writes it; needs [FeatureStandby]
 }
 
-// opStandby is the bit in the encoded op that stands for Interest.Standby.
-const opStandby = 0x80
+// Flags in the encoded op.
+const (
+	opStandby = 0x80 // Interest.Standby
+	opAccess  = 0x40 // Interest.Access follows
+)
 
 // interestFrame is the size in bytes at which AppendInterest begins another frame.
 const interestFrame = 32 << 10
@@ -66,8 +70,14 @@ func AppendInterest(dst []byte, version uint64, changes []Interest) []byte {
 		if c.Standby {
 			op |= opStandby
 		}
+		if c.Access != "" {
+			op |= opAccess
+		}
 		body = binary.AppendUvarint(append(body, op), c.Channel)
 		body = appendString(appendString(body, c.Subject), c.Queue)
+		if c.Access != "" {
+			body = appendString(body, c.Access)
+		}
 	}
 	return Append(dst, TypeInterest, append(binary.AppendUvarint(nil, version), body...), false)
 }
@@ -77,7 +87,10 @@ func DecodeInterest(content []byte) (version uint64, changes []Interest, err err
 	in := varint.NewReader(content)
 	for version = in.Uint(); in.Len() > 0; {
 		op := in.Byte()
-		c := Interest{Op: InterestOp(op &^ opStandby), Channel: in.Uint(), Subject: in.Text(), Queue: in.Text(), Standby: op&opStandby != 0}
+		c := Interest{Op: InterestOp(op &^ (opStandby | opAccess)), Channel: in.Uint(), Subject: in.Text(), Queue: in.Text(), Standby: op&opStandby != 0}
+		if op&opAccess != 0 {
+			c.Access = in.Text()
+		}
 		if c.Op > InterestOverflow {
 			in.Fail()
 		}

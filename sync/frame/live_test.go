@@ -12,7 +12,7 @@ import (
 
 // If changes of subscriptions fill several frames, only the last frame carries the version.
 func TestInterestFrames(t *testing.T) {
-	want := slices.Repeat([]Interest{{InterestRemove, 300, strings.Repeat("s", 500), "q", true}}, 200)
+	want := slices.Repeat([]Interest{{InterestRemove, 300, strings.Repeat("s", 500), "q", true, "\n\ts"}}, 200)
 	r := NewReader(bytes.NewReader(AppendInterest(nil, 7, want)), 0)
 	r.Handles = func(Type) bool { return true }
 	var got []Interest

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
@@ -156,7 +157,7 @@ func (l *Link) watch(e *entry) {
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
 	}
-	unwatch, err := l.Leaf().Watch(a.prefix+a.pattern, func(in broker.Interest, present bool) {
+	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, func(in broker.Interest, present bool) {
 		l.mu.Lock()
 		changed := a.change(in, present) && l.announcers[a.channel] == a
 		if changed {
@@ -276,7 +277,7 @@ func (l *Link) onInterest(content []byte) error {
 // changePeer applies one change of the peer's subscriptions under the live subject e. If the change
 // is invalid or exceeds a limit, it returns the reason to switch e off.
 func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
-	item := broker.Interest{Subject: c.Subject, Queue: c.Queue, Standby: c.Standby}
+	item := broker.Interest{Subject: c.Subject, Queue: c.Queue, Standby: c.Standby, Access: c.Access}
 	_, known := e.peer[item]
 	switch {
 	case c.Op == frame.InterestReset, c.Op == frame.InterestOverflow:
@@ -287,6 +288,8 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	case known:
 	case len(c.Subject)+len(c.Queue) > maxInterest, !subject.Valid(c.Subject), !subject.Subset(c.Subject, e.Subject()), e.Broadcast != "" && c.Queue != "":
 		return "the other end has announced a subscription that the entry does not cover"
+	case c.Access != "" && guard.ParseAccess(c.Access) == nil:
+		return "the other end has announced a subscription with invalid permissions"
 	case len(e.peer) >= maxPeerInterest, l.peerItems >= maxLinkInterest:
 		return "the other end has too many subscriptions under the link's entries; use fewer entries, with wildcards"
 	default:
@@ -305,16 +308,21 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
 	switch wanted := !l.Away() && (l.id == nil || !e.graceEnds.IsZero() || l.id.Rights().MaySubscribe(subj, item.Queue)); {
 	case wanted && sub == nil:
-		subscribe := l.Leaf().Subscribe
-		if item.Standby {
-			subscribe = l.Leaf().SubscribeStandby
-		}
-		sub, _ = subscribe(subj, item.Queue) // ignore the error: a queue group with a reserved name simply gets no messages
+		sub, _ = l.Leaf().SubscribeInterest(e.local(item)) // ignore the error: a queue group with a reserved name simply gets no messages
 	case !wanted && sub != nil:
 		sub.Close()
 		sub = nil
 	}
 	e.peer[item] = sub
+}
+
+// local returns one of the peer's subscriptions in this end's subjects.
+func (e *entry) local(item broker.Interest) broker.Interest {
+	if e.prefix != "" {
+		item.Subject = e.prefix + item.Subject
+		item.Access = guard.ParseAccess(item.Access).Renamed(func(p string) string { return e.prefix + p }).ShortKey()
+	}
+	return item
 }
 
 func (l *Link) forgetItem(e *entry, item broker.Interest) {

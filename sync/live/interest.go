@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
@@ -34,7 +35,7 @@ type announcer struct {
 	high      bool // the entry has high priority
 
 	maxMembers   int  // older peers take fewer
-	tellsStandby bool // the peer tells absent sessions from subscribers
+	tellsStandby bool // the peer tells absent sessions from subscribers, and knows their access
 	tellsCrowded bool // the peer knows channelCrowded
 
 	plain, members interestSet
@@ -95,6 +96,9 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	item := broker.Interest{Subject: common[len(a.prefix):], Queue: in.Queue, Standby: in.Standby && a.tellsStandby}
 	if !plan.Overlaps(a.pattern, item.Subject) {
 		return false
+	}
+	if in.Access != "" && a.tellsStandby { // the peer learns nothing about subjects outside the entry
+		item.Access = guard.ParseAccess(in.Access).Within(common).Renamed(func(p string) string { return strings.TrimPrefix(p, a.prefix) }).ShortKey()
 	}
 	delta := -1
 	if present {
@@ -164,7 +168,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	a.dirty = false
 	emit := func(op frame.InterestOp, item broker.Interest) {
-		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby})
+		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby, Access: item.Access})
 	}
 	if a.sent == nil || a.overflow != a.overflows() {
 		a.sent, a.overflow, a.crowded = map[broker.Interest]struct{}{}, a.overflows(), false
@@ -193,12 +197,12 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	if a.standby.over() {
 		standby = map[broker.Interest]int{{Subject: a.pattern, Standby: true}: 1}
 	}
-	wanted := func(item broker.Interest) bool {
-		if !item.Standby {
-			return plain[item]+members[item]+a.pinned[item] > 0
-		}
-		connected := broker.Interest{Subject: item.Subject, Queue: item.Queue} // it gets all that item would
-		return standby[item]+members[item] > 0 && plain[connected]+members[connected] == 0
+	has := func(item broker.Interest) bool { return plain[item]+standby[item]+members[item] > 0 }
+	wanted := func(item broker.Interest) bool { // unless a wider one gets all that item would
+		connected, open := item, item
+		connected.Standby, open.Access = false, ""
+		wider := item.Standby && has(connected) || item.Access != "" && (has(open) || has(broker.Interest{Subject: item.Subject, Queue: item.Queue}))
+		return a.pinned[item] > 0 || has(item) && !wider
 	}
 	for _, items := range []map[broker.Interest]int{plain, standby, members, a.pinned} {
 		for item := range items {

@@ -141,7 +141,7 @@ func (l *Link) flights() *flights {
 	if l.hub != nil {
 		return &l.hub.flights
 	}
-	return &l.mqtt.absence.edge.flights
+	return &l.edge.flights
 }
 
 // noteQueued opens the link's flight for a message that it has queued. The caller holds l.mu.

@@ -83,7 +83,9 @@ func isAcknowledged(header []byte) bool {
 // follows reports whether a retained message will reach the subscribers when the link is back, and arranges
 // that. Only a topic's last value does, so each further message stands for a loss. No queue group gets it.
 func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
-	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return item.Queue != "" && plan.Matches(item.Subject, m.Subject) })
+	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool {
+		return item.Queue != "" && plan.Matches(item.Subject, m.Subject) && guard.Accessible(guard.ParseAccess(item.Access), m.Subject)
+	})
 	if !in.Retains || shared {
 		return false
 	}
@@ -104,12 +106,13 @@ func interestOf(l *Link) savedInterest {
 		e := l.entries[channel]
 		in := peerInterest{Entry: e.Live, Retains: !e.NoRetain && l.s.Has(frame.FeatureRetained), tally: e.tally}
 		for item := range e.peer {
-			if item.Subject = e.prefix + item.Subject; l.id == nil || l.id.Rights().MaySubscribe(item.Subject, item.Queue) {
+			item = e.local(item)
+			if l.id == nil || l.id.Rights().MaySubscribe(item.Subject, item.Queue) {
 				in.Items = append(in.Items, item)
 			}
 		}
 		slices.SortFunc(in.Items, func(a, b broker.Interest) int {
-			return cmp.Or(cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Queue, b.Queue))
+			return cmp.Or(cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Access, b.Access))
 		})
 		if len(in.Items) > 0 {
 			list = append(list, in)
@@ -226,7 +229,7 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 			}
 		})
 		for _, item := range in.Items {
-			f.leaf.Subscribe(item.Subject, item.Queue)
+			f.leaf.Subscribe(item)
 		}
 		a.flows = append(a.flows, f)
 	}

@@ -179,10 +179,8 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 			_, _ = leaf.SubscribeStandIn(in.Subject, d.key)
 		case in.Leader != "":
 			_, _ = leaf.SubscribeLeader(in.Subject, in.Leader, in.Term+1)
-		case in.Standby():
-			_, _ = leaf.SubscribeStandby(in.Subject, in.Queue)
 		default:
-			_, _ = leaf.Subscribe(in.Subject, in.Queue)
+			_, _ = leaf.SubscribeInterest(in.Member())
 		}
 	}
 	h.settle(ctx, &unsure)
@@ -199,7 +197,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	h.settle(ctx, &unsure) // a message that the old node has got, or has passed on, must not meet a plain subscription here
 	for _, in := range list.Subscriptions {
 		if in.Plain() {
-			_, _ = leaf.Subscribe(in.Subject, "")
+			_, _ = leaf.SubscribeInterest(in.Member())
 		}
 	}
 	held.mu.Lock()

@@ -33,7 +33,7 @@ func FuzzFrames(f *testing.F) {
 	s := []byte("s")
 	f.Add(AppendMessage(nil, TypeMessage, &broker.Forwarded{Account: "A", Subject: s, To: s, Reply: s, Node: s, Groups: []string{"q"}, Data: s, Asked: true, Sole: true, Moves: 3})[frameHeader:])
 	f.Add(AppendDirected(nil, "n", "A", &broker.Msg{Subject: s, Data: s, Client: &broker.ClientInfo{ID: 7, User: "u", Headers: true}})[frameHeader:])
-	f.Add(appendInterest(nil, Key{"A", "s.>", "q", 9}, 3)[frameHeader:])
+	f.Add(appendInterest(nil, Key{"A", "s.>", "q", 9, "\n\ts.x"}, 3)[frameHeader:])
 	f.Fuzz(func(t *testing.T, content []byte) {
 		var m, m2 broker.Forwarded
 		if _, err := decodeMessage(content, &m, map[string]string{}); err == nil {

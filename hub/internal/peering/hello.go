@@ -27,8 +27,10 @@ const (
 	CapNotes
 	// CapReceipts means that the node answers for the receipts of messages that come through a gateway.
 	CapReceipts
+	// CapAccess means that the node decodes [Key.Access].
+	CapAccess
 
-	allCaps = CapFlow | CapResume | CapNotes | CapReceipts
+	allCaps = CapFlow | CapResume | CapNotes | CapReceipts | CapAccess
 )
 
 // Hello is the handshake frame, which is the first frame that each end of a connection sends.

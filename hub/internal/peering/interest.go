@@ -16,6 +16,12 @@ import (
 type Key struct {
 	Account, Subject, Queue string
 	Term                    uint64 // the Raft term, if the subscription is that of a stream's leader
+	Access                  string // see [broker.Interest.Access]
+}
+
+func (k Key) withoutAccess() Key {
+	k.Access = ""
+	return k
 }
 
 // MaxWeight is the most members of a queue group that one node announces.
@@ -25,13 +31,16 @@ const MaxWeight = 1000
 type Table struct {
 	maxWeight int
 
-	mu    sync.Mutex
-	count map[Key]int
-	feeds []*Feed
+	mu         sync.Mutex
+	count      map[Key]int
+	restricted map[Key]int // the sum of the keys with an Access, by the key without it
+	feeds      []*Feed
 }
 
 // NewTable returns an empty table that announces up to maxWeight members of a queue group.
-func NewTable(maxWeight int) *Table { return &Table{maxWeight: maxWeight, count: make(map[Key]int)} }
+func NewTable(maxWeight int) *Table {
+	return &Table{maxWeight: maxWeight, count: map[Key]int{}, restricted: map[Key]int{}}
+}
 
 // Add changes the number of subscriptions to k by delta. When it returns, the announcements to
 // other nodes are queued for sending.
@@ -41,18 +50,35 @@ func (t *Table) Add(k Key, delta int) {
 	k.Subject, k.Queue = strings.Clone(k.Subject), strings.Clone(k.Queue)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	before := t.count[k]
-	now := before + delta
-	if now == 0 {
-		delete(t.count, k)
-	} else {
-		t.count[k] = now
+	now := add(t.count, k, delta)
+	if k.Access != "" {
+		add(t.restricted, k.withoutAccess(), delta)
 	}
-	if c := (change{t.weight(k, before), t.weight(k, now)}); c.from != c.to {
-		for _, f := range t.feeds {
+	for _, f := range t.feeds {
+		k, now := t.seenBy(f, k, now)
+		if c := (change{t.weight(k, now-delta), t.weight(k, now)}); c.from != c.to {
 			f.send(k, c)
 		}
 	}
+}
+
+func add(count map[Key]int, k Key, delta int) int {
+	n := count[k] + delta
+	if n == 0 {
+		delete(count, k)
+	} else {
+		count[k] = n
+	}
+	return n
+}
+
+// seenBy returns the key and the count that the peer of f knows for the n subscriptions to k.
+func (t *Table) seenBy(f *Feed, k Key, n int) (Key, int) {
+	if f.Access || len(t.restricted) == 0 && k.Access == "" {
+		return k, n
+	}
+	k = k.withoutAccess()
+	return k, t.count[k] + t.restricted[k]
 }
 
 func (t *Table) weight(k Key, n int) int {
@@ -79,6 +105,7 @@ func (t *Table) Follow(f *Feed) (stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, n := range t.count {
+		k, n = t.seenBy(f, k, n) // a repetition changes nothing
 		f.send(k, change{to: t.weight(k, n)})
 	}
 	f.Calls.out.Send(TypeEnd, nil)
@@ -94,7 +121,11 @@ func appendInterest(dst []byte, k Key, weight int) []byte {
 	at := len(dst)
 	dst = binary.AppendUvarint(beginFrame(dst, TypeInterest), uint64(weight))
 	dst = appendText(appendText(appendText(dst, k.Account), k.Subject), k.Queue)
-	return endFrame(binary.AppendUvarint(dst, k.Term), at)
+	dst = binary.AppendUvarint(dst, k.Term)
+	if k.Access != "" {
+		dst = appendText(dst, k.Access)
+	}
+	return endFrame(dst, at)
 }
 
 // DecodeInterest decodes a frame of TypeInterest. weight is 0 if the peer has no subscription to k
@@ -102,7 +133,10 @@ func appendInterest(dst []byte, k Key, weight int) []byte {
 func DecodeInterest(content []byte) (k Key, weight int, err error) {
 	in := varint.NewReader(content)
 	n := in.Uint()
-	k = Key{in.Text(), in.Text(), in.Text(), in.Uint()}
+	k = Key{Account: in.Text(), Subject: in.Text(), Queue: in.Text(), Term: in.Uint()}
+	if in.Len() > 0 {
+		k.Access = in.Text()
+	}
 	if in.Failed() || n > MaxWeight || n > 1 && k.Queue == "" {
 		return k, 0, fmt.Errorf("interest: %w", ErrMalformed)
 	}

@@ -91,8 +91,11 @@ func (f Filter) Queue() string {
 	if f.Share == "" {
 		return ""
 	}
-	return "$share." + f.Share + "." + f.Subject
+	return SharePrefix + f.Share + "." + f.Subject
 }
+
+// SharePrefix begins each result of [Filter.Queue].
+const SharePrefix = "$share."
 
 // Matches reports whether the filter selects a message with this subject.
 func (f Filter) Matches(subj []byte) bool {
