@@ -14,6 +14,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/plan"
+	"petiole/storage/vfs"
 	"petiole/sync/plans"
 	"petiole/sync/session"
 )
@@ -32,6 +33,15 @@ type planKeeper struct {
 	// change. Start and Stop take it too. Lock it before Node.reloading.
 	mu    sync.Mutex
 	retry *time.Timer
+
+	writeErr error // tests only: the error of each attempt to save a plan
+}
+
+func (k *planKeeper) write(store joinedStore, p *plan.Plan) error {
+	if k.writeErr != nil {
+		return k.writeErr
+	}
+	return store.writePlan(p)
 }
 
 // planOffer is the latest plan that a hub has sent.
@@ -40,8 +50,13 @@ type planOffer struct {
 	hub  *config.Uplink // the hub that sent the plan; the edge may have joined another hub since
 }
 
-// planRetry is the delay before the edge tries again to save and apply a plan.
-const planRetry = time.Minute
+const (
+	// planRetry is the delay before the edge tries again to save and apply a plan. planRetryFull is
+	// that delay on a full disk.
+	planRetry     = time.Minute
+	planRetryFull = 5 * time.Second
+	planUnsaved   = "the edge's disk is too full to save it, so it only removes or changes imports until there is room: free some space, or delete a stream"
+)
 
 // planService returns the function that receives the hub's plans on a link session. An edge takes
 // plans only from a hub that it joined by invitation, not from one that its configuration file
@@ -118,23 +133,29 @@ func (n *Node) settlePlan(accepted string) plan.Status {
 		return plan.Status{State: plan.Refused, Reason: errStopping.Error()}
 	}
 	st := appliedStatus(c)
+	var unsaved *plan.Plan
 	if data := n.currentOffer(c); data != nil {
 		var p *plan.Plan
 		if p, st = judgePlan(c, data, accepted); p != nil {
 			if err := n.applyPlan(p); err != nil {
 				st.State, st.Reason = plan.Refused, "the edge cannot apply it, and tries again each minute: "+err.Error()
+				retry := planRetry
+				if vfs.IsNoSpace(err) {
+					unsaved, retry, st.Reason = p, planRetryFull, planUnsaved
+				}
 				if k.retry != nil {
 					k.retry.Stop()
 				}
-				k.retry = time.AfterFunc(planRetry, n.reviewPlan)
+				k.retry = time.AfterFunc(retry, n.reviewPlan)
 			}
 		}
 		if c = n.Config(); st.State == plan.Applied {
 			st.Refused, st.Warning = c.PlanRefusals(), c.PlanWarning()
 		}
 	}
+	n.setUnsavedPlan(unsaved)
 	if c.Plan != nil && n.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
-		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil {
+		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
 			n.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
 	}
@@ -190,7 +211,7 @@ func (n *Node) applyPlan(p *plan.Plan) error {
 	cur := n.Config()
 	store := storeOf(cur)
 	save := func(p *plan.Plan) error {
-		if err := store.writePlan(p); err != nil {
+		if err := n.plans.write(store, p); err != nil {
 			return err
 		}
 		return store.copyExports(plan.Merge(&cur.Link, p).Exports, true)

@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
+	"syscall"
 	"testing"
 
 	"petiole/internal/config"
@@ -77,6 +79,8 @@ func (e *plannedEdge) restart() *config.Config {
 
 func (e *plannedEdge) send(data string) plan.Status {
 	e.plans.offer.Store(&planOffer{[]byte(data), e.Config().Uplink})
+	e.plans.mu.Lock()
+	defer e.plans.mu.Unlock()
 	return e.settlePlan("")
 }
 
@@ -138,6 +142,25 @@ func TestPlan(t *testing.T) {
 				t.Errorf("after a restart it runs %q", e.running())
 			}
 		})
+	}
+}
+
+// A plan that a full disk cannot save already removes and filters imports, but adds nothing.
+func TestPlanOnFullDisk(t *testing.T) {
+	e := newPlannedEdge(t, "", false)
+	e.send(planAt(2021, `,"imports":[{"stream":"A"},{"stream":"B"}]`))
+	var imports []plan.Import
+	defer e.FollowSettings(func(s *plan.Settings) { imports = s.Imports })()
+	next := planAt(2022, `,"imports":[{"stream":"B","filter":"b.x"},{"stream":"C"}]`)
+	want := []plan.Import{{Stream: "B", Filter: "b.x"}, {Stream: "C"}}
+
+	e.plans.writeErr = syscall.ENOSPC
+	if st := e.send(next); st.State != plan.Refused || st.Reason != planUnsaved || !reflect.DeepEqual(imports, want[:1]) {
+		t.Errorf("on a full disk: %+v, with the imports %+v", st, imports)
+	}
+	e.plans.writeErr = nil
+	if st := e.send(next); st.State != plan.Applied || !reflect.DeepEqual(imports, want) {
+		t.Errorf("with room: %+v, with the imports %+v", st, imports)
 	}
 }
 

@@ -2,15 +2,20 @@ package app
 
 import (
 	"reflect"
+	"slices"
 	"sync"
 
+	"petiole/internal/config"
 	"petiole/internal/plan"
 )
 
 // settingsFeed notifies the callers of [Node.FollowSettings] when an edge's link settings change.
 type settingsFeed struct {
-	mu        sync.Mutex
-	current   *plan.Settings
+	mu      sync.Mutex
+	current *plan.Settings
+	// unsaved is a plan that the disk is too full to save. It already removes and limits imports,
+	// because that may be what frees the room.
+	unsaved   *plan.Plan
 	followers map[*func(*plan.Settings)]struct{}
 }
 
@@ -21,7 +26,7 @@ func (n *Node) FollowSettings(set func(*plan.Settings)) (stop func()) {
 	f := &n.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.update(n.Config().LinkSettings())
+	f.update(n.Config())
 	if f.followers == nil {
 		f.followers = map[*func(*plan.Settings)]struct{}{}
 	}
@@ -39,10 +44,25 @@ func (n *Node) publishSettings() {
 	f := &n.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.update(n.Config().LinkSettings())
+	f.update(n.Config())
 }
 
-func (f *settingsFeed) update(s *plan.Settings) {
+// setUnsavedPlan sets the plan that awaits room on the disk, which may be nil.
+func (n *Node) setUnsavedPlan(p *plan.Plan) {
+	f := &n.linkSettings
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.unsaved = p
+	f.update(n.Config())
+}
+
+func (f *settingsFeed) update(c *config.Config) {
+	s := c.LinkSettings()
+	if f.unsaved != nil {
+		s.Imports = slices.DeleteFunc(slices.Clone(plan.Merge(&c.Link, f.unsaved).Imports), func(im plan.Import) bool {
+			return !slices.ContainsFunc(s.Imports, func(had plan.Import) bool { return had.Stream == im.Stream })
+		})
+	}
 	if reflect.DeepEqual(s, f.current) {
 		return
 	}

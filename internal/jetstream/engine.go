@@ -132,7 +132,7 @@ func newEngine(o Options) *Engine {
 	writes := &writeCounter{resources: res}
 	e := &Engine{resources: res, async: lifecycle.NewQueue(), interest: lifecycle.NewQueue(), repairer: &repairer{}}
 	res.space = space.New(space.Options{
-		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity, Shrinkable: e.hasLargeImport,
+		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity, Shrinkable: e.hasLargeFile,
 		Stored: func() bool {
 			_, used := res.accounts.Quota.Bounds(false)
 			return used >= space.FirstBallast || writes.messages.Load() >= space.FirstBallast

@@ -86,7 +86,11 @@ func (h *housekeeper) round() error {
 	} else if err != nil {
 		return err
 	}
-	if err := h.stores.removeDeleted(); space.IsFull(err) {
+	err := h.stores.removeDeleted()
+	if space.IsFull(err) && h.catalog.Deleting() && h.space.Ballast() <= space.MinBallast && h.space.Provide(space.MinBallast) { // Lacks frees all but the last reserve
+		err = h.stores.removeDeleted()
+	}
+	if space.IsFull(err) {
 		h.space.Lacks(err)
 	} else if err != nil {
 		return err

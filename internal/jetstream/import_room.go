@@ -193,19 +193,6 @@ func (rc *reclaimer) imports() (list []victim) {
 	return list
 }
 
-// hasLargeImport reports whether an import could give room back on a full disk.
-func (e *Engine) hasLargeImport() bool {
-	if !e.hasImports.Load() {
-		return false
-	}
-	for _, s := range e.streams.all() {
-		if cfg := s.replica.Config(); cfg.Import != nil && s.State().Bytes >= minDiskGain || cfg.GaveUp() && e.fileSize(s.replica) >= reusable {
-			return true
-		}
-	}
-	return false
-}
-
 // importBytes returns the size of all imports, and of those in one account.
 func (rc *reclaimer) importBytes(account string) (all, own int64) {
 	for _, v := range rc.imports() {

@@ -38,13 +38,15 @@ type reclaimer struct {
 	// attempt is made for the duration [space.Retry].
 	failed map[storage.GroupID]time.Time
 
-	compactAt time.Time // when compactWhileFull may try again; only the housekeeper uses it
+	// Only the housekeeper uses these fields.
+	compactAt time.Time                  // when compactWhileFull may try again
+	examined  map[storage.GroupID]uint64 // the last sequences of the empty streams that it has looked at
 }
 
 var _ service.Reclaimer = (*reclaimer)(nil)
 
 func newReclaimer(m *maintenance, a *admin) *reclaimer {
-	return &reclaimer{maintenance: m, admin: a, failed: map[storage.GroupID]time.Time{}}
+	return &reclaimer{maintenance: m, admin: a, failed: map[storage.GroupID]time.Time{}, examined: map[storage.GroupID]uint64{}}
 }
 
 // OnPressure calls fn before a message is refused for lack of room, until cancel is called. fn

@@ -15,7 +15,7 @@ import (
 )
 
 // A stream's file does not shrink when messages are removed, so all the room of a full disk may be
-// free pages. This file puts them to use.
+// free pages. This file puts them to use, and gives the remedies for a full disk the room that they need.
 
 // compactRetry is the pause after a compaction that has not fit on the full disk.
 const compactRetry = 30 * time.Second
@@ -45,23 +45,34 @@ func waste(r *replica.Replica) (w msgstore.Waste, err error) {
 	return w, err
 }
 
+// hasLargeFile reports whether a purge, a deletion or an import could give room back on a full disk.
+func (e *Engine) hasLargeFile() bool {
+	for _, s := range e.streams.all() {
+		if s.replica.Config().Import != nil && s.State().Bytes >= minDiskGain || !s.replica.Memory && e.fileSize(s.replica) >= reusable {
+			return true
+		}
+	}
+	return false
+}
+
 // compactWhileFull compacts the files that are mostly free pages, if the disk is full. It returns
 // only errors that are fatal for the store.
 func (rc *reclaimer) compactWhileFull() error {
 	if !rc.space.Full.Load() {
+		clear(rc.examined)
 		return nil
 	}
 	for _, s := range rc.streams.all() {
-		if !rc.mostlyFree(s.replica) || time.Now().Before(rc.compactAt) {
-			continue
+		if time.Now().Before(rc.compactAt) {
+			break
 		}
-		w, err := waste(s.replica)
-		if err != nil || w.File-w.After < reusable { // the compactor finds any damage
-			continue
-		}
-		postponed, err := rc.compactNow(s.replica, w)
-		if postponed {
-			rc.compactAt = time.Now().Add(compactRetry)
+		w, worth, err := rc.worthCompacting(s)
+		if worth {
+			var postponed bool
+			if postponed, err = rc.compactNow(s.replica, w); postponed {
+				rc.compactAt = time.Now().Add(compactRetry)
+				delete(rc.examined, s.replica.Group)
+			}
 		}
 		if err != nil && !space.IsFull(err) && !rc.life.Closing() {
 			return err
@@ -70,17 +81,63 @@ func (rc *reclaimer) compactWhileFull() error {
 	return nil
 }
 
+// worthCompacting reports whether a compaction of the file of s would help a full disk. The small
+// files of empty streams count too, because together they may have all the room.
+func (rc *reclaimer) worthCompacting(s *Stream) (w msgstore.Waste, worth bool, err error) {
+	r, st := s.replica, s.State()
+	emptied := st.Msgs == 0 && st.Last != rc.examined[r.Group] && !r.Memory && !r.Repairing()
+	large := rc.mostlyFree(r)
+	if !large && !emptied {
+		return w, false, nil
+	}
+	if w, err = waste(r); err != nil { // the compactor finds any damage
+		return w, false, nil
+	}
+	if r.Unsaved() && large && w.Used-w.After >= space.LowWater { // the file still has removed messages, which a compaction would copy
+		v := &victim{Stream: s}
+		var saved bool
+		if w, saved, err = rc.save(v); !saved && err == nil && rc.space.Lend() {
+			w, saved, err = rc.save(v)
+		}
+		if !saved {
+			return w, false, err
+		}
+	}
+	if emptied && !r.Unsaved() {
+		rc.examined[r.Group] = st.Last
+		worth = w.FreePages >= space.MinBallast/2
+	}
+	return w, worth || large && w.File-w.After >= reusable, nil
+}
+
 // compactNow compacts a stream's file if the new one fits on the disk. Its purpose is to free space,
-// so it may use all that is left, and the ballast too. It reports whether an attempt has failed.
+// so it may use all that is left, then the old file's free pages, and then the ballast. It reports
+// whether an attempt has failed.
 func (rc *reclaimer) compactNow(r *replica.Replica, w msgstore.Waste) (postponed bool, _ error) {
 	defer rc.compacting.urgent()()
-	if !rc.space.Provide(w.Least()) {
+	spare := int64(0)
+	if rc.space.Full.Load() && (w.Live == 0 || rc.mostlyFree(r)) { // any other stream may depend on its free pages
+		spare = w.FreePages
+	}
+	if !rc.space.CanProvide(w.Least() - spare) {
 		return false, nil
 	}
 	err := r.File().With(func(b filestore.Backing) error {
 		m, ok := b.(filestore.Maintainable)
 		if !ok {
 			return nil
+		}
+		fits := func() bool {
+			free, err := rc.space.Free()
+			return err != nil || free >= w.Least()
+		}
+		if spare > 0 && !fits() {
+			if err := m.Release(fits); err != nil {
+				return err
+			}
+		}
+		if !rc.space.Provide(w.Least()) {
+			return msgstore.ErrPostponed
 		}
 		_, err := m.Compact(rc.life.Context(), msgstore.CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
 		return err
@@ -108,8 +165,12 @@ func (rc *reclaimer) reuse(r *replica.Replica, n int) error {
 }
 
 // WithReserve calls write, which saves a small file beside the store. If the disk is full, it frees
-// the reserved space, and then that of copies, and calls write again. The file may hold the remedy,
-// such as an import's filter.
+// the reserved space, then that of copies, then a part of the last reserve, and calls write again each
+// time. The file may hold the remedy, such as an import's filter.
 func (e *Engine) WithReserve(write func() error) error {
-	return e.reclaimer.withRoom(func() error { return e.space.With(write) })
+	err := e.reclaimer.withRoom(func() error { return e.space.With(write) })
+	if space.IsFull(err) && e.space.Lend() {
+		return write()
+	}
+	return err
 }

@@ -242,7 +242,15 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 		return c, err
 	}
 	o := msgstore.CompactOptions{BytesPerSecond: -1, SliceBytes: 4 << 20, Free: func(string) (int64, error) { return math.MaxInt64, nil }}
-	if lacks := s.provide(c.Waste.Least()); lacks > 0 { // the stopped program needs no margin
+	lacks, err := s.provide(st, c.Waste)
+	if errors.Is(err, storage.ErrCorrupt) {
+		c.Problem, c.Remedy = reason(err), remedy
+		return c, nil
+	}
+	if err != nil {
+		return c, err
+	}
+	if lacks > 0 { // the stopped program needs no margin
 		c.Problem, c.Remedy = fmt.Sprintf("%v: its new file needs %d KiB more than the file system has", msgstore.ErrPostponed, (lacks+1023)>>10), remedyRoom
 		return c, nil
 	}
@@ -260,18 +268,30 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 
 const remedyRoom = "make room on the file system, or start the program and delete a stream, which needs none"
 
-// provide returns by how much the free space falls short of need. It removes the file that reserves
-// disk space if that makes the difference. The next start creates it again.
-func (s *Store) provide(need int64) (lacks int64) {
-	path := filepath.Join(s.dir, "ballast")
-	free, err := s.free(s.dir)
-	if err != nil || free >= need {
-		return 0
+// provide returns by how much the free space falls short of the new file of st. If that makes the
+// difference, it releases the free pages of st, and then removes the file that reserves disk space.
+// The next start creates that file again.
+func (s *Store) provide(st *msgstore.Store, w msgstore.Waste) (lacks int64, _ error) {
+	lacking := func() int64 {
+		free, err := s.free(s.dir)
+		if err != nil {
+			return 0
+		}
+		return max(w.Least()-free, 0)
 	}
-	if fi, err := os.Stat(path); err == nil && free+fi.Size() >= need && os.Remove(path) == nil {
-		return 0
+	path, reserve := filepath.Join(s.dir, "ballast"), int64(0)
+	if fi, err := os.Stat(path); err == nil {
+		reserve = fi.Size()
 	}
-	return need - free
+	if n := lacking(); n > 0 && n <= w.FreePages+reserve {
+		if err := st.Release(func() bool { return lacking() == 0 }); err != nil {
+			return 0, err
+		}
+	}
+	if lacks = lacking(); lacks > 0 && lacks <= reserve && os.Remove(path) == nil {
+		return 0, nil
+	}
+	return lacks, nil
 }
 
 // reason returns the file and the cause from a corruption error.

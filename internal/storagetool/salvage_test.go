@@ -10,8 +10,6 @@ import (
 	"petiole/storage"
 )
 
-// TestSalvageAndCompact repairs the one file that is damaged, and leaves
-// others alone.
 // A full disk stops a compaction only if even the reserve is too small for the new file.
 func TestCompactOnFullDisk(t *testing.T) {
 	dir := fill(t, nil)
@@ -27,6 +25,8 @@ func TestCompactOnFullDisk(t *testing.T) {
 	}
 }
 
+// TestSalvageAndCompact repairs the one file that is damaged, and leaves
+// others alone.
 func TestSalvageAndCompact(t *testing.T) {
 	dir := fill(t, nil)
 	s := open(t, dir)

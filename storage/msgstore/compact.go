@@ -78,6 +78,8 @@ type Waste struct {
 	Used int64 `json:"used"` // pages in use
 	Live int64 `json:"live"` // size of the messages, as counted against the stream's limits
 	Free int64 `json:"free"` // free pages, and the space after the last used page
+	// FreePages is the part of Free that was written once, and so takes disk space; see [Store.Release].
+	FreePages int64 `json:"-"`
 	// After estimates the length of the file after compacting.
 	After int64 `json:"after"`
 	// Worth is set if compacting would free at least 8 MiB and a quarter of the file.
@@ -120,14 +122,15 @@ func (s *Store) Waste() (Waste, error) {
 		free = 0 // the free list may be half written; assume no free pages until the next call
 	}
 	size := int64(p.PageSize())
-	w.Used = max(min(int64(m.HighWater)*size, w.File)-int64(free)*size, 0)
+	w.FreePages = int64(free) * size
+	w.Used = max(min(int64(m.HighWater)*size, w.File)-w.FreePages, 0)
 	w.estimate(st, s.compacted.Load())
 	return w, nil
 }
 
 // Waste is [Store.Waste] of a store that is not open, as of its last checkpoint.
 func (i Info) Waste() Waste {
-	w := Waste{Live: int64(i.State.Bytes), File: i.Size, Used: max(i.Size-i.Free-i.Ahead, 0)}
+	w := Waste{Live: int64(i.State.Bytes), File: i.Size, FreePages: i.Free, Used: max(i.Size-i.Free-i.Ahead, 0)}
 	w.estimate(i.State, nil)
 	return w
 }
@@ -136,7 +139,12 @@ func (i Info) Waste() Waste {
 func (w Waste) Need() int64 { return w.After + w.After/4 + min(max(2*w.After, 1<<20), spareRoom) }
 
 // Least returns the free disk space that the new file takes, without the margin for other writers.
-func (w Waste) Least() int64 { return w.After + w.After/4 + 256<<10 }
+func (w Waste) Least() int64 {
+	if w.Live == 0 { // After is too high while a full disk keeps the pages of removed messages from being freed
+		w.After = min(w.After, 192<<10)
+	}
+	return w.After + w.After/4 + 256<<10
+}
 
 // estimate computes Free, After and Worth from the sizes and the state.
 func (w *Waste) estimate(st storage.State, last *compacted) {

@@ -44,7 +44,7 @@ func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
 		return fail(err)
 	}
 	for from := uint64(0); ; {
-		n, next, err := s.clearStep(from)
+		n, next, err := s.clearStep(from, overwrite)
 		if err == nil && next != 0 {
 			err = pace(n)
 		}
@@ -146,7 +146,7 @@ func (c *compaction) erase() error {
 		}
 	}
 	for from := uint64(0); ; {
-		n, next, err := clearFree(c.w.ds.path, from, eraseStep)
+		n, next, err := clearFree(c.w.ds.path, from, eraseStep, overwrite)
 		if err != nil {
 			return asFailed(err)
 		}
@@ -245,9 +245,14 @@ func (ds *diskStore) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq ui
 	return left, nil
 }
 
-// clearStep overwrites free pages, starting at page from. It returns the number of bytes read, and
+// zeroer makes a range of a file read as zeros, and reports whether it has changed the file.
+type zeroer func(f *os.File, from, to int64) (bool, error)
+
+func overwrite(f *os.File, from, to int64) (bool, error) { return vfs.Clear(f, from, to) }
+
+// clearStep zeroes free pages, starting at page from. It returns the number of bytes read, and
 // the page to continue from, or 0 at the end.
-func (s *Store) clearStep(from uint64) (nbytes int, next uint64, err error) {
+func (s *Store) clearStep(from uint64, zero zeroer) (nbytes int, next uint64, err error) {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
 	if err := s.writable(); err != nil {
@@ -256,7 +261,7 @@ func (s *Store) clearStep(from uint64) (nbytes int, next uint64, err error) {
 	ds := s.disk
 	ds.awaitReaders()
 	vfs.BeginChange(vfs.Commit, ds.path)
-	nbytes, next, err = clearFree(ds.path, from, eraseStep)
+	nbytes, next, err = clearFree(ds.path, from, eraseStep, zero)
 	vfs.EndChange()
 	return nbytes, next, s.checkWrite(err)
 }
@@ -271,7 +276,7 @@ func (ds *diskStore) awaitReaders() {
 // parameter most limits the bytes handled in one call. After the last free page it also overwrites
 // the space at the end of the file. The file must not be written meanwhile. A page counts as free
 // only if both meta pages agree, because a restart may use either.
-func clearFree(path string, from uint64, most int) (nbytes int, next uint64, err error) {
+func clearFree(path string, from uint64, most int, zero zeroer) (nbytes int, next uint64, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return 0, 0, err
@@ -295,7 +300,7 @@ func clearFree(path string, from uint64, most int) (nbytes int, next uint64, err
 	written := false
 	size := int64(p.PageSize())
 	clearPages := func(first, end uint64) error {
-		did, err := vfs.Clear(f, int64(first)*size, int64(end)*size)
+		did, err := zero(f, int64(first)*size, int64(end)*size)
 		written = written || did
 		nbytes += int(int64(end-first) * size)
 		return err

@@ -77,11 +77,17 @@ type smallDisk struct {
 	dir    string
 	size   atomic.Int64
 	strict atomic.Bool // the log gets no new file while the disk is full
+	// taken returns the space that a file takes. If it is nil, that is the file's length.
+	taken func(os.FileInfo) int64
 }
 
 func (d *smallDisk) used() (n int64) {
 	_ = filepath.Walk(d.dir, func(_ string, fi os.FileInfo, err error) error { // files come and go meanwhile
-		if err == nil && !fi.IsDir() {
+		switch {
+		case err != nil || fi.IsDir():
+		case d.taken != nil:
+			n += d.taken(fi)
+		default:
 			n += fi.Size()
 		}
 		return nil

@@ -70,6 +70,13 @@ func (k consumerKey) String() string {
 	return prefixConsumerRecord + strconv.FormatUint(k.group, 10) + "/" + k.name
 }
 
+// Deleting reports whether the files of a deleted stream wait for the next save.
+func (b *Catalog) Deleting() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.deleting) > 0
+}
+
 func New() *Catalog {
 	return &Catalog{
 		consumers: map[uint64]map[string]*Consumer{}, changed: map[consumerKey]struct{}{},

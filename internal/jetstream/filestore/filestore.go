@@ -502,6 +502,7 @@ type Maintainable interface {
 	Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, error)
 	Waste() (msgstore.Waste, error)
 	Compact(ctx context.Context, o msgstore.CompactOptions) (msgstore.CompactReport, error)
+	Release(enough func() bool) error
 	Erase(seqs []uint64, pace func(bytes int) error) error
 	Scrub(ctx context.Context, bytesPerSecond int, report func(error)) (msgstore.ScrubReport, error)
 	Repair(ctx context.Context, alone func(step func() error) error) (msgstore.RepairReport, error)

@@ -56,8 +56,8 @@ type Options struct {
 	Capacity int64        // limit of the bytes in use in all streams' files; 0: no limit
 	Stored   func() bool  // reports whether the streams have stored enough messages that the disk reserve should grow beyond FirstBallast
 	Used     func() int64 // returns the bytes of messages in the streams' files
-	// Shrinkable reports whether a stream's file can be given up. That needs room for an empty file, so
-	// the last MinBallast of the ballast then stay for [Space.Provide].
+	// Shrinkable reports whether a purge, a deletion or an import could free a large file. That needs a
+	// little room, so the last MinBallast of the ballast then stay for [Space.Provide] and [Space.Lend].
 	Shrinkable      func() bool
 	WakeHousekeeper func()
 	Retry           func() // retries all work that needs disk space
@@ -215,7 +215,7 @@ func (s *Space) changed(err error) {
 	case full && s.since.IsZero():
 		s.since, s.err = time.Now(), err
 		s.o.Log.Error("the store is full: messages are refused until there is room, acknowledgements and deletions still work; "+
-			"make room, or delete or purge streams. Publishing resumes automatically", "directory", s.o.Dir, "err", err)
+			"make room, delete a stream, or purge most of one. Publishing resumes automatically", "directory", s.o.Dir, "err", err)
 	case full && err != nil:
 		s.err = err
 	case !full && !s.since.IsZero():
@@ -257,7 +257,7 @@ func (s *Space) MakeBallast() {
 		most = FirstBallast
 	}
 	had := s.ballast.Load()
-	if had > FirstBallast || had > 0 && most == FirstBallast || s.Full.Load() || s.LogFull.Load() {
+	if had > FirstBallast || had >= MinBallast && most == FirstBallast || s.Full.Load() || s.LogFull.Load() {
 		return
 	}
 	if fi, err := s.o.FS.Stat(s.ballastPath()); err == nil && had == 0 && fi.Size() >= MinBallast {
@@ -266,6 +266,9 @@ func (s *Space) MakeBallast() {
 	}
 	free, err := s.o.FS.Free(s.o.Dir)
 	size := min((free+had)/ballastPart, most) &^ 4095
+	if size < MinBallast && free >= 2*LowWater && s.shrinkable() { // the disk may soon be full again
+		size = MinBallast
+	}
 	if err != nil || size < MinBallast || size <= had {
 		return
 	}
@@ -308,9 +311,19 @@ func (s *Space) CanProvide(n int64) bool {
 	return err != nil || free >= n
 }
 
+// Lend shortens the ballast for a small write that may lead to more room, and reports whether it has.
+// It leaves enough for an empty stream's file.
+func (s *Space) Lend() bool {
+	const part = MinBallast / 8
+	fi, err := s.o.FS.Stat(s.ballastPath())
+	return err == nil && fi.Size()-part >= MinBallast/2 && s.shortenBallast(fi.Size(), fi.Size()-part) == nil
+}
+
+func (s *Space) shrinkable() bool { return s.o.Shrinkable != nil && s.o.Shrinkable() }
+
 // spendBallast frees the ballast's space, except for what [Options.Shrinkable] asks to keep.
 func (s *Space) spendBallast() {
-	if s.o.Shrinkable == nil || !s.o.Shrinkable() {
+	if !s.shrinkable() {
 		s.dropBallast()
 		return
 	}
@@ -318,14 +331,23 @@ func (s *Space) spendBallast() {
 	if err != nil || fi.Size() <= MinBallast {
 		return
 	}
-	f, err := s.o.FS.Open(s.ballastPath(), false)
-	if err != nil || errors.Join(f.Truncate(MinBallast), f.Close()) != nil {
+	if s.shortenBallast(fi.Size(), MinBallast) != nil {
 		s.dropBallast()
-		return
 	}
-	s.ballast.Store(MinBallast)
-	s.o.Log.Warn("the disk is full: the ballast file was shortened to free its reserved space", "file", s.ballastPath(), "bytes", fi.Size()-MinBallast)
+}
+
+func (s *Space) shortenBallast(from, to int64) error {
+	f, err := s.o.FS.Open(s.ballastPath(), false)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Truncate(to), f.Close()); err != nil {
+		return err
+	}
+	s.ballast.Store(to)
+	s.o.Log.Warn("the disk is full: the ballast file was shortened to free its reserved space", "file", s.ballastPath(), "bytes", from-to)
 	time.AfterFunc(ballastRetry, s.o.WakeHousekeeper)
+	return nil
 }
 
 // dropBallast deletes the file that reserves disk space, so that checkpoints can use that space.
