@@ -73,7 +73,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	if same && !cfg.Sourcing {
 		return r.putDoc(s, name)
 	}
-	if err := s.missingFor(cfg); err != nil && fresh {
+	if err := s.missingFor(cfg); err != nil && (fresh || cfg.ForCopy()) {
 		return nil, err
 	}
 	if fresh && cfg.DeliverSubject != "" {

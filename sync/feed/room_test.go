@@ -305,6 +305,81 @@ func TestImportGivesRoomBack(t *testing.T) {
 	})
 }
 
+// Push consumers, mirrors and sources that need given-up messages get an error, and continue when the
+// messages are back.
+func TestStarvedPushReaders(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 30)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		must(r.edge.js.CreatePushConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "push", DeliverSubject: "to.push", IdleHeartbeat: time.Second, AckWait: time.Hour, MaxAckPending: 1}))
+		must(r.edge.js.CreatePushConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "named", DeliverSubject: "to.named", AckPolicy: natsjs.AckFlowControlPolicy}))
+		msgs, failed := make(chan natsjs.Msg, 30), make(chan error, 100)
+		defer must(must(r.edge.js.PushConsumer(r.ctx, "S", "push")).Consume(func(m natsjs.Msg) { msgs <- m },
+			natsjs.ConsumeErrHandler(func(_ natsjs.ConsumeContext, err error) { failed <- err }))).Stop()
+		first := <-msgs
+		pulled := must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "pull", AckWait: time.Hour, MaxAckPending: 1}))
+		batch := must(pulled.Fetch(2, natsjs.FetchMaxWait(time.Minute)))
+		<-batch.Messages()
+
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 10_000}}})
+		r.await(Building, api.ImportGaveUp)
+		copies := []natsjs.StreamConfig{
+			{Name: "MIRROR", Mirror: &natsjs.StreamSource{Name: "S"}},
+			{Name: "SOURCE", Sources: []*natsjs.StreamSource{{Name: "S"}}},
+			{Name: "NAMED", Sources: []*natsjs.StreamSource{{Name: "S", Consumer: &natsjs.StreamConsumerSource{Name: "named", DeliverSubject: "to.named"}}}},
+		}
+		for _, cfg := range copies {
+			must(r.edge.js.CreateStream(r.ctx, cfg))
+		}
+		time.Sleep(10 * time.Second)
+		r.incomplete("a waiting pull", batch.Error())
+		if len(failed) == 0 || !errors.Is(<-failed, natsjs.ErrNoHeartbeat) {
+			t.Error("the push consumer misses no heartbeat")
+		}
+		for _, cfg := range copies {
+			s, _ := r.edge.engine.Stream(cfg.Name)
+			r.incomplete(cfg.Name, s.Copies()[0].Error)
+		}
+
+		r.imports("S")
+		r.connect()
+		r.awaitEqual("S")
+		for _, cfg := range copies {
+			r.expect(cfg.Name, listing(r.hub.messages("S")))
+		}
+		check(first.DoubleAck(r.ctx))
+		equal(t, "the next message", must((<-msgs).Metadata()).Sequence.Stream, 2)
+	})
+}
+
+// A reader in the middle of an object gets a status when the import gives up the rest.
+func TestStarvedObjectReader(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateObjectStore(r.ctx, natsjs.ObjectStoreConfig{Bucket: "F"}))
+		r.putObject("large", strings.Repeat("x", 500_000), 8)
+		r.imports("OBJ_F")
+		r.connect()
+		r.await(Current, "")
+		r.disconnect()
+		sub := must(r.edge.nc.SubscribeSync("to")) // it does not answer flow control
+		must(r.edge.js.CreatePushConsumer(r.ctx, "OBJ_F", natsjs.ConsumerConfig{
+			DeliverSubject: "to", FilterSubject: "$O.F.C.large", AckPolicy: natsjs.AckNonePolicy, FlowControl: true, IdleHeartbeat: time.Second,
+		}))
+		time.Sleep(time.Second)
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "OBJ_F", MaxBytes: 1000}}})
+		for range 20 {
+			if must(sub.NextMsg(time.Minute)).Header.Get("Description") == api.ImportIncomplete {
+				return
+			}
+		}
+		t.Error("the reader gets no error")
+	})
+}
+
 // The remedy "filter the import" works, although the old copy has the room that the new one needs.
 func TestFilterOfAFullImport(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

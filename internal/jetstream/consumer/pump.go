@@ -15,7 +15,11 @@ import (
 // it after messages are appended, and after the methods that ask for it.
 func (m *Machine) Pump(now time.Time) (more bool) {
 	m.hold = 0
-	if !m.live || m.paused || m.Starved() {
+	if !m.live || m.paused {
+		return false
+	}
+	if m.Starved() {
+		m.dismiss("409 " + api.ImportIncomplete)
 		return false
 	}
 	t := now.UnixNano()

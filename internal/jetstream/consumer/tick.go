@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
 )
 
 // Deadline returns the time of the next Tick, or the zero time if none is needed. Any other method
@@ -86,7 +87,7 @@ func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 	if m.cfg.Push() {
 		if hb := span(m.cfg.Heartbeat); hb > 0 && t >= m.hbAt {
 			if m.active {
-				m.heartbeat(m.cfg.DeliverSubject)
+				m.pushHeartbeat()
 			}
 			m.hbAt = t + hb
 		}
@@ -100,6 +101,19 @@ func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 		dead = m.abandoned(t)
 	}
 	return m.Deadline(), dead
+}
+
+// pushHeartbeat sends a push consumer's heartbeat, unless the consumer is starved. Clients report missing
+// heartbeats, whereas some would take a status for a message. Ordered consumers, mirrors and sources
+// then ask for a new consumer, and the refusal names the cause. A reader of an object misses that
+// refusal, but fails on a status.
+func (m *Machine) pushHeartbeat() {
+	switch f := m.filter.Patterns; {
+	case !m.Starved():
+		m.heartbeat(m.cfg.DeliverSubject)
+	case m.cfg.AckPolicy == api.AckNone && !m.cfg.ForCopy() && len(f) == 1 && subject.Matches("$O.*.C.*", f[0]):
+		m.status(m.cfg.DeliverSubject, "409 "+api.ImportIncomplete, noCounts, 0)
+	}
 }
 
 // abandoned reports whether the consumer must be deleted for inactivity. It also schedules the next
