@@ -742,3 +742,26 @@ func TestFullImportIsStale(t *testing.T) {
 		equal(t, "guarded", strings.Contains(string(header), "Nats-Expected-Last-Subject-Sequence: 1"), true)
 	})
 }
+
+// A bucket guards its removals while a change takes long to arrive.
+func TestSlowArrivalIsStale(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.publish("$KV.B.k=old")
+		r.imports("KV_B")
+		r.connect()
+		r.await(Current, "")
+		time.Sleep(time.Minute)
+		guarded := func() bool {
+			header := r.edgeFeeds.GuardRemoval([]byte("$KV.B.k"), []byte("NATS/1.0\r\nKV-Operation: PURGE\r\nNats-Rollup: sub\r\n\r\n"), nil)
+			return strings.Contains(string(header), "Nats-Expected-Last-Subject-Sequence: 1")
+		}
+		r.edgeFeeds.mu.Lock()
+		feed := r.edgeFeeds.imports["KV_B"].feed
+		r.edgeFeeds.mu.Unlock()
+		r.edgeFeeds.setArriving(feed, true)
+		equal(t, "guarded at first", guarded(), false)
+		time.Sleep(2 * slowArrival)
+		equal(t, "guarded later", guarded(), true)
+	})
+}

@@ -3,6 +3,7 @@ package feed
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
@@ -105,8 +106,9 @@ func expectingChunks(m *broker.Msg) *broker.Msg {
 	return &described
 }
 
-// stale reports whether the import st is paused, cut off, out of room or still catching up. A current import lacks
-// only messages that are on their way, such as the one that a client has just written.
+// stale reports whether the import st is paused, cut off, out of room, still catching up or receiving a
+// large change on a slow line. A current import lacks only messages that are on their way, such as
+// the one that a client has just written.
 func (e *Edge) stale(st *jetstream.Stream) bool {
 	settings, _, _ := e.state()
 	if im, ok := listed(settings, st); !ok || e.paused(im) != "" || st.Copies()[0].Error != nil {
@@ -114,8 +116,12 @@ func (e *Edge) stale(st *jetstream.Stream) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return !e.importOf(st.Name()).equal
+	state := e.importOf(st.Name())
+	return !state.equal || state.arriving && time.Since(state.equalAt) > slowArrival
 }
+
+// slowArrival is how long a change may take to arrive before its import counts as stale.
+const slowArrival = time.Second
 
 // GuardRemoval returns the header for a client's write to subj. If that goes through a stale import,
 // see [jetstream.Stream.GuardRemoval].
