@@ -145,3 +145,14 @@ func clientLabel(account, clientID string) string {
 	}
 	return clientID + " in account " + account
 }
+
+// unknownImports describes the imports whose writes MQTT cannot tell from other messages.
+func unknownImports(st *admin.Status) (list []string) {
+	for i := range st.Imports {
+		if im := &st.Imports[i]; im.SubjectsUnknown && st.MQTT != nil {
+			list = append(list, fmt.Sprintf("import %s has not learned its subjects from the hub yet, so MQTT messages for it are acknowledged "+
+				"and not stored: give the import a filter, or wait for the hub", im.Stream))
+		}
+	}
+	return list
+}

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/fleet"
+	"petiole/sync/feed"
 )
 
 func TestStatusOfMQTT(t *testing.T) {
@@ -45,5 +46,16 @@ func TestMQTTLossFailsTheCheckOnce(t *testing.T) {
 		if len(list) != 1 || !strings.Contains(list[0].Text, "40 acknowledged messages were dropped") {
 			t.Errorf("the troubles are %+v, want the loss", list)
 		}
+	}
+}
+
+func TestImportWithUnknownSubjectsFailsTheCheck(t *testing.T) {
+	st := &admin.Status{Imports: []feed.Status{{Stream: "JOBS", SubjectsUnknown: true}, {Stream: "OTHER"}}}
+	if list := listTroubles(st); len(list) != 0 {
+		t.Errorf("the troubles without MQTT are %+v", list)
+	}
+	st.MQTT = &admin.MQTT{}
+	if list := listTroubles(st); len(list) != 1 || !strings.Contains(list[0].Text, "import JOBS has not learned its subjects") {
+		t.Errorf("the troubles are %+v, want the import", list)
 	}
 }

@@ -79,6 +79,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	if addr := st.Listen["mqtt_plain"]; addr != "" {
 		row("", "also without TLS, at mqtt://%s", addr)
 	}
+	for _, text := range unknownImports(st) {
+		row("mqtt import", "%s", text)
+	}
 	if st.LeafNodes != nil {
 		writeLeafNodes(row, st.LeafNodes)
 	}

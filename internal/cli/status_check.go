@@ -63,6 +63,9 @@ func listTroubles(st *admin.Status) []admin.Trouble {
 	if m := st.MQTT; m != nil && m.Held > 0 {
 		other("%s; `status` names the last refusal", heldText(m))
 	}
+	for _, text := range unknownImports(st) {
+		other("%s", text)
+	}
 	if m := st.MQTT; m != nil && m.Loss != nil {
 		if advice := m.Loss.Advice(m.Loss.Last); !slices.ContainsFunc(st.Attention, func(a admin.Attention) bool { return a.Advice == advice }) {
 			other("mqtt: %s", advice)

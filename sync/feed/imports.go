@@ -339,6 +339,8 @@ type Status struct {
 	// Lost is the number of unprocessed messages that a rebuild or a removal has dropped within
 	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
+	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
+	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 }
 
 // lossShown is how long the status shows the messages that an import has lost.
@@ -393,6 +395,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	if visible != nil && visible.SharedConfig().Import == nil {
 		visible = nil
 	}
+	s.SubjectsUnknown = visible == nil && len(expectedSubjects(im, hidden)) == 0
 	e.mu.Lock()
 	state := *e.importOf(im.Stream)
 	usable := visible != nil && e.usable(visible, im)

@@ -55,20 +55,36 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 	return routes
 }
 
-// NewImportSubjects returns the subjects that may belong to imports which clients cannot see yet. It omits an import of a
-// whole stream, whose subjects only the hub knows, and one whose subjects a live entry with a prefix takes.
+// NewImportSubjects returns the subjects that may belong to imports which clients cannot see yet. It omits those that a
+// live entry with a prefix takes, and those that only the hub knows; see [Status.SubjectsUnknown].
 func NewImportSubjects(s *plan.Settings, engine *jetstream.Engine) (account string, subjects []string) {
 	for _, im := range s.Imports {
-		st, ok := engine.StreamOf(accountOf(s), im.Stream)
-		bound := im.Bound()
-		prefixed := func(live plan.Live) bool {
-			return live.IsUp() && live.Prefix != "" && subject.Subset(bound, live.Subject())
+		hidden, _ := engine.HiddenImport(accountOf(s), im.Stream) // first, because it may become the visible one
+		if st, ok := engine.StreamOf(accountOf(s), im.Stream); ok && st.SharedConfig().Import != nil {
+			continue
 		}
-		if (!ok || st.SharedConfig().Import == nil) && bound != ">" && !slices.ContainsFunc(s.Live, prefixed) {
-			subjects = append(subjects, bound)
+		for _, subj := range expectedSubjects(im, hidden) {
+			prefixed := func(live plan.Live) bool {
+				return live.IsUp() && live.Prefix != "" && subject.Subset(subj, live.Subject())
+			}
+			if !slices.ContainsFunc(s.Live, prefixed) {
+				subjects = append(subjects, subj)
+			}
 		}
 	}
 	return accountOf(s), subjects
+}
+
+// expectedSubjects returns the subjects of a new import, as far as the edge knows them. Those of a whole stream come
+// with the hub's first answer, and are kept in hidden, which may be nil.
+func expectedSubjects(im plan.Import, hidden *jetstream.Stream) []string {
+	if bound := im.Bound(); bound != ">" {
+		return []string{bound}
+	}
+	if hidden == nil {
+		return nil
+	}
+	return hidden.SharedConfig().Import.Subjects
 }
 
 // WhyNoWrite returns why the import im would not take a client's publish to subj, or "" if it would
