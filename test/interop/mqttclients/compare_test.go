@@ -33,6 +33,12 @@ var scenarios = []struct {
 	{name: "resends in MQTT 5", run: func(s *server) string { return resends(s, packet.V5) }, edge: "1 2; resumed: 1 dup, 2 dup"},
 	{name: "bridge in MQTT 3", run: func(s *server) string { return bridge(s, "mqttv311") }, edge: "state 1, here up down, there up down, state 0"},
 	{name: "bridge in MQTT 5", run: func(s *server) string { return bridge(s, "mqttv50") }, edge: "state 1, here up down, there up down, state 0"},
+	{name: "writes below $SYS", run: systemTopics, edge: "$SYS/broker/connection/a/state"},
+	{name: "wildcards in a client ID", run: wildClientIDs, edge: "c [cmd/c cmd/c/x], + [], # [], c/x []", mosquitto: "c [cmd/c cmd/c/x], + [], # [], c/x [cmd/c/x]"},
+	{name: "will without the right", run: forbiddenWill, edge: "refused", mosquitto: "admitted"},
+	{name: "password without a name", run: namelessPassword, edge: "refused", mosquitto: "admitted"},
+	{name: "hash as the password", run: hashAsPassword, edge: "refused"},
+	{name: "user removed and restored", run: removedUser, edge: "before after"},
 }
 
 func compareScenarios(run func(string, func(*testing.T)), programs rig.Programs) {
@@ -53,6 +59,7 @@ func compareScenarios(run func(string, func(*testing.T)), programs rig.Programs)
 type server struct {
 	t         *testing.T
 	port, acl string
+	passwords string
 	reload    func() error
 	reloads   int
 	ops       *mqtttest.Client
@@ -62,6 +69,7 @@ type server struct {
 func startServer(t *testing.T, programs *rig.Programs) *server {
 	dir := t.TempDir()
 	s, passwords := &server{t: t, port: freePort(t), acl: filepath.Join(dir, "acl")}, filepath.Join(dir, "passwd")
+	s.passwords = passwords
 	s.writeACL("topic read #")
 	check(t, exec.Command("mosquitto_passwd", "-c", "-b", passwords, "ops", "secret").Run())
 	check(t, exec.Command("mosquitto_passwd", "-b", passwords, "dev", "secret").Run())
