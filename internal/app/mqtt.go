@@ -118,6 +118,7 @@ func (n *Node) startMQTT(c *config.MQTT) {
 	}
 	server.UseRetained(retained)
 	m := &mqttService{server: server, retained: retained, losses: losses, wills: make(chan struct{})}
+	n.watchGrants()
 	m.sessions = n.limitMQTT(c, m)
 	n.mqtt = m
 	server.UseSessions(m.sessions)
@@ -143,7 +144,7 @@ func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses) mqtt.Options {
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Lost: losses.add, Log: n.Log,
+		Version: "petiole version " + Version, Lost: losses.add, Grants: mqttGrants{n.operator}, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle

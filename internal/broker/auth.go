@@ -14,6 +14,9 @@ import (
 	"petiole/internal/subject"
 )
 
+// Guest is the name of the anonymous user of [Options.Guests].
+const Guest = "$guest"
+
 // auth holds the configured credentials.
 type auth struct {
 	users  map[string]*User // by name
@@ -73,7 +76,7 @@ func newAuth(o *Options) (*auth, error) {
 		}
 	}
 	if o.Guests {
-		a.noAuth, a.guests = &User{Name: "$guest"}, true
+		a.noAuth, a.guests = &User{Name: Guest}, true
 	}
 	return a, nil
 }

@@ -64,7 +64,11 @@ func (m *MQTTLogins) restrict(adm *Admission, clientID string) *Admission {
 	if user.Permissions != nil {
 		may = *user.Permissions
 	}
-	may.Topics = m.ACL.For(user.Name, clientID)
+	name := user.Name
+	if name == Guest {
+		name = ""
+	}
+	may.Topics = m.ACL.For(name, clientID)
 	user.Permissions, restricted.User = &may, &user
 	return &restricted
 }

@@ -56,6 +56,9 @@ func (k *Conn) MayReceive(subj, group string) bool {
 	return ok && (!filter || !p.denied(bytesOf(subj), group))
 }
 
+// Denies reports whether the permissions withhold a message that has subj as its [Delivery.Original].
+func (k *Conn) Denies(subj, group string) bool { return k.c.perms.Load().denied(bytesOf(subj), group) }
+
 // MaxSubscriptions returns the client's limit. 0 is unlimited, and a negative value allows none.
 func (k *Conn) MaxSubscriptions() int { return k.c.maxSubs() }
 
@@ -204,6 +207,14 @@ func (p *Publisher) deliverGathered() {
 // Publication reports whether the message is new. Otherwise a consumer or a direct get has read it from
 // a stream, and no session queues it.
 func (d *Delivery) Publication() bool { return d.p.isPublication() }
+
+// Original returns the subject under which a consumer's delivery is stored, or "" if that is Subject.
+func (d *Delivery) Original() string {
+	if string(d.p.subj) == string(d.Subject) {
+		return ""
+	}
+	return string(d.p.subj)
+}
 
 // Own reports whether the receiving client has published the message.
 func (d *Delivery) Own() bool { return d.p.first().client == d.conn.c }

@@ -46,6 +46,15 @@ func (e *Engine) ServeSessions(o session.Options) session.Service {
 	return sessionService{e}
 }
 
+// ReviewSessions applies changed logins to the stored sessions of an account, or of all if account is empty.
+func (e *Engine) ReviewSessions(account string) {
+	for name, q := range e.queues() {
+		if account == "" || name == account {
+			q.Review()
+		}
+	}
+}
+
 // SessionStats returns the totals of the queues that this node leads, by account.
 func (e *Engine) SessionStats() map[string]session.Stats {
 	stats := map[string]session.Stats{}

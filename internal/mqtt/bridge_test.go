@@ -34,6 +34,17 @@ func TestBridgeGetsNoEchoAndReportsItsState(t *testing.T) {
 	}
 }
 
+func TestBridgeGetsNoEchoOfItsWill(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.v = packet.V311
+		will := mqtttest.Message{Topic: "line/state", Payload: "0", QoS: 1}
+		watcher := w.subscriber("line/#", 1)
+		drop(w.subscribe(w.dial(mqtttest.Connect{ClientID: "b", Bridge: true, Resume: true, Will: &will}, false), "line/#", 1))
+		w.receives(watcher, will)
+		w.receives(w.dial(mqtttest.Connect{ClientID: "b", Bridge: true, Resume: true}, true))
+	})
+}
+
 func TestBridgeStateOpensNothingElse(t *testing.T) {
 	inWorld(t, func(w *world) {
 		c := w.client()

@@ -68,7 +68,10 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	defer c.outbox.release()
 	c.stored = newStored(c, state)
 	c.resumed.Store(true) // first, so that the session misses no change of permissions
-	wantRetained := c.stored.resume(state.Subscriptions)
+	wantRetained, ok := c.stored.resume(state.Subscriptions)
+	if !ok {
+		return nil
+	}
 	c.accept(fields, state.Present)
 	c.catchUp.add(c, wantRetained)
 	c.stored.out.wake()

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/wire"
 )
 
 // login is one way to give the user "u" its login. An error ends it, and deny may be empty.
@@ -131,6 +132,42 @@ func TestWaitingMessagesObeyReload(t *testing.T) {
 		set("a.1", nil)
 		w.equal("the messages", takeAll(c), []string{"a/0", "a/2"})
 		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropRevoked})
+	})
+}
+
+func TestWaitingDeliveriesObeyReload(t *testing.T) {
+	inWorld(t, func(w *world) {
+		permit := func(deny ...string) {
+			may := broker.SubjectPermission{Allow: []string{"inbox"}, Deny: deny}
+			w.node.more = []broker.User{{Name: "u", Password: "p", Permissions: &broker.Permissions{Subscribe: may}}}
+			w.node.reload()
+			time.Sleep(time.Second)
+		}
+		permit()
+		c := w.subscribe(w.dial(asUser(mqtttest.Connect{Properties: mqtttest.Int(packet.ReceiveMaximum, 1)}), false), "inbox", 1)
+		p := w.node.broker.Account().NewPublisher()
+		for _, stored := range []string{"first", "secret", "open"} {
+			p.Deliver("inbox", stored, []byte("$JS.ACK.S.C.1.1.1.1.0"), wire.AppendHeader(nil, "Nmqtt-Pub", "1"), []byte(stored))
+		}
+		p.Flush()
+		permit("secret")
+		w.equal("the deliveries", takeAll(c), []string{"first", "open"})
+	})
+}
+
+func TestGuestHasTheAnonymousLinesOfACL(t *testing.T) {
+	inWorld(t, func(w *world) {
+		acl, _ := mosquitto.ParseACL([]byte("topic a/open\npattern a/%u\nuser admin\ntopic #"))
+		w.node.guests, w.node.logins = true, &broker.MQTTLogins{ACL: acl}
+		w.node.reload()
+		watcher := w.subscribe(w.dial(asAdmin(mqtttest.Connect{}), false), "a/open", 1)
+		connect := lasting("dev")
+		connect.Will = &mqtttest.Message{Topic: "a/open", Payload: "will", QoS: 1}
+		drop(w.subscribe(w.dial(connect, false), "a/+", 1))
+		w.receives(watcher, *connect.Will)
+		w.node.reload()
+		send(w, "a/open", "a/$guest", "a/closed")
+		w.equal("the messages", takeAll(w.dial(lasting("dev"), true)), []string{"a/open", "will"})
 	})
 }
 

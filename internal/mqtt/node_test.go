@@ -23,6 +23,7 @@ type node struct {
 	disk *simfs.FS
 	more []broker.User // further users, from the next start or reload
 
+	guests    bool // in place of the user "guest"
 	limits    session.Limits
 	logins    *broker.MQTTLogins
 	admit     func(context.Context, *broker.Login) (*broker.Admission, error)
@@ -50,8 +51,12 @@ func startNode(t testing.TB, opts mqtt.Options) *node {
 
 func (n *node) options() broker.Options {
 	deny := broker.SubjectPermission{Deny: []string{"denied"}}
+	noAuth := "guest"
+	if n.guests {
+		noAuth = ""
+	}
 	return broker.Options{
-		NoListen: true, JetStream: true, NoAuthUser: "guest", MQTTLogins: n.logins, Admit: n.admit,
+		NoListen: true, JetStream: true, NoAuthUser: noAuth, Guests: n.guests, MQTTLogins: n.logins, Admit: n.admit,
 		Users: append([]broker.User{
 			{Name: "guest", Password: "guest", Permissions: &broker.Permissions{Publish: deny, Subscribe: deny}},
 			{Name: "admin", Password: "admin"},

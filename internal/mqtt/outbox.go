@@ -36,7 +36,8 @@ type outbox struct {
 // waiter is a live message that waits for the window, or behind retained messages.
 type waiter struct {
 	delivery
-	since time.Time
+	since    time.Time
+	original string // see [broker.Delivery.Original]
 }
 
 // flight is a message at QoS 1 or 2 that the client has not fully acknowledged.
@@ -87,7 +88,7 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 	if len(o.waiting) == 0 {
 		o.moved = now
 	}
-	o.waiting = append(o.waiting, waiter{d, now})
+	o.waiting = append(o.waiting, waiter{d, now, in.Original()})
 	o.busy.Store(true)
 	if o.bytes += d.size(); o.bytes > slowFrom && now.Sub(o.moved) < stuckAfter {
 		in.HoldBack(o)
@@ -164,11 +165,11 @@ func (o *outbox) drain() {
 }
 
 // withdraw removes and returns the waiting messages that match.
-func (o *outbox) withdraw(match func(*delivery) bool) (list []delivery) {
+func (o *outbox) withdraw(match func(*waiter) bool) (list []delivery) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.waiting = slices.DeleteFunc(o.waiting, func(w waiter) bool {
-		gone := match(&w.delivery)
+		gone := match(&w)
 		if gone {
 			w.waited = time.Since(w.since)
 			list, o.bytes = append(list, w.delivery), o.bytes-w.size()

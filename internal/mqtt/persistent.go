@@ -18,8 +18,9 @@ import (
 // The session's callbacks may run under the queue's lock. So no code calls the session while it holds
 // a lock that a callback takes.
 type stored struct {
-	c    *conn
-	home string // see session.Home
+	c     *conn
+	home  string        // see session.Home
+	grant session.Grant // as the session has it
 
 	// batch collects the changes that the packets of one read cause, for one record. It belongs to the
 	// read loop.
@@ -31,7 +32,7 @@ type stored struct {
 }
 
 func newStored(c *conn, state *session.State) *stored {
-	s := &stored{c: c, home: session.Home(state.Queue)}
+	s := &stored{c: c, home: session.Home(state.Queue), grant: c.grant()}
 	s.in.restore(string(state.Queue[:])+c.id, state)
 	s.out.c = c
 	return s

@@ -30,13 +30,12 @@ const (
 )
 
 // resume restores the subscriptions, and returns those that wait for retained messages. One that the
-// permissions forbid stays, and gets nothing. Live messages must be on hold.
-func (s *stored) resume(list []session.Subscription) (catchUp []*subscription) {
+// permissions forbid stays, and gets nothing. Live messages must be on hold. ok is false if the connection is closing.
+func (s *stored) resume(list []session.Subscription) (catchUp []*subscription, ok bool) {
 	t := &s.subs
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.byFilter, t.retaining = make(map[string]session.Subscription, len(list)), make(map[*subscription]int)
-	var u session.Update
+	u := session.Update{Grant: s.grant}
 	for _, have := range list {
 		t.byFilter[have.Filter] = have
 		options := packet.Options(have.QoS)
@@ -60,13 +59,23 @@ func (s *stored) resume(list []session.Subscription) (catchUp []*subscription) {
 		}
 		s.record(sub, options, have.ID, have.Place, have.LiveFrom, &u)
 	}
-	s.c.updateLater(&u)
-	return catchUp
+	if len(u.Permits) == 0 {
+		s.c.updateLater(&u)
+		t.mu.Unlock()
+		return catchUp, true
+	}
+	// The login has other rights than the session. After CONNACK the queue must take all that they permit.
+	result := s.c.propose(&u, nil)
+	t.mu.Unlock()
+	if ok = s.c.await(result); ok {
+		s.c.settle()
+	}
+	return catchUp, ok
 }
 
 // updateLater proposes a change of subscriptions, if u has one, and does not wait.
 func (c *conn) updateLater(u *session.Update) {
-	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 {
+	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 || u.Grant != (session.Grant{}) {
 		c.propose(u, nil)
 	}
 }

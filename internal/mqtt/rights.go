@@ -1,7 +1,6 @@
 package mqtt
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 
@@ -13,7 +12,8 @@ import (
 )
 
 // Each stored subscription has the part of its user's permissions that concerns it, and the queue takes only what
-// that permits. The connection keeps it current. For a session that is away, the queue's leader asks the configuration.
+// that permits. The connection keeps it current. For a session that is away, the queue's leader asks the configuration,
+// or judges the session's grant; see logins.go.
 
 // accessOf returns what the permissions leave of a subscription. p may be nil.
 func accessOf(p *broker.Permissions, sub *session.Subscription) guard.Access {
@@ -45,40 +45,12 @@ func (c *conn) access(sub *session.Subscription) guard.Access {
 	return nil
 }
 
-// configuredAccess returns [session.Options.Access] for a configuration.
-func configuredAccess(set broker.Settings) func(account, user, clientID string) func(*session.Subscription) guard.Access {
-	users := map[string]*broker.User{}
-	for i := range set.Users {
-		users[cmp.Or(set.Users[i].Name, set.Users[i].NKey)] = &set.Users[i]
-	}
-	port, own := cmp.Or(set.MQTT, &broker.ListenerOptions{}), cmp.Or(set.MQTTLogins, &broker.MQTTLogins{})
-	return func(account, user, clientID string) func(*session.Subscription) guard.Access {
-		var p broker.Permissions
-		switch u := users[user]; {
-		case set.Admit != nil: // only the client's credentials could tell, and they are not stored
-			return nil
-		case user != "" && (user == port.User || isWebSocketUser(&set, user)):
-		case u != nil && cmp.Or(u.Account, broker.GlobalAccount) == account:
-			p, user = *cmp.Or(u.Permissions, &p), u.Name
-		case user == "", set.Guests && user == "$guest": // a token or no login, on any port
-		case u != nil, !own.Admits(user) || cmp.Or(own.Account, broker.GlobalAccount) != account:
-			return func(*session.Subscription) guard.Access { return guard.NoAccess }
-		}
-		if own.ACL != nil {
-			p.Topics = own.ACL.For(user, clientID)
-		}
-		return func(sub *session.Subscription) guard.Access { return accessOf(&p, sub) }
-	}
-}
-
-// isWebSocketUser reports whether the port for WebSocket has that user, whom MQTT may then admit too.
-func isWebSocketUser(set *broker.Settings, user string) bool {
-	return set.WebSocket != nil && user != "" && user == set.WebSocket.User
-}
-
 // surrender is called when the connection has closed. If its login has ended, the other members of shared
 // subscriptions get its QoS 1 messages in flight. A revoked user's session takes nothing until it resumes.
 func (s *stored) surrender(why error) {
+	if grant := s.c.grant(); grant != s.grant { // an auth callout has decided again
+		s.c.updateLater(&session.Update{Grant: grant})
+	}
 	revoked := errors.Is(why, wire.ErrRevoked)
 	if !revoked && !errors.Is(why, wire.ErrAuthorization) && !errors.Is(why, wire.ErrExpired) && !errors.Is(why, wire.ErrAccountExpired) {
 		return
@@ -103,8 +75,8 @@ func (s *Server) withheld(acc *broker.Account, subject []byte) {
 
 // recheckWaiting removes the live messages that wait for the client, and that it may no longer get.
 func (c *conn) recheckWaiting() {
-	withdrawn := c.outbox.withdraw(func(d *delivery) bool {
-		return !c.client.MayReceive(string(topic.AppendSubject(nil, d.topic)), d.share)
+	withdrawn := c.outbox.withdraw(func(w *waiter) bool {
+		return !c.client.MayReceive(string(topic.AppendSubject(nil, w.topic)), w.share) || w.original != "" && c.client.Denies(w.original, w.share)
 	})
 	for i := range withdrawn {
 		if d := &withdrawn[i]; d.qos > 0 && !d.expired() && (d.queue == "" || !c.offerToGroup(d)) {

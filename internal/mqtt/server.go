@@ -51,6 +51,8 @@ type Options struct {
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
 	Lost func(cause Drop)
+	// Grants, if set, lets the sessions of absent clients follow their JWTs and auth callouts.
+	Grants Grants
 
 	Log *slog.Logger // nil discards; a reload does not change it
 }
@@ -106,7 +108,7 @@ func (s *Server) Reload(o Options) {
 func (s *Server) SessionOptions(limits session.Limits) session.Options {
 	o := session.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
-		Access: configuredAccess(s.broker.Settings()), Discarded: s.discarded,
+		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded,
 	}
 	if limit := s.opts.Load().SessionExpiry; limit > 0 {
 		o.ImposedExpiry = expirySeconds(limit)

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strconv"
 	"time"
 
@@ -76,7 +75,7 @@ func permitsWill(p *broker.Permissions, written, subject string) bool {
 }
 
 // recheckWill discards the will of a closing connection whose login no longer allows it. This also
-// covers logins that the configuration does not list, which [configAllows] cannot judge.
+// covers logins that the configuration does not list, which [logins.allowWill] cannot judge.
 func (c *conn) recheckWill(why error) {
 	if c.willSubject == "" || c.left.Load() {
 		return
@@ -89,40 +88,6 @@ func (c *conn) recheckWill(why error) {
 }
 
 const reasonWillDenied = "the user has lost the right to publish its will"
-
-// configAllows reports whether the configuration lets user publish to subject in account. user is
-// empty after a login with a token, or without credentials. written is the subject before any mapping.
-func configAllows(set broker.Settings, account, user, written, subject string) bool {
-	port := cmp.Or(set.MQTT, &broker.ListenerOptions{})
-	own := cmp.Or(set.MQTTLogins, &broker.MQTTLogins{})
-	name, listed := user, user != "" && user == port.User
-	if i := slices.IndexFunc(set.Users, func(u broker.User) bool { return cmp.Or(u.Name, u.NKey) == user }); i >= 0 {
-		name, listed = set.Users[i].Name, true // an nkey has no name in the access control list
-	}
-	switch {
-	case own.ACL != nil && !own.ACL.MayPublishAs(name, []byte(written)):
-		return false
-	case user == "" && account == broker.GlobalAccount && cmp.Or(port.Token, set.AuthToken) != "" && port.User == "":
-		return true
-	case own.Admits(user) && !listed:
-		return cmp.Or(own.Account, broker.GlobalAccount) == account
-	case own.Passwords != nil && !set.AuthRequired && port.User == "" && port.Token == "":
-		return false
-	case set.Admit != nil: // only the client's credentials could tell, and they are not stored
-		return true
-	case port.User != "" || port.Token != "":
-		return user == port.User
-	case !set.AuthRequired, user == "" && set.AuthToken != "", set.Guests && (user == "" || user == "$guest"):
-		return true
-	}
-	user = cmp.Or(user, port.NoAuthUser, set.NoAuthUser)
-	for i := range set.Users {
-		if u := &set.Users[i]; cmp.Or(u.Name, u.NKey) == user {
-			return cmp.Or(u.Account, broker.GlobalAccount) == account && u.Permissions.MayPublish(subject)
-		}
-	}
-	return false
-}
 
 // PublishWill makes one attempt to publish a will, if its user still has the right. At QoS 1 and 2 it
 // returns when the streams have answered, or the time for that has passed.
@@ -152,7 +117,7 @@ func (s *Server) publishLateWill(ctx context.Context, account string, w *session
 // willMessage returns the message of a will, or nil if its user has lost the right.
 func (s *Server) willMessage(account string, w *session.Will) *wire.Event {
 	user, written, header := cutWillUser(w)
-	if !configAllows(s.broker.Settings(), account, user, written, w.Subject) {
+	if !(&logins{Settings: s.broker.Settings()}).allowWill(account, user, written, w.Subject) {
 		s.dropped(DropDenied, "account", account, "subject", w.Subject, "reason", reasonWillDenied)
 		return nil
 	}

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
+	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/mosquitto"
 )
 
@@ -22,8 +24,33 @@ func TestWillsOfNamelessLogins(t *testing.T) {
 		"nkey under a list":        {broker.Settings{Options: broker.Options{Users: nkey, MQTTLogins: &broker.MQTTLogins{ACL: acl}}}, broker.GlobalAccount, "UKEY", true},
 	} {
 		c.set.AuthRequired = true
-		if got := configAllows(c.set, c.account, c.user, "will", "will"); got != c.want {
+		if got := newLogins(c.set, nil).allowWill(c.account, c.user, "will", "will"); got != c.want {
 			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
+	ws := &broker.WebSocketOptions{ListenerOptions: broker.ListenerOptions{User: "u", Password: "p"}}
+	listed := []broker.User{{Name: "u", Password: "p"}}
+	for name, c := range map[string]struct {
+		o       broker.Options
+		account string
+		want    bool
+	}{
+		"of WebSocket":                      {broker.Options{WebSocket: ws}, broker.GlobalAccount, true},
+		"of WebSocket, beside certificates": {broker.Options{WebSocket: ws, MQTTLogins: &broker.MQTTLogins{CommonName: true, Account: "A"}}, broker.GlobalAccount, true},
+		"of WebSocket, but MQTT has logins": {broker.Options{WebSocket: ws, MQTT: &broker.ListenerOptions{Token: "t"}}, broker.GlobalAccount, false},
+		"of the port":                       {broker.Options{MQTT: &ws.ListenerOptions}, broker.GlobalAccount, true},
+		"listed":                            {broker.Options{Users: listed}, broker.GlobalAccount, true},
+		"listed, but the port has a login":  {broker.Options{Users: listed, MQTT: &broker.ListenerOptions{User: "v"}}, broker.GlobalAccount, false},
+		"moved":                             {broker.Options{Users: listed}, "A", false},
+		"removed with all logins":           {broker.Options{}, "A", false},
+	} {
+		l := newLogins(broker.Settings{Options: c.o, AuthRequired: len(c.o.Users) > 0}, nil)
+		access := l.access(c.account, &session.Session{Owner: "u"})(&session.Subscription{Filter: "a", Subjects: []string{"a"}})
+		if will, queues := l.allowWill(c.account, "u", "a", "a"), !access.Equal(guard.NoAccess); will != c.want || queues != c.want {
+			t.Errorf("a user %s: will %t, queue %t", name, will, queues)
 		}
 	}
 }

@@ -55,24 +55,15 @@ func (a *Account) Admit(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 
 // Place is like Admit, but does not require the client to prove that it has the user's key.
 func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*broker.Admission, error) {
-	if err := a.Current(now); err != nil {
-		return nil, err
-	}
-	may, err := a.permits(u)
+	may, perms, err := a.rights(u, now)
 	if err != nil {
 		return nil, err
 	}
 	switch {
-	case may.BearerToken && a.noBearer:
-		return nil, fmt.Errorf("account %s permits no bearer tokens", a)
 	case may.ProxyRequired:
 		return nil, errors.New("the user must connect through a trusted proxy, and this server trusts none")
 	case !allowsConnType(may.AllowedConnectionTypes, l.ConnType):
 		return nil, fmt.Errorf("the user may connect as %s only", strings.Join(may.AllowedConnectionTypes, ", "))
-	case a.revoked.IsRevoked(u.Subject, unixTime(u.IssuedAt)):
-		return nil, fmt.Errorf("account %s has revoked the user: %w", a, broker.ErrRevoked)
-	case u.Expires != 0 && !now.Before(unixTime(u.Expires)):
-		return nil, fmt.Errorf("the user's JWT has expired on %s: %w", unixTime(u.Expires).UTC().Format(time.RFC3339), broker.ErrExpired)
 	case now.Before(unixTime(u.NotBefore)):
 		return nil, fmt.Errorf("the user's JWT is not valid before %s", unixTime(u.NotBefore).UTC().Format(time.RFC3339))
 	case !inNetworks(may.Src, l.IP):
@@ -85,18 +76,43 @@ func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	if end := unixTime(u.Expires); !end.IsZero() && (expires.IsZero() || end.Before(expires)) {
 		expires = end
 	}
-	perms, err := permissions(&may.Permissions)
-	if perms == nil && err == nil {
-		perms, err = a.defaults, a.badDefaults
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the user's permissions: %w", err)
-	}
 	return &broker.Admission{
 		User: &broker.User{NKey: u.Subject, Account: a.Key, Permissions: perms}, Expires: expires,
 		MaxSubs: limit(may.Subs), MaxPayload: limit(may.Payload),
 		Label: u.Name, Tags: u.Tags, Issuer: u.Issuer, JWT: l.JWT, Bearer: u.BearerToken || may.BearerToken,
 	}, nil
+}
+
+// Permissions returns what the user may do at now, wherever it connects from. It fails if the JWT is no longer valid.
+func (a *Account) Permissions(u *jwt.UserClaims, now time.Time) (*broker.Permissions, error) {
+	_, perms, err := a.rights(u, now)
+	return perms, err
+}
+
+// rights makes the checks of a login that do not depend on the connection.
+func (a *Account) rights(u *jwt.UserClaims, now time.Time) (*jwt.UserPermissionLimits, *broker.Permissions, error) {
+	if err := a.Current(now); err != nil {
+		return nil, nil, err
+	}
+	may, err := a.permits(u)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case may.BearerToken && a.noBearer:
+		return nil, nil, fmt.Errorf("account %s permits no bearer tokens", a)
+	case a.revoked.IsRevoked(u.Subject, unixTime(u.IssuedAt)):
+		return nil, nil, fmt.Errorf("account %s has revoked the user: %w", a, broker.ErrRevoked)
+	case u.Expires != 0 && !now.Before(unixTime(u.Expires)):
+		return nil, nil, fmt.Errorf("the user's JWT has expired on %s: %w", unixTime(u.Expires).UTC().Format(time.RFC3339), broker.ErrExpired)
+	}
+	perms, err := permissions(&may.Permissions)
+	if perms == nil && err == nil {
+		perms, err = a.defaults, a.badDefaults
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("the user's permissions: %w", err)
+	}
+	return may, perms, nil
 }
 
 // permits returns the user's permissions and limits. They come from the scope of the signing key,

@@ -44,6 +44,10 @@ type Registry struct {
 	life   context.Context
 	end    context.CancelFunc
 
+	// current has the *operator.Account of each entry. It needs no lock, because the engine reads it during
+	// calls that the registry makes under mu.
+	current sync.Map
+
 	mu       sync.RWMutex
 	accounts map[string]*entry
 	// importers maps an account's key to the accounts that import from it.
@@ -197,12 +201,16 @@ var errDeleted = errors.New("it has been deleted")
 
 // loaded returns the account with that key, or nil if it is not loaded.
 func (r *Registry) loaded(key string) *operator.Account {
-	r.mu.RLock()
+	r.mu.RLock() // wait until an install has reached the broker
 	defer r.mu.RUnlock()
-	if e := r.accounts[key]; e != nil {
-		return e.Account
-	}
-	return nil
+	return r.peek(key)
+}
+
+// peek is loaded without the lock.
+func (r *Registry) peek(key string) *operator.Account {
+	found, _ := r.current.Load(key)
+	a, _ := found.(*operator.Account)
+	return a
 }
 
 // startSearch starts a resolver lookup of an account, or returns the lookup that is already
@@ -418,6 +426,7 @@ func (r *Registry) Update(key string) error {
 func (r *Registry) remove(e *entry) {
 	r.forget(e)
 	delete(r.accounts, e.Key)
+	r.current.Delete(e.Key)
 	if r.engine != nil {
 		r.wanted[e.Key] = len(r.engine.StreamsOf(e.Key)) > 0
 		r.engine.SetAccount(e.Key, nil)
@@ -434,6 +443,7 @@ func (r *Registry) install(a *operator.Account, token string) {
 		r.forget(old)
 	}
 	r.accounts[a.Key] = e
+	r.current.Store(a.Key, a)
 	delete(r.wanted, a.Key)
 	if r.engine != nil { // enable JetStream before the broker admits clients, which may publish at once
 		r.engine.SetAccount(a.Key, a.JetStream)

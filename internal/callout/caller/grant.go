@@ -15,8 +15,18 @@ import (
 
 // grant is a service's decision to admit a client.
 type grant struct {
-	user   *jwt.UserClaims
-	called string // the client's name if the service assigns none
+	user      *jwt.UserClaims
+	called    string // the client's name if the service assigns none
+	presented string // the client's own JWT, if it has one
+}
+
+// Granted returns the user that a service has admitted, and the JWT that the client has presented. user is nil if
+// no service has decided the login.
+func Granted(adm *broker.Admission) (user *jwt.UserClaims, presented string) {
+	if said, ok := adm.Source.(*grant); ok {
+		return said.user, said.presented
+	}
+	return nil, adm.JWT
 }
 
 // loginQuery is a login that a service must decide.
@@ -46,7 +56,7 @@ func (c *Caller) decide(ctx context.Context, q *loginQuery) (*broker.Admission, 
 	u, err := c.Ask(ctx, q.login, as, q.in, q.service)
 	if err == nil {
 		var adm *broker.Admission
-		if adm, err = q.place(&grant{u, as.Client.User}); err == nil {
+		if adm, err = q.place(&grant{u, as.Client.User, q.login.JWT}); err == nil {
 			return adm, nil
 		}
 	}

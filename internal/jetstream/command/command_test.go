@@ -42,6 +42,7 @@ var samples = []decoder{
 		Unsubscribed: []string{"b"}, Subscribed: []Subscription{{Filter: "a/#", Subjects: []string{"a.>", "a"}, ID: 7, QoS: 2, NoLocal: true, Place: 8}}, RetainedSent: []string{"c"},
 	},
 	&SessionUpdate{Epoch: 3, Permits: []Permit{{"a/#", guard.Access{{Allow: []string{"a.b.>"}, Deny: []string{"a.b.c"}}}}, {"b", nil}}},
+	&SessionUpdate{Epoch: 3, Grant: Grant{9, "claims"}},
 	&SessionClose{Epoch: 3, At: -4, Expiry: 5, DropWill: true},
 	&SessionSweep{Free: 100},
 	&SessionSweep{Group: "g", Passed: []uint64{3, 300}},

@@ -76,6 +76,25 @@ type Permit struct {
 	Access guard.Access
 }
 
+// Grant is what a JWT or an auth callout has granted a session's user. It has no credentials.
+type Grant struct {
+	Expires int64  // Unix time in seconds; 0 is never
+	Claims  string // for the code that decides logins; may be empty
+}
+
+// AppendTo appends the grant to dst.
+func (g Grant) AppendTo(dst []byte) []byte {
+	return appendBytes(binary.AppendVarint(dst, g.Expires), g.Claims)
+}
+
+// ReadGrant reads what [Grant.AppendTo] wrote. At the end of r it returns no grant.
+func ReadGrant(r *varint.Reader) Grant {
+	if r.Len() == 0 {
+		return Grant{}
+	}
+	return Grant{r.Int(), r.Text()}
+}
+
 // AppendAccess appends a to dst.
 func AppendAccess(dst []byte, a guard.Access) []byte {
 	dst = appendUints(dst, uint64(len(a)))
@@ -186,6 +205,8 @@ type SessionUpdate struct {
 	// Yield says that the connection's login has ended. It takes no more messages, and returns those of shared
 	// subscriptions at QoS 1. It is stored and ignored like Permits.
 	Yield bool
+	// Grant, unless it is zero, becomes the session's grant until the next connection. It is stored and ignored like Permits.
+	Grant Grant
 }
 
 // AppendTo appends the record to dst.
@@ -197,14 +218,18 @@ func (c *SessionUpdate) AppendTo(dst []byte) []byte {
 	for i := range c.Subscribed {
 		dst = c.Subscribed[i].AppendTo(dst)
 	}
-	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 || c.Yield {
+	granted := c.Grant != Grant{}
+	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 || c.Yield || granted {
 		dst = appendUints(dst, uint64(len(c.Permits)))
 	}
 	for _, p := range c.Permits {
 		dst = AppendAccess(appendBytes(dst, p.Filter), p.Access)
 	}
-	if c.Yield {
-		dst = append(dst, 1)
+	if c.Yield || granted {
+		dst = appendFlags(dst, c.Yield)
+	}
+	if granted {
+		dst = c.Grant.AppendTo(dst)
 	}
 	return dst
 }
@@ -224,6 +249,7 @@ func (c *SessionUpdate) Decode(b []byte) error {
 			c.Permits = append(c.Permits, Permit{r.Text(), ReadAccess(&r)})
 		}
 		c.Yield = r.Len() > 0 && r.Byte() == 1
+		c.Grant = ReadGrant(&r)
 	}
 	if r.Failed() {
 		return malformed(KindSessionUpdate)

@@ -43,6 +43,7 @@ type Sessions struct {
 	creating int                      // new sessions that are proposed, but not applied
 	sweeping bool                     // a sweep is proposed
 	review   *time.Timer              // see reviewAccess
+	grants   map[string]*time.Timer   // see watchGrant
 
 	handlers *broker.HandlerSet
 	withdraw func() // tells receipts that the handlers no longer have all subscriptions
@@ -61,7 +62,7 @@ func startSessions(t *term, in *Intake) *Sessions {
 	q := &Sessions{
 		term: t, intake: in, ended: make(chan struct{}), began: time.Now(), m: t.r.Sessions, epoch: t.r.Sessions.Epoch(),
 		conns: map[string]*sessionConn{}, claims: map[string]chan struct{}{}, timers: map[string]*time.Timer{},
-		interest: map[interestKey]*interest{}, members: map[string][]*broker.Subscription{},
+		interest: map[interestKey]*interest{}, members: map[string][]*broker.Subscription{}, grants: map[string]*time.Timer{},
 	}
 	q.handlers = t.acc.NewHandlerSet(q.onPublish)
 	q.passing.init()
@@ -91,6 +92,9 @@ func (q *Sessions) close() {
 		c.end(session.ErrUnavailable)
 	}
 	for _, t := range q.timers {
+		t.Stop()
+	}
+	for _, t := range q.grants {
 		t.Stop()
 	}
 	if q.review != nil {

@@ -27,6 +27,7 @@ func (q *Sessions) reviewAccess() (last <-chan error) {
 		if !screens {
 			break
 		}
+		q.watchExpiry(s)
 		if u := q.permitsFor(s, &o); len(u.Permits) > 0 {
 			last = q.submit(u.AppendTo(nil))
 		}
@@ -44,7 +45,10 @@ func (q *Sessions) reviewAccess() (last <-chan error) {
 
 func (q *Sessions) permitsFor(s *session.Session, o *session.Options) session.Update {
 	u := session.Update{Epoch: s.Epoch}
-	accessOf := o.Access(q.acc.Name(), s.Owner, s.ClientID)
+	if s.Grant != (session.Grant{}) && q.conns[s.ClientID] != nil { // an auth callout may have renewed the grant
+		return u
+	}
+	accessOf := o.Access(q.acc.Name(), s)
 	if accessOf == nil {
 		return u
 	}
@@ -54,6 +58,51 @@ func (q *Sessions) permitsFor(s *session.Session, o *session.Options) session.Up
 		}
 	}
 	return u
+}
+
+// watchExpiry reviews a session when its grant expires. The caller holds the lock.
+func (q *Sessions) watchExpiry(s *session.Session) {
+	const longest = 10 * time.Minute // timers do not follow the wall clock when it is set
+	if left := time.Until(time.Unix(s.Grant.Expires, 0)); s.Grant.Expires != 0 && left > 0 {
+		q.watchGrant(s, min(left, longest))
+	}
+}
+
+// watchGrant reviews a session after a pause, if it has a grant and no connection. The caller holds the lock.
+func (q *Sessions) watchGrant(s *session.Session, pause time.Duration) {
+	if s.Grant == (session.Grant{}) || q.closed {
+		return
+	}
+	id := s.ClientID
+	if t := q.grants[id]; t != nil {
+		t.Reset(pause)
+		return
+	}
+	q.grants[id] = time.AfterFunc(pause, func() {
+		q.r.Lock()
+		defer q.r.Unlock()
+		if t := q.grants[id]; t != nil {
+			t.Stop()
+			delete(q.grants, id)
+		}
+		s, o := q.m.Get(id), q.options()
+		if s == nil || q.closed || o.Access == nil || q.conns[id] != nil {
+			return
+		}
+		q.watchExpiry(s) // first, so that an expiry during the review is not missed
+		if u := q.permitsFor(s, &o); len(u.Permits) > 0 {
+			q.submit(u.AppendTo(nil))
+			q.watchGrant(s, reviewAgain)
+		}
+	})
+}
+
+// Review applies a change of what [session.Options.Access] returns. It does not wait for its records, which
+// precede all later messages.
+func (q *Sessions) Review() {
+	q.r.Lock()
+	defer q.r.Unlock()
+	q.reviewAccess()
 }
 
 // awaitReview is reviewAccess for a start or a reload, after which publishers expect the new permissions.

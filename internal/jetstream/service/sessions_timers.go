@@ -47,6 +47,7 @@ func (q *Sessions) lost(s *session.Session) *command.SessionClose {
 
 // Closed implements [session.Observer].
 func (q *Sessions) Closed(s *session.Session) {
+	q.watchGrant(s, 0)               // reviews have skipped the session while it was connected
 	if q.claims[s.ClientID] == nil { // the holder of a claim schedules when it is done
 		q.schedule(s.ClientID, 0)
 	}

@@ -20,6 +20,8 @@ type (
 	Subscription = command.Subscription
 	// Permit is [command.Permit].
 	Permit = command.Permit
+	// Grant is [command.Grant].
+	Grant = command.Grant
 	// Inbound is [command.Inbound].
 	Inbound = command.Inbound
 	// Update is [command.SessionUpdate]. The service fills in the epoch.
@@ -222,9 +224,9 @@ type Options struct {
 
 	// The following functions may be nil. They run under the queue's lock, and must not block.
 
-	// Access returns a function that gives the access of a session's subscriptions by the configuration. It
-	// returns nil if the configuration cannot tell. The subscriptions then keep their access.
-	Access func(account, user, clientID string) func(*Subscription) guard.Access
+	// Access returns a function that gives the access of a session's subscriptions by the configuration, or by
+	// its grant. It returns nil if neither can tell. The subscriptions then keep their access.
+	Access func(account string, s *Session) func(*Subscription) guard.Access
 	// Lost is called for each acknowledged message that a limit has dropped.
 	Lost func()
 	// Discarded is like Lost, for the other reasons.

@@ -209,6 +209,7 @@ func (m *Machine) connect(c *command.SessionConnect) bool {
 		delete(m.byEpoch, s.Epoch)
 	}
 	s.Owner, s.Epoch, s.Expiry, s.Will, s.ClosedAt = c.Owner, c.Epoch, c.Expiry, c.Will, 0
+	s.Grant = Grant{}
 	s.window = min(int(c.Window), maxInFlight-MaxPush)
 	m.byEpoch[s.Epoch] = s
 	m.touch(s)
@@ -289,6 +290,9 @@ func (m *Machine) update(c *command.SessionUpdate) bool {
 	if !s.Connected {
 		m.permit(s, c.Permits)
 		return false
+	}
+	if c.Grant != (Grant{}) && m.env.Screens() {
+		s.Grant = c.Grant
 	}
 	var returned []*backlog
 	for _, packet := range c.Declined {

@@ -214,7 +214,7 @@ func walk(t *testing.T, seed uint64) {
 			apply(&command.SessionConnect{ClientID: id, Epoch: live.Epoch() + 1, Expiry: 9, Window: uint16(1 + r.IntN(3)), Clean: clean, Will: &Will{Subject: id}})
 		case n > 90:
 			p := []guard.Permission{{}, {Deny: []string{"a.b"}}, {Allow: []string{"a.*"}}, {Deny: []string{">"}}}[r.IntN(4)]
-			apply(&Update{Epoch: s.Epoch, Yield: s.last%4 == 3, Permits: []Permit{{Filter: f.Filter, Access: guard.AccessTo(f.Subjects, "", []guard.Permission{p})}}})
+			apply(&Update{Epoch: s.Epoch, Yield: s.last%4 == 3, Grant: Grant{Expires: int64(s.last % 3)}, Permits: []Permit{{Filter: f.Filter, Access: guard.AccessTo(f.Subjects, "", []guard.Permission{p})}}})
 		case !s.Connected:
 		case n < 55:
 			apply(&command.SessionClose{Epoch: s.Epoch, At: 5, Expiry: 9})

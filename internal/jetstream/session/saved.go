@@ -184,7 +184,7 @@ func (s *Session) appendTo(b []byte) []byte {
 		}
 	}
 	b = appendUints(b, uint64(len(s.subs)))
-	filters, plain := slices.Sorted(maps.Keys(s.subs)), true
+	filters, plain := slices.Sorted(maps.Keys(s.subs)), s.Grant == Grant{}
 	for _, filter := range filters {
 		sub := s.subs[filter]
 		b = appendUints(sub.AppendTo(b), sub.next)
@@ -192,6 +192,9 @@ func (s *Session) appendTo(b []byte) []byte {
 	}
 	for i := 0; i < len(filters) && !plain; i++ { // older versions wrote nothing here
 		b = s.subs[filters[i]].appendAccess(b)
+	}
+	if s.Grant != (Grant{}) {
+		b = s.Grant.AppendTo(b)
 	}
 	return b
 }
@@ -246,6 +249,7 @@ func (m *Machine) restoreSession(r *varint.Reader) {
 		for _, sub := range subs {
 			sub.readAccess(r)
 		}
+		s.Grant = command.ReadGrant(r)
 	}
 	if r.Failed() {
 		return

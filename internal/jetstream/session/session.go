@@ -20,6 +20,7 @@ type Session struct {
 	WillOnly        bool // the session is not persistent, and holds nothing but its will
 	Connected       bool
 	ClosedAt        int64 // when the latest connection ended, on the age clock
+	Grant           Grant // of the latest connection
 
 	window  int
 	subs    map[string]*subscription // by filter

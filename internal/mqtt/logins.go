@@ -1,0 +1,138 @@
+package mqtt
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/nats-io/nkeys"
+
+	"petiole/internal/broker"
+	"petiole/internal/guard"
+	"petiole/internal/jetstream/session"
+)
+
+// This file finds the present rights of a user whose client is not connected: the owner of a session or a will.
+
+// Grants judges the logins that a JWT or an auth callout has decided.
+type Grants interface {
+	// Of returns what a session keeps of a login. That is zero for other logins.
+	Of(adm *broker.Admission) session.Grant
+	// User returns the user that a grant's claims describe now, or nil if they are no longer valid. known is false
+	// if it cannot tell. It must not block.
+	User(claims string) (user *broker.User, known bool)
+}
+
+// grant returns what the client's session must keep of its login.
+func (c *conn) grant() session.Grant {
+	if c.opts.Grants == nil {
+		return session.Grant{}
+	}
+	return c.opts.Grants.Of(c.client.Info().Admission)
+}
+
+// logins looks users up in one configuration.
+type logins struct {
+	broker.Settings
+	grants Grants                  // may be nil
+	index  map[string]*broker.User // Users by name or nkey; nil for a single lookup
+}
+
+func newLogins(set broker.Settings, grants Grants) *logins {
+	l := &logins{set, grants, make(map[string]*broker.User, len(set.Users))}
+	for i := range set.Users {
+		l.index[cmp.Or(set.Users[i].Name, set.Users[i].NKey)] = &set.Users[i]
+	}
+	return l
+}
+
+// listed returns the user of that name or nkey in the configuration's list, or nil.
+func (l *logins) listed(name string) *broker.User {
+	for i := 0; l.index == nil && i < len(l.Users); i++ {
+		if u := &l.Users[i]; cmp.Or(u.Name, u.NKey) == name {
+			return u
+		}
+	}
+	return l.index[name]
+}
+
+// find returns the user as whom the owner of that name logs in to account now, or nil if it cannot. name is empty
+// after a login with a token, or without credentials. known is false if only the client's credentials could tell.
+func (l *logins) find(account, name string) (user *broker.User, known bool) {
+	port, own := cmp.Or(l.MQTT, &broker.ListenerOptions{}), cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
+	global, listed := account == broker.GlobalAccount, l.listed(name)
+	portLogin := port.User != "" || port.Token != ""
+	open := !l.AuthRequired && !portLogin && own.Passwords == nil // MQTT over WebSocket then has the logins of WebSocket
+	switch {
+	case l.Admit != nil && own.Passwords[name] == "":
+		return nil, false
+	case name != "" && name == port.User, global && open && name != "" && l.WebSocket != nil && name == l.WebSocket.User:
+		user = &broker.User{Name: name}
+	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "":
+		user = &broker.User{}
+	case own.Admits(name) && (listed == nil || portLogin):
+		user = &broker.User{Name: name, Account: own.Account}
+	case portLogin:
+	case open, l.Guests && own.Passwords == nil && (name == "" || name == broker.Guest):
+		user = &broker.User{}
+	case name != "":
+		user = listed
+	case own.Passwords == nil || port.NoAuthUser != "":
+		user = l.listed(cmp.Or(port.NoAuthUser, l.NoAuthUser))
+	}
+	if user != nil && cmp.Or(user.Account, broker.GlobalAccount) != account {
+		return nil, true
+	}
+	return user, true
+}
+
+// granted is find for a session that has a grant.
+func (l *logins) granted(s *session.Session) (user *broker.User, known bool) {
+	if s.Grant.Expires != 0 && time.Now().Unix() >= s.Grant.Expires {
+		return nil, true
+	}
+	if l.grants == nil {
+		return nil, false
+	}
+	user, known = l.grants.User(s.Grant.Claims)
+	if user != nil && user.NKey != s.Owner { // an auth callout has named the user
+		user = &broker.User{Name: s.Owner, Permissions: user.Permissions}
+	}
+	return user, known
+}
+
+// access implements [session.Options.Access].
+func (l *logins) access(account string, s *session.Session) func(*session.Subscription) guard.Access {
+	user, known := l.find(account, s.Owner)
+	if !known {
+		user, known = l.granted(s)
+	}
+	switch {
+	case !known:
+		return nil
+	case user == nil:
+		return func(*session.Subscription) guard.Access { return guard.NoAccess }
+	}
+	p := *cmp.Or(user.Permissions, &broker.Permissions{})
+	if own := l.MQTTLogins; own != nil && own.ACL != nil {
+		p.Topics = own.ACL.For(user.Name, s.ClientID)
+	}
+	return func(sub *session.Subscription) guard.Access { return accessOf(&p, sub) }
+}
+
+// allowWill reports whether the owner of that name may publish to subject in account. written is the subject before
+// any mapping.
+func (l *logins) allowWill(account, name, written, subject string) bool {
+	user, known := l.find(account, name)
+	switch {
+	case !known && nkeys.IsValidPublicUserKey(name): // a JWT's user has no name in the access control list
+		user = &broker.User{}
+	case !known:
+		user = &broker.User{Name: name}
+	case user == nil:
+		return false
+	}
+	if own := l.MQTTLogins; own != nil && own.ACL != nil && !own.ACL.MayPublishAs(user.Name, []byte(written)) {
+		return false
+	}
+	return user.Permissions.MayPublish(subject)
+}
