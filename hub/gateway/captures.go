@@ -186,13 +186,6 @@ func (c *captures) setStream(s Stream, announced bool) {
 	}
 }
 
-// onInterest implements [peering.Subscriptions.Changed]. A cluster announces each key at most once.
-func (c *captures) onInterest(k peering.Key, delta int) {
-	if broker.IsQueueInterest(k.Term) {
-		c.set(queueFilter(k.Account, k.Subject, k.Queue), delta > 0)
-	}
-}
-
 func queueFilter(account, subj, group string) capture {
 	return capture{account, broker.Capture{Stream: api.MQTTQueue, Subject: subj, Queue: true, Group: group}}
 }

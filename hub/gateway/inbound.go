@@ -58,7 +58,7 @@ func (in *inbound) serve() {
 	defer in.calls.Wait()
 	in.g.register(in)
 	defer in.g.unregister(in)
-	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true})()
+	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true, Access: in.hello.Caps&peering.CapAccess != 0})()
 	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.OnRead, Bulk: true, Silent: in.grace})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/guard"
 )
 
 // edge is a fake edge, attached to a node's broker as a leaf in the way that a real edge connection
@@ -269,5 +270,33 @@ func TestExplainNamesNodesAndClusters(t *testing.T) {
 		equal(t, got, []string{`client line x "" "" ""`, `cluster b1 * "" "" ""`, `node a2 x "" "S" ""`, `node a2 x "q" "" ""`})
 		rest()
 		equal(t, stored()+heard()+here()+e.count(), 0, "deliveries")
+	})
+}
+
+// Only one member of the group may read the subject, and each node finds it.
+func TestMemberIsChosenByAccess(t *testing.T) {
+	simulate(t, leafNodes, func(t *testing.T, w *world) {
+		for _, at := range leafNodes {
+			var edges []*edge
+			for _, other := range leafNodes {
+				in := broker.Interest{Subject: "t.>", Queue: "q"}
+				if other != at {
+					in.Access = guard.Access{{Deny: []string{"t.secret"}}}.Key()
+				}
+				e := w.nodes[other].edge()
+				_, err := e.SubscribeInterest(in)
+				check(t, err)
+				edges = append(edges, e)
+			}
+			rest()
+			for _, from := range leafNodes {
+				w.nodes[from].acc.Publish("t.secret", "", nil, nil)
+				rest()
+				equal(t, edges[slices.Index(leafNodes, at)].count(), 1, from, at)
+			}
+			for _, e := range edges {
+				e.Close()
+			}
+		}
 	})
 }

@@ -41,9 +41,20 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 	})
 	// Accept subscriptions even for an unknown account, because a reload may add that account.
 	o.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
-		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name), k.Term)
+		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name), k.Term, k.Access)
 	}
-	o.subs.Changed = r.captures.onInterest
+	variants := map[peering.Key]int{} // a capture stands for all keys that differ only in their access
+	o.subs.Changed = func(k peering.Key, delta int) {
+		if !broker.IsQueueInterest(k.Term) {
+			return
+		}
+		k.Access = ""
+		variants[k] += delta
+		r.captures.set(queueFilter(k.Account, k.Subject, k.Queue), variants[k] > 0)
+		if variants[k] == 0 {
+			delete(variants, k)
+		}
+	}
 	return o
 }
 

@@ -36,7 +36,6 @@ func (i *Interest) await(done <-chan struct{}) {
 func (i *Interest) Cluster() *peering.Table { return i.cluster }
 
 func (i *Interest) addToCluster(k peering.Key, delta int) {
-	k.Access = "" // gateways do not carry it
 	if broker.IsLeaderGroup(k.Queue) {
 		k.Queue, k.Term = broker.AnyLeader, 0
 	} else {

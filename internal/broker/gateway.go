@@ -25,8 +25,9 @@ const remoteGroup = "\t"
 
 // SubscribeGateway forwards messages on subj to another cluster. A queue group there gets a message
 // only if no member in this cluster takes it.
-func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64) (*PeerSubscription, error) {
+func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64, access string) (*PeerSubscription, error) {
 	s := &PeerSubscription{place: place{acc: a, subject: subj}, peer: g, gateway: g, group: queue}
+	s.access.Store(newAccess(guard.ParseAccess(access)))
 	if queue != "" {
 		s.queue = remoteGroup + queue
 	}
@@ -47,13 +48,16 @@ func hasGroup(e *subject.Entry[destination], name string) bool {
 }
 
 // deliverRemote gives the message to the nearest other cluster that has members of the named queue
-// group.
+// group that may read it.
 func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bool {
 	var nearest *PeerSubscription
 	for i := range e.Queues {
 		if g := &e.Queues[i]; g.Name[:1] == remoteGroup && g.Name[1:] == name {
 			for _, d := range g.Members {
-				if s := d.(*PeerSubscription); s.live() && (nearest == nil || s.gateway.RTT() < nearest.gateway.RTT()) {
+				s := d.(*PeerSubscription)
+				if s.excludes(p) && (p.src.receipt == nil || !isQueueTerm(s.setTerm)) { // a receipt expects the answer of that cluster's queue
+					p.noteWithheld(name)
+				} else if s.live() && (nearest == nil || s.gateway.RTT() < nearest.gateway.RTT()) {
 					nearest = s
 				}
 			}

@@ -54,7 +54,7 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	}
 	switch g.Name[:1] {
 	case remoteGroup:
-		return !hasGroup(e, g.Name[1:]) && p.deliverRemote(e, g.Name[1:])
+		return !hasGroup(e, g.Name[1:]) && p.endGroup(p.deliverRemote(e, g.Name[1:]))
 	case leafGroup:
 		return findGroup(e, "", g.Name[1:]) == nil && p.endGroup(p.deliverBeyondClients(e, to, g.Name[1:]))
 	}
