@@ -2,6 +2,7 @@ package broker
 
 import (
 	"slices"
+	"time"
 
 	"petiole/internal/subject"
 	"petiole/internal/wire"
@@ -81,3 +82,34 @@ func (p *Publisher) offerToClients(members []destination, o GroupOffer) OfferRes
 
 // NoteFull is for a member of a queue group that refuses the message only because others are waiting for it.
 func (d *Delivery) NoteFull() { d.p.sawFull = true }
+
+// formerPerms holds the permissions that a connection had before their last change.
+type formerPerms struct {
+	perms       *perms
+	from, until time.Time // from is zero if the connection began with them
+}
+
+// keepPerms is called before the permissions change.
+func (k *Conn) keepPerms(was *perms) {
+	f := &formerPerms{perms: was, until: time.Now()}
+	if before := k.former.Load(); before != nil {
+		f.from = before.until
+	}
+	k.former.Store(f)
+}
+
+// WasDenied reports whether the client's earlier permissions forbade a message of that age for a member of group. It
+// also reports true if they have changed more than once since, and so are unknown.
+func (k *Conn) WasDenied(subj []byte, group string, age time.Duration) bool {
+	f, at := k.former.Load(), time.Now().Add(-age)
+	switch {
+	case f == nil || at.After(f.until):
+		return false
+	case at.Before(f.from):
+		return true
+	case f.perms == nil:
+		return false
+	}
+	ok, filter := f.perms.maySubscribe(string(subj), group)
+	return !ok || filter && f.perms.denied(subj, group)
+}

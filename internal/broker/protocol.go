@@ -70,6 +70,8 @@ type Conn struct {
 	silence  time.Duration // see KeepAlive; guarded by client.mu
 	watchdog *time.Timer   // guarded by client.mu
 
+	former atomic.Pointer[formerPerms] // nil until the permissions change
+
 	// Guarded by client.out.mu.
 	accepted bool
 	batching bool // the read loop will flush the queue when it has processed its input

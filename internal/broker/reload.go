@@ -172,6 +172,9 @@ func (c *client) reauthenticate(set *settings) {
 	if was.same(perms) {
 		return
 	}
+	if k := c.foreign.Load(); k != nil {
+		k.keepPerms(was)
+	}
 	c.out.mu.Lock()
 	if was != nil && perms != nil {
 		perms.replies, perms.pruned = was.replies, was.pruned

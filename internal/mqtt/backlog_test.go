@@ -156,6 +156,27 @@ func TestGrantRevealsNoSharedMessage(t *testing.T) {
 	})
 }
 
+func TestGrantRevealsNoBacklogToCleanMember(t *testing.T) {
+	for qos := range packet.Options(2) {
+		inEachLogin(t, func(w *world, set login, _ bool) {
+			set("j.secret", nil)
+			w.subscribe(w.dial(asAdmin(lasting("reader")), false), "$share/g/j/#", 1).Disconnect()
+			c := w.dial(asUser(mqtttest.Connect{}), false)
+			send(w, "j/secret", "j/open")
+			time.Sleep(time.Second)
+			set("", nil)
+			w.subscribe(c, "$share/g/j/#", qos)
+			w.equal("the messages after the grant", takeLater(c), []string{"j/open"})
+			set("j.other", nil)
+			w.equal("the messages after another change", takeLater(c), []string(nil))
+			reader := w.dial(asAdmin(lasting("reader")), true)
+			w.equal("what has waited for the other member", reader.Next().Message.Payload, "j/secret")
+			w.dial(asAdmin(mqtttest.Connect{ClientID: "reader"}), false)
+			w.equal("the messages after the end of that member", takeLater(c), []string(nil))
+		})
+	}
+}
+
 func TestOwnMessagesPushNoneOut(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.node.limits.MaxQueued = 3

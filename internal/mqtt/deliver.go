@@ -69,30 +69,46 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		d.qos = 0
 	}
 	switch {
+	case subs[0].Queue() != "" && l.qos > 0 && c.leavesInBacklog(in, d.share):
+		return false
 	case subs[0].Queue() != "" && !c.fits(&d, len(in.Data)): // refuse it before it waits, so that another member gets it
 		qos := d.qos
 		in.IfUnclaimed(func() { c.dropTooLarge(l.topic, qos > 0) })
 		return false
 	case d.qos > 0 && subs[0].Queue() != "" && in.Publication(): // passOn would publish a stored message under another subject
 		d.queue, d.fromLeaf = subs[0].Queue(), in.FromLeaf()
-		taken := !c.leavesToQueue(in) && c.outbox.offer(in, l, d)
-		if !taken {
-			in.NoteFull()
-		}
-		return taken
+		return c.offer(in, l, d)
 	case d.qos > 0 || c.outbox.busy.Load():
-		return c.outbox.offer(in, l, d)
+		return c.offer(in, l, d)
 	}
 	return c.sendLive(in, l, &d)
 }
 
-// leavesToQueue reports whether the client is too far behind for a message from the backlog of its group. The queue's
-// leader on another node cannot see that.
-func (c *conn) leavesToQueue(in *broker.Delivery) bool {
-	o := &c.outbox
-	if !o.busy.Load() || !session.Passed(in.Header) {
-		return false
+// leavesInBacklog reports whether the client refuses a shared message that the queue has passed on. The queue's leader
+// on another node cannot see how far behind the client is.
+func (c *conn) leavesInBacklog(in *broker.Delivery, share string) bool {
+	age, passed := session.Passed(in.Header)
+	if !passed || c.client.WasDenied(in.Subject, share, age) {
+		return passed
 	}
+	_, final := wire.HeaderValue(in.Header, session.HeaderFinal)
+	behind := !final && c.outbox.farBehind()
+	if behind {
+		in.NoteFull()
+	}
+	return behind
+}
+
+// offer is [outbox.offer], and tells the broker why the client refuses.
+func (c *conn) offer(in *broker.Delivery, l *live, d delivery) bool {
+	taken := c.outbox.offer(in, l, d)
+	if !taken {
+		in.NoteFull()
+	}
+	return taken
+}
+
+func (o *outbox) farBehind() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.bytes > slowFrom

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -206,11 +207,9 @@ func (q *Sessions) pass(g *groupFeed, m *sharedMessage) broker.OfferResult {
 	if !session.Expired(m.Header, age) && !strings.HasPrefix(m.Reply, "$JS.ACK.") { // see sessionConn.load
 		returned := q.passing.returnedAt.Load()
 		congested := returned != 0 && time.Duration(now-returned) < idlePoll
-		how := broker.GroupOffer{Queue: g.group, Local: congested || session.Passed(m.Header) && age < returnedPause}
-		out := m.Message
-		out.Header = session.Aged(out.Header, age)
+		how := broker.GroupOffer{Queue: g.group, Local: congested || wasReturned(m.Header) && age < returnedPause}
 		q.r.Unlock()
-		result = q.offer(&out, how, !m.orphan)
+		result = q.offer(&m.Message, how, age, !m.orphan)
 		q.r.Lock()
 		if congested && result == broker.OfferRefused {
 			result = broker.OfferBusy
@@ -249,14 +248,22 @@ func (q *Sessions) forgetOrphan(g *groupFeed, seq uint64) bool {
 	return true
 }
 
-// offer gives a message to a client of a group. returnable says that the queue would take it back. It leaves out the
-// flag RETAIN, because the topic may have a newer value by now. The caller holds no lock.
-func (q *Sessions) offer(m *session.Message, how broker.GroupOffer, returnable bool) broker.OfferResult {
-	header := wire.WithoutHeaders(nil, m.Header, func(key []byte) bool {
-		return string(key) == broker.HeaderRetain || string(key) == session.HeaderPassed
+// wasReturned reports whether another node has returned a message that the queue had passed on.
+func wasReturned(header []byte) bool {
+	_, ok := session.Passed(header)
+	return ok
+}
+
+// offer gives a message that has waited for age to a client of a group. returnable says that the queue would take it
+// back. It leaves out the flag RETAIN, because the topic may have a newer value by now. The caller holds no lock.
+func (q *Sessions) offer(m *session.Message, how broker.GroupOffer, age time.Duration, returnable bool) broker.OfferResult {
+	header := wire.WithoutHeaders(nil, session.Aged(m.Header, age), func(key []byte) bool {
+		return string(key) == broker.HeaderRetain || string(key) == session.HeaderPassed || string(key) == session.HeaderFinal
 	})
-	if returnable {
-		header = wire.WithHeader(nil, header, session.HeaderPassed, "1")
+	before, _ := session.Passed(m.Header)
+	header = wire.WithHeader(nil, header, session.HeaderPassed, strconv.FormatInt((before+age).Milliseconds(), 10))
+	if !returnable {
+		header = wire.WithHeader(nil, header, session.HeaderFinal, "1")
 	}
 	return q.acc.OfferToClients(&wire.Event{Subject: []byte(m.Subject), Reply: []byte(m.Reply), Header: header, Data: m.Data}, how)
 }

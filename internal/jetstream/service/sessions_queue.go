@@ -80,7 +80,7 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	}
 	e := session.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
 	e.Screened, e.Origin = q.screened.Load(), session.LocalOrigin(m.Header, q.r.UID)
-	if len(groups) > 0 && qos > 0 && session.Passed(m.Header) {
+	if len(groups) > 0 && qos > 0 && wasReturned(m.Header) {
 		q.passing.returnedAt.Store(q.now())
 	}
 	header, data := broker.WithoutRequester(m.Header), m.Data
@@ -166,8 +166,8 @@ func (c *sessionConn) PassOn(d *session.Delivery) (bool, error) {
 	if passed {
 		return true, nil
 	}
-	how := broker.GroupOffer{Queue: group, Local: session.Passed(d.Header), Insist: true}
-	return q.offer(&d.Message, how, true) == broker.OfferTaken, nil
+	how := broker.GroupOffer{Queue: group, Local: wasReturned(d.Header), Insist: true}
+	return q.offer(&d.Message, how, 0, true) == broker.OfferTaken, nil
 }
 
 // PushRetained implements [session.Conn].

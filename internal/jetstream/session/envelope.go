@@ -20,9 +20,11 @@ const (
 	HeaderHome = "Nmqtt-Home"
 	// HeaderExpiry holds the seconds after which a message expires.
 	HeaderExpiry = "Nmqtt-Expiry"
-	// HeaderPassed marks a shared message that the queue has passed to a member without a persistent session. A
-	// member that refuses it returns it to the queue.
+	// HeaderPassed marks a shared message that the queue has passed to a member without a persistent session, and
+	// holds its age in milliseconds. The node of a member that refuses it returns it to the queue.
 	HeaderPassed = "Nmqtt-Passed"
+	// HeaderFinal marks such a message if the queue would not take it back.
+	HeaderFinal = "Nmqtt-Final"
 )
 
 // QoS returns the QoS with which a message was published.
@@ -68,10 +70,14 @@ func isForeign(header []byte, queue [16]byte) bool {
 	return ok && string(home) != Home(queue)
 }
 
-// Passed reports whether a header has [HeaderPassed].
-func Passed(header []byte) bool {
-	_, ok := wire.HeaderValue(header, HeaderPassed)
-	return ok
+// Passed reads [HeaderPassed].
+func Passed(header []byte) (age time.Duration, ok bool) {
+	v, ok := wire.HeaderValue(header, HeaderPassed)
+	if !ok {
+		return 0, false
+	}
+	millis, err := strconv.ParseUint(string(v), 10, 40)
+	return time.Duration(millis) * time.Millisecond, err == nil
 }
 
 // Aged returns the header for a message that leaves the queue at the given age, with what remains of its expiry.
