@@ -53,6 +53,7 @@ func TestClients(t *testing.T) {
 		t.Log("mosquitto's files are not tested; install mosquitto")
 	} else {
 		run("mosquitto's files", func(t *testing.T) { sameRights(t, programs) })
+		run("mosquitto's certificates", func(t *testing.T) { certificateNames(t, programs) })
 		compareScenarios(run, programs)
 	}
 	run("Paho 3.1", func(t *testing.T) { paho3(t, plain, "tcp://127.0.0.1:"+plain.mqttPort, 3) })
