@@ -35,7 +35,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.maxPacket = intProperty(p, packet.MaximumPacketSize, packet.MaxSize)
 	c.outbox.window = min(intProperty(p, packet.ReceiveMaximum, c.opts.MaxAckPending), c.opts.MaxAckPending)
 	c.ending.Expiry = c.sessionExpiry(p)
-	if c.bridge { // its will is its own message too
+	if c.bridge && c.ending.Expiry > 0 { // its session must not queue its will
 		c.origin = originHeaders(c.id, "")
 	}
 	will, err := c.checkWill(fields.Will)

@@ -112,6 +112,7 @@ func (q *Sessions) publishWill(w *session.Will, epoch uint64) {
 	if w == nil || o.PublishWill == nil || superseded() {
 		return
 	}
+	w = session.WithHome(w, q.r.UID)
 	var through uint64
 	var guarded bool
 	if w.Retain && epoch != 0 && epoch <= q.start.epoch && o.Retained != nil && o.PublishLateWill != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"strconv"
 	"time"
 
@@ -47,6 +48,18 @@ func Origin(clientID string) string { return hashOf(clientID) }
 
 // Home returns the value of [HeaderHome] for a queue's UID. Client IDs are unique only within a queue.
 func Home(queue [16]byte) string { return hashOf(string(queue[:]))[:16] }
+
+// WithHome returns w, or a copy with [HeaderHome] if w has [HeaderOrigin]. A will is composed before its client
+// knows the queue.
+func WithHome(w *Will, queue [16]byte) *Will {
+	i := bytes.Index(w.Header, []byte("\r\n"+HeaderOrigin+": "))
+	if i < 0 {
+		return w
+	}
+	homed := *w
+	homed.Header = slices.Concat(w.Header[:i], []byte("\r\n"+HeaderHome+": "+Home(queue)), w.Header[i:])
+	return &homed
+}
 
 // WithoutForeignOrigin removes [HeaderOrigin] if the publisher has its session in another queue.
 func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
