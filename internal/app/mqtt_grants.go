@@ -17,7 +17,7 @@ type mqttGrants struct {
 	operator *operatorMode // nil: only an auth callout grants logins, and only their expiry is known
 }
 
-func (g mqttGrants) Of(adm *broker.Admission) (grant session.Grant) {
+func (g mqttGrants) Of(adm *broker.Admission) (grant session.Grant, ok bool) {
 	var claims []*jwt.UserClaims
 	granted, presented := caller.Granted(adm)
 	if u, _, err := operator.ReadUser(presented); err == nil && g.operator != nil {
@@ -35,7 +35,7 @@ func (g mqttGrants) Of(adm *broker.Admission) (grant session.Grant) {
 		text, _ := json.Marshal(claims) // cannot fail: they were decoded from JSON
 		grant.Claims = string(text)
 	}
-	return grant
+	return grant, len(claims) > 0
 }
 
 func (g mqttGrants) User(text string) (user *broker.User, known bool) {

@@ -213,3 +213,28 @@ func TestAbsentSessionFollowsTheJWTBeforeItsCallout(t *testing.T) {
 	publisher.Publish(mqtttest.Message{Topic: "cmd/a", Payload: "revoked", QoS: 1})
 	wake(t, device(t, n, "dev", "APP.dev", auth.User("new", bearer).JWT), publisher, "cmd/end", "before")
 }
+
+// An auth callout does not decide the logins of an account outside its allowed_accounts.
+func TestAbsentSessionOfListedUserBesideACallout(t *testing.T) {
+	t.Parallel()
+	d, dir := newAuthService(t), t.TempDir()
+	conf := func(users string) string {
+		text := strings.Replace(d.conf(", allowed_accounts: [BIG]"), "BIG {", "OWN { jetstream: enabled, users: [{user: ops, password: p}"+users+"] }\nBIG {", 1)
+		return fmt.Sprintf("%s jetstream { store_dir: %q } %s", text, dir, mqttBlock)
+	}
+	const dev = ", {user: dev, password: p}"
+	n, load, _ := startNode(t, conf(dev))
+	leaveSession(t, n, "dev", "dev", "p")
+	publisher := device(t, n, "ops", "ops", "p")
+	for _, step := range [][2]string{{"removed", ""}, {"restored", dev}} {
+		next, err := load(conf(step[1]))
+		if err == nil {
+			_, err = n.Reload(next)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		publisher.Publish(mqtttest.Message{Topic: "cmd/a", Payload: step[0], QoS: 1})
+	}
+	wake(t, device(t, n, "dev", "dev", "p"), publisher, "cmd/end", "restored")
+}

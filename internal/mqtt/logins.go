@@ -15,8 +15,8 @@ import (
 
 // Grants judges the logins that a JWT or an auth callout has decided.
 type Grants interface {
-	// Of returns what a session keeps of a login. That is zero for other logins.
-	Of(adm *broker.Admission) session.Grant
+	// Of returns what a session keeps of a login. ok is false for other logins.
+	Of(adm *broker.Admission) (grant session.Grant, ok bool)
 	// User returns the user that a grant's claims describe now, or nil if they are no longer valid. known is false
 	// if it cannot tell. It must not block.
 	User(claims string) (user *broker.User, known bool)
@@ -27,8 +27,15 @@ func (c *conn) grant() session.Grant {
 	if c.opts.Grants == nil {
 		return session.Grant{}
 	}
-	return c.opts.Grants.Of(c.client.Info().Admission)
+	grant, ok := c.opts.Grants.Of(c.client.Info().Admission)
+	if !ok && c.srv.broker.Settings().Admit != nil {
+		return byConfiguration
+	}
+	return grant
 }
+
+// byConfiguration is the grant of a user whom the configuration has admitted, while JWTs or an auth callout admit others.
+var byConfiguration = session.Grant{Claims: "configuration"}
 
 // logins looks users up in one configuration.
 type logins struct {
@@ -55,16 +62,19 @@ func (l *logins) listed(name string) *broker.User {
 	return l.index[name]
 }
 
-// find returns the user as whom the owner of that name logs in to account now, or nil if it cannot. name is empty
-// after a login with a token, or without credentials. known is false if only the client's credentials could tell.
-func (l *logins) find(account, name string) (user *broker.User, known bool) {
+// decides reports whether the configuration alone decides the login of that name.
+func (l *logins) decides(name string) bool {
+	return l.Admit == nil || l.MQTTLogins != nil && l.MQTTLogins.Passwords[name] != ""
+}
+
+// find returns the user as whom the configuration admits the owner of that name to account, or nil. name is empty
+// after a login with a token, or without credentials.
+func (l *logins) find(account, name string) (user *broker.User) {
 	port, own := cmp.Or(l.MQTT, &broker.ListenerOptions{}), cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
 	global, listed := account == broker.GlobalAccount, l.listed(name)
 	portLogin := port.User != "" || port.Token != ""
 	open := !l.AuthRequired && !portLogin && own.Passwords == nil // MQTT over WebSocket then has the logins of WebSocket
 	switch {
-	case l.Admit != nil && own.Passwords[name] == "":
-		return nil, false
 	case name != "" && name == port.User, global && open && name != "" && l.WebSocket != nil && name == l.WebSocket.User:
 		user = &broker.User{Name: name}
 	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "":
@@ -80,13 +90,17 @@ func (l *logins) find(account, name string) (user *broker.User, known bool) {
 		user = l.listed(cmp.Or(port.NoAuthUser, l.NoAuthUser))
 	}
 	if user != nil && cmp.Or(user.Account, broker.GlobalAccount) != account {
-		return nil, true
+		return nil
 	}
-	return user, true
+	return user
 }
 
-// granted is find for a session that has a grant.
-func (l *logins) granted(s *session.Session) (user *broker.User, known bool) {
+// ownerOf returns the user of a session, or nil if its login has ended. known is false if only the client's credentials
+// could tell.
+func (l *logins) ownerOf(account string, s *session.Session) (user *broker.User, known bool) {
+	if l.decides(s.Owner) || s.Grant == byConfiguration {
+		return l.find(account, s.Owner), true
+	}
 	if s.Grant.Expires != 0 && time.Now().Unix() >= s.Grant.Expires {
 		return nil, true
 	}
@@ -102,10 +116,7 @@ func (l *logins) granted(s *session.Session) (user *broker.User, known bool) {
 
 // access implements [session.Options.Access].
 func (l *logins) access(account string, s *session.Session) func(*session.Subscription) guard.Access {
-	user, known := l.find(account, s.Owner)
-	if !known {
-		user, known = l.granted(s)
-	}
+	user, known := l.ownerOf(account, s)
 	switch {
 	case !known:
 		return nil
@@ -122,13 +133,13 @@ func (l *logins) access(account string, s *session.Session) func(*session.Subscr
 // allowWill reports whether the owner of that name may publish to subject in account. written is the subject before
 // any mapping.
 func (l *logins) allowWill(account, name, written, subject string) bool {
-	user, known := l.find(account, name)
-	switch {
-	case !known && nkeys.IsValidPublicUserKey(name): // a JWT's user has no name in the access control list
-		user = &broker.User{}
-	case !known:
-		user = &broker.User{Name: name}
-	case user == nil:
+	user := &broker.User{Name: name}
+	if l.decides(name) {
+		user = l.find(account, name)
+	} else if nkeys.IsValidPublicUserKey(name) { // a JWT's user has no name in the access control list
+		user.Name = ""
+	}
+	if user == nil {
 		return false
 	}
 	if own := l.MQTTLogins; own != nil && own.ACL != nil && !own.ACL.MayPublishAs(user.Name, []byte(written)) {
