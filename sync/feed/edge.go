@@ -72,6 +72,7 @@ type Edge struct {
 	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
 	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
 	chunks   chunkWatch
+	recent   recentWrites
 
 	mu       sync.Mutex
 	settings *plan.Settings // nil until Set is called

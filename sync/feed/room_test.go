@@ -743,25 +743,34 @@ func TestFullImportIsStale(t *testing.T) {
 	})
 }
 
-// A bucket guards its removals while a change takes long to arrive.
-func TestSlowArrivalIsStale(t *testing.T) {
+// A current import guards its removals too, except of what the edge has just written.
+func TestCurrentImportGuardsRemovals(t *testing.T) {
+	const purge, all = "NATS/1.0\r\nKV-Operation: PURGE\r\nNats-Rollup: sub\r\n\r\n", "NATS/1.0\r\nNats-Rollup: all\r\n\r\n"
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
 		r.publish("$KV.B.k=old")
 		r.imports("KV_B")
 		r.connect()
 		r.await(Current, "")
-		time.Sleep(time.Minute)
-		guarded := func() bool {
-			header := r.edgeFeeds.GuardRemoval([]byte("$KV.B.k"), []byte("NATS/1.0\r\nKV-Operation: PURGE\r\nNats-Rollup: sub\r\n\r\n"), nil)
-			return strings.Contains(string(header), "Nats-Expected-Last-Subject-Sequence: 1")
+		for _, c := range []struct {
+			name, put string
+			pause     time.Duration
+			removal   string
+			guarded   bool
+		}{
+			{"a key that others write", "$KV.B.other", 0, purge, true},
+			{"a key that the edge has just written", "$KV.B.k", ownWriteDelay, purge, false},
+			{"a key that it wrote earlier", "$KV.B.k", 2 * ownWriteDelay, purge, true},
+			{"all, just after a write", "$KV.B.other", 0, all, false},
+			{"all, later", "$KV.B.other", 2 * ownWriteDelay, all, true},
+		} {
+			time.Sleep(time.Minute)
+			r.edgeFeeds.GuardRemoval([]byte(c.put), nil, nil)
+			time.Sleep(c.pause)
+			for range 2 {
+				header := r.edgeFeeds.GuardRemoval([]byte("$KV.B.k"), []byte(c.removal), nil)
+				equal(t, c.name, strings.Contains(string(header), "-Sequence: 1\r\n"), c.guarded)
+			}
 		}
-		r.edgeFeeds.mu.Lock()
-		feed := r.edgeFeeds.imports["KV_B"].feed
-		r.edgeFeeds.mu.Unlock()
-		r.edgeFeeds.setArriving(feed, true)
-		equal(t, "guarded at first", guarded(), false)
-		time.Sleep(2 * slowArrival)
-		equal(t, "guarded later", guarded(), true)
 	})
 }

@@ -3,7 +3,7 @@ package feed
 import (
 	"fmt"
 	"slices"
-	"time"
+	"strings"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
@@ -122,9 +122,8 @@ func expectingChunks(m *broker.Msg) *broker.Msg {
 	return &described
 }
 
-// stale reports whether the import st is paused, cut off, out of room, still catching up or receiving a
-// large change on a slow line. A current import lacks only messages that are on their way, such as
-// the one that a client has just written.
+// stale reports whether the import st is paused, cut off, out of room or still catching up. A current import lacks
+// only messages that are on their way, such as the one that a client has just written.
 func (e *Edge) stale(st *jetstream.Stream) bool {
 	settings, _, _ := e.state()
 	if im, ok := listed(settings, st); !ok || e.paused(im) != "" || st.Copies()[0].Error != nil {
@@ -132,26 +131,32 @@ func (e *Edge) stale(st *jetstream.Stream) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	state := e.importOf(st.Name())
-	return !state.equal || state.arriving && time.Since(state.equalAt) > slowArrival
+	return !e.importOf(st.Name()).equal
 }
 
-// slowArrival is how long a change may take to arrive before its import counts as stale.
-const slowArrival = time.Second
-
-// GuardRemoval returns the header for a client's write to subj. If that goes through a stale import,
-// see [jetstream.Stream.GuardRemoval].
+// GuardRemoval returns the header for a client's write to subj; see [jetstream.Stream.GuardRemoval]. A
+// current import may still lack what this edge has just written, and its clients may remove that.
 func (e *Edge) GuardRemoval(subj, header, data []byte) []byte {
-	if _, rollup := wire.HeaderValue(header, "Nats-Rollup"); !rollup {
+	guarded := e.guardRemoval(subj, header, data)
+	if len(guarded) == len(header) { // a refused removal must not let its repetition pass
+		e.recent.add(subj)
+	}
+	return guarded
+}
+
+func (e *Edge) guardRemoval(subj, header, data []byte) []byte {
+	rollup, ok := wire.HeaderValue(header, "Nats-Rollup")
+	if !ok {
 		return header
 	}
+	written := e.recent.has(subj, strings.EqualFold(string(rollup), "all"))
 	settings, _, _ := e.state()
 	if settings == nil {
 		return header
 	}
 	for _, im := range settings.Imports {
 		_, st := e.streams(accountOf(settings), im.Stream)
-		if st != nil && st.SharedConfig().Import != nil && anyMatches(st.SharedConfig().Import.Subjects, subj) && e.stale(st) {
+		if st != nil && st.SharedConfig().Import != nil && anyMatches(st.SharedConfig().Import.Subjects, subj) && (!written || e.stale(st)) {
 			return st.GuardRemoval(string(subj), header, data)
 		}
 	}
