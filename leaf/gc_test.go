@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // The edge program forces a garbage collection after it has checkpointed a large message. A leaf

@@ -28,7 +28,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // Config configures a [Leaf]. The zero value is an in-memory server for clients in the same process

@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/config"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/testwait"
 )
 
 var _ nats.InProcessConnProvider = (*Leaf)(nil)

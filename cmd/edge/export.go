@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 	"petiole/sync/transfer"
 )
 

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"petiole/internal/admin"
+	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"petiole/internal/apptest"
+	"petiole/internal/testkit/apptest"
 )
 
 func TestMain(m *testing.M) {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"petiole/internal/app"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // logBuffer collects a program's log, and lets a test wait for a pattern in it.

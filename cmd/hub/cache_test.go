@@ -12,10 +12,10 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/access/operator/optest"
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/operator/optest"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // begin starts a program with the configuration.

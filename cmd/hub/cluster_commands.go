@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"petiole/hub/cluster"
-	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 func TestJudgeReplicas(t *testing.T) {

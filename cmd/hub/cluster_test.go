@@ -23,11 +23,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/admin"
+	"petiole/internal/access/operator/optest"
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/operator/optest"
-	"petiole/internal/testwait"
+	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/testwait"
 )
 
 const clientsConfig = `listen: "127.0.0.1:-1"

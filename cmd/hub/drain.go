@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
 	"petiole/internal/input"
+	"petiole/internal/ops/admin"
 )
 
 const doDrain = "drain"

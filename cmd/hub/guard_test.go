@@ -18,13 +18,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/internal/guard"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // guarded has a subject of each class. The last two lead to an API: through a mapping, and through an
@@ -52,7 +52,7 @@ var waysIn = []struct {
 	{"client", nil, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"mqtt", []string{"internal/mqtt"}, "R------------R-RR-RR", "m------------m-m--mm", "m------------m-m---m"},
 	{"link", []string{"sync/live"}, "R-----------------RR", "m--RRmm------m-m----", "--------------------"},
-	{"leaf", []string{"internal/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
+	{"leaf", []string{"internal/compat/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
 	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"retained", nil, "m------------m-----m", "", ""},

@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"petiole/hub/devices"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/live"
 )
 

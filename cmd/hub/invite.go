@@ -12,8 +12,8 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/input"
-	"petiole/internal/invite"
 )
 
 // inviteCommand returns `hub invite`.

@@ -13,8 +13,8 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/input"
-	"petiole/internal/invite"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // A hub copies and works off the streams of two isolated leaf nodes, whose consumers have the same names.

@@ -10,7 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // reloadWith replaces a text in a program's configuration file, and reloads it.

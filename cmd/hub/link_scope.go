@@ -2,9 +2,9 @@ package main
 
 import (
 	"petiole/hub/devices"
+	"petiole/hub/edgepool"
 	hubedges "petiole/hub/edges"
 	"petiole/hub/ingest"
-	"petiole/hub/links"
 	"petiole/hub/node"
 	"petiole/internal/app"
 )
@@ -42,5 +42,5 @@ func (e edges) openScope() (node.EdgeScope, error) {
 	if n.Config().Edges.NoAdvertise {
 		urls = nil
 	}
-	return member.Edges.Listen(links.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: e.whyHere}), nil
+	return member.Edges.Listen(edgepool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: e.whyHere}), nil
 }

@@ -18,9 +18,9 @@ import (
 
 	hubedges "petiole/hub/edges"
 	"petiole/internal/app"
-	"petiole/internal/apptest"
 	"petiole/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/testkit/apptest"
 )
 
 func TestMain(m *testing.M) {

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub/cluster"
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
 	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
 )
 
 const doRecover = "recover"

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/plan"
 )
 
 // rightsFlags holds the flags that describe an edge's plan and rights. `hub invite`,

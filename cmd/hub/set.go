@@ -12,7 +12,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // doSet is the admin command that changes the configuration (plan) and the rights of invited edges.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // A change of plan names the imports that it deletes while their consumers have work left.

@@ -6,10 +6,10 @@ import (
 	"io"
 
 	"petiole/hub/devices"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // doPlan is the admin command that takes an edge's name, and returns its planView or null.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/plan"
 )
 
 // singleFlag records the values of a flag of which only the last one counts.

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/config"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 // A value means the same in a flag and in a file, and gets the same advice.

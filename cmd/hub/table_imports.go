@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // importLag returns the table cells for what an import lacks: the number of messages, and the age

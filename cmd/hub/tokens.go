@@ -8,8 +8,8 @@ import (
 	"unicode"
 
 	"petiole/hub/devices"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 // tokenChooser decides what {name} stands for in one command. A name keeps its usual token wherever

@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub/cluster"
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/input"
+	"petiole/internal/ops/admin"
 )
 
 const doVerify = "verify"

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/admin"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 )
 

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/admin"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 )
 
 func TestWhySaysHowToReadExports(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
-	"petiole/internal/admin"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
 )
 
 // Recover restarts a stream that has lost its majority from this node's copy. Messages that only

@@ -9,8 +9,8 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
-	"petiole/internal/admin"
 	"petiole/internal/escape"
+	"petiole/internal/ops/admin"
 )
 
 // report is one node's contribution to the cluster status.

@@ -21,14 +21,14 @@ import (
 	"petiole/hub/cluster"
 	"petiole/hub/meta"
 	"petiole/hub/node/nodetest"
-	"petiole/internal/admin"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/admin"
+	"petiole/internal/ops/admin"
 	"petiole/storage/vfs"
 )
 

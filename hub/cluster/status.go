@@ -7,8 +7,8 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
+	"petiole/internal/ops/admin"
 )
 
 // survey holds all inputs of the cluster status.

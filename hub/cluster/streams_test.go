@@ -12,7 +12,7 @@ import (
 	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 func TestScale(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/names"
-	"petiole/internal/invite"
 	"petiole/sync/frame"
 )
 

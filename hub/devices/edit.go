@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 

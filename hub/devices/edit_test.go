@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 func exports(texts ...string) (r Rights) {

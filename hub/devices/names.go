@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/names"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/names"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 func TestNamesOfAnotherCluster(t *testing.T) {

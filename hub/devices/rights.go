@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // TokenOf returns the subject token of the named edge, which has these rights.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 // Update describes a change of the rights of several edges.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 )
 

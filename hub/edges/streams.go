@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 )

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/hub/devices"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/plan"
 )
 
 // Options configure a Tracker.

@@ -18,7 +18,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

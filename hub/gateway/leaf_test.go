@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 )
 
 // edge is a fake edge, attached to a node's broker as a leaf in the way that a real edge connection

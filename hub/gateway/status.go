@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/admin"
+	"petiole/internal/ops/admin"
 )
 
 // Status describes the connections to other clusters, and the conflicts between their streams.

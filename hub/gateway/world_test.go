@@ -14,10 +14,10 @@ import (
 
 	"petiole/hub/gateway"
 	"petiole/hub/mesh"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/simnet"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testkit/simnet"
 )
 
 // world is a simulated network of clusters. Node "a1" belongs to cluster "a".

@@ -9,7 +9,7 @@ import (
 	"petiole/hub/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/export"

@@ -3,7 +3,7 @@ package ingest
 import (
 	"math"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )

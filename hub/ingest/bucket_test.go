@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
-	"petiole/internal/bubble"
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"

@@ -18,7 +18,7 @@ import (
 
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/sync/export"

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/command"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/transfer"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/transfer/transfertest"
-	"petiole/internal/storagetool"
-	"petiole/internal/testwait"
+	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/ops/storagetool"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/transfer"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	engine "petiole/internal/jetstream"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
 	"petiole/sync/export"
 	"petiole/sync/transfer"

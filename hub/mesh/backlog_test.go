@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 // raw connects a client without nats.go, whose mutexes would stop the simulated clock under

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 // behind returns the options of a node whose only route is a DNS name that resolves to the given

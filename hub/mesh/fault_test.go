@@ -9,9 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // An account's exports reach its importers at all nodes. Each queue group gets one copy, and a

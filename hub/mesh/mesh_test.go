@@ -16,7 +16,7 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // member is a node with its broker.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 // A request travels from a through b to c faster than a's subscription to the reply subject reaches

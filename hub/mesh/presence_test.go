@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 // A silent node counts as down, but its messages are kept until the write deadline.

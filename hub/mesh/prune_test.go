@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 func routesTo(names string) (list []Route) {

@@ -15,9 +15,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 )
 
 // simNode is a node on a simulated network, with routes to a, b and c.

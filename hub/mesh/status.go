@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"petiole/internal/admin"
+	"petiole/internal/ops/admin"
 )
 
 // Status returns this node's view of the other nodes.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 )
 

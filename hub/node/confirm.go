@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"petiole/hub/gateway"
-	"petiole/hub/sessions"
+	"petiole/hub/mqttrelay"
 )
 
 // confirmCaptures brings the catalog and the interest that this node sends to other clusters up to date.
@@ -22,8 +22,8 @@ func (n *Node) confirmCaptures(ctx context.Context) (gateway.Confirmation, error
 		}
 		member = members[0]
 	}
-	var c sessions.Confirmed
-	doc, err := n.Mesh.Call(ctx, member, sessions.ServiceConfirm, nil)
+	var c mqttrelay.Confirmed
+	doc, err := n.Mesh.Call(ctx, member, mqttrelay.ServiceConfirm, nil)
 	if err == nil {
 		err = json.Unmarshal(doc, &c)
 	}

@@ -8,10 +8,10 @@ import (
 	"net"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/resolver"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
-	"petiole/internal/resolver"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"petiole/hub/mesh"
+	"petiole/internal/compat/leafnode"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/leafnode"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/bubble"
-	"petiole/internal/leafnode"
-	"petiole/internal/simnet"
+	"petiole/internal/compat/leafnode"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 )
 
 func TestLeafs_OneNodeTakesACluster(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 
 	"petiole/hub/devices"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 	"petiole/sync/live"

@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/simnet"
-	"petiole/internal/wire"
+	"petiole/internal/ops/admin"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 )
 
 // startMQTTGateways starts two clusters that serve MQTT. near has one node, and far has three.

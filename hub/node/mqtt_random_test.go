@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/bubble"
 )
 
 var mqttSeeds = flag.Uint64("mqtt-seeds", 1, "runs of TestMQTTExactlyOnce")

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/bubble"
 )
 
 // The member takes nothing at first, so its node returns what exceeds its share to the queue.

@@ -8,12 +8,12 @@ import (
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/bubble"
 )
 
 // A node that wakes from a freeze is in the same state as one that has just been cut off: it has missed
@@ -62,7 +62,7 @@ func TestMQTTStaleNodeAcknowledgesNothing(t *testing.T) {
 			c.isolate(2)
 			press.Send(mqtttest.Message{Topic: "S/1", Payload: "held", QoS: 1, ID: 1}.Encode(packet.V311))
 			cleared := make(chan []broker.Lack, 1) // this leader has no message to remove, but its successor may
-			c.Nodes[2].Node.MQTT.Retain(broker.GlobalAccount, &session.Message{Subject: "r"}, broker.NewPart(broker.Producer{}, func(lacks []broker.Lack) { cleared <- lacks }))
+			c.Nodes[2].Node.MQTT.Retain(broker.GlobalAccount, &mqttsession.Message{Subject: "r"}, broker.NewPart(broker.Producer{}, func(lacks []broker.Lack) { cleared <- lacks }))
 			press.Quiet(2 * time.Second)
 			if len(<-cleared) == 0 {
 				t.Error("the deposed leader has confirmed that no message is retained")

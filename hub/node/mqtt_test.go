@@ -9,14 +9,14 @@ import (
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 	"petiole/storage"
 )
 
@@ -44,7 +44,7 @@ func (c *mqttCluster) serve(i int) {
 	relay := m.Node.MQTT
 	server := mqtt.New(m.Broker, mqtt.Options{Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name), Settle: relay.Settle})
 	server.UseRetained(relay)
-	relay.Serve(session.Options{PublishWill: server.PublishWill}, 0, 0)
+	relay.Serve(mqttsession.Options{PublishWill: server.PublishWill}, 0, 0)
 	server.UseSessions(relay)
 }
 

@@ -9,9 +9,9 @@ import (
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/fleet/names"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 )
 
 // Every node learns that two clusters have invited one name, and can tell the other cluster's commands

@@ -16,11 +16,11 @@ import (
 	"sync/atomic"
 
 	"petiole/hub/cluster"
+	"petiole/hub/edgepool"
 	"petiole/hub/gateway"
-	"petiole/hub/links"
 	"petiole/hub/mesh"
+	"petiole/hub/mqttrelay"
 	"petiole/hub/router"
-	"petiole/hub/sessions"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
@@ -48,8 +48,8 @@ type Node struct {
 	Mesh    *mesh.Mesh
 	Cluster *cluster.Node
 	Gateway *gateway.Gateway // nil without Options.Gateway
-	Edges   *links.Member    // nil without JetStream
-	MQTT    *sessions.Relay  // nil without JetStream
+	Edges   *edgepool.Member // nil without JetStream
+	MQTT    *mqttrelay.Relay // nil without JetStream
 	Leafs   *Leafs
 	Names   *names.Directory
 
@@ -87,15 +87,15 @@ func New(o Options) (*Node, error) {
 			h.NodeLost()
 		}
 	})
-	if o.Engine != nil { // create the links.Member before the router, because the member may still have to reconfigure the streams of a former single hub
+	if o.Engine != nil { // create the edgepool.Member before the router, because the member may still have to reconfigure the streams of a former single hub
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}
-		if n.Edges, err = links.NewMember(links.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Log: o.Cluster.Log}); err != nil {
+		if n.Edges, err = edgepool.NewMember(edgepool.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Log: o.Cluster.Log}); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 		n.Edges.Devices.Announce(n.Names)
-		n.MQTT = sessions.New(sessions.Options{
+		n.MQTT = mqttrelay.New(mqttrelay.Options{
 			Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Log: o.Cluster.Log,
 			SettleGateways: func(ctx context.Context) { n.router.SettleGateways(ctx) },
 			AwaitGateways: func(ctx context.Context) {

@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 )
 

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"petiole/hub/edges"
-	"petiole/internal/admin"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/bubble"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 	"petiole/storage/vfs"
 )
 

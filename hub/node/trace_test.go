@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 )
 
 func must[T any](v T, err error) T {

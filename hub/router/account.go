@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/jetstream/chunked/transfertest"
 )
 
 // backupOf returns the backup of a replicated stream S that it then deletes. The stream has 100

@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/simnet"
 )
 
 // ctx has no deadline, so nats.go uses its default timeouts. Time is simulated.

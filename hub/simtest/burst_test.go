@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 )
 
 // Register the fault "burst". Other faults may overlap it and drop its messages, so TestSeeds

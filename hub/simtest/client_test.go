@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/simnet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/simnet"
 )
 
 const requestTimeout = 1500 * time.Millisecond

@@ -9,7 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 const bucket = "KEYS"

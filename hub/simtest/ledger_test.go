@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // ledger records what clients have observed of one stream.

@@ -21,10 +21,10 @@ import (
 	"petiole/hub/node"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs/simfs"
 )
 
@@ -102,7 +102,7 @@ func (p *process) start() (err error) {
 	relay := p.node.MQTT
 	server := mqtt.New(p.broker, mqtt.Options{Log: log, Settle: relay.Settle})
 	server.UseRetained(relay)
-	relay.Serve(session.Options{PublishWill: server.PublishWill}, 0, w.mqttReplicas)
+	relay.Serve(mqttsession.Options{PublishWill: server.PublishWill}, 0, w.mqttReplicas)
 	server.UseSessions(relay)
 	return p.listen(mqttPort, p.broker.InProcessMQTT)
 }

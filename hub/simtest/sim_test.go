@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 var (

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 )
 
 // plan holds the parameters of one simulation.

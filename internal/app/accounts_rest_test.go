@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 )
 
 // Streams keep their messages when accounts are added or removed, across restarts too. The status

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // Configured accounts are isolated, share only what they export and import, and change with a

@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/admin"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage/wal"
 )
 

@@ -3,8 +3,8 @@ package app
 import (
 	"context"
 
+	"petiole/internal/access/callout/caller"
 	"petiole/internal/broker"
-	"petiole/internal/callout/caller"
 	"petiole/internal/config"
 )
 

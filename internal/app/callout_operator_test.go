@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/operator/optest"
-	"petiole/internal/testwait"
+	"petiole/internal/access/operator/optest"
+	"petiole/internal/testkit/testwait"
 )
 
 // An operator's account can delegate authentication to a callout service, which may place clients

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/monitor"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/monitor"
+	"petiole/internal/ops/storagetool"
 )
 
 // Cluster is the interface through which a [Node] takes part in a cluster. At startup the node

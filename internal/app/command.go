@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 )
 
 // Commander is a Link that runs commands from the admin socket.

@@ -1,9 +1,9 @@
 package app
 
 import (
-	"petiole/internal/admin"
 	"petiole/internal/escape"
 	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
 )
 
 // copiesOf describes a stream's mirror or sources for the status, if this node leads the stream.

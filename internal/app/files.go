@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
+	"petiole/internal/ops/admin"
 )
 
 // writePID writes the pid file, unless path is empty.

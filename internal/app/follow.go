@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 
-	"petiole/internal/monitor"
-	"petiole/internal/resolver"
+	"petiole/internal/access/resolver"
+	"petiole/internal/ops/monitor"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/resolver"
+	"petiole/internal/access/resolver"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/export"

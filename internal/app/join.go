@@ -14,8 +14,8 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/escape"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/tcp"

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strconv"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
+	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
-	"petiole/internal/leafnode"
-	"petiole/internal/monitor"
-	"petiole/internal/websocket"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/monitor"
+	"petiole/internal/protocol/websocket"
 )
 
 // This file wires the connections to nats-servers: a hub's leaf nodes, and an edge's remotes.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"petiole/internal/config"
-	"petiole/internal/httpproxy"
-	"petiole/internal/websocket"
+	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/protocol/websocket"
 )
 
 // handshakeTimeout is the default time for a proxy's tunnel, and for the WebSocket handshake.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/config"
-	"petiole/internal/monitor"
+	"petiole/internal/ops/monitor"
 	"petiole/sync/link"
 )
 

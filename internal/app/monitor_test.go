@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // A reload enables or disables the system account's services. The system account's users can also

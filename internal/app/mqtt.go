@@ -9,19 +9,19 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 )
 
 // mqttService holds the parts that serve MQTT.
 type mqttService struct {
 	server   *mqtt.Server
-	sessions session.Service
+	sessions mqttsession.Service
 	retained mqtt.RetainedStore
 	losses   *mqttLosses
 	wills    chan struct{} // is closed when the stored wills may be published
@@ -94,10 +94,10 @@ func (n *Node) sendWills(link Link) {
 
 // MQTTRelay reaches the sessions and retained messages of a cluster, whichever node leads them.
 type MQTTRelay interface {
-	session.Service
+	mqttsession.Service
 	mqtt.RetainedStore
 	// Serve makes the node serve MQTT. A later call changes the settings.
-	Serve(o session.Options, maxRetained int64, replicas int)
+	Serve(o mqttsession.Options, maxRetained int64, replicas int)
 	// Settle is [mqtt.Options.Settle].
 	Settle(ctx context.Context, account string, persistent bool)
 	// Totals counts the persistent sessions and queued messages of the whole cluster.
@@ -153,8 +153,8 @@ func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses) mqtt.Options {
 }
 
 // limitMQTT passes the limits on stored data to the engine, and returns the session service.
-func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) session.Service {
-	o := m.server.SessionOptions(session.Limits{MaxSessions: c.MaxSessions, MaxQueued: c.MaxQueued, MaxStore: c.MaxQueueStore})
+func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) mqttsession.Service {
+	o := m.server.SessionOptions(mqttsession.Limits{MaxSessions: c.MaxSessions, MaxQueued: c.MaxQueued, MaxStore: c.MaxQueueStore})
 	o.HoldWills = m.wills
 	if n.cluster != nil {
 		n.cluster.MQTT().Serve(o, c.MaxRetainedStore, c.Replicas)
@@ -265,7 +265,7 @@ func (n *Node) sessionCommand(ctx context.Context, name string, request []byte) 
 	}
 	account := cmp.Or(q.Account, broker.GlobalAccount)
 	switch err := n.mqtt.sessions.Remove(ctx, account, q.ClientID); {
-	case errors.Is(err, session.ErrNotFound):
+	case errors.Is(err, mqttsession.ErrNotFound):
 		return nil, Exit(ExitUsage, fmt.Errorf("account %s has no session %q; `mqtt sessions` lists them, and --account selects another account", account, q.ClientID))
 	case err != nil:
 		return nil, Exit(ExitUnavailable, err)

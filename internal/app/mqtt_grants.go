@@ -5,10 +5,10 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/access/callout/caller"
+	"petiole/internal/access/operator"
 	"petiole/internal/broker"
-	"petiole/internal/callout/caller"
-	"petiole/internal/jetstream/session"
-	"petiole/internal/operator"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // mqttGrants implements [mqtt.Grants]. A session keeps the claims of its user's JWTs. It does not keep their
@@ -17,7 +17,7 @@ type mqttGrants struct {
 	operator *operatorMode // nil: only an auth callout grants logins, and only their expiry is known
 }
 
-func (g mqttGrants) Of(adm *broker.Admission) (grant session.Grant, ok bool) {
+func (g mqttGrants) Of(adm *broker.Admission) (grant mqttsession.Grant, ok bool) {
 	var claims []*jwt.UserClaims
 	granted, presented := caller.Granted(adm)
 	if u, _, err := operator.ReadUser(presented); err == nil && g.operator != nil {

@@ -13,13 +13,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/admin"
+	"petiole/internal/access/operator/optest"
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/operator/optest"
-	"petiole/internal/testwait"
+	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/testwait"
 )
 
 const mqttBlock = "\nmqtt { listen: \"127.0.0.1:-1\", js_api_timeout: \"1h\" }\n"
@@ -28,7 +28,7 @@ const mqttBlock = "\nmqtt { listen: \"127.0.0.1:-1\", js_api_timeout: \"1h\" }\n
 func device(t *testing.T, n *Node, id, user, password string) *mqtttest.Client {
 	t.Helper()
 	return connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{
-		ClientID: id, Username: user, Password: password, Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, session.Never),
+		ClientID: id, Username: user, Password: password, Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, mqttsession.Never),
 	})
 }
 

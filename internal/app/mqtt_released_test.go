@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/mqtttest"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 )
 
 // The backup is that of a running edge of release 3560237. Its checkpoint has the messages "1", and its log the

@@ -17,12 +17,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/net/websocket"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/testwait"
+	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/testwait"
 )
 
 // portsConf returns a configuration with both ports. ws and mqtt are further keys of their blocks.

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"petiole/internal/callout/caller"
+	"petiole/internal/access/callout/caller"
+	"petiole/internal/access/operator"
+	"petiole/internal/access/registry"
+	"petiole/internal/access/resolver"
 	"petiole/internal/config"
-	"petiole/internal/monitor"
-	"petiole/internal/operator"
-	"petiole/internal/registry"
-	"petiole/internal/resolver"
+	"petiole/internal/ops/monitor"
 	"petiole/sync/link"
 )
 

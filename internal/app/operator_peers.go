@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/access/resolver"
 	"petiole/internal/config"
-	"petiole/internal/resolver"
 )
 
 // An account JWT that is pushed to a cluster reaches only the nodes that are connected at that

@@ -14,8 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/operator/optest"
-	"petiole/internal/testwait"
+	"petiole/internal/access/operator/optest"
+	"petiole/internal/testkit/testwait"
 )
 
 // JetStream works for the accounts of an operator.

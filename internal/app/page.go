@@ -11,7 +11,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/page"
+	"petiole/internal/ops/page"
 )
 
 // page returns the handler of the web page, with the login that cfg requires.

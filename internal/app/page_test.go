@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
 
-	"petiole/internal/operator/optest"
-	"petiole/internal/page"
+	"petiole/internal/access/operator/optest"
+	"petiole/internal/ops/page"
 )
 
 // signedWith returns the credentials that the web page sends when a user logs in with a credentials

@@ -13,7 +13,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/escape"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/storage/vfs"
 	"petiole/sync/plans"
 	"petiole/sync/session"

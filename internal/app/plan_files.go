@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"petiole/internal/config"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"petiole/internal/config"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 // plannedEdge is an edge that has joined a hub but is not connected to one. The test takes the

@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"strings"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/internal/websocket"
+	"petiole/internal/ops/admin"
+	"petiole/internal/protocol/websocket"
 )
 
 // This file wires the ports for WebSocket and MQTT.

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/access/secret"
+	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/leafnode"
-	"petiole/internal/plan"
-	"petiole/internal/secret"
 )
 
 // setting is a part of the configuration that a reload compares: its key in the file, how a change

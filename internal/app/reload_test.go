@@ -22,10 +22,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
 	"petiole/internal/mqtt/mosquitto"
-	"petiole/internal/testwait"
+	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/link"
 )
 

@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"log/slog"
 
-	"petiole/internal/certs"
+	"petiole/internal/access/certs"
 	"petiole/internal/config"
 )
 

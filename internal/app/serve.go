@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 )
 
 // ServeOptions configure [Serve].

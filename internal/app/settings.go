@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"petiole/internal/config"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // settingsFeed notifies the callers of [Node.FollowSettings] when an edge's link settings change.

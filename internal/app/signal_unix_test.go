@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // TestManyReloadsDoNotHideAStop checks that a burst of one signal does not displace another while

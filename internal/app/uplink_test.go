@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
 )

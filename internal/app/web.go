@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"petiole/internal/config"
-	"petiole/internal/monitor"
-	"petiole/internal/web"
-	"petiole/internal/web/metrics"
+	"petiole/internal/ops/monitor"
+	"petiole/internal/ops/web"
+	"petiole/internal/ops/web/metrics"
 )
 
 // httpTimeout is how long responses in progress may take when the program stops.

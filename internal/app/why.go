@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/guard"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
+	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
 )

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // oracle is the flag that names a nats-server program. If it is set, [TestOnTheWire], [TestLines]

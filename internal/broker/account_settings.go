@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
 )

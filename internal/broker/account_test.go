@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/subject/transform"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // TestAccountsAreApart checks that clients of one account see nothing of another.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/secret"
-	"petiole/internal/testwait"
+	"petiole/internal/access/secret"
+	"petiole/internal/testkit/testwait"
 )
 
 // meanwhile is a connection that calls a function from its RemoteAddr method, so that a test can

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 	"petiole/internal/subject"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 func TestAuth(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"log/slog"
 	"time"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/subject/transform"
 )

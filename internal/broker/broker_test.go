@@ -17,7 +17,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 var noDeadline time.Time

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject/transform"
-	"petiole/internal/wire"
 )
 
 // Sizes of read buffers in bytes. A buffer returns to its pool when the client has no more input

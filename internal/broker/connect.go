@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"time"
 
-	"petiole/internal/secret"
-	"petiole/internal/wire"
+	"petiole/internal/access/secret"
+	"petiole/internal/protocol/wire"
 )
 
 // This file handles CONNECT.

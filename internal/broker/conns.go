@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // RemoteConns lets an account's connection limit include its clients on other servers. Neither

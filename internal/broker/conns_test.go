@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 func TestSilentClientsGiveWay(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // nodeLocal reports whether every node has its own handler for subj. Other nodes do not learn of

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // ConnEvent reports a login or the end of a connection.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/callout"
+	"petiole/internal/access/callout"
 	"petiole/internal/subject"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 // This file implements a dry run that shows where a message would go. It passes a message through

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

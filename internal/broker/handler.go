@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"petiole/internal/callout"
+	"petiole/internal/access/callout"
 	"petiole/internal/subject"
 )
 

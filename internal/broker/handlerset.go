@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"slices"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // HandlerSet is a handler with many subscriptions. It gets one copy of a message, however many of

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // heap returns the bytes in use after a garbage collection.

@@ -7,11 +7,11 @@ import (
 	"time"
 	"unsafe"
 
-	"petiole/internal/accounts"
-	"petiole/internal/guard"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/mutant"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // An importRoute carries out one import. It is a destination in the source account, and republishes

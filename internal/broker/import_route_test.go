@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/subject/transform"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // sharing returns options for a factory line, an office and a guest. LINE exports, and OFFICE

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/subject/transform"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // These tests check that the activity of one account does not affect another.

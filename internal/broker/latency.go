@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
-	"petiole/internal/wire"
+	"petiole/internal/access/accounts"
+	"petiole/internal/protocol/wire"
 )
 
 // This file measures the latency of imported services, and reports it to the exporting account in

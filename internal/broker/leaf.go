@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

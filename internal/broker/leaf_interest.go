@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"strconv"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/topic"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // nats-server's MQTT sessions take messages at QoS 1 and 2, and retained ones, only from its streams.

@@ -3,7 +3,7 @@ package broker
 import (
 	"bytes"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/subject/transform"
 )
 

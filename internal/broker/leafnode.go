@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 )
 
 // This file holds what a [Leaf] needs in addition if it speaks nats-server's leaf-node protocol.

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 )
 
 // This file adds, changes and removes single accounts at run time. The cost of a change depends on

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 )
 
 // live returns options for an account with service imports, each written "ACCOUNT subject", and

@@ -9,7 +9,7 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // Login holds the credentials and details that a client presents. They are not verified yet.

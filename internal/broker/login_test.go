@@ -17,7 +17,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // gate is an Options.Admit whose decisions the test controls.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // This file implements nats-server's message tracing. A client names a subject in the header

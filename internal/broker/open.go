@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 var (

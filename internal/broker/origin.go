@@ -1,6 +1,6 @@
 package broker
 
-import "petiole/internal/guard"
+import "petiole/internal/access/guard"
 
 // Handlers act on requests: they delete streams, replace accounts and close connections. A message
 // is a request only if its sender chose the subject and has the permission to publish there. Most

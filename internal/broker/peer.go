@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

@@ -3,7 +3,7 @@ package broker
 import (
 	"time"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/mosquitto"
 )
 

@@ -3,7 +3,7 @@ package broker
 import (
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func (c *client) onPing() {

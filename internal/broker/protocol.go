@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file lets another package speak MQTT on a client's connection. The connection stays a client,

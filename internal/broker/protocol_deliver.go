@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"sync/atomic"
 
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // This file holds the subscriptions of MQTT clients, and sends them messages.

@@ -5,7 +5,7 @@ import (
 	"net/url"
 
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file publishes the messages of MQTT clients, by the rules in publish.go.

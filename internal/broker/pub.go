@@ -1,6 +1,6 @@
 package broker
 
-import "petiole/internal/wire"
+import "petiole/internal/protocol/wire"
 
 // onPub handles PUB and HPUB. It checks the message, sends +OK or -ERR as needed, and routes the
 // message.

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"strconv"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
-	"petiole/internal/wire"
 )
 
 // Every message from a client passes two functions. checkPublish applies trace headers, mappings

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"petiole/internal/callout"
+	"petiole/internal/access/callout"
 	"petiole/internal/subject"
 )
 

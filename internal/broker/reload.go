@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/secret"
-	"petiole/internal/wire"
+	"petiole/internal/access/secret"
+	"petiole/internal/protocol/wire"
 )
 
 // ErrNeedsRestart is the error of [Server.Reload] for an option that cannot change at run time.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"petiole/internal/subject/transform"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 func user(name, pass string, pub, sub []string) User {

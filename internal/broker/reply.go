@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/secret"
-	"petiole/internal/websocket"
-	"petiole/internal/wire"
+	"petiole/internal/access/secret"
+	"petiole/internal/protocol/websocket"
+	"petiole/internal/protocol/wire"
 )
 
 // This file sends protocol lines to a client, and closes connections.

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/accounts"
-	"petiole/internal/guard"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 )
 
 // responseRouter carries an account's responses back to requesters in other accounts. Each request

@@ -3,8 +3,8 @@ package broker
 import (
 	"bytes"
 
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // A rollup on a subject with wildcards makes a stream remove the messages of all matching subjects.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // BenchmarkRoute measures the server's work per published message: parsing, routing and queueing.

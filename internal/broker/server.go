@@ -22,11 +22,11 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/accounts"
-	"petiole/internal/pending"
-	"petiole/internal/secret"
-	"petiole/internal/websocket"
-	"petiole/internal/wire"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/pending"
+	"petiole/internal/access/secret"
+	"petiole/internal/protocol/websocket"
+	"petiole/internal/protocol/wire"
 )
 
 // ErrServerClosed says that the server has been shut down or not started.

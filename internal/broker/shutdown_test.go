@@ -12,7 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 func TestShutdownSendsWhatIsQueued(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // only returns the server's only client.

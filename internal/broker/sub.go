@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // systemGroup is the queue group of nats-server's own subscriptions; clients

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/secret"
-	"petiole/internal/wire"
+	"petiole/internal/access/secret"
+	"petiole/internal/protocol/wire"
 )
 
 // trace logs a line of the protocol. As in nats-server's log, dir is "<<-" for a line from the

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/pending"
+	"petiole/internal/access/pending"
 )
 
 // A connection to the WebSocket port counts towards MaxConn only after its upgrade. Until then a limit

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 

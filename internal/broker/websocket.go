@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/websocket"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/websocket"
+	"petiole/internal/protocol/wire"
 )
 
 // This file carries a client's protocol over WebSocket. The read loop decodes frames in its buffer,

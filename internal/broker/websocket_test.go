@@ -19,8 +19,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/testwait"
-	"petiole/internal/websocket"
+	"petiole/internal/protocol/websocket"
+	"petiole/internal/testkit/testwait"
 )
 
 func webSocketPort(o WebSocketOptions) *WebSocketOptions {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
+	"petiole/internal/ops/admin"
 )
 
 // askTimeout limits a request to a running program.

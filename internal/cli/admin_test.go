@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 )
 

@@ -14,15 +14,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/httpproxy"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/ops/admin"
+	"petiole/internal/protocol/httpproxy"
 )
 
 // JoinCommand returns `edge join`.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/broker"
+	"petiole/internal/ops/admin"
 )
 
 // mqttCommand returns the commands for MQTT sessions.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 )
 

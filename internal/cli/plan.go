@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
 )
 
 // PlanCommand returns `edge plan`.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 // sendSignal implements --signal COMMAND and --signal COMMAND=PID. PID may be a pid file. It may

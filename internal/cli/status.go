@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/accounts"
-	"petiole/internal/admin"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
 	"petiole/sync/live"
 	"petiole/sync/transfer"
 )

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 // checkStatus prints the problems in a status. The returned error carries the exit code.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 func TestCheckStatus(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/admin"
+	"petiole/internal/ops/admin"
 )
 
 // writeCluster prints the cluster's part of a status, as tables for a tabwriter.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/escape"
+	"petiole/internal/ops/admin"
 )
 
 // maxLeafRows is the number of leaf nodes that a status lists as text.

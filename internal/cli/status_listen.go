@@ -1,8 +1,8 @@
 package cli
 
 import (
-	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 // withBoundURLs returns a copy of a status whose URLs have the addresses that the listeners are

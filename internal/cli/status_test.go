@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )

@@ -17,7 +17,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/escape"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/escape"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage"
 )
 

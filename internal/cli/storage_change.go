@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage"
 )
 

@@ -15,7 +15,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage"
 )
 

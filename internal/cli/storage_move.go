@@ -10,7 +10,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 )
 
 func storageMove(f *Flags) *cobra.Command {

@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/msgstore"

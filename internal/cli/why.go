@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 )
 
 // whyCommand returns the command that explains where a message goes.

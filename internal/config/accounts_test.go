@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 )
 
 func TestAccounts(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/plan"
 )
 
 func rateKey(to *plan.Rate) key {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 
 	"github.com/nats-io/nkeys"
 )

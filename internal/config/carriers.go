@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/httpproxy"
+	"petiole/internal/protocol/httpproxy"
 )
 
 const acceptsTCP = `a port or "host:port", a list of them, or false`

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 // DefaultClusterPort is the default port for routes between the nodes of a cluster.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 // ClusterFlag is one of nats-server's flags that set a key of the cluster block.

@@ -13,7 +13,7 @@ import (
 	"net"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject/transform"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/access/secret"
 	"petiole/internal/input"
-	"petiole/internal/secret"
 )
 
 // token is the parser's wrapper around a value, which carries its position.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/accounts"
-	"petiole/internal/guard"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/input"
 	"petiole/internal/subject"
 	"petiole/sync/frame"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 // DefaultGatewayPort is where clusters connect to each other.

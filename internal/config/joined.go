@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/config"
-	"petiole/internal/invite"
+	"petiole/internal/fleet/invite"
 )
 
 func TestJoined(t *testing.T) {

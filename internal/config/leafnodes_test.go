@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 func TestLeafRemotes(t *testing.T) {

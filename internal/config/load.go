@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/nats-io/nkeys"
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/input"
 
-	"petiole/internal/plan"
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
+	"petiole/internal/fleet/plan"
 )
 
 // Load reads the file at path for program p and fills in defaults. The optional functions in the

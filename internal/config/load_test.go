@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject/transform"
 	"petiole/sync/frame"
 )

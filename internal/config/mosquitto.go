@@ -8,7 +8,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/input"
 	"petiole/internal/mqtt/mosquitto"
 )

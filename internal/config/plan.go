@@ -12,9 +12,9 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/invite"
-	"petiole/internal/plan"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].

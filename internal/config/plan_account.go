@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 )
 
 // PlanWarning says, with the remedy, that the hub's plan runs in an account which no client can reach.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/websocket"
+	"petiole/internal/protocol/websocket"
 )
 
 func TestWebSocket(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/access/secret"
 	"petiole/internal/input"
-	"petiole/internal/secret"
 )
 
 // The parser converts text that looks like a number, a time or a boolean, and may lose characters:

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"unicode"
 
+	"petiole/internal/access/secret"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/plan"
-	"petiole/internal/secret"
 )
 
 // warnSlip reports a slip, which may be nil.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/invite"
+	"petiole/internal/fleet/invite"
 )
 
 // effect describes what crosses the link of an edge with that configuration.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 var lineInMessage = regexp.MustCompile(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)

@@ -6,7 +6,7 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/websocket"
+	"petiole/internal/protocol/websocket"
 )
 
 // WebSocket configures the port for clients that connect over WebSocket.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // Activity says when an export last got a message. An edge of an older version reports none of it.

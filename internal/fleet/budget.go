@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // Budget describes the limits of an edge's link, and their use.

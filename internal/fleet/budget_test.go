@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // The status page takes the threshold from the JSON.

@@ -6,7 +6,7 @@ package fleet
 import (
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.

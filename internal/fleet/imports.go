@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // Import describes an edge's copy of one stream of the hub.

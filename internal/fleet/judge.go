@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // State is the health of an edge.

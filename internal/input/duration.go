@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 var errDuration = errors.New("accepted: a duration such as 90m, 24h or 7d")

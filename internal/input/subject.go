@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/plan"
 	"petiole/internal/subject"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/jetstream/transfer"
-	"petiole/internal/natsformat"
 )
 
 // maxTransfers limits the backups and restores that an account runs on this node at the same time.
@@ -73,7 +73,7 @@ func (r *request) streamSnapshot() (any, error) {
 	if !r.admitTransfer() {
 		return nil, api.ErrStreamSnapshot.With("err", errTransfers)
 	}
-	to, err := transfer.NewSender(r.front.life.Context(), r.acc.Account, s.Name(), req.DeliverSubject, req.ChunkSize, req.WindowSize)
+	to, err := chunked.NewSender(r.front.life.Context(), r.acc.Account, s.Name(), req.DeliverSubject, req.ChunkSize, req.WindowSize)
 	if err != nil {
 		r.endTransfer()
 		return nil, api.ErrStreamSnapshot.With("err", err)
@@ -82,7 +82,7 @@ func (r *request) streamSnapshot() (any, error) {
 	return &api.SnapshotResponse{Config: &s.Info().Config, State: b.describe()}, nil
 }
 
-func (r *request) sendBackup(b *backup, to *transfer.Sender) {
+func (r *request) sendBackup(b *backup, to *chunked.Sender) {
 	defer r.endTransfer()
 	done := api.BackupEvent{Start: time.Now().UTC()}
 	r.announceTransfer(api.SnapshotCreateType, api.SnapshotCreateSubject, api.BackupEvent{State: b.describe()})
@@ -140,7 +140,7 @@ func (r *request) beginRestore(cfg *api.StreamConfig, size uint64, adopt Adopter
 		r.endRestore()
 		return nil, err
 	}
-	from, err := transfer.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name, &budget.queued)
+	from, err := chunked.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name, &budget.queued)
 	if err != nil {
 		job.discard()
 		r.endRestore()
@@ -156,7 +156,7 @@ func (r *request) endRestore() {
 	r.endTransfer()
 }
 
-func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Adopter) {
+func (r *request) receiveBackup(job *restore, from *chunked.Receiver, adopt Adopter) {
 	defer r.endRestore()
 	ctx, id, start := r.front.life.Context(), job.id(job.cfg.Name), time.Now().UTC()
 	res := &api.StreamCreateResponse{}
@@ -177,7 +177,7 @@ func (r *request) receiveBackup(job *restore, from *transfer.Receiver, adopt Ado
 }
 
 // unpack restores the stream from a backup in either of nats-server's formats.
-func (r *restore) unpack(ctx context.Context, from *transfer.Receiver) (*Stream, error) {
+func (r *restore) unpack(ctx context.Context, from *chunked.Receiver) (*Stream, error) {
 	r.received = from.Bytes
 	shared := &room{ctx: ctx, r: r, files: map[*scratch]bool{}}
 	err := r.read(ctx, from, shared)

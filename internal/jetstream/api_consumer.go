@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // consumer checks that the consumer named by the request's arguments exists, and returns its stream

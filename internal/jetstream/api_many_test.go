@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // A response of many messages arrives at the client's pace, even if it far exceeds the client's

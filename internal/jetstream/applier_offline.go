@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/access/callout"
 	"petiole/internal/broker"
-	"petiole/internal/callout"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/sync/frame"

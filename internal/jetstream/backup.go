@@ -10,10 +10,10 @@ import (
 	"slices"
 	"sync"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/natsformat"
 	"petiole/storage"
 )
 

@@ -15,13 +15,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked"
+	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/jetstream/transfer"
-	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -227,7 +227,7 @@ func TestBackup_WhileTheStreamChanges(t *testing.T) {
 		began := time.Now()
 		_, err := transfertest.Take(r.nc, "S", func() bool {
 			must(r.js.Publish(t.Context(), "S.x", nil))
-			if chunks++; time.Since(began) >= transfer.Patience {
+			if chunks++; time.Since(began) >= chunked.Patience {
 				t.Error("a publish has waited for the backup")
 			}
 			return false
@@ -318,28 +318,28 @@ func TestRestore_RefusesForgedPositions(t *testing.T) {
 func TestRestore_MQTTStreams(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newBackupRig(t, t.TempDir())
-		r.e.ServeSessions(session.Options{})
+		r.e.ServeSessions(mqttsession.Options{})
 		r.e.SetMaxRetained(4000)
 		for _, subject := range []string{"a", natsRetainedPrefix + "b"} {
-			r.e.Retain(r.srv.Account().Name(), &session.Message{Subject: subject, Data: []byte("x")}, nil)
+			r.e.Retain(r.srv.Account().Name(), &mqttsession.Message{Subject: subject, Data: []byte("x")}, nil)
 		}
 		b := must(transfertest.Take(r.nc, api.MQTTRetained, nil))
 		b.Config.MaxBytes, b.Config.Subjects = -1, []string{"forged"}
 
 		to := newBackupRig(t, t.TempDir())
-		account, sessions := to.srv.Account().Name(), to.e.ServeSessions(session.Options{})
+		account, sessions := to.srv.Account().Name(), to.e.ServeSessions(mqttsession.Options{})
 		to.e.SetMaxRetained(5000)
 		if cfg := must(b.Restore(to.nc)).Config; cfg.MaxBytes != 5000 || len(cfg.Subjects) > 0 {
 			t.Errorf("restored %+v, want the server's configuration", cfg)
 		}
-		if got := must(to.e.ReadRetained(account, session.RetainedQuery{Subjects: []string{">"}, Max: 9})).Messages; len(got) != 1 || got[0].Subject != "a" {
+		if got := must(to.e.ReadRetained(account, mqttsession.RetainedQuery{Subjects: []string{">"}, Max: 9})).Messages; len(got) != 1 || got[0].Subject != "a" {
 			t.Errorf("the retained messages are %+v", got)
 		}
 		b.Config.Name = api.MQTTQueue
 		if st := must(b.Restore(to.nc)).State; st.Msgs != 0 {
 			t.Errorf("the queue has %+v", st)
 		}
-		if _, _, err := sessions.Connect(t.Context(), account, &session.Connect{ClientID: "c", Expiry: session.Never}, idleClient{}); err != nil {
+		if _, _, err := sessions.Connect(t.Context(), account, &mqttsession.Connect{ClientID: "c", Expiry: mqttsession.Never}, idleClient{}); err != nil {
 			t.Errorf("a new session got %v", err)
 		}
 		if _, used := to.e.accounts.Quota.Bounds(false); used != 0 {
@@ -377,7 +377,7 @@ func TestRestore_LeavesNothingAfterAFailure(t *testing.T) {
 		if n := len(r.e.Streams()) + must(r.js.AccountInfo(t.Context())).Streams; n != 0 {
 			t.Error("an unfinished stream is visible")
 		}
-		time.Sleep(transfer.Patience + time.Second)
+		time.Sleep(chunked.Patience + time.Second)
 		return r
 	})
 	test("crash", func(t *testing.T, r *backupRig, b *transfertest.Backup) *backupRig {
@@ -427,7 +427,7 @@ func TestRestore_Refusals(t *testing.T) {
 				t.Errorf("restore %d got %v", i, err)
 			}
 		}
-		time.Sleep(transfer.Patience + time.Second)
+		time.Sleep(chunked.Patience + time.Second)
 		r.expectNoTrace()
 	})
 }

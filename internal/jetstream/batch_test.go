@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // Abandoned batches cause advisories, with the same reasons as in nats-server.

@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/testkit/bubble"
 )
 
 // originRig is a test server with two streams. Stream C mirrors or sources stream O, and reads it

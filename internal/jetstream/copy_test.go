@@ -17,14 +17,14 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
+	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 )
 

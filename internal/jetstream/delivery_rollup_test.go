@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 // A consumer's creator needs no right to its deliver subject, so a delivery must purge nothing there.

@@ -10,10 +10,10 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
@@ -36,13 +36,13 @@ func (e *Engine) SetMaxRetained(bytes int64) { e.retainedState.maxBytes.Store(by
 // creates the account's stream if necessary, and does not keep m. It settles part, which may be nil.
 // The caller must hold no lock. If part is set, the caller must start the commit, as the broker does
 // after it has run a handler.
-func (e *Engine) Retain(account string, m *session.Message, part *broker.Part) {
+func (e *Engine) Retain(account string, m *mqttsession.Message, part *broker.Part) {
 	s, svc, err := e.retained(account)
 	if err == nil && s == nil && len(m.Data) == 0 {
 		part.Stored()
 		return
 	}
-	if cfg := session.RetainedConfig(e.retainedState.maxBytes.Load()); err == nil && (s == nil || s.SharedConfig().MaxBytes != cfg.MaxBytes) {
+	if cfg := mqttsession.RetainedConfig(e.retainedState.maxBytes.Load()); err == nil && (s == nil || s.SharedConfig().MaxBytes != cfg.MaxBytes) {
 		if _, err = e.EnsureMQTTStream(account, cfg); err == nil {
 			_, svc, err = e.retained(account)
 		}
@@ -85,7 +85,7 @@ func (e *Engine) retained(account string) (*Stream, *service.Service, error) {
 
 // ReadRetained returns one page of the account's retained messages. It skips expired ones. A message
 // that is replaced after the first page is not in later ones: the subscriber gets its successor live.
-func (e *Engine) ReadRetained(account string, q session.RetainedQuery) (page session.RetainedPage, err error) {
+func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page mqttsession.RetainedPage, err error) {
 	s, svc, err := e.retained(account)
 	if s == nil {
 		return page, err
@@ -118,7 +118,7 @@ func (e *Engine) ReadRetained(account string, q session.RetainedQuery) (page ses
 			break
 		}
 		if err != nil {
-			return session.RetainedPage{}, err
+			return mqttsession.RetainedPage{}, err
 		}
 		q.After = m.Seq
 		size += len(m.Subject) + len(m.Header) + len(m.Data)
@@ -130,8 +130,8 @@ func (e *Engine) ReadRetained(account string, q session.RetainedQuery) (page ses
 }
 
 // retainedMessage converts a stored message. It reports false if the message has expired.
-func (s *Stream) retainedMessage(m *storage.Message) (session.RetainedMessage, bool) {
-	found := session.RetainedMessage{Place: m.Seq, Message: session.Message{Subject: m.Subject, Header: m.Header, Data: m.Data}}
+func (s *Stream) retainedMessage(m *storage.Message) (mqttsession.RetainedMessage, bool) {
+	found := mqttsession.RetainedMessage{Place: m.Seq, Message: mqttsession.Message{Subject: m.Subject, Header: m.Header, Data: m.Data}}
 	life := stream.TTL(s.replica.Config(), m.Header)
 	if life == 0 {
 		return found, true

@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/tenant"
 )
 
@@ -35,14 +35,14 @@ func (x *expectations) onRecord(group uint64, rec *catalog.Record) {
 	defer x.mu.Unlock()
 	old, had := x.streams[group]
 	if had && rec != nil && old.id == rec.ID() {
-		if !session.IsQueue(&rec.Config) {
+		if !mqttsession.IsQueue(&rec.Config) {
 			old.Set(rec.Config.Subjects)
 		}
 		return
 	}
 	switch delete(x.streams, group); {
 	case rec == nil:
-	case session.IsQueue(&rec.Config):
+	case mqttsession.IsQueue(&rec.Config):
 		x.streams[group] = expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectQueue(rec.Name)}
 	case len(rec.Config.Subjects) > 0:
 		s := expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectStream(rec.Name)}

@@ -14,7 +14,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // batchesAt makes TestFastBatchDialogues run against another server. The expected responses in its

@@ -11,10 +11,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )

@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 // A consumer's filter is applied even if it equals the stream's subjects. The consumer does not get

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 // Closing idle streams that hold much memory forces a garbage collection, but only with

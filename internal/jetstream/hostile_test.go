@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // records returns how many records the log was given while fn ran.

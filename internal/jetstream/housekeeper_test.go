@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/testkit/bubble"
 )
 
 func TestPauseGathersChores(t *testing.T) {

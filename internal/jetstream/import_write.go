@@ -14,7 +14,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )

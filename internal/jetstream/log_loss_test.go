@@ -15,7 +15,7 @@ import (
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"

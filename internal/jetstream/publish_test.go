@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/batch"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // An unknown field is refused, because ignoring it would change the request. For example, a purge

@@ -9,13 +9,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/bubble"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )
@@ -186,7 +186,7 @@ func TestMissingInterestIsNoSuccess(t *testing.T) {
 	})
 	runInBubble(t, "queue", func(t *testing.T) {
 		p := startPlant(t, t.TempDir())
-		queue := must(p.e.EnsureMQTTStream("OFFICE", session.QueueConfig(session.Limits{})))
+		queue := must(p.e.EnsureMQTTStream("OFFICE", mqttsession.QueueConfig(mqttsession.Limits{})))
 		p.lack(p.send("s.1", "no session subscribes to this", &broker.Receipt{}))
 		queue.Follow()
 		held := p.lack(p.send("s.1", "", &broker.Receipt{}), "OFFICE/$MQTT_msgs later")
@@ -291,7 +291,7 @@ func TestNewSessionUsesMQTTMargin(t *testing.T) {
 		disk := gaugedDisk{vfs.OS, new(atomic.Int64)}
 		disk.free.Store(1 << 30)
 		p := startPlant(t, t.TempDir(), func(o *Options) { o.FS = disk })
-		sessions := p.e.ServeSessions(session.Options{})
+		sessions := p.e.ServeSessions(mqttsession.Options{})
 		for _, c := range []struct {
 			free           int64
 			full, admitted bool
@@ -304,7 +304,7 @@ func TestNewSessionUsesMQTTMargin(t *testing.T) {
 				if account == "OFFICE" && !c.full { // its first client comes when the disk is full
 					continue
 				}
-				req := &session.Connect{ClientID: fmt.Sprint(time.Now().UnixNano()), Expiry: session.Never}
+				req := &mqttsession.Connect{ClientID: fmt.Sprint(time.Now().UnixNano()), Expiry: mqttsession.Never}
 				_, _, err := sessions.Connect(t.Context(), account, req, idleClient{})
 				if (err == nil) != c.admitted || p.e.Full() != c.full {
 					t.Errorf("%s, %+v: full is %v, and CONNECT returns %v", account, c, p.e.Full(), err)

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/testkit/bubble"
 	"petiole/storage/replication"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/bubble"
 )
 
 // Replicas keep version 2 of the replay rules while an older node may apply their entries. Then

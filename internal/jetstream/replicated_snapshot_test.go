@@ -11,11 +11,11 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/replication"

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/replication"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 var (

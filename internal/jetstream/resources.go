@@ -13,12 +13,12 @@ import (
 	"petiole/internal/jetstream/journal"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
@@ -48,7 +48,7 @@ type resources struct {
 	refusals      replica.Refusals
 	kicks         ordering.Kicks                                                    // the replicated logs that have new proposals to commit
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) bool] // see Engine.OnExport
-	mqtt          atomic.Pointer[session.Options]                                   // see Engine.ServeSessions
+	mqtt          atomic.Pointer[mqttsession.Options]                               // see Engine.ServeSessions
 	retainedState retainedState
 	hasImports    atomic.Bool // an import has been opened since the start
 

@@ -10,6 +10,7 @@ import (
 	"math"
 	"time"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
@@ -19,7 +20,6 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/natsformat"
 	"petiole/storage"
 )
 

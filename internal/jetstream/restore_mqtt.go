@@ -7,13 +7,13 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/jetstream/session"
-	"petiole/internal/natsformat"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // The backup of an account includes its MQTT streams, and the nats tool stops at the first stream
@@ -35,9 +35,9 @@ func (f *frontend) restoreRequest(name string, body []byte) (*api.StreamConfig, 
 	if served == nil {
 		return nil, 0, api.ErrStreamRestore.With("err", "this stream belongs to MQTT, which the server does not serve: add an mqtt block, or remove the stream's directory from the backup")
 	}
-	cfg := session.RetainedConfig(f.retainedState.maxBytes.Load())
+	cfg := mqttsession.RetainedConfig(f.retainedState.maxBytes.Load())
 	if name == api.MQTTQueue {
-		cfg, size = session.QueueConfig(served.Limits), 0
+		cfg, size = mqttsession.QueueConfig(served.Limits), 0
 	}
 	cfg.Replicas, cfg.Placement = asked.Replicas, asked.Placement
 	return &cfg, size, nil
@@ -45,7 +45,7 @@ func (f *frontend) restoreRequest(name string, body []byte) (*api.StreamConfig, 
 
 // loadMQTT is like load, for an MQTT stream.
 func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
-	b := &MQTTBackup{Reader: from, queue: session.IsQueue(r.cfg)}
+	b := &MQTTBackup{Reader: from, queue: mqttsession.IsQueue(r.cfg)}
 	if err := r.load(ctx, b); err != nil {
 		return err
 	}
@@ -124,6 +124,6 @@ func convertRetained(m *natsformat.Message) *natsformat.Message {
 	}
 	return &natsformat.Message{
 		Sequence: m.Sequence, Time: m.Time, Subject: strings.TrimPrefix(m.Subject, natsRetainedPrefix), Data: saved.Data,
-		Header: wire.AppendHeader(nil, session.HeaderQoS, strconv.FormatUint(qos, 10)),
+		Header: wire.AppendHeader(nil, mqttsession.HeaderQoS, strconv.FormatUint(qos, 10)),
 	}
 }

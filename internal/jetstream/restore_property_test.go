@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/jetstream/chunked/transfertest"
 )
 
 // history runs random requests on a server, and records what its client sees.

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/natsformat"
 )
 
 // All restores of a server share 512 MiB of memory. Each part has one holder at a time:

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/natsformat"
 )
 
 // loadState gives the hidden stream the state that its messages do not show. Petiole's own backup has

@@ -15,14 +15,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked"
+	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/jetstream/transfer"
-	"petiole/internal/jetstream/transfer/transfertest"
-	"petiole/internal/natsformat"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/bubble"
 )
 
 // The copies stay connected while their origin is replaced by its backup, and gets new messages.
@@ -270,7 +270,7 @@ func TestRestore_LargeMessagesTakeTurns(t *testing.T) {
 		if _, err := backup("MORE", 1).Restore(r.nc); err == nil || !strings.Contains(err.Error(), "already runs") {
 			t.Errorf("a restore beyond the server's limit got %v", err)
 		}
-		time.Sleep(transfer.Patience)
+		time.Sleep(chunked.Patience)
 		if n := budget.queued.Load(); n != 0 || len(budget.short)+len(budget.long) > 0 {
 			t.Errorf("%d bytes or a turn remain", n)
 		}

@@ -11,12 +11,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/proposal"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 )
 

@@ -13,13 +13,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/jetstream/transfer/transfertest"
-	"petiole/internal/natsformat"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/bubble"
 	"petiole/sync/frame"
 )
 

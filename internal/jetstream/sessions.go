@@ -7,8 +7,8 @@ import (
 	"maps"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/jetstream/session"
 )
 
 // EnsureMQTTStream returns one of the streams that the server keeps for an account's MQTT clients.
@@ -34,11 +34,11 @@ func (e *Engine) EnsureMQTTStream(account string, cfg api.StreamConfig) (*Stream
 
 // ServeSessions returns the service for the MQTT sessions whose queues this node leads. Stored wills
 // and sessions that are due wait for the first call. A later call changes the options.
-func (e *Engine) ServeSessions(o session.Options) session.Service {
+func (e *Engine) ServeSessions(o mqttsession.Options) mqttsession.Service {
 	e.mqtt.Store(&o)
 	e.ReserveMargin()
 	for account, q := range e.queues() {
-		if _, err := e.EnsureMQTTStream(account, session.QueueConfig(o.Limits)); err != nil {
+		if _, err := e.EnsureMQTTStream(account, mqttsession.QueueConfig(o.Limits)); err != nil {
 			e.log.Warn("the limits of MQTT sessions are not changed yet; the next connection tries again", "account", account, "err", err)
 		}
 		q.Wake()
@@ -56,8 +56,8 @@ func (e *Engine) ReviewSessions(account string) {
 }
 
 // SessionStats returns the totals of the queues that this node leads, by account.
-func (e *Engine) SessionStats() map[string]session.Stats {
-	stats := map[string]session.Stats{}
+func (e *Engine) SessionStats() map[string]mqttsession.Stats {
+	stats := map[string]mqttsession.Stats{}
 	for account, q := range e.queues() {
 		stats[account] = q.Stats()
 	}
@@ -78,28 +78,28 @@ func (e *Engine) queues() map[string]*service.Sessions {
 	return list
 }
 
-// queue returns the service of an account's queue. It fails with [session.ErrNotFound] if there is no
+// queue returns the service of an account's queue. It fails with [mqttsession.ErrNotFound] if there is no
 // queue.
 func (e *Engine) queue(account string) (*service.Sessions, error) {
 	_, svc, err := e.streams.serving(account, api.MQTTQueue)
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound), err == nil && svc.Sessions == nil:
-		return nil, session.ErrNotFound
+		return nil, mqttsession.ErrNotFound
 	case err != nil:
-		return nil, fmt.Errorf("%w: %w", session.ErrUnavailable, err)
+		return nil, fmt.Errorf("%w: %w", mqttsession.ErrUnavailable, err)
 	}
 	return svc.Sessions, nil
 }
 
 type sessionService struct{ e *Engine }
 
-func (s sessionService) Connect(ctx context.Context, account string, req *session.Connect, client session.Client) (session.Conn, *session.State, error) {
-	if _, err := s.e.EnsureMQTTStream(account, session.QueueConfig(s.e.mqtt.Load().Limits)); err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", session.ErrUnavailable, err)
+func (s sessionService) Connect(ctx context.Context, account string, req *mqttsession.Connect, client mqttsession.Client) (mqttsession.Conn, *mqttsession.State, error) {
+	if _, err := s.e.EnsureMQTTStream(account, mqttsession.QueueConfig(s.e.mqtt.Load().Limits)); err != nil {
+		return nil, nil, fmt.Errorf("%w: %w", mqttsession.ErrUnavailable, err)
 	}
 	q, err := s.e.queue(account)
-	if errors.Is(err, session.ErrNotFound) { // the queue has just been deleted
-		err = session.ErrUnavailable
+	if errors.Is(err, mqttsession.ErrNotFound) { // the queue has just been deleted
+		err = mqttsession.ErrUnavailable
 	}
 	if err != nil {
 		return nil, nil, err
@@ -107,9 +107,9 @@ func (s sessionService) Connect(ctx context.Context, account string, req *sessio
 	return q.Connect(ctx, req, client)
 }
 
-func (s sessionService) List(_ context.Context, account string) ([]session.Info, error) {
+func (s sessionService) List(_ context.Context, account string) ([]mqttsession.Info, error) {
 	switch q, err := s.e.queue(account); {
-	case errors.Is(err, session.ErrNotFound):
+	case errors.Is(err, mqttsession.ErrNotFound):
 		return nil, nil
 	case err != nil:
 		return nil, err

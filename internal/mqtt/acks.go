@@ -10,7 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mutant"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file acknowledges a client's messages when their receipts have succeeded.

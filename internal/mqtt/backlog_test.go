@@ -12,7 +12,7 @@ import (
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // jobs publishes n messages on the topic j, and returns their payloads in sorted order.

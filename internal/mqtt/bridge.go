@@ -1,7 +1,7 @@
 package mqtt
 
 import (
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/subject"
@@ -34,7 +34,7 @@ func (c *conn) bridgeStatus() (values []statusValue) {
 	if store == nil {
 		return nil
 	}
-	page, _ := (*store).ReadRetained(c.acc.Name(), session.RetainedQuery{Subjects: []string{bridgeStates}, Max: most}) // the next update tries again
+	page, _ := (*store).ReadRetained(c.acc.Name(), mqttsession.RetainedQuery{Subjects: []string{bridgeStates}, Max: most}) // the next update tries again
 	for _, m := range page.Messages {
 		values = append(values, statusValue{m.Subject, string(m.Data)})
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 const (
@@ -35,7 +35,7 @@ type conn struct {
 	version    packet.Version
 	bridge     bool // the client is another broker; see bridge.go
 	maxPacket  int  // the largest packet that the client takes
-	session    session.Conn
+	session    mqttsession.Conn
 	persistent bool    // the session outlives the connection, or was resumed
 	stored     *stored // drives the session if it is persistent
 
@@ -49,8 +49,8 @@ type conn struct {
 	spoken  atomic.Uint32 // the field version for Farewell, which may run at any time
 
 	// These fields belong to the read loop.
-	accepted bool          // CONNACK was sent
-	ending   session.Close // what the session is told when the connection closes
+	accepted bool              // CONNACK was sent
+	ending   mqttsession.Close // what the session is told when the connection closes
 	packet   packet.Packet
 	draft    draft
 	aliases  map[uint16][]byte
@@ -207,9 +207,9 @@ var farewells = []struct {
 	{broker.ErrServerClosed, packet.ServerShuttingDown},
 	{broker.ErrKicked, packet.AdministrativeAction},
 	{broker.ErrTakenOver, packet.SessionTakenOver},
-	{session.ErrNotOwner, packet.NotAuthorized},
-	{session.ErrTooMany, packet.QuotaExceeded},
-	{session.ErrRemoved, packet.AdministrativeAction},
+	{mqttsession.ErrNotOwner, packet.NotAuthorized},
+	{mqttsession.ErrTooMany, packet.QuotaExceeded},
+	{mqttsession.ErrRemoved, packet.AdministrativeAction},
 }
 
 // Farewell implements [broker.Protocol].
@@ -269,10 +269,10 @@ func (c *conn) leaveSession() {
 	}
 }
 
-// Ready implements [session.Client].
+// Ready implements [mqttsession.Client].
 func (c *conn) Ready() { c.stored.out.wake() }
 
-// Ended implements [session.Client].
+// Ended implements [mqttsession.Client].
 func (c *conn) Ended(cause error) {
 	if !c.left.Load() {
 		go c.client.Close(farewellCause(cause)) // closing writes to the socket, and the caller holds the queue's lock
@@ -281,7 +281,7 @@ func (c *conn) Ended(cause error) {
 
 // farewellCause converts an error of the session to the cause that the broker logs and counts.
 func farewellCause(err error) error {
-	if errors.Is(err, session.ErrTakenOver) {
+	if errors.Is(err, mqttsession.ErrTakenOver) {
 		return broker.ErrTakenOver
 	}
 	return err

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 )
 
@@ -44,13 +44,13 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 		return err
 	}
 	c.awaitPredecessor()
-	state, err := c.openSession(&session.Connect{
+	state, err := c.openSession(&mqttsession.Connect{
 		ClientID: c.id, Owner: owner(c.client.Info()), Clean: fields.CleanStart,
 		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will,
 	})
 	if err != nil {
 		text := "MQTT client refused: it cannot get its session"
-		if errors.Is(err, session.ErrNotOwner) {
+		if errors.Is(err, mqttsession.ErrNotOwner) {
 			text += "; give the client an ID of its own, or remove the session with `mqtt sessions rm`"
 		}
 		c.srv.warn(text, "account", c.acc.Name(), "mqtt_client", c.id, "reason", err)
@@ -97,10 +97,12 @@ func (c *conn) sessionExpiry(p *packet.Packet) uint32 {
 	case limit > 0:
 		return expirySeconds(limit)
 	}
-	return session.Never
+	return mqttsession.Never
 }
 
-func expirySeconds(d time.Duration) uint32 { return uint32(min(max(d/time.Second, 1), session.Never)) }
+func expirySeconds(d time.Duration) uint32 {
+	return uint32(min(max(d/time.Second, 1), mqttsession.Never))
+}
 
 // owner returns the name or key that the client has proved. Without users it is empty, whatever
 // name the client has sent.
@@ -112,10 +114,10 @@ func owner(info *broker.ClientInfo) string {
 }
 
 // openSession waits until the client has its session, and any earlier connection has lost it.
-func (c *conn) openSession(req *session.Connect) (state *session.State, err error) {
+func (c *conn) openSession(req *mqttsession.Connect) (state *mqttsession.State, err error) {
 	service := c.srv.sessions.Load()
 	if service == nil {
-		return nil, session.ErrUnavailable
+		return nil, mqttsession.ErrUnavailable
 	}
 	// Allow for the previous connection's will too, which has a timeout of its own.
 	ctx, cancel := context.WithTimeout(c.client.Context(), 2*c.opts.Timeout)

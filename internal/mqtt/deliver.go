@@ -2,10 +2,10 @@ package mqtt
 
 import (
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file gives a client the messages that are being published. It runs on the publisher's
@@ -87,11 +87,11 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 // leavesInBacklog reports whether the client refuses a shared message that the queue has passed on. The queue's leader
 // on another node cannot see how far behind the client is.
 func (c *conn) leavesInBacklog(in *broker.Delivery, share string) bool {
-	age, passed := session.Passed(in.Header)
+	age, passed := mqttsession.Passed(in.Header)
 	if !passed || c.client.WasDenied(in.Subject, share, age) {
 		return passed
 	}
-	_, final := wire.HeaderValue(in.Header, session.HeaderFinal)
+	_, final := wire.HeaderValue(in.Header, mqttsession.HeaderFinal)
 	behind := !final && c.outbox.farBehind()
 	if behind {
 		in.NoteFull()

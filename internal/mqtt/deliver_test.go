@@ -10,7 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func TestOverlappingFiltersGetOneCopy(t *testing.T) {

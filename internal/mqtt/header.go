@@ -6,11 +6,11 @@ import (
 	"strconv"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/mutant"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file writes the flags and properties of a PUBLISH as NATS headers, and reads them back. NATS
@@ -66,9 +66,9 @@ func appendHeader(dst []byte, p *packet.Packet, origin string) []byte {
 
 // originHeaders returns the lines by which a persistent session knows its own messages. home may be empty.
 func originHeaders(clientID, home string) string {
-	b := appendText(nil, session.HeaderOrigin, []byte(session.Origin(clientID)))
+	b := appendText(nil, mqttsession.HeaderOrigin, []byte(mqttsession.Origin(clientID)))
 	if home != "" {
-		b = appendText(b, session.HeaderHome, []byte(home))
+		b = appendText(b, mqttsession.HeaderHome, []byte(home))
 	}
 	return string(b)
 }

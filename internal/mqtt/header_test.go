@@ -9,7 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func TestHeadersThatNATSClientsSee(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // This file finds the present rights of a user whose client is not connected: the owner of a session or a will.
@@ -16,16 +16,16 @@ import (
 // Grants judges the logins that a JWT or an auth callout has decided.
 type Grants interface {
 	// Of returns what a session keeps of a login. ok is false for other logins.
-	Of(adm *broker.Admission) (grant session.Grant, ok bool)
+	Of(adm *broker.Admission) (grant mqttsession.Grant, ok bool)
 	// User returns the user that a grant's claims describe now, or nil if they are no longer valid. known is false
 	// if it cannot tell. It must not block.
 	User(claims string) (user *broker.User, known bool)
 }
 
 // grant returns what the client's session must keep of its login.
-func (c *conn) grant() session.Grant {
+func (c *conn) grant() mqttsession.Grant {
 	if c.opts.Grants == nil {
-		return session.Grant{}
+		return mqttsession.Grant{}
 	}
 	grant, ok := c.opts.Grants.Of(c.client.Info().Admission)
 	if !ok && c.srv.broker.Settings().Admit != nil {
@@ -35,7 +35,7 @@ func (c *conn) grant() session.Grant {
 }
 
 // byConfiguration is the grant of a user whom the configuration has admitted, while JWTs or an auth callout admit others.
-var byConfiguration = session.Grant{Claims: "configuration"}
+var byConfiguration = mqttsession.Grant{Claims: "configuration"}
 
 // logins looks users up in one configuration.
 type logins struct {
@@ -97,7 +97,7 @@ func (l *logins) find(account, name string) (user *broker.User) {
 
 // ownerOf returns the user of a session, or nil if its login has ended. known is false if only the client's credentials
 // could tell.
-func (l *logins) ownerOf(account string, s *session.Session) (user *broker.User, known bool) {
+func (l *logins) ownerOf(account string, s *mqttsession.Session) (user *broker.User, known bool) {
 	if l.decides(s.Owner) || s.Grant == byConfiguration {
 		return l.find(account, s.Owner), true
 	}
@@ -114,20 +114,20 @@ func (l *logins) ownerOf(account string, s *session.Session) (user *broker.User,
 	return user, known
 }
 
-// access implements [session.Options.Access].
-func (l *logins) access(account string, s *session.Session) func(*session.Subscription) guard.Access {
+// access implements [mqttsession.Options.Access].
+func (l *logins) access(account string, s *mqttsession.Session) func(*mqttsession.Subscription) guard.Access {
 	user, known := l.ownerOf(account, s)
 	switch {
 	case !known:
 		return nil
 	case user == nil:
-		return func(*session.Subscription) guard.Access { return guard.NoAccess }
+		return func(*mqttsession.Subscription) guard.Access { return guard.NoAccess }
 	}
 	p := *cmp.Or(user.Permissions, &broker.Permissions{})
 	if own := l.MQTTLogins; own != nil && own.ACL != nil {
 		p.Topics = own.ACL.For(user.Name, s.ClientID)
 	}
-	return func(sub *session.Subscription) guard.Access { return accessOf(&p, sub) }
+	return func(sub *mqttsession.Subscription) guard.Access { return accessOf(&p, sub) }
 }
 
 // allowWill reports whether the owner of that name may publish to subject in account. written is the subject before

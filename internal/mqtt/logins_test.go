@@ -13,7 +13,7 @@ import (
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // login is one way to give the user "u" its login. An error ends it, and deny may be empty.

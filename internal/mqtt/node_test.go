@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	"petiole/storage/vfs/simfs"
 )
@@ -24,7 +24,7 @@ type node struct {
 	more []broker.User // further users, from the next start or reload
 
 	guests    bool // in place of the user "guest"
-	limits    session.Limits
+	limits    mqttsession.Limits
 	logins    *broker.MQTTLogins
 	admit     func(context.Context, *broker.Login) (*broker.Admission, error)
 	holdWills chan struct{}
@@ -87,7 +87,7 @@ func (n *node) start() {
 	n.check(n.broker.Start())
 }
 
-func (n *node) sessionOptions() session.Options {
+func (n *node) sessionOptions() mqttsession.Options {
 	o := n.server.SessionOptions(n.limits)
 	o.HoldWills = n.holdWills
 	return o

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mutant"
 )
@@ -19,20 +19,20 @@ import (
 // a lock that a callback takes.
 type stored struct {
 	c     *conn
-	home  string        // see session.Home
-	grant session.Grant // as the session has it
+	home  string            // see mqttsession.Home
+	grant mqttsession.Grant // as the session has it
 
 	// batch collects the changes that the packets of one read cause, for one record. It belongs to the
 	// read loop.
-	batch session.Update
+	batch mqttsession.Update
 
 	in   inbound
 	out  outbound
 	subs storedSubscriptions
 }
 
-func newStored(c *conn, state *session.State) *stored {
-	s := &stored{c: c, home: session.Home(state.Queue), grant: c.grant()}
+func newStored(c *conn, state *mqttsession.State) *stored {
+	s := &stored{c: c, home: mqttsession.Home(state.Queue), grant: c.grant()}
 	s.in.restore(string(state.Queue[:])+c.id, state)
 	s.out.c = c
 	return s
@@ -55,7 +55,7 @@ func (s *stored) before(p *packet.Packet) error {
 // flush proposes the batch. If it opens QoS 2 messages, flush waits for the record and publishes them.
 func (s *stored) flush() error {
 	u := s.batch
-	s.batch = session.Update{}
+	s.batch = mqttsession.Update{}
 	switch {
 	case len(u.Opened) > 0 && !mutant.On("publishbeforeopen"):
 		if !s.c.await(s.c.propose(&u, s.answer(&u))) {
@@ -70,7 +70,7 @@ func (s *stored) flush() error {
 }
 
 // answer returns the function that sends the packets which must wait until u is durable.
-func (s *stored) answer(u *session.Update) func() {
+func (s *stored) answer(u *mqttsession.Update) func() {
 	received, released := u.Received, s.in.releasing
 	s.in.releasing = nil
 	answer := func() {
@@ -89,7 +89,7 @@ func (s *stored) answer(u *session.Update) func() {
 
 // propose changes the session, and returns a channel for await. It calls then, which may be nil, when
 // the change is durable. A failure closes the connection.
-func (c *conn) propose(u *session.Update, then func()) <-chan error {
+func (c *conn) propose(u *mqttsession.Update, then func()) <-chan error {
 	result := make(chan error, 1)
 	c.session.Update(u, func(err error) {
 		if err != nil {
@@ -111,7 +111,7 @@ func (c *conn) await(result <-chan error) (ok bool) {
 		select {
 		case err = <-result:
 		case <-ctx.Done():
-			err = session.ErrUnavailable
+			err = mqttsession.ErrUnavailable
 		}
 		if ok = err == nil; !ok {
 			c.client.Close(farewellCause(err))

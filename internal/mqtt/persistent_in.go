@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mutant"
 )
@@ -35,7 +35,7 @@ type inbound struct {
 
 // openEntry is an identifier that the client has used.
 type openEntry struct {
-	session.Inbound
+	mqttsession.Inbound
 	waiting  bool // it is in inbound.waiting; belongs to the read loop
 	released bool // its release is proposed, or about to be; belongs to the read loop
 	gone     bool // guarded by inbound.mu
@@ -48,7 +48,7 @@ type waitingPublish struct {
 	repeat bool
 }
 
-func (in *inbound) restore(producer string, state *session.State) {
+func (in *inbound) restore(producer string, state *mqttsession.State) {
 	in.producer, in.epoch = producer, state.Epoch
 	for _, open := range state.Open {
 		in.add(&openEntry{Inbound: open})
@@ -131,7 +131,7 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 			in.remove(old)
 		}
 		in.count++
-		w.entry = &openEntry{Inbound: session.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash}}
+		w.entry = &openEntry{Inbound: mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash}}
 		s.batch.Opened = append(s.batch.Opened, w.entry.Inbound)
 		if overdue := in.add(w.entry); overdue != nil && !overdue.released {
 			s.batch.Released = append(s.batch.Released, overdue.Packet)
@@ -185,7 +185,7 @@ func (q *ackQueue) awaitsRecord(p *publication) bool {
 	}
 	if !p.releasing {
 		p.releasing = true
-		go c.propose(&session.Update{Released: []uint16{p.id}}, func() { q.released(p) })
+		go c.propose(&mqttsession.Update{Released: []uint16{p.id}}, func() { q.released(p) })
 	}
 	return true
 }

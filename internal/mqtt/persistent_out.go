@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/mutant"
@@ -57,7 +57,7 @@ func (o *outbound) pump() {
 		o.again, o.overdue = false, nil
 		o.mu.Unlock()
 		err := o.sendAgain(overdue)
-		var list []session.Delivery
+		var list []mqttsession.Delivery
 		if err == nil {
 			list, err = c.session.Fetch(room)
 		}
@@ -92,8 +92,8 @@ func (o *outbound) awaitDrained() bool {
 	return o.changed.await(&o.mu, func() bool { return !o.pumping && !o.full }, o.c.client.Context().Done())
 }
 
-func (o *outbound) sendAll(list []session.Delivery) {
-	var u session.Update
+func (o *outbound) sendAll(list []mqttsession.Delivery) {
+	var u mqttsession.Update
 	for i := range list {
 		o.send(&list[i], &u)
 	}
@@ -101,7 +101,7 @@ func (o *outbound) sendAll(list []session.Delivery) {
 }
 
 // propose records the deliveries that were skipped.
-func (o *outbound) propose(u *session.Update) {
+func (o *outbound) propose(u *mqttsession.Update) {
 	switch {
 	case len(u.Received)+len(u.Declined) > 0:
 		o.c.propose(u, func() { o.sendPubrel(u.Received) })
@@ -111,7 +111,7 @@ func (o *outbound) propose(u *session.Update) {
 }
 
 // send sends one delivery. If that ends or skips it, send adds the change to u.
-func (o *outbound) send(d *session.Delivery, u *session.Update) {
+func (o *outbound) send(d *mqttsession.Delivery, u *mqttsession.Update) {
 	out, declined := o.prepare(d)
 	if declined {
 		o.decline(d, u)
@@ -120,7 +120,7 @@ func (o *outbound) send(d *session.Delivery, u *session.Update) {
 	defer o.mu.Unlock()
 	switch sent := out != nil && o.c.send(out); {
 	case d.Packet == 0:
-	case d.Step == session.StepRelease:
+	case d.Step == mqttsession.StepRelease:
 		o.track(d.Packet, packet.Pubcomp)
 		o.c.sendAck(packet.Pubrel, d.Packet, packet.Success)
 	case sent && d.QoS == 1:
@@ -133,7 +133,7 @@ func (o *outbound) send(d *session.Delivery, u *session.Update) {
 }
 
 // decline leaves a shared message to the other members. The caller holds no lock.
-func (o *outbound) decline(d *session.Delivery, u *session.Update) {
+func (o *outbound) decline(d *mqttsession.Delivery, u *mqttsession.Update) {
 	c := o.c
 	if d.Packet != 0 {
 		u.Declined = append(u.Declined, d.Packet)
@@ -143,7 +143,7 @@ func (o *outbound) decline(d *session.Delivery, u *session.Update) {
 }
 
 // skip ends a delivery that awaits no acknowledgement. The caller holds o.mu.
-func (o *outbound) skip(d *session.Delivery, u *session.Update) {
+func (o *outbound) skip(d *mqttsession.Delivery, u *mqttsession.Update) {
 	if d.QoS == 2 && d.Dup && !mutant.On("skipfreesid") { // the client may hold the identifier until PUBREL
 		o.track(d.Packet, packet.Pubrel)
 		u.Received = append(u.Received, d.Packet)
@@ -155,10 +155,10 @@ func (o *outbound) skip(d *session.Delivery, u *session.Update) {
 
 // prepare returns the PUBLISH for d, or nil if the client gets none. declined reports that another member
 // of the shared subscription may be able to get the message.
-func (o *outbound) prepare(d *session.Delivery) (out *delivery, declined bool) {
+func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined bool) {
 	c := o.c
-	if d.Step != session.StepPublish {
-		return nil, d.Step == session.StepDecline
+	if d.Step != mqttsession.StepPublish {
+		return nil, d.Step == mqttsession.StepDecline
 	}
 	var group string
 	if d.Share != "" {
@@ -203,7 +203,7 @@ func (o *outbound) track(id uint16, awaits packet.Type) {
 }
 
 // onAck handles the client's PUBACK, PUBREC or PUBCOMP, and adds the change to u.
-func (o *outbound) onAck(p *packet.Packet, u *session.Update) error {
+func (o *outbound) onAck(p *packet.Packet, u *mqttsession.Update) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f, known := o.flights[p.ID]
@@ -276,7 +276,7 @@ func (o *outbound) sendAgain(ids []uint16) error {
 			continue
 		}
 		out, declined := o.prepare(&list[0])
-		var u session.Update
+		var u mqttsession.Update
 		o.mu.Lock()
 		switch f := o.flights[id]; {
 		case f.awaits != packet.Puback:

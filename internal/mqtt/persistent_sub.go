@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"sync"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 )
@@ -17,7 +17,7 @@ type storedSubscriptions struct {
 	// mu is held while a change is proposed, so the records have the order of the changes here. No
 	// callback of the session takes it.
 	mu       sync.Mutex
-	byFilter map[string]session.Subscription
+	byFilter map[string]mqttsession.Subscription
 	// retaining counts the passes over the retained messages that a subscription waits for.
 	retaining map[*subscription]int
 }
@@ -31,11 +31,11 @@ const (
 
 // resume restores the subscriptions, and returns those that wait for retained messages. One that the
 // permissions forbid stays, and gets nothing. Live messages must be on hold. ok is false if the connection is closing.
-func (s *stored) resume(list []session.Subscription) (catchUp []*subscription, ok bool) {
+func (s *stored) resume(list []mqttsession.Subscription) (catchUp []*subscription, ok bool) {
 	t := &s.subs
 	t.mu.Lock()
-	t.byFilter, t.retaining = make(map[string]session.Subscription, len(list)), make(map[*subscription]int)
-	u := session.Update{Grant: s.grant}
+	t.byFilter, t.retaining = make(map[string]mqttsession.Subscription, len(list)), make(map[*subscription]int)
+	u := mqttsession.Update{Grant: s.grant}
 	for _, have := range list {
 		t.byFilter[have.Filter] = have
 		options := packet.Options(have.QoS)
@@ -74,15 +74,15 @@ func (s *stored) resume(list []session.Subscription) (catchUp []*subscription, o
 }
 
 // updateLater proposes a change of subscriptions, if u has one, and does not wait.
-func (c *conn) updateLater(u *session.Update) {
-	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 || u.Grant != (session.Grant{}) {
+func (c *conn) updateLater(u *mqttsession.Update) {
+	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 || u.Grant != (mqttsession.Grant{}) {
 		c.propose(u, nil)
 	}
 }
 
 // record adds a subscription to u, unless the session has it in that form. The caller holds subs.mu.
-func (s *stored) record(sub *subscription, options packet.Options, id uint32, place, liveFrom uint64, u *session.Update) {
-	next := session.Subscription{
+func (s *stored) record(sub *subscription, options packet.Options, id uint32, place, liveFrom uint64, u *mqttsession.Update) {
+	next := mqttsession.Subscription{
 		Filter: sub.text, Group: sub.filter.Queue(), ID: id, QoS: options.QoS(), Place: place, LiveFrom: liveFrom,
 		NoLocal: options.NoLocal(), RetainAsPublished: options.RetainAsPublished(), Retained: s.subs.retaining[sub] > 0,
 	}
@@ -100,15 +100,15 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 }
 
 // permit adds the access of a stored subscription to u, if that has changed. The caller holds subs.mu.
-func (s *stored) permit(have session.Subscription, u *session.Update) {
+func (s *stored) permit(have mqttsession.Subscription, u *mqttsession.Update) {
 	if a := s.c.access(&have); !a.Equal(have.Access) {
 		have.Access = a
-		s.subs.byFilter[have.Filter], u.Permits = have, append(u.Permits, session.Permit{Filter: have.Filter, Access: a})
+		s.subs.byFilter[have.Filter], u.Permits = have, append(u.Permits, mqttsession.Permit{Filter: have.Filter, Access: a})
 	}
 }
 
 // remove adds the end of a subscription to u, if the session has it. The caller holds t.mu.
-func (t *storedSubscriptions) remove(filter string, u *session.Update) {
+func (t *storedSubscriptions) remove(filter string, u *mqttsession.Update) {
 	if _, ok := t.byFilter[filter]; ok {
 		delete(t.byFilter, filter)
 		u.Unsubscribed = append(u.Unsubscribed, filter)
@@ -141,7 +141,7 @@ func (s *stored) interim(text string, options packet.Options) packet.Options {
 // It reports false if the connection is closing.
 func (s *stored) store(list []request) bool {
 	c, t := s.c, &s.subs
-	var u session.Update
+	var u mqttsession.Update
 	t.mu.Lock()
 	for _, r := range list {
 		sub := c.subs[r.text]
@@ -177,7 +177,7 @@ func (s *stored) recheck() {
 	t := &s.subs
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var u session.Update
+	var u mqttsession.Update
 	for _, have := range t.byFilter {
 		if have.Group != "" {
 			u.Subscribed = append(u.Subscribed, have)
@@ -193,7 +193,7 @@ func (s *stored) markLive(subs []*subscription, from uint64) {
 	c, t := s.c, &s.subs
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var u session.Update
+	var u mqttsession.Update
 	for _, sub := range subs {
 		if have := t.byFilter[sub.text]; have.Retained && have.QoS > 0 {
 			have.LiveFrom = from
@@ -212,15 +212,15 @@ func (s *stored) sendRetained(sub *subscription) {
 	t.mu.Lock()
 	have := t.byFilter[sub.text]
 	t.mu.Unlock()
-	err := c.eachRetainedPage(sub, have.Place, session.MaxPush, func(page []session.RetainedMessage) (bool, error) {
+	err := c.eachRetainedPage(sub, have.Place, mqttsession.MaxPush, func(page []mqttsession.RetainedMessage) (bool, error) {
 		options, _ := sub.terms()
-		var push []session.Retained
+		var push []mqttsession.Retained
 		for _, m := range page {
-			if have.LiveFrom != 0 && m.Place >= have.LiveFrom && min(session.QoS(m.Header), have.QoS) > 0 {
+			if have.LiveFrom != 0 && m.Place >= have.LiveFrom && min(mqttsession.QoS(m.Header), have.QoS) > 0 {
 				continue // the queue has it
 			}
-			if qos := min(session.QoS(m.Header), options.QoS()); qos > 0 {
-				push = append(push, session.Retained{Message: m.Message, Place: m.Place, QoS: qos, Waited: m.Waited})
+			if qos := min(mqttsession.QoS(m.Header), options.QoS()); qos > 0 {
+				push = append(push, mqttsession.Retained{Message: m.Message, Place: m.Place, QoS: qos, Waited: m.Waited})
 			} else if !c.sendOneRetained(sub, &m) {
 				return false, nil
 			}
@@ -247,7 +247,7 @@ func (s *stored) hasRetained(sub *subscription) (found bool) {
 		return true
 	}
 	s.c.client.Wait(func() {
-		_ = s.c.eachRetainedPage(sub, 0, 1, func(page []session.RetainedMessage) (bool, error) {
+		_ = s.c.eachRetainedPage(sub, 0, 1, func(page []mqttsession.RetainedMessage) (bool, error) {
 			found = len(page) > 0
 			return !found, nil
 		})
@@ -267,6 +267,6 @@ func (s *stored) endPass(sub *subscription) {
 	if have := t.byFilter[sub.text]; have.Retained && !sub.ended.Load() {
 		have.Retained, have.Place, have.LiveFrom = false, 0, 0
 		t.byFilter[sub.text] = have
-		s.c.updateLater(&session.Update{RetainedSent: []string{sub.text}})
+		s.c.updateLater(&mqttsession.Update{RetainedSent: []string{sub.text}})
 	}
 }

@@ -9,40 +9,40 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )
 
 // slowSession is a persistent session whose records become durable only when the test says so.
-// internal/simtest runs the real one.
+// internal/testkit/simtest runs the real one.
 type slowSession struct {
-	session.Service
-	session.Conn
+	mqttsession.Service
+	mqttsession.Conn
 	t     *testing.T
-	state session.State
+	state mqttsession.State
 
 	mu       sync.Mutex
-	flights  []session.Delivery
+	flights  []mqttsession.Delivery
 	fetched  int
-	updates  []session.Update
+	updates  []mqttsession.Update
 	awaiting []func(error)
 }
 
-func (r *rig) resume(v packet.Version, connect mqtttest.Connect, open []session.Inbound, flights ...session.Delivery) (*mqtttest.Client, *slowSession) {
-	s := &slowSession{t: r.t, state: session.State{Present: true, Persistent: true, Epoch: 9, Open: open}, flights: flights}
+func (r *rig) resume(v packet.Version, connect mqtttest.Connect, open []mqttsession.Inbound, flights ...mqttsession.Delivery) (*mqtttest.Client, *slowSession) {
+	s := &slowSession{t: r.t, state: mqttsession.State{Present: true, Persistent: true, Epoch: 9, Open: open}, flights: flights}
 	r.UseSessions(s)
 	connect.Resume = true
 	return r.dial(v, connect), s
 }
 
-func (s *slowSession) Connect(context.Context, string, *session.Connect, session.Client) (session.Conn, *session.State, error) {
+func (s *slowSession) Connect(context.Context, string, *mqttsession.Connect, mqttsession.Client) (mqttsession.Conn, *mqttsession.State, error) {
 	return s, &s.state, nil
 }
 
-func (s *slowSession) Close(session.Close) {}
+func (s *slowSession) Close(mqttsession.Close) {}
 
-func (s *slowSession) Fetch(n int) ([]session.Delivery, error) {
+func (s *slowSession) Fetch(n int) ([]mqttsession.Delivery, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := s.flights[s.fetched:min(s.fetched+n, len(s.flights))]
@@ -50,13 +50,13 @@ func (s *slowSession) Fetch(n int) ([]session.Delivery, error) {
 	return list, nil
 }
 
-func (s *slowSession) Refetch(packets []uint16) ([]session.Delivery, error) {
+func (s *slowSession) Refetch(packets []uint16) ([]mqttsession.Delivery, error) {
 	d := s.flights[packets[0]-1]
 	d.Dup = true
-	return []session.Delivery{d}, nil
+	return []mqttsession.Delivery{d}, nil
 }
 
-func (s *slowSession) Update(u *session.Update, done func(error)) {
+func (s *slowSession) Update(u *mqttsession.Update, done func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.updates = append(s.updates, *u); done != nil {
@@ -65,7 +65,7 @@ func (s *slowSession) Update(u *session.Update, done func(error)) {
 }
 
 // commit checks the records that were proposed since the last call, and ends them with err.
-func (s *slowSession) commit(err error, want ...session.Update) {
+func (s *slowSession) commit(err error, want ...mqttsession.Update) {
 	s.t.Helper()
 	synctest.Wait()
 	s.mu.Lock()
@@ -84,12 +84,12 @@ func exactlyOnce(id uint16, payload string) []byte {
 	return mqtttest.Message{Topic: "a", Payload: payload, QoS: 2, ID: id}.Encode(packet.V5)
 }
 
-func opened(id uint16, epoch, count uint64, payload string) session.Inbound {
-	return session.Inbound{Packet: id, Epoch: epoch, Count: count, Hash: hashPublish(&packet.Packet{Topic: []byte("a"), Payload: []byte(payload)})}
+func opened(id uint16, epoch, count uint64, payload string) mqttsession.Inbound {
+	return mqttsession.Inbound{Packet: id, Epoch: epoch, Count: count, Hash: hashPublish(&packet.Packet{Topic: []byte("a"), Payload: []byte(payload)})}
 }
 
-func queued(id uint16, qos byte) session.Delivery {
-	return session.Delivery{Message: session.Message{Subject: "a"}, Packet: id, QoS: qos}
+func queued(id uint16, qos byte) mqttsession.Delivery {
+	return mqttsession.Delivery{Message: mqttsession.Message{Subject: "a"}, Packet: id, QoS: qos}
 }
 
 func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
@@ -104,12 +104,12 @@ func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		heard := r.listen("a")
-		c, s := r.resume(packet.V5, mqtttest.Connect{}, []session.Inbound{opened(1, 8, 5, "repeat"), opened(2, 8, 6, "forgotten")})
+		c, s := r.resume(packet.V5, mqtttest.Connect{}, []mqttsession.Inbound{opened(1, 8, 5, "repeat"), opened(2, 8, 6, "forgotten")})
 
 		c.Send(exactlyOnce(1, "repeat"), exactlyOnce(2, "new"), exactlyOnce(3, "new"))
 		c.Quiet(time.Second)
 		equal(t, "messages in the stream before the record", len(sequences), 0)
-		s.commit(nil, session.Update{Opened: []session.Inbound{opened(2, 9, 1, "new"), opened(3, 9, 2, "new")}})
+		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(2, 9, 1, "new"), opened(3, 9, 2, "new")}})
 		for i, want := range [][4]uint64{{8, 5, 8, 5}, {9, 1, 8, 5}, {9, 2, 8, 5}} {
 			equal(t, "PUBREC", c.Next().ID, uint16(i+1))
 			equal(t, "sequence and floor", <-sequences, want)
@@ -121,16 +121,16 @@ func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
 		c.Send(exactlyOnce(2, "new"))
 		equal(t, "sequence and floor before the release is durable", <-sequences, [4]uint64{9, 1, 8, 5})
 		c.Answer(packet.Pubrec, 2)
-		s.commit(nil, session.Update{Released: []uint16{1}})
+		s.commit(nil, mqttsession.Update{Released: []uint16{1}})
 		c.Answer(packet.Pubcomp, 1)
 
 		c.Send(exactlyOnce(1, "repeat"))
-		s.commit(nil, session.Update{Opened: []session.Inbound{opened(1, 9, 3, "repeat")}})
+		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(1, 9, 3, "repeat")}})
 		equal(t, "sequence and floor of a reused identifier", <-sequences, [4]uint64{9, 3, 9, 1})
 		c.Answer(packet.Pubrec, 1)
 
 		c.Send(exactlyOnce(4, "late"))
-		s.commit(session.ErrTakenOver, session.Update{Opened: []session.Inbound{opened(4, 9, 4, "late")}})
+		s.commit(mqttsession.ErrTakenOver, mqttsession.Update{Opened: []mqttsession.Inbound{opened(4, 9, 4, "late")}})
 		c.Disconnected(packet.SessionTakenOver)
 		equal(t, "messages in the stream after a takeover", len(sequences), 0)
 	})
@@ -141,13 +141,13 @@ func TestNegativePubrecWaitsForItsRelease(t *testing.T) {
 		r.stream("S", "a").set(broker.Rejected, false)
 		c, s := r.resume(packet.V5, mqtttest.Connect{}, nil)
 		c.Send(exactlyOnce(1, "large"), mqtttest.Message{Topic: "b", QoS: 1, ID: 2}.Encode(packet.V5))
-		s.commit(nil, session.Update{Opened: []session.Inbound{opened(1, 9, 1, "large")}})
+		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(1, 9, 1, "large")}})
 		c.Quiet(time.Second)
-		s.commit(nil, session.Update{Released: []uint16{1}})
+		s.commit(nil, mqttsession.Update{Released: []uint16{1}})
 		equal(t, "PUBREC", c.Next().Reason, packet.ImplementationError)
 		equal(t, "next packet", c.Next().Type, packet.Puback)
 		c.Send(exactlyOnce(1, "large"))
-		s.commit(session.ErrUnavailable, session.Update{Opened: []session.Inbound{opened(1, 9, 2, "large")}})
+		s.commit(mqttsession.ErrUnavailable, mqttsession.Update{Opened: []mqttsession.Inbound{opened(1, 9, 2, "large")}})
 		c.Disconnected(packet.ServerBusy)
 	})
 }
@@ -155,12 +155,12 @@ func TestNegativePubrecWaitsForItsRelease(t *testing.T) {
 func TestQoS2ToClientWaitsForItsRecords(t *testing.T) {
 	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
 		neverSent, perhapsSent := queued(2, 2), queued(3, 2)
-		neverSent.Step, perhapsSent.Step, perhapsSent.Dup = session.StepSkip, session.StepSkip, true
+		neverSent.Step, perhapsSent.Step, perhapsSent.Dup = mqttsession.StepSkip, mqttsession.StepSkip, true
 		c, s := r.resume(packet.V5, mqtttest.Connect{Properties: mqtttest.Int(packet.ReceiveMaximum, 1)}, nil, queued(1, 2), neverSent, perhapsSent, queued(4, 2))
 		c.Answer(packet.Publish, 1)
 		c.Send(mqtttest.Ack(packet.Pubrec, 1, 0), mqtttest.Ack(packet.Pubrec, 4, 0)) // the second is for a packet that has yet to be resent
 		c.Quiet(time.Second)
-		s.commit(nil, session.Update{Received: []uint16{1}})
+		s.commit(nil, mqttsession.Update{Received: []uint16{1}})
 		c.Answer(packet.Pubrel, 1)
 		c.Send(mqtttest.Ack(packet.Pubcomp, 1, 0))
 		c.Quiet(time.Second)
@@ -189,7 +189,7 @@ func TestPersistentSessionResendsOnlyToMQTT3(t *testing.T) {
 			c.Answer(packet.Publish, id+1)
 		}
 		c.Send(mqtttest.Ack(packet.Pubrec, 2, 0), mqtttest.Ack(packet.Puback, 3, 0))
-		s.commit(nil, session.Update{Received: []uint16{2}, Completed: []uint16{3}})
+		s.commit(nil, mqttsession.Update{Received: []uint16{2}, Completed: []uint16{3}})
 		c.Answer(packet.Pubrel, 2)
 		c.Quiet(59 * time.Second)
 		if v != packet.V5 {

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file turns a client's PUBLISH into a NATS message, and routes it.

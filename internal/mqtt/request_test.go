@@ -6,7 +6,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func TestStreamDoesNotAnswerOnResponseTopic(t *testing.T) {

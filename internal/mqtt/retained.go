@@ -3,10 +3,10 @@ package mqtt
 import (
 	"slices"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/topic"
 )
 
@@ -19,9 +19,9 @@ import (
 type RetainedStore interface {
 	// Retain makes m the retained message of its subject, or clears the subject if m has no data. It
 	// settles part, which may be nil. It may block, and does not keep m.
-	Retain(account string, m *session.Message, part *broker.Part)
+	Retain(account string, m *mqttsession.Message, part *broker.Part)
 	// ReadRetained returns one page of messages.
-	ReadRetained(account string, q session.RetainedQuery) (session.RetainedPage, error)
+	ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
 }
 
 // UseRetained sets the store of retained messages. Call it before [Server.UseSessions], whose
@@ -40,19 +40,19 @@ func (s *Server) retain(m *broker.Msg) {
 	case store == nil:
 		part.Fail(broker.RetryLater, "the server is starting")
 	default:
-		(*store).Retain(m.Account().Name(), &session.Message{Subject: string(m.Subject), Header: m.Header, Data: m.Data}, part)
+		(*store).Retain(m.Account().Name(), &mqttsession.Message{Subject: string(m.Subject), Header: m.Header, Data: m.Data}, part)
 	}
 }
 
 // eachRetainedPage passes the subscription's retained messages after a place to send, at most n at a
 // time. It reads a page only when send has finished the previous one. It stops when the subscription
 // ends or send does not want more, and returns only the error of send.
-func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send func([]session.RetainedMessage) (more bool, _ error)) error {
+func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send func([]mqttsession.RetainedMessage) (more bool, _ error)) error {
 	store := c.srv.retained.Load()
-	hidden := func(m session.RetainedMessage) bool { // older versions retained replies over a link
+	hidden := func(m mqttsession.RetainedMessage) bool { // older versions retained replies over a link
 		return topic.Hidden(sub.filter.Subject, m.Subject) || guard.MadeByLink(m.Subject)
 	}
-	for q := (&session.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}); store != nil && q != nil && !sub.ended.Load(); {
+	for q := (&mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}); store != nil && q != nil && !sub.ended.Load(); {
 		page, err := (*store).ReadRetained(c.acc.Name(), *q)
 		if err != nil {
 			// Closing the connection would keep live messages from the client too, perhaps for long.
@@ -75,9 +75,9 @@ func (c *conn) markLive(subs []*subscription) {
 	if store == nil || len(subs) == 0 {
 		return
 	}
-	var page session.RetainedPage
+	var page mqttsession.RetainedPage
 	var err error
-	c.client.Wait(func() { page, err = (*store).ReadRetained(c.acc.Name(), session.RetainedQuery{}) })
+	c.client.Wait(func() { page, err = (*store).ReadRetained(c.acc.Name(), mqttsession.RetainedQuery{}) })
 	if err != nil { // a message may then arrive twice
 		return
 	}
@@ -96,7 +96,7 @@ func (c *conn) markLive(subs []*subscription) {
 
 // sendRetained sends a new subscription its retained messages, as fast as the client takes them.
 func (c *conn) sendRetained(sub *subscription) {
-	_ = c.eachRetainedPage(sub, 0, session.MaxPush, func(page []session.RetainedMessage) (bool, error) {
+	_ = c.eachRetainedPage(sub, 0, mqttsession.MaxPush, func(page []mqttsession.RetainedMessage) (bool, error) {
 		for i := range page {
 			if from := sub.liveFrom.Load(); from != 0 && page[i].Place >= from {
 				return false, nil
@@ -111,7 +111,7 @@ func (c *conn) sendRetained(sub *subscription) {
 
 // sendOneRetained waits until the client has room for a message, and sends it if the client may get
 // it. It reports false if the subscription or the connection has ended.
-func (c *conn) sendOneRetained(sub *subscription, stored *session.RetainedMessage) bool {
+func (c *conn) sendOneRetained(sub *subscription, stored *mqttsession.RetainedMessage) bool {
 	m := c.storedMessage(stored.Subject, "", nil, stored.Header, stored.Data)
 	if m == nil {
 		return true

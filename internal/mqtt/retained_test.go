@@ -11,11 +11,11 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 	"petiole/storage/vfs/simfs"
 )
@@ -148,7 +148,7 @@ type pausedStore struct {
 	before  bool
 }
 
-func (s pausedStore) ReadRetained(account string, q session.RetainedQuery) (session.RetainedPage, error) {
+func (s pausedStore) ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error) {
 	if q.Max > 0 {
 		defer func() { <-s.proceed }()
 		if s.before {

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )
@@ -72,21 +72,21 @@ func (r *rig) dial(v packet.Version, connect mqtttest.Connect) *mqtttest.Client 
 // noSessions admits every client, and publishes its will when the connection is lost.
 type noSessions struct{ *Server }
 
-func (s noSessions) Connect(_ context.Context, account string, req *session.Connect, _ session.Client) (session.Conn, *session.State, error) {
-	return &willHolder{srv: s.Server, account: account, will: req.Will}, &session.State{}, nil
+func (s noSessions) Connect(_ context.Context, account string, req *mqttsession.Connect, _ mqttsession.Client) (mqttsession.Conn, *mqttsession.State, error) {
+	return &willHolder{srv: s.Server, account: account, will: req.Will}, &mqttsession.State{}, nil
 }
 
-func (noSessions) List(context.Context, string) ([]session.Info, error) { return nil, nil }
-func (noSessions) Remove(context.Context, string, string) error         { return session.ErrNotFound }
+func (noSessions) List(context.Context, string) ([]mqttsession.Info, error) { return nil, nil }
+func (noSessions) Remove(context.Context, string, string) error             { return mqttsession.ErrNotFound }
 
 type willHolder struct {
-	session.Conn
+	mqttsession.Conn
 	srv     *Server
 	account string
-	will    *session.Will
+	will    *mqttsession.Will
 }
 
-func (w *willHolder) Close(how session.Close) {
+func (w *willHolder) Close(how mqttsession.Close) {
 	if w.will != nil && !how.DropWill {
 		w.srv.PublishWill(context.Background(), w.account, w.will)
 	}

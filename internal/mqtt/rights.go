@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // Each stored subscription has the part of its user's permissions that concerns it, and the queue takes only what
@@ -16,7 +16,7 @@ import (
 // or judges the session's grant; see logins.go.
 
 // accessOf returns what the permissions leave of a subscription. p may be nil.
-func accessOf(p *broker.Permissions, sub *session.Subscription) guard.Access {
+func accessOf(p *broker.Permissions, sub *mqttsession.Subscription) guard.Access {
 	if p == nil || len(sub.Subjects) == 0 || guard.HasPrefix(sub.Subjects[0], guard.LinkPrefix) { // the original reply subject decides at the delivery
 		return nil
 	}
@@ -38,7 +38,7 @@ func accessOf(p *broker.Permissions, sub *session.Subscription) guard.Access {
 }
 
 // access returns what the client's present permissions leave of a subscription.
-func (c *conn) access(sub *session.Subscription) guard.Access {
+func (c *conn) access(sub *mqttsession.Subscription) guard.Access {
 	if user := c.client.Info().Admission.User; user != nil {
 		return accessOf(user.Permissions, sub)
 	}
@@ -49,19 +49,19 @@ func (c *conn) access(sub *session.Subscription) guard.Access {
 // subscriptions get its QoS 1 messages in flight. A revoked user's session takes nothing until it resumes.
 func (s *stored) surrender(why error) {
 	if grant := s.c.grant(); grant != s.grant { // an auth callout has decided again
-		s.c.updateLater(&session.Update{Grant: grant})
+		s.c.updateLater(&mqttsession.Update{Grant: grant})
 	}
 	revoked := errors.Is(why, wire.ErrRevoked)
 	if !revoked && !errors.Is(why, wire.ErrAuthorization) && !errors.Is(why, wire.ErrExpired) && !errors.Is(why, wire.ErrAccountExpired) {
 		return
 	}
-	u := session.Update{Yield: true}
+	u := mqttsession.Update{Yield: true}
 	t := &s.subs
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, have := range t.byFilter {
 		if revoked {
-			u.Permits = append(u.Permits, session.Permit{Filter: have.Filter, Access: guard.NoAccess})
+			u.Permits = append(u.Permits, mqttsession.Permit{Filter: have.Filter, Access: guard.NoAccess})
 		}
 	}
 	s.c.propose(&u, nil)
@@ -88,11 +88,11 @@ func (c *conn) recheckWaiting() {
 
 // withholds reports whether the client must not get a message from its queue. It counts a drop if the
 // client could have got the message when that was published.
-func (c *conn) withholds(d *session.Delivery) bool {
+func (c *conn) withholds(d *mqttsession.Delivery) bool {
 	if c.client.MayReceive(d.Subject, "") {
 		return false
 	}
-	if (d.Screened || c.stored.paused(d.Subject)) && !session.Expired(d.Header, d.Waited) {
+	if (d.Screened || c.stored.paused(d.Subject)) && !mqttsession.Expired(d.Header, d.Waited) {
 		c.srv.lost(DropRevoked)
 		c.srv.dropped(DropRevoked, "account", c.acc.Name(), "mqtt_client", c.id, "subject", d.Subject)
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // Defaults of [Options].
@@ -63,7 +63,7 @@ type Server struct {
 	log      *slog.Logger
 	started  time.Time
 	opts     atomic.Pointer[Options]
-	sessions atomic.Pointer[session.Service]
+	sessions atomic.Pointer[mqttsession.Service]
 	retained atomic.Pointer[RetainedStore]
 	accounts sync.Map // *account by *broker.Account
 	counters counters
@@ -89,7 +89,7 @@ func New(b *broker.Server, opts Options) *Server {
 
 // UseSessions sets the service that decides every CONNECT. That service publishes wills with
 // [Server.PublishWill].
-func (s *Server) UseSessions(service session.Service) { s.sessions.Store(&service) }
+func (s *Server) UseSessions(service mqttsession.Service) { s.sessions.Store(&service) }
 
 // Reload replaces the options. A connection keeps those that it began with, because CONNACK has told
 // its client some of them.
@@ -105,8 +105,8 @@ func (s *Server) Reload(o Options) {
 
 // SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained],
 // and after each reload of the broker.
-func (s *Server) SessionOptions(limits session.Limits) session.Options {
-	o := session.Options{
+func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
+	o := mqttsession.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
 		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded,
 	}

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func TestSessionQueuesOnlyPublications(t *testing.T) {

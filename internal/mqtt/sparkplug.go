@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file does what Sparkplug 3.0 asks of a "Sparkplug Aware" server. Sparkplug's topics have the

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/mutant"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file handles SUBSCRIBE and UNSUBSCRIBE.

@@ -3,7 +3,7 @@ package mqtt
 import (
 	"time"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // A client may send DISCONNECT and connect again before the server has read the DISCONNECT. This file
@@ -13,7 +13,7 @@ import (
 const takeoverGrace = 250 * time.Millisecond
 
 // announceWill makes later connections with the same client ID wait for c.
-func (c *conn) announceWill(w *session.Will) {
+func (c *conn) announceWill(w *mqttsession.Will) {
 	c.willSubject, c.gone = w.Subject, make(chan struct{})
 	c.acc.withWill.Store(c.id, c)
 }

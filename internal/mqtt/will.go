@@ -9,19 +9,19 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
-// willUser begins a line that precedes the header block of a [session.Will]. The line names the user
+// willUser begins a line that precedes the header block of a [mqttsession.Will]. The line names the user
 // whose rights decide on the will, and is not published. If an access control list has permitted a subject that
 // a mapping then changed, a tab and that subject follow.
 const willUser = "Nmqtt-User"
 
 // checkWill applies mappings and permissions to the will in a CONNECT. It returns nil if the client
 // has no will, or a mapping drops it.
-func (c *conn) checkWill(w *packet.Will) (*session.Will, error) {
+func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 	if w == nil {
 		return nil, nil
 	}
@@ -47,14 +47,14 @@ func (c *conn) checkWill(w *packet.Will) (*session.Will, error) {
 	}
 	header = append(append(header, "\r\n"...), m.Header...)
 	c.willWritten = written
-	return &session.Will{
+	return &mqttsession.Will{
 		Subject: string(m.Subject), Reply: string(m.Reply), Header: header, Data: bytes.Clone(m.Data),
 		Retain: w.Retain, Delay: delay,
 	}, nil
 }
 
 // cutWillUser returns the user of a will, its subject before any mapping, and its header block.
-func cutWillUser(w *session.Will) (user, written string, block []byte) {
+func cutWillUser(w *mqttsession.Will) (user, written string, block []byte) {
 	rest, ok := bytes.CutPrefix(w.Header, []byte(willUser+": "))
 	if !ok {
 		return "", w.Subject, w.Header
@@ -91,23 +91,23 @@ const reasonWillDenied = "the user has lost the right to publish its will"
 
 // PublishWill makes one attempt to publish a will, if its user still has the right. At QoS 1 and 2 it
 // returns when the streams have answered, or the time for that has passed.
-func (s *Server) PublishWill(ctx context.Context, account string, w *session.Will) {
+func (s *Server) PublishWill(ctx context.Context, account string, w *mqttsession.Will) {
 	if m := s.willMessage(account, w); m != nil {
 		s.sendWill(ctx, account, m, s.broker.Account().Named(account).PublishWill)
 	}
 }
 
-// publishLateWill implements [session.Options.PublishLateWill]. It retains the will first, so that no subscriber
+// publishLateWill implements [mqttsession.Options.PublishLateWill]. It retains the will first, so that no subscriber
 // gets one that the retained messages refuse.
-func (s *Server) publishLateWill(ctx context.Context, account string, w *session.Will, through uint64, superseded func() bool) {
+func (s *Server) publishLateWill(ctx context.Context, account string, w *mqttsession.Will, through uint64, superseded func() bool) {
 	m := s.willMessage(account, w)
 	if m == nil {
 		return
 	}
 	acc, guarded := s.broker.Account().Named(account), *m
-	guarded.Header = wire.WithHeader(nil, m.Header, session.HeaderReplaces, strconv.FormatUint(through, 10))
+	guarded.Header = wire.WithHeader(nil, m.Header, mqttsession.HeaderReplaces, strconv.FormatUint(through, 10))
 	lacks, err := s.awaitWill(ctx, &guarded, acc.RetainWill)
-	if len(lacks) > 0 && lacks[0].Reason == session.ReasonSuperseded || superseded() {
+	if len(lacks) > 0 && lacks[0].Reason == mqttsession.ReasonSuperseded || superseded() {
 		return
 	}
 	s.reportWill(account, m, lacks, err)
@@ -115,7 +115,7 @@ func (s *Server) publishLateWill(ctx context.Context, account string, w *session
 }
 
 // willMessage returns the message of a will, or nil if its user has lost the right.
-func (s *Server) willMessage(account string, w *session.Will) *wire.Event {
+func (s *Server) willMessage(account string, w *mqttsession.Will) *wire.Event {
 	user, written, header := cutWillUser(w)
 	if !(&logins{Settings: s.broker.Settings()}).allowWill(account, user, written, w.Subject) {
 		s.dropped(DropDenied, "account", account, "subject", w.Subject, "reason", reasonWillDenied)

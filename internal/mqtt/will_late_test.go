@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )
@@ -48,7 +48,7 @@ func TestLateWillLosesTheRace(t *testing.T) {
 			w.restartWithWills("back")
 			watcher := w.subscriber("back", 1)
 			w.receives(watcher, retainedState("back", "online"))
-			w.node.engine.Retain(w.node.broker.Account().Name(), &session.Message{Subject: "back", Data: []byte("again")}, nil)
+			w.node.engine.Retain(w.node.broker.Account().Name(), &mqttsession.Message{Subject: "back", Data: []byte("again")}, nil)
 			if settled {
 				time.Sleep(time.Second)
 			}

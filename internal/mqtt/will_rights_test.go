@@ -3,9 +3,9 @@ package mqtt
 import (
 	"testing"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mosquitto"
 )
 
@@ -48,7 +48,7 @@ func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
 		"removed with all logins":           {broker.Options{}, "A", false},
 	} {
 		l := newLogins(broker.Settings{Options: c.o, AuthRequired: len(c.o.Users) > 0}, nil)
-		access := l.access(c.account, &session.Session{Owner: "u"})(&session.Subscription{Filter: "a", Subjects: []string{"a"}})
+		access := l.access(c.account, &mqttsession.Session{Owner: "u"})(&mqttsession.Subscription{Filter: "a", Subjects: []string{"a"}})
 		if will, queues := l.allowWill(c.account, "u", "a", "a"), !access.Equal(guard.NoAccess); will != c.want || queues != c.want {
 			t.Errorf("a user %s: will %t, queue %t", name, will, queues)
 		}

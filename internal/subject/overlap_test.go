@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 )
 
 // The index reports the same overlaps as comparing the pattern with each subject one by one.

@@ -3,7 +3,7 @@ package memstore
 import (
 	"testing"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 	"petiole/storage"
 	"petiole/storage/storetest"
 )

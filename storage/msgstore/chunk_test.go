@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 	"petiole/storage"
 )
 

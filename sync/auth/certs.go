@@ -17,7 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"petiole/internal/certs"
+	"petiole/internal/access/certs"
 	"petiole/sync/frame"
 )
 

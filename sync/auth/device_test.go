@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/linktest"
+	"petiole/internal/testkit/linktest"
 	"petiole/storage"
 	"petiole/sync/auth"
 )

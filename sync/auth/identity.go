@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/invite"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	secrets "petiole/internal/secret"
+	secrets "petiole/internal/access/secret"
 	"petiole/sync/frame"
 )
 

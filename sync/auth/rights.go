@@ -3,7 +3,7 @@ package auth
 import (
 	"reflect"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 var noRights = new(plan.Rights)

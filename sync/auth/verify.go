@@ -13,8 +13,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/plan"
-	secrets "petiole/internal/secret"
+	secrets "petiole/internal/access/secret"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 

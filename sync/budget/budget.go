@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/plan"
 	"petiole/sync/export"
 	"petiole/sync/session"
 	"petiole/sync/window"

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/linktest"
 )
 
 const monthly = 10_000_000

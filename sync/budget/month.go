@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/window"
 )

@@ -11,7 +11,7 @@ import (
 	"net/netip"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 

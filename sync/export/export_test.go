@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/subject"

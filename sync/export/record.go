@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/sync/frame"
 )

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"

@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"

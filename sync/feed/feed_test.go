@@ -12,9 +12,9 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/plan"
 	"petiole/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/session"
 )

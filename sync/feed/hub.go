@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

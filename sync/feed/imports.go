@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
 	"petiole/storage"
 	"petiole/sync/carrier"
 )

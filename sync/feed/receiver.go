@@ -11,11 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/plan"
 	"petiole/storage"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

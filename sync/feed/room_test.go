@@ -16,13 +16,13 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/plan"
 	"petiole/storage/vfs"
 )
 
@@ -541,7 +541,7 @@ func (r *rig) importLarge() {
 func TestImportYieldsTheDiskToMQTT(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		retain := func(topic string) {
-			r.edge.engine.Retain(accounts.Global, &mqtt.Message{Subject: topic, Data: make([]byte, 300_000)}, nil)
+			r.edge.engine.Retain(accounts.Global, &mqttsession.Message{Subject: topic, Data: make([]byte, 300_000)}, nil)
 			time.Sleep(2 * space.Retry)
 		}
 		retain("first")
@@ -557,7 +557,7 @@ func TestImportYieldsTheDiskToMQTT(t *testing.T) {
 // On a full disk an import gives up its file for a new stream, and for a new MQTT session.
 func TestImportYieldsTheDiskToCreations(t *testing.T) {
 	connect := func(r *rig, id string) error {
-		_, _, err := r.edge.engine.ServeSessions(mqtt.Options{}).Connect(r.ctx, accounts.Global, &mqtt.Connect{ClientID: id, Expiry: 60}, idleClient{})
+		_, _, err := r.edge.engine.ServeSessions(mqttsession.Options{}).Connect(r.ctx, accounts.Global, &mqttsession.Connect{ClientID: id, Expiry: 60}, idleClient{})
 		return err
 	}
 	for name, create := range map[string]func(*rig) error{

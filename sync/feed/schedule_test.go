@@ -6,7 +6,7 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 func TestSchedule(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"petiole/internal/escape"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/plan"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/storage"

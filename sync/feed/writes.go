@@ -6,11 +6,11 @@ import (
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 )
 
 // writeRoute names a broker handler that passes publishes to the hub.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 )
 
 // Each report survives encoding and decoding, and one that differs little from the previous report

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
 	"petiole/sync/carrier"

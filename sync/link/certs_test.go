@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 )
 

@@ -6,7 +6,7 @@ package link
 import (
 	"time"
 
-	"petiole/internal/httpproxy"
+	"petiole/internal/protocol/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/transfer"
 )

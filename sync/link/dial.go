@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	secrets "petiole/internal/secret"
+	secrets "petiole/internal/access/secret"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

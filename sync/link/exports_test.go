@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
 )

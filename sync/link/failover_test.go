@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

@@ -8,9 +8,9 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/linktest"
-	"petiole/internal/simnet/simcarrier"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet/simcarrier"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/transfer"
 )

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/pending"
-	"petiole/internal/testwait"
+	"petiole/internal/access/pending"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

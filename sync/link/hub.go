@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/access/pending"
 	"petiole/internal/fleet"
-	"petiole/internal/pending"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/httpproxy"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/tcp"

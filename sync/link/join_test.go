@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/invite"
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"

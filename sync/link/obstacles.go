@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/httpproxy"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/httpproxy"
+	"petiole/internal/protocol/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/tcp"

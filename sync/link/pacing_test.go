@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/bubble"
+	"petiole/internal/testkit/bubble"
 )
 
 // A handshake starts when an earlier one has logged in or stalled, and waits for a limited time.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/httpproxy"
+	"petiole/internal/protocol/httpproxy"
 )
 
 // errNoProxy says that the proxy itself is not reached.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/httpproxy"
+	"petiole/internal/protocol/httpproxy"
 )
 
 var hours = flag.Int("hours", 8, "simulated hours of each test that counts a month's bytes; the long form is 72")

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 )
 

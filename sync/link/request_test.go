@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"

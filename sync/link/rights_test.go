@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/session"
 )

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 )
 
 // Linked edges have different turns, and an edge that leaves frees its turn.

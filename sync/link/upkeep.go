@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/transfer"
 )
 

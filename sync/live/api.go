@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )

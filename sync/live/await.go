@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // This file lets an edge wait for the link, so that what it publishes as it starts or stops can reach

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 func TestMessagesAtStartAndStopReachHub(t *testing.T) {

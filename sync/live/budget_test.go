@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet"
-	"petiole/internal/linktest"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/budget"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 var seeds = flag.Uint64("seeds", 1, "how many schedules of cuts TestCuts tries")

@@ -8,8 +8,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"

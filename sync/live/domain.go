@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )

@@ -13,12 +13,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/bubble"
 	"petiole/internal/fleet/names"
-	"petiole/internal/linktest"
-	"petiole/internal/plan"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 )
 

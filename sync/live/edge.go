@@ -11,9 +11,9 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/session"

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/testwait"
 )
 
 // stream publishes numbered messages at one broker, and records those that arrive at another.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 )
 

@@ -12,10 +12,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"

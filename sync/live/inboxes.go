@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

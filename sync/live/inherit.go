@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

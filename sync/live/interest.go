@@ -4,9 +4,9 @@ import (
 	"maps"
 	"strings"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )

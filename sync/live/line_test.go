@@ -17,11 +17,11 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/httpproxy"
-	"petiole/internal/linktest"
-	"petiole/internal/plan"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/carrier/tcp"

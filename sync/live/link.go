@@ -36,9 +36,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

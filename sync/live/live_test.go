@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )

@@ -6,7 +6,7 @@ import (
 	"petiole/hub/mesh"
 	"petiole/hub/node/nodetest"
 	"petiole/internal/broker"
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 	"petiole/sync/live"
 )
 

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -22,7 +22,7 @@ import (
 
 // RetainedStore reads the retained MQTT messages.
 type RetainedStore interface {
-	ReadRetained(account string, q mqtt.RetainedQuery) (mqtt.RetainedPage, error)
+	ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
 }
 
 // Meta keeps small records across restarts. [metadb.DB] is one.

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/plan"
 )
 
 // A client ID is unique only at one end of the link.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/storage/metadb"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	mqtt "petiole/internal/jetstream/session"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // A receiver that lacks the sender's value has lost it, or one of its own clients has changed the topic. Only
@@ -71,7 +71,7 @@ func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
 	}
 	k, scopes := e.known, fmt.Sprintf("down:%x:", acc.Name())
 	e.watches.ensure(acc, live.Subject(), func(m *broker.Msg) {
-		hash := hashOf(&mqtt.Message{Header: m.Header, Data: m.Data})
+		hash := hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data})
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		for scope, topics := range k.scopes {

@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	mqtt "petiole/internal/jetstream/session"
-	"petiole/internal/plan"
-	"petiole/internal/wire"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
 )
@@ -76,7 +76,7 @@ type absentFlow struct {
 
 // isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
 func isAcknowledged(header []byte) bool {
-	qos, _ := wire.HeaderValue(header, mqtt.HeaderQoS)
+	qos, _ := wire.HeaderValue(header, mqttsession.HeaderQoS)
 	return string(qos) == "1" || string(qos) == "2"
 }
 
@@ -89,8 +89,8 @@ func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
 	if !in.Retains || shared {
 		return false
 	}
-	_, expires := wire.HeaderValue(m.Header, mqtt.HeaderExpiry)
-	return a.missed.miss(string(m.Subject), crossing{hash: hashOf(&mqtt.Message{Header: m.Header, Data: m.Data}), expires: expires})
+	_, expires := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
+	return a.missed.miss(string(m.Subject), crossing{hash: hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data}), expires: expires})
 }
 
 // loseMissed counts a message that an absent peer has missed for good.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // A hub's node saves what it knows about its edges for MQTT: their subscriptions, the retained messages that they

@@ -6,11 +6,11 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/plan"
 )
 
 func TestMQTTWriteBeforeTheImportArrives(t *testing.T) {

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/link"
 )
@@ -167,7 +167,7 @@ type restored struct {
 	place atomic.Uint64 // if not 0, the place of t.a
 }
 
-func (s *restored) ReadRetained(account string, q mqtt.RetainedQuery) (mqtt.RetainedPage, error) {
+func (s *restored) ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error) {
 	page, err := s.RetainedStore.ReadRetained(account, q)
 	for i, m := range page.Messages {
 		if place := s.place.Load(); place != 0 && m.Subject == "t.a" {

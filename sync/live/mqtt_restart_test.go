@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/linktest"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/metadb"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	mqtt "petiole/internal/jetstream/session"
-	"petiole/internal/plan"
-	"petiole/internal/wire"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -267,8 +267,8 @@ func (f *retainedFlow) goneScope() string { return "gone:" + f.scope }
 func (f *retainedFlow) covers(subject string) bool { return plan.Matches(f.Subject(), subject) }
 
 // each calls fn for the retained messages on the given subjects of this end, which may have wildcards.
-func (r *retainedSync) each(subjects []string, fn func(m *mqtt.RetainedMessage) error) error {
-	for q := (&mqtt.RetainedQuery{Subjects: subjects, Max: maxOffer}); q != nil && len(subjects) > 0; {
+func (r *retainedSync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) error) error {
+	for q := (&mqttsession.RetainedQuery{Subjects: subjects, Max: maxOffer}); q != nil && len(subjects) > 0; {
 		page, err := r.store.ReadRetained(r.l.account.Name(), *q)
 		if err != nil {
 			return fmt.Errorf("read retained messages: %w", err)
@@ -285,29 +285,29 @@ func (r *retainedSync) each(subjects []string, fn func(m *mqtt.RetainedMessage) 
 
 // hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way, and the headers
 // that are not stored.
-func hashOf(m *mqtt.Message) uint64 {
+func hashOf(m *mqttsession.Message) uint64 {
 	if len(m.Data) == 0 {
 		return cleared
 	}
 	h := sha256.New()
 	h.Write(wire.WithoutHeaders(nil, m.Header, func(key []byte) bool {
-		return string(key) == mqtt.HeaderExpiry || bytes.HasPrefix(key, []byte("Nats-"))
+		return string(key) == mqttsession.HeaderExpiry || bytes.HasPrefix(key, []byte("Nats-"))
 	}))
 	h.Write(m.Data)
 	return binary.BigEndian.Uint64(h.Sum(nil)) | 1
 }
 
 // versionOf identifies one publication of a value at its sender.
-func versionOf(m *mqtt.RetainedMessage) uint64 { return hashOf(&m.Message) + m.Place<<1 }
+func versionOf(m *mqttsession.RetainedMessage) uint64 { return hashOf(&m.Message) + m.Place<<1 }
 
 // remainingHeader returns the header of m with what is left of its expiry.
-func remainingHeader(m *mqtt.RetainedMessage) []byte {
-	value, _ := wire.HeaderValue(m.Header, mqtt.HeaderExpiry)
+func remainingHeader(m *mqttsession.RetainedMessage) []byte {
+	value, _ := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
 	seconds, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
 		return m.Header
 	}
-	return wire.ReplaceHeader(nil, m.Header, mqtt.HeaderExpiry, strconv.FormatInt(max(seconds-int64(m.Waited/time.Second), 1), 10))
+	return wire.ReplaceHeader(nil, m.Header, mqttsession.HeaderExpiry, strconv.FormatInt(max(seconds-int64(m.Waited/time.Second), 1), 10))
 }
 
 // bucketOf returns the bucket of a topic among n, and the topic's share of that bucket's digest.

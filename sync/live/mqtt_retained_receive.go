@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
@@ -113,7 +113,7 @@ func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) 
 	}
 	answers = bytes.Repeat([]byte{answerWant}, n)
 	have := map[string]uint64{}
-	if f == nil || r.each([]string{f.prefix + f.Subject()}, func(m *mqtt.RetainedMessage) error {
+	if f == nil || r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
 		if topic := m.Subject[len(f.prefix):]; r.check(c, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
 			have[topic] = hashOf(&m.Message)
 		}
@@ -145,7 +145,7 @@ type storedValue struct{ hash, place uint64 }
 // stored returns the values of the given subjects, of which it skips the empty ones.
 func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
 	have := map[string]storedValue{}
-	err := r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqtt.RetainedMessage) error {
+	err := r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqttsession.RetainedMessage) error {
 		have[m.Subject] = storedValue{hashOf(&m.Message), m.Place}
 		return nil
 	})
@@ -160,7 +160,7 @@ func (r *retainedSync) appendPlaces(answers []byte, local []string, hashes []uin
 	}
 	var last uint64
 	if slices.Contains(hashes, cleared) {
-		if page, err := r.store.ReadRetained(r.l.account.Name(), mqtt.RetainedQuery{}); err == nil && page.Next != nil {
+		if page, err := r.store.ReadRetained(r.l.account.Name(), mqttsession.RetainedQuery{}); err == nil && page.Next != nil {
 			last = page.Next.Through
 		}
 	}
@@ -344,7 +344,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			r.applying.Unlock()
 			continue
 		}
-		local[i], hashes[i] = r.l.account.Mapped(string(m.Subject)), hashOf(&mqtt.Message{Header: m.Header, Data: m.Data})
+		local[i], hashes[i] = r.l.account.Mapped(string(m.Subject)), hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data})
 		if r.known != nil && hashes[i] != cleared { // first, because a subscriber may override it at once
 			r.known.set(f.scope, v.topic, crossing{hash: hashes[i]})
 		}
@@ -410,7 +410,7 @@ func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
 	if f == nil || r.known == nil {
 		return
 	}
-	if r.known.set(f.scope, topic, crossing{hash: hashOf(&mqtt.Message{Header: decoded.Header, Data: decoded.Data})}) {
+	if r.known.set(f.scope, topic, crossing{hash: hashOf(&mqttsession.Message{Header: decoded.Header, Data: decoded.Data})}) {
 		r.wakeUp() // to save it
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	mqtt "petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
@@ -70,7 +70,7 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 		f.watch, _ = r.l.Leaf().WatchRetained(f.prefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
 	}
 	have, hashes := map[string]uint64{}, map[string]uint64{}
-	if err := r.each([]string{f.prefix + f.Subject()}, func(m *mqtt.RetainedMessage) error {
+	if err := r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
 		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
 			have[topic], hashes[topic] = versionOf(m), hashOf(&m.Message)
 		}
@@ -136,7 +136,7 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 			versions[topic] = c.version
 		}
 	}
-	if err := r.each([]string{f.Subject()}, func(m *mqtt.RetainedMessage) error { // a value that is lost stays unverified
+	if err := r.each([]string{f.Subject()}, func(m *mqttsession.RetainedMessage) error { // a value that is lost stays unverified
 		if c, ok := known[m.Subject]; ok && c.hash == hashOf(&m.Message) {
 			versions[m.Subject] = c.version
 		}
@@ -281,7 +281,7 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	}
 	type value struct{ hash, version uint64 }
 	have := map[string]value{}
-	if err := r.each(f.local(list), func(m *mqtt.RetainedMessage) error {
+	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
 		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m)}
 		return nil
 	}); err != nil {
@@ -400,7 +400,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 		}
 		return flush()
 	}
-	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqtt.RetainedMessage) error {
+	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqttsession.RetainedMessage) error {
 		return add(m.Subject[len(f.prefix):], versionOf(m), remainingHeader(m), m.Data)
 	}); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )

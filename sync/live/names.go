@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 )

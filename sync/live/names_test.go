@@ -3,8 +3,8 @@ package live
 import (
 	"testing"
 
-	"petiole/internal/linktest"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/linktest"
 )
 
 // The node that an edge has left does not notice for a minute. It must not take commands meanwhile.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )

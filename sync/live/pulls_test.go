@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/plan"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )

@@ -7,8 +7,8 @@ import (
 	"encoding/base64"
 	"hash"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/sync/carrier"
 )
 

@@ -3,9 +3,9 @@ package live
 import (
 	"slices"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

@@ -8,12 +8,12 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/plan"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
 )

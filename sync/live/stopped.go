@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/guard"
 	"petiole/sync/internal/display"
 )
 

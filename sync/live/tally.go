@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 

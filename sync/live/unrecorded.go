@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 )
 
 // A purge through an import removes only what the import has seen.

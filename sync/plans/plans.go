@@ -13,7 +13,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"

@@ -8,7 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 	"petiole/sync/frame"
 )
 

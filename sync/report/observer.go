@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
+	secrets "petiole/internal/access/secret"
 	"petiole/internal/fleet"
-	secrets "petiole/internal/secret"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/replay"

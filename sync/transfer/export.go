@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/accounts"
-	"petiole/internal/plan"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/export"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"

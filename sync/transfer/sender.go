@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/subject"
 	"petiole/sync/export"
 	"petiole/sync/internal/loglimit"

@@ -17,8 +17,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/ops/admin"
 )
 
 // patience is the longest time that the demonstration waits for any one event.

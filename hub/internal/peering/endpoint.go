@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/pending"
-	"petiole/internal/secret"
+	"petiole/internal/access/pending"
+	"petiole/internal/access/secret"
 )
 
 // Network makes connections. Addresses are "host:port".

@@ -9,7 +9,7 @@ import (
 
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // host is a node's access to the network, from one start of the node until it stops. Its method

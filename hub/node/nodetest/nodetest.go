@@ -23,8 +23,8 @@ import (
 	"petiole/hub/node"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
-	"petiole/internal/simnet"
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/simnet"
+	"petiole/internal/testkit/testwait"
 )
 
 const clientPort, meshPort, gatewayPort = ":4222", ":6222", ":7222"

@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 	"petiole/storage"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // Headers that record which edge and stream a message came from. The hub adds them if the export

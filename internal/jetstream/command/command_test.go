@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/varint"
 )
 

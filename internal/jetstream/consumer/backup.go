@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/natsformat"
 	"petiole/internal/varint"
 	"petiole/storage"
 )

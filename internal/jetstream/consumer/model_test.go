@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petiole/internal/jetstream/api"
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 )
 
 // model is a simple, slow reference implementation of a consumer with acknowledgements.

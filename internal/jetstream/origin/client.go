@@ -16,7 +16,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 const localPrefix = "$JS.API"

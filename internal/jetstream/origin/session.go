@@ -16,7 +16,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 const (

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/natsformat"
 	"petiole/storage"
 )
 

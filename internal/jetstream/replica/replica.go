@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
@@ -23,8 +23,8 @@ import (
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/loss"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/repair"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/metadb"
@@ -86,7 +86,7 @@ type Replica struct {
 	mu           sync.Mutex // guards the fields below
 	Machine      *stream.Machine
 	Consumers    *Consumers
-	Sessions     *session.Machine // nil unless the stream is a queue of MQTT sessions
+	Sessions     *mqttsession.Machine // nil unless the stream is a queue of MQTT sessions
 	erasures     erasure.List
 	lost         loss.Messages  // messages lost to damage
 	missing      loss.Sequences // sequences that lost log records may have used

@@ -4,18 +4,18 @@ import (
 	"fmt"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
 )
 
 // restoreSessions gives the queue of MQTT sessions its second state machine.
 func (r *Replica) restoreSessions() error {
-	if !session.IsQueue(r.Machine.Config()) {
+	if !mqttsession.IsQueue(r.Machine.Config()) {
 		return nil
 	}
-	m, unreadable, err := session.Restore(session.Env{
+	m, unreadable, err := mqttsession.Restore(mqttsession.Env{
 		Store: r.Store, Remove: r.Machine.Remove, Batch: r.env.SweepSlice,
-		MaxQueued: func() int { return session.MaxQueued(r.Machine.Config()) },
+		MaxQueued: func() int { return mqttsession.MaxQueued(r.Machine.Config()) },
 		MaxBytes:  r.Machine.SessionsMaxBytes,
 		Screens:   func() bool { return r.Machine.Rules() >= stream.RulesFourth },
 	})
@@ -37,7 +37,7 @@ func (r *Replica) executeSession(cmd []byte, res *stream.Result) error {
 		return fmt.Errorf("stream %q: %w", r.ID.Name, err)
 	}
 	if stale {
-		res.Err = session.ErrTakenOver
+		res.Err = mqttsession.ErrTakenOver
 	}
 	return nil
 }

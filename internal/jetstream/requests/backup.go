@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/natsformat"
 	"petiole/internal/subject"
 	"petiole/storage"
 )

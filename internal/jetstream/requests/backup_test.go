@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
+	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/natsformat"
 )
 
 func TestRestoredConsumers_ObeyOnlyTheOperatorsLimits(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/subject"

@@ -11,7 +11,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 

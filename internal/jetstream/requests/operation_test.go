@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 func TestFind(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 

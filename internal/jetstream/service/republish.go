@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // republisher publishes stored messages again under a transformed subject.

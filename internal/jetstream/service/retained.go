@@ -10,10 +10,10 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
@@ -28,7 +28,7 @@ type Retainer struct {
 	// Fence is the sequence up to which a stored message is written again if it is repeated.
 	Fence atomic.Uint64
 
-	// turn is held while a message with [session.HeaderReplaces] is checked and proposed. A message that is
+	// turn is held while a message with [mqttsession.HeaderReplaces] is checked and proposed. A message that is
 	// pending before that fails the check, and any other waits.
 	turn sync.RWMutex
 
@@ -40,7 +40,7 @@ type Retainer struct {
 // Put retains m, or clears its subject if it has no data. It settles part when the change is durable
 // or refused. If part is nil, the change waits for the next commit, and a refusal goes to lost, which
 // must not block. The caller must hold no lock.
-func (r *Retainer) Put(m *session.Message, part *broker.Part, lost func(error)) {
+func (r *Retainer) Put(m *mqttsession.Message, part *broker.Part, lost func(error)) {
 	in, producer, subject := r.in, ProducerOf(part), m.Subject
 	finish := func(res proposal.Result) {
 		switch err := proposal.Err(res, res.Unknown); {
@@ -78,11 +78,11 @@ func (r *Retainer) Put(m *session.Message, part *broker.Part, lost func(error)) 
 		return
 	}
 	var waiting int
-	if through, guarded := wire.HeaderValue(m.Header, session.HeaderReplaces); guarded && part != nil {
+	if through, guarded := wire.HeaderValue(m.Header, mqttsession.HeaderReplaces); guarded && part != nil {
 		r.turn.Lock()
 		defer r.turn.Unlock()
 		if r.changed(subject, through) {
-			part.Fail(broker.Rejected, session.ReasonSuperseded)
+			part.Fail(broker.Rejected, mqttsession.ReasonSuperseded)
 			return
 		}
 		waiting = r.count(subject, 1, size)
@@ -162,7 +162,7 @@ func (r *Retainer) Await() error {
 
 // retainedHeader returns the header to store with m, and reports whether m expires. The publisher's
 // "Nats-" headers are meant for the stream that captures the subject, so this stream drops them.
-func retainedHeader(m *session.Message) (header []byte, expires bool) {
+func retainedHeader(m *mqttsession.Message) (header []byte, expires bool) {
 	if len(m.Data) == 0 {
 		return nil, false
 	}

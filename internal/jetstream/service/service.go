@@ -29,11 +29,11 @@ import (
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
-	"petiole/internal/jetstream/session"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
@@ -67,7 +67,7 @@ type Env struct {
 	Feeds          *origin.Feeds
 	Mirrors        *Mirrors
 	// MQTT holds nil until the engine serves MQTT sessions.
-	MQTT *atomic.Pointer[session.Options]
+	MQTT *atomic.Pointer[mqttsession.Options]
 	// Reclaimer frees space before a message is refused. It may be nil.
 	Reclaimer Reclaimer
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It

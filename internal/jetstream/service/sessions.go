@@ -10,8 +10,8 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
-	"petiole/internal/jetstream/session"
 	"petiole/storage"
 )
 
@@ -32,10 +32,10 @@ type Sessions struct {
 	began  time.Time
 	start  sessionsStart
 
-	screened atomic.Bool // see session.Envelope
+	screened atomic.Bool // see mqttsession.Envelope
 
 	// Guarded by the lock.
-	m        *session.Machine
+	m        *mqttsession.Machine
 	conns    map[string]*sessionConn  // by client ID; also those without a stored session
 	claims   map[string]chan struct{} // see claim
 	timers   map[string]*time.Timer   // see schedule
@@ -89,7 +89,7 @@ func (q *Sessions) close() {
 		in.sub.Close()
 	}
 	for _, c := range q.conns {
-		c.end(session.ErrUnavailable)
+		c.end(mqttsession.ErrUnavailable)
 	}
 	for _, t := range q.timers {
 		t.Stop()
@@ -121,7 +121,7 @@ func (q *Sessions) submit(record []byte) <-chan error {
 // submitThen is submit with a callback, which is called only if submitThen returns nil.
 func (q *Sessions) submitThen(record []byte, done func(error)) error {
 	if q.closed {
-		return session.ErrUnavailable
+		return mqttsession.ErrUnavailable
 	}
 	call := &proposal.Call{Done: func(res proposal.Result) {
 		if err := proposal.Err(res, res.Unknown); err != nil {
@@ -152,23 +152,23 @@ func (q *Sessions) await(result <-chan error) error {
 	case err := <-result:
 		return err
 	case <-q.ended:
-		return session.ErrUnavailable
+		return mqttsession.ErrUnavailable
 	case <-q.env.Life.Broken():
 		return unavailable(storage.ErrFailed)
 	}
 }
 
 func unavailable(cause error) error {
-	if errors.Is(cause, session.ErrUnavailable) {
+	if errors.Is(cause, mqttsession.ErrUnavailable) {
 		return cause
 	}
-	return fmt.Errorf("%w: %w", session.ErrUnavailable, cause)
+	return fmt.Errorf("%w: %w", mqttsession.ErrUnavailable, cause)
 }
 
 // List describes the persistent sessions, sorted by client ID.
-func (q *Sessions) List() []session.Info {
+func (q *Sessions) List() []mqttsession.Info {
 	q.r.Lock()
-	var list []session.Info
+	var list []mqttsession.Info
 	now := q.now()
 	for s := range q.m.All() {
 		if s.WillOnly {
@@ -181,14 +181,14 @@ func (q *Sessions) List() []session.Info {
 		list = append(list, info)
 	}
 	q.r.Unlock()
-	slices.SortFunc(list, func(a, b session.Info) int { return strings.Compare(a.ClientID, b.ClientID) })
+	slices.SortFunc(list, func(a, b mqttsession.Info) int { return strings.Compare(a.ClientID, b.ClientID) })
 	return list
 }
 
 // Stats returns the queue's totals.
-func (q *Sessions) Stats() session.Stats {
+func (q *Sessions) Stats() mqttsession.Stats {
 	q.r.Lock()
 	defer q.r.Unlock()
 	st := q.r.Store.State()
-	return session.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Dropped: q.drops.total}
+	return mqttsession.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Dropped: q.drops.total}
 }

@@ -3,7 +3,7 @@ package service
 import (
 	"time"
 
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
 )
 
@@ -43,9 +43,9 @@ func (q *Sessions) reviewAccess() (last <-chan error) {
 	return last
 }
 
-func (q *Sessions) permitsFor(s *session.Session, o *session.Options) session.Update {
-	u := session.Update{Epoch: s.Epoch}
-	if s.Grant != (session.Grant{}) && q.conns[s.ClientID] != nil { // an auth callout may have renewed the grant
+func (q *Sessions) permitsFor(s *mqttsession.Session, o *mqttsession.Options) mqttsession.Update {
+	u := mqttsession.Update{Epoch: s.Epoch}
+	if s.Grant != (mqttsession.Grant{}) && q.conns[s.ClientID] != nil { // an auth callout may have renewed the grant
 		return u
 	}
 	accessOf := o.Access(q.acc.Name(), s)
@@ -54,14 +54,14 @@ func (q *Sessions) permitsFor(s *session.Session, o *session.Options) session.Up
 	}
 	for sub := range s.EachSubscription() {
 		if a := accessOf(sub); !a.Equal(sub.Access) {
-			u.Permits = append(u.Permits, session.Permit{Filter: sub.Filter, Access: a})
+			u.Permits = append(u.Permits, mqttsession.Permit{Filter: sub.Filter, Access: a})
 		}
 	}
 	return u
 }
 
 // watchExpiry reviews a session when its grant expires. The caller holds the lock.
-func (q *Sessions) watchExpiry(s *session.Session) {
+func (q *Sessions) watchExpiry(s *mqttsession.Session) {
 	const longest = 10 * time.Minute // timers do not follow the wall clock when it is set
 	if left := time.Until(time.Unix(s.Grant.Expires, 0)); s.Grant.Expires != 0 && left > 0 {
 		q.watchGrant(s, min(left, longest))
@@ -69,8 +69,8 @@ func (q *Sessions) watchExpiry(s *session.Session) {
 }
 
 // watchGrant reviews a session after a pause, if it has a grant and no connection. The caller holds the lock.
-func (q *Sessions) watchGrant(s *session.Session, pause time.Duration) {
-	if s.Grant == (session.Grant{}) || q.closed {
+func (q *Sessions) watchGrant(s *mqttsession.Session, pause time.Duration) {
+	if s.Grant == (mqttsession.Grant{}) || q.closed {
 		return
 	}
 	id := s.ClientID
@@ -97,7 +97,7 @@ func (q *Sessions) watchGrant(s *session.Session, pause time.Duration) {
 	})
 }
 
-// Review applies a change of what [session.Options.Access] returns. It does not wait for its records, which
+// Review applies a change of what [mqttsession.Options.Access] returns. It does not wait for its records, which
 // precede all later messages.
 func (q *Sessions) Review() {
 	q.r.Lock()

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/storage"
 )
 
@@ -17,12 +17,12 @@ const (
 	fetchBytes    = 1 << 20
 )
 
-// sessionConn implements [session.Conn].
+// sessionConn implements [mqttsession.Conn].
 type sessionConn struct {
 	q          *Sessions
-	client     session.Client
+	client     mqttsession.Client
 	id, owner  string
-	will       *session.Will
+	will       *mqttsession.Will
 	persistent bool
 
 	// Guarded by the stream's lock.
@@ -34,7 +34,7 @@ type sessionConn struct {
 	waits   bool        // the client waits for Ready
 	lazy    bool        // an update may be waiting for the next commit
 
-	direct      []session.Delivery // QoS 0 messages of shared subscriptions
+	direct      []mqttsession.Delivery // QoS 0 messages of shared subscriptions
 	directBytes int
 }
 
@@ -60,14 +60,14 @@ func (c *sessionConn) unregister() {
 
 // session returns the connection's session, unless the connection has failed. The caller holds the
 // lock.
-func (c *sessionConn) session() (*session.Session, error) {
+func (c *sessionConn) session() (*mqttsession.Session, error) {
 	if c.failure != nil {
 		return nil, c.failure
 	}
 	if s := c.q.m.Get(c.id); s != nil && s.Epoch == c.epoch && c.persistent {
 		return s, nil
 	}
-	return nil, session.ErrNotFound
+	return nil, mqttsession.ErrNotFound
 }
 
 func (c *sessionConn) storeWill() {
@@ -88,8 +88,8 @@ func (c *sessionConn) storeWill() {
 	c.epoch = record.Epoch
 }
 
-// Update implements [session.Conn].
-func (c *sessionConn) Update(u *session.Update, done func(error)) {
+// Update implements [mqttsession.Conn].
+func (c *sessionConn) Update(u *mqttsession.Update, done func(error)) {
 	q := c.q
 	q.r.Lock()
 	defer q.r.Unlock()
@@ -105,7 +105,7 @@ func (c *sessionConn) Update(u *session.Update, done func(error)) {
 	}
 }
 
-func (c *sessionConn) propose(s *session.Session, record []byte, done func(error)) error {
+func (c *sessionConn) propose(s *mqttsession.Session, record []byte, done func(error)) error {
 	q := c.q
 	if done != nil {
 		return q.submitThen(record, done)
@@ -119,15 +119,15 @@ func (c *sessionConn) propose(s *session.Session, record []byte, done func(error
 }
 
 // hurry commits the client's acknowledgements at once if messages wait for its window.
-func (c *sessionConn) hurry(s *session.Session) {
+func (c *sessionConn) hurry(s *mqttsession.Session) {
 	if c.lazy && s.Blocked() {
 		c.lazy = false
 		c.q.kick()
 	}
 }
 
-// Ready implements [session.Observer].
-func (q *Sessions) Ready(s *session.Session) {
+// Ready implements [mqttsession.Observer].
+func (q *Sessions) Ready(s *mqttsession.Session) {
 	q.markBusy(s)
 	if c := q.conns[s.ClientID]; c != nil && c.epoch == s.Epoch {
 		if c.hurry(s); s.LastFlight() > c.fetched {
@@ -143,8 +143,8 @@ func (c *sessionConn) wake() {
 	}
 }
 
-// Fetch implements [session.Conn].
-func (c *sessionConn) Fetch(n int) ([]session.Delivery, error) {
+// Fetch implements [mqttsession.Conn].
+func (c *sessionConn) Fetch(n int) ([]mqttsession.Delivery, error) {
 	c.q.r.Lock()
 	defer c.q.r.Unlock()
 	s, err := c.session()
@@ -164,15 +164,15 @@ func (c *sessionConn) Fetch(n int) ([]session.Delivery, error) {
 	return list, nil
 }
 
-// Refetch implements [session.Conn].
-func (c *sessionConn) Refetch(packets []uint16) ([]session.Delivery, error) {
+// Refetch implements [mqttsession.Conn].
+func (c *sessionConn) Refetch(packets []uint16) ([]mqttsession.Delivery, error) {
 	c.q.r.Lock()
 	defer c.q.r.Unlock()
 	s, err := c.session()
 	if err != nil {
 		return nil, err
 	}
-	var flights []session.Flight
+	var flights []mqttsession.Flight
 	for _, packet := range packets[:min(len(packets), fetchMessages)] {
 		if f, ok := s.Flight(packet); ok && f.Number <= c.fetched {
 			flights = append(flights, f)
@@ -186,34 +186,34 @@ func (c *sessionConn) Refetch(packets []uint16) ([]session.Delivery, error) {
 }
 
 // load reads the messages of the first flights, up to fetchBytes.
-func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]session.Delivery, error) {
+func (c *sessionConn) load(s *mqttsession.Session, flights []mqttsession.Flight) ([]mqttsession.Delivery, error) {
 	q, size := c.q, 0
-	list, now := make([]session.Delivery, 0, len(flights)), q.now()
+	list, now := make([]mqttsession.Delivery, 0, len(flights)), q.now()
 	for _, f := range flights {
-		d := session.Delivery{Step: session.StepRelease, Packet: f.Packet, QoS: f.QoS, Dup: f.Number <= c.resends, Retained: f.Retained}
+		d := mqttsession.Delivery{Step: mqttsession.StepRelease, Packet: f.Packet, QoS: f.QoS, Dup: f.Number <= c.resends, Retained: f.Retained}
 		if f.Seq != 0 {
 			msg, err := storage.Message{}, storage.ErrNotFound
-			if f.Seq != session.DroppedSeq {
+			if f.Seq != mqttsession.DroppedSeq {
 				msg, err = q.r.Store.Load(f.Seq)
 			}
 			_, damaged := storage.Damaged(err)
 			switch {
 			case errors.Is(err, storage.ErrNotFound), damaged && !q.r.Replicated, d.Dup && d.QoS == 0:
-				d.Step = session.StepSkip
+				d.Step = mqttsession.StepSkip
 			case err != nil:
 				return nil, unavailable(err)
 			default:
-				e, _ := session.ReadEnvelope(msg.Header)
-				d.Message = session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.WithoutForeignOrigin(session.Unwrap(msg.Header), q.r.UID), Data: msg.Data}
-				d.Step, d.Waited, d.Screened = session.StepPublish, waited(&e, now), e.Screened
+				e, _ := mqttsession.ReadEnvelope(msg.Header)
+				d.Message = mqttsession.Message{Subject: msg.Subject, Reply: e.Reply, Header: mqttsession.WithoutForeignOrigin(mqttsession.Unwrap(msg.Header), q.r.UID), Data: msg.Data}
+				d.Step, d.Waited, d.Screened = mqttsession.StepPublish, waited(&e, now), e.Screened
 				if strings.HasPrefix(e.Reply, "$JS.ACK.") { // older versions queued the deliveries of consumers
-					d.Step = session.StepSkip
+					d.Step = mqttsession.StepSkip
 				}
 				if s.Mark(&d, f.Via); !f.Retained {
 					d.Share = f.Via
 				}
-				if d.Step == session.StepPublish && s.WasDenied(d.Share, f.Seq, msg.Subject) {
-					d.Step = session.StepDecline
+				if d.Step == mqttsession.StepPublish && s.WasDenied(d.Share, f.Seq, msg.Subject) {
+					d.Step = mqttsession.StepDecline
 				}
 			}
 		}
@@ -226,12 +226,12 @@ func (c *sessionConn) load(s *session.Session, flights []session.Flight) ([]sess
 }
 
 // waited returns how long a message has been queued at the time now, on the age clock.
-func waited(e *session.Envelope, now int64) time.Duration {
+func waited(e *mqttsession.Envelope, now int64) time.Duration {
 	return max(time.Duration(now)-time.Duration(e.Millis)*time.Millisecond, 0).Truncate(time.Millisecond)
 }
 
-// Close implements [session.Conn].
-func (c *sessionConn) Close(how session.Close) {
+// Close implements [mqttsession.Conn].
+func (c *sessionConn) Close(how mqttsession.Close) {
 	q := c.q
 	release, err := q.claim(context.Background(), c.id)
 	if err != nil {
@@ -247,7 +247,7 @@ func (c *sessionConn) Close(how session.Close) {
 		return
 	}
 	c.unregister()
-	c.failure = session.ErrNotFound
+	c.failure = mqttsession.ErrNotFound
 	record := &command.SessionClose{Epoch: c.epoch, At: q.now(), DropWill: how.DropWill}
 	if c.persistent {
 		record.Expiry = how.Expiry

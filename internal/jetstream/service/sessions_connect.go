@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/mutant"
 )
@@ -48,7 +48,7 @@ func (q *Sessions) confirm(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil || !q.pause() {
-			return unavailable(cmp.Or(ctx.Err(), session.ErrUnavailable))
+			return unavailable(cmp.Or(ctx.Err(), mqttsession.ErrUnavailable))
 		}
 	}
 	return nil
@@ -72,7 +72,7 @@ func (q *Sessions) lockClientID(ctx context.Context, id string) (release func(),
 		}
 		q.r.Unlock()
 		if closed {
-			return nil, session.ErrUnavailable
+			return nil, mqttsession.ErrUnavailable
 		}
 		select {
 		case <-other:
@@ -84,16 +84,16 @@ func (q *Sessions) lockClientID(ctx context.Context, id string) (release func(),
 
 // predecessor is what a client ID had before a CONNECT.
 type predecessor struct {
-	epoch   uint64        // of the stored session; 0: none
-	resumed bool          // the session continues
-	will    *session.Will // is due now
+	epoch   uint64            // of the stored session; 0: none
+	resumed bool              // the session continues
+	will    *mqttsession.Will // is due now
 	// willEpoch is that of the will's connection, or 0 if that was still open.
 	willEpoch uint64
 	adds      bool // the CONNECT adds a persistent session, and counts in Sessions.creating
 }
 
-// Connect implements [session.Service.Connect] for the queue's account.
-func (q *Sessions) Connect(ctx context.Context, req *session.Connect, client session.Client) (session.Conn, *session.State, error) {
+// Connect implements [mqttsession.Service.Connect] for the queue's account.
+func (q *Sessions) Connect(ctx context.Context, req *mqttsession.Connect, client mqttsession.Client) (mqttsession.Conn, *mqttsession.State, error) {
 	release, err := q.claim(ctx, req.ClientID)
 	if err != nil {
 		return nil, nil, err
@@ -138,21 +138,21 @@ func (q *Sessions) reclaimDisk() bool {
 
 // takeOver checks a CONNECT, and then ends the client ID's previous connection. If the disk is full,
 // it refuses a new persistent session.
-func (q *Sessions) takeOver(req *session.Connect, full bool) (old predecessor, err error) {
+func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecessor, err error) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	c, s := q.conns[req.ClientID], q.m.Get(req.ClientID)
 	stored := s != nil && !s.WillOnly
 	switch {
 	case q.closed:
-		return old, session.ErrUnavailable
+		return old, mqttsession.ErrUnavailable
 	case req.Again && (c != nil || stored):
-		return old, session.ErrTakenOver
+		return old, mqttsession.ErrTakenOver
 	case c != nil && c.owner != req.Owner, stored && s.Owner != req.Owner:
-		return old, session.ErrNotOwner
+		return old, mqttsession.ErrNotOwner
 	case stored || req.Expiry == 0:
-	case q.m.Persistent()+q.creating >= cmp.Or(q.options().MaxSessions, session.DefaultMaxSessions):
-		return old, session.ErrTooMany
+	case q.m.Persistent()+q.creating >= cmp.Or(q.options().MaxSessions, mqttsession.DefaultMaxSessions):
+		return old, mqttsession.ErrTooMany
 	case full:
 		return old, unavailable(api.ErrInsufficientResources)
 	}
@@ -164,7 +164,7 @@ func (q *Sessions) takeOver(req *session.Connect, full bool) (old predecessor, e
 	}
 	if c != nil {
 		old.epoch, old.will, old.willEpoch = cmp.Or(c.epoch, old.epoch), c.will, 0
-		c.end(session.ErrTakenOver)
+		c.end(mqttsession.ErrTakenOver)
 	}
 	if w := old.will; req.Again || old.resumed && w != nil && w.Delay > 0 && (s.Connected || willDue(s) > now) {
 		old.will = nil
@@ -176,11 +176,11 @@ func (q *Sessions) takeOver(req *session.Connect, full bool) (old predecessor, e
 }
 
 // options returns the engine's options for sessions, which are empty until it serves MQTT.
-func (q *Sessions) options() session.Options {
+func (q *Sessions) options() mqttsession.Options {
 	if o := q.env.MQTT.Load(); o != nil {
 		return *o
 	}
-	return session.Options{}
+	return mqttsession.Options{}
 }
 
 // nextEpoch returns the epoch for a new connection. It is at least the time, so that epochs keep
@@ -192,7 +192,7 @@ func (q *Sessions) nextEpoch() uint64 {
 }
 
 // storeSession gives the stored session to c, and waits for the record.
-func (q *Sessions) storeSession(c *sessionConn, req *session.Connect, old predecessor) error {
+func (q *Sessions) storeSession(c *sessionConn, req *mqttsession.Connect, old predecessor) error {
 	q.r.Lock()
 	if s := q.m.Get(c.id); old.resumed && s != nil {
 		c.resends = s.LastFlight()
@@ -220,21 +220,21 @@ func (q *Sessions) closeSession(c *command.SessionClose) error {
 }
 
 // register makes c the connection of its client ID.
-func (q *Sessions) register(c *sessionConn) (*session.State, error) {
+func (q *Sessions) register(c *sessionConn) (*mqttsession.State, error) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	s := q.m.Get(c.id)
 	if q.closed || c.persistent && s == nil {
-		return nil, session.ErrUnavailable
+		return nil, mqttsession.ErrUnavailable
 	}
 	q.conns[c.id] = c
 	if !c.persistent {
 		if c.will != nil {
 			c.timer = time.AfterFunc(storeWillAfter, c.storeWill)
 		}
-		return &session.State{}, nil
+		return &mqttsession.State{}, nil
 	}
-	return &session.State{Persistent: true, Queue: q.r.UID, Epoch: c.epoch, Subscriptions: s.Subscriptions(), Open: s.Open()}, nil
+	return &mqttsession.State{Persistent: true, Queue: q.r.UID, Epoch: c.epoch, Subscriptions: s.Subscriptions(), Open: s.Open()}, nil
 }
 
 // Remove ends a persistent session and its connection. The session's will is published.
@@ -248,10 +248,10 @@ func (q *Sessions) Remove(ctx context.Context, id string) error {
 	s := q.m.Get(id)
 	if s == nil || s.WillOnly {
 		q.r.Unlock()
-		return session.ErrNotFound
+		return mqttsession.ErrNotFound
 	}
 	if c := q.conns[id]; c != nil {
-		c.end(session.ErrRemoved)
+		c.end(mqttsession.ErrRemoved)
 	}
 	epoch, will := s.Epoch, s.Will
 	q.r.Unlock()

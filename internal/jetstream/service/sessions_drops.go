@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // The reasons for a drop: the limit that it names, and the remedy.
@@ -34,8 +34,8 @@ func (d *drops) stop() {
 	}
 }
 
-// Dropped implements [session.Observer].
-func (q *Sessions) Dropped(d session.Drop) {
+// Dropped implements [mqttsession.Observer].
+func (q *Sessions) Dropped(d mqttsession.Drop) {
 	o := q.options()
 	if d.Removed {
 		q.discard("its queue was purged or damaged")
@@ -62,7 +62,7 @@ func (q *Sessions) discard(reason string) {
 
 func (q *Sessions) discardAll(seqs []uint64, reason string) {
 	for _, seq := range seqs {
-		if seq != 0 && seq != session.DroppedSeq && q.r.Store.Has(seq) && !q.expired(seq) {
+		if seq != 0 && seq != mqttsession.DroppedSeq && q.r.Store.Has(seq) && !q.expired(seq) {
 			q.discard(reason)
 		}
 	}
@@ -74,8 +74,8 @@ func (q *Sessions) expired(seq uint64) bool {
 	if err != nil {
 		return false
 	}
-	e, _ := session.ReadEnvelope(msg.Header)
-	return session.Expired(msg.Header, waited(&e, q.now()))
+	e, _ := mqttsession.ReadEnvelope(msg.Header)
+	return mqttsession.Expired(msg.Header, waited(&e, q.now()))
 }
 
 func (q *Sessions) dropped(why dropReason, filter string) {

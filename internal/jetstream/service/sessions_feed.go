@@ -11,9 +11,9 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // This file passes the messages of a shared subscription that no session takes to the group's clients, which are its
@@ -58,15 +58,15 @@ type groupFeed struct {
 
 // sharedMessage is a message on its way to a client.
 type sharedMessage struct {
-	session.Message
+	mqttsession.Message
 	seq      uint64
-	envelope session.Envelope
+	envelope mqttsession.Envelope
 	orphan   bool // the queue no longer has it
 }
 
 func (m *sharedMessage) size() int { return len(m.Subject) + len(m.Header) + len(m.Data) + 256 }
 
-// Waiting implements [session.Observer].
+// Waiting implements [mqttsession.Observer].
 func (q *Sessions) Waiting(group string) { q.feedOf(group) }
 
 func (q *Sessions) feedOf(group string) *groupFeed {
@@ -79,7 +79,7 @@ func (q *Sessions) feedOf(group string) *groupFeed {
 	return g
 }
 
-// Abandoned implements [session.Observer]. If the group has no other member, its subscription has ended, and
+// Abandoned implements [mqttsession.Observer]. If the group has no other member, its subscription has ended, and
 // nothing is lost.
 func (q *Sessions) Abandoned(group string, seqs []uint64) {
 	var g *groupFeed
@@ -117,8 +117,8 @@ func (q *Sessions) loadShared(seq uint64) (sharedMessage, bool) {
 	if err != nil {
 		return sharedMessage{}, false
 	}
-	e, _ := session.ReadEnvelope(msg.Header)
-	m := session.Message{Subject: msg.Subject, Reply: e.Reply, Header: session.Unwrap(msg.Header), Data: msg.Data}
+	e, _ := mqttsession.ReadEnvelope(msg.Header)
+	m := mqttsession.Message{Subject: msg.Subject, Reply: e.Reply, Header: mqttsession.Unwrap(msg.Header), Data: msg.Data}
 	return sharedMessage{Message: m, seq: seq, envelope: e}, true
 }
 
@@ -134,7 +134,7 @@ func (q *Sessions) stopFeeds() {
 }
 
 func (q *Sessions) discardOrphan(g *groupFeed, m *sharedMessage) {
-	if q.acc.HasMember(m.Subject, g.group) && !session.Expired(m.Header, waited(&m.envelope, q.now())) {
+	if q.acc.HasMember(m.Subject, g.group) && !mqttsession.Expired(m.Header, waited(&m.envelope, q.now())) {
 		q.discard(orphanReason)
 	}
 }
@@ -204,7 +204,7 @@ func (q *Sessions) pass(g *groupFeed, m *sharedMessage) broker.OfferResult {
 	age := waited(&m.envelope, now)
 	result := broker.OfferTaken // by no client, if none may get it
 	q.passing.held[m.seq]++
-	if !session.Expired(m.Header, age) && !strings.HasPrefix(m.Reply, "$JS.ACK.") { // see sessionConn.load
+	if !mqttsession.Expired(m.Header, age) && !strings.HasPrefix(m.Reply, "$JS.ACK.") { // see sessionConn.load
 		returned := q.passing.returnedAt.Load()
 		congested := returned != 0 && time.Duration(now-returned) < idlePoll
 		how := broker.GroupOffer{Queue: g.group, Local: congested || wasReturned(m.Header) && age < returnedPause}
@@ -250,20 +250,20 @@ func (q *Sessions) forgetOrphan(g *groupFeed, seq uint64) bool {
 
 // wasReturned reports whether another node has returned a message that the queue had passed on.
 func wasReturned(header []byte) bool {
-	_, ok := session.Passed(header)
+	_, ok := mqttsession.Passed(header)
 	return ok
 }
 
 // offer gives a message that has waited for age to a client of a group. returnable says that the queue would take it
 // back. It leaves out the flag RETAIN, because the topic may have a newer value by now. The caller holds no lock.
-func (q *Sessions) offer(m *session.Message, how broker.GroupOffer, age time.Duration, returnable bool) broker.OfferResult {
-	header := wire.WithoutHeaders(nil, session.Aged(m.Header, age), func(key []byte) bool {
-		return string(key) == broker.HeaderRetain || string(key) == session.HeaderPassed || string(key) == session.HeaderFinal
+func (q *Sessions) offer(m *mqttsession.Message, how broker.GroupOffer, age time.Duration, returnable bool) broker.OfferResult {
+	header := wire.WithoutHeaders(nil, mqttsession.Aged(m.Header, age), func(key []byte) bool {
+		return string(key) == broker.HeaderRetain || string(key) == mqttsession.HeaderPassed || string(key) == mqttsession.HeaderFinal
 	})
-	before, _ := session.Passed(m.Header)
-	header = wire.WithHeader(nil, header, session.HeaderPassed, strconv.FormatInt((before+age).Milliseconds(), 10))
+	before, _ := mqttsession.Passed(m.Header)
+	header = wire.WithHeader(nil, header, mqttsession.HeaderPassed, strconv.FormatInt((before+age).Milliseconds(), 10))
 	if !returnable {
-		header = wire.WithHeader(nil, header, session.HeaderFinal, "1")
+		header = wire.WithHeader(nil, header, mqttsession.HeaderFinal, "1")
 	}
 	return q.acc.OfferToClients(&wire.Event{Subject: []byte(m.Subject), Reply: []byte(m.Reply), Header: header, Data: m.Data}, how)
 }
@@ -275,7 +275,7 @@ func (q *Sessions) recordPassed(g *groupFeed) {
 	for again := true; again; {
 		result := q.submit(record)
 		q.r.Unlock()
-		again = errors.Is(q.await(result), session.ErrUnavailable) && q.pause()
+		again = errors.Is(q.await(result), mqttsession.ErrUnavailable) && q.pause()
 		q.r.Lock()
 	}
 	for _, seq := range g.taken {
@@ -298,12 +298,12 @@ func (q *Sessions) unhold(seq uint64) {
 }
 
 // untilHeld returns the flights before the first one that a client may have taken too. The caller holds the lock.
-func (c *sessionConn) untilHeld(flights []session.Flight) []session.Flight {
+func (c *sessionConn) untilHeld(flights []mqttsession.Flight) []mqttsession.Flight {
 	p := &c.q.passing
 	if len(p.held) == 0 {
 		return flights
 	}
-	i := slices.IndexFunc(flights, func(f session.Flight) bool { return f.Via != "" && p.held[f.Seq] > 0 })
+	i := slices.IndexFunc(flights, func(f mqttsession.Flight) bool { return f.Via != "" && p.held[f.Seq] > 0 })
 	if i < 0 {
 		return flights
 	}

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // maxDirect is the most bytes of shared QoS 0 messages that wait for one connection.
@@ -25,13 +25,17 @@ type interest struct {
 	sessions int
 }
 
-// Subscribed implements [session.Observer].
-func (q *Sessions) Subscribed(sub *session.Subscription, delta int) { q.addInterest(sub, false, delta) }
+// Subscribed implements [mqttsession.Observer].
+func (q *Sessions) Subscribed(sub *mqttsession.Subscription, delta int) {
+	q.addInterest(sub, false, delta)
+}
 
-// Connected implements [session.Observer].
-func (q *Sessions) Connected(sub *session.Subscription, delta int) { q.addInterest(sub, true, delta) }
+// Connected implements [mqttsession.Observer].
+func (q *Sessions) Connected(sub *mqttsession.Subscription, delta int) {
+	q.addInterest(sub, true, delta)
+}
 
-func (q *Sessions) addInterest(sub *session.Subscription, connected bool, delta int) {
+func (q *Sessions) addInterest(sub *mqttsession.Subscription, connected bool, delta int) {
 	for _, subject := range sub.Access.Narrow(sub.Subjects) {
 		key := interestKey{subject, sub.Group, sub.Access.Key(), connected}
 		in := q.interest[key]
@@ -58,7 +62,7 @@ func (q *Sessions) addInterest(sub *session.Subscription, connected bool, delta 
 }
 
 // markBusy lets other members go first in those groups of s in which no session has room.
-func (q *Sessions) markBusy(s *session.Session) {
+func (q *Sessions) markBusy(s *mqttsession.Session) {
 	for group, room := range s.Groups() {
 		for _, sub := range q.members[group] {
 			sub.SetBusy(!room)
@@ -69,8 +73,8 @@ func (q *Sessions) markBusy(s *session.Session) {
 // onPublish handles a publication that sessions subscribe to.
 func (q *Sessions) onPublish(m *broker.Msg) {
 	groups, plain := m.Groups()
-	subject, qos := m.Subject, session.QoS(m.Header)
-	if qos == 0 && len(groups) == 0 || session.Wrapped(m.Header) { // a consumer of the queue must not feed it
+	subject, qos := m.Subject, mqttsession.QoS(m.Header)
+	if qos == 0 && len(groups) == 0 || mqttsession.Wrapped(m.Header) { // a consumer of the queue must not feed it
 		return
 	}
 	part, store := m.JoinInternal(api.MQTTQueue)
@@ -78,8 +82,8 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		part.Fail(broker.RetryLater, api.ErrNotEnabledForAccount.Description) // part is nil unless the queue is to store the message
 		return
 	}
-	e := session.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
-	e.Screened, e.Origin = q.screened.Load(), session.LocalOrigin(m.Header, q.r.UID)
+	e := mqttsession.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
+	e.Screened, e.Origin = q.screened.Load(), mqttsession.LocalOrigin(m.Header, q.r.UID)
 	if len(groups) > 0 && qos > 0 && wasReturned(m.Header) {
 		q.passing.returnedAt.Store(q.now())
 	}
@@ -101,9 +105,9 @@ func (q *Sessions) millis(age time.Duration) uint64 {
 }
 
 // take stores a message, or passes it on if it has QoS 0. The caller holds no lock.
-func (q *Sessions) take(part *broker.Part, e *session.Envelope, subject, header, data []byte) {
+func (q *Sessions) take(part *broker.Part, e *mqttsession.Envelope, subject, header, data []byte) {
 	if e.QoS == 0 {
-		q.share(e.Groups, session.Message{Subject: string(subject), Reply: e.Reply, Header: slices.Clone(header), Data: slices.Clone(data)})
+		q.share(e.Groups, mqttsession.Message{Subject: string(subject), Reply: e.Reply, Header: slices.Clone(header), Data: slices.Clone(data)})
 		part.Stored()
 		return
 	}
@@ -117,7 +121,7 @@ func (q *Sessions) take(part *broker.Part, e *session.Envelope, subject, header,
 }
 
 // share gives a QoS 0 message to one connected member of each group. It writes no record.
-func (q *Sessions) share(groups []string, msg session.Message) {
+func (q *Sessions) share(groups []string, msg mqttsession.Message) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	q.turn++
@@ -128,7 +132,7 @@ func (q *Sessions) share(groups []string, msg session.Message) {
 
 // shareWith gives a QoS 0 message to a connected member whose epoch is not in declined. It reports false
 // if there is none. The caller holds the lock.
-func (q *Sessions) shareWith(group string, msg session.Message, declined []uint64) bool {
+func (q *Sessions) shareWith(group string, msg mqttsession.Message, declined []uint64) bool {
 	full := ""
 	for s, filter := range q.m.Members(group, q.turn) {
 		c := q.conns[s.ClientID]
@@ -138,7 +142,7 @@ func (q *Sessions) shareWith(group string, msg session.Message, declined []uint6
 		if full = filter; c.directBytes >= maxDirect {
 			continue
 		}
-		d := session.Delivery{Message: msg, Share: filter, Declined: declined}
+		d := mqttsession.Delivery{Message: msg, Share: filter, Declined: declined}
 		s.Mark(&d, filter)
 		c.direct = append(c.direct, d)
 		c.directBytes += len(msg.Subject) + len(msg.Header) + len(msg.Data) + 128
@@ -151,8 +155,8 @@ func (q *Sessions) shareWith(group string, msg session.Message, declined []uint6
 	return full != ""
 }
 
-// PassOn implements [session.Conn].
-func (c *sessionConn) PassOn(d *session.Delivery) (bool, error) {
+// PassOn implements [mqttsession.Conn].
+func (c *sessionConn) PassOn(d *mqttsession.Delivery) (bool, error) {
 	q := c.q
 	q.r.Lock()
 	s, err := c.session()
@@ -170,8 +174,8 @@ func (c *sessionConn) PassOn(d *session.Delivery) (bool, error) {
 	return q.offer(&d.Message, how, 0, true) == broker.OfferTaken, nil
 }
 
-// PushRetained implements [session.Conn].
-func (c *sessionConn) PushRetained(filter string, page []session.Retained) error {
+// PushRetained implements [mqttsession.Conn].
+func (c *sessionConn) PushRetained(filter string, page []mqttsession.Retained) error {
 	q := c.q
 	q.r.Lock()
 	_, err := c.session()
@@ -179,9 +183,9 @@ func (c *sessionConn) PushRetained(filter string, page []session.Retained) error
 	if err != nil {
 		return err
 	}
-	for i := range page[:min(len(page), session.MaxPush)] {
+	for i := range page[:min(len(page), mqttsession.MaxPush)] {
 		r := &page[i]
-		e := session.Envelope{QoS: r.QoS, Millis: q.millis(r.Waited), Reply: r.Reply, Epoch: c.epoch, Place: r.Place, Filter: filter}
+		e := mqttsession.Envelope{QoS: r.QoS, Millis: q.millis(r.Waited), Reply: r.Reply, Epoch: c.epoch, Place: r.Place, Filter: filter}
 		record := command.Publish{Time: q.env.Clock.Now().UnixNano(), Subject: r.Subject, Header: e.Wrap(nil, r.Header), Data: r.Data}
 		if refused := q.intake.admit(); refused != nil {
 			return unavailable(refused)
@@ -191,7 +195,7 @@ func (c *sessionConn) PushRetained(filter string, page []session.Retained) error
 		}
 	}
 	result := make(chan error, 1)
-	c.Update(&session.Update{}, func(err error) { result <- err })
+	c.Update(&mqttsession.Update{}, func(err error) { result <- err })
 	return q.await(result)
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 const (
@@ -17,12 +17,12 @@ const (
 )
 
 // sessionEnd returns when a session ends, on the age clock. It reports false if no end is set.
-func sessionEnd(s *session.Session) (int64, bool) {
-	return s.ClosedAt + int64(s.Expiry)*int64(time.Second), !s.Connected && s.Expiry != session.Never
+func sessionEnd(s *mqttsession.Session) (int64, bool) {
+	return s.ClosedAt + int64(s.Expiry)*int64(time.Second), !s.Connected && s.Expiry != mqttsession.Never
 }
 
 // willDue returns when the will of a session without a connection is due, on the age clock.
-func willDue(s *session.Session) int64 {
+func willDue(s *mqttsession.Session) int64 {
 	return s.ClosedAt + int64(min(s.Will.Delay, s.Expiry))*int64(time.Second)
 }
 
@@ -37,7 +37,7 @@ func (q *Sessions) closeOrphans() {
 }
 
 // lost returns the record for a session whose connection has vanished.
-func (q *Sessions) lost(s *session.Session) *command.SessionClose {
+func (q *Sessions) lost(s *mqttsession.Session) *command.SessionClose {
 	c := &command.SessionClose{Epoch: s.Epoch, At: q.now(), Expiry: s.Expiry}
 	if s.WillOnly && q.r.Replicated {
 		c.At += int64(registerWithin)
@@ -45,8 +45,8 @@ func (q *Sessions) lost(s *session.Session) *command.SessionClose {
 	return c
 }
 
-// Closed implements [session.Observer].
-func (q *Sessions) Closed(s *session.Session) {
+// Closed implements [mqttsession.Observer].
+func (q *Sessions) Closed(s *mqttsession.Session) {
 	q.watchGrant(s, 0)               // reviews have skipped the session while it was connected
 	if q.claims[s.ClientID] == nil { // the holder of a claim schedules when it is done
 		q.schedule(s.ClientID, 0)
@@ -112,7 +112,7 @@ func (q *Sessions) settle(id string) {
 	if will != nil {
 		q.publishWill(will, record.Epoch)
 	}
-	for errors.Is(q.closeSession(record), session.ErrUnavailable) && q.pause() { // keep the claim, or the will would be published again
+	for errors.Is(q.closeSession(record), mqttsession.ErrUnavailable) && q.pause() { // keep the claim, or the will would be published again
 	}
 }
 
@@ -130,7 +130,7 @@ func (q *Sessions) pause() bool {
 }
 
 // due returns the record that is due for a session, or nil, and the will to publish before it.
-func (q *Sessions) due(id string) (*command.SessionClose, *session.Will) {
+func (q *Sessions) due(id string) (*command.SessionClose, *mqttsession.Will) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	s := q.m.Get(id)

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/session"
+	"petiole/internal/jetstream/mqttsession"
 )
 
 // The will of a connection that ended before the service began is published late. Its device may be back
@@ -97,7 +97,7 @@ func (q *Sessions) findRetainedStart() {
 
 // retainedEnd returns the place of the newest retained message. Each later message gets a higher one.
 func (q *Sessions) retainedEnd() (place uint64, ok bool) {
-	page, err := q.options().Retained(q.acc.Name(), session.RetainedQuery{Fence: true})
+	page, err := q.options().Retained(q.acc.Name(), mqttsession.RetainedQuery{Fence: true})
 	if page.Next != nil {
 		place = page.Next.Through
 	}
@@ -106,13 +106,13 @@ func (q *Sessions) retainedEnd() (place uint64, ok bool) {
 
 // publishWill makes one attempt to publish w, which may be nil. epoch is that of its stored session, or 0
 // for a connection of this service. The caller holds no lock.
-func (q *Sessions) publishWill(w *session.Will, epoch uint64) {
+func (q *Sessions) publishWill(w *mqttsession.Will, epoch uint64) {
 	defer q.start.unwatch(epoch)
 	o, superseded := q.options(), func() bool { return q.start.superseded(epoch) }
 	if w == nil || o.PublishWill == nil || superseded() {
 		return
 	}
-	w = session.WithHome(w, q.r.UID)
+	w = mqttsession.WithHome(w, q.r.UID)
 	var through uint64
 	var guarded bool
 	if w.Retain && epoch != 0 && epoch <= q.start.epoch && o.Retained != nil && o.PublishLateWill != nil {

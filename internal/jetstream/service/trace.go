@@ -12,7 +12,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 )
 
 // publishTraced publishes a traced message. It waits for the outcome to complete the trace.

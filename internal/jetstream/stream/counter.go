@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"petiole/internal/wire"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 

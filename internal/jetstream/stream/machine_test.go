@@ -17,7 +17,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/sync/frame"

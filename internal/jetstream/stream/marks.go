@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/varint"
-	"petiole/internal/wire"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/cron"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/cron"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/internal/wire"
 	"petiole/storage"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/cron"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/cron"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/storage"

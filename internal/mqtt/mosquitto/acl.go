@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/topic"
 )
 

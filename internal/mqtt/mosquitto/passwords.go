@@ -6,7 +6,7 @@ import (
 	"iter"
 	"strings"
 
-	"petiole/internal/secret"
+	"petiole/internal/access/secret"
 )
 
 // LineError is a fault in one line of a file. It never quotes a password.

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"petiole/internal/guard"
+	"petiole/internal/access/guard"
 )
 
 // MaxLen is the most bytes in a topic name or filter.

@@ -5,7 +5,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "petiole/internal/seeded"
+	_ "petiole/internal/testkit/seeded"
 )
 
 func TestGapSet(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/linktest"
+	"petiole/internal/testkit/linktest"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
-	"petiole/internal/udprelay"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
+	"petiole/internal/testkit/udprelay"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"

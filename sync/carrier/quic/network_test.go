@@ -10,7 +10,7 @@ import (
 
 	"github.com/quic-go/quic-go/testutils/simnet"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 )
 
 // simulate runs a test on a simulated clock and network. The clock stands still while any

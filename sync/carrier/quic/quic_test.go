@@ -16,7 +16,7 @@ import (
 
 	quicgo "github.com/quic-go/quic-go"
 
-	"petiole/internal/testwait"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/linktest"
-	"petiole/internal/testwait"
-	"petiole/internal/udprelay"
+	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/testwait"
+	"petiole/internal/testkit/udprelay"
 	"petiole/sync/link"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/pending"
+	"petiole/internal/access/pending"
 	"petiole/sync/carrier"
 )
 

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/simnet"
+	"petiole/internal/testkit/simnet"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"

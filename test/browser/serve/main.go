@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/page"
-	"petiole/internal/page/sample"
+	"petiole/internal/ops/page"
+	"petiole/internal/ops/page/sample"
 )
 
 func main() {

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/storagetool"
+	"petiole/internal/ops/storagetool"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )

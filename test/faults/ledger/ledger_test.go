@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/bubble"
 	"petiole/internal/fleet"
+	"petiole/internal/testkit/bubble"
 	"petiole/sync/transfer"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/edges"
-	"petiole/internal/bubble"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/transfer/transfertest"
+	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/bubble"
 	"petiole/sync/transfer"
 )
 

@@ -33,7 +33,7 @@ var mutants = []bug{
 	{
 		// This mutant needs the simulated disk. On a real disk a later sync usually persists a new
 		// segment's name too, which hides the fault.
-		name: "nodirsync", rig: goTest, pkg: "internal/simtest", args: []string{"-test.run", "TestSimulation", "-seeds", "200"},
+		name: "nodirsync", rig: goTest, pkg: "internal/testkit/simtest", args: []string{"-test.run", "TestSimulation", "-seeds", "200"},
 		evidence: `what was acknowledged is not what is there`,
 	},
 	{
@@ -101,10 +101,10 @@ var mutants = []bug{
 	failing("lostpeer", "hub/node", "TestMQTTGivesNoAcknowledgementForLostNode"),
 	failing("publishbeforeopen", "internal/mqtt", "TestQoS2FromClientWaitsForItsRecords"),
 	failing("earlyfloor", "internal/mqtt", "TestQoS2FromClientWaitsForItsRecords"),
-	failing("answerbeforesync", "internal/simtest", "TestMQTTModel"),
+	failing("answerbeforesync", "internal/testkit/simtest", "TestMQTTModel"),
 	failing("skipfreesid", "internal/mqtt", "TestQoS2ToClientWaitsForItsRecords"),
-	failing("sessionepoch", "internal/simtest", "TestMQTTModel"),
-	failing("oldepoch", "internal/jetstream/session", "TestOldEpochIsRefused"),
+	failing("sessionepoch", "internal/testkit/simtest", "TestMQTTModel"),
+	failing("oldepoch", "internal/jetstream/mqttsession", "TestOldEpochIsRefused"),
 	simulated("damagedlimit", "TestTwin"),
 	simulated("liveinterest", "TestTwin"),
 	simulated("applyclock", "TestTwin"),
@@ -129,7 +129,7 @@ func failing(name, pkg, test string) bug {
 // simulated returns a mutant that the engine's simulation must find. It stops at the first finding.
 func simulated(name, test string) bug {
 	return bug{
-		name: name, rig: goTest, pkg: "internal/simtest", args: []string{"-test.run", test, "-seeds", "1000"},
+		name: name, rig: goTest, pkg: "internal/testkit/simtest", args: []string{"-test.run", test, "-seeds", "1000"},
 		evidence: `^ +(sim|twin)_test.go:\d+: seed \d+`,
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/udprelay"
+	"petiole/internal/testkit/udprelay"
 	"petiole/test/faults/rig"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/udprelay"
+	"petiole/internal/testkit/udprelay"
 	"petiole/sync/link"
 	"petiole/test/faults/rig"
 )

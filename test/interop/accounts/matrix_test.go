@@ -18,9 +18,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/access/operator/optest"
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/internal/operator/optest"
 )
 
 var record = flag.Bool("record", false, "write down what nats-server lets whom do in testdata/matrix.txt; remarks there stay")

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/broker"
-	"petiole/internal/plan"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"

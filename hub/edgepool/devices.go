@@ -1,0 +1,53 @@
+package edgepool
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"petiole/hub/cluster"
+	"petiole/hub/devices"
+	"petiole/hub/meta"
+)
+
+// devicesKey is the prefix of the keys under which the meta state stores the registry of invited
+// edges. Each change of the registry also writes the key devicesKey itself, so that key's revision
+// serves as the registry's version.
+const devicesKey = "edges/devices/"
+
+// plansVersion is the first version of the cluster protocol in which all nodes can store plans, the
+// configurations that the hub sends to edges.
+const plansVersion = 2
+
+// sharedDevices implements [devices.Shared].
+type sharedDevices struct{ *cluster.Node }
+
+func (s sharedDevices) Version() uint64 {
+	_, rev := s.Value(devicesKey)
+	return rev
+}
+
+func (s sharedDevices) Entries() (entries map[string][]byte, version uint64) {
+	entries = map[string][]byte{}
+	for key, v := range s.Values(devicesKey) {
+		if key == devicesKey {
+			version = v.Rev
+		} else {
+			entries[strings.TrimPrefix(key, devicesKey)] = v.Data
+		}
+	}
+	return entries, version
+}
+
+func (s sharedDevices) Swap(ctx context.Context, version uint64, entries []devices.Entry) error {
+	changes := []meta.Change{{Key: devicesKey, Value: []byte{1}, IfRev: cmp.Or(version, meta.Absent)}}
+	for _, e := range entries {
+		changes = append(changes, meta.Change{Key: devicesKey + e.Key, Value: e.Value})
+	}
+	err := s.Put(ctx, changes...)
+	if errors.Is(err, meta.ErrRevision) {
+		return devices.ErrConflict
+	}
+	return err
+}

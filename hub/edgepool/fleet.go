@@ -1,0 +1,254 @@
+package edgepool
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/edges"
+	"petiole/internal/fleet"
+	"petiole/sync/frame"
+)
+
+// One node runs the tracker of edge health: the node that has listened for edges longest. The other
+// nodes call that node. Choosing it needs no election, because two trackers at once would only
+// write the same facts twice.
+
+// ownerCheckInterval is how often a node checks whether it is the one that should run the tracker
+// of edge health.
+const ownerCheckInterval = 2 * time.Second
+
+var errNoListener = errors.New("this node does not listen for edges")
+
+// trackerOwner records which node runs the tracker of edge health. If that is this node, it also
+// holds the tracker.
+type trackerOwner struct {
+	lock    chan struct{}
+	tracker *edges.Tracker
+	name    atomic.Pointer[string] // the name of the node that ran the tracker when this node last checked
+	hung    atomic.Pointer[timeout]
+}
+
+// timeout records a call that a node did not respond to.
+type timeout struct {
+	node string
+	at   time.Time
+}
+
+func (m *Member) serveFleet() {
+	serveListener(m, serviceSince, func(_ context.Context, l *Listener, _ any) (time.Time, error) { return l.since, nil })
+	serveListener(m, serviceConnected, func(_ context.Context, l *Listener, _ any) (connected, error) { return l.connected(), nil })
+	serveListener(m, serviceReport, func(ctx context.Context, l *Listener, _ any) (fleet.Report, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return fleet.Report{}, err
+		}
+		return tracker.Report(), nil
+	})
+	serveListener(m, serviceForget, func(ctx context.Context, l *Listener, name string) (int, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return tracker.Forget(name), nil
+	})
+	serveListener(m, serviceDamage, func(_ context.Context, l *Listener, n fleet.DamageNotice) (bool, error) {
+		return l.Hub.NotifyDamage(n), nil
+	})
+	serve(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
+		return edges.Measure(m.o.Engine, list), nil
+	})
+	serve(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []edges.Position) ([]edges.Backlog, error) {
+		return edges.Count(m.o.Engine, list), nil
+	})
+}
+
+func serveListener[Q, A any](m *Member, service string, fn func(context.Context, *Listener, Q) (A, error)) {
+	serve(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
+		if l := m.listener.Load(); l != nil {
+			return fn(ctx, l, req)
+		}
+		return resp, errNoListener
+	})
+}
+
+// ownerName returns the name of the node that should run the tracker of edge health: among the
+// nodes that respond, the one that has listened for edges longest.
+func (l *Listener) ownerName() string {
+	name, since := l.m.o.Mesh.Name(), l.since
+	for node, t := range callAll[time.Time](l, serviceSince, nil) {
+		if t.Before(since) || t.Equal(since) && node < name {
+			name, since = node, t
+		}
+	}
+	l.owner.name.Store(&name)
+	return name
+}
+
+// callOwner calls a service on the node that runs the tracker of edge health. The call's timeout is
+// short, because `hub status` waits for it.
+func callOwner[A any](l *Listener, service string, req any) (A, error) {
+	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
+	defer cancel()
+	if name := l.owner.name.Load(); name != nil {
+		resp, err := call[A](ctx, l.m.o.Mesh, *name, service, req)
+		if ctx.Err() != nil {
+			l.owner.hung.Store(&timeout{*name, time.Now()})
+		}
+		if err == nil || ctx.Err() != nil {
+			return resp, err
+		}
+	}
+	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
+}
+
+// runTracker keeps the tracker of edge health open for as long as this node is the one that should
+// run it.
+func (l *Listener) runTracker() {
+	tick := time.NewTicker(ownerCheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-l.work.ctx.Done():
+			l.closeTracker((*edges.Tracker).Close)
+			return
+		case <-tick.C:
+		}
+		// Close the tracker if another node should run it. Close it also if this node is cut off
+		// from the majority, because the other nodes then choose one among themselves to run it.
+		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{Options: l.m.o}).Isolated() {
+			l.closeTracker((*edges.Tracker).Abandon)
+		} else if _, err := l.openTracker(l.work.ctx); err != nil {
+			l.m.o.Log.Debug("the edge tracker is not open yet", "error", err)
+		}
+	}
+}
+
+// openTracker returns the tracker of edge health. If the tracker is not open yet, openTracker first
+// reads its key-value buckets from their leaders.
+func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
+	k := &l.owner
+	select {
+	case k.lock <- struct{}{}:
+		defer func() { <-k.lock }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if l.work.ctx.Err() != nil {
+		return nil, errNoListener
+	}
+	if k.tracker == nil {
+		b, err := fetchBuckets(ctx, l.m)
+		if err != nil {
+			return nil, err
+		}
+		k.tracker = edges.Open(l.trackerOptions(b))
+	}
+	return k.tracker, nil
+}
+
+func (l *Listener) closeTracker(how func(*edges.Tracker)) {
+	k := &l.owner
+	k.lock <- struct{}{}
+	defer func() { <-k.lock }()
+	if k.tracker != nil {
+		how(k.tracker)
+		k.tracker = nil
+	}
+}
+
+func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
+	c := &collector{l: l, nodes: map[string]connected{}}
+	return edges.Options{
+		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
+		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
+	}
+}
+
+// notifyDamage is [edges.Options.NotifyDamage] for the edges of all nodes.
+func (l *Listener) notifyDamage(n fleet.DamageNotice) bool {
+	for _, sent := range callAll[bool](l, serviceDamage, n) {
+		if sent {
+			return true
+		}
+	}
+	return false
+}
+
+// created is [edges.Options.Created] for the streams of all nodes.
+func (l *Listener) created(account, stream string) time.Time {
+	if s := l.m.o.Cluster.State().Stream(account, stream); s != nil {
+		return s.Created
+	}
+	return time.Time{}
+}
+
+// count is [edges.Count] for the cluster. It asks each stream's leader.
+func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
+	byLeader := map[string][]edges.Position{}
+	for _, p := range positions {
+		if node, _ := l.m.o.Cluster.Leader(p.Account, p.Stream); node != "" {
+			byLeader[node] = append(byLeader[node], p)
+		}
+	}
+	for node, led := range byLeader {
+		ctx, cancel := context.WithTimeout(l.work.ctx, commitTimeout)
+		backlogs, _ := call[[]edges.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
+		cancel()
+		list = append(list, backlogs...)
+	}
+	return list
+}
+
+// Report returns the health of the edges of all nodes. If the node that runs the tracker does not
+// respond, Report combines this node's replicas of the tracker's key-value buckets with the
+// responses of the reachable nodes.
+func (l *Listener) Report() fleet.Report {
+	r, err := callOwner[fleet.Report](l, serviceReport, nil)
+	if err != nil {
+		r = edges.Peek(l.trackerOptions(nil))
+	} else {
+		here := l.Describe()
+		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
+	}
+	if l.m.o.Cluster.LacksQuorum() {
+		blameIsolation(&r)
+	}
+	return r
+}
+
+// blameIsolation marks all edges in the report as affected by this node being cut off from the
+// majority. Such a node disconnects older edges, so without the mark they would alternate between
+// silent and catching up.
+func blameIsolation(r *fleet.Report) {
+	cause := frame.ErrIsolated.Error()
+	for i := range r.Edges {
+		e := &r.Edges[i]
+		if !e.Online {
+			e.Refused = cause
+		}
+		for j := range e.Exports {
+			e.Exports[j].Error = cause
+		}
+	}
+	r.Judge()
+}
+
+// Forget is [edges.Tracker.Forget] for the cluster.
+func (l *Listener) Forget(name string) (int, error) {
+	n, err := callOwner[int](l, serviceForget, name)
+	if err != nil {
+		return 0, fmt.Errorf("the cluster's list of edges is not available (%w): see `hub status`", err)
+	}
+	return n, nil
+}
+
+// Measure is [edges.Measure] for the cluster. During a leader change a stream may be listed twice.
+func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
+	for _, led := range callAll[[]fleet.Stream](l, serviceStreams, streams) {
+		measured = append(measured, led...)
+	}
+	return measured
+}

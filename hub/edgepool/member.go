@@ -1,0 +1,260 @@
+// Package edgepool makes the nodes of a cluster act as one hub for edges.
+//
+//	exports          go to their stream's leader                    leaders.go, hub/ingest
+//	imports          come from their stream's leader                leaders.go, sync/feed
+//	invited edges    are values in the meta state                   devices.go, hub/devices
+//	URLs, keyring    are too; each node adds its own                listener.go, sync/link
+//	the fleet        is tracked by one node, which polls the rest   fleet.go, buckets.go, hub/edges
+//	nodes            poll each other, and balance their edges       nodes.go, spread.go
+//
+// Every node with JetStream is a [Member], because it may lead a stream that edges write to. A node
+// that accepts connections from edges also has a [Listener]. Both start from the node's saved
+// state, and catch up with the cluster in the background.
+package edgepool
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/cluster"
+	"petiole/hub/devices"
+	"petiole/hub/ingest"
+	"petiole/hub/mesh"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/sync/feed"
+)
+
+// These are the names of the services that nodes call on each other through the mesh.
+const (
+	serviceExports     = "edges.exports"
+	serviceFeed        = "edges.feed"
+	serviceSince       = "edges.since"
+	serviceConnected   = "edges.connected"
+	serviceReport      = "edges.report"
+	serviceForget      = "edges.forget"
+	serviceStreams     = "edges.streams"
+	serviceBacklogs    = "edges.backlogs"
+	serviceDamage      = "edges.damage"
+	serviceNode        = "edges.node"
+	serviceOlder       = "edges.older"
+	serviceMove        = "edges.move"
+	serviceReadBucket  = "edges.bucket.read"
+	serviceWriteBucket = "edges.bucket.write"
+)
+
+const (
+	// callTimeout is the timeout of a call that the other node can answer from memory.
+	callTimeout = time.Second
+	// commitTimeout is the timeout of work that needs a majority of the nodes, or that makes
+	// further calls.
+	commitTimeout = 3 * time.Second
+	// retryDelay is the pause after background work has failed.
+	retryDelay = 500 * time.Millisecond
+)
+
+// Options configure a Member.
+type Options struct {
+	Engine  *jetstream.Engine
+	Cluster *cluster.Node
+	Mesh    *mesh.Mesh
+	// Home returns the other cluster that has a stream, or ""; see [ingest.Cluster.Elsewhere].
+	Home func(ctx context.Context, account, stream string) (string, error)
+	Log  *slog.Logger
+}
+
+// Member is the part of a cluster node that stores and serves data for edges. It survives reloads
+// of the configuration.
+type Member struct {
+	Sink    *ingest.Sink
+	Feeds   *feed.Hub
+	Devices *devices.Registry
+
+	o        Options
+	work     *workers
+	listener atomic.Pointer[Listener]
+
+	describe atomic.Pointer[func() fleet.Node]
+	surveyed atomic.Pointer[survey]
+	wanted   chan struct{} // a signal to poll the other nodes for their state again
+}
+
+// fieldsVersion is the cluster protocol from which nodes keep the fields of [devices.SharedOptions.FieldsReady].
+const fieldsVersion = 3
+
+// NewMember registers the services. The mesh must not be started yet.
+func NewMember(o Options) (*Member, error) {
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	m := &Member{o: o, work: newWorkers(o)}
+	m.SetDescribe(func() fleet.Node { return fleet.Node{Free: -1, Well: true} })
+	m.wanted = make(chan struct{}, 1)
+	m.surveyed.Store(&survey{})
+	var err error
+	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
+		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
+		PlansReady:  func() error { return o.Cluster.State().Require(plansVersion) },
+		FieldsReady: func() error { return o.Cluster.State().Require(fieldsVersion) },
+	}); err != nil {
+		return nil, err
+	}
+	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Log: o.Log})
+	o.Mesh.Accept(serviceExports, m.Sink.Serve)
+	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Log: o.Log})
+	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
+	m.serveFleet()
+	m.serveWhy()
+	m.serveBuckets()
+	m.serveNodes()
+	return m, nil
+}
+
+// Start starts the background work. The cluster must have been started.
+func (m *Member) Start() {
+	m.work.follow(func(context.Context) error {
+		m.Sink.Reroute()
+		m.Feeds.Reroute()
+		return m.Devices.Refresh()
+	})
+	m.work.follow(m.Devices.Adopt)
+	m.work.wg.Go(m.keepSurvey)
+}
+
+func (m *Member) revoked(edge string) bool {
+	_, err := m.Devices.Find(edge)
+	return err != nil
+}
+
+// review rechecks the connected edges of an account after another node has changed the registry of
+// invited edges.
+func (m *Member) review(account string) {
+	if l := m.listener.Load(); l != nil {
+		go l.Hub.Review(account)
+	}
+}
+
+func (m *Member) reviewNamesakes(name string) {
+	if l := m.listener.Load(); l != nil {
+		go l.Hub.ReviewNamesakes(name)
+	}
+}
+
+// Close ends the exports that are relayed between nodes. Call it after the listener's Close, and
+// before the mesh's Close.
+func (m *Member) Close() {
+	m.work.stop()
+	m.Sink.Close()
+}
+
+// workers is a set of goroutines that are stopped together.
+type workers struct {
+	o      Options
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+func newWorkers(o Options) *workers {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &workers{o: o, ctx: ctx, cancel: cancel}
+}
+
+func (w *workers) stop() {
+	w.cancel()
+	w.wg.Wait()
+}
+
+// follow runs fn now and after each change in the cluster. If fn returns an error, follow retries
+// it.
+func (w *workers) follow(fn func(context.Context) error) {
+	changed := make(chan struct{}, 1)
+	unwatch := w.o.Cluster.Watch(func() {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+	w.wg.Go(func() {
+		defer unwatch()
+		for w.ctx.Err() == nil {
+			ctx, cancel := context.WithTimeout(w.ctx, commitTimeout)
+			err := fn(ctx)
+			cancel()
+			var retry <-chan time.Time
+			if err != nil {
+				w.o.Log.Debug("cannot synchronize the data about edges with the cluster; retrying", "error", err)
+				retry = time.After(retryDelay)
+			}
+			select {
+			case <-w.ctx.Done():
+			case <-changed:
+			case <-retry:
+			}
+		}
+	})
+}
+
+// serve registers a service whose request and response are JSON.
+func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (A, error)) {
+	m.Serve(service, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
+		var req Q
+		if err := json.Unmarshal(doc, &req); err != nil {
+			return nil, err
+		}
+		resp, err := fn(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(resp)
+	})
+}
+
+// call calls a service that serve has registered.
+func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, req any) (resp A, err error) {
+	doc, err := json.Marshal(req)
+	if err == nil {
+		doc, err = m.Call(ctx, node, service, doc)
+	}
+	if err == nil {
+		err = json.Unmarshal(doc, &resp)
+	}
+	return resp, err
+}
+
+// everyNode lists this node and all that are up.
+func (m *Member) everyNode() []mesh.Peer {
+	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
+}
+
+// callAll calls this node and all nodes that are up, and returns the responses that arrive in time,
+// by node. It skips the node that runs the edge tracker if a call to it has just timed out, so that
+// one report waits for a hung node only once.
+func callAll[A any](l *Listener, service string, req any) map[string]A {
+	m, hung := l.m.o.Mesh, l.owner.hung.Load()
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	var (
+		wg        sync.WaitGroup
+		mu        sync.Mutex
+		responses = map[string]A{}
+	)
+	for _, p := range l.m.everyNode() {
+		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < callTimeout {
+			continue
+		}
+		wg.Go(func() {
+			if a, err := call[A](ctx, m, p.Name, service, req); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				responses[p.Name] = a
+			}
+		})
+	}
+	wg.Wait()
+	return responses
+}

@@ -1,0 +1,86 @@
+package edgepool
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+// obstacleTimeout bounds the questions to other nodes and clusters for one edge.
+const obstacleTimeout = 2 * time.Second
+
+// Obstacles implements [link.HubOptions.Obstacles].
+func (m *Member) Obstacles(ctx context.Context, account string, streams []string) (o link.Obstacles) {
+	if m.o.Cluster.MetaLeader() == "" {
+		return link.Obstacles{Count: len(streams) + 2, Text: frame.ErrIsolated.Error()}
+	}
+	account = cmp.Or(account, accounts.Global)
+	reached := map[string]bool{"": false, m.o.Mesh.Name(): true}
+	for _, stream := range streams {
+		if text := m.obstacle(ctx, account, stream, reached); text != "" {
+			o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
+		}
+	}
+	if nodes := m.unreached(); len(nodes) > 0 { // live messages cross no third node
+		text := fmt.Sprintf("node %q of the hub does not reach node %q, so live messages miss the clients there: mend the network between the nodes", m.o.Mesh.Name(), nodes[0])
+		o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
+	}
+	return o
+}
+
+// unreached returns the nodes that other nodes reach and this one does not. A node that is down is not
+// among them, because no other node would do better.
+func (m *Member) unreached() []string { return (*m.surveyed.Load())[m.o.Mesh.Name()].unreached }
+
+// findUnreached completes the state of the node self. A node must be missed in two surveys, because the
+// nodes do not notice its start or end at the same moment.
+func (all survey) findUnreached(self string, before survey) {
+	own, ok := all[self]
+	if !ok {
+		return
+	}
+	for _, s := range all {
+		for _, node := range s.Peers {
+			if node == self || slices.Contains(own.Peers, node) || slices.Contains(own.missed, node) {
+				continue
+			}
+			own.missed = append(own.missed, node)
+			if slices.Contains(before[self].missed, node) {
+				own.unreached = append(own.unreached, node)
+			}
+		}
+	}
+	slices.Sort(own.unreached)
+	all[self] = own
+}
+
+// obstacle returns why this node cannot serve a stream, or "". reached remembers the nodes that it has
+// tried. A stream that exists nowhere has no obstacle, because no other node would do better.
+func (m *Member) obstacle(ctx context.Context, account, stream string, reached map[string]bool) string {
+	ctx, cancel := context.WithTimeout(ctx, obstacleTimeout)
+	defer cancel()
+	leader, exists := m.o.Cluster.Leader(account, stream)
+	if !exists {
+		if home, err := m.o.Home(ctx, account, stream); err == nil && home != "" {
+			return fmt.Sprintf("stream %q lives in cluster %q: let the edge reach that cluster, or use a stream of this one", stream, home)
+		}
+		return ""
+	}
+	if _, tried := reached[leader]; !tried {
+		conn, err := m.o.Mesh.Dial(ctx, leader, serviceFeed)
+		if err == nil {
+			conn.Close()
+		}
+		reached[leader] = err == nil
+	}
+	if reached[leader] {
+		return ""
+	}
+	return fmt.Sprintf("stream %q has no leader that node %q of the hub reaches: start the nodes that hold it, or mend the network between the nodes", stream, m.o.Mesh.Name())
+}

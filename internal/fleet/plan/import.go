@@ -1,0 +1,90 @@
+package plan
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+
+	"petiole/internal/access/guard"
+)
+
+// Prefixes of the names of the streams behind key-value buckets and object stores.
+const (
+	BucketPrefix = "KV_"
+	objectPrefix = "OBJ_"
+)
+
+// Import is a stream of the hub that the edge keeps a copy of, under the same name.
+type Import struct {
+	Stream string `json:"stream"` // "KV_CONFIG" for the bucket CONFIG
+	// Filter selects subjects, or keys if the stream is a bucket. Empty selects all.
+	Filter   string   `json:"filter,omitempty"`
+	Priority Priority `json:"priority,omitempty"`
+	Schedule Schedule `json:"schedule,omitempty"`
+	MaxBytes Volume   `json:"max_bytes,omitempty"` // the size at which the copy stops growing; 0: none
+}
+
+// ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
+// still contain placeholders such as {name}.
+func ParseImport(text string) Import {
+	stream, filter, _ := strings.Cut(text, ":")
+	return Import{Stream: stream, Filter: filter}
+}
+
+// String returns the form that [ParseImport] reads.
+func (i Import) String() string {
+	if i.Filter == "" {
+		return i.Stream
+	}
+	return i.Stream + ":" + i.Filter
+}
+
+// Subject returns the filter as a subject of the stream, or "" without a filter.
+func (i Import) Subject() string {
+	if bucket, ok := strings.CutPrefix(i.Stream, BucketPrefix); ok && i.Filter != "" {
+		return "$KV." + bucket + "." + i.Filter
+	}
+	return i.Filter
+}
+
+// Bound returns a pattern that covers all subjects that the imported stream can contain. For an
+// ordinary stream without a filter it is ">", because only the hub knows that stream's subjects.
+func (i Import) Bound() string {
+	if store, ok := strings.CutPrefix(i.Stream, objectPrefix); ok && store != "" {
+		return "$O." + store + ".>"
+	}
+	i.Filter = cmp.Or(i.Filter, ">")
+	return i.Subject()
+}
+
+// Writable reports whether a publish to subj may go to the hub through an import. The subjects of
+// servers and inboxes may not, whatever subjects the hub's stream has.
+func Writable(subj []byte) bool {
+	return !guard.Internal(subj) || guard.Classify(subj) == guard.Bucket && !guard.HasPrefix(subj, "$OBJ")
+}
+
+// Validate checks the import's own fields. It does not look for conflicts with other imports.
+func (i Import) Validate() error {
+	if err := checkStream(i.Stream); err != nil {
+		return err
+	}
+	switch {
+	case i.Stream == BucketPrefix:
+		return errors.New("the bucket's name is missing")
+	case i.MaxBytes < 0:
+		return errors.New("max_bytes is negative")
+	case i.Filter == "":
+	case strings.HasPrefix(i.Stream, objectPrefix):
+		return errors.New("an object store takes no filter")
+	case strings.HasPrefix(i.Stream, BucketPrefix) && strings.HasPrefix(i.Filter, "$"):
+		return errors.New(`a bucket's filter names keys, such as "store-42.>"; leave out $KV and the bucket`)
+	default:
+		if err := checkSubject(i.Filter); err != nil {
+			return err
+		}
+	}
+	return errors.Join(i.Priority.validate(), i.Schedule.validate())
+}
+
+// Conflicts reports whether both imports name the same stream.
+func (i Import) Conflicts(other Import) bool { return i.Stream == other.Stream }

@@ -1,0 +1,246 @@
+package mqttsession
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"petiole/internal/subject"
+)
+
+// maxInFlight is the number of packet identifiers.
+const maxInFlight = 1<<16 - 1
+
+// Session is the stored state of one client ID. Only the machine changes it.
+type Session struct {
+	ClientID, Owner string
+	Epoch           uint64 // of the latest connection
+	Expiry          uint32 // seconds, or Never
+	Will            *Will
+	WillOnly        bool // the session is not persistent, and holds nothing but its will
+	Connected       bool
+	ClosedAt        int64 // when the latest connection ended, on the age clock
+	Grant           Grant // of the latest connection
+
+	window  int
+	subs    map[string]*subscription // by filter
+	flights []flight                 // in ascending order of their numbers
+	last    uint64                   // the number of the latest flight
+	open    []Inbound
+
+	// The fields below follow from the others.
+
+	origin    string          // see Origin; empty until it is needed
+	waiting   []*subscription // while connected: at least those unshared subscriptions for which messages wait
+	shared    []*subscription
+	retaining int // subscriptions with Retained
+	marking   int // subscriptions with options that affect single deliveries
+}
+
+type subscription struct {
+	Subscription
+	session *Session
+	backlog *backlog // nil if the subscription needs no queue
+	next    uint64   // the session has taken the backlog's messages below this sequence; unused if shared
+	carried carried
+	former  []formerAccess // of a shared subscription, oldest first
+	place   int32          // its index in backlog.members
+	noEcho  bool           // its backlog leaves out the session's own messages
+	waiting bool           // it is in Session.waiting
+	unseen  uint64         // the connection has declined all returned messages below this sequence; only speeds up the search
+}
+
+// flight is a message that has a packet identifier.
+type flight struct {
+	number   uint64 // counts the session's flights, and determines the packet identifier
+	seq      uint64 // 0 once the client has sent PUBREC
+	via      string // the filter, if the message is shared or retained
+	loan     *loan  // set if the message is shared
+	qos      byte
+	retained bool
+}
+
+func packetOf(number uint64) uint16 { return uint16((number-1)%maxInFlight + 1) }
+
+// flightOf returns the index of the flight with a packet identifier, or -1.
+func (s *Session) flightOf(packet uint16) int {
+	return slices.IndexFunc(s.flights, func(f flight) bool { return packetOf(f.number) == packet })
+}
+
+// launch gives f the next free packet identifier. One must be free.
+func (s *Session) launch(f flight) {
+	s.last++
+	for len(s.flights) > 0 && s.last-s.flights[0].number >= maxInFlight && s.flightOf(packetOf(s.last)) >= 0 {
+		s.last++
+	}
+	f.number = s.last
+	s.flights = append(s.flights, f)
+}
+
+// hasRoom reports whether the session takes queued messages.
+func (s *Session) hasRoom() bool { return s.Connected && s.retaining == 0 && len(s.flights) < s.window }
+
+// forget removes a client's packet from the open ones.
+func (s *Session) forget(packet uint16) {
+	if i := slices.IndexFunc(s.open, func(in Inbound) bool { return in.Packet == packet }); i >= 0 {
+		s.open = removeAt(s.open, i)
+	}
+}
+
+func (s *Session) insert(sub *subscription) {
+	if s.subs == nil {
+		s.subs = map[string]*subscription{}
+	}
+	s.subs[sub.Filter] = sub
+	s.count(sub, 1)
+	if sub.Group != "" {
+		s.shared = append(s.shared, sub)
+	}
+	if s.Connected {
+		sub.setOnline(true)
+	}
+}
+
+func (s *Session) remove(sub *subscription) {
+	sub.setOnline(false)
+	delete(s.subs, sub.Filter)
+	s.count(sub, -1)
+	is := func(other *subscription) bool { return other == sub }
+	if sub.waiting {
+		s.waiting = slices.DeleteFunc(s.waiting, is)
+	}
+	if sub.Group != "" {
+		s.shared = slices.DeleteFunc(s.shared, is)
+	}
+}
+
+func (s *Session) count(sub *subscription, delta int) {
+	if sub.Retained {
+		s.retaining += delta
+	}
+	if sub.ID != 0 || sub.NoLocal || sub.RetainAsPublished {
+		s.marking += delta
+	}
+}
+
+func (s *Session) setConnected(connected bool) {
+	s.Connected = connected
+	for _, sub := range s.subs {
+		sub.setOnline(connected)
+	}
+}
+
+// setOnline adds the subscription to the connected members of its backlog, or removes it.
+func (sub *subscription) setOnline(online bool) {
+	b := sub.backlog
+	if b == nil {
+		return
+	}
+	sub.unseen = 0
+	i, found := slices.BinarySearchFunc(b.online, sub, func(x, y *subscription) int {
+		return cmp.Or(cmp.Compare(x.session.ClientID, y.session.ClientID), cmp.Compare(x.Filter, y.Filter))
+	})
+	switch {
+	case online && !found:
+		b.online = slices.Insert(b.online, i, sub)
+		sub.markWaiting()
+	case !online && found:
+		b.online = slices.Delete(b.online, i, i+1)
+	}
+}
+
+func (sub *subscription) markWaiting() {
+	if !sub.waiting && sub.Group == "" {
+		sub.waiting = true
+		sub.session.waiting = append(sub.session.waiting, sub)
+	}
+}
+
+// Subscriptions returns the session's subscriptions, sorted by filter.
+func (s *Session) Subscriptions() (list []Subscription) {
+	for _, filter := range slices.Sorted(maps.Keys(s.subs)) {
+		list = append(list, s.subs[filter].Subscription)
+	}
+	return list
+}
+
+// Open returns the client's QoS 2 packets that are not released, oldest first.
+func (s *Session) Open() []Inbound { return slices.Clone(s.open) }
+
+// Blocked reports whether messages may be waiting for the client's next acknowledgement.
+func (s *Session) Blocked() bool {
+	return len(s.waiting) > 0 || slices.ContainsFunc(s.shared, (*subscription).hasShared)
+}
+
+// Flight describes a packet in flight to a client.
+type Flight struct {
+	Number   uint64 // rises with each flight of the session
+	Seq      uint64 // the message in the queue; 0 once the client has sent PUBREC
+	Via      string // the subscription's filter, if the message is shared or retained
+	Packet   uint16
+	QoS      byte
+	Retained bool
+}
+
+func (f *flight) describe() Flight {
+	return Flight{Number: f.number, Seq: f.seq, Via: f.via, Packet: packetOf(f.number), QoS: f.qos, Retained: f.retained}
+}
+
+// LastFlight returns the number of the latest flight.
+func (s *Session) LastFlight() uint64 { return s.last }
+
+// Flights returns at most n packets in flight whose numbers are above after.
+func (s *Session) Flights(after uint64, n int) []Flight {
+	i, _ := slices.BinarySearchFunc(s.flights, after+1, func(f flight, number uint64) int { return cmp.Compare(f.number, number) })
+	list := make([]Flight, min(n, len(s.flights)-i))
+	for k := range list {
+		list[k] = s.flights[i+k].describe()
+	}
+	return list
+}
+
+// Flight returns the packet in flight that has an identifier.
+func (s *Session) Flight(packet uint16) (Flight, bool) {
+	if i := s.flightOf(packet); i >= 0 {
+		return s.flights[i].describe(), true
+	}
+	return Flight{}, false
+}
+
+// Mark applies the options of the matching subscriptions to a delivery. via is [Flight.Via].
+func (s *Session) Mark(d *Delivery, via string) {
+	if s.marking == 0 {
+		return
+	}
+	mark := func(sub *subscription) {
+		if d.RetainAsPublished = d.RetainAsPublished || sub.RetainAsPublished; sub.ID != 0 {
+			d.IDs = append(d.IDs, sub.ID)
+		}
+	}
+	if via != "" {
+		if sub := s.subs[via]; sub != nil {
+			mark(sub)
+		}
+		return
+	}
+	own, wanted := publishedBy(d.Header, s.ClientID), false
+	for _, sub := range s.subs {
+		if sub.Group == "" && (!own || !sub.NoLocal) && matchesAny(sub.Subjects, d.Subject) {
+			mark(sub)
+			wanted = wanted || sub.QoS > 0
+		}
+	}
+	if slices.Sort(d.IDs); own && !wanted {
+		d.Step = StepSkip
+	}
+}
+
+func matchesAny(patterns []string, literal string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Matches(p, literal) && !hidden(p, literal) })
+}
+
+// hidden reports whether MQTT keeps a subject from a pattern that matches it: a leading wildcard
+// does not select topics that begin with a dollar sign.
+func hidden(pattern, literal string) bool {
+	return literal[0] == '$' && (pattern == ">" || pattern == "*" || len(pattern) > 1 && pattern[:2] == "*.")
+}

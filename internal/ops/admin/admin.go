@@ -1,0 +1,428 @@
+// Package admin is the local interface to a running program: HTTP and JSON over a unix socket in
+// the store directory. Any user who may open the socket can use it. It is not reachable over the
+// network.
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
+	"petiole/storage/vfs"
+	"petiole/sync/feed"
+	"petiole/sync/link"
+	"petiole/sync/live"
+)
+
+// SocketName is the socket's name within the store directory.
+const SocketName = "admin.sock"
+
+// statusPath is the URL path of the status document.
+const statusPath = "/v1/status"
+
+// Status is a running program's description of itself.
+type Status struct {
+	Program    string        `json:"program"` // edge or hub
+	Version    string        `json:"version"`
+	ServerName string        `json:"server_name"`
+	ServerID   string        `json:"server_id"`
+	PID        int           `json:"pid"`
+	Start      time.Time     `json:"start"`
+	Ready      time.Duration `json:"ready_ns"` // time from the start until clients could connect
+	ClientURL  string        `json:"client_url"`
+	HTTPURL    string        `json:"http_url,omitempty"` // absent if HTTP is off
+	ConfigFile string        `json:"config_file,omitempty"`
+	Refused    *Refused      `json:"reload_refused,omitempty"` // describes the last configuration reload if it failed; absent otherwise
+	Broker     Broker        `json:"broker"`
+	JetStream  *JetStream    `json:"jetstream,omitempty"` // absent if JetStream is off
+	WebSocket  *WebSocket    `json:"websocket,omitempty"` // absent without such a port
+	MQTT       *MQTT         `json:"mqtt,omitempty"`      // absent if MQTT is off
+	LeafNodes  *LeafNodes    `json:"leafnodes,omitempty"` // absent without a port for leaf nodes or remotes
+	// Listen holds the address that each listener is bound to: clients, websocket, mqtt, leafnodes
+	// and http. The URLs say how this machine reaches them.
+	Listen map[string]string `json:"listen,omitempty"`
+
+	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // at an edge: its link to the hub; absent if none is configured
+	Edges *link.HubStatus  `json:"edges,omitempty"` // at a hub: the connected edges
+	// Live describes an edge's live subjects, whose messages cross the link without being stored.
+	// LiveEdges describes the same for the edges connected to this hub node.
+	Live      *live.Status      `json:"live,omitempty"`
+	LiveEdges []live.LinkStatus `json:"live_edges,omitempty"`
+	// Plan says whether an invited edge has applied the latest plan, which is the configuration
+	// that its hub sends to it.
+	Plan *plan.Status `json:"plan,omitempty"`
+	// Imports describes the hub streams that an edge keeps a copy of. Feeds describes the same at a
+	// hub, for its connected edges.
+	Imports []feed.Status    `json:"imports,omitempty"`
+	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
+	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
+	Cluster *Cluster `json:"cluster,omitempty"`
+	// Replication describes the cluster's streams; absent without a cluster.
+	Replication *Replication `json:"replication,omitempty"`
+	// Gateways describes the connections to other clusters; absent if none are configured.
+	Gateways *Gateways `json:"gateways,omitempty"`
+	// NameConflicts describes the names and domains that two edges or leaf nodes want.
+	NameConflicts []string `json:"name_conflicts,omitempty"`
+	// Attention lists what an operator must do so that exports reach the hub, the most urgent
+	// first.
+	Attention []Attention `json:"attention,omitempty"`
+	// HubAdvice names each cause that many edges share.
+	HubAdvice []string `json:"hub_advice,omitempty"`
+}
+
+// Attention is an edge that needs an operator's action. A hub lists any of its edges, and an edge
+// lists itself. A hub also lists its streams that have lost messages, with an empty Edge.
+type Attention struct {
+	Stream string `json:"stream,omitempty"`
+	Edge   string `json:"edge"`
+	Advice string `json:"advice"`
+	Shared bool   `json:"shared,omitempty"` // [Status.HubAdvice] covers it
+}
+
+// Refused describes a failed reload of the configuration. The program keeps its previous
+// configuration.
+type Refused struct {
+	Time    time.Time `json:"time"`
+	Reasons []string  `json:"reasons"` // the errors, each with its file and line if these are known
+}
+
+// Broker summarises the client connections and their traffic.
+type Broker struct {
+	Connections   int    `json:"connections"`
+	TotalConns    uint64 `json:"total_connections"`
+	Subscriptions int    `json:"subscriptions"` // excludes the server's internal subscriptions
+	InMsgs        uint64 `json:"in_msgs"`
+	InBytes       uint64 `json:"in_bytes"`
+	OutMsgs       uint64 `json:"out_msgs"`
+	OutBytes      uint64 `json:"out_bytes"`
+	SlowConsumers uint64 `json:"slow_consumers"`
+	StaleConns    uint64 `json:"stale_connections"`
+	AuthErrors    uint64 `json:"auth_errors"`
+	ProtoErrors   uint64 `json:"protocol_errors"`
+}
+
+// WebSocket describes the port for WebSocket.
+type WebSocket struct {
+	URL         string `json:"url"`
+	Connections int    `json:"connections"` // NATS and MQTT clients together
+}
+
+// FromBroker converts the broker's counters.
+func FromBroker(s broker.Stats) Broker {
+	return Broker{
+		Connections: s.Connections, TotalConns: s.TotalConns, Subscriptions: max(s.Subscriptions-s.Internal, 0),
+		InMsgs: s.InMsgs, InBytes: s.InBytes, OutMsgs: s.OutMsgs, OutBytes: s.OutBytes,
+		SlowConsumers: s.SlowConsumers, StaleConns: s.StaleConns, AuthErrors: s.AuthErrors, ProtoErrors: s.ProtoErrors,
+	}
+}
+
+// JetStream summarises the store.
+type JetStream struct {
+	StoreDir     string        `json:"store_dir"`
+	SyncInterval time.Duration `json:"sync_interval_ns"` // time between syncs to disk; 0 means a sync before every acknowledgement
+	Streams      []Stream      `json:"streams"`
+	OpenStores   int           `json:"open_stores"` // streams whose files are open
+	Log          WAL           `json:"log"`
+	Written      Written       `json:"written"`
+	Damage       Damage        `json:"damage"`
+	Space        Space         `json:"space"`
+	// Limit names the configured limit that causes messages to be refused although the disk has
+	// space.
+	Limit string `json:"limit,omitempty"`
+}
+
+// Space describes the free space on the store's file system. Sizes are in bytes.
+type Space struct {
+	Full    bool      `json:"full"` // messages are refused until there is room
+	Since   time.Time `json:"since,omitzero"`
+	Reason  string    `json:"reason,omitempty"`
+	Free    int64     `json:"free"`    // free bytes; -1 if unknown
+	Ballast int64     `json:"ballast"` // size of the reserve file that is released when the disk is full; not part of Free
+}
+
+// WAL summarises the write-ahead log. Sizes are in bytes, and counters start at zero with the
+// program. Records divided by Syncs is the average number of records that shared a sync.
+type WAL struct {
+	Bytes    int64         `json:"bytes"`
+	Budget   int64         `json:"budget"`
+	Records  uint64        `json:"records"`
+	Batches  uint64        `json:"batches"`
+	Written  uint64        `json:"written"`
+	Syncs    uint64        `json:"syncs"`
+	LastSync time.Duration `json:"last_sync_ns"`
+	// Stalled is how long the current disk operation has been blocked. The field Waiting names that
+	// operation.
+	Stalled time.Duration `json:"stalled_ns,omitempty"`
+	Waiting string        `json:"stalled_op,omitempty"`
+}
+
+// Written counts the bytes that have been written to the store since its creation, across restarts.
+// The last writes of a killed process may be missing.
+type Written struct {
+	Since    time.Time `json:"since"`
+	Messages uint64    `json:"messages"` // bytes of messages in file-backed streams
+	Log      uint64    `json:"log"`      // bytes written to the write-ahead log
+	Files    uint64    `json:"files"`    // bytes written by checkpoints and compactions
+	// Amplification is (Log + Files) / Messages, or 0 if there are no messages.
+	Amplification float64 `json:"write_amplification"`
+}
+
+// Damage counts what was found damaged on disk since the start.
+type Damage struct {
+	Repairs     uint64 `json:"repairs"`      // stream files that were repaired
+	LostMsgs    uint64 `json:"lost_msgs"`    // messages lost in these repairs, which leave gaps
+	Consumers   uint64 `json:"consumers"`    // consumers that were recreated because their state was lost
+	Quarantines uint64 `json:"quarantines"`  // streams that could not be repaired
+	LostRecords uint64 `json:"lost_records"` // log records that were lost
+	Parked      uint64 `json:"parked"`       // damaged files and directories that were moved aside
+	Positions   uint64 `json:"positions"`    // positions of exports (how far the hub has acknowledged) that were restored from their spare copies
+}
+
+// Stream summarises the durable state of one stream.
+type Stream struct {
+	// Account owns the stream. It is empty for the global account.
+	Account string `json:"account,omitempty"`
+
+	Name  string `json:"name"`
+	Msgs  uint64 `json:"msgs"`
+	Bytes uint64 `json:"bytes"`
+	First uint64 `json:"first_seq"`
+	Last  uint64 `json:"last_seq"`
+
+	// State is "" for a stream in service, and "resting" if its account no longer has JetStream. A
+	// damaged stream is "repairing", "waiting" (for disk space to repair it) or "quarantined", and
+	// has no counts. Reason explains the state.
+	State  string `json:"state,omitempty"`
+	Reason string `json:"reason,omitempty"`
+	// LostMsgs counts the messages that were lost to damage.
+	LostMsgs uint64 `json:"lost_msgs,omitempty"`
+	// CompactionPostponed is the reason why the stream's files, which are mostly unused space, have
+	// not been compacted yet.
+	CompactionPostponed string `json:"compaction_postponed,omitempty"`
+	// Copies describes the stream's mirror or sources. Only its leader reports them.
+	Copies []Copy `json:"copies,omitempty"`
+}
+
+// Copy describes the progress of a mirror or a source: how far a stream has copied its origin
+// stream.
+type Copy struct {
+	Kind    string `json:"kind"` // "mirror" or "source"
+	Origin  string `json:"origin"`
+	Through uint64 `json:"through"` // the last sequence of the origin stream that has been processed
+	Lag     uint64 `json:"lag"`     // messages still to be copied, as of the last contact with the origin
+	// Skipped counts the origin's messages that were not copied because this stream's settings
+	// rejected them.
+	Skipped uint64 `json:"skipped,omitempty"`
+	// Error says why copying makes no progress. It is empty while copying works.
+	Error string `json:"error,omitempty"`
+}
+
+// Label names the stream, with its account if it has one.
+func (s *Stream) Label() string { return accounts.Label(s.Account, s.Name) }
+
+// Server serves the admin socket.
+type Server struct {
+	http   *http.Server
+	path   string
+	socket fs.FileInfo // identifies the socket file that this server created
+	opened io.Closer   // the socket's directory; it stays open because the socket's shortened path (see shortName) may refer to this file descriptor
+	done   chan struct{}
+
+	command atomic.Pointer[Command] // nil until Handle is called
+	backup  atomic.Pointer[Backup]  // nil until HandleBackup is called
+}
+
+// Unavailable reports whether an error of Serve means that no socket can be created, in which case
+// the program runs without one. That happens on a full disk (btrfs then cannot create names), and
+// on systems without unix sockets, such as Windows before version 10.
+func Unavailable(err error) bool {
+	const noFamily = syscall.Errno(10047) // WSAEAFNOSUPPORT
+	return vfs.IsNoSpace(err) || runtime.GOOS == "windows" && errors.Is(err, noFamily)
+}
+
+// ErrTaken reports that another program is listening on the socket.
+var ErrTaken = errors.New("another program listens on it")
+
+// Serve listens on the socket at path, and responds to status requests with the result of status.
+// An error of status, as during startup or shutdown, becomes a 503 response. Serve replaces a
+// socket that a killed process left behind, but not a socket in use or any other file.
+func Serve(path string, status func() (Status, error), log *slog.Logger) (*Server, error) {
+	name, dir, err := shortName(path)
+	if err != nil {
+		return nil, fmt.Errorf("admin socket: %w", err)
+	}
+	err = removeLeftover(path, name)
+	if err != nil {
+		dir.Close()
+		return nil, err
+	}
+	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "unix", name)
+	if err != nil {
+		dir.Close()
+		return nil, fmt.Errorf("admin socket %s: %w", path, err)
+	}
+	// Do not let the listener remove the socket file, because the shortened name that it was opened
+	// with may no longer resolve. Server.Close removes the file by its full path.
+	ln.(*net.UnixListener).SetUnlinkOnClose(false)
+	if err := os.Chmod(path, 0o600); err != nil && runtime.GOOS != "windows" {
+		ln.Close()
+		dir.Close()
+		return nil, fmt.Errorf("admin socket: %w", err)
+	}
+	socket, err := os.Lstat(path)
+	if err != nil {
+		ln.Close()
+		dir.Close()
+		return nil, fmt.Errorf("admin socket: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+statusPath, func(w http.ResponseWriter, _ *http.Request) {
+		st, err := status()
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		enc := json.NewEncoder(w)
+		enc.SetIndent("", "  ")
+		if err := enc.Encode(st); err != nil {
+			log.Debug("admin answer not sent", "error", err)
+		}
+	})
+	s := &Server{path: path, socket: socket, opened: dir, done: make(chan struct{})}
+	mux.HandleFunc("POST "+commandPath+"{name}", s.serveCommand(log))
+	mux.HandleFunc("GET "+backupPath, s.serveBackup)
+	s.http = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+	go func() {
+		defer close(s.done)
+		if err := s.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
+			log.Warn("admin socket stopped answering", "error", err)
+		}
+	}()
+	return s, nil
+}
+
+// removeLeftover removes the socket at path if no process listens on it. name is the shortened form
+// of path that shortName returns.
+func removeLeftover(path, name string) error {
+	fi, err := os.Lstat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("admin socket: %w", err)
+	}
+	// Windows reports its sockets as irregular files.
+	if fi.Mode()&(fs.ModeSocket|fs.ModeIrregular) == 0 {
+		return fmt.Errorf("admin socket %s: another file has that name: move it away, or name another with --socket", path)
+	}
+	if c, err := (&net.Dialer{Timeout: time.Second}).Dial("unix", name); err == nil {
+		c.Close()
+		return fmt.Errorf("admin socket %s: %w: stop that, or name another with --socket", path, ErrTaken)
+	}
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("admin socket: %w", err)
+	}
+	return nil
+}
+
+// Close stops answering and removes the socket.
+func (s *Server) Close() error {
+	err := s.http.Close()
+	<-s.done
+	s.opened.Close()
+	// Remove the file only if it is still this server's socket. A cleanup job may have removed this
+	// server's socket, and another process may have created its own at the same path.
+	if now, gone := os.Lstat(s.path); gone == nil && os.SameFile(now, s.socket) {
+		err = errors.Join(err, os.Remove(s.path))
+	}
+	return err
+}
+
+// ErrNotRunning reports that no program is listening on the socket.
+var ErrNotRunning = errors.New("no running program answers")
+
+// ErrBusy reports that the program is starting or stopping, and cannot handle requests.
+var ErrBusy = errors.New("no answer for the moment")
+
+// Ask returns the status of the program whose socket is at path, or an error
+// that wraps [ErrNotRunning] or [ErrBusy].
+func Ask(ctx context.Context, path string) (Status, error) {
+	var st Status
+	err := call(ctx, path, http.MethodGet, statusPath, nil, func(resp *http.Response) error {
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("the program answers %s", resp.Status)
+		}
+		return json.NewDecoder(resp.Body).Decode(&st)
+	})
+	return st, err
+}
+
+// call sends a request to the program whose socket is at path, and passes the response to read.
+func call(ctx context.Context, path, method, url string, body io.Reader, read func(*http.Response) error) error {
+	name, dir, err := shortName(path)
+	if err != nil {
+		return fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
+	}
+	defer dir.Close()
+	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return (&net.Dialer{}).DialContext(ctx, "unix", name)
+	}}
+	defer tr.CloseIdleConnections()
+	req, err := http.NewRequestWithContext(ctx, method, "http://petiole"+url, body)
+	if err != nil {
+		return err
+	}
+	resp, err := tr.RoundTrip(req)
+	if err != nil {
+		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
+		}
+		return fmt.Errorf("ask on %s: %w", path, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusServiceUnavailable {
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // ignore a read error: part of the reason is good enough
+		return fmt.Errorf("%w: %s", ErrBusy, strings.TrimSpace(string(why)))
+	}
+	var refusal *CommandError
+	if err := read(resp); err != nil && !errors.As(err, &refusal) {
+		return fmt.Errorf("ask on %s: %w", path, err)
+	} else if err != nil {
+		return err
+	}
+	return nil
+}
+
+// maxSocketName is the longest path that fits into a socket address on every system.
+const maxSocketName = 100
+
+// shortName returns a name for the socket at path that fits into a socket address. The name is
+// valid until the returned Closer is closed.
+func shortName(path string) (string, io.Closer, error) {
+	if len(path) <= maxSocketName || runtime.GOOS != "linux" {
+		return path, io.NopCloser(nil), nil
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return "", nil, err
+	}
+	return filepath.Join("/proc/self/fd", strconv.Itoa(int(dir.Fd())), filepath.Base(path)), dir, nil
+}

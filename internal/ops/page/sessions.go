@@ -1,0 +1,254 @@
+package page
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"petiole/internal/access/secret"
+)
+
+const (
+	cookieName  = "petiole"
+	idleTime    = 24 * time.Hour         // a session expires after this long without a request
+	reviewTime  = time.Minute            // interval at which a session's credentials are rechecked
+	refusalTime = 500 * time.Millisecond // a refused login takes at least this long, so that its timing does not reveal the reason
+	nonceTime   = 2 * time.Minute        // how long a nonce is valid
+	maxSessions = 1000
+	maxLogin    = 64 << 10 // maximum size of a login request, in bytes
+)
+
+// sessions handles logins and holds the open sessions.
+type sessions struct {
+	authorizer Login
+	log        *slog.Logger
+	key        [32]byte // signs nonces
+	limiter    loginLimiter
+	checks     chan struct{} // semaphore that limits concurrent credential checks, because bcrypt is expensive
+
+	mu   sync.Mutex
+	open map[[32]byte]*session // keyed by the hash of the cookie's value
+}
+
+// session is one login.
+type session struct {
+	visitor *Visitor
+	used    time.Time // guarded by sessions.mu
+
+	mu       sync.Mutex // held while the credentials are rechecked
+	reviewed time.Time
+	ended    bool
+}
+
+func newSessions(rule Login, log *slog.Logger) *sessions {
+	s := &sessions{authorizer: rule, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
+	_, _ = rand.Read(s.key[:]) // rand.Read never fails
+	return s
+}
+
+// ways responds with the accepted kinds of credentials and a nonce to sign.
+func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
+	if s.authorizer == nil {
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "no login is required here"})
+		return
+	}
+	writeJSON(w, http.StatusOK, struct {
+		Ways
+		Nonce string `json:"nonce"`
+	}{s.authorizer.Ways(), s.nonce(time.Now())})
+}
+
+// login checks the posted credentials and starts a session.
+func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
+	if s.authorizer == nil {
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "no login is required here"})
+		return
+	}
+	var c Credentials
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLogin)).Decode(&c); err != nil {
+		writeJSON(w, http.StatusBadRequest, map[string]string{"error": "a login is a JSON document with user and password, or token: " + err.Error()})
+		return
+	}
+	if v := s.authenticate(w, r, &c); v != nil {
+		s.limiter.reset(c.IP)
+		http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
+		writeJSON(w, http.StatusOK, map[string]string{"user": v.Name})
+	}
+}
+
+// authenticate checks credentials, at a limited rate for each address. If it refuses them,
+// it answers the request and returns nil.
+func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Credentials) *Visitor {
+	began := time.Now()
+	c.IP, _, _ = net.SplitHostPort(r.RemoteAddr)
+	v, wait, err := s.admit(r.Context(), c)
+	if wait > 0 {
+		seconds := int(wait/time.Second) + 1
+		w.Header().Set("Retry-After", strconv.Itoa(seconds))
+		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "Too many attempts. Try again in " + strconv.Itoa(seconds) + " s."})
+		return nil
+	}
+	if errors.Is(err, context.Canceled) && r.Context().Err() != nil {
+		return nil // the client has disconnected, perhaps before the rate limit applied, so do not log it
+	}
+	if err != nil {
+		s.log.Warn("login to the page refused", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
+		select {
+		case <-time.After(time.Until(began.Add(refusalTime))):
+		case <-r.Context().Done():
+		}
+		writeJSON(w, http.StatusForbidden, map[string]string{"error": refusal(err)})
+		return nil
+	}
+	return v
+}
+
+// errNonce is the refusal for an expired or unknown nonce, which includes an old signature that is
+// replayed.
+const errNonce = RefusalError("That took too long. Choose the file once more.")
+
+// admit checks the credentials, and limits how many checks run at once. If the client's address has
+// exceeded the rate limit, it returns how long the client must wait instead. Only running and
+// failed checks count towards the rate limit, because a monitoring tool may send many valid
+// requests at once.
+func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Duration, error) {
+	select {
+	case s.checks <- struct{}{}:
+		defer func() { <-s.checks }()
+	case <-ctx.Done():
+		return nil, 0, ctx.Err()
+	}
+	if wait := s.limiter.take(c.IP, time.Now()); wait > 0 {
+		return nil, wait, nil
+	}
+	if c.Signature != "" && !s.issued(c.Nonce, time.Now()) {
+		return nil, 0, errNonce
+	}
+	v, err := s.authorizer.Admit(ctx, c)
+	if err == nil {
+		s.limiter.refund(c.IP, time.Now())
+	}
+	return v, 0, err
+}
+
+// begin opens a session and returns the value for its cookie.
+func (s *sessions) begin(v *Visitor, now time.Time) string {
+	value := rand.Text()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var oldest [32]byte
+	for id, o := range s.open {
+		if now.Sub(o.used) > idleTime {
+			delete(s.open, id)
+		} else if first := s.open[oldest]; first == nil || o.used.Before(first.used) {
+			oldest = id
+		}
+	}
+	if len(s.open) >= maxSessions {
+		delete(s.open, oldest)
+	}
+	s.open[sha256.Sum256([]byte(value))] = &session{visitor: v, used: now, reviewed: now}
+	return value
+}
+
+// visitor returns the user name of the request's session, if it has a valid one.
+func (s *sessions) visitor(r *http.Request) (name string, ok bool) {
+	for _, c := range r.CookiesNamed(cookieOf(r)) {
+		id := sha256.Sum256([]byte(c.Value))
+		if o := s.find(id, time.Now()); o == nil {
+			continue
+		} else if o.stillValid(r.Context(), time.Now()) {
+			return o.visitor.Name, true
+		}
+		s.end(id)
+	}
+	return "", false
+}
+
+// find returns the session with this ID and marks it as used. It returns nil if the session is
+// unknown or expired.
+func (s *sessions) find(id [32]byte, now time.Time) *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.open[id]
+	if o == nil || now.Sub(o.used) > idleTime {
+		delete(s.open, id)
+		return nil
+	}
+	o.used = now
+	return o
+}
+
+func (s *sessions) end(id [32]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, id)
+}
+
+// stillValid reports whether the session's user is still authorized. The user may have been removed
+// since the login.
+func (o *session) stillValid(ctx context.Context, now time.Time) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.ended && now.Sub(o.reviewed) > reviewTime {
+		o.ended = !o.visitor.Recheck(context.WithoutCancel(ctx)) // a cancelled request must not end the session
+		o.reviewed = now
+	}
+	return !o.ended
+}
+
+// logout ends the session that the request is part of.
+func (s *sessions) logout(w http.ResponseWriter, r *http.Request) {
+	for _, c := range r.CookiesNamed(cookieOf(r)) {
+		s.end(sha256.Sum256([]byte(c.Value)))
+	}
+	http.SetCookie(w, cookie(r, "", -1))
+	writeJSON(w, http.StatusOK, map[string]string{})
+}
+
+// cookieOf returns the name of the session cookie. It includes the port, because browsers share a
+// host's cookies among all ports, and two servers may run on one machine.
+func cookieOf(r *http.Request) string {
+	if _, port, err := net.SplitHostPort(r.Host); err == nil {
+		return cookieName + "-" + port
+	}
+	return cookieName
+}
+
+func cookie(r *http.Request, value string, age int) *http.Cookie {
+	secure := r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" // a proxy may terminate TLS
+	return &http.Cookie{Name: cookieOf(r), Value: value, MaxAge: age, HttpOnly: true, Secure: secure, SameSite: http.SameSiteLaxMode}
+}
+
+// nonce returns a stateless challenge: a timestamp, followed by an HMAC that proves that this
+// server issued it.
+func (s *sessions) nonce(now time.Time) string {
+	b := binary.BigEndian.AppendUint64(nil, uint64(now.UnixNano())) //nolint:gosec // after 1970
+	return base64.RawURLEncoding.EncodeToString(append(b, s.proof(b)...))
+}
+
+func (s *sessions) issued(nonce string, now time.Time) bool {
+	b, err := base64.RawURLEncoding.DecodeString(nonce)
+	if err != nil || len(b) < 8 || !hmac.Equal(b[8:], s.proof(b[:8])) {
+		return false
+	}
+	age := now.Sub(time.Unix(0, int64(binary.BigEndian.Uint64(b)))) //nolint:gosec // as above
+	return age >= 0 && age < nonceTime
+}
+
+func (s *sessions) proof(b []byte) []byte {
+	mac := hmac.New(sha256.New, s.key[:])
+	mac.Write(b)
+	return mac.Sum(nil)
+}

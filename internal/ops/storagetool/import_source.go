@@ -1,0 +1,241 @@
+package storagetool
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"os"
+	"path"
+	"path/filepath"
+
+	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/requests"
+)
+
+// natsStore is the directory "jetstream" of a nats-server.
+type natsStore struct {
+	root    string
+	files   fs.FS
+	streams []natsformat.Location
+	// fingerprint shows whether a server writes to the store. nats-server holds no lock that would.
+	fingerprint [sha256.Size]byte
+}
+
+func openNATSStore(dir string) (*natsStore, error) {
+	if !isDir(dir) {
+		return nil, fmt.Errorf("%s is not a directory that can be read; %w: pass the store_dir of nats-server", dir, ErrNotImported)
+	}
+	// nats-server adds "jetstream" to its store_dir, which may itself have that name. So may an account.
+	root, err := realPath(dir)
+	if inner := filepath.Join(root, "jetstream"); isDir(inner) && !isDir(filepath.Join(inner, "streams")) {
+		root, err = realPath(inner)
+	}
+	s := &natsStore{root: root, files: os.DirFS(root)}
+	if err == nil {
+		s.streams, s.fingerprint, err = s.list()
+	}
+	if err != nil {
+		return nil, s.unreadable(err)
+	}
+	if len(s.streams) == 0 {
+		return nil, fmt.Errorf("%s has no streams of nats-server; %w: pass its store_dir", dir, ErrNotImported)
+	}
+	return s, nil
+}
+
+// list returns the streams, and a hash of their files' names, sizes and times.
+func (s *natsStore) list() (streams []natsformat.Location, sum [sha256.Size]byte, err error) {
+	if streams, err = natsformat.ListStreams(s.files); err != nil {
+		return nil, sum, err
+	}
+	h := sha256.New()
+	for _, at := range streams {
+		// Ignore errors here: the readers report those that matter, and a file that vanishes changes the hash.
+		_ = fs.WalkDir(s.files, at.Dir, func(name string, _ fs.DirEntry, _ error) error {
+			if fi, err := fs.Stat(s.files, name); err == nil {
+				fmt.Fprintln(h, name, fi.Size(), fi.ModTime().UnixNano())
+			}
+			return nil
+		})
+	}
+	return streams, [sha256.Size]byte(h.Sum(nil)), nil
+}
+
+func (s *natsStore) checkUnchanged() error {
+	if _, sum, err := s.list(); err != nil || sum != s.fingerprint {
+		return fmt.Errorf("%s has changed during the import; %w: stop nats-server, and import again", s.root, ErrNotImported)
+	}
+	return nil
+}
+
+// clustered reports whether the store has Raft's files, which are in the directory of the system account.
+func (s *natsStore) clustered() bool {
+	found, _ := fs.Glob(s.files, "*/_js_/_meta_") // the pattern is valid
+	return len(found) > 0
+}
+
+// unreadable adds the full path and the remedy to a reader's error.
+func (s *natsStore) unreadable(err error) error {
+	if s.streams != nil {
+		if changed := s.checkUnchanged(); changed != nil {
+			return changed
+		}
+	}
+	name := s.root
+	if e, ok := errors.AsType[*natsformat.Error](err); ok {
+		name, err = filepath.Join(s.root, filepath.FromSlash(e.File)), e.Err
+	}
+	remedy := "start nats-server on a copy of the store, which repairs it and logs what is lost, then stop it and import the copy"
+	switch {
+	case errors.Is(err, natsformat.ErrEncrypted):
+		remedy = "move its streams with `nats stream backup` and `nats stream restore`"
+	case errors.Is(err, fs.ErrPermission):
+		remedy = "run the import as a user who may read that file"
+	}
+	return fmt.Errorf("%q: %w; %w: %s", name, err, ErrNotImported, remedy)
+}
+
+// domain returns the JetStream domain that nats-server had, as the consumers of its mirrors and sources
+// show. Their names depend on it. Without such a consumer, it returns assumed.
+func (s *natsStore) domain(assumed string) string {
+	found := assumed
+	for _, at := range s.streams {
+		// Ignore errors here: the import reports them when it reaches the stream.
+		cfg, err := s.config(at)
+		if err != nil {
+			continue
+		}
+		for _, src := range cfg.Origins() {
+			if src.External != nil || !requests.ValidName(src.Name) {
+				continue
+			}
+			for c, err := range natsformat.ReadConsumers(s.files, path.Join(path.Dir(at.Dir), src.Name)) {
+				var saved struct{ Metadata map[string]string }
+				if err != nil || json.Unmarshal(c.Config, &saved) != nil { // the import of that stream reports it
+					continue
+				}
+				domain := cmp.Or(saved.Metadata["_nats.src.domain"], saved.Metadata["_nats.mirror.domain"])
+				if c.Name != origin.NATSConsumerName(cfg, src, at.Account, domain) {
+					continue
+				}
+				if found = domain; domain == assumed { // others may belong to a leaf node's stream of the same name
+					return domain
+				}
+			}
+		}
+	}
+	return found
+}
+
+func (s *natsStore) config(at natsformat.Location) (*api.StreamConfig, error) {
+	raw, err := natsformat.ReadConfig(s.files, at.Dir)
+	if err != nil {
+		return nil, s.unreadable(err)
+	}
+	cfg, err := requests.RestoredConfig(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%q: %w; %w: change or delete the stream with nats-server, and import again", filepath.Join(s.root, filepath.FromSlash(at.Dir), "meta.inf"), err, ErrNotImported)
+	}
+	cfg.Replicas, cfg.Placement = 1, nil
+	return cfg, nil
+}
+
+// natsStream reads one stream of a natsStore as a stream of a single server, and reports its progress.
+// It leaves out the messages and the consumers that the engine would refuse.
+type natsStream struct {
+	*natsformat.StreamReader
+	store  *natsStore
+	dir    string
+	config *api.StreamConfig
+	failed error // the reader's error
+
+	consumers int             // the number that are to be imported, with the skipped ones
+	skipped   Counts          // Last is unused
+	reasons   []error         // of the first maxReasons skipped messages, and of all skipped consumers
+	left      map[string]bool // the names of the consumers that are left out
+
+	report     func(ImportProgress)
+	progress   ImportProgress
+	unreported uint64 // bytes since the last report
+}
+
+const maxReasons = 20
+
+func (s *natsStore) open(at natsformat.Location) (*natsStream, error) {
+	r, err := natsformat.OpenStream(s.files, at.Dir)
+	if err != nil {
+		return nil, s.unreadable(err)
+	}
+	n := &natsStream{StreamReader: r, store: s, dir: filepath.Join(s.root, filepath.FromSlash(at.Dir)), left: map[string]bool{}}
+	if n.config, err = s.config(at); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return n, nil
+}
+
+// checkConsumers finds the consumers that are left out.
+func (n *natsStream) checkConsumers() error {
+	checked := requests.RestoredConsumers{Stream: n.config}
+	for c, err := range n.StreamReader.Consumers(natsformat.Outline) {
+		if err != nil {
+			return n.store.unreadable(err)
+		}
+		cfg, err := checked.Add(c)
+		if err != nil {
+			n.skipped.Consumers++
+			n.reasons, n.left[c.Name] = append(n.reasons, err), true
+		}
+		if cfg != nil || err != nil {
+			n.consumers++
+		}
+	}
+	return nil
+}
+
+func (n *natsStream) Consumers(detail natsformat.Detail) iter.Seq2[*natsformat.Consumer, error] {
+	return func(yield func(*natsformat.Consumer, error) bool) {
+		for c, err := range n.StreamReader.Consumers(detail) {
+			n.failed = cmp.Or(n.failed, err)
+			if (err != nil || !n.left[c.Name]) && !yield(c, err) {
+				return
+			}
+		}
+	}
+}
+
+func (n *natsStream) Next() (*natsformat.Message, error) {
+	for {
+		m, err := n.StreamReader.Next()
+		if err != nil {
+			if !errors.Is(err, io.EOF) {
+				n.failed = err
+			}
+			return nil, err
+		}
+		n.progress.Messages++
+		if n.unreported += m.Size(); n.unreported >= 1<<20 {
+			n.reportProgress()
+		}
+		if err = requests.CheckRestoredMessage(m); err == nil {
+			return m, nil
+		}
+		if n.skipped.Messages++; n.skipped.Messages <= maxReasons {
+			n.reasons = append(n.reasons, err)
+		}
+	}
+}
+
+func (n *natsStream) reportProgress() {
+	n.unreported = 0
+	if n.progress.Expected = n.Stream().State.Messages; n.report != nil {
+		n.report(n.progress)
+	}
+}

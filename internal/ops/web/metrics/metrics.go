@@ -1,0 +1,147 @@
+// Package metrics exposes the state of a server, its streams and its edges to Prometheus. All
+// values are read at scrape time; the package keeps no counters of its own.
+package metrics
+
+import (
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"petiole/internal/broker"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
+)
+
+// Source provides the data for the metrics. Engine, Cluster, MQTT and LeafNodes may be nil. All other
+// fields are required.
+type Source struct {
+	Program, Version string
+	Broker           *broker.Server
+	Engine           *jetstream.Engine
+	Healthy          func() bool                 // the result of /healthz
+	Reloaded         func() bool                 // false if the last reload failed
+	Fleet            func() (fleet.Report, bool) // returns the edges' health, or false if there is no link
+	Cluster          func(*admin.Status)         // fills in routes, replicas and gateways
+	MQTT             func() *admin.MQTT          // returns nil if MQTT is off
+	LeafNodes        func() *admin.LeafNodes     // returns nil without leaf nodes and remotes
+	Public           bool                        // true if the scraper has not logged in; the metrics then count the edges but do not name them
+}
+
+// These constants bound the cost of a scrape, mainly by limiting how many objects get time series
+// of their own.
+const (
+	maxStreams   = 1000
+	maxConsumers = 1000
+	maxEdges     = 5000
+	maxScrapes   = 2 // maximum number of concurrent scrapes
+)
+
+// Handler serves scrapes. It calls source for each one, and responds with 503 if that fails.
+func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
+	c := NewCollector(source)
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	h := promhttp.HandlerFor(reg, promhttp.HandlerOpts{
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes,
+		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // offer only gzip, because other algorithms need megabytes of memory
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := source(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// metric is the Prometheus descriptor and type of a definition.
+type metric struct {
+	desc *prometheus.Desc
+	kind prometheus.ValueType
+}
+
+// collector implements [prometheus.Collector].
+type collector struct {
+	source  func() (*Source, error)
+	metrics map[string]metric
+}
+
+// NewCollector returns the collector of Petiole's own metrics. Handler adds those of the process
+// and the Go runtime.
+func NewCollector(source func() (*Source, error)) prometheus.Collector {
+	c := &collector{source: source, metrics: make(map[string]metric, len(definitions))}
+	for _, d := range definitions {
+		kind := prometheus.GaugeValue
+		if strings.HasSuffix(d.name, "_total") {
+			kind = prometheus.CounterValue
+		}
+		c.metrics[d.name] = metric{prometheus.NewDesc("petiole_"+d.name, d.help, strings.Fields(d.labels), nil), kind}
+	}
+	return c
+}
+
+// Describe implements [prometheus.Collector].
+func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, m := range c.metrics {
+		ch <- m.desc
+	}
+}
+
+// Collect implements [prometheus.Collector].
+func (c *collector) Collect(ch chan<- prometheus.Metric) {
+	src, err := c.source()
+	if err != nil {
+		return // the program has begun to stop
+	}
+	s := scrape{Source: src, metrics: c.metrics, ch: ch}
+	s.server()
+	if src.MQTT != nil {
+		if m := src.MQTT(); m != nil {
+			s.mqtt(m)
+		}
+	}
+	if src.LeafNodes != nil {
+		if l := src.LeafNodes(); l != nil {
+			s.leafNodes(l)
+		}
+	}
+	if src.Engine != nil {
+		s.jetstream()
+	}
+	if src.Cluster != nil {
+		s.cluster()
+	}
+	if r, ok := src.Fleet(); ok {
+		s.fleet(&r)
+	}
+}
+
+// scrape sends the values of one scrape.
+type scrape struct {
+	*Source
+	metrics map[string]metric
+	ch      chan<- prometheus.Metric
+}
+
+// put sends one value of the named metric. The label values must be in the order that the metric's
+// definition lists.
+func (s *scrape) put(name string, value float64, labels ...string) {
+	m := s.metrics[name]
+	for i, l := range labels {
+		labels[i] = strings.ToValidUTF8(l, "\ufffd")
+	}
+	s.ch <- prometheus.MustNewConstMetric(m.desc, m.kind, value, labels...)
+}
+
+// boolValue returns 1 for true and 0 for false.
+func boolValue(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
