@@ -32,6 +32,7 @@ import (
 // Program holds the parts that make a [Node] an edge or a hub.
 type Program struct {
 	Program config.Program
+	Machine Machine
 
 	// Link starts the program's end of the link. It returns nil if no link is configured. Its error
 	// carries an exit code.
@@ -295,6 +296,8 @@ func (n *Node) openStore() error {
 	engine, err := jetstream.Open(jetstream.Options{
 		Account:      n.Broker.Account(),
 		Dir:          cfg.JetStream.StoreDir,
+		FS:           n.Machine().Disk,
+		Now:          n.Machine().Now,
 		SyncInterval: cfg.JetStream.SyncInterval,
 		MaxMemory:    cfg.JetStream.MaxMemory,
 		MaxStore:     cfg.JetStream.MaxStore,
