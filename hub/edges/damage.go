@@ -41,9 +41,6 @@ func (b *Tracker) measureDamage() {
 // chargeDamage counts a stream's damage as lost for the edge that fills it alone. That count stays
 // with the edge when others join, unless a restore undoes the damage. The caller holds b.mu.
 func (b *Tracker) chargeDamage(edges []fleet.Edge) {
-	if fleet.Omits(fleet.HubDamaged.String()) {
-		return
-	}
 	for key, s := range b.damaged {
 		if s.Damaged.Msgs == 0 || s.Own {
 			continue

@@ -148,7 +148,6 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	heard(now, &l, &before)
 	switch {
-	case fleet.Omits("carried"):
 	case was.Epoch != x.Epoch:
 		carried.Add(&forgotten)
 	case !was.Provisional:

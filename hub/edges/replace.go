@@ -20,7 +20,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		// If the old hardware no longer reported an export, another export has taken over its
 		// backlog, which must not count twice.
 		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
-		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
+		if listed {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
 		}
 		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l}

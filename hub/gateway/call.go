@@ -8,7 +8,6 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
-	"petiole/internal/mutant"
 )
 
 // Clusters returns the names of the connected clusters, sorted.
@@ -34,7 +33,7 @@ func (g *Gateway) byName(cluster string) *outbound {
 // tokens appear in reply subjects that were rewritten to cross a gateway.
 func (g *Gateway) byToken(token []byte) broker.Gateway {
 	for _, o := range *g.connected.Load() {
-		if o.token == string(token) && !mutant.On("replyinterest") {
+		if o.token == string(token) {
 			return o
 		}
 	}

@@ -117,9 +117,6 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 // that sent the request and published there, because only that node is sure to know the
 // subscription to the inbox.
 func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwarded) {
-	if mutateDelivery(p, m) {
-		return
-	}
 	if len(m.Note) > 0 {
 		m.Answer = in.answerReceipt
 	}

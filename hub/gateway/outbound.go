@@ -9,7 +9,6 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
-	"petiole/internal/mutant"
 )
 
 // outbound is a connection that this node has dialled. To the broker it represents the other
@@ -41,7 +40,7 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 	})
 	// Accept subscriptions even for an unknown account, because a reload may add that account.
 	o.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
-		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name), k.Term, k.Access)
+		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, k.Queue, k.Term, k.Access)
 	}
 	variants := map[peering.Key]int{} // a capture stands for all keys that differ only in their access
 	o.subs.Changed = func(k peering.Key, delta int) {
@@ -60,9 +59,6 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 
 // serve runs the connection, and returns the reason why it ended.
 func (o *outbound) serve() error {
-	if mutant.On("beforeend") {
-		_ = o.activate() // cannot fail, because there are no subscriptions to install yet
-	}
 	o.run(peering.Session{Frame: o.onFrame, Silent: o.onSilence, Heard: func() { o.SetSilent(false) }})
 	o.g.markGone(o)
 	o.receipts.Abandon(o.hello.Name)

@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"petiole/internal/mutant"
 	"petiole/storage/replication"
 )
 
@@ -189,9 +188,6 @@ func (g *Group) takeJob() func(*Group) {
 // be passed to the state machine now.
 func (g *Group) due() []slot {
 	span := g.store.span(g.applied, g.appliable)
-	if mutant.On("applyearly") {
-		span = g.store.span(g.applied, g.last)
-	}
 	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.fromLaterLeader(span[0].entry) {
 		return nil
 	}

@@ -24,7 +24,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -149,7 +148,8 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 		}
 		g := h.newGroup(id, r.self, r.number, s)
 		g.drive(func() {
-			if g.restartLSN = r.restartLSN; cause != "" && !mutant.On("keepid") {
+			g.restartLSN = r.restartLSN
+			if cause != "" {
 				g.loseDurably(cause)
 			} else if p.damaged {
 				g.saveRestartPoint()

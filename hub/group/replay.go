@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -61,7 +60,7 @@ func (p *replay) record(w wal.Record) error {
 		p.stamp += weight(rec.entry)
 		r.entries[rec.id] = link{slot{entry: rec.entry, lsn: w.LSN, stamp: p.stamp}, rec.prevTerm}
 	}
-	if rec.kind != kindCopy || mutant.On("copycuts") {
+	if rec.kind != kindCopy {
 		r.hard, r.last, r.doubt = rec.hard, rec.id, nil
 		p.newest[rec.group] = r
 	}
@@ -117,9 +116,6 @@ func (r *replayed) restore() (s store, cause string) {
 		cause = fmt.Sprintf("%s is damaged at offset %d: %s", r.doubt.File, r.doubt.Offset, r.doubt.Reason)
 	}
 	s.hard.commit = min(max(s.hard.commit, s.base.index), s.last())
-	if mutant.On("votetwice") {
-		s.hard.vote = 0
-	}
 	return s, cause
 }
 

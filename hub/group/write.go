@@ -4,7 +4,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"petiole/hub/internal/wait"
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -51,7 +50,7 @@ func (g *Group) writeQueued() {
 			return
 		}
 		g.unwritten = drop(g.unwritten, 1)
-		if g.lastLSN <= g.syncedLSN || mutant.On("ackunsynced") {
+		if g.lastLSN <= g.syncedLSN {
 			g.respond(m.Responses)
 		} else if len(m.Responses) > 0 {
 			g.unsynced = append(g.unsynced, heldResponses{g.lastLSN, m.Responses})

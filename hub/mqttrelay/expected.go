@@ -8,7 +8,6 @@ import (
 	"petiole/hub/meta"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/mutant"
 )
 
 // expectations makes receipts wait for all streams of the cluster. A stream without a leader has no
@@ -44,9 +43,6 @@ const confirmWithin = 2 * time.Second
 
 // confirmStreams makes the expectations include every stream that existed at the call.
 func (r *Relay) confirmStreams() error {
-	if mutant.On("stalestreams") {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(r.ctx, confirmWithin)
 	defer cancel()
 	err := r.o.Cluster.Sync(ctx)
@@ -60,7 +56,7 @@ func (r *Relay) expectStreams() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	state := r.o.Cluster.State()
-	if state == x.state || mutant.On("unexpectedmeta") {
+	if state == x.state {
 		return
 	}
 	if x.state = state; x.streams == nil {

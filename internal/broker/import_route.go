@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
-	"petiole/internal/mutant"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
@@ -193,9 +192,6 @@ func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []by
 		return false
 	}
 	m := message{src, subj, shown, reply, hdr, data}
-	if mutant.On("importreceipt") {
-		m.src.receipt = nil
-	}
 	if m.src.receipt != nil {
 		return p.routeWithReceipt(&m)
 	}

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"petiole/internal/mutant"
 )
 
 // Receipt tells a publisher whether every stream that captures a message has stored it. It travels
@@ -161,7 +159,7 @@ func (r *Receipt) streamsOnly() bool { return r.StreamsOnly || len(r.Only) > 0 &
 const reasonSkipped = "an earlier message waits for the stream"
 
 func (r *Receipt) join(t target) (part *Part, store bool) {
-	if !r.concerns(t) && !mutant.On("retryall") {
+	if !r.concerns(t) {
 		return nil, false
 	}
 	r.mu.Lock()
@@ -207,9 +205,6 @@ func (r *Receipt) seal() {
 // finish unlocks r.mu, and calls Done if the receipt is complete.
 func (r *Receipt) finish() {
 	complete := r.sealed && r.pending == 0
-	if mutant.On("firstpart") && len(r.parts) > 1 {
-		complete = r.sealed && r.pending > 0 && r.pending < len(r.parts)
-	}
 	r.mu.Unlock()
 	if complete {
 		r.Done(r.lacks)

@@ -3,8 +3,6 @@ package broker
 import (
 	"slices"
 	"strings"
-
-	"petiole/internal/mutant"
 )
 
 // This file carries receipts over routes. The publisher's node joins the receipt on behalf of each
@@ -71,7 +69,7 @@ func (s *PeerSubscription) joinReceipt(p *Publisher) bool {
 // for the queue. A former leader's subscriptions may outlive it, and must not take the group's copy of
 // the current message, which has a receipt.
 func (s *PeerSubscription) formerQueue(p *Publisher) bool {
-	if s.gateway != nil || s.group == "" || !isQueueTerm(s.setTerm) || p.src.receipt.followsGroup() || mutant.On("formerqueue") {
+	if s.gateway != nil || s.group == "" || !isQueueTerm(s.setTerm) || p.src.receipt.followsGroup() {
 		return false
 	}
 	return !slices.ContainsFunc(p.copies, func(c peerCopy) bool {

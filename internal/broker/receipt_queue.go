@@ -1,7 +1,5 @@
 package broker
 
-import "petiole/internal/mutant"
-
 // An account's queue is the internal stream that stores messages for MQTT sessions. Only its leader
 // knows which subjects it captures. So a receipt succeeds only if that leader has seen the message,
 // and had all its subscriptions in place at the time.
@@ -60,7 +58,7 @@ func (q *servedQueue) hasSeen(a *Account, r *Receipt) bool {
 	if q == nil || a.queue.Load() != q {
 		return false
 	}
-	if q.leading != nil && !mutant.On("stalequeue") {
+	if q.leading != nil {
 		q.leading.Confirm(r.joinIfAbsent(target{stream: StreamID{a.name, q.name}}))
 	}
 	return true

@@ -3,7 +3,6 @@ package broker
 import (
 	"slices"
 
-	"petiole/internal/mutant"
 	"petiole/internal/subject"
 )
 
@@ -27,7 +26,7 @@ func (p *Publisher) routeWithReceipt(m *message) (delivered bool) {
 		return false
 	}
 	r, queue := m.src.receipt, p.acc.queue.Load()
-	if queue == nil && !mutant.On("unaskedqueue") {
+	if queue == nil {
 		p.askQueueLeader(r)
 	}
 	e := p.cache.Lookup(m.to) // only now, so that it has the subscriptions with which the queue's leader began
@@ -44,9 +43,7 @@ func (p *Publisher) routeWithReceipt(m *message) (delivered bool) {
 	} else {
 		delivered = p.route(e, m)
 	}
-	if !mutant.On("unexpected") {
-		p.acc.checkExpected(m, queue.hasSeen(p.acc, r))
-	}
+	p.acc.checkExpected(m, queue.hasSeen(p.acc, r))
 	p.acc.confirmNoStream(m)
 	return delivered
 }

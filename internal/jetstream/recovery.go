@@ -17,7 +17,6 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -352,7 +351,7 @@ func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 			continue
 		}
 		dir := filepath.Join(root, d.Name())
-		if group != 0 && (mutant.On("orphandelete") || layout.NeverUsed(dir)) { // the directory holds no data, and was left by a stream creation that failed
+		if group != 0 && layout.NeverUsed(dir) { // the directory holds no data, and was left by a stream creation that failed
 			if err := filestore.RemoveDir(rc.o.FS, dir); err != nil {
 				return err
 			}

@@ -16,7 +16,6 @@ import (
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
@@ -69,7 +68,7 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 // openFile opens the files in a stream's directory.
 func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
 	o.Log, o.Wrote, o.ForceGC = st.log, st.writes.file, st.o.ForceGC
-	o.Strict = st.o.replica && !mutant.On("damagedlimit")
+	o.Strict = st.o.replica
 	if o.WALOldest == 0 && !o.AcceptStale { // if WALOldest or AcceptStale is set, the caller has already decided what replay can restore, so leave both alone
 		o.WALOldest = st.journal.Oldest()
 		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {

@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mutant"
 	"petiole/internal/protocol/wire"
 )
 
@@ -49,7 +48,7 @@ func (p *publication) size() int64 {
 
 // finished reports whether the message may be acknowledged.
 func (p *publication) finished() bool {
-	return p.routed && !p.open && !p.unknown && (len(p.lacks) == 0 || mutant.On("ackheld"))
+	return p.routed && !p.open && !p.unknown && len(p.lacks) == 0
 }
 
 // ackQueue holds the client's unacknowledged messages. Acknowledgements leave in the order of the
@@ -135,9 +134,6 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 		return
 	}
 	q.push(p)
-	if mutant.On("overtakeheld") {
-		q.blocked = nil
-	}
 	r := q.attempt(p, q.blocked)
 	q.mu.Unlock()
 

@@ -4,7 +4,6 @@ import (
 	"sync"
 
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/mutant"
 )
 
 // catchUp sends new subscriptions their retained messages, one subscription after the other. That
@@ -54,9 +53,7 @@ func (u *catchUp) run(c *conn) {
 			case topic.BrokerStatus(sub.filter.Subject):
 				c.sendStatus(sub)
 			default:
-				if c.sendRetained(sub); mutant.On("readbeforesubscribe") {
-					_ = c.enterIndex(sub)
-				}
+				c.sendRetained(sub)
 			}
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/mutant"
 	"petiole/internal/protocol/wire"
 )
 
@@ -100,7 +99,7 @@ func plainHeader(name, value []byte) bool {
 		}
 	}
 	for _, c := range value {
-		if (c < ' ' || c == 0x7F) && !mutant.On("rawproperty") {
+		if c < ' ' || c == 0x7F {
 			return false
 		}
 	}

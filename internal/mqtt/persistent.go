@@ -2,11 +2,9 @@ package mqtt
 
 import (
 	"context"
-	"sync"
 
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mutant"
 )
 
 // stored drives the persistent session of a connection.
@@ -57,7 +55,7 @@ func (s *stored) flush() error {
 	u := s.batch
 	s.batch = mqttsession.Update{}
 	switch {
-	case len(u.Opened) > 0 && !mutant.On("publishbeforeopen"):
+	case len(u.Opened) > 0:
 		if !s.c.await(s.c.propose(&u, s.answer(&u))) {
 			s.in.waiting = nil
 		}
@@ -73,18 +71,13 @@ func (s *stored) flush() error {
 func (s *stored) answer(u *mqttsession.Update) func() {
 	received, released := u.Received, s.in.releasing
 	s.in.releasing = nil
-	answer := func() {
+	return func() {
 		s.out.sendPubrel(received)
 		for _, e := range released {
 			s.in.remove(e)
 			s.c.sendAck(packet.Pubcomp, e.Packet, packet.Success)
 		}
 	}
-	if mutant.On("answerbeforesync") {
-		answer = sync.OnceFunc(answer)
-		answer()
-	}
-	return answer
 }
 
 // propose changes the session, and returns a channel for await. It calls then, which may be nil, when

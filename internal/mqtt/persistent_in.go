@@ -8,7 +8,6 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mutant"
 )
 
 // This file publishes the QoS 2 messages of a persistent session exactly once. Each gets a sequence,
@@ -169,9 +168,7 @@ func (s *stored) onPubrel(id uint16) {
 	case e == nil:
 		s.c.sendAck(packet.Pubcomp, id, packet.PacketIDNotFound)
 	case !e.released:
-		if e.released = true; mutant.On("earlyfloor") {
-			s.in.remove(e)
-		}
+		e.released = true
 		s.batch.Released, s.in.releasing = append(s.batch.Released, id), append(s.in.releasing, e)
 	}
 }

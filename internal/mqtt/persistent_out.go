@@ -9,7 +9,6 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/mutant"
 )
 
 // outbound sends the packets that the session has put in flight. The session chooses their
@@ -144,7 +143,7 @@ func (o *outbound) decline(d *mqttsession.Delivery, u *mqttsession.Update) {
 
 // skip ends a delivery that awaits no acknowledgement. The caller holds o.mu.
 func (o *outbound) skip(d *mqttsession.Delivery, u *mqttsession.Update) {
-	if d.QoS == 2 && d.Dup && !mutant.On("skipfreesid") { // the client may hold the identifier until PUBREL
+	if d.QoS == 2 && d.Dup { // the client may hold the identifier until PUBREL
 		o.track(d.Packet, packet.Pubrel)
 		u.Received = append(u.Received, d.Packet)
 	} else {

@@ -8,7 +8,6 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
-	"petiole/internal/mutant"
 	"petiole/internal/protocol/wire"
 )
 
@@ -144,7 +143,7 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 	}
 	sub.setTerms(options, id)
 	// The server answers $SYS/broker/ by itself, and the queue is the member for persistent sessions.
-	if !topic.BrokerStatus(f.Subject) && (f.Share == "" || !c.persistent) && !mutant.On("readbeforesubscribe") {
+	if !topic.BrokerStatus(f.Subject) && (f.Share == "" || !c.persistent) {
 		if err := c.enterIndex(sub); err != nil {
 			sub.close()
 			delete(c.subs, text)

@@ -6,7 +6,6 @@ import (
 	"math"
 	"unsafe"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/internal/crcspan"
 )
@@ -119,7 +118,7 @@ func crcUint64(crc uint32, v uint64) uint32 {
 // afterwards. For a damaged record, all fields of the message are unreliable, including Seq.
 func decodeRecord(s sealer, base uint64, v []byte) (m storage.Message, size int, err error) {
 	size, err = parseRecord(&m, base, v)
-	if err == nil && !mutant.On("nocrc") && binary.LittleEndian.Uint32(v) != s.record(m.Seq, v[6:size]) {
+	if err == nil && binary.LittleEndian.Uint32(v) != s.record(m.Seq, v[6:size]) {
 		err = errChecksum
 	}
 	return m, size, err
@@ -382,7 +381,7 @@ func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)
 			var m storage.Message
 			size, err := parseRecord(&m, base, v[at:])
 			if err != nil || m.Seq <= last && found ||
-				!mutant.On("nocrc") && binary.LittleEndian.Uint32(v[at:]) != sums.Update(crcUint64(uint32(s), m.Seq), at+6, at+size) {
+				binary.LittleEndian.Uint32(v[at:]) != sums.Update(crcUint64(uint32(s), m.Seq), at+6, at+size) {
 				at++
 				continue
 			}

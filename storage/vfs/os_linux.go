@@ -5,18 +5,12 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
-
-	"petiole/internal/mutant"
 )
 
 // datasync calls fdatasync(2), and retries only on EINTR. No other error may be retried: after a
 // failed sync the kernel may have dropped the dirty pages, and a second call would report success.
 func datasync(f *os.File) error {
-	err := control(f, func(fd int) error { return unix.Fdatasync(fd) })
-	if mutant.On("retryfsync") && err != nil {
-		err = control(f, func(fd int) error { return unix.Fdatasync(fd) })
-	}
-	return err
+	return control(f, func(fd int) error { return unix.Fdatasync(fd) })
 }
 
 // preallocate reserves disk space for f with fallocate(2) in mode 0, or by writing zeros where that

@@ -3,7 +3,6 @@ package wal
 import (
 	"sync"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 )
 
@@ -140,10 +139,6 @@ func (l *Log) lead() {
 	g.state, l.inflight, l.writing = writing, g, true
 	batches, last := g.batches, g.last
 	shared := l.o.SyncInterval >= rareSync && l.sharesPage(g)
-	if mutant.On("ackearly") {
-		l.queue(g)
-		l.apply()
-	}
 	l.mu.Unlock()
 	var err error
 	if shared {
@@ -163,9 +158,7 @@ func (l *Log) lead() {
 		l.afterWrite = nil
 		fn()
 	}
-	if !mutant.On("ackearly") {
-		l.queue(g)
-	}
+	l.queue(g)
 	if !l.idleArmed {
 		l.armIdle()
 	}

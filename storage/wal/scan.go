@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/vfs"
 )
@@ -289,7 +288,7 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		}
 		// An unreadable batch is damage, not a torn write.
 		gone := s.unreadable(pos, max(s.pos, pos+batchHeaderSize))
-		if !mutant.On("truncatebad") && (behind >= next || gone) {
+		if behind >= next || gone {
 			if bad == "" {
 				damaged(pos, lost[0].Reason)
 				t.batches++

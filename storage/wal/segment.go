@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/vfs"
 )
@@ -175,9 +174,6 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 
 // syncDir makes the creations, renames and removals in the log's directory durable.
 func (l *Log) syncDir() error {
-	if mutant.On("nodirsync") {
-		return nil
-	}
 	return l.o.FS.SyncDir(l.o.Dir)
 }
 

@@ -3,7 +3,6 @@ package wal
 import (
 	"time"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 )
 
@@ -11,13 +10,6 @@ import (
 
 // datasync makes what has been written to the active segment durable.
 func (l *Log) datasync(w watchRole, s *segment) error {
-	if mutant.On("nofsync") {
-		return nil
-	}
-	if mutant.On("joinsynced") && w == watchSync {
-		l.fileMu.Unlock()
-		defer l.fileMu.Lock()
-	}
 	defer l.watch.end(l.watch.begin(w, "fdatasync", s.path))
 	start := time.Now()
 	if err := s.file.Datasync(); err != nil {

@@ -157,7 +157,7 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 				slices.ContainsFunc(l.Only, func(p string) bool { return subject.Matches(p, refusal.Subject) }))
 		}
 		for _, r := range ls.records {
-			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Streams, takes)) && !fleet.Omits("refused") {
+			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Streams, takes)) {
 				r.Rest.Refused.Add(n, now)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -175,9 +174,6 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 			last = max(last, n)
 		}
 		st.Incarnation = frame.NextIncarnation(last, cut)
-		if cut && mutant.On("sameincarnation") {
-			st.Incarnation = hub.Incarnation
-		}
 		r := Run{Incarnation: st.Incarnation, Last: Running}
 		if d.Action != Start {
 			r.Acked = d.Next - 1

@@ -101,12 +101,7 @@ func (l *streamLedger) waiting() int64 {
 // ledger returns l.Counts with the field Waiting filled in.
 func (l *streamLedger) ledger() fleet.Ledger {
 	counts := l.Counts
-	if !fleet.Omits("waiting") {
-		counts.Waiting = uint64(max(l.waiting(), 0))
-	}
-	if fleet.Omits("stored") {
-		counts.Stored = 0
-	}
+	counts.Waiting = uint64(max(l.waiting(), 0))
 	return counts
 }
 
@@ -156,10 +151,6 @@ func (l *streamLedger) leftOut(n uint64) {
 
 // lose counts n messages as lost.
 func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
-	if fleet.Omits(cause.String()) {
-		l.Acked -= n
-		return
-	}
 	l.Counts.Lost[cause].Add(n, now)
 }
 

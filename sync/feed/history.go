@@ -33,10 +33,10 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 		return false
 	}
 	end := command.Epoch{Version: command.Version(st), Last: st.Last}
-	if i+1 < len(epochs) && !planted(noEpoch) {
+	if i+1 < len(epochs) {
 		end = epochs[i+1]
 	}
-	if !w.Import || planted(byLast) { // compare only sequences: a mirror or source ignores removals at the hub, so a restore that undoes removals does not affect it
+	if !w.Import { // compare only sequences: a mirror or source ignores removals at the hub, so a restore that undoes removals does not affect it
 		return w.Through <= end.Last
 	}
 	return w.Through <= end.Last && !command.Newer(w.Version, end.Version)

@@ -51,7 +51,7 @@ func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 // The caller holds mu.
 func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	cfg := st.SharedConfig()
-	return cfg.Import != nil && !cfg.GaveUp() && (cfg.Mirror.FilterSubject == im.Subject() || planted(oldFilter)) && e.importOf(im.Stream).invalid != st.UID()
+	return cfg.Import != nil && !cfg.GaveUp() && cfg.Mirror.FilterSubject == im.Subject() && e.importOf(im.Stream).invalid != st.UID()
 }
 
 // MaxBytes returns the max_bytes of an import, or 0.

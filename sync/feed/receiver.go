@@ -252,19 +252,18 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	if !f.isImport {
 		return b
 	}
-	f.plantOwnLimit(b.Msgs)
 	if f.keepsOldValues() {
 		return b
 	}
 	// The hub may have removed a message because a newer one replaced it, and the newer one may not
 	// have arrived yet. So old messages are removed only with a batch that reaches the hub's last
 	// sequence, unless the import has no keys and would otherwise grow without bound.
-	if st := f.stream.State(); c.first > st.First && (c.current || f.overgrown() || planted(earlyFirst)) {
+	if st := f.stream.State(); c.first > st.First && (c.current || f.overgrown()) {
 		b.First = min(c.first, c.through+1)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if c.current || planted(earlyList) {
+	if c.current {
 		b.Drop, f.search.drop = f.search.drop, nil
 	}
 	return b
@@ -338,7 +337,7 @@ func (f *edgeFeed) compare() error {
 	if c.current && have < c.count {
 		return f.edge.rebuild(f, errDamaged.Error())
 	}
-	equal := c.current && (have == c.count || planted(noCount))
+	equal := c.current && have == c.count
 	if f.keepsOldValues() {
 		return nil
 	}

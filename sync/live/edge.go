@@ -37,7 +37,7 @@ type EdgeOptions struct {
 	// MQTTUnsure is like MQTTLost, for an unknown number of messages that may have been lost.
 	MQTTUnsure func()
 
-	mutants mutants
+	without uint64 // feature bits that this end does not offer, like an older version
 }
 
 // Edge is the edge's side of live subjects, whose messages cross the link as they are published,
@@ -169,7 +169,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
-	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, mutants: e.o.mutants, last: FirstEntry - 1}
+	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, without: e.o.without, last: FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
 	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves

@@ -54,7 +54,7 @@ type HubOptions struct {
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
 	Revoked func(key string) bool
 
-	mutants mutants
+	without uint64 // feature bits that this end does not offer, like an older version
 }
 
 // Hub is one node's end of the live subjects of all its edges.
@@ -107,7 +107,7 @@ func NewHub(o HubOptions) *Hub {
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, mutants: h.o.mutants, last: FirstEntry - 1}
+	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, without: h.o.without, last: FirstEntry - 1}
 	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, tallies{}
 	l.inboxes = new(inboxes)
 	l.payloadLimit = func() int {

@@ -166,7 +166,7 @@ func TestShopsAreIsolated(t *testing.T) {
 // The authentication tag in a delivery's reply subject cannot be reused to acknowledge another
 // delivery.
 func TestAcknowledgementTags(t *testing.T) {
-	withMutant(t, mutants{uncheckedTag: true}, func(r *rig) bool {
+	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit(ownRights, ""))
 		hub := r.client(r.single().broker)
 		thief, victim := r.client(r.opened("s1").broker), r.client(r.opened("s2").broker)
@@ -174,7 +174,7 @@ func TestAcknowledgementTags(t *testing.T) {
 		queue := hub.fill("Js2", jetstream.WorkQueuePolicy, 1, 1)
 		victim.pull("hub", "Js2")
 		thief.ask(strings.Replace(thief.pull("hub", "Js1").Reply(), "Js1", "Js2", 1), "")
-		return count(queue) == 1
+		equal(t, "messages that still await their acknowledgement", count(queue), 1)
 	})
 }
 

@@ -349,9 +349,6 @@ func (l *Link) publish(c *codec, content []byte) error {
 		switch v {
 		case broker.Delivered, broker.NoReceiver, broker.DroppedByMapping:
 			t.receive(v == broker.Delivered)
-			if l.mutants.statusFromLink && v == broker.NoReceiver && len(m.Reply) > 0 {
-				l.send(&broker.LeafMsg{Subject: m.Reply, Header: []byte("NATS/1.0 503\r\n\r\n")})
-			}
 		default:
 			t.drop("the broker refused a message: "+v.String(), time.Now())
 			t.loseArrived(&f)

@@ -67,12 +67,6 @@ type notice struct {
 	Refused string     `json:"refused,omitempty"` // from the hub: why it refuses the live subject; empty if it accepts it
 }
 
-// mutants switches on deliberate bugs, to show that the tests find them.
-type mutants struct {
-	statusFromLink, uncheckedTag bool
-	without                      uint64 // feature bits that an older version lacks
-}
-
 // Link is one end of the live subjects on one connection.
 type Link struct {
 	s            *session.Session
@@ -83,7 +77,7 @@ type Link struct {
 	edge         *Edge                         // nil at a hub
 	log          *slog.Logger
 	memory       *memory
-	mutants      mutants
+	without      uint64 // feature bits that this end does not offer
 	inboxes      *inboxes
 	payloadLimit func() int // returns the current max_payload of this end
 	decide       func()     // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
@@ -163,7 +157,7 @@ type Link struct {
 func (l *Link) service(onNotice func(*notice) error) session.Service {
 	return session.Service{
 		Feature: frame.FeatureLive,
-		Options: (frame.FeatureLiveChanges | frame.FeatureStandby) &^ l.mutants.without,
+		Options: (frame.FeatureLiveChanges | frame.FeatureStandby) &^ l.without,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 

@@ -309,21 +309,10 @@ func TestReceiverChecks(t *testing.T) {
 	})
 }
 
-// withMutant requires that holds returns true for the real code, and false when the deliberate bugs
-// in m are switched on.
-func withMutant(t *testing.T, m mutants, holds func(*rig) bool) {
-	for _, planted := range []mutants{{}, m} {
-		simulate(t, func(t *testing.T, r *rig) {
-			r.mutants = planted
-			equal(t, fmt.Sprintf("the check holds with %+v", planted), holds(r), planted != m)
-		})
-	}
-}
-
 // The tag in a request's reply subject permits answers only to that subject, and only from the edge
 // that got the request.
 func TestTags(t *testing.T) {
-	withMutant(t, mutants{uncheckedTag: true}, func(r *rig) bool {
+	simulate(t, func(t *testing.T, r *rig) {
 		hub, one, two := r.client(r.hub(1).broker), r.client(r.shop("s1").broker), r.client(r.shop("s2").broker)
 		sub, err := one.SubscribeSync("cmd.a")
 		r.must(err)
@@ -339,14 +328,14 @@ func TestTags(t *testing.T) {
 		}
 		two.publish(m.Reply)
 		one.publish(strings.TrimSuffix(m.Reply, "a")+"b", m.Reply)
-		return heard() == "inbox.a"
+		equal(t, "answers that arrive", heard(), "inbox.a")
 	})
 }
 
 // The link sends no "no responders" status for a request that finds no subscriber at the other end,
 // because another subscriber may answer it.
 func TestLinkNeverSaysNoResponders(t *testing.T) {
-	withMutant(t, mutants{statusFromLink: true}, func(r *rig) bool {
+	simulate(t, func(t *testing.T, r *rig) {
 		hub, shop := r.client(r.hub(1).broker), r.client(r.shop("s1").broker)
 		leaving := shop.serve("cmd.a", "", "shop")
 		_, err := hub.Subscribe("s1.cmd.a", func(m *nats.Msg) {
@@ -358,7 +347,7 @@ func TestLinkNeverSaysNoResponders(t *testing.T) {
 		r.must(leaving.Unsubscribe())
 		_, err = hub.Request("s1.cmd.a", nil, 2*time.Second)
 		time.Sleep(time.Second) // let the slow subscriber at the hub send its answer before the test ends, even if the request has already failed
-		return err == nil
+		equal(t, "the request is answered", err == nil, true)
 	})
 }
 

@@ -57,7 +57,7 @@ func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
 		l.mqtt.writes = &a.edge.confirmed
 		confirm.Notices = map[string]func([]byte){writtenTopic: l.onWritten}
 	}
-	if l.mutants.without&frame.FeatureConfirm == 0 {
+	if l.without&frame.FeatureConfirm == 0 {
 		l.s.Register(confirm)
 	}
 	time.AfterFunc(settleWithin, func() {

@@ -219,7 +219,7 @@ func TestMQTTWriteToImport(t *testing.T) {
 
 func writeToImport(t *testing.T, without uint64) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.mqtt, r.mutants.without = true, without
+		r.mqtt, r.without = true, without
 		e, hub, _ := r.importing("jobs.done")
 		r.imports(e, "JOBS")
 		limit := func(n int64) {

@@ -88,7 +88,7 @@ func TestDeliveriesEndWithTheirRight(t *testing.T) {
 		for _, without := range []uint64{0, frame.FeatureLiveChanges} {
 			simulate(t, func(t *testing.T, r *rig) {
 				r.rights.Store(permit("$JS.API.>", ""))
-				r.mutants.without = without
+				r.without = without
 				node := r.single()
 				e := r.opened("s1")
 				equal(t, "the status asks for an upgrade", e.live.Status().Upgrade != "", without != 0)

@@ -41,8 +41,8 @@ type rig struct {
 	nodes   []*hubNode
 	rights  atomic.Pointer[plan.Rights] // the rights of all edges; they may contain placeholders such as {name}
 	keyErr  atomic.Pointer[error]
-	mutants mutants
-	oldHub  bool // hub nodes started from now on do not support live subjects
+	without uint64 // feature bits that the programs started from now on lack, like older versions
+	oldHub  bool   // hub nodes started from now on do not support live subjects
 	oldEdge bool
 	device  nkeys.KeyPair // if set, the device key of the edges started from now on
 	meta    Meta          // if set, their meta database
@@ -148,7 +148,7 @@ func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	r.t.Cleanup(known.Close)
 	for i, b := range brokers {
 		node := &hubNode{broker: b, addr: fmt.Sprint("127.0.0.1:", 7423+i)}
-		node.live = NewHub(HubOptions{Broker: b, Retained: r.retained(), Nodes: nodesOf(b, node), Invited: invited, Names: known, mutants: r.mutants, Key: func() ([]byte, error) {
+		node.live = NewHub(HubOptions{Broker: b, Retained: r.retained(), Nodes: nodesOf(b, node), Invited: invited, Names: known, without: r.without, Key: func() ([]byte, error) {
 			if err := r.keyErr.Load(); err != nil {
 				return nil, *err
 			}
@@ -198,7 +198,7 @@ func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
 		device = linktest.Device(r.t)
 	}
 	var err error
-	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, Meta: r.meta, MQTTLost: r.mqttLost, MQTTUnsure: r.mqttUnsure, mutants: r.mutants})
+	e.live, err = NewEdge(EdgeOptions{Broker: e.broker, Retained: r.retained(), Device: device, Meta: r.meta, MQTTLost: r.mqttLost, MQTTUnsure: r.mqttUnsure, without: r.without})
 	r.must(err)
 	e.live.Set(&plan.Settings{Live: entries})
 	o := link.EdgeOptions{

@@ -196,7 +196,7 @@ func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refu
 
 func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused string) {
 	tag, x, ok := splitTag(f.Subject)
-	if !ok || !c.tags.Check(tag, x) && !c.l.mutants.uncheckedTag || !c.l.answerable(x) {
+	if !ok || !c.tags.Check(tag, x) || !c.l.answerable(x) {
 		return refusedTag
 	}
 	m.Subject, m.Answer, m.Request = x, true, f.Request && guard.ClassifyReply(x).ServerReply()

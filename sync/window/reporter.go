@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/mutant"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
@@ -135,7 +134,8 @@ func (r *reporter) note(l *receiveLane, n int) bool {
 	wait := reportEvery - r.lastRead.Sub(r.reported)
 	r.due = wait <= 0
 	// No further read may come to send this report, because the writer may be waiting for it.
-	if r.delayed = !r.due && !mutant.On("seennotimer"); r.delayed {
+	r.delayed = !r.due
+	if r.delayed {
 		time.AfterFunc(wait, r.onTimer)
 	}
 	return r.due

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/mutant"
 	"petiole/internal/varint"
 )
 
@@ -55,10 +54,6 @@ func (r *Receipts) Abandon(node string) {
 
 func failParts(node string, parts map[uint64]*broker.Part) {
 	for _, part := range parts {
-		if mutant.On("lostpeer") {
-			part.Stored()
-			continue
-		}
 		part.Fail(broker.OutcomeUnknown, fmt.Sprintf("node %q has not answered", node))
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/mutant"
 	"petiole/internal/subject"
 )
 
@@ -71,7 +70,7 @@ func (e *Export) permits(account string, im *Import) bool {
 	case e.Private:
 		return im.Activated
 	}
-	return len(e.Accounts) == 0 || mutant.On("anyaccount") || slices.Contains(e.Accounts, account)
+	return len(e.Accounts) == 0 || slices.Contains(e.Accounts, account)
 }
 
 // Names reports whether the token of subj at the export's Position equals the account's name.

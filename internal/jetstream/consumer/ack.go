@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mutant"
 )
 
 var (
@@ -199,7 +198,7 @@ func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 // consumer have the same names.
 func ForeignAck(subj, domain string) bool {
 	rest, ok := strings.CutPrefix(subj, "$JS.ACK.")
-	if !ok || strings.Count(rest, ".") < 8 || mutant.On("foreignack") {
+	if !ok || strings.Count(rest, ".") < 8 {
 		return false
 	}
 	named, _, _ := strings.Cut(rest, ".")

@@ -12,7 +12,6 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mutant"
 	"petiole/internal/subject"
 	"petiole/storage"
 )
@@ -205,9 +204,7 @@ func (m *Machine) connect(c *command.SessionConnect) bool {
 		s = &Session{ClientID: c.ClientID, WillOnly: c.WillOnly}
 		m.add(s)
 	}
-	if !mutant.On("oldepoch") {
-		delete(m.byEpoch, s.Epoch)
-	}
+	delete(m.byEpoch, s.Epoch)
 	s.Owner, s.Epoch, s.Expiry, s.Will, s.ClosedAt = c.Owner, c.Epoch, c.Expiry, c.Will, 0
 	s.Grant = Grant{}
 	s.window = min(int(c.Window), maxInFlight-MaxPush)

@@ -115,7 +115,6 @@ func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
 			if !slices.Equal(f.reading, f.branch) {
 				b.Epochs = f.reading
 			}
-			answerEarly(f.session, b)
 			return &b.Batch, nil
 		}
 		if ctx.Err() != nil {

@@ -5,7 +5,6 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/mutant"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -39,7 +38,7 @@ func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 		r.dirtyFrom = rec.LSN
 	}
 	err := r.execute(rec.Data, res)
-	if err == nil && r.env.Strict && !mutant.On("damagedlimit") {
+	if err == nil && r.env.Strict {
 		err = r.Damage()
 	}
 	if err != nil {

@@ -23,8 +23,7 @@ const prefixConsumer = "c/"
 // Consumer is the state of one consumer that results from the commands applied so far.
 type Consumer struct {
 	Machine *consumer.Machine
-	decides *consumer.Machine // the machine that decides retention; equals Machine except in a mutant build
-	logged  bool              // the consumer's state is written to the log and to checkpoints
+	logged  bool // the consumer's state is written to the log and to checkpoints
 	sink    sink
 }
 
@@ -131,7 +130,7 @@ func (cs *Consumers) add(c *Consumer) {
 func (cs *Consumers) load(c *Consumer, snapshot []byte) error {
 	m, err := consumer.Restore(snapshot, cs.envOf(c))
 	if err == nil {
-		c.Machine, c.decides, c.logged = m, m, true
+		c.Machine, c.logged = m, true
 	}
 	return err
 }
@@ -183,7 +182,7 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 	if c == nil {
 		c = cs.newConsumer()
 		m := consumer.NewFrom(cs.lasts, name, cfg, created, cs.envOf(c))
-		c.Machine, c.decides, c.logged = m, m, m.Durable()
+		c.Machine, c.logged = m, m.Durable()
 		if c.logged || !cs.replicated || cs.observer != nil { // a follower does not add a consumer whose state is not in the log, because it would never learn of the deletion
 			cs.add(c)
 		}
@@ -204,7 +203,7 @@ func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time
 	c := cs.newConsumer()
 	m := consumer.New(name, cfg, created, cs.envOf(c))
 	m.Keep()
-	c.Machine, c.decides, c.logged = m, m, true
+	c.Machine, c.logged = m, true
 	cs.add(c)
 }
 
@@ -307,7 +306,7 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 		return nil // c writes no records, so this one belongs to a deleted consumer of the same name
 	}
 	if !reset || cs.drives(c) {
-		err = c.decides.Apply(cmd)
+		err = c.Machine.Apply(cmd)
 	}
 	if err == nil && reset && cs.observer != nil {
 		err = cs.observer.ConsumerReset(string(name), cmd)

@@ -4,7 +4,6 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/mutant"
 	"petiole/storage"
 )
 
@@ -41,7 +40,7 @@ func (cs *Consumers) Attach(o Observer) {
 func (cs *Consumers) Detach() {
 	cs.observer = nil
 	for name, c := range cs.byName {
-		c.sink.Sink, c.decides = discard{}, c.Machine
+		c.sink.Sink = discard{}
 		if !c.logged {
 			cs.remove(name)
 		}
@@ -158,11 +157,7 @@ func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	if !c.logged {
 		return c.Machine
 	}
-	fork := c.Machine.Clone()
-	if mutant.On("liveinterest") {
-		c.decides = fork
-	}
-	return fork
+	return c.Machine.Clone()
 }
 
 // sink is shared by a consumer's two machines: the one that applies log records and the one that

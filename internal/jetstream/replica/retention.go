@@ -140,7 +140,7 @@ func (cs *Consumers) sweepSlice(n uint64) error {
 // needed reports whether any consumer needs a message.
 func (cs *Consumers) needed(seq uint64, subject string) bool {
 	for _, c := range cs.byName {
-		if c.decides.NeedsAck(seq, subject) {
+		if c.Machine.NeedsAck(seq, subject) {
 			return true
 		}
 	}
@@ -153,7 +153,7 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 func (cs *Consumers) awaited(seq uint64, subject string) bool {
 	replayed := cs.m.Config().Storage == api.FileStorage
 	for _, c := range cs.byName {
-		if (!replayed || !c.decides.Config().InMemory()) && c.decides.NeedsAck(seq, subject) {
+		if (!replayed || !c.Machine.Config().InMemory()) && c.Machine.NeedsAck(seq, subject) {
 			return true
 		}
 	}

@@ -117,9 +117,6 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 // proposeCopy proposes c as one record that continues at the driver's position in the origin
 // stream. It waits until the record is applied, and then advances that position.
 func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
-	if err := splitCopy(ctx, d, c); err != nil {
-		return err
-	}
 	now := d.env.Clock.Now()
 	d.intake.ages.logClocks(now, false)
 	c.Key, c.From, c.Time, c.Steady = d.key, d.pos, now.UnixNano(), d.intake.ages.steady(now)

@@ -45,9 +45,6 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		done(command.Position{}, refused)
 		return
 	}
-	if splitPosition(in, b, finish) {
-		return
-	}
 	in.ages.logClocks(in.env.Clock.Now(), true) // record the current time first, because the messages age from their arrival at the hub
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)

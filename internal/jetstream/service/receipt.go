@@ -3,14 +3,12 @@ package service
 import (
 	"crypto/sha256"
 	"slices"
-	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/mutant"
 )
 
 // This file stores the messages whose publishers wait for a [broker.Receipt] instead of a PubAck.
@@ -65,10 +63,6 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 		rec[1], rec[2] = nil, nil
 		recordPool.Put(rec)
 	}()
-	if mutant.On("splitproducer") && producer.Name != "" {
-		in.storeInTwoRecords(part, producer, command.Publish{Time: now.UnixNano(), Subject: string(subj), Header: header, Data: data})
-		return
-	}
 	*rec = record{command.AppendProducedHead(rec[0][:0], &producer, now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	if !in.r.Memory {
 		err := in.env.Order.Propose(in.r.Group, part, rec[:]...)
@@ -83,18 +77,6 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	} else {
 		proposal.RetryLater(part, api.ErrStreamNotFound)
 	}
-}
-
-// storeInTwoRecords is a mutant: a crash between its records lets a repeat be stored again.
-func (in *Intake) storeInTwoRecords(part *broker.Part, p command.Producer, msg command.Publish) {
-	if in.hasProduced(&p) {
-		part.Stored()
-		return
-	}
-	_ = in.env.Order.Propose(in.r.Group, &proposal.Call{Done: func(proposal.Result) {
-		time.AfterFunc(time.Millisecond, func() { _ = in.env.Order.ProposeLazy(in.r.Group, nil, (&command.Produced{Producer: p}).AppendTo(nil)) })
-		part.Stored()
-	}}, msg.AppendTo(nil))
 }
 
 func (in *Intake) hasProduced(p *command.Producer) bool {

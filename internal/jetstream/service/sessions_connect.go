@@ -10,7 +10,6 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/mutant"
 )
 
 // storeWillAfter is the age at which the will of a connection without a persistent session is
@@ -36,7 +35,7 @@ func (q *Sessions) claim(ctx context.Context, id string) (release func(), err er
 // confirm waits until a majority has confirmed that this node still leads. It fails only when the
 // service or ctx ends. The caller holds no lock.
 func (q *Sessions) confirm(ctx context.Context) error {
-	for q.env.Leading != nil && !mutant.On("stalewill") {
+	for q.env.Leading != nil {
 		result := make(chan error, 1)
 		q.env.Leading.Then(func(err error) { result <- err })
 		select {
@@ -121,9 +120,7 @@ func (q *Sessions) Connect(ctx context.Context, req *mqttsession.Connect, client
 		return nil, nil, err
 	}
 	state.Late = req.Again && req.Will != nil && time.Since(q.began) >= registerWithin
-	if state.Present = old.resumed; mutant.On("sessionepoch") && !old.resumed {
-		state.Epoch = 1
-	}
+	state.Present = old.resumed
 	return c, state, nil
 }
 

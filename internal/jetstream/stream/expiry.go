@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mutant"
 	"petiole/storage"
 )
 
@@ -317,11 +316,7 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 		d := m.due(c.Now, math.MaxInt)
 		c.Time, c.Below, c.Seqs = c.Now, d.Below, d.Seqs
 	} else {
-		aged := c.Aged
-		if mutant.On("applyclock") {
-			aged = time.Now().UnixNano()
-		}
-		m.ages.tick(c.Time, aged, m.store.State().Last+1, m.lastTime)
+		m.ages.tick(c.Time, c.Aged, m.store.State().Last+1, m.lastTime)
 	}
 	if err := m.releaseCopies(r); err != nil {
 		return err

@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mutant"
 	"petiole/internal/varint"
 	"petiole/storage"
 )
@@ -51,10 +50,6 @@ func (m *Machine) produced(c *command.Produced, r *Result) error {
 		r.Duplicate = true
 		return nil
 	}
-	if mutant.On("splitproducer") && c.Subject == "" {
-		m.AddProduced(&c.Producer)
-		return nil
-	}
 	msg := storage.Message{Subject: c.Subject, Header: c.Header, Data: c.Data}
 	if m.cfg.MaxBytes > 0 && msg.Size() > uint64(m.cfg.MaxBytes) { // waiting for room would never end
 		r.Refused = api.ErrStreamMessageExceedsMaximum
@@ -86,10 +81,7 @@ func (m *Machine) HasProduced(c *command.Producer) bool {
 		return false
 	}
 	p := e.Value.(*producer)
-	i, found := p.find(c.Seq)
-	if mutant.On("highestsequence") {
-		found = i < len(p.runs)
-	}
+	_, found := p.find(c.Seq)
 	return found || c.Seq.Compare(p.floor) < 0
 }
 

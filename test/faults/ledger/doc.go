@@ -6,7 +6,7 @@
 //
 //	go test ./test/faults/ledger -seeds 2000
 //	go test ./test/faults/ledger -v -first 17 -seeds 1        # one seed, with its actions and logs
-//	go test ./test/faults/ledger -tags mutants -run Mutants
+//	go run ./test/faults/mutants omitdropped                  # it must notice a count that is left out
 //
 // A seed fixes the actions, but not how goroutines interleave.
 package ledger

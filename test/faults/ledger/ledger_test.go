@@ -33,9 +33,11 @@ func TestLedger(t *testing.T) {
 		n = min(n, 3)
 	}
 	for seed := *flagFirst; seed < *flagFirst+n; seed++ {
-		if err := simulate(t, seed); err != nil {
-			t.Errorf("seed %d: %v", seed, err)
-		}
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if err := simulate(t, seed); err != nil {
+				t.Errorf("seed %d: %v", seed, err)
+			}
+		})
 		if (seed+1)%100 == 0 {
 			t.Logf("done with seed %d", seed)
 		}

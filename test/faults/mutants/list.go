@@ -4,7 +4,7 @@ package main
 
 // bug is a mutant, and the rig that must detect it.
 type bug struct {
-	name    string // the argument of mutant.On
+	name    string // of the patch, and of the switch in it
 	program string // edge or hub
 	small   bool   // also build with the tag small_budgets
 	rig     string // the name of the rig that must detect the mutant, or goTest
@@ -13,7 +13,6 @@ type bug struct {
 	// evidence is a regular expression that the rig's output must match. A failure with another
 	// message does not count as detecting the mutant.
 	evidence string
-	passes   bool   // the rig must also exit with success
 	pkg      string // for goTest: the directory of the test
 }
 
@@ -111,9 +110,30 @@ var mutants = []bug{
 	simulated("nofsync", "TestSimulation"),
 	simulated("ackearly", "TestSimulation"),
 	simulated("splitposition", "TestSimulation"),
-	family("ledger", "test/faults/ledger"),
-	family("copy", "internal/jetstream"),
-	family("feed", "sync/feed"),
+	unaccounted("omitstored"),
+	unaccounted("omitwaiting"),
+	unaccounted("omitrefused"),
+	unaccounted("omitdropped"),
+	unaccounted("omitdeleted"),
+	unaccounted("omitunexported"),
+	unaccounted("omitrejected"),
+	unaccounted("omithubrestored"),
+	unaccounted("omithubdeleted"),
+	unaccounted("omitedgereplaced"),
+	unaccounted("omitcarried"),
+	unaccounted("omithubdamaged"),
+	failing("splitcopy", "internal/jetstream", "TestCopyThroughCuts"),
+	failing("answerearly", "internal/jetstream", "TestFeedAnswersFlowControl"),
+	misimported("earlyfirst"),
+	misimported("earlylist"),
+	misimported("ownlimit"),
+	misimported("nocount"),
+	misimported("oldfilter"),
+	failing("noepoch", "sync/feed", "TestRestoreIsNoticed"),
+	failing("bylast", "sync/feed", "TestRestoreIsNoticed"),
+	failing("uncheckedtag", "sync/live", "TestTags"),
+	failing("uncheckedtag", "sync/live", "TestAcknowledgementTags"),
+	failing("statusfromlink", "sync/live", "TestLinkNeverSaysNoResponders"),
 	failing("seennotimer", "sync/live", "TestBulkOnAFastLine"),
 }
 
@@ -134,11 +154,18 @@ func simulated(name, test string) bug {
 	}
 }
 
-// family returns the mutants that a package's own tests enable one after another. Those tests pass
-// if they detect each mutant. With no such test the output has no line of this form.
-func family(name, pkg string) bug {
+// unaccounted returns a mutant that the ledger's simulation must find.
+func unaccounted(name string) bug {
 	return bug{
-		name: name, rig: goTest, pkg: pkg, args: []string{"-test.v", "-test.run", "^TestMutant"},
-		evidence: `^--- PASS: TestMutant`, passes: true,
+		name: name, rig: goTest, pkg: "test/faults/ledger", args: []string{"-test.failfast", "-test.run", "^TestLedger$", "-seeds", "300"},
+		evidence: `^ +ledger_test.go:\d+: seed \d+`,
+	}
+}
+
+// misimported returns a mutant that the random histories of an import must find.
+func misimported(name string) bug {
+	return bug{
+		name: name, rig: goTest, pkg: "sync/feed", args: []string{"-test.failfast", "-test.run", "^TestRandomHistories$", "-seeds", "100"},
+		evidence: `--- FAIL: TestRandomHistories/\d+`,
 	}
 }

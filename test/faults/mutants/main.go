@@ -1,15 +1,16 @@
 //go:build linux
 
-// Mutants checks that the fault rigs detect faults. It builds programs and tests with the tag
-// "mutants", enables one bug at a time (see internal/mutant), and runs the rig that must detect
-// that bug.
+// Mutants checks that the fault rigs and tests detect faults. A mutant is a deliberate bug, kept as
+// a patch in the folder patches. This program builds programs and tests with all patches as an
+// overlay, switches on one bug at a time, and runs the rig that must detect that bug.
 //
 //	go run ./test/faults/mutants              # all of them
 //	go run ./test/faults/mutants nofsync      # some
 //	go run ./test/faults/mutants -runs 10     # each ten times
+//	go run ./test/faults/mutants -overlay DIR # only write the overlay, and print its path
 //
 // If the rig finds nothing wrong, the mutant survives and this program fails. test/faults/README.md
-// lists the mutants.
+// says how to write and renew a patch.
 package main
 
 import (
@@ -28,7 +29,6 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/mutant"
 	"petiole/test/faults/rig"
 )
 
@@ -37,6 +37,8 @@ import (
 const tries = 3
 
 type options struct {
+	root     string // of the module
+	overlay  string // the argument of go build -overlay
 	bin      string
 	rigs     string
 	runs     int
@@ -54,7 +56,17 @@ func run(ctx context.Context, args []string) (err error) {
 	fs.IntVar(&o.runs, "runs", 1, "how often each mutant has to be caught")
 	fs.IntVar(&o.parallel, "parallel", 2, "rigs at the same time")
 	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "bound for one run of a rig")
+	overlayDir := fs.String("overlay", "", "run nothing: write the patched files into this directory, and print the argument for go build -overlay")
 	if err := fs.Parse(args); err != nil {
+		return err
+	}
+	if o.root, err = rig.ModuleRoot(); err != nil {
+		return err
+	}
+	if *overlayDir != "" {
+		if o.overlay, err = writeOverlay(o.root, *overlayDir); err == nil {
+			fmt.Println(o.overlay)
+		}
 		return err
 	}
 	chosen := slices.Clone(mutants)
@@ -72,15 +84,16 @@ func run(ctx context.Context, args []string) (err error) {
 	}
 	defer remove(&err)
 	o.bin = dir
+	if o.overlay, err = writeOverlay(o.root, filepath.Join(dir, "overlay")); err != nil {
+		return err
+	}
 	if o.rigs == "" {
 		o.rigs = filepath.Join(dir, "healthy")
 		if err := os.MkdirAll(o.rigs, 0o755); err != nil {
 			return err
 		}
 		cmd := exec.CommandContext(ctx, "go", "build", "-o", o.rigs+string(filepath.Separator), "./cmd/edge", "./cmd/hub", "./test/faults/...")
-		if cmd.Dir, err = rig.ModuleRoot(); err != nil {
-			return err
-		}
+		cmd.Dir = o.root
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build the rigs: %w: %s", err, out)
 		}
@@ -91,10 +104,6 @@ func run(ctx context.Context, args []string) (err error) {
 // all runs each mutant's rig. While it builds the next program or test, the rigs run against those
 // already built.
 func (o options) all(ctx context.Context, chosen []bug) error {
-	root, err := rig.ModuleRoot()
-	if err != nil {
-		return err
-	}
 	var mu sync.Mutex
 	var survived []string
 	fail := func(m bug, format string, args ...any) {
@@ -125,7 +134,7 @@ func (o options) all(ctx context.Context, chosen []bug) error {
 		})
 	}
 	for _, m := range chosen {
-		binary, err := o.build(ctx, root, m)
+		binary, err := o.build(ctx, m)
 		if err != nil {
 			fail(m, "%v", err)
 			continue
@@ -142,23 +151,23 @@ func (o options) all(ctx context.Context, chosen []bug) error {
 
 // build returns the program or test binary that has the mutant. Many mutants share one, so it
 // builds only what is missing.
-func (o options) build(ctx context.Context, root string, m bug) (string, error) {
-	tags := []string{"mutants"}
-	if m.small {
-		tags = append(tags, "small_budgets")
+func (o options) build(ctx context.Context, m bug) (string, error) {
+	name, dir, args := m.program, "cmd/"+m.program, []string{"build", "-ldflags", "-s -w"} // without symbols, linking is faster
+	if m.rig == goTest {
+		name, dir, args = strings.ReplaceAll(m.pkg, "/", "-"), m.pkg, []string{"test", "-c", "-vet=off"}
 	}
-	binary := filepath.Join(o.bin, m.program+strings.ReplaceAll(m.pkg, "/", "-")+"-"+strings.Join(tags, "-"))
+	if m.small {
+		name, args = name+"-small", append(args, "-tags", "small_budgets")
+	}
+	binary := filepath.Join(o.bin, name+"-mutants")
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
 	}
-	if m.rig != goTest {
-		return binary, rig.Build(ctx, root, "./cmd/"+m.program, binary, tags...)
-	}
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "mutants", "-o", binary)
-	cmd.Dir = filepath.Join(root, m.pkg)
+	cmd := exec.CommandContext(ctx, "go", append(args, "-overlay", o.overlay, "-o", binary)...)
+	cmd.Dir = filepath.Join(o.root, dir)
 	cmd.Env = append(os.Environ(), "GOGC=400") // speeds up the compiler
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the tests of %s: %w: %s", m.pkg, err, out)
+		return "", fmt.Errorf("build %s with the patches: %w: %s\n%s", dir, err, out, howToRenew)
 	}
 	return binary, nil
 }
@@ -176,10 +185,7 @@ func (o options) catch(ctx context.Context, m bug, binary string) (string, error
 	var cmd *exec.Cmd
 	if m.rig == goTest {
 		cmd = exec.CommandContext(ctx, binary, m.args...)
-		if cmd.Dir, err = rig.ModuleRoot(); err != nil {
-			return "", err
-		}
-		cmd.Dir = filepath.Join(cmd.Dir, m.pkg)
+		cmd.Dir = filepath.Join(o.root, m.pkg)
 	} else {
 		args := append(slices.Clone(m.args), "-dir", dir, "-"+m.program, binary)
 		for _, p := range m.needs {
@@ -187,7 +193,7 @@ func (o options) catch(ctx context.Context, m bug, binary string) (string, error
 		}
 		cmd = exec.CommandContext(ctx, filepath.Join(o.rigs, m.rig), args...)
 	}
-	cmd.Env = append(os.Environ(), mutant.Env+"="+m.name)
+	cmd.Env = append(os.Environ(), mutantEnv+"="+m.name)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
 	var out bytes.Buffer
@@ -196,7 +202,7 @@ func (o options) catch(ctx context.Context, m bug, binary string) (string, error
 	runErr := cmd.Run()
 	evidence := regexp.MustCompile(m.evidence)
 	for line := range strings.Lines(out.String()) {
-		if evidence.MatchString(line) && (runErr == nil || !m.passes) {
+		if evidence.MatchString(line) {
 			line = strings.TrimSpace(line)
 			return line[:min(len(line), 160)], nil
 		}
