@@ -62,13 +62,13 @@ var layers = [][]string{
 	{"sync/report", "sync/plans", "sync/budget"},
 	{"sync/link"},
 	{"sync/live", "internal/compat/leafnode"},
-	{"hub", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
+	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/devices", "hub/edges", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
 	{"hub/meta", "hub/gateway"},
 	{"hub/cluster"},
 	{"hub/router", "hub/edgepool", "hub/mqttrelay"},
 	{"hub/node", "hub/simtest"},
 	{"internal"},
-	{"leaf"},
+	{"leaf", "hub"},
 	{"internal/cli"},
 	{"cmd", "test", "testdata/gen"},
 }
@@ -241,7 +241,7 @@ func TestLeafLinksNoCommandLine(t *testing.T) {
 // uses templates only if the program sets its own.
 func TestProgramsHaveNoTemplates(t *testing.T) {
 	for _, p := range packages(t) {
-		if rel, _ := local(p.ImportPath); !under(rel, "cmd") && !under(rel, "internal") && !under(rel, "leaf") {
+		if rel, _ := local(p.ImportPath); !under(rel, "cmd") && !under(rel, "internal") && !under(rel, "leaf") && rel != "hub" {
 			continue
 		}
 		for _, imp := range p.Imports {

@@ -12,12 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
 )
-
-// doEdges is the admin command that returns a [fleet.Report].
-const doEdges = "edges"
 
 // redraw is the refresh interval of --watch.
 const redraw = 2 * time.Second
@@ -47,7 +45,7 @@ finds the running hub as "hub status" does.
 			out := cmd.OutOrStdout()
 			show := func() error {
 				var r fleet.Report
-				if err := f.Do(cmd, doEdges, struct{}{}, &r); err != nil {
+				if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &r); err != nil {
 					return err
 				}
 				if asJSON {

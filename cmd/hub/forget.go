@@ -1,15 +1,11 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/cli"
 )
-
-// doForget is the admin command that forgets an offline edge.
-const doForget = "forget"
 
 func forgetCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
@@ -21,20 +17,7 @@ messages stay at the hub. Its access is not revoked: if it reconnects, it is lis
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}
-			return f.Do(cmd, doForget, args[0], &done)
+			return f.Do(cmd, hub.ForgetCommand, args[0], &done)
 		},
 	}
-}
-
-// forget removes the offline edges with this name from the hub's list.
-func (e edges) forget(name string) error {
-	n, err := e.scope.Forget(name)
-	if err != nil {
-		return err
-	}
-	if n == 0 {
-		return fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
-	}
-	e.node.Log.Info("edge forgotten", "name", name)
-	return nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
@@ -16,9 +16,15 @@ import (
 	"petiole/internal/input"
 )
 
+// inviteFlags holds the flags that `hub invite` and `hub edges replace` share.
+type inviteFlags struct {
+	hub.InviteRequest
+	given rightsFlags // send converts them into the request's Rights
+}
+
 // inviteCommand returns `hub invite`.
 func inviteCommand(f *cli.Flags) *cobra.Command {
-	i := &invitation{}
+	i := &inviteFlags{}
 	var list string
 	c := &cobra.Command{
 		Use:   "invite NAME",
@@ -52,12 +58,12 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 				return err
 			}
 			if cmd.Flags().Changed("count") && i.Count < 1 {
-				return usage("--count %d: accepted: 1 to %d", i.Count, maxInvited)
+				return usage("--count %d: accepted: 1 to %d", i.Count, hub.MaxInvited)
 			}
 			return i.send(cmd, f)
 		},
 	}
-	i.flags(c)
+	i.define(c)
 	c.Flags().IntVar(&i.Count, "count", 0, "invite `n` edges, named NAME-1, NAME-2 and so on, skipping names in use; {n} in other flags is the number")
 	c.Flags().StringVar(&list, "names", "", "invite the edges listed in a `file`: one name per line, or CSV with a column \"name\" (default: the first column); {name} in other flags is the name")
 	return c
@@ -65,7 +71,7 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 
 // replaceCommand returns `hub edges replace`.
 func replaceCommand(f *cli.Flags) *cobra.Command {
-	i := &invitation{Replace: true}
+	i := &inviteFlags{InviteRequest: hub.InviteRequest{Replace: true}}
 	c := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Invite new hardware that takes the name and the rights of an edge",
@@ -81,7 +87,7 @@ also use the invitation.`,
 			return i.send(cmd, f)
 		},
 	}
-	i.flags(c)
+	i.define(c)
 	return c
 }
 
@@ -95,11 +101,11 @@ joined yet. Its link closes at once. The edge keeps serving its clients and keep
 messages; "hub invite NAME" admits it again.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var done revocation
-			if err := f.Do(cmd, doRevoke, args[0], &done); err != nil {
+			var done hub.Revocation
+			if err := f.Do(cmd, hub.RevokeCommand, args[0], &done); err != nil {
 				return err
 			}
-			done.write(cmd.OutOrStdout(), args[0])
+			writeRevocation(cmd.OutOrStdout(), done, args[0])
 			return nil
 		},
 	}
@@ -112,8 +118,7 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// flags defines the flags that `hub invite` and `hub edges replace` share.
-func (i *invitation) flags(c *cobra.Command) {
+func (i *inviteFlags) define(c *cobra.Command) {
 	i.given.define(c)
 	fl := c.Flags()
 	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
@@ -124,24 +129,16 @@ func (i *invitation) flags(c *cobra.Command) {
 }
 
 // send sends the request to the running hub and prints the issued invitations.
-func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
+func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	i.given.warn(cmd)
 	rights, err := i.given.invitation()
 	if err != nil {
 		return err
 	}
 	rights.Account = i.Account
-	i.Rights = rights
-	command := doInvite
-	if !i.ExportsOnly() {
-		command = doInvitePlan
-	}
-	i.Expected = i.given.expect.value
-	if i.Expected != nil {
-		command = doInviteExpect
-	}
-	var got issued
-	if err := f.Do(cmd, command, i, &got); err != nil {
+	i.Rights, i.Expected = rights, i.given.expect.value
+	var got hub.InviteResponse
+	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err
 	}
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
@@ -153,13 +150,13 @@ func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	for _, t := range got.Tokens {
 		writeToken(cmd.ErrOrStderr(), t.Name, t.NameToken)
 	}
-	return got.write(cmd.OutOrStdout(), i.Count > 0 || len(i.Names) > 0)
+	return writeJoinCommands(cmd.OutOrStdout(), got.Tokens, i.Count > 0 || len(i.Names) > 0)
 }
 
-// write prints the join command for each edge. If named is true, it appends the edge's name as a
+// writeJoinCommands prints the join command for each edge. If named is true, it appends the edge's name as a
 // shell comment.
-func (g *issued) write(out io.Writer, named bool) error {
-	for _, t := range g.Tokens {
+func writeJoinCommands(out io.Writer, tokens []hub.Invitation, named bool) error {
+	for _, t := range tokens {
 		line := app.CommandName(config.Edge) + " join " + t.Token
 		if named {
 			line += "  # " + t.Name
@@ -169,46 +166,6 @@ func (g *issued) write(out io.Writer, named bool) error {
 		}
 	}
 	return nil
-}
-
-// Command implements [app.Commander].
-func (e edges) Command(ctx context.Context, name string, request []byte) (any, error) {
-	switch name {
-	case doEdges:
-		r, _ := e.node.Fleet()
-		return r, nil
-	case doSet, doSetExpect:
-		req := &setRequest{}
-		if err := decodeRequest(request, req); err != nil {
-			return nil, err
-		}
-		return e.set(ctx, req)
-	case doPlan:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return e.planOf(edge), nil
-	case doInvite, doInviteExpect, doInvitePlan:
-		i := &invitation{}
-		if err := decodeRequest(request, i); err != nil {
-			return nil, err
-		}
-		return e.invite(ctx, i)
-	case doRevoke:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return e.revoke(edge)
-	case doForget:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return struct{}{}, e.forget(edge)
-	}
-	return nil, app.UnknownCommand(name)
 }
 
 // exportFlag collects the values of --export.
@@ -223,4 +180,23 @@ func (x *exportFlag) Set(text string) error {
 		*x = append(*x, one)
 	}
 	return err
+}
+
+// writeToken tells the operator an edge's token, unless that is empty.
+func writeToken(out io.Writer, name, token string) {
+	if token != "" {
+		fmt.Fprintf(out, "hub: {name} is %s for %q\n", token, name)
+	}
+}
+
+func writeRevocation(out io.Writer, r hub.Revocation, name string) {
+	switch {
+	case r.Before:
+		fmt.Fprintf(out, "%q was revoked before\n", name)
+	case r.Edge || !r.Invitation:
+		fmt.Fprintf(out, "revoked %q: the hub closes its link and refuses the device; the messages at the hub stay\n", name)
+	}
+	if r.Invitation {
+		fmt.Fprintf(out, "withdrew the invitation for %q\n", name)
+	}
 }

@@ -3,11 +3,13 @@
 package main
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
-	"petiole/internal/config"
 )
 
 func main() {
@@ -17,7 +19,7 @@ func main() {
 // program describes the hub.
 func program() cli.Program {
 	return cli.Program{
-		Server: server(),
+		Server: hub.Program(hub.Options{TuneGC: tuneGC}),
 		Short:  "NATS server that stores what edges export",
 		Long: `hub serves NATS clients, and stores what edges export in JetStream streams:
 each message once, in the edge's order, across outages of either side.
@@ -34,7 +36,6 @@ each message once, in the edge's order, across outages of either side.
 	}
 }
 
-// server returns the parts that make a node a hub.
-func server() app.Program {
-	return app.Program{Program: config.Hub, Link: startLink, Cluster: newMember}
+func usage(format string, args ...any) error {
+	return app.Exit(app.ExitUsage, fmt.Errorf(format, args...))
 }

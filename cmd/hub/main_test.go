@@ -175,9 +175,10 @@ func insist(ctx context.Context, request func(context.Context) error) error {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
 		err := request(attempt)
 		cancel()
-		if err == nil || pause(ctx) != nil {
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
+		time.Sleep(200 * time.Millisecond)
 	}
 }
 

@@ -1,24 +1,13 @@
 package main
 
 import (
-	"context"
 	"fmt"
-	"sync"
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/cli"
 )
-
-const doRebalance = "rebalance"
-
-// rebalanced counts what `hub rebalance` has moved between the nodes.
-type rebalanced struct {
-	Replicas int `json:"replicas"`
-	Leaders  int `json:"leaders"`
-	Edges    int `json:"edges"`
-	Uneven   int `json:"edges_uneven"` // edges that still have to move for an even spread
-}
 
 func rebalanceCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
@@ -29,8 +18,8 @@ placement. Use it after adding or restarting nodes. Streams keep serving while t
 Large streams keep moving after the command returns; repeat it later to spread their leaders.
 Edges move away from the nodes that have the most, without losing messages.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var r rebalanced
-			if err := askCluster(cmd, f, doRebalance, struct{}{}, &r); err != nil {
+			var r hub.RebalanceReport
+			if err := askCluster(cmd, f, hub.RebalanceCommand, struct{}{}, &r); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "replicas reassigned: %d, leaders moved: %d\n", r.Replicas, r.Leaders)
@@ -43,14 +32,4 @@ Edges move away from the nodes that have the most, without losing messages.`,
 			return nil
 		},
 	}
-}
-
-func (m *member) rebalance(ctx context.Context, _ struct{}) (r rebalanced, err error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	wg.Go(func() { r.Edges, r.Uneven = m.node.Edges.Rebalance(ctx) })
-	r.Replicas, r.Leaders, err = m.node.Cluster.Rebalance(ctx)
-	wg.Wait()
-	return r, explain(err)
 }

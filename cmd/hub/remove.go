@@ -1,17 +1,15 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 )
-
-const doRemove = "remove"
 
 func removeCommand(f *cli.Flags) *cobra.Command {
 	var node string
@@ -31,7 +29,7 @@ machine can join again with an empty store.`,
 				return errors.New("a removal cannot be undone: repeat with --force, or use `hub drain` for maintenance")
 			}
 			var gone bool
-			if err := askCluster(cmd, f, doRemove, node, &gone); err != nil {
+			if err := askCluster(cmd, f, hub.RemoveCommand, node, &gone); err != nil {
 				return err
 			}
 			if gone {
@@ -44,13 +42,4 @@ machine can join again with an empty store.`,
 	}
 	c.Flags().BoolVar(&force, "force", false, "confirm the removal")
 	return c
-}
-
-// remove removes a node from the cluster. gone is false while the node is still handing over its
-// streams.
-func (m *member) remove(ctx context.Context, node string) (gone bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	err := m.node.Cluster.RemoveNode(ctx, node)
-	return m.node.Cluster.State().Peer(node) == nil, explain(err)
 }

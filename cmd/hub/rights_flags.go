@@ -1,10 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"encoding/json"
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	"petiole/hub/devices"
@@ -123,7 +119,7 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	for k := range out.Imports {
 		out.Imports[k].MaxBytes = r.maxBytes.orZero()
 	}
-	setPrefix(out.Live, r.prefix)
+	devices.SetPrefix(out.Live, r.prefix)
 	for k := range out.Live {
 		out.Live[k].NoRetain = r.noRetain
 	}
@@ -158,41 +154,4 @@ func (f *parsedFlag[T]) orZero() (v T) {
 		v = *f.value
 	}
 	return v
-}
-
-func setPrefix(live []plan.Live, prefix string) {
-	for k := range live {
-		if l := &live[k]; l.Broadcast == "" {
-			l.Prefix = prefix
-		}
-	}
-}
-
-// mentions reports whether any string in request contains placeholder.
-func mentions(request any, placeholder string) bool {
-	text, _ := json.Marshal(request) // cannot fail: the request was decoded from JSON
-	return bytes.Contains(text, []byte(placeholder))
-}
-
-// checkPlaceholders returns an error if a request has an unknown placeholder. Taken literally, it
-// would give all edges the same subjects. An invitation with nothing but exports may have other words
-// in braces, as in earlier releases, but no other spelling of {name} or {n}.
-func checkPlaceholders(request any, exportsOnly bool) error {
-	text, _ := json.Marshal(request) // cannot fail: the request was decoded from JSON
-	for _, m := range plan.BracedWord.FindAllStringSubmatch(string(text), -1) {
-		misspelled := plan.HasPlaceholder("{" + strings.ToLower(m[1]) + "}")
-		if !plan.HasPlaceholder(m[0]) && (misspelled || !exportsOnly) {
-			return usage("%.64s is no placeholder: write {name} for the edge's name, or {n} for its number", m[0])
-		}
-	}
-	return nil
-}
-
-// targets returns the streams that the exports fill for the edge for which {name} stands for word.
-func targets(exports []plan.Export, word string) (streams []string) {
-	for _, x := range exports {
-		to, _ := plan.Expand(x.To, word) // the caller has expanded the export itself
-		streams = append(streams, to)
-	}
-	return streams
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
@@ -32,7 +33,7 @@ be a device key, where several edges have one name.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r fleet.Report
-			if err := f.Do(cmd, doEdges, struct{}{}, &r); err != nil {
+			if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &r); err != nil {
 				return err
 			}
 			r.Edges = slices.DeleteFunc(r.Edges, func(e fleet.Edge) bool { return e.Name != args[0] && e.ID != args[0] })
@@ -40,8 +41,8 @@ be a device key, where several edges have one name.`,
 			if len(r.Edges) > 0 {
 				name = r.Edges[0].Name
 			}
-			var view *planView
-			if err := f.Do(cmd, doPlan, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // ExitUnavailable is tolerated, because the running hub may be an older version without this command
+			var view *hub.PlanView
+			if err := f.Do(cmd, hub.PlanCommand, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // ExitUnavailable is tolerated, because the running hub may be an older version without this command
 				return err
 			}
 			list := make([]shownEdge, len(r.Edges))
@@ -70,7 +71,7 @@ be a device key, where several edges have one name.`,
 // settings that the hub gives it.
 type shownEdge struct {
 	fleet.Edge
-	Invited *planView `json:"invited,omitempty"`
+	Invited *hub.PlanView `json:"invited,omitempty"`
 }
 
 // writeLedgers prints each edge's plan (its configuration from the hub) and the ledgers (message

@@ -5,45 +5,16 @@ import (
 	"fmt"
 	"io"
 
+	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
-	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 )
 
-// doPlan is the admin command that takes an edge's name, and returns its planView or null.
-const doPlan = "edge-plan"
-
-// planView describes the settings that the hub gives to an invited edge.
-type planView struct {
-	devices.Target
-	Domain string `json:"domain"` // the JetStream domain under which the hub's clients reach the edge's API; the edge answers there only if its plan or its own configuration enables `manage`
-}
-
-// planOf returns the plan of the named edge, or nil if it is not invited.
-func (e edges) planOf(name string) *planView {
-	t, ok := e.invited.Target(name)
-	if !ok {
-		return nil
-	}
-	return &planView{Target: t, Domain: t.TokenOf(name)}
-}
-
-// markPending marks the edges that have not yet responded to the latest version of their plan, the
-// configuration from the hub.
-func (e edges) markPending(r *fleet.Report) {
-	for i := range r.Edges {
-		edge := &r.Edges[i]
-		if d, err := e.invited.Device(edge.Name); err == nil && d.Key == edge.ID && edge.Plan != nil && edge.Plan.ID != d.Hash() {
-			edge.Plan = &plan.Status{ID: d.Hash(), State: plan.Pending}
-		}
-	}
-}
-
 // writePlan prints an edge's plan (its configuration from the hub), rights and JetStream domain. st
 // is the edge's response to the plan, or nil if it has never responded.
-func writePlan(out io.Writer, v *planView, st *plan.Status) {
+func writePlan(out io.Writer, v *hub.PlanView, st *plan.Status) {
 	var state string
 	switch {
 	case v.Key == "":

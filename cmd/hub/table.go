@@ -8,7 +8,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 )
 
@@ -252,4 +254,21 @@ func clockText(off time.Duration) string {
 		return "+" + fleet.Span(off)
 	}
 	return "-" + fleet.Span(-off)
+}
+
+// writeInvitations prints the invitations that no edge has used.
+func writeInvitations(out io.Writer, r *fleet.Report) {
+	if len(r.Invitations) == 0 {
+		return
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "\nINVITED\tINVITATION\tTO DO")
+	for _, i := range r.Invitations {
+		if left := i.Expires.Sub(r.Time); left > 0 {
+			fmt.Fprintf(w, "%s\tunused, expires in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.CommandName(config.Edge))
+		} else {
+			fmt.Fprintf(w, "%s\tunused, expired %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
+		}
+	}
+	_ = w.Flush() // the error is ignored, because earlier writes to the same output would have reported it
 }

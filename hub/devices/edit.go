@@ -275,3 +275,12 @@ func override[T any](to, from *T) {
 		*to = *from
 	}
 }
+
+// SetPrefix gives a prefix to all live entries except broadcasts.
+func SetPrefix(live []plan.Live, prefix string) {
+	for k := range live {
+		if l := &live[k]; l.Broadcast == "" {
+			l.Prefix = prefix
+		}
+	}
+}

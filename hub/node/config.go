@@ -3,17 +3,12 @@ package node
 import (
 	"crypto/tls"
 	"log/slog"
-	"net"
-	"strconv"
 	"sync/atomic"
 
 	"petiole/hub/cluster"
 	"petiole/hub/gateway"
 	"petiole/hub/mesh"
-	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/sync/auth"
-	"petiole/sync/link"
 )
 
 // OptionsFrom returns the options that the configuration determines. The caller adds the broker, the
@@ -85,31 +80,4 @@ func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
 		last.Store(next)
 		return next
 	}
-}
-
-// LinkConfig returns the settings of the listener for edges. c.Edges must not be nil.
-func LinkConfig(c *config.Config, b *broker.Server) link.HubConfig {
-	port := c.Edges.Port
-	if port < 0 {
-		port = 0 // the system chooses the port
-	}
-	lc := link.HubConfig{
-		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
-		Name:   b.Name(),
-		ID:     b.ID(),
-		TLS:    auth.ServerTLS{Dir: c.JetStream.StoreDir},
-
-		ListenTCP: c.Edges.TCPAddrs(), OtherPorts: c.OtherPorts(),
-	}
-	if t := c.Edges.TLS; t != nil {
-		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
-	}
-	for _, u := range c.Edges.Users {
-		if u.Nkey != "" {
-			lc.NKeys = append(lc.NKeys, auth.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
-		} else {
-			lc.Users = append(lc.Users, auth.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
-		}
-	}
-	return lc
 }

@@ -1,10 +1,7 @@
 // Package node assembles one node of a cluster on a broker and an engine: the mesh, the gateway,
-// the replicated groups and the router. The hub program and all tests use it, in this order:
+// the replicated groups and the router. Package hub and all tests use it, in this order:
 //
 //	broker.New, jetstream.Open, New, Broker.Start, Start … Leave, Broker.Shutdown, Close, Engine.Close
-//
-// The package also holds the wiring that a single hub shares with a node: the settings of the
-// listener for edges ([LinkConfig]) and the checks that admit an edge ([EdgeLogin], [AdmitEdge]).
 package node
 
 import (
@@ -58,7 +55,7 @@ type Node struct {
 	router *router.Router
 	conns  *connCounter
 	claims *nameExchange
-	live   atomic.Pointer[live.Hub] // nil until [Live] is called
+	live   atomic.Pointer[live.Hub] // nil until [Node.SetLive] is called
 }
 
 // ErrGateway marks an error of [Node.Start] that concerns the gateway's listener, not the mesh's.

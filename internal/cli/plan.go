@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -117,23 +116,8 @@ func writeChanges(out io.Writer, r *app.PlanReport) {
 		before = r.Plan.Lines()
 	}
 	fmt.Fprintln(out, "\nA new plan waits:")
-	WriteLines(out, "  ", Changes(before, r.Waiting.Lines()))
+	WriteLines(out, "  ", plan.Changes(before, r.Waiting.Lines()))
 	WriteRefusals(out, "This edge would refuse:", r.WouldRefuse)
-}
-
-// Changes compares two lists of lines. It returns the removed lines, which are only in before,
-// marked with "-", and the added lines, which are only in after, marked with "+".
-func Changes(before, after []string) (lines []string) {
-	only := func(mark string, these, others []string) {
-		for _, line := range these {
-			if !slices.Contains(others, line) {
-				lines = append(lines, mark+line)
-			}
-		}
-	}
-	only("- ", before, after)
-	only("+ ", after, before)
-	return lines
 }
 
 // WriteLines prints indented lines of untrusted text.

@@ -10,7 +10,7 @@ import "petiole/internal/subject"
 // Class says what a server does with the messages on a subject.
 type Class uint8
 
-// The classes. A new one needs its row in cmd/hub/guard_test.go.
+// The classes. A new one needs its row in hub/guard_test.go.
 const (
 	Ordinary      Class = iota
 	API                 // $JS.API.> and $JS.DOMAIN.API.>

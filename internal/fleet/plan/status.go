@@ -3,6 +3,7 @@ package plan
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"strings"
 )
 
@@ -70,4 +71,19 @@ func flag(text string, set bool) string {
 		return ""
 	}
 	return ", " + text
+}
+
+// Changes compares two lists of lines. It returns the removed lines, which are only in before,
+// marked with "-", and the added lines, which are only in after, marked with "+".
+func Changes(before, after []string) (lines []string) {
+	only := func(mark string, these, others []string) {
+		for _, line := range these {
+			if !slices.Contains(others, line) {
+				lines = append(lines, mark+line)
+			}
+		}
+	}
+	only("- ", before, after)
+	only("+ ", after, before)
+	return lines
 }

@@ -1,0 +1,113 @@
+package hub
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/access/operator/optest"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/testkit/testwait"
+)
+
+// begin starts a program with the configuration.
+func begin(t *testing.T, p app.Program, conf string) (n *app.Node, stop func()) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "program.conf")
+	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\n"+conf), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(path, p.Program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n, err = app.Start(p, cfg, slog.New(slog.DiscardHandler)); err != nil {
+		t.Fatal(err)
+	}
+	stopped := false
+	stop = func() {
+		if !stopped {
+			stopped = true
+			if err := n.Stop(); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	t.Cleanup(stop)
+	return n, stop
+}
+
+// An account pushed to the hub reaches the edge. Its users can then log in at the edge even without
+// the hub, and are disconnected when the hub revokes them.
+func TestAccountsReachEdges(t *testing.T) {
+	op := optest.NewOperator(t)
+	sys, shop := op.Account("SYS"), op.Account("SHOP")
+	al, bea := shop.User("al"), shop.User("bea")
+	dir := t.TempDir()
+	conf := func(name, kind string) string {
+		return fmt.Sprintf("operator: %s\nsystem_account: %s\nresolver_preload { %s: %s }\njetstream { store_dir: %q }\nresolver { type: %s, dir: %q }\n",
+			op.JWT, sys.Key, sys.Key, sys.JWT, filepath.Join(dir, name), kind, filepath.Join(dir, name+"-jwt"))
+	}
+	hub, stopHub := begin(t, Program(Options{}),
+		conf("hub", "full")+"edges { listen: \"127.0.0.1:-1\", users: [ { user: till, password: secret, streams: [ \"*\" ] } ] }\n")
+	at := hub.Status().Edges
+	edgeConf := conf("edge", "cache") + fmt.Sprintf("hub { urls: [ \"quic://%s\" ], user: till, password: secret, tls { pinned: %q } }\n", at.Addr, at.Fingerprint)
+	edge, stopEdge := begin(t, app.Program{Program: config.Edge, Link: app.Uplink}, edgeConf)
+
+	login := func(n *app.Node, u *optest.User) (*nats.Conn, error) {
+		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(testwait.Patience))
+		if err == nil {
+			t.Cleanup(nc.Close)
+		} else if !errors.Is(err, nats.ErrAuthorization) {
+			t.Error(err)
+		}
+		return nc, err
+	}
+	admin, err := login(hub, sys.User("admin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	push := func() {
+		t.Helper()
+		if m, err := admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(shop.JWT), testwait.Patience); err != nil || !strings.Contains(string(m.Data), "jwt updated") {
+			t.Fatalf("%v, %v", m, err)
+		}
+	}
+	if _, err := login(edge, al); err == nil {
+		t.Error("al is in before the account is pushed")
+	}
+	push()
+	var als *nats.Conn
+	testwait.Until(t, "al to log in at the edge", func() bool {
+		als, err = login(edge, al)
+		return err == nil
+	})
+	beas, err := login(edge, bea)
+	if err != nil {
+		t.Fatal(err)
+	}
+	shop.Edit(func(c *jwt.AccountClaims) { c.Revoke(al.Key) })
+	push()
+	testwait.Until(t, "al to leave the edge", als.IsClosed)
+	if err := beas.FlushTimeout(testwait.Patience); err != nil {
+		t.Errorf("bea, whom nobody has revoked: %v", err)
+	}
+
+	stopHub()
+	stopEdge()
+	edge, _ = begin(t, app.Program{Program: config.Edge, Link: app.Uplink}, edgeConf)
+	if _, err := login(edge, bea); err != nil {
+		t.Errorf("bea without the hub: %v", err)
+	}
+	if _, err := login(edge, al); err == nil {
+		t.Error("al is in without the hub, though he was revoked")
+	}
+}

@@ -1,0 +1,174 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/nats-io/nkeys"
+
+	"petiole/hub/cluster"
+	"petiole/hub/mesh"
+	"petiole/hub/node"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/storagetool"
+	"petiole/storage/vfs"
+	"petiole/storage/wal"
+)
+
+// clusterMember makes a running hub, an [app.Node], part of its cluster. It implements [app.Cluster].
+type clusterMember struct {
+	interest *mesh.Interest
+	app      *app.Node   // nil before Open
+	node     *node.Node  // nil before Open
+	started  atomic.Bool // set once the listeners have their addresses
+	unshare  func()      // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
+}
+
+var _ app.Replicator = (*clusterMember)(nil)
+
+// newClusterMember returns the hub's implementation of [app.Cluster], and is used as
+// [app.Program.Cluster]. A hub that has a gateway but no cluster block runs as a cluster of one
+// node.
+func newClusterMember(c *config.Config) app.Cluster {
+	if c.Cluster == nil && c.Gateway == nil {
+		return nil
+	}
+	return &clusterMember{interest: mesh.NewInterest()}
+}
+
+// clusterNode returns the hub's cluster node, or nil if the hub is not part of a cluster.
+func clusterNode(n *app.Node) *node.Node {
+	if m, ok := n.Cluster().(*clusterMember); ok {
+		return m.node
+	}
+	return nil
+}
+
+func (m *clusterMember) Prepare(o *broker.Options) { o.Interest = m.interest.Change }
+
+func (m *clusterMember) Open(n *app.Node) (err error) {
+	m.app = n
+	c := n.Config()
+	o := node.OptionsFrom(c, n.Log)
+	o.Broker, o.Engine, o.Names = n.Broker, n.Engine, n.Names
+	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
+	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
+	o.Mesh.Find = func(account string) {
+		if nkeys.IsValidPublicAccountKey(account) { // only an operator's accounts are named by a public key; all others come from the configuration
+			n.FindAccount(account)
+		}
+	}
+	switch m.node, err = node.New(o); {
+	case errors.Is(err, cluster.ErrRenamed):
+		return app.Exit(app.ExitConfig, err)
+	case err != nil:
+		return app.StoreError(c.JetStream.StoreDir, err)
+	}
+	if m.node.Edges != nil {
+		m.node.Edges.SetDescribe(n.Self)
+	}
+	return nil
+}
+
+func (m *clusterMember) Start() error {
+	c := m.app.Config()
+	if c.Cluster != nil && !c.Cluster.NoAdvertise {
+		m.node.Mesh.SetClientURL(m.app.Broker.ClientAddrs())
+		m.node.Mesh.SetWebSocketURL(m.app.Broker.WebSocketAddrs())
+	}
+	m.unshare = m.shareAccounts()
+	switch err := m.node.Start(); {
+	case errors.Is(err, node.ErrGateway):
+		return app.ListenError(c.Gateway.Addr(), "gateway { listen }", err)
+	case err != nil:
+		return app.ListenError(c.Cluster.Addr(), "cluster { listen }", err)
+	}
+	m.started.Store(true)
+	if c.Cluster != nil {
+		m.app.Log.Info("Listening for route connections on " + app.BoundAddr(c.Cluster.Host, m.node.Mesh.Addr()))
+		m.app.Log.Info("this hub is part of a cluster", "name", c.ClusterName(), "listen", m.node.Mesh.Addr().String(), "routes", len(c.Cluster.Routes))
+	}
+	if c.Gateway != nil {
+		m.app.Log.Info("Listening for gateways connections on " + app.BoundAddr(c.Gateway.Host, m.node.Gateway.Addr()))
+		m.app.Log.Info("this hub connects to other clusters", "name", c.ClusterName(), "listen", m.node.Gateway.Addr().String(), "gateways", len(c.Gateway.Remotes))
+	}
+	return nil
+}
+
+// Log implements [app.Replicator].
+func (m *clusterMember) Log() *wal.Log {
+	if m.node.Cluster == nil || m.node.Cluster.Host() == nil {
+		return nil
+	}
+	return m.node.Cluster.Host().WAL()
+}
+
+// CatchUp implements [app.Replicator].
+func (m *clusterMember) CatchUp() (behind []string) {
+	if m.node.Cluster == nil {
+		return nil
+	}
+	return m.node.Cluster.Barrier(context.Background())
+}
+
+func (m *clusterMember) Reload(c *config.Config) { m.node.Reload(c, m.app.Log) }
+
+func (m *clusterMember) Leave(ctx context.Context) error { return m.node.Leave(ctx) }
+
+func (m *clusterMember) Close() error {
+	if m.node == nil {
+		return nil
+	}
+	if m.unshare != nil {
+		m.unshare()
+	}
+	return app.Exit(app.ExitStorage, m.node.Close())
+}
+
+func (m *clusterMember) Routes() *admin.Cluster {
+	if !m.started.Load() || m.app.Config().Cluster == nil {
+		return nil
+	}
+	st := m.node.Mesh.Status()
+	return &st
+}
+
+func (m *clusterMember) Peers() []fleet.Node {
+	if routes := m.Routes(); routes != nil {
+		return m.node.Edges.Peers(routes)
+	}
+	return nil
+}
+
+func (m *clusterMember) Gateways() *admin.Gateways {
+	if !m.started.Load() || m.node.Gateway == nil {
+		return nil
+	}
+	st := m.node.Gateway.Status()
+	return &st
+}
+
+func (m *clusterMember) Replication(ctx context.Context) *admin.Replication {
+	if m.app.Engine == nil {
+		return nil
+	}
+	return m.survey(ctx)
+}
+
+func (m *clusterMember) MQTT() app.MQTTRelay { return m.node.MQTT }
+
+func (m *clusterMember) Leafs() app.LeafCluster { return m.node.Leafs }
+
+func (m *clusterMember) Meta() *api.MetaClusterInfo { return m.node.Cluster.MetaInfo() }
+
+func (m *clusterMember) Stream(account, name string) *api.ClusterInfo {
+	return m.node.Cluster.Info(account, name)
+}
+
+func (m *clusterMember) Health() error { return m.node.Cluster.Health() }

@@ -1,0 +1,51 @@
+package hub
+
+import (
+	"context"
+
+	"petiole/hub/mesh"
+	"petiole/internal/app"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// shareAccounts synchronizes the account resolver with the resolvers of other nodes and clusters
+// until stop is called. Call it before the node starts.
+func (m *clusterMember) shareAccounts() (stop func()) {
+	m.app.ServeAccounts(m.node.Mesh.Serve)
+	if g := m.node.Gateway; g != nil {
+		m.app.ServeAccounts(g.Serve)
+	}
+	connected := lifecycle.NewSignal()
+	m.node.Mesh.Watch(func(_ mesh.Peer, up bool) {
+		if up {
+			connected.Wake()
+		}
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		m.app.FollowAccounts(ctx, m.accountPeers, connected)
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+func (m *clusterMember) accountPeers() map[string]app.Peer {
+	peers := map[string]app.Peer{}
+	for _, p := range m.node.Mesh.Peers() {
+		peers["node "+p.Name] = func(ctx context.Context, service string, req []byte) ([]byte, error) {
+			return m.node.Mesh.Call(ctx, p.Name, service, req)
+		}
+	}
+	if g := m.node.Gateway; g != nil {
+		for _, name := range g.Clusters() {
+			peers["cluster "+name] = func(ctx context.Context, service string, req []byte) ([]byte, error) {
+				return g.Call(ctx, name, service, req)
+			}
+		}
+	}
+	return peers
+}

@@ -1,0 +1,129 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
+)
+
+// The admin commands of a cluster node, with their request and response.
+const (
+	VerifyCommand    = "verify"    // [VerifyRequest]; a list of [Comparison]
+	DrainCommand     = "drain"     // [DrainRequest]; [DrainReport]
+	RebalanceCommand = "rebalance" // nothing; [RebalanceReport]
+	RemoveCommand    = "remove"    // a node's name; whether the node is gone already
+	RecoverCommand   = "recover"   // [RecoverRequest]; a list of [Recovery]
+)
+
+const (
+	// answerTimeout is the timeout of a request to the other nodes. changeTimeout is the timeout of
+	// a change to the cluster.
+	answerTimeout = 3 * time.Second
+	changeTimeout = 30 * time.Second
+	// pollInterval is how often a command checks the cluster's progress.
+	pollInterval = 200 * time.Millisecond
+)
+
+// Command implements [app.Cluster].
+func (m *clusterMember) Command(name string) admin.Command {
+	switch name {
+	case VerifyCommand:
+		return decoding(m.verify)
+	case DrainCommand:
+		return decoding(m.drain)
+	case RebalanceCommand:
+		return decoding(m.rebalance)
+	case RemoveCommand:
+		return decoding(m.remove)
+	case RecoverCommand:
+		return decoding(m.recover)
+	}
+	return nil
+}
+
+// decoding adapts a function with a typed request to an admin command that receives JSON.
+func decoding[Request, Answer any](do func(context.Context, Request) (Answer, error)) admin.Command {
+	return func(ctx context.Context, _ string, text []byte) (any, error) {
+		var req Request
+		if err := json.Unmarshal(text, &req); err != nil {
+			return nil, err
+		}
+		return do(ctx, req)
+	}
+}
+
+// survey returns the state of all replicas in the cluster.
+func (m *clusterMember) survey(ctx context.Context) *admin.Replication {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	r := m.node.Cluster.Status(ctx)
+	return &r
+}
+
+// sync brings this node's list of nodes and streams up to date.
+func (m *clusterMember) sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	return explain(m.node.Cluster.Sync(ctx))
+}
+
+// explain translates a JetStream API error into a message for the operator.
+func explain(err error) error {
+	var refusal *api.Error
+	switch {
+	case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, context.DeadlineExceeded):
+		return errors.New("no leader has answered in time: `hub status` says what to do")
+	case errors.Is(err, api.ErrClusterServerNotMember):
+		return app.Exit(app.ExitUsage, errors.New("the cluster has no such node: `hub status` lists them"))
+	case errors.As(err, &refusal):
+		return errors.New(refusal.Description)
+	}
+	return err
+}
+
+func pause(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(pollInterval):
+		return nil
+	}
+}
+
+// StreamFilter selects streams. The zero value selects all streams and the meta group.
+type StreamFilter struct {
+	Account string `json:"account,omitempty"`
+	Stream  string `json:"stream,omitempty"`
+}
+
+// of returns the Raft groups in r that the filter selects.
+func (s *StreamFilter) of(r *admin.Replication) (groups []admin.Group, _ error) {
+	if *s == (StreamFilter{}) {
+		return append([]admin.Group{r.Meta}, r.Streams...), nil
+	}
+	for _, g := range r.Streams {
+		if (s.Account == "" || s.Account == cmp.Or(g.Account, accounts.Global)) && (s.Stream == "" || s.Stream == g.Name) {
+			groups = append(groups, g)
+		}
+	}
+	if len(groups) == 0 {
+		return nil, app.Exit(app.ExitUsage, errors.New("the cluster has no such stream: `hub status` lists them"))
+	}
+	return groups, nil
+}
+
+// remove removes a node from the cluster. gone is false while the node is still handing over its
+// streams.
+func (m *clusterMember) remove(ctx context.Context, node string) (gone bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	err := m.node.Cluster.RemoveNode(ctx, node)
+	return m.node.Cluster.State().Peer(node) == nil, explain(err)
+}

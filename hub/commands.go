@@ -1,0 +1,79 @@
+package hub
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"petiole/internal/app"
+)
+
+// The admin commands of a hub that accepts edges, with their request and response.
+const (
+	EdgesCommand  = "edges"     // nothing; [fleet.Report]
+	PlanCommand   = "edge-plan" // an edge's name; [PlanView], or null
+	RevokeCommand = "revoke"    // an edge's name; [Revocation]
+	ForgetCommand = "forget"    // an edge's name; nothing
+)
+
+// The names that [InviteRequest.Command] and [SetRequest.Command] choose from. An older hub would
+// silently ignore the fields that it does not know, but it refuses an unknown command.
+const (
+	inviteCommand       = "invite"
+	invitePlanCommand   = "invite-plan"
+	inviteExpectCommand = "invite-expect"
+	setCommand          = "set"
+	setExpectCommand    = "set-expect"
+)
+
+// Command implements [app.Commander].
+func (e edgeServer) Command(ctx context.Context, name string, request []byte) (any, error) {
+	switch name {
+	case EdgesCommand:
+		r, _ := e.node.Fleet()
+		return r, nil
+	case setCommand, setExpectCommand:
+		req := &SetRequest{}
+		if err := decodeRequest(request, req); err != nil {
+			return nil, err
+		}
+		return e.set(ctx, req)
+	case PlanCommand:
+		var edge string
+		if err := decodeRequest(request, &edge); err != nil {
+			return nil, err
+		}
+		return e.planOf(edge), nil
+	case inviteCommand, inviteExpectCommand, invitePlanCommand:
+		i := &InviteRequest{}
+		if err := decodeRequest(request, i); err != nil {
+			return nil, err
+		}
+		return e.invite(ctx, i)
+	case RevokeCommand:
+		var edge string
+		if err := decodeRequest(request, &edge); err != nil {
+			return nil, err
+		}
+		return e.revoke(edge)
+	case ForgetCommand:
+		var edge string
+		if err := decodeRequest(request, &edge); err != nil {
+			return nil, err
+		}
+		return struct{}{}, e.forget(edge)
+	}
+	return nil, app.UnknownCommand(name)
+}
+
+// decodeRequest decodes the JSON request of an admin command.
+func decodeRequest(request []byte, to any) error {
+	if err := json.Unmarshal(request, to); err != nil {
+		return usage("invalid request: %v", err)
+	}
+	return nil
+}
+
+func usage(format string, args ...any) error {
+	return app.Exit(app.ExitUsage, fmt.Errorf(format, args...))
+}

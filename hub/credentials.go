@@ -1,0 +1,102 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/resolver"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+// edgeLogin returns the function that authenticates edges that present a user JWT. The broker
+// checks their credentials as it checks a client's.
+func edgeLogin(b *broker.Server) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
+	return func(ctx context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
+		host, _, _ := net.SplitHostPort(p.Addr)
+		adm, err := b.Admit(ctx, &broker.Login{
+			JWT: p.JWT, Nonce: p.Nonce, Signature: p.Signature, ConnType: broker.ConnEdge, IP: host,
+		})
+		if errors.Is(err, broker.ErrNoAdmit) {
+			return nil, auth.ErrNoOperator
+		}
+		if err == nil && adm.User == nil {
+			err = broker.ErrNotAuthorized
+		}
+		if err != nil {
+			return nil, refusal(err)
+		}
+		return grant(adm), nil
+	}
+}
+
+// watchLogins makes the hub recheck an account's edges whenever the broker rechecks that account's
+// clients, until stop is called.
+func watchLogins(b *broker.Server, hub *link.Hub) (stop func()) {
+	return b.WatchLogins(func(account string) {
+		if account == accounts.Global {
+			account = ""
+		}
+		go hub.Review(account)
+	})
+}
+
+// refusal wraps a login error with a text that is safe to send to the edge. The details of err
+// appear only in the hub's log.
+func refusal(err error) error {
+	text := "the hub does not accept these credentials; its log says why"
+	switch {
+	case errors.Is(err, broker.ErrRevoked):
+		text = "the hub's account has revoked these credentials; this edge needs new ones"
+	case errors.Is(err, broker.ErrAccountExpired):
+		text = "the account of these credentials has expired; it has to be signed anew, and pushed to the hub"
+	case errors.Is(err, broker.ErrExpired):
+		text = "these credentials have expired, and this edge needs new ones, or they do not count at this time of day"
+	case errors.Is(err, resolver.ErrUnknown):
+		text = "the hub has no account for these credentials: it was deleted, or has not been pushed yet"
+	}
+	return fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeAuth, Text: text}, err)
+}
+
+// createSubject is the prefix of the API subject that creates a stream. A user who may create a
+// stream may also export to it.
+const createSubject = "$JS.API.STREAM.CREATE."
+
+// grant derives an edge's permissions from those of the user that it logged in as.
+func grant(adm *broker.Admission) *auth.Grant {
+	u := adm.User
+	g := &auth.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload, Rights: jwtRights(u.Permissions)}
+	if g.Account == accounts.Global {
+		g.Account = ""
+	}
+	g.MayWrite = func(stream string) (may, named bool) {
+		subject := createSubject + stream
+		return u.Permissions.MayPublish(subject), u.Permissions != nil && slices.Contains(u.Permissions.Publish.Allow, subject)
+	}
+	g.Remedy = func(stream string) string { return "let the user publish to " + createSubject + stream }
+	return g
+}
+
+// admitEdge returns a check that refuses edges whose account has no JetStream. The check first
+// calls find for an unknown account, because an operator's accounts are loaded on demand.
+func admitEdge(e *jetstream.Engine, find func(account string)) func(*auth.Identity) error {
+	return func(id *auth.Identity) error {
+		account := cmp.Or(id.Account, accounts.Global)
+		if !e.Serves(account) {
+			find(account)
+		}
+		if e.Serves(account) {
+			return nil
+		}
+		return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+			"account %q of the hub has no JetStream; it has to get that there, and this edge keeps its messages until then", account)}
+	}
+}

@@ -1,0 +1,69 @@
+package hub
+
+import (
+	"slices"
+
+	"petiole/hub/edges"
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+)
+
+var _ app.FleetReporter = edgeServer{}
+
+// Fleet implements [app.FleetReporter].
+func (e edgeServer) Fleet() fleet.Report {
+	r := e.scope.Report()
+	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)
+	for i := range r.Hub.Streams {
+		r.Hub.Streams[i].Advice = r.DamageAdvice(&r.Hub.Streams[i])
+	}
+	e.markPending(&r)
+	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))
+	for _, i := range e.invited.Unused() {
+		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
+	}
+	return r
+}
+
+// markRevoked marks the refused devices that were revoked or replaced, and gives them the names that
+// the registry knows.
+func (e edgeServer) markRevoked(refused []fleet.Edge) []fleet.Edge {
+	for i := range refused {
+		if name, since := e.invited.Revoked(refused[i].ID); name != "" {
+			refused[i].Name, refused[i].Revoked = name, since
+		}
+	}
+	return refused
+}
+
+// maxStrangers is the maximum number of listed edges that the hub has refused and that have never
+// connected successfully. The list needs a limit because anyone who can reach the hub can add to
+// it.
+const maxStrangers = 100
+
+// addRefused adds to the report the edges that the hub has refused and that have never connected
+// successfully. An example is an edge that joined after a backup, if the hub was then restored from
+// that backup. Such edges are unauthenticated, so the hub does not store them.
+func addRefused(r *fleet.Report, refused []fleet.Edge) {
+	listed, named := map[string]bool{}, map[string]bool{}
+	for i := range r.Edges {
+		listed[r.Edges[i].ID], named[r.Edges[i].Name] = true, true
+	}
+	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
+	most := len(r.Edges) + maxStrangers
+	for _, e := range refused {
+		if named[e.Name] && !e.Revoked.IsZero() {
+			e.Name += " (revoked)"
+		} else if named[e.Name] { // a refused edge must not affect the health check or the metrics of the known edge with the same name
+			e.Name += " (refused)"
+		}
+		switch e.Stranger = true; {
+		case listed[e.ID]:
+		case len(r.Edges) < most:
+			r.Edges = append(r.Edges, e)
+		default:
+			r.MoreStrangers++
+		}
+		listed[e.ID] = true
+	}
+}

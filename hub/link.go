@@ -1,0 +1,168 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+
+	"petiole/hub/devices"
+	"petiole/hub/edges"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/monitor"
+	"petiole/sync/auth"
+	"petiole/sync/carrier/tcp"
+	"petiole/sync/feed"
+	"petiole/sync/link"
+	"petiole/sync/live"
+	"petiole/sync/session"
+)
+
+// edgeServer is the hub's end of the connections from all its edges.
+type edgeServer struct {
+	*link.Hub
+	node    *app.Node
+	invited *devices.Registry
+	live    *live.Hub
+	feeds   *feed.Hub
+	scope   edgeScope
+	unwatch func()
+	untune  func()
+}
+
+var (
+	_ app.Reviewer  = edgeServer{}
+	_ monitor.Edges = edgeServer{}
+)
+
+// startLink listens for edges.
+func (o Options) startLink(n *app.Node) (app.Link, error) {
+	c := n.Config()
+	if c.Edges == nil {
+		return nil, nil
+	}
+	if n.Engine == nil {
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: a hub stores exports in JetStream, which is off: turn jetstream on"))
+	}
+	lc := linkConfig(c, n.Broker)
+	lc.Clustered = clusterNode(n) != nil
+	var credentials func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
+	if c.Operator != nil {
+		credentials = edgeLogin(n.Broker)
+	}
+	sink, invited, err := openStores(n)
+	if err != nil {
+		return nil, app.Exit(app.ExitStorage, err)
+	}
+	if !lc.Clustered {
+		invited.Announce(n.Names)
+	}
+	var countOlder func(link.Seniority) int
+	var obstacles func(context.Context, string, []string) link.Obstacles
+	if lc.Clustered {
+		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
+	}
+	liveHub := newLive(n, invited)
+	feeds := newFeeds(n)
+	describe := func(id *auth.Identity, e *fleet.Edge) {
+		liveHub.Describe(id, e)
+		e.Imports = feeds.Fleet(id)
+	}
+	var overTCP *tcp.Carrier
+	if !c.Edges.NoTCP {
+		overTCP = &tcp.Carrier{}
+	}
+	hub, err := link.NewHub(link.HubOptions{
+		Config:     lc,
+		Sink:       edges.Guard(sink),
+		Login:      credentials,
+		Rights:     edgeRights(n.Config, invitedToken(invited, n.Names)),
+		Devices:    invited.Edges(),
+		Admit:      admitEdge(n.Engine, n.FindAccount),
+		Describe:   describe,
+		Limits:     n.EdgeLimits,
+		CountOlder: countOlder,
+		Obstacles:  obstacles,
+		Observe:    n.ObserveEdge,
+		Respond:    n.AnswerEdge,
+		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach},
+		TCP:        overTCP,
+		Software:   app.Version,
+		Log:        n.Log,
+	})
+	if err != nil {
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: %w", err))
+	}
+	if err := hub.Start(); err != nil {
+		if listed, ok := errors.AsType[*link.TCPError](err); ok {
+			return nil, app.ListenError(listed.Addr, "edges { tcp }", err)
+		}
+		return nil, app.ListenError(lc.Listen, "edges { listen }", err)
+	}
+	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
+		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
+	}
+	e := edgeServer{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds, untune: func() {}}
+	if e.scope, err = e.openScope(); err != nil {
+		hub.Close()
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
+	}
+	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
+	e.unwatch = watchLogins(n.Broker, hub)
+	if o.TuneGC != nil {
+		e.untune = o.TuneGC(hub.Links, hub.Crowded)
+	}
+	return e, nil
+}
+
+// Describe implements app.Link.
+func (e edgeServer) Describe(st *admin.Status) {
+	s := e.Status()
+	st.Edges, st.LiveEdges = &s, e.live.Links()
+	st.Feeds = e.feeds.Status()
+}
+
+// Close implements app.Link.
+func (e edgeServer) Close(ctx context.Context) error {
+	e.unwatch()
+	e.untune()
+	e.node.Names.OnInvited(nil)
+	return app.CloseWithin(ctx, "link to the edges", func() error {
+		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
+		defer e.invited.Close()
+		defer e.live.Save()
+		return e.Hub.Close()
+	})
+}
+
+// linkConfig returns the settings of the listener for edges. c.Edges must not be nil.
+func linkConfig(c *config.Config, b *broker.Server) link.HubConfig {
+	port := c.Edges.Port
+	if port < 0 {
+		port = 0 // the system chooses the port
+	}
+	lc := link.HubConfig{
+		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
+		Name:   b.Name(),
+		ID:     b.ID(),
+		TLS:    auth.ServerTLS{Dir: c.JetStream.StoreDir},
+
+		ListenTCP: c.Edges.TCPAddrs(), OtherPorts: c.OtherPorts(),
+	}
+	if t := c.Edges.TLS; t != nil {
+		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
+	}
+	for _, u := range c.Edges.Users {
+		if u.Nkey != "" {
+			lc.NKeys = append(lc.NKeys, auth.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
+		} else {
+			lc.Users = append(lc.Users, auth.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
+		}
+	}
+	return lc
+}

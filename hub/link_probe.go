@@ -1,0 +1,48 @@
+package hub
+
+import (
+	"io"
+	"net"
+	"slices"
+	"strings"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+)
+
+var _ app.Prober = edgeServer{}
+
+// Probe implements app.Prober. It binds the addresses that next needs, and releases them.
+func (e edgeServer) Probe(next *config.Config) error {
+	if next.Edges == nil {
+		return nil
+	}
+	want := linkConfig(next, e.node.Broker)
+	if err := probe("udp", want.Listen, []string{e.Addr().String()}); err != nil {
+		return app.ListenError(want.Listen, "edges { listen }", err)
+	}
+	for _, addr := range want.ListenTCP {
+		if err := probe("tcp", addr, e.Status().TCP); err != nil {
+			return app.ListenError(addr, "edges { tcp }", err)
+		}
+	}
+	return nil
+}
+
+// probe binds addr. If one of the hub's own addresses has that port, it tests only the host.
+func probe(network, addr string, own []string) (err error) {
+	host, port, _ := net.SplitHostPort(addr) // the configuration has joined them
+	if slices.ContainsFunc(own, func(a string) bool { return strings.HasSuffix(a, ":"+port) }) {
+		addr = net.JoinHostPort(host, "0")
+	}
+	var l io.Closer
+	if network == "udp" {
+		l, err = net.ListenPacket(network, addr)
+	} else {
+		l, err = net.Listen(network, addr)
+	}
+	if err != nil {
+		return err
+	}
+	return l.Close()
+}

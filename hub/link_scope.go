@@ -1,0 +1,83 @@
+package hub
+
+import (
+	"context"
+
+	"petiole/hub/devices"
+	"petiole/hub/edgepool"
+	"petiole/hub/edges"
+	"petiole/hub/ingest"
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
+	"petiole/sync/link"
+)
+
+// openStores returns the sink for exported messages and the registry of invited edges.
+func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
+	if member := clusterNode(n); member != nil {
+		return member.Edges.Sink, member.Edges.Devices, nil
+	}
+	invited, err := devices.Open(devices.Meta(n.Engine.Meta(), n.Log))
+	if err != nil {
+		return nil, nil, err
+	}
+	revoked := func(edge string) bool {
+		_, err := invited.Find(edge)
+		return err != nil
+	}
+	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
+}
+
+// openScope returns the [edgeScope] through which the hub keeps track of its edges. The hub
+// must already be listening.
+func (e edgeServer) openScope() (edgeScope, error) {
+	n := e.node
+	member := clusterNode(n)
+	if member == nil {
+		return singleScope{edges.Open(edges.Options{
+			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, NotifyDamage: e.Hub.NotifyDamage, Log: n.Log,
+		}), n.Engine, e.Hub, e.whyHere}, nil
+	}
+	urls, _, err := e.urls(nil)
+	if err != nil {
+		return nil, err
+	}
+	if n.Config().Edges.NoAdvertise {
+		urls = nil
+	}
+	return member.Edges.Listen(edgepool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: e.whyHere}), nil
+}
+
+// edgeScope gives access to all edges of a hub: those of a single hub, or those of all nodes of a
+// cluster. [edgepool.Listener] documents the methods.
+type edgeScope interface {
+	Sync(context.Context) error
+	URLs() []string
+	Report() fleet.Report
+	RefusedEdges() []fleet.Edge
+	Measure([]fleet.Stream) []fleet.Stream
+	Forget(name string) (int, error)
+	Why(admin.WhyRequest) [][]admin.Path
+	Close()
+}
+
+// singleScope implements [edgeScope] for a hub without a cluster.
+type singleScope struct {
+	*edges.Tracker
+	engine  *jetstream.Engine
+	hub     *link.Hub
+	explain func(admin.WhyRequest) []admin.Path
+}
+
+func (singleScope) Sync(context.Context) error        { return nil }
+func (s singleScope) RefusedEdges() []fleet.Edge      { return s.hub.RefusedEdges() }
+func (singleScope) URLs() []string                    { return nil }
+func (s singleScope) Forget(name string) (int, error) { return s.Tracker.Forget(name), nil }
+
+func (s singleScope) Why(q admin.WhyRequest) [][]admin.Path { return [][]admin.Path{s.explain(q)} }
+
+func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {
+	return edges.Measure(s.engine, streams)
+}

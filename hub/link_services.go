@@ -1,0 +1,62 @@
+package hub
+
+import (
+	"cmp"
+	"fmt"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/fleet/names"
+	"petiole/sync/feed"
+	"petiole/sync/live"
+)
+
+// liveVersion is the version of the cluster protocol that live subjects (core NATS messages
+// forwarded between edge and hub) need. An older node would treat the edges in a queue group as a
+// separate group.
+const liveVersion = 2
+
+// newLive returns the hub's end of the live subjects, which forward core NATS messages between edges
+// and hub.
+func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
+	o := live.HubOptions{
+		Broker: n.Broker, Log: n.Log, Meta: n.Engine.Meta(), Names: n.Names,
+		Retained: n.Retained(), MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink,
+		Invited: invitedToken(invited, n.Names), Replaced: invited.Replaced, SharesToken: invited.SharesToken, Key: invited.ReplyKey,
+		Revoked: func(key string) bool {
+			name, _ := invited.Revoked(key)
+			return name != ""
+		},
+	}
+	member := clusterNode(n)
+	if member == nil {
+		return live.NewHub(o)
+	}
+	o.Nodes = member.Mesh
+	o.Key = func() ([]byte, error) {
+		if err := member.Cluster.State().Require(liveVersion); err != nil {
+			return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
+		}
+		return invited.ReplyKey()
+	}
+	h := live.NewHub(o)
+	member.SetLive(h)
+	return h
+}
+
+// invitedToken returns the function that reports whether a token stands for an invited edge of an account,
+// in this cluster or another.
+func invitedToken(invited *devices.Registry, known *names.Directory) func(account, token string) bool {
+	return func(account, token string) bool {
+		return known.Invited(cmp.Or(account, accounts.Global), token) || invited.HasToken(account, token)
+	}
+}
+
+// newFeeds returns the service through which edges read the hub's streams.
+func newFeeds(n *app.Node) *feed.Hub {
+	if member := clusterNode(n); member != nil {
+		return member.Edges.Feeds
+	}
+	return feed.NewHub(feed.HubOptions{Engine: n.Engine, Log: n.Log})
+}

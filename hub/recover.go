@@ -1,0 +1,124 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"petiole/hub/cluster"
+	"petiole/internal/access/accounts"
+	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
+)
+
+// RecoverRequest continues the selected streams from this node's replicas. Without Force it only plans.
+type RecoverRequest struct {
+	StreamFilter
+	Force bool `json:"force"`
+}
+
+// Recovery describes what `hub recover` will do, or has done, for one Raft group that has lost its
+// majority.
+type Recovery struct {
+	Label   string `json:"label"`
+	Index   uint64 `json:"index"`             // last log index of this node's replica
+	Problem string `json:"problem,omitempty"` // why the group cannot be recovered on this node
+}
+
+// recover restarts each Raft group that has lost its majority, using this node's replica of the
+// group. It recovers the meta group first.
+func (m *clusterMember) recover(ctx context.Context, req RecoverRequest) (list []Recovery, _ error) {
+	now := m.survey(ctx)
+	if !now.Founded {
+		return nil, errors.New("this node has not joined a cluster, so it has no replicas: run the command on a node that has")
+	}
+	// Check the stream's name first. Recovering the meta group cannot be undone, so a mistyped name
+	// must make the command fail before that.
+	if _, err := req.of(now); err != nil && !m.stores(req.StreamFilter) {
+		return nil, err
+	}
+	if stranded(&now.Meta) {
+		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
+			return list, nil
+		}
+		now = m.survey(ctx) // query the replicas again, because the recovery has applied the rest of the meta group's log, which may have changed streams
+	}
+	groups, unlisted := req.of(now)
+	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
+	if len(groups) == 0 && req.Stream != "" && (req.Force || unlisted != nil) {
+		// Try the stream although the cluster does not list it: a node restored from a backup may
+		// still have a replica.
+		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
+	}
+	// Recover the streams concurrently, because each recovery first waits for an election.
+	streams := make([]Recovery, len(groups))
+	slots := make(chan struct{}, 64)
+	var wg sync.WaitGroup
+	for i := range groups {
+		slots <- struct{}{}
+		wg.Go(func() {
+			streams[i] = m.recoverGroup(ctx, &groups[i], req.Force)
+			<-slots
+		})
+	}
+	wg.Wait()
+	for i, g := range groups {
+		// Check for a leader again. A stream that had none when it was listed may have elected one
+		// since, which can happen if it has two replicas.
+		leader, _ := m.node.Cluster.Leader(cmp.Or(g.Account, accounts.Global), g.Name)
+		if leader == "" || streams[i].Problem == "" || len(g.Replicas) == 0 {
+			list = append(list, streams[i])
+		}
+	}
+	return list, nil
+}
+
+// stores reports whether this node has a copy of the stream, even if the cluster does not list it.
+func (m *clusterMember) stores(f StreamFilter) bool {
+	account := cmp.Or(f.Account, accounts.Global)
+	for _, r := range m.app.Engine.AllReplicated() { // includes damaged replicas
+		if spec := r.Spec(); spec.Account == account && spec.Config.Name == f.Stream {
+			return true
+		}
+	}
+	return slices.ContainsFunc(m.app.Engine.StreamsOf(account), func(s *jetstream.Stream) bool { return s.Name() == f.Stream })
+}
+
+// stranded reports whether a group has no leader and cannot elect one.
+func stranded(g *admin.Group) bool { return g.Leader == "" && !g.HasQuorum() }
+
+// planRecovery decides whether a group can be recovered from a node's replica. It refuses if a
+// better replica may be reachable.
+func planRecovery(g *admin.Group, node string) Recovery {
+	r := Recovery{Label: g.Label()}
+	own := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node })
+	switch {
+	case own >= 0:
+		r.Index = g.Replicas[own].Index
+	case len(g.Replicas) > 0:
+		r.Problem = "this node has no replica; `hub status` says what to do"
+	}
+	r.Problem = cmp.Or(cluster.RecoveryObstacle(g, node), r.Problem)
+	return r
+}
+
+func (m *clusterMember) recoverGroup(ctx context.Context, g *admin.Group, force bool) Recovery {
+	r := planRecovery(g, m.app.Broker.Name())
+	if !force || r.Problem != "" {
+		return r
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	var err error
+	if g.Name == "" {
+		err = m.node.Cluster.RecoverMeta(ctx)
+	} else {
+		err = m.node.Cluster.Recover(ctx, cmp.Or(g.Account, accounts.Global), g.Name)
+	}
+	if err != nil {
+		r.Problem = explain(err).Error()
+	}
+	return r
+}

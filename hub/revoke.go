@@ -1,0 +1,53 @@
+package hub
+
+import (
+	"errors"
+	"fmt"
+
+	"petiole/hub/devices"
+)
+
+// revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
+// its invitation.
+func (e edgeServer) revoke(name string) (*Revocation, error) {
+	done := &Revocation{}
+	for _, t := range e.invited.Targets() {
+		if t.Name == name {
+			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
+		}
+	}
+	if err := e.invited.Revoke(name); errors.Is(err, devices.ErrUnknown) {
+		_, err = e.device(name)
+		return nil, err
+	} else if err != nil {
+		return nil, err
+	}
+	e.node.Log.Info("edge revoked", "name", name)
+	if d, err := e.invited.Device(name); err == nil {
+		done.Before = !done.Edge
+		e.Review(d.Account)
+	} else {
+		done.Invitation = true // it may have expired
+	}
+	return done, nil
+}
+
+// Revocation says what `hub edges revoke` has done. An older hub leaves it empty.
+type Revocation struct {
+	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
+	Before     bool `json:"before,omitempty"`     // the edge was revoked before
+	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
+}
+
+// forget removes the offline edges with this name from the hub's list.
+func (e edgeServer) forget(name string) error {
+	n, err := e.scope.Forget(name)
+	if err != nil {
+		return err
+	}
+	if n == 0 {
+		return fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
+	}
+	e.node.Log.Info("edge forgotten", "name", name)
+	return nil
+}

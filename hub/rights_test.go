@@ -1,0 +1,46 @@
+package hub
+
+import (
+	"testing"
+
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/sync/auth"
+)
+
+func TestRightsOfListedLogins(t *testing.T) {
+	c := &config.Config{Edges: &config.Edges{Users: []config.EdgeUser{
+		{User: "shop", Rights: plan.Rights{Subscribe: plan.Permission{Allow: []string{"{name}.>", "news"}}}},
+		{User: "old"},
+	}}}
+	rights := edgeRights(func() *config.Config { return c }, func(_, token string) bool { return token == "store_1" })
+	if r := rights(&auth.Identity{User: "shop", Name: "till 7"}); r == nil || !r.MayReceive("till_7.cmd", "") || r.MayReceive("till_8.cmd", "") {
+		t.Errorf("got %+v", r)
+	}
+	for _, id := range []*auth.Identity{{User: "old", Name: "a"}, {User: "gone", Name: "a"}, {User: "shop", Name: "store.1"}} {
+		if r := rights(id); r != nil {
+			t.Errorf("%s as %s has %+v", id.Name, id.User, r)
+		}
+	}
+}
+
+// An edge with a JWT may publish exactly where a client with that JWT may.
+func TestRightsOfAJWT(t *testing.T) {
+	for _, p := range []*broker.Permissions{
+		nil,
+		{Publish: broker.SubjectPermission{Deny: []string{"$JS.>"}}},
+		{Publish: broker.SubjectPermission{Allow: []string{"a.>"}, Deny: []string{"a.b"}}},
+		{Responses: &broker.ResponsePermission{}},
+	} {
+		r := jwtRights(p)
+		for _, s := range []string{"a.a", "a.b", "b", "$JS.API.INFO"} {
+			if r.MayPublish(s) != p.MayPublish(s) {
+				t.Errorf("%+v: publishing to %s: %v", p, s, r.MayPublish(s))
+			}
+		}
+		if r.MayRead("S", "") != p.MayPublish(plan.ReadSubject("S", "")) {
+			t.Errorf("%+v: reading: %v", p, r.MayRead("S", ""))
+		}
+	}
+}

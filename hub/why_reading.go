@@ -1,0 +1,45 @@
+package hub
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
+	"petiole/internal/subject"
+)
+
+// exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
+// nil if no export by subject takes them.
+func exportPaths(known []fleet.Edge, q admin.WhyRequest) []admin.Path {
+	var streams []string
+	for i := range known {
+		for _, x := range known[i].Exports {
+			if known[i].Account == q.Account && !x.Retired && !slices.Contains(streams, x.To) && mayExport(x.Subjects, q.Subject) {
+				streams = append(streams, x.To)
+			}
+		}
+	}
+	if len(streams) == 0 {
+		return nil
+	}
+	slices.Sort(streams)
+	path := admin.Path{From: "exported by an edge"}
+	for _, to := range streams {
+		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
+			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})
+	}
+	return []admin.Path{path}
+}
+
+// mayExport reports whether one of an export's patterns matches subj, or what follows a prefix in it.
+// Reports do not name an export's prefix.
+func mayExport(patterns []string, subj string) bool {
+	for more := true; more; _, subj, more = strings.Cut(subj, ".") {
+		if slices.ContainsFunc(patterns, func(p string) bool { return subject.Matches(p, subj) }) {
+			return true
+		}
+	}
+	return false
+}
