@@ -124,7 +124,7 @@ func writeMQTT(row func(name, format string, args ...any), m *admin.MQTT, inClus
 		row("mqtt loss", "%s The last was %s ago", l.Advice(l.Last), time.Since(l.Last).Round(time.Second))
 	}
 	if m.Held > 0 {
-		row("mqtt held", "%s", heldText(m))
+		row("mqtt held", "%s", m.HeldText())
 	}
 	if r := m.LastRefusal; r != nil {
 		by := ""
@@ -135,24 +135,9 @@ func writeMQTT(row func(name, format string, args ...any), m *admin.MQTT, inClus
 	}
 }
 
-func heldText(m *admin.MQTT) string {
-	return count(uint64(m.Held), "MQTT message") + " cannot be acknowledged until a stream has room or is back"
-}
-
 func clientLabel(account, clientID string) string {
 	if account == "" {
 		return clientID
 	}
 	return clientID + " in account " + account
-}
-
-// unknownImports describes the imports whose writes MQTT cannot tell from other messages.
-func unknownImports(st *admin.Status) (list []string) {
-	for i := range st.Imports {
-		if im := &st.Imports[i]; im.SubjectsUnknown && st.MQTT != nil {
-			list = append(list, fmt.Sprintf("import %s has not learned its subjects from the hub yet, so MQTT messages for it are acknowledged "+
-				"and not stored: give the import a filter, or wait for the hub", im.Stream))
-		}
-	}
-	return list
 }

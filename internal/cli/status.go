@@ -79,7 +79,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	if addr := st.Listen["mqtt_plain"]; addr != "" {
 		row("", "also without TLS, at mqtt://%s", addr)
 	}
-	for _, text := range unknownImports(st) {
+	for _, text := range st.UnknownImports() {
 		row("mqtt import", "%s", text)
 	}
 	if st.LeafNodes != nil {

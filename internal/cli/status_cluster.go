@@ -30,7 +30,7 @@ func writeCluster(w io.Writer, st *admin.Status) {
 			fmt.Fprintf(w, "%s\t%d (%s)\t%d\tnode %s at %s\n", c.Cluster, c.OutMsgs, Bytes(c.OutBytes), c.Dropped, c.Node, connectionText(c.Addr, c.Since, c.RTT))
 		}
 	}
-	for i, t := range clusterTroubles(st) {
+	for i, t := range st.ClusterTroubles() {
 		if i == 0 {
 			fmt.Fprintln(w, "\nPROBLEMS")
 		}
@@ -94,27 +94,4 @@ func writeGroup(w io.Writer, g *admin.Group) {
 		index = fmt.Sprint(g.Commit)
 	}
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", g.Label(), cmp.Or(g.Leader, "none"), index, strings.Join(replicas, ", "))
-}
-
-// clusterTroubles lists what is wrong with replicas, routes and gateways.
-func clusterTroubles(st *admin.Status) (list []admin.Trouble) {
-	if st.Replication != nil {
-		list = append(list, st.Replication.Troubles...)
-	}
-	if st.Cluster != nil {
-		for _, m := range st.Cluster.Missing {
-			remedy := "start it, or correct `routes`"
-			if m.Discovered {
-				remedy = "start it; if it has left for good, this ends in a minute"
-			}
-			list = append(list, admin.Trouble{Text: fmt.Sprintf("no node is connected at %s (%s): %s", m.Addr, m.Reason, remedy)})
-		}
-	}
-	if g := st.Gateways; g != nil {
-		for _, m := range g.Missing {
-			list = append(list, admin.Trouble{Text: fmt.Sprintf("cluster %s is not connected (%s): check the network and `gateways`", m.Cluster, m.Reason)})
-		}
-		list = append(list, g.Troubles...)
-	}
-	return list
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -16,7 +15,7 @@ const maxLeafRows = 20
 // writeLeafNodes prints the connections to nats-servers.
 func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNodes) {
 	for i := range l.Remotes {
-		row("remote", "%s", remoteText(&l.Remotes[i]))
+		row("remote", "%s", l.Remotes[i].Text())
 	}
 	for _, cause := range slices.Sorted(maps.Keys(l.Dropped)) {
 		if n := l.Dropped[cause]; n > 0 {
@@ -24,7 +23,7 @@ func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNod
 		}
 	}
 	for _, x := range l.Excluded[:min(len(l.Excluded), maxLeafRows)] {
-		row("leaf node", "%s", excludedText(x))
+		row("leaf node", "%s", x.Text())
 	}
 	if l.URL == "" {
 		return
@@ -37,22 +36,4 @@ func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNod
 	if more := len(l.Connections) - maxLeafRows; more > 0 {
 		row("", "and %d more, which --json lists", more)
 	}
-}
-
-func excludedText(x admin.ExcludedLeaf) string {
-	return fmt.Sprintf("%s is refused: all servers of its cluster must join node %s; list all nodes in its remote", escape.Line(x.Name), x.Node)
-}
-
-func remoteText(r *admin.LeafRemote) string {
-	text := escape.Line(r.URL)
-	if r.Account != "" {
-		text += " of account " + r.Account
-	}
-	switch {
-	case r.Connected:
-		return fmt.Sprintf("%s, connected for %s", text, time.Since(r.Since).Round(time.Second))
-	case r.Error != "":
-		return text + ", not connected: " + escape.Line(r.Error)
-	}
-	return text + ", not connected"
 }

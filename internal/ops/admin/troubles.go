@@ -1,0 +1,158 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/escape"
+)
+
+// Troubles returns the problems that `status --check` reports, severe ones first.
+func (st *Status) Troubles() []Trouble {
+	list, others := []Trouble{}, []Trouble{}
+	severe := func(format string, args ...any) {
+		list = append(list, Trouble{Severe: true, Text: fmt.Sprintf(format, args...)})
+	}
+	other := func(format string, args ...any) {
+		others = append(others, Trouble{Text: fmt.Sprintf(format, args...)})
+	}
+	if l := st.LeafNodes; l != nil {
+		for _, x := range l.Excluded {
+			other("leaf node %s", x.Text())
+		}
+		for i := range l.Remotes {
+			if !l.Remotes[i].Connected {
+				other("remote %s", l.Remotes[i].Text())
+			}
+		}
+	}
+	if m := st.MQTT; m != nil && m.Held > 0 {
+		other("%s; `status` names the last refusal", m.HeldText())
+	}
+	for _, text := range st.UnknownImports() {
+		other("%s", text)
+	}
+	if m := st.MQTT; m != nil && m.Loss != nil {
+		if advice := m.Loss.Advice(m.Loss.Last); !slices.ContainsFunc(st.Attention, func(a Attention) bool { return a.Advice == advice }) {
+			other("mqtt: %s", advice)
+		}
+	}
+	if js := st.JetStream; js != nil {
+		if js.Log.Stalled > 0 {
+			severe("the disk does not answer, for %s so far (%s): nothing is acknowledged until it does", js.Log.Stalled.Round(time.Second), js.Log.Waiting)
+		}
+		if js.Space.Full {
+			severe("the disk is full, messages are refused until there is room: %s", js.Space.Reason)
+		}
+		if js.Limit != "" {
+			severe("messages are refused, because streams have reached their limit: raise %s, or delete or purge streams", js.Limit)
+		}
+		for i := range js.Streams {
+			for _, c := range js.Streams[i].Copies {
+				if c.Error != "" {
+					other("stream %s does not copy %s: %s", js.Streams[i].Label(), c.Origin, c.Error)
+				}
+			}
+			switch s := &js.Streams[i]; s.State {
+			case "":
+			case "resting":
+				other("stream %s rests: %s", s.Label(), s.Reason)
+			default:
+				severe("stream %s is out of service: %s", s.Label(), s.Reason)
+			}
+		}
+	}
+	if st.Edges != nil && st.Edges.Down != "" {
+		severe("%s", st.Edges.Down)
+	}
+	for _, t := range st.ClusterTroubles() {
+		if t.Severe {
+			list = append(list, t)
+		} else {
+			others = append(others, t)
+		}
+	}
+	if st.Refused != nil {
+		for _, reason := range st.Refused.Reasons {
+			other("the previous configuration is in force, because the reload failed: %s", reason)
+		}
+	}
+	for _, text := range st.NameConflicts {
+		other("%s", text)
+	}
+	for _, advice := range st.HubAdvice {
+		other("hub: %s", advice)
+	}
+	for _, a := range st.Attention {
+		if a.Stream != "" {
+			other("stream %s: %s", a.Stream, a.Advice)
+		} else if !a.Shared {
+			other("edge %s: %s", a.Edge, a.Advice)
+		}
+	}
+	return append(list, others...)
+}
+
+// ClusterTroubles lists what is wrong with replicas, routes and gateways.
+func (st *Status) ClusterTroubles() (list []Trouble) {
+	if st.Replication != nil {
+		list = append(list, st.Replication.Troubles...)
+	}
+	if st.Cluster != nil {
+		for _, m := range st.Cluster.Missing {
+			remedy := "start it, or correct `routes`"
+			if m.Discovered {
+				remedy = "start it; if it has left for good, this ends in a minute"
+			}
+			list = append(list, Trouble{Text: fmt.Sprintf("no node is connected at %s (%s): %s", m.Addr, m.Reason, remedy)})
+		}
+	}
+	if g := st.Gateways; g != nil {
+		for _, m := range g.Missing {
+			list = append(list, Trouble{Text: fmt.Sprintf("cluster %s is not connected (%s): check the network and `gateways`", m.Cluster, m.Reason)})
+		}
+		list = append(list, g.Troubles...)
+	}
+	return list
+}
+
+// UnknownImports describes the imports whose writes MQTT cannot tell from other messages.
+func (st *Status) UnknownImports() (list []string) {
+	for i := range st.Imports {
+		if im := &st.Imports[i]; im.SubjectsUnknown && st.MQTT != nil {
+			list = append(list, fmt.Sprintf("import %s has not learned its subjects from the hub yet, so MQTT messages for it are acknowledged "+
+				"and not stored: give the import a filter, or wait for the hub", im.Stream))
+		}
+	}
+	return list
+}
+
+// HeldText describes the messages that Held counts.
+func (m *MQTT) HeldText() string {
+	plural := "s"
+	if m.Held == 1 {
+		plural = ""
+	}
+	return fmt.Sprintf("%d MQTT message%s cannot be acknowledged until a stream has room or is back", m.Held, plural)
+}
+
+// Text says why the server is refused, and what to do.
+func (x ExcludedLeaf) Text() string {
+	return fmt.Sprintf("%s is refused: all servers of its cluster must join node %s; list all nodes in its remote", escape.Line(x.Name), x.Node)
+}
+
+// Text describes the remote and its connection.
+func (r *LeafRemote) Text() string {
+	text := escape.Line(r.URL)
+	if r.Account != "" {
+		text += " of account " + r.Account
+	}
+	switch {
+	case r.Connected:
+		return fmt.Sprintf("%s, connected for %s", text, time.Since(r.Since).Round(time.Second))
+	case r.Error != "":
+		return text + ", not connected: " + escape.Line(r.Error)
+	}
+	return text + ", not connected"
+}
