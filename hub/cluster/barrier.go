@@ -40,7 +40,7 @@ func (n *Node) Barrier(ctx context.Context) (behind []string) {
 	defer cancel()
 	streams, goals := slices.Collect(n.State().All()), readIndexes{}
 	for {
-		streams = n.shortOf(streams, goals)
+		streams = n.laggingStreams(streams, goals)
 		if len(streams) == 0 || ctx.Err() != nil || n.ctx.Err() != nil {
 			break
 		}
@@ -56,9 +56,9 @@ func (n *Node) Barrier(ctx context.Context) (behind []string) {
 	return append(behind, names...)
 }
 
-// shortOf returns the current entries of those streams whose replica on this node has not reached
+// laggingStreams returns the current entries of those streams whose replica on this node has not reached
 // its goal, or has no goal yet.
-func (n *Node) shortOf(streams []*meta.Stream, goals readIndexes) (short []*meta.Stream) {
+func (n *Node) laggingStreams(streams []*meta.Stream, goals readIndexes) (short []*meta.Stream) {
 	state := n.State()
 	for _, s := range streams {
 		if s = state.Stream(s.Account, s.Config.Name); s == nil || s.Group == 0 || s.On(n.o.Name) == nil {

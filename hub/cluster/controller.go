@@ -29,14 +29,14 @@ func (w *metaController) work() {
 	if !slices.Contains(want, replica.Self()) && !n.removed() {
 		return // do not change the meta group's members until the meta state lists this node's own replica
 	}
-	if !reached(st, want) {
+	if !hasVoters(st, want) {
 		replica.SetMembers(want)
 	}
-	if time.Since(w.at) < tick || !n.dir.own().Ready || !n.assembled() {
+	if time.Since(w.at) < tick || !n.dir.own().Ready || !n.noneArriving() {
 		return
 	}
 	w.at = time.Now()
-	ctx, cancel := bounded(n.ctx)
+	ctx, cancel := ensureDeadline(n.ctx)
 	defer cancel()
 	if !s.Node(n.o.Name).Accepts() {
 		if to := successors(s, st, want, nil); len(to) > 0 && replica.Transfer(ctx, to[0]) == nil {

@@ -110,10 +110,10 @@ func (d *directory) remove(name string) {
 	}
 }
 
-// review decides again for each connected node whether to trust it (see [checkPeer]), and
+// reviewPeers decides again for each connected node whether to trust it (see [checkPeer]), and
 // determines the meta leader. It returns the nodes that are refused for a new reason, and the
 // numbers of the nodes that no longer get Raft messages.
-func (d *directory) review(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
+func (d *directory) reviewPeers(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := &routes{map[group.NodeID]string{}, map[string]group.NodeID{}}
@@ -121,9 +121,9 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 		if l == d.self {
 			continue
 		}
-		number, objection := checkPeer(d.self.nodeInfo, &l.contact, state(), voting)
-		if objection != l.objection {
-			if l.objection = objection; objection != "" {
+		number, refusalReason := checkPeer(d.self.nodeInfo, &l.contact, state(), voting)
+		if refusalReason != l.refusalReason {
+			if l.refusalReason = refusalReason; refusalReason != "" {
 				refused = append(refused, l.contact)
 			}
 			d.recordChangeLocked(0)

@@ -14,7 +14,7 @@ import (
 func (r *reconciler) fence(s *observation) error {
 	switch {
 	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
-		return nil // nothing to do: the step bury is about to remove this copy, and will notify the clients of the deletion
+		return nil // nothing to do: the step removeCopy is about to remove this copy, and will notify the clients of the deletion
 	case s.kind == replicated:
 		r.fenceReplica(s)
 		return nil
@@ -46,7 +46,7 @@ func (r *reconciler) fenceReplica(s *observation) {
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
 	switch {
 	case h.group == nil || h.fenced:
-	case superseded || r.n.member.expelled.Load():
+	case superseded || r.n.member.removalSeen.Load():
 		h.group.Stop()
 		r.edit(s.key, func(h *localCopy) { h.fenced = true })
 	case h.standby && s.stateUsable && (s.stream != nil && s.stream.UID == s.uid || !s.deleted):
@@ -59,15 +59,15 @@ func (r *reconciler) fenceReplica(s *observation) {
 // stream that the meta state lists under its name.
 func (r *reconciler) mayServe(s *observation) bool {
 	m, me := r.n.member, s.state.Node(r.n.o.Name)
-	if m.expelled.Load() || s.restored || !s.stateUsable || me == nil || s.stream == nil || s.stream.UID != s.uid {
+	if m.removalSeen.Load() || s.restored || !s.stateUsable || me == nil || s.stream == nil || s.stream.UID != s.uid {
 		return false
 	}
-	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)
+	return isOrigin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)
 }
 
-// origin reports whether a stream's data comes from the given node's copy: either the stream is
+// isOrigin reports whether a stream's data comes from the given node's copy: either the stream is
 // unreplicated and lives on that node, or its Raft group was founded from that copy alone.
-func origin(s *meta.Stream, node string) bool {
+func isOrigin(s *meta.Stream, node string) bool {
 	r := s.On(node)
 	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []group.ReplicaID{r.ID}))
 }

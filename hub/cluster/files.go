@@ -25,13 +25,13 @@ var errDamaged = errors.New("wrong length or checksum")
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-func seal(content []byte) []byte {
+func addChecksum(content []byte) []byte {
 	b := binary.BigEndian.AppendUint32([]byte(magic), uint32(len(content)))
 	return append(binary.BigEndian.AppendUint32(b, checksum(content)), content...)
 }
 
-// unseal reads exactly one checksummed document, as written by seal, and returns its content.
-func unseal(r io.Reader) ([]byte, error) {
+// readChecksummed reads exactly one checksummed document, as written by addChecksum, and returns its content.
+func readChecksummed(r io.Reader) ([]byte, error) {
 	var header [headerSize]byte
 	var content bytes.Buffer // grows with the bytes read, because the length in the header is untrusted
 	_, err := io.ReadFull(r, header[:])
@@ -65,14 +65,14 @@ func (f files) read(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	return unseal(io.NewSectionReader(file, 0, math.MaxInt64))
+	return readChecksummed(io.NewSectionReader(file, 0, math.MaxInt64))
 }
 
 // write replaces a document atomically and durably. Every error is fatal to the node, except a full
 // disk or a lack of file descriptors.
 func (f files) write(name string, content []byte) error {
 	path := filepath.Join(f.dir, name)
-	err := f.create(path+".new", seal(content))
+	err := f.create(path+".new", addChecksum(content))
 	if err == nil {
 		err = f.fs.Rename(path+".new", path)
 	}

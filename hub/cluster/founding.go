@@ -71,8 +71,8 @@ func foundingObstacle(self string, contacts []contact) string {
 		switch c, ok := byName[name]; {
 		case !ok:
 			return fmt.Sprintf("founder %s is not connected; start it, and check its server_name and routes", name)
-		case c.objection != "":
-			return fmt.Sprintf("founder %s is refused: %s", name, c.objection)
+		case c.refusalReason != "":
+			return fmt.Sprintf("founder %s is refused: %s", name, c.refusalReason)
 		case !slices.Equal(c.Founders, founders):
 			return fmt.Sprintf("node %s takes %v for the founders and this node %v; %s", name, c.Founders, founders, remedy)
 		case first == "" && c.trusted():

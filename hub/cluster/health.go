@@ -73,11 +73,11 @@ func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 // onto this node while the node runs. The Raft group does not depend on such a replica yet. The
 // replacement for a lost replica does not count as moving in, because the group does depend on it.
 func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
-	arrival, arrived := n.member.arrival.Load(), st.EverCaughtUp && fullVoter(mine, st)
-	if arrival == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
+	stateAtCatchUp, arrived := n.member.stateAtCatchUp.Load(), st.EverCaughtUp && fullVoter(mine, st)
+	if stateAtCatchUp == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
 		return false
 	}
-	before := arrival.Stream(s.Account, s.Config.Name)
+	before := stateAtCatchUp.Stream(s.Account, s.Config.Name)
 	return before == nil || before.UID != s.UID || before.On(n.o.Name) == nil
 }
 

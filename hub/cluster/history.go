@@ -186,7 +186,7 @@ func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.mu.Lock()
 	h.announced = 0 // announce no boot counter until the rollback is on disk, so that other nodes keep the old one that proves it
 	h.mu.Unlock()
-	h.n.member.forget()
+	h.n.member.markOutdated()
 	h.markAllLost(evidence)
 	h.mu.Lock()
 	h.runs.begin(max(floor, clockBoot()), h.n.host.Synced(), true)

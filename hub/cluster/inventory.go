@@ -18,9 +18,9 @@ type localCopy struct {
 	machine *jetstream.Replicated
 	group   *group.Group // the Raft replica that drives the stream's state machine, or nil
 	id      group.ID     // the ID of the Raft group that the replica above belongs to
-	// burying is set once the node has begun to remove this copy, and holds the order (tombstone)
+	// removalOrder is set once the node has begun to remove this copy, and holds the order (tombstone)
 	// to do so. The removal must finish even if the meta state withdraws the order.
-	burying *meta.Tombstone
+	removalOrder *meta.Tombstone
 
 	since     time.Time // when this node began to lead
 	confirmed uint64    // the last Raft term of the stream in which this node, as the stream's leader, has caught up with the meta state

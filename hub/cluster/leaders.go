@@ -24,7 +24,7 @@ func (n *Node) Leader(account, name string) (node string, exists bool) {
 
 func (n *Node) leaderOf(s *meta.Stream) string {
 	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
-	if local := claim.Term == 0; local && !origin(s, node) || !local && claim.Group < s.Group {
+	if local := claim.Term == 0; local && !isOrigin(s, node) || !local && claim.Group < s.Group {
 		return "" // ignore the node that says it leads: it leads either a Raft group that a recovery has superseded, or an outdated unreplicated copy
 	}
 	return node
@@ -37,7 +37,7 @@ func (n *Node) AwaitLeader(ctx context.Context, account, name string) (string, e
 	if node != "" {
 		return node, nil
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	for synced := false; ; synced = true {
 		err := n.await(ctx, func() bool { node, exists = n.Leader(account, name); return node != "" || !exists })
@@ -100,7 +100,7 @@ type stepDown struct {
 // StepDown moves a stream's leadership to another replica that matches the placement, which may be
 // nil. A stream with one replica keeps its leader.
 func (n *Node) StepDown(ctx context.Context, account, name string, p *api.Placement) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	k := meta.Key{Account: account, Name: name}
 	if _, err := n.AwaitLeader(ctx, account, name); err != nil {
@@ -114,7 +114,7 @@ func (n *Node) StepDown(ctx context.Context, account, name string, p *api.Placem
 
 // MetaStepDown is StepDown for the meta group.
 func (n *Node) MetaStepDown(ctx context.Context, p *api.Placement) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	return n.stepDown(ctx, stepDown{Placement: p}, n.MetaLeader)
 }
@@ -131,7 +131,7 @@ func (n *Node) stepDown(ctx context.Context, req stepDown, leader func() string)
 		switch moved, err := call[bool](ctx, n, old, stepDownService, req); {
 		case moved && err == nil:
 			return n.await(ctx, func() bool { now := leader(); return now != "" && now != old })
-		case err == nil || final(err) != nil:
+		case err == nil || permanentError(err) != nil:
 			return err
 		case !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil:
 			return api.ErrClusterNotAvail

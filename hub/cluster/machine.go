@@ -34,9 +34,9 @@ type machine struct {
 	writing      chan struct{} // a channel used as a lock, held while the state file is written
 }
 
-// outcome receives the result of a proposed command, and is passed to the log as the proposal's
+// proposalResult receives the result of a proposed command, and is passed to the log as the proposal's
 // tag. It is closed without a value if the proposal is lost.
-type outcome chan metaResponse
+type proposalResult chan metaResponse
 
 func newMachine(disk files, version int, onChange func([]meta.Key, bool)) *machine {
 	m := &machine{disk: disk, version: version, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
@@ -77,7 +77,7 @@ func (m *machine) Lead(term uint64)         { m.term.Store(term) }
 func (m *machine) Follow()                  { m.term.Store(0) }
 
 func (m *machine) Lose(tag any, _ replication.Fate) {
-	if c, ok := tag.(outcome); ok {
+	if c, ok := tag.(proposalResult); ok {
 		close(c)
 	}
 }
@@ -89,7 +89,7 @@ func (m *machine) Apply(entries []replication.Entry) (err error) {
 			results, err = m.apply(e)
 		}
 		for i, tag := range e.Tags {
-			if c, ok := tag.(outcome); ok && err == nil {
+			if c, ok := tag.(proposalResult); ok && err == nil {
 				c <- metaResponse{Index: e.Index, Result: results[i]}
 			} else {
 				m.Lose(tag, replication.Unknown)
@@ -157,13 +157,13 @@ func (m *machine) Ship(_ context.Context, w io.ReadWriter) (uint64, error) {
 	s := m.state.Load()
 	b, err := s.Encode()
 	if err == nil {
-		_, err = w.Write(seal(b))
+		_, err = w.Write(addChecksum(b))
 	}
 	return s.Index, err
 }
 
 func (m *machine) Receive(_ context.Context, r io.ReadWriter) (replication.Snapshot, error) {
-	b, err := unseal(r)
+	b, err := readChecksummed(r)
 	if err != nil {
 		return nil, err
 	}

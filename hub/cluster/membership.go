@@ -44,12 +44,12 @@ type membership struct {
 	// stream.
 	stateUsable atomic.Bool
 	advice      atomic.Pointer[string] // the remedy for a missing meta leader; nil if unknown
-	// arrival is the meta state at the time when the node last caught up. A stream that it does not
+	// stateAtCatchUp is the meta state at the time when the node last caught up. A stream that it does not
 	// list on this node was placed here later.
-	arrival atomic.Pointer[meta.State]
-	// expelled means that the node has learned, since it started, that the cluster has removed it.
+	stateAtCatchUp atomic.Pointer[meta.State]
+	// removalSeen means that the node has learned, since it started, that the cluster has removed it.
 	// It then serves no streams.
-	expelled atomic.Bool
+	removalSeen atomic.Bool
 
 	busy     chan struct{} // a channel used as a lock; it guards the fields below, and is held while the meta replica is replaced
 	id       identity
@@ -89,9 +89,9 @@ func (m *membership) start() {
 	m.n.onEveryChange(func() {
 		m.busy <- struct{}{}
 		err := m.advance()
-		m.note(err)
+		m.setProblem(err)
 		<-m.busy
-		if final(err) != nil { // wait before asking for admission again, because each refused request adds a command to the meta group's log
+		if permanentError(err) != nil { // wait before asking for admission again, because each refused request adds a command to the meta group's log
 			wait.Sleep(m.n.ctx, gracePeriod)
 		}
 	})
@@ -145,7 +145,7 @@ func (m *membership) entry() (*meta.State, *meta.Node) {
 }
 
 // removed reports whether the cluster has removed this node's identity.
-func (n *Node) removed() bool { return n.member.expelled.Load() || n.removedSince(0) }
+func (n *Node) removed() bool { return n.member.removalSeen.Load() || n.removedSince(0) }
 
 // removedSince reports whether the cluster has removed this node, according to the local meta state
 // or to another trusted node. It ignores what nodes say whose meta group is older than id.
@@ -155,9 +155,9 @@ func (n *Node) removedSince(id group.ID) bool {
 		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.trusted() && c.Group >= id })
 }
 
-// forget makes a running node treat its meta state as outdated until it has caught up again, as it
+// markOutdated makes a running node treat its meta state as outdated until it has caught up again, as it
 // does after a start from a backup.
-func (m *membership) forget() {
+func (m *membership) markOutdated() {
 	m.restored.Store(true)
 	if s := m.replica.Load(); s != nil {
 		s.current.Store(false)
@@ -176,10 +176,10 @@ func (m *membership) awaitLeader(found bool) {
 	}
 }
 
-// expel stops all streams from serving if the cluster has removed this node. It ignores such a
+// stopIfRemoved stops all streams from serving if the cluster has removed this node. It ignores such a
 // report from a node that has missed a recovery of the meta group.
-func (m *membership) expel() {
-	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
+func (m *membership) stopIfRemoved() {
+	if n := m.n; n.removedSince(n.dir.own().Group) && !m.removalSeen.Swap(true) {
 		n.local.markAll()
 	}
 }
@@ -194,8 +194,8 @@ func (m *membership) errNoMetaLeader() error {
 }
 
 var (
-	errDiverged   = errors.New("its copy of the metadata " + divergence)
-	errRemoved    = errors.New("this node was removed from the cluster; stop it, or " + rejoin)
+	errDiverged   = errors.New("its copy of the metadata " + divergenceAdvice)
+	errRemoved    = errors.New("this node was removed from the cluster; stop it, or " + rejoinAdvice)
 	errCatchingUp = errors.New("this node is catching up with the meta leader")
 )
 
@@ -215,7 +215,7 @@ func (m *membership) advance() error {
 	m.awaitLeader(n.MetaLeader() != "" && !removed)
 	switch {
 	case removed:
-		m.expel()
+		m.stopIfRemoved()
 		return errRemoved
 	case n.MetaLeader() == "" && m.id.Cluster == "":
 		return m.found()
@@ -236,7 +236,7 @@ func (m *membership) advance() error {
 	m.restored.Store(false)
 	m.stateUsable.Store(true)
 	if !s.current.Swap(true) {
-		m.arrival.Store(n.State())
+		m.stateAtCatchUp.Store(n.State())
 		n.local.markAll()
 		n.changes.raise()
 	}
@@ -245,14 +245,14 @@ func (m *membership) advance() error {
 		return errCatchingUp
 	}
 	n.dir.edit(func(c *nodeInfo) { c.Ready = true })
-	if n.assembled() {
+	if n.noneArriving() {
 		n.markReady()
 	}
 	return nil
 }
 
-// note records why the node is not ready, and logs that reason if it persists.
-func (m *membership) note(err error) {
+// setProblem records why the node is not ready, and logs that reason if it persists.
+func (m *membership) setProblem(err error) {
 	text := ""
 	if err != nil {
 		text = err.Error()
@@ -304,7 +304,7 @@ func (m *membership) found() error {
 // the node joins the group with it.
 func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 	n := m.n
-	ctx, cancel := bounded(n.ctx)
+	ctx, cancel := ensureDeadline(n.ctx)
 	defer cancel()
 	resp, err := n.callMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
 	if err != nil {
@@ -358,7 +358,7 @@ func (m *membership) startReplica(id group.ID, joined bool) {
 	m.admitted = 0
 	m.replica.Store(s)
 	m.publishInfo()
-	m.n.review()
+	m.n.reviewPeers()
 	s.Start(m.n.machine)
 	m.announce()
 }
@@ -394,8 +394,8 @@ func voters(st group.Status) (ids []group.ReplicaID) {
 	return ids
 }
 
-// reached reports whether a group has exactly the wanted voters, and no membership change is in
+// hasVoters reports whether a group has exactly the wanted voters, and no membership change is in
 // progress.
-func reached(st group.Status, want []group.ReplicaID) bool {
+func hasVoters(st group.Status, want []group.ReplicaID) bool {
 	return !st.Changing && slices.Equal(voters(st), slices.Sorted(slices.Values(want)))
 }

@@ -161,7 +161,7 @@ func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
 	serve(m, pollService, n.servePoll)
-	n.wg.Go(func() { n.changes.run(n.ctx, n.review) })
+	n.wg.Go(func() { n.changes.run(n.ctx, n.reviewPeers) })
 	n.every(tick, n.announceFounders)
 	if n.host == nil {
 		return
@@ -327,8 +327,8 @@ func (n *Node) awaitFor(ctx context.Context, d time.Duration, done func() bool) 
 	return n.await(ctx, done) == nil
 }
 
-// bounded gives ctx a deadline if it has none.
-func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+// ensureDeadline gives ctx a deadline if it has none.
+func ensureDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}

@@ -31,7 +31,7 @@ func (n *Node) Drain(ctx context.Context, peer string, on bool) error {
 // Rebalance evens out the replicas across the nodes, then the leaderships, and returns the number
 // of moves. A stream keeps its leader if it is still being copied after half of ctx's timeout.
 func (n *Node) Rebalance(ctx context.Context) (replicas, leaders int, err error) {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	res, err := n.propose(ctx, meta.Command{Rebalance: true})
 	if err != nil {

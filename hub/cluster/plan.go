@@ -39,69 +39,69 @@ type facts struct {
 	started    bool
 
 	led       bool // some node leads the Raft group that the meta state lists for the stream
-	sole      bool // this node has a copy of the stream, and no other replica of the stream can exist
+	onlyCopy  bool // this node has a copy of the stream, and no other replica of the stream can exist
 	confirmed bool // this node has caught up with the meta state since it became the stream's leader
 }
 
 // action is what [plan] decides for a stream: either one durable step, or a reason why no step is
-// taken. The node may crash after any step.
+// taken. The node may crash after any step. The values appear in the debug log.
 type action string
 
 const (
 	// These actions take no step. They say why there is nothing to do.
-	rest     action = "rest"
-	pause    action = "pause"    // wait for another node or a repair
-	stray    action = "stray"    // the node has a replica that the meta state does not describe
-	gone     action = "gone"     // the node should have the only copy, and has none
-	diverged action = "diverged" // the replica's log contradicts its leader's; it is kept, because it may have the only copy of acknowledged messages
+	nothingToDo     action = "rest"
+	pause           action = "pause"    // wait for another node or a repair
+	unlistedReplica action = "stray"    // the node has a replica that the meta state does not describe
+	copyMissing     action = "gone"     // the node should have the only copy, and has none
+	diverged        action = "diverged" // the replica's log contradicts its leader's; it is kept, because it may have the only copy of acknowledged messages
 
 	// These steps change the node's own store.
-	bury          action = "bury"           // remove this node's copy of the stream, as the meta state orders with a tombstone, and report the removal
+	removeCopy    action = "bury"           // remove this node's copy of the stream, as the meta state orders with a tombstone, and report the removal
 	createLocal   action = "create local"   // create an empty local stream
 	createMachine action = "create machine" // create an empty state machine
 	replicate     action = "replicate"      // turn the local stream into a replicated state machine
-	foundLog      action = "found log"      // create the Raft log for one of a new group's first replicas
+	createLog     action = "found log"      // create the Raft log for one of a new group's first replicas
 	recoverLog    action = "recover log"    // move the log's entries into the recovered group
 	joinLog       action = "join log"       // create an empty log; the replica then fetches a snapshot
 	dropOlder     action = "drop older"     // remove the Raft log of a group that the stream had before a recovery
 	start         action = "start"
 
 	// Steps that send a command to the meta leader.
-	adopt   action = "adopt"   // add the local stream to the meta state
-	condemn action = "condemn" // ask the meta leader to order the removal of a deleted stream that a backup has brought back
-	disown  action = "disown"  // report to the meta leader that this node has a copy that the meta state does not assign to it
-	replace action = "replace" // request a new id for this node's replica, so that it can rejoin its group
-	salvage action = "salvage" // rebuild a stream's only replica from what is readable in its damaged store
-	rescue  action = "rescue"  // restart a group of two replicas from this one, if the other is lost
-	resume  action = "resume"  // restart a group from its only replica, which was restored from a backup or has no Raft log
-	settle  action = "settle"  // report that the unreplicated stream has been created on this node
+	adopt            action = "adopt"   // add the local stream to the meta state
+	requestRemoval   action = "condemn" // ask the meta leader to order the removal of a deleted stream that a backup has brought back
+	reportUnassigned action = "disown"  // report to the meta leader that this node has a copy that the meta state does not assign to it
+	replace          action = "replace" // request a new id for this node's replica, so that it can rejoin its group
+	salvage          action = "salvage" // rebuild a stream's only replica from what is readable in its damaged store
+	recoverSurvivor  action = "rescue"  // restart a group of two replicas from this one, if the other is lost
+	recoverRestored  action = "resume"  // restart a group from its only replica, which was restored from a backup or has no Raft log
+	reportCreated    action = "settle"  // report that the unreplicated stream has been created on this node
 
 	// Steps of a stream's leader.
-	refresh   action = "refresh"   // catch up with the meta state
-	configure action = "configure" // make the stream's configuration match the meta state
-	steer     action = "steer"     // change the Raft group's members to the replicas that the meta state lists, and report when that is done
-	handOver  action = "hand over"
+	catchUpMeta   action = "refresh"   // catch up with the meta state
+	configure     action = "configure" // make the stream's configuration match the meta state
+	changeMembers action = "steer"     // change the Raft group's members to the replicas that the meta state lists, and report when that is done
+	handOver      action = "hand over"
 )
 
 // plan returns the next step that brings this node's copy of a stream closer to the meta state. Of
-// all steps, only bury removes messages.
+// all steps, only removeCopy removes messages.
 func plan(f *facts) action {
 	s := f.stream
 	foreign := f.kind != absent && (s == nil || f.uid != s.UID)
 	switch {
 	case f.tombstone != nil:
-		return bury
+		return removeCopy
 	case foreign && f.deleted && (f.kind == replicated || s != nil):
-		return condemn // ask the meta leader to order the removal of the deleted stream; but an unreplicated stream whose name is free is kept, as on a single hub
+		return requestRemoval // ask the meta leader to order the removal of the deleted stream; but an unreplicated stream whose name is free is kept, as on a single hub
 	case foreign:
 		return planUnlisted(f)
 	case s == nil:
-		return rest
+		return nothingToDo
 	}
 	mine := s.On(f.me.Name)
 	switch {
 	case mine == nil && f.kind == absent:
-		return rest
+		return nothingToDo
 	case mine == nil && s.Group == 0:
 		return planUnlisted(f)
 	case mine != nil && f.kind == offline:
@@ -109,10 +109,10 @@ func plan(f *facts) action {
 	case s.Group == 0:
 		return planLocal(f)
 	case f.log > s.Group: // this node's Raft group is newer than the one that the meta state lists, because the meta state was recovered from an old copy
-		return stray
+		return unlistedReplica
 	case mine == nil:
-		return whenLed(f, disown)
-	case f.status.Diverged && f.status.Self.Node() == f.me.Number() && (f.log == s.Group || !origin(s, f.me.Name)):
+		return whenLed(f, reportUnassigned)
+	case f.status.Diverged && f.status.Self.Node() == f.me.Number() && (f.log == s.Group || !isOrigin(s, f.me.Name)):
 		return diverged // keep the diverged replica stopped, unless an operator has recovered the stream from it
 	case f.log == s.Group && f.status.Self == mine.ID && mine.ID.Node() == f.me.Number() && !f.status.Lost:
 		return planMember(f)
@@ -122,7 +122,7 @@ func plan(f *facts) action {
 
 func planUnlisted(f *facts) action {
 	if f.kind == replicated {
-		return stray
+		return unlistedReplica
 	}
 	return adopt
 }
@@ -130,17 +130,17 @@ func planUnlisted(f *facts) action {
 func planLocal(f *facts) action {
 	switch {
 	case f.kind == replicated:
-		return stray
+		return unlistedReplica
 	case f.kind == absent && f.stream.Settled:
-		return gone
+		return copyMissing
 	case f.kind == absent:
 		return createLocal
 	case !f.stream.Settled:
-		return settle
+		return reportCreated
 	case f.stream.Pending || f.drifted:
 		return configure
 	}
-	return rest
+	return nothingToDo
 }
 
 // planNewReplica returns the next step for a replica that the meta state lists on this node, but
@@ -151,24 +151,24 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	// acknowledged nothing. This node has lost no replica since the meta state's revision me.Since.
 	// So a missing replica that was assigned after that revision has never existed, and is safe to
 	// create.
-	unborn := mine.Born > f.me.Since && f.status.Self != mine.ID
-	founder := unborn && slices.Contains(s.Founders, mine.ID)
+	neverCreated := mine.Born > f.me.Since && f.status.Self != mine.ID
+	founder := neverCreated && slices.Contains(s.Founders, mine.ID)
 	switch {
 	case founder && f.kind == local:
 		return replicate
 	case founder && f.kind == absent && s.Blank:
 		return createMachine
 	case founder && f.kind == absent:
-		return gone
+		return copyMissing
 	case founder && f.log != 0:
 		return recoverLog
 	case founder:
-		return foundLog
+		return createLog
 	case mine.Leaving:
-		return rest
-	case !unborn && f.sole && !f.led && (f.status.Restored || !f.status.Lost):
-		return resume // continue from the only copy, as an unreplicated stream does after a restore; if the Raft log is damaged, the operator must decide instead
-	case !unborn:
+		return nothingToDo
+	case !neverCreated && f.onlyCopy && !f.led && (f.status.Restored || !f.status.Lost):
+		return recoverRestored // continue from the only copy, as an unreplicated stream does after a restore; if the Raft log is damaged, the operator must decide instead
+	case !neverCreated:
 		return whenLed(f, replace)
 	case f.kind == absent && f.log == 0:
 		return joinLog
@@ -193,7 +193,7 @@ func planMember(f *facts) action {
 	case f.older != 0:
 		return dropOlder
 	case f.kind == absent && alone(st):
-		return gone
+		return copyMissing
 	case f.kind == absent:
 		return createMachine
 	case f.kind == local:
@@ -203,19 +203,19 @@ func planMember(f *facts) action {
 	case st.Damaged && alone(st) && len(s.Replicas) == 1:
 		return salvage
 	case st.Essential && !alone(st) && st.Leader == 0 && !f.led:
-		return rescue
+		return recoverSurvivor
 	case !st.Serving:
-		return rest
+		return nothingToDo
 	case s.Pending || f.drifted:
 		return configure
-	case (!s.Settled || !reached(st, s.Voters())) && !f.confirmed:
-		return refresh // catch up first, because an outdated meta state may list replicas that are being removed
-	case !s.Settled || !reached(st, s.Voters()):
-		return steer
+	case (!s.Settled || !hasVoters(st, s.Voters())) && !f.confirmed:
+		return catchUpMeta // catch up first, because an outdated meta state may list replicas that are being removed
+	case !s.Settled || !hasVoters(st, s.Voters()):
+		return changeMembers
 	case !f.me.Accepts():
 		return handOver
 	}
-	return rest
+	return nothingToDo
 }
 
 // alone reports whether a replica is its group's only voter.

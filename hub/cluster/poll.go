@@ -49,7 +49,7 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 	} else if n.history != nil {
 		n.history.urgent.Wake() // save the log position that the other node last reported without delay
 	}
-	n.review()
+	n.reviewPeers()
 	n.changes.raise()
 }
 
@@ -75,18 +75,18 @@ func (n *Node) greet(p mesh.Peer) {
 	})
 }
 
-// review updates which nodes this node exchanges Raft messages with, and which node it regards as
+// reviewPeers updates which nodes this node exchanges Raft messages with, and which node it regards as
 // the meta leader.
-func (n *Node) review() {
+func (n *Node) reviewPeers() {
 	var voting []group.NodeID
 	if len(n.State().Removed) > 0 {
 		for _, m := range n.member.status().Members {
 			voting = append(voting, m.Replica.Node())
 		}
 	}
-	refused, down := n.dir.review(n.State, voting)
+	refused, down := n.dir.reviewPeers(n.State, voting)
 	for _, c := range refused {
-		n.log.Warn("a connected node takes no part in JetStream", "name", c.name, "reason", c.objection)
+		n.log.Warn("a connected node takes no part in JetStream", "name", c.name, "reason", c.refusalReason)
 	}
 	for _, number := range down {
 		n.host.NodeDown(number)
@@ -110,7 +110,7 @@ func (n *Node) servePoll(ctx context.Context, from string, seq uint64) (*pollRes
 	for {
 		out, fresh := n.dir.since(seq)
 		if out != nil {
-			if c := n.dir.contact(from); c.objection != "" && slices.Contains(n.State().Removed, c.Identity) {
+			if c := n.dir.contact(from); c.refusalReason != "" && slices.Contains(n.State().Removed, c.Identity) {
 				out.Refused = c.Identity
 			}
 			return out, nil

@@ -38,7 +38,7 @@ type metaResponse struct {
 // Sync waits until [Node.State] includes everything that was committed before the call. It also
 // waits until nodes that have just joined have added their unreplicated streams to the state.
 func (n *Node) Sync(ctx context.Context) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	if err := n.await(ctx, func() bool { return n.MetaLeader() != "" && !slices.ContainsFunc(n.dir.contacts(), adopting) }); err != nil {
 		return err
@@ -56,7 +56,7 @@ func arriving(c contact) bool {
 	return adopting(c) || c.trusted() && !c.Ready && time.Since(c.changed) < arrivalGrace
 }
 
-func (n *Node) assembled() bool { return !slices.ContainsFunc(n.dir.contacts(), arriving) }
+func (n *Node) noneArriving() bool { return !slices.ContainsFunc(n.dir.contacts(), arriving) }
 
 func (n *Node) catchUp(ctx context.Context) error {
 	_, err := n.commit(ctx, nil)
@@ -76,7 +76,7 @@ func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error)
 	if n.host == nil {
 		return meta.Result{}, api.ErrClusterNotAvail
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	var replica *metaReplica
 	if err := n.await(ctx, func() bool { replica = n.member.replica.Load(); return replica != nil && replica.current.Load() }); err != nil {
@@ -107,7 +107,7 @@ func (n *Node) callMeta(ctx context.Context, id group.ID, c *meta.Command) (meta
 		resp, err := call[metaResponse](attempt, n, leader, metaService, metaRequest{id, c})
 		stop()
 		cancel()
-		if err == nil || final(err) != nil {
+		if err == nil || permanentError(err) != nil {
 			return resp, err
 		}
 		if !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil {
@@ -122,12 +122,12 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (res
 	case replica == nil || replica.id != req.Group:
 		return resp, replication.ErrNotLeader
 	case c == nil:
-		err = confirm(ctx, replica.Read)
+		err = readLinearizably(ctx, replica.Read)
 		return metaResponse{Index: n.State().Index}, err
 	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
 		return resp, errUntrusted // a node may ask for admission only under its own name and identity, so it cannot displace another connected node
 	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
-		if err := n.await(ctx, n.assembled); err != nil {
+		if err := n.await(ctx, n.noneArriving); err != nil {
 			return resp, err
 		}
 	}
@@ -143,7 +143,7 @@ func (n *Node) submit(ctx context.Context, replica *metaReplica, c *meta.Command
 	if err != nil {
 		return metaResponse{}, err
 	}
-	class, done := replication.Urgent, make(outcome, 1)
+	class, done := replication.Urgent, make(proposalResult, 1)
 	if c.Create != nil {
 		class = replication.Normal
 	}
@@ -179,8 +179,8 @@ func (n *Node) view() meta.View {
 	return v
 }
 
-// confirm starts a linearizable read by calling read, and waits for its result.
-func confirm(ctx context.Context, read func(done func(error))) error {
+// readLinearizably starts a linearizable read by calling read, and waits for its result.
+func readLinearizably(ctx context.Context, read func(done func(error))) error {
 	done := make(chan error, 1)
 	read(func(err error) { done <- err })
 	select {

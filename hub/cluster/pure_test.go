@@ -52,8 +52,8 @@ func TestCheckPeer(t *testing.T) {
 	state := &meta.State{Nodes: []*meta.Node{{Profile: meta.Profile{Name: "b", Identity: "b1"}, Replica: 7}}, Removed: []string{"b0"}}
 	for _, c := range []struct {
 		nodeInfo
-		number    group.NodeID
-		objection string
+		number        group.NodeID
+		refusalReason string
 	}{
 		{nodeInfo{Version: 1, Identity: "b1"}, 7, ""},
 		{nodeInfo{Version: 3, Oldest: 2, Identity: "b2", Cluster: "x", Number: 8}, 8, ""},
@@ -65,9 +65,9 @@ func TestCheckPeer(t *testing.T) {
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // the removed node is still accepted, because it still votes in the meta group
 	} {
-		number, objection := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []group.NodeID{5})
-		if number != c.number || !strings.Contains(objection, c.objection) || c.objection == "" && objection != "" {
-			t.Errorf("%+v: got %d, %q", c, number, objection)
+		number, refusalReason := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []group.NodeID{5})
+		if number != c.number || !strings.Contains(refusalReason, c.refusalReason) || c.refusalReason == "" && refusalReason != "" {
+			t.Errorf("%+v: got %d, %q", c, number, refusalReason)
 		}
 	}
 }
@@ -94,19 +94,19 @@ func TestPlanIsSafe(t *testing.T) {
 		ours, ok := f.kind == absent || f.uid == s.UID, true
 		a := plan(f)
 		switch a {
-		case bury, condemn:
+		case removeCopy, requestRemoval:
 			ok = false // nothing may be removed, because the meta state neither orders the removal of this copy nor lists the stream as deleted
-		case foundLog, recoverLog, joinLog:
+		case createLog, recoverLog, joinLog:
 			ok = ours && mine.Node == "a" && mine.Born > f.me.Since && f.status.Self != id && (a != joinLog || f.led || f.kind == absent && f.log == 0)
-		case rescue, resume:
+		case recoverSurvivor, recoverRestored:
 			ok = false // no automatic recovery is allowed, because the replica is neither part of every majority nor the only one
-		case replace, disown:
+		case replace, reportUnassigned:
 			ok = ours && f.led
 		case createLocal:
 			ok = f.kind == absent && !s.Settled
 		case start:
 			ok = ours && f.kind == replicated && f.log == s.Group && f.status.Self == id && !f.status.Lost
-		case steer:
+		case changeMembers:
 			ok = f.confirmed && f.status.Serving
 		}
 		if !ok {
@@ -135,16 +135,16 @@ func TestPollsRebuildTheClaims(t *testing.T) {
 }
 
 func TestSealFindsDamage(t *testing.T) {
-	b := seal([]byte("content"))
+	b := addChecksum([]byte("content"))
 	r := bytes.NewReader(append(slices.Clone(b), 0))
-	if got, err := unseal(r); err != nil || string(got) != "content" || r.Len() != 1 {
+	if got, err := readChecksummed(r); err != nil || string(got) != "content" || r.Len() != 1 {
 		t.Fatalf("got %q, %v, and %d bytes left", got, err, r.Len())
 	}
 	for i := range b {
 		flipped := slices.Clone(b)
 		flipped[i] ^= 1
 		for _, bad := range [][]byte{flipped, b[:i]} {
-			if _, err := unseal(bytes.NewReader(bad)); !errors.Is(err, errDamaged) {
+			if _, err := readChecksummed(bytes.NewReader(bad)); !errors.Is(err, errDamaged) {
 				t.Errorf("%q: %v", bad, err)
 			}
 		}

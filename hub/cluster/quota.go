@@ -13,13 +13,13 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// slack returns by how many bytes a follower may exceed a storage limit. A leader exceeds its limit
+// followerSlack returns by how many bytes a follower may exceed a storage limit. A leader exceeds its limit
 // by the messages in flight, and a follower with the same limit must be able to store them.
-func slack(limit int64) int64 { return min(limit/16, 32<<20) }
+func followerSlack(limit int64) int64 { return min(limit/16, 32<<20) }
 
-// margin returns how many bytes a node must have free below its storage limit to take over from a
+// takeoverMargin returns how many bytes a node must have free below its storage limit to take over from a
 // leader that has reached its own limit.
-func margin(limit int64) int64 { return max(slack(limit), min(limit/4, 1<<20)) }
+func takeoverMargin(limit int64) int64 { return max(followerSlack(limit), min(limit/4, 1<<20)) }
 
 // budget tracks the use of one of the node's storage limits, max_file or max_mem.
 type budget struct {
@@ -63,7 +63,7 @@ func (q *quota) Room() group.Room {
 		return group.Room{Bytes: math.MaxInt64}
 	}
 	free, refusing := min(limit-used, math.MaxInt64/2), q.quota.Exceeded() == q.name
-	return group.Room{Bytes: free + slack(limit), Tight: refusing || free < margin(limit), Refusing: refusing}
+	return group.Room{Bytes: free + followerSlack(limit), Tight: refusing || free < takeoverMargin(limit), Refusing: refusing}
 }
 
 // Reserve reserves space for a snapshot. It accepts the snapshot only if space remains for further
@@ -84,7 +84,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	defer q.mu.Unlock()
 	limit, used := q.quota.Bounds(q.memory)
 	growth := size - own
-	if limit > 0 && used+q.reserved+growth-slack(limit)/2 > limit && growth >= -own/8 {
+	if limit > 0 && used+q.reserved+growth-followerSlack(limit)/2 > limit && growth >= -own/8 {
 		return nil, fmt.Errorf("%w: stream %s needs %d bytes more, and streams use %d of %s %d", group.ErrQuota, q.key, max(growth, 0), used, q.name, limit)
 	}
 	growth = max(growth, 0)

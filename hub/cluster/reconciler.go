@@ -170,7 +170,7 @@ func (r *reconciler) observe(k meta.Key) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
 	s := &observation{key: k, state: state, copy: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
-	s.stateUsable, s.restored, s.tombstone = stateUsable, restored, s.copy.burying
+	s.stateUsable, s.restored, s.tombstone = stateUsable, restored, s.copy.removalOrder
 	for s.tombstone = range state.TombstonesOf(r.n.o.Name, k) {
 		break
 	}
@@ -187,7 +187,7 @@ func (r *reconciler) observe(k meta.Key) *observation {
 	}
 	_, claim := r.dir.leader(family)
 	s.led = claim.Group == s.stream.Group
-	s.sole = len(s.stream.Replicas) == 1 && s.stream.MembersRev > state.Recovered && s.hasState()
+	s.onlyCopy = len(s.stream.Replicas) == 1 && s.stream.MembersRev > state.Recovered && s.hasState()
 	if s.served != nil && (s.kind == local || s.status.Serving) {
 		s.drifted = !requests.SameConfig(&s.stream.Config, new(listed(s.served.Config())))
 	}
@@ -248,13 +248,13 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 		case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, replication.ErrNotLeader):
 			return true
 		case errors.Is(err, errLater):
-			r.conclude(k, "")
+			r.recordResult(k, "")
 			return true
 		case err != nil:
-			r.conclude(k, fmt.Sprintf("stream %s on node %s: %v", k, r.n.o.Name, err))
+			r.recordResult(k, fmt.Sprintf("stream %s on node %s: %v", k, r.n.o.Name, err))
 			return true
-		case a == rest:
-			r.conclude(k, "")
+		case a == nothingToDo:
+			r.recordResult(k, "")
 			return false
 		}
 		r.n.log.Debug("the reconciler has taken a step", "stream", k.String(), "step", string(a))
@@ -262,8 +262,8 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	return true
 }
 
-// conclude records the result of reconcile for a stream name. trouble is "" if there is no problem.
-func (r *reconciler) conclude(k meta.Key, trouble string) {
+// recordResult records the result of reconcile for a stream name. trouble is "" if there is no problem.
+func (r *reconciler) recordResult(k meta.Key, trouble string) {
 	if r.get(k).trouble != trouble {
 		if r.edit(k, func(h *localCopy) { h.trouble = trouble }); trouble != "" {
 			r.n.log.Warn("a stream needs attention", "reason", trouble)

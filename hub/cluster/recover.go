@@ -14,7 +14,7 @@ import (
 // Recover restarts a stream that has lost its majority from this node's copy. Messages that only
 // offline nodes have are lost. The stream then grows back to its configured number of replicas.
 func (n *Node) Recover(ctx context.Context, account, name string) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	if !n.awaitFor(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }) {
 		return refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
@@ -28,7 +28,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	healthy := n.awaitFor(ctx, gracePeriod, func() bool { // wait for a leader first, because an election may be in progress
 		s = n.local.observe(k)
 		leader, _ = n.Leader(account, name)
-		return s.me != nil && leader != "" && plan(&s.facts) != stray
+		return s.me != nil && leader != "" && plan(&s.facts) != unlistedReplica
 	})
 	switch {
 	case s.me == nil:
@@ -37,7 +37,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 		return refusal("stream %s needs no recovery: %s leads it", k, leader)
 	case s.kind == absent && s.stream == nil:
 		return api.ErrStreamNotFound
-	case s.kind == absent, s.kind == offline, s.kind == replicated && blank(s):
+	case s.kind == absent, s.kind == offline, s.kind == replicated && awaitsSnapshot(s):
 		return refusal("%s has no copy of stream %s; recover it on a node that has one, or delete it", n.o.Name, k)
 	}
 	if why := RecoveryObstacle(n.copies(ctx, s), n.o.Name); why != "" {
@@ -52,8 +52,8 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	return n.awaitService(ctx, k)
 }
 
-// blank reports whether a replica still waits for its first snapshot.
-func blank(s *observation) bool {
+// awaitsSnapshot reports whether a replica still waits for its first snapshot.
+func awaitsSnapshot(s *observation) bool {
 	index, err := s.copy.machine.Applied()
 	return err == nil && index == 0 && s.status.Damaged
 }
@@ -62,7 +62,7 @@ func blank(s *observation) bool {
 // The other nodes join it when they connect. Streams without a majority need [Node.Recover]
 // afterwards.
 func (n *Node) RecoverMeta(ctx context.Context) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	switch {
 	case n.dir.own().Cluster == "":

@@ -11,9 +11,9 @@ import (
 // A group recovers without an operator only if that loses nothing: no other replica can have an
 // acknowledged entry that the survivor lacks. All other cases need `hub recover`.
 
-// rescue recovers a stream with two replicas from this node's replica, once the other replica is
+// recoverSurvivor recovers a stream with two replicas from this node's replica, once the other replica is
 // permanently lost.
-func (r *reconciler) rescue(s *observation) error {
+func (r *reconciler) recoverSurvivor(s *observation) error {
 	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
 	}
@@ -41,12 +41,12 @@ func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
 	family := meta.FamilyOf(s.stream.UID)
 	resp, err := call[report](ctx, r.n, node.Name, reportService, family)
 	listed := s.stream.On(node.Name)
-	st, unborn := resp.Groups[family], listed != nil && listed.ID == id && listed.Born > node.Since
-	return err == nil && (st.Self == id && st.Lost && !st.Diverged || st.Self != id && !unborn)
+	st, neverCreated := resp.Groups[family], listed != nil && listed.ID == id && listed.Born > node.Since
+	return err == nil && (st.Self == id && st.Lost && !st.Diverged || st.Self != id && !neverCreated)
 }
 
-// resume recovers a stream whose only replica has come from a backup, or has no log.
-func (r *reconciler) resume(s *observation) error {
+// recoverRestored recovers a stream whose only replica has come from a backup, or has no log.
+func (r *reconciler) recoverRestored(s *observation) error {
 	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream continues from it, and may lack later messages")
 }
 

@@ -87,11 +87,11 @@ func (v *survey) status() admin.Replication {
 func (v *survey) checkContact(c contact) {
 	r := v.reports[c.name]
 	switch {
-	case c.objection != "":
-		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.objection)
+	case c.refusalReason != "":
+		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.refusalReason)
 	case v.silent(c.name):
 		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
-	case strings.HasSuffix(r.Problem, divergence): // skipped here, because checkDivergence reports a diverged replica
+	case strings.HasSuffix(r.Problem, divergenceAdvice): // skipped here, because checkDivergence reports a diverged replica
 	case r.Problem != "" && !strings.HasPrefix(r.Problem, noMetaLeader) && (c.name == v.self || len(v.state.Nodes) > 0):
 		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
 	}
@@ -113,7 +113,7 @@ func (v *survey) checkContact(c contact) {
 		v.trouble(false, "the disk of node %s takes more than a second to sync; check the device", c.name)
 	}
 	for _, text := range r.Troubles {
-		if !strings.HasSuffix(text, divergence) {
+		if !strings.HasSuffix(text, divergenceAdvice) {
 			v.trouble(true, "%s", text)
 		}
 	}
@@ -160,7 +160,7 @@ func causeOf(st group.Status) string {
 func (v *survey) checkDivergence(label string, g *admin.Group) {
 	for _, r := range g.Replicas {
 		if r.State == admin.ReplicaDiverged {
-			v.trouble(true, "the replica of %s on node %s %s", label, r.Node, divergence)
+			v.trouble(true, "the replica of %s on node %s %s", label, r.Node, divergenceAdvice)
 		}
 	}
 }

@@ -22,17 +22,17 @@ const salvageEvery = time.Minute
 // take executes one action that [plan] has chosen.
 func (r *reconciler) take(a action, s *observation) error {
 	switch a {
-	case rest:
+	case nothingToDo:
 		return nil
-	case stray:
+	case unlistedReplica:
 		return fmt.Errorf("the cluster does not list this replica, as after a loss of its metadata; "+
 			"to keep using it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
-	case gone:
+	case copyMissing:
 		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
 	case diverged:
-		return errors.New("the replica " + divergence)
-	case bury:
-		return r.bury(s)
+		return errors.New("the replica " + divergenceAdvice)
+	case removeCopy:
+		return r.removeCopy(s)
 	case createLocal:
 		_, err := r.engine.CreateLocal(jetstream.Spec(s.stream.Spec))
 		return err
@@ -42,7 +42,7 @@ func (r *reconciler) take(a action, s *observation) error {
 		return r.keep(r.engine.CreateReplica(spec))
 	case replicate:
 		return r.replicate(s)
-	case foundLog, recoverLog, joinLog:
+	case createLog, recoverLog, joinLog:
 		return r.makeLog(a, s)
 	case dropOlder:
 		return r.n.host.Remove(s.older)
@@ -50,24 +50,24 @@ func (r *reconciler) take(a action, s *observation) error {
 		return r.startMachine(s)
 	case adopt:
 		return r.adopt(s)
-	case condemn:
-		return r.report(meta.Command{Condemn: &meta.Tombstone{Node: s.me.Name, Key: s.key, UID: s.uid}})
-	case disown, replace:
+	case requestRemoval:
+		return r.report(meta.Command{OrderRemoval: &meta.Tombstone{Node: s.me.Name, Key: s.key, UID: s.uid}})
+	case reportUnassigned, replace:
 		return r.replace(s)
 	case salvage:
 		return r.salvage(s)
-	case rescue:
-		return r.rescue(s)
-	case resume:
-		return r.resume(s)
-	case settle:
+	case recoverSurvivor:
+		return r.recoverSurvivor(s)
+	case recoverRestored:
+		return r.recoverRestored(s)
+	case reportCreated:
 		return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
-	case refresh:
-		return r.refresh(s)
+	case catchUpMeta:
+		return r.catchUpMeta(s)
 	case configure:
 		return r.configure(s)
-	case steer:
-		return r.steer(s)
+	case changeMembers:
+		return r.changeMembers(s)
 	case handOver:
 		return r.handOver(s)
 	}
@@ -97,9 +97,9 @@ func (r *reconciler) replicate(s *observation) error {
 	return err
 }
 
-// bury removes this node's copy of a stream: first the Raft logs, then the state machine. Last it
+// removeCopy removes this node's copy of a stream: first the Raft logs, then the state machine. Last it
 // has the meta leader delete the order to do so (the tombstone).
-func (r *reconciler) bury(s *observation) error {
+func (r *reconciler) removeCopy(s *observation) error {
 	t := s.tombstone
 	family := meta.FamilyOf(t.UID)
 	named := s.kind != absent && s.uid == t.UID
@@ -118,7 +118,7 @@ func (r *reconciler) bury(s *observation) error {
 	r.forgetLogs(family)
 	var err error
 	if named && s.kind == replicated {
-		r.edit(s.key, func(h *localCopy) { h.burying = t })
+		r.edit(s.key, func(h *localCopy) { h.removalOrder = t })
 		err = s.copy.machine.Remove()
 	} else if named {
 		if !t.Deleted && s.served != nil {
@@ -133,9 +133,9 @@ func (r *reconciler) bury(s *observation) error {
 		r.edit(s.key, func(h *localCopy) { *h = localCopy{} })
 	}
 	if led {
-		r.n.spreadInterest(r.n.ctx)
+		r.n.flushInterest(r.n.ctx)
 	}
-	return r.report(meta.Command{Bury: t})
+	return r.report(meta.Command{CopyRemoved: t})
 }
 
 func (r *reconciler) makeLog(a action, s *observation) error {
@@ -181,11 +181,11 @@ func (r *reconciler) startMachine(s *observation) error {
 // adopt adds this node's unreplicated stream to the meta state. If the stream conflicts with one
 // that is already listed there, it keeps its messages but stays suspended.
 func (r *reconciler) adopt(s *observation) error {
-	var rival *meta.Stream
+	var conflicting *meta.Stream
 	if s.copy.conflict {
-		rival = conflictingStream(s.state, &s.spec, s.me.Name)
+		conflicting = conflictingStream(s.state, &s.spec, s.me.Name)
 	}
-	if rival == nil {
+	if conflicting == nil {
 		err := r.report(meta.Command{Adopt: &meta.Adopt{Spec: s.spec, Node: s.me.Name}})
 		if errors.Is(err, api.ErrStreamNameExist) || errors.Is(err, api.ErrStreamSubjectOverlap) {
 			r.edit(s.key, func(h *localCopy) { h.conflict = true })
@@ -194,7 +194,7 @@ func (r *reconciler) adopt(s *observation) error {
 		return err
 	}
 	return fmt.Errorf("it is kept but not served, because the cluster's stream %s has its name or subjects; "+
-		"delete that one, or give this one up: run `hub drain %s`, start that node with an empty store, and undo the drain", rival.Key(), s.me.Name)
+		"delete that one, or give this one up: run `hub drain %s`, start that node with an empty store, and undo the drain", conflicting.Key(), s.me.Name)
 }
 
 // conflictingStream returns a listed stream that prevents the adoption of a node's local stream, or
@@ -238,7 +238,7 @@ func (r *reconciler) salvage(s *observation) error {
 	return err
 }
 
-func (r *reconciler) refresh(s *observation) error {
+func (r *reconciler) catchUpMeta(s *observation) error {
 	err := r.n.catchUp(r.n.ctx)
 	if err == nil {
 		r.edit(s.key, func(h *localCopy) { h.confirmed = s.status.Term })
@@ -251,7 +251,7 @@ func (r *reconciler) refresh(s *observation) error {
 // because applying an outdated configuration could remove messages.
 func (r *reconciler) configure(s *observation) error {
 	n := r.n
-	if s.served == nil || n.catchUp(n.ctx) != nil || confirm(n.ctx, s.served.Read) != nil {
+	if s.served == nil || n.catchUp(n.ctx) != nil || readLinearizably(n.ctx, s.served.Read) != nil {
 		return errLater
 	}
 	if now := n.State().Stream(s.key.Account, s.key.Name); now == nil || now.ConfigRev != s.stream.ConfigRev || now.Pending != s.stream.Pending {
@@ -263,24 +263,24 @@ func (r *reconciler) configure(s *observation) error {
 		if err == nil {
 			err = s.served.Configure(&cfg)
 		}
-		if c.Refusal = final(err); err != nil && (c.Refusal == nil || !s.served.Leading()) {
+		if c.Refusal = permanentError(err); err != nil && (c.Refusal == nil || !s.served.Leading()) {
 			return errLater
 		}
-		n.spreadInterest(n.ctx)
+		n.flushInterest(n.ctx)
 	}
 	c.Config = listed(s.served.Config())
 	return r.report(meta.Command{Configured: c})
 }
 
-func (r *reconciler) steer(s *observation) error {
+func (r *reconciler) changeMembers(s *observation) error {
 	g, want := s.copy.group, s.stream.Voters()
 	done := func() bool {
 		st := g.Status()
-		return st.Serving && st.Term == s.status.Term && reached(st, want)
+		return st.Serving && st.Term == s.status.Term && hasVoters(st, want)
 	}
 	// The Settle command makes the former replicas delete their copies, so confirm the leadership
 	// first: a deposed leader must not send it.
-	if g.SetMembers(want); !done() || confirm(r.n.ctx, g.Read) != nil || !done() {
+	if g.SetMembers(want); !done() || readLinearizably(r.n.ctx, g.Read) != nil || !done() {
 		return errLater
 	}
 	return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})

@@ -14,7 +14,7 @@ import (
 // CreateStream creates a stream from a normalized configuration, unless it exists with the same
 // configuration. It returns once the stream has a leader and the other nodes know its subjects.
 func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error) {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	c := &meta.Create{Spec: meta.Spec{Account: account, Config: *cfg, Created: time.Now().UTC()}, Near: n.o.Name}
 	if c.Limits, err = n.check(account, cfg); err != nil {
@@ -90,12 +90,12 @@ func (n *Node) awaitService(ctx context.Context, k meta.Key) error {
 }
 
 func (n *Node) serveSettle(ctx context.Context, _ string, _ struct{}) (struct{}, error) {
-	n.spreadInterest(ctx)
+	n.flushInterest(ctx)
 	return struct{}{}, nil
 }
 
-// spreadInterest waits briefly until the other nodes know this node's subscriptions.
-func (n *Node) spreadInterest(ctx context.Context) {
+// flushInterest waits briefly until the other nodes know this node's subscriptions.
+func (n *Node) flushInterest(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bestEffortWait)
 	defer cancel()
 	_ = n.net.mesh.Load().Settle(ctx) // the error is ignored: nodes that do not respond learn the subscriptions later
@@ -105,7 +105,7 @@ func (n *Node) spreadInterest(ctx context.Context) {
 // the change. Replicas are added, moved and removed in the background. If cfg.Replicas is 0, the
 // number of replicas stays the same.
 func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) (err error) {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	c := &meta.Update{Account: account, Config: *cfg}
 	if c.Leader, err = n.AwaitLeader(ctx, account, cfg.Name); err != nil {

@@ -88,15 +88,15 @@ func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
 		if err == nil {
 			out.Answer, err = h(ctx, from, req)
 		}
-		if out.Err = final(err); err != nil && out.Err == nil {
+		if out.Err = permanentError(err); err != nil && out.Err == nil {
 			return nil, err
 		}
 		return json.Marshal(out)
 	})
 }
 
-// final returns err as an API error if a retry would not help, and otherwise nil.
-func final(err error) *api.Error {
+// permanentError returns err as an API error if a retry would not help, and otherwise nil.
+func permanentError(err error) *api.Error {
 	if e, ok := errors.AsType[*api.Error](err); ok && !errors.Is(e, api.ErrClusterNotAvail) {
 		return e
 	}

@@ -23,23 +23,23 @@ type Command struct {
 	View
 
 	// Exactly one of these is set.
-	Admit      *Admit      `json:",omitempty"`
-	Drain      *Drain      `json:",omitempty"`
-	Remove     *Remove     `json:",omitempty"`
-	Create     *Create     `json:",omitempty"`
-	Adopt      *Adopt      `json:",omitempty"`
-	Update     *Update     `json:",omitempty"`
-	Configured *Configured `json:",omitempty"`
-	Delete     *Delete     `json:",omitempty"`
-	RemovePeer *RemovePeer `json:",omitempty"`
-	Replace    *Replace    `json:",omitempty"`
-	Settle     *Settle     `json:",omitempty"`
-	Recover    *Recover    `json:",omitempty"`
-	Condemn    *Tombstone  `json:",omitempty"` // orders a node to remove a deleted stream that a restored backup has brought back
-	Bury       *Tombstone  `json:",omitempty"` // reports that a node has removed its copy of a stream, which deletes the tombstone
-	Put        []Change    `json:",omitempty"`
-	Repair     bool        `json:",omitempty"` // moves or adds replicas where needed; see [State.NeedsRepair]
-	Rebalance  bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
+	Admit        *Admit      `json:",omitempty"`
+	Drain        *Drain      `json:",omitempty"`
+	Remove       *Remove     `json:",omitempty"`
+	Create       *Create     `json:",omitempty"`
+	Adopt        *Adopt      `json:",omitempty"`
+	Update       *Update     `json:",omitempty"`
+	Configured   *Configured `json:",omitempty"`
+	Delete       *Delete     `json:",omitempty"`
+	RemovePeer   *RemovePeer `json:",omitempty"`
+	Replace      *Replace    `json:",omitempty"`
+	Settle       *Settle     `json:",omitempty"`
+	Recover      *Recover    `json:",omitempty"`
+	OrderRemoval *Tombstone  `json:"Condemn,omitempty"` // orders a node to remove a deleted stream that a restored backup has brought back
+	CopyRemoved  *Tombstone  `json:"Bury,omitempty"`    // reports that a node has removed its copy of a stream, which deletes the tombstone
+	Put          []Change    `json:",omitempty"`
+	Repair       bool        `json:",omitempty"` // moves or adds replicas where needed; see [State.NeedsRepair]
+	Rebalance    bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
 }
 
 // View holds the inputs of a command that only the meta leader knows.

@@ -100,10 +100,10 @@ func (t *step) run(c *Command) Result {
 		return Result{Stale: !t.settle(c.Settle)}
 	case c.Recover != nil:
 		return Result{Err: t.recover(c.Recover)}
-	case c.Condemn != nil:
-		return Result{Stale: !t.condemnAgain(c.Condemn)}
-	case c.Bury != nil:
-		return Result{Stale: !t.bury(c.Bury)}
+	case c.OrderRemoval != nil:
+		return Result{Stale: !t.orderRemoval(c.OrderRemoval)}
+	case c.CopyRemoved != nil:
+		return Result{Stale: !t.dropTombstone(c.CopyRemoved)}
 	case c.Put != nil:
 		return t.put(c.Put)
 	case c.Repair:

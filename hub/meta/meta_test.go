@@ -264,3 +264,11 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// Logs and older nodes know these two commands under other names.
+func TestStoredNamesOfCommands(t *testing.T) {
+	text, err := json.Marshal(Command{OrderRemoval: &Tombstone{Node: "a"}, CopyRemoved: &Tombstone{Node: "b"}})
+	if err != nil || !strings.Contains(string(text), `"Condemn":{"Node":"a"`) || !strings.Contains(string(text), `"Bury":{"Node":"b"`) {
+		t.Errorf("%s, %v", text, err)
+	}
+}

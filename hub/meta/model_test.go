@@ -37,11 +37,11 @@ func (d *driver) anyCommand(t *rapid.T) Command {
 			Command{RemovePeer: &RemovePeer{k, r.Node}},
 			Command{Replace: &Replace{k, r.ID, group.ReplicaID(d.serial<<16) | group.ReplicaID(r.ID.Node())}},
 			Command{Recover: &Recover{s.Spec, node, s.Group}},
-			Command{Condemn: &Tombstone{Node: r.Node, Key: k, UID: s.UID}},
+			Command{OrderRemoval: &Tombstone{Node: r.Node, Key: k, UID: s.UID}},
 			Command{Delete: &Delete{Key: k}})
 	}
 	for stone := range d.State().Tombstones(node) {
-		commands = append(commands, Command{Bury: stone})
+		commands = append(commands, Command{CopyRemoved: stone})
 	}
 	return pick(t, "command", append(commands,
 		Command{Repair: true}, Command{Rebalance: true}, Command{Adopt: &Adopt{spec, node}},
@@ -113,7 +113,7 @@ func checkState(t *rapid.T, s *State) {
 			t.Fatalf("wrong replicas: %+v", st)
 		}
 		for _, r := range st.Replicas {
-			if *st.On(r.Node) != r || r.Leaving && st.Settled || (&step{State: s}).condemned(r.Node, &st.Spec) {
+			if *st.On(r.Node) != r || r.Leaving && st.Settled || (&step{State: s}).hasTombstone(r.Node, &st.Spec) {
 				t.Fatalf("wrong replica on %s: %+v", r.Node, st)
 			}
 		}
@@ -143,7 +143,7 @@ func checkChange(t *rapid.T, c Command, before, after *State, changed []Key, ids
 			t.Fatalf("new voters under an old revision: %+v", now)
 		}
 		for _, r := range old.Replicas {
-			if (now == nil || now.On(r.Node) == nil) && !(&step{State: after}).condemned(r.Node, &old.Spec) {
+			if (now == nil || now.On(r.Node) == nil) && !(&step{State: after}).hasTombstone(r.Node, &old.Spec) {
 				t.Fatalf("the files of %+v are forgotten", r)
 			}
 		}

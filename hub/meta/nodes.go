@@ -51,7 +51,7 @@ func (t *step) revoke() {
 	t.Recovered = t.Rev
 	for stone := range t.tombstones.values("") {
 		if !stone.Deleted {
-			t.bury(stone)
+			t.dropTombstone(stone)
 		}
 	}
 	for old := range t.All() {

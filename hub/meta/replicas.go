@@ -99,7 +99,7 @@ func (t *step) settle(c *Settle) bool {
 	s.Replicas, s.Settled, s.Blank = nil, true, s.Blank && s.Group != 0
 	for _, r := range old.Replicas {
 		if r.Leaving {
-			t.condemn(r.Node, s, false)
+			t.addTombstone(r.Node, s, false)
 		} else {
 			s.Replicas = append(s.Replicas, r)
 		}
@@ -113,7 +113,7 @@ func (t *step) recover(c *Recover) *api.Error {
 	switch {
 	case t.Node(c.Node) == nil:
 		return api.ErrClusterServerNotMember
-	case t.condemned(c.Node, &c.Spec):
+	case t.hasTombstone(c.Node, &c.Spec):
 		return refusal("the copy on %s is being removed; recover the stream on another node", c.Node)
 	case old != nil && old.UID != c.UID:
 		return api.ErrStreamNameExist

@@ -8,7 +8,7 @@
 //
 //	Create, Update, Drain … ─► Stream.Replicas ─► the stream's leader changes its group
 //	                                                            │
-//	Bury ◄─ the node removes its files ◄─ Tombstone ◄─ Settle ◄─┘
+//	CopyRemoved ◄─ files are removed ◄─── Tombstone ◄─ Settle ◄─┘
 package meta
 
 import (

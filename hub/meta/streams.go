@@ -93,7 +93,7 @@ func (t *step) postdate(s *Stream) {
 func (t *step) adopt(c *Adopt) Result {
 	old := t.Stream(c.Account, c.Config.Name)
 	switch {
-	case t.Node(c.Node) == nil, t.condemned(c.Node, &c.Spec):
+	case t.Node(c.Node) == nil, t.hasTombstone(c.Node, &c.Spec):
 		return Result{Stale: true}
 	case old != nil && old.UID == c.UID && old.On(c.Node) != nil:
 		return Result{}
@@ -195,18 +195,18 @@ func (t *step) delete(c *Delete) *api.Error {
 		t.drop(s)
 		t.deleted = t.deleted.with(hex.EncodeToString(s.UID[:]), true)
 		for _, r := range s.Replicas {
-			t.condemn(r.Node, s, true)
+			t.addTombstone(r.Node, s, true)
 		}
 	}
 	return nil
 }
 
-func (t *step) condemn(node string, s *Stream, deleted bool) {
+func (t *step) addTombstone(node string, s *Stream, deleted bool) {
 	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Created: s.Created}
 	t.tombstones = t.tombstones.with(stone.path(), stone)
 }
 
-func (t *step) condemnAgain(c *Tombstone) bool {
+func (t *step) orderRemoval(c *Tombstone) bool {
 	if s := t.streams.get(c.Key.path()); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
 		return false
 	}
@@ -216,11 +216,11 @@ func (t *step) condemnAgain(c *Tombstone) bool {
 	return true
 }
 
-func (t *step) condemned(node string, s *Spec) bool {
+func (t *step) hasTombstone(node string, s *Spec) bool {
 	return t.tombstones.get((&Tombstone{Node: node, Key: s.Key(), UID: s.UID}).path()) != nil
 }
 
-func (t *step) bury(c *Tombstone) bool {
+func (t *step) dropTombstone(c *Tombstone) bool {
 	if have := t.tombstones.get(c.path()); have == nil || have.Rev != c.Rev {
 		return false
 	}
