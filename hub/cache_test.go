@@ -16,6 +16,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
+	"petiole/leaf/uplink"
 )
 
 // begin starts a program with the configuration.
@@ -60,7 +61,7 @@ func TestAccountsReachEdges(t *testing.T) {
 		conf("hub", "full")+"edges { listen: \"127.0.0.1:-1\", users: [ { user: till, password: secret, streams: [ \"*\" ] } ] }\n")
 	at := hub.Status().Edges
 	edgeConf := conf("edge", "cache") + fmt.Sprintf("hub { urls: [ \"quic://%s\" ], user: till, password: secret, tls { pinned: %q } }\n", at.Addr, at.Fingerprint)
-	edge, stopEdge := begin(t, app.Program{Program: config.Edge, Link: app.Uplink}, edgeConf)
+	edge, stopEdge := begin(t, uplink.Edge(), edgeConf)
 
 	login := func(n *app.Node, u *optest.User) (*nats.Conn, error) {
 		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(testwait.Patience))
@@ -103,7 +104,7 @@ func TestAccountsReachEdges(t *testing.T) {
 
 	stopHub()
 	stopEdge()
-	edge, _ = begin(t, app.Program{Program: config.Edge, Link: app.Uplink}, edgeConf)
+	edge, _ = begin(t, uplink.Edge(), edgeConf)
 	if _, err := login(edge, bea); err != nil {
 		t.Errorf("bea without the hub: %v", err)
 	}

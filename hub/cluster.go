@@ -30,11 +30,8 @@ type clusterMember struct {
 	unshare  func()      // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
 }
 
-var _ app.Replicator = (*clusterMember)(nil)
-
-// newClusterMember returns the hub's implementation of [app.Cluster], and is used as
-// [app.Program.Cluster]. A hub that has a gateway but no cluster block runs as a cluster of one
-// node.
+// newClusterMember returns the hub's implementation of [app.Cluster], or nil for a single server.
+// A hub that has a gateway but no cluster block runs as a cluster of one node.
 func newClusterMember(c *config.Config) app.Cluster {
 	if c.Cluster == nil && c.Gateway == nil {
 		return nil
@@ -101,7 +98,7 @@ func (m *clusterMember) Start() error {
 	return nil
 }
 
-// Log implements [app.Replicator].
+// Log implements [app.Cluster].
 func (m *clusterMember) Log() *wal.Log {
 	if m.node.Cluster == nil || m.node.Cluster.Host() == nil {
 		return nil
@@ -109,7 +106,7 @@ func (m *clusterMember) Log() *wal.Log {
 	return m.node.Cluster.Host().WAL()
 }
 
-// CatchUp implements [app.Replicator].
+// CatchUp implements [app.Cluster].
 func (m *clusterMember) CatchUp() (behind []string) {
 	if m.node.Cluster == nil {
 		return nil

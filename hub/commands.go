@@ -3,9 +3,11 @@ package hub
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"petiole/internal/app"
+	"petiole/internal/ops/admin"
 )
 
 // The admin commands of a hub that accepts edges, with their request and response.
@@ -26,9 +28,11 @@ const (
 	setExpectCommand    = "set-expect"
 )
 
-// Command implements [app.Commander].
+// Command is [app.Link.Command].
 func (e edgeServer) Command(ctx context.Context, name string, request []byte) (any, error) {
 	switch name {
+	case admin.WhyCommand:
+		return e.why(request)
 	case EdgesCommand:
 		r, _ := e.node.Fleet()
 		return r, nil
@@ -64,6 +68,14 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 		return struct{}{}, e.forget(edge)
 	}
 	return nil, app.UnknownCommand(name)
+}
+
+// commandWithoutEdges runs an admin command at a hub that accepts no edges.
+func commandWithoutEdges(n *app.Node, name string, request []byte) (any, error) {
+	if name == admin.WhyCommand {
+		return whyWithoutEdges(n, request)
+	}
+	return nil, app.Exit(app.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
 }
 
 // decodeRequest decodes the JSON request of an admin command.

@@ -4,13 +4,10 @@ import (
 	"slices"
 
 	"petiole/hub/edges"
-	"petiole/internal/app"
 	"petiole/internal/fleet"
 )
 
-var _ app.FleetReporter = edgeServer{}
-
-// Fleet implements [app.FleetReporter].
+// Fleet is [app.Link.Fleet].
 func (e edgeServer) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)

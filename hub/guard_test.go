@@ -25,6 +25,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/testwait"
+	"petiole/leaf/uplink"
 )
 
 // guarded has a subject of each class. The last two lead to an API: through a mapping, and through an
@@ -123,7 +124,7 @@ func newGuardRig(t *testing.T) *guardRig {
 		"gateway": node("south", "south", fmt.Sprintf("gateways: [{ name: north, url: %q }] }", st.Gateways.Addr)),
 		"leaf": startProgram(t, app.Program{Program: config.Edge}, plain+fmt.Sprintf(`server_name: leaf
 			leafnodes { reconnect: "50ms", remotes: [{ url: %q, first_info_timeout: 60 }] }`, strings.Replace(st.LeafNodes.URL, "://", "://all:p@", 1))),
-		"link": startProgram(t, app.Program{Program: config.Edge, Link: app.Uplink}, plain+fmt.Sprintf(`server_name: shop
+		"link": startProgram(t, uplink.Edge(), plain+fmt.Sprintf(`server_name: shop
 			hub { urls: "quic://%s", user: shop, password: p, tls { pinned: %q } }, live: [{ up: ">" }, { down: ">" }]`, st.Edges.Addr, st.Edges.Fingerprint)),
 	}}
 	watch := func(account string, filters ...string) {

@@ -3,8 +3,13 @@
 package hub
 
 import (
+	"context"
+	"os"
+	"path/filepath"
+
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/sync/auth"
 )
 
 // Options hold what only the owner of the process may decide. A hub inside another program uses the
@@ -17,5 +22,25 @@ type Options struct {
 
 // Program returns the parts that make a node a hub.
 func Program(o Options) app.Program {
-	return app.Program{Program: config.Hub, Link: o.startLink, Cluster: newClusterMember}
+	return app.Program{Program: config.Hub, Hooks: o.hooks}
+}
+
+func (o Options) hooks(n *app.Node) app.Hooks {
+	warnOfEdgeStore(n)
+	return app.Hooks{
+		Cluster:   newClusterMember(n.Config()),
+		StartLink: func() (*app.Link, error) { return o.startLink(n) },
+		Command: func(_ context.Context, name string, request []byte) (any, error) {
+			return commandWithoutEdges(n, name, request)
+		},
+	}
+}
+
+// warnOfEdgeStore logs a warning if the hub is about to open the store of an edge.
+func warnOfEdgeStore(n *app.Node) {
+	js := n.Config().JetStream
+	key := filepath.Join(js.StoreDir, auth.DeviceFile)
+	if _, err := os.Lstat(key); err == nil && js.Enabled {
+		n.Log.Warn("the store directory is that of an edge: the hub serves its streams as its own, although no edge exported them; if that is a mistake, stop the hub and name its own store directory with -c or -sd", "store_dir", js.StoreDir, "device_key", key)
+	}
 }

@@ -13,8 +13,8 @@ import (
 
 	"petiole/internal/access/operator/optest"
 	"petiole/internal/app"
-	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
+	"petiole/leaf/uplink"
 )
 
 // Edges appear as leaf nodes in nats-server's monitoring documents, and count as leaf nodes for the
@@ -44,7 +44,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 	}
 	st := hub.Status()
 	edge := func(name string) *app.Node {
-		return startProgram(t, app.Program{Program: config.Edge, Link: app.Uplink}, fmt.Sprintf(
+		return startProgram(t, uplink.Edge(), fmt.Sprintf(
 			"server_name: %s, hub { urls: \"quic://%s\", credentials: %q, tls { pinned: %q } }", name, st.Edges.Addr, acc.User(name).Creds(), st.Edges.Fingerprint))
 	}
 	edge("first")

@@ -14,7 +14,6 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
-	"petiole/internal/ops/monitor"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/feed"
@@ -35,13 +34,8 @@ type edgeServer struct {
 	untune  func()
 }
 
-var (
-	_ app.Reviewer  = edgeServer{}
-	_ monitor.Edges = edgeServer{}
-)
-
 // startLink listens for edges.
-func (o Options) startLink(n *app.Node) (app.Link, error) {
+func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	c := n.Config()
 	if c.Edges == nil {
 		return nil, nil
@@ -117,17 +111,27 @@ func (o Options) startLink(n *app.Node) (app.Link, error) {
 	if o.TuneGC != nil {
 		e.untune = o.TuneGC(hub.Links, hub.Crowded)
 	}
-	return e, nil
+	return &app.Link{
+		Describe: e.Describe, Fleet: e.Fleet, Command: e.Command, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
+	}, nil
 }
 
-// Describe implements app.Link.
+// Describe is [app.Link.Describe].
 func (e edgeServer) Describe(st *admin.Status) {
 	s := e.Status()
 	st.Edges, st.LiveEdges = &s, e.live.Links()
 	st.Feeds = e.feeds.Status()
 }
 
-// Close implements app.Link.
+// MoveAway implements [app.Edges].
+func (e edgeServer) MoveAway(ctx context.Context) {
+	if n := clusterNode(e.node); n != nil && e.live.Busy() && n.Edges.MoveAway(ctx) > 0 {
+		for e.live.Busy() && pause(ctx) == nil {
+		}
+	}
+}
+
+// Close is [app.Link.Close].
 func (e edgeServer) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()

@@ -10,9 +10,7 @@ import (
 	"petiole/internal/config"
 )
 
-var _ app.Prober = edgeServer{}
-
-// Probe implements app.Prober. It binds the addresses that next needs, and releases them.
+// Probe is [app.Link.Probe]. It binds the addresses that next needs, and releases them.
 func (e edgeServer) Probe(next *config.Config) error {
 	if next.Edges == nil {
 		return nil

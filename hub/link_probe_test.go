@@ -24,12 +24,14 @@ func TestReloadToATakenPort(t *testing.T) {
 	defer tcp.Close()
 	var links []edgeServer
 	p := Program(Options{})
-	p.Link = func(n *app.Node) (app.Link, error) {
-		l, err := Options{}.startLink(n)
-		if e, ok := l.(edgeServer); ok {
-			links = append(links, e)
-		}
-		return l, err
+	p.Hooks = func(n *app.Node) app.Hooks {
+		return app.Hooks{StartLink: func() (*app.Link, error) {
+			l, err := Options{}.startLink(n)
+			if l != nil {
+				links = append(links, l.Edges.(edgeServer))
+			}
+			return l, err
+		}}
 	}
 	hub := startProgram(t, p, `edges { listen: "127.0.0.1:-1" }`)
 	for key, change := range map[string]func(*config.Config){

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/testwait"
+	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
@@ -114,7 +115,7 @@ func TestHubOfAnOperator(t *testing.T) {
 		one.Key: fmt.Sprintf("credentials: %q", one.User("press").Creds()),
 		two.Key: "user: plant, password: p",
 	} {
-		edge := startProgram(t, app.Program{Program: config.Edge, Link: app.Uplink}, fmt.Sprintf(
+		edge := startProgram(t, uplink.Edge(), fmt.Sprintf(
 			"hub { urls: \"quic://%s\", %s, tls { pinned: %q } }\nexports: S", at.Addr, login, at.Fingerprint))
 		if _, err := edge.Engine.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}}); err != nil {
 			t.Fatal(err)

@@ -18,11 +18,29 @@ import (
 	"petiole/sync/live"
 )
 
-var _ app.HubExplainer = edgeServer{}
+// whyWithoutEdges runs [admin.WhyCommand] at a hub that accepts no edges.
+func whyWithoutEdges(n *app.Node, request []byte) ([]admin.Path, error) {
+	q, err := app.ParseWhy(request)
+	if err != nil {
+		return nil, err
+	}
+	x, err := n.Explain(q.Account, q.Subject)
+	if err != nil {
+		return nil, err
+	}
+	if q.Edge != "" {
+		return nil, usage("this hub accepts no edges, so it has none called %q", q.Edge)
+	}
+	return []admin.Path{{From: "published at the hub", Steps: app.Steps(x)}}, nil
+}
 
-// Why implements [app.HubExplainer]. For each edge, the explanation comes from the cluster node to
+// why runs [admin.WhyCommand]. For each edge, the explanation comes from the cluster node to
 // which that edge is connected.
-func (e edgeServer) Why(q admin.WhyRequest) ([]admin.Path, error) {
+func (e edgeServer) why(request []byte) ([]admin.Path, error) {
+	q, err := app.ParseWhy(request)
+	if err != nil {
+		return nil, err
+	}
 	known := e.scope.Report().Edges
 	if q.Edge != "" {
 		if known = named(known, q); len(known) == 0 {

@@ -29,6 +29,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/leaf/uplink"
 )
 
 // Config configures a [Leaf]. The zero value is an in-memory server for clients in the same process
@@ -175,7 +176,7 @@ func New(cfg Config) (*Leaf, error) {
 	if err := addEntries(&c.Link, &cfg); err != nil {
 		return nil, fmt.Errorf("leaf: %w", err)
 	}
-	app.AddJoinedHub(c)
+	uplink.AddJoinedHub(c)
 	switch {
 	case cfg.SyncInterval < 0:
 		return nil, fmt.Errorf("leaf: SyncInterval %v is negative", cfg.SyncInterval)
@@ -235,7 +236,7 @@ func (l *Leaf) Run(ctx context.Context) error {
 	for _, w := range l.cfg.Warnings {
 		l.log.Warn("configuration warning", "at", w.String())
 	}
-	node, err := app.Start(app.Program{Program: config.Edge, Link: app.Uplink}, l.cfg, l.log)
+	node, err := app.Start(uplink.Edge(), l.cfg, l.log)
 	if err != nil {
 		return fmt.Errorf("leaf: %w", err)
 	}

@@ -7,9 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
 	"petiole/internal/cli"
-	"petiole/internal/config"
+	"petiole/leaf/uplink"
 )
 
 func main() {
@@ -19,7 +18,7 @@ func main() {
 // program describes the edge.
 func program() cli.Program {
 	return cli.Program{
-		Server: app.Program{Program: config.Edge, Link: app.Uplink},
+		Server: uplink.Edge(),
 		Short:  "NATS server that works offline and keeps acknowledged messages through power cuts",
 		Long: `edge serves NATS clients, keeps JetStream streams on disk, and sends the streams
 it exports to a hub, in order and exactly once, whenever the hub is reachable.

@@ -16,11 +16,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	hubedges "petiole/hub/edges"
-	"petiole/internal/app"
 	"petiole/internal/cli"
-	"petiole/internal/config"
 	"petiole/internal/testkit/apptest"
+	"petiole/leaf/uplink"
+
+	hubedges "petiole/hub/edges"
 )
 
 func TestMain(m *testing.M) {
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
 		"hub": main,
 		"edge": func() {
-			cli.Main(cli.Program{Server: app.Program{Program: config.Edge, Link: app.Uplink}, Commands: func(root *cobra.Command, f *cli.Flags) {
+			cli.Main(cli.Program{Server: uplink.Edge(), Commands: func(root *cobra.Command, f *cli.Flags) {
 				root.AddCommand(cli.JoinCommand(f), cli.PlanCommand(f))
 			}})
 		},

@@ -8,17 +8,7 @@ import (
 
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/storagetool"
-	"petiole/storage/wal"
 )
-
-// Replicator is a [Cluster] that keeps a log of its own in the store.
-type Replicator interface {
-	// Log returns the log of the replicas, or nil if the node has none.
-	Log() *wal.Log
-	// CatchUp waits a few seconds at most until the store has everything that the replicas' groups
-	// have acknowledged. It returns the names of the streams that may still be behind.
-	CatchUp() (behind []string)
-}
 
 // backup implements [admin.Backup].
 func (n *Node) backup(w io.Writer, damaged bool) error {
@@ -48,8 +38,9 @@ func (n *Node) sendImage(w io.Writer, damaged bool) error {
 			return fmt.Errorf("%w: stream %q is out of service: %s; repair it, or copy the store as it is with --damaged", storagetool.ErrDamaged, offline[0].Name, offline[0].Reason)
 		}
 	}
-	if r, ok := n.cluster.(Replicator); ok {
-		if store.ClusterLog, store.Behind = r.Log(), r.CatchUp(); len(store.Behind) > 0 {
+	if n.cluster != nil {
+		store.ClusterLog, store.Behind = n.cluster.Log(), n.cluster.CatchUp()
+		if len(store.Behind) > 0 {
 			n.Log.Warn("a backup may lack the newest messages, because this node did not catch up with its leaders; `hub status` says why", "streams", len(store.Behind), "first", store.Behind[0])
 		}
 	}

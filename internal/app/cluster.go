@@ -11,6 +11,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
+	"petiole/storage/wal"
 )
 
 // Cluster is the interface through which a [Node] takes part in a cluster. At startup the node
@@ -43,6 +44,11 @@ type Cluster interface {
 	Leafs() LeafCluster
 	// Command returns the admin command of that name, or nil.
 	Command(name string) admin.Command
+	// Log returns the log of the replicas, or nil if the node has none.
+	Log() *wal.Log
+	// CatchUp waits a few seconds at most until the store has everything that the replicas' groups
+	// have acknowledged. It returns the names of the streams that may still be behind.
+	CatchUp() (behind []string)
 }
 
 const (
@@ -50,6 +56,8 @@ const (
 	// groups that it leads. If the timeout expires, the other nodes hold elections as they do after
 	// a crash.
 	handOverTimeout = 5 * time.Second
+	// moveTimeout is how long a stopping node waits for its edges to move.
+	moveTimeout = 5 * time.Second
 	// surveyTimeout is how long a status request waits for the other nodes to report on their
 	// replicas.
 	surveyTimeout = 2 * time.Second
@@ -57,16 +65,6 @@ const (
 
 // Cluster returns the node's cluster, or nil for a single server.
 func (n *Node) Cluster() Cluster { return n.cluster }
-
-// prepareCluster makes the node part of the configured cluster, if there is one.
-func (n *Node) prepareCluster(o *broker.Options) {
-	if n.program.Cluster == nil {
-		return
-	}
-	if n.cluster = n.program.Cluster(n.Config()); n.cluster != nil {
-		n.cluster.Prepare(o)
-	}
-}
 
 // refuseNodeStore returns an error if a server without a cluster is about to use the store of a
 // cluster node. That server would miss the entries in the cluster's log, and would change streams
@@ -90,6 +88,15 @@ func (n *Node) handOver(ctx context.Context) {
 	defer cancel()
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.Log.Warn("not all leaderships were handed over; the other nodes elect leaders if they have a majority", "error", err)
+	}
+}
+
+// moveEdges hands this node's edges to the other nodes.
+func (n *Node) moveEdges(ctx context.Context) {
+	if edges := n.edges(); edges != nil {
+		ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+		defer cancel()
+		edges.MoveAway(ctx)
 	}
 }
 

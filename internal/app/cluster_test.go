@@ -47,7 +47,7 @@ func TestClusterLifeCycle(t *testing.T) {
 	for _, sig := range append([]os.Signal{os.Interrupt}, lameDuckSignals...) {
 		c, cfg := &recordedCluster{}, config.Default()
 		cfg.Host, cfg.Port, cfg.LameDuckGrace = "127.0.0.1", -1, 0
-		n, err := Start(Program{Cluster: func(*config.Config) Cluster { return c }}, cfg, slog.New(slog.DiscardHandler))
+		n, err := Start(Program{Hooks: func(*Node) Hooks { return Hooks{Cluster: c} }}, cfg, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

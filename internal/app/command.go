@@ -2,22 +2,13 @@ package app
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
-	"petiole/internal/config"
 	"petiole/internal/ops/admin"
 )
 
-// Commander is a Link that runs commands from the admin socket.
-type Commander interface {
-	// Command runs the named command. The request is JSON, and the answer is encoded as JSON. An
-	// error may carry an exit code.
-	Command(ctx context.Context, name string, request []byte) (answer any, err error)
-}
-
-// command handles a command from the admin socket.
-func (n *Node) command(ctx context.Context, name string, request []byte) (any, error) {
+// Command runs a command as the admin socket does. The request is JSON.
+func (n *Node) Command(ctx context.Context, name string, request []byte) (any, error) {
 	if _, err := n.adminStatus(); err != nil {
 		return nil, fmt.Errorf("%w: %w", admin.ErrBusy, err)
 	}
@@ -30,37 +21,28 @@ func (n *Node) command(ctx context.Context, name string, request []byte) (any, e
 }
 
 func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any, error) {
-	if name == LinkCommand && n.program.Program == config.Edge {
-		return n.linkJoined(ctx)
-	}
-	if (name == PlanCommand || name == AcceptPlanCommand) && n.program.Program == config.Edge {
-		return n.planCommand(name, request)
-	}
 	if name == admin.SessionsCommand || name == admin.RemoveSessionCommand {
 		return n.sessionCommand(ctx, name, request)
 	}
 	if name == ReloadCommand {
 		return n.reloadCommand(request)
 	}
-	if name == admin.WhyCommand {
-		return n.why(request)
-	}
 	if n.cluster != nil {
 		if command := n.cluster.Command(name); command != nil {
 			return command(ctx, name, request)
 		}
 	}
-	link := n.currentLink()
+	link := n.link.Load()
 	if link == nil && n.Config().Edges != nil { // a configuration reload is restarting the link to the edges, so wait until it has finished
-		n.reloading.Lock()
-		link = n.currentLink()
-		n.reloading.Unlock()
+		n.changing.Lock()
+		link = n.link.Load()
+		n.changing.Unlock()
 	}
-	if c, ok := link.(Commander); ok {
-		return c.Command(ctx, name, request)
-	}
-	if n.program.Program == config.Hub {
-		return nil, Exit(ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
+	switch {
+	case link != nil && link.Command != nil:
+		return link.Command(ctx, name, request)
+	case n.hooks.Command != nil:
+		return n.hooks.Command(ctx, name, request)
 	}
 	return nil, UnknownCommand(name)
 }

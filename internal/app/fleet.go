@@ -5,21 +5,16 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/sync/link"
 )
-
-// FleetReporter is a Link that reports the health of edges. A hub reports all its edges, and an
-// edge reports itself.
-type FleetReporter interface{ Fleet() fleet.Report }
 
 // Fleet returns the health of the edges, each with its state and advice for the operator. It
 // returns false if the node has no link that reports on edges.
 func (n *Node) Fleet() (fleet.Report, bool) {
-	f, ok := n.currentLink().(FleetReporter)
-	if !ok {
+	link := n.link.Load()
+	if link == nil || link.Fleet == nil {
 		return fleet.Report{}, false
 	}
-	r := f.Fleet()
+	r := link.Fleet()
 	r.Judge()
 	return r, true
 }
@@ -77,30 +72,4 @@ func (n *Node) Disk() fleet.Disk {
 	}
 	s := n.Engine.Space()
 	return fleet.Disk{Free: s.Free, Size: diskSize(n.storeDir()), Full: s.Full, Limit: n.Engine.ExceededLimit()}
-}
-
-// Fleet implements [FleetReporter].
-func (u uplink) Fleet() fleet.Report {
-	st, e, live := u.Status(), u.Edge.Fleet(), u.live.Status()
-	e.BytesSent, e.BytesReceived = u.meter.Traffic()
-	e.Domain, e.DomainRefused = live.Domain, live.DomainRefused
-	return u.node.edgeReport(&st, e)
-}
-
-// Fleet implements [FleetReporter].
-func (u noUplink) Fleet() fleet.Report {
-	st := u.status()
-	e := st.Fleet(time.Now())
-	e.Disk = u.node.Disk()
-	return u.node.edgeReport(st, e)
-}
-
-// edgeReport builds the report in which an edge describes itself.
-func (n *Node) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
-	e.MQTTLoss = n.mqttLoss()
-	e.Name, e.Version, e.Plan = n.nameAtHub(st.EdgeID), Version, n.planStatus()
-	return fleet.Report{
-		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
-		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},
-	}
 }

@@ -4,7 +4,77 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"petiole/internal/config"
 )
+
+// holdWrites calls [Hooks.HoldWrites].
+func (n *Node) holdWrites() (release func()) {
+	if n.hooks.HoldWrites == nil {
+		return func() {}
+	}
+	return n.hooks.HoldWrites()
+}
+
+// RestartLink restarts the link with the current configuration, unless the node is stopping.
+func (n *Node) RestartLink() error {
+	return n.Reconfigure(func() error { return n.RelinkLocked(n.Config()) })
+}
+
+// RelinkLocked makes next the node's configuration and restarts the link with it. On failure it restores
+// the previous configuration and link. Call it within [Node.Reconfigure].
+func (n *Node) RelinkLocked(next *config.Config) error {
+	if n.hooks.StartLink == nil {
+		return nil
+	}
+	defer n.holdWrites()()
+	cur := n.conf.Load()
+	old := n.link.Swap(nil)
+	if old != nil {
+		if old.Suspend != nil {
+			old.Suspend(next)
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)
+		defer cancel()
+		if err := old.Close(ctx); err != nil {
+			// The old link may still be running, so a new one must not start.
+			n.link.Store(old)
+			return fmt.Errorf("cannot close the link: %w; restart the program", err)
+		}
+	}
+	n.conf.Store(next)
+	link, err := n.hooks.StartLink()
+	if err != nil {
+		n.conf.Store(cur)
+		var back error
+		if link, back = n.hooks.StartLink(); back != nil {
+			n.Log.Error("the link is down: the previous configuration no longer works either; correct the configuration and reload it", "error", back)
+		}
+	}
+	n.link.Store(link)
+	return err
+}
+
+// stopLink closes the link at the end of the program.
+func (n *Node) stopLink(link *Link) error {
+	n.sendWills(link)
+	if link.Finish != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+		defer cancel()
+		link.Finish(ctx)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+	defer cancel()
+	return link.Close(ctx)
+}
+
+// edges returns the edges that the link accepts, or nil if it accepts none.
+func (n *Node) edges() Edges {
+	if link := n.link.Load(); link != nil {
+		return link.Edges
+	}
+	return nil
+}
 
 // CloseWithin calls closer, and waits until it returns or ctx ends.
 func CloseWithin(ctx context.Context, what string, closer func() error) error {

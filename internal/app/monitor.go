@@ -18,7 +18,7 @@ func (n *Node) startMonitor(cfg *config.Config) {
 	if cfg.SystemAccount == "" {
 		return
 	}
-	m, err := monitor.Start(monitor.Options{Source: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadFile})
+	m, err := monitor.Start(monitor.Options{Source: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadForSystem})
 	if err != nil { // cannot normally happen, because the configuration has been validated
 		n.Log.Error("the system account is not served", "error", err)
 		return
@@ -30,7 +30,7 @@ func (n *Node) startMonitor(cfg *config.Config) {
 func (n *Node) source() monitor.Source {
 	src := monitor.Source{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
-		Cluster: n.cluster, Edges: n.edges, Leafs: n.leafs, LeafConfig: n.leafVarz,
+		Cluster: n.cluster, Edges: func() monitor.Edges { return n.edges() }, Leafs: n.leafs, LeafConfig: n.leafVarz,
 		JetStream: func() monitor.JetStreamConfig {
 			c := n.Config().JetStream
 			return monitor.JetStreamConfig{
@@ -49,27 +49,16 @@ func (n *Node) source() monitor.Source {
 	return src
 }
 
-// edges returns the hub's list of connected edges for the monitor, or nil if the node has none.
-func (n *Node) edges() monitor.Edges {
-	e, _ := n.currentLink().(monitor.Edges)
-	return e
-}
-
-// ObserveEdge announces in the system account that an edge has connected or left. A hub passes it
-// as [link.HubOptions.Observe].
+// ObserveEdge announces in the system account that an edge has connected or left.
 func (n *Node) ObserveEdge(c *link.Connection) {
 	if m := n.monitor.Load(); m != nil {
 		m.ObserveEdge(c)
 	}
 }
 
-// reloadFile reloads the configuration as SIGHUP does.
-func (n *Node) reloadFile() error {
-	load := n.load.Load()
-	if load == nil {
-		return ErrNoFile
-	}
-	if err := n.reload(*load); err != nil {
+// reloadForSystem reloads the configuration for a user of the system account. The error has no secrets.
+func (n *Node) reloadForSystem() error {
+	if err := n.ReloadFile(); err != nil {
 		return errors.New(strings.Join(ErrorLines(err), "\n"))
 	}
 	return nil

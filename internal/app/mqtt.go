@@ -15,7 +15,6 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	"petiole/internal/ops/admin"
-	"petiole/sync/feed"
 )
 
 // mqttService holds the parts that serve MQTT.
@@ -27,14 +26,6 @@ type mqttService struct {
 	wills    chan struct{} // is closed when the stored wills may be published
 }
 
-// willCarrier is a [Link] over which the wills of this node's clients may reach subscribers.
-type willCarrier interface {
-	// awaitInterest waits until the link knows the subscriptions at its other end.
-	awaitInterest(ctx context.Context)
-	// flush waits until the link has sent the messages that were published so far.
-	flush(ctx context.Context)
-}
-
 // holdWills is how long a start delays the stored wills for a link that is not up.
 const holdWills = 10 * time.Second
 
@@ -43,51 +34,26 @@ func (n *Node) releaseWills() {
 	if n.mqtt == nil {
 		return
 	}
-	link, ok := n.currentLink().(willCarrier)
-	if !ok {
+	link := n.link.Load()
+	if link == nil || link.AwaitInterest == nil {
 		close(n.mqtt.wills)
 		return
 	}
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), holdWills)
 		defer cancel()
-		link.awaitInterest(ctx)
+		link.AwaitInterest(ctx)
 		close(n.mqtt.wills)
 	}()
 }
 
-// holdImportWrites makes MQTT messages on the subjects of imports wait until release is called. While the link
-// starts, no handler passes them to the hub, and they would be acknowledged as if no stream wanted them.
-func (n *Node) holdImportWrites() (release func()) {
-	var held []*broker.Expectation
-	if n.mqtt != nil {
-		for _, s := range n.Engine.Streams() {
-			if im := s.SharedConfig().Import; im != nil {
-				x := n.Engine.BrokerAccount(s.Account()).ExpectStream(broker.HubStream)
-				x.Set(im.Subjects)
-				held = append(held, x)
-			}
-		}
-		if account, subjects := feed.NewImportSubjects(n.Config().LinkSettings(), n.Engine); len(subjects) > 0 {
-			x := n.Engine.BrokerAccount(account).ExpectStream(broker.HubStream)
-			x.Set(subjects)
-			held = append(held, x)
-		}
-	}
-	return func() {
-		for _, x := range held {
-			x.Set(nil)
-		}
-	}
-}
-
 // sendWills publishes the wills of the connected clients at a stop, before link closes.
-func (n *Node) sendWills(link Link) {
-	if carrier, ok := link.(willCarrier); ok && n.mqtt != nil {
+func (n *Node) sendWills(link *Link) {
+	if link.Flush != nil && n.mqtt != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		defer cancel()
 		if n.mqtt.server.Leave(ctx) {
-			carrier.flush(ctx)
+			link.Flush(ctx)
 		}
 	}
 }
@@ -175,7 +141,7 @@ func (n *Node) mqttTotals() *admin.MQTT {
 	st := n.mqtt.server.Stats()
 	doc := &admin.MQTT{
 		URL: n.Broker.URL(broker.ConnMQTT), Connections: st.Connections, Held: st.Held, Refused: st.Refused,
-		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.mqttLoss(),
+		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.MQTTLoss(),
 	}
 	for cause, count := range st.Dropped {
 		doc.Dropped[string(cause)] = count

@@ -99,8 +99,8 @@ func (l *mqttLosses) save() bool {
 	return true
 }
 
-// mqttLoss returns the losses of MQTT, or nil if there was none in the last day.
-func (n *Node) mqttLoss() *fleet.MQTTLoss {
+// MQTTLoss returns the losses of MQTT, or nil if there was none in the last day.
+func (n *Node) MQTTLoss() *fleet.MQTTLoss {
 	if n.mqtt == nil {
 		return nil
 	}

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/net/websocket"
 
 	"petiole/internal/broker"
-	"petiole/internal/config"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/ops/admin"
@@ -160,22 +159,18 @@ func TestOperatorRemovesSession(t *testing.T) {
 	}
 }
 
-// willLink is a link that reports the wills which it could have carried.
-type willLink struct {
-	fakeLink
-	n      *Node
-	events chan string
-}
-
-func (l willLink) awaitInterest(context.Context) {
-	if _, err := l.n.Broker.Account().Handle("will.*", func(m *broker.Msg) { l.events <- string(m.Subject) }); err != nil {
-		l.events <- err.Error()
+// willLink returns a link that reports the wills which it could have carried.
+func willLink(n *Node, events chan<- string) *Link {
+	l := fakeLink("", func(context.Context) error { events <- "close"; return nil })
+	l.Flush = func(context.Context) { events <- "flush" }
+	l.AwaitInterest = func(context.Context) {
+		if _, err := n.Broker.Account().Handle("will.*", func(m *broker.Msg) { events <- string(m.Subject) }); err != nil {
+			events <- err.Error()
+		}
+		events <- "up"
 	}
-	l.events <- "up"
+	return l
 }
-
-func (l willLink) flush(context.Context)       { l.events <- "flush" }
-func (l willLink) Close(context.Context) error { l.events <- "close"; return nil }
 
 func TestWillsWaitForLinkAndPrecedeItsClose(t *testing.T) {
 	dir, events := t.TempDir(), make(chan string, 9)
@@ -187,10 +182,10 @@ func TestWillsWaitForLinkAndPrecedeItsClose(t *testing.T) {
 		}
 	}
 	must(os.WriteFile(path, []byte(portsConf(dir, "", "")), 0o600))
-	start := func(link func(*Node) (Link, error)) *Node {
+	start := func(link func(*Node) (*Link, error)) *Node {
 		cfg, err := loadPatient(path)
 		must(err)
-		n, err := Start(Program{Program: config.Edge, Link: link}, cfg, slog.New(slog.DiscardHandler))
+		n, err := Start(linked(link), cfg, slog.New(slog.DiscardHandler))
 		must(err)
 		return n
 	}
@@ -213,9 +208,9 @@ func TestWillsWaitForLinkAndPrecedeItsClose(t *testing.T) {
 	c.Conn.Close()
 	must(n.Stop())
 
-	n = start(func(n *Node) (Link, error) {
+	n = start(func(n *Node) (*Link, error) {
 		connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{ClientID: "early", Properties: mqtttest.Int(packet.SessionExpiry, 1)}).Disconnect()
-		return willLink{n: n, events: events}, nil
+		return willLink(n, events), nil
 	})
 	expect("up", "will.start")
 	c = connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{Will: &mqtttest.Message{Topic: "will/stop"}})

@@ -25,42 +25,7 @@ import (
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
 	"petiole/internal/ops/web"
-	"petiole/sync/auth"
-	"petiole/sync/live"
 )
-
-// Program holds the parts that make a [Node] an edge or a hub.
-type Program struct {
-	Program config.Program
-	Machine Machine
-
-	// Link starts the program's end of the link. It returns nil if no link is configured. Its error
-	// carries an exit code.
-	Link func(*Node) (Link, error)
-	// Cluster returns the configured cluster, or nil if there is none. The function itself may be
-	// nil.
-	Cluster func(*config.Config) Cluster
-
-	// ownsProcess is set by Serve. It is false for a node inside another program.
-	ownsProcess bool
-}
-
-// Link is a program's end of the connection between edges and hub.
-type Link interface {
-	// Describe adds the link's state to a status.
-	Describe(*admin.Status)
-	// Close closes the link. Unacknowledged messages are sent again on the next connection.
-	Close(ctx context.Context) error
-}
-
-// Reviewer is a Link that can check again whether its connected peers may stay logged in. Review is
-// called when accounts have changed.
-type Reviewer interface{ Review(accounts ...string) }
-
-// Prober is a Link that can find out whether its successor could listen, before a reload closes it.
-type Prober interface {
-	Probe(next *config.Config) error
-}
 
 // Node is a running program: broker, JetStream engine if it is on, the link
 // if one is configured, and the admin socket.
@@ -71,33 +36,27 @@ type Node struct {
 	Names  *names.Directory  // decides which edge or leaf node has a name
 
 	program    Program
-	live       atomic.Pointer[live.Edge]     // see newLive
-	unrecorded live.Unrecorded               // see findUnrecorded
+	hooks      Hooks
 	conf       atomic.Pointer[config.Config] // replaced by Reload
-	settled    atomic.Pointer[config.Config] // the configuration for which Start has prepared the exported streams, so that the link does not prepare them again when it first starts
 	log        *logger                       // nil if the caller of Start supplied the logger
 	supervisor *Supervisor                   // nil without a service manager, and in an embedded node
 	start      time.Time
-	ready      atomic.Int64 // how long the start took, as a time.Duration; 0 while starting
-	linkMu     sync.Mutex
-	link       Link // guarded by linkMu, because Reload replaces it; nil if no link is configured
+	ready      atomic.Int64         // how long the start took, as a time.Duration; 0 while starting
+	link       atomic.Pointer[Link] // nil if no link is configured, and while the link restarts
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
 	docs       atomic.Pointer[monitor.Documents]              // builds the monitoring documents (varz etc.) for HTTP; nil during recovery
 	cluster    Cluster                                        // nil for a single server
 	monitor    atomic.Pointer[monitor.Monitor]                // nil: there is no system account
-	load       atomic.Pointer[func() (*config.Config, error)] // rereads the configuration; nil in an embedded node
+	load       atomic.Pointer[func() (*config.Config, error)] // rereads the configuration; see SetLoader
 	leaving    atomic.Pointer[time.Time]                      // when Stop began
 	failed     chan error                                     // receives the first storage failure
 
-	tls       atomic.Pointer[tls.Config] // TLS configuration for clients; nil without TLS
-	reloading sync.Mutex
-	refused   atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
+	tls      atomic.Pointer[tls.Config]    // TLS configuration for clients; nil without TLS
+	changing sync.Mutex                    // held by Start, a reload and Reconfigure
+	refused  atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
 
 	backingUp atomic.Bool // set while an image of the store is sent to a backup
-
-	linkSettings settingsFeed // notifies the callers of FollowSettings
-	plans        planKeeper
 
 	callouts caller.Caller // sends requests to auth callout services
 	operator *operatorMode // nil unless in operator mode
@@ -121,14 +80,23 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
 	n.Names = names.New(cfg.ClusterName())
 	n.conf.Store(cfg)
-	n.plans.mu.Lock() // hold the lock, so that a plan (settings from the hub) that arrives meanwhile is applied only after Start has finished
-	defer n.plans.mu.Unlock()
+	n.changing.Lock() // a change that arrives meanwhile, such as a plan from the hub, waits until Start has finished
+	defer n.changing.Unlock()
 	defer func() {
 		if err != nil {
 			n.cleanUpStart()
 			n = nil
 		}
 	}()
+	if cfg.JetStream.Enabled {
+		if cfg.JetStream.StoreDir, err = StoreDir(p.Program, cfg); err != nil {
+			return n, Exit(ExitConfig, err)
+		}
+	}
+	if p.Hooks != nil {
+		n.hooks = p.Hooks(n)
+	}
+	n.cluster = n.hooks.Cluster
 	opts := brokerOptions(cfg)
 	renewCertificates(&opts, cfg, log)
 	n.tls.Store(opts.TLS)
@@ -152,7 +120,9 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 	}
 	n.acceptWebSocketLeafs(&opts, cfg)
-	n.prepareCluster(&opts)
+	if n.cluster != nil {
+		n.cluster.Prepare(&opts)
+	}
 	if n.Broker, err = broker.New(opts); err != nil {
 		return n, Exit(ExitConfig, err)
 	}
@@ -169,14 +139,11 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, err
 	}
 	if cfg.JetStream.Enabled {
-		if err := n.chooseStore(); err != nil {
-			return n, err
-		}
 		// Open the admin socket first, so that `status` can report a long recovery. Ignore errors
 		// here: opening the store explains the same causes better, and serveAdmin retries.
 		n.admin, _ = admin.Serve(SocketPath(cfg), n.adminStatus, log)
 		if n.admin != nil {
-			n.admin.Handle(n.command)
+			n.admin.Handle(n.Command)
 			n.admin.HandleBackup(n.backup)
 		}
 		if err := n.openStore(); err != nil {
@@ -184,7 +151,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		n.Broker.EachAccount(n.Engine.RegisterAccount)
 		n.persistNames()
-		n.findUnrecorded()
+		call(n.hooks.Recovered)
 	}
 	if n.cluster != nil {
 		if err := n.cluster.Open(n); err != nil {
@@ -197,12 +164,9 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 	}
 	n.startMonitor(cfg)
-	if len(cfg.Exports) > 0 { // set up the exports' streams now, so that they store even the first message that a client publishes
-		n.settleExports(cfg)
-		n.settled.Store(cfg)
-	}
+	call(n.hooks.Prepare)
 	n.startMQTT(cfg.MQTT)
-	releaseWrites := n.holdImportWrites()
+	releaseWrites := n.holdWrites()
 	if err := n.Broker.Start(); err != nil {
 		return n, startError(err)
 	}
@@ -214,12 +178,12 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if err := n.startLeafs(cfg); err != nil {
 		return n, err
 	}
-	if p.Link != nil {
-		link, err := p.Link(n)
+	if n.hooks.StartLink != nil {
+		link, err := n.hooks.StartLink()
 		if err != nil {
 			return n, err
 		}
-		n.setLink(link)
+		n.link.Store(link)
 	}
 	releaseWrites()
 	n.releaseWills()
@@ -243,17 +207,6 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	return n, nil
 }
 
-// chooseStore sets the default store directory if the configuration names none.
-func (n *Node) chooseStore() error {
-	cfg := n.Config()
-	if cfg.JetStream.StoreDir != "" {
-		return nil
-	}
-	dir, err := defaultStoreDir(n.program.Program)
-	cfg.JetStream.StoreDir = dir
-	return Exit(ExitConfig, err)
-}
-
 // serveAdmin opens the admin socket, unless it is already open or the node has neither a store nor
 // --socket.
 func (n *Node) serveAdmin() (err error) {
@@ -264,7 +217,7 @@ func (n *Node) serveAdmin() (err error) {
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		n.admin, err = admin.Serve(SocketPath(cfg), n.adminStatus, n.Log)
 		if err == nil {
-			n.admin.Handle(n.command)
+			n.admin.Handle(n.Command)
 			n.admin.HandleBackup(n.backup)
 		}
 		// Retry while another process listens on the socket in the store directory. This process
@@ -278,11 +231,6 @@ func (n *Node) serveAdmin() (err error) {
 // openStore opens the JetStream engine on the store directory.
 func (n *Node) openStore() error {
 	cfg := n.Config()
-	if n.program.Program == config.Hub {
-		if key := filepath.Join(cfg.JetStream.StoreDir, auth.DeviceFile); fileExists(key) {
-			n.Log.Warn("the store directory is that of an edge: the hub serves its streams as its own, although no edge exported them; if that is a mistake, stop the hub and name its own store directory with -c or -sd", "store_dir", cfg.JetStream.StoreDir, "device_key", key)
-		}
-	}
 	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
 		// Warn about the files that an interrupted restore has left behind. If that restore was
@@ -319,11 +267,6 @@ func (n *Node) openStore() error {
 	}
 	n.Engine = engine
 	return n.refuseNodeStore()
-}
-
-func fileExists(name string) bool {
-	_, err := os.Lstat(name)
-	return err == nil
 }
 
 // Config returns the configuration that the node runs with.
@@ -418,7 +361,7 @@ func (n *Node) Status() admin.Status {
 		js.Damage = admin.Damage(n.Engine.Damage())
 		st.JetStream = js
 	}
-	if link := n.currentLink(); link != nil {
+	if link := n.link.Load(); link != nil {
 		link.Describe(&st)
 	}
 	st.NameConflicts = n.Names.Conflicts()
@@ -448,20 +391,6 @@ func displayAccount(name string) string {
 	return name
 }
 
-func (n *Node) currentLink() Link {
-	n.linkMu.Lock()
-	defer n.linkMu.Unlock()
-	return n.link
-}
-
-// setLink replaces the node's link and returns the previous one.
-func (n *Node) setLink(link Link) (old Link) {
-	n.linkMu.Lock()
-	defer n.linkMu.Unlock()
-	old, n.link = n.link, link
-	return old
-}
-
 // storeDir returns the absolute path of the store directory.
 func (n *Node) storeDir() string { return FullPath(n.Config().JetStream.StoreDir) }
 
@@ -476,12 +405,11 @@ func (n *Node) Stop() error {
 	n.closeHTTP()                    // close HTTP before the components that it reports on
 	// Wait for any configuration reload or plan from the hub that is being applied, because either
 	// may start a link. Reloads and plans that arrive later are refused.
-	n.stopPlans()
-	n.reloading.Lock()
-	link := n.setLink(nil)
-	n.reloading.Unlock()
+	n.changing.Lock()
+	call(n.hooks.Stop)
+	link := n.link.Swap(nil)
+	n.changing.Unlock()
 	if link != nil {
-		n.sendWills(link)
 		err := n.stopLink(link)
 		if errors.Is(err, context.DeadlineExceeded) {
 			// Only warn: a slow disk or peer must not make Stop fail.
@@ -529,7 +457,7 @@ func (n *Node) cleanUpStart() {
 	if n.operator != nil {
 		n.operator.Close()
 	}
-	if link := n.setLink(nil); link != nil {
+	if link := n.link.Swap(nil); link != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		defer cancel()
 		_ = link.Close(ctx) // ignore the error: Start reports the error that made it fail

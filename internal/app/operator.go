@@ -106,6 +106,14 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	return nil
 }
 
+// AccountCache returns the resolver of type cache, or nil if the node has none.
+func (n *Node) AccountCache() *resolver.Cache {
+	if n.operator == nil {
+		return nil
+	}
+	return n.operator.cache
+}
+
 // FindAccount loads an operator's account, even if no client has logged in to it. Failures are
 // logged.
 func (n *Node) FindAccount(key string) {
@@ -117,8 +125,7 @@ func (n *Node) FindAccount(key string) {
 	}
 }
 
-// EdgeLimits returns an account's limits on the number of edges and the size of their messages. A
-// hub passes it as [link.HubOptions.Limits].
+// EdgeLimits returns an account's limits on the number of edges and the size of their messages.
 func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
 	if n.operator == nil || account == "" {
 		return link.Limits{}

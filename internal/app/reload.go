@@ -1,9 +1,7 @@
 package app
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"reflect"
@@ -25,7 +23,8 @@ type setting struct {
 	of  func(*config.Config) any
 }
 
-var errStopping = errors.New("the program is stopping; its next start reads the configuration")
+// ErrStopping refuses a change of the configuration.
+var ErrStopping = errors.New("the program is stopping; its next start reads the configuration")
 
 // reloading is how a change to a setting takes effect.
 type reloading int
@@ -292,14 +291,33 @@ func withoutContents(t *config.TLS) *config.TLS {
 // ErrNoFile reports a reload of a program that was started without a configuration file.
 var ErrNoFile = errors.New("there is no configuration file to reload; name one with -c at the start")
 
+// Reconfigure runs change, which may read the configuration and replace it. Reloads and other
+// changes wait meanwhile, so that none undoes another. Reconfigure waits until [Start] has finished,
+// and returns [ErrStopping] if that has failed or the node stops.
+func (n *Node) Reconfigure(change func() error) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	if n.Ready() == 0 || n.leaving.Load() != nil {
+		return ErrStopping
+	}
+	return change()
+}
+
+// SetConfigLocked replaces the configuration and applies none of it. Call it within [Node.Reconfigure].
+func (n *Node) SetConfigLocked(next *config.Config) { n.conf.Store(next) }
+
 // Reload applies next to the running node and returns the keys that changed. If a changed key needs
 // a restart, the error names every such key with its position in the file. After any error, the
 // node keeps its previous configuration.
 func (n *Node) Reload(next *config.Config) (changed []string, err error) {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
+	n.changing.Lock()
+	defer n.changing.Unlock()
+	return n.reloadLocked(next)
+}
+
+func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if n.leaving.Load() != nil {
-		return nil, errStopping
+		return nil, ErrStopping
 	}
 	cur := n.conf.Load()
 	if next.JetStream.StoreDir == "" && next.JetStream.Enabled {
@@ -341,8 +359,8 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, Exit(ExitConfig, err)
 	}
 
-	if p, ok := n.currentLink().(Prober); ok && relink {
-		if err := p.Probe(next); err != nil {
+	if link := n.link.Load(); relink && link != nil && link.Probe != nil {
+		if err := link.Probe(next); err != nil {
 			return nil, err
 		}
 	}
@@ -376,14 +394,14 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		n.limitStreams(streamLimits(cur))
 	}
 	if relink {
-		if err := n.relink(next); err != nil {
+		if err := n.RelinkLocked(next); err != nil {
 			undo()
 			return nil, err
 		}
 		before := undo
 		undo = func() {
 			before()
-			if err := n.relink(cur); err != nil {
+			if err := n.RelinkLocked(cur); err != nil {
 				n.Log.Error("cannot restart the link with the previous configuration", "error", err)
 			}
 		}
@@ -414,9 +432,9 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	if n.cluster != nil {
 		n.cluster.Reload(next)
 	}
-	n.publishSettings()
-	if r, ok := n.currentLink().(Reviewer); ok {
-		r.Review()
+	call(n.hooks.Reloaded)
+	if link := n.link.Load(); link != nil {
+		call(link.Review)
 	}
 	if !samePath(next.PIDFile, cur.PIDFile) {
 		removePID(cur.PIDFile)
@@ -438,37 +456,6 @@ func (n *Node) limitStreams(limits map[string]jetstream.AccountLimits) {
 	if n.Engine != nil && n.operator == nil {
 		n.Engine.SetAccounts(limits)
 	}
-}
-
-// relink makes next the node's configuration and restarts the link with it. On failure it restores
-// the previous configuration and link.
-func (n *Node) relink(next *config.Config) error {
-	if n.program.Link == nil {
-		return nil
-	}
-	defer n.holdImportWrites()()
-	cur := n.conf.Load()
-	if old := n.setLink(nil); old != nil {
-		holdLive(old, cur, next)
-		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)
-		defer cancel()
-		if err := old.Close(ctx); err != nil {
-			// The old link may still be running, so a new one must not start.
-			n.setLink(old)
-			return fmt.Errorf("cannot close the link: %w; restart the program", err)
-		}
-	}
-	n.conf.Store(next)
-	link, err := n.program.Link(n)
-	if err != nil {
-		n.conf.Store(cur)
-		var back error
-		if link, back = n.program.Link(n); back != nil {
-			n.Log.Error("the link is down: the previous configuration no longer works either; correct the configuration and reload it", "error", back)
-		}
-	}
-	n.setLink(link)
-	return err
 }
 
 // FullPath returns path as an absolute path. Use it for paths that are shown to users, whose

@@ -120,7 +120,7 @@ func startNode(t *testing.T, text string) (n *Node, load func(text string) (*con
 }
 
 // startLinked is like startNode, but the node also has a link, which the function begin starts.
-func startLinked(t *testing.T, text string, begin func(*Node) (Link, error)) (n *Node, load func(text string) (*config.Config, error), log *lockedBuffer) {
+func startLinked(t *testing.T, text string, begin func(*Node) (*Link, error)) (n *Node, load func(text string) (*config.Config, error), log *lockedBuffer) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "edge.conf")
 	load = func(text string) (*config.Config, error) {
@@ -138,7 +138,7 @@ func startLinked(t *testing.T, text string, begin func(*Node) (Link, error)) (n 
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err = Start(Program{Program: config.Edge, Link: begin}, cfg, l.Logger)
+	n, err = Start(linked(begin), cfg, l.Logger)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,6 +149,15 @@ func startLinked(t *testing.T, text string, begin func(*Node) (Link, error)) (n 
 		}
 	})
 	return n, load, log
+}
+
+// linked returns an edge whose link the function begin starts. begin may be nil.
+func linked(begin func(*Node) (*Link, error)) Program {
+	p := Program{Program: config.Edge}
+	if begin != nil {
+		p.Hooks = func(n *Node) Hooks { return Hooks{StartLink: func() (*Link, error) { return begin(n) }} }
+	}
+	return p
 }
 
 type lockedBuffer struct {
@@ -270,28 +279,9 @@ func TestReloadRefuses(t *testing.T) {
 	n.reload(func() (*config.Config, error) { return nil, errors.New("x") })
 }
 
-// fakeLink records when it is closed.
-type fakeLink struct {
-	name   string
-	events *[]string
-	stuck  bool // Close times out
-}
-
-func (f fakeLink) Describe(st *admin.Status) { st.Hub = &link.EdgeStatus{EdgeID: f.name} }
-
-func (f fakeLink) Close(context.Context) error {
-	if f.stuck {
-		return context.DeadlineExceeded
-	}
-	*f.events = append(*f.events, "end "+f.name)
-	return nil
-}
-
-// slowLink never finishes closing.
-type slowLink struct{ fakeLink }
-
-func (slowLink) Close(ctx context.Context) error {
-	return CloseWithin(ctx, "slow link", func() error { select {} })
+// fakeLink returns a link that shows its name in the status.
+func fakeLink(name string, closer func(context.Context) error) *Link {
+	return &Link{Describe: func(st *admin.Status) { st.Hub = &link.EdgeStatus{EdgeID: name} }, Close: closer}
 }
 
 // TestStopWithBusyLink checks that a graceful stop succeeds even if the link does not close in
@@ -299,23 +289,13 @@ func (slowLink) Close(ctx context.Context) error {
 func TestStopWithBusyLink(t *testing.T) {
 	t.Parallel() // run in parallel, because the test only waits for a timeout
 	var log *lockedBuffer
+	slow := fakeLink("", func(ctx context.Context) error { return CloseWithin(ctx, "slow link", func() error { select {} }) })
 	t.Run("", func(t *testing.T) { // the subtest's cleanup stops the node, and fails the test if Stop fails
-		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })
+		_, _, log = startLinked(t, "port: -1", func(*Node) (*Link, error) { return slow, nil })
 	})
 	if got := log.String(); !strings.Contains(got, "the link did not close in time") {
 		t.Errorf("the log says only\n%s", got)
 	}
-}
-
-// askingLink requests the node's status while it is being closed.
-type askingLink struct {
-	fakeLink
-	ask func()
-}
-
-func (l askingLink) Close(context.Context) error {
-	l.ask()
-	return nil
 }
 
 // A status request during startup or shutdown gets an error that says so.
@@ -332,10 +312,10 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	}
 	cfg := config.Default()
 	cfg.Host, cfg.Port, cfg.JetStream.Enabled, cfg.JetStream.StoreDir = "127.0.0.1", -1, true, dir
-	n, err := Start(Program{Program: config.Edge, Link: func(*Node) (Link, error) {
+	n, err := Start(linked(func(*Node) (*Link, error) {
 		ask()
-		return askingLink{ask: ask}, nil
-	}}, cfg, slog.New(slog.DiscardHandler))
+		return fakeLink("", func(context.Context) error { ask(); return nil }), nil
+	}), cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -358,7 +338,7 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 func TestReloadOfTheLink(t *testing.T) {
 	var events []string
 	stuck := false
-	n, load, log := startLinked(t, head+"hub { url: \"quic://a\" }\n", func(n *Node) (Link, error) {
+	n, load, log := startLinked(t, head+"hub { url: \"quic://a\" }\n", func(n *Node) (*Link, error) {
 		name := "none"
 		if u := n.Config().Uplink; u != nil {
 			name = u.URLs[0]
@@ -371,7 +351,10 @@ func TestReloadOfTheLink(t *testing.T) {
 		if name == "none" {
 			return nil, nil
 		}
-		return fakeLink{name, &events, stuck}, nil
+		if stuck {
+			return fakeLink(name, func(context.Context) error { return context.DeadlineExceeded }), nil
+		}
+		return fakeLink(name, func(context.Context) error { events = append(events, "end "+name); return nil }), nil
 	})
 	for _, tc := range []struct {
 		conf    string
@@ -419,7 +402,7 @@ func TestReloadOfTheLink(t *testing.T) {
 			t.Errorf("%s: the link is %q", tc.conf, hub)
 		}
 	}
-	n.setLink(nil) // the stuck link would block Stop
+	n.link.Store(nil) // the stuck link would block Stop
 
 	// `edge join` or a user of the system account may request a reload while the node is stopping.
 	// Such a reload must be refused.
@@ -428,11 +411,11 @@ func TestReloadOfTheLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Reload(next); !errors.Is(err, errStopping) || n.currentLink() != nil {
-		t.Errorf("a reload during the stop: %v, link %v", err, n.currentLink())
+	if _, err := n.Reload(next); !errors.Is(err, ErrStopping) || n.link.Load() != nil {
+		t.Errorf("a reload during the stop: %v, link %v", err, n.link.Load())
 	}
-	if err := n.restartLink(); !errors.Is(err, errStopping) || n.currentLink() != nil {
-		t.Errorf("a restart of the link during the stop: %v, link %v", err, n.currentLink())
+	if err := n.RestartLink(); !errors.Is(err, ErrStopping) || n.link.Load() != nil {
+		t.Errorf("a restart of the link during the stop: %v, link %v", err, n.link.Load())
 	}
 	if strings.Contains(log.String(), "link is down") {
 		t.Errorf("log: %s", log)
@@ -443,7 +426,7 @@ func TestReloadOfTheLink(t *testing.T) {
 // removes the files that the configuration names.
 func TestFailedReloadIsUndoneDuringStop(t *testing.T) {
 	head := fmt.Sprintf("%slog_file: %q\n", head, os.DevNull)
-	n, load, _ := startLinked(t, head+`hub { url: "quic://a" }`, func(n *Node) (Link, error) {
+	n, load, _ := startLinked(t, head+`hub { url: "quic://a" }`, func(n *Node) (*Link, error) {
 		if n.Config().Uplink.URLs[0] == "quic://b" {
 			n.leaving.Store(new(time.Now()))
 		}

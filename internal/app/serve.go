@@ -53,7 +53,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 		return err
 	}
 	n.log = log
-	n.load.Store(&o.Load)
+	n.SetLoader(o.Load)
 	n.announce()
 	n.supervisor = cmp.Or(o.Supervisor, systemdSupervisor())
 	// The watchdog checks only that the broker is not deadlocked. A slow disk is no reason for a
@@ -61,9 +61,11 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	if err := n.supervisor.ready(func() { n.Broker.Stats() }); err != nil {
 		log.Warn("cannot notify the service manager that the program is ready; it may kill the program", "error", err)
 	}
-	joining, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go n.joinAtStart(joining)
+	if n.hooks.Run != nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		go n.hooks.Run(ctx)
+	}
 	return n.run(n.supervisor.mergeRequests(signals), o.Load)
 }
 
@@ -98,7 +100,7 @@ func notifySignals(kinds ...os.Signal) <-chan os.Signal {
 // load rereads the configuration.
 func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)) error {
 	log := n.Log
-	n.load.Store(&load)
+	n.SetLoader(load)
 	var duck chan error // receives the result of lame duck mode; nil until it starts
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -190,6 +192,22 @@ func (n *Node) storageFailed(err error) error {
 	return Exit(ExitStorage, err)
 }
 
+// SetLoader sets the function that rereads the configuration. [Serve] calls it. Without a loader the
+// node refuses the commands that reload.
+func (n *Node) SetLoader(load func() (*config.Config, error)) { n.load.Store(&load) }
+
+// Reloadable reports whether the node has a loader.
+func (n *Node) Reloadable() bool { return n.load.Load() != nil }
+
+// ReloadFile reloads the configuration as SIGHUP does.
+func (n *Node) ReloadFile() error {
+	load := n.load.Load()
+	if load == nil {
+		return ErrNoFile
+	}
+	return n.reload(*load)
+}
+
 // reload rereads and applies the configuration, and logs the outcome.
 func (n *Node) reload(load func() (*config.Config, error)) error {
 	_, err := n.reloadWithResult(load)
@@ -243,7 +261,7 @@ func (n *Node) reloadCommand(request []byte) (any, error) {
 	result, err := n.reloadWithResult(*load)
 	if err != nil {
 		code := ExitConfig // also for a port that is taken: the program runs, and has refused the file
-		if errors.Is(err, errStopping) {
+		if errors.Is(err, ErrStopping) {
 			code = ExitCode(err)
 		}
 		return nil, Exit(code, errors.New(strings.Join(ErrorLines(err), "\n")))
@@ -252,15 +270,15 @@ func (n *Node) reloadCommand(request []byte) (any, error) {
 }
 
 func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadResult, error) {
-	n.plans.mu.Lock()
-	defer n.plans.mu.Unlock()
-	defer n.reviewPlan() // check again whether to apply the hub's plan, because the new configuration may permit more or less of it
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	next, err := load()
 	var changed []string
 	if err == nil {
-		changed, err = n.Reload(next)
+		changed, err = n.reloadLocked(next)
 	}
 	if err != nil {
+		call(n.hooks.Reloaded)
 		n.refused.Store(&admin.Refused{Time: time.Now(), Reasons: ErrorLines(err)})
 		for _, line := range ErrorLines(err) {
 			n.Log.Error("configuration not reloaded", "error", line)
@@ -295,7 +313,7 @@ func (n *Node) announce() {
 	} else {
 		attrs = append(attrs, slog.String("jetstream", "off"))
 	}
-	if link := n.currentLink(); link == nil {
+	if link := n.link.Load(); link == nil {
 		attrs = append(attrs, slog.String("link", "not configured"))
 	} else {
 		var st admin.Status

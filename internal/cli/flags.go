@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/leaf/uplink"
 )
 
 // Flags holds the values of the root command's flags, which are those of nats-server.
@@ -213,7 +214,7 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 		}
 		return
 	}
-	if err != nil && os.Getenv(app.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
+	if err != nil && os.Getenv(uplink.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
@@ -222,7 +223,7 @@ func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 	}
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
 	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == unusedStoreDir })
-	app.AddJoinedHub(cfg)
+	uplink.AddJoinedHub(cfg)
 }
 
 // unusedStoreDir is the warning for -sd without JetStream.

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/input"
 	"petiole/internal/ops/admin"
 	"petiole/internal/protocol/httpproxy"
+	"petiole/leaf/uplink"
 )
 
 // JoinCommand returns `edge join`.
@@ -97,11 +98,11 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 		}
 		text = string(b)
 	case text == "":
-		if text = os.Getenv(app.JoinVariable); text == "" {
+		if text = os.Getenv(uplink.JoinVariable); text == "" {
 			return nil, app.Exit(app.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
 		}
 	}
-	return app.ReadToken(text)
+	return uplink.ReadToken(text)
 }
 
 // join makes an edge join the hub that issued the token t. The flags identify the edge.
@@ -125,7 +126,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
-	w, err := app.JoinHub(ctx, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
+	w, err := uplink.JoinHub(ctx, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -138,13 +139,13 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 	}
 	err = f.linkNow(cmd, cfg, escape.Line(w.Name))
 	cfg.JetStream.Enabled = true
-	app.AddJoinedHub(cfg)
+	uplink.AddJoinedHub(cfg)
 	for _, p := range cfg.Warnings {
 		if filepath.Base(p.File) == config.JoinedFile {
 			fmt.Fprintf(cmd.ErrOrStderr(), "edge: the hub's plan: %s; %s\n", escape.Line(p.What), escape.Line(p.Remedy))
 		}
 	}
-	if r, unreadable := app.ReportPlan(cfg); unreadable == nil {
+	if r, unreadable := uplink.ReportPlan(cfg); unreadable == nil {
 		writePlan(cmd.OutOrStdout(), r)
 	}
 	if _, tooNew := plan.Decode([]byte(w.Plan)); errors.Is(tooNew, plan.ErrTooNew) {
@@ -159,8 +160,8 @@ func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) err
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
 	defer cancel()
 	out := cmd.OutOrStdout()
-	var st app.LinkResult
-	err := admin.Do(ctx, app.SocketPath(cfg), app.LinkCommand, nil, &st)
+	var st uplink.LinkResult
+	err := admin.Do(ctx, app.SocketPath(cfg), uplink.LinkCommand, nil, &st)
 	escape.All(&st)
 	switch {
 	case errors.Is(err, admin.ErrNotRunning):

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
+	"petiole/leaf/uplink"
 )
 
 // PlanCommand returns `edge plan`.
@@ -23,12 +24,12 @@ func PlanCommand(f *Flags) *cobra.Command {
 		Long: `Show the hub's plan for this edge: its exports, imports and live subjects, the parts
 that this edge refuses, and a new plan that waits for "edge plan accept".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := &app.PlanReport{}
-			err := f.Do(cmd, app.PlanCommand, nil, r)
+			r := &uplink.PlanReport{}
+			err := f.Do(cmd, uplink.PlanCommand, nil, r)
 			if errors.Is(err, admin.ErrNotRunning) { // the edge is stopped, so read the accepted plan from its store
 				var cfg *config.Config
 				if cfg, err = f.Load(cmd); err == nil {
-					r, err = app.ReportPlan(cfg)
+					r, err = uplink.ReportPlan(cfg)
 				}
 			}
 			if err != nil {
@@ -64,8 +65,8 @@ ID that "edge plan" prints, the command fails if the hub has changed the plan si
 			return app.Exit(app.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var before, after app.PlanReport
-			if err := f.Do(cmd, app.PlanCommand, nil, &before); err != nil {
+			var before, after uplink.PlanReport
+			if err := f.Do(cmd, uplink.PlanCommand, nil, &before); err != nil {
 				return err
 			}
 			out := cmd.OutOrStdout()
@@ -74,7 +75,7 @@ ID that "edge plan" prints, the command fails if the hub has changed the plan si
 				return nil
 			}
 			id := append(args, before.Latest.ID)[0]
-			if err := f.Do(cmd, app.AcceptPlanCommand, id, &after); err != nil {
+			if err := f.Do(cmd, uplink.AcceptPlanCommand, id, &after); err != nil {
 				return err
 			}
 			fmt.Fprintf(out, "accepted plan %s\n", after.Latest.ID)
@@ -88,7 +89,7 @@ ID that "edge plan" prints, the command fails if the hub has changed the plan si
 }
 
 // writePlan prints the accepted plan, and how the edge treats later ones.
-func writePlan(out io.Writer, r *app.PlanReport) {
+func writePlan(out io.Writer, r *uplink.PlanReport) {
 	switch {
 	case r.Plan == nil:
 		fmt.Fprintf(out, "The hub's plan cannot be read from %s. The hub sends it again when the edge links.\n", config.PlanFile)
@@ -110,7 +111,7 @@ func writePlan(out io.Writer, r *app.PlanReport) {
 }
 
 // writeChanges prints how the plan that awaits the owner's consent differs from the plan in effect.
-func writeChanges(out io.Writer, r *app.PlanReport) {
+func writeChanges(out io.Writer, r *uplink.PlanReport) {
 	var before []string
 	if r.Plan != nil {
 		before = r.Plan.Lines()

@@ -1,18 +1,45 @@
 //go:build !windows
 
-package app
+package uplink
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/ops/admin"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
 )
+
+const head = "listen: \"127.0.0.1:-1\"\n"
+
+// startNode runs p with a configuration file until the test ends.
+func startNode(t *testing.T, p app.Program, text string) *app.Node {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "edge.conf")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(path, config.Edge)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
 
 // An edge restores a damaged device key from its copy. Without a copy, it still serves its clients
 // and reports the problem.
@@ -30,12 +57,12 @@ func TestDamagedDeviceKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log := new(lockedBuffer)
-		l, err := newLogger(cfg.Log, log)
+		log, err := os.Create(filepath.Join(dir, "edge.log"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		n, err := Start(Program{Program: config.Edge, Link: Uplink}, cfg, l.Logger)
+		defer log.Close()
+		n, err := app.Start(Edge(), cfg, slog.New(slog.NewTextHandler(log, nil)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +73,11 @@ func TestDamagedDeviceKey(t *testing.T) {
 		if st.Hub == nil || len(st.Hub.Exports) != 1 || st.Hub.Exports[0].Stream != "PLANT" {
 			t.Fatalf("status of the hub: %+v", st.Hub)
 		}
-		return &st, log.String()
+		text, err := os.ReadFile(log.Name())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &st, string(text)
 	}
 	key := filepath.Join(store, auth.DeviceFile)
 	damage := func() {
@@ -94,11 +125,15 @@ func TestDamagedDeviceKey(t *testing.T) {
 // clients publish at once, before the link has started.
 func TestExportCapturesBeforeClientsConnect(t *testing.T) {
 	streams := 0
-	startLinked(t, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n",
-		func(n *Node) (Link, error) {
+	hooks := func(n *app.Node) app.Hooks {
+		h := New(n).Hooks()
+		h.StartLink = func() (*app.Link, error) {
 			streams = len(n.Engine.Streams())
 			return nil, nil
-		})
+		}
+		return h
+	}
+	startNode(t, app.Program{Hooks: hooks}, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n")
 	if streams != 1 {
 		t.Errorf("%d streams capture while clients can publish, want 1", streams)
 	}

@@ -1,4 +1,4 @@
-package app
+package uplink
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 )
 
@@ -45,54 +46,43 @@ const linkTime = 5 * time.Second
 
 // linkJoined reloads the edge's configuration, which then includes the joined hub, and waits for
 // the link.
-func (n *Node) linkJoined(ctx context.Context) (any, error) {
-	load := n.load.Load()
-	if load == nil {
+func (u *Uplink) linkJoined(ctx context.Context) (any, error) {
+	if !u.node.Reloadable() {
 		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
-	n.plans.offer.Store(nil) // forget the last plan received over the link, so that the plan that the join has saved takes effect
-	if err := n.reload(*load); err != nil {
+	u.plans.offer.Store(nil) // forget the last plan received over the link, so that the plan that the join has saved takes effect
+	if err := u.node.ReloadFile(); err != nil {
 		return nil, err
 	}
 	// Restart the link to skip its reconnect delay, because the hub may have refused the edge until
 	// now. On the new connection the hub also sends its plan again, if the plan has changed since
 	// the join.
-	if err := n.restartLink(); err != nil {
+	if err := u.node.RestartLink(); err != nil {
 		return nil, err
 	}
-	u, ok := n.currentLink().(uplink)
-	if !ok {
+	l := u.link.Load()
+	if l == nil {
 		return nil, errors.New("it has no link now; its log says why")
 	}
 	ctx, cancel := context.WithTimeout(ctx, linkTime)
 	defer cancel()
-	u.Await(ctx)
-	st := u.Status()
+	l.Await(ctx)
+	st := l.Status()
 	return LinkResult{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}, nil
-}
-
-// restartLink restarts the link with the current configuration, unless the node is stopping.
-func (n *Node) restartLink() error {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
-	if n.leaving.Load() != nil {
-		return errStopping
-	}
-	return n.relink(n.Config())
 }
 
 // nameAtHub returns the name by which the hub knows the edge whose public device key is device. An
 // edge without a name is named after that key. The server ID would not do, because it changes at
 // each start.
-func (n *Node) nameAtHub(device string) string {
-	c := n.Config()
+func (u *Uplink) nameAtHub(device string) string {
+	c := u.node.Config()
 	switch {
 	case c.Uplink != nil && c.Uplink.Name != "":
 		return c.Uplink.Name
 	case c.ServerName == "" && device != "":
 		return fmt.Sprintf("edge-%.10s", device)
 	}
-	return n.Broker.Name()
+	return u.node.Broker.Name()
 }
 
 // joinPause is the delay between attempts to join a hub.
@@ -100,27 +90,27 @@ const joinPause = 10 * time.Second
 
 // joinAtStart joins the hub named by [JoinVariable] if the edge has no hub yet. It retries until
 // the hub answers, because a machine may boot before its network is up.
-func (n *Node) joinAtStart(ctx context.Context) {
+func (u *Uplink) joinAtStart(ctx context.Context) {
 	text := os.Getenv(JoinVariable)
-	if text == "" || n.program.Program != config.Edge || n.Engine == nil || n.Config().Uplink != nil {
+	if text == "" || u.node.Engine == nil || u.node.Config().Uplink != nil {
 		return
 	}
 	t, err := ReadToken(text)
 	for err == nil {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		w, failure := JoinHub(attempt, n.Config(), t, config.Choices{}, n.Broker.Name(), n.Log)
+		w, failure := JoinHub(attempt, u.node.Config(), t, config.Choices{}, u.node.Broker.Name(), u.node.Log)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case failure == nil:
-			n.Log.Info("joined the hub", "name", w.Name)
-			if _, err := n.linkJoined(ctx); err != nil {
-				n.Log.Error("joined the hub, but cannot start the link; restart this edge", "error", err)
+			u.node.Log.Info("joined the hub", "name", w.Name)
+			if _, err := u.linkJoined(ctx); err != nil {
+				u.node.Log.Error("joined the hub, but cannot start the link; restart this edge", "error", err)
 			}
 			return
-		case ExitCode(failure) == ExitUnavailable:
-			n.Log.Warn("cannot join the hub yet; retrying", "error", failure)
+		case app.ExitCode(failure) == app.ExitUnavailable:
+			u.node.Log.Warn("cannot join the hub yet; retrying", "error", failure)
 			select {
 			case <-ctx.Done():
 			case <-time.After(joinPause):
@@ -129,5 +119,5 @@ func (n *Node) joinAtStart(ctx context.Context) {
 			err = failure
 		}
 	}
-	n.Log.Error("cannot join the hub; clients are still served", "token", JoinVariable, "error", err)
+	u.node.Log.Error("cannot join the hub; clients are still served", "token", JoinVariable, "error", err)
 }

@@ -1,4 +1,4 @@
-package app
+package uplink
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
@@ -28,11 +29,11 @@ const JoinVariable = "PETIOLE_JOIN"
 
 func ReadToken(text string) (*invite.Token, error) {
 	if lines := strings.Count(strings.TrimSpace(text), " join "); lines > 1 {
-		return nil, Exit(ExitData, fmt.Errorf("there are %d tokens: give each edge its own", lines))
+		return nil, app.Exit(app.ExitData, fmt.Errorf("there are %d tokens: give each edge its own", lines))
 	}
 	t, err := invite.Parse(text)
 	if err != nil {
-		return nil, Exit(ExitData, fmt.Errorf("%w: copy the whole line that `hub invite` printed", err))
+		return nil, app.Exit(app.ExitData, fmt.Errorf("%w: copy the whole line that `hub invite` printed", err))
 	}
 	return t, nil
 }
@@ -44,22 +45,22 @@ func ReadToken(text string) (*invite.Token, error) {
 func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	dir, store := cfg.JetStream.StoreDir, storeOf(cfg)
 	if err := vfs.OS.MkdirAll(dir); err != nil {
-		return nil, StoreError(dir, err)
+		return nil, app.StoreError(dir, err)
 	}
 	device, err := auth.LoadDevice(dir, nil, log)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, Exit(ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
+		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
 	}
 	if err != nil {
-		return nil, Exit(ExitCannotStore, fmt.Errorf("device key: %w", err))
+		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
 	choices, chosen, err := store.readChoices()
 	if err != nil {
-		return nil, Exit(ExitConfig, err)
+		return nil, app.Exit(app.ExitConfig, err)
 	}
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
-		Name: name, Software: Version,
+		Name: name, Software: app.Version,
 		TCP: &tcp.Carrier{}, Only: cfg.Link.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, cfg.Link.Proxy, choices.Proxy), log),
 	})
 	if err != nil {
@@ -85,7 +86,7 @@ func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given con
 		err = store.saveJoin(w, t, choices.AddTo(cfg.Link))
 	}
 	if err != nil {
-		return nil, Exit(ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
+		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
 	}
 	return w, nil
 }
@@ -122,11 +123,11 @@ func joinError(err error) error {
 	)
 	switch {
 	case errors.As(err, &cert):
-		return Exit(ExitUnavailable, fmt.Errorf("another hub answers at %s: its certificate %s is not the one in the invitation; check the address, or get a new invitation if the hub was reinstalled", cert.URL, cert.Actual))
+		return app.Exit(app.ExitUnavailable, fmt.Errorf("another hub answers at %s: its certificate %s is not the one in the invitation; check the address, or get a new invitation if the hub was reinstalled", cert.URL, cert.Actual))
 	case errors.As(err, &refused) && refused.Code == frame.CodeAuth:
-		return Exit(ExitRefused, errors.New(escape.Line(refused.Text)))
+		return app.Exit(app.ExitRefused, errors.New(escape.Line(refused.Text)))
 	case refused != nil:
-		return Exit(ExitUnavailable, fmt.Errorf("the hub cannot admit this edge now, and the invitation is still valid: %s", escape.Line(refused.Text)))
+		return app.Exit(app.ExitUnavailable, fmt.Errorf("the hub cannot admit this edge now, and the invitation is still valid: %s", escape.Line(refused.Text)))
 	}
-	return Exit(ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still valid: %w", err))
+	return app.Exit(app.ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still valid: %w", err))
 }

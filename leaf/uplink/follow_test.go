@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package uplink
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/access/resolver"
+	"petiole/internal/app"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
@@ -31,7 +33,7 @@ func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Tar
 
 // An account pushed to the hub reaches the edge, and remains usable there without the hub.
 func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
-	n, _, _ := startNode(t, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
+	n := startNode(t, app.Program{}, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
 	dir, err := resolver.OpenDir(t.TempDir(), resolver.DirOptions{Deletion: resolver.KeepDeleted})
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +41,10 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	hub, err := link.NewHub(link.HubOptions{
 		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "till", Password: "p"}}},
 		Sink:   nowhere{}, Respond: func(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
-			return answerEdge(ctx, dir, about, question, n.Log)
+			if about != resolver.Topic {
+				return nil, app.UnknownTopic(about)
+			}
+			return resolver.Answer(ctx, dir, question, n.Log), nil
 		},
 	})
 	if err != nil {
@@ -104,7 +109,7 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		}
 	}
 	push()
-	eventually(t, "the account", func() bool {
+	testwait.Until(t, "the account", func() bool {
 		_, err := cache.Fetch(t.Context(), key)
 		return err == nil
 	})
@@ -114,7 +119,8 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	usedUp.Charge(window.Requests, 1<<20)
 	account.Limits.Conn = 5
 	push()
-	if got := next(t, changed); got != key {
+	testwait.Until(t, "the change", func() bool { return len(changed) > 0 })
+	if got := <-changed; got != key {
 		t.Errorf("%s has changed", got)
 	}
 	has()

@@ -1,4 +1,4 @@
-package app
+package uplink
 
 import (
 	"reflect"
@@ -9,7 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 )
 
-// settingsFeed notifies the callers of [Node.FollowSettings] when an edge's link settings change.
+// settingsFeed notifies the callers of followSettings when an edge's link settings change.
 type settingsFeed struct {
 	mu      sync.Mutex
 	current *plan.Settings
@@ -19,14 +19,14 @@ type settingsFeed struct {
 	followers map[*func(*plan.Settings)]struct{}
 }
 
-// FollowSettings calls set with the edge's effective link settings: once before it returns, and
+// followSettings calls set with the edge's effective link settings: once before it returns, and
 // after each reload or new plan that changes them, until stop is called. Calls do not overlap. set
-// must not wait for the hub, and must not call FollowSettings or stop.
-func (n *Node) FollowSettings(set func(*plan.Settings)) (stop func()) {
-	f := &n.linkSettings
+// must not wait for the hub, and must not call followSettings or stop.
+func (u *Uplink) followSettings(set func(*plan.Settings)) (stop func()) {
+	f := &u.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.update(n.Config())
+	f.update(u.node.Config())
 	if f.followers == nil {
 		f.followers = map[*func(*plan.Settings)]struct{}{}
 	}
@@ -39,21 +39,21 @@ func (n *Node) FollowSettings(set func(*plan.Settings)) (stop func()) {
 	}
 }
 
-// publishSettings passes the current link settings to the callbacks registered with FollowSettings.
-func (n *Node) publishSettings() {
-	f := &n.linkSettings
+// publishSettings passes the current link settings to the callbacks registered with followSettings.
+func (u *Uplink) publishSettings() {
+	f := &u.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.update(n.Config())
+	f.update(u.node.Config())
 }
 
 // setUnsavedPlan sets the plan that awaits room on the disk, which may be nil.
-func (n *Node) setUnsavedPlan(p *plan.Plan) {
-	f := &n.linkSettings
+func (u *Uplink) setUnsavedPlan(p *plan.Plan) {
+	f := &u.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unsaved = p
-	f.update(n.Config())
+	f.update(u.node.Config())
 }
 
 func (f *settingsFeed) update(c *config.Config) {

@@ -1,4 +1,4 @@
-package app
+package uplink
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet/plan"
@@ -20,7 +21,7 @@ import (
 )
 
 // planKeeper decides what an edge does with the plans from its hub. A plan is the set of exports,
-// imports and live subjects that the hub wants the edge to have. The planKeeper belongs to the node
+// imports and live subjects that the hub wants the edge to have. The planKeeper belongs to the Uplink
 // and not to the link, because applying a plan may restart the link.
 type planKeeper struct {
 	service plans.Edge
@@ -28,11 +29,7 @@ type planKeeper struct {
 	offer   atomic.Pointer[planOffer] // nil until the hub sends a plan
 	queued  atomic.Bool               // true while a goroutine is waiting to run settlePlan
 
-	// mu is held from the moment when the configuration is read until the changed configuration has
-	// been applied. A reload and a new plan both take it, so that neither undoes the other's
-	// change. Start and Stop take it too. Lock it before Node.reloading.
-	mu    sync.Mutex
-	retry *time.Timer
+	retry *time.Timer // guarded by [app.Node.Reconfigure]
 
 	writeErr error // tests only: the error of each attempt to save a plan
 }
@@ -61,23 +58,23 @@ const (
 // planService returns the function that receives the hub's plans on a link session. An edge takes
 // plans only from a hub that it joined by invitation, not from one that its configuration file
 // names.
-func (n *Node) planService(c *config.Config) func(*session.Session) {
+func (u *Uplink) planService(c *config.Config) func(*session.Session) {
 	if !c.Joined() {
 		return func(*session.Session) {}
 	}
-	k := &n.plans
+	k := &u.plans
 	k.once.Do(func() {
 		st := appliedStatus(c)
 		k.service.SetStatus(st)
 		if st.Warning != "" {
-			n.Log.Warn(st.Warning)
+			u.node.Log.Warn(st.Warning)
 		}
 	})
-	n.reviewPlan()
+	u.reviewPlan()
 	return func(s *session.Session) {
 		k.service.Attach(s, func(data []byte) {
 			k.offer.Store(&planOffer{data, c.Uplink})
-			n.reviewPlan()
+			u.reviewPlan()
 		})
 	}
 }
@@ -92,75 +89,69 @@ func appliedStatus(c *config.Config) plan.Status {
 
 // reviewPlan runs settlePlan in the background. Call it when the hub has sent a new plan or the
 // configuration has changed.
-func (n *Node) reviewPlan() {
-	k := &n.plans
-	if !n.Config().Joined() || k.queued.Swap(true) {
+func (u *Uplink) reviewPlan() {
+	k := &u.plans
+	if !u.node.Config().Joined() || k.queued.Swap(true) {
 		return
 	}
 	go func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.queued.Store(false)
-		n.settlePlan("")
+		_ = u.node.Reconfigure(func() error { // fails only if the node stops
+			k.queued.Store(false)
+			u.settlePlan("")
+			return nil
+		})
 	}()
 }
 
-// stopPlans waits until no plan is being applied. The caller must have set n.leaving, so that no
-// new one starts.
-func (n *Node) stopPlans() {
-	k := &n.plans
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (k *planKeeper) stopRetry() {
 	if k.retry != nil {
 		k.retry.Stop()
 	}
 }
 
 // currentOffer returns the latest plan received from the hub that configuration c names, or nil.
-func (n *Node) currentOffer(c *config.Config) []byte {
-	if o := n.plans.offer.Load(); o != nil && reflect.DeepEqual(o.hub, c.Uplink) {
+func (u *Uplink) currentOffer(c *config.Config) []byte {
+	if o := u.plans.offer.Load(); o != nil && reflect.DeepEqual(o.hub, c.Uplink) {
 		return o.data
 	}
 	return nil
 }
 
 // settlePlan applies the hub's latest plan if the edge's settings permit that, and reports the
-// outcome. accepted is the hash of a plan that the edge's owner has just accepted, if any. The
-// caller holds plans.mu.
-func (n *Node) settlePlan(accepted string) plan.Status {
-	k, c := &n.plans, n.Config()
-	if n.Ready() == 0 || n.leaving.Load() != nil || !c.Joined() {
-		return plan.Status{State: plan.Refused, Reason: errStopping.Error()}
+// outcome. accepted is the hash of a plan that the edge's owner has just accepted, if any. It
+// runs within [app.Node.Reconfigure].
+func (u *Uplink) settlePlan(accepted string) plan.Status {
+	k, c := &u.plans, u.node.Config()
+	if !c.Joined() {
+		return plan.Status{State: plan.Refused, Reason: app.ErrStopping.Error()}
 	}
 	st := appliedStatus(c)
 	var unsaved *plan.Plan
-	if data := n.currentOffer(c); data != nil {
+	if data := u.currentOffer(c); data != nil {
 		var p *plan.Plan
 		if p, st = judgePlan(c, data, accepted); p != nil {
-			if err := n.applyPlan(p); err != nil {
+			if err := u.applyPlan(p); err != nil {
 				st.State, st.Reason = plan.Refused, "the edge cannot apply it, and tries again each minute: "+err.Error()
 				retry := planRetry
 				if vfs.IsNoSpace(err) {
 					unsaved, retry, st.Reason = p, planRetryFull, planUnsaved
 				}
-				if k.retry != nil {
-					k.retry.Stop()
-				}
-				k.retry = time.AfterFunc(retry, n.reviewPlan)
+				k.stopRetry()
+				k.retry = time.AfterFunc(retry, u.reviewPlan)
 			}
 		}
-		if c = n.Config(); st.State == plan.Applied {
+		if c = u.node.Config(); st.State == plan.Applied {
 			st.Refused, st.Warning = c.PlanRefusals(), c.PlanWarning()
 		}
 	}
-	n.setUnsavedPlan(unsaved)
-	if c.Plan != nil && n.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
+	u.setUnsavedPlan(unsaved)
+	if c.Plan != nil && u.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
 		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
-			n.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
+			u.node.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
 	}
 	if k.service.SetStatus(st) {
-		n.logPlan(st)
+		u.logPlan(st)
 	}
 	return st
 }
@@ -194,7 +185,7 @@ func storeOf(c *config.Config) joinedStore { return joinedStore(c.JetStream.Stor
 
 // sameHub returns an error if the hub that is saved in the store is no longer the one in the
 // running configuration c.
-func (n *Node) sameHub(c *config.Config) error {
+func (u *Uplink) sameHub(c *config.Config) error {
 	h, err := storeOf(c).read()
 	if h == nil || !reflect.DeepEqual(h.Uplink, c.Uplink) {
 		return cmp.Or(err, errors.New(config.JoinedFile+" has changed; reload the edge"))
@@ -205,28 +196,26 @@ func (n *Node) sameHub(c *config.Config) error {
 // applyPlan saves a valid plan and puts it into effect. Unlike a reload, it does not read the
 // edge's own configuration file, which may be in the middle of an edit, and it does not disturb
 // clients.
-func (n *Node) applyPlan(p *plan.Plan) error {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
-	cur := n.Config()
+func (u *Uplink) applyPlan(p *plan.Plan) error {
+	cur := u.node.Config()
 	store := storeOf(cur)
 	save := func(p *plan.Plan) error {
-		if err := n.plans.write(store, p); err != nil {
+		if err := u.plans.write(store, p); err != nil {
 			return err
 		}
 		return store.copyExports(plan.Merge(&cur.Link, p).Exports, true)
 	}
-	if err := n.sameHub(cur); err != nil {
+	if err := u.sameHub(cur); err != nil {
 		return err
 	}
 	var err error
-	if n.Engine == nil {
+	if u.node.Engine == nil {
 		err = save(p)
 	} else {
-		err = n.Engine.WithReserve(func() error { return save(p) })
+		err = u.node.Engine.WithReserve(func() error { return save(p) })
 	}
 	if err == nil {
-		err = n.rereadStore()
+		err = u.rereadStore()
 	}
 	if err != nil && cur.Plan != nil {
 		_ = save(cur.Plan) // try to restore the previous plan; if that fails too, the next start runs with the new plan
@@ -234,10 +223,10 @@ func (n *Node) applyPlan(p *plan.Plan) error {
 	return err
 }
 
-// rereadStore rereads and applies the files in the store that describe the joined hub. The caller
-// holds n.plans.mu and n.reloading.
-func (n *Node) rereadStore() error {
-	cur := n.Config()
+// rereadStore rereads and applies the files in the store that describe the joined hub. It runs within
+// [app.Node.Reconfigure].
+func (u *Uplink) rereadStore() error {
+	cur := u.node.Config()
 	h, err := storeOf(cur).read()
 	if err != nil || h == nil {
 		return cmp.Or(err, errors.New(config.JoinedFile+" is missing; join again"))
@@ -245,40 +234,40 @@ func (n *Node) rereadStore() error {
 	next := *cur
 	next.SetJoined(h)
 	if reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // the link needs no restart, unless the exports have changed or the plan was unreadable before (see newImports)
-		n.conf.Store(&next)
-	} else if err := n.relink(&next); err != nil {
+		u.node.SetConfigLocked(&next)
+	} else if err := u.node.RelinkLocked(&next); err != nil {
 		return err
 	}
-	n.publishSettings()
+	u.publishSettings()
 	return nil
 }
 
-func (n *Node) logPlan(st plan.Status) {
+func (u *Uplink) logPlan(st plan.Status) {
 	switch st.State {
 	case plan.Applied:
-		n.Log.Info("the hub's plan is applied", "plan", st.ID)
+		u.node.Log.Info("the hub's plan is applied", "plan", st.ID)
 	case plan.Pending:
 		if st.Reason != "" {
-			n.Log.Warn("the hub has a new plan: `"+CommandName(config.Edge)+" plan` shows it, and `"+CommandName(config.Edge)+" plan accept` applies it", "plan", st.ID)
+			u.node.Log.Warn("the hub has a new plan: `"+app.CommandName(config.Edge)+" plan` shows it, and `"+app.CommandName(config.Edge)+" plan accept` applies it", "plan", st.ID)
 		}
 	default:
-		n.Log.Warn("the hub's plan is refused; the previous one stays", "plan", st.ID, "reason", st.Reason)
+		u.node.Log.Warn("the hub's plan is refused; the previous one stays", "plan", st.ID, "reason", st.Reason)
 	}
 	if st.Warning != "" {
-		n.Log.Warn(st.Warning)
+		u.node.Log.Warn(st.Warning)
 	}
 	for _, r := range st.Refused {
-		n.Log.Warn("a part of the hub's plan is refused", "entry", r.Entry, "reason", r.Reason)
+		u.node.Log.Warn("a part of the hub's plan is refused", "entry", r.Entry, "reason", r.Reason)
 	}
 }
 
 // planStatus returns the edge's response to the latest plan (settings) from its hub, or nil if the
 // edge does not take plans.
-func (n *Node) planStatus() *plan.Status {
-	if !n.Config().Joined() {
+func (u *Uplink) planStatus() *plan.Status {
+	if !u.node.Config().Joined() {
 		return nil
 	}
-	return new(n.plans.service.Status())
+	return new(u.plans.service.Status())
 }
 
 // Admin commands of an edge. Both respond with a [PlanReport].
@@ -305,42 +294,41 @@ type PlanReport struct {
 func ReportPlan(c *config.Config) (*PlanReport, error) {
 	switch {
 	case c.HubUnknown != "":
-		return nil, Exit(ExitConfig, errors.New(c.HubUnknown))
+		return nil, app.Exit(app.ExitConfig, errors.New(c.HubUnknown))
 	case c.Uplink != nil && !c.Joined():
-		return nil, Exit(ExitConfig, errors.New("this edge takes no plan, because its configuration names the hub: set `exports`, `imports` and `live` there"))
+		return nil, app.Exit(app.ExitConfig, errors.New("this edge takes no plan, because its configuration names the hub: set `exports`, `imports` and `live` there"))
 	case !c.Joined():
-		return nil, Exit(ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
+		return nil, app.Exit(app.ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
 	}
 	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Warning: c.PlanWarning(), Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
 }
 
-func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {
-	n.plans.mu.Lock()
-	defer n.plans.mu.Unlock()
-	if _, err := ReportPlan(n.Config()); err != nil {
+// planCommand runs [PlanCommand] or [AcceptPlanCommand], within [app.Node.Reconfigure].
+func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
+	if _, err := ReportPlan(u.node.Config()); err != nil {
 		return nil, err
 	}
-	st, created := n.settlePlan(""), ""
+	st, created := u.settlePlan(""), ""
 	if name == AcceptPlanCommand {
 		var id string
 		if err := json.Unmarshal(request, &id); err != nil || st.State != plan.Pending || st.ID == "" || !strings.EqualFold(id, st.ID) {
-			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, CommandName(config.Edge))
+			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, app.CommandName(config.Edge))
 		}
-		if st = n.settlePlan(st.ID); st.State != plan.Applied {
+		if st = u.settlePlan(st.ID); st.State != plan.Applied {
 			return nil, errors.New("the plan is not applied: " + st.Reason)
 		}
 		var err error
-		if created, err = n.acceptLaterPlans(); err != nil {
-			return nil, Exit(ExitCannotStore, fmt.Errorf("the plan is applied, but the next one will wait too: %w", err))
+		if created, err = u.acceptLaterPlans(); err != nil {
+			return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("the plan is applied, but the next one will wait too: %w", err))
 		}
 	}
-	c := n.Config()
+	c := u.node.Config()
 	r, err := ReportPlan(c)
 	if err != nil {
 		return nil, err
 	}
 	r.Latest, r.Created = st, created
-	if data := n.currentOffer(c); st.State == plan.Pending && plan.HashOf(data) == st.ID {
+	if data := u.currentOffer(c); st.State == plan.Pending && plan.HashOf(data) == st.ID {
 		if r.Waiting, err = plan.Decode(data); err == nil {
 			r.WouldRefuse = plan.Merge(&c.Link, r.Waiting).Refused
 		}
@@ -351,15 +339,13 @@ func (n *Node) planCommand(name string, request []byte) (*PlanReport, error) {
 // acceptLaterPlans makes the edge accept future plans without asking its owner. It does so by
 // creating link.conf, as a new join would. That file is missing only if the edge joined with a
 // release that had no plans. acceptLaterPlans returns the file's path if it has created it.
-func (n *Node) acceptLaterPlans() (string, error) {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
-	store := storeOf(n.Config())
+func (u *Uplink) acceptLaterPlans() (string, error) {
+	store := storeOf(u.node.Config())
 	if _, exists, err := store.readChoices(); exists {
 		return "", err
 	}
 	if err := store.writeChoices(config.Choices{Plan: plan.Accept}); err != nil {
 		return "", err
 	}
-	return FullPath(store.path(config.LinkFile)), n.rereadStore()
+	return app.FullPath(store.path(config.LinkFile)), u.rereadStore()
 }

@@ -1,4 +1,4 @@
-package app
+package uplink
 
 import (
 	"encoding/json"
@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
@@ -19,11 +20,12 @@ import (
 // plannedEdge is an edge that has joined a hub but is not connected to one. The test takes the
 // hub's place, and hands the edge its plans (settings) directly.
 type plannedEdge struct {
-	*Node
-	t     *testing.T
-	store joinedStore
-	own   string // the edge's own configuration
-	links int    // how many times the link has been started
+	*Uplink
+	t       *testing.T
+	store   joinedStore
+	own     string // the edge's own configuration
+	links   int    // how many times the link has been restarted
+	linkErr error  // the result of each restart
 }
 
 var planToken = &invite.Token{URLs: []string{"quic://hub:1"}, Pins: []string{"sha256:" + strings.Repeat("0", 64)}}
@@ -49,10 +51,17 @@ func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
 		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept}))
 		e.check(e.store.saveJoin(&invite.Welcome{Name: "shop", Plan: planAt(2020, "")}, planToken, plan.Local{}))
 	}
-	e.Node = &Node{Log: slog.New(slog.DiscardHandler), program: Program{Link: func(*Node) (Link, error) { e.links++; return nil, nil }}}
-	e.ready.Store(1)
+	hooks := func(n *app.Node) app.Hooks {
+		e.Uplink = New(n)
+		return app.Hooks{Stop: e.plans.stopRetry, StartLink: func() (*app.Link, error) { e.links++; return nil, e.linkErr }}
+	}
+	cfg := config.Default()
+	cfg.NoListen = true
+	n, err := app.Start(app.Program{Hooks: hooks}, cfg, slog.New(slog.DiscardHandler))
+	e.check(err)
+	t.Cleanup(func() { e.check(n.Stop()) })
+	e.links = 0
 	e.restart()
-	t.Cleanup(e.stopPlans)
 	return e
 }
 
@@ -73,24 +82,26 @@ func (e *plannedEdge) restart() *config.Config {
 	c, err := config.Load(e.store.path("edge.conf"), config.Edge)
 	e.check(err)
 	AddJoinedHub(c)
-	e.conf.Store(c)
+	e.node.SetConfigLocked(c)
 	return c
 }
 
-func (e *plannedEdge) send(data string) plan.Status {
-	e.plans.offer.Store(&planOffer{[]byte(data), e.Config().Uplink})
-	e.plans.mu.Lock()
-	defer e.plans.mu.Unlock()
-	return e.settlePlan("")
+func (e *plannedEdge) send(data string) (st plan.Status) {
+	e.plans.offer.Store(&planOffer{[]byte(data), e.node.Config().Uplink})
+	e.check(e.node.Reconfigure(func() error {
+		st = e.settlePlan("")
+		return nil
+	}))
+	return st
 }
 
 // running describes the exports and live entries that the edge runs with.
 func (e *plannedEdge) running() string {
 	var parts []string
-	for _, x := range e.Config().Exports {
+	for _, x := range e.node.Config().Exports {
 		parts = append(parts, x.Account+":"+x.Stream+strings.Join(x.Subjects, ",")+"="+x.To)
 	}
-	for _, l := range e.Config().LinkSettings().Live {
+	for _, l := range e.node.Config().LinkSettings().Live {
 		parts = append(parts, l.String())
 	}
 	return strings.Join(parts, " ")
@@ -150,7 +161,7 @@ func TestPlanOnFullDisk(t *testing.T) {
 	e := newPlannedEdge(t, "", false)
 	e.send(planAt(2021, `,"imports":[{"stream":"A"},{"stream":"B"}]`))
 	var imports []plan.Import
-	defer e.FollowSettings(func(s *plan.Settings) { imports = s.Imports })()
+	defer e.followSettings(func(s *plan.Settings) { imports = s.Imports })()
 	next := planAt(2022, `,"imports":[{"stream":"B","filter":"b.x"},{"stream":"C"}]`)
 	want := []plan.Import{{Stream: "B", Filter: "b.x"}, {Stream: "C"}}
 
@@ -172,10 +183,10 @@ func TestAcceptPlan(t *testing.T) {
 	}
 	seen := e.send(planAt(2021, `,"hub_api":true`))
 	changed := e.send(planAt(2022, `,"manage":true`))
-	if _, err := accept(seen.ID); err == nil || e.Config().LinkSettings().Manage {
+	if _, err := accept(seen.ID); err == nil || e.node.Config().LinkSettings().Manage {
 		t.Fatalf("accepting one plan has applied another: %v", err)
 	}
-	if r, err := accept(changed.ID); err != nil || r.Created == "" || !e.Config().LinkSettings().Manage {
+	if r, err := accept(changed.ID); err != nil || r.Created == "" || !e.node.Config().LinkSettings().Manage {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	if st := e.send(planAt(2023, "")); st.State != plan.Applied {
@@ -203,16 +214,16 @@ func TestPlanFiles(t *testing.T) {
 	}
 
 	e.write(config.PlanFile, "{")
-	running := e.Config()
+	running := e.node.Config()
 	damaged := e.restart()
-	e.conf.Store(running)
-	if _, err := e.Reload(damaged); err == nil || !strings.Contains(err.Error(), config.PlanFile) {
+	e.node.SetConfigLocked(running)
+	if _, err := e.node.Reload(damaged); err == nil || !strings.Contains(err.Error(), config.PlanFile) {
 		t.Errorf("a reload with a damaged plan: %v", err)
 	}
 	if c := e.restart(); !c.PlanUnknown() || len(c.Warnings) != 1 || e.running() != ":a.>=A" {
 		t.Errorf("with a damaged plan it runs %q, and warns %v", e.running(), c.Warnings)
 	}
-	if e.send(data); e.Config().PlanUnknown() || e.running() != ":a.>=A up b" {
+	if e.send(data); e.node.Config().PlanUnknown() || e.running() != ":a.>=A up b" {
 		t.Errorf("after the hub has sent the plan again it runs %q", e.running())
 	}
 
@@ -231,7 +242,7 @@ func TestPlanFiles(t *testing.T) {
 // the next start fail.
 func TestPlanIsTakenBack(t *testing.T) {
 	e := newPlannedEdge(t, "", false)
-	e.program.Link = func(*Node) (Link, error) { return nil, os.ErrInvalid }
+	e.linkErr = os.ErrInvalid
 	st := e.send(`{"changed":"2021-01-01T00:00:00Z"}`)
 	before := e.running()
 	if e.restart(); st.State != plan.Refused || before != ":pos.>=SALES" || e.running() != before {

@@ -1,0 +1,98 @@
+package app
+
+import (
+	"context"
+
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/monitor"
+)
+
+// Program makes a [Node] an edge or a hub. Packages leaf/uplink and hub construct the two.
+type Program struct {
+	Program config.Program // selects the name in texts, and the default store directory
+	Machine Machine
+
+	// Hooks returns what the program adds to n. [Start] calls it first, when n has only its
+	// configuration and its log. Without Hooks the node is a plain server.
+	Hooks func(n *Node) Hooks
+
+	// ownsProcess is set by Serve. It is false for a node inside another program.
+	ownsProcess bool
+}
+
+// Hooks are all that a program adds to a node, in the order of the node's life. Any field may be
+// nil. Errors carry exit codes; see [Exit].
+//
+// Run and Command may call [Node.Reconfigure]. The other functions run under its lock already.
+type Hooks struct {
+	// Cluster makes the node a member of a cluster.
+	Cluster Cluster
+	// Recovered runs when the store is open. It does not run if JetStream is off.
+	Recovered func()
+	// Prepare runs when the accounts are loaded, before clients can connect.
+	Prepare func()
+	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
+	// and before a link restarts, and calls release after StartLink.
+	HoldWrites func() (release func())
+	// StartLink starts a link with the node's configuration, or returns nil if that has none. It
+	// runs when clients can connect, and again for each restart of the link.
+	StartLink func() (*Link, error)
+	// Run runs in the background while [Serve] does.
+	Run func(context.Context)
+	// Command runs the admin commands that neither the node, its cluster nor its link takes.
+	Command admin.Command
+	// Reloaded runs after each reload, also if the node has refused its file.
+	Reloaded func()
+	// Stop runs at a stop, after the last change of the configuration.
+	Stop func()
+}
+
+// Link is a program's running end of the connection between edges and hub. Describe and Close are
+// required. Any other field may be nil.
+type Link struct {
+	// Describe adds the link's state to a status.
+	Describe func(*admin.Status)
+	// Fleet reports the health of edges. A hub reports all its edges, and an edge reports itself.
+	Fleet func() fleet.Report
+	// Command takes the place of [Hooks.Command] while the link runs.
+	Command admin.Command
+	// Edges are the edges that the link accepts.
+	Edges Edges
+
+	// AwaitInterest waits until the link knows the subscriptions at its other end. Stored wills
+	// wait for it.
+	AwaitInterest func(context.Context)
+	// Flush waits until the link has sent the messages that were published so far. With it, a stop
+	// publishes the wills of connected clients before the link closes.
+	Flush func(context.Context)
+
+	// Probe checks whether a link could start with next, before a reload closes this one.
+	Probe func(next *config.Config) error
+	// Review applies a reload to the connected peers.
+	Review func()
+
+	// Suspend runs before Close if the link restarts with next.
+	Suspend func(next *config.Config)
+	// Finish runs before Close if the node stops. It sends the queued live messages.
+	Finish func(context.Context)
+	// Close closes the link. Unacknowledged messages are sent again on the next connection.
+	Close func(context.Context) error
+}
+
+// Edges are the edges that are connected to a node.
+type Edges interface {
+	monitor.Edges
+	// Notify sends a notice to each edge.
+	Notify(topic string, data []byte)
+	// MoveAway lets the edges move to other nodes, and waits for that until ctx ends.
+	MoveAway(ctx context.Context)
+}
+
+// call runs a hook, unless it is nil.
+func call(hook func()) {
+	if hook != nil {
+		hook()
+	}
+}

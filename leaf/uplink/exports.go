@@ -1,0 +1,120 @@
+package uplink
+
+import (
+	"cmp"
+	"errors"
+	"reflect"
+	"slices"
+	"sync"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/jetstream"
+	"petiole/sync/export"
+	"petiole/sync/transfer"
+)
+
+// exportsOf returns the configured exports, and separately those that select messages by subject.
+func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
+	for _, e := range c.Exports {
+		x := transfer.Export{
+			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
+			Prefix: e.Prefix, Origin: e.Origin, Priority: e.Priority, Schedule: e.Schedule, Expect: e.Expect,
+		}
+		list = append(list, x)
+		if choice, ok := x.BySubject(); ok {
+			choices = append(choices, choice)
+		}
+	}
+	return list, choices
+}
+
+// byName returns a predicate that reports whether an export names a stream, as opposed to selecting
+// its messages by subject.
+func byName(exports []transfer.Export) export.Named {
+	return func(account, stream, to string) bool {
+		return slices.ContainsFunc(exports, func(x transfer.Export) bool {
+			return cmp.Or(x.Account, accounts.Global) == account && x.Stream == stream && x.To == to
+		})
+	}
+}
+
+// settleExports configures the edge's streams to store and retain the messages that configuration c
+// exports. It does nothing if the edge was started without a configuration, so that such a start
+// does not end existing exports.
+func (u *Uplink) settleExports(c *config.Config) {
+	if u.node.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
+		exports, choices := exportsOf(c)
+		for i := range exports {
+			if choice, bySubject := exports[i].BySubject(); !bySubject {
+				export.InheritBacklog(u.node.Engine, exports[i].Stream, &choice, choices, byName(exports), u.node.Log)
+			}
+		}
+		export.Settle(u.node.Engine, choices, byName(exports), u.node.Log)
+	}
+}
+
+// prepareExports sets up the exports' streams at a start, so that they store even the first message
+// that a client publishes.
+func (u *Uplink) prepareExports() {
+	if c := u.node.Config(); len(c.Exports) > 0 {
+		u.settleExports(c)
+		u.settled = c
+	}
+}
+
+// partsOf splits the exports by source stream: it returns one export for each local stream that
+// they take messages from.
+func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
+	for _, x := range exports {
+		choice, bySubject := x.BySubject()
+		if !bySubject {
+			parts = append(parts, x)
+			continue
+		}
+		for _, subjects := range export.Parts(e, &choice) {
+			x.Subjects = subjects
+			parts = append(parts, x)
+		}
+	}
+	return parts
+}
+
+// watchParts restarts the link when the set of local streams that the exports read from changes.
+// That can happen when a stream is created or deleted. parts is the current result of partsOf.
+func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
+	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
+		return func() {}
+	}
+	changed, stopped := make(chan struct{}, 1), make(chan struct{})
+	unwatch := u.node.Engine.WatchStreams(func() {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+	go func() {
+		for {
+			var same bool
+			// Compare inside Engine.Place, which waits until no subjects are being moved from one
+			// stream to another. Otherwise partsOf could see an intermediate state.
+			u.node.Engine.Place(func(jetstream.Placer) { same = reflect.DeepEqual(partsOf(u.node.Engine, exports), parts) })
+			if !same {
+				break
+			}
+			select {
+			case <-stopped:
+				return
+			case <-changed:
+			}
+		}
+		if err := u.node.RestartLink(); err != nil && !errors.Is(err, app.ErrStopping) {
+			u.node.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
+		}
+	}()
+	return sync.OnceFunc(func() { // this function must not wait for the goroutine above, because that goroutine calls it through RestartLink
+		unwatch()
+		close(stopped)
+	})
+}

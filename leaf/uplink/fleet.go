@@ -1,0 +1,33 @@
+package uplink
+
+import (
+	"time"
+
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+	"petiole/sync/link"
+)
+
+func (l *hubLink) report() fleet.Report {
+	st, e, live := l.Status(), l.Fleet(), l.live.Status()
+	e.BytesSent, e.BytesReceived = l.meter.Traffic()
+	e.Domain, e.DomainRefused = live.Domain, live.DomainRefused
+	return l.uplink.edgeReport(&st, e)
+}
+
+func (l brokenLink) report() fleet.Report {
+	st := l.status()
+	e := st.Fleet(time.Now())
+	e.Disk = l.uplink.node.Disk()
+	return l.uplink.edgeReport(st, e)
+}
+
+// edgeReport builds the report in which an edge describes itself.
+func (u *Uplink) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
+	e.MQTTLoss = u.node.MQTTLoss()
+	e.Name, e.Version, e.Plan = u.nameAtHub(st.EdgeID), app.Version, u.planStatus()
+	return fleet.Report{
+		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
+		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},
+	}
+}

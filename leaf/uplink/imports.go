@@ -1,0 +1,59 @@
+package uplink
+
+import (
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/jetstream"
+	"petiole/sync/feed"
+)
+
+// importsEdge is the edge's service for imports, which are local copies of the hub's streams.
+type importsEdge struct {
+	*feed.Edge
+	unfollow func() // stops passing changes of the link settings to the service
+}
+
+// newImports returns the service that maintains the edge's imports (its copies of the hub's
+// streams). The service normally deletes imports that are no longer configured. It keeps them if
+// the edge starts with neither a configuration file nor a plan from the hub.
+func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore) importsEdge {
+	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Log: u.node.Log})}
+}
+
+func (i importsEdge) close() {
+	i.unfollow()
+	i.Close()
+}
+
+// deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no
+// hub is configured, and does nothing if the edge runs without a configuration file.
+func (u *Uplink) deleteImports(c *config.Config) {
+	if u.node.Engine != nil && c.Path != "" {
+		feed.DeleteImports(feed.EdgeOptions{Engine: u.node.Engine, Log: u.node.Log})
+	}
+}
+
+// holdImportWrites makes MQTT messages on the subjects of imports wait until release is called. While the link
+// starts, no handler passes them to the hub, and they would be acknowledged as if no stream wanted them.
+func (u *Uplink) holdImportWrites() (release func()) {
+	var held []*broker.Expectation
+	if u.node.Config().MQTT != nil {
+		for _, s := range u.node.Engine.Streams() {
+			if im := s.SharedConfig().Import; im != nil {
+				x := u.node.Engine.BrokerAccount(s.Account()).ExpectStream(broker.HubStream)
+				x.Set(im.Subjects)
+				held = append(held, x)
+			}
+		}
+		if account, subjects := feed.NewImportSubjects(u.node.Config().LinkSettings(), u.node.Engine); len(subjects) > 0 {
+			x := u.node.Engine.BrokerAccount(account).ExpectStream(broker.HubStream)
+			x.Set(subjects)
+			held = append(held, x)
+		}
+	}
+	return func() {
+		for _, x := range held {
+			x.Set(nil)
+		}
+	}
+}

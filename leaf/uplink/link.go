@@ -1,0 +1,218 @@
+package uplink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"syscall"
+	"time"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/ops/admin"
+	"petiole/internal/protocol/httpproxy"
+	"petiole/storage"
+	"petiole/sync/auth"
+	"petiole/sync/budget"
+	"petiole/sync/carrier/quic"
+	"petiole/sync/carrier/tcp"
+	"petiole/sync/export"
+	"petiole/sync/link"
+	"petiole/sync/live"
+	"petiole/sync/session"
+	"petiole/sync/transfer"
+)
+
+// hubLink is the link to the hub under one configuration.
+type hubLink struct {
+	*link.Edge
+	uplink   *Uplink
+	unfollow func() // stops the synchronization of accounts that followHub has started
+	unwatch  func() // stops the watch on the exported streams that watchParts has started
+	live     liveEdge
+	imports  importsEdge
+	meter    *budget.Meter
+	unmeter  func() // stops passing changes of the link settings to the meter
+	finished bool   // the node stops, so no link follows this one
+}
+
+// startLink is [app.Hooks.StartLink]. It connects to the hub in the background, so the node is
+// ready without a hub.
+func (u *Uplink) startLink() (*app.Link, error) {
+	c := u.node.Config()
+	if c.HubUnknown != "" { // the saved hub is unreadable, so its exports are unknown too; leave all streams unchanged
+		return brokenLink{u, errors.New(c.HubUnknown), time.Now(), c.Exports}.hooks(), nil
+	}
+	exports, choices := exportsOf(c)
+	named := byName(exports)
+	if u.settled != c {
+		u.settleExports(c)
+	}
+	u.settled = nil
+	if c.Uplink == nil {
+		u.deleteImports(c)
+		return nil, nil
+	}
+	if u.node.Engine == nil {
+		u.node.Log.Warn("JetStream is off: there is nothing to export, so the edge does not connect to the hub")
+		return nil, nil
+	}
+	states := export.Meta(u.node.Engine.Meta())
+	device, err := auth.LoadDevice(c.JetStream.StoreDir, states, u.node.Log)
+	if errors.Is(err, auth.ErrDeviceKey) {
+		u.node.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", err)
+		return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
+	}
+	if errors.Is(err, storage.ErrFailed) || errors.Is(err, syscall.EIO) {
+		return nil, app.Exit(app.ExitStorage, fmt.Errorf("device key: %w", err))
+	}
+	if err != nil {
+		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("device key: %w", err))
+	}
+	id, err := device.PublicKey()
+	if err != nil {
+		return nil, fmt.Errorf("device key: %w", err)
+	}
+	for i := range exports {
+		exports[i].Prefix = config.ExpandPrefix(exports[i].Prefix, u.nameAtHub(id))
+	}
+	lc := link.EdgeConfig{
+		URLs:    c.Uplink.URLs,
+		Carrier: c.Link.Carrier,
+		Proxy:   proxyOf(c.Link.Proxy, u.node.Log),
+		Name:    u.nameAtHub(id),
+		Auth:    auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
+		TLS:     auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
+
+		KeepAlive: c.Link.KeepAlive,
+		Linger:    c.Uplink.Linger,
+		Exports:   partsOf(u.node.Engine, exports),
+	}
+	cache := u.node.AccountCache()
+	live, err := u.newLive(device)
+	if err != nil {
+		return nil, err
+	}
+	imports := u.newImports(c, live.Write, states)
+	live.GuardBuckets(imports.GuardRemoval)
+	meter := budget.New(states, u.node.Log)
+	edge, err := link.NewEdge(link.EdgeOptions{
+		Config:   lc,
+		Device:   device,
+		Sources:  export.SubjectSources(u.node.Engine, choices, named),
+		States:   states,
+		Software: app.Version,
+		Respond:  handleAccountUpdates(cache),
+		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, u.planService(c)},
+		Live:     live.Fleet,
+		Imports:  imports.Fleet,
+		Origins:  imports.Origins,
+		Budget:   meter.Fleet,
+		Traffic:  meter.Traffic,
+		Carrier:  &quic.Carrier{Log: u.node.Log, Count: meter.Count},
+		Disk:     u.node.Disk,
+		MQTTLoss: u.node.MQTTLoss,
+		TCP:      &tcp.Carrier{Count: meter.Count},
+		Log:      u.node.Log,
+	})
+	if err != nil {
+		meter.Close()
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("hub: %w", err))
+	}
+	unmeter := u.followSettings(meter.Set)
+	live.stop = u.followSettings(live.Set)
+	imports.unfollow = u.followSettings(imports.Set)
+	edge.Start()
+	l := &hubLink{
+		Edge: edge, uplink: u, live: live, imports: imports, meter: meter,
+		unfollow: followHub(cache, edge), unwatch: u.watchParts(exports, lc.Exports), unmeter: unmeter,
+	}
+	u.link.Store(l)
+	return &app.Link{
+		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, Suspend: l.suspend, Finish: l.finish, Close: l.close,
+		Review: live.Refresh, // a reload may have changed max_payload
+	}, nil
+}
+
+// proxyOf returns the configured proxy, or that of the environment, or nil. A variable that the edge
+// cannot use is no error, because it may be meant for other programs.
+func proxyOf(configured string, log *slog.Logger) *httpproxy.Proxy {
+	proxy, err := httpproxy.Choose(configured)
+	if err != nil {
+		log.Warn("the link uses no proxy", "error", err)
+	}
+	return proxy
+}
+
+func (l *hubLink) describe(st *admin.Status) {
+	s := l.Status()
+	s.BytesSent, s.BytesReceived = l.meter.Traffic()
+	if _, err := httpproxy.Choose(l.uplink.node.Config().Link.Proxy); err != nil {
+		s.ProxyError = err.Error()
+	}
+	st.Hub, st.Live, st.Plan = &s, l.live.status(), l.uplink.planStatus()
+	st.Imports = l.imports.Status()
+}
+
+// suspend makes live messages wait while the link restarts, if next leads to the same hub.
+func (l *hubLink) suspend(next *config.Config) {
+	if cur := l.uplink.node.Config(); reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
+		ctx, cancel := context.WithTimeout(context.Background(), live.LeaveTime)
+		defer cancel()
+		l.live.Leave(ctx)
+	}
+}
+
+func (l *hubLink) finish(ctx context.Context) {
+	l.finished = true
+	l.live.Finish(ctx)
+}
+
+func (l *hubLink) close(ctx context.Context) error {
+	err := app.CloseWithin(ctx, "link to the hub", func() error {
+		l.unwatch()
+		l.unfollow()
+		l.live.stop()
+		l.live.Close()
+		l.imports.close()
+		l.unmeter()
+		defer l.meter.Close()
+		return l.Close()
+	})
+	if err != nil {
+		return err
+	}
+	l.uplink.link.Store(nil)
+	if l.finished {
+		l.live.Save()
+	}
+	return nil
+}
+
+// brokenLink stands in for the link of an edge that cannot connect, because its device key or its
+// saved hub is unreadable. It only reports that error in the status.
+type brokenLink struct {
+	uplink  *Uplink
+	err     error
+	since   time.Time
+	exports []config.Export
+}
+
+func (l brokenLink) hooks() *app.Link {
+	return &app.Link{
+		Describe: func(st *admin.Status) { st.Hub = l.status() },
+		Fleet:    l.report,
+		Close:    func(context.Context) error { return nil },
+	}
+}
+
+func (l brokenLink) status() *link.EdgeStatus {
+	s := link.EdgeStatus{LastError: l.err.Error(), LastErrorTime: l.since, Exports: []transfer.ExportStatus{}}
+	for _, e := range l.exports {
+		s.Exports = append(s.Exports, transfer.ExportStatus{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: cmp.Or(e.To, e.Stream), Failing: true, LastError: s.LastError, LastErrorTime: l.since})
+	}
+	return &s
+}

@@ -1,0 +1,75 @@
+// Package uplink links a node to a hub. It joins the hub, keeps the hub's plan, and runs exports,
+// imports and live subjects over the link. [Edge] makes the program edge of it. Nothing else here
+// depends on the kind of node.
+//
+// The package is a part of Petiole's programs, and its API may change. To embed an edge, use
+// package leaf.
+package uplink
+
+import (
+	"context"
+	"sync/atomic"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/ops/admin"
+	"petiole/sync/live"
+)
+
+// Uplink is the part of a node that links to a hub. It outlasts the links that it starts, because a
+// reload or a plan may restart the link.
+type Uplink struct {
+	node *app.Node
+	link atomic.Pointer[hubLink] // nil unless a link runs
+
+	plans        planKeeper
+	linkSettings settingsFeed
+
+	// Only hooks that run under the node's lock for changes use these fields.
+	liveService *live.Edge      // see newLive
+	unrecorded  live.Unrecorded // see findUnrecorded
+	settled     *config.Config  // see prepareExports; the first link does not prepare the streams again
+}
+
+// Edge returns the program edge: a node with an uplink.
+func Edge() app.Program {
+	return app.Program{Program: config.Edge, Hooks: func(n *app.Node) app.Hooks { return New(n).Hooks() }}
+}
+
+// New returns the uplink of n. It starts nothing.
+func New(n *app.Node) *Uplink { return &Uplink{node: n} }
+
+// Hooks returns the calls that the node must make.
+func (u *Uplink) Hooks() app.Hooks {
+	return app.Hooks{
+		Recovered:  u.findUnrecorded,
+		Prepare:    u.prepareExports,
+		HoldWrites: u.holdImportWrites,
+		StartLink:  u.startLink,
+		Run:        u.joinAtStart,
+		Command:    u.command,
+		Reloaded:   u.reloaded,
+		Stop:       u.plans.stopRetry,
+	}
+}
+
+func (u *Uplink) command(ctx context.Context, name string, request []byte) (answer any, err error) {
+	switch name {
+	case admin.WhyCommand:
+		return u.why(request)
+	case LinkCommand:
+		return u.linkJoined(ctx)
+	case PlanCommand, AcceptPlanCommand:
+		err = u.node.Reconfigure(func() (err error) {
+			answer, err = u.planCommand(name, request)
+			return err
+		})
+		return answer, err
+	}
+	return nil, app.UnknownCommand(name)
+}
+
+func (u *Uplink) reloaded() {
+	u.publishSettings()
+	u.reviewPlan() // the new configuration may permit more or less of the hub's plan
+}

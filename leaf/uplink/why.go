@@ -1,0 +1,175 @@
+package uplink
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
+	"petiole/internal/subject"
+	"petiole/sync/live"
+)
+
+// why runs [admin.WhyCommand].
+func (u *Uplink) why(request []byte) ([]admin.Path, error) {
+	q, err := app.ParseWhy(request)
+	if err != nil {
+		return nil, err
+	}
+	settings := u.node.Config().LinkSettings()
+	q.Account = cmp.Or(q.Account, settings.Account)
+	x, err := u.node.Explain(q.Account, q.Subject)
+	if err != nil {
+		return nil, err
+	}
+	return u.paths(q, settings, x), nil
+}
+
+// paths explains the paths of two messages on the requested subject: one that a client of the
+// edge publishes, and one that comes from the hub.
+func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanation) []admin.Path {
+	var l *live.Link
+	off, connected := "this edge has no hub", false
+	hub := u.link.Load()
+	if hub != nil {
+		st := hub.live.Status()
+		connected = hub.live.Link() != nil
+		if off = cmp.Or(st.Reason, "the hub is not connected"); st.State != live.StateUpgrade {
+			l = hub.live.Link()
+		}
+	}
+	offered, mapped := app.Offered(x, s.Account, "hub"), cmp.Or(x.MappedTo, q.Subject)
+	if len(u.importsOf(s, mapped)) > 0 || strings.HasPrefix(mapped, api.HubAPIPrefix+".$KV.") { // the step of the import or of the link stands for the handler of writes
+		x.Receivers = slices.DeleteFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindHandler })
+	}
+	var paused []admin.Step
+	if hub != nil {
+		var flows bool
+		paused, flows = hub.pausedExports(x)
+		x.Exported = x.Exported && flows
+	}
+	here := admin.Path{From: "published at this edge", Steps: append(app.Steps(app.WithoutLeaves(x, s.Account)), paused...)}
+	if linked := cmp.Or(s.Account, accounts.Global); cmp.Or(q.Account, accounts.Global) != linked {
+		up := admin.Step{To: "hub", Detail: "the link belongs to account " + linked}
+		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return app.IsLink(&r, linked) }); i >= 0 && l != nil {
+			up = app.CrossingStep("hub", u.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
+		}
+		here.Steps = append(here.Steps, up)
+		return []admin.Path{here}
+	}
+	up, down, arrived := unlinked(s, mapped, true, off), unlinked(s, q.Subject, false, off), broker.Explanation{}
+	if l != nil {
+		up = l.Outgoing(mapped, offered)
+		down, arrived = l.Incoming(q.Subject)
+		up, down = u.ifPermitted(up), u.ifPermitted(down)
+	}
+	refusedInPlan(&up, s, mapped, "up")
+	refusedInPlan(&down, s, q.Subject, "down", "broadcast")
+	if x.Verdict != broker.DroppedByMapping {
+		here.Steps = append(here.Steps, app.CrossingStep("hub", up))
+	}
+	if l != nil {
+		here.Steps = append(here.Steps, app.StoppedSteps("hub", l.Stopped(), x, mapped)...)
+	}
+	for _, im := range u.importsOf(s, mapped) {
+		stopped := off
+		if l != nil {
+			stopped = l.WhyNoWrite(mapped)
+		}
+		stopped = cmp.Or(hub.imports.WhyNoWrite(im.Selection(), mapped), stopped)
+		here.Steps = append(here.Steps, admin.Step{To: "import " + im.Stream, Reached: stopped == "", Detail: cmp.Or(stopped, "passes it to the hub's stream")})
+	}
+	there, imports := app.ArrivalPath("the hub", down, arrived), u.importsOf(s, q.Subject)
+	if len(imports) > 0 && down == live.Uncovered {
+		there.Steps = nil
+	}
+	for i := range imports {
+		there.Steps = append(there.Steps, app.ImportStep("stream "+imports[i].Stream, &imports[i], q.Subject, connected))
+	}
+	return []admin.Path{here, there}
+}
+
+// ifPermitted adds a condition to a crossing by one of the edge's own entries. The hub may deny single
+// subjects within those, and does not tell the edge.
+func (u *Uplink) ifPermitted(c live.Crossing) live.Crossing {
+	if slices.ContainsFunc(u.node.Config().Link.Live, func(l plan.Live) bool { return l.String() == c.Entry }) {
+		c.Condition = "if the hub permits this subject, which `hub why` shows"
+	}
+	return c
+}
+
+// pausedExports returns a step for each export that selects the message in the dry run x, and that
+// the monthly budget or its schedule holds back. flows says that another export sends the message.
+func (l *hubLink) pausedExports(x broker.Explanation) (steps []admin.Step, flows bool) {
+	for _, r := range x.Receivers {
+		if r.Kind != broker.KindStream || r.Refused != "" {
+			continue
+		}
+		for _, e := range l.Selecting(r.Account, r.Name, r.As) {
+			switch {
+			case e.Priority != plan.High && l.meter.Fleet().StopsBulk():
+				steps = append(steps, app.PausedExportStep(e.String(), e.To, fleet.Exhausted))
+			case !e.Schedule.Open(time.Now()):
+				steps = append(steps, app.PausedExportStep(e.String(), e.To, e.Schedule.Paused()))
+			default:
+				flows = true
+			}
+		}
+	}
+	return steps, flows
+}
+
+// unlinked describes what happens to a live message between edge and hub while they are not
+// connected. It uses only the settings s. If a live entry matches subj, the result says that the
+// message stops for the given reason. up selects the direction from edge to hub.
+func unlinked(s *plan.Settings, subj string, up bool, reason string) live.Crossing {
+	for _, l := range s.Live {
+		if l.IsUp() == up && plan.Matches(l.Subject(), subj) {
+			return live.Crossing{Entry: l.String(), Subject: l.ToHub(subj), Stopped: reason}
+		}
+	}
+	if up && strings.HasPrefix(subj, api.HubAPIPrefix+".") {
+		return live.Crossing{Domain: "hub", Stopped: reason}
+	}
+	return live.Uncovered
+}
+
+// refusedInPlan improves the explanation c if c says that no live entry covers subj. If the hub's
+// plan has such an entry but the edge refuses it, c is changed to say so.
+func refusedInPlan(c *live.Crossing, s *plan.Settings, subj string, directions ...string) {
+	for _, r := range s.Refused {
+		direction, pattern, _ := strings.Cut(r.Entry, " ")
+		if *c == live.Uncovered && slices.Contains(directions, direction) && plan.Matches(pattern, subj) {
+			*c = live.Crossing{Entry: r.Entry, Stopped: "this edge refuses that entry of its plan: " + r.Reason}
+		}
+	}
+}
+
+// importsOf returns the edge's imports whose stream at the hub stores messages on subj, as far as
+// the edge knows that stream's subjects.
+func (u *Uplink) importsOf(s *plan.Settings, subj string) (list []fleet.Import) {
+	hub := u.link.Load()
+	if hub == nil {
+		return nil
+	}
+	for _, im := range hub.imports.Fleet() {
+		subjects := []string{im.Selection().Subject()}
+		if bucket, ok := strings.CutPrefix(im.Stream, plan.BucketPrefix); ok {
+			subjects = append(subjects, "$KV."+bucket+".>")
+		}
+		if st, ok := u.node.Engine.StreamOf(cmp.Or(s.Account, accounts.Global), im.Stream); ok && st.SharedConfig().Import != nil {
+			subjects = append(subjects, st.SharedConfig().Import.Subjects...)
+		}
+		if slices.ContainsFunc(subjects, func(pattern string) bool { return pattern != "" && subject.Matches(pattern, subj) }) {
+			list = append(list, im)
+		}
+	}
+	return list
+}
