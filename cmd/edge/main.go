@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/edge/uplinkcli"
 	"petiole/internal/cli"
 	"petiole/leaf/uplink"
 )
@@ -28,8 +29,9 @@ it exports to a hub, in order and exactly once, whenever the hub is reachable.
   edge join TOKEN                         join the hub that has invited it
   edge status -c edge.conf                show the status of the running server
   edge demo                               run a demo in which the hub is killed`,
+		Complete: uplinkcli.AddJoinedHub,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
-			root.AddCommand(cli.JoinCommand(f), cli.PlanCommand(f), exportCommand(f), demoCommand())
+			root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.PlanCommand(f), exportCommand(f), demoCommand())
 		},
 	}
 }

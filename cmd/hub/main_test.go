@@ -16,6 +16,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/edge/uplinkcli"
 	"petiole/internal/cli"
 	"petiole/internal/testkit/apptest"
 	"petiole/leaf/uplink"
@@ -29,8 +30,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
 		"hub": main,
 		"edge": func() {
-			cli.Main(cli.Program{Server: uplink.Edge(), Commands: func(root *cobra.Command, f *cli.Flags) {
-				root.AddCommand(cli.JoinCommand(f), cli.PlanCommand(f))
+			cli.Main(cli.Program{Server: uplink.Edge(), Complete: uplinkcli.AddJoinedHub, Commands: func(root *cobra.Command, f *cli.Flags) {
+				root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.PlanCommand(f))
 			}})
 		},
 		"client": client,

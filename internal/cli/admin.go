@@ -19,6 +19,9 @@ import (
 // askTimeout limits a request to a running program.
 const askTimeout = 5 * time.Second
 
+// CommandTimeout limits an admin command.
+const CommandTimeout = 2 * askTimeout
+
 // Ask returns the status of the running program that the flags identify.
 func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	path, err := f.SocketPath(cmd)
@@ -35,7 +38,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 // Do sends an admin command to the running program that the flags identify, and decodes the
 // response into answer.
 func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), CommandTimeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }

@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/leaf/uplink"
 )
 
 // Flags holds the values of the root command's flags, which are those of nats-server.
@@ -52,18 +48,17 @@ type Flags struct {
 func (f *Flags) kind() config.Program { return f.program.Server.Program }
 
 // Load reads the configuration file, if one is named, and applies the given flags. As with
-// nats-server, flags override the file. For an edge that has joined a hub, Load also adds that hub
-// and its exports.
+// nats-server, flags override the file. Load then calls [Program.Complete].
 func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
-	cfg, err := f.read(cmd)
-	if err == nil {
-		f.addJoinedHub(cmd, cfg)
+	cfg, err := f.Read(cmd)
+	if err == nil && f.program.Complete != nil {
+		f.program.Complete(cmd, cfg)
 	}
 	return cfg, err
 }
 
-// read is like Load, but does not add a joined hub.
-func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
+// Read is like Load, but does not call [Program.Complete].
+func (f *Flags) Read(cmd *cobra.Command) (*config.Config, error) {
 	if f.Config == "" {
 		if cmd.Flags().Changed("config") { // an empty -c is probably an unset shell variable; running without the file would admit clients without authentication
 			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
@@ -171,7 +166,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 		cfg.Auth = config.Authorization{Token: f.Token, Timeout: cfg.Auth.Timeout}
 	}
 	if given("store_dir") && !cfg.JetStream.Enabled {
-		cfg.Warnings = append(cfg.Warnings, unusedStoreDir)
+		cfg.Warnings = append(cfg.Warnings, UnusedStoreDir)
 	}
 	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
@@ -193,38 +188,5 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 	return nil
 }
 
-// addJoinedHub adds the hub that an edge has joined to its configuration, unless the configuration
-// names a hub. It also turns JetStream on, unless that was explicitly turned off.
-func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
-	if f.kind() != config.Edge {
-		return
-	}
-	dir, err := app.StoreDir(f.kind(), cfg)
-	if err != nil {
-		return // without a store directory, no join can have been saved
-	}
-	file := filepath.Join(dir, config.JoinedFile)
-	_, err = os.Lstat(file)
-	if cfg.Uplink != nil {
-		if err == nil {
-			p := cfg.At("hub")
-			p.What = "hides the invitation in " + file + ", so the edge ignores the hub that it has joined, and that hub's plan"
-			p.Remedy = "remove the `hub` block, or that file"
-			cfg.Warnings = append(cfg.Warnings, p)
-		}
-		return
-	}
-	if err != nil && os.Getenv(uplink.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
-		return
-	}
-	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
-		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the edge does not connect to the hub that it has joined, because JetStream is off", Remedy: "turn it on"})
-		return
-	}
-	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
-	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == unusedStoreDir })
-	uplink.AddJoinedHub(cfg)
-}
-
-// unusedStoreDir is the warning for -sd without JetStream.
-var unusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, because JetStream is off", Remedy: "turn it on with -js"}
+// UnusedStoreDir is the warning for -sd without JetStream.
+var UnusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, because JetStream is off", Remedy: "turn it on with -js"}

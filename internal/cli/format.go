@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/escape"
+	"petiole/internal/fleet/plan"
 )
 
 // WriteJSON prints v as indented JSON.
@@ -55,4 +56,21 @@ func IsTerminal(out io.Writer) bool {
 	}
 	f, ok := out.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// WriteLines prints indented lines of untrusted text.
+func WriteLines(out io.Writer, indent string, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(out, indent+escape.Line(line))
+	}
+}
+
+// WriteRefusals prints the refused parts of a plan under a heading, if there are any.
+func WriteRefusals(out io.Writer, heading string, refused []plan.Refusal) {
+	if len(refused) > 0 {
+		fmt.Fprintln(out, heading)
+	}
+	for _, r := range refused {
+		fmt.Fprintln(out, "  "+escape.Line(r.Entry+": "+r.Reason))
+	}
 }

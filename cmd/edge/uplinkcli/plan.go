@@ -1,4 +1,4 @@
-package cli
+package uplinkcli
 
 import (
 	"errors"
@@ -8,15 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/escape"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 	"petiole/leaf/uplink"
 )
 
 // PlanCommand returns `edge plan`.
-func PlanCommand(f *Flags) *cobra.Command {
+func PlanCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "plan",
@@ -37,7 +37,7 @@ that this edge refuses, and a new plan that waits for "edge plan accept".`,
 			}
 			out := cmd.OutOrStdout()
 			if asJSON {
-				return WriteJSON(out, r)
+				return cli.WriteJSON(out, r)
 			}
 			writePlan(out, r)
 			switch {
@@ -55,7 +55,7 @@ that this edge refuses, and a new plan that waits for "edge plan accept".`,
 	return c
 }
 
-func acceptCommand(f *Flags) *cobra.Command {
+func acceptCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept [ID]",
 		Short: "Show and apply the plan that waits for this edge's owner",
@@ -97,9 +97,9 @@ func writePlan(out io.Writer, r *uplink.PlanReport) {
 		fmt.Fprintln(out, "The hub's plan for this edge is empty.")
 	default:
 		fmt.Fprintln(out, "The hub's plan for this edge:")
-		WriteLines(out, "  ", r.Plan.Lines())
+		cli.WriteLines(out, "  ", r.Plan.Lines())
 	}
-	WriteRefusals(out, "This edge refuses:", r.Refused)
+	cli.WriteRefusals(out, "This edge refuses:", r.Refused)
 	if r.Warning != "" {
 		fmt.Fprintf(out, "Warning: %s.\n", r.Warning)
 	}
@@ -117,23 +117,6 @@ func writeChanges(out io.Writer, r *uplink.PlanReport) {
 		before = r.Plan.Lines()
 	}
 	fmt.Fprintln(out, "\nA new plan waits:")
-	WriteLines(out, "  ", plan.Changes(before, r.Waiting.Lines()))
-	WriteRefusals(out, "This edge would refuse:", r.WouldRefuse)
-}
-
-// WriteLines prints indented lines of untrusted text.
-func WriteLines(out io.Writer, indent string, lines []string) {
-	for _, line := range lines {
-		fmt.Fprintln(out, indent+escape.Line(line))
-	}
-}
-
-// WriteRefusals prints the refused parts of a plan under a heading, if there are any.
-func WriteRefusals(out io.Writer, heading string, refused []plan.Refusal) {
-	if len(refused) > 0 {
-		fmt.Fprintln(out, heading)
-	}
-	for _, r := range refused {
-		fmt.Fprintln(out, "  "+escape.Line(r.Entry+": "+r.Reason))
-	}
+	cli.WriteLines(out, "  ", plan.Changes(before, r.Waiting.Lines()))
+	cli.WriteRefusals(out, "This edge would refuse:", r.WouldRefuse)
 }

@@ -1,4 +1,6 @@
-package cli
+// Package uplinkcli is the command line of the edge's link: `edge join` and `edge plan`. It is not in
+// package main, because the scripts that test the hub run these commands too.
+package uplinkcli
 
 import (
 	"cmp"
@@ -9,12 +11,14 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
@@ -27,7 +31,7 @@ import (
 )
 
 // JoinCommand returns `edge join`.
-func JoinCommand(f *Flags) *cobra.Command {
+func JoinCommand(f *cli.Flags) *cobra.Command {
 	var file string
 	patience := 30 * time.Second
 	var choices config.Choices
@@ -68,7 +72,7 @@ link.conf in the store, as is --proxy. Where UDP is blocked, the command uses TC
 			if ask {
 				choices.Plan = plan.Ask
 			}
-			return f.join(cmd, t, choices, patience)
+			return join(f, cmd, t, choices, patience)
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
@@ -106,8 +110,8 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 }
 
 // join makes an edge join the hub that issued the token t. The flags identify the edge.
-func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration) error {
-	cfg, err := f.read(cmd)
+func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration) error {
+	cfg, err := f.Read(cmd)
 	if err != nil {
 		return err
 	}
@@ -116,7 +120,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 		p.What, p.Remedy = "the configuration names a hub already", "remove `hub` there, then join again; the invitation is still valid"
 		return &config.Error{Problems: []*config.Problem{p}}
 	}
-	dir, err := app.StoreDir(f.kind(), cfg)
+	dir, err := app.StoreDir(config.Edge, cfg)
 	if err != nil {
 		return app.Exit(app.ExitConfig, err)
 	}
@@ -137,7 +141,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine's clock is %s %s the hub's: set it, or switch on time synchronisation, because messages are stamped with it\n", fleet.Span(off.Abs()), is)
 	}
-	err = f.linkNow(cmd, cfg, escape.Line(w.Name))
+	err = linkNow(cmd, cfg, escape.Line(w.Name))
 	cfg.JetStream.Enabled = true
 	uplink.AddJoinedHub(cfg)
 	for _, p := range cfg.Warnings {
@@ -156,8 +160,8 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, choices config.Choices
 
 // linkNow asks the edge to connect to the hub that it has just joined, and prints the outcome. name
 // is the edge's name at that hub. The edge need not be running.
-func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
+func linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), cli.CommandTimeout)
 	defer cancel()
 	out := cmd.OutOrStdout()
 	var st uplink.LinkResult
@@ -175,4 +179,34 @@ func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) err
 		fmt.Fprintf(out, "joined as %s; the running edge links as soon as it can (%s)\n", name, cmp.Or(st.Error, "no answer yet"))
 	}
 	return nil
+}
+
+// AddJoinedHub adds the hub that an edge has joined to its configuration, unless the configuration
+// names a hub. It also turns JetStream on, unless that was explicitly turned off.
+func AddJoinedHub(cmd *cobra.Command, cfg *config.Config) {
+	dir, err := app.StoreDir(config.Edge, cfg)
+	if err != nil {
+		return // without a store directory, no join can have been saved
+	}
+	file := filepath.Join(dir, config.JoinedFile)
+	_, err = os.Lstat(file)
+	if cfg.Uplink != nil {
+		if err == nil {
+			p := cfg.At("hub")
+			p.What = "hides the invitation in " + file + ", so the edge ignores the hub that it has joined, and that hub's plan"
+			p.Remedy = "remove the `hub` block, or that file"
+			cfg.Warnings = append(cfg.Warnings, p)
+		}
+		return
+	}
+	if err != nil && os.Getenv(uplink.JoinVariable) == "" { // if the variable is set, the edge will join a hub after it has started
+		return
+	}
+	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the edge does not connect to the hub that it has joined, because JetStream is off", Remedy: "turn it on"})
+		return
+	}
+	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
+	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == cli.UnusedStoreDir })
+	uplink.AddJoinedHub(cfg)
 }
