@@ -1,0 +1,109 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Timeouts of the shutdown steps.
+const (
+	drainTimeout = 5 * time.Second
+	linkTimeout  = 2 * time.Second
+	// relinkTimeout is how long a reload waits for the link to end.
+	relinkTimeout = 10 * time.Second
+)
+
+// Stop shuts the node down in the reverse order of Start. It hands over leaderships, closes the
+// link, notifies waiting pull requests, flushes queued messages to clients and writes a final
+// checkpoint.
+func (n *Node) Stop() error {
+	var errs []error
+	began := time.Now()
+	n.leaving.Store(&began)
+	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
+	n.closeHTTP()                    // close HTTP before the components that it reports on
+	// Wait for any configuration reload or plan from the hub that is being applied, because either
+	// may start a link. Reloads and plans that arrive later are refused.
+	n.changing.Lock()
+	call(n.hooks.Stop)
+	link := n.link.Swap(nil)
+	n.changing.Unlock()
+	if link != nil {
+		err := n.stopLink(link)
+		if errors.Is(err, context.DeadlineExceeded) {
+			// Only warn: a slow disk or peer must not make Stop fail.
+			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)
+			err = nil
+		}
+		errs = append(errs, err)
+	}
+	if n.operator != nil {
+		n.operator.Close()
+	}
+	// Leave makes a nats-server's mirrors ask for new consumers. If those requests are lost, they wait 30 s.
+	n.leafs.Close()
+	if n.Engine != nil {
+		n.Engine.Leave()
+	}
+	if m := n.monitor.Swap(nil); m != nil {
+		m.Shutdown()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	if err := n.Broker.Shutdown(ctx); err != nil {
+		n.Log.Warn("some clients did not read all their queued messages before the stop", "error", err)
+	}
+	if n.cluster != nil {
+		errs = append(errs, n.cluster.Close())
+	}
+	n.Names.Close()
+	if n.Engine != nil {
+		n.saveMQTTLosses()
+		if err := n.Engine.Close(); err != nil {
+			errs = append(errs, Exit(ExitStorage, fmt.Errorf("close store directory %s: %w", n.Config().JetStream.StoreDir, err)))
+		}
+	}
+	if n.admin != nil {
+		errs = append(errs, n.admin.Close())
+	}
+	removePID(n.Config().PIDFile)
+	n.removePorts(n.Config().PortsDir)
+	return errors.Join(errs...)
+}
+
+// cleanUpStart releases what a failed Start has opened.
+func (n *Node) cleanUpStart() {
+	if n.operator != nil {
+		n.operator.Close()
+	}
+	if link := n.link.Swap(nil); link != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+		defer cancel()
+		_ = link.Close(ctx) // ignore the error: Start reports the error that made it fail
+	}
+	if m := n.monitor.Swap(nil); m != nil {
+		m.Close()
+	}
+	if n.leafs != nil {
+		n.leafs.Close()
+	}
+	if n.Broker != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_ = n.Broker.Shutdown(ctx)
+	}
+	if n.cluster != nil {
+		_ = n.cluster.Close()
+	}
+	n.Names.Close()
+	if n.Engine != nil {
+		_ = n.Engine.Close()
+	}
+	n.closeHTTP()
+	if n.admin != nil {
+		_ = n.admin.Close()
+	}
+	removePID(n.Config().PIDFile)
+}
