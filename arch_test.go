@@ -6,8 +6,10 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"os"
 	"os/exec"
@@ -87,6 +89,7 @@ var never = []struct{ from, to, why string }{
 	{"sync/session", "sync/export", "services register with a session, which knows none of them"},
 	{"sync", "hub", "the edge links sync and must not carry the hub along"},
 	{"leaf", "hub", "what embeds an edge must not carry the hub along"},
+	{"internal", "leaf", "shared wiring must not carry the edge into the hub"},
 	{"internal", "hub", "shared wiring must not carry the hub into the edge"},
 }
 
@@ -232,6 +235,42 @@ func TestLeafLinksNoCommandLine(t *testing.T) {
 	for _, dep := range leaf.Deps {
 		if dep == "github.com/spf13/cobra" || dep == "github.com/spf13/pflag" {
 			t.Errorf("leaf links %s: commands and flags belong in internal/cli", dep)
+		}
+	}
+}
+
+// A program adds its parts to a node through app.Hooks. The node never asks which program it is.
+func TestNodeDoesNotKnowItsRole(t *testing.T) {
+	ends := []string{"link.Edge", "link.NewEdge", "link.Hub", "link.NewHub"}
+	programs := []string{"config.Edge", "config.Hub"}
+	asserted := []string{"slog.Level", "*resolver.Dir"} // these types say nothing about the role
+	all, files := packages(t), token.NewFileSet()
+	app := all[slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"/internal/app" })]
+	for _, name := range app.GoFiles {
+		f, err := parser.ParseFile(files, filepath.Join(app.Dir, name), nil, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		forbid := func(names []string, list ...ast.Expr) {
+			for _, x := range list {
+				if slices.Contains(names, types.ExprString(x)) {
+					t.Errorf("%s uses %s: add a hook to app.Hooks or app.Link", files.Position(x.Pos()), types.ExprString(x))
+				}
+			}
+		}
+		for node := range ast.Preorder(f) {
+			switch x := node.(type) {
+			case *ast.SelectorExpr:
+				forbid(ends, x)
+			case *ast.BinaryExpr:
+				forbid(programs, x.X, x.Y)
+			case *ast.CaseClause:
+				forbid(programs, x.List...)
+			case *ast.TypeAssertExpr:
+				if x.Type == nil || !slices.Contains(asserted, types.ExprString(x.Type)) {
+					t.Errorf("%s asserts a type: add a hook to app.Hooks or app.Link", files.Position(x.Pos()))
+				}
+			}
 		}
 	}
 }
