@@ -90,7 +90,7 @@ func (r *rig) check(err error) {
 	}
 }
 
-// socket is a [quic.Carrier.Socket].
+// socket is a [simnet.Override.UDP].
 func (r *rig) socket(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 	local := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}
 	if r.net == nil {
@@ -113,10 +113,10 @@ func (r *rig) listen(i int) {
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
 		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
-		Carrier: &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
+		Carrier: &quic.Carrier{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)
 			return h.sock, err
-		}},
+		}}},
 	}))
 	r.check(l.Start())
 	h.Listener = m.Node.Edges.Listen(edgepool.ListenerOptions{
@@ -168,7 +168,7 @@ func (r *rig) edge(name string, node int, mods ...func(*link.EdgeOptions)) *edge
 			URLs: r.hubs[node].Advertise, Name: name, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: r.hubs[node].Hub.Fingerprint()}, Exports: []transfer.Export{{Stream: "POS", To: "SALES"}},
 		},
-		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Carrier: &quic.Carrier{Socket: r.socket},
+		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Carrier: &quic.Carrier{Network: &simnet.Override{UDP: r.socket}},
 	}
 	for _, mod := range mods {
 		mod(&o)

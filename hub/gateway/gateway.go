@@ -40,7 +40,7 @@ type Options struct {
 	Name, ID string // this node's name and id; the id is new at each start
 	Software string // the program's version, for display only
 
-	Network   mesh.Network // nil: TCP
+	Network   mesh.Network // nil: the system's
 	Listen    string       // "host:port"
 	Advertise string       // the address at which other clusters reach this node; empty: derived from Listen
 	Remotes   []Remote     // the other clusters to connect to; an entry that names this cluster is skipped

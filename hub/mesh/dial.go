@@ -219,12 +219,12 @@ func (m *Mesh) resolve(addr string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if net.ParseIP(host) != nil || m.o.Lookup == nil {
+	if net.ParseIP(host) != nil {
 		return []string{addr}, nil
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
-	hosts, err := m.o.Lookup(ctx, host)
+	hosts, err := m.endpoint.Network.LookupHost(ctx, host)
 	hosts = slices.Compact(slices.Sorted(slices.Values(hosts)))
 	for i := range hosts {
 		hosts[i] = net.JoinHostPort(hosts[i], port)

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"net/http/httptest"
@@ -17,12 +16,7 @@ import (
 func behind(network *simnet.Network, name string, hosts ...string) func(*Options) {
 	return func(o *Options) {
 		o.Routes = []Route{{Addr: name + ":6222"}}
-		o.Lookup = func(context.Context, string) (ips []string, _ error) {
-			for _, host := range hosts {
-				ips = append(ips, network.Host(host).IP().String())
-			}
-			return ips, nil
-		}
+		network.Alias(name, hosts...)
 	}
 }
 

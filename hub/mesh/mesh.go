@@ -28,11 +28,12 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
+	"petiole/internal/protocol/network"
 )
 
 type (
-	// Network makes connections: Listen(addr) and Dial(ctx, addr).
-	Network = peering.Network
+	// Network makes connections and resolves names.
+	Network = network.Network
 	// Route is the address and login of another node.
 	Route = peering.Route
 	// Timing holds intervals and timeouts. Zero fields take their defaults.
@@ -49,7 +50,7 @@ type Options struct {
 	// Hello, if set, returns the bytes that a connecting node sees as [Peer.Hello].
 	Hello func() []byte
 
-	Network      Network  // nil: TCP
+	Network      Network  // nil: the system's
 	Listen       string   // "host:port"; if empty, the node is a cluster by itself, and neither listens nor dials
 	Advertise    string   // the address at which other nodes reach this one; empty: derived from Listen
 	Routes       []Route  // nodes to connect to; the others are learned from them
@@ -69,9 +70,6 @@ type Options struct {
 	// Find, if set, loads an account that this node does not know yet, but that clients at other
 	// nodes use. It may block.
 	Find func(account string)
-	// Lookup returns the IP addresses of a host name. If Lookup is nil, Network resolves the names
-	// if it is set, and otherwise the system resolver does.
-	Lookup func(ctx context.Context, host string) ([]string, error)
 
 	// StreamOf, if set, names the stream that a message sent with [Mesh.Direct] concerns. The
 	// message then keeps its order with that stream's publishes, and waits for no other stream.
@@ -127,9 +125,6 @@ func New(o Options) *Mesh {
 	o.Timing = e.Timing
 	if o.MaxPending <= 0 {
 		o.MaxPending = 64 << 20
-	}
-	if o.Lookup == nil && o.Network == nil {
-		o.Lookup = net.DefaultResolver.LookupHost
 	}
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},

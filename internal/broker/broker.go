@@ -18,6 +18,7 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/protocol/network"
 	"petiole/internal/subject/transform"
 )
 
@@ -53,6 +54,8 @@ type Options struct {
 	// capabilities, such as "2.15.2" (the default).
 	Version   string
 	GitCommit string // shown in INFO; may be empty
+
+	Network network.Network // opens the ports, and the connections of leaf nodes; nil: the system's
 
 	// ConnectURLs are further "host:port" addresses of this server. INFO lists them for clients
 	// that reconnect.

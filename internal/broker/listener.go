@@ -7,6 +7,8 @@ import (
 	"net"
 	"strconv"
 	"time"
+
+	"petiole/internal/protocol/network"
 )
 
 // ListenerOptions configure the port for MQTT or for WebSocket. A reload does not change Host and
@@ -161,6 +163,9 @@ type ListenError struct {
 func (e *ListenError) Error() string { return listenError(e.Addr, e.Err).Error() }
 func (e *ListenError) Unwrap() error { return e.Err }
 
+// Network returns [Options.Network], or the system's.
+func (s *Server) Network() network.Network { return network.Or(s.set.Load().Network) }
+
 // listen opens all configured ports, or none. It returns them by connection type.
 func listen(o *Options) (map[string]net.Listener, error) {
 	ports := map[string]*ListenerOptions{ConnMQTT: o.MQTT, PortMQTTPlain: o.MQTTPlain}
@@ -177,7 +182,7 @@ func listen(o *Options) (map[string]net.Listener, error) {
 			continue
 		}
 		addr := net.JoinHostPort(cmp.Or(p.Host, "0.0.0.0"), strconv.Itoa(max(p.Port, 0)))
-		ln, err := net.Listen("tcp", addr)
+		ln, err := network.Or(o.Network).Listen(addr)
 		if err != nil {
 			closeAll(open)
 			return nil, &ListenError{kind, addr, err}

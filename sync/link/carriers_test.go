@@ -64,7 +64,7 @@ func (s *site) runHub(mod func(*HubOptions)) {
 	}
 	host := s.line.Host("hub")
 	s.start(s.t, s.newHub(s.t, func(o *HubOptions) {
-		o.Carrier, o.TCP = &quic.Carrier{Socket: host.ListenPacket}, &tcp.Carrier{Socket: host.Listen}
+		o.Carrier, o.TCP = &quic.Carrier{Network: host}, &tcp.Carrier{Network: host}
 		if o.Config.Listen, o.Config.Timing = net.JoinHostPort(host.IP().String(), "7423"), (Timing{}); mod != nil {
 			mod(o)
 		}
@@ -74,19 +74,19 @@ func (s *site) runHub(mod func(*HubOptions)) {
 func (s *site) runEdge(mod func(*EdgeConfig)) *Edge {
 	host := s.line.Host("edge")
 	return s.edge(s.t, s.url(), func(o *EdgeOptions) {
-		o.Carrier = &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
-			sock, err := host.ListenPacket(network, addr)
+		o.Carrier = &quic.Carrier{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+			sock, err := host.ListenPacket(network, addr.String())
 			if after := time.Duration(s.forgets.Load()); after > 0 && err == nil {
 				simnet.Forget(sock, after)
 			}
 			return &filtered{PacketConn: sock, s: s}, err
-		}}
-		o.TCP = &tcp.Carrier{Count: func(sent, received int) { s.bytes.Add(int64(sent + received)) }, Connect: func(ctx context.Context, addr string) (net.Conn, error) {
+		}}}
+		o.TCP = &tcp.Carrier{Count: func(sent, received int) { s.bytes.Add(int64(sent + received)) }, Network: &simnet.Override{TCP: func(ctx context.Context, addr string) (net.Conn, error) {
 			if s.refuseTCP.Load() {
 				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 			}
 			return host.Dial(ctx, addr)
-		}}
+		}}}
 		o.Traffic = func() (sent, received int64) { return s.bytes.Load(), 0 }
 		if o.Config.Timing = (Timing{}); mod != nil {
 			mod(&o.Config)
@@ -439,7 +439,7 @@ func TestFailoverOverTCP(t *testing.T) {
 		s.runHub(func(o *HubOptions) { o.Config.Clustered = true })
 		first, host := s.hub, s.line.Host("second")
 		s.start(s.t, s.newHub(s.t, func(o *HubOptions) {
-			o.Carrier, o.TCP = &quic.Carrier{Socket: host.ListenPacket}, &tcp.Carrier{Socket: host.Listen}
+			o.Carrier, o.TCP = &quic.Carrier{Network: host}, &tcp.Carrier{Network: host}
 			o.Config.Listen, o.Config.Timing, o.Config.Clustered = net.JoinHostPort(host.IP().String(), "7423"), Timing{}, true
 		}))
 		second := s.url()
@@ -576,7 +576,7 @@ func TestTCPPorts(t *testing.T) {
 			s.t.Errorf("the log says\n%s", log.All())
 		}
 		host := s.line.Host("hub")
-		err := s.newHub(s.t, func(o *HubOptions) { o.TCP, o.Config.ListenTCP = &tcp.Carrier{Socket: host.Listen}, []string{":7423"} }).Start()
+		err := s.newHub(s.t, func(o *HubOptions) { o.TCP, o.Config.ListenTCP = &tcp.Carrier{Network: host}, []string{":7423"} }).Start()
 		if err == nil {
 			s.t.Error("a listed port is taken, and the hub starts")
 		}

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -37,9 +38,7 @@ type target struct {
 	connectedAt time.Time // the last round that tried all routes
 	routes      []*route  // the ways over TCP
 
-	// Tests replace these.
-	resolve func(context.Context, string) (netip.AddrPort, error)
-	starved time.Duration
+	starved time.Duration // tests replace it
 }
 
 func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
@@ -54,7 +53,7 @@ func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 	if port == "" {
 		port = strconv.Itoa(DefaultPort)
 	}
-	t := &target{url: raw, addr: net.JoinHostPort(u.Hostname(), port), resolve: resolve, starved: starved}
+	t := &target{url: raw, addr: net.JoinHostPort(u.Hostname(), port), starved: starved}
 	t.tls, err = auth.ClientConfig(conf, raw, u.Hostname())
 	return t, err
 }
@@ -297,7 +296,7 @@ func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, how d
 	timeout := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	if !addr.IsValid() {
-		addr, err = t.resolve(ctx, t.addr)
+		addr, err = e.resolve(ctx, t.addr)
 	}
 	if err == nil && !t.race.enter(ctx, cancel, addr, e.conf.Timing.Attempt) {
 		return nil, errOvertaken
@@ -359,36 +358,38 @@ func (e *Edge) tlsConfig(t *target) *tls.Config {
 	return t.tls.Clone()
 }
 
-func resolve(ctx context.Context, addr string) (netip.AddrPort, error) {
+// resolve chooses an address of "host:port".
+func (e *Edge) resolve(ctx context.Context, addr string) (chosen netip.AddrPort, err error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return netip.AddrPort{}, err
+		return chosen, err
 	}
-	p, err := net.DefaultResolver.LookupPort(ctx, "udp", port)
+	p, err := net.LookupPort("udp", port) // port is a number, so this only checks its range
 	if err != nil {
-		return netip.AddrPort{}, err
+		return chosen, err
 	}
-	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
+	ips, err := e.network.LookupHost(ctx, host)
 	if err != nil {
-		return netip.AddrPort{}, err
+		return chosen, err
 	}
 	if len(ips) == 0 {
-		return netip.AddrPort{}, fmt.Errorf("%s has no address", host)
+		return chosen, fmt.Errorf("%s has no address", host)
 	}
 	// A name may have several addresses: attempts go through them at random. They skip those to which
 	// this machine has no route, such as IPv6 on most mobile lines.
-	var chosen *net.UDPAddr
 	for _, i := range rand.Perm(len(ips)) {
-		if chosen = (&net.UDPAddr{IP: ips[i].IP, Port: p, Zone: ips[i].Zone}); len(ips) == 1 || routable(chosen) {
+		ip, zone, _ := strings.Cut(ips[i], "%")
+		chosen = (&net.UDPAddr{IP: net.ParseIP(ip), Port: p, Zone: zone}).AddrPort()
+		if len(ips) == 1 || e.routable(chosen) {
 			break
 		}
 	}
-	return chosen.AddrPort(), nil
+	return chosen, nil
 }
 
-// routable reports whether the system has a route to addr. It sends nothing.
-func routable(addr *net.UDPAddr) bool {
-	sock, err := net.DialUDP("udp", nil, addr)
+// routable reports whether this machine has a route to addr. It sends nothing.
+func (e *Edge) routable(addr netip.AddrPort) bool {
+	sock, err := e.network.DialPacket(addr)
 	if err == nil {
 		sock.Close()
 	}

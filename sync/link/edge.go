@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/fleet"
+	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
@@ -59,7 +60,8 @@ type EdgeOptions struct {
 	// Traffic returns the bytes that the carriers have counted, which pace the attempts of a long
 	// outage. It may be nil.
 	Traffic func() (sent, received int64)
-	Carrier carrier.Carrier // nil: QUIC
+	Network network.Network // resolves the hub's names; nil: the system's
+	Carrier carrier.Carrier // nil: QUIC on Network
 	TCP     *tcp.Carrier    // nil: no TCP
 	Log     *slog.Logger
 }
@@ -79,6 +81,7 @@ type Edge struct {
 	origins  func() map[string]bool
 	budget   func() *fleet.Budget
 	traffic  func() (sent, received int64)
+	network  network.Network
 	carrier  carrier.Carrier
 	tcp      *tcp.Carrier
 	log      *slog.Logger
@@ -123,10 +126,10 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
-		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, checks: newChecks(&c.Timing),
+		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, checks: newChecks(&c.Timing), network: network.Or(o.Network),
 	}
 	if e.carrier == nil {
-		e.carrier = &quic.Carrier{Log: e.log}
+		e.carrier = &quic.Carrier{Network: e.network, Log: e.log}
 	}
 	if o.Limiter == nil {
 		o.Limiter = func() replay.Limiter { return replay.Fixed(cmp.Or(max(c.Window, 0), replay.DefaultWindow)) }

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/tcp"
@@ -75,7 +76,8 @@ type JoinOptions struct {
 	// Name and Software identify the edge in the hub's log if it is refused.
 	Name, Software string
 	Timing         Timing
-	Carrier        carrier.Carrier // nil: QUIC
+	Network        network.Network // nil: the system's
+	Carrier        carrier.Carrier // nil: QUIC on Network
 	TCP            *tcp.Carrier    // nil: no TCP
 	// Only and Proxy are Carrier and Proxy of [EdgeConfig].
 	Only  string
@@ -92,7 +94,7 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 		Config:  EdgeConfig{URLs: o.URLs, Name: o.Name, TLS: o.TLS, Auth: auth.Login{Invitation: o.Secret}, Timing: o.Timing, Carrier: o.Only, Proxy: o.Proxy},
 		Device:  o.Device,
 		Sources: noExports{}, States: noExports{},
-		Software: o.Software, Carrier: o.Carrier, TCP: o.TCP,
+		Software: o.Software, Network: o.Network, Carrier: o.Carrier, TCP: o.TCP,
 		Respond: func(_ context.Context, topic string, data []byte) ([]byte, error) {
 			if topic == topicJoin {
 				select {

@@ -21,7 +21,7 @@ func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int,
 	defer cancel()
 	var err error
 	if !addr.IsValid() {
-		addr, err = t.resolve(ctx, t.addr)
+		addr, err = e.resolve(ctx, t.addr)
 	}
 	if answered = err == nil && k.Knock(ctx, addr, n, interval); answered {
 		t.deaf.Store(false)

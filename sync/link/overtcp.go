@@ -162,7 +162,7 @@ func (e *Edge) openRoute(ctx context.Context, t *target, r *route, patience time
 	}
 	ctx, cancel := context.WithTimeout(ctx, e.conf.Timing.Attempt)
 	defer cancel()
-	addr, err := t.resolve(ctx, hub)
+	addr, err := e.resolve(ctx, hub)
 	useless := r.port != t.port() && (err != nil || httpproxy.Local(addr.Addr())) // no firewall lies between two programs of one machine
 	r.mu.Lock()
 	r.useless = useless

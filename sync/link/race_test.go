@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
 )
@@ -22,13 +23,13 @@ type muteCarrier struct {
 }
 
 type muteAttempt struct {
-	port   uint16
+	addr   netip.AddrPort
 	answer func(crowded bool) bool
 }
 
 func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
 	select {
-	case c.attempts <- muteAttempt{addr.Port(), o.Answered}:
+	case c.attempts <- muteAttempt{addr, o.Answered}:
 	case <-ctx.Done():
 	}
 	<-ctx.Done()
@@ -41,7 +42,7 @@ func (c muteCarrier) await(t *testing.T, port uint16) muteAttempt {
 	for timeout := time.After(testwait.Patience); ; {
 		select {
 		case a := <-c.attempts:
-			if a.port == port {
+			if a.addr.Port() == port {
 				return a
 			}
 		case <-timeout:
@@ -70,17 +71,21 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, mute := muteEdge(t, 1)
 		var answered atomic.Bool
-		e.targets[0].resolve = func(ctx context.Context, addr string) (netip.AddrPort, error) {
+		e.network = &simnet.Override{Lookup: func(_ context.Context, host string) ([]string, error) {
 			if answered.Load() {
-				addr = "127.0.0.1:2"
+				host = "127.0.0.2"
 			}
-			return resolve(ctx, addr)
-		}
+			return []string{host}, nil
+		}}
 		e.Start()
 		defer e.Close()
 		answered.Store(mute.await(t, 1).answer(false))
-		for range 5 {
-			mute.await(t, 2)
+		for others, began := 0, time.Now(); others < 5; {
+			if mute.await(t, 1).addr.Addr().Unmap().String() == "127.0.0.2" {
+				others++
+			} else if time.Since(began) > testwait.Patience {
+				t.Fatal("no attempt to the other address")
+			}
 		}
 	})
 }

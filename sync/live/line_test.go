@@ -83,7 +83,7 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 		r.setLine(sc.line, sc.rtt)
 		r.hubOptions = func(o *link.HubOptions) {
 			o.Config.Users[0].Streams = []string{"PLANT*"}
-			o.Sink, o.Carrier, o.TCP = r.sink, &quic.Carrier{Socket: hub.ListenPacket}, &tcp.Carrier{Socket: hub.Listen}
+			o.Sink, o.Carrier, o.TCP = r.sink, &quic.Carrier{Network: hub}, &tcp.Carrier{Network: hub}
 		}
 		r.edgeOptions = func(o *link.EdgeOptions) {
 			sources := linktest.NewSources("UNUSED", linktest.NewStream(1))
@@ -92,7 +92,7 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 				o.Config.Exports[i].Priority = p
 			}
 			o.Config.URLs = []string{"quic://" + net.JoinHostPort(fmt.Sprint(hub.IP()), "7423")}
-			o.Sources, o.Carrier, o.TCP = sources, &quic.Carrier{Socket: edge.ListenPacket}, &tcp.Carrier{Connect: edge.Dial}
+			o.Sources, o.Carrier, o.TCP = sources, &quic.Carrier{Network: edge}, &tcp.Carrier{Network: edge}
 			if o.Config.Carrier, o.Config.Proxy = sc.carrier, proxy; proxy != nil {
 				o.Config.Carrier = carrier.TCP
 			}

@@ -17,21 +17,8 @@ import (
 
 	"petiole/internal/access/pending"
 	"petiole/internal/access/secret"
+	"petiole/internal/protocol/network"
 )
-
-// Network makes connections. Addresses are "host:port".
-type Network interface {
-	Listen(addr string) (net.Listener, error)
-	Dial(ctx context.Context, addr string) (net.Conn, error)
-}
-
-type tcp struct{}
-
-func (tcp) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
-
-func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-}
 
 // Route is the address and login of another node.
 type Route struct {
@@ -71,7 +58,7 @@ func (t Timing) Grace(deadline time.Duration) time.Duration {
 type Endpoint struct {
 	// Block is the configuration block that the endpoint belongs to: "cluster" or "gateway".
 	Block          string
-	Network        Network // nil: TCP
+	Network        network.Network // nil: the system's
 	Advertise      string
 	User, Password string             // the initial login; see SetLogin
 	TLS            func() *tls.Config // nil: plain TCP
@@ -87,9 +74,7 @@ func (e Endpoint) WithDefaults() *Endpoint {
 	t := &e.Timing
 	t.Beat, t.Retry, t.Forget = cmp.Or(t.Beat, time.Second), cmp.Or(t.Retry, time.Second), cmp.Or(t.Forget, time.Minute)
 	t.Silence, t.Handshake = cmp.Or(t.Silence, 5*time.Second), cmp.Or(t.Handshake, 5*time.Second)
-	if e.Network == nil {
-		e.Network = tcp{}
-	}
+	e.Network = network.Or(e.Network)
 	if e.Log == nil {
 		e.Log = slog.New(slog.DiscardHandler)
 	}

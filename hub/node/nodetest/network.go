@@ -22,6 +22,8 @@ type host interface {
 // loopback is a host on real sockets. It maps "name:port" to ports that the system chooses, so a
 // restarted node keeps its address without binding a freed port.
 type loopback struct {
+	mesh.Network // nil: a node uses only the methods below
+
 	name  string
 	ports *sync.Map // real addresses by "name:port", shared by all hosts
 	alive context.Context
@@ -31,6 +33,10 @@ type loopback struct {
 func (h *loopback) Kill() { h.kill() }
 
 func (h *loopback) own(c io.Closer) { context.AfterFunc(h.alive, func() { c.Close() }) }
+
+func (h *loopback) LookupHost(_ context.Context, name string) ([]string, error) {
+	return []string{name}, nil
+}
 
 func (h *loopback) Listen(port string) (net.Listener, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")

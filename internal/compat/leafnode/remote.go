@@ -227,8 +227,9 @@ func (r *remote) connect(ctx context.Context, to address) (joined bool, why erro
 	if config.Dial != nil {
 		nc, why = config.Dial(ctx, to.url)
 	} else {
-		dialer := net.Dialer{Timeout: cmp.Or(config.DialTimeout, DefaultDialTimeout)}
-		nc, why = dialer.DialContext(ctx, "tcp", hostPort(to.url))
+		dialing, cancel := context.WithTimeout(ctx, cmp.Or(config.DialTimeout, DefaultDialTimeout))
+		nc, why = r.s.broker.Network().Dial(dialing, hostPort(to.url))
+		cancel()
 	}
 	if why != nil {
 		return false, why

@@ -135,7 +135,7 @@ func (s *Server) Start() error {
 	defer s.reloading.Unlock()
 	if l := s.options().Listener; l != nil && !l.NoListen {
 		addr := net.JoinHostPort(cmp.Or(l.Host, "0.0.0.0"), strconv.Itoa(max(cmp.Or(l.Port, DefaultPort), 0)))
-		port, err := net.Listen("tcp", addr)
+		port, err := s.broker.Network().Listen(addr)
 		if err != nil {
 			return fmt.Errorf("listen for leaf nodes on %s; set another address in `leafnodes { listen }`: %w", addr, err)
 		}

@@ -13,10 +13,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -25,6 +22,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/network"
 	"petiole/storage/vfs"
 	"petiole/sync/feed"
 	"petiole/sync/link"
@@ -239,11 +237,8 @@ func (s *Stream) Label() string { return accounts.Label(s.Account, s.Name) }
 
 // Server serves the admin socket.
 type Server struct {
-	http   *http.Server
-	path   string
-	socket fs.FileInfo // identifies the socket file that this server created
-	opened io.Closer   // the socket's directory; it stays open because the socket's shortened path (see shortName) may refer to this file descriptor
-	done   chan struct{}
+	http *http.Server
+	done chan struct{}
 
 	command atomic.Pointer[Command] // nil until Handle is called
 	backup  atomic.Pointer[Backup]  // nil until HandleBackup is called
@@ -258,39 +253,21 @@ func Unavailable(err error) bool {
 }
 
 // ErrTaken reports that another program is listening on the socket.
-var ErrTaken = errors.New("another program listens on it")
+var ErrTaken = network.ErrTaken
 
 // Serve listens on the socket at path, and responds to status requests with the result of status.
-// An error of status, as during startup or shutdown, becomes a 503 response. Serve replaces a
-// socket that a killed process left behind, but not a socket in use or any other file.
+// An error of status, as during startup or shutdown, becomes a 503 response.
 func Serve(path string, status func() (Status, error), log *slog.Logger) (*Server, error) {
-	name, dir, err := shortName(path)
-	if err != nil {
+	ln, err := network.System.ListenUnix(path)
+	switch {
+	case errors.Is(err, network.ErrTaken):
+		return nil, fmt.Errorf("admin socket %s: %w: stop that, or name another with --socket", path, err)
+	case errors.Is(err, network.ErrNoSocket):
+		return nil, fmt.Errorf("admin socket %s: %w: move it away, or name another with --socket", path, err)
+	case errors.As(err, new(*fs.PathError)):
 		return nil, fmt.Errorf("admin socket: %w", err)
-	}
-	err = removeLeftover(path, name)
-	if err != nil {
-		dir.Close()
-		return nil, err
-	}
-	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "unix", name)
-	if err != nil {
-		dir.Close()
+	case err != nil:
 		return nil, fmt.Errorf("admin socket %s: %w", path, err)
-	}
-	// Do not let the listener remove the socket file, because the shortened name that it was opened
-	// with may no longer resolve. Server.Close removes the file by its full path.
-	ln.(*net.UnixListener).SetUnlinkOnClose(false)
-	if err := os.Chmod(path, 0o600); err != nil && runtime.GOOS != "windows" {
-		ln.Close()
-		dir.Close()
-		return nil, fmt.Errorf("admin socket: %w", err)
-	}
-	socket, err := os.Lstat(path)
-	if err != nil {
-		ln.Close()
-		dir.Close()
-		return nil, fmt.Errorf("admin socket: %w", err)
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+statusPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -306,7 +283,7 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 			log.Debug("admin answer not sent", "error", err)
 		}
 	})
-	s := &Server{path: path, socket: socket, opened: dir, done: make(chan struct{})}
+	s := &Server{done: make(chan struct{})}
 	mux.HandleFunc("POST "+commandPath+"{name}", s.serveCommand(log))
 	mux.HandleFunc("GET "+backupPath, s.serveBackup)
 	s.http = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
@@ -319,40 +296,10 @@ func Serve(path string, status func() (Status, error), log *slog.Logger) (*Serve
 	return s, nil
 }
 
-// removeLeftover removes the socket at path if no process listens on it. name is the shortened form
-// of path that shortName returns.
-func removeLeftover(path, name string) error {
-	fi, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("admin socket: %w", err)
-	}
-	// Windows reports its sockets as irregular files.
-	if fi.Mode()&(fs.ModeSocket|fs.ModeIrregular) == 0 {
-		return fmt.Errorf("admin socket %s: another file has that name: move it away, or name another with --socket", path)
-	}
-	if c, err := (&net.Dialer{Timeout: time.Second}).Dial("unix", name); err == nil {
-		c.Close()
-		return fmt.Errorf("admin socket %s: %w: stop that, or name another with --socket", path, ErrTaken)
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("admin socket: %w", err)
-	}
-	return nil
-}
-
 // Close stops answering and removes the socket.
 func (s *Server) Close() error {
 	err := s.http.Close()
 	<-s.done
-	s.opened.Close()
-	// Remove the file only if it is still this server's socket. A cleanup job may have removed this
-	// server's socket, and another process may have created its own at the same path.
-	if now, gone := os.Lstat(s.path); gone == nil && os.SameFile(now, s.socket) {
-		err = errors.Join(err, os.Remove(s.path))
-	}
 	return err
 }
 
@@ -377,13 +324,8 @@ func Ask(ctx context.Context, path string) (Status, error) {
 
 // call sends a request to the program whose socket is at path, and passes the response to read.
 func call(ctx context.Context, path, method, url string, body io.Reader, read func(*http.Response) error) error {
-	name, dir, err := shortName(path)
-	if err != nil {
-		return fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
-	}
-	defer dir.Close()
 	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", name)
+		return network.System.DialUnix(ctx, path)
 	}}
 	defer tr.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, method, "http://petiole"+url, body)
@@ -392,7 +334,7 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	}
 	resp, err := tr.RoundTrip(req)
 	if err != nil {
-		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) || errors.As(err, new(*fs.PathError)) {
 			return fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
 		}
 		return fmt.Errorf("ask on %s: %w", path, err)
@@ -409,20 +351,4 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 		return err
 	}
 	return nil
-}
-
-// maxSocketName is the longest path that fits into a socket address on every system.
-const maxSocketName = 100
-
-// shortName returns a name for the socket at path that fits into a socket address. The name is
-// valid until the returned Closer is closed.
-func shortName(path string) (string, io.Closer, error) {
-	if len(path) <= maxSocketName || runtime.GOOS != "linux" {
-		return path, io.NopCloser(nil), nil
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return "", nil, err
-	}
-	return filepath.Join("/proc/self/fd", strconv.Itoa(int(dir.Fd())), filepath.Base(path)), dir, nil
 }

@@ -65,17 +65,13 @@ func TestAsk(t *testing.T) {
 
 // leaveSocket creates a socket file without a listener.
 func leaveSocket(t *testing.T, path string) {
-	name, dir, err := shortName(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer dir.Close()
+	name := filepath.Join(t.TempDir(), "s") // path may be too long for a socket address
 	ln, err := net.Listen("unix", name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
-	if err := ln.Close(); err != nil {
+	if err := errors.Join(ln.Close(), os.Rename(name, path)); err != nil {
 		t.Fatal(err)
 	}
 }

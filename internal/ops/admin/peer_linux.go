@@ -5,17 +5,14 @@ import (
 	"fmt"
 	"net"
 	"syscall"
+
+	"petiole/internal/protocol/network"
 )
 
 // Process returns the ID of the process that listens on the socket at path, as seen from the
 // caller's PID namespace. Inside a container, that process sees a different ID.
 func Process(ctx context.Context, path string) (int, error) {
-	name, dir, err := shortName(path)
-	if err != nil {
-		return 0, fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
-	}
-	defer dir.Close()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", name)
+	conn, err := network.System.DialUnix(ctx, path)
 	if err != nil {
 		return 0, fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
 	}

@@ -20,6 +20,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/protocol/network"
 )
 
 const (
@@ -36,6 +37,7 @@ const (
 // Options configure a [Server]. Addr, Documents and Log are required.
 type Options struct {
 	Addr     string             // host:port; port 0 lets the system choose
+	Network  network.Network    // nil: the system's
 	TLS      func() *tls.Config // called for each connection; nil: plain HTTP
 	BasePath string             // prefix of all paths, without a trailing slash; may be empty
 	// Documents returns the source of nats-server's monitoring documents. It returns an error while
@@ -68,7 +70,7 @@ type Server struct {
 
 // Start listens on o.Addr and serves in the background.
 func Start(o Options) (*Server, error) {
-	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", o.Addr)
+	ln, err := network.Or(o.Network).Listen(o.Addr)
 	if err != nil {
 		return nil, err
 	}

@@ -15,11 +15,12 @@ type Network interface {
 	// Listen and Dial use TCP.
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
-	// ListenUnix and DialUnix use the unix socket at path.
+	// ListenUnix creates a unix socket that only this user may open, and its Close removes it. It
+	// replaces a socket that a killed process left behind, but not one in use or any other file.
 	ListenUnix(path string) (net.Listener, error)
 	DialUnix(ctx context.Context, path string) (net.Conn, error)
 	// ListenPacket opens a UDP socket. family is "udp", "udp4" or "udp6".
-	ListenPacket(family string, addr *net.UDPAddr) (net.PacketConn, error)
+	ListenPacket(family, addr string) (net.PacketConn, error)
 	// DialPacket opens a UDP socket for one peer, and sends nothing. It fails if there is no route.
 	DialPacket(peer netip.AddrPort) (net.PacketConn, error)
 	// LookupHost returns the IP addresses of a name or of an IP address.
@@ -69,14 +70,8 @@ func (s system) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-func (system) ListenUnix(path string) (net.Listener, error) { return net.Listen("unix", path) }
-
-func (system) DialUnix(ctx context.Context, path string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "unix", path)
-}
-
-func (system) ListenPacket(family string, addr *net.UDPAddr) (net.PacketConn, error) {
-	return net.ListenUDP(family, addr)
+func (system) ListenPacket(family, addr string) (net.PacketConn, error) {
+	return net.ListenPacket(family, addr)
 }
 
 func (system) DialPacket(peer netip.AddrPort) (net.PacketConn, error) {
@@ -84,8 +79,12 @@ func (system) DialPacket(peer netip.AddrPort) (net.PacketConn, error) {
 	return connected{sock}, err
 }
 
-func (system) LookupHost(ctx context.Context, host string) ([]string, error) {
-	return net.DefaultResolver.LookupHost(ctx, host)
+func (system) LookupHost(ctx context.Context, host string) (ips []string, _ error) {
+	addrs, err := net.DefaultResolver.LookupIPAddr(ctx, host) // unlike LookupHost, concurrent calls share a query
+	for _, a := range addrs {
+		ips = append(ips, a.String())
+	}
+	return ips, err
 }
 
 // connected is a connected UDP socket. It reports ICMP errors.

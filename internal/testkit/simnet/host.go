@@ -22,6 +22,7 @@ type Host struct {
 	ip   net.IP
 
 	listeners map[int]*listener
+	unix      map[string]*listener // by path
 	sockets   map[int]*socket
 	ports     int // number of ephemeral ports assigned so far
 	paused    bool
@@ -55,6 +56,9 @@ func (h *Host) PowerOff() {
 func (h *Host) dieLocked() {
 	h.dead, h.paused = true, false
 	for _, l := range h.listeners {
+		l.closeLocked()
+	}
+	for _, l := range h.unix {
 		l.closeLocked()
 	}
 	for c := range h.net.conns {
@@ -109,7 +113,7 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, opError("dial", err)
 	}
-	if ip := net.ParseIP(name); name == "" || name == "localhost" || ip.IsLoopback() || ip.IsUnspecified() {
+	if isSelf(name) {
 		name = h.name
 	}
 	n := h.net
@@ -119,10 +123,21 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, opError("dial", err)
 	}
-	l := to.listeners[port]
-	if l == nil {
+	return h.connectLocked(to.listeners[port])
+}
+
+// isSelf reports whether name is one that every machine has for itself.
+func isSelf(name string) bool {
+	ip := net.ParseIP(name)
+	return name == "" || name == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
+}
+
+// connectLocked connects to l, which may be nil.
+func (h *Host) connectLocked(l *listener) (net.Conn, error) {
+	if l == nil || l.closed {
 		return nil, opError("dial", syscall.ECONNREFUSED)
 	}
+	n, to := h.net, l.host
 	near := &conn{host: h, addr: &net.TCPAddr{IP: h.ip, Port: h.freePortLocked()}, out: n.linkLocked(h.name, to.name)}
 	far := &conn{host: to, addr: l.addr, out: n.linkLocked(to.name, h.name), peer: near}
 	near.peer = far

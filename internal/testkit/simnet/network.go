@@ -3,7 +3,7 @@
 //
 // Connections behave like TCP's: they are ordered, buffered and lose nothing until they end. A cut
 // holds data back, and delivers it when the link heals. Hosts are addressed by name or IP address.
-// They also have UDP sockets, and a [Line] between them may be slow or lose packets.
+// They also have unix and UDP sockets, and a [Line] between them may be slow or lose packets.
 //
 // A bubble's clock stands still while a goroutine waits for a mutex. Code under test must not hold
 // a contended mutex during a Read or Write that blocks.
@@ -18,12 +18,13 @@ import (
 
 // Network connects hosts. Its methods are safe for concurrent use, and name hosts as [Network.Host] does.
 type Network struct {
-	mu     sync.Mutex       // guards the network and all its hosts, listeners and connections
-	hosts  map[string]*Host // the current Host of each machine, by name and by IP address
-	links  map[route]*link
-	conns  map[*conn]struct{}
-	delay  time.Duration
-	change signal // wakes the goroutines that wait in Dial when the network changes
+	mu      sync.Mutex       // guards the network and all its hosts, listeners and connections
+	hosts   map[string]*Host // the current Host of each machine, by name and by IP address
+	aliases map[string][]string
+	links   map[route]*link
+	conns   map[*conn]struct{}
+	delay   time.Duration
+	change  signal // wakes the goroutines that wait in Dial when the network changes
 }
 
 type route struct{ from, to string }
@@ -42,7 +43,7 @@ type link struct {
 
 // New returns a network without hosts or delay. Call it inside the bubble.
 func New() *Network {
-	return &Network{hosts: map[string]*Host{}, links: map[route]*link{}, conns: map[*conn]struct{}{}}
+	return &Network{hosts: map[string]*Host{}, aliases: map[string][]string{}, links: map[route]*link{}, conns: map[*conn]struct{}{}}
 }
 
 // Host returns the named host. If the name is new or its host has died, it boots a new one. A
@@ -55,7 +56,7 @@ func (n *Network) Host(name string) *Host {
 		return old
 	}
 	number := len(n.hosts)/2 + 1
-	h := &Host{net: n, name: name, ip: net.IPv4(198, 18, byte(number>>8), byte(number)), listeners: map[int]*listener{}, sockets: map[int]*socket{}}
+	h := &Host{net: n, name: name, ip: net.IPv4(198, 18, byte(number>>8), byte(number)), listeners: map[int]*listener{}, sockets: map[int]*socket{}, unix: map[string]*listener{}}
 	if old != nil {
 		h.ip = old.ip
 	}

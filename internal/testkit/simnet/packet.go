@@ -11,10 +11,13 @@ import (
 
 // ListenPacket opens a UDP socket at the host's IP address. It uses only the port of addr; 0 picks a
 // free one. A cut, a full queue or a closed port drops a datagram without notice.
-func (h *Host) ListenPacket(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
+func (h *Host) ListenPacket(_, addr string) (net.PacketConn, error) {
+	_, port, err := splitAddress(addr)
+	if err != nil {
+		return nil, &net.OpError{Op: "listen", Net: "udp", Err: err}
+	}
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	port := addr.Port
 	if port == 0 {
 		port = h.freePortLocked()
 	}

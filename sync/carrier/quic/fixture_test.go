@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"
@@ -66,13 +67,13 @@ func (r *rig) startHub(t *testing.T, listen string, mod func(*link.HubConfig)) {
 	open := r.socket
 	r.sock = nil
 	h, err := link.NewHub(link.HubOptions{Config: c, Sink: r.sink, Carrier: &quic.Carrier{
-		Socket: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+		Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := open(network, addr)
 			if r.sock == nil {
 				r.sock = sock
 			}
 			return sock, err
-		},
+		}},
 	}})
 	if err == nil {
 		err = h.Start()
@@ -89,7 +90,7 @@ func (r *rig) carrier() *quic.Carrier {
 	if r.net == nil {
 		return &quic.Carrier{}
 	}
-	return &quic.Carrier{Socket: r.net.listen}
+	return &quic.Carrier{Network: &simnet.Override{UDP: r.net.listen}}
 }
 
 func (r *rig) url() string { return "quic://" + r.hub.Addr().String() }

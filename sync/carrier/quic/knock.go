@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"petiole/internal/protocol/network"
 	"petiole/sync/carrier"
 )
 
@@ -19,25 +20,10 @@ const (
 	icmpSize  = 2*(20+8) + knockSize // on the wire: the error that quotes a knock
 )
 
-// knockSocket opens a socket for knocks. The system's is connected, so that it reports ICMP errors,
-// which cost more than the knocks do.
-func (c *Carrier) knockSocket(addr netip.AddrPort) (net.PacketConn, error) {
-	if c.Socket != nil {
-		return c.Socket(networkOf(addr), &net.UDPAddr{})
-	}
-	sock, err := net.DialUDP(networkOf(addr), nil, net.UDPAddrFromAddrPort(addr))
-	return connected{sock}, err
-}
-
-// connected is a connected UDP socket.
-type connected struct{ *net.UDPConn }
-
-// WriteTo implements [net.PacketConn].
-func (c connected) WriteTo(p []byte, _ net.Addr) (int, error) { return c.Write(p) }
-
 // Knock implements [carrier.Knocker].
 func (c *Carrier) Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool {
-	sock, err := c.knockSocket(addr)
+	// A connected socket reports ICMP errors, which cost more than the knocks do.
+	sock, err := network.Or(c.Network).DialPacket(addr)
 	if err != nil {
 		return false
 	}

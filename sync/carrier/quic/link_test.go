@@ -15,6 +15,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/internal/testkit/udprelay"
 	"petiole/sync/carrier"
@@ -273,10 +274,10 @@ func TestProbesKeepTheAddress(t *testing.T) {
 	var current atomic.Pointer[session.Session]
 	e := r.edge(t, fmt.Sprintf("quic://127.0.0.2:%d", r.hub.Addr().(*net.UDPAddr).Port), func(o *link.EdgeOptions) {
 		o.Services = append(o.Services, current.Store)
-		o.Carrier = &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+		o.Carrier = &quic.Carrier{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := net.ListenUDP(network, addr)
 			return oneSource{sock, &probes}, err
-		}}
+		}}}
 	})
 	testwait.Until(t, "a link", func() bool { return e.Status().Connected })
 	current.Load().Window().Conn.(carrier.Prober).Probe(t.Context())

@@ -73,7 +73,7 @@ func newNetwork(t *testing.T) *network {
 	return n
 }
 
-// listen is a [quic.Carrier.Socket].
+// listen is the field UDP of a simnet.Override.
 func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
 	local := &net.UDPAddr{IP: addr.IP.To16(), Port: addr.Port}
 	if local.IP == nil {

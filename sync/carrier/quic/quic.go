@@ -14,13 +14,13 @@ import (
 	quicgo "github.com/quic-go/quic-go"
 	"golang.org/x/time/rate"
 
+	"petiole/internal/protocol/network"
 	"petiole/sync/carrier"
 )
 
 // Carrier implements [carrier.Carrier]. The zero value uses the system's UDP sockets.
 type Carrier struct {
-	// Socket opens a UDP socket in place of [net.ListenUDP], for simulations.
-	Socket func(network string, addr *net.UDPAddr) (net.PacketConn, error)
+	Network network.Network // nil: the system's
 	// Count is told the bytes that dials and knocks send and receive, with IP headers. It may be nil.
 	Count func(sent, received int)
 	// Log gets one line if the first socket has small buffers. It may be nil.
@@ -51,15 +51,10 @@ const (
 )
 
 // transport opens a socket. The caller must pass the result to closeTransport.
-func (c *Carrier) transport(network string, addr *net.UDPAddr) (t *quicgo.Transport, err error) {
+func (c *Carrier) transport(family, addr string) (*quicgo.Transport, error) {
 	quietQUIC()
-	t = &quicgo.Transport{}
-	if c.Socket != nil {
-		t.Conn, err = c.Socket(network, addr)
-	} else {
-		t.Conn, err = net.ListenUDP(network, addr)
-	}
-	return t, err
+	sock, err := network.Or(c.Network).ListenPacket(family, addr)
+	return &quicgo.Transport{Conn: sock}, err
 }
 
 func networkOf(addr netip.AddrPort) string {
@@ -88,7 +83,7 @@ func config(o *carrier.Options) *quicgo.Config {
 // Dial implements [carrier.Carrier]. Each connection has its own socket, so that a dead NAT
 // binding does not affect the next one.
 func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
-	t, err := c.transport(networkOf(addr), &net.UDPAddr{})
+	t, err := c.transport(networkOf(addr), ":0")
 	if err != nil {
 		return nil, err
 	}
@@ -112,10 +107,6 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 
 // Listen implements [carrier.Carrier].
 func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, error) {
-	udp, err := net.ResolveUDPAddr("udp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w", addr, err)
-	}
 	purpose := "stateless reset"
 	if o.Node != "" { // each node needs its own key, or one node could reset another's connections (RFC 9000, section 21.11)
 		purpose += " " + o.Node
@@ -128,7 +119,10 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	if err != nil {
 		return nil, err
 	}
-	t, err := c.transport("udp", udp)
+	t, err := c.transport("udp", addr)
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr == nil { // addr does not resolve
+		return nil, fmt.Errorf("listen on %s: %w", addr, op.Err)
+	}
 	if err != nil {
 		return nil, err
 	}

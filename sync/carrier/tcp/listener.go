@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/access/pending"
+	"petiole/internal/protocol/network"
 	"petiole/sync/carrier"
 )
 
@@ -24,11 +25,7 @@ const (
 // Listen implements [carrier.Carrier].
 func (c *Carrier) Listen(addr string, o carrier.Options) (_ carrier.Listener, err error) {
 	l := &listener{opts: o, ready: make(chan *conn), handshakes: pending.NewSet(maxHandshakes, handshakeGrace)}
-	if c.Socket != nil {
-		l.socket, err = c.Socket(addr)
-	} else {
-		l.socket, err = (&net.ListenConfig{KeepAlive: -1}).Listen(context.Background(), "tcp", addr)
-	}
+	l.socket, err = network.Quiet(c.Network, nil).Listen(addr)
 	if err != nil {
 		return nil, err
 	}

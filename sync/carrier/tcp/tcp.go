@@ -12,15 +12,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/protocol/network"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
 
 // Carrier implements [carrier.Carrier]. The zero value uses the system's sockets.
 type Carrier struct {
-	// Connect and Socket replace the system's dial and listen calls, for simulations.
-	Connect func(ctx context.Context, addr string) (net.Conn, error)
-	Socket  func(addr string) (net.Listener, error)
+	Network network.Network // nil: the system's
 	// Count is called with an estimate of the bytes that dialed connections take on the wire,
 	// including IP headers and failed attempts. It may be nil.
 	Count func(sent, received int)
@@ -45,15 +44,11 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 // for a tunnel, or wait for another carrier.
 func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err error) {
 	began, size := time.Now(), packet
-	dialer := net.Dialer{KeepAlive: -1} // the link has its own pings, and the system's would cost more than they do
+	via := network.Quiet(c.Network, nil) // the link has its own pings, and the system's would cost more than they do
 	if c.Small.Load() && CanBeSmall() {
-		dialer.Control, size = limitSegments, smallPacket
+		via, size = network.Quiet(c.Network, limitSegments), smallPacket
 	}
-	if c.Connect != nil {
-		sock, err = c.Connect(ctx, addr)
-	} else {
-		sock, err = dialer.DialContext(ctx, "tcp", addr)
-	}
+	sock, err = via.Dial(ctx, addr)
 	if c.Count != nil {
 		c.Count(openingCost(time.Since(began), err))
 	}

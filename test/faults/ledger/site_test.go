@@ -26,6 +26,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	sim "petiole/internal/testkit/simnet"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
@@ -260,7 +261,7 @@ func (s *site) startHub() {
 	}
 	s.server = must(link.NewHub(link.HubOptions{
 		Rights: rights, Services: services,
-		Sink: gate{sink, &s.blocked}, Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
+		Sink: gate{sink, &s.blocked}, Carrier: &quic.Carrier{Network: &sim.Override{UDP: s.net.listen}}, Log: log,
 		Config: link.HubConfig{
 			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: auth.ServerTLS{Dir: s.root}, Timing: timing,
 			Users: []auth.User{{Name: "shop", Password: "pw", Streams: []string{"*"}}},
@@ -348,7 +349,7 @@ func (s *site) startLink() {
 	}
 	s.link = must(link.NewEdge(link.EdgeOptions{
 		Services: services,
-		Device:   must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
+		Device:   must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Network: &sim.Override{UDP: s.net.listen}}, Log: log,
 		Sources: export.SubjectSources(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: auth.Login{User: "shop", Password: "pw"},

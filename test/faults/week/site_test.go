@@ -17,6 +17,7 @@ import (
 	"petiole/hub/ingest"
 	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	sim "petiole/internal/testkit/simnet"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
@@ -91,7 +92,7 @@ func (n *network) listen(string, *net.UDPAddr) (net.PacketConn, error) {
 func (n *network) connect(t *testing.T, shop, hub *node, x transfer.Export) *link.Edge {
 	t.Helper()
 	h, err := link.NewHub(link.HubOptions{
-		Sink: ingest.New(ingest.Options{Engine: hub.engine}), Carrier: &quic.Carrier{Socket: n.listen},
+		Sink: ingest.New(ingest.Options{Engine: hub.engine}), Carrier: &quic.Carrier{Network: &sim.Override{UDP: n.listen}},
 		Config: link.HubConfig{
 			Listen: "127.0.0.1:0", TLS: auth.ServerTLS{Dir: hub.dir},
 			Users: []auth.User{{Name: "shop", Password: "pw", Streams: []string{x.To}}},
@@ -103,7 +104,7 @@ func (n *network) connect(t *testing.T, shop, hub *node, x transfer.Export) *lin
 	device, err := auth.LoadDevice(shop.dir, nil, nil)
 	check(t, err)
 	e, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.Engine(shop.engine), States: export.Meta(shop.engine.Meta()), Carrier: &quic.Carrier{Socket: n.listen},
+		Device: device, Sources: export.Engine(shop.engine), States: export.Meta(shop.engine.Meta()), Carrier: &quic.Carrier{Network: &sim.Override{UDP: n.listen}},
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.Addr().String()}, Auth: auth.Login{User: "shop", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.Fingerprint()}, Exports: []transfer.Export{x},
