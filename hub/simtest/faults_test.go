@@ -205,7 +205,7 @@ func (w *world) rollback() {
 func (w *world) damageSome(harm func([]byte, int) []byte) {
 	m := w.unlucky()
 	m.cutWhenIdle()
-	files := m.disk.files([]string{"", "", "cluster/", "cluster/log/", "streams/", "meta.db"}[w.IntN(6)])
+	files := m.disk.Files([]string{"", "", "cluster/", "cluster/log/", "streams/", "meta.db"}[w.IntN(6)])
 	w.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
 	m.damage(files[:min(len(files), []int{1, 1, 2, 4, len(files)}[w.IntN(5)])], harm)
 }

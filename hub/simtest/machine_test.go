@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"petiole/internal/testkit/simdisk"
 	"petiole/storage/simbolt"
 	"petiole/storage/vfs/simfs"
 )
@@ -14,7 +15,7 @@ import (
 type machine struct {
 	w      *world
 	name   string
-	disk   *disk
+	disk   *simdisk.Disk
 	proc   *process      // nil while it is down
 	clock  time.Duration // how far the machine's wall clock is ahead
 	harmed bool          // the machine's disk has lost data that was synced
@@ -23,9 +24,7 @@ type machine struct {
 func (w *world) newMachine(name, dir string) *machine {
 	w.must("make a store directory", os.Mkdir(dir, 0o700))
 	w.net.Host(name)
-	d := &disk{dir: dir, mem: simfs.New(w.Uint64()), bolt: simbolt.New(dir, w.Uint64())}
-	d.mem.TearSectors(0.1)
-	return &machine{w: w, name: name, disk: d}
+	return &machine{w: w, name: name, disk: simdisk.New(dir, w.Uint64(), w.Uint64())}
 }
 
 // suffers reports whether the machine is up, so that a fault can be applied to it. If so, it also
@@ -46,7 +45,7 @@ func (m *machine) heal() {
 	}
 	m.proc.host.Resume()
 	m.proc.slowness.Store(0)
-	m.disk.makeRoom()
+	m.disk.MakeRoom()
 }
 
 func (m *machine) powerCut() {
@@ -74,7 +73,7 @@ func (m *machine) stop() {
 func (m *machine) down(power bool) {
 	m.proc.end(power)
 	m.proc.close()
-	next, err := m.disk.reboot()
+	next, err := m.disk.Reboot()
 	m.proc, m.disk = nil, next
 	m.w.must("restore the disk of "+m.name, err)
 }
@@ -96,8 +95,8 @@ func (m *machine) cutWhenIdle() {
 func (m *machine) damage(files []string, harm func([]byte, int) []byte) {
 	m.harmed = true
 	for _, name := range files {
-		m.w.logf("FAULT %s: damage to %s", m.name, m.disk.rel(name))
-		m.w.must("damage a file", m.disk.damage(name, harm))
+		m.w.logf("FAULT %s: damage to %s", m.name, m.disk.Rel(name))
+		m.w.must("damage a file", m.disk.Damage(name, harm))
 	}
 }
 
@@ -110,7 +109,7 @@ func (m *machine) takeImage() (rollBack func()) {
 		m.stop()
 	}
 	m.powerCut()
-	image, err := m.disk.image()
+	image, err := m.disk.Image()
 	w.must("copy the disk of "+m.name, err)
 	w.heal()
 	w.await("connections", func(*client) error {
@@ -123,7 +122,7 @@ func (m *machine) takeImage() (rollBack func()) {
 	return func() {
 		w.logf("FAULT %s: an older image of the disk", m.name)
 		m.harmed = true
-		m.disk, err = m.disk.restore(image, w.Uint64())
+		m.disk, err = m.disk.Restore(image, w.Uint64())
 		w.must("roll back the disk of "+m.name, err)
 	}
 }
@@ -143,7 +142,7 @@ func (m *machine) slowDown(d time.Duration) {
 
 func (m *machine) fill() {
 	if m.suffers("full disk") {
-		m.disk.fill()
+		m.disk.Fill()
 	}
 }
 
@@ -155,9 +154,9 @@ func (m *machine) fail() {
 	}
 	m.proc.failing.Store(true)
 	if w := m.w; w.IntN(3) == 0 {
-		m.disk.bolt.FailUpdate(1+w.IntN(4), simbolt.Fault(w.IntN(2)), syscall.EIO)
+		m.disk.Databases.FailUpdate(1+w.IntN(4), simbolt.Fault(w.IntN(2)), syscall.EIO)
 	} else {
-		m.disk.mem.Inject(simfs.Fault{Op: simfs.OpAny, After: w.IntN(100), Err: syscall.EIO})
+		m.disk.Logs.Inject(simfs.Fault{Op: simfs.OpAny, After: w.IntN(100), Err: syscall.EIO})
 	}
 	time.Sleep(2 * time.Second)
 	m.kill()

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/testkit/simdisk"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs/simfs"
@@ -42,7 +43,7 @@ type process struct {
 	w      *world
 	name   string
 	host   *simnet.Host
-	disk   *disk
+	disk   *simdisk.Disk
 	clock  time.Duration
 	harmed bool
 
@@ -65,7 +66,7 @@ func (m *machine) newProcess() *process {
 
 func (p *process) start() (err error) {
 	w, log, interest := p.w, p.logger(), mesh.NewInterest()
-	p.disk.mem.SetHook(p.hook)
+	p.disk.Logs.SetHook(p.hook)
 	p.broker, err = broker.New(broker.Options{
 		ServerName: p.name, Cluster: "sim", NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
 		AfterRead: func() { p.engine.AfterRead() },
@@ -74,7 +75,7 @@ func (p *process) start() (err error) {
 		return err
 	}
 	p.engine, err = jetstream.Open(jetstream.Options{
-		Account: p.broker.Account(), ServerName: p.broker.Name, Dir: p.disk.dir, FS: p.disk, Log: log, OnFail: p.onFail,
+		Account: p.broker.Account(), ServerName: p.broker.Name, Dir: p.disk.Dir, FS: p.disk, Log: log, OnFail: p.onFail,
 		SegmentSize: 32 << 10, WALBudget: 128 << 10, TableBudget: 64 << 10 << w.IntN(4), SweepSlice: 8,
 		Now: func() time.Time { return time.Now().Add(p.clock) },
 	})
@@ -89,7 +90,7 @@ func (p *process) start() (err error) {
 		Broker: p.broker, Engine: p.engine, Log: log,
 		Mesh: mesh.Options{Interest: interest, Cluster: "sim", Network: p.host, Listen: meshPort, Routes: routes},
 		Cluster: cluster.Options{
-			FS: p.disk, Dir: filepath.Join(p.disk.dir, "cluster"), Nodes: names(w.machines), OnFail: p.onFail,
+			FS: p.disk, Dir: filepath.Join(p.disk.Dir, "cluster"), Nodes: names(w.machines), OnFail: p.onFail,
 			Host: group.Options{Budget: 256 << 10 << (w.seed % 3), SegmentSize: 64 << 10},
 		},
 	})
@@ -138,7 +139,7 @@ func (p *process) logger() *slog.Logger {
 func (p *process) Write(line []byte) (int, error) {
 	has := func(text string) bool { return bytes.Contains(line, []byte(text)) }
 	if !p.dead.Load() && (!has(`DEBUG msg="raft: `) || has("became leader") || has("switched to")) {
-		p.w.logf("%s %s", p.name, strings.ReplaceAll(strings.TrimSpace(string(line)), p.disk.dir, ""))
+		p.w.logf("%s %s", p.name, strings.ReplaceAll(strings.TrimSpace(string(line)), p.disk.Dir, ""))
 	}
 	if has("please report") && !p.dead.Load() {
 		p.w.violate("node %s asks for a bug report", p.name)
@@ -185,7 +186,7 @@ func (p *process) hook(op simfs.Op, name string) error {
 	if p.countdown.Add(-1) == 0 {
 		(*p.trap.Load())()
 	}
-	if op == simfs.OpSync && strings.HasPrefix(p.disk.rel(name), "cluster/log/") {
+	if op == simfs.OpSync && strings.HasPrefix(p.disk.Rel(name), "cluster/log/") {
 		began := time.Now()
 		time.Sleep(rand.N(2 * time.Millisecond))
 		for time.Since(began) < time.Duration(p.slowness.Load()) && !p.dead.Load() {
@@ -205,7 +206,7 @@ func (p *process) interrupt(database bool, n int, cut func()) {
 		close(done)
 	})
 	if p.trap.Store(&trap); database {
-		p.disk.bolt.CutAtUpdate(n, trap)
+		p.disk.Databases.CutAtUpdate(n, trap)
 	} else {
 		p.countdown.Store(int64(n))
 	}
@@ -224,7 +225,7 @@ func (p *process) end(power bool) {
 	} else {
 		p.host.Kill()
 	}
-	p.disk.end(power)
+	p.disk.End(power)
 }
 
 func (p *process) leave() {

@@ -158,7 +158,7 @@ func TestDamagedSnapshotsDoNotLead(t *testing.T) {
 		w.progress()
 		leader.powerCut()
 		damaged.cutWhenIdle()
-		states := slices.Concat(damaged.disk.files("streams/"), damaged.disk.files(metaState))
+		states := slices.Concat(damaged.disk.Files("streams/"), damaged.disk.Files(metaState))
 		damaged.damage(states, []func([]byte, int) []byte{w.truncate, w.flip, w.lose}[w.seed%3])
 		damaged.heal()
 		behind.heal()
@@ -175,7 +175,7 @@ func TestDamagedLogDoesNotVote(t *testing.T) {
 		w.progress()
 		leader.powerCut()
 		damaged.cutWhenIdle()
-		segments := slices.DeleteFunc(damaged.disk.files("cluster/log/"), func(name string) bool { return !strings.HasSuffix(name, ".wal") })
+		segments := slices.DeleteFunc(damaged.disk.Files("cluster/log/"), func(name string) bool { return !strings.HasSuffix(name, ".wal") })
 		newest := segments[max(0, len(segments)-1-w.IntN(3)):]
 		damaged.damage(newest, []func([]byte, int) []byte{w.lose, w.truncate, w.flip}[w.seed%3])
 		damaged.heal()
@@ -212,7 +212,7 @@ func TestScaleUpDuringFailedRemoval(t *testing.T) {
 		}
 		w.check()
 		for _, m := range w.byRole("SCALED")[1:] {
-			m.disk.bolt.SetFull(syscall.ENOSPC)
+			m.disk.Databases.SetFull(syscall.ENOSPC)
 		}
 		scale(2)
 		time.Sleep(3 * time.Second)

@@ -96,7 +96,7 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 
 func (w *world) close() {
 	for _, m := range w.machines {
-		m.disk.bolt.Close()
+		m.disk.Close()
 		if m.proc != nil {
 			m.proc.dead.Store(true)
 			m.proc.host.Kill()

@@ -123,7 +123,7 @@ func (osFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
 func (osFS) SyncDir(dir string) error { return syncDir(dir) }
 
 func (osFS) Free(dir string) (int64, error) {
-	n, err := freeSpace(dir)
+	n, _, err := space(dir)
 	if err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}

@@ -39,7 +39,7 @@ func lockFile(f *os.File) error {
 	}
 }
 
-func freeSpace(dir string) (int64, error) {
+func space(dir string) (free, size int64, _ error) {
 	var st unix.Statfs_t
 	for {
 		err := unix.Statfs(dir, &st)
@@ -48,7 +48,7 @@ func freeSpace(dir string) (int64, error) {
 		}
 		// Clamp the result at 0: Bavail can be negative on systems where root may use reserved
 		// blocks.
-		return max(int64(st.Bavail), 0) * int64(st.Bsize), err //nolint:unconvert // of 32 bits elsewhere
+		return max(int64(st.Bavail), 0) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), err //nolint:unconvert // of 32 bits elsewhere
 	}
 }
 

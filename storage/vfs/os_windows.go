@@ -23,14 +23,14 @@ func lockFile(f *os.File) error {
 	return err
 }
 
-func freeSpace(dir string) (int64, error) {
+func space(dir string) (free, size int64, _ error) {
 	p, err := windows.UTF16PtrFromString(dir)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	var free uint64
-	err = windows.GetDiskFreeSpaceEx(p, &free, nil, nil)
-	return int64(min(free, math.MaxInt64)), err
+	var available, total uint64
+	err = windows.GetDiskFreeSpaceEx(p, &available, &total, nil)
+	return int64(min(available, math.MaxInt64)), int64(min(total, math.MaxInt64)), err
 }
 
 func isNoSpace(err error) bool {

@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/access/certs"
+	"petiole/storage/vfs"
 	"petiole/sync/frame"
 )
 
@@ -101,7 +102,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 			log.Error("the hub's certificate is damaged; using the next one, which edges already trust; check the disk", "error", err)
 		}
 		cert, key := splitPEM(nextText)
-		if err := errors.Join(WriteFile(keyFile, key), WriteFile(certFile, cert)); err != nil { // the disk may be full: go on, and let the next start try again
+		if err := errors.Join(vfs.WriteFile(keyFile, key), vfs.WriteFile(certFile, cert)); err != nil { // the disk may be full: go on, and let the next start try again
 			log.Error("using the hub's next certificate, but cannot store it as the current one; the next start tries again", "error", err)
 			return next, nil, nil
 		}
@@ -125,7 +126,7 @@ func ownCertificates(dir string, log *slog.Logger) (own, next *tls.Certificate, 
 	}
 	cert, key, err := selfSigned()
 	if err == nil {
-		err = WriteFile(nextFile, append(cert, key...))
+		err = vfs.WriteFile(nextFile, append(cert, key...))
 	}
 	if err != nil { // the disk may be full: go on, and let the next start try again
 		log.Warn("cannot store a next certificate; do not remove the current one", "error", err)

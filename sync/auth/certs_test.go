@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/storage/vfs"
 )
 
 func identityOf(t *testing.T, c ServerTLS) *Certificates {
@@ -154,7 +156,7 @@ func TestHalfWrittenCertificate(t *testing.T) {
 	was := id.Fingerprint()
 	next, _, err := selfSigned()
 	if err == nil {
-		err = WriteFile(cert, next)
+		err = vfs.WriteFile(cert, next)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -129,7 +129,7 @@ func repairDevice(name string, kept export.StateStore, cause error, log *slog.Lo
 	}
 	content := append(bytes.Clone(seed), '\n')
 	defer clear(content)
-	switch err := WriteFile(name, content); {
+	switch err := vfs.WriteFile(name, content); {
 	case err == nil:
 		log.Error("the device key's file was damaged and has been restored from its copy; check the disk", "file", name, "err", cause)
 	case vfs.IsNoSpace(err):
@@ -152,52 +152,11 @@ func createDevice(name string) (nkeys.KeyPair, error) {
 	// The seed aliases the key pair's memory, so it must not be cleared or appended to.
 	content := append(append([]byte(nil), seed...), '\n')
 	defer clear(content)
-	if err := writeFile(name, content, linkNew); err != nil {
+	if err := vfs.WriteNewFile(name, content); err != nil {
 		return nil, fmt.Errorf("create device key: %w", err)
 	}
 	return kp, nil
 }
 
-// linkNew renames a file, or fails with [fs.ErrExist] if the new name exists. On file systems
-// without hard links the last writer wins.
-func linkNew(from, name string) error {
-	err := os.Link(from, name)
-	if err == nil || errors.Is(err, fs.ErrExist) {
-		return errors.Join(err, os.Remove(from))
-	}
-	return os.Rename(from, name)
-}
-
-// WriteFile atomically and durably creates a file with the content and mode 0600.
-func WriteFile(name string, content []byte) error { return writeFile(name, content, os.Rename) }
-
-// writeFile is WriteFile with a function that gives the temporary file its final name.
-func writeFile(name string, content []byte, place func(from, name string) error) (err error) {
-	dir := filepath.Dir(name)
-	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+"-*") // mode 0600
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			f.Close()
-			os.Remove(f.Name())
-		}
-	}()
-	if err = vfs.Inherit(f); err != nil {
-		return err
-	}
-	if _, err = f.Write(content); err != nil {
-		return err
-	}
-	if err = f.Sync(); err != nil {
-		return err
-	}
-	if err = f.Close(); err != nil {
-		return err
-	}
-	if err = place(f.Name(), name); err != nil {
-		return err
-	}
-	return vfs.OS.SyncDir(dir)
-}
+// WriteFile is [vfs.WriteFile].
+func WriteFile(name string, content []byte) error { return vfs.WriteFile(name, content) }

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"petiole/storage/vfs"
 )
 
 // The nodes of a cluster share their generated certificates in a keyring. Each node starts with the
@@ -203,7 +205,7 @@ func (k keyring) save(dir string, log *slog.Logger) {
 	write := func(name string, content []byte) {
 		path := filepath.Join(dir, name)
 		if has, _ := os.ReadFile(path); err == nil && !bytes.Equal(has, content) {
-			err = WriteFile(path, content)
+			err = vfs.WriteFile(path, content)
 		}
 	}
 	cert, key := splitPEM(k.Own.text)

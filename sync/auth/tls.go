@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/storage/vfs"
 	"petiole/sync/frame"
 )
 
@@ -183,10 +184,10 @@ func generate(certFile, keyFile string) error {
 		return err
 	}
 	defer clear(key)
-	if err := WriteFile(keyFile, key); err != nil {
+	if err := vfs.WriteFile(keyFile, key); err != nil {
 		return err
 	}
-	return WriteFile(certFile, cert)
+	return vfs.WriteFile(certFile, cert)
 }
 
 // selfSigned makes a certificate for this host, and its key, as PEM.
