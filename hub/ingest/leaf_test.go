@@ -45,7 +45,7 @@ func TestStoredAndLive(t *testing.T) {
 			defer b.Flush()
 			return b.Publish(m)
 		}
-		up := edge.broker.Account().NewLeaf(broker.LeafOptions{Uplink: true, Send: func(m *broker.LeafMsg) {
+		up := edge.broker.Account().NewLeaf(broker.LeafOptions{Kind: broker.Uplink{}, Send: func(m *broker.LeafMsg) {
 			crossed = append(crossed, fmt.Sprintf("%s %q %v", m.Subject, m.Reply, m.Exported))
 			publish(down, m)
 		}})

@@ -107,7 +107,7 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 				return s.c, nil
 			}
 		case *LeafSubscription:
-			if b := s.backlog(to); b != nil && s.precision == best && (s.leaf.o.Node != nil || isLinkReply(to) || hasOneReceiver(e)) {
+			if b := s.backlog(to); b != nil && s.precision == best && (s.leaf.traits.pausesAllConsumers || isLinkReply(to) || hasOneReceiver(e)) {
 				return nil, b
 			}
 		case *PeerSubscription:

@@ -52,7 +52,7 @@ type Receiver struct {
 // Explain returns where a message on subj would go if a client with all permissions published it on
 // this node.
 func (a *Account) Explain(subj string) Explanation {
-	return (&Leaf{acc: a, o: LeafOptions{Client: ClientInfo{Account: a.name}}}).Explain(subj)
+	return (&Leaf{acc: a, traits: &downlinkTraits, o: LeafOptions{Kind: downlink{}, Client: ClientInfo{Account: a.name}}}).Explain(subj)
 }
 
 // Explain returns where a message on subj would go if the leaf published it with
@@ -90,10 +90,7 @@ func (p *Publisher) explain(d destination, say bool) bool {
 			r.Name = secret.Mask(info.User)
 		}
 	case *LeafSubscription:
-		at, r.Kind, r.Name, r.Refused = &d.place, KindLeaf, d.leaf.o.Name, d.refusal(p)
-		if d.leaf.o.Node != nil {
-			r.Kind = KindLeafNode
-		}
+		at, r.Kind, r.Name, r.Refused = &d.place, d.leaf.traits.receiver, d.leaf.o.Name, d.refusal(p)
 	case *PeerSubscription:
 		if at, r.Kind = &d.place, KindNode; d.gateway != nil {
 			r.Kind = KindCluster

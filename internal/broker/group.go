@@ -88,8 +88,8 @@ func (p *Publisher) skipsGroup(name string) bool {
 		return p.skipsStreams()
 	}
 	r := p.leaves
-	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && first.from.o.Node != nil {
-		r = first // a leaf node knows the groups of importing accounts too
+	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && first.from.traits.knowsImportedGroups {
+		r = first
 	}
 	return r != nil && r.limited && !slices.Contains(r.groups, name) && !isStandIn(name)
 }

@@ -17,9 +17,8 @@ import (
 type LeafOptions struct {
 	// Name identifies the leaf in message traces and in the results of [Account.Explain].
 	Name string
-	// Uplink is set if the other side is this edge's hub. A message from the hub is not sent to any
-	// uplink, and is not stored in a stream that is exported to the hub.
-	Uplink bool
+	// Kind says what the other side is. If it is nil, that is an edge of this hub.
+	Kind LeafKind
 	// Client is the sender that handlers see for the leaf's messages. NewLeaf fills in the ID and
 	// the account. The link between edge and hub leaves NoResponders off, because a subscriber on
 	// the other side may have taken the request.
@@ -27,8 +26,6 @@ type LeafOptions struct {
 	// Permissions limit the leaf as they limit a client; nil permits everything. They do not apply
 	// to responses; see [LeafMsg.Answer].
 	Permissions *Permissions
-	// Node is set if the other side is a nats-server.
-	Node *LeafNode
 
 	// Send gets one copy of each message, however many subscriptions match. m is valid only during
 	// the call; see [LeafMsg.Keep]. If the connection's queue is full, Send drops the message.
@@ -54,6 +51,7 @@ type LeafOptions struct {
 type Leaf struct {
 	acc    *Account
 	o      LeafOptions
+	traits *leafTraits // those of o.Kind, so that routing needs no call
 	perms  atomic.Pointer[perms]
 	slot   int32 // a small number, unique among open leaves, that indexes leafRouting.slots
 	closed atomic.Bool
@@ -91,19 +89,18 @@ func (s *leafSlots) give(slot int32) {
 
 // NewLeaf returns a leaf in the account. The caller must close it.
 func (a *Account) NewLeaf(o LeafOptions) *Leaf {
-	if o.Node != nil {
-		a.leafnodes.Add(1)
+	if o.Kind == nil {
+		o.Kind = downlink{}
 	}
-	if o.Node == nil || o.Client.ID == 0 {
+	traits := o.Kind.traits()
+	if !traits.hasClientID || o.Client.ID == 0 {
 		o.Client.ID = a.srv.NewID() // each leaf needs its own ID, because JetStream keeps state by client ID
 	}
 	o.Client.Account, o.Client.c, o.Client.start = a.name, nil, time.Now()
 	o.Client.leaf = true
-	l := &Leaf{acc: a, o: o, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
+	l := &Leaf{acc: a, o: o, traits: traits, slot: a.srv.leafSlots.take(), done: make(chan struct{})}
 	l.SetPermissions(o.Permissions)
-	if o.Uplink {
-		a.srv.uplinks.Add(1)
-	}
+	o.Kind.count(a, 1)
 	return l
 }
 
@@ -129,12 +126,7 @@ func (l *Leaf) Close() {
 		s.Close()
 	}
 	l.acc.srv.leafSlots.give(l.slot)
-	if l.o.Node != nil {
-		l.acc.leafnodes.Add(-1)
-	}
-	if l.o.Uplink {
-		l.acc.srv.uplinks.Add(-1)
-	}
+	l.o.Kind.count(l.acc, -1)
 }
 
 // Errors of [Leaf.Subscribe] and [Leaf.Watch].

@@ -105,7 +105,7 @@ type leafRouting struct {
 	// accounts that it enters through imports. Read them from the publisher that Publisher.first
 	// returns.
 	from     *Leaf        // the leaf that published the message
-	echo     bool         // the message may be sent back to the leaf that published it, and to leaves with LeafOptions.Uplink
+	echo     bool         // the message may be sent back to the leaf that published it, and to uplinks
 	noStream bool         // no stream may take the message
 	stored   bool         // a stream took the message
 	exported bool         // a stream that is exported to the hub took the message
@@ -171,10 +171,10 @@ const (
 func (s *LeafSubscription) refusal(p *Publisher) string {
 	l := s.leaf
 	if r := p.first().leaves; r != nil && r.from != nil && !r.echo {
-		if s.returnsTo(r.from, p) {
+		if l.o.Kind.returnsTo(s, r.from, p) {
 			return refusedReturn
 		}
-		if r.from.o.Uplink && l.o.Uplink {
+		if r.from.traits.toHub && l.traits.toHub {
 			return refusedFromHub
 		}
 	}
@@ -201,7 +201,7 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 // finished, so that the leaf gets it once even if several of its subscriptions match.
 func (s *LeafSubscription) deliver(p *Publisher) bool {
 	if why := s.refusal(p); why != "" {
-		p.noteRefusal(s.leaf, why)
+		s.leaf.o.Kind.refused(p, s.leaf, why)
 		if why == refusedAccess {
 			p.noteWithheld(QueueName(s.queue))
 		}
@@ -246,18 +246,8 @@ func (p *Publisher) sendToLeaves() {
 	for i, c := range r.copies {
 		m := p.leafMsg()
 		m.Paced = len(m.To) > 0 && len(r.copies) == 1 && hasOneReceiver(p.cache.Lookup(m.To))
-		switch m.Groups = c.groups; {
-		case c.leaf.o.Node != nil:
-			c.leaf.o.Send(m)
-			p.holdForLeafNode(c.leaf.o.Node, m.Size())
-		case !c.leaf.o.Uplink:
-			c.leaf.o.Send(m)
-		case p.outer != nil: // do not send to the hub yet, because a stream of another account may still store the message
-			first := p.outer.ensureLeaves()
-			first.held = append(first.held, heldForHub{c.leaf, m.Keep()})
-		default:
-			r.sendUp(c.leaf, m)
-		}
+		m.Groups = c.groups
+		c.leaf.o.Kind.send(p, c.leaf, m)
 		if crowded := c.leaf.o.Crowded; crowded != nil && len(r.copies) == 1 && p.root.client != nil {
 			if short := crowded(); short != nil {
 				p.HoldBack(leafBacklog(short), m.Size())
@@ -303,7 +293,7 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 		return true
 	}
 	p := m.pub.parent.first()
-	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.o.Uplink
+	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.traits.toHub
 	if !fromHub && p.acc.srv.uplinks.Load() == 0 {
 		return true
 	}
@@ -323,7 +313,7 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 // the hub, or if another handler has claimed m. After a claim the hub's leaf gets no copy of m.
 func (m *Msg) ClaimForHub() bool {
 	r := m.pub.parent.first().ensureLeaves()
-	if r.claimed || r.from != nil && r.from.o.Uplink {
+	if r.claimed || r.from != nil && r.from.traits.toHub {
 		return false
 	}
 	r.claimed = true

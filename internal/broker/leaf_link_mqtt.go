@@ -60,8 +60,8 @@ type AbsentLeaf struct {
 	uplink bool
 }
 
-// NewAbsentLeaf returns a leaf without subscriptions, which the caller must close. uplink is as in
-// [LeafOptions]. missed is called for each message that the leaf would have got, unless an export or an
+// NewAbsentLeaf returns a leaf without subscriptions, which the caller must close. uplink is set for
+// an [Uplink]. missed is called for each message that the leaf would have got, unless an export or an
 // import's write takes it to the hub. missed must not block, or keep m.
 func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool)) *AbsentLeaf {
 	if uplink {

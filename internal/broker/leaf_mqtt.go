@@ -26,7 +26,7 @@ func wantsMQTTCopies(d destination) bool {
 	var filter string
 	switch s := d.(type) {
 	case *LeafSubscription:
-		if s.leaf.o.Node != nil {
+		if s.leaf.traits.usesMQTTCopies {
 			filter = s.subject
 		}
 	case *PeerSubscription:
@@ -114,18 +114,18 @@ func (p *Publisher) retainCopy(m *message) {
 
 // handleMQTT does for a leaf's message what its MQTT headers ask for. A leaf node makes its own copies.
 func (p *Publisher) handleMQTT(l *Leaf, m *message) {
-	if (l.o.Node != nil || !m.src.request) && readsStream(m) { // a leaf node may mark no message as an answer
+	if (!l.traits.marksAnswers || !m.src.request) && readsStream(m) {
 		return
 	}
 	if p.acc.srv.wantsRetain(m.hdr) && subject.ValidLiteral(m.to) {
 		p.retainHere(m)
-		if l.o.Node == nil {
+		if !l.traits.usesMQTTCopies {
 			p.copyRetained(m)
 		}
 	}
-	if l.o.Node == nil {
-		p.copyForSessions(m)
-	} else {
+	if l.traits.usesMQTTCopies {
 		p.retainCopy(m)
+	} else {
+		p.copyForSessions(m)
 	}
 }

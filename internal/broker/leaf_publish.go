@@ -100,14 +100,14 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 	perms := l.perms.Load()
 	switch {
-	case len(msg.hdr) > 0 && RollsUpPattern(msg.to, msg.hdr) && (m.Answer || !l.mayPublishAll(perms, msg.to)):
+	case len(msg.hdr) > 0 && RollsUpPattern(msg.to, msg.hdr) && (m.Answer || !l.o.Kind.mayPublishAll(perms, msg.to)):
 		return DeniedSubject
 	case m.Answer: // no permission check: the requester chose this subject, not the leaf
 		msg.src.request = m.Request && srv.serverReply(msg.to)
 	case !srv.mayPublish(perms, msg.to):
 		return DeniedSubject
 	}
-	if len(m.Reply) > 0 && !l.mayUseReply(perms, m.Reply) {
+	if len(m.Reply) > 0 && !l.o.Kind.mayUseReply(perms, m.Reply) {
 		return DeniedReply
 	}
 	if wantsTrace(msg.hdr) { // message tracing does not continue across a link, so disable the header
@@ -119,7 +119,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 
 	r := p.ensureLeaves()
-	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.o.Uplink, !allGroups, m.Groups
+	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
 	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses
 	// one prefix each time. So a response that still has such a prefix may go back to the leaf that

@@ -261,8 +261,8 @@ func TestLeafVerdicts(t *testing.T) {
 func TestStoredAndLive(t *testing.T) {
 	s := run(t, linkedAccounts())
 	a, app := s.Account().Named("LINK"), s.Account().Named("APP")
-	up := addLeaf(t, a, LeafOptions{Uplink: true}, ">")
-	second := addLeaf(t, a, LeafOptions{Uplink: true}, "cmd.>", "alarm.>")
+	up := addLeaf(t, a, LeafOptions{Kind: Uplink{}}, ">")
+	second := addLeaf(t, a, LeafOptions{Kind: Uplink{}}, "cmd.>", "alarm.>")
 	exported, local := stream(t, a, "POS", "pos", true), stream(t, a, "LOG", "log", false)
 	inApp := stream(t, app, "APP", "*.>", true) // this stream is added to the index after the import route, so it gets the message later
 	for _, subj := range []string{"pos", "log", "other"} {
@@ -410,7 +410,7 @@ func TestTraceEndsAtLeaf(t *testing.T) {
 func TestExplain(t *testing.T) {
 	s := run(t, linkedAccounts())
 	a, app := s.Account().Named("LINK"), s.Account().Named("APP")
-	up := addLeaf(t, a, LeafOptions{Name: "hub", Uplink: true, Refuses: func(m *LeafMsg) string {
+	up := addLeaf(t, a, LeafOptions{Name: "hub", Kind: Uplink{}, Refuses: func(m *LeafMsg) string {
 		if string(m.Subject) == "cmd.open" {
 			return "no entry"
 		}

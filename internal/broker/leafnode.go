@@ -15,7 +15,7 @@ import (
 // type [ConnEdge].
 const ConnLeafWS = "LEAFNODE_WS"
 
-// LeafNode describes a leaf whose other end is a nats-server.
+// LeafNode is the [LeafKind] of a leaf whose other end is a nats-server.
 type LeafNode struct {
 	// Cluster is the other end's cluster, or "". Leaves of one cluster get neither each other's
 	// messages nor each other's interest, because their own routes carry those.
@@ -43,37 +43,43 @@ func (s *Server) NewID() uint64 { return s.lastID.Add(1) }
 // Leafnodes returns the number of the account's open leaves that are a [LeafNode].
 func (a *Account) Leafnodes() int { return int(a.leafnodes.Load()) }
 
+func (*LeafNode) traits() *leafTraits           { return &leafNodeTraits }
+func (*LeafNode) count(a *Account, delta int32) { a.leafnodes.Add(delta) }
+
 // sameCluster reports whether both leaves lead to the same cluster of nats-servers.
-func (l *Leaf) sameCluster(other *Leaf) bool {
-	a, b := l.o.Node, other.o.Node
-	return a != nil && b != nil && a.Cluster != "" && a.Cluster == b.Cluster
+func (n *LeafNode) sameCluster(other *LeafNode) bool {
+	return n.Cluster != "" && n.Cluster == other.Cluster
 }
 
-// returnsTo reports whether s would take the current message of p back to the leaf that it came from.
-func (s *LeafSubscription) returnsTo(from *Leaf, p *Publisher) bool {
-	l := s.leaf
-	if p.outer == nil || l.o.Node == nil || from.o.Node == nil {
-		return l == from || l.sameCluster(from)
+func (n *LeafNode) returnsTo(s *LeafSubscription, from *Leaf, p *Publisher) bool {
+	other, ok := from.o.Kind.(*LeafNode)
+	if !ok {
+		return false
+	}
+	if p.outer == nil {
+		return s.leaf == from || n.sameCluster(other)
 	}
 	// The message has crossed an import. A leaf node gets it in that form. A hub does not, because it
 	// usually has the same import. The exception is a queue group that the hub has left to this server.
-	a, b := l.o.Node, from.o.Node
-	return a.Spoke && b.Spoke && (l.sameCluster(from) || a.ServerID == b.ServerID) && (s.queue == "" || p.src.via != viaStreamImport)
+	return n.Spoke && other.Spoke && (n.sameCluster(other) || n.ServerID == other.ServerID) && (s.queue == "" || p.src.via != viaStreamImport)
 }
 
 // learns reports whether the leaf node l is told of a subscription to subj. by is the leaf that has
 // subscribed, or nil.
 func (l *Leaf) learns(subj string, by *Leaf) bool {
-	switch {
-	case by == nil:
+	if by == nil {
 		return true
-	case by == l, l.sameCluster(by):
+	}
+	n := l.o.Kind.(*LeafNode)
+	other, isNode := by.o.Kind.(*LeafNode)
+	switch {
+	case by == l, isNode && n.sameCluster(other):
 		return false
 	case strings.HasPrefix(subj, guard.LoopPrefix):
 		return true
 	}
-	toHub := by.o.Uplink || by.o.Node != nil && by.o.Node.Spoke
-	return !l.o.Node.Isolated && (!l.o.Node.Spoke || !toHub)
+	toHub := by.traits.toHub || isNode && other.Spoke
+	return !n.Isolated && (!n.Spoke || !toHub)
 }
 
 // WatchAll is [Leaf.Watch] for a [LeafNode]. It covers all subjects, and reports by how many
@@ -92,46 +98,37 @@ func (l *Leaf) AwaitInterest() {
 	}
 }
 
-// holdForLeafNode makes p wait after its batch if the queue of the leaf node is nearly full.
-func (p *Publisher) holdForLeafNode(n *LeafNode, size int) {
+// send also makes p wait after its batch if the queue of the leaf node is nearly full.
+func (n *LeafNode) send(p *Publisher, l *Leaf, m *LeafMsg) {
+	l.o.Send(m)
 	if n.Crowded != nil && p.root.waits() {
 		if short := n.Crowded(); short != nil {
-			p.HoldBack(leafBacklog(short), size)
+			p.HoldBack(leafBacklog(short), m.Size())
 		}
 	}
 }
 
-// noteRefusal calls [LeafNode.Refused], unless it has done so for the current message.
-func (p *Publisher) noteRefusal(l *Leaf, why string) {
-	if l.o.Node == nil || l.o.Node.Refused == nil || why == refusedReturn || why == refusedStandby || why == refusedAccess {
+// refused calls [LeafNode.Refused], unless it has done so for the current message.
+func (n *LeafNode) refused(p *Publisher, l *Leaf, why string) {
+	if n.Refused == nil || why == refusedReturn || why == refusedStandby || why == refusedAccess {
 		return
 	}
 	if r := p.ensureLeaves(); !slices.Contains(r.refusers, l) {
 		r.refusers = append(r.refusers, l)
-		l.o.Node.Refused(p.to, why)
+		n.Refused(p.to, why)
 	}
 }
 
-// mayPublishAll reports whether the leaf, whose permissions are p, may publish to every subject of pattern.
-func (l *Leaf) mayPublishAll(p *perms, pattern []byte) bool {
-	if n := l.o.Node; n != nil {
-		p = newPerms(&n.Rights)
-	}
-	return p.mayPublishAll(pattern)
+func (n *LeafNode) mayPublishAll(_ *perms, pattern []byte) bool {
+	return newPerms(&n.Rights).mayPublishAll(pattern)
 }
 
-// mayUseReply reports whether the leaf's message may have this reply subject.
-func (l *Leaf) mayUseReply(p *perms, reply []byte) bool {
+func (*LeafNode) mayUseReply(p *perms, reply []byte) bool {
 	switch guard.Classify(reply) {
-	case guard.Ack:
+	case guard.Ack, guard.Response: // a nats-server's imported services have reply subjects like ours
 		return true
-	case guard.Response: // a nats-server's imported services have reply subjects like ours
-		return l.o.Node != nil
-	case guard.LinkReply:
-		return l.o.Node == nil || p.mayUseReply(reply)
-	default:
-		return p.mayUseReply(reply)
 	}
+	return p.mayUseReply(reply)
 }
 
 // LeafLogins are the logins of the port for leaf nodes. They are immutable.

@@ -91,7 +91,7 @@ type Server struct {
 	remoteConns atomic.Pointer[RemoteConns]
 
 	leafSlots  leafSlots
-	uplinks    atomic.Int32 // number of open leaves with LeafOptions.Uplink
+	uplinks    atomic.Int32 // number of open leaves of the kind Uplink
 	interestMu sync.Mutex   // guards the interest watches of all accounts; see leaf_interest.go
 
 	mqtt atomic.Pointer[MQTT] // see ServeMQTT

@@ -276,7 +276,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.peerLimit.Store(int64(n.MaxPayload))
 		p := e.swapPast(nil)
 		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
-		o := broker.LeafOptions{Name: "hub", Uplink: true, Client: broker.ClientInfo{Name: "hub", Headers: true}}
+		o := broker.LeafOptions{Name: "hub", Kind: broker.Uplink{}, Client: broker.ClientInfo{Name: "hub", Headers: true}}
 		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id, e.hold.Load()); err != nil {
 			return err
 		}

@@ -356,7 +356,7 @@ func (s *Server) join(c *conn) error {
 	c.leaf = c.account.NewLeaf(broker.LeafOptions{
 		Name: a.Name, Client: client, Send: c.forward, Refuses: c.refuses,
 		Congested: func([]byte) <-chan struct{} { return c.queue.congested.long() },
-		Node: &broker.LeafNode{
+		Kind: &broker.LeafNode{
 			Cluster: a.Cluster, ServerID: a.ServerID, Spoke: a.Spoke, Isolated: a.Isolated, Crowded: c.queue.crowded.long, Refused: c.onRefused,
 			Rights: broker.Permissions{Publish: c.rights.receive, Responses: c.responses.permission},
 		},
