@@ -67,7 +67,7 @@ func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, er
 	}
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	b := &backup{streams: streams, s: s, state: s.replica.Store.State(), copied: s.replica.Machine.CopiedThrough(), exports: positionsOf(s.replica.Machine)}
+	b := &backup{streams: streams, s: s, state: s.replica.Store.State(), copied: s.replica.Machine.Copies().SchedulesThrough(), exports: positionsOf(s.replica.Machine)}
 	b.next, b.other = b.state.First, stateOf(s)
 	if !withConsumers {
 		return b, nil

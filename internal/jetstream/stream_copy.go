@@ -59,7 +59,7 @@ func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
 		if svc := s.activeLocked(); svc != nil {
 			list = append(list, svc.Copier.StatusLocked(src))
 		} else {
-			list = append(list, service.IdleStatus(src, s.replica.Machine.CopyPosition(src.Key())))
+			list = append(list, service.IdleStatus(src, s.replica.Machine.Copies().Position(src.Key())))
 		}
 	}
 	return list
@@ -70,7 +70,7 @@ func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
 func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.CopyPosition(src.Key())
+	return s.replica.Machine.Copies().Position(src.Key())
 }
 
 // describeCopies adds to info the status of the mirror or the sources that info's configuration

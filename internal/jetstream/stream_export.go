@@ -63,7 +63,7 @@ func (s *Stream) PendingSubjects(after uint64, fn func(subject string)) {
 func (s *Stream) Holds() []command.Hold {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.Holds()
+	return s.replica.Machine.Holds().List()
 }
 
 // LostBy returns how many messages the stream's limits removed before the hub had confirmed them,
@@ -71,7 +71,7 @@ func (s *Stream) Holds() []command.Hold {
 func (s *Stream) LostBy(to string) (n, last uint64) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.LostBy(to)
+	return s.replica.Machine.Holds().LostBy(to)
 }
 
 // Pending counts the messages on the given subjects whose sequence is above after, and returns the

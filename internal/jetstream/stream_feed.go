@@ -31,7 +31,7 @@ func (s *Stream) Epochs() ([]command.Epoch, error) {
 func (s *Stream) OriginEpochs(src *api.StreamSource) []command.Epoch {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.Epochs(src.Key())
+	return s.replica.Machine.Copies().Epochs(src.Key())
 }
 
 // View calls fn with the stream's store, which fn must only read. The stream keeps changing during

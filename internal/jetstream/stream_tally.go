@@ -30,7 +30,7 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	defer s.replica.Unlock()
 	m := s.replica.Machine
 	t := Tally{Taken: m.Taken(to), Stopped: s.stopped}
-	holds := m.Holds()
+	holds := m.Holds().List()
 	if i := slices.IndexFunc(holds, func(h command.Hold) bool { return h.To == to }); i >= 0 {
 		t.Hold, t.Held = holds[i], true
 	}
@@ -38,7 +38,7 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 		return t
 	}
 	t.State, t.Removed = s.replica.Store.State(), m.Removed()
-	t.Lost, _ = m.LostBy(to)
+	t.Lost, _ = m.Holds().LostBy(to)
 	switch st := &t.State; { // the first two cases get the count without opening an idle stream's file
 	case skip || st.Msgs == 0 || after >= st.Last:
 	case t.Hold.Subjects == nil && st.Deleted == 0:

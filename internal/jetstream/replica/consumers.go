@@ -227,7 +227,7 @@ func (cs *Consumers) Track(b *consumer.Backlog) {
 // nil for a work queue that keeps consumed messages for an export, because the count would wrongly
 // include these messages.
 func (cs *Consumers) Backlog() *consumer.Backlog {
-	if cs.backlog == nil || len(cs.m.ConsumedIn(0)) > 0 {
+	if cs.backlog == nil || len(cs.m.Holds().ConsumedIn(0)) > 0 {
 		return nil
 	}
 	return cs.backlog

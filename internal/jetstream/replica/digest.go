@@ -87,7 +87,7 @@ func newDigest(r *Replica) *digest {
 		b := p.AppendTo(append([]byte(edge), uid[:]...))
 		positions = append(positions, command.AppendIncarnationEnds(b, r.Machine.Past(edge, uid)))
 	})
-	for key, p := range r.Machine.CopyPositions() {
+	for key, p := range r.Machine.Copies().Positions() {
 		positions = append(positions, p.AppendTo([]byte(key)))
 	}
 	slices.SortFunc(positions, bytes.Compare)

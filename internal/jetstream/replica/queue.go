@@ -20,15 +20,15 @@ type workQueueView struct {
 	m *stream.Machine
 }
 
-func (q workQueueView) Has(seq uint64) bool { return !q.m.Consumed(seq) && q.Store.Has(seq) }
+func (q workQueueView) Has(seq uint64) bool { return !q.m.Holds().Consumed(seq) && q.Store.Has(seq) }
 
 func (q workQueueView) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
 	for {
 		msg, err := q.Store.LoadNext(f, seq)
-		if err != nil || !q.m.Consumed(msg.Seq) {
+		if err != nil || !q.m.Holds().Consumed(msg.Seq) {
 			return msg, err
 		}
-		seq = q.m.ConsumedIn(msg.Seq)[0].Last + 1
+		seq = q.m.Holds().ConsumedIn(msg.Seq)[0].Last + 1
 	}
 }
 
@@ -36,8 +36,8 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 	for more := true; more; {
 		more = false
 		err := q.Store.Range(seq, func(m storage.Message) bool {
-			if q.m.Consumed(m.Seq) { // skip the whole range of consumed messages, which may be long
-				seq, more = q.m.ConsumedIn(m.Seq)[0].Last+1, true
+			if q.m.Holds().Consumed(m.Seq) { // skip the whole range of consumed messages, which may be long
+				seq, more = q.m.Holds().ConsumedIn(m.Seq)[0].Last+1, true
 				return false
 			}
 			return fn(m)
@@ -50,7 +50,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
-	consumed := q.m.ConsumedIn(seq) // this list can be long: it has up to one range for every two messages
+	consumed := q.m.Holds().ConsumedIn(seq) // this list can be long: it has up to one range for every two messages
 	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {
 		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})

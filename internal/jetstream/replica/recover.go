@@ -184,7 +184,7 @@ func (r *Replica) restoreCopyPosition(key string, value []byte) bool {
 	if p.Decode(value) != nil {
 		return false
 	}
-	if r.Machine.RestoreCopyPosition(key, p) {
+	if r.Machine.Copies().RestorePosition(key, p) {
 		r.markDirty()
 		r.env.Damage.Positions.Add(1)
 		r.env.Log.Error("the position of a mirror or source was damaged in the stream's files and has been restored from the meta database",
@@ -199,7 +199,7 @@ func (r *Replica) TouchPositions() {
 	defer r.mu.Unlock()
 	found := false
 	r.Machine.Positions(func(string, [16]byte, *command.Position) { found = true })
-	for range r.Machine.CopyPositions() {
+	for range r.Machine.Copies().Positions() {
 		found = true
 	}
 	if found && !r.Memory {

@@ -69,9 +69,9 @@ func (cs *Consumers) loseInterest() error {
 func (cs *Consumers) beginSweep() error {
 	st := cs.store.State()
 	switch {
-	case cs.m.Config().Retention != api.InterestPolicy && !cs.m.Outbox():
+	case cs.m.Config().Retention != api.InterestPolicy && !cs.m.Holds().Outbox():
 		return nil
-	case len(cs.byName) == 0 && len(cs.m.Holds()) == 0: // no consumer or export needs any message
+	case len(cs.byName) == 0 && len(cs.m.Holds().List()) == 0: // no consumer or export needs any message
 		cs.sweep.set(0, 0)
 		return cs.m.RemoveAll()
 	case st.Msgs == 0:
@@ -163,7 +163,7 @@ func (cs *Consumers) awaited(seq uint64, subject string) bool {
 // done reports whether all consumers are done with a message.
 func (cs *Consumers) done(seq uint64, subject string) bool {
 	if cs.m.Config().Retention == api.WorkQueuePolicy {
-		return cs.m.Consumed(seq) || cs.m.Sent(seq, subject) && !cs.awaited(seq, subject)
+		return cs.m.Holds().Consumed(seq) || cs.m.Holds().Sent(seq, subject) && !cs.awaited(seq, subject)
 	}
 	return !cs.needed(seq, subject)
 }

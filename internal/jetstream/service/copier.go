@@ -131,7 +131,7 @@ func (c *Copier) stop(cause error) {
 func (d *driver) run() {
 	for pause := minPause; d.ctx.Err() == nil; pause = min(2*pause, maxPause) {
 		d.r.Lock()
-		d.pos, d.epochs = d.r.Machine.CopyPosition(d.key), d.r.Machine.Epochs(d.key)
+		d.pos, d.epochs = d.r.Machine.Copies().Position(d.key), d.r.Machine.Copies().Epochs(d.key)
 		d.r.Unlock()
 		if d.pos.Stop != 0 {
 			d.answerDirect(false)
@@ -361,7 +361,7 @@ func (c *CopyStatus) Label() string {
 // StatusLocked describes the progress of the stream's mirror or of one of its sources.
 func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	key := src.Key()
-	st := IdleStatus(src, c.r.Machine.CopyPosition(key))
+	st := IdleStatus(src, c.r.Machine.Copies().Position(key))
 	d := c.drivers[key]
 	if d == nil || d.ctx.Err() != nil {
 		return st

@@ -30,7 +30,7 @@ func (t *term) newEpoch() {
 // messages would seem to continue its last epoch. Memory streams are skipped, because they cannot
 // be restored. The caller holds the lock.
 func (t *term) beginEpoch() {
-	if len(t.r.Machine.Epochs("")) > 0 && !t.r.Memory {
+	if len(t.r.Machine.Copies().Epochs("")) > 0 && !t.r.Memory {
 		t.newEpoch()
 		t.epoch.due = true
 		t.proposeEpoch()
@@ -55,7 +55,7 @@ func (s *Service) Epochs() ([]command.Epoch, error) {
 	if s.epoch.ID == 0 {
 		s.newEpoch()
 	}
-	own, list := s.epoch.Epoch, s.r.Machine.Epochs("")
+	own, list := s.epoch.Epoch, s.r.Machine.Copies().Epochs("")
 	s.r.Unlock()
 	if !slices.Contains(list, own) {
 		if err := proposal.Err(s.propose(own.AppendTo(nil))); err != nil {
@@ -67,7 +67,7 @@ func (s *Service) Epochs() ([]command.Epoch, error) {
 	if s.closed {
 		return nil, s.refusal
 	}
-	return s.r.Machine.Epochs(""), nil
+	return s.r.Machine.Copies().Epochs(""), nil
 }
 
 // MovedLocked tells the clients with waiting pull requests to repeat them, because a rebuilt stream

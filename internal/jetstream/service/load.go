@@ -152,7 +152,7 @@ func (l *Loader) AddExport(ctx context.Context, x command.LoadedExport) error {
 }
 
 // Finish waits until all messages are stored. last is the last sequence that the stream had used.
-// copied is the backup's value of [stream.Machine.CopiedThrough].
+// copied is the backup's value of [stream.Copies.SchedulesThrough].
 func (l *Loader) Finish(ctx context.Context, last, copied uint64) error {
 	if last > stream.MaxFirstSeq {
 		return fmt.Errorf("the last sequence %d is too high", last)

@@ -31,7 +31,7 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	if expires {
 		at = min(expiry, clock.NextReading(logged, expiry))
 	}
-	if _, due := m.NextFiring(); due != math.MaxInt64 {
+	if _, due := m.Schedules().NextFiring(); due != math.MaxInt64 {
 		at = min(at, clock.NextReading(logged, due))
 	}
 	if steady, _ := m.Window(); steady != 0 {

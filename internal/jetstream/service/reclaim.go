@@ -84,7 +84,7 @@ func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 	if e.closed {
 		return 0, false
 	}
-	return e.r.Machine.Spare(unsent, e.env.Clock.Now().UnixNano())
+	return e.r.Machine.Holds().Spare(unsent, e.env.Clock.Now().UnixNano())
 }
 
 // SpareBytes estimates the size of the messages that stay only for an export's keep.
@@ -94,7 +94,7 @@ func (e *Expiry) SpareBytes() int64 {
 	if e.closed {
 		return 0
 	}
-	return int64(e.r.Machine.SpareBytes(e.env.Clock.Now().UnixNano()))
+	return int64(e.r.Machine.Holds().SpareBytes(e.env.Clock.Now().UnixNano()))
 }
 
 // Evict removes evictable messages and returns their number. The usage totals are current when it

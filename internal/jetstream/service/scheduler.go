@@ -29,7 +29,7 @@ type Scheduler struct {
 // wait returns the time until the next schedule is due, or false if there is none. The caller holds
 // the lock.
 func (s *Scheduler) wait() (time.Duration, bool) {
-	wall, aged := s.r.Machine.NextFiring()
+	wall, aged := s.r.Machine.Schedules().NextFiring()
 	if wall == math.MaxInt64 && aged == math.MaxInt64 || s.closed || s.r.Hidden() {
 		return 0, false
 	}
@@ -111,5 +111,5 @@ func (s *Scheduler) due() []stream.Firing {
 		return nil
 	}
 	now := s.env.Clock.Now()
-	return s.r.Machine.Firings(now.UnixNano(), s.env.Clock.Aged(now))
+	return s.r.Machine.Schedules().Firings(now.UnixNano(), s.env.Clock.Aged(now))
 }

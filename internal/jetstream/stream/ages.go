@@ -49,7 +49,9 @@ func (m *Machine) LastClock() (aged, wall int64) { return m.ages.now, m.ages.wal
 
 // Ahead returns how far the age clock is currently ahead of the wall clock, according to the time
 // index.
-func (m *Machine) Ahead() int64 { return m.ages.entries[len(m.ages.entries)-1].Ahead }
+func (m *Machine) Ahead() int64 { return m.ages.ahead() }
+
+func (a *ages) ahead() int64 { return a.entries[len(a.entries)-1].Ahead }
 
 // FirstIndexed returns the first sequence that the time index covers. Earlier messages have only their
 // timestamps. A result of 1 or less means that there are no such messages.

@@ -21,26 +21,17 @@ func (m *Machine) Lineage() *command.Lineage { return cmp.Or(m.lineage, new(comm
 // Backup returns the state beside the messages and the edges' positions, without the lineage. It has
 // at most the newest maxIDs entries of the duplicate window. wall and aged are the current times.
 func (m *Machine) Backup(maxIDs int, wall, aged int64) *command.LoadedState {
-	s := &command.LoadedState{Epochs: m.Epochs(""), LastID: new(m.lastID)}
-	for key, p := range m.CopyPositions() {
+	s := &command.LoadedState{Epochs: m.copies.Epochs(""), LastID: new(m.lastID)}
+	for key, p := range m.copies.Positions() {
 		if key != AnyOrigin {
-			s.Copies = append(s.Copies, command.LoadedCopy{Key: key, Position: p, Epochs: m.Epochs(key)})
+			s.Copies = append(s.Copies, command.LoadedCopy{Key: key, Position: p, Epochs: m.copies.Epochs(key)})
 		}
 	}
-	if m.cfg.AllowMsgSchedules {
-		s.SchedulesFrom = m.store.State().Last + 1
-	}
-	for _, a := range m.timetable.queues[byWall].list {
-		due := a.due[byWall]
-		if due == never && a.due[byAge] != never {
-			due = a.due[byAge] - (aged - wall)
-		}
-		s.Schedules = append(s.Schedules, command.LoadedSchedule{Seq: a.seq, Fired: a.fired, Due: due})
-	}
+	m.schedules.backUp(s, wall, aged)
 	for _, e := range m.ids.queue[max(m.ids.head, len(m.ids.queue)-maxIDs):] {
 		s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.seq, Time: e.time - m.ids.at + m.ids.wall})
 	}
-	for _, span := range m.holds.consumed {
+	for _, span := range m.holds.ConsumedIn(0) {
 		for seq := span.First; seq <= span.Last; seq++ {
 			s.Consumed = append(s.Consumed, seq)
 		}
@@ -58,13 +49,10 @@ func (m *Machine) loadState(c *command.Load) error {
 		m.lastID, m.dirtyLastID = *s.LastID, true
 	}
 	if len(s.Epochs) > 0 {
-		m.epochs.set("", s.Epochs)
+		m.copies.epochs.set("", s.Epochs)
 	}
 	for _, o := range s.Copies {
-		m.origins.set(o.Key, o.Position)
-		if len(o.Epochs) > 0 {
-			m.epochs.set(o.Key, o.Epochs)
-		}
+		m.copies.advance(o.Key, o.Position, o.Epochs)
 	}
 	for _, e := range s.IDs {
 		if e.Seq <= last {
@@ -72,14 +60,14 @@ func (m *Machine) loadState(c *command.Load) error {
 		}
 	}
 	for _, seq := range s.Consumed {
-		if m.store.Has(seq) && m.holds.consumed.add(seq) {
-			m.holds.dirty = true
+		if m.store.Has(seq) {
+			m.holds.consume(seq)
 		}
 	}
 	if !m.cfg.AllowMsgSchedules {
 		return nil
 	}
-	return m.loadTimetable(s)
+	return m.schedules.loadTimetable(s)
 }
 
 // loadID enters a message ID that was stored at the given wall clock time into the duplicate window.
@@ -91,10 +79,24 @@ func (m *Machine) loadID(c *command.Load, id string, seq uint64, stored int64) {
 	}
 }
 
+// backUp adds the timetable to a backup. wall and aged are the current times.
+func (ss *Schedules) backUp(s *command.LoadedState, wall, aged int64) {
+	if ss.cfg.AllowMsgSchedules {
+		s.SchedulesFrom = ss.store.State().Last + 1
+	}
+	for _, a := range ss.timetable.queues[byWall].list {
+		due := a.due[byWall]
+		if due == never && a.due[byAge] != never {
+			due = a.due[byAge] - (aged - wall)
+		}
+		s.Schedules = append(s.Schedules, command.LoadedSchedule{Seq: a.seq, Fired: a.fired, Due: due})
+	}
+}
+
 // loadTimetable replaces the due times that were guessed from the messages. Those stay that come from
 // a firing which the backup's timetable does not know.
-func (m *Machine) loadTimetable(s *command.LoadedState) error {
-	t := &m.timetable
+func (ss *Schedules) loadTimetable(s *command.LoadedState) error {
+	t := &ss.timetable
 	var guessed []*appointment
 	if s.SchedulesFrom > 0 {
 		guessed = slices.Clone(t.queues[byWall].list)
@@ -105,7 +107,7 @@ func (m *Machine) loadTimetable(s *command.LoadedState) error {
 		}
 		t.remove(a)
 		if a.seq >= s.SchedulesFrom {
-			if err := m.enterSchedule(a.seq); err != nil {
+			if err := ss.enter(a.seq); err != nil {
 				return err
 			}
 		}
@@ -114,22 +116,22 @@ func (m *Machine) loadTimetable(s *command.LoadedState) error {
 		if t.bySeq[saved.Seq] != nil {
 			continue
 		}
-		if err := m.enterSchedule(saved.Seq); err != nil {
+		if err := ss.enter(saved.Seq); err != nil {
 			return err
 		}
 		if a := t.bySeq[saved.Seq]; a != nil {
-			a.fired = min(saved.Fired, m.store.State().Last)
+			a.fired = min(saved.Fired, ss.store.State().Last)
 			t.set(a, [2]int64{max(saved.Due, 0), never})
 		}
 	}
 	return nil
 }
 
-// enterSchedule enters the message seq into the timetable, if it is one of the stream's own schedules.
-func (m *Machine) enterSchedule(seq uint64) error {
-	msg, err := m.store.Load(seq)
+// enter enters the message seq into the timetable, if it is one of the stream's own schedules.
+func (ss *Schedules) enter(seq uint64) error {
+	msg, err := ss.store.Load(seq)
 	if err == nil && !markedCopied(&msg) {
-		m.addSchedule(&msg, msg.Time, false)
+		ss.add(&msg, msg.Time, false)
 	}
 	if errors.Is(err, storage.ErrNotFound) {
 		return nil

@@ -30,7 +30,7 @@ func (g *growth) add(sign int64, size uint64) {
 func (m *Machine) admitSum(list []prepared) (limit, error) {
 	discardsOld := m.cfg.Discard != api.DiscardNew
 	if m.rules <= RulesSecond || len(list) < 2 || m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 ||
-		discardsOld && !slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) }) {
+		discardsOld && !m.holds.guardsAny() {
 		return "", nil
 	}
 	g, replaced, err := m.growthOf(list)
@@ -42,7 +42,7 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 		if read++; replaced[msg.Seq] {
 			return true
 		}
-		if blocked = m.guarded(msg.Seq); !blocked {
+		if blocked = m.holds.guarded(msg.Seq); !blocked {
 			g.add(-1, msg.Size())
 		}
 		return !blocked && m.outgrows(g) != "" && read < maxPushedOut
@@ -52,16 +52,10 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 	}
 	// Once no old messages are left, limits would remove the batch's own first messages. That is
 	// not allowed if an export requires the stream to keep them until the hub has them.
-	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.guardsNew(p.msg.Subject) }) {
+	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.holds.guardsNew(p.msg.Subject) }) {
 		return m.outgrows(g), nil
 	}
 	return "", nil
-}
-
-// guardsNew reports whether an export would protect a new message on a subject from removal by the
-// stream's limits.
-func (m *Machine) guardsNew(subject string) bool {
-	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) && h.covers(subject) })
 }
 
 // outgrows returns the limit that the stream would exceed after growing by g. If the stream already
@@ -82,7 +76,7 @@ func (m *Machine) outgrows(g growth) limit {
 func (m *Machine) growthOf(list []prepared) (g growth, replaced map[uint64]bool, err error) {
 	sizes, last := map[string][]uint64{}, m.store.State().Last
 	for i := range list {
-		if msg := &list[i].msg; m.wanted(last+uint64(i)+1, msg.Subject) {
+		if msg := &list[i].msg; m.holds.wanted(last+uint64(i)+1, msg.Subject) {
 			sizes[msg.Subject] = append(sizes[msg.Subject], msg.Size())
 			g.add(1, msg.Size())
 		}

@@ -129,10 +129,10 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 func (m *Machine) ageExemptFrom() uint64 {
 	for i := range m.removals.list {
 		if rm := &m.removals.list[i]; rm.kind == findTTLs {
-			return min(rm.below, m.guardedFrom())
+			return min(rm.below, m.holds.guardedFrom())
 		}
 	}
-	return m.guardedFrom()
+	return m.holds.guardedFrom()
 }
 
 // NextExpiry returns the age clock time of the next expiry. It returns false if nothing is going to
@@ -147,7 +147,7 @@ func (m *Machine) NextExpiry() (int64, bool) {
 	if m.nextTTL(); len(m.ttls.heap) > 0 && (!ok || m.ttls.heap[0].at < next) {
 		next, ok = m.ttls.heap[0].at, true
 	}
-	if at, keeps := m.nextRelease(); keeps && (!ok || at < next) {
+	if at, keeps := m.holds.nextRelease(); keeps && (!ok || at < next) {
 		next, ok = at, true
 	}
 	return next, ok
@@ -318,7 +318,7 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 	} else {
 		m.ages.tick(c.Time, c.Aged, m.store.State().Last+1, m.lastTime)
 	}
-	if err := m.releaseCopies(r); err != nil {
+	if err := m.releaseSpare(r); err != nil {
 		return err
 	}
 	c.Below = min(c.Below, m.ageExemptFrom())

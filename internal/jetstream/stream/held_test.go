@@ -80,7 +80,7 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 		if got := seqs(t, m); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
-		if m.SetRules(RulesCurrent); len(m.Holds()) != 1 {
+		if m.SetRules(RulesCurrent); len(m.Holds().List()) != 1 {
 			t.Errorf("%s: the export is forgotten", name)
 		}
 	}

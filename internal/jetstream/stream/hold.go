@@ -3,7 +3,6 @@ package stream
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -29,8 +28,13 @@ import (
 // KeyHolds is the store key under which the stream saves which messages it keeps for each export.
 const KeyHolds = "holds"
 
-// holds records which messages the stream keeps for each of its exports.
-type holds struct {
+// Holds records which messages the stream keeps for each of its exports.
+type Holds struct {
+	*view
+	ttls *ttls // read only
+	// needed reports whether any consumer needs a message. It is nil until [Machine.SetNeeded].
+	needed func(seq uint64, subject string) bool
+
 	list     []hold
 	consumed spans // in a work queue, the consumed messages that stay because an export still needs them
 	dirty    bool  // changed since the last checkpoint
@@ -47,8 +51,11 @@ type hold struct {
 	// found is set if it needs the message at begins. Neither field is saved.
 	begins uint64
 	found  bool
-	copies copies // tracks messages that the hub already has but that stay for the export's keep duration, if it has one
+	keep   keepTimes // tracks messages that the hub already has but that stay for the export's keep duration, if it has one
 }
+
+// Holds returns what the stream keeps for its exports.
+func (m *Machine) Holds() *Holds { return &m.holds }
 
 // covers reports whether the export includes a subject.
 func (h *hold) covers(subj string) bool {
@@ -58,75 +65,89 @@ func (h *hold) covers(subj string) bool {
 // filter selects the messages of the export.
 func (h *hold) filter() storage.Filter { return storage.Filter{Patterns: h.Subjects} }
 
-// Holds describes which messages the stream keeps for each export, sorted by the name of the
+// List describes which messages the stream keeps for each export, sorted by the name of the
 // export's stream at the hub. The caller must not modify the result. It is empty under version 1 of
 // the replay rules.
-func (m *Machine) Holds() []command.Hold {
-	if m.firstRules() {
+func (hs *Holds) List() []command.Hold {
+	if hs.firstRules() {
 		return nil
 	}
 	var list []command.Hold
-	for i := range m.holds.list {
-		list = append(list, m.holds.list[i].Hold)
+	for i := range hs.list {
+		list = append(list, hs.list[i].Hold)
 	}
 	return list
 }
 
 // LostBy returns the number of an export's messages that the stream's limits removed before the hub
 // had them, and the sequence of the last such message.
-func (m *Machine) LostBy(to string) (n, last uint64) {
-	for i := range m.holds.list {
-		if h := &m.holds.list[i]; h.To == to {
-			return h.lost, h.lostAt
-		}
+func (hs *Holds) LostBy(to string) (n, last uint64) {
+	if h := hs.find(to); h != nil {
+		return h.lost, h.lostAt
 	}
 	return 0, 0
 }
 
+// find returns the hold of the export to the hub's stream to, or nil.
+func (hs *Holds) find(to string) *hold {
+	if i := slices.IndexFunc(hs.list, func(h hold) bool { return h.To == to }); i >= 0 {
+		return &hs.list[i]
+	}
+	return nil
+}
+
+// empty reports whether the stream has no holds.
+func (hs *Holds) empty() bool { return len(hs.list) == 0 }
+
 // Consumed reports whether a work-queue message is consumed and kept only for an export.
-func (m *Machine) Consumed(seq uint64) bool { return m.holds.consumed.has(seq) }
+func (hs *Holds) Consumed(seq uint64) bool { return hs.consumed.has(seq) }
 
 // ConsumedIn returns the ranges of a work queue's messages that are consumed and kept only for an
 // export. It returns the ranges that end at or after seq, in ascending order.
-func (m *Machine) ConsumedIn(seq uint64) []storage.Span { return m.holds.consumed.from(seq) }
+func (hs *Holds) ConsumedIn(seq uint64) []storage.Span { return hs.consumed.from(seq) }
 
 // Outbox reports whether the stream is a work queue whose messages count as consumed once an export
 // has delivered them to the hub.
-func (m *Machine) Outbox() bool {
-	return m.cfg.Retention == api.WorkQueuePolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldOutbox != 0 })
+func (hs *Holds) Outbox() bool {
+	return hs.cfg.Retention == api.WorkQueuePolicy && slices.ContainsFunc(hs.list, func(h hold) bool { return h.Rules&command.HoldOutbox != 0 })
 }
 
 // Sent reports whether the hub has received the message through an export that makes a work queue's
 // messages count as consumed; see [command.HoldOutbox].
-func (m *Machine) Sent(seq uint64, subj string) bool {
-	return slices.ContainsFunc(m.holds.list, func(h hold) bool {
+func (hs *Holds) Sent(seq uint64, subj string) bool {
+	return slices.ContainsFunc(hs.list, func(h hold) bool {
 		return h.Rules&command.HoldOutbox != 0 && seq <= h.Through && h.covers(subj)
 	})
 }
 
-// holdsNew reports whether any export includes a new message's subject.
-func (m *Machine) holdsNew(subj string) bool {
-	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.covers(subj) })
+// wanted reports whether a new message is to be kept.
+func (hs *Holds) wanted(seq uint64, subject string) bool {
+	return hs.cfg.Retention != api.InterestPolicy || hs.needed == nil || hs.needed(seq, subject) || hs.covers(subject)
+}
+
+// covers reports whether any export includes a new message's subject.
+func (hs *Holds) covers(subj string) bool {
+	return slices.ContainsFunc(hs.list, func(h hold) bool { return h.covers(subj) })
 }
 
 // held reports whether the stream keeps a message for one of the exports that f selects. It returns
 // false under version 1 of the replay rules, which kept no messages for exports: replay must remove
 // and accept the same messages as the older version did.
-func (m *Machine) held(seq uint64, f func(*hold) bool) bool {
-	return !m.firstRules() && m.lacks(seq, f)
+func (hs *Holds) held(seq uint64, f func(*hold) bool) bool {
+	return !hs.firstRules() && hs.lacks(seq, f)
 }
 
 // lacks reports whether a message still has to reach the hub for any of the exports that f selects.
 // An unreadable message counts as part of every export, because its subject is unknown.
-func (m *Machine) lacks(seq uint64, f func(*hold) bool) bool {
-	return m.exports(seq, func(h *hold) bool { return seq > h.Through && f(h) })
+func (hs *Holds) lacks(seq uint64, f func(*hold) bool) bool {
+	return hs.exports(seq, func(h *hold) bool { return seq > h.Through && f(h) })
 }
 
 // exports reports whether a message belongs to an export that f selects.
-func (m *Machine) exports(seq uint64, f func(*hold) bool) bool {
+func (hs *Holds) exports(seq uint64, f func(*hold) bool) bool {
 	subj, read := "", false
-	for i := range m.holds.list {
-		h := &m.holds.list[i]
+	for i := range hs.list {
+		h := &hs.list[i]
 		if !f(h) {
 			continue
 		}
@@ -134,7 +155,7 @@ func (m *Machine) exports(seq uint64, f func(*hold) bool) bool {
 			return true
 		}
 		if !read {
-			msg, err := m.store.Load(seq)
+			msg, err := hs.store.Load(seq)
 			if errors.Is(err, storage.ErrNotFound) {
 				return false
 			}
@@ -152,25 +173,22 @@ func (m *Machine) exports(seq uint64, f func(*hold) bool) bool {
 
 func anyHold(*hold) bool { return true }
 
-// hold applies a Hold command.
-func (m *Machine) hold(c *command.Hold, r *Result) error {
-	if evict, ok := c.Evict(); ok {
-		return m.evict(evict, r)
-	}
-	hs := &m.holds
+// update records a Hold command, and returns the range of sequences that it releases. It reports
+// false if the command ends a hold that does not exist.
+func (hs *Holds) update(c *command.Hold) (released storage.Span, ok bool) {
 	i, found := slices.BinarySearchFunc(hs.list, c.To, func(h hold, to string) int { return strings.Compare(h.To, to) })
-	st := m.store.State()
+	st := hs.store.State()
 	from, to := c.Through, min(c.Through, st.Last) // the range of sequences that the export no longer needs after this record
 	switch {
 	case c.Rules&command.HoldEnds != 0:
 		if !found {
-			return nil
+			return released, false
 		}
 		from, to = hs.list[i].released(), st.Last
 		hs.list = slices.Delete(hs.list, i, i+1)
 	case !found:
 		hs.list = slices.Insert(hs.list, i, hold{Hold: *c})
-		hs.list[i].copies.deliver(c, m.ages.now)
+		hs.list[i].keep.deliver(c, hs.ages.now)
 		if c.Rules&command.HoldOutbox != 0 {
 			from = 0
 		}
@@ -187,9 +205,9 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 			from = 0
 		}
 		if h.Rules.Keep() == 0 {
-			h.copies = copies{}
+			h.keep = keepTimes{}
 		}
-		h.copies.deliver(c, m.ages.now)
+		h.keep.deliver(c, hs.ages.now)
 		h.begins, h.found = 0, false
 		if h.Hold = *c; h.lostAt <= c.Through {
 			h.lost, h.lostAt = 0, 0
@@ -203,87 +221,72 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // start earlier: an older version may have left messages behind that the export no longer needs
 		from = min(from, s[0].First-1)
 	}
-	r.Released = storage.Span{First: max(from+1, st.First), Last: to}
-	if err := m.free(r); err != nil {
-		return err
-	}
-	return m.enforceTotals(0, r)
+	return storage.Span{First: max(from+1, st.First), Last: to}, true
 }
 
-// free removes the messages that no export needs any more, if the stream is a capture stream, which
-// exists only for its exports.
-func (m *Machine) free(r *Result) error {
-	frees, below := false, uint64(math.MaxUint64)
-	limits := m.cfg.Retention == api.LimitsPolicy // with any other retention policy, consumers may still need the messages
-	for i := range m.holds.list {
-		h := &m.holds.list[i]
-		frees = frees || h.Rules&command.HoldFrees != 0
-		below = min(below, h.released()+1)
+// freedBelow returns the sequence below which no export needs a message. It returns 0 unless the
+// stream is a capture stream: in any other, consumers may still need the messages.
+func (hs *Holds) freedBelow() uint64 {
+	if !hs.captures() {
+		return 0
 	}
-	for i := range m.removals.list { // update a removal that is already running, because a hub's position may have moved back
-		if rm := &m.removals.list[i]; rm.kind == removeFreed {
-			if !frees || !limits {
-				below = 0
-			}
-			rm.below, m.removals.dirty = below, true
-			return nil
-		}
+	below := uint64(math.MaxUint64)
+	for i := range hs.list {
+		below = min(below, hs.list[i].released()+1)
 	}
-	st := m.store.State()
-	if !frees || !limits || st.Msgs == 0 || below <= st.First {
-		return nil
-	}
-	if below <= st.Last && m.below("", below) > m.removalBatch() {
-		m.begin(r, Removal{kind: removeFreed, below: below})
-		return nil
-	}
-	n, err := m.doPurge("", below, 0)
-	if r.Removed += n; err != nil {
-		return fmt.Errorf("removing exported messages: %w", err)
-	}
-	return nil
+	return below
 }
 
-// keeps reports whether an export holds a message that consumers no longer need. In a work queue it
-// then marks the message as consumed.
-func (m *Machine) keeps(seq uint64) bool {
-	if len(m.holds.list) == 0 || m.firstRules() || !m.store.Has(seq) || !m.exports(seq, func(h *hold) bool { return seq > h.released() }) {
+// keeps reports whether an export holds a message that consumers no longer need.
+func (hs *Holds) keeps(seq uint64) bool {
+	return len(hs.list) > 0 && !hs.firstRules() && hs.store.Has(seq) && hs.exports(seq, func(h *hold) bool { return seq > h.released() })
+}
+
+// consume marks a held message of a work queue as consumed. It reports false if it was marked before.
+func (hs *Holds) consume(seq uint64) bool {
+	added := hs.consumed.add(seq)
+	hs.dirty = hs.dirty || added
+	return added
+}
+
+// forget is called when a message is removed. If it is a work-queue message that was consumed and
+// kept only for an export, forget clears that mark and reports true.
+func (hs *Holds) forget(seq uint64) bool {
+	if len(hs.consumed) == 0 || !hs.consumed.remove(seq) {
 		return false
 	}
-	if m.cfg.Retention == api.WorkQueuePolicy && m.holds.consumed.add(seq) {
-		m.holds.dirty = true
-		if m.obs != nil {
-			if msg, err := m.store.Load(seq); err == nil {
-				m.obs.Removed(seq, msg.Subject) // consumers treat the message as removed
-			}
-		}
-	}
-	return true
-}
-
-// drop is called when a message is removed. If it is a work-queue message that was consumed and
-// kept only for an export, drop clears that mark and reports true.
-func (m *Machine) drop(seq uint64) bool {
-	if len(m.holds.consumed) == 0 || !m.holds.consumed.remove(seq) {
-		return false
-	}
-	m.holds.dirty = true
+	hs.dirty = true
 	return true
 }
 
 // pruneConsumed updates the set of consumed work-queue messages that stay for an export. It drops
 // the sequences below the stream's first one, which a purge leaves behind. It runs in Apply and not
 // at a checkpoint, because replicas checkpoint at different records and must keep the same state.
-func (m *Machine) pruneConsumed() {
-	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
+func (hs *Holds) pruneConsumed() {
+	if len(hs.consumed) > 0 && hs.consumed.forget(hs.store.State().First) {
 		hs.dirty = true
 	}
 }
 
+func (hs *Holds) changes(kvs []storage.KV) []storage.KV {
+	if hs.dirty {
+		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: hs.appendTo(nil)}, storage.KV{Key: KeyDeliveries, Value: hs.appendDeliveries(nil)})
+	}
+	if hs.dirty || hs.counted {
+		if b := hs.encodeTaken(); b != nil {
+			kvs = append(kvs, storage.KV{Key: KeyTaken, Value: b})
+		}
+	}
+	return kvs
+}
+
+func (hs *Holds) touch() { hs.dirty = hs.dirty || len(hs.list) > 0 || len(hs.consumed) > 0 }
+func (hs *Holds) saved() { hs.dirty, hs.counted = false, false }
+
 // holdsVersion is the first byte of the encoded holds.
 const holdsVersion = 1
 
-func (hs *holds) appendTo(dst []byte) []byte {
+func (hs *Holds) appendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, holdsVersion), uint64(len(hs.list)))
 	for i := range hs.list {
 		h := &hs.list[i]
@@ -296,7 +299,7 @@ func (hs *holds) appendTo(dst []byte) []byte {
 	return dst
 }
 
-func (hs *holds) decode(b []byte) bool {
+func (hs *Holds) decode(b []byte) bool {
 	if len(b) == 0 || b[0] != holdsVersion {
 		return false
 	}
@@ -310,7 +313,7 @@ func (hs *holds) decode(b []byte) bool {
 		b = b[n:]
 		return v
 	}
-	got := holds{}
+	var got Holds
 	for n := next(); n > 0 && ok; n-- {
 		var h hold
 		if b, ok = h.DecodeBody(b); ok {
@@ -322,7 +325,7 @@ func (hs *holds) decode(b []byte) bool {
 		got.consumed = append(got.consumed, storage.Span{First: next(), Last: next()})
 	}
 	if ok {
-		*hs = got
+		hs.list, hs.consumed = got.list, got.consumed
 	}
 	return ok
 }

@@ -59,12 +59,12 @@ func TestHolds(t *testing.T) {
 	m = newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs = 3 })
 	apply(t, m, holdOf("A", 1, 0, "s.1"))
 	publish(m, 7) // the export's subject selects messages 2, 4 and 6
-	if n, last := m.LostBy("A"); n != 2 || last != 4 {
+	if n, last := m.Holds().LostBy("A"); n != 2 || last != 4 {
 		t.Errorf("%d messages lost, the last is %d; want 2 and 4", n, last)
 	}
 	want(m, "the oldest are dropped", 5, 6, 7)
 	apply(t, m, holdOf("A", 4, 0, "s.1"))
-	if n, _ := m.LostBy("A"); n != 0 {
+	if n, _ := m.Holds().LostBy("A"); n != 0 {
 		t.Errorf("%d messages lost behind what the hub knows of", n)
 	}
 
@@ -110,7 +110,7 @@ func TestHeldQueue(t *testing.T) {
 				through[to] += rnd.Uint64N(last - through[to] + 1)
 				r := apply(t, m, holdOf(to, through[to], 0, subjects[to]...))
 				for seq := r.Released.First; seq <= r.Released.Last; seq++ { // remove the messages that the export has released, which in production is the replica's job
-					if m.Consumed(seq) {
+					if m.Holds().Consumed(seq) {
 						if err := m.Acked(seq); err != nil {
 							t.Fatal(err)
 						}
@@ -131,8 +131,8 @@ func TestHeldQueue(t *testing.T) {
 			}
 			for seq := uint64(1); seq <= m.store.State().Last; seq++ {
 				lacks := seq > through["A"] || seq > through["B"] && subject[seq] == "s.1"
-				if has := m.store.Has(seq); has != (lacks || !acked[seq]) || m.Consumed(seq) != (lacks && acked[seq]) {
-					t.Fatalf("seed %d: message %d is there: %v, consumed: %v; a hub lacks it: %v, acknowledged: %v", seed, seq, has, m.Consumed(seq), lacks, acked[seq])
+				if has := m.store.Has(seq); has != (lacks || !acked[seq]) || m.Holds().Consumed(seq) != (lacks && acked[seq]) {
+					t.Fatalf("seed %d: message %d is there: %v, consumed: %v; a hub lacks it: %v, acknowledged: %v", seed, seq, has, m.Holds().Consumed(seq), lacks, acked[seq])
 				}
 			}
 		}

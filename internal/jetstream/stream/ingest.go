@@ -189,9 +189,6 @@ func (m *Machine) Fits(n Need) bool {
 	return err != nil || exceeded == "" || exceeded == maxMsgsPer // leave any error for Apply to handle
 }
 
-// rollsUp reports whether the stream honours rollup headers in messages from edges.
-func (m *Machine) rollsUp() bool { return m.cfg.AllowRollup && !m.cfg.DenyPurge }
-
 // overfull reports whether a batch from an edge exceeds the limits under version 1 of the replay
 // rules, which checks the batch as a whole.
 func (m *Machine) overfull(c *command.Ingest) bool {

@@ -9,29 +9,29 @@ import (
 )
 
 // If an export has a keep duration, the stream keeps each message for that long after the hub has
-// stored it. A hub that is restored from a backup can then fetch the message again. The code calls
-// these messages copies. Two sequences divide the stream: the hub has all messages up to Through,
+// stored it. A hub that is restored from a backup can then fetch the message again. Until then the
+// message is spare. Two sequences divide the stream: the hub has all messages up to Through,
 // and the keep duration has passed for those up to released.
 //
 //	       released             Through
 //	 ─────────┤────────────────────┤──────────────►  sequences
-//	 removable   kept copies          unsent
+//	 removable      spare             unsent
 //
-// A Hold record moves Through, and an Expire record moves released. Copies are evicted when new
+// A Hold record moves Through, and an Expire record moves released. Spare messages are evicted when new
 // messages need the space; see evict.go.
 
-// KeyCopies is the store key under which the times of deliveries to the hub are saved, for exports
+// KeyDeliveries is the store key under which the times of deliveries to the hub are saved, for exports
 // with a keep duration.
-const KeyCopies = "copies"
+const KeyDeliveries = "copies"
 
 // keepSteps is the number of steps into which an export's keep duration is divided. The times at
 // which the hub received messages are rounded to these steps, which limits how many must be saved.
 // So a message stays for up to one step longer than configured.
 const keepSteps = 64
 
-// copies tracks when the hub received an export's messages, so that the stream can keep each of
+// keepTimes tracks when the hub received an export's messages, so that the stream can keep each of
 // them for the export's keep duration from then on.
-type copies struct {
+type keepTimes struct {
 	released   uint64
 	deliveries []delivery // deliveries to the hub whose keep duration has not passed yet, oldest first
 }
@@ -47,17 +47,17 @@ type delivery struct {
 // messages.
 func (h *hold) released() uint64 {
 	if h.Rules.Keep() > 0 {
-		return h.copies.released
+		return h.keep.released
 	}
 	return h.Through
 }
 
 // deliver records how far the hub has now received the export. If that position has moved back, the
 // hub has lost messages, and their keep duration restarts when it receives them again.
-func (k *copies) deliver(c *command.Hold, now int64) {
+func (k *keepTimes) deliver(c *command.Hold, now int64) {
 	keep := c.Rules.Keep()
 	if keep == 0 {
-		*k = copies{}
+		*k = keepTimes{}
 		return
 	}
 	k.released = min(k.released, c.Through)
@@ -77,26 +77,25 @@ func (k *copies) deliver(c *command.Hold, now int64) {
 
 // nextRelease returns the next age clock time at which the keep duration ends for messages that the
 // hub already has.
-func (m *Machine) nextRelease() (next int64, ok bool) {
-	for i := range m.holds.list {
-		h := &m.holds.list[i]
-		if len(h.copies.deliveries) == 0 {
+func (hs *Holds) nextRelease() (next int64, ok bool) {
+	for i := range hs.list {
+		h := &hs.list[i]
+		if len(h.keep.deliveries) == 0 {
 			continue
 		}
-		if at := after(h.copies.deliveries[0].at, h.Rules.Keep()); !ok || at < next {
+		if at := after(h.keep.deliveries[0].at, h.Rules.Keep()); !ok || at < next {
 			next, ok = at, true
 		}
 	}
 	return next, ok
 }
 
-// releaseCopies stops keeping the messages that the hub has had for longer than their export's keep
-// duration.
-func (m *Machine) releaseCopies(r *Result) error {
-	var span storage.Span
-	for i := range m.holds.list {
-		h := &m.holds.list[i]
-		for k := &h.copies; len(k.deliveries) > 0 && after(k.deliveries[0].at, h.Rules.Keep()) <= m.ages.now; {
+// release stops keeping the messages that the hub has had for longer than their export's keep
+// duration. It returns their range, and reports whether there are any.
+func (hs *Holds) release() (span storage.Span, ok bool) {
+	for i := range hs.list {
+		h := &hs.list[i]
+		for k := &h.keep; len(k.deliveries) > 0 && after(k.deliveries[0].at, h.Rules.Keep()) <= hs.ages.now; {
 			if span.First == 0 || k.released < span.First {
 				span.First = k.released + 1
 			}
@@ -105,22 +104,21 @@ func (m *Machine) releaseCopies(r *Result) error {
 		}
 	}
 	if span.First == 0 {
-		return nil
+		return span, false
 	}
-	m.holds.dirty = true
-	st := m.store.State()
-	r.Released = storage.Span{First: max(span.First, st.First), Last: min(span.Last, st.Last)}
-	return m.free(r)
+	hs.dirty = true
+	st := hs.store.State()
+	return storage.Span{First: max(span.First, st.First), Last: min(span.Last, st.Last)}, true
 }
 
-// copiesVersion is the first byte of the value under KeyCopies.
-const copiesVersion = 1
+// deliveriesVersion is the first byte of the value under KeyDeliveries.
+const deliveriesVersion = 1
 
-// appendCopies encodes, for each export that has a keep duration, when the hub received its
+// appendDeliveries encodes, for each export that has a keep duration, when the hub received its
 // messages. It appends nothing if there is no such export. The fields for each export are:
 //
 //	name released count {through at}…
-func (hs *holds) appendCopies(dst []byte) []byte {
+func (hs *Holds) appendDeliveries(dst []byte) []byte {
 	start := len(dst)
 	for i := range hs.list {
 		h := &hs.list[i]
@@ -128,21 +126,21 @@ func (hs *holds) appendCopies(dst []byte) []byte {
 			continue
 		}
 		if len(dst) == start {
-			dst = append(dst, copiesVersion)
+			dst = append(dst, deliveriesVersion)
 		}
 		dst = append(binary.AppendUvarint(dst, uint64(len(h.To))), h.To...)
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, h.copies.released), uint64(len(h.copies.deliveries)))
-		for _, d := range h.copies.deliveries {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, h.keep.released), uint64(len(h.keep.deliveries)))
+		for _, d := range h.keep.deliveries {
 			dst = binary.AppendUvarint(binary.AppendUvarint(dst, d.through), uint64(d.at))
 		}
 	}
 	return dst
 }
 
-// decodeCopies decodes the output of appendCopies into the exports' entries in hs, which must
+// decodeDeliveries decodes the output of appendDeliveries into the exports' entries in hs, which must
 // already be decoded. It skips an export whose entry an older version has changed since.
-func (hs *holds) decodeCopies(b []byte) bool {
-	b, ok := b[1:], b[0] == copiesVersion
+func (hs *Holds) decodeDeliveries(b []byte) bool {
+	b, ok := b[1:], b[0] == deliveriesVersion
 	next := func() uint64 {
 		v, n := binary.Uvarint(b)
 		b, ok = b[max(n, 0):], ok && n > 0
@@ -155,12 +153,12 @@ func (hs *holds) decodeCopies(b []byte) bool {
 		}
 		to := string(b[:size])
 		b = b[size:]
-		k := copies{released: next()}
+		k := keepTimes{released: next()}
 		for n := next(); n > 0 && ok; n-- {
 			k.deliveries = append(k.deliveries, delivery{next(), int64(next())})
 		}
 		if i := slices.IndexFunc(hs.list, func(h hold) bool { return h.To == to && h.Rules.Keep() > 0 }); i >= 0 && ok {
-			hs.list[i].copies = k
+			hs.list[i].keep = k
 		}
 	}
 	return ok

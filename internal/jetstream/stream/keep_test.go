@@ -102,7 +102,7 @@ func TestKeepRemembersFewDeliveries(t *testing.T) {
 		k.do(holdOf("A", seq+1, command.HoldFrees|command.HoldKeep(1000*time.Second)))
 		k.pass(time.Second)
 	}
-	if n, kept := len(k.holds.list[0].copies.deliveries), k.store.State().Msgs; n > keepSteps+1 || kept < 1000 || kept > 1020 {
+	if n, kept := len(k.holds.list[0].keep.deliveries), k.store.State().Msgs; n > keepSteps+1 || kept < 1000 || kept > 1020 {
 		t.Errorf("%d deliveries for %d copies", n, kept)
 	}
 }
@@ -166,8 +166,8 @@ func TestEvict(t *testing.T) {
 		k.do(holdOf("A", 2, c.rules|command.HoldKeep(time.Hour)))
 		k.do(c.evict.AppendTo(nil))
 		k.want(name, c.left...)
-		if lost, _ := k.LostBy("A"); lost != c.lost || len(k.Holds()) != 1 {
-			t.Errorf("%s: %d lost, want %d; holds %+v", name, lost, c.lost, k.Holds())
+		if lost, _ := k.Holds().LostBy("A"); lost != c.lost || len(k.Holds().List()) != 1 {
+			t.Errorf("%s: %d lost, want %d; holds %+v", name, lost, c.lost, k.Holds().List())
 		}
 	}
 }

@@ -25,7 +25,7 @@ func (m *Machine) load(c *command.Load, r *Result) error {
 		}
 	}
 	for _, o := range c.Origins {
-		m.origins.set(o.Key, command.CopyPosition{Through: o.Through, Step: 1})
+		m.copies.set(o.Key, command.CopyPosition{Through: o.Through, Step: 1})
 	}
 	for _, x := range c.Exports {
 		m.loadPosition(posKey(x.Edge, x.UID), x.Position)
@@ -43,7 +43,7 @@ func (m *Machine) loadMsg(c *command.Load, in *storage.Message, r *Result) error
 	p := prepared{msg: *in}
 	p.msg.Time = max(in.Time, m.lastTime, 1)
 	stored := min(p.msg.Time, c.Time)
-	m.copiedHeaders(&p)
+	m.copies.readHeaders(&p)
 	if err := m.skipThrough(in.Seq - 1); err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (m *Machine) loadMsg(c *command.Load, in *storage.Message, r *Result) error
 		return err
 	}
 	r.Seq = p.msg.Seq
-	m.adoptSchedule(&p.msg)
-	m.skipPastFirings(&p.msg, c.Time)
+	m.schedules.adopt(&p.msg)
+	m.schedules.skipPastFirings(&p.msg, c.Time)
 	m.loadID(c, p.h.msgID, p.msg.Seq, stored)
 	if m.lastID != p.h.msgID {
 		m.lastID, m.dirtyLastID = p.h.msgID, true

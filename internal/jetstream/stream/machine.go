@@ -100,38 +100,30 @@ type Observer interface {
 // Machine is the state of one stream. It is not safe for concurrent use, but its store may be read
 // concurrently.
 type Machine struct {
-	cfg   api.StreamConfig
-	uid   [16]byte
-	store storage.Store
+	view
+	uid [16]byte
 
-	lastTime  int64  // time of the last message ever stored
+	holds     Holds
+	schedules Schedules
+	copies    Copies
+
 	lastID    string // message id of the last message stored
 	subject   string // subject of the last publish, reused by Decode; not part of the state
 	positions map[string]*command.Position
 	past      map[string][]command.IncarnationEnd // where each export's earlier incarnations ended, under the same keys as positions; the slices are immutable
 
 	senders   senders
-	origins   origins
-	epochs    epochs
 	lineage   *command.Lineage // nil unless the stream was restored or imported; saved with the configuration
 	ids       dedup
 	producers producers
-	ages      ages
 	ttls      ttls
 	index     ttlIndex
-	timetable timetable
 	removals  removals
-	holds     holds
 	removed   Removed
 	unused    unused
 	ended     ended
 	marks     marks
 	obs       Observer // may be nil
-	// needed reports whether any consumer needs a message. It is nil until SetNeeded.
-	needed func(seq uint64, subject string) bool
-
-	transform *Transform // subject transform for incoming messages; nil if none
-	rules     Rules
 
 	// The following fields track what has changed since the last checkpoint.
 	dirtyConfig, dirtyLastID bool
@@ -146,19 +138,21 @@ type Machine struct {
 // a UID, which is the case before the first checkpoint.
 func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, error) {
 	m := &Machine{
-		cfg: cfg, uid: uid, store: store,
+		view:      view{cfg: cfg, store: store, rules: RulesCurrent, ages: ages{entries: make([]TimeIndexEntry, 1)}},
 		positions: map[string]*command.Position{}, dirtyPos: map[string]struct{}{},
 		past: map[string][]command.IncarnationEnd{}, dirtyPast: map[string]struct{}{},
-		dirtyConfig: true, rules: RulesCurrent,
-		ages: ages{entries: make([]TimeIndexEntry, 1)}, removals: removals{batchSize: DefaultRemovalBatch},
+		uid: uid, dirtyConfig: true, removals: removals{batchSize: DefaultRemovalBatch},
 	}
+	m.holds = Holds{view: &m.view, ttls: &m.ttls}
+	m.copies = Copies{view: &m.view, ingested: m.positions}
+	m.schedules = Schedules{view: &m.view, copies: &m.copies}
 	m.ids.init()
 	var saved []ddEntry
 	var savedProducers []*producer
 	var taken, kept []byte
 	err := store.KVs("", func(key string, value []byte) error {
 		switch {
-		case m.index.restore(key, value), m.timetable.restore(key, value):
+		case m.index.restore(key, value), m.schedules.timetable.restore(key, value):
 		case key == KeyConfig:
 			var c api.StreamConfig
 			if err := json.Unmarshal(value, &c); err != nil {
@@ -201,7 +195,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			if !m.unused.decode(value) {
 				m.unreadable = append(m.unreadable, key)
 			}
-		case key == KeyCopies:
+		case key == KeyDeliveries:
 			kept = slices.Clone(value)
 		case key == KeyEnded:
 			if !m.ended.decode(value) {
@@ -223,11 +217,11 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			}
 			m.setPosition(strings.Clone(key[len(PrefixPos):]), p)
 		case strings.HasPrefix(key, PrefixOrigin):
-			if m.origins.restore(key, value) != nil {
+			if m.copies.restore(key, value) != nil {
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixEpochs):
-			if !m.epochs.restore(key, value) {
+			if !m.copies.epochs.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixProducer):
@@ -256,12 +250,12 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	if !m.holds.decodeTaken(taken) {
 		m.unreadable = append(m.unreadable, KeyTaken)
 	}
-	if len(kept) > 0 && !m.holds.decodeCopies(kept) {
-		m.unreadable = append(m.unreadable, KeyCopies)
+	if len(kept) > 0 && !m.holds.decodeDeliveries(kept) {
+		m.unreadable = append(m.unreadable, KeyDeliveries)
 	}
 	m.ids.load(saved)
 	m.producers.load(savedProducers)
-	m.origins.configure(&m.cfg)
+	m.copies.configure()
 	st := store.State()
 	m.lastTime = st.LastTime
 	m.ages.adopt(st.Last)
@@ -273,9 +267,11 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	if err := m.loadTTLs(); err != nil {
 		return nil, fmt.Errorf("reading the times to live of stream %q: %w", cfg.Name, err)
 	}
-	if err := m.loadSchedules(); err != nil {
+	scanned, err := m.schedules.derive()
+	if err != nil {
 		return nil, fmt.Errorf("reading the schedules of stream %q: %w", cfg.Name, err)
 	}
+	m.scanned = m.scanned || scanned
 	if err := m.setTransform(); err != nil {
 		return nil, fmt.Errorf("stream %q: %w", cfg.Name, err)
 	}
@@ -288,12 +284,7 @@ func (m *Machine) Observe(o Observer) { m.obs = o }
 
 // SetNeeded sets the callback that reports whether any consumer needs a message. Interest retention
 // uses it. Its result must depend only on the log.
-func (m *Machine) SetNeeded(needed func(seq uint64, subject string) bool) { m.needed = needed }
-
-// wanted reports whether a new message is to be kept.
-func (m *Machine) wanted(seq uint64, subject string) bool {
-	return m.cfg.Retention != api.InterestPolicy || m.needed == nil || m.needed(seq, subject) || m.holdsNew(subject)
-}
+func (m *Machine) SetNeeded(needed func(seq uint64, subject string) bool) { m.holds.needed = needed }
 
 // Config returns the current configuration. Its slices and maps are shared and must not be
 // modified.
@@ -417,7 +408,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	case command.KindEpoch:
 		var c command.Epoch
 		if err = c.Decode(record); err == nil {
-			m.epochs.begin(c)
+			m.copies.epochs.begin(c)
 		}
 	default:
 		err = command.Unknown(r.Kind, "a stream's")
@@ -425,7 +416,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	if err != nil {
 		r.Fatal = fmt.Errorf("stream %q: %w", m.cfg.Name, err)
 	}
-	m.pruneConsumed()
+	m.holds.pruneConsumed()
 	return r
 }
 
@@ -444,13 +435,13 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	}
 	old := m.cfg
 	m.cfg, m.dirtyConfig = cfg, true
-	m.origins.configure(&m.cfg)
+	m.copies.configure()
 	if err := m.setTransform(); err != nil {
 		return err
 	}
 	// TTLs are being enabled, so scan the stored messages for TTL headers. Until now the stream has
 	// refused such headers from publishers, but has accepted them from edges, mirrors and sources.
-	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.hasCopied() {
+	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.copies.exist() {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
 			m.index.reset()
@@ -460,7 +451,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 		}
 	}
 	if cfg.AllowMsgSchedules && !old.AllowMsgSchedules {
-		m.beginSchedules()
+		m.copies.disarmSchedules()
 	}
 	if cfg.MaxMsgsPer > 0 && (old.MaxMsgsPer <= 0 || cfg.MaxMsgsPer < old.MaxMsgsPer) {
 		if err := m.enforceSubjects(r); err != nil {
@@ -513,14 +504,7 @@ func (m *Machine) Changes() []storage.KV {
 	if m.removals.dirty { // save the list even if it is empty, because the counter for removal IDs is saved with it
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
-	if m.holds.dirty {
-		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)}, storage.KV{Key: KeyCopies, Value: m.holds.appendCopies(nil)})
-	}
-	if m.holds.dirty || m.holds.counted {
-		if b := m.holds.encodeTaken(); b != nil {
-			kvs = append(kvs, storage.KV{Key: KeyTaken, Value: b})
-		}
-	}
+	kvs = m.holds.changes(kvs)
 	if through := m.ages.reach(m.store.State().Last); m.ages.dirty || through != m.ages.through {
 		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil, through)})
 	}
@@ -538,17 +522,15 @@ func (m *Machine) Changes() []storage.KV {
 		kvs = append(kvs, kv)
 	}
 	kvs = m.marks.changes(kvs)
-	if m.cfg.AllowMsgSchedules {
-		kvs = m.timetable.changes(kvs)
-	}
-	return m.ids.changes(m.index.changes(m.origins.changes(m.epochs.changes(m.producers.changes(kvs))), m.ttlHead()))
+	kvs = m.schedules.changes(kvs)
+	return m.ids.changes(m.index.changes(m.copies.changes(m.producers.changes(kvs)), m.ttlHead()))
 }
 
 // Touch marks the machine's whole state as changed, so that the next Changes returns all of it.
 func (m *Machine) Touch() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = true, true, true, len(m.ended.batches) > 0
 	m.removals.dirty, m.unused.dirty = m.removals.last > 0, m.unused.n > 0
-	m.holds.dirty = m.holds.dirty || len(m.holds.list) > 0 || len(m.holds.consumed) > 0
+	m.holds.touch()
 	for key := range m.positions {
 		m.dirtyPos[key] = struct{}{}
 	}
@@ -556,11 +538,10 @@ func (m *Machine) Touch() {
 		m.dirtyPast[key] = struct{}{}
 	}
 	m.marks.touch()
-	m.origins.touch()
-	m.epochs.touch()
+	m.copies.touch()
 	m.producers.touch()
 	m.index.touch()
-	m.timetable.touch()
+	m.schedules.timetable.touch()
 	m.ids.fresh = m.ids.head
 	m.ids.ticked = m.ids.at != 0
 }
@@ -572,18 +553,15 @@ func (m *Machine) Unreadable() []string { return m.unreadable }
 // Saved clears the change flags. Call it once a checkpoint has taken the result of Changes.
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = false, false, false, false
-	m.removals.dirty, m.holds.dirty, m.holds.counted, m.unused.dirty = false, false, false, false
+	m.removals.dirty, m.unused.dirty = false, false
+	m.holds.saved()
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
 	clear(m.marks.dirty)
-	clear(m.origins.dirty)
-	clear(m.epochs.dirty)
+	m.copies.saved()
 	clear(m.producers.dirty)
 	m.index.saved(m.ttlHead())
 	m.ids.saved()
-	if m.cfg.AllowMsgSchedules {
-		clear(m.timetable.dirty)
-		m.timetable.saved = m.timetable.head()
-	}
+	m.schedules.saved()
 }

@@ -3,13 +3,11 @@ package stream
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
@@ -59,7 +57,7 @@ func (m *Machine) publish(c *command.Publish, fast bool, r *Result) error {
 func (m *Machine) putPublished(p *prepared, r *Result) error {
 	err := m.put(p, r)
 	if err == nil && m.cfg.AllowMsgSchedules {
-		m.trackPublished(p)
+		m.schedules.trackPublished(p)
 	}
 	return err
 }
@@ -78,7 +76,7 @@ func (m *Machine) batch(c *command.Batch, r *Result) error {
 		}
 		b.seqs++
 		own := b.subjects[p.msg.Subject]
-		if seq := m.store.State().Last + b.seqs; m.firstRules() || m.wanted(seq, p.msg.Subject) {
+		if seq := m.store.State().Last + b.seqs; m.firstRules() || m.holds.wanted(seq, p.msg.Subject) {
 			b.msgs++
 			b.bytes += p.msg.Size()
 			own = stagedSubject{seq, own.msgs + 1}
@@ -174,26 +172,11 @@ func (m *Machine) checkSize(msg *storage.Message) *api.Error {
 	return nil
 }
 
-// latest returns the last message on a literal subject, including the earlier messages of a batch.
-func (m *Machine) latest(name string, b *staged) (msg storage.Message, found bool, err error) {
-	if b != nil && b.latest[name] != nil {
-		return *b.latest[name], true, nil
-	}
-	s, ok := m.store.Subject(name)
-	if !ok {
-		return msg, false, nil
-	}
-	if msg, err = m.store.Load(s.Last); err != nil {
-		return msg, false, fmt.Errorf("loading the last message of %q: %w", name, err)
-	}
-	return msg, true, nil
-}
-
-// makeRoom evicts the copies that exports can spare, and puts a refusal into r if a limit still keeps
+// makeRoom evicts the messages that exports can spare, and puts a refusal into r if a limit still keeps
 // the message out.
 func (m *Machine) makeRoom(p *prepared, b *staged, r *Result) error {
-	if len(m.holds.list) > 0 && !p.trial {
-		if err := m.yieldCopies(p, b); err != nil {
+	if !m.holds.empty() && !p.trial {
+		if err := m.evictSpare(p, b); err != nil {
 			return err
 		}
 	}
@@ -202,18 +185,6 @@ func (m *Machine) makeRoom(p *prepared, b *staged, r *Result) error {
 		r.Refused = api.ErrStreamStoreFailed.With("err", string(exceeded))
 	}
 	return err
-}
-
-// mapped applies the subject transform. places is how far the message's sequence will be beyond the
-// stream's last one. That sequence and the message's time seed any random tokens in the transform,
-// so that every replay produces the same subject.
-func (m *Machine) mapped(subject string, at int64, places uint64) string {
-	if m.transform != nil {
-		if to, ok := m.transform.ApplySeeded(subject, uint64(at)^(m.store.State().Last+places)<<40); ok {
-			return to
-		}
-	}
-	return subject
 }
 
 // checkHeaders checks the conditions in a message's headers. The order of the checks decides which
@@ -288,7 +259,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		}
 	}
 	if m.cfg.AllowMsgSchedules {
-		if err := m.checkScheduling(p, b, r); err != nil || r.Refused != nil {
+		if err := m.schedules.checkScheduling(p, b, r); err != nil || r.Refused != nil {
 			return err
 		}
 	}
@@ -352,17 +323,6 @@ func (m *Machine) checkFeatures(p *prepared) *api.Error {
 	return h.schedules(p.msg.Subject)
 }
 
-// outliveMarker raises a message's TTL to the delete marker TTL. Otherwise an older marker of the
-// subject could outlive the message, and no new marker would be created.
-func (m *Machine) outliveMarker(p *prepared) {
-	least := m.cfg.SubjectDeleteMarkerTTL.Truncate(time.Second)
-	if m.firstRules() || p.ttl <= 0 || p.ttl >= least || m.cfg.MaxMsgsPer == 1 {
-		return
-	}
-	p.ttl = least
-	p.msg.Header = wire.WithHeader(nil, wire.WithoutHeader(nil, p.msg.Header, HeaderTTL), HeaderTTL, strconv.Itoa(int(least/time.Second)))
-}
-
 // lastOf returns the sequence of the last message that matches a pattern, or 0. If own is set,
 // pattern is the message's own subject and is matched literally.
 func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
@@ -416,7 +376,7 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 		msgs, bytes, own = b.msgs, b.bytes, b.subjects[subject]
 	}
 	st := m.store.State()
-	if !m.firstRules() && !m.wanted(st.Last+b.next(), subject) {
+	if !m.firstRules() && !m.holds.wanted(st.Last+b.next(), subject) {
 		return "", nil
 	}
 	// A message that replaces another on its subject needs only the difference in size.
@@ -434,6 +394,38 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 		return maxBytes, nil
 	}
 	return "", nil
+}
+
+// full returns the limit that a new message exceeds, if making space for it would remove a message
+// that an export protects. A stream may exceed its limit by one message.
+func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
+	if m.holds.empty() || m.firstRules() {
+		return "", nil
+	}
+	st := m.store.State()
+	if st.Msgs == 0 || !m.holds.wanted(st.Last+b.next(), subj) {
+		return "", nil
+	}
+	var msgs, bytes uint64
+	var own stagedSubject
+	if b != nil {
+		msgs, bytes, own = b.msgs, b.bytes, b.subjects[subj]
+	}
+	freed, replaces, err := m.replaced(subj, own)
+	if err != nil {
+		return "", err
+	}
+	exceeds := limit("")
+	switch {
+	case m.cfg.MaxMsgs > 0 && st.Msgs+msgs >= uint64(m.cfg.MaxMsgs) && !replaces:
+		exceeds = maxMsgs
+	case m.cfg.MaxBytes > 0 && st.Bytes-freed+bytes+size > uint64(m.cfg.MaxBytes) && size > freed:
+		exceeds = maxBytes
+	}
+	if exceeds != "" && !m.holds.guarded(st.First) {
+		return "", nil
+	}
+	return exceeds, nil
 }
 
 // replaced reports whether the per-subject limit makes a new message replace the oldest message of
@@ -519,7 +511,7 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 // settle removes only that message. prev is the sequence of the subject's previous message.
 func (m *Machine) settle(p *prepared, prev uint64, r *Result) error {
 	subject := p.msg.Subject
-	wanted := m.firstRules() || m.wanted(p.msg.Seq, subject)
+	wanted := m.firstRules() || m.holds.wanted(p.msg.Seq, subject)
 	if wanted && m.cfg.RePublish != nil {
 		r.Stored = append(r.Stored, StoredMsg{p.msg, prev})
 	}

@@ -242,14 +242,14 @@ func (m *Machine) trim(subject string, below, n, most uint64) (removed uint64, d
 func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 	for ; ; n++ {
 		st := m.store.State()
-		if !m.exceeds(&st, 0, 0) || m.guarded(st.First) {
+		if !m.exceeds(&st, 0, 0) || m.holds.guarded(st.First) {
 			return n, true, nil
 		}
 		if n == most {
 			return n, false, nil
 		}
 		m.countDropped(st.First, st.First)
-		m.drop(st.First)
+		m.holds.forget(st.First)
 		if _, err := m.store.Remove(st.First); err != nil {
 			return n, false, err
 		}

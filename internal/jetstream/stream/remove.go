@@ -92,7 +92,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 	for left := m.removalBatch(); ; left-- {
 		st := m.store.State()
 		switch {
-		case !m.exceeds(&st, msgs, bytes), m.guarded(st.First):
+		case !m.exceeds(&st, msgs, bytes), m.holds.guarded(st.First):
 			return nil
 		case left > 0:
 		case under:
@@ -111,7 +111,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 func (m *Machine) remove(seq uint64) error {
 	var subject string
 	var damaged bool
-	silent := m.drop(seq) || m.obs == nil
+	silent := m.holds.forget(seq) || m.obs == nil
 	if !silent {
 		msg, err := m.store.Load(seq)
 		// Continue if the message is damaged: Store.Remove can remove it anyway.
@@ -175,7 +175,7 @@ func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uin
 	// Make the consumers count all their undelivered messages again if their counts cannot be
 	// adjusted by range. That is the case during a long removal, which the counts do not reflect
 	// yet, and while the stream keeps consumed work-queue messages, which the counts exclude.
-	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
+	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.ConsumedIn(0)) > 0 {
 		return m.purged(remove())
 	}
 	span, ok := m.rangeSpan(name, upto, keep)
@@ -211,10 +211,18 @@ func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool)
 // Acked removes a message that no consumer needs any more from an interest or work-queue stream. A
 // missing message is not an error. Call it only while applying a logged command.
 func (m *Machine) Acked(seq uint64) error {
-	if m.cfg.Retention == api.LimitsPolicy || m.keeps(seq) {
+	if m.cfg.Retention == api.LimitsPolicy {
 		return nil
 	}
-	return m.Remove(seq)
+	if !m.holds.keeps(seq) {
+		return m.Remove(seq)
+	}
+	if m.cfg.Retention == api.WorkQueuePolicy && m.holds.consume(seq) && m.obs != nil {
+		if msg, err := m.store.Load(seq); err == nil {
+			m.obs.Removed(seq, msg.Subject) // consumers treat the message as removed
+		}
+	}
+	return nil
 }
 
 // Remove is like Acked, but removes the message under any retention policy.

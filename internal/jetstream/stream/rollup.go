@@ -54,11 +54,11 @@ func unmarkRollup(msg *storage.Message) {
 
 // mirrorsPatternRollup reports whether a mirror's origin has taken the subject of the rollup p as a
 // pattern. After a transform, the pattern could match messages that the origin has kept.
-func (m *Machine) mirrorsPatternRollup(p *prepared, in *command.CopyMsg) bool {
-	if m.rules < RulesFourth || p.h.rollup != "sub" || !subject.Valid(in.Subject) {
+func (cs *Copies) mirrorsPatternRollup(p *prepared, in *command.CopyMsg) bool {
+	if cs.rules < RulesFourth || p.h.rollup != "sub" || !subject.Valid(in.Subject) {
 		return false
 	}
 	renames := func(t api.SubjectTransform) bool { return t.Destination != "" && t.Destination != t.Source }
 	mark, _ := wire.HeaderValue(in.Header, wire.HeaderRolledUp)
-	return string(mark) == strconv.FormatUint(in.Seq, 10) && m.transform == nil && !slices.ContainsFunc(m.cfg.Mirror.SubjectTransforms, renames)
+	return string(mark) == strconv.FormatUint(in.Seq, 10) && cs.transform == nil && !slices.ContainsFunc(cs.cfg.Mirror.SubjectTransforms, renames)
 }

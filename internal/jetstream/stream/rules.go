@@ -62,9 +62,6 @@ func (m *Machine) treatsAsPattern(name string) bool {
 	return m.rules <= RulesSecond && name != "" && storage.HasWildcard(name)
 }
 
-// firstRules reports whether the current record is replayed under RulesFirst.
-func (m *Machine) firstRules() bool { return m.rules == RulesFirst }
-
 // DropsUnneeded reports whether Apply itself removes new messages that no consumer needs. Under
 // RulesFirst, the caller must do that.
 func (m *Machine) DropsUnneeded() bool { return !m.firstRules() }

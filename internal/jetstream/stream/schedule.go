@@ -2,6 +2,7 @@ package stream
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,6 +31,16 @@ const (
 
 // nextPurge is the value of HeaderScheduleNext in a message that ends a schedule.
 const nextPurge = "purge"
+
+// Schedules checks a stream's schedules, and keeps the timetable of their firings.
+type Schedules struct {
+	*view
+	copies    *Copies // read only; a copied schedule does not fire
+	timetable timetable
+}
+
+// Schedules returns the stream's schedules.
+func (m *Machine) Schedules() *Schedules { return &m.schedules }
 
 // schedule holds the headers of a schedule.
 type schedule struct {
@@ -87,7 +98,7 @@ func CheckZone(cfg *api.StreamConfig, header []byte) *api.Error {
 }
 
 // checkSchedule returns why a published schedule is not valid, or nil. It makes a valid one a rollup.
-func (m *Machine) checkSchedule(p *prepared) *api.Error {
+func (ss *Schedules) checkSchedule(p *prepared) *api.Error {
 	s, ok := parseSchedule(p.msg.Header)
 	if ok {
 		_, ok = s.pattern.Next(time.Unix(0, p.cmd.Time), time.UTC)
@@ -100,15 +111,15 @@ func (m *Machine) checkSchedule(p *prepared) *api.Error {
 		return api.ErrMessageSchedulesTTLInvalid
 	case s.rollup != "" && s.rollup != "sub":
 		return api.ErrMessageSchedulesRollupInvalid
-	case s.ttl != "" && !m.cfg.AllowMsgTTL:
+	case s.ttl != "" && !ss.cfg.AllowMsgTTL:
 		return api.ErrMessageTTLDisabled
 	case !subject.ValidLiteral(s.target), s.target == p.msg.Subject, len(s.target) > storage.MaxSubject:
 		return api.ErrMessageSchedulesTargetInvalid
 	case s.source != "" && (!subject.ValidLiteral(s.source) || s.source == s.target || s.source == p.msg.Subject):
 		return api.ErrMessageSchedulesSourceInvalid
-	case !listensOn(&m.cfg, s.target):
+	case !listensOn(&ss.cfg, s.target):
 		return api.ErrMessageSchedulesTargetInvalid
-	case s.source != "" && !listensOn(&m.cfg, s.source):
+	case s.source != "" && !listensOn(&ss.cfg, s.source):
 		return api.ErrMessageSchedulesSourceInvalid
 	case p.h.rollup == "":
 		p.h.rollup, p.msg.Header = "sub", wire.WithHeader(nil, p.msg.Header, HeaderRollup, "sub")
@@ -140,10 +151,10 @@ func DisarmSchedule(cfg *api.StreamConfig, msg *storage.Message) (bool, error) {
 }
 
 // checkScheduling checks the headers that create or cancel a schedule, in a stream that allows them.
-func (m *Machine) checkScheduling(p *prepared, b *staged, r *Result) error {
+func (ss *Schedules) checkScheduling(p *prepared, b *staged, r *Result) error {
 	h := &p.h
 	if h.schedule {
-		if r.Refused = m.checkSchedule(p); r.Refused != nil {
+		if r.Refused = ss.checkSchedule(p); r.Refused != nil {
 			return nil
 		}
 	}
@@ -154,7 +165,7 @@ func (m *Machine) checkScheduling(p *prepared, b *staged, r *Result) error {
 		r.Refused = api.ErrMessageSchedulesSchedulerInvalid
 		return nil
 	}
-	last, found, err := m.latest(h.scheduler, b)
+	last, found, err := ss.latest(h.scheduler, b)
 	if _, damaged := storage.Damaged(err); damaged {
 		return nil
 	}
@@ -165,52 +176,29 @@ func (m *Machine) checkScheduling(p *prepared, b *staged, r *Result) error {
 }
 
 // trackPublished updates the timetable for a message that a client has published.
-func (m *Machine) trackPublished(p *prepared) {
+func (ss *Schedules) trackPublished(p *prepared) {
 	if p.h.schedule {
-		m.addSchedule(&p.msg, p.cmd.Time, true)
+		ss.add(&p.msg, p.cmd.Time, true)
 	} else if p.h.scheduler == "" {
-		m.timetable.remove(m.scheduleOn(p.msg.Subject, p.msg.Seq)) // an ordinary message ends its subject's schedule
+		ss.timetable.remove(ss.entryOn(p.msg.Subject, p.msg.Seq)) // an ordinary message ends its subject's schedule
 	}
 }
 
-// scheduleOn returns the entry of the schedule on a subject, if there is one below a sequence.
-func (m *Machine) scheduleOn(name string, below uint64) *appointment {
-	if len(m.timetable.bySeq) == 0 {
+// entryOn returns the entry of the schedule on a subject, if there is one below a sequence.
+func (ss *Schedules) entryOn(name string, below uint64) *appointment {
+	if len(ss.timetable.bySeq) == 0 {
 		return nil
 	}
-	if s, ok := m.store.Subject(name); ok && s.First < below {
-		return m.timetable.bySeq[s.First]
+	if s, ok := ss.store.Subject(name); ok && s.First < below {
+		return ss.timetable.bySeq[s.First]
 	}
 	return nil
 }
 
-// AnyOrigin is the key of the position that says up to which of its own sequences a stream's
-// schedules are copies. No source has that key. As a position it is saved with checkpoints and in
-// the meta database, so it survives the damage that makes the machine derive its timetable.
-const AnyOrigin = "*"
-
-// beginSchedules runs when the stream gets allow_msg_schedules. Until then it has refused the
-// schedules of clients, so all that it has are copies.
-func (m *Machine) beginSchedules() {
-	if st := m.store.State(); st.Msgs > 0 {
-		m.origins.set(AnyOrigin, command.CopyPosition{Through: st.Last, Step: m.CopyPosition(AnyOrigin).Step + 1})
-	}
-}
-
-// CopiedThrough returns the sequence up to which all of the stream's schedules are copies, also
-// those that it has yet to store. A backup must keep it.
-func (m *Machine) CopiedThrough() uint64 {
-	if !m.cfg.AllowMsgSchedules && m.hasCopied() {
-		return MaxFirstSeq
-	}
-	return m.CopyPosition(AnyOrigin).Through
-}
-
-// hasCopied reports whether the stream has taken messages from an edge, a mirror or a source.
-func (m *Machine) hasCopied() bool { return m.HasPositions() || len(m.origins.positions) > 0 }
-
 // mayFire reports whether the schedule of a timetable entry exists and is not a copy.
-func (m *Machine) mayFire(seq uint64) bool { return seq > m.CopiedThrough() && m.store.Has(seq) }
+func (ss *Schedules) mayFire(seq uint64) bool {
+	return seq > ss.copies.SchedulesThrough() && ss.store.Has(seq)
+}
 
 // markCopied marks a schedule that an edge exports to a stream with schedules, so that it does not
 // fire even after a restore.
@@ -225,12 +213,12 @@ func markedCopied(msg *storage.Message) bool { return headerText(msg.Header, Hea
 // fire applies a Fire command.
 func (m *Machine) fire(c *command.Fire, r *Result) error {
 	m.ages.tick(c.Time, c.Aged, m.store.State().Last+1, m.lastTime)
-	a := m.timetable.bySeq[c.Schedule]
-	if a == nil || a.fired > c.Previous || m.cfg.Sealed || !m.mayFire(a.seq) {
+	a := m.schedules.pending(c)
+	if a == nil {
 		return nil
 	}
 	p := prepared{cmd: command.Publish{Time: c.Time}}
-	s, err := m.compose(&p, a.seq, c.Next)
+	s, err := m.schedules.compose(&p, a.seq, c.Next)
 	if _, damaged := storage.Damaged(err); damaged {
 		r.Refused = api.ErrStreamStoreFailed.With("err", "the schedule is damaged")
 		return nil
@@ -245,26 +233,41 @@ func (m *Machine) fire(c *command.Fire, r *Result) error {
 		if err := m.put(&p, r); err != nil {
 			return err
 		}
-		a.fired = p.msg.Seq
 	}
-	if next, err := time.Parse(time.RFC3339, c.Next); err == nil {
-		m.timetable.set(a, m.dueTimes(s.pattern.Kind, api.UnixNano(next)))
-	} else {
-		m.timetable.remove(a)
-	}
+	m.schedules.advance(a, p.msg.Seq, s.pattern.Kind, c.Next)
 	return nil
 }
 
+// pending returns the appointment that a Fire command is for, or nil if the command has no effect.
+func (ss *Schedules) pending(c *command.Fire) *appointment {
+	a := ss.timetable.bySeq[c.Schedule]
+	if a == nil || a.fired > c.Previous || ss.cfg.Sealed || !ss.mayFire(a.seq) {
+		return nil
+	}
+	return a
+}
+
+// advance moves an appointment to the time next, or ends it if there is none. stored is the sequence
+// of the message that the firing has stored, or 0.
+func (ss *Schedules) advance(a *appointment, stored uint64, kind cron.Kind, next string) {
+	a.fired = cmp.Or(stored, a.fired)
+	if at, err := time.Parse(time.RFC3339, next); err == nil {
+		ss.timetable.set(a, ss.dueTimes(kind, api.UnixNano(at)))
+	} else {
+		ss.timetable.remove(a)
+	}
+}
+
 // compose builds the message that the schedule at sequence seq stores. next is [command.Fire.Next].
-func (m *Machine) compose(p *prepared, seq uint64, next string) (schedule, error) {
-	own, err := m.store.Load(seq)
+func (ss *Schedules) compose(p *prepared, seq uint64, next string) (schedule, error) {
+	own, err := ss.store.Load(seq)
 	if err != nil {
 		return schedule{}, err
 	}
 	s, _ := parseSchedule(own.Header)
 	content := own
 	if s.source != "" {
-		last, found, err := m.latest(s.source, nil)
+		last, found, err := ss.latest(s.source, nil)
 		if _, damaged := storage.Damaged(err); err != nil && !damaged {
 			return s, err
 		}
@@ -283,14 +286,14 @@ func (m *Machine) compose(p *prepared, seq uint64, next string) (schedule, error
 		added = append(added, HeaderRollup, s.rollup)
 	}
 	p.msg = storage.Message{
-		Time: max(p.cmd.Time, m.lastTime), Subject: m.mapped(s.target, p.cmd.Time, 1),
+		Time: max(p.cmd.Time, ss.lastTime), Subject: ss.mapped(s.target, p.cmd.Time, 1),
 		Header: wire.WithHeader(nil, wire.WithoutHeaders(nil, content.Header, notInherited), added...),
 		Data:   bytes.Clone(content.Data),
 	}
 	p.h = headers{rollup: s.rollup, scheduler: own.Subject, scheduleNext: next}
-	if m.cfg.AllowMsgTTL {
+	if ss.cfg.AllowMsgTTL {
 		p.ttl, _ = parseTTL(s.ttl)
-		m.outliveMarker(p)
+		ss.outliveMarker(p)
 	}
 	return s, nil
 }

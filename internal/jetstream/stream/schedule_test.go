@@ -43,10 +43,10 @@ func (b *board) expect(after time.Duration, want uint64) {
 	b.wall, b.aged = b.wall+int64(after), b.aged+int64(after)
 	last := b.store.State().Last
 	for rounds := 0; ; rounds++ {
-		if wall, aged := b.NextFiring(); wall > b.wall && aged > b.aged {
+		if wall, aged := b.Schedules().NextFiring(); wall > b.wall && aged > b.aged {
 			break
 		}
-		list := b.Firings(b.wall, b.aged)
+		list := b.Schedules().Firings(b.wall, b.aged)
 		if len(list) > maxFirings || rounds > 100 {
 			b.t.Fatalf("round %d has %d firings", rounds, len(list))
 		}

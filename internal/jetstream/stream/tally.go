@@ -3,7 +3,6 @@ package stream
 import (
 	"cmp"
 	"encoding/binary"
-	"slices"
 	"strings"
 
 	"petiole/storage"
@@ -66,6 +65,13 @@ func (r *Removed) deleted(n, last uint64) {
 	}
 }
 
+// countDropped is called before limits remove the messages from first through last.
+func (m *Machine) countDropped(first, last uint64) {
+	m.removed.Dropped += last + 1 - first
+	m.removed.DroppedAt = last
+	m.holds.countLost(first, last)
+}
+
 // hasKeys reports whether a subject or pattern may cover keys or objects of a bucket. The
 // chunks of an object do not count, because clients purge them whenever they replace it.
 func (m *Machine) hasKeys(subject string) bool {
@@ -112,17 +118,15 @@ func (m *Machine) Removed() Removed { return m.removed }
 // Taken returns a counter of the messages that the stream has accepted for an export. Two values of
 // the counter can be compared only if the export's subjects have not changed in between.
 func (m *Machine) Taken(to string) uint64 {
-	for i := range m.holds.list {
-		if h := &m.holds.list[i]; h.To == to && len(h.Subjects) > 0 {
-			return h.taken
-		}
+	if h := m.holds.find(to); h != nil && len(h.Subjects) > 0 {
+		return h.taken
 	}
 	last := m.store.State().Last
 	return last - min(last, m.unused.n)
 }
 
 // take counts a new message for each export that selects its subject.
-func (hs *holds) take(subject string) {
+func (hs *Holds) take(subject string) {
 	for i := range hs.list {
 		if h := &hs.list[i]; len(h.Subjects) > 0 && h.covers(subject) {
 			h.taken++
@@ -132,7 +136,7 @@ func (hs *holds) take(subject string) {
 }
 
 // encodeTaken returns the value of KeyTaken, or nil if no export needs a count.
-func (hs *holds) encodeTaken() (b []byte) {
+func (hs *Holds) encodeTaken() (b []byte) {
 	for i := range hs.list {
 		if h := &hs.list[i]; len(h.Subjects) > 0 {
 			b = append(binary.AppendUvarint(b, uint64(len(h.To))), h.To...)
@@ -144,7 +148,7 @@ func (hs *holds) encodeTaken() (b []byte) {
 
 // decodeTaken restores each export's count of accepted messages, and reports whether b was
 // well-formed.
-func (hs *holds) decodeTaken(b []byte) bool {
+func (hs *Holds) decodeTaken(b []byte) bool {
 	for len(b) > 0 {
 		size, n := binary.Uvarint(b)
 		if n <= 0 || size > uint64(len(b)-n) {
@@ -157,8 +161,8 @@ func (hs *holds) decodeTaken(b []byte) bool {
 			return false
 		}
 		b = b[n:]
-		if i := slices.IndexFunc(hs.list, func(h hold) bool { return h.To == to }); i >= 0 {
-			hs.list[i].taken = taken
+		if h := hs.find(to); h != nil {
+			h.taken = taken
 		}
 	}
 	return true

@@ -93,7 +93,7 @@ func (q *queue) first() int64 {
 }
 
 // timetable lists the schedules that will fire. It may still have entries for removed messages
-// and for copies, which have no effect; see [Machine.mayFire].
+// and for copies, which have no effect; see [Schedules.mayFire].
 type timetable struct {
 	bySeq  map[uint64]*appointment
 	queues [2]queue
@@ -193,38 +193,52 @@ func (t *timetable) touch() {
 	t.saved = nil
 }
 
-// loadSchedules derives the timetable from the messages, unless the keyed state had all of it.
-func (m *Machine) loadSchedules() error {
-	t := &m.timetable
-	if !m.cfg.AllowMsgSchedules || bytes.Equal(t.saved, t.head()) || m.store.State().Msgs == 0 {
-		return nil
+func (ss *Schedules) changes(kvs []storage.KV) []storage.KV {
+	if !ss.cfg.AllowMsgSchedules {
+		return kvs
 	}
-	m.scanned = true
-	return storage.RangeIntact(m.store, 0, func(msg storage.Message) bool {
-		m.adoptSchedule(&msg)
+	return ss.timetable.changes(kvs)
+}
+
+func (ss *Schedules) saved() {
+	if t := &ss.timetable; ss.cfg.AllowMsgSchedules {
+		clear(t.dirty)
+		t.saved = t.head()
+	}
+}
+
+// derive derives the timetable from the messages, unless the keyed state had all of it. It reports
+// whether it has read the messages.
+func (ss *Schedules) derive() (scanned bool, err error) {
+	t := &ss.timetable
+	if !ss.cfg.AllowMsgSchedules || bytes.Equal(t.saved, t.head()) || ss.store.State().Msgs == 0 {
+		return false, nil
+	}
+	return true, storage.RangeIntact(ss.store, 0, func(msg storage.Message) bool {
+		ss.adopt(&msg)
 		return true
 	})
 }
 
-// adoptSchedule updates the timetable for a stored message that was not published to this machine.
+// adopt updates the timetable for a stored message that was not published to this machine.
 // It must see a stream's messages in order.
-func (m *Machine) adoptSchedule(msg *storage.Message) {
-	if !m.cfg.AllowMsgSchedules {
+func (ss *Schedules) adopt(msg *storage.Message) {
+	if !ss.cfg.AllowMsgSchedules {
 		return
 	}
-	t, h := &m.timetable, parseHeaders(msg.Header)
+	t, h := &ss.timetable, parseHeaders(msg.Header)
 	switch {
 	case h.schedule && !markedCopied(msg):
 		if t.bySeq[msg.Seq] == nil {
-			m.addSchedule(msg, msg.Time, false)
+			ss.add(msg, msg.Time, false)
 		}
 	case h.scheduler == "":
-		t.remove(m.scheduleOn(msg.Subject, msg.Seq))
+		t.remove(ss.entryOn(msg.Subject, msg.Seq))
 	case h.scheduleNext == nextPurge: // a mirror or a hub may have kept a schedule that has ended
-		t.remove(m.scheduleOn(h.scheduler, msg.Seq))
+		t.remove(ss.entryOn(h.scheduler, msg.Seq))
 	default:
 		next, err := time.Parse(time.RFC3339, h.scheduleNext)
-		if a := m.scheduleOn(h.scheduler, msg.Seq); err == nil && a != nil && a.fired < msg.Seq {
+		if a := ss.entryOn(h.scheduler, msg.Seq); err == nil && a != nil && a.fired < msg.Seq {
 			a.fired = msg.Seq
 			t.set(a, [2]int64{api.UnixNano(next), never})
 		}
@@ -233,23 +247,23 @@ func (m *Machine) adoptSchedule(msg *storage.Message) {
 
 // skipPastFirings makes a recurring schedule that is restored at the time now wait for its next time.
 // It may have fired for the earlier ones, although consumers or limits have removed those messages.
-// If the backup has such a message, adoptSchedule takes the next time from that. If it has a timetable,
+// If the backup has such a message, adopt takes the next time from that. If it has a timetable,
 // loadTimetable corrects both.
-func (m *Machine) skipPastFirings(msg *storage.Message, now int64) {
-	a := m.timetable.bySeq[msg.Seq]
+func (ss *Schedules) skipPastFirings(msg *storage.Message, now int64) {
+	a := ss.timetable.bySeq[msg.Seq]
 	if a == nil || a.due[byWall] > now {
 		return
 	}
 	if s, _ := parseSchedule(msg.Header); s.pattern.Kind != cron.Once {
 		if next, ok := s.next(now); ok {
-			m.timetable.set(a, [2]int64{api.UnixNano(next), never})
+			ss.timetable.set(a, [2]int64{api.UnixNano(next), never})
 		}
 	}
 }
 
-// addSchedule enters a schedule that was stored at the wall clock time at. live is set if the
+// add enters a schedule that was stored at the wall clock time at. live is set if the
 // machine knows the age clock's time at that moment.
-func (m *Machine) addSchedule(msg *storage.Message, at int64, live bool) {
+func (ss *Schedules) add(msg *storage.Message, at int64, live bool) {
 	s, ok := parseSchedule(msg.Header)
 	if !ok || !subject.ValidLiteral(s.target) || len(s.target) > storage.MaxSubject || s.source != "" && !subject.ValidLiteral(s.source) { // a backup may be forged
 		return
@@ -260,20 +274,20 @@ func (m *Machine) addSchedule(msg *storage.Message, at int64, live bool) {
 		case !live:
 			a.due[byWall] = due
 		case due <= at:
-			a.due = [2]int64{never, m.ages.at(at) + int64(overdueDelay)}
+			a.due = [2]int64{never, ss.ages.at(at) + int64(overdueDelay)}
 		default:
-			a.due = m.dueTimes(s.pattern.Kind, due)
+			a.due = ss.dueTimes(s.pattern.Kind, due)
 		}
 	}
-	m.timetable.prune(m.mayFire)
-	m.timetable.add(a)
+	ss.timetable.prune(ss.mayFire)
+	ss.timetable.add(a)
 }
 
 // dueTimes returns the due times of a schedule whose next firing is at the given wall clock time. An
 // interval follows the age clock, so that no jump of the wall clock changes it. A calendar follows the
 // wall clock, and the age clock only notices that the wall clock has been set far back.
-func (m *Machine) dueTimes(kind cron.Kind, wall int64) [2]int64 {
-	aged := api.UnixNano(time.Unix(0, wall).Add(time.Duration(m.Ahead())))
+func (ss *Schedules) dueTimes(kind cron.Kind, wall int64) [2]int64 {
+	aged := api.UnixNano(time.Unix(0, wall).Add(time.Duration(ss.ages.ahead())))
 	switch kind {
 	case cron.Interval:
 		return [2]int64{never, aged}
@@ -285,11 +299,11 @@ func (m *Machine) dueTimes(kind cron.Kind, wall int64) [2]int64 {
 
 // NextFiring returns the earliest due times of the schedules on the wall clock and on the age clock.
 // Either is math.MaxInt64 if no schedule waits for that clock.
-func (m *Machine) NextFiring() (wall, aged int64) {
-	if m.cfg.Sealed {
+func (ss *Schedules) NextFiring() (wall, aged int64) {
+	if ss.cfg.Sealed {
 		return never, never
 	}
-	return m.timetable.queues[byWall].first(), m.timetable.queues[byAge].first()
+	return ss.timetable.queues[byWall].first(), ss.timetable.queues[byAge].first()
 }
 
 // The limits of one call of Firings. They bound how long other streams wait for its records.
@@ -306,11 +320,11 @@ type Firing struct {
 
 // Firings returns the records for the next few schedules that are due. wall and aged are the current
 // times. The schedules stay due until the records are applied.
-func (m *Machine) Firings(wall, aged int64) (list []Firing) {
-	t, now, size := &m.timetable, [2]int64{wall, aged}, 0
+func (ss *Schedules) Firings(wall, aged int64) (list []Firing) {
+	t, now, size := &ss.timetable, [2]int64{wall, aged}, 0
 	var taken []appointment
 	for n := 0; n < maxFirings && size < maxFiringBytes; n++ {
-		dueWall, dueAged := m.NextFiring()
+		dueWall, dueAged := ss.NextFiring()
 		if dueWall > wall && dueAged > aged {
 			break
 		}
@@ -319,7 +333,7 @@ func (m *Machine) Firings(wall, aged int64) (list []Firing) {
 			clock = byAge
 		}
 		a := t.queues[clock].list[0]
-		if f, ok := m.plan(a, now); ok {
+		if f, ok := ss.plan(a, now); ok {
 			list, size, taken = append(list, f), size+f.Size, append(taken, *a)
 			t.set(a, [2]int64{never, never}) // uncovers the next entry
 		}
@@ -332,9 +346,9 @@ func (m *Machine) Firings(wall, aged int64) (list []Firing) {
 
 // plan returns the record for an appointment that is due. If the schedule is not to fire now, plan
 // moves or removes the appointment.
-func (m *Machine) plan(a *appointment, now [2]int64) (f Firing, ok bool) {
-	t, wall := &m.timetable, now[byWall]
-	if !m.mayFire(a.seq) {
+func (ss *Schedules) plan(a *appointment, now [2]int64) (f Firing, ok bool) {
+	t, wall := &ss.timetable, now[byWall]
+	if !ss.mayFire(a.seq) {
 		t.remove(a)
 		return f, false
 	}
@@ -343,7 +357,7 @@ func (m *Machine) plan(a *appointment, now [2]int64) (f Firing, ok bool) {
 		return f, false
 	}
 	var p prepared
-	s, err := m.compose(&p, a.seq, "")
+	s, err := ss.compose(&p, a.seq, "")
 	if _, known := s.location(); err != nil || !known {
 		t.set(a, [2]int64{never, now[byAge] + int64(unreadableDelay)})
 		return f, false

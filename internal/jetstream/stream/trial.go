@@ -14,7 +14,7 @@ func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 	p := prepared{trial: true}
 	if err = m.prepare(&p, &c, nil, &t.Result); err == nil && t.Refused == nil && !t.Duplicate {
 		t.Subject = p.msg.Subject
-		t.Unwanted = !m.wanted(m.store.State().Last+1, t.Subject)
+		t.Unwanted = !m.holds.wanted(m.store.State().Last+1, t.Subject)
 	}
 	return t, err
 }
