@@ -122,7 +122,8 @@ func (p *Publisher) HoldBack(b Backlog, size int) {
 	case !r.waits(), r.routesOnly && !isRoute(b):
 		r.acc.overrun.add(b, size)
 	case !r.routesOnly || b.Full():
-		if r.debt += size; !slices.Contains(r.backlogs, b) {
+		r.debt += size
+		if !slices.Contains(r.backlogs, b) {
 			r.backlogs = append(r.backlogs, b)
 		}
 	}

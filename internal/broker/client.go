@@ -163,7 +163,8 @@ func (c *client) readLoop() error {
 			n, err = recv()
 		}
 		if n > 0 && c.closing.Load() {
-			if gone += n; gone > lingerBytes {
+			gone += n
+			if gone > lingerBytes {
 				return nil
 			}
 			n = 0

@@ -11,7 +11,8 @@ import (
 // gateway. It ignores the servers that such messages would not be forwarded to.
 func (a *Account) NewProbe(gateway bool) *Publisher {
 	p := newPublisher(a, nil)
-	if p.base.via = viaRoute; gateway {
+	p.base.via = viaRoute
+	if gateway {
 		p.base.via = viaGateway
 	}
 	return p

@@ -86,16 +86,19 @@ func (p *Publisher) explain(d destination, say bool) bool {
 		return taken
 	case *clientSub:
 		info := d.c.info.Load()
-		if at, r.Kind, r.Name, r.Refused = &d.place, KindClient, info.Name, p.refusedBy(d); r.Name == "" {
+		at, r.Kind, r.Name, r.Refused = &d.place, KindClient, info.Name, p.refusedBy(d)
+		if r.Name == "" {
 			r.Name = secret.Mask(info.User)
 		}
 	case *LeafSubscription:
 		at, r.Kind, r.Name, r.Refused = &d.place, d.leaf.traits.receiver, d.leaf.o.Name, d.refusal(p)
 	case *PeerSubscription:
-		if at, r.Kind = &d.place, KindNode; d.gateway != nil {
+		at, r.Kind = &d.place, KindNode
+		if d.gateway != nil {
 			r.Kind = KindCluster
 		}
-		if r.Name, _ = readsNotes(d.peer); !d.live() {
+		r.Name, _ = readsNotes(d.peer)
+		if !d.live() {
 			r.Refused = "it is not connected"
 		}
 	case *Subscription:

@@ -165,7 +165,8 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	if s.forStream && len(p.hdr) > 0 {
 		m.Header = p.headerForStream()
 	}
-	if m.Client = p.requester(); m.Client != nil {
+	m.Client = p.requester()
+	if m.Client != nil {
 		m.Origin = FromClient
 	}
 	if !p.src.hideInTrace {

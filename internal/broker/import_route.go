@@ -91,7 +91,8 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {
-			if q.scratch = to; len(to) == 0 {
+			q.scratch = to
+			if len(to) == 0 {
 				return false // the mapping drops the message
 			}
 			if RollsUpPattern(to, p.hdr) && !bytes.Equal(to, q.mapped) {
@@ -284,7 +285,8 @@ func (s *Server) describeClient(c *ClientInfo) *requester {
 	if c.c == nil && !c.leaf {
 		return doc
 	}
-	if doc.RTT = c.RTT(); !c.unshared {
+	doc.RTT = c.RTT()
+	if !c.unshared {
 		start := c.Start().UTC()
 		doc.Start, doc.Host, doc.ID, doc.User, doc.Name, doc.Lang, doc.Version = &start, c.IP, c.ID, c.User, c.Name, c.Lang, c.Version
 		doc.Server, doc.Kind, doc.Type = s.Name(), "Client", c.Type()

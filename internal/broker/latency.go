@@ -51,7 +51,8 @@ func (x *importRoute) measure(p *Publisher, sender *ClientInfo) *meter {
 	}
 	m := &meter{by: x, start: time.Now()}
 	if mathrand.IntN(100) >= x.latency.Sampling {
-		if m.hdr = wantsMeasure(p.hdr); m.hdr == nil {
+		m.hdr = wantsMeasure(p.hdr)
+		if m.hdr == nil {
 			return nil
 		}
 	}

@@ -208,7 +208,8 @@ func (l *Leaf) link(s *LeafSubscription) bool {
 	if l.closed.Load() {
 		return false
 	}
-	if s.next = l.subs; s.next != nil {
+	s.next = l.subs
+	if s.next != nil {
 		s.next.prev = s
 	}
 	l.subs = s

@@ -189,7 +189,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 		return refusedNoRight
 	case l.o.Refuses != nil:
 		m := p.leafMsg()
-		if p.leaves.group[0] = QueueName(s.queue); p.leaves.group[0] != "" {
+		p.leaves.group[0] = QueueName(s.queue)
+		if p.leaves.group[0] != "" {
 			m.Groups = p.leaves.group[:]
 		}
 		return l.o.Refuses(m)
@@ -272,7 +273,8 @@ func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
 	if r.claimed {
 		return
 	}
-	if m.Exported = r.exported; r.stored {
+	m.Exported = r.exported
+	if r.stored {
 		m.Reply = nil
 	}
 	l.o.Send(m)
@@ -299,7 +301,8 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 	}
 	goesUp := exported(m)
 	if fromHub && goesUp {
-		if m.Decline(); m.trace != nil {
+		m.Decline()
+		if m.trace != nil {
 			m.trace.Stream(stream, "", false, refusedFromHub+", and the stream is exported")
 		}
 		return false

@@ -209,7 +209,8 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	if i < 0 {
 		i, holders = len(holders), append(holders, holder{leaf: in.leaf})
 	}
-	if holders[i].n += delta; holders[i].n == 0 {
+	holders[i].n += delta
+	if holders[i].n == 0 {
 		holders = slices.Delete(holders, i, i+1)
 	}
 	if len(holders) == 0 {
@@ -367,7 +368,8 @@ func (t *interestTable) dropIfUnused() {
 // derive adjusts the reference count of a subject that has interest because of a mapping or a
 // stream import. The caller holds Server.interestMu.
 func (ws *interestWatches) derive(in Interest, delta int) {
-	if ws.derived[in] += delta; ws.derived[in] == 0 {
+	ws.derived[in] += delta
+	if ws.derived[in] == 0 {
 		delete(ws.derived, in)
 	}
 	ws.add(receiverInterest{Interest: in, indirect: true}, delta)
@@ -410,7 +412,8 @@ func (a *Account) deriveInterest() {
 	current := map[*importRoute]bool{}
 	if routes := a.outRoutes.Load(); routes != nil {
 		for _, x := range *routes {
-			if current[x] = true; !x.Service && ws.imports[x] == nil {
+			current[x] = true
+			if !x.Service && ws.imports[x] == nil {
 				w := &importWatch{route: x, into: ws}
 				w.fn, ws.imports[x] = w.changed, w
 				x.into.addWatcher(filterKey{filter: x.route.Target(), imported: true, access: true}, &w.interestWatcher)

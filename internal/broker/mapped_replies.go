@@ -24,7 +24,8 @@ type mappedReplies struct {
 }
 
 func (r *mappedReplies) add(mapped []byte, original int) {
-	if r.age(); len(r.newer) >= maxMappedReplies {
+	r.age()
+	if len(r.newer) >= maxMappedReplies {
 		r.newer, r.older = nil, r.newer
 	}
 	if r.newer == nil {

@@ -184,7 +184,8 @@ func (c *client) tracedTooLarge(ev *wire.Event) {
 		return
 	}
 	var v verdict
-	switch v.trace, v.outcome = c.newTrace(ev, ev.Max); {
+	v.trace, v.outcome = c.newTrace(ev, ev.Max)
+	switch {
 	case v.denied():
 		c.violation(v.violation(ev))
 	case v.outcome == droppedTraceOnly:

@@ -74,7 +74,8 @@ func (p *Publisher) noteFor(peer Peer, parts []remotePart) []byte {
 		if p.acc.name != t.account {
 			out.Account = p.acc.name
 		}
-		if t.add(out); reads {
+		t.add(out)
+		if reads {
 			t.doc.Hops++
 			out.Hop = t.hopPrefix + strconv.Itoa(t.doc.Hops)
 			n.Trace = &traceNote{Dest: t.dest, Account: t.account, Header: t.hdr, Only: t.Only, Hop: out.Hop, From: p.acc.srv.Name(), Kind: out.Kind}

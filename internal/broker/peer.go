@@ -276,8 +276,10 @@ func (p *Publisher) forward() {
 	m.Expendable = p.expendable()
 	noted := p.wantsNote()
 	for i, c := range p.copies {
-		if m.Groups, m.Node = c.groups, c.node; noted {
-			if m.Note = p.noteFor(c.peer, c.parts); len(c.parts) > 0 {
+		m.Groups, m.Node = c.groups, c.node
+		if noted {
+			m.Note = p.noteFor(c.peer, c.parts)
+			if len(c.parts) > 0 {
 				m.Node = nil // only the node at the other end of the gateway can answer
 			}
 		}

@@ -155,7 +155,8 @@ func (c *client) mayRespond(subj []byte) bool {
 		return false
 	}
 	if r.left > 0 {
-		if r.left--; r.left == 0 {
+		r.left--
+		if r.left == 0 {
 			delete(p.replies, string(subj))
 		} else {
 			p.replies[string(subj)] = r

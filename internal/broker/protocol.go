@@ -107,7 +107,8 @@ func (k *Conn) batch(on bool) {
 	o := &k.c.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if k.batching = on; !on && len(o.segs) > 0 {
+	k.batching = on
+	if !on && len(o.segs) > 0 {
 		k.c.pub.touch(k.c)
 	}
 }
@@ -201,7 +202,8 @@ func (k *Conn) closed(why error) {
 func (k *Conn) KeepAlive(d time.Duration) {
 	k.c.mu.Lock()
 	defer k.c.mu.Unlock()
-	if k.silence = d; k.watchdog != nil {
+	k.silence = d
+	if k.watchdog != nil {
 		k.watchdog.Stop()
 	}
 	if d > 0 {

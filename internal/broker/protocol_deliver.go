@@ -80,7 +80,8 @@ func (k *Conn) Subscribe(subj, queue, group string, owner any) (*ConnSubscriptio
 		c.mu.Unlock()
 		return nil, wire.ErrMaxSubs
 	}
-	if c.subs[string(sub.sid)] = sub; len(c.subs) > 1 {
+	c.subs[string(sub.sid)] = sub
+	if len(c.subs) > 1 {
 		k.several.Store(true)
 	}
 	c.mu.Unlock()
@@ -163,7 +164,8 @@ func (s *ConnSubscription) deliver(p *Publisher) bool {
 // offer passes the current message of p to the connection that has the subscriptions subs.
 func (g *gathering) offer(p *Publisher, subs []*ConnSubscription) bool {
 	d, k := &g.delivery, subs[0].conn
-	if d.First = !g.begun; d.First {
+	d.First = !g.begun
+	if d.First {
 		// The subject is the one that routes the message, because a topic must match its filter.
 		d.Subject, d.Reply, d.Header, d.Data, d.p, g.begun = p.to, nil, p.hdr, p.data, p, true
 		if len(p.reply) > 0 {
@@ -317,7 +319,8 @@ func (k *Conn) send(head, data []byte, queued func()) {
 	o.mu.Lock()
 	if k.c.admits(len(head) + len(data)) {
 		b := o.room(len(head) + len(data))
-		if copy(b[copy(b, head):], data); queued != nil {
+		copy(b[copy(b, head):], data)
+		if queued != nil {
 			queued()
 		}
 	}

@@ -57,7 +57,8 @@ func publishViolation(subj string) string {
 // checkPublish decides what happens to the client's message m. A mapping replaces m.Subject.
 func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	if m.HasHdr && c.wantsTrace(m.Header) {
-		if v.trace, v.outcome = c.newTrace(m, len(m.Header)+len(m.Data)); v.outcome != accepted {
+		v.trace, v.outcome = c.newTrace(m, len(m.Header)+len(m.Data))
+		if v.outcome != accepted {
 			return v
 		}
 	}

@@ -243,7 +243,8 @@ func (p *Publisher) endBatch() {
 	if cap(p.dirty) > 4096 {
 		p.dirty = nil
 	}
-	if p.dirty = p.dirty[:0]; !p.paced {
+	p.dirty = p.dirty[:0]
+	if !p.paced {
 		p.backlogs = nil
 	}
 	p.batch++

@@ -29,7 +29,8 @@ func NewBarrier(check func() error) *Barrier { return &Barrier{check: check} }
 func (b *Barrier) Then(done func(error)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.waiting = append(b.waiting, done); !b.running {
+	b.waiting = append(b.waiting, done)
+	if !b.running {
 		b.running = true
 		go b.run()
 	}

@@ -109,7 +109,8 @@ func (n *receiptNote) open(a *Account, m *Forwarded) (r *Receipt, seal func()) {
 		}
 	}
 	answer := m.Answer
-	if r.entered = answer != nil; !r.entered {
+	r.entered = answer != nil
+	if !r.entered {
 		if overRoute := a.srv.answerReceipt.Load(); overRoute != nil {
 			answer = *overRoute
 		}

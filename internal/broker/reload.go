@@ -80,7 +80,8 @@ func (s *Server) Reload(opts Options) error {
 		}
 		name := c.info.Load().Account
 		if own := s.configured(name); own != nil && own.MaxConn != 0 && !c.closing.Load() {
-			if members[name]++; members[name] > own.MaxConn {
+			members[name]++
+			if members[name] > own.MaxConn {
 				c.expel(wire.ErrMaxAccountConn)
 				continue
 			}

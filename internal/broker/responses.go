@@ -130,7 +130,8 @@ func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []b
 	var key responseKey
 	n := copy(key[:], name[:])
 	key[n] = '.'
-	if fillRandom(key[n+1:]); to.meter != nil {
+	fillRandom(key[n+1:])
+	if to.meter != nil {
 		key[n+1] = measuredMark
 	}
 	if to.responseTopic {

@@ -140,7 +140,8 @@ func (sys *system) userInfo(m *Msg) (any, *systemError) {
 		Expires     time.Duration      `json:"expires,omitempty"` // remaining time, in ns
 	}{User: m.Client.User, Account: m.Client.Account, AccountName: sys.acc.Label()}
 	if adm := m.Client.Admission; adm != nil {
-		if doc.UserName = adm.Label; !adm.Expires.IsZero() {
+		doc.UserName = adm.Label
+		if !adm.Expires.IsZero() {
 			doc.Expires = time.Until(adm.Expires).Truncate(time.Second)
 		}
 	}
@@ -358,7 +359,8 @@ func (c *ConnInfo) doc(o *connzOptions, now time.Time) connzConn {
 	if o.Auth {
 		doc.User, doc.AccountTag = c.User, c.c.srv.account(c.Account).Label()
 		if adm := c.Admission; adm != nil {
-			if doc.Issuer, doc.Tags = adm.Issuer, adm.Tags; !adm.Bearer {
+			doc.Issuer, doc.Tags = adm.Issuer, adm.Tags
+			if !adm.Bearer {
 				doc.JWT = adm.JWT
 			}
 		}

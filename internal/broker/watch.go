@@ -150,7 +150,8 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	}
 	return func() {
 		if !w.gone.Swap(true) {
-			if w.end(); marker != nil {
+			w.end()
+			if marker != nil {
 				marker.Close()
 			}
 		}

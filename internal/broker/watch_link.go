@@ -19,7 +19,8 @@ func (a *Account) Listener(subj string) (pattern string) {
 	if _, _, response := a.resolveResponse(subj); response || isLinkReply(bytesOf(subj)) {
 		return ""
 	}
-	if a.index.Match(subj, &r); len(r.Queues) > 0 {
+	a.index.Match(subj, &r)
+	if len(r.Queues) > 0 {
 		return ""
 	}
 	for _, d := range r.Plain {

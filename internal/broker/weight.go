@@ -71,7 +71,8 @@ func (p *Publisher) deliverWeighted(members []destination) bool {
 	}
 	n := rand.IntN(total)
 	for _, d := range members {
-		if n -= weightOf(d); n < 0 {
+		n -= weightOf(d)
+		if n < 0 {
 			p.skipSlow = true
 			taken := d.deliver(p)
 			p.skipSlow = false

@@ -159,7 +159,8 @@ func (a *ages) push(m TimeIndexEntry) {
 		a.entries[n-1] = m
 		return
 	}
-	if a.entries = append(a.entries, m); n < maxTimeEntries {
+	a.entries = append(a.entries, m)
+	if n < maxTimeEntries {
 		return
 	}
 	// Never merge the last entry, which has no end yet.

@@ -39,7 +39,8 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 	}
 	blocked, read := false, 0
 	err = storage.RangeIntact(m.store, 0, func(msg storage.Message) bool {
-		if read++; replaced[msg.Seq] {
+		read++
+		if replaced[msg.Seq] {
 			return true
 		}
 		if blocked = m.holds.guarded(msg.Seq); !blocked {

@@ -13,7 +13,8 @@ import (
 // stream, in one step.
 func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	pos := m.copies.Position(c.Key)
-	if r.Err = m.copies.check(c, &pos); r.Err != nil {
+	r.Err = m.copies.check(c, &pos)
+	if r.Err != nil {
 		return nil
 	}
 	if m.cfg.Mirror != nil && c.From != pos { // the log has lost records before this one, and their sequences become a gap

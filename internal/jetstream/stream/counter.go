@@ -99,7 +99,8 @@ func (m *Machine) increment(p *prepared, b *staged, r *Result) error {
 		return err
 	}
 	c.total.Add(c.total, by)
-	if r.Total, ok = c.writeTo(&p.msg); !ok {
+	r.Total, ok = c.writeTo(&p.msg)
+	if !ok {
 		r.Refused = api.ErrStreamMessageExceedsMaximum
 	}
 	return nil

@@ -75,7 +75,8 @@ func (m *Machine) pruneTTLs() {
 	limit := 2*m.store.State().Msgs + 1024
 	if t := &m.ttls; uint64(len(t.heap)) > limit {
 		for range few {
-			if t.look %= len(t.heap); m.store.Has(t.heap[t.look].seq) {
+			t.look %= len(t.heap)
+			if m.store.Has(t.heap[t.look].seq) {
 				t.look++
 			} else {
 				heap.Remove(&t.heap, t.look)
@@ -88,7 +89,8 @@ func (m *Machine) pruneTTLs() {
 			if !m.store.Has(seq) {
 				delete(t.never, seq)
 			}
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				break
 			}
 		}
@@ -144,7 +146,8 @@ func (m *Machine) NextExpiry() (int64, bool) {
 			next, ok = after(m.ages.stored(first.Seq, first.Time), m.cfg.MaxAge), true
 		}
 	}
-	if m.nextTTL(); len(m.ttls.heap) > 0 && (!ok || m.ttls.heap[0].at < next) {
+	m.nextTTL()
+	if len(m.ttls.heap) > 0 && (!ok || m.ttls.heap[0].at < next) {
 		next, ok = m.ttls.heap[0].at, true
 	}
 	if at, keeps := m.holds.nextRelease(); keeps && (!ok || at < next) {

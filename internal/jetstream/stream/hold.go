@@ -209,7 +209,8 @@ func (hs *Holds) update(c *command.Hold) (released storage.Span, ok bool) {
 		}
 		h.keep.deliver(c, hs.ages.now)
 		h.begins, h.found = 0, false
-		if h.Hold = *c; h.lostAt <= c.Through {
+		h.Hold = *c
+		if h.lostAt <= c.Through {
 			h.lost, h.lostAt = 0, 0
 		}
 	}

@@ -54,7 +54,8 @@ func (m *Machine) free(r *Result) error {
 		return nil
 	}
 	n, err := m.doPurge("", below, 0)
-	if r.Removed += n; err != nil {
+	r.Removed += n
+	if err != nil {
 		return fmt.Errorf("removing exported messages: %w", err)
 	}
 	return nil

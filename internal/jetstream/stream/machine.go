@@ -164,7 +164,8 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			m.uid = [16]byte(value)
 		case key == KeyLineage:
 			r := varint.NewReader(value)
-			if m.lineage = command.ReadLineage(&r); r.Failed() {
+			m.lineage = command.ReadLineage(&r)
+			if r.Failed() {
 				m.lineage, m.unreadable = nil, append(m.unreadable, key)
 			}
 		case key == KeyLastID:

@@ -139,7 +139,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 			return err
 		}
 		if requested && p.h.rollup == "sub" {
-			if r.Refused = m.checkPatternRollup(p, published, b); r.Refused != nil {
+			r.Refused = m.checkPatternRollup(p, published, b)
+			if r.Refused != nil {
 				return nil
 			}
 		}
@@ -150,7 +151,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 		}
 	}
 	if m.rewrites() {
-		if r.Refused = m.checkSize(&p.msg); r.Refused != nil {
+		r.Refused = m.checkSize(&p.msg)
+		if r.Refused != nil {
 			return nil
 		}
 	}
@@ -195,7 +197,8 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		r.Refused = api.ErrAtomicPublishDisabled
 		return nil
 	}
-	if r.Refused = m.checkFeatures(p); r.Refused != nil {
+	r.Refused = m.checkFeatures(p)
+	if r.Refused != nil {
 		return nil
 	}
 	if h.expectedStream != "" && h.expectedStream != m.cfg.Name {
@@ -240,7 +243,8 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		return nil
 	}
 	if h.expectedMsgs != "" && m.rules >= RulesFourth {
-		if r.Refused = m.checkExpectedMsgs(h.expectedMsgs); r.Refused != nil {
+		r.Refused = m.checkExpectedMsgs(h.expectedMsgs)
+		if r.Refused != nil {
 			return nil
 		}
 	}

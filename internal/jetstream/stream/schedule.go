@@ -154,7 +154,8 @@ func DisarmSchedule(cfg *api.StreamConfig, msg *storage.Message) (bool, error) {
 func (ss *Schedules) checkScheduling(p *prepared, b *staged, r *Result) error {
 	h := &p.h
 	if h.schedule {
-		if r.Refused = ss.checkSchedule(p); r.Refused != nil {
+		r.Refused = ss.checkSchedule(p)
+		if r.Refused != nil {
 			return nil
 		}
 	}
@@ -226,7 +227,8 @@ func (m *Machine) fire(c *command.Fire, r *Result) error {
 		return err
 	}
 	// No retry can help a message that is too large, so the schedule moves on without it.
-	if r.Refused = m.checkSize(&p.msg); r.Refused == nil {
+	r.Refused = m.checkSize(&p.msg)
+	if r.Refused == nil {
 		if err := m.makeRoom(&p, nil, r); err != nil || r.Refused != nil {
 			return err
 		}

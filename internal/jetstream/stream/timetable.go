@@ -136,7 +136,8 @@ func (t *timetable) remove(a *appointment) {
 	heap.Remove(&t.queues[byWall], a.place[byWall])
 	heap.Remove(&t.queues[byAge], a.place[byAge])
 	delete(t.bySeq, a.seq)
-	if t.changed(a.seq); !t.dirty[a.seq] { // a stream in memory never has a checkpoint that would clear the mark
+	t.changed(a.seq)
+	if !t.dirty[a.seq] { // a stream in memory never has a checkpoint that would clear the mark
 		delete(t.dirty, a.seq)
 	}
 }

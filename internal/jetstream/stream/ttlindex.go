@@ -67,7 +67,8 @@ func ttlRecords(data []byte) iter.Seq[ttlRecord] {
 			var d [3]int64
 			for i := range d {
 				n := 0
-				if d[i], n = binary.Varint(data); n <= 0 {
+				d[i], n = binary.Varint(data)
+				if n <= 0 {
 					return
 				}
 				data = data[n:]

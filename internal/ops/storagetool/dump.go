@@ -43,7 +43,8 @@ func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 	info, err := wal.ScanSummaries(s.path("wal"), func(r wal.Record) error {
 		var c command.StreamCreate
 		if r.Group == storage.MetaGroup && c.Decode(r.Data) == nil {
-			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // learn stream names from creation records too, because the catalog lacks deleted streams
+			known[storage.GroupID(c.Group)] = c.Name // learn stream names from creation records too, because the catalog lacks deleted streams
+			if c.Account != "" {
 				known[storage.GroupID(c.Group)] = c.Account + "/" + c.Name
 			}
 		}

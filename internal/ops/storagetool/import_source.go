@@ -221,13 +221,15 @@ func (n *natsStream) Next() (*natsformat.Message, error) {
 			return nil, err
 		}
 		n.progress.Messages++
-		if n.unreported += m.Size(); n.unreported >= 1<<20 {
+		n.unreported += m.Size()
+		if n.unreported >= 1<<20 {
 			n.reportProgress()
 		}
 		if err = requests.CheckRestoredMessage(m); err == nil {
 			return m, nil
 		}
-		if n.skipped.Messages++; n.skipped.Messages <= maxReasons {
+		n.skipped.Messages++
+		if n.skipped.Messages <= maxReasons {
 			n.reasons = append(n.reasons, err)
 		}
 	}
@@ -235,7 +237,8 @@ func (n *natsStream) Next() (*natsformat.Message, error) {
 
 func (n *natsStream) reportProgress() {
 	n.unreported = 0
-	if n.progress.Expected = n.Stream().State.Messages; n.report != nil {
+	n.progress.Expected = n.Stream().State.Messages
+	if n.report != nil {
 		n.report(n.progress)
 	}
 }

@@ -141,7 +141,8 @@ func readManifest(data io.Reader, found *fileSet) (*Restored, error) {
 			break
 		}
 		name, _ := key.(string)
-		if in.left -= 256; strings.EqualFold(name, "files") { // a key needs more memory than its bytes
+		in.left -= 256 // a key needs more memory than its bytes
+		if strings.EqualFold(name, "files") {
 			err = readFiles()
 			continue
 		}

@@ -399,7 +399,8 @@ func (r *dirReader) rest() error { return nil }
 
 func (r *dirReader) close() error {
 	f := r.cur
-	if r.cur = nil; f == nil {
+	r.cur = nil
+	if f == nil {
 		return nil
 	}
 	return f.Close()

@@ -152,7 +152,8 @@ func (s *Store) Stat() (*Stat, error) {
 		ss := &st.Streams[i]
 		err := gone[storage.GroupID(ss.Group)]
 		ss.Pending = err != nil && created[storage.GroupID(ss.Group)]
-		if ss.Damaged = ss.Damaged || err != nil && !ss.Pending; err != nil && ss.Damaged {
+		ss.Damaged = ss.Damaged || err != nil && !ss.Pending
+		if err != nil && ss.Damaged {
 			st.Damage = append(st.Damage, err.Error())
 		}
 	}
@@ -193,7 +194,8 @@ func (s *Store) parked() (files int, n int64, err error) {
 // for that.
 func (s *Store) statCompaction(ss *StreamStat, r catalog.Stream, info msgstore.Info) error {
 	w := info.Waste()
-	if ss.Compact = w.Worth; !w.Worth {
+	ss.Compact = w.Worth
+	if !w.Worth {
 		return nil
 	}
 	free, err := s.free(s.path(r.Dir))

@@ -210,7 +210,8 @@ func (s *Store) verifyLog(r *Report) (oldest, newest storage.LSN, created map[st
 	created = map[storage.GroupID]bool{}
 	dir := s.path("wal")
 	info, err := wal.Scan(dir, func(rec wal.Record) error {
-		if r.Records++; oldest == 0 {
+		r.Records++
+		if oldest == 0 {
 			oldest = rec.LSN
 		}
 		noteCreated(created, rec)
