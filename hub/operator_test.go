@@ -1,22 +1,19 @@
 package hub
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nkeys"
 
-	"petiole/hub/ingest"
-	"petiole/internal/access/operator"
 	"petiole/internal/access/operator/optest"
-	"petiole/internal/access/resolver"
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
@@ -29,53 +26,6 @@ import (
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
-
-// pushed holds the accounts that an operator has pushed to a hub.
-type pushed struct {
-	t     *testing.T
-	trust *operator.Trust
-	hub   *broker.Server
-	js    *jetstream.Engine
-
-	mu   sync.Mutex
-	accs map[string]*operator.Account
-}
-
-// admit authenticates a login. It is used as [broker.Options.Admit].
-func (p *pushed) admit(_ context.Context, l *broker.Login) (*broker.Admission, error) {
-	u, key, err := operator.ReadUser(l.JWT)
-	if err != nil {
-		return nil, err
-	}
-	p.mu.Lock()
-	a := p.accs[key]
-	p.mu.Unlock()
-	if a == nil {
-		return nil, fmt.Errorf("account %s: %w", key, resolver.ErrUnknown)
-	}
-	return a.Admit(l, u, time.Now())
-}
-
-// push updates an account from its JWT. An empty JWT deletes the account.
-func (p *pushed) push(key, jwt string) {
-	p.t.Helper()
-	var a *operator.Account
-	if jwt != "" {
-		var err error
-		if a, err = p.trust.Account(jwt); err != nil {
-			p.t.Fatal(err)
-		}
-	}
-	p.mu.Lock()
-	p.accs[key] = a
-	p.mu.Unlock()
-	if a != nil {
-		p.js.SetAccount(key, a.JetStream)
-	} else {
-		p.js.SetAccount(key, nil)
-	}
-	p.hub.Reconsider(key)
-}
 
 // startProgram runs a program with JetStream and the given extra configuration until the test ends.
 func startProgram(t *testing.T, p app.Program, text string) *app.Node {
@@ -132,48 +82,39 @@ func TestHubOfAnOperator(t *testing.T) {
 // login stops being valid, the edge reports why, keeps its messages, and reconnects once it is
 // valid again.
 func TestEdgeOfAnOperator(t *testing.T) {
-	op := optest.NewOperator(t)
-	claims, err := jwt.DecodeOperatorClaims(op.JWT)
-	if err != nil {
-		t.Fatal(err)
-	}
+	signer, signerKey := optest.Pair(t, nkeys.CreateOperator)
+	op := optest.NewOperator(t, func(c *jwt.OperatorClaims) { c.SigningKeys.Add(signerKey) })
 	streams := func(c *jwt.AccountClaims) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}
 	}
-	acc := op.Account("APP", streams)
+	acc, sys := op.Account("APP", streams), op.Account("SYS")
 	user := acc.User("press", func(c *jwt.UserClaims) { c.Permissions.Pub.Allow.Add("$JS.API.STREAM.CREATE.PLANT") })
 
-	dir := t.TempDir()
-	p := &pushed{t: t, trust: operator.NewTrust([]*jwt.OperatorClaims{claims}, nil), accs: map[string]*operator.Account{}}
-	if p.hub, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, Admit: p.admit}); err != nil {
-		t.Fatal(err)
-	}
-	defer p.hub.Shutdown(context.Background())
-	store := filepath.Join(dir, "hub")
-	if p.js, err = jetstream.Open(jetstream.Options{Account: p.hub.Account(), Dir: store}); err != nil {
-		t.Fatal(err)
-	}
-	defer p.js.Close()
-	l, err := link.NewHub(link.HubOptions{
-		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: store}},
-		Sink:   ingest.New(ingest.Options{Engine: p.js}),
-		Login:  edgeLogin(p.hub), Admit: admitEdge(p.js, func(string) {}),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := l.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	defer watchLogins(p.hub, l)()
-	p.push(acc.Key, acc.JWT)
+	deletion := jwt.NewGenericClaims(signerKey)
+	deletion.Data["accounts"] = []string{acc.Key}
+	deletionJWT, err := deletion.Encode(signer)
+	must(t, err)
 
+	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q, allow_delete: true }
+		resolver_preload { %[2]s: %[4]s }, edges { listen: "127.0.0.1:-1" }`, op.JWT, sys.Key, t.TempDir(), sys.JWT))
+	admin, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
+	must(t, err)
+	defer admin.Close()
+	claims := func(verb, token string) {
+		t.Helper()
+		if m, err := admin.Request("$SYS.REQ.CLAIMS."+verb, []byte(token), testwait.Patience); err != nil || strings.Contains(string(m.Data), `"error"`) {
+			t.Errorf("%s: %v, %v", verb, m, err)
+		}
+	}
+	claims("UPDATE", acc.JWT)
+
+	// The edge is wired by hand, because no configuration shortens its back-off after a refusal.
+	at := hub.Status().Edges
 	b, err := broker.New(broker.Options{NoListen: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	store = filepath.Join(dir, "edge")
+	store := t.TempDir()
 	js, err := jetstream.Open(jetstream.Options{Account: b.Account(), Dir: store})
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +128,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Device: device, Sources: export.Engine(js), States: states,
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + l.Addr().String()}, Auth: auth.Login{Credentials: user.Creds()}, TLS: auth.ClientTLS{Pinned: l.Fingerprint()},
+			URLs: []string{"quic://" + at.Addr}, Auth: auth.Login{Credentials: user.Creds()}, TLS: auth.ClientTLS{Pinned: at.Fingerprint},
 			Exports: []transfer.Export{{Stream: "READINGS", To: "PLANT"}, {Stream: "SALES"}},
 			Timing:  link.Timing{RetryMin: 100 * time.Millisecond, RetryMax: time.Second},
 		},
@@ -205,7 +146,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	}
 	sent := uint64(1)
 	arrived := func() bool {
-		s, ok := p.js.StreamOf(acc.Key, "PLANT")
+		s, ok := hub.Engine.StreamOf(acc.Key, "PLANT")
 		return ok && s.DurableState().Last == sent
 	}
 	testwait.Until(t, "the first message", arrived)
@@ -219,22 +160,22 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	}{
 		{
 			"revoked",
-			func() { p.push(acc.Key, acc.Edit(func(c *jwt.AccountClaims) { c.Revoke(user.Key) })) },
-			func() { p.push(acc.Key, acc.Edit(func(c *jwt.AccountClaims) { c.ClearRevocation(user.Key) })) },
+			func() { claims("UPDATE", acc.Edit(func(c *jwt.AccountClaims) { c.Revoke(user.Key) })) },
+			func() { claims("UPDATE", acc.Edit(func(c *jwt.AccountClaims) { c.ClearRevocation(user.Key) })) },
 			"has revoked these credentials",
 		},
 		{
 			"without JetStream",
 			func() {
-				p.push(acc.Key, acc.Edit(func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits = jwt.JetStreamLimits{} }))
+				claims("UPDATE", acc.Edit(func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits = jwt.JetStreamLimits{} }))
 			},
-			func() { p.push(acc.Key, acc.Edit(streams)) },
+			func() { claims("UPDATE", acc.Edit(streams)) },
 			"has no JetStream",
 		},
 		{
 			"deleted",
-			func() { p.push(acc.Key, "") },
-			func() { p.push(acc.Key, acc.JWT) },
+			func() { claims("DELETE", deletionJWT) },
+			func() { claims("UPDATE", acc.JWT) },
 			"it was deleted, or has not been pushed yet",
 		},
 	} {
@@ -250,7 +191,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 			}
 			b.Account().Publish("READINGS", "", nil, nil)
 			sent++
-			if s, ok := p.js.StreamOf(acc.Key, "PLANT"); !ok || s.DurableState().Last != sent-1 {
+			if s, ok := hub.Engine.StreamOf(acc.Key, "PLANT"); !ok || s.DurableState().Last != sent-1 {
 				t.Error("the hub's stream is not as it was")
 			}
 			c.back()
