@@ -2,6 +2,8 @@
 
 package main
 
+import "slices"
+
 // bug is a mutant, and the rig that must detect it.
 type bug struct {
 	name    string // of the patch, and of the switch in it
@@ -20,7 +22,31 @@ type bug struct {
 // instead of a rig. Use it for faults that a real file system seldom shows.
 const goTest = "go test"
 
-var mutants = []bug{
+// mutants lists all mutants.
+var mutants = slices.Concat(invented, regressions)
+
+// sets are the groups of mutants that the flag -set selects.
+var sets = map[string][]bug{"all": mutants, "regressions": regressions}
+
+// regressions put back faults that a release had. Each loses, doubles or leaks a message. They measure
+// what a test finds that was not written for them, so do not tune a random test to one of them.
+var regressions = []bug{
+	failing("pullnotwithdrawn", "sync/live", "TestPullsEndWithTheirClients"),
+	failing("pullnotrechecked", "sync/live", "TestDeliveriesEndWithTheirRight"),
+	failing("editgap", "sync/live", "TestEditsLoseNothing"),
+	failing("wrappedreply", "internal/broker", "TestPermissionsInsideLinkReplies"),
+	failing("nosupersede", "sync/live", "TestOlderConnectionGetsNothing"),
+	failing("nofence", "hub/ingest", "TestPositionWaitsForEarlierBatches"),
+	failing("silentrebuild", "sync/feed", "TestUnprocessedMessagesAreReported"),
+	failing("newidentity", "sync/feed", "TestCopiesContinueThroughRebuilds"),
+	failing("reexport", "test/faults/ledger", "TestRestoredCopies"),
+	failing("ackwhensent", "sync/live", "TestMQTTWriteToImport"),
+	failing("absentasconnected", "internal/mqtt", "TestSharePrefersConnectedMember"),
+	failing("queuedeliveries", "internal/mqtt", "TestSessionQueuesOnlyPublications"),
+}
+
+// invented are the bugs that were made up to check a rig or a test.
+var invented = []bug{
 	{
 		name: "ackearly", program: "edge", rig: "powercut", args: []string{"-expect-loss", "-cycles", "20"},
 		evidence: `missing [1-9]`,

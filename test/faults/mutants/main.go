@@ -4,10 +4,12 @@
 // a patch in the folder patches. This program builds programs and tests with all patches as an
 // overlay, switches on one bug at a time, and runs the rig that must detect that bug.
 //
-//	go run ./test/faults/mutants              # all of them
-//	go run ./test/faults/mutants nofsync      # some
-//	go run ./test/faults/mutants -runs 10     # each ten times
-//	go run ./test/faults/mutants -overlay DIR # only write the overlay, and print its path
+//	go run ./test/faults/mutants                  # all of them
+//	go run ./test/faults/mutants nofsync          # some
+//	go run ./test/faults/mutants -set regressions # the faults that a release had
+//	go run ./test/faults/mutants -runs 10         # each ten times
+//	go run ./test/faults/mutants -list            # only print the names
+//	go run ./test/faults/mutants -overlay DIR     # only write the overlay, and print its path
 //
 // If the rig finds nothing wrong, the mutant survives and this program fails. test/faults/README.md
 // says how to write and renew a patch.
@@ -56,6 +58,8 @@ func run(ctx context.Context, args []string) (err error) {
 	fs.IntVar(&o.runs, "runs", 1, "how often each mutant has to be caught")
 	fs.IntVar(&o.parallel, "parallel", 2, "rigs at the same time")
 	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "bound for one run of a rig")
+	set := fs.String("set", "all", "the mutants to choose from: all, or regressions for the faults that a release had")
+	list := fs.Bool("list", false, "run nothing: print the names of the chosen mutants")
 	overlayDir := fs.String("overlay", "", "run nothing: write the patched files into this directory, and print the argument for go build -overlay")
 	if err := fs.Parse(args); err != nil {
 		return err
@@ -69,14 +73,13 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 		return err
 	}
-	chosen := slices.Clone(mutants)
-	if names := fs.Args(); len(names) > 0 {
-		chosen = slices.DeleteFunc(chosen, func(m bug) bool { return !slices.Contains(names, m.name) })
-		for _, name := range names {
-			if !slices.ContainsFunc(chosen, func(m bug) bool { return m.name == name }) {
-				return fmt.Errorf("there is no mutant %q: see test/faults/mutants/list.go", name)
-			}
-		}
+	chosen, err := choose(*set, fs.Args())
+	if err != nil {
+		return err
+	}
+	if *list {
+		printNames(chosen)
+		return nil
 	}
 	dir, remove, err := rig.WorkDir(o.bin, "mutants-")
 	if err != nil {
@@ -99,6 +102,33 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 	}
 	return o.all(ctx, chosen)
+}
+
+// choose returns the mutants of a set. If there are names, it returns only those.
+func choose(set string, names []string) ([]bug, error) {
+	chosen, ok := sets[set]
+	if !ok {
+		return nil, fmt.Errorf("there is no set %q: see test/faults/mutants/list.go", set)
+	}
+	if len(names) == 0 {
+		return chosen, nil
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(chosen, func(m bug) bool { return m.name == name }) {
+			return nil, fmt.Errorf("the set %q has no mutant %q: see test/faults/mutants/list.go", set, name)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(chosen), func(m bug) bool { return !slices.Contains(names, m.name) }), nil
+}
+
+// printNames prints each name once, although several tests may have to detect a mutant.
+func printNames(chosen []bug) {
+	var names []string
+	for _, m := range chosen {
+		names = append(names, m.name)
+	}
+	slices.Sort(names)
+	fmt.Println(strings.Join(slices.Compact(names), "\n"))
 }
 
 // all runs each mutant's rig. While it builds the next program or test, the rigs run against those
