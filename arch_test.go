@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -122,6 +123,7 @@ type pkg struct {
 	ImportPath, Dir, Name, Doc         string
 	Imports, TestImports, XTestImports []string
 	GoFiles, TestGoFiles, XTestGoFiles []string
+	IgnoredGoFiles                     []string // those for other systems
 	Deps                               []string
 }
 
@@ -208,6 +210,50 @@ func TestOnlyItsCarrierImportsQUIC(t *testing.T) {
 		for _, imp := range p.Imports {
 			if under(imp, "github.com/quic-go/quic-go") && p.ImportPath != module+"/sync/carrier/quic" {
 				t.Errorf("%s imports %s: use sync/carrier", p.ImportPath, imp)
+			}
+		}
+	}
+}
+
+// opensSockets matches the names of the standard library that listen, dial or look up a name.
+var opensSockets = regexp.MustCompile(`^(net\.(Listen(Config|IP|MulticastUDP|Packet|TCP|UDP|Unix|Unixgram)?|Dial.*|File.*|Lookup.*|Resolve.*|DefaultResolver)|` +
+	`tls\.(Listen|Dial.*)|http\.(ListenAndServe.*|Get|Head|Post|PostForm|DefaultClient|DefaultTransport))$`)
+
+// One real socket stops the clock of a simulation, so the programs open all through package network.
+func TestOnlyNetworkOpensSockets(t *testing.T) {
+	allowed := map[string]bool{
+		"internal/app/supervise.go net.Dial": true, // systemd's socket belongs to the process, and only app.Serve uses it
+		"sync/link/dial.go net.LookupPort":   true, // the port is a number, so nothing is asked
+	}
+	all, linked := packages(t), map[string]bool{}
+	for _, p := range all {
+		if rel, _ := local(p.ImportPath); rel == "cmd/edge" || rel == "cmd/hub" || rel == "leaf" {
+			for _, dep := range append([]string{p.ImportPath}, p.Deps...) {
+				linked[dep] = true
+			}
+		}
+	}
+	for _, p := range all {
+		rel, _ := local(p.ImportPath)
+		if !linked[p.ImportPath] || rel == "internal/protocol/network" {
+			continue
+		}
+		for _, name := range slices.Concat(p.GoFiles, p.IgnoredGoFiles) {
+			if strings.HasSuffix(name, "_test.go") {
+				continue
+			}
+			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for n := range ast.Preorder(f) {
+				sel, ok := n.(*ast.SelectorExpr)
+				if !ok {
+					continue
+				}
+				if use := types.ExprString(sel); opensSockets.MatchString(use) && !allowed[rel+"/"+name+" "+use] {
+					t.Errorf("%s/%s uses %s: take a network.Network", rel, name, use)
+				}
 			}
 		}
 	}

@@ -17,7 +17,6 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/storagetool"
-	"petiole/storage/vfs"
 	"petiole/storage/wal"
 )
 
@@ -54,8 +53,8 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	c := n.Config()
 	o := node.OptionsFrom(c, n.Log)
 	o.Broker, o.Engine, o.Names = n.Broker, n.Engine, n.Names
-	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
-	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
+	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = n.Machine().Disk, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
+	o.Mesh.Network, o.Mesh.Interest, o.Mesh.Software = n.Machine().Network, m.interest, app.Version
 	o.Mesh.Find = func(account string) {
 		if nkeys.IsValidPublicAccountKey(account) { // only an operator's accounts are named by a public key; all others come from the configuration
 			n.FindAccount(account)

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/feed"
 	"petiole/sync/link"
@@ -69,7 +70,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	}
 	var overTCP *tcp.Carrier
 	if !c.Edges.NoTCP {
-		overTCP = &tcp.Carrier{}
+		overTCP = &tcp.Carrier{Network: n.Machine().Network}
 	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
@@ -85,6 +86,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 		Observe:    n.ObserveEdge,
 		Respond:    n.AnswerEdge,
 		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach},
+		Carrier:    &quic.Carrier{Network: n.Machine().Network, Log: n.Log},
 		TCP:        overTCP,
 		Software:   app.Version,
 		Log:        n.Log,

@@ -16,28 +16,28 @@ func (e edgeServer) Probe(next *config.Config) error {
 		return nil
 	}
 	want := linkConfig(next, e.node.Broker)
-	if err := probe("udp", want.Listen, []string{e.Addr().String()}); err != nil {
+	if err := e.bind("udp", want.Listen, []string{e.Addr().String()}); err != nil {
 		return app.ListenError(want.Listen, "edges { listen }", err)
 	}
 	for _, addr := range want.ListenTCP {
-		if err := probe("tcp", addr, e.Status().TCP); err != nil {
+		if err := e.bind("tcp", addr, e.Status().TCP); err != nil {
 			return app.ListenError(addr, "edges { tcp }", err)
 		}
 	}
 	return nil
 }
 
-// probe binds addr. If one of the hub's own addresses has that port, it tests only the host.
-func probe(network, addr string, own []string) (err error) {
+// bind binds addr. If one of the hub's own addresses has that port, it tests only the host.
+func (e edgeServer) bind(network, addr string, own []string) (err error) {
 	host, port, _ := net.SplitHostPort(addr) // the configuration has joined them
 	if slices.ContainsFunc(own, func(a string) bool { return strings.HasSuffix(a, ":"+port) }) {
 		addr = net.JoinHostPort(host, "0")
 	}
 	var l io.Closer
 	if network == "udp" {
-		l, err = net.ListenPacket(network, addr)
+		l, err = e.node.Machine().Network.ListenPacket(network, addr)
 	} else {
-		l, err = net.Listen(network, addr)
+		l, err = e.node.Machine().Network.Listen(addr)
 	}
 	if err != nil {
 		return err

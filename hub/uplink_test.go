@@ -47,7 +47,7 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := uplink.JoinHub(t.Context(), edge.Config(), token, config.Choices{Plan: plan.Ask}, "", edge.Log); err != nil {
+	if _, err := uplink.JoinHub(t.Context(), app.Machine{}, edge.Config(), token, config.Choices{Plan: plan.Ask}, "", edge.Log); err != nil {
 		t.Fatal(err)
 	}
 	do[uplink.LinkResult](t, edge, uplink.LinkCommand, nil)

@@ -71,5 +71,5 @@ func (n *Node) Disk() fleet.Disk {
 		return fleet.Disk{Free: -1}
 	}
 	s := n.Engine.Space()
-	return fleet.Disk{Free: s.Free, Size: diskSize(n.storeDir()), Full: s.Full, Limit: n.Engine.ExceededLimit()}
+	return fleet.Disk{Free: s.Free, Size: n.Machine().Disk.Size(n.storeDir()), Full: s.Full, Limit: n.Engine.ExceededLimit()}
 }

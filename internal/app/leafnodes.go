@@ -14,6 +14,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/protocol/network"
 	"petiole/internal/protocol/websocket"
 )
 
@@ -35,7 +36,7 @@ type LeafCluster interface {
 }
 
 // leafOptions translates the configuration, without the callbacks of a running node.
-func leafOptions(c *config.Config, log *slog.Logger) leafnode.Options {
+func leafOptions(c *config.Config, via network.Network, log *slog.Logger) leafnode.Options {
 	l := &c.LeafNodes
 	o := leafnode.Options{Reconnect: l.Reconnect, WriteDeadline: l.WriteDeadline, Isolate: l.Isolate, Log: log}
 	if l.Port != 0 {
@@ -65,7 +66,7 @@ func leafOptions(c *config.Config, log *slog.Logger) leafnode.Options {
 			remote.TLS, remote.TLSFirst, remote.TLSTimeout = t.Config, t.First, t.Timeout
 		}
 		if r.WebSocket() || r.Proxy != nil {
-			remote.Dial = remoteDialer{r}.dial
+			remote.Dial = remoteDialer{r, via}.dial
 		}
 		o.Remotes = append(o.Remotes, remote)
 	}
@@ -74,7 +75,7 @@ func leafOptions(c *config.Config, log *slog.Logger) leafnode.Options {
 
 // leafOptions returns the options for this node's leaf nodes and remotes.
 func (n *Node) leafOptions(c *config.Config) leafnode.Options {
-	o := leafOptions(c, n.Log)
+	o := leafOptions(c, n.Machine().Network, n.Log)
 	observe := func(c leafnode.Info, why error, ended bool) {
 		if m := n.monitor.Load(); m != nil {
 			m.ObserveLeaf(&c, ended, why)

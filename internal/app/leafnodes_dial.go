@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/protocol/network"
 	"petiole/internal/protocol/websocket"
 )
 
@@ -20,7 +21,10 @@ import (
 const handshakeTimeout = 10 * time.Second
 
 // remoteDialer reaches a remote through a proxy, over WebSocket, or both.
-type remoteDialer struct{ config.LeafRemote }
+type remoteDialer struct {
+	config.LeafRemote
+	network network.Network
+}
 
 // dial implements [leafnode.Remote.Dial].
 func (d remoteDialer) dial(ctx context.Context, u *url.URL) (net.Conn, error) {
@@ -28,7 +32,9 @@ func (d remoteDialer) dial(ctx context.Context, u *url.URL) (net.Conn, error) {
 	if d.Proxy != nil {
 		first = d.Proxy.URL
 	}
-	sock, err := (&net.Dialer{Timeout: d.DialTimeout}).DialContext(ctx, "tcp", first.Host)
+	dialing, cancel := context.WithTimeout(ctx, d.DialTimeout)
+	defer cancel()
+	sock, err := d.network.Dial(dialing, first.Host)
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 		if o.TLS != nil {
 			conf = o.TLS.Config
 		}
-		u, err := resolver.NewURL(r.URL, r.Timeout, conf)
+		u, err := resolver.NewURL(n.Machine().Network, r.URL, r.Timeout, conf)
 		if err != nil {
 			return Exit(ExitConfig, fmt.Errorf("resolver: %w", err))
 		}

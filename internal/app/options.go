@@ -135,7 +135,7 @@ func StoreDir(p config.Program, cfg *config.Config) (string, error) {
 func Check(cfg *config.Config) error {
 	_, err := broker.New(brokerOptions(cfg))
 	if err == nil {
-		err = leafnode.Check(leafOptions(cfg, slog.New(slog.DiscardHandler)))
+		err = leafnode.Check(leafOptions(cfg, nil, slog.New(slog.DiscardHandler)))
 	}
 	return Exit(ExitConfig, err)
 }

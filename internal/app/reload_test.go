@@ -303,7 +303,7 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	var heard []string
 	dir := t.TempDir()
 	ask := func() {
-		_, err := admin.Ask(t.Context(), filepath.Join(dir, admin.SocketName))
+		_, err := admin.Socket{Path: filepath.Join(dir, admin.SocketName)}.Ask(t.Context())
 		if !errors.Is(err, admin.ErrBusy) {
 			t.Errorf("got %v", err)
 			return
@@ -319,7 +319,7 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if st, err := admin.Ask(t.Context(), SocketPath(cfg)); err != nil || st.PID != os.Getpid() {
+	if st, err := (admin.Socket{Path: SocketPath(cfg)}).Ask(t.Context()); err != nil || st.PID != os.Getpid() {
 		t.Errorf("between: %v", err)
 	}
 	if err := n.Stop(); err != nil {
@@ -328,7 +328,7 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	if want := []string{"starting", "stopping"}; !slices.Equal(heard, want) {
 		t.Errorf("heard %q, want %q", heard, want)
 	}
-	if _, err := admin.Ask(t.Context(), SocketPath(cfg)); !errors.Is(err, admin.ErrNotRunning) {
+	if _, err := (admin.Socket{Path: SocketPath(cfg)}).Ask(t.Context()); !errors.Is(err, admin.ErrNotRunning) {
 		t.Errorf("after the stop: %v", err)
 	}
 }

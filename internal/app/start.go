@@ -14,6 +14,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
+	"petiole/internal/protocol/network"
 )
 
 // Start starts a node. The store recovers before clients can connect, and clients are served before
@@ -45,7 +46,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if up := cfg.Uplink; opts.ServerName == "" && up != nil {
 		opts.ServerName = strings.Join(strings.Fields(up.Name), "_") // the name that the hub gave this edge, without blanks
 	}
-	opts.Log = log
+	opts.Log, opts.Network = log, n.Machine().Network
 	n.callouts.Log = log
 	if err := n.setUpOperator(cfg); err != nil {
 		return n, err
@@ -83,7 +84,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if cfg.JetStream.Enabled {
 		// Open the admin socket first, so that `status` can report a long recovery. Ignore errors
 		// here: opening the store explains the same causes better, and serveAdmin retries.
-		n.admin, _ = admin.Serve(SocketPath(cfg), n.adminStatus, log)
+		n.admin, _ = n.socket().Serve(n.adminStatus, log)
 		if n.admin != nil {
 			n.admin.Handle(n.Command)
 			n.admin.HandleBackup(n.backup)
@@ -149,6 +150,10 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	return n, nil
 }
 
+func (n *Node) socket() admin.Socket {
+	return admin.Socket{Path: SocketPath(n.Config()), Network: n.Machine().Network}
+}
+
 // serveAdmin opens the admin socket, unless it is already open or the node has neither a store nor
 // --socket.
 func (n *Node) serveAdmin() (err error) {
@@ -157,14 +162,14 @@ func (n *Node) serveAdmin() (err error) {
 		return nil
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		n.admin, err = admin.Serve(SocketPath(cfg), n.adminStatus, n.Log)
+		n.admin, err = n.socket().Serve(n.adminStatus, n.Log)
 		if err == nil {
 			n.admin.Handle(n.Command)
 			n.admin.HandleBackup(n.backup)
 		}
 		// Retry while another process listens on the socket in the store directory. This process
 		// holds the store's lock, so that other process has closed the store and is about to exit.
-		if !errors.Is(err, admin.ErrTaken) || cfg.AdminSocket != "" || time.Since(began) > drainTimeout {
+		if !errors.Is(err, network.ErrTaken) || cfg.AdminSocket != "" || time.Since(began) > drainTimeout {
 			return err
 		}
 	}

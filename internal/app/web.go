@@ -26,7 +26,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	host, port, setting := httpHost(cfg), cfg.HTTP.Port, "-m"
 	page := n.page(cfg)
 	o := web.Options{
-		BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
+		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.unready(); err != nil {

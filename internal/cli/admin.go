@@ -30,7 +30,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
 	defer cancel()
-	st, err := admin.Ask(ctx, path)
+	st, err := admin.Socket{Path: path}.Ask(ctx)
 	escapeAnswer(cmd, &st)
 	return st, app.Exit(app.ExitUnavailable, f.explainNoAnswer(path, err))
 }
@@ -49,7 +49,7 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 	if err != nil {
 		return err
 	}
-	err = f.explainNoAnswer(path, admin.Do(ctx, path, name, request, answer))
+	err = f.explainNoAnswer(path, admin.Socket{Path: path}.Do(ctx, name, request, answer))
 	escapeAnswer(cmd, answer)
 	var refusal *admin.CommandError
 	if errors.As(err, &refusal) {

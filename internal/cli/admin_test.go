@@ -19,7 +19,7 @@ import (
 func TestAnswersAreEscaped(t *testing.T) {
 	const foreign = "\x1b[2J\nforged"
 	socket := filepath.Join(t.TempDir(), "s")
-	s, err := admin.Serve(socket, func() (admin.Status, error) {
+	s, err := admin.Socket{Path: socket}.Serve(func() (admin.Status, error) {
 		return admin.Status{
 			Edges:     &link.HubStatus{Refused: 1, LastError: foreign, Down: "it does not listen"},
 			Attention: []admin.Attention{{Edge: foreign}},

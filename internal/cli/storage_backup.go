@@ -122,7 +122,7 @@ func (f *Flags) backupRunning(ctx context.Context, cmd *cobra.Command, to string
 		return nil, errNoProgram
 	}
 	connected := false
-	err = admin.ReadImage(ctx, path, o.Damaged, func(image io.Reader) (err error) {
+	err = admin.Socket{Path: path}.ReadImage(ctx, o.Damaged, func(image io.Reader) (err error) {
 		connected = true
 		m, err = storagetool.BackupRunning(ctx, image, to, o)
 		return err

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/frame"
@@ -42,9 +40,10 @@ func ReadToken(text string) (*invite.Token, error) {
 // configuration. JoinHub saves the hub's response in the edge's store. The parameter given holds
 // the choices of the edge's owner, which are added to those already saved there. JoinHub is safe to
 // repeat. Its errors carry exit codes.
-func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
-	dir, store := cfg.JetStream.StoreDir, storeOf(cfg)
-	if err := vfs.OS.MkdirAll(dir); err != nil {
+func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
+	m = m.WithDefaults()
+	dir, store := cfg.JetStream.StoreDir, storeOf(cfg, m.Disk)
+	if err := m.Disk.MkdirAll(dir); err != nil {
 		return nil, app.StoreError(dir, err)
 	}
 	device, err := auth.LoadDevice(dir, nil, log)
@@ -60,8 +59,8 @@ func JoinHub(ctx context.Context, cfg *config.Config, t *invite.Token, given con
 	}
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
-		Name: name, Software: app.Version,
-		TCP: &tcp.Carrier{}, Only: cfg.Link.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, cfg.Link.Proxy, choices.Proxy), log),
+		Name: name, Software: app.Version, Network: m.Network,
+		TCP: &tcp.Carrier{Network: m.Network}, Only: cfg.Link.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, cfg.Link.Proxy, choices.Proxy), log),
 	})
 	if err != nil {
 		return nil, joinError(err)
@@ -101,15 +100,15 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	}
 	// Remove the previous plan first. Otherwise a crash could leave the old hub's plan together
 	// with the new hub's address.
-	if err := os.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.disk.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if _, _, err := decodePlan(p.Encode()); err != nil { // these exports would not be valid in a plan, so save them in the file format of releases that had no plans
-		return auth.WriteFile(file, w.Config(t))
+		return s.disk.WriteFile(file, w.Config(t))
 	}
 	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken}).Config(t)
 	own.Deny = config.ExpandDenials(own.Deny, w.Name, w.NameToken)
-	if err := auth.WriteFile(file, withPlan(string(head), plan.Merge(&own, p).Exports)); err != nil {
+	if err := s.disk.WriteFile(file, withPlan(string(head), plan.Merge(&own, p).Exports)); err != nil {
 		return err
 	}
 	return s.writePlan(p)

@@ -19,7 +19,7 @@ func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
 	}
-	h, err := storeOf(cfg).read()
+	h, err := storeOf(cfg, nil).read()
 	if h != nil {
 		cfg.SetJoined(h)
 	}
@@ -98,7 +98,7 @@ func (u *Uplink) joinAtStart(ctx context.Context) {
 	t, err := ReadToken(text)
 	for err == nil {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		w, failure := JoinHub(attempt, u.node.Config(), t, config.Choices{}, u.node.Broker.Name(), u.node.Log)
+		w, failure := JoinHub(attempt, u.node.Machine(), u.node.Config(), t, config.Choices{}, u.node.Broker.Name(), u.node.Log)
 		cancel()
 		switch {
 		case ctx.Err() != nil:

@@ -99,6 +99,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	imports := u.newImports(c, live.Write, states)
 	live.GuardBuckets(imports.GuardRemoval)
 	meter := budget.New(states, u.node.Log)
+	via := u.node.Machine().Network
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
 		Device:   device,
@@ -112,10 +113,11 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Origins:  imports.Origins,
 		Budget:   meter.Fleet,
 		Traffic:  meter.Traffic,
-		Carrier:  &quic.Carrier{Log: u.node.Log, Count: meter.Count},
+		Network:  via,
+		Carrier:  &quic.Carrier{Network: via, Log: u.node.Log, Count: meter.Count},
 		Disk:     u.node.Disk,
 		MQTTLoss: u.node.MQTTLoss,
-		TCP:      &tcp.Carrier{Count: meter.Count},
+		TCP:      &tcp.Carrier{Network: via, Count: meter.Count},
 		Log:      u.node.Log,
 	})
 	if err != nil {

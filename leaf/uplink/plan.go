@@ -30,15 +30,6 @@ type planKeeper struct {
 	queued  atomic.Bool               // true while a goroutine is waiting to run settlePlan
 
 	retry *time.Timer // guarded by [app.Node.Reconfigure]
-
-	writeErr error // tests only: the error of each attempt to save a plan
-}
-
-func (k *planKeeper) write(store joinedStore, p *plan.Plan) error {
-	if k.writeErr != nil {
-		return k.writeErr
-	}
-	return store.writePlan(p)
 }
 
 // planOffer is the latest plan that a hub has sent.
@@ -146,7 +137,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 	}
 	u.setUnsavedPlan(unsaved)
 	if c.Plan != nil && u.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
-		if err := storeOf(c).copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
+		if err := storeOf(c, u.node.Machine().Disk).copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
 			u.node.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
 	}
@@ -181,12 +172,14 @@ func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan
 	return nil, st
 }
 
-func storeOf(c *config.Config) joinedStore { return joinedStore(c.JetStream.StoreDir) }
+func storeOf(c *config.Config, disk vfs.Disk) joinedStore {
+	return joinedStore{c.JetStream.StoreDir, disk}
+}
 
 // sameHub returns an error if the hub that is saved in the store is no longer the one in the
 // running configuration c.
 func (u *Uplink) sameHub(c *config.Config) error {
-	h, err := storeOf(c).read()
+	h, err := storeOf(c, nil).read()
 	if h == nil || !reflect.DeepEqual(h.Uplink, c.Uplink) {
 		return cmp.Or(err, errors.New(config.JoinedFile+" has changed; reload the edge"))
 	}
@@ -198,9 +191,9 @@ func (u *Uplink) sameHub(c *config.Config) error {
 // clients.
 func (u *Uplink) applyPlan(p *plan.Plan) error {
 	cur := u.node.Config()
-	store := storeOf(cur)
+	store := storeOf(cur, u.node.Machine().Disk)
 	save := func(p *plan.Plan) error {
-		if err := u.plans.write(store, p); err != nil {
+		if err := store.writePlan(p); err != nil {
 			return err
 		}
 		return store.copyExports(plan.Merge(&cur.Link, p).Exports, true)
@@ -227,7 +220,7 @@ func (u *Uplink) applyPlan(p *plan.Plan) error {
 // [app.Node.Reconfigure].
 func (u *Uplink) rereadStore() error {
 	cur := u.node.Config()
-	h, err := storeOf(cur).read()
+	h, err := storeOf(cur, nil).read()
 	if err != nil || h == nil {
 		return cmp.Or(err, errors.New(config.JoinedFile+" is missing; join again"))
 	}
@@ -340,7 +333,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 // creating link.conf, as a new join would. That file is missing only if the edge joined with a
 // release that had no plans. acceptLaterPlans returns the file's path if it has created it.
 func (u *Uplink) acceptLaterPlans() (string, error) {
-	store := storeOf(u.node.Config())
+	store := storeOf(u.node.Config(), u.node.Machine().Disk)
 	if _, exists, err := store.readChoices(); exists {
 		return "", err
 	}

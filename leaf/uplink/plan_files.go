@@ -15,7 +15,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/auth"
+	"petiole/storage/vfs"
 )
 
 // Three files in an edge's store describe the hub that it has joined. joined.conf says how to reach
@@ -33,9 +33,12 @@ const followsPlan = "# The edge follows plan.conf. The exports below are a copy,
 const planHead = "# The hub's plan for this edge. Do not edit it: change it at the hub, with `hub edges set`.\n"
 
 // joinedStore is the store directory of an edge.
-type joinedStore string
+type joinedStore struct {
+	dir  string
+	disk vfs.Disk // may be nil for reading
+}
 
-func (s joinedStore) path(name string) string { return filepath.Join(string(s), name) }
+func (s joinedStore) path(name string) string { return filepath.Join(s.dir, name) }
 
 // read returns the hub that the edge has joined, or nil if there is none. If only the plan is
 // unreadable, it returns both the error and the hub, with a nil Plan.
@@ -112,11 +115,11 @@ func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 }
 
 func (s joinedStore) writeChoices(c config.Choices) error {
-	return auth.WriteFile(s.path(config.LinkFile), c.Text())
+	return s.disk.WriteFile(s.path(config.LinkFile), c.Text())
 }
 
 func (s joinedStore) writePlan(p *plan.Plan) error {
-	return auth.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
+	return s.disk.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
 }
 
 // copyExports replaces the exports in joined.conf with the given ones, which come from the plan. An
@@ -144,7 +147,7 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	if bytes.Equal(text, old) {
 		return nil
 	}
-	return auth.WriteFile(file, text)
+	return s.disk.WriteFile(file, text)
 }
 
 // withPlan returns the contents of joined.conf: head, the followsPlan line, and a copy of the

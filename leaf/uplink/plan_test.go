@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
-	"syscall"
 	"testing"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/simdisk"
 )
 
 // plannedEdge is an edge that has joined a hub but is not connected to one. The test takes the
@@ -23,6 +23,7 @@ type plannedEdge struct {
 	*Uplink
 	t       *testing.T
 	store   joinedStore
+	disk    *simdisk.Disk
 	own     string // the edge's own configuration
 	links   int    // how many times the link has been restarted
 	linkErr error  // the result of each restart
@@ -46,7 +47,10 @@ func (e *plannedEdge) joinWithoutPlans() {
 // true, the edge has instead joined with a release that has no plans. own is the edge's own
 // configuration.
 func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
-	e := &plannedEdge{t: t, store: joinedStore(t.TempDir()), own: own}
+	disk := simdisk.New(t.TempDir(), 1, 1)
+	t.Cleanup(disk.Close)
+	e := &plannedEdge{t: t, store: joinedStore{disk.Dir, disk}, disk: disk, own: own}
+	e.check(disk.MkdirAll(disk.Dir))
 	if e.joinWithoutPlans(); !upgraded {
 		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept}))
 		e.check(e.store.saveJoin(&invite.Welcome{Name: "shop", Plan: planAt(2020, "")}, planToken, plan.Local{}))
@@ -57,7 +61,7 @@ func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
 	}
 	cfg := config.Default()
 	cfg.NoListen = true
-	n, err := app.Start(app.Program{Hooks: hooks}, cfg, slog.New(slog.DiscardHandler))
+	n, err := app.Start(app.Program{Machine: app.Machine{Disk: disk}, Hooks: hooks}, cfg, slog.New(slog.DiscardHandler))
 	e.check(err)
 	t.Cleanup(func() { e.check(n.Stop()) })
 	e.links = 0
@@ -78,7 +82,7 @@ func (e *plannedEdge) write(name, text string) {
 
 // restart reads the configuration and the store, as a start does.
 func (e *plannedEdge) restart() *config.Config {
-	e.write("edge.conf", fmt.Sprintf("jetstream { store_dir: %q }\n%s", filepath.ToSlash(string(e.store)), e.own))
+	e.write("edge.conf", fmt.Sprintf("jetstream { store_dir: %q }\n%s", filepath.ToSlash(e.store.dir), e.own))
 	c, err := config.Load(e.store.path("edge.conf"), config.Edge)
 	e.check(err)
 	AddJoinedHub(c)
@@ -165,11 +169,11 @@ func TestPlanOnFullDisk(t *testing.T) {
 	next := planAt(2022, `,"imports":[{"stream":"B","filter":"b.x"},{"stream":"C"}]`)
 	want := []plan.Import{{Stream: "B", Filter: "b.x"}, {Stream: "C"}}
 
-	e.plans.writeErr = syscall.ENOSPC
+	e.disk.Fill()
 	if st := e.send(next); st.State != plan.Refused || st.Reason != planUnsaved || !reflect.DeepEqual(imports, want[:1]) {
 		t.Errorf("on a full disk: %+v, with the imports %+v", st, imports)
 	}
-	e.plans.writeErr = nil
+	e.disk.MakeRoom()
 	if st := e.send(next); st.State != plan.Applied || !reflect.DeepEqual(imports, want) {
 		t.Errorf("with room: %+v, with the imports %+v", st, imports)
 	}

@@ -157,6 +157,3 @@ func createDevice(name string) (nkeys.KeyPair, error) {
 	}
 	return kp, nil
 }
-
-// WriteFile is [vfs.WriteFile].
-func WriteFile(name string, content []byte) error { return vfs.WriteFile(name, content) }

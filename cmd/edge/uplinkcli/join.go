@@ -130,7 +130,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
-	w, err := uplink.JoinHub(ctx, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
+	w, err := uplink.JoinHub(ctx, app.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
 	defer cancel()
 	out := cmd.OutOrStdout()
 	var st uplink.LinkResult
-	err := admin.Do(ctx, app.SocketPath(cfg), uplink.LinkCommand, nil, &st)
+	err := admin.Socket{Path: app.SocketPath(cfg)}.Do(ctx, uplink.LinkCommand, nil, &st)
 	escape.All(&st)
 	switch {
 	case errors.Is(err, admin.ErrNotRunning):

@@ -115,7 +115,7 @@ func (d *demo) store(name string) string { return filepath.Join(d.dir, name) }
 
 // status returns the status of the named process.
 func (d *demo) status(ctx context.Context, name string) (admin.Status, error) {
-	return admin.Ask(ctx, filepath.Join(d.store(name), admin.SocketName))
+	return admin.Socket{Path: filepath.Join(d.store(name), admin.SocketName)}.Ask(ctx)
 }
 
 // connect returns a client connected to the named process. The connection closes when that process

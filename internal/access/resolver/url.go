@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
+
+	"petiole/internal/protocol/network"
 )
 
 // URL fetches JWTs from an account server over HTTP. It appends the account's public key to a base
@@ -21,7 +24,7 @@ type URL struct {
 }
 
 // NewURL returns the resolver of base. A timeout of 0 is DefaultTimeout; conf may be nil.
-func NewURL(base string, timeout time.Duration, conf *tls.Config) (*URL, error) {
+func NewURL(via network.Network, base string, timeout time.Duration, conf *tls.Config) (*URL, error) {
 	u, err := url.Parse(base)
 	if err != nil {
 		return nil, err
@@ -38,7 +41,10 @@ func NewURL(base string, timeout time.Duration, conf *tls.Config) (*URL, error) 
 		client: &http.Client{
 			Timeout: timeout,
 			// Ignore the environment's proxy settings: contact only the configured server.
-			Transport:     &http.Transport{TLSClientConfig: conf, MaxIdleConns: 10, IdleConnTimeout: 30 * time.Second},
+			Transport: &http.Transport{
+				DialContext:     func(ctx context.Context, _, addr string) (net.Conn, error) { return via.Dial(ctx, addr) },
+				TLSClientConfig: conf, ForceAttemptHTTP2: conf == nil, MaxIdleConns: 10, IdleConnTimeout: 30 * time.Second,
+			},
 			CheckRedirect: sameServer,
 		},
 	}, nil

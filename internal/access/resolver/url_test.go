@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/protocol/network"
 )
 
 func TestURLAsksForOneAccount(t *testing.T) {
@@ -33,7 +35,7 @@ func TestURLAsksForOneAccount(t *testing.T) {
 	}))
 	defer srv.Close()
 	defer close(hang)
-	u, err := NewURL(srv.URL+"/accounts", time.Minute, nil)
+	u, err := NewURL(network.System, srv.URL+"/accounts", time.Minute, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +54,7 @@ func TestURLAsksForOneAccount(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	hasty, err := NewURL(srv.URL+"/accounts", 20*time.Millisecond, nil)
+	hasty, err := NewURL(network.System, srv.URL+"/accounts", 20*time.Millisecond, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +63,7 @@ func TestURLAsksForOneAccount(t *testing.T) {
 		t.Errorf("a server that hangs: %v", err)
 	}
 	for _, bad := range []string{"", "nats://host", "http://", "://"} {
-		if _, err := NewURL(bad, 0, nil); err == nil {
+		if _, err := NewURL(network.System, bad, 0, nil); err == nil {
 			t.Errorf("taken: %q", bad)
 		}
 	}

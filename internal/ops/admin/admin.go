@@ -252,22 +252,25 @@ func Unavailable(err error) bool {
 	return vfs.IsNoSpace(err) || runtime.GOOS == "windows" && errors.Is(err, noFamily)
 }
 
-// ErrTaken reports that another program is listening on the socket.
-var ErrTaken = network.ErrTaken
+// Socket is the address of an admin socket.
+type Socket struct {
+	Path    string
+	Network network.Network // nil: the system's
+}
 
-// Serve listens on the socket at path, and responds to status requests with the result of status.
+// Serve listens on the socket, and responds to status requests with the result of status.
 // An error of status, as during startup or shutdown, becomes a 503 response.
-func Serve(path string, status func() (Status, error), log *slog.Logger) (*Server, error) {
-	ln, err := network.System.ListenUnix(path)
+func (at Socket) Serve(status func() (Status, error), log *slog.Logger) (*Server, error) {
+	ln, err := network.Or(at.Network).ListenUnix(at.Path)
 	switch {
 	case errors.Is(err, network.ErrTaken):
-		return nil, fmt.Errorf("admin socket %s: %w: stop that, or name another with --socket", path, err)
+		return nil, fmt.Errorf("admin socket %s: %w: stop that, or name another with --socket", at.Path, err)
 	case errors.Is(err, network.ErrNoSocket):
-		return nil, fmt.Errorf("admin socket %s: %w: move it away, or name another with --socket", path, err)
+		return nil, fmt.Errorf("admin socket %s: %w: move it away, or name another with --socket", at.Path, err)
 	case errors.As(err, new(*fs.PathError)):
 		return nil, fmt.Errorf("admin socket: %w", err)
 	case err != nil:
-		return nil, fmt.Errorf("admin socket %s: %w", path, err)
+		return nil, fmt.Errorf("admin socket %s: %w", at.Path, err)
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+statusPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -309,11 +312,11 @@ var ErrNotRunning = errors.New("no running program answers")
 // ErrBusy reports that the program is starting or stopping, and cannot handle requests.
 var ErrBusy = errors.New("no answer for the moment")
 
-// Ask returns the status of the program whose socket is at path, or an error
+// Ask returns the status of the program at the socket, or an error
 // that wraps [ErrNotRunning] or [ErrBusy].
-func Ask(ctx context.Context, path string) (Status, error) {
+func (at Socket) Ask(ctx context.Context) (Status, error) {
 	var st Status
-	err := call(ctx, path, http.MethodGet, statusPath, nil, func(resp *http.Response) error {
+	err := at.call(ctx, http.MethodGet, statusPath, nil, func(resp *http.Response) error {
 		if resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("the program answers %s", resp.Status)
 		}
@@ -322,10 +325,10 @@ func Ask(ctx context.Context, path string) (Status, error) {
 	return st, err
 }
 
-// call sends a request to the program whose socket is at path, and passes the response to read.
-func call(ctx context.Context, path, method, url string, body io.Reader, read func(*http.Response) error) error {
+// call sends a request to the program at the socket, and passes the response to read.
+func (at Socket) call(ctx context.Context, method, url string, body io.Reader, read func(*http.Response) error) error {
 	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return network.System.DialUnix(ctx, path)
+		return network.Or(at.Network).DialUnix(ctx, at.Path)
 	}}
 	defer tr.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, method, "http://petiole"+url, body)
@@ -335,9 +338,9 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	resp, err := tr.RoundTrip(req)
 	if err != nil {
 		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) || errors.As(err, new(*fs.PathError)) {
-			return fmt.Errorf("%w on %s: %w", ErrNotRunning, path, err)
+			return fmt.Errorf("%w on %s: %w", ErrNotRunning, at.Path, err)
 		}
-		return fmt.Errorf("ask on %s: %w", path, err)
+		return fmt.Errorf("ask on %s: %w", at.Path, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusServiceUnavailable {
@@ -346,7 +349,7 @@ func call(ctx context.Context, path, method, url string, body io.Reader, read fu
 	}
 	var refusal *CommandError
 	if err := read(resp); err != nil && !errors.As(err, &refusal) {
-		return fmt.Errorf("ask on %s: %w", path, err)
+		return fmt.Errorf("ask on %s: %w", at.Path, err)
 	} else if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func TestAsk(t *testing.T) {
 	for name, dir := range map[string]string{"short path": t.TempDir(), "path longer than a socket address": long} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(dir, SocketName)
-			if _, err := Ask(t.Context(), path); !errors.Is(err, ErrNotRunning) {
+			if _, err := (Socket{Path: path}).Ask(t.Context()); !errors.Is(err, ErrNotRunning) {
 				t.Fatalf("nothing listens, got %v", err)
 			}
 			// Serve replaces a socket that a killed process left behind.
@@ -36,11 +36,11 @@ func TestAsk(t *testing.T) {
 				JetStream: &JetStream{StoreDir: dir, Streams: []Stream{{Name: "S", Msgs: 3, First: 1, Last: 3}}},
 				Hub:       &link.EdgeStatus{Connected: true, Exports: []transfer.ExportStatus{{Stream: "S", To: "T", LagMsgs: 2}}},
 			}
-			s, err := Serve(path, func() (Status, error) { return want, nil }, slog.New(slog.DiscardHandler))
+			s, err := Socket{Path: path}.Serve(func() (Status, error) { return want, nil }, slog.New(slog.DiscardHandler))
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := Ask(t.Context(), path)
+			got, err := Socket{Path: path}.Ask(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -56,7 +56,7 @@ func TestAsk(t *testing.T) {
 			if _, err := os.Stat(path); err == nil {
 				t.Error("socket is still there after Close")
 			}
-			if _, err := Ask(t.Context(), path); !errors.Is(err, ErrNotRunning) {
+			if _, err := (Socket{Path: path}).Ask(t.Context()); !errors.Is(err, ErrNotRunning) {
 				t.Errorf("closed, got %v", err)
 			}
 		})
@@ -80,7 +80,7 @@ func leaveSocket(t *testing.T, path string) {
 func TestServeReplacesNothingElse(t *testing.T) {
 	dir := t.TempDir()
 	serve := func(path string) (*Server, error) {
-		return Serve(path, func() (Status, error) { return Status{PID: 1}, nil }, slog.New(slog.DiscardHandler))
+		return Socket{Path: path}.Serve(func() (Status, error) { return Status{PID: 1}, nil }, slog.New(slog.DiscardHandler))
 	}
 	notes := filepath.Join(dir, "notes")
 	if err := os.WriteFile(notes, []byte("mine"), 0o600); err != nil {
@@ -100,7 +100,7 @@ func TestServeReplacesNothingElse(t *testing.T) {
 	if _, err := serve(path); err == nil || !strings.Contains(err.Error(), "another program listens") {
 		t.Errorf("in place of another's: %v", err)
 	}
-	if st, err := Ask(t.Context(), path); err != nil || st.PID != 1 {
+	if st, err := (Socket{Path: path}).Ask(t.Context()); err != nil || st.PID != 1 {
 		t.Errorf("the first one: %+v, %v", st, err)
 	}
 	if err := s.Close(); err != nil {
@@ -112,11 +112,11 @@ func TestServeReplacesNothingElse(t *testing.T) {
 // remove a socket that another process has created at the same path.
 func TestBusyAndReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
-	s, err := Serve(path, func() (Status, error) { return Status{}, errors.New("edge has been starting for 7s") }, slog.New(slog.DiscardHandler))
+	s, err := Socket{Path: path}.Serve(func() (Status, error) { return Status{}, errors.New("edge has been starting for 7s") }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Ask(t.Context(), path); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "starting for 7s") {
+	if _, err := (Socket{Path: path}).Ask(t.Context()); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "starting for 7s") {
 		t.Error(err)
 	}
 	if pid, err := Process(t.Context(), path); err != nil || runtime.GOOS == "linux" && pid != os.Getpid() {
@@ -136,13 +136,13 @@ func TestBusyAndReplaced(t *testing.T) {
 
 func TestCommand(t *testing.T) {
 	path := filepath.Join(t.TempDir(), SocketName)
-	s, err := Serve(path, func() (Status, error) { return Status{}, nil }, slog.New(slog.DiscardHandler))
+	s, err := Socket{Path: path}.Serve(func() (Status, error) { return Status{}, nil }, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
 	var got string
-	if err := Do(t.Context(), path, "echo", "hi", &got); !errors.Is(err, ErrBusy) {
+	if err := (Socket{Path: path}).Do(t.Context(), "echo", "hi", &got); !errors.Is(err, ErrBusy) {
 		t.Errorf("before there are commands: %v", err)
 	}
 	s.Handle(func(_ context.Context, name string, request []byte) (any, error) {
@@ -154,17 +154,17 @@ func TestCommand(t *testing.T) {
 		}
 		return nil, &CommandError{Text: "no " + name, Exit: 64}
 	})
-	if err := Do(t.Context(), path, "echo", "hi", &got); err != nil || got != `"hi"` {
+	if err := (Socket{Path: path}).Do(t.Context(), "echo", "hi", &got); err != nil || got != `"hi"` {
 		t.Errorf("%q, %v", got, err)
 	}
-	if err := Do(t.Context(), path, "busy", nil, &got); !errors.Is(err, ErrBusy) {
+	if err := (Socket{Path: path}).Do(t.Context(), "busy", nil, &got); !errors.Is(err, ErrBusy) {
 		t.Error(err)
 	}
 	var refused *CommandError
-	if err := Do(t.Context(), path, "other", nil, &got); !errors.As(err, &refused) || *refused != (CommandError{"no other", 64}) {
+	if err := (Socket{Path: path}).Do(t.Context(), "other", nil, &got); !errors.As(err, &refused) || *refused != (CommandError{"no other", 64}) {
 		t.Error(err)
 	}
-	if err := Do(t.Context(), path+"2", "echo", nil, &got); !errors.Is(err, ErrNotRunning) {
+	if err := (Socket{Path: path + "2"}).Do(t.Context(), "echo", nil, &got); !errors.Is(err, ErrNotRunning) {
 		t.Error(err)
 	}
 }

@@ -60,11 +60,11 @@ func (p *patientWriter) Write(b []byte) (int, error) {
 	return p.w.Write(b)
 }
 
-// ReadImage passes an image of the store of the program whose socket is at path to read. The
+// ReadImage passes an image of the store of the program at the socket to read. The
 // reader fails with a [*CommandError] if the program gives up. An error of read is returned as it is.
-func ReadImage(ctx context.Context, path string, damaged bool, read func(io.Reader) error) error {
+func (at Socket) ReadImage(ctx context.Context, damaged bool, read func(io.Reader) error) error {
 	var readErr error
-	err := call(ctx, path, http.MethodGet, backupPath+"?damaged="+strconv.FormatBool(damaged), nil, func(resp *http.Response) error {
+	err := at.call(ctx, http.MethodGet, backupPath+"?damaged="+strconv.FormatBool(damaged), nil, func(resp *http.Response) error {
 		switch resp.StatusCode {
 		case http.StatusOK:
 			readErr = read(&imageReader{ctx, resp})

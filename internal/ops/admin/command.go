@@ -68,15 +68,15 @@ func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
 	}
 }
 
-// Do sends a command to the program whose socket is at path, and decodes the response into answer.
+// Do sends a command to the program at the socket, and decodes the response into answer.
 // The error is a [*CommandError] if the command failed. It wraps [ErrNotRunning] or [ErrBusy] if
 // the program could not take the command.
-func Do(ctx context.Context, path, name string, request, answer any) error {
+func (at Socket) Do(ctx context.Context, name string, request, answer any) error {
 	b, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	return call(ctx, path, http.MethodPost, commandPath+name, bytes.NewReader(b), func(resp *http.Response) error {
+	return at.call(ctx, http.MethodPost, commandPath+name, bytes.NewReader(b), func(resp *http.Response) error {
 		switch resp.StatusCode {
 		case http.StatusOK:
 			return json.NewDecoder(resp.Body).Decode(answer)

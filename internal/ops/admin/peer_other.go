@@ -6,6 +6,6 @@ import "context"
 
 // Process returns the id of the process that listens on the socket at path.
 func Process(ctx context.Context, path string) (int, error) {
-	st, err := Ask(ctx, path)
+	st, err := Socket{Path: path}.Ask(ctx)
 	return st.PID, err
 }
