@@ -168,5 +168,10 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		done <- err
 	})
 	e.Kick()
-	return <-done // this cannot block forever, because the engine always calls the callback
+	select {
+	case err := <-done:
+		return err
+	case <-e.Broken():
+		return storage.ErrFailed
+	}
 }

@@ -390,6 +390,9 @@ func (e *Engine) ReserveMargin() { e.space.KeepMQTTMargin() }
 // Kick starts committing the pending proposals.
 func (e *Engine) Kick() { e.kick() }
 
+// Broken is closed when the storage has failed. Pending proposals then get no result.
+func (e *Engine) Broken() <-chan struct{} { return e.life.Broken() }
+
 // Checkpoint writes all applied changes to the streams' stores and trims the log.
 func (e *Engine) Checkpoint() error { return e.maintenance.checkpointAll() }
 
