@@ -1,0 +1,60 @@
+package site
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"petiole/hub"
+	"petiole/hub/devices"
+	"petiole/internal/config"
+	"petiole/internal/ops/admin"
+	"petiole/leaf/uplink"
+)
+
+// socket returns the program's admin socket. Using it boots a machine that is off.
+func (m *Machine) socket() admin.Socket {
+	return admin.Socket{Path: filepath.Join(m.Disk.Dir, admin.SocketName), Network: m.site.Net.Host(m.Name)}
+}
+
+// Status does what the command `status` does.
+func (m *Machine) Status() (admin.Status, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	return m.socket().Ask(ctx)
+}
+
+// Do runs an admin command.
+func (m *Machine) Do(command string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	return m.socket().Do(ctx, command, request, answer)
+}
+
+// Invite does what `hub invite` does, and returns the token.
+func (m *Machine) Invite(name string, rights devices.Rights) (token string, _ error) {
+	request, response := &hub.InviteRequest{Name: name, Rights: rights, Valid: time.Hour}, &hub.InviteResponse{}
+	if err := m.Do(request.Command(), request, response); err != nil {
+		return "", err
+	}
+	return response.Tokens[0].Token, nil
+}
+
+// Join does what `edge join` does beside a running edge.
+func (m *Machine) Join(token string) error {
+	t, err := uplink.ReadToken(token)
+	if err != nil {
+		return err
+	}
+	cfg, err := config.Load(m.ConfigFile, config.Edge)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	if _, err := uplink.JoinHub(ctx, m.hardware(), cfg, t, config.Choices{}, m.Name, slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	return m.Do(uplink.LinkCommand, nil, &uplink.LinkResult{})
+}
