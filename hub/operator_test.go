@@ -21,14 +21,15 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/testwait"
 	"petiole/leaf/uplink"
+	"petiole/storage/metadb"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
 
-// startProgram runs a program with JetStream and the given extra configuration until the test ends.
-func startProgram(t *testing.T, p app.Program, text string) *app.Node {
+// configure returns a configuration with JetStream and the given extra text.
+func configure(t *testing.T, p app.Program, text string) *config.Config {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), p.Program.String())
 	if err := os.WriteFile(name+".conf", fmt.Appendf(nil, "listen: \"127.0.0.1:-1\"\njetstream { store_dir: %q }\n%s", name, text), 0o600); err != nil {
@@ -38,7 +39,13 @@ func startProgram(t *testing.T, p app.Program, text string) *app.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
+	return cfg
+}
+
+// startProgram runs a program with the configuration from configure until the test ends.
+func startProgram(t *testing.T, p app.Program, text string) *app.Node {
+	t.Helper()
+	n, err := app.Start(p, configure(t, p, text), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,6 +82,38 @@ func TestHubOfAnOperator(t *testing.T) {
 			s, ok := hub.Engine.StreamOf(account, "S")
 			return ok && s.DurableState().Msgs == 1
 		})
+	}
+}
+
+// At its upgrade, a managed edge in operator mode lists the push consumers of the link's account.
+func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
+	op := optest.NewOperator(t)
+	acc, sys := op.Account("APP", func(c *jwt.AccountClaims) {
+		c.Limits.JetStreamLimits = jwt.JetStreamLimits{DiskStorage: -1, Streams: -1, Consumer: -1}
+	}), op.Account("SYS")
+	const bucket, key = "live-consumers", "unrecorded"
+	hub := startProgram(t, Program(Options{}), `edges { listen: "127.0.0.1:-1" }`)
+	cfg := configure(t, uplink.Edge(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY, resolver_preload { %[2]s: %s, %s: %s }
+		hub { urls: "quic://%[6]s", user: u, password: p }, link { account: %[4]s, manage: true }`, op.JWT, sys.Key, sys.JWT, acc.Key, acc.JWT, hub.Status().Edges.Addr))
+	before, err := app.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
+	must(t, err)
+	nc, err := nats.Connect(before.Broker.ClientURL(), nats.UserCredentials(acc.User("till").Creds()), nats.Timeout(testwait.Patience))
+	must(t, err)
+	js, err := nc.JetStream(nats.MaxWait(testwait.Patience))
+	must(t, err)
+	_, err = js.AddStream(&nats.StreamConfig{Name: "J"})
+	must(t, err)
+	_, err = js.AddConsumer("J", &nats.ConsumerConfig{Durable: "OLD", DeliverSubject: "alarm.old"})
+	must(t, err)
+	nc.Close()
+	must(t, before.Engine.Meta().Put(bucket, metadb.KV{Key: key})) // an earlier release has stored no list
+	must(t, before.Stop())
+
+	after, err := app.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
+	must(t, err)
+	defer after.Stop()
+	if list, err := after.Engine.Meta().Get(bucket, key); err != nil || !strings.Contains(string(list), `"OLD"`) {
+		t.Errorf("the list is %s, %v", list, err)
 	}
 }
 

@@ -29,8 +29,6 @@ type Program struct {
 type Hooks struct {
 	// Cluster makes the node a member of a cluster.
 	Cluster Cluster
-	// Recovered runs when the store is open. It does not run if JetStream is off.
-	Recovered func()
 	// Prepare runs when the accounts are loaded, before clients can connect.
 	Prepare func()
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect

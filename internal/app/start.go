@@ -94,7 +94,6 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		n.Broker.EachAccount(n.Engine.RegisterAccount)
 		n.persistNames()
-		call(n.hooks.Recovered)
 	}
 	if n.cluster != nil {
 		if err := n.cluster.Open(n); err != nil {

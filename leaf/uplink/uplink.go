@@ -42,8 +42,7 @@ func New(n *app.Node) *Uplink { return &Uplink{node: n} }
 // Hooks returns the calls that the node must make.
 func (u *Uplink) Hooks() app.Hooks {
 	return app.Hooks{
-		Recovered:  u.findUnrecorded,
-		Prepare:    u.prepareExports,
+		Prepare:    u.prepare,
 		HoldWrites: u.holdImportWrites,
 		StartLink:  u.startLink,
 		Run:        u.joinAtStart,
@@ -51,6 +50,13 @@ func (u *Uplink) Hooks() app.Hooks {
 		Reloaded:   u.reloaded,
 		Stop:       u.plans.stopRetry,
 	}
+}
+
+func (u *Uplink) prepare() {
+	if u.node.Engine != nil {
+		u.findUnrecorded()
+	}
+	u.prepareExports()
 }
 
 func (u *Uplink) command(ctx context.Context, name string, request []byte) (answer any, err error) {

@@ -37,7 +37,7 @@ func (u Unrecorded) has(c broker.PushConsumer) bool {
 }
 
 // FindUnrecorded returns the stored list, or makes and stores it. Each edge must call it, also one
-// without a hub, when its store is open and before clients connect. The list is valid despite an error.
+// without a hub, when its accounts are loaded and before clients connect. The list is valid despite an error.
 func FindUnrecorded(meta Meta, b *broker.Server, s *plan.Settings) (list Unrecorded, err error) {
 	stored := false
 	err = meta.ForEach(unrecordedBucket, unrecordedKey, func(_ string, value []byte) error {
