@@ -186,7 +186,7 @@ func (d *Disk) Reboot() (*Disk, error) {
 }
 
 func (d *Disk) walk() (dirs, files []string) {
-	filepath.WalkDir(d.Dir, func(path string, e fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(d.Dir, func(path string, e fs.DirEntry, err error) error { // cannot fail: the function returns no error
 		if err == nil && e.IsDir() {
 			dirs = append(dirs, path)
 		} else if err == nil {
