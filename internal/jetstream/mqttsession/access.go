@@ -40,13 +40,17 @@ func (m *Machine) keepAccess(sub *subscription) {
 }
 
 // WasDenied reports whether the shared subscription with that filter had no access to a message when it was queued.
+// A connection has a new permission before its session does, so the session's present access counts too.
 func (s *Session) WasDenied(filter string, seq uint64, subj string) bool {
 	sub := s.subs[filter]
 	if sub == nil {
 		return false
 	}
-	i := slices.IndexFunc(sub.former, func(f formerAccess) bool { return seq < f.before })
-	return i >= 0 && !guard.Accessible(sub.former[i].access, subj)
+	access := sub.Access
+	if i := slices.IndexFunc(sub.former, func(f formerAccess) bool { return seq < f.before }); i >= 0 {
+		access = sub.former[i].access
+	}
+	return !guard.Accessible(access, subj)
 }
 
 // key returns the key of the subscription's backlog, or "" if it needs none. The members of a group share one,
