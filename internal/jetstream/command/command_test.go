@@ -45,6 +45,7 @@ var samples = []decoder{
 	&SessionUpdate{Epoch: 3, Grant: Grant{9, "claims"}},
 	&SessionClose{Epoch: 3, At: -4, Expiry: 5, DropWill: true},
 	&SessionSweep{Free: 100},
+	&SessionSweep{Group: "g"},
 	&SessionSweep{Group: "g", Passed: []uint64{3, 300}},
 	&Copy{
 		Key: "k", Time: 9, Steady: 8, From: CopyPosition{Origin: "o", Through: 1, Step: 1, Skipped: 2},

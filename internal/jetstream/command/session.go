@@ -295,7 +295,7 @@ type SessionSweep struct {
 // AppendTo appends the record to dst.
 func (c *SessionSweep) AppendTo(dst []byte) []byte {
 	dst = appendUints(append(dst, byte(KindSessionSweep)), c.Free)
-	if len(c.Passed) == 0 {
+	if c.Group == "" && len(c.Passed) == 0 {
 		return dst
 	}
 	return appendUints(appendUints(appendBytes(dst, c.Group), uint64(len(c.Passed))), c.Passed...)
