@@ -23,8 +23,9 @@ type Machine struct {
 	Clock      time.Duration // how far the engine's clock is ahead, from the next start on
 
 	site    *Site
+	ports   string // the part of the configuration that [Machine.Configure] keeps
 	program app.Program
-	proc    *process // nil while the program is down
+	proc    atomic.Pointer[process] // nil while the program is down
 }
 
 // process is one run of a program.
@@ -35,18 +36,32 @@ type process struct {
 }
 
 // add returns a machine whose program has not started.
-func (s *Site) add(name string, p app.Program, settings string) *Machine {
+func (s *Site) add(name string, p app.Program, ports string) *Machine {
 	s.T.Helper()
 	store := s.T.TempDir()
 	m := &Machine{
 		Name: name, ConfigFile: filepath.Join(s.T.TempDir(), name+".conf"),
-		Disk: simdisk.New(store, s.Rand.Uint64(), s.Rand.Uint64()), site: s, program: p,
+		Disk: simdisk.New(store, s.Rand.Uint64(), s.Rand.Uint64()), site: s, ports: ports, program: p,
 	}
 	s.machines = append(s.machines, m)
 	s.Net.Host(name) // its name resolves from now on
-	text := fmt.Appendf(nil, "server_name: %q\nlisten: \"0.0.0.0:4222\"\njetstream { store_dir: %q }\n%s\n", name, store, settings)
-	s.Must("configure "+name, os.WriteFile(m.ConfigFile, text, 0o600))
 	return m
+}
+
+// Configure writes the configuration file. settings go to its top level, and jetStream into that block.
+func (m *Machine) Configure(settings, jetStream string) {
+	m.site.T.Helper()
+	text := fmt.Appendf(nil, "server_name: %q\nlisten: \"0.0.0.0:4222\"\njetstream {\nstore_dir: %q\n%s\n}\n%s\n%s\n",
+		m.Name, m.Disk.Dir, jetStream, m.ports, settings)
+	m.site.Must("configure "+m.Name, os.WriteFile(m.ConfigFile, text, 0o600))
+}
+
+// Node returns the running program, or nil.
+func (m *Machine) Node() *app.Node {
+	if p := m.proc.Load(); p != nil {
+		return p.node
+	}
+	return nil
 }
 
 // load reads the configuration as the program's command line does.
@@ -67,7 +82,7 @@ func (m *Machine) hardware() app.Machine {
 // Start starts the program, unless it runs.
 func (m *Machine) Start() {
 	m.site.T.Helper()
-	if m.proc != nil {
+	if m.Node() != nil {
 		return
 	}
 	cfg, err := m.load()
@@ -77,7 +92,7 @@ func (m *Machine) Start() {
 	p.node, err = app.Start(program, cfg, slog.New(slog.NewTextHandler(processLog{m, p}, nil)))
 	m.site.Must("start "+m.Name, err)
 	p.node.SetLoader(m.load)
-	m.proc = p
+	m.proc.Store(p)
 }
 
 // processLog passes the log of a process to the test, until the process dies.
@@ -96,8 +111,8 @@ func (l processLog) Write(line []byte) (int, error) {
 // Stop stops the program cleanly, if it runs.
 func (m *Machine) Stop() {
 	m.site.T.Helper()
-	if p := m.proc; p != nil {
-		m.proc = nil
+	p := m.proc.Swap(nil)
+	if p != nil {
 		m.site.Must("stop "+m.Name, p.node.Stop())
 	}
 }
@@ -110,11 +125,10 @@ func (m *Machine) PowerCut() { m.end(true) }
 
 // end stops the network before the disk, so that no peer learns of a write that is lost.
 func (m *Machine) end(power bool) {
-	p := m.proc
+	p := m.proc.Swap(nil)
 	if p == nil {
 		return
 	}
-	m.proc = nil
 	p.dead.Store(true)
 	if power {
 		p.host.PowerOff()

@@ -9,6 +9,7 @@ import (
 	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/leaf/uplink"
 )
@@ -32,9 +33,39 @@ func (m *Machine) Do(command string, request, answer any) error {
 	return m.socket().Do(ctx, command, request, answer)
 }
 
+// Reload does what `--signal reload` does.
+func (m *Machine) Reload() error {
+	if n := m.Node(); n != nil {
+		return n.ReloadFile()
+	}
+	return admin.ErrNotRunning
+}
+
+// Edges does what `hub edges` does.
+func (m *Machine) Edges() (r fleet.Report, err error) {
+	err = m.Do(hub.EdgesCommand, nil, &r)
+	return r, err
+}
+
+// Set does what `hub edges set --force` does.
+func (m *Machine) Set(pattern string, edit devices.Edit) error {
+	request := &hub.SetRequest{Pattern: pattern, Edit: edit, Force: true}
+	return m.Do(request.Command(), request, &[]hub.SetResult{})
+}
+
 // Invite does what `hub invite` does, and returns the token.
 func (m *Machine) Invite(name string, rights devices.Rights) (token string, _ error) {
-	request, response := &hub.InviteRequest{Name: name, Rights: rights, Valid: time.Hour}, &hub.InviteResponse{}
+	return m.invite(&hub.InviteRequest{Name: name, Rights: rights})
+}
+
+// Replace does what `hub edges replace` does, and returns the token.
+func (m *Machine) Replace(name string) (token string, _ error) {
+	return m.invite(&hub.InviteRequest{Name: name, Replace: true})
+}
+
+func (m *Machine) invite(request *hub.InviteRequest) (token string, _ error) {
+	request.Valid = time.Hour
+	response := &hub.InviteResponse{}
 	if err := m.Do(request.Command(), request, response); err != nil {
 		return "", err
 	}

@@ -56,19 +56,29 @@ func (s *Site) close() {
 	time.Sleep(Patience) // sleeping goroutines must end now: the clock stops when the script returns
 }
 
+// AddHubs returns the machine of a single hub, or with several names those of the named cluster. The
+// caller configures and starts them.
+func (s *Site) AddHubs(cluster string, names ...string) (hubs []*Machine) {
+	for _, name := range names {
+		ports := fmt.Sprintf("edges { listen: \"0.0.0.0:7423\", advertise: %q }", name)
+		if len(names) > 1 {
+			ports += fmt.Sprintf("\ncluster { name: %q, port: 6222, routes: [\"nats://%s:6222\"] }", cluster, strings.Join(names, `:6222", "nats://`))
+		}
+		hubs = append(hubs, s.add(name, hub.Program(hub.Options{}), ports))
+	}
+	return hubs
+}
+
+// AddEdge returns the machine of an edge that has no hub yet. The caller configures and starts it.
+func (s *Site) AddEdge(name string) *Machine { return s.add(name, uplink.Edge(), "") }
+
 // Hubs starts a single hub, or with several names the nodes of a cluster. settings is added to each
 // configuration file.
-func (s *Site) Hubs(settings string, names ...string) (hubs []*Machine) {
+func (s *Site) Hubs(settings string, names ...string) []*Machine {
 	s.T.Helper()
-	if len(names) > 1 {
-		routes := `"nats://` + strings.Join(names, `:6222", "nats://`) + `:6222"`
-		settings += fmt.Sprintf("\ncluster { name: %q, port: 6222, routes: [%s] }", strings.Join(names, "-"), routes)
-	}
-	for _, name := range names {
-		edges := fmt.Sprintf("\nedges { listen: \"0.0.0.0:7423\", advertise: %q }", name)
-		hubs = append(hubs, s.add(name, hub.Program(hub.Options{}), settings+edges))
-	}
+	hubs := s.AddHubs(strings.Join(names, "-"), names...)
 	for _, m := range hubs {
+		m.Configure(settings, "")
 		m.Start()
 	}
 	return hubs
@@ -77,7 +87,8 @@ func (s *Site) Hubs(settings string, names ...string) (hubs []*Machine) {
 // Edge starts an edge that has no hub yet. settings is added to its configuration file.
 func (s *Site) Edge(settings, name string) *Machine {
 	s.T.Helper()
-	m := s.add(name, uplink.Edge(), settings)
+	m := s.AddEdge(name)
+	m.Configure(settings, "")
 	m.Start()
 	return m
 }

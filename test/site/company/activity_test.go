@@ -1,0 +1,42 @@
+package company
+
+// An activity is one use of the product: its set-up, its clients, and a model of what they were promised.
+// Only the script's goroutine calls its methods and verbs, in the order of this list.
+type activity interface {
+	// verbs lists the steps of the activity. The generator calls it without a company.
+	verbs() []verb
+	// configure adds to the machines' files and the shops' plans, before any program runs.
+	configure(c *company, options args)
+	// open creates streams and clients. All shops have applied their plans.
+	open()
+	// notice reports an event. For a restore or a replacement, the program is about to start.
+	notice(e *event)
+	// waiting describes work that should be moving by itself, or returns "". The text must change
+	// whenever that work makes progress.
+	waiting() string
+	// finish removes the activity's own obstacles, and brings back the clients that must get messages.
+	// The world is sound from now on.
+	finish()
+	// check returns a [violation] unless the laws hold. It is repeated until work has had time to complete.
+	check() error
+}
+
+// defaults has the methods that an activity may leave out.
+type defaults struct{}
+
+func (defaults) open()           {}
+func (defaults) notice(*event)   {}
+func (defaults) waiting() string { return "" }
+func (defaults) finish()         {}
+
+// kind describes an activity. A history has it if it has the step "use-NAME".
+type kind struct {
+	name    string
+	options params
+	make    func() activity
+}
+
+// kinds is in the order in which activities are set up.
+var kinds = []kind{
+	salesKind,
+}

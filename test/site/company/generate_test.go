@@ -1,0 +1,54 @@
+package company
+
+import (
+	"math/rand/v2"
+	"slices"
+
+	"petiole/test/site/history"
+)
+
+// generate returns the history of a seed. If only is not empty, it names the activities.
+//
+// A history has few activities and few kinds of trouble. They then meet often, and one excused loss
+// does not hide all others.
+func generate(seed uint64, only []string) history.History {
+	r := rand.New(rand.NewPCG(seed, 0))
+	head := history.Step{Verb: "company", Args: companyParams.choose(r, largest)}
+	h, l := history.History{head}, layoutOf(companyParams.resolve(head, largest))
+
+	used := sample(r, kinds, 1+r.IntN(3))
+	if len(only) > 0 {
+		used = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return !slices.Contains(only, k.name) })
+	}
+	var work [][]verb
+	for _, k := range used {
+		h = append(h, history.Step{Verb: "use-" + k.name, Args: k.options.choose(r, l)})
+		work = append(work, k.make().verbs())
+	}
+	troubles := sample(r, new(company).verbs(), r.IntN(5))
+	for range 20 + r.IntN(30*len(work)) {
+		verbs := work[r.IntN(len(work))]
+		if len(troubles) > 0 && r.IntN(4) == 0 {
+			verbs = troubles
+		}
+		v := weighted(r, verbs)
+		h = append(h, history.Step{Verb: v.name, Args: (v.params + pause).choose(r, l)})
+	}
+	return h
+}
+
+// sample returns up to n different elements.
+func sample[T any](r *rand.Rand, list []T, n int) (chosen []T) {
+	for _, i := range r.Perm(len(list))[:min(n, len(list))] {
+		chosen = append(chosen, list[i])
+	}
+	return chosen
+}
+
+func weighted(r *rand.Rand, verbs []verb) verb {
+	var lots []verb
+	for _, v := range verbs {
+		lots = append(lots, slices.Repeat([]verb{v}, v.weight)...)
+	}
+	return lots[r.IntN(len(lots))]
+}

@@ -1,0 +1,170 @@
+package company
+
+import (
+	"strings"
+	"time"
+
+	"petiole/hub"
+	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
+)
+
+// planEdit is one `hub edges set`.
+type planEdit struct {
+	shop *machine
+	edit devices.Edit
+}
+
+// editPlan changes a shop's plan or rights. It returns when the hub has the change, which the shop may
+// get much later. A restore of the hub does not undo it.
+func (c *company) editPlan(shop *machine, edit devices.Edit) {
+	defer c.begin(replanned, shop)()
+	c.sendEdit(planEdit{shop, edit})
+	c.edits = append(c.edits, planEdit{shop, edit})
+}
+
+func (c *company) sendEdit(e planEdit) {
+	c.insist("edit a plan", func() error {
+		err := c.hub().Set(e.shop.Name, e.edit)
+		if err != nil && strings.Contains(err.Error(), "nothing is removed") {
+			return nil
+		}
+		return err
+	})
+}
+
+// reload applies a machine's changed settings: now, or at its next start.
+func (c *company) reload(m *machine) {
+	defer c.begin(reloaded, m)()
+	c.writeConfig(m)
+	c.insist("reload", func() error {
+		if !m.running() {
+			return nil
+		}
+		return m.Reload()
+	})
+}
+
+func (c *company) changeCarrier(a args) {
+	m := c.machine(a["at"])
+	m.set(linkBlock, "carrier", "carrier: "+a["to"])
+	c.reload(m)
+}
+
+// join gets a token from the hub, and uses it in the shop.
+func (c *company) join(shop *machine, invite func() (string, error)) {
+	var token string
+	c.insist("invite", func() (err error) {
+		token, err = invite()
+		return err
+	})
+	c.insist("join", func() error {
+		shop.Start()
+		return shop.Join(token)
+	})
+}
+
+// backup is a copy of a store.
+type backup struct {
+	path  string
+	began time.Time
+	edits int // the number of plan edits before it
+}
+
+// backUpOrRestore restores the machine's backup. If there is none, it makes one.
+func (c *company) backUpOrRestore(a args) {
+	m := c.machine(a["at"])
+	switch {
+	case !m.running() || c.during(time.Now(), time.Now(), c.shops, revoked):
+	case m.backup == nil:
+		c.backUp(m)
+	case m.isShop || len(c.hubs) == 1 || c.replicated() == nil: // a restored replica has no vote
+		c.restore(m)
+	}
+}
+
+func (c *company) backUp(m *machine) {
+	defer c.begin(backedUp, m)()
+	b := &backup{began: time.Now(), edits: len(c.edits)}
+	c.insist("back up", func() (err error) {
+		b.path, err = m.Backup()
+		return err
+	})
+	m.backup = b
+}
+
+func (c *company) restore(m *machine) {
+	b := m.backup
+	m.backup = nil
+	defer c.begin(crashed, m)()
+	m.PowerCut()
+	m.Restore(b.path)
+	c.began(restored, m, b.began)()
+	if m.isShop || len(c.hubs) > 1 {
+		m.Start()
+		return
+	}
+	// The operator repeats the lost changes before the shops return.
+	defer c.isolate(m, "both")()
+	m.Start()
+	for _, e := range c.edits[b.edits:] {
+		c.sendEdit(e)
+	}
+}
+
+// discardBackups forgets the backups that know only a shop's former admission.
+func (c *company) discardBackups(shop *machine) {
+	for _, m := range c.ends(shop) {
+		m.backup = nil
+	}
+}
+
+// replace gives a shop new hardware.
+func (c *company) replace(a args) {
+	m := c.machine(a["at"])
+	if !m.running() || c.now(m, revoked) {
+		return
+	}
+	c.discardBackups(m)
+	defer c.begin(crashed, m)()
+	m.PowerCut()
+	m.ReplaceDisk(nil)
+	c.began(replaced, m, time.Time{})()
+	c.join(m, func() (string, error) { return c.hub().Replace(m.Name) })
+}
+
+// revoke locks a shop out, and readmits it later.
+func (c *company) revoke(a args) {
+	c.lasting(revoked, a, func(m *machine) func() {
+		c.discardBackups(m)
+		c.insist("revoke", func() error { return c.hub().Do(hub.RevokeCommand, m.Name, &hub.Revocation{}) })
+		return func() {
+			c.join(m, func() (string, error) { return c.hub().Invite(m.Name, devices.Rights{}) })
+		}
+	})
+}
+
+func (c *company) drain(a args) {
+	if len(c.hubs) == 1 || c.during(time.Now(), time.Now(), c.hubs, drained) {
+		return
+	}
+	c.lasting(drained, a, func(m *machine) func() {
+		ask := func(r hub.DrainRequest) {
+			c.insist("drain", func() error { return c.hub().Do(hub.DrainCommand, r, &hub.DrainReport{}) })
+		}
+		ask(hub.DrainRequest{Node: m.Name})
+		return func() { ask(hub.DrainRequest{Node: m.Name, Undo: true}) }
+	})
+}
+
+// budget limits a shop's line by its plan.
+func (c *company) budget(a args) {
+	c.lasting(limited, a, func(m *machine) func() {
+		if a["limit"] == "rate" {
+			c.editPlan(m, devices.Edit{Rate: new(plan.Rate(128_000))})
+		} else {
+			c.editPlan(m, devices.Edit{Monthly: new(plan.Volume(1_000_000))})
+		}
+		return func() { c.editPlan(m, devices.Edit{Rate: new(plan.Rate), Monthly: new(plan.Volume)}) }
+	})
+}

@@ -1,0 +1,284 @@
+package company
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+)
+
+var salesKind = kind{"sales", "keep=no|yes prefix=no|yes replicated=yes|no", func() activity { return &sales{} }}
+
+// sales exports the subjects pos.> of all shops to the hub's stream SALES.
+type sales struct {
+	defaults
+	c       *company
+	options args
+	paused  map[*machine]bool // the shop has had a schedule
+
+	mu      sync.Mutex // guards the following
+	sold    []*sale
+	removed map[*machine]time.Time // the shop's unsent sales from before then may be gone
+}
+
+// sale is a message that a till has published.
+type sale struct {
+	*message
+	acked  time.Time // zero without an acknowledgement
+	stream string
+	seq    uint64
+}
+
+func (s *sales) verbs() []verb {
+	return []verb{
+		{"sell", 20, "at=SHOP count=1|5|20 size=0|0|0|20000 every=0s|5ms|700ms", s.sell},
+		{"edit-export", 3, "at=SHOP priority=normal|high|low paused=no|no|yes", s.edit},
+		{"create-tills", 1, "at=SHOP retention=limits|interest max=0|0|8", s.createStream},
+		{"purge-sales", 1, "at=SHOP stream=EXPORT_SALES|TILLS", s.purge},
+	}
+}
+
+func (s *sales) configure(c *company, options args) {
+	s.c, s.options, s.paused, s.removed = c, options, map[*machine]bool{}, map[*machine]time.Time{}
+}
+
+func (s *sales) open() {
+	cfg := jetstream.StreamConfig{Name: "SALES"}
+	if s.options.yes("replicated") {
+		cfg.Replicas = len(s.c.hubs)
+	}
+	s.c.insist("create SALES", func() error {
+		return s.c.visit(s.c.hub(), func(cl *client) error {
+			_, err := cl.js.CreateStream(cl.ctx, cfg)
+			return err
+		})
+	})
+	for _, shop := range s.c.shops {
+		s.edit(args{"at": shop.Name, "priority": "normal"})
+	}
+	s.c.insist("link the shops", s.c.linked)
+}
+
+func (s *sales) edit(a args) {
+	shop := s.c.machine(a["at"])
+	e := devices.Edit{Priority: new(must(plan.ParsePriority(a["priority"]))), Schedule: new(plan.Schedule), Prefix: new("")}
+	e.Entries.Exports = []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}
+	if s.options.yes("prefix") {
+		e.Prefix = new(shop.Name)
+	}
+	if s.options.yes("keep") {
+		e.Keep = new("7d")
+	}
+	if a.yes("paused") {
+		s.paused[shop] = true
+		e.Schedule = new(laterToday())
+	}
+	s.c.editPlan(shop, e)
+}
+
+// laterToday returns hours that no history reaches.
+func laterToday() plan.Schedule {
+	return plan.Schedule(time.Now().Add(11*time.Hour).Format("15:04-") + time.Now().Add(12*time.Hour).Format("15:04"))
+}
+
+func (s *sales) sell(a args) {
+	shop := s.c.machine(a["at"])
+	s.c.spawn(func() {
+		s.c.visit(shop, func(cl *client) error {
+			for i := range a.number("count") {
+				sold := &sale{message: s.c.message(shop, fmt.Sprint("pos.till", i%2), a.number("size"))}
+				ack, err := cl.js.Publish(cl.ctx, sold.subject, sold.payload, jetstream.WithRetryAttempts(0))
+				if err == nil {
+					sold.acked, sold.stream, sold.seq = time.Now(), ack.Stream, ack.Sequence
+				}
+				s.record(sold)
+				if err != nil {
+					return err
+				}
+				time.Sleep(a.duration("every"))
+			}
+			return nil
+		})
+	})
+}
+
+// record adds a sale. Other activities call it if they publish below pos.
+func (s *sales) record(sold *sale) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.sold = append(s.sold, sold)
+}
+
+// mayRemove permits counted losses among the shop's sales until then.
+func (s *sales) mayRemove(shop *machine, until time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if until.After(s.removed[shop]) {
+		s.removed[shop] = until
+	}
+}
+
+// createStream lets an application's stream take the subjects over.
+func (s *sales) createStream(a args) {
+	shop := s.c.machine(a["at"])
+	cfg := jetstream.StreamConfig{Name: "TILLS", Subjects: []string{"pos.>"}, MaxMsgs: int64(a.number("max"))}
+	if a["retention"] == "interest" {
+		cfg.Retention = jetstream.InterestPolicy
+	}
+	if cfg.MaxMsgs > 0 {
+		s.mayRemove(shop, time.Now().Add(24*time.Hour))
+	}
+	s.c.visit(shop, func(cl *client) error {
+		if _, err := cl.js.StreamNameBySubject(cl.ctx, "pos.>"); err != nil { // new hardware has no export yet
+			return err
+		}
+		_, err := cl.js.CreateStream(cl.ctx, cfg)
+		return err
+	})
+}
+
+func (s *sales) purge(a args) {
+	shop := s.c.machine(a["at"])
+	s.c.visit(shop, func(cl *client) error {
+		stream, err := cl.js.Stream(cl.ctx, a["stream"])
+		if err == nil {
+			err = stream.Purge(cl.ctx)
+			s.mayRemove(shop, time.Now())
+		}
+		return err
+	})
+}
+
+func (s *sales) waiting() (work string) {
+	for _, shop := range s.c.shops {
+		if !shop.running() || s.paused[shop] || s.c.ever([]*machine{shop}, limited) {
+			continue
+		}
+		if st, err := shop.Status(); err == nil && st.Hub != nil {
+			for _, x := range st.Hub.Exports {
+				if x.To == "SALES" && x.LagMsgs > 0 {
+					work += fmt.Sprintf("%d sales wait at %s; ", x.LagMsgs, shop.Name)
+				}
+			}
+		}
+	}
+	return work
+}
+
+func (s *sales) finish() {
+	for shop := range s.paused {
+		s.edit(args{"at": shop.Name, "priority": "normal"})
+	}
+	for _, shop := range s.c.shops {
+		s.c.insist("sell again", func() error {
+			return s.c.visit(shop, func(cl *client) error {
+				sold := &sale{message: s.c.message(shop, "pos.till0", 0)}
+				_, err := cl.js.Publish(cl.ctx, sold.subject, sold.payload, jetstream.WithRetryAttempts(0))
+				if err == nil {
+					sold.acked = time.Now()
+				}
+				s.record(sold)
+				return err
+			})
+		})
+	}
+}
+
+func (s *sales) check() error {
+	stored, err := s.c.read(s.c.hub(), "SALES")
+	if err != nil {
+		return err
+	}
+	places := map[*message]uint64{}
+	for _, raw := range stored {
+		m := s.c.identify(raw.Data)
+		switch {
+		case m == nil:
+			return doubled("no till has published SALES %d", raw.Sequence)
+		case places[m] == 0:
+			places[m] = raw.Sequence
+		case !s.inRestoredBackup(m):
+			return doubled("%v is in SALES at %d and %d", m, places[m], raw.Sequence)
+		}
+	}
+	for _, shop := range s.c.shops {
+		if err := s.checkShop(shop, places); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inRestoredBackup reports whether a restored shop may send m again (docs/backup.md, "Restore").
+func (s *sales) inRestoredBackup(m *message) bool {
+	shop := []*machine{m.from}
+	return s.c.ever(shop, restored) && s.c.during(m.made, time.Now(), shop, backedUp)
+}
+
+// checkShop compares a shop's sales with their places in the hub's stream, and with the ledger.
+func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
+	s.mu.Lock()
+	sold := slices.DeleteFunc(slices.Clone(s.sold), func(x *sale) bool { return x.from != shop })
+	removed := s.removed[shop]
+	s.mu.Unlock()
+	hubWentBack := s.c.ever(s.c.hubs, restored) && (len(s.c.hubs) == 1 || !s.options.yes("replicated"))
+	shopWentBack := s.c.ever([]*machine{shop}, restored, replaced)
+
+	var missing []*sale
+	var absent uint64 // includes sales without an acknowledgement
+	var last *sale
+	for _, x := range sold {
+		if places[x.message] > 0 {
+			if last != nil && x.stream != "" && x.stream == last.stream && x.seq > last.seq && x.made.After(last.acked) &&
+				places[x.message] < places[last.message] && !hubWentBack {
+				return doubled("%v has overtaken %v", x, last)
+			}
+			last = x
+			continue
+		}
+		absent++
+		if x.acked.IsZero() {
+			continue
+		}
+		missing = append(missing, x)
+		if x.made.After(removed) && !s.c.during(x.made, x.acked, []*machine{shop}, restored, replaced) &&
+			(!hubWentBack || s.options.yes("keep") && !s.c.ever([]*machine{shop}, diskFull)) {
+			return vanished("%v is not in SALES", x)
+		}
+	}
+
+	ledger, err := s.c.ledger(shop, "SALES")
+	switch lost := ledger.Lost.Total(); {
+	case err != nil:
+		return err
+	case ledger.Waiting > 0:
+		return stuck("%d sales wait at %s", ledger.Waiting, shop.Name)
+	case lost.Msgs < uint64(len(missing)) && (!lost.Unknown || !shopWentBack && !hubWentBack):
+		return vanished("%d sales of %s are missing, first %v, but its ledger says %v", len(missing), shop.Name, missing[0], ledger.Details())
+	case lost.Msgs > absent && !shopWentBack && !hubWentBack:
+		return doubled("%d sales of %s are missing, but its ledger says %v", absent, shop.Name, ledger.Details())
+	case lost.Msgs > 0 && well(s.c.ends(shop)...):
+		return hidden("each status is well, but the ledger of %s says %v", shop.Name, ledger.Details())
+	}
+	return nil
+}
+
+// ledger returns the hub's counts for a shop's exports to a stream.
+func (c *company) ledger(shop *machine, stream string) (sum fleet.Ledger, _ error) {
+	e, err := c.atHub(shop)
+	if err != nil {
+		return sum, err
+	}
+	for i := range e.Exports {
+		if x := &e.Exports[i]; x.To == stream {
+			sum.Add(new(x.Counts()))
+		}
+	}
+	return sum, nil
+}

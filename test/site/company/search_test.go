@@ -1,0 +1,169 @@
+package company
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"runtime/metrics"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/storage/storetest"
+	"petiole/test/site/history"
+)
+
+var (
+	first    = flag.Uint64("first", 0, "the first seed")
+	seeds    = flag.Uint64("seeds", 5, "the number of seeds")
+	duration = flag.Duration("for", 0, "try seeds for this long, instead of -seeds")
+	use      = flag.String("use", "", "the activities of each history, with commas (default: up to three at random)")
+	findings = flag.Int("findings", 1, "stop after this many failing seeds")
+	shrink   = flag.Duration("shrink", time.Minute, "the time for shrinking a failing history")
+	tries    = flag.Int("tries", 2, "how often a history must pass, in a replay and while shrinking")
+	out      = flag.String("out", "", "a directory for failing histories and their logs")
+	replay   = flag.String("replay", "testdata/*.txt", "the histories of TestReplay")
+	playFile = flag.String("play", "", "the history of TestPlay")
+)
+
+func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
+
+// TestSeeds searches for a history that breaks a law.
+func TestSeeds(t *testing.T) {
+	only := strings.FieldsFunc(*use, func(r rune) bool { return r == ',' })
+	began, seed, found := time.Now(), *first, 0
+	for ; found < *findings && (time.Since(began) < *duration || *duration == 0 && seed < *first+*seeds); seed++ {
+		if f := attempt(t, generate(seed, only), 1); f != nil {
+			found++
+			f.shrunk(t).report(t, fmt.Sprint("seed-", seed))
+		}
+	}
+	t.Logf("%d seeds from %d in %v, %d failed", seed-*first, *first, time.Since(began).Round(time.Second), found)
+}
+
+// TestReplay repeats the histories that have found a fault.
+func TestReplay(t *testing.T) {
+	for _, file := range must(filepath.Glob(*replay)) {
+		name := strings.TrimSuffix(filepath.Base(file), ".txt")
+		t.Run(name, func(t *testing.T) {
+			if f := attempt(t, load(t, file), *tries); f != nil {
+				f.shrunk(t).report(t, name)
+			}
+		})
+	}
+}
+
+// TestPlay runs one history in this process. Without -play it is that of a company that does nothing.
+func TestPlay(t *testing.T) {
+	var h history.History
+	if *playFile != "" {
+		h = load(t, *playFile)
+		go detectStandstill()
+	}
+	play(t, h)
+}
+
+// load reads a history, and refuses unknown verbs.
+func load(t *testing.T, file string) history.History {
+	known, verbs := []string{"company"}, new(company).verbs()
+	for _, k := range kinds {
+		known, verbs = append(known, "use-"+k.name), append(verbs, k.make().verbs()...)
+	}
+	for _, v := range verbs {
+		if slices.Contains(known, v.name) {
+			t.Fatalf("two verbs are called %q: rename one", v.name)
+		}
+		known = append(known, v.name)
+	}
+	h := must(history.Parse(string(must(os.ReadFile(file)))))
+	for _, s := range h {
+		if !slices.Contains(known, s.Verb) {
+			t.Fatalf("%s: there is no verb %q; there are: %v", file, s.Verb, known)
+		}
+	}
+	return h
+}
+
+// detectStandstill ends the process if no goroutine runs any more. Simulated time does not advance
+// while a goroutine waits for a mutex, so this finds a mutex that is held during a wait.
+func detectStandstill() {
+	const goroutines = "/sched/goroutines/"
+	busy := []metrics.Sample{{Name: goroutines + "running:goroutines"}, {Name: goroutines + "runnable:goroutines"}, {Name: goroutines + "not-in-go:goroutines"}}
+	for idle := 0; idle < 30; idle++ {
+		time.Sleep(100 * time.Millisecond)
+		metrics.Read(busy)
+		if busy[0].Value.Uint64()+busy[1].Value.Uint64()+busy[2].Value.Uint64() > 1 {
+			idle = 0
+		}
+	}
+	debug.SetTraceback("all")
+	panic("simulated time stands still: look for the goroutines that wait for a mutex")
+}
+
+// failure is a run that has failed.
+type failure struct {
+	history history.History
+	log     []byte
+	line    string // the first line that says why
+	kind    string // the part of line that shrinking keeps
+}
+
+var failureLine = regexp.MustCompile(`(?m)(BROKEN \[.*?\]|^panic: \D{0,30}|^fatal error|DATA RACE|^ +\w+\.go:\d+:).*`)
+
+// attempt runs a history until it fails, at most n times. Each run is a process of its own, so that a
+// panic or a deadlock can be shrunk too.
+func attempt(t *testing.T, h history.History, n int) *failure {
+	dir := must(os.MkdirTemp("", "history"))
+	defer os.RemoveAll(dir)
+	file := filepath.Join(dir, "history.txt")
+	if err := os.WriteFile(file, []byte(h.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range n {
+		cmd := exec.CommandContext(t.Context(), must(os.Executable()), "-test.run=^TestPlay$", "-test.v", "-test.timeout=5m", "-play", file)
+		cmd.Env = append(os.Environ(), "TMPDIR="+dir, "GOMAXPROCS=1", "GOGC=400")
+		if log, err := cmd.CombinedOutput(); err != nil {
+			f := &failure{history: h, log: log, line: err.Error()}
+			if match := failureLine.FindSubmatch(log); match != nil {
+				f.line, f.kind = string(match[0]), string(match[1])
+			}
+			return f
+		}
+	}
+	return nil
+}
+
+// shrunk returns a failure of the same kind with a shorter history.
+func (f *failure) shrunk(t *testing.T) *failure {
+	deadline := time.Now().Add(*shrink)
+	history.Shrink(f.history, func(h history.History) bool {
+		if !time.Now().Before(deadline) {
+			return false
+		}
+		next := attempt(t, h, *tries)
+		if next == nil || next.kind != f.kind {
+			return false
+		}
+		f = next
+		return true
+	})
+	return f
+}
+
+func (f *failure) report(t *testing.T, name string) {
+	if *out == "" {
+		t.Errorf("%s: %s\n%s\n%s", name, f.line, f.history, f.log)
+		return
+	}
+	t.Errorf("%s, %d steps: %s", name, len(f.history), f.line)
+	for suffix, content := range map[string][]byte{".txt": fmt.Appendf(nil, "# %s\n%s", f.line, f.history), ".log": f.log} {
+		if err := os.WriteFile(filepath.Join(*out, name+suffix), content, 0o600); err != nil {
+			t.Error(err)
+		}
+	}
+}
