@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"log/slog"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -45,7 +44,7 @@ type Node struct {
 	failed     chan error                                     // receives the first storage failure
 
 	tls      atomic.Pointer[tls.Config]    // TLS configuration for clients; nil without TLS
-	changing sync.Mutex                    // held by Start, a reload and Reconfigure
+	changing chanMutex                     // held by Start, a reload and Reconfigure
 	refused  atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
 
 	backingUp atomic.Bool // set while an image of the store is sent to a backup

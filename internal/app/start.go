@@ -20,7 +20,7 @@ import (
 // Start starts a node. The store recovers before clients can connect, and clients are served before
 // the link has reached the hub. The error carries an exit code.
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
-	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1)}
+	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1), changing: make(chanMutex, 1)}
 	n.Names = names.New(cfg.ClusterName())
 	n.conf.Store(cfg)
 	n.changing.Lock() // a change that arrives meanwhile, such as a plan from the hub, waits until Start has finished
