@@ -29,8 +29,14 @@ const (
 	linkBlock // only at a shop
 	mainUsers
 	otherUsers
-	mainBlock // of the main account, for its exports and imports
+	mainBlock // of the main account
 	otherBlock
+	// The following are lists, to which several activities may add elements.
+	liveList // only at a shop
+	mainExports
+	mainImports
+	otherExports
+	otherImports
 	blocks
 )
 
@@ -67,15 +73,24 @@ func (m *machine) text(b block) (text string) {
 	return text
 }
 
+// list returns a key with the elements of b, or "" if there are none.
+func (m *machine) list(key string, b block) string {
+	if strings.TrimSpace(m.text(b)) == "" {
+		return ""
+	}
+	return key + ": [\n" + m.text(b) + "]\n"
+}
+
 func (c *company) writeConfig(m *machine) {
-	text := m.text(topLevel)
+	text := m.text(topLevel) + m.list("live", liveList)
 	if m.isShop {
 		text += "link {\n" + m.text(linkBlock) + "}\n"
 	}
 	if c.options.yes("accounts") {
 		const account = "%s {\njetstream: enabled\nusers: [\n%s]\n%s}\n"
 		text += fmt.Sprintf("accounts {\n"+account+account+"}\n",
-			mainAccount, m.text(mainUsers), m.text(mainBlock), otherAccount, m.text(otherUsers), m.text(otherBlock))
+			mainAccount, m.text(mainUsers), m.text(mainBlock)+m.list("exports", mainExports)+m.list("imports", mainImports),
+			otherAccount, m.text(otherUsers), m.text(otherBlock)+m.list("exports", otherExports)+m.list("imports", otherImports))
 	} else {
 		text += "authorization { users: [\n" + m.text(mainUsers) + "] }\n"
 	}
