@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -40,7 +39,7 @@ type admin struct {
 
 	placing commitLock // blocks clients from creating or updating streams while Engine.Place runs; taken before mu
 
-	mu       sync.Mutex // serializes changes and guards the field below; held while waiting for the log
+	mu       commitLock // serializes changes and guards the field below; held while waiting for the log
 	subjects subjectIndex
 }
 
