@@ -101,8 +101,8 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 			continue
 		}
 		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same
-		if lost > 0 && !st.Hidden() {
-			e.noteRemoval(st, lost)
+		if all := lost + recentLoss(st); all > 0 && !st.Hidden() {
+			e.noteRemoval(st, all)
 		}
 		if err := st.Delete(); err != nil {
 			e.o.Log.Warn("cannot delete an import that is no longer configured; trying again", "stream", st.Name(), "err", err)
@@ -346,6 +346,14 @@ type Status struct {
 // lossShown is how long the status shows the messages that an import has lost.
 const lossShown = 24 * time.Hour
 
+// recentLoss returns the number of messages that the rebuilds of an import have lost within lossShown.
+func recentLoss(st *jetstream.Stream) uint64 {
+	if local := st.SharedConfig().Import.Local; time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
+		return local.Lost
+	}
+	return 0
+}
+
 // Status describes the imports, in the order of the settings, and then the removed ones that
 // have lost messages.
 func (e *Edge) Status() (list []Status) {
@@ -411,13 +419,10 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		}
 	}
 	if visible != nil {
-		local := visible.SharedConfig().Import.Local
-		if local.GaveUp {
+		if visible.SharedConfig().GaveUp() {
 			s.Error = incomplete(visible, s.Error)
 		}
-		if time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
-			s.Lost = local.Lost
-		}
+		s.Lost = recentLoss(visible)
 	}
 	switch s.CurrentAt = state.equalAt; {
 	case state.waits != nil:

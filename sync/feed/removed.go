@@ -11,7 +11,7 @@ import (
 )
 
 // An import that leaves the settings is deleted, and its unprocessed messages with it. Their number
-// is stored outside the stream, and shown for a day.
+// is stored outside the stream, with the recent losses of its rebuilds, and shown for a day.
 
 // StateStore keeps small values across restarts.
 type StateStore interface {
