@@ -39,4 +39,7 @@ type kind struct {
 // kinds is in the order in which activities are set up.
 var kinds = []kind{
 	salesKind,
+	jobsKind,
+	bucketsKind,
+	copiesKind,
 }

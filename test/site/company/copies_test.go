@@ -1,0 +1,489 @@
+package company
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/fleet/plan"
+)
+
+var copiesKind = kind{
+	"copies", "kind=source|source|mirror of=EAST|WEST|import|hub|all|all hub=none|source|mirror replicated=yes|no",
+	func() activity { return &copies{} },
+}
+
+// copies runs mirrors and sources. Each shop has the stream EAST, the work queue WEST, and an import of
+// the hub's stream NEWS. Its stream COPY copies one of these, or NEWS through the hub's domain, or "all"
+// beside subjects of its own. The shop exports COPY to a stream of the hub. The hub's DIGEST copies NEWS.
+type copies struct {
+	defaults
+	c       *company
+	options args
+	news    *origin
+	digest  *copyStream // or nil
+	shops   map[*machine]*branch
+	alarms  []*message // the schedules, each of which fires once
+}
+
+// copyStream is a mirror, or a stream with sources. It is the origin of the messages on its own subjects.
+type copyStream struct {
+	*origin
+	inputs   []*origin
+	imported *imported // the import that stands for an input, or nil
+}
+
+// branch is the streams of one shop.
+type branch struct {
+	east, west *origin
+	copy       *copyStream
+	exportTo   string
+	bare       bool        // streams may be missing
+	lagged     []time.Time // when a backup began while the export had a backlog
+}
+
+// copyItem is a message, or what its schedule has fired.
+type copyItem struct {
+	*message
+	fired bool
+}
+
+func (k *copies) verbs() []verb {
+	return []verb{
+		{"post-news", 8, "via=HUB" + burst, func(a args) { k.news.burst(k.c.machine(a["via"]), a, "bulletin.a", "bulletin.b") }},
+		{"post-local", 12, "at=SHOP to=EAST|WEST|COPY" + burst, k.postLocal},
+		{"set-alarm", 2, "at=SHOP to=EAST|NEWS in=2s|0s|15s", k.setAlarm},
+		{"purge-origin", 1, "at=SHOP to=EAST|NEWS", func(a args) { k.originOf(a).purge(">") }},
+		{"save-or-restore-stream", 6, "at=SHOP to=NEWS|EAST|COPY|COPY|WEST|DIGEST" + snapshotParams, k.saveOrRestore},
+		{"edit-news", 1, "at=SHOP max=0|0|8000 priority=normal|low paused=no|no|yes", k.editImport},
+	}
+}
+
+func (k *copies) configure(c *company, options args) {
+	k.c, k.options, k.shops = c, options, map[*machine]*branch{}
+	k.news = c.hubOrigin(jetstream.StreamConfig{Name: "NEWS", Subjects: []string{"bulletin.>"}, AllowMsgSchedules: true}, options.yes("replicated"))
+	if options["hub"] != "none" {
+		k.digest = &copyStream{origin: c.hubOrigin(jetstream.StreamConfig{Name: "DIGEST"}, options.yes("replicated"))}
+		k.digest.add(options["hub"], k.news, nil)
+	}
+	for _, shop := range c.shops {
+		k.shops[shop] = k.configureShop(shop)
+	}
+}
+
+func (k *copies) configureShop(shop *machine) *branch {
+	local := func(cfg jetstream.StreamConfig) *origin { return &origin{c: k.c, at: []*machine{shop}, cfg: cfg} }
+	b := &branch{
+		east:     local(jetstream.StreamConfig{Name: "EAST", Subjects: []string{"east.>"}, AllowMsgSchedules: true}),
+		west:     local(jetstream.StreamConfig{Name: "WEST", Subjects: []string{"west.>"}, Retention: jetstream.WorkQueuePolicy}),
+		copy:     &copyStream{origin: local(jetstream.StreamConfig{Name: "COPY"})},
+		exportTo: "FROM_" + shop.Name, bare: true,
+	}
+	kind, of := k.options["kind"], k.options["of"]
+	if of == "all" {
+		kind, b.copy.cfg.Subjects = "source", []string{"copy.>"}
+	}
+	if of == "EAST" || of == "all" {
+		b.copy.add(kind, b.east, nil)
+	}
+	if of == "WEST" || of == "all" {
+		b.copy.add(kind, b.west, nil)
+	}
+	if of == "import" || of == "all" {
+		b.copy.imported = k.news.importTo(shop, "")
+		b.copy.add(kind, k.news, nil)
+	}
+	if of == "hub" {
+		shop.rights.Extra.Read = append(shop.rights.Extra.Read, plan.Import{Stream: "NEWS"})
+		b.copy.add(kind, k.news, &jetstream.ExternalStream{APIPrefix: "$JS.hub.API"})
+	}
+	shop.rights.Exports = append(shop.rights.Exports, plan.Export{Stream: "COPY", To: b.exportTo})
+	shop.rights.Streams = append(shop.rights.Streams, b.exportTo)
+	return b
+}
+
+func (s *copyStream) add(kind string, input *origin, external *jetstream.ExternalStream) {
+	s.inputs = append(s.inputs, input)
+	if source := (&jetstream.StreamSource{Name: input.cfg.Name, External: external}); kind == "mirror" {
+		s.cfg.Mirror = source
+	} else {
+		s.cfg.Sources = append(s.cfg.Sources, source)
+	}
+}
+
+func (k *copies) open() {
+	k.c.insist("create NEWS", k.news.create)
+	if k.digest != nil {
+		k.c.insist("create DIGEST", k.digest.create)
+	}
+	k.c.insist("create the shops' streams", k.furnish)
+}
+
+// furnish creates the streams that new hardware lacks.
+func (k *copies) furnish() (all error) {
+	for _, shop := range k.c.shops {
+		if b := k.shops[shop]; b.bare {
+			err := errors.Join(b.east.create(), b.west.create(), b.copy.create())
+			b.bare, all = err != nil, errors.Join(all, err)
+		}
+	}
+	return all
+}
+
+// originOf returns the stream that "to" names. It falls back on one that the shop's copy reads.
+func (k *copies) originOf(a args) *origin {
+	k.furnish()
+	b := k.shops[k.c.machine(a["at"])]
+	all := append([]*origin{k.news, b.copy.origin}, b.copy.inputs...)
+	if k.digest != nil {
+		all = append(all, k.digest.origin)
+	}
+	if i := slices.IndexFunc(all, func(o *origin) bool { return o.cfg.Name == a["to"] }); i >= 0 {
+		return all[i]
+	}
+	return b.copy.inputs[0]
+}
+
+// subject returns one of the stream's subjects.
+func (o *origin) subject(last string) string {
+	return strings.TrimSuffix(o.cfg.Subjects[0], ">") + last
+}
+
+func (k *copies) postLocal(a args) {
+	o := k.originOf(a)
+	if len(o.cfg.Subjects) == 0 {
+		o = k.shops[k.c.machine(a["at"])].copy.inputs[0]
+	}
+	o.burst(o.host(), a, o.subject("a"), o.subject("b"))
+}
+
+func (k *copies) setAlarm(a args) {
+	o := k.originOf(a)
+	if !o.cfg.AllowMsgSchedules {
+		return
+	}
+	at := o.host()
+	x, due := k.c.message(at, o.subject(fmt.Sprint("alarm.", len(k.alarms))), 0), time.Now().Add(at.Clock+a.duration("in"))
+	k.alarms = append(k.alarms, x)
+	header := nats.Header{"Nats-Schedule": {"@at " + due.UTC().Format(time.RFC3339Nano)}, "Nats-Schedule-Target": {o.subject("rung")}}
+	k.c.spawn(func() { k.c.visit(at, func(cl *client) error { return o.publish(cl, x, header) }) })
+}
+
+func (k *copies) saveOrRestore(a args) {
+	shop, o := k.c.machine(a["at"]), k.originOf(a)
+	if b := k.shops[shop]; o == b.copy.origin {
+		b.noteBacklog()
+	}
+	o.saveOrRestore(a)
+}
+
+func (k *copies) editImport(a args) {
+	if im := k.shops[k.c.machine(a["at"])].copy.imported; im != nil {
+		im.edit("", a)
+	}
+}
+
+// noteBacklog records whether the export has a backlog now.
+func (b *branch) noteBacklog() {
+	if lag, err := b.backlog(); lag > 0 || err != nil {
+		b.lagged = append(b.lagged, time.Now())
+	}
+}
+
+func (b *branch) backlog() (lag uint64, _ error) {
+	if !b.copy.host().running() {
+		return 0, errors.New("the shop is down")
+	}
+	st, err := b.copy.host().Status()
+	if err == nil && st.Hub != nil {
+		for _, x := range st.Hub.Exports {
+			if x.To == b.exportTo {
+				lag += x.LagMsgs
+			}
+		}
+	}
+	return lag, err
+}
+
+func (k *copies) notice(e *event) {
+	k.news.notice(e)
+	if k.digest != nil {
+		k.digest.notice(e)
+	}
+	b := k.shops[e.at]
+	if b == nil {
+		return
+	}
+	if e.cause == backedUp {
+		b.noteBacklog()
+	}
+	b.east.notice(e)
+	b.west.notice(e)
+	b.bare = b.copy.notice(e) || b.bare
+	if b.copy.imported != nil {
+		b.copy.imported.notice(e)
+	}
+}
+
+// all lists the copies.
+func (k *copies) all() (list []*copyStream) {
+	for _, shop := range k.c.shops {
+		list = append(list, k.shops[shop].copy)
+	}
+	if k.digest != nil {
+		list = append(list, k.digest)
+	}
+	return list
+}
+
+func (k *copies) waiting() (work string) {
+	k.furnish()
+	for _, s := range k.all() {
+		if !s.host().running() || k.c.ever(s.at, limited) || s.imported != nil && s.imported.planned().Schedule != "" {
+			continue
+		}
+		if _, err := k.checkCopy(s); errors.As(err, new(violation)) {
+			work += err.Error() + "; "
+		}
+		if b := k.shops[s.host()]; b != nil {
+			if lag, _ := b.backlog(); lag > 0 {
+				work += fmt.Sprintf("%d messages wait for %s; ", lag, b.exportTo)
+			}
+		}
+	}
+	return work
+}
+
+func (k *copies) finish() {
+	k.c.insist("create the shops' streams", k.furnish)
+	for _, s := range k.all() {
+		if s.imported != nil {
+			s.imported.finish()
+		}
+		for _, o := range append(slices.Clone(s.inputs), s.origin) {
+			if len(o.cfg.Subjects) > 0 {
+				o.publishLast(o.subject("a"))
+			}
+		}
+	}
+}
+
+func (k *copies) check() error {
+	for _, s := range k.all() {
+		places, err := k.checkCopy(s)
+		if b := k.shops[s.host()]; err == nil && b != nil {
+			err = k.checkExport(b, places)
+		}
+		if err != nil {
+			return fmt.Errorf("%s at %s: %w", s.cfg.Name, s.host().Name, err)
+		}
+	}
+	return nil
+}
+
+// index returns the sequences of each item.
+func (k *copies) index(stored []*jetstream.RawStreamMsg) map[copyItem][]uint64 {
+	places := map[copyItem][]uint64{}
+	for _, raw := range stored {
+		item := copyItem{k.c.identify(raw.Data), raw.Header.Get("Nats-Scheduler") != ""}
+		places[item] = append(places[item], raw.Sequence)
+	}
+	return places
+}
+
+// expected returns the items that the copies of o must have, with their sequences in o. It also checks
+// that each alarm has fired once.
+func (k *copies) expected(o *origin) (map[copyItem][]uint64, error) {
+	stored, err := o.read()
+	if err != nil {
+		return nil, err
+	}
+	has, want := k.index(stored), map[copyItem][]uint64{}
+	due, err := o.due(stored)
+	for _, p := range due {
+		item := copyItem{message: p.message}
+		if slices.Contains(k.alarms, p.message) {
+			item.fired = true
+			if n := len(has[item]); n > 1 {
+				return nil, doubled("%v has fired %d times", p, n)
+			} else if n == 0 && k.c.ever(o.at, clockLeap) { // docs/schedules.md, "When the clock is set"
+				continue
+			} else if n == 0 {
+				return nil, vanished("%v has not fired", p)
+			}
+		}
+		want[item] = has[item]
+	}
+	return want, err
+}
+
+// checkCopy compares a copy with its origins, and returns the places of its items.
+func (k *copies) checkCopy(s *copyStream) (map[copyItem][]uint64, error) {
+	stored, err := s.read()
+	if err != nil {
+		return nil, err
+	}
+	places := k.index(stored)
+	for item, seqs := range places {
+		switch o := s.originOf(item.message); {
+		case o == nil:
+			return nil, doubled("the message %d is from none of its origins", seqs[0])
+		case len(seqs) > 1 && !s.mayRepeat(o, item):
+			return nil, doubled("%v is at %v", item, seqs)
+		}
+	}
+	if stopped, err := s.stopped(); stopped || err != nil {
+		return places, err
+	}
+	if _, err := s.due(stored); err != nil {
+		return nil, err
+	}
+	for _, o := range s.inputs {
+		want, err := k.expected(o)
+		if err == nil {
+			err = s.compare(o, want, places)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return places, nil
+}
+
+// originOf returns the stream to which m was published, or nil.
+func (s *copyStream) originOf(m *message) *origin {
+	for _, o := range append(slices.Clone(s.inputs), s.origin) {
+		if m != nil && o.postOf(m).message != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+// mayRepeat reports whether the origin may have had an item in two histories. A restore brings back an
+// alarm that has fired, what a work queue has delivered, and what an earlier restore had removed. Only
+// an import knows the last (docs/link.md, "Imports" and "Mirrors and sources").
+func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
+	p := o.postOf(item.message)
+	if item.fired || o.cfg.Retention == jetstream.WorkQueuePolicy {
+		return o.wentBack(func(r rollback) bool { return !p.made.After(r.until) && (r.alone || !o.at[0].isShop) })
+	}
+	histories := 1
+	if s.imported != nil && o == s.imported.origin && len(s.history()) == 0 {
+		histories = 4
+	}
+	return o != s.origin && o.undone(p) && len(o.history()) > histories
+}
+
+// stopped reports whether a mirror has stopped. That needs an origin that has gone back, and a status
+// that says so (docs/link.md, "Mirrors and sources").
+func (s *copyStream) stopped() (stopped bool, _ error) {
+	if s.cfg.Mirror == nil {
+		return false, nil
+	}
+	for _, m := range s.at {
+		st, err := m.Status()
+		if err != nil {
+			return false, err
+		}
+		for _, t := range st.Troubles() {
+			stopped = stopped || strings.Contains(t.Text, s.cfg.Name) && strings.Contains(t.Text, "the mirror has stopped")
+		}
+	}
+	if o := s.inputs[0]; stopped && !o.wentBack(func(r rollback) bool { return r.alone || !o.at[0].isShop || len(s.history()) > 1 }) {
+		return true, stuck("the mirror has stopped without a cause")
+	}
+	return stopped, nil
+}
+
+// compare demands that the copy has what the origin o must give it, in the same order.
+func (s *copyStream) compare(o *origin, want, places map[copyItem][]uint64) error {
+	var order [][2]uint64 // the sequences in the origin and in the copy
+	for item, seqs := range want {
+		got := places[item]
+		switch {
+		case len(got) == 0 && len(seqs) == 0 && s.wentBack(func(r rollback) bool { return !item.made.After(r.until) }):
+			// The work queue has given it to the copy before that went back.
+		case len(got) == 0:
+			return vanished("%v is missing", item)
+		case len(seqs) == 0:
+		case s.cfg.Mirror != nil && got[0] != seqs[0]:
+			return doubled("%v is at %d, and at %d in the origin", item, got[0], seqs[0])
+		case o.cfg.Retention == jetstream.WorkQueuePolicy:
+			return stuck("%v is copied, but stays in the work queue", item)
+		case !o.undone(o.postOf(item.message)) && !item.fired:
+			order = append(order, [2]uint64{seqs[0], got[0]})
+		}
+	}
+	slices.SortFunc(order, func(a, b [2]uint64) int { return int(a[0]) - int(b[0]) })
+	if !slices.IsSortedFunc(order, func(a, b [2]uint64) int { return int(a[1]) - int(b[1]) }) {
+		return doubled("the order differs from that of %s: %v", o.cfg.Name, order)
+	}
+	return nil
+}
+
+// checkExport demands that the hub has each item of a shop's copy once.
+func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
+	stored, err := k.c.read(k.c.hub(), b.exportTo)
+	if err != nil {
+		return err
+	}
+	atHub := k.index(stored)
+	for item, seqs := range places {
+		if len(atHub[item]) == 0 {
+			return vanished("%v at %d is not in %s", item, seqs[0], b.exportTo)
+		}
+	}
+	var surplus uint64
+	for item, seqs := range atHub {
+		o := b.copy.originOf(item.message)
+		switch {
+		case o == nil:
+			return doubled("%s %d is from none of the origins", b.exportTo, seqs[0])
+		case len(seqs) == 1 || b.copy.mayRepeat(o, item) || b.sendsAgain(item):
+		case !b.lacksProof(o, item):
+			return doubled("%v is in %s at %v", item, b.exportTo, seqs)
+		default:
+			surplus++
+		}
+	}
+	ledger, err := k.c.ledger(b.copy.host(), b.exportTo)
+	switch {
+	case err != nil:
+		return err
+	case ledger.Waiting > 0:
+		return stuck("%d messages wait for %s", ledger.Waiting, b.exportTo)
+	case surplus > 0 && ledger.Surplus.Msgs == 0 && !k.c.ever(k.c.hubs, restored):
+		return hidden("%s has %d messages twice, but the ledger says %v", b.exportTo, surplus, ledger.Details())
+	case ledger.Lost.Total().Msgs > 0 && len(b.copy.history()) == 0:
+		return doubled("%s lacks nothing, but the ledger says %v", b.exportTo, ledger.Details())
+	}
+	return nil
+}
+
+// sendsAgain reports whether the export may have started over, or was restored from a backup with a
+// backlog (docs/backup.md, "Restore").
+func (b *branch) sendsAgain(item copyItem) bool {
+	return b.copy.wentBack(func(r rollback) bool {
+		return r.from.IsZero() && !item.made.After(r.until) ||
+			!item.made.After(r.from) && slices.ContainsFunc(b.lagged, r.from.Equal) ||
+			b.copy.c.during(item.made, item.made.Add(time.Second), b.copy.at, backedUp)
+	})
+}
+
+// lacksProof reports whether a restored copy may have been unable to tell that the hub has an item,
+// because its origin was away or had lost messages (docs/backup.md, "Restore").
+func (b *branch) lacksProof(o *origin, item copyItem) bool {
+	const wait = 30 * time.Second
+	c := b.copy.c
+	return b.copy.wentBack(func(r rollback) bool {
+		away := c.during(r.until.Add(1), r.until.Add(wait), append(c.ends(b.copy.host()), o.at...), lineCut, lineSlow, diskSlow, diskFull, stopped, crashed, revoked, limited) ||
+			b.copy.imported != nil && b.copy.imported.had(r.from, func(e importEdit) bool { return e.MaxBytes > 0 || e.Schedule != "" })
+		return !item.made.After(r.until) && (away || o.purged(item.message) || o.wentBack(func(lost rollback) bool { return !lost.until.Before(item.made) }))
+	})
+}
