@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"petiole/internal/config"
 )
+
+// slowRelink is how long a restart of the link may take without a warning.
+const slowRelink = 10 * time.Second
 
 // holdWrites calls [Hooks.HoldWrites].
 func (n *Node) holdWrites() (release func()) {
@@ -31,14 +35,9 @@ func (n *Node) RelinkLocked(next *config.Config) error {
 	cur := n.conf.Load()
 	old := n.link.Swap(nil)
 	if old != nil {
-		if old.Suspend != nil {
-			old.Suspend(next)
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)
-		defer cancel()
-		if err := old.Close(ctx); err != nil {
-			// The old link may still be running, so a new one must not start.
-			n.link.Store(old)
+		if err := n.closeForRestart(old, next); err != nil {
+			// The old link may still be running, so a new one must not start. Nor may it be closed again.
+			n.link.Store(&Link{Describe: old.Describe, Fleet: old.Fleet, Close: func(context.Context) error { return err }})
 			return fmt.Errorf("cannot close the link: %w; restart the program", err)
 		}
 	}
@@ -53,6 +52,19 @@ func (n *Node) RelinkLocked(next *config.Config) error {
 	}
 	n.link.Store(link)
 	return err
+}
+
+// closeForRestart closes a link that another one follows. A slow disk delays that, so only a stop
+// of the node ends the wait.
+func (n *Node) closeForRestart(link *Link, next *config.Config) error {
+	if link.Suspend != nil {
+		link.Suspend(next)
+	}
+	warning := time.AfterFunc(slowRelink, func() {
+		n.Log.Warn("the link restarts, and still waits for its last writes; check the disk")
+	})
+	defer warning.Stop()
+	return link.Close(n.relinking)
 }
 
 // stopLink closes the link at the end of the program.

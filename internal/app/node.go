@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"crypto/tls"
 	"log/slog"
 	"net"
@@ -46,6 +47,9 @@ type Node struct {
 	tls      atomic.Pointer[tls.Config]    // TLS configuration for clients; nil without TLS
 	changing chanMutex                     // held by Start, a reload and Reconfigure
 	refused  atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
+
+	relinking     context.Context // ends when Stop no longer waits for a restart of the link
+	abandonRelink context.CancelFunc
 
 	backingUp atomic.Bool // set while an image of the store is sent to a backup
 

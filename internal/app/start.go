@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"strings"
@@ -21,6 +22,7 @@ import (
 // the link has reached the hub. The error carries an exit code.
 func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error) {
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1), changing: make(chanMutex, 1)}
+	n.relinking, n.abandonRelink = context.WithCancel(context.Background())
 	n.Names = names.New(cfg.ClusterName())
 	n.conf.Store(cfg)
 	n.changing.Lock() // a change that arrives meanwhile, such as a plan from the hub, waits until Start has finished

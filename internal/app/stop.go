@@ -11,8 +11,6 @@ import (
 const (
 	drainTimeout = 5 * time.Second
 	linkTimeout  = 2 * time.Second
-	// relinkTimeout is how long a reload waits for the link to end.
-	relinkTimeout = 10 * time.Second
 )
 
 // Stop shuts the node down in the reverse order of Start. It hands over leaderships, closes the
@@ -26,6 +24,7 @@ func (n *Node) Stop() error {
 	n.closeHTTP()                    // close HTTP before the components that it reports on
 	// Wait for any configuration reload or plan from the hub that is being applied, because either
 	// may start a link. Reloads and plans that arrive later are refused.
+	defer time.AfterFunc(linkTimeout, n.abandonRelink).Stop()
 	n.changing.Lock()
 	call(n.hooks.Stop)
 	link := n.link.Swap(nil)
