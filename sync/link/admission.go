@@ -46,7 +46,7 @@ type edgeConn struct {
 	mu     sync.Mutex
 	expiry *time.Timer // triggers a new check of the edge's login when that expires
 
-	reviewing sync.Mutex
+	reviewing chan struct{} // a channel used as a lock, held during a review
 }
 
 // serve admits or refuses a connection. It calls leave when that is decided.
@@ -58,6 +58,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	c := &edgeConn{
 		Session: session.New(h.ctx, conn, session.Hub),
 		h:       h, since: time.Now(), done: make(chan struct{}), number: firstConnectionID + connections.Add(1),
+		reviewing: make(chan struct{}, 1),
 	}
 	ctl, welcome, refusal := c.admit()
 	if refusal == nil && c.id.Joined() != nil {
@@ -377,8 +378,8 @@ func (h *Hub) Review(of ...string) {
 // review closes the connection if the edge is no longer authorized, and ends its exports to streams
 // that it may no longer write.
 func (h *Hub) review(c *edgeConn) {
-	c.reviewing.Lock() // run one review at a time, so that an older result cannot overwrite a newer one
-	defer c.reviewing.Unlock()
+	c.reviewing <- struct{}{} // run one review at a time, so that an older result cannot overwrite a newer one
+	defer func() { <-c.reviewing }()
 	if c.Context().Err() != nil {
 		return
 	}
