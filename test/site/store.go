@@ -4,31 +4,46 @@ import (
 	"context"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 
 	"petiole/internal/ops/storagetool"
 	"petiole/internal/testkit/simdisk"
 )
 
-// Backup does what `storage backup` does beside the running program, and returns the backup's path.
-func (m *Machine) Backup() (path string, _ error) {
+// Backup is a copy of a store.
+type Backup struct {
+	path string
+	// cluster has the small files of that folder. They exist only in memory, where the program's
+	// backup does not look.
+	cluster simdisk.Image
+}
+
+// Backup does what `storage backup` does beside the running program.
+func (m *Machine) Backup() (Backup, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	path = filepath.Join(m.site.T.TempDir(), "backup")
-	return path, m.socket().ReadImage(ctx, false, func(image io.Reader) error {
-		_, err := storagetool.BackupRunning(ctx, image, path, storagetool.BackupOptions{Directory: true})
+	b := Backup{filepath.Join(m.site.T.TempDir(), "backup"), simdisk.Image{}}
+	return b, m.socket().ReadImage(ctx, false, func(image io.Reader) error {
+		for _, name := range m.Disk.Logs.Names("") {
+			if path.Dir(m.Disk.Rel(name)) == "cluster" {
+				b.cluster[name] = m.Disk.Logs.Contents(name)
+			}
+		}
+		_, err := storagetool.BackupRunning(ctx, image, b.path, storagetool.BackupOptions{Directory: true})
 		return err
 	})
 }
 
 // Restore does what `storage restore` does, onto a new disk. The program must be down.
-func (m *Machine) Restore(backup string) {
+func (m *Machine) Restore(b Backup) {
 	m.site.T.Helper()
 	dir := filepath.Join(m.site.T.TempDir(), "store")
-	_, err := storagetool.Restore(context.Background(), backup, dir, storagetool.RestoreOptions{})
+	_, err := storagetool.Restore(context.Background(), b.path, dir, storagetool.RestoreOptions{})
 	m.site.Must("restore "+m.Name, err)
-	image, restored := simdisk.Image{}, os.DirFS(dir)
+	image, restored := maps.Clone(b.cluster), os.DirFS(dir)
 	m.site.Must("read the restored store", fs.WalkDir(restored, ".", func(name string, e fs.DirEntry, err error) error {
 		var content []byte
 		if err == nil && !e.IsDir() {

@@ -1,12 +1,14 @@
 package company
 
 import (
+	"errors"
 	"strings"
 	"time"
 
 	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
+	"petiole/test/site"
 )
 
 // planEdit is one `hub edges set`.
@@ -66,7 +68,7 @@ func (c *company) join(shop *machine, invite func() (string, error)) {
 
 // backup is a copy of a store.
 type backup struct {
-	path  string
+	site.Backup
 	began time.Time
 	edits int // the number of plan edits before it
 }
@@ -87,7 +89,7 @@ func (c *company) backUp(m *machine) {
 	defer c.begin(backedUp, m)()
 	b := &backup{began: time.Now(), edits: len(c.edits)}
 	c.insist("back up", func() (err error) {
-		b.path, err = m.Backup()
+		b.Backup, err = m.Backup()
 		return err
 	})
 	m.backup = b
@@ -98,7 +100,7 @@ func (c *company) restore(m *machine) {
 	m.backup = nil
 	defer c.begin(crashed, m)()
 	m.PowerCut()
-	m.Restore(b.path)
+	m.Restore(b.Backup)
 	c.began(restored, m, b.began)()
 	if m.isShop || len(c.hubs) > 1 {
 		m.Start()
@@ -107,9 +109,22 @@ func (c *company) restore(m *machine) {
 	// The operator repeats the lost changes before the shops return.
 	defer c.isolate(m, "both")()
 	m.Start()
+	if len(c.far) > 0 { // a hub with gateways is a cluster of one node, and that cluster is gone
+		c.insist("recover", func() error {
+			return errors.Join(m.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{}), hasMetaLeader(m))
+		})
+	}
 	for _, e := range c.edits[b.edits:] {
 		c.sendEdit(e)
 	}
+}
+
+func hasMetaLeader(m *machine) error {
+	st, err := m.Status()
+	if err == nil && st.Replication.Meta.Leader == "" {
+		err = errors.New("there is no meta leader")
+	}
+	return err
 }
 
 // discardBackups forgets the backups that know only a shop's former admission.

@@ -113,7 +113,7 @@ type failure struct {
 	kind    string // the part of line that shrinking keeps
 }
 
-var failureLine = regexp.MustCompile(`(?m)(BROKEN \[.*?\]|^panic: \D{0,30}|^fatal error|DATA RACE|^ +\w+\.go:\d+:).*`)
+var failureLine = regexp.MustCompile(`(?m)(BROKEN \[.*?\]|^panic: [^\d\n]{0,30}|^fatal error|DATA RACE|^ +\w+\.go:\d+:).*`)
 
 // attempt runs a history until it fails, at most n times. Each run is a process of its own, so that a
 // panic or a deadlock can be shrunk too.
