@@ -42,4 +42,7 @@ var kinds = []kind{
 	jobsKind,
 	bucketsKind,
 	copiesKind,
+	plantKind,
+	statesKind,
+	metersKind,
 }
