@@ -3,9 +3,7 @@ package site
 import (
 	"context"
 	"io"
-	"io/fs"
 	"maps"
-	"os"
 	"path"
 	"path/filepath"
 
@@ -43,16 +41,7 @@ func (m *Machine) Restore(b Backup) {
 	dir := filepath.Join(m.site.T.TempDir(), "store")
 	_, err := storagetool.Restore(context.Background(), b.path, dir, storagetool.RestoreOptions{})
 	m.site.Must("restore "+m.Name, err)
-	image, restored := maps.Clone(b.cluster), os.DirFS(dir)
-	m.site.Must("read the restored store", fs.WalkDir(restored, ".", func(name string, e fs.DirEntry, err error) error {
-		var content []byte
-		if err == nil && !e.IsDir() {
-			content, err = fs.ReadFile(restored, name)
-		}
-		image[filepath.Join(m.Disk.Dir, name)] = content
-		return err
-	}))
-	m.ReplaceDisk(image)
+	m.install(dir, maps.Clone(b.cluster))
 }
 
 // ReplaceDisk installs a disk that has only the image, which may be empty. The program must be down.
