@@ -1,6 +1,6 @@
-// Package week runs a shop's edge and its hub for a week of simulated time. Only the clock and the
-// network are simulated. Brokers, JetStream engines, files, exports and QUIC are the real ones.
+// Package week runs a shop's edge and its hub for a week of simulated time. They are the shipped
+// programs, on [petiole/test/site].
 //
-//	go test ./test/faults/week            # short days and small logs
-//	go test -v ./test/faults/week -full   # whole days and the default sizes
+//	go test ./test/faults/week            # short days and a small disk
+//	go test -v ./test/faults/week -full   # whole days
 package week

@@ -11,38 +11,56 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	engine "petiole/internal/jetstream"
+	"petiole/internal/fleet/plan"
 	"petiole/storage"
-	"petiole/sync/transfer"
+	"petiole/test/site"
 )
 
-var full = flag.Bool("full", false, "run days of 24 hours with the engine's default sizes")
+var full = flag.Bool("full", false, "run days of 24 hours, and do not limit the disk")
 
 const (
 	perMinute = 60   // messages per minute; each stands for a sale
 	saleSize  = 1000 // bytes per message
 	warmDays  = 2    // number of simulated days that the log may take to reach its steady size
 	outageDay = 4
+	smallDisk = 6 << 20 // bytes for the log
 )
 
 // For a simulated week, a shop publishes its sales to a work queue. A local worker consumes them,
 // and they are also exported to the hub. The shop's disk usage must not grow while the hub is
 // reachable. After a day without the hub, the hub must get all sales of that day.
 func TestWeek(t *testing.T) {
-	minutes, sizes := 24*60, engine.Options{}
-	if !*full { // use short days and small size limits; a day still writes more than the log holds
-		minutes, sizes = 20, engine.Options{WALBudget: 1 << 20, SegmentSize: 256 << 10, TableBudget: 128 << 10}
+	minutes := 24 * 60
+	if !*full {
+		minutes = 20
 	}
-	synctest.Test(t, func(t *testing.T) {
-		s, hub := openShop(t, sizes), startNode(t, sizes)
-		var line network
-		edge := line.connect(t, s.node, hub, transfer.Export{Stream: "POS", To: "SALES"})
-		synctest.Wait()
+	site.Run(t, 1, func(world *site.Site) {
+		t := world.T
+		hub, edge := world.Hubs("", "hub")[0], world.AddEdge("shop")
+		if !*full { // a small disk makes the edge recycle its log within the short days
+			edge.Disk.Logs.SetCapacity(smallDisk)
+		}
+		edge.Configure("", "")
+		edge.Start()
+		s := openShop(t, connect(world, edge))
+		s.join(t, hub, plan.Export{Stream: "POS", To: "SALES"})
+		if !*full {
+			// A stream's file grows by 2 MB at the first checkpoint that finds enough messages. Short
+			// days have too few checkpoints to ensure that, so stop the edge with a backlog.
+			world.Cut(edge, hub)
+			s.trade(t, 3)
+			edge.Stop()
+			edge.Start()
+			world.Net.Heal()
+			time.Sleep(time.Minute)
+		}
 
 		daily := int64(minutes * perMinute * saleSize)
 		var level int64
 		for day := 1; day <= 7; day++ {
-			line.down.Store(day == outageDay)
+			if world.Net.Heal(); day == outageDay {
+				world.Cut(edge, hub)
+			}
 			peak, kept := s.trade(t, minutes)
 			t.Logf("day %d: %6d sales so far, at most %5d kept, the store takes at most %5.1f MB", day, s.sold, kept, float64(peak)/1e6)
 			switch {
@@ -59,7 +77,9 @@ func TestWeek(t *testing.T) {
 				t.Errorf("day %d: the store has grown from %d to %d bytes", day, level, peak)
 			}
 		}
-		if x := edge.Status().Exports[0]; x.Through != s.sold || x.Lost() != 0 {
+		status, err := edge.Status()
+		check(t, err)
+		if x := status.Hub.Exports[0]; x.Through != s.sold || x.Lost() != 0 {
 			t.Errorf("export after %d sales: %+v", s.sold, x)
 		}
 		verify(t, hub, s.sold)
@@ -84,9 +104,9 @@ type shop struct {
 	sold, worked uint64
 }
 
-func openShop(t *testing.T, o engine.Options) *shop {
+func openShop(t *testing.T, n *node) *shop {
 	t.Helper()
-	s := &shop{node: startNode(t, o)}
+	s := &shop{node: n}
 	var err error
 	s.queue, err = s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "POS", Subjects: []string{"pos.>"}, Retention: jetstream.WorkQueuePolicy})
 	check(t, err)
@@ -135,9 +155,9 @@ func (s *shop) sell(t *testing.T) {
 }
 
 // verify checks that the hub has each sale once, in order and unchanged.
-func verify(t *testing.T, hub *node, sold uint64) {
+func verify(t *testing.T, hub *site.Machine, sold uint64) {
 	t.Helper()
-	sales, ok := hub.engine.Stream("SALES")
+	sales, ok := hub.Node().Engine.Stream("SALES")
 	if !ok {
 		t.Fatal("the hub has no stream SALES")
 	}
