@@ -13,13 +13,15 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/simdisk"
 	"petiole/sync/export"
+	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
 
 // run holds the state of the simulation for one random seed.
 type run struct {
-	*site
+	*shop
 	rng   *rand.Rand
 	model *model
 	trace []string
@@ -27,7 +29,7 @@ type run struct {
 
 	removal fleet.Cause // the cause of loss to expect for messages that the current action removes
 
-	hubBackup, edgeBackup string
+	hubBackup, edgeBackup simdisk.Image
 	damagedInBackup       map[int]string // node.damaged of hubBackup
 	deletions             int
 	unconfirmed           bool // true if the hub may have stored messages that the edge still counts as waiting
@@ -56,15 +58,15 @@ var actions = []action{
 	{"purge while the edge's clock is wrong", 2, (*run).purgeInAnotherYear, false},
 	{"cut or mend the network", 4, (*run).toggleNetwork, false},
 	{"lose acknowledgements", 1, (*run).loseAcks, false},
-	{"fill or empty the hub's disk", 2, (*run).toggleHubDisk, false},
+	{"revoke or grant the hub's streams", 2, (*run).toggleRights, false},
 	{"fill or empty the edge's disk", 1, (*run).toggleEdgeDisk, false},
 	{"edit", 4, (*run).edit, true},
-	{"reload", 1, func(r *run) bool { r.stopLink(); r.startLink(); return true }, false},
+	{"reload", 1, func(r *run) bool { r.relink(); return true }, false},
 	{"purge", 2, (*run).purge, true},
 	{"delete a message", 1, (*run).deleteMessage, false},
 	{"delete a stream", 2, (*run).deleteStream, true},
 	{"delete a stream at the hub", 2, (*run).deleteAtHub, true},
-	{"restart the edge", 1, func(r *run) bool { r.stopEdge(); r.startEdge(); return true }, false},
+	{"restart the edge", 1, func(r *run) bool { r.edge.Stop(); r.startEdge(); return true }, false},
 	{"kill the edge", 1, func(r *run) bool { r.killEdge(); return true }, false},
 	{"kill the hub", 1, func(r *run) bool { r.killHub(); return true }, false},
 	{"back up or restore the hub", 4, (*run).restoreHub, false},
@@ -74,7 +76,7 @@ var actions = []action{
 
 func (r *run) note(format string, args ...any) {
 	r.trace = append(r.trace, fmt.Sprintf(format, args...))
-	r.log.Info("==== " + r.trace[len(r.trace)-1])
+	fmt.Fprintln(r.T.Output(), "====", r.trace[len(r.trace)-1])
 }
 
 func pick[T any](r *run, list ...T) T { return list[r.rng.IntN(len(list))] }
@@ -108,33 +110,34 @@ func (r *run) step() {
 // verify waits until edge and hub have nothing more to exchange, and compares the ledgers of both
 // with the model.
 func (r *run) verify() {
-	r.settle()
+	status := r.settle()
 	r.unconfirmed = r.unconfirmed && !r.flowing()
-	r.model.follow(r.site, r.removal)
+	r.model.follow(r.shop, status, r.removal)
 	edge := r.atEdge()
 	r.model.verify(&edge)
 	if r.connected() {
 		hub := r.atHub()
 		for i := range hub.Exports {
 			// The ledgers learn of a stream's deletion at the next offer. Until then its damage still counts.
-			if _, exists := r.hub.engine.Stream(hub.Exports[i].To); !exists {
+			if _, exists := r.hub.stream(hub.Exports[i].To); !exists {
 				hub.Exports[i].DischargeDamage()
 			}
 		}
 		agree(hub, &edge, r.restored, r.pause != notPaused, r.hub.damaged)
 	}
 	if r.flowing() && !r.replaced {
-		got, want := sum(r.link.Fleet().Exports), sum(r.atHub().Exports)
+		got, want := sum(r.page().Exports), sum(r.atHub().Exports)
 		if got.Lost[fleet.HubDamaged].Msgs != want.Lost[fleet.HubDamaged].Msgs {
 			failf("the damage differs: the edge has %s, the hub %s", describe(&got), describe(&want))
 		}
 	}
+	r.limitHubStreams()
 }
 
 // atEdge returns the edge as it reports itself. It counts the messages that the hub has lost to
 // damage as stored, as the model does.
 func (r *run) atEdge() fleet.Edge {
-	e := r.link.Fleet()
+	e := r.page()
 	e.Exports = slices.DeleteFunc(e.Exports, func(x fleet.Export) bool { // a restore of the hub has undone the only loss of this removed export
 		return x.Retired && x.Waiting == 0 && x.Lost == 0 && x.Ledger.Refused.Msgs == 0
 	})
@@ -146,7 +149,9 @@ func (r *run) atEdge() fleet.Edge {
 
 // atHub returns the edge as the hub reports it.
 func (r *run) atHub() *fleet.Edge {
-	list := r.book.Report().Edges
+	list := slices.DeleteFunc(must(r.hub.Edges()).Edges, func(e fleet.Edge) bool { // the hub refuses a replaced device whose connection it still had
+		return r.replaced && e.Stranger && !e.Revoked.IsZero()
+	})
 	if len(list) != 1 {
 		failf("the hub lists %d edges", len(list))
 	}
@@ -160,7 +165,7 @@ func (r *run) request(subject string, data []byte) (answer struct {
 	Error  *api.Error
 },
 ) {
-	m, err := r.client.Request(subject, data, time.Minute)
+	m, err := r.edge.client().Request(subject, data, time.Minute)
 	if err != nil {
 		failf("%s: %w", subject, err)
 	}
@@ -205,7 +210,7 @@ func (r *run) loseAcks() bool {
 	if !r.flowing() {
 		return false
 	}
-	r.net.fromHub.Store(true)
+	r.Net.Cut(r.hub.Name, r.edge.Name)
 	r.publish()
 	time.Sleep(time.Second)
 	r.cut(true)
@@ -213,16 +218,18 @@ func (r *run) loseAcks() bool {
 	return true
 }
 
-func (r *run) toggleHubDisk() bool {
-	r.stopHub()
-	r.blocked.Store(!r.blocked.Load())
-	r.startHub()
+// toggleRights makes the hub refuse all exports, or accept them again.
+func (r *run) toggleRights() bool {
+	r.blocked = !r.blocked
+	r.setRights()
+	r.hub.Stop()
+	r.hub.Start()
 	return true
 }
 
 func (r *run) toggleEdgeDisk() bool {
 	const few = 600 // bytes
-	r.stopEdge()
+	r.edge.Stop()
 	r.maxStore = few - r.maxStore
 	r.startEdge()
 	return true
@@ -253,16 +260,15 @@ func (r *run) edit() bool {
 		pick(r, []string{"a>A", "b>B"}, []string{"ab>A"}, []string{"a>A"}, []string{"a>C", "b>B"}),
 		pick(r, []string{"xy>X"}, []string{"xy>X"}, []string{"x>X"}, nil),
 	)
-	r.stopLink()
 	r.exports = r.configure(routes...)
 	r.note("  %+v", r.exports)
-	r.startLink()
+	r.reload()
 	return true
 }
 
 // anyStream returns one of the edge's streams.
 func (r *run) anyStream() string {
-	name := pick(r, slices.DeleteFunc(r.edge.engine.Streams(), func(st *jetstream.Stream) bool { return st.Name() == "ORIGIN" })...).Name()
+	name := pick(r, slices.DeleteFunc(r.edge.streams(), func(st *jetstream.Stream) bool { return st.Name() == "ORIGIN" })...).Name()
 	r.note("  %s", name)
 	r.removal = fleet.Deleted
 	return name
@@ -273,7 +279,7 @@ func (r *run) purge() bool {
 }
 
 func (r *run) deleteMessage() bool {
-	st, _ := r.edge.engine.Stream(r.anyStream())
+	st, _ := r.edge.stream(r.anyStream())
 	if have := st.State(); have.Msgs > 0 {
 		return r.request("$JS.API.STREAM.MSG.DELETE."+st.Name(), fmt.Appendf(nil, `{"seq":%d,"no_erase":true}`, have.Last)).Error == nil
 	}
@@ -292,7 +298,7 @@ func (r *run) deleteStream() bool {
 }
 
 func (r *run) deleteAtHub() bool {
-	streams := r.hub.engine.Streams()
+	streams := r.hub.streams()
 	if r.restored || r.replaced || len(streams) == 0 {
 		return false
 	}
@@ -302,21 +308,26 @@ func (r *run) deleteAtHub() bool {
 	}
 	r.note("  %s", st.Name())
 	r.model.hubGoesBack()
-	check(st.Delete())
+	r.hub.ask("$JS.API.STREAM.DELETE."+st.Name(), nil)
 	maps.DeleteFunc(r.hub.damaged, func(_ int, stream string) bool { return stream == st.Name() })
 	return true
 }
 
 func (r *run) restoreHub() bool {
-	r.stopHub()
-	if r.hubBackup == "" {
+	r.hub.Stop()
+	if r.hubBackup == nil {
 		r.note("  back up")
-		r.hubBackup, r.damagedInBackup = r.snapshot(r.hub.dir), maps.Clone(r.hub.damaged)
-	} else {
-		r.model.hubGoesBack()
-		r.hub.dir, r.hub.damaged, r.hubBackup = r.hubBackup, r.damagedInBackup, ""
+		r.hubBackup, r.damagedInBackup = r.hub.Snapshot(), maps.Clone(r.hub.damaged)
+		r.hub.Start()
+		return true
 	}
-	r.startHub()
+	r.model.hubGoesBack()
+	r.hub.ReplaceDisk(r.hubBackup)
+	r.hub.damaged, r.hubBackup = r.damagedInBackup, nil
+	defer r.cut(r.isCut)
+	r.cut(true) // until the operator has corrected the backup's rights
+	r.hub.Start()
+	r.setRights()
 	return true
 }
 
@@ -324,17 +335,18 @@ func (r *run) restoreHub() bool {
 // backup. It checks that the hub still reports all earlier losses, and reports the new loss with an
 // unknown size. Then it starts a new model.
 func (r *run) restoreEdge() bool {
-	if r.edgeBackup == "" {
+	if r.edgeBackup == nil {
 		r.note("  back up")
-		r.edgeBackup = r.snapshot(r.edge.dir)
+		r.edgeBackup = r.edge.Snapshot()
 		return true
 	}
 	if !r.flowing() {
 		return false
 	}
 	before := r.atHub().Exports
-	r.stopEdge()
-	r.edge.dir, r.edgeBackup, r.hubBackup, r.restored = r.edgeBackup, "", "", true
+	r.edge.Stop()
+	r.edge.ReplaceDisk(r.edgeBackup)
+	r.edgeBackup, r.hubBackup, r.restored = nil, nil, true
 	r.exports = r.configure("a>A", "b>B", "xy>X")
 	r.startEdge()
 	r.settle()
@@ -351,7 +363,7 @@ func (r *run) restoreEdge() bool {
 			failf("the hub had %s before the restore, and has %s", describe(&was), describe(&is))
 		}
 	}
-	for i, x := range r.link.Status().Exports {
+	for i, x := range r.status().Exports {
 		if x.Regressions > 0 && !edge.Exports[i].Counts().Lost[fleet.EdgeRestored].Unknown {
 			failf("the history of %s was cut, and nothing is unknown", x.To)
 		}
@@ -366,17 +378,22 @@ func (r *run) restoreEdge() bool {
 func (r *run) replace() bool {
 	known := slices.Clone(r.atHub().Exports)
 	before := sum(known)
-	orphaned := slices.DeleteFunc(known, func(x fleet.Export) bool { _, exists := r.hub.engine.Stream(x.To); return exists })
-	r.stopEdge()
+	orphaned := slices.DeleteFunc(known, func(x fleet.Export) bool { _, exists := r.hub.stream(x.To); return exists })
+	r.edge.Stop()
 	r.cut(false)
-	r.edge.dir, r.edgeBackup, r.hubBackup = r.newDir(), "", ""
+	r.edge.ReplaceDisk(nil)
+	r.edgeBackup, r.hubBackup = nil, nil
 	r.restored, r.replaced, r.unconfirmed, r.deletions = false, true, false, 0
 	r.startEdge()
+	check(r.edge.Join(must(r.hub.Replace(r.edge.Name))))
+	if r.pause == byBudget {
+		r.useUpBudget()
+	}
 	r.settle()
-	time.Sleep(4 * timing.Idle) // wait until the hub has closed the old edge's connection
+	time.Sleep(2 * link.DefaultIdle) // wait until the hub has closed the old edge's connection
 	after, want := sum(r.atHub().Exports), before.Lost.Total().Msgs+before.Waiting
 	for _, x := range orphaned {
-		if _, recreated := r.hub.engine.Stream(x.To); recreated {
+		if _, recreated := r.hub.stream(x.To); recreated {
 			want += x.Counts().Stored
 		}
 	}

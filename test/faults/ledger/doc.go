@@ -1,7 +1,7 @@
-// Package ledger checks that every message is accounted for. It runs a real edge and hub in
-// simulated time. A simulated operator edits, reloads, purges, deletes, fills, kills, restores and
-// replaces at random. Disks stall and are damaged, clocks leap, and budgets and schedules pause
-// the exports. After each action the ledgers (message counts) of edge and hub must equal
+// Package ledger checks that every message is accounted for. It runs the shipped edge and hub on
+// [petiole/test/site]. A simulated operator edits, reloads, purges, deletes, fills, revokes, kills,
+// restores and replaces at random. Disks stall and are damaged, clocks leap, and budgets and schedules
+// pause the exports. After each action the ledgers (message counts) of edge and hub must equal
 // those of a model that tracks every single message.
 //
 //	go test ./test/faults/ledger -seeds 2000

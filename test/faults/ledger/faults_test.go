@@ -3,6 +3,7 @@ package ledger
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,9 +11,12 @@ import (
 	"time"
 
 	"petiole/internal/ops/storagetool"
+	"petiole/storage/vfs/simfs"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )
+
+func (r *run) log() *slog.Logger { return slog.New(slog.NewTextHandler(r.T.Output(), nil)) }
 
 // publishCopies publishes to the origin of a mirror that takes only some of its messages. It then
 // purges the origin, so that the mirror has the only copies.
@@ -37,17 +41,16 @@ func (r *run) togglePause() bool {
 	if r.unconfirmed { // the model could not tell which of the unconfirmed messages the hub has rejected
 		return false
 	}
-	was := r.pause
-	r.pause = notPaused
-	if was == notPaused {
+	if r.pause == notPaused {
 		r.pause = pick(r, byBudget, bySchedule)
+	} else {
+		r.pause = notPaused
+	}
+	if r.reload(); r.pause == byBudget && !r.useUpBudget() {
+		r.pause = bySchedule
+		r.reload()
 	}
 	r.note("  %d", r.pause)
-	if was == bySchedule || r.pause == bySchedule {
-		r.stopLink()
-		r.startLink()
-	}
-	r.applyBudget()
 	return true
 }
 
@@ -57,14 +60,20 @@ func (r *run) stallHub() bool {
 	if !r.flowing() {
 		return false
 	}
-	r.hub.stall.Store(time.Now().Add(pick(r, transfer.DrainTimeout, 4*transfer.DrainTimeout)).UnixNano())
+	until := time.Now().Add(pick(r, transfer.DrainTimeout, 4*transfer.DrainTimeout))
+	r.hub.Disk.Logs.SetHook(func(op simfs.Op, _ string) error {
+		if op == simfs.OpSync {
+			time.Sleep(time.Until(until))
+		}
+		return nil
+	})
 	for range 1 + r.rng.IntN(4) {
 		r.send(pick(r, "a", "x"), false)
 		time.Sleep(10 * time.Millisecond)
 	}
-	r.stopEdge()
+	r.edge.Stop()
 	r.startEdge()
-	time.Sleep(time.Until(time.Unix(0, r.hub.stall.Load())))
+	time.Sleep(time.Until(until))
 	return true
 }
 
@@ -85,33 +94,39 @@ func (r *run) damageAtHub() bool {
 	slices.Sort(ids)
 	id := pick(r, ids...)
 	r.note("  %d", id)
-	r.stopHub()
-	intact := payload(id, false)
-	for _, path := range must(filepath.Glob(filepath.Join(r.hub.dir, "streams", "*", "msgs.db"))) {
-		check(os.WriteFile(path, bytes.ReplaceAll(must(os.ReadFile(path)), intact, make([]byte, len(intact))), 0o600))
-	}
-	store := must(storagetool.Open(r.hub.dir))
-	must(store.Salvage(context.Background(), storagetool.SalvageOptions{Log: r.log}))
-	check(store.Close())
+	r.hub.Stop()
+	r.hub.EditStore(func(dir string) {
+		intact := payload(id, false)
+		for _, path := range must(filepath.Glob(filepath.Join(dir, "streams", "*", "msgs.db"))) {
+			check(os.WriteFile(path, bytes.ReplaceAll(must(os.ReadFile(path)), intact, make([]byte, len(intact))), 0o600))
+		}
+		store := must(storagetool.Open(dir))
+		must(store.Salvage(context.Background(), storagetool.SalvageOptions{Log: r.log()}))
+		check(store.Close())
+	})
 	r.hub.damaged[id] = r.model.messages[id].to
-	r.startHub()
+	r.hub.Start()
 	return true
 }
 
 // purgeInAnotherYear purges a stream, and has the ledgers count that by a clock that is a year
-// ahead or slow. The simulated clock cannot leap, so the link is stopped meanwhile.
+// ahead or slow. The ledgers read the simulated clock, which cannot leap. So the test stops the link,
+// and updates them itself.
 func (r *run) purgeInAnotherYear() bool {
 	const year = 365 * 24 * time.Hour
-	r.stopLink()
+	edge := r.edge.Node()
+	unlinked := *edge.Config()
+	unlinked.Uplink = nil
+	must(edge.Reload(&unlinked))
 	var specs []export.Spec
 	for _, x := range r.exports {
 		specs = append(specs, export.Spec{Stream: x.Stream, Subjects: x.Subjects, To: x.To})
 	}
-	ledgers := export.OpenLedgers(export.Engine(r.edge.engine), export.Meta(r.edge.engine.Meta()), specs, r.log)
+	ledgers := export.OpenLedgers(export.Engine(edge.Engine), export.Meta(edge.Engine.Meta()), specs, r.log())
 	r.purge()
 	synctest.Wait()
 	ledgers.Update(time.Now().Add(pick(r, year, -year)))
 	check(ledgers.Save(time.Now()))
-	r.startLink()
+	r.reload()
 	return true
 }

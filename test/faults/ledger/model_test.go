@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
 
@@ -79,7 +80,7 @@ func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool)
 
 // follow updates each message's state (waiting, stored, lost or superseded) from the streams.
 // removal is the cause of any removals by the last action.
-func (m *model) follow(s *site, removal fleet.Cause) {
+func (m *model) follow(s *shop, st *link.EdgeStatus, removal fleet.Cause) {
 	atEdge, atHub, counts := map[int]bool{}, map[int]string{}, map[string]uint64{}
 	s.edge.messages(func(_ string, id int) { atEdge[id] = true })
 	s.hub.messages(func(stream string, id int) {
@@ -90,7 +91,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		counts[stream]++
 	})
 	heard, through := map[string]bool{}, map[string]uint64{}
-	for _, x := range s.link.Status().Exports {
+	for _, x := range st.Exports {
 		through[x.Stream], through[x.To] = x.Through, x.Through
 		if x.Active {
 			heard[x.To], m.stored[x.To] = true, counts[x.To]-m.uncounted[x.To]

@@ -1,10 +1,8 @@
 package ledger
 
 import (
-	"encoding/json"
+	"bytes"
 	"fmt"
-	"log/slog"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,39 +10,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
-	"petiole/hub/edges"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
-	"petiole/internal/testkit/bubble"
 	"petiole/sync/transfer"
 )
 
-// script runs test on a site whose edge has one export and reads the hub's streams.
-func script(t *testing.T, x transfer.Export, test func(*testing.T, *run)) {
-	bubble.Test(t, func(t *testing.T) {
-		s := &site{root: t.TempDir(), log: slog.New(slog.DiscardHandler), reads: true, exports: []transfer.Export{x}}
-		defer time.Sleep(time.Minute)
-		defer s.stopHub()
-		defer s.stopEdge()
-		s.hub.dir, s.edge.dir, s.hub.damaged = s.newDir(), s.newDir(), map[int]string{}
-		s.startHub()
-		s.startEdge()
-		test(t, &run{site: s, rng: rand.New(rand.NewPCG(1, 1)), model: newModel()})
+// withExport runs test on a shop whose edge has one export.
+func withExport(t *testing.T, x transfer.Export, test func(*testing.T, *run)) {
+	script(t, 1, func(t *testing.T, r *run) {
+		r.open(x)
+		test(t, r)
 	})
-}
-
-// ask sends a request to one of the two servers.
-func (n *node) ask(subject string, data []byte) {
-	nc := must(nats.Connect("", nats.InProcessServer(n.broker), nats.NoReconnect()))
-	defer nc.Close()
-	check(transfertest.Ask(nc, subject, data, new(json.RawMessage)))
-}
-
-func (n *node) create(cfg api.StreamConfig) {
-	n.ask("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)))
 }
 
 func (n *node) put(subject string, ids ...int) {
@@ -67,7 +44,7 @@ func (r *run) expectAll(t *testing.T, want string, surplus uint64) {
 	if slices.Sort(ids); fmt.Sprint(ids) != want {
 		t.Errorf("the hub has %v, want %s", ids, want)
 	}
-	for _, e := range []fleet.Edge{r.link.Fleet(), *r.atHub()} {
+	for _, e := range []fleet.Edge{r.page(), *r.atHub()} {
 		if l := sum(e.Exports); l.Stored != uint64(len(ids)) || l.Waiting+l.Lost.Total().Msgs > 0 || l.Surplus.Msgs != surplus {
 			t.Errorf("with %v at the hub: %s, surplus %d", ids, describe(&l), l.Surplus.Msgs)
 		}
@@ -78,18 +55,18 @@ func (r *run) expectAll(t *testing.T, want string, surplus uint64) {
 func TestRestoredCopies(t *testing.T) {
 	hub := &api.ExternalStream{APIPrefix: api.HubAPIPrefix}
 	store := func(r *run) func() {
-		backup := r.snapshot(r.edge.dir)
+		backup := r.edge.Snapshot()
 		return func() {
-			r.stopEdge()
-			r.edge.dir = backup
+			r.edge.Stop()
+			r.edge.ReplaceDisk(backup)
 			r.startEdge()
 		}
 	}
 	stream := func(r *run) func() {
-		backup := must(transfertest.Take(r.client, "MIX", nil))
+		backup := must(transfertest.Take(r.edge.client(), "MIX", nil))
 		return func() {
 			r.edge.ask("$JS.API.STREAM.DELETE.MIX", nil)
-			must(backup.Restore(r.client))
+			must(backup.Restore(r.edge.client()))
 		}
 	}
 	mix := api.StreamConfig{Name: "MIX", Subjects: []string{"own"}, Sources: []*api.StreamSource{{Name: "P", External: hub}, {Name: "Q", External: hub}, {Name: "ORIGIN"}}}
@@ -102,7 +79,7 @@ func TestRestoredCopies(t *testing.T) {
 	all := transfer.Export{Stream: "MIX", To: "ALL"}
 	for name, backUp := range map[string]func(*run) func(){"store": store, "stream": stream} {
 		t.Run(name+"/several inputs", func(t *testing.T) {
-			script(t, all, func(t *testing.T, r *run) {
+			withExport(t, all, func(t *testing.T, r *run) {
 				prepare(r, mix)
 				r.edge.put("n", 2)
 				r.expectAll(t, "[1 2]", 0)
@@ -126,7 +103,7 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 		t.Run(name+"/mirror", func(t *testing.T) {
-			script(t, all, func(t *testing.T, r *run) {
+			withExport(t, all, func(t *testing.T, r *run) {
 				prepare(r, api.StreamConfig{Name: "MIX", Mirror: &api.StreamSource{Name: "P", External: hub}})
 				r.expectAll(t, "[1]", 0)
 				restore := backUp(r)
@@ -138,12 +115,11 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 		t.Run(name+"/the origin has other messages", func(t *testing.T) {
-			script(t, all, func(t *testing.T, r *run) {
+			withExport(t, all, func(t *testing.T, r *run) {
 				prepare(r, mix)
 				r.expectAll(t, "[1]", 0)
 				restore := backUp(r)
-				nc := must(nats.Connect("", nats.InProcessServer(r.hub.broker), nats.NoReconnect()))
-				defer nc.Close()
+				nc := r.hub.client()
 				r.hub.put("p", 2)
 				origin := must(transfertest.Take(nc, "P", nil))
 				r.hub.put("p", 3, 4)
@@ -159,7 +135,7 @@ func TestRestoredCopies(t *testing.T) {
 		})
 	}
 	t.Run("a repeat without proof is reported", func(t *testing.T) {
-		script(t, all, func(t *testing.T, r *run) {
+		withExport(t, all, func(t *testing.T, r *run) {
 			inner := mix
 			inner.Name = "INNER"
 			prepare(r, inner)
@@ -177,32 +153,34 @@ func TestRestoredCopies(t *testing.T) {
 	})
 }
 
-// loseFile removes the file of the hub's stream A while the hub is stopped.
+// loseFile removes the file of the hub's stream that has message 1, while the hub is stopped.
 func (r *run) loseFile() {
-	r.stopHub()
-	for _, path := range must(filepath.Glob(filepath.Join(r.hub.dir, "streams", "*", "msgs.db"))) {
-		if strings.Contains(string(must(os.ReadFile(path))), string(payload(1, false))) {
-			check(os.Remove(path))
+	r.hub.Stop()
+	r.hub.EditStore(func(dir string) {
+		for _, path := range must(filepath.Glob(filepath.Join(dir, "streams", "*", "msgs.db"))) {
+			if bytes.Contains(must(os.ReadFile(path)), payload(1, false)) {
+				check(os.Remove(path))
+			}
 		}
-	}
-	r.startHub()
+	})
+	r.hub.Start()
 }
 
 // A lost file takes the export's position with it. The cause is damage all the same.
 func TestLostFileIsDamage(t *testing.T) {
-	script(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
+	withExport(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
 		r.edge.put("a", 1, 2, 3)
 		r.settle()
-		r.stopEdge()
+		r.edge.Stop()
 		r.loseFile()
 		r.startEdge()
 		r.edge.put("a", 4)
 		for range 2 {
 			r.settle()
 			time.Sleep(time.Minute)
-			st, _ := r.hub.engine.Stream("A")
+			st, _ := r.hub.stream("A")
 			has := st.State().Msgs
-			for _, e := range []fleet.Edge{r.link.Fleet(), *r.atHub()} {
+			for _, e := range []fleet.Edge{r.page(), *r.atHub()} {
 				if l := sum(e.Exports); has == 4 || l.Stored != has || l.Lost[fleet.HubDamaged].Msgs != 4-has || l.Lost.Total().Msgs != 4-has {
 					t.Errorf("the hub has %d messages: %s", has, describe(&l))
 				}
@@ -215,18 +193,16 @@ func TestLostFileIsDamage(t *testing.T) {
 
 // Damage fails the check for the stream if no export fills it any more.
 func TestDamageAfterTheExport(t *testing.T) {
-	script(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
+	withExport(t, transfer.Export{Subjects: []string{"a"}, To: "A"}, func(t *testing.T, r *run) {
 		r.edge.put("a", 1, 2)
 		r.settle()
-		r.stopLink()
 		r.exports = nil
-		r.startLink()
+		r.reload()
 		r.settle()
 		r.loseFile()
 		r.settle()
-		report := r.book.Report()
-		streams := edges.Streams(report.Edges, func(list []fleet.Stream) []fleet.Stream { return edges.Measure(r.hub.engine, list) })
-		if len(streams) != 1 || !strings.Contains(report.DamageAdvice(&streams[0]), "2 messages of A") {
+		report := must(r.hub.Edges())
+		if streams := report.Hub.Streams; len(streams) != 1 || !strings.Contains(streams[0].Advice, "2 messages of A") {
 			t.Errorf("the streams are %+v", streams)
 		}
 	})

@@ -1,43 +1,30 @@
 package ledger
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"log/slog"
+	"math/rand/v2"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
-	"sync"
-	"sync/atomic"
+	"strings"
+	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/quic-go/quic-go/testutils/simnet"
 
 	"petiole/hub/devices"
 	"petiole/hub/edges"
-	"petiole/hub/ingest"
-	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	sim "petiole/internal/testkit/simnet"
+	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/leaf/uplink"
 	"petiole/storage"
-	"petiole/storage/vfs"
-	"petiole/sync/auth"
-	"petiole/sync/budget"
-	"petiole/sync/carrier/quic"
-	"petiole/sync/export"
-	"petiole/sync/feed"
-	"petiole/sync/frame"
 	"petiole/sync/link"
-	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/test/site"
 )
 
 // failure wraps an error that aborts the simulation of one seed.
@@ -57,104 +44,51 @@ func must[T any](v T, err error) T {
 }
 
 const (
-	hubPort = 7423
 	// hubMaxMsg is the max_msg_size of the hub's streams.
 	hubMaxMsg = 100
+	// video is a live subject that uses up the monthly budget.
+	video = "video"
 )
 
-// timing holds link timeouts that are shorter than the defaults, because each simulated second
-// costs a little real time.
-var timing = link.Timing{Reconnect: 2 * time.Second, Attempt: 4 * time.Second, Ping: 2 * time.Second, Idle: 5 * time.Second, RetryMin: time.Second, RetryMax: 2 * time.Second}
-
-// network carries packets in memory.
-type network struct {
-	simnet.PerfectRouter
-	toHub, fromHub atomic.Bool // if true, packets in that direction are dropped
-	ports          atomic.Uint32
-}
-
-// SendPacket implements [simnet.Router].
-func (n *network) SendPacket(p simnet.Packet) error {
-	toHub := p.To.(*net.UDPAddr).Port == hubPort
-	if toHub && !n.toHub.Load() || !toHub && !n.fromHub.Load() {
-		_ = n.PerfectRouter.SendPacket(p) // ignore the error, which means that the receiver is down
-	}
-	return nil
-}
-
-func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
-	local := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: addr.Port}
-	if local.Port == 0 {
-		local.Port = hubPort + int(n.ports.Add(1))
-	}
-	return simnet.NewBlockingSimConn(local, n), nil
-}
-
-// sparse is a file system that skips preallocation, which would otherwise take most of the time of
-// each start.
-// It can also delay the log's syncs.
-type sparse struct {
-	vfs.FS
-	stall *atomic.Int64 // the time until which syncs of the log wait, Unix nanoseconds
-}
-
-type logFile struct {
-	vfs.File
-	stall *atomic.Int64
-}
-
-// Datasync implements [vfs.File].
-func (f logFile) Datasync() error {
-	time.Sleep(time.Until(time.Unix(0, f.stall.Load())))
-	return f.File.Datasync()
-}
-
-type sparseFile struct{ vfs.File }
-
-// Open implements [vfs.FS].
-func (s sparse) Open(name string, create bool) (vfs.File, error) {
-	f, err := s.FS.Open(name, create)
-	if err == nil && filepath.Base(filepath.Dir(name)) == "wal" {
-		return logFile{f, s.stall}, nil
-	}
-	if err != nil || filepath.Base(name) != ballast {
-		return f, err
-	}
-	return sparseFile{f}, nil
-}
-
-// Preallocate implements [vfs.File].
-func (f sparseFile) Preallocate(size int64) error { return f.Truncate(size) }
-
-// ballast is the name of the file with which a store reserves space for a full disk.
-const ballast = "ballast"
-
-// node is a broker with an engine.
+// node is a machine with a client.
 type node struct {
-	dir    string
-	broker *broker.Server
-	engine *jetstream.Engine
-	stall  atomic.Int64 // see sparse
+	*site.Machine
+	conn *nats.Conn // see client
 	// damaged holds the streams of the messages that damage has destroyed, by the messages' numbers.
 	damaged map[int]string
 }
 
-func (n *node) start(maxStore int64, log *slog.Logger) {
-	var engine *jetstream.Engine
-	n.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { engine.AfterRead() }}))
-	engine = must(jetstream.Open(jetstream.Options{
-		Account: n.broker.Account(), Dir: n.dir, FS: sparse{vfs.OS, &n.stall}, MaxStore: maxStore, SegmentSize: 64 << 10, Log: log,
-	}))
-	n.engine = engine
-	check(n.broker.Start())
+// Dial implements [nats.CustomDialer].
+func (n *node) Dial(_, _ string) (net.Conn, error) { return n.Machine.Dial(nats.DefaultPort) }
+
+// client returns a connection to the running program.
+func (n *node) client() *nats.Conn {
+	if synctest.Wait(); n.conn == nil || n.conn.IsClosed() {
+		n.hangUp()
+		n.conn = must(nats.Connect(n.Name, nats.SetCustomDialer(n), nats.SkipHostLookup(), nats.NoReconnect()))
+	}
+	return n.conn
 }
 
-func (n *node) stop() {
-	if engine := n.engine; engine != nil {
-		n.engine = nil
-		check(errors.Join(n.broker.Shutdown(context.Background()), engine.Close()))
+func (n *node) hangUp() {
+	if n.conn != nil {
+		n.conn.Close()
 	}
 }
+
+// ask sends a request that must succeed.
+func (n *node) ask(subject string, data []byte) {
+	check(transfertest.Ask(n.client(), subject, data, new(json.RawMessage)))
+}
+
+func (n *node) create(cfg api.StreamConfig) {
+	n.ask("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)))
+}
+
+// stream and streams let the test look into the store. It changes streams only through the client.
+func (n *node) stream(name string) (*jetstream.Stream, bool) { return n.Node().Engine.Stream(name) }
+
+func (n *node) streams() []*jetstream.Stream { return n.Node().Engine.Streams() }
 
 // messages calls fn for each message in the node's streams, with the stream's name and the number
 // in the message's payload. It includes damaged messages, because the edge cannot know of them.
@@ -162,7 +96,7 @@ func (n *node) messages(fn func(stream string, id int)) {
 	for id, stream := range n.damaged {
 		fn(stream, id)
 	}
-	for _, st := range n.engine.Streams() {
+	for _, st := range n.streams() {
 		if st.Name() == edges.Stream {
 			continue
 		}
@@ -173,31 +107,18 @@ func (n *node) messages(fn func(stream string, id int)) {
 	}
 }
 
-// site is an edge with its hub.
-type site struct {
-	root string
-	dirs int
-	log  *slog.Logger
-	net  network
+// shop is an invited edge with its hub.
+type shop struct {
+	*site.Site
+	hub, edge node
+	opened    time.Time
+	isCut     bool
+	blocked   bool // the hub accepts the edge's connection, but refuses its exports
 
-	hub     node
-	server  *link.Hub
-	book    *edges.Tracker
-	blocked atomic.Bool // the hub accepts the edge's connection, but refuses its exports
-	pinned  string
-
-	edge     node
+	// These go into the edge's configuration file.
 	maxStore int64
 	exports  []transfer.Export
-	link     *link.Edge
-	meter    *budget.Meter
-	reads    bool       // the edge's mirrors and sources may read the hub's streams
-	feeds    *feed.Edge // nil unless reads is set
 	pause    pause
-	client   *nats.Conn
-
-	mu     sync.Mutex
-	device devices.Device
 }
 
 // pause is what keeps the edge's exports from sending.
@@ -209,95 +130,90 @@ const (
 	bySchedule
 )
 
-// applyBudget sets a monthly budget that is used up, or none.
-func (s *site) applyBudget() {
-	var settings plan.Settings
-	if s.pause == byBudget {
-		settings.Budget.Monthly = 1_000_000
-	}
-	s.meter.Set(&settings)
-	s.meter.Count(2*int(settings.Budget.Monthly), 0)
-}
-
-func (s *site) newDir() string {
-	s.dirs++
-	return filepath.Join(s.root, fmt.Sprint(s.dirs))
-}
-
-// snapshot copies a store as a kill would leave it.
-func (s *site) snapshot(dir string) string {
-	synctest.Wait()
-	to := s.newDir()
-	_ = os.Remove(filepath.Join(dir, ballast)) // the edge recreates this file at its next start
-	check(os.CopyFS(to, os.DirFS(dir)))
-	return to
-}
-
-// gate passes exports to the hub's streams, or refuses them while site.blocked is set.
-type gate struct {
-	transfer.Sink
-	closed *atomic.Bool
-}
-
-// Open implements [transfer.Sink].
-func (g gate) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
-	if g.closed.Load() {
-		return nil, &frame.Error{Code: frame.CodeStorage, Text: "the hub's disk is full"}
-	}
-	return g.Sink.Open(ctx, id, o)
-}
-
-func (s *site) startHub() {
-	log := s.log.With("at", "hub")
-	s.hub.start(0, log)
-	sink := ingest.New(ingest.Options{Engine: s.hub.engine, Template: api.StreamConfig{MaxMsgSize: hubMaxMsg}, Log: log})
-	var rights func(*auth.Identity) *plan.Rights
-	var services []func(*session.Session, *auth.Identity)
-	if s.reads {
-		rights = func(*auth.Identity) *plan.Rights {
-			return &plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}}}
-		}
-		services = append(services, feed.NewHub(feed.HubOptions{Engine: s.hub.engine}).Attach)
-	}
-	s.server = must(link.NewHub(link.HubOptions{
-		Rights: rights, Services: services,
-		Sink: gate{sink, &s.blocked}, Carrier: &quic.Carrier{Network: &sim.Override{UDP: s.net.listen}}, Log: log,
-		Config: link.HubConfig{
-			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: auth.ServerTLS{Dir: s.root}, Timing: timing,
-			Users: []auth.User{{Name: "shop", Password: "pw", Streams: []string{"*"}}},
-		},
-	}))
-	check(s.server.Start())
-	s.pinned = s.server.Fingerprint()
-	s.book = edges.Open(edges.Options{
-		Engine: s.hub.engine, Links: s.server.Fleet, NotifyDamage: s.server.NotifyDamage, Hub: func() fleet.Hub { return fleet.Hub{} }, Log: log,
-		Devices: func() []devices.Device {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			return []devices.Device{s.device}
-		},
+// script runs test on a shop that it must open.
+func script(t *testing.T, seed uint64, test func(*testing.T, *run)) {
+	site.Run(t, seed, func(s *site.Site) {
+		s.Net.SetDelay(0) // the model does not know of messages that are on the line
+		sh := &shop{Site: s, hub: node{Machine: s.Hubs("", "hub")[0], damaged: map[int]string{}}, edge: node{Machine: s.AddEdge("shop")}}
+		defer sh.hub.hangUp()
+		defer sh.edge.hangUp()
+		test(s.T, &run{shop: sh, rng: rand.New(rand.NewPCG(seed, 1)), model: newModel()})
+		sh.edge.Stop()
+		sh.hub.Stop()
 	})
 }
 
-func (s *site) stopHub() {
-	if book := s.book; book != nil {
-		s.book = nil
-		book.Close()
-		check(s.server.Close())
-	}
-	s.hub.stop()
+// targets are the streams that the edge may fill at the hub.
+var targets = []string{"A", "B", "C", "M", "R", "V", "X", "ALL"}
+
+// open starts the edge with these exports, and lets it join the hub.
+func (s *shop) open(exports ...transfer.Export) {
+	s.exports, s.opened = exports, time.Now()
+	s.startEdge()
+	check(s.edge.Join(must(s.hub.Invite(s.edge.Name, devices.Rights{
+		Streams: targets,
+		Extra:   plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}}, Publish: plan.Permission{Allow: []string{video}}},
+	}))))
+	synctest.Wait()
 }
 
-// startEdge starts the edge with the application's streams, and its link.
-func (s *site) startEdge() {
-	s.edge.start(s.maxStore, s.log.With("at", "edge"))
-	s.client = must(nats.Connect("", nats.InProcessServer(s.edge.broker), nats.NoReconnect()))
+// configureEdge writes the edge's configuration file.
+func (s *shop) configureEdge() {
+	var text strings.Builder
+	text.WriteString("exports: [\n")
+	for _, x := range s.exports {
+		if x.Stream != "" {
+			fmt.Fprintf(&text, "{ stream: %q", x.Stream)
+		} else {
+			fmt.Fprintf(&text, "{ subjects: %s", must(json.Marshal(x.Subjects)))
+		}
+		if x.Keep > 0 {
+			fmt.Fprintf(&text, `, keep: "%v"`, x.Keep)
+		}
+		if x.OnFull != "" {
+			fmt.Fprintf(&text, ", on_full: %s", x.OnFull)
+		}
+		if s.pause == bySchedule {
+			text.WriteString(`, schedule: "` + s.opened.Add(11*time.Hour).Format("15:04-") + s.opened.Add(12*time.Hour).Format("15:04") + `"`)
+		}
+		fmt.Fprintf(&text, ", to: %q }\n", x.To)
+	}
+	// Frequent pings carry the reports sooner, and each simulated second costs a little real time.
+	text.WriteString("]\nlink {\ncarrier: quic\nkeepalive: \"2s\"\n")
+	if s.pause == byBudget {
+		text.WriteString("monthly: 1MB\n}\nlive: [{ up: " + video + " }]")
+	} else {
+		text.WriteString("}")
+	}
+	limit := ""
+	if s.maxStore > 0 {
+		limit = fmt.Sprint("max_file: ", s.maxStore)
+	}
+	s.edge.Configure(text.String(), limit)
+}
+
+func (s *shop) reload() {
+	s.configureEdge()
+	check(s.edge.Reload())
+	synctest.Wait()
+}
+
+// relink reloads the edge's configuration, and restarts its link even if nothing has changed.
+func (s *shop) relink() {
+	check(s.edge.Do(uplink.LinkCommand, nil, &uplink.LinkResult{}))
+	synctest.Wait()
+}
+
+// startEdge starts the edge with the application's streams.
+func (s *shop) startEdge() {
+	s.configureEdge()
+	s.edge.Start()
 	s.createStreams()
-	s.startLink()
+	synctest.Wait()
 }
 
 // createStreams creates those of the application's streams that are missing.
-func (s *site) createStreams() {
+func (s *shop) createStreams() {
 	for _, cfg := range []api.StreamConfig{
 		{Name: "APP", Subjects: []string{"x", "y"}, MaxMsgs: 8},
 		{Name: "RING", Subjects: []string{"r"}, MaxMsgs: 6},
@@ -305,131 +221,106 @@ func (s *site) createStreams() {
 		{Name: "ORIGIN", Subjects: []string{"m", "n"}},
 		{Name: "COPY", Mirror: &api.StreamSource{Name: "ORIGIN", FilterSubject: "m"}},
 	} {
-		if _, exists := s.edge.engine.Stream(cfg.Name); !exists {
-			must(s.client.Request("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)), time.Minute))
+		if _, exists := s.edge.stream(cfg.Name); !exists {
+			s.edge.create(cfg)
 		}
 	}
 }
 
-func (s *site) stopEdge() {
-	s.stopLink()
-	if s.client != nil {
-		s.client.Close()
+// limitHubStreams sets max_msg_size on the streams that the hub has created for exports.
+func (s *shop) limitHubStreams() {
+	for _, st := range s.hub.streams() {
+		if cfg := st.Config(); slices.Contains(targets, cfg.Name) && cfg.MaxMsgSize != hubMaxMsg {
+			cfg.MaxMsgSize = hubMaxMsg
+			s.hub.ask("$JS.API.STREAM.UPDATE."+cfg.Name, must(json.Marshal(&cfg)))
+		}
 	}
-	s.edge.stop()
 }
 
-// startLink sets up the exports and starts the link, as the edge program does at its start and at a
-// reload.
-func (s *site) startLink() {
-	var choices []export.SubjectExport
-	for _, x := range s.exports {
-		if c, bySubject := x.BySubject(); bySubject {
-			choices = append(choices, c)
+// setRights grants the edge its streams at the hub, or revokes them while blocked is set.
+func (s *shop) setRights() {
+	err := s.hub.Set(s.edge.Name, devices.Edit{Entries: devices.Rights{Streams: targets}, Remove: s.blocked})
+	if err != nil && !strings.Contains(err.Error(), "nothing is removed") {
+		check(err)
+	}
+}
+
+// useUpBudget sends live messages until the monthly budget stops the exports. It reports whether it
+// does, which may need the link.
+func (s *shop) useUpBudget() bool {
+	if s.status().Budget.StopsBulk() {
+		return true
+	}
+	if !s.connected() {
+		return false
+	}
+	viewer := must(s.hub.client().SubscribeSync(video))
+	time.Sleep(time.Second) // the edge learns of the subscriber
+	frame := make([]byte, 50_000)
+	for range 100 {
+		_, _ = rand.NewChaCha8([32]byte{}).Read(frame) // it never fails
+		check(s.edge.client().Publish(video, frame))
+		must(viewer.NextMsg(time.Minute))
+		if s.status().Budget.StopsBulk() {
+			check(viewer.Unsubscribe())
+			return true
 		}
 	}
-	named := func(_, stream, to string) bool {
-		return slices.ContainsFunc(s.exports, func(x transfer.Export) bool { return x.Stream == stream && x.To == to })
-	}
-	log := s.log.With("at", "edge")
-	export.Settle(s.edge.engine, choices, named, log)
-	exports := slices.Clone(s.exports)
-	for i := range exports {
-		if s.pause == bySchedule {
-			exports[i].Schedule = plan.Schedule(time.Now().Add(11*time.Hour).Format("15:04-") + time.Now().Add(12*time.Hour).Format("15:04"))
-		}
-	}
-	s.meter = budget.New(export.Meta(s.edge.engine.Meta()), log)
-	s.applyBudget()
-	services := []func(*session.Session){s.meter.Attach}
-	if s.reads {
-		s.feeds = feed.NewEdge(feed.EdgeOptions{Engine: s.edge.engine})
-		s.feeds.Set(&plan.Settings{})
-		services = append(services, s.feeds.Attach)
-	}
-	s.link = must(link.NewEdge(link.EdgeOptions{
-		Services: services,
-		Device:   must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Network: &sim.Override{UDP: s.net.listen}}, Log: log,
-		Sources: export.SubjectSources(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
-		Config: link.EdgeConfig{
-			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: auth.Login{User: "shop", Password: "pw"},
-			TLS: auth.ClientTLS{Pinned: s.pinned}, Exports: exports, Timing: timing,
-		},
-	}))
-	s.mu.Lock()
-	if id := s.link.EdgeID(); id != s.device.Key {
-		s.device = devices.Device{Key: id, Former: append(slices.Clone(s.device.Former), s.device.Key)}
-	}
-	s.mu.Unlock()
-	s.link.Start()
+	failf("the budget lasts: %+v", s.status().Budget)
+	return false
+}
+
+func (s *shop) killEdge() {
 	synctest.Wait()
-}
-
-func (s *site) stopLink() {
-	if l := s.link; l != nil {
-		s.link = nil
-		check(l.Close())
-		s.meter.Close()
-		if s.reads {
-			s.feeds.Close()
-		}
-	}
-}
-
-// silently runs fn while the network drops all packets. A program that fn stops thus cannot notify
-// its peer, as if it had been killed.
-func (s *site) silently(fn func()) {
-	synctest.Wait()
-	to, from := s.net.toHub.Swap(true), s.net.fromHub.Swap(true)
-	fn()
-	synctest.Wait()
-	s.net.toHub.Store(to)
-	s.net.fromHub.Store(from)
-}
-
-func (s *site) killEdge() {
-	s.silently(func() {
-		dir := s.snapshot(s.edge.dir)
-		s.stopEdge()
-		s.edge.dir = dir
-	})
+	s.edge.Kill()
 	s.startEdge()
 }
 
-func (s *site) killHub() {
-	s.silently(func() {
-		dir := s.snapshot(s.hub.dir)
-		s.stopHub()
-		s.hub.dir = dir
-	})
-	s.startHub()
+func (s *shop) killHub() {
+	synctest.Wait()
+	s.hub.Kill()
+	s.hub.Start()
 }
 
-func (s *site) cut(on bool) {
-	s.net.toHub.Store(on)
-	s.net.fromHub.Store(on)
+func (s *shop) cut(on bool) {
+	if s.isCut = on; on {
+		s.Cut(s.edge.Machine, s.hub.Machine)
+	} else {
+		s.Net.Heal()
+	}
 }
 
-func (s *site) connected() bool { return !s.net.fromHub.Load() }
+func (s *shop) connected() bool { return !s.isCut }
 
 // flowing reports whether messages reach the hub, and its acknowledgements reach the edge.
-func (s *site) flowing() bool { return s.accepted() && s.pause == notPaused }
+func (s *shop) flowing() bool { return s.accepted() && s.pause == notPaused }
 
 // accepted reports whether the hub accepts the edge's offers.
-func (s *site) accepted() bool { return s.connected() && !s.blocked.Load() }
+func (s *shop) accepted() bool { return s.connected() && !s.blocked }
+
+// status returns what `edge status` says about the link.
+func (s *shop) status() *link.EdgeStatus { return must(s.edge.Status()).Hub }
+
+// page returns the edge as its page and its metrics show it.
+func (s *shop) page() fleet.Edge {
+	report, _ := s.edge.Node().Fleet()
+	return report.Edges[0]
+}
 
 // settle waits until the link is as connected as the simulated network and the hub allow, and until
-// the edge has sent and reported everything that it can.
-func (s *site) settle() {
+// the edge has sent and reported everything that it can. It returns the link's status.
+func (s *shop) settle() *link.EdgeStatus {
 	const (
-		tries = 60
+		tries = 30
 		// reported is how long the edge may take to report its counts. It detects a backlog after 2
 		// s, and reports a small change only with its next ping.
 		reported = 7 * time.Second
 	)
+	var st *link.EdgeStatus
 	settled := func() bool {
-		st := s.link.Status()
-		return st.Connected == s.connected() && (!st.Connected || len(s.server.Status().Edges) > 0) &&
+		synctest.Wait()
+		st = s.status()
+		return st.Connected == s.connected() && (!st.Connected || len(must(s.hub.Status()).Edges.Edges) > 0) &&
 			!slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
 				if s.pause == byBudget && x.Failing { // an export that has failed is not offered again while the budget is used up
 					return false
@@ -437,9 +328,9 @@ func (s *site) settle() {
 				return !x.Retired && (x.Active != s.accepted() || s.flowing() && x.LagMsgs > 0)
 			})
 	}
-	for range tries {
-		if synctest.Wait(); !settled() {
-			time.Sleep(time.Second)
+	for try := range tries {
+		if !settled() {
+			time.Sleep(time.Second << min(try, 2))
 			continue
 		}
 		if s.connected() {
@@ -447,9 +338,10 @@ func (s *site) settle() {
 		} else {
 			time.Sleep(time.Second) // wait until the edge has saved its ledger
 		}
-		if synctest.Wait(); settled() {
-			return
+		if settled() {
+			return st
 		}
 	}
-	failf("the link does not settle: %+v", s.link.Status())
+	failf("the link does not settle: %+v", st)
+	return nil
 }
