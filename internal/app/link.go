@@ -36,9 +36,7 @@ func (n *Node) RelinkLocked(next *config.Config) error {
 	old := n.link.Swap(nil)
 	if old != nil {
 		if err := n.closeForRestart(old, next); err != nil {
-			// The old link may still be running, so a new one must not start. Nor may it be closed again.
-			n.link.Store(&Link{Describe: old.Describe, Fleet: old.Fleet, Close: func(context.Context) error { return err }})
-			return fmt.Errorf("cannot close the link: %w; restart the program", err)
+			return err
 		}
 	}
 	n.conf.Store(next)
@@ -64,7 +62,14 @@ func (n *Node) closeForRestart(link *Link, next *config.Config) error {
 		n.Log.Warn("the link restarts, and still waits for its last writes; check the disk")
 	})
 	defer warning.Stop()
-	return link.Close(n.relinking)
+	err := link.Close(n.relinking)
+	if n.relinking.Err() != nil {
+		return ErrStopping
+	}
+	if err != nil { // the link has ended, and the next one continues as after a crash
+		n.Log.Warn("the link restarts without having saved its state; check the disk", "error", err)
+	}
+	return nil
 }
 
 // stopLink closes the link at the end of the program.

@@ -75,7 +75,8 @@ type Link struct {
 	Suspend func(next *config.Config)
 	// Finish runs before Close if the node stops. It sends the queued live messages.
 	Finish func(context.Context)
-	// Close closes the link. Unacknowledged messages are sent again on the next connection.
+	// Close closes the link. It is called once. Unless its context ends first, the link has ended even
+	// after an error. Unacknowledged messages are sent again on the next connection.
 	Close func(context.Context) error
 }
 

@@ -333,11 +333,31 @@ func TestStatusDuringStartAndStop(t *testing.T) {
 	}
 }
 
+// A restart of the link waits for the old link as long as it takes, but does not keep the node from stopping.
+func TestStopEndsARestartOfTheLink(t *testing.T) {
+	closing := make(chan struct{})
+	restarted := make(chan error, 1)
+	t.Cleanup(func() { // runs after the node has stopped
+		if err := <-restarted; !errors.Is(err, ErrStopping) {
+			t.Errorf("the restart ended with %v", err)
+		}
+	})
+	n, _, _ := startLinked(t, head+"hub { url: \"quic://a\" }\n", func(*Node) (*Link, error) {
+		return fakeLink("quic://a", func(ctx context.Context) error {
+			close(closing)
+			<-ctx.Done()
+			return ctx.Err()
+		}), nil
+	})
+	go func() { restarted <- n.RestartLink() }()
+	<-closing
+}
+
 // TestReloadOfTheLink checks that a reload closes the old link before it starts the new one. If
-// either step fails, nothing changes.
+// the new one cannot start, nothing changes.
 func TestReloadOfTheLink(t *testing.T) {
 	var events []string
-	stuck := false
+	unsaved := false
 	n, load, log := startLinked(t, head+"hub { url: \"quic://a\" }\n", func(n *Node) (*Link, error) {
 		name := "none"
 		if u := n.Config().Uplink; u != nil {
@@ -351,14 +371,14 @@ func TestReloadOfTheLink(t *testing.T) {
 		if name == "none" {
 			return nil, nil
 		}
-		if stuck {
-			return fakeLink(name, func(context.Context) error { return context.DeadlineExceeded }), nil
+		if unsaved {
+			return fakeLink(name, func(context.Context) error { return errors.New("the disk is full") }), nil
 		}
 		return fakeLink(name, func(context.Context) error { events = append(events, "end "+name); return nil }), nil
 	})
 	for _, tc := range []struct {
 		conf    string
-		stuck   bool // the new link will not close
+		unsaved bool // the new link will fail to save its state
 		changed string
 		err     string
 		events  []string
@@ -371,10 +391,10 @@ func TestReloadOfTheLink(t *testing.T) {
 		{conf: "hub { url: \"quic://c\" }\nlisten: \"127.0.0.1:4999\"", err: "listen: cannot change", hub: "quic://b"},
 		{conf: "hub { url: \"quic://c\" }\npid_file: /does/not/exist/x.pid", err: "x.pid", hub: "quic://b"},
 		{conf: "max_payload: 6", changed: "hub", events: []string{"end quic://b", "begin none"}},
-		{conf: "hub { url: \"quic://d\" }\nmax_payload: 6", stuck: true, changed: "hub", events: []string{"begin quic://d"}, hub: "quic://d"},
-		{conf: "max_payload: 9", err: "cannot close the link", hub: "quic://d"},
+		{conf: "hub { url: \"quic://d\" }\nmax_payload: 6", unsaved: true, changed: "hub", events: []string{"begin quic://d"}, hub: "quic://d"},
+		{conf: "max_payload: 6", changed: "hub", events: []string{"begin none"}},
 	} {
-		events, stuck = nil, tc.stuck
+		events, unsaved = nil, tc.unsaved
 		text := tc.conf
 		if !strings.Contains(text, "listen") {
 			text = head + text
@@ -402,7 +422,6 @@ func TestReloadOfTheLink(t *testing.T) {
 			t.Errorf("%s: the link is %q", tc.conf, hub)
 		}
 	}
-	n.link.Store(nil) // the stuck link would block Stop
 
 	// `edge join` or a user of the system account may request a reload while the node is stopping.
 	// Such a reload must be refused.
