@@ -240,6 +240,8 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	if l.Only == nil {
 		gone = t.State.First - min(t.State.First, l.Through+1)
 		gone -= min(gone, t.State.Last-t.Taken) // some of the sequences may never have had a message
+	} else if l.Through == 0 { // nothing is sent yet, so all that the stream has accepted should still wait
+		gone = max(gone, t.Taken-min(t.Taken, t.Pending))
 	}
 	l.rebase(t.Pending + gone)
 	l.seen = Tally{}

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"petiole/internal/fleet"
@@ -36,6 +37,19 @@ func (s *Sender) Ledgers() int { return len(s.ledgers.Rows()) }
 func (s *Sender) UpdateLedgers(now time.Time) {
 	s.ledgers.Update(now)
 	s.saveLedgers(now)
+}
+
+// countStreams makes the ledgers follow a new stream at once, until ctx ends. Its exporter may still
+// be busy with an older stream when the new one is deleted again.
+func (s *Sender) countStreams(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := s.streamsChanged()
+		s.ledgers.Update(time.Now())
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
 }
 
 // Reported is [export.Ledgers.Reported].

@@ -81,6 +81,7 @@ func (s *Sender) Start(ctx context.Context) {
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
+	wg.Go(func() { s.countStreams(ctx) })
 	for _, x := range s.exports {
 		x.holdNamed()
 		wg.Go(func() { x.follow(ctx) })

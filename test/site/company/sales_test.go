@@ -40,7 +40,7 @@ func (s *sales) verbs() []verb {
 		{"sell", 20, "at=SHOP count=1|5|20 size=0|0|0|20000 every=0s|5ms|700ms", s.sell},
 		{"edit-export", 3, "at=SHOP priority=normal|high|low paused=no|no|yes", s.edit},
 		{"create-tills", 1, "at=SHOP retention=limits|interest max=0|0|8", s.createStream},
-		{"purge-sales", 1, "at=SHOP stream=EXPORT_SALES|TILLS", s.purge},
+		{"purge-sales", 1, "at=SHOP stream=EXPORT_SALES|TILLS delete=no|no|yes", s.purge},
 	}
 }
 
@@ -147,10 +147,15 @@ func (s *sales) purge(a args) {
 	shop := s.c.machine(a["at"])
 	s.c.visit(shop, func(cl *client) error {
 		stream, err := cl.js.Stream(cl.ctx, a["stream"])
-		if err == nil {
-			err = stream.Purge(cl.ctx)
-			s.mayRemove(shop, time.Now())
+		if err != nil {
+			return err
 		}
+		if a.yes("delete") && a["stream"] == "TILLS" {
+			err = cl.js.DeleteStream(cl.ctx, "TILLS")
+		} else {
+			err = stream.Purge(cl.ctx)
+		}
+		s.mayRemove(shop, time.Now())
 		return err
 	})
 }
