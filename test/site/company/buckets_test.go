@@ -69,7 +69,7 @@ func (b *buckets) verbs() []verb {
 	const readers = " reads=6|0|20 pace=20ms|3ms|150ms|1s"
 	return []verb{
 		{"put-price", 12, "shop=SHOP via=HUB|shop key=a|b|c" + burst + readers, b.putPrice},
-		{"delete-price", 2, "shop=SHOP via=HUB|shop purge=no|yes", b.deletePrice},
+		{"delete-price", 3, "shop=SHOP via=HUB|shop|shop purge=no|yes|yes", b.deletePrice},
 		{"put-file", 6, "via=HUB|SHOP size=100|9000|60000" + readers, b.putFile},
 		{"read-shelf", 4, readers, b.read},
 		{"edit-prices", 4, "at=SHOP filter=own|none" + importParams + readers, b.editPrices},
@@ -115,17 +115,9 @@ func keysOf(shop *machine) []string {
 	return []string{shop.Name + ".a", shop.Name + ".b", shop.Name + ".c"}
 }
 
-// writer returns the machine that "via" names.
-func (b *buckets) writer(a args) *machine {
-	if a["via"] == "shop" {
-		return b.c.machine(a["shop"])
-	}
-	return b.c.machine(a["via"])
-}
-
 func (b *buckets) putPrice(a args) {
 	prefix := pricesPrefix + a["shop"] + "."
-	b.prices.burst(b.writer(a), a, prefix+a["key"], prefix+"a", prefix+"b")
+	b.prices.burst(b.c.writer(a), a, prefix+a["key"], prefix+"a", prefix+"b")
 	b.read(a)
 }
 
@@ -135,11 +127,13 @@ func (b *buckets) deletePrice(a args) {
 	i, d := len(b.deleted), deletion{key: a["shop"] + ".c", from: time.Now()}
 	b.deleted = append(b.deleted, d)
 	b.c.spawn(func() {
-		err := b.c.visit(b.writer(a), func(cl *client) error {
+		err := b.c.visit(b.c.writer(a), func(cl *client) error {
 			kv, err := cl.js.KeyValue(cl.ctx, "PRICES")
 			switch {
 			case err != nil:
 				return err
+			case a.yes("purge") && a["via"] == "shop":
+				return b.purgeAtShop(cl, kv, b.c.writer(a), d.key)
 			case a.yes("purge"):
 				return kv.Purge(cl.ctx, d.key)
 			}
@@ -151,8 +145,32 @@ func (b *buckets) deletePrice(a args) {
 	})
 }
 
+// purgeAtShop purges a key through the import. That fails if the hub has something newer, unless the
+// shop has just written the key (docs/link.md, "Writing to an import").
+func (b *buckets) purgeAtShop(cl *client, kv jetstream.KeyValue, shop *machine, key string) error {
+	began, outcome := time.Now(), make(chan error, 1)
+	go func() { outcome <- kv.Purge(cl.ctx, key) }()
+	time.Sleep(time.Microsecond) // the request has left, and has no effect yet
+	seen, unread := kv.Get(cl.ctx, key)
+	if err := <-outcome; err != nil || unread != nil || len(b.prices.history()) > 0 {
+		return err
+	}
+	recent, posts := began.Add(-10*time.Second), b.prices.published()
+	posts = slices.DeleteFunc(posts, func(p post) bool { return p.subject != pricesPrefix+key })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	wrote := slices.ContainsFunc(posts, func(p post) bool { return p.from == shop && !p.made.Before(recent) }) ||
+		len(slices.DeleteFunc(slices.Clone(b.deleted), func(d deletion) bool { return d.key != key || d.from.Before(recent) })) > 1
+	for _, p := range posts {
+		if !wrote && p.seq > seen.Revision() && p.acked.Before(began) {
+			b.c.report("buckets", vanished("%s has purged %v without having seen it", shop.Name, p))
+		}
+	}
+	return nil
+}
+
 func (b *buckets) putFile(a args) {
-	at := b.writer(a)
+	at := b.c.writer(a)
 	b.c.spawn(func() {
 		b.c.visit(at, func(cl *client) error { return b.store(cl, b.c.message(at, fileSubject, a.number("size"))) })
 	})

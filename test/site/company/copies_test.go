@@ -10,17 +10,19 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 )
 
 var copiesKind = kind{
-	"copies", "kind=source|source|mirror of=EAST|WEST|import|hub|all|all hub=none|source|mirror replicated=yes|no",
+	"copies", "kind=source|source|mirror of=EAST|WEST|import|hub|all|all filter=no|no|yes hub=none|source|mirror from=NEWS|EAST|WEST|import replicated=yes|no",
 	func() activity { return &copies{} },
 }
 
 // copies runs mirrors and sources. Each shop has the stream EAST, the work queue WEST, and an import of
 // the hub's stream NEWS. Its stream COPY copies one of these, or NEWS through the hub's domain, or "all"
-// beside subjects of its own. The shop exports COPY to a stream of the hub. The hub's DIGEST copies NEWS.
+// beside subjects of its own. The shop exports COPY to a stream of the hub. The hub's DIGEST copies NEWS,
+// or a stream of the first shop through its domain. A filter selects only the subjects that end with "a".
 type copies struct {
 	defaults
 	c       *company
@@ -35,12 +37,14 @@ type copies struct {
 type copyStream struct {
 	*origin
 	inputs   []*origin
+	filtered bool
 	imported *imported // the import that stands for an input, or nil
 }
 
 // branch is the streams of one shop.
 type branch struct {
 	east, west *origin
+	imported   *imported // or nil
 	copy       *copyStream
 	exportTo   string
 	bare       bool        // streams may be missing
@@ -67,10 +71,6 @@ func (k *copies) verbs() []verb {
 func (k *copies) configure(c *company, options args) {
 	k.c, k.options, k.shops = c, options, map[*machine]*branch{}
 	k.news = c.hubOrigin(jetstream.StreamConfig{Name: "NEWS", Subjects: []string{"bulletin.>"}, AllowMsgSchedules: true}, options.yes("replicated"))
-	if options["hub"] != "none" {
-		k.digest = &copyStream{origin: c.hubOrigin(jetstream.StreamConfig{Name: "DIGEST"}, options.yes("replicated"))}
-		k.digest.add(options["hub"], k.news, nil)
-	}
 	for _, shop := range c.shops {
 		k.shops[shop] = k.configureShop(shop)
 	}
@@ -81,7 +81,7 @@ func (k *copies) configureShop(shop *machine) *branch {
 	b := &branch{
 		east:     local(jetstream.StreamConfig{Name: "EAST", Subjects: []string{"east.>"}, AllowMsgSchedules: true}),
 		west:     local(jetstream.StreamConfig{Name: "WEST", Subjects: []string{"west.>"}, Retention: jetstream.WorkQueuePolicy}),
-		copy:     &copyStream{origin: local(jetstream.StreamConfig{Name: "COPY"})},
+		copy:     &copyStream{origin: local(jetstream.StreamConfig{Name: "COPY"}), filtered: k.options.yes("filter")},
 		exportTo: "FROM_" + shop.Name, bare: true,
 	}
 	kind, of := k.options["kind"], k.options["of"]
@@ -94,8 +94,11 @@ func (k *copies) configureShop(shop *machine) *branch {
 	if of == "WEST" || of == "all" {
 		b.copy.add(kind, b.west, nil)
 	}
+	if of == "import" || of == "all" || k.options["from"] == "import" {
+		b.imported = k.news.importTo(shop, "")
+	}
 	if of == "import" || of == "all" {
-		b.copy.imported = k.news.importTo(shop, "")
+		b.copy.imported = b.imported
 		b.copy.add(kind, k.news, nil)
 	}
 	if of == "hub" {
@@ -109,7 +112,11 @@ func (k *copies) configureShop(shop *machine) *branch {
 
 func (s *copyStream) add(kind string, input *origin, external *jetstream.ExternalStream) {
 	s.inputs = append(s.inputs, input)
-	if source := (&jetstream.StreamSource{Name: input.cfg.Name, External: external}); kind == "mirror" {
+	source := &jetstream.StreamSource{Name: input.cfg.Name, External: external}
+	if s.filtered {
+		source.FilterSubject = input.subject("a")
+	}
+	if kind == "mirror" {
 		s.cfg.Mirror = source
 	} else {
 		s.cfg.Sources = append(s.cfg.Sources, source)
@@ -118,10 +125,31 @@ func (s *copyStream) add(kind string, input *origin, external *jetstream.Externa
 
 func (k *copies) open() {
 	k.c.insist("create NEWS", k.news.create)
-	if k.digest != nil {
-		k.c.insist("create DIGEST", k.digest.create)
-	}
 	k.c.insist("create the shops' streams", k.furnish)
+	if kind := k.options["hub"]; kind != "none" {
+		k.openDigest(kind, k.options["from"])
+	}
+}
+
+func (k *copies) openDigest(kind, from string) {
+	k.digest = &copyStream{origin: k.c.hubOrigin(jetstream.StreamConfig{Name: "DIGEST"}, k.options.yes("replicated")), filtered: k.options.yes("filter")}
+	shop := k.c.shops[0]
+	b, domain := k.shops[shop], &jetstream.ExternalStream{APIPrefix: "$JS." + shop.Name + ".API"}
+	switch {
+	case from == "NEWS" || k.c.activities["domains"] != nil: // that activity decides about manage
+		k.digest.add(kind, k.news, nil)
+	case from == "import":
+		k.digest.imported = b.imported
+		k.digest.add(kind, k.news, domain)
+	case from == "WEST" && !slices.Contains(b.copy.inputs, b.west):
+		k.digest.add(kind, b.west, domain)
+	default:
+		k.digest.add(kind, b.east, domain)
+	}
+	if k.digest.imported != nil || k.digest.inputs[0] != k.news {
+		k.c.editPlan(shop, devices.Edit{Manage: new(true)})
+	}
+	k.c.insist("create DIGEST", k.digest.create)
 }
 
 // furnish creates the streams that new hardware lacks.
@@ -141,7 +169,7 @@ func (k *copies) originOf(a args) *origin {
 	b := k.shops[k.c.machine(a["at"])]
 	all := append([]*origin{k.news, b.copy.origin}, b.copy.inputs...)
 	if k.digest != nil {
-		all = append(all, k.digest.origin)
+		all = append(all, k.digest.origin, k.digest.inputs[0])
 	}
 	if i := slices.IndexFunc(all, func(o *origin) bool { return o.cfg.Name == a["to"] }); i >= 0 {
 		return all[i]
@@ -183,7 +211,7 @@ func (k *copies) saveOrRestore(a args) {
 }
 
 func (k *copies) editImport(a args) {
-	if im := k.shops[k.c.machine(a["at"])].copy.imported; im != nil {
+	if im := k.shops[k.c.machine(a["at"])].imported; im != nil {
 		im.edit("", a)
 	}
 }
@@ -225,8 +253,8 @@ func (k *copies) notice(e *event) {
 	b.east.notice(e)
 	b.west.notice(e)
 	b.bare = b.copy.notice(e) || b.bare
-	if b.copy.imported != nil {
-		b.copy.imported.notice(e)
+	if b.imported != nil {
+		b.imported.notice(e)
 	}
 }
 
@@ -244,7 +272,7 @@ func (k *copies) all() (list []*copyStream) {
 func (k *copies) waiting() (work string) {
 	k.furnish()
 	for _, s := range k.all() {
-		if !s.host().running() || k.c.ever(s.at, limited) || s.imported != nil && s.imported.planned().Schedule != "" {
+		if !s.host().running() || k.c.ever(k.c.shops, limited) || s.imported != nil && s.imported.planned().Schedule != "" {
 			continue
 		}
 		if _, err := k.checkCopy(s); errors.As(err, new(violation)) {
@@ -261,10 +289,12 @@ func (k *copies) waiting() (work string) {
 
 func (k *copies) finish() {
 	k.c.insist("create the shops' streams", k.furnish)
-	for _, s := range k.all() {
-		if s.imported != nil {
-			s.imported.finish()
+	for _, shop := range k.c.shops {
+		if im := k.shops[shop].imported; im != nil {
+			im.finish()
 		}
+	}
+	for _, s := range k.all() {
 		for _, o := range append(slices.Clone(s.inputs), s.origin) {
 			if len(o.cfg.Subjects) > 0 {
 				o.publishLast(o.subject("a"))
@@ -333,6 +363,8 @@ func (k *copies) checkCopy(s *copyStream) (map[copyItem][]uint64, error) {
 		switch o := s.originOf(item.message); {
 		case o == nil:
 			return nil, doubled("the message %d is from none of its origins", seqs[0])
+		case o != s.origin && !s.selects(item):
+			return nil, leaked("%v has passed the filter", item)
 		case len(seqs) > 1 && !s.mayRepeat(o, item):
 			return nil, doubled("%v is at %v", item, seqs)
 		}
@@ -355,6 +387,20 @@ func (k *copies) checkCopy(s *copyStream) (map[copyItem][]uint64, error) {
 	return places, nil
 }
 
+func (s *copyStream) selects(item copyItem) bool {
+	return !s.filtered || strings.HasSuffix(item.subject, ".a")
+}
+
+// overtook reports whether the stream from which s reads o has gone back without s, at some time
+// after since.
+func (s *copyStream) overtook(o *origin, since time.Time) bool {
+	if im := s.imported; im != nil && im.origin == o && im.shop != s.at[0] && s.c.during(since, time.Now(), []*machine{im.shop}, restored, replaced) {
+		return true
+	}
+	together := len(s.at) == 1 && s.at[0] == o.at[0] && (s.at[0].isShop || s.imported == nil)
+	return o.wentBack(func(r rollback) bool { return !since.After(r.until) && (r.alone || !together) })
+}
+
 // originOf returns the stream to which m was published, or nil.
 func (s *copyStream) originOf(m *message) *origin {
 	for _, o := range append(slices.Clone(s.inputs), s.origin) {
@@ -371,10 +417,12 @@ func (s *copyStream) originOf(m *message) *origin {
 func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
 	p := o.postOf(item.message)
 	if item.fired || o.cfg.Retention == jetstream.WorkQueuePolicy {
-		return o.wentBack(func(r rollback) bool { return !p.made.After(r.until) && (r.alone || !o.at[0].isShop) })
+		return s.overtook(o, p.made)
 	}
 	histories := 1
-	if s.imported != nil && o == s.imported.origin && len(s.history()) == 0 {
+	if im := s.imported; im != nil && o == im.origin && im.shop != s.at[0] {
+		return s.c.during(p.made, time.Now(), []*machine{im.shop}, restored, replaced) || o.undone(p) && len(o.history()) > 1
+	} else if im != nil && o == im.origin && len(s.history()) == 0 {
 		histories = 4
 	}
 	return o != s.origin && o.undone(p) && len(o.history()) > histories
@@ -395,7 +443,7 @@ func (s *copyStream) stopped() (stopped bool, _ error) {
 			stopped = stopped || strings.Contains(t.Text, s.cfg.Name) && strings.Contains(t.Text, "the mirror has stopped")
 		}
 	}
-	if o := s.inputs[0]; stopped && !o.wentBack(func(r rollback) bool { return r.alone || !o.at[0].isShop || len(s.history()) > 1 }) {
+	if o := s.inputs[0]; stopped && !s.overtook(o, time.Time{}) && (len(o.history()) == 0 || len(s.history()) < 2) {
 		return true, stuck("the mirror has stopped without a cause")
 	}
 	return stopped, nil
@@ -407,6 +455,7 @@ func (s *copyStream) compare(o *origin, want, places map[copyItem][]uint64) erro
 	for item, seqs := range want {
 		got := places[item]
 		switch {
+		case !s.selects(item):
 		case len(got) == 0 && len(seqs) == 0 && s.wentBack(func(r rollback) bool { return !item.made.After(r.until) }):
 			// The work queue has given it to the copy before that went back.
 		case len(got) == 0:

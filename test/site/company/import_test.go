@@ -198,3 +198,11 @@ func (im *imported) check(atHub []*jetstream.RawStreamMsg) error {
 	}
 	return nil
 }
+
+// writer returns the machine that "via" names. The value "shop" refers to that parameter.
+func (c *company) writer(a args) *machine {
+	if a["via"] == "shop" {
+		return c.machine(a["shop"])
+	}
+	return c.machine(a["via"])
+}

@@ -1,6 +1,7 @@
 package company
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,10 +15,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-var jobsKind = kind{"jobs", "replicated=yes|no consumer=pull|push|none window=1000|2", func() activity { return &jobs{} }}
+var jobsKind = kind{"jobs", "replicated=yes|no consumer=pull|push|source|none window=1000|2 filter=own|own|none", func() activity { return &jobs{} }}
 
 // jobs imports the hub's stream JOBS to each shop. There the workers of the durable consumers "pull"
-// and "push" process the subjects jobs.SHOP.a and jobs.SHOP.b.
+// and "push" process the subjects jobs.SHOP.a and jobs.SHOP.b. So do those of the work queue TODO,
+// which sources the import and has room for "window" jobs. The model calls that the consumer "source".
 type jobs struct {
 	defaults
 	c       *company
@@ -58,11 +60,13 @@ type worker struct {
 
 func (j *jobs) verbs() []verb {
 	return []verb{
-		{"order-jobs", 16, "shop=SHOP via=HUB first=a|b" + burst, j.order},
-		{"hire-worker", 6, "at=SHOP consumer=pull|push takes=0s|0s|300ms|8s for=2s|10ms|15s|60s", j.hire},
+		{"order-jobs", 16, "shop=SHOP via=HUB|HUB|shop first=a|b" + burst, j.order},
+		{"hire-worker", 6, "at=SHOP consumer=pull|push|source takes=0s|0s|300ms|8s for=2s|10ms|15s|60s", j.hire},
 		{"stall-workers", 1, "at=SHOP for=7s|1s|25s", j.stall},
 		{"edit-jobs", 5, "at=SHOP filter=own|own|a|none" + importParams, j.edit},
 		{"purge-jobs", 1, "filter=jobs.>|jobs.*.a|jobs.*.b", func(a args) { j.stream.purge(a["filter"]) }},
+		{"purge-jobs-at-shop", 1, "at=SHOP", j.purgeAtShop},
+		{"crowd-shop", 1, "at=SHOP for=20s|3s", j.crowd},
 		{"save-or-restore-jobs", 4, snapshotParams, func(a args) { j.look(); j.stream.saveOrRestore(a) }},
 	}
 }
@@ -71,11 +75,17 @@ func (j *jobs) configure(c *company, options args) {
 	j.c, j.options, j.shops = c, options, map[*machine]*workshop{}
 	j.stream = c.hubOrigin(jetstream.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}}, options.yes("replicated"))
 	for _, shop := range c.shops {
+		allow := &shop.rights.Extra.Publish.Allow
+		*allow = append(*allow, jobsFilter(shop, "own"), jobsPurge)
 		j.shops[shop] = &workshop{
-			imported: j.stream.importTo(shop, "jobs."+shop.Name+".>"), window: options.number("window"), kinds: map[string]bool{},
+			imported: j.stream.importTo(shop, jobsFilter(shop, options["filter"])), window: options.number("window"), kinds: map[string]bool{},
 			held: map[assignment]time.Time{}, processed: map[assignment]bool{}, confirmed: map[assignment][2]time.Time{},
 		}
 	}
+}
+
+func jobsFilter(shop *machine, which string) string {
+	return map[string]string{"own": "jobs." + shop.Name + ".>", "a": "jobs." + shop.Name + ".a"}[which]
 }
 
 func (j *jobs) open() {
@@ -95,13 +105,60 @@ func (j *jobs) order(a args) {
 	shop := j.c.machine(a["shop"])
 	j.shops[shop].confirm()
 	prefix := "jobs." + shop.Name + "."
-	j.stream.burst(j.c.machine(a["via"]), a, prefix+a["first"], prefix+"a", prefix+"b")
+	j.stream.burst(j.c.writer(a), a, prefix+a["first"], prefix+"a", prefix+"b")
 }
 
 func (j *jobs) edit(a args) {
 	w := j.shops[j.c.machine(a["at"])]
 	w.look()
-	w.edit(map[string]string{"own": "jobs." + a["at"] + ".>", "a": "jobs." + a["at"] + ".a"}[a["filter"]], a)
+	w.edit(jobsFilter(w.shop, a["filter"]), a)
+}
+
+// purgeAtShop purges through an import. That removes nothing newer than the import has seen
+// (docs/link.md, "Writing to an import").
+func (j *jobs) purgeAtShop(a args) {
+	j.c.visit(j.c.machine(a["at"]), func(cl *client) error {
+		if _, err := cl.js.Stream(cl.ctx, "JOBS"); err != nil {
+			return err
+		}
+		cl.PublishRequest(jobsPurge, cl.NewInbox(), nil)
+		time.Sleep(time.Microsecond) // the request has left, and has no effect yet
+		stored, err := cl.read("JOBS")
+		j.stream.mayPurge(func(m *message) bool {
+			return err != nil || slices.ContainsFunc(stored, func(raw *jetstream.RawStreamMsg) bool { return j.c.identify(raw.Data) == m })
+		})
+		return err
+	})
+}
+
+// crowd lowers a shop's max_file, and fills it with messages of its own. The import must give up its
+// messages before the shop refuses one (docs/link.md, "Room for imports").
+func (j *jobs) crowd(a args) {
+	if !j.c.machine(a["at"]).running() {
+		return
+	}
+	stock := jetstream.StreamConfig{Name: "SHELVES", Subjects: []string{"shelves"}}
+	j.c.lasting(diskFull, a, func(shop *machine) func() {
+		shop.set(jetStreamBlock, "max_file", "max_file: 200KB")
+		j.c.reload(shop)
+		j.c.visit(shop, func(cl *client) error {
+			_, err := cl.js.CreateStream(cl.ctx, stock)
+			for i := 0; i < 30 && err == nil; i++ {
+				before, _ := j.shops[shop].status()
+				_, err = cl.js.Publish(cl.ctx, "shelves", make([]byte, 8000), jetstream.WithRetryAttempts(0))
+				after, _ := j.shops[shop].status()
+				if errors.As(err, new(*jetstream.APIError)) && min(before.Bytes, after.Bytes) > 0 {
+					j.c.report("jobs", stuck("%s refuses a message (%v), but its import has %d bytes", shop.Name, err, after.Bytes))
+				}
+			}
+			return err
+		})
+		return func() {
+			shop.set(jetStreamBlock, "max_file", "")
+			j.c.reload(shop)
+			j.c.visit(shop, func(cl *client) error { return cl.js.DeleteStream(cl.ctx, stock.Name) })
+		}
+	})
 }
 
 func (j *jobs) hire(a args) {
@@ -154,7 +211,12 @@ func (w *workshop) look() {
 		var consumers []string
 		names := s.ConsumerNames(cl.ctx)
 		for name := range names.Name() {
-			consumers = append(consumers, name)
+			if w.kinds[name] {
+				consumers = append(consumers, name)
+			}
+		}
+		if _, err := cl.js.Stream(cl.ctx, "TODO"); err == nil {
+			consumers = append(consumers, "source")
 		}
 		if len(consumers) == 0 && names.Err() == nil {
 			consumers = []string{""}
@@ -205,15 +267,31 @@ func (w *workshop) owns(job *message) bool {
 
 const (
 	jobsInbox   = "workers.push"
+	jobsPurge   = "$JS.API.STREAM.PURGE.JOBS"
 	jobsAckWait = 5 * time.Second
 )
 
+// streamOf returns the stream that a consumer reads.
+func streamOf(consumer string) string {
+	if consumer == "source" {
+		return "TODO"
+	}
+	return "JOBS"
+}
+
 // createConsumer creates a consumer, unless it exists.
 func (w *workshop) createConsumer(cl *client, name string) (err error) {
-	cfg := jetstream.ConsumerConfig{Durable: name, FilterSubject: "jobs." + w.shop.Name + ".>", AckWait: jobsAckWait, MaxAckPending: w.window}
-	if name == "pull" {
-		if _, err = cl.js.Consumer(cl.ctx, "JOBS", name); errors.Is(err, jetstream.ErrConsumerNotFound) {
-			_, err = cl.js.CreateConsumer(cl.ctx, "JOBS", cfg)
+	cfg := jetstream.ConsumerConfig{Durable: name, FilterSubject: jobsFilter(w.shop, "own"), AckWait: jobsAckWait, MaxAckPending: w.window}
+	if name != "push" {
+		if _, err = cl.js.Consumer(cl.ctx, streamOf(name), name); name == "source" && errors.Is(err, jetstream.ErrStreamNotFound) {
+			_, err = cl.js.CreateStream(cl.ctx, jetstream.StreamConfig{
+				Name: "TODO", Retention: jetstream.WorkQueuePolicy, MaxMsgs: int64(w.window), Discard: jetstream.DiscardNew,
+				Sources: []*jetstream.StreamSource{{Name: "JOBS", FilterSubject: cfg.FilterSubject}},
+			})
+			err = cmp.Or[error](err, jetstream.ErrConsumerNotFound)
+		}
+		if errors.Is(err, jetstream.ErrConsumerNotFound) {
+			_, err = cl.js.CreateConsumer(cl.ctx, streamOf(name), cfg)
 		}
 	} else if _, err = cl.js.PushConsumer(cl.ctx, "JOBS", name); errors.Is(err, jetstream.ErrConsumerNotFound) {
 		cfg.DeliverSubject, cfg.DeliverGroup = jobsInbox, "workers"
@@ -235,7 +313,7 @@ func (w *workshop) work(x *worker, cl *client) {
 	const idle = 10 * time.Second
 	x.client.Store(cl)
 	inbox, queue := jobsInbox, make(chan *nats.Msg, 256)
-	if x.consumer == "pull" {
+	if x.consumer != "push" {
 		inbox = cl.NewInbox()
 	}
 	cl.QueueSubscribe(inbox, "workers", func(m *nats.Msg) {
@@ -247,8 +325,8 @@ func (w *workshop) work(x *worker, cl *client) {
 		}
 	})
 	for cl.ctx.Err() == nil {
-		if w.createConsumer(cl, x.consumer) == nil && x.consumer == "pull" {
-			cl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.JOBS.pull", inbox, fmt.Appendf(nil, `{"batch":4,"expires":%d}`, idle))
+		if w.createConsumer(cl, x.consumer) == nil && x.consumer != "push" {
+			cl.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+streamOf(x.consumer)+"."+x.consumer, inbox, fmt.Appendf(nil, `{"batch":4,"expires":%d}`, idle))
 		}
 		for n, timeout := 0, time.After(idle); n < 4; n++ {
 			select {
@@ -278,7 +356,7 @@ func (w *workshop) receive(x *worker, m *nats.Msg) bool {
 	ack, ok := w.confirmed[assignment{job, x.consumer}]
 	w.seenMu.Unlock()
 	w.c.logf("JOB %v to %s at %s: %s", job, x.consumer, w.shop.Name, m.Reply)
-	if ok && sent.After(ack[1]) && !w.mayRepeat(job, ack) {
+	if ok && sent.After(ack[1]) && !w.mayRepeat(job, x.consumer, ack) {
 		w.c.report("jobs", doubled("%s at %s got %v again, after its acknowledgement at %s", x.consumer, w.shop.Name, job, ack[1].Format(time.StampMilli)))
 	}
 	return true
@@ -286,9 +364,11 @@ func (w *workshop) receive(x *worker, m *nats.Msg) bool {
 
 // mayRepeat reports whether the shop may have forgotten an acknowledgement: with its store, with a removed
 // import, or with a history that returns after four others (docs/link.md, "Imports").
-func (w *workshop) mayRepeat(job *message, ack [2]time.Time) bool {
+func (w *workshop) mayRepeat(job *message, consumer string, ack [2]time.Time) bool {
 	return w.c.during(ack[0], ack[1], []*machine{w.shop}, restored, replaced) ||
-		w.had(ack[0], func(e importEdit) bool { return e.removed }) ||
+		w.had(job.made, func(e importEdit) bool {
+			return e.removed && (consumer == "source" || e.until.IsZero() || !e.until.Before(ack[0]))
+		}) ||
 		w.undone(w.postOf(job)) && len(w.history()) > 4
 }
 
@@ -315,7 +395,7 @@ func (j *jobs) waiting() (work string) {
 		work += w.imported.waiting()
 		for _, x := range w.workers {
 			j.c.visit(shop, func(cl *client) error {
-				info, err := must(cl.JetStream()).ConsumerInfo("JOBS", x.consumer)
+				info, err := must(cl.JetStream()).ConsumerInfo(streamOf(x.consumer), x.consumer)
 				if err == nil && info.NumPending > 0 {
 					work += fmt.Sprintf("%s at %s has jobs after delivery %d; ", x.consumer, shop.Name, info.Delivered.Consumer)
 				}
@@ -414,7 +494,7 @@ func (w *workshop) checkLosses(due []post) error {
 // lostUnread reports whether a restore has taken a job from an import without consumers. Nothing counts
 // if the import was edited, or the hub's stream was created again. The caller holds seenMu.
 func (w *workshop) lostUnread(job *message, due []post) bool {
-	return !w.processed[assignment{job, "pull"}] && !w.processed[assignment{job, "push"}] &&
+	return !w.processed[assignment{job, "pull"}] && !w.processed[assignment{job, "push"}] && !w.processed[assignment{job, "source"}] &&
 		!slices.ContainsFunc(due, func(p post) bool { return p.message == job }) &&
 		!w.had(job.made, func(e importEdit) bool { return e.removed || !e.selects(job.subject) }) &&
 		!w.wentBack(func(r rollback) bool { return r.from.IsZero() })

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
 )
 
 // violation is a broken law.
@@ -79,7 +81,8 @@ func (c *company) replicated() error {
 		if err != nil {
 			return err
 		}
-		if troubles := st.ClusterTroubles(); len(troubles) > 0 {
+		ofCopy := func(t admin.Trouble) bool { return strings.Contains(t.Text, " does not copy ") } // a mirror may have stopped for good
+		if troubles := slices.DeleteFunc(st.ClusterTroubles(), ofCopy); len(troubles) > 0 {
 			return fmt.Errorf("%s: %v", m.Name, troubles)
 		}
 	}

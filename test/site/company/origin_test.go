@@ -22,7 +22,7 @@ type origin struct {
 
 	mu        sync.Mutex // guards the following
 	posts     []*post
-	purges    []purge
+	purgeable map[*message]bool // what a purge may have removed
 	rollbacks []rollback
 }
 
@@ -37,12 +37,6 @@ type post struct {
 type snapshot struct {
 	*transfertest.Backup
 	began time.Time
-}
-
-// purge is a request to remove the matching messages from before its time.
-type purge struct {
-	filter string
-	at     time.Time
 }
 
 // rollback undoes what a stream has stored in a period. If from is zero, the stream began empty.
@@ -160,18 +154,28 @@ func (o *origin) purge(filter string) {
 		if err != nil || s.CachedInfo().State.Msgs == 0 {
 			return err
 		}
-		o.mu.Lock()
-		o.purges = append(o.purges, purge{filter, time.Now()})
-		o.mu.Unlock()
+		o.mayPurge(func(m *message) bool { return subject.Matches(filter, m.subject) })
 		return s.Purge(cl.ctx, jetstream.WithPurgeSubject(filter), jetstream.WithPurgeSequence(s.CachedInfo().State.LastSeq+1))
 	})
+}
+
+// mayPurge permits the removal of such posts so far.
+func (o *origin) mayPurge(such func(*message) bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.purgeable == nil {
+		o.purgeable = map[*message]bool{}
+	}
+	for _, p := range o.posts {
+		o.purgeable[p.message] = o.purgeable[p.message] || such(p.message)
+	}
 }
 
 // purged reports whether a purge may have removed m.
 func (o *origin) purged(m *message) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.ContainsFunc(o.purges, func(p purge) bool { return !m.made.After(p.at) && subject.Matches(p.filter, m.subject) })
+	return o.purgeable[m]
 }
 
 // snapshotParams is the parameters of [origin.saveOrRestore].
