@@ -183,7 +183,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 // holds consumersMu.
 func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stream) (lost uint64, err error) {
 	copies := old.localCopies(streams)
-	if lost, err = old.unprocessed(c, s.replica.Config().Mirror.FilterSubject, old.readers(c, copies)); err != nil {
+	if lost, err = old.unprocessed(c, s, old.readers(c, copies)); err != nil {
 		return 0, err
 	}
 	local := old.replica.Config().Import.Local

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -101,7 +102,7 @@ func processes(cfg *api.ConsumerConfig) bool {
 
 // Unprocessed counts the messages of the import s that its consumers, mirrors and sources still need.
 func (e *Engine) Unprocessed(s *Stream) (uint64, error) {
-	return s.unprocessed(Continuity{}, "", s.readers(Continuity{}, s.localCopies(e.streams.all())))
+	return s.unprocessed(Continuity{}, nil, s.readers(Continuity{}, s.localCopies(e.streams.all())))
 }
 
 // readers returns the import's consumers that process messages, and its mirrors and sources.
@@ -132,35 +133,62 @@ func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader)
 	return list
 }
 
-// unprocessed counts the messages that a reader has not finished and that the rebuilt import lacks:
+// unprocessed counts the messages that a reader has not finished and that the rebuilt import next lacks:
 // those after the shared history, and those that its filter does not select. Without readers, all
-// that a restore takes from a plain stream count.
-func (s *Stream) unprocessed(c Continuity, filter string, readers []importReader) (n uint64, _ error) {
+// that a restore takes from a plain stream count. next is nil for a removal.
+func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader) (n uint64, err error) {
 	st, cfg := s.State(), s.replica.Config()
 	if len(readers) == 0 && (!c.Same || cfg.ImportsBucket()) {
 		return 0, nil
+	}
+	filter, oldFilter := ">", cmp.Or(cfg.Mirror.FilterSubject, ">")
+	if next != nil {
+		filter = cmp.Or(next.replica.Config().Mirror.FilterSubject, ">")
 	}
 	done := st.Last
 	for _, r := range readers {
 		done = min(done, r.Finished())
 	}
 	after := c.Shared
-	if filter != "" && filter != cfg.Mirror.FilterSubject {
+	if !subject.Subset(oldFilter, filter) {
 		after = min(after, done)
 	}
 	if after >= st.Last {
 		return 0, nil
 	}
-	if cfg.GaveUp() { // only sequences are left of these messages, so the count may be too high
-		n = st.First - 1 - min(st.First-1, max(done, c.Shared))
+	if len(readers) > 0 {
+		after = max(after, done)
 	}
-	err := s.View(func(store storage.Store, _ sync.Locker) error {
+	if cfg.GaveUp() && after+1 < st.First { // only sequences are left of these messages, so the count may be too high
+		n = st.First - 1 - after
+		if after < c.Shared {
+			refetched, err := next.count(oldFilter, after, min(st.First-1, c.Shared))
+			if err != nil {
+				return 0, err
+			}
+			n -= refetched
+		}
+	}
+	err = s.View(func(store storage.Store, _ sync.Locker) error {
 		return storage.RangeIntact(store, after+1, func(m storage.Message) bool {
 			stays := m.Seq <= c.Shared && subject.Matches(filter, m.Subject)
 			if !stays && (len(readers) == 0 || slices.ContainsFunc(readers, func(r importReader) bool { return r.Unfinished(m.Seq, m.Subject) })) {
 				n++
 			}
 			return true
+		})
+	})
+	return n, err
+}
+
+// count returns the number of messages that match filter, with sequences in (after, through].
+func (s *Stream) count(filter string, after, through uint64) (n uint64, err error) {
+	err = s.View(func(store storage.Store, _ sync.Locker) error {
+		return storage.RangeIntact(store, after+1, func(m storage.Message) bool {
+			if m.Seq <= through && subject.Matches(filter, m.Subject) {
+				n++
+			}
+			return m.Seq < through
 		})
 	})
 	return n, err

@@ -515,11 +515,12 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 	return nil
 }
 
-// sendsAgain reports whether the export may have started over, or was restored from a backup with a
-// backlog (docs/backup.md, "Restore").
+// sendsAgain reports whether the export has started over with another stream of the same name, or was
+// restored from a backup with a backlog (docs/moving.md, "By snapshot"; docs/backup.md, "Restore").
 func (b *branch) sendsAgain(item copyItem) bool {
 	return b.copy.wentBack(func(r rollback) bool {
-		return r.from.IsZero() && !item.made.After(r.until) ||
+		startedOver := b.copy.wentBack(func(z rollback) bool { return z.from.IsZero() && !z.until.Before(r.from) && !z.until.After(r.until) })
+		return startedOver && !item.made.After(r.until) ||
 			!item.made.After(r.from) && slices.ContainsFunc(b.lagged, r.from.Equal) ||
 			b.copy.c.during(item.made, item.made.Add(time.Second), b.copy.at, backedUp)
 	})

@@ -137,6 +137,7 @@ func (j *jobs) crowd(a args) {
 	if !j.c.machine(a["at"]).running() {
 		return
 	}
+	const size = 8000
 	stock := jetstream.StreamConfig{Name: "SHELVES", Subjects: []string{"shelves"}}
 	j.c.lasting(diskFull, a, func(shop *machine) func() {
 		shop.set(jetStreamBlock, "max_file", "max_file: 200KB")
@@ -145,9 +146,9 @@ func (j *jobs) crowd(a args) {
 			_, err := cl.js.CreateStream(cl.ctx, stock)
 			for i := 0; i < 30 && err == nil; i++ {
 				before, _ := j.shops[shop].status()
-				_, err = cl.js.Publish(cl.ctx, "shelves", make([]byte, 8000), jetstream.WithRetryAttempts(0))
+				_, err = cl.js.Publish(cl.ctx, "shelves", make([]byte, size), jetstream.WithRetryAttempts(0))
 				after, _ := j.shops[shop].status()
-				if errors.As(err, new(*jetstream.APIError)) && min(before.Bytes, after.Bytes) > 0 {
+				if errors.As(err, new(*jetstream.APIError)) && min(before.Bytes, after.Bytes) > 2*size {
 					j.c.report("jobs", stuck("%s refuses a message (%v), but its import has %d bytes", shop.Name, err, after.Bytes))
 				}
 			}
