@@ -137,15 +137,19 @@ func (l *Link) applyDomains() {
 		if n.Name, n.Refused = l.nameEdge(); n.Name != "" {
 			names = []string{n.Name}
 			open = apiPrefixes(names)
+		} else if n.Refused == "" && l.id.Invited() && l.domainPrefixes().ack != "" {
+			names = []string{l.id.Token()} // manage has ended, but deliveries may be under way or unacknowledged
 		}
 	}
 	l.subscribeDomains(names, open)
-	l.applyPushes()
-	if !reflect.DeepEqual(n, d.sent) {
+	if before := d.sent; !reflect.DeepEqual(n, before) {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
 		d.sent = n
-		l.s.Notify(domainTopic, data)
+		if l.s.Notify(domainTopic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
+			l.orderAfterNotices()
+		}
 	}
+	l.applyPushes()
 }
 
 func apiPrefixOf(domain string) string { return "$JS." + domain + ".API." }

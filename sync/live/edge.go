@@ -252,12 +252,8 @@ func (e *Edge) offer(l *Link) {
 		n.More = i < len(edits)-1
 		l.notify(n)
 	}
-	if len(replaced) > 0 { // messages wait at the hub for their version, and so for the notices before it
-		l.mu.Lock()
-		l.version++
-		l.needed = l.version
-		l.mu.Unlock()
-		l.s.Flush()
+	if len(replaced) > 0 {
+		l.orderAfterNotices()
 	}
 }
 

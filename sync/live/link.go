@@ -190,6 +190,16 @@ func (l *Link) notify(n notice) {
 	l.s.Notify(topic, data)
 }
 
+// orderAfterNotices makes the peer handle the notices so far before this end's further messages, which
+// take other lanes. A message waits there for its version of the subscriptions, and that follows the notices.
+func (l *Link) orderAfterNotices() {
+	l.mu.Lock()
+	l.version++
+	l.needed = l.version
+	l.mu.Unlock()
+	l.s.Flush()
+}
+
 // Session returns the link's session.
 func (l *Link) Session() *session.Session { return l.s }
 
@@ -245,9 +255,9 @@ func (l *Link) refresh() {
 		return
 	}
 	l.announceLimit()
+	l.applyDomains() // first, because its notice must precede the deliveries that it permits
 	l.applyEntries()
 	l.peerChanged()
-	l.applyDomains()
 	l.applyPulls()
 }
 
