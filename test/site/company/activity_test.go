@@ -45,4 +45,7 @@ var kinds = []kind{
 	plantKind,
 	statesKind,
 	metersKind,
+	liveKind,
+	domainsKind,
+	rightsKind,
 }
