@@ -69,7 +69,9 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)
 		}
-		if reported[j] || len(e.exports)-j <= maxExports {
+		// Forget a backlog that was only inferred from an offer. The report counts it under a key.
+		guessed := was.Inferred && was.Key == "" && was.Carried == nil && was.Lost == 0
+		if reported[j] || !guessed && len(e.exports)-j <= maxExports {
 			kept = append(kept, was)
 		}
 	}
@@ -158,7 +160,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 		forgotten.Lost[fleet.HubDamaged] = fleet.Count{}
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
-		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {
+		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged()+was.SinceReport >= all.Acknowledged() {
 			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged], forgotten.Lost[fleet.Other] = fleet.Count{}, fleet.Count{}, fleet.Count{}
 		}
 		l.Add(&forgotten)

@@ -93,6 +93,31 @@ func TestRejectedAndSentAgain(t *testing.T) {
 	}
 }
 
+// The hub may store a resent message before the edge reports that it is no longer rejected.
+func TestResentBeforeReport(t *testing.T) {
+	before, after := reporting("U1", 1, 0, 0), reporting("U1", 1, 0, 0)
+	before.Exports[0].Ledger.Lost[fleet.Rejected].Add(3, noon)
+	before.Exports[0].SinceReport = 3
+	var e entry
+	e.observe(noon, &before)
+	if e.observe(noon, &after); e.edge.Exports[0].Lost != 0 {
+		t.Errorf("%+v", e.edge.Exports[0].Counts())
+	}
+}
+
+// An export offers another stream before the edge reports. Its backlog still counts once.
+func TestInferredBacklogCountsOnce(t *testing.T) {
+	first, offered, reported := reporting("U1", 1, 0, 0), edge("shop", 4), reporting("U1", 1, 0, 4)
+	offered.Exports[0].Stream, offered.Exports[0].Inferred, reported.Exports[0].Stream = "OTHER", true, "OTHER"
+	var former, next entry
+	for _, is := range []fleet.Edge{first, offered, reported} {
+		former.observe(noon, &is)
+	}
+	if next.inherit(noon, &former); len(next.edge.Exports) != 1 || next.edge.Exports[0].Lost != 4 {
+		t.Errorf("%+v", next.edge.Exports)
+	}
+}
+
 // An edge loses messages early in a long outage. The hub flags the loss for a day from when it
 // learns of it, not from when it happened.
 func TestLossDuringOutage(t *testing.T) {

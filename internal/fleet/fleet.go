@@ -208,6 +208,9 @@ type Export struct {
 	// Inferred is true if the edge has not reported on the export since it connected, so the values
 	// are only what the hub knows. The export's losses and the age of its backlog are then unknown.
 	Inferred bool `json:"-"`
+	// SinceReport is the part of the ledger's stored messages that the hub has added since the edge's
+	// report. It may include resent messages that the report still counts as lost.
+	SinceReport uint64 `json:"-"`
 }
 
 // Disk describes the file system of an edge's store.

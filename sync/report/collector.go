@@ -130,6 +130,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 			l := *x.Ledger
 			l.Shift(-e.Clock.Round(time.Minute)) // round the clock offset, so that jitter does not change the time of a loss from one call to the next
 			if stored, ok := c.Stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
+				x.SinceReport = stored - min(stored, *r.Sending)
 				l.Stored += stored - min(l.Stored, *r.Sending)
 			}
 			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
