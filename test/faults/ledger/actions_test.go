@@ -385,7 +385,9 @@ func (r *run) replace() bool {
 	r.edgeBackup, r.hubBackup = nil, nil
 	r.restored, r.replaced, r.unconfirmed, r.deletions = false, true, false, 0
 	r.startEdge()
+	r.Net.SetDelay(time.Millisecond) // the hub orders the old edge's last contact and a new stream by their times
 	check(r.edge.Join(must(r.hub.Replace(r.edge.Name))))
+	r.Net.SetDelay(0)
 	if r.pause == byBudget {
 		r.useUpBudget()
 	}

@@ -46,8 +46,10 @@ func TestLedger(t *testing.T) {
 func TestRareSeeds(t *testing.T) {
 	for seed, what := range map[uint64]string{
 		524:  "a small loss on a link with sparse traffic",
+		1087: "exports are merged during a pause, and then the edge is replaced",
 		1361: "a deleted bucket with unacknowledged messages",
 		1411: "damage at the hub, and then its export is removed",
+		1459: "a rejected message is stored after the hub's stream is deleted",
 	} {
 		t.Run(what, func(t *testing.T) { simulate(t, seed) })
 	}
