@@ -4,11 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
+	"sync"
 	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
@@ -224,14 +227,26 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 	next.replica.Unlock()
 	if old != nil {
 		back := returned(next.replica.Config().Import.Local.Former, shared)
+		var moved []*consumer.Machine
 		old.replica.Lock()
-		for name, c := range old.replica.Consumers.All() {
+		for _, c := range old.replica.Consumers.All() {
 			if c.Machine.Config().Direct && len(back) > 0 { // its source asks for a new one, which skips what it has
 				continue
 			}
-			records = append(records, (&command.ConsumerState{Name: name, State: movedState(c.Machine, shared, back)}).Append(nil))
+			moved = append(moved, movedConsumer(c.Machine, shared, back))
 		}
 		old.replica.Unlock()
+		// No record reports the messages that next lacks. The logged state would wait for them, and
+		// repeat those that a later rebuild brings back.
+		if err := next.View(func(store storage.Store, _ sync.Locker) error {
+			for _, m := range moved {
+				m.Drop(storage.Span{Last: math.MaxUint64}, func(seq uint64) bool { return !store.Has(seq) })
+				records = append(records, (&command.ConsumerState{Name: m.Name(), State: m.Snapshot()}).Append(nil))
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
 	}
 	for _, record := range records {
 		if err := a.order.ProposeLazy(next.replica.Group, nil, record); err != nil {

@@ -67,14 +67,14 @@ func returned(former []api.FormerImport, shared uint64) (list []api.FormerImport
 	return list
 }
 
-// movedState returns a consumer's state for a rebuilt import. back is the result of returned.
-func movedState(m *consumer.Machine, shared uint64, back []api.FormerImport) []byte {
+// movedConsumer returns a copy of m for a rebuilt import. back is the result of returned.
+func movedConsumer(m *consumer.Machine, shared uint64, back []api.FormerImport) *consumer.Machine {
 	moved := m.Rewound(shared)
 	for _, f := range back {
 		moved.Resume(f.Consumers[m.Name()], shared, f.Shared)
 		shared = f.Shared
 	}
-	return moved.Snapshot()
+	return moved
 }
 
 // skipCopied moves the start of a source's consumer past the messages that the source has copied

@@ -134,7 +134,14 @@ func (m *Machine) reconcile(span storage.Span) {
 		return
 	}
 	st := m.env.Messages.State()
-	gone := func(seq uint64) bool { return seq < st.First || !m.env.Messages.Has(seq) }
+	m.Drop(span, func(seq uint64) bool { return seq < st.First || !m.env.Messages.Has(seq) })
+	if m.sseq < st.First && m.skip.len() == 0 {
+		m.sseq = st.First
+	}
+}
+
+// Drop removes the references to the messages that are gone, which must all lie in span.
+func (m *Machine) Drop(span storage.Span, gone func(seq uint64) bool) {
 	m.expired = m.expired[:0]
 	for seq := range m.pend {
 		if gone(seq) {
@@ -161,9 +168,6 @@ func (m *Machine) reconcile(span storage.Span) {
 		if m.skip.len() == 0 {
 			m.sseq = max(m.sseq, m.resume)
 		}
-	}
-	if m.sseq < st.First && m.skip.len() == 0 {
-		m.sseq = st.First
 	}
 	m.dirty = true
 }
