@@ -20,10 +20,14 @@ func (v violation) Error() string { return v.text }
 
 // The laws. The last two are the halves of `"well" is true`.
 func vanished(format string, a ...any) error { return violation{"vanished", fmt.Sprintf(format, a...)} }
-func doubled(format string, a ...any) error  { return violation{"doubled", fmt.Sprintf(format, a...)} }
-func leaked(format string, a ...any) error   { return violation{"leaked", fmt.Sprintf(format, a...)} }
-func hidden(format string, a ...any) error   { return violation{"hidden", fmt.Sprintf(format, a...)} }
-func stuck(format string, a ...any) error    { return violation{"stuck", fmt.Sprintf(format, a...)} }
+
+func doubled(format string, a ...any) error { return violation{"doubled", fmt.Sprintf(format, a...)} }
+
+func leaked(format string, a ...any) error { return violation{"leaked", fmt.Sprintf(format, a...)} }
+
+func hidden(format string, a ...any) error { return violation{"hidden", fmt.Sprintf(format, a...)} }
+
+func stuck(format string, a ...any) error { return violation{"stuck", fmt.Sprintf(format, a...)} }
 
 // report fails the history. An error that is no violation means that work is stuck. A shrunk history
 // must fail with the same law and the same what. Any goroutine may call it.
