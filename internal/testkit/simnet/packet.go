@@ -85,6 +85,7 @@ func (s *socket) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if l.cut || l.full() {
 		return len(p), nil
 	}
+	l.written += int64(len(p))
 	left, lost := l.transmit(len(p) + udpHeader)
 	if r := peer.sockets[to.Port]; r != nil && !lost && !peer.dead && r.bound() {
 		r.used = time.Now()

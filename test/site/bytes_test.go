@@ -1,0 +1,71 @@
+package site_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
+	"petiole/storage/vfs/simfs"
+	"petiole/test/site"
+)
+
+// One reading of 90 bytes a second costs at most 160 bytes of UDP payload, both directions together. A
+// hub that syncs for longer than QUIC delays an acknowledgement sends that in a packet of its own.
+func TestBytesOfAReading(t *testing.T) {
+	for _, c := range []struct {
+		sync time.Duration
+		most int64
+	}{{5 * time.Millisecond, 160}, {50 * time.Millisecond, 190}} {
+		t.Run(fmt.Sprint("syncs of ", c.sync), func(t *testing.T) {
+			site.Run(t, 1, func(s *site.Site) {
+				got := bytesOfAReading(s, c.sync)
+				s.T.Logf("%d bytes", got)
+				if got < 90 || got > c.most {
+					s.T.Errorf("a reading costs %d bytes, want 90 to %d", got, c.most)
+				}
+			})
+		})
+	}
+}
+
+func bytesOfAReading(s *site.Site, sync time.Duration) int64 {
+	const warmUp, readings = 4, 60
+	hub, edge := s.Hubs("", "hub")[0], s.Edge("link { carrier: quic }", "press")
+	token, err := hub.Invite(edge.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "PLANT"}}}})
+	s.Must("invite", err)
+	s.Must("join", edge.Join(token))
+	hub.Disk.Logs.SetHook(func(op simfs.Op, _ string) error {
+		if op == simfs.OpSync {
+			time.Sleep(sync)
+		}
+		return nil
+	})
+	time.Sleep(10 * time.Second) // the plan and the first report cross
+
+	sensor, err := s.Connect(edge).JetStream()
+	s.Must("connect the sensor", err)
+	onLine := func() int64 { return s.Net.Bytes(edge.Name, hub.Name) + s.Net.Bytes(hub.Name, edge.Name) }
+	var before int64
+	for i := range warmUp + readings {
+		if i == warmUp {
+			before = onLine()
+		}
+		_, err := sensor.Publish("plant.press.7", fmt.Appendf(nil,
+			`{"ts":"2026-03-14T09:%02d:%02d.%03dZ","line":4,"temp":%.2f,"bar":%.2f,"rpm":%d,"state":"run"}`,
+			i/60%60, i%60, i*379%1000, 60+float64(i*37%100)/20, 6+float64(i*53%100)/100, 480+i*7%40))
+		s.Must("publish", err)
+		time.Sleep(time.Second)
+	}
+	cost := (onLine() - before) / readings
+
+	office, err := s.Connect(hub).JetStream()
+	s.Must("open the office", err)
+	info, err := office.StreamInfo("PLANT")
+	s.Must("look at the hub's stream", err)
+	if info.State.Msgs != warmUp+readings {
+		s.T.Errorf("the hub has %d readings, want %d", info.State.Msgs, warmUp+readings)
+	}
+	return cost
+}
