@@ -24,10 +24,7 @@ type activity interface {
 // defaults has the methods that an activity may leave out.
 type defaults struct{}
 
-func (defaults) open()           {}
-func (defaults) notice(*event)   {}
-func (defaults) waiting() string { return "" }
-func (defaults) finish()         {}
+func (defaults) notice(*event) {}
 
 // kind describes an activity. A history has it if it has the step "use-NAME".
 type kind struct {

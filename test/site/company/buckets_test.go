@@ -24,7 +24,6 @@ var bucketsKind = kind{"buckets", "replicated=yes|no history=1|3", func() activi
 // the hub and through the imports. Each shop has the keys SHOP.a, SHOP.b and SHOP.c, of which only the
 // last is ever deleted. All shops share one object.
 type buckets struct {
-	defaults
 	c             *company
 	options       args
 	prices, files *origin

@@ -24,7 +24,6 @@ var copiesKind = kind{
 // beside subjects of its own. The shop exports COPY to a stream of the hub. The hub's DIGEST copies NEWS,
 // or a stream of the first shop through its domain. A filter selects only the subjects that end with "a".
 type copies struct {
-	defaults
 	c       *company
 	options args
 	news    *origin

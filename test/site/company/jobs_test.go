@@ -21,7 +21,6 @@ var jobsKind = kind{"jobs", "replicated=yes|no consumer=pull|push|source|none wi
 // and "push" process the subjects jobs.SHOP.a and jobs.SHOP.b. So do those of the work queue TODO,
 // which sources the import and has room for "window" jobs. The model calls that the consumer "source".
 type jobs struct {
-	defaults
 	c       *company
 	options args
 	stream  *origin

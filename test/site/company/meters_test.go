@@ -19,7 +19,6 @@ var metersKind = kind{"meters", "filter=yes|yes|no", func() activity { return &m
 // meters lets MQTT devices in the shops write to an import of the hub's stream METERS, and to the export of the
 // activity sales. Quotations are from docs/mqtt.md.
 type meters struct {
-	defaults
 	c       *company
 	options args
 	pool    *devicePool // its lock guards the following

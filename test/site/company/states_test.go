@@ -18,7 +18,6 @@ var statesKind = kind{"states", "", func() activity { return &states{} }}
 // states retains MQTT messages and wills on live entries: each shop below state/up/NAME, and the hub below
 // state/down/hub. Quotations are from docs/mqtt.md.
 type states struct {
-	defaults
 	c    *company
 	pool *devicePool // its lock guards the following
 
