@@ -78,14 +78,14 @@ func (r *Receipt) expectRemote() {
 // Write describes a leaf's message whose publisher waits for the stream that has its subject.
 type Write struct {
 	Producer Producer // optional
-	Again    bool     // subscribers may have had the message, so only streams get it
+	Again    bool     // subscribers may have had the message, so only streams and sessions get it
 }
 
 // Write is [LeafBatch.Publish] for a message that a stream must store. done is called like [Receipt.Done],
 // unless the verdict refuses the message. Its argument is nil if the stream has the message, and the
 // sessions and retained messages that want it have it too.
 func (b *LeafBatch) Write(m *LeafMsg, w Write, done func(*Lack)) Verdict {
-	r := &Receipt{Producer: w.Producer}
+	r := &Receipt{Producer: w.Producer, StreamsOnly: w.Again}
 	r.Done = func(lacks []Lack) {
 		if i := slices.IndexFunc(lacks, func(l Lack) bool { return l.subject != "" }); i >= 0 {
 			done(&lacks[i])
@@ -99,13 +99,6 @@ func (b *LeafBatch) Write(m *LeafMsg, w Write, done func(*Lack)) Verdict {
 	}
 	with := *m
 	with.route = func(p *Publisher, msg *message) bool {
-		switch {
-		case !w.Again:
-		case w.Producer.Name != "": // the sessions' queue may lack the message too, and recognizes a repeat
-			r.StreamsOnly = true
-		default:
-			r.Only = []Lack{{Stream: StreamID{Account: p.acc.name}, subject: string(msg.subj)}}
-		}
 		msg.src.receipt = r
 		p.publishWithReceipt(msg)
 		return true

@@ -159,9 +159,10 @@ func (q *ackQueue) push(p *publication) {
 	p.number, q.list = q.count, append(q.list, p)
 }
 
-// senderOf identifies a QoS 2 message of a session that is not persistent. The caller holds q.mu.
+// senderOf identifies a message without a producer: at QoS 2 always, and at QoS 1 in its retries. Streams
+// remember each sender, which a first attempt at QoS 1 is not worth. The caller holds q.mu.
 func (q *ackQueue) senderOf(p *publication) broker.Producer {
-	if p.ack != packet.Pubrec || p.producer.Name != "" {
+	if p.ack != packet.Pubrec && len(p.lacks) == 0 || p.producer.Name != "" {
 		return broker.Producer{}
 	}
 	if q.sender == "" {

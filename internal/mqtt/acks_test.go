@@ -247,18 +247,19 @@ func isClosed(ch chan struct{}) bool {
 	}
 }
 
+// The first attempt may have been lost, so the sessions' queue gets each repeat. Subscribers get none.
 func TestRepeatedWriteReachesQueue(t *testing.T) {
 	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
 		queue, seen := r.stream("queue", "a"), r.listen("a")
 		leaf := r.broker.Account().NewLeaf(broker.LeafOptions{})
 		defer leaf.Close()
 		b := leaf.Batch()
-		for data, name := range map[string]string{"identified": "p", "anonymous": ""} {
-			w := broker.Write{Producer: broker.Producer{Name: name}, Again: true}
-			b.Write(&broker.LeafMsg{Subject: []byte("a"), Data: []byte(data)}, w, func(*broker.Lack) {})
+		for _, m := range []struct{ data, producer string }{{"identified", "p"}, {"anonymous", ""}} {
+			w := broker.Write{Producer: broker.Producer{Name: m.producer}, Again: true}
+			b.Write(&broker.LeafMsg{Subject: []byte("a"), Data: []byte(m.data)}, w, func(*broker.Lack) {})
 		}
 		b.Flush()
-		queue.has(t, "identified")
+		queue.has(t, "identified anonymous")
 		equal(t, "the messages of a subscriber", len(seen()), 0)
 	})
 }

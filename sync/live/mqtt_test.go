@@ -264,6 +264,11 @@ func writeToImport(t *testing.T, without uint64) {
 }
 
 func TestMQTTWriteWaitsForSessionsAtHub(t *testing.T) {
+	t.Run("QoS 1", func(t *testing.T) { writeWaitsForSessions(t, 1, 2) })
+	t.Run("QoS 2", func(t *testing.T) { writeWaitsForSessions(t, 2, 1) })
+}
+
+func writeWaitsForSessions(t *testing.T, qos uint8, copies int) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.mqtt = true
 		e, hub, _ := r.importing("jobs.done")
@@ -276,9 +281,9 @@ func TestMQTTWriteWaitsForSessionsAtHub(t *testing.T) {
 				part.Stored()
 			}
 		}).Handle("jobs.>", broker.SetMember{}))
-		r.dial(e.broker, packet.V311, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "jobs/done", QoS: 2})
+		r.dial(e.broker, packet.V311, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "jobs/done", QoS: qos})
 		r.equal("attempts", attempts.Load(), 3)
-		r.equal("messages", hub.stored("JOBS"), 1)
+		r.equal("messages", hub.stored("JOBS"), copies)
 	})
 }
 

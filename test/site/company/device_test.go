@@ -111,6 +111,9 @@ func (c *company) place(m *machine) []*machine {
 	return []*machine{m}
 }
 
+// places lists a node of the hub, and the shops.
+func (c *company) places() []*machine { return append([]*machine{c.hubs[0]}, c.shops...) }
+
 func (c *company) samePlace(a, b *machine) bool { return slices.Contains(c.place(a), b) }
 
 // wentBack reports whether the place of m has lost its store's changes between from and until.

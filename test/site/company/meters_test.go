@@ -190,7 +190,7 @@ func (m *meters) checkReadings(stored map[*message]int) (lost []*message, _ erro
 			}
 		}
 		switch n := stored[pub.message]; {
-		case pub.qos == 2 && max(n, heard) > 1: // at QoS 1 the edge repeats a held message too
+		case pub.qos == 2 && max(n, heard) > 1, n > 2*pub.sends: // the edge's retries store "at most one" further copy at QoS 1
 			return nil, doubled("%v is %d times in METERS, and has reached %v %d times", pub, n, m.office, heard)
 		case denied && n+heard > 0:
 			return nil, leaked("%v has reached the hub without the right", pub)

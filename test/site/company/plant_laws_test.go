@@ -44,7 +44,7 @@ func (p *plant) publications() []*publication {
 
 // checkStreams checks that an acknowledgement covers the stream PLANT.
 func (p *plant) checkStreams() error {
-	for _, at := range append([]*machine{p.c.hubs[0]}, p.c.shops...) {
+	for _, at := range p.c.places() {
 		if p.c.ever([]*machine{at}, replaced) { // new hardware lacks the stream
 			continue
 		}

@@ -1,6 +1,7 @@
 package company
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,7 +16,7 @@ import (
 	"petiole/internal/ops/admin"
 )
 
-var plantKind = kind{"plant", "short-queues=no|no|no|yes", func() activity { return &plant{} }}
+var plantKind = kind{"plant", "short-queues=no|no|no|yes listeners=no|yes|yes", func() activity { return &plant{} }}
 
 // plant lets MQTT devices hear each other on the topics plant/ZONE/a and plant/ZONE/b. The zones up and down
 // are live entries. At each shop and at the hub, the stream PLANT captures plant/here/a.
@@ -101,7 +102,7 @@ func (p *plant) open() {
 		e.Entries.Live = []plan.Live{{Up: "plant.up.>"}, {Down: "plant.down.>"}}
 		p.c.editPlan(shop, e)
 	}
-	for _, m := range append([]*machine{p.c.hubs[0]}, p.c.shops...) {
+	for _, m := range p.c.places() {
 		p.c.insist("create PLANT", func() error {
 			return p.c.visit(m, func(cl *client) error {
 				_, err := cl.js.CreateStream(cl.ctx, jetstream.StreamConfig{
@@ -111,7 +112,13 @@ func (p *plant) open() {
 			})
 		})
 	}
-	p.c.insist("link the shops", p.c.linked)
+	if p.options.yes("listeners") {
+		for _, m := range p.c.places() {
+			p.listen(args{"at": m.Name, "user": appUser, "window": "0", "version": "5", "persistent": "yes", "filter": "plant/#", "qos": "2"})
+		}
+	}
+	p.c.insist("link the shops", func() error { return cmp.Or(p.c.linked(), p.pool.idle()) })
+	p.c.sleep(2 * spread)
 }
 
 func (p *plant) notice(e *event) { p.pool.notice(e) }

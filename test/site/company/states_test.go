@@ -51,9 +51,6 @@ func (s *states) configure(c *company, _ args) {
 	s.c, s.pool, s.heirs = c, newDevicePool(c, "states", ""), map[*machine]*device{}
 }
 
-// origins has one machine of each place.
-func (s *states) origins() []*machine { return append([]*machine{s.c.hubs[0]}, s.c.shops...) }
-
 // statesOf returns the beginning of the subjects that are published at m.
 func statesOf(m *machine) string {
 	if m.isShop {
@@ -68,7 +65,7 @@ func (s *states) open() {
 		e.Entries.Live = []plan.Live{{Up: statesOf(shop) + ">"}, {Down: "state.down.>"}}
 		s.c.editPlan(shop, e)
 	}
-	for _, m := range s.origins() {
+	for _, m := range s.c.places() {
 		s.appointHeir(m)
 	}
 	s.c.insist("link the shops", func() error { return cmp.Or(s.c.linked(), s.pool.idle()) })
@@ -151,7 +148,7 @@ func (s *states) retained() (map[*machine]map[string]*message, error) {
 	s.pool.Lock()
 	defer s.pool.Unlock()
 	readers := map[*machine]*device{}
-	for _, m := range s.origins() {
+	for _, m := range s.c.places() {
 		readers[m] = s.pool.add(m, args{"version": "4"})
 		readers[m].subscribe("state/#", 0)
 	}
@@ -185,7 +182,7 @@ func (s *states) check() error {
 	}
 	s.pool.Lock()
 	lost, err := s.checkWills()
-	for _, m := range s.origins() {
+	for _, m := range s.c.places() {
 		err = cmp.Or(err, s.checkOrigin(m, values[m]), s.checkCopies(m, values))
 	}
 	for _, d := range s.watchers {
@@ -222,7 +219,7 @@ func (s *states) checkOrigin(at *machine, values map[string]*message) error {
 
 // checkCopies checks that the other ends have the values of a place, and that no other shop has them.
 func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) error {
-	for _, at := range s.origins() {
+	for _, at := range s.c.places() {
 		for _, topic := range slices.Concat(slices.Sorted(maps.Keys(values[origin])), slices.Sorted(maps.Keys(values[at]))) {
 			switch want, got := values[origin][topic], values[at][topic]; {
 			case at == origin || !strings.HasPrefix(topic, topicOf(statesOf(origin))):
