@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 )
@@ -57,6 +58,13 @@ func (q *Sessions) Dropped(d mqttsession.Drop) {
 func (q *Sessions) discard(reason string) {
 	if report := q.options().Discarded; report != nil {
 		report(q.acc.Name(), reason)
+	}
+}
+
+// countRefusal counts a message that the queue has not stored, and that no publisher will repeat.
+func (q *Sessions) countRefusal(lacks []broker.Lack) {
+	if len(lacks) > 0 {
+		q.discard("the queue has not stored it: " + lacks[0].Reason)
 	}
 }
 

@@ -78,6 +78,9 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	part, store := m.JoinInternal(api.MQTTQueue)
+	if store && part == nil && qos > 0 { // it has come over a link, or its publisher does not wait for another reason
+		part = broker.NewPart(broker.Producer{}, q.countRefusal)
+	}
 	if !store || !q.acc.Enabled() {
 		part.Fail(broker.RetryLater, api.ErrNotEnabledForAccount.Description) // part is nil unless the queue is to store the message
 		return
