@@ -8,6 +8,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/fleet/names"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/feed"
 	"petiole/sync/live"
 )
@@ -34,6 +35,7 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 		return live.NewHub(o)
 	}
 	o.Nodes = member.Mesh
+	o.SessionLeader = func(account string) (string, bool) { return member.Cluster.Leader(account, api.MQTTQueue) }
 	o.Key = func() ([]byte, error) {
 		if err := member.Cluster.State().Require(liveVersion); err != nil {
 			return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)

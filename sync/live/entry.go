@@ -157,7 +157,7 @@ func (l *Link) watch(e *entry) {
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
 	}
-	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, func(in broker.Interest, present bool) {
+	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, l.outlastLeader(func(in broker.Interest, present bool) {
 		l.mu.Lock()
 		changed := a.change(in, present) && l.announcers[a.channel] == a
 		if changed {
@@ -173,7 +173,7 @@ func (l *Link) watch(e *entry) {
 		if changed {
 			l.s.Flush()
 		}
-	})
+	}))
 	if err != nil {
 		e.broken = err.Error()
 		return

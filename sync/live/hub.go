@@ -49,6 +49,8 @@ type HubOptions struct {
 	Retained RetainedStore
 	// MQTTLost and MQTTUnsure are as in [EdgeOptions].
 	MQTTLost, MQTTUnsure func()
+	// SessionLeader is nil for a single hub.
+	SessionLeader SessionLeader
 	// Meta may be nil. The node then forgets its absent edges when it stops.
 	Meta Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
@@ -66,6 +68,7 @@ type Hub struct {
 	memory  memory
 	cleared clearings
 	flights flights
+	leaders leaderWatches
 
 	recording sync.Mutex  // orders the changes of the edges' records; taken before mu and absence.mu
 	stopped   atomic.Bool // set by Save

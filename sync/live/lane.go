@@ -342,6 +342,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 			c.admitPull(&m)
 		}
 		l.mqtt.retained.onLive(&f, &m)
+		l.noteForSessions(&f)
 		v := b.Publish(&m)
 		if f.Channel == channelWrite && v != broker.Delivered {
 			l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")

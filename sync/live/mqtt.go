@@ -16,6 +16,7 @@ import (
 //	mqtt_missed*.go    counts the messages at QoS 1 and 2 that an absent peer misses
 //	mqtt_lost.go       counts those that were on the way when a connection ended
 //	mqtt_flight.go     reports a doubt if a restart prevents that count
+//	mqtt_leader.go     reports a doubt if a cluster's sessions lose their leader
 //	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
 //	mqtt_known.go      the lists of topics that an end remembers for that
 //	mqtt_local.go      what the receiver's own clients do to those topics

@@ -69,7 +69,12 @@ func (p *past) settleMQTT(got *arrivals) {
 
 // loseArrived reports a loss if a message that this end refuses was acknowledged at the other one.
 func (t *tally) loseArrived(f *frame.Message) {
-	if f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header) {
+	if arrivesPromised(f) {
 		t.loseMQTT()
 	}
+}
+
+// arrivesPromised is [isPromised] for the receiver.
+func arrivesPromised(f *frame.Message) bool {
+	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
 }
