@@ -13,6 +13,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/sync/feed"
 )
 
 var jobsKind = kind{"jobs", "replicated=yes|no consumer=pull|push|source|none window=1000|2 filter=own|own|none", func() activity { return &jobs{} }}
@@ -131,23 +133,24 @@ func (j *jobs) purgeAtShop(a args) {
 }
 
 // crowd lowers a shop's max_file, and fills it with messages of its own. The import must give up its
-// messages before the shop refuses one (docs/link.md, "Room for imports").
+// messages before the shop refuses one, if that makes enough room (docs/link.md, "Room for imports").
 func (j *jobs) crowd(a args) {
 	if !j.c.machine(a["at"]).running() {
 		return
 	}
-	const size = 8000
+	const size, limit = 8000, 200 << 10
 	stock := jetstream.StreamConfig{Name: "SHELVES", Subjects: []string{"shelves"}}
 	j.c.lasting(diskFull, a, func(shop *machine) func() {
-		shop.set(jetStreamBlock, "max_file", "max_file: 200KB")
+		shop.set(jetStreamBlock, "max_file", fmt.Sprint("max_file: ", limit))
 		j.c.reload(shop)
 		j.c.visit(shop, func(cl *client) error {
 			_, err := cl.js.CreateStream(cl.ctx, stock)
 			for i := 0; i < 30 && err == nil; i++ {
 				before, _ := j.shops[shop].status()
+				own := ownBytes(shop, cl)
 				_, err = cl.js.Publish(cl.ctx, "shelves", make([]byte, size), jetstream.WithRetryAttempts(0))
 				after, _ := j.shops[shop].status()
-				if errors.As(err, new(*jetstream.APIError)) && min(before.Bytes, after.Bytes) > 2*size {
+				if errors.As(err, new(*jetstream.APIError)) && min(before.Bytes, after.Bytes) > 2*size && max(own, ownBytes(shop, cl))+size+100 < limit {
 					j.c.report("jobs", stuck("%s refuses a message (%v), but its import has %d bytes", shop.Name, err, after.Bytes))
 				}
 			}
@@ -159,6 +162,17 @@ func (j *jobs) crowd(a args) {
 			j.c.visit(shop, func(cl *client) error { return cl.js.DeleteStream(cl.ctx, stock.Name) })
 		}
 	})
+}
+
+// ownBytes returns the size of a shop's streams other than imports.
+func ownBytes(shop *machine, cl *client) (n uint64) {
+	st, _ := shop.Status()
+	for info := range cl.js.ListStreams(cl.ctx).Info() {
+		if !slices.ContainsFunc(st.Imports, func(im feed.Status) bool { return im.Stream == info.Config.Name }) {
+			n += info.State.Bytes
+		}
+	}
+	return n
 }
 
 func (j *jobs) hire(a args) {
