@@ -284,7 +284,9 @@ func (in *intake) settled(p *batchBuffer, pos frame.Position, err error) {
 		}
 	}
 	in.mu.Unlock()
-	p.release()
+	if err == nil { // a target may still be reading a batch that it has reported as failed
+		p.release()
+	}
 	switch {
 	case failed:
 	case err != nil:
