@@ -140,6 +140,11 @@ func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, 
 				return false, err
 			}
 		}
+		if repeat, err := m.markChunk(&p.msg, in.Seq); err != nil {
+			return false, err
+		} else if repeat { // it counts as stored, so it must use a sequence
+			return true, m.skipThrough(m.store.State().Last + 1)
+		}
 		switch exceeded, err := m.admit(p.msg.Subject, p.msg.Size(), p.h.rollup != "", nil); {
 		case err != nil || exceeded == maxMsgsPer:
 			return false, err
@@ -153,6 +158,9 @@ func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, 
 	}
 	prev := m.lastSeq(p.msg.Subject)
 	if err := m.rollUp(&p); err != nil {
+		return false, err
+	}
+	if err := m.trimChunks(&p.msg); err != nil {
 		return false, err
 	}
 	// The message's age counts from its arrival at the hub, not from the edge's timestamp.
@@ -177,7 +185,11 @@ type Need struct {
 func NeedOf(c *command.Ingest, i int) Need {
 	in := c.Annotation.Apply(&c.Msgs[i])
 	msg := storage.Message{Subject: in.Subject, Header: in.Header, Data: in.Data}
-	return Need{Subject: in.Subject, Size: msg.Size(), RollsUp: rollsUp(in.Header)}
+	need := Need{Subject: in.Subject, Size: msg.Size(), RollsUp: rollsUp(in.Header)}
+	if isChunk(in.Subject) {
+		need.Size += maxChunkMark
+	}
+	return need
 }
 
 // Fits reports whether the stream would store or skip the message now, rather than return ErrFull.

@@ -28,7 +28,8 @@ const (
 	RulesThird Rules = 3
 	// RulesFourth needs version 3 of the cluster protocol. It checks api.HeaderExpectedMsgs, and makes the largest
 	// backlog of an MQTT queue give way. That queue obeys all that session.Env.Screens names.
-	// A stream and its mirrors take the subject of a rollup as a pattern.
+	// A stream and its mirrors take the subject of a rollup as a pattern. An object store skips the chunks
+	// that an export repeats.
 	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.
