@@ -38,7 +38,7 @@ func (t *target) hasRoom() bool {
 // writeInParts stores a batch of size bytes in parts, as space becomes free.
 func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
 	if len(in.Msgs) > 0 && !t.stream.Room(size) {
-		t.sink.stuck.Store(t.req.exportKey, shortage{account: size})
+		t.remember(shortage{account: size, seq: in.Msgs[0].Seq})
 		done(frame.Position{}, t.failure(t.refusedRoom()))
 		return nil
 	}
@@ -68,7 +68,9 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		if err == nil {
 			continue
 		}
-		if err := t.await(ctx, stream.NeedOf(in, 0)); errors.Is(err, stream.ErrFull) {
+		need := stream.NeedOf(in, 0)
+		if err := t.await(ctx, need); errors.Is(err, stream.ErrFull) {
+			t.remember(shortage{need: need, seq: in.Msgs[0].Seq})
 			done(position(pos), t.failure(err))
 			return nil
 		} else if err != nil {
@@ -169,7 +171,6 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 	s := t.sink
 	edge := [2]string{t.req.Account, t.req.Edge}
 	if _, another := s.waiting.LoadOrStore(edge, t); another {
-		s.stuck.Store(t.req.exportKey, shortage{need: need})
 		return stream.ErrFull
 	}
 	defer s.waiting.Delete(edge)
@@ -181,7 +182,6 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 		select {
 		case <-changed:
 		case <-patience.C:
-			s.stuck.Store(t.req.exportKey, shortage{need: need})
 			return stream.ErrFull
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -194,6 +194,17 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 type shortage struct {
 	need    stream.Need // the space needed in the stream
 	account int64       // the bytes needed within the account's limits; 0 if it is the stream's own limit that leaves no space
+	seq     uint64      // the edge's first message that was refused
+	at      time.Time
+}
+
+// shortageTTL is how long a shortage refuses an export. The edge then sends its next message again,
+// because the hub cannot see whether the refused one was deleted from the middle of the stream.
+const shortageTTL = 5 * time.Minute
+
+func (t *target) remember(short shortage) {
+	short.at = time.Now()
+	t.sink.stuck.Store(t.req.exportKey, short)
 }
 
 // refusedRoom returns the error for an export whose account has no storage left for the stream.
@@ -213,6 +224,7 @@ func (t *target) stillFull() error {
 	}
 	short := found.(shortage)
 	switch {
+	case t.req.First > short.seq, time.Since(short.at) >= shortageTTL: // the edge's next message may be another one
 	case short.account > 0 && !t.stream.Room(short.account):
 		return t.refusedRoom()
 	case short.account == 0 && !t.stream.Fits(short.need):

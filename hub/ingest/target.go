@@ -86,14 +86,20 @@ func (t *target) check() error {
 		return errRevoked
 	case t.req.IfOwn != "" && t.intrudes(&cfg):
 		return &frame.Error{Code: frame.CodeDenied, Text: t.req.IfOwn}
-	case cfg.Mirror != nil || len(cfg.Sources) > 0:
-		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q of the hub mirrors others and cannot take an export: export to another one", t.req.To)}
+	case copies(&cfg):
+		return t.refusedCopy()
 	case cfg.Sealed:
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q of the hub is sealed: export to another one", t.req.To)}
 	}
 	return t.stillFull()
+}
+
+func copies(cfg *api.StreamConfig) bool { return cfg.Mirror != nil || len(cfg.Sources) > 0 }
+
+func (t *target) refusedCopy() error {
+	return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+		"stream %q of the hub has a mirror or sources, and cannot take an export: remove them, or export to another one", t.req.To)}
 }
 
 // intrudes reports whether the edge would become a new writer of a stream to which the hub's own
@@ -176,6 +182,8 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	}
 	if t.revoked() {
 		t.end(errRevoked)
+	} else if copies(t.stream.SharedConfig()) { // a client has added a source since the export was opened
+		t.end(t.refusedCopy())
 	}
 	size, msgs := sizeOf(in), int64(len(in.Msgs))
 	if err := takeBoth(t.ctx, t.own, t.sink.total, size); err != nil {
