@@ -153,6 +153,9 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 		}
 	}
 	row("refused", l.Refused)
+	if l.Stale.Msgs > 0 {
+		row("stale keys at the hub, at most", l.Stale)
+	}
 	if l.Superseded > 0 {
 		row("superseded before they were sent", fleet.Count{Msgs: l.Superseded})
 	}

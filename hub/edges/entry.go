@@ -192,7 +192,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 // of lost and refused messages must be equal too.
 func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
-		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs && slices.Equal(a.Subjects, b.Subjects)
+		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
+		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in

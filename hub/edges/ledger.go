@@ -89,7 +89,7 @@ func own(x *fleet.Export) fleet.Ledger {
 	if x.Carried != nil {
 		l = without(l, x.Carried)
 	}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus}
+	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus, Stale: l.Stale}
 }
 
 // without returns the message counts in l minus those in part.

@@ -26,6 +26,9 @@ type Ledger struct {
 	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
 	// the hub has stored messages twice. After a restore of a copy it is an upper bound.
 	Surplus Count `json:"surplus,omitzero"`
+	// Stale is an upper bound of the keys and objects that the edge has removed without a delete
+	// marker. The hub still has them.
+	Stale Count `json:"stale,omitzero"`
 }
 
 // Count is a number of messages.
@@ -87,11 +90,11 @@ func (l *Ledger) Acknowledged() uint64 {
 }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
-func (l *Ledger) Alarms() (list [NumCauses + 2]*Count) {
+func (l *Ledger) Alarms() (list [NumCauses + 3]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
-	list[NumCauses], list[NumCauses+1] = &l.Refused, &l.Surplus
+	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
 	return list
 }
 
@@ -134,7 +137,7 @@ type DamageNotice struct {
 	Exports       map[string]uint64 // by Export.Key; other exports keep their counts
 }
 
-// Recent reports whether messages were lost, refused or stored twice within the last day.
+// Recent reports whether one of the [Ledger.Alarms] rose within the last day.
 func (l *Ledger) Recent(now time.Time) bool {
 	counts := l.Alarms()
 	return slices.ContainsFunc(counts[:], func(c *Count) bool { return c.Recent(now) })

@@ -40,6 +40,9 @@ func (l *Ledger) Details() (list []string) {
 	if l.Surplus.Msgs > 0 {
 		list = append(list, l.Surplus.String()+" stored twice")
 	}
+	if l.Stale.Msgs > 0 {
+		list = append(list, "up to "+plural(l.Stale.Msgs, "key", "keys")+" stale at the hub")
+	}
 	return list
 }
 
@@ -69,6 +72,9 @@ func (x *Export) lossAdvice(now time.Time) string {
 		}
 		if l.Refused.Recent(now) {
 			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
+		}
+		if l.Stale.Recent(now) {
+			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too.", x.To, plural(l.Stale.Msgs, "key", "keys"))
 		}
 		return ""
 	}

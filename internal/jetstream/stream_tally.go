@@ -20,6 +20,7 @@ type Tally struct {
 	Lost    uint64 // messages that limits removed before the hub had them; see [Stream.LostBy]
 	Stopped bool   // the stream is deleted or offline: only Taken and Hold are set
 	stream.Removed
+	Unmarked stream.Unmarked
 }
 
 // Tally returns the message counts for one export, all taken at the same moment. to is the name of
@@ -37,7 +38,7 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	if s.stopped {
 		return t
 	}
-	t.State, t.Removed = s.replica.Store.State(), m.Removed()
+	t.State, t.Removed, t.Unmarked = s.replica.Store.State(), m.Removed(), m.Unmarked(to)
 	t.Lost, _ = m.Holds().LostBy(to)
 	switch st := &t.State; { // the first two cases get the count without opening an idle stream's file
 	case skip || st.Msgs == 0 || after >= st.Last:

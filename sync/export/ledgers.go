@@ -186,6 +186,7 @@ func (ls *Ledgers) locate(now time.Time) {
 				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
 				}
+				r.countDeleted(l, now)
 				l.end(fleet.Deleted, now)
 			}
 		}
@@ -228,6 +229,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	l.Through = max(l.Through, through, t.Hold.Through)
 	t = tally(src, r.To, l.Through, false)
 	l.src, l.Only, l.Taken, l.seen, l.looked = src, t.Hold.Subjects, t.Taken, t, l.Through
+	l.unmarked, l.UnmarkedAt = t.Unmarked.Keys, t.Unmarked.At
 	if l.Ended {
 		l.Ended = false
 		l.recover(t.Pending, fleet.Unexported)
@@ -255,7 +257,7 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	if l.src == src {
 		return
 	}
-	l.src, l.seen, l.staleKeys, l.deleted = src, Tally{}, 0, 0
+	l.src, l.seen, l.staleKeys, l.deleted, l.unmarked = src, Tally{}, 0, 0, 0
 	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
 		l.catchUp(t.Hold.Through, &t)
@@ -278,6 +280,7 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 		ls.reselect(r, l, &t, owned, now)
 		return
 	}
+	r.countStale(l, &t, now)
 	removals := func(t *Tally) uint64 { return t.State.Last - t.State.Msgs }
 	if l.reading || filtered && !first && !l.recount && l.skipped == 0 && removals(&t) == removals(&l.seen) {
 		if t.Taken > l.Taken {

@@ -100,7 +100,7 @@ func (r *record) sum() fleet.Ledger {
 	for _, l := range r.Streams {
 		sum.Add(&l.Counts)
 	}
-	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Surplus: sum.Surplus}
+	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Surplus: sum.Surplus, Stale: sum.Stale}
 }
 
 // causeAtHub returns why the hub has lost messages, if its response shows that it has.
@@ -189,6 +189,9 @@ func (r *record) report(log *slog.Logger) {
 	sum := r.sum()
 	if n := sum.Surplus.Msgs; n > r.logged.Surplus.Msgs {
 		log.Error("the hub has stored more messages than this edge has accepted; look for duplicates there", "to", r.To, "messages", n-r.logged.Surplus.Msgs)
+	}
+	if n := sum.Stale.Msgs; n > r.logged.Stale.Msgs && !r.logged.Stale.Recent(sum.Stale.Last) { // keys may expire every second
+		log.Warn("keys were removed without a delete marker, so the hub keeps them; purge them there", "to", r.To, "keys", n-r.logged.Stale.Msgs)
 	}
 	for c, n := range sum.Lost {
 		if n.Msgs <= r.logged.Lost[c].Msgs {

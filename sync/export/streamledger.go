@@ -36,6 +36,7 @@ type streamLedger struct {
 	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
 	// staleKeys and deleted are the parts of seen.Keys and seen.Deleted that have explained a loss.
 	staleKeys, deleted uint64
+	unmarked           uint64 // Tally.Unmarked.Keys as last read
 }
 
 // balance holds the counters and positions of a stream ledger that are stored on disk.
@@ -50,6 +51,8 @@ type balance struct {
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	DeletedAt uint64 `json:"deleted_at,omitempty"`
 	KeysAt    uint64 `json:"keys_at,omitempty"`
+	// UnmarkedAt does the same for Tally.Unmarked.
+	UnmarkedAt uint64 `json:"unmarked_at,omitempty"`
 	// Counts holds all counts except Waiting, which is computed: Acked minus the stored, lost and
 	// superseded messages.
 	Counts fleet.Ledger `json:"counts"`

@@ -384,6 +384,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 	}
 	if m.agesUniformly() {
 		m.countDropped(st.First, c.Below-1)
+		m.expiringKeys(c.Below)
 		n, err := m.doPurge("", c.Below, 0)
 		r.Removed += n
 		if err != nil {

@@ -47,6 +47,7 @@ type hold struct {
 	// sequence of the last such message.
 	lost, lostAt uint64
 	taken        uint64 // the number of the export's messages that the stream has stored; see tally.go
+	unmarked     Unmarked
 	// begins and found cache the result of firstHeld. The export needs no message below begins, and
 	// found is set if it needs the message at begins. Neither field is saved.
 	begins uint64

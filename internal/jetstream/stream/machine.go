@@ -120,6 +120,7 @@ type Machine struct {
 	index     ttlIndex
 	removals  removals
 	removed   Removed
+	unmarked  Unmarked
 	unused    unused
 	ended     ended
 	marks     marks

@@ -88,6 +88,7 @@ func (m *Machine) removingLast(seq uint64) {
 	if msg, err := m.store.Load(seq); err == nil && m.hasKeys(msg.Subject) {
 		if s, _ := m.store.Subject(msg.Subject); s.Last == seq {
 			m.removed.Keys, m.removed.KeysAt = m.removed.Keys+1, max(m.removed.KeysAt, seq)
+			m.removingKey(&msg)
 		}
 	}
 }
@@ -95,6 +96,9 @@ func (m *Machine) removingLast(seq uint64) {
 // purgedKeys counts n messages that a purge by a wildcard has removed, none of them above last. They
 // may all have been the last of their keys.
 func (m *Machine) purgedKeys(pattern string, keep, n, last uint64) {
+	if all := cmp.Or(pattern, ">"); storage.HasWildcard(all) && m.hasKeys(all) {
+		m.countUnmarked(all, n, m.gone())
+	}
 	if n > 0 && keep == 0 && storage.HasWildcard(pattern) && m.hasKeys(pattern) {
 		m.removed.Keys, m.removed.KeysAt = m.removed.Keys+n, max(m.removed.KeysAt, last)
 	}

@@ -24,7 +24,8 @@ function losses({ ledger, lost_msgs: lost }) {
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
     ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : '',
-    ledger.surplus ? line(ledger.surplus, 'stored twice') : ''];
+    ledger.surplus ? line(ledger.surplus, 'stored twice') : '',
+    ledger.stale ? line(ledger.stale, 'removed without a delete marker, and stale at the hub') : ''];
 }
 
 const paused = entry => entry.paused ? html('div.soft', `Paused: ${entry.paused}`) : '';
@@ -132,6 +133,7 @@ function trouble({ exports, disk, waiting, state, budget, imports = [], live: en
   if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }) || Object.values(e.ledger?.lost || {}).some(recent))) return 'Messages were lost';
   if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
   if (exports.some(e => recent(e.ledger?.surplus))) return 'Messages were stored twice';
+  if (exports.some(e => recent(e.ledger?.stale))) return 'The hub keeps removed keys';
   if (budget?.stops_bulk) return 'The monthly budget is used up';
   if (imports.some(i => i.error)) return 'An import is failing';
   if (entries.some(l => l.refused)) return 'A live subject is off';

@@ -98,6 +98,7 @@ var definitions = []definition{
 	{"export_stored_messages", "edge stream to", "Messages that the hub has stored; it falls when the hub is restored."},
 	{"export_refused_messages_total", "edge stream to", "Publishes that the edge could not take."},
 	{"export_surplus_messages", "edge stream to", "Messages that the hub has stored beyond those that the edge has taken."},
+	{"export_stale_keys_total", "edge stream to", "Keys that the edge has removed without a delete marker, at most; the hub keeps them."},
 	{"export_failing", "edge stream to", "1 if an error blocks the export."},
 	{"export_paused", "edge stream to", "1 while the export's messages wait for its schedule or for the monthly budget."},
 	{"import_paused", "edge stream", "1 while the import waits for its schedule or for the monthly budget."},
