@@ -1,7 +1,9 @@
 package company
 
 import (
+	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet"
@@ -22,7 +24,7 @@ func (l *liveTraffic) check() error {
 		return err
 	}
 	for _, st := range l.shopTopics() {
-		if err := l.checkCounts(st); err != nil {
+		if err := errors.Join(l.checkCounts(st), l.checkAway(st)); err != nil {
 			return err
 		}
 	}
@@ -220,9 +222,7 @@ func (st shopTopic) counters(status *live.Status) (up, down live.Counters) {
 	return up, down
 }
 
-func (st shopTopic) has(subject string) bool {
-	return len(subject) > len(st.topic.name) && subject[:len(st.topic.name)+1] == st.topic.name+"."
-}
+func (st shopTopic) has(subject string) bool { return strings.HasPrefix(subject, st.topic.name+".") }
 
 // saveDrops keeps the counts that a restart resets (docs/link.md, "When a message does not arrive").
 func (l *liveTraffic) saveDrops(shop *machine) {
@@ -251,7 +251,7 @@ func (l *liveTraffic) traffic(st shopTopic, up bool) (t traffic) {
 		if t.published++; slices.ContainsFunc(b.arrivals, func(a hearing) bool { return beyond(a.to) }) {
 			t.arrived++
 		} else if l.takenByLink(b, st.shop) && slices.ContainsFunc(l.listeners, func(x *listener) bool {
-			return beyond(x) && (!up || !x.at.isShop) && x.group == "" && l.expects(x, b) && x.until.After(b.made.Add(time.Minute)) && l.reachedByLink(b, x)
+			return beyond(x) && (!up || !x.at.isShop) && x.group == "" && l.expects(x, b) && x.until.After(b.made.Add(time.Minute)) && (!up || l.besideLink(b, x.at, st.shop))
 		}) {
 			t.lost = append(t.lost, b)
 		}
@@ -262,7 +262,7 @@ func (l *liveTraffic) traffic(st shopTopic, up bool) (t traffic) {
 // takenByLink reports whether only the shop's link can have kept "no responders" from b's publisher.
 func (l *liveTraffic) takenByLink(b *bulletin, shop *machine) bool {
 	up := b.from == shop
-	if !b.asks || b.refused || !up && (len(l.c.hubs) > 1 || b.from != l.c.hubs[0]) || !l.c.only("sales", "live", "domains") {
+	if !b.asks || b.refused || !up && !l.besideLink(b, b.from, shop) || l.c.activities["rights"] != nil { // guests subscribe to everything
 		return false
 	}
 	return !slices.ContainsFunc(l.listeners, func(x *listener) bool {
@@ -270,10 +270,47 @@ func (l *liveTraffic) takenByLink(b *bulletin, shop *machine) bool {
 	})
 }
 
-// reachedByLink reports whether the way from the link's end to the listener was sound. A route does not
-// count the messages that are on its line (docs/cluster.md, "Limits").
-func (l *liveTraffic) reachedByLink(b *bulletin, x *listener) bool {
-	return x.at.isShop || len(l.c.hubs) == 1 && x.at == l.c.hubs[0] || l.paths.calm(b.made, b.made.Add(time.Minute), x.at)
+// besideLink reports whether no route or gateway between a node and the shop's link can have lost b. They
+// do not count what is on their lines (docs/cluster.md, "Limits"), or what meets the end of an edge's
+// subscription. A node that stops moves its edges first.
+func (l *liveTraffic) besideLink(b *bulletin, node, shop *machine) bool {
+	if len(l.c.hubs) == 1 && node == l.c.hubs[0] {
+		return true
+	}
+	until := b.made.Add(time.Minute)
+	if node != b.from && l.paths.calm(b.made, until, node) {
+		return true
+	}
+	stops := slices.DeleteFunc(l.c.eventsOf(disturbances...), func(e *event) bool {
+		return e.from.After(until) || !slices.Contains(l.paths.scope(node), e.at) && e.at != shop ||
+			slices.ContainsFunc(l.paths.recoveries(shop), func(t time.Time) bool { return t.After(e.until) && t.Before(b.made) }) && !slices.Contains(l.c.far, e.at)
+	})
+	return len(stops) == 1 && stops[0].cause == stopped && stops[0].at != node && len(l.c.hubs) > 1 && slices.Contains(l.c.hubs, stops[0].at)
+}
+
+// checkAway demands "no responders" from about two seconds after the first message that meets a cut
+// (docs/link.md, "Live subjects").
+func (l *liveTraffic) checkAway(st shopTopic) error {
+	for _, cut := range l.c.eventsOf(lineCut) {
+		if cut.at != st.shop || !l.paths.calm(cut.from.Add(-handover), cut.from.Add(-time.Nanosecond), st.shop) {
+			continue
+		}
+		first := map[bool]time.Time{}
+		for _, b := range l.bulletins {
+			up := b.from == st.shop
+			if _, leads := b.links(st.shop); b.topic != st.topic || !leads || !b.made.After(cut.from) || !b.made.Before(cut.until) ||
+				!b.sender.until.After(b.made.Add(transit)) || !l.takenByLink(b, st.shop) {
+				continue
+			}
+			if first[up].IsZero() {
+				first[up] = b.made
+			}
+			if b.made.Sub(first[up]) > aftermath && !l.c.during(cut.from.Add(-handover), b.made, l.c.ends(st.shop), replanned, reloaded, drained, stopped, limited) {
+				return stuck(`%v has not got "no responders", although the line was cut at %s`, b, cut.from.Format("15:04:05.000"))
+			}
+		}
+	}
+	return nil
 }
 
 // checkCounts compares the counts of a shop's entries with what the clients saw.

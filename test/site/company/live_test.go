@@ -112,6 +112,7 @@ func (l *liveTraffic) verbs() []verb {
 		{"publish-live", 8, place + " count=1|10|60 every=0s|4ms|40ms|500ms size=0|0|0|6000 asks=yes|no", l.publish},
 		{"subscribe-live", 8, place + " subjects=all|a|star group=none|none|desk|desk|crew for=1h|1h|15s|3s prefix=any|own", l.listen},
 		{"edit-entry", 6, "topic=first|first|last shop=SHOP subjects=all|all|a|star|star|none priority=normal|normal|high", l.edit},
+		{"crowd-entry", 1, place + " for=15s|1s|1m", l.crowd},
 		{"reload-limits", 2, "at=ANY payload=1MB|512KB|2MB", l.reloadLimits},
 	}
 }
@@ -343,6 +344,21 @@ func (l *liveTraffic) listen(a args) {
 	if leave := l.subscribe(at, model); a.duration("for") < time.Hour {
 		l.c.after(a.duration("for"), leave)
 	}
+}
+
+// crowd subscribes to more subjects than an entry announces one by one. No client publishes to them.
+func (l *liveTraffic) crowd(a args) {
+	st := l.chosen(a)
+	at, prefix := l.place(a, !st.topic.up), st.topic.name
+	if st.topic.prefixed && !at.isShop {
+		prefix = st.shop.Name + "." + prefix
+	}
+	l.c.after(a.duration("for"), l.c.keep(at, appUser, func(cl *client) {
+		for i := range 260 {
+			cl.ChanSubscribe(fmt.Sprint(prefix, ".", i, ".x"), make(chan *nats.Msg))
+		}
+		<-cl.ctx.Done()
+	}))
 }
 
 // subscribe keeps a listener like the model at a machine.

@@ -133,14 +133,17 @@ func (p *paths) atHub(t time.Time) time.Time {
 
 // lockedOut reports whether the shop was surely revoked for all that time.
 func (p *paths) lockedOut(shop *machine, from, until time.Time) bool {
-	p.c.mu.Lock()
-	events := slices.Clone(p.c.events)
-	p.c.mu.Unlock()
-	return slices.ContainsFunc(events, func(e *event) bool {
+	return slices.ContainsFunc(p.c.eventsOf(revoked), func(e *event) bool {
 		// The event includes the commands that begin and end it, which other troubles can prolong.
-		return e.cause == revoked && e.at == shop && from.After(e.from.Add(transit)) && until.Before(e.until.Add(-transit)) &&
+		return e.at == shop && from.After(e.from.Add(transit)) && until.Before(e.until.Add(-transit)) &&
 			p.calm(e.from, e.until, p.c.hubs[0]) && !p.c.during(e.from, e.until, []*machine{shop}, lineCut, lineSlow, diskSlow, diskFull, stopped, crashed)
 	})
+}
+
+func (c *company) eventsOf(causes ...cause) []*event {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(c.events), func(e *event) bool { return !slices.Contains(causes, e.cause) })
 }
 
 // setting is the history of something that an operator changes. Its first value is the zero value.

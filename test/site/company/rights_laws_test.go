@@ -9,6 +9,9 @@ import (
 )
 
 func (r *rights) check() error {
+	if err := r.checkSafe(); err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, n := range r.notes {
@@ -61,7 +64,12 @@ func (r *rights) forbids(n *note, got receipt) string {
 	if to.user == guestUser && !r.roles[to.at].ever(n.made, got.when, atOnce, func(g *role) bool { return g.mayReceive(got.subject) }) {
 		return "it may not subscribe to that"
 	}
-	if n.by == nil { // another activity has published it
+	if n.by == nil { // a stored file, or another activity's message
+		// A delivery shows the message's own subject. This one was on its way to an inbox beyond a link.
+		if to.user == guestUser && to.pattern == "_PR_.>" && !strings.HasPrefix(got.subject, "_PR_.") &&
+			!r.roles[to.at].ever(n.made, got.when, atOnce, func(g *role) bool { return g.mayReceive("_INBOX.x") }) {
+			return "it may not subscribe to the inbox that this was for"
+		}
 		if to.user == strangerUser && !strings.HasPrefix(got.subject, "open.") && r.c.only("sales", "live", "domains", "rights") {
 			return "it is in another account"
 		}

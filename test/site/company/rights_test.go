@@ -38,6 +38,7 @@ type rights struct {
 	barred  map[barrier]*setting[bool]
 	started bool
 	rushed  time.Time
+	files   map[string]*message // the message of each stream; see rights_streams_test.go
 
 	mu    sync.Mutex // guards the following, and their elements
 	ears  []*ear
@@ -126,7 +127,9 @@ func (r *rights) verbs() []verb {
 	return []verb{
 		{"say", 8, "at=ANY user=app|app|guest|stranger subject=open|hr|memo count=1|1|8 every=0s|20ms|400ms", r.say},
 		{"eavesdrop", 8, "at=ANY user=guest|guest|guest|stranger to=>|>|*.x|open.>|hr.>|memo.x|_PR_.>|_PR_.>|_INBOX.>|seen group=none|none|desk for=20s|3s|1m", r.eavesdrop},
-		{"use-reply-subject", 4, "at=same|same|same|ANY user=guest|guest|guest|app|stranger age=0|1|2|5 change=no|no|no|no|yes", r.reuse},
+		{"reuse-reply-subject", 4, "at=same|same|same|ANY user=guest|guest|guest|app|stranger age=0|1|2|5 change=no|no|no|no|yes", r.reuse},
+		{"read-files", 4, "shop=SHOP stream=FILES|FILES|FILES|SAFE by=pull|push|get", r.readFiles},
+		{"purge-safe", 1, "shop=SHOP by=request|rollup|reply", r.purgeSafe},
 		{"change-role", 5, "at=ANY role=reader|blind|service|fenced|hidden|trusted", r.changeRole},
 		{"bar", 4, "shop=SHOP by=publish|subscribe|deny for=10s|100ms|3s|30s", r.bar},
 		{"import-into-account", 2, "at=SHOP|hub1 what=stream|service|none", r.share},
@@ -155,10 +158,12 @@ func (r *rights) configure(c *company, options args) {
 func (r *rights) open() {
 	r.paths = watchPaths(r.c)
 	for _, shop := range r.c.shops {
-		e := devices.Edit{Prefix: new("")}
+		e := devices.Edit{Prefix: new(""), HubAPI: new(true)}
+		e.Entries.Extra.Publish.Allow = fileRights
 		e.Entries.Live = []plan.Live{{Up: "open.>"}, {Down: "open.>"}, {Up: "hr.>"}, {Down: "hr.>"}}
 		r.c.editPlan(shop, e)
 	}
+	r.createFiles()
 	desk := r.c.machine(r.options["desk"])
 	r.keep(desk, appUser, "*.x", "desk")
 	for _, m := range append([]*machine{desk}, r.c.shops...) {
@@ -235,7 +240,7 @@ func (r *rights) hear(e *ear, m *nats.Msg, inbox bool) {
 		return
 	}
 	n := r.byID[known.id]
-	if n == nil { // another activity's
+	if n == nil { // a stored file, or another activity's message
 		if r.heard[known] = true; e.user == guestUser || e.user == strangerUser {
 			r.notes = append(r.notes, &note{message: known, receipts: []receipt{{e, m.Subject, inbox, time.Now()}}})
 		}
@@ -317,7 +322,10 @@ func (r *rights) eavesdrop(a args) {
 	}
 	if r.exists(a["user"]) {
 		r.c.after(a.duration("for"), r.keep(at, a["user"], pattern, strings.TrimPrefix(a["group"], "none")))
-		r.c.after(transit+time.Millisecond, func() { r.chatter(at) })
+		r.c.after(transit+time.Millisecond, func() {
+			r.chatter(at)
+			r.readFiles(args{"shop": r.c.shops[0].Name, "stream": "FILES", "by": "pull"})
+		})
 	}
 }
 
