@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"petiole/internal/subject"
 )
 
 // This file sends messages to leaves.
@@ -15,6 +17,8 @@ type LeafMsg struct {
 	To []byte
 	// Groups lists the queue groups that the receiving side must deliver to.
 	Groups []string
+	// GroupsOnly is set if the receiving side's other subscribers get the message through another copy.
+	GroupsOnly bool
 	// Request is set if a client chose the subject and had the permission to publish there.
 	// Handlers that act for a client take only such messages; see [Requests].
 	Request bool
@@ -69,11 +73,11 @@ func (m *LeafMsg) Keep() *LeafMsg {
 		return kept
 	}
 	own := *kept
-	own.Groups = slices.Clone(m.Groups)
+	own.Groups, own.GroupsOnly = slices.Clone(m.Groups), m.GroupsOnly
 	return &own
 }
 
-// clone copies the message, except for the field Groups. One allocation holds all bytes.
+// clone copies the message, except for the fields Groups and GroupsOnly. One allocation holds all bytes.
 func (m *LeafMsg) clone() *LeafMsg {
 	kept := &struct {
 		LeafMsg
@@ -88,7 +92,7 @@ func (m *LeafMsg) clone() *LeafMsg {
 		buf = append(buf, *field...)
 		*field = buf[len(buf)-len(*field) : len(buf) : len(buf)]
 	}
-	c.Groups, c.owner, c.holders = nil, nil, &kept.n
+	c.Groups, c.GroupsOnly, c.owner, c.holders = nil, false, nil, &kept.n
 	return c
 }
 
@@ -127,6 +131,7 @@ type leafRouting struct {
 type leafCopy struct {
 	leaf   *Leaf
 	groups []string
+	plain  bool // the copy is also for subscribers outside of groups
 }
 
 // heldForHub is a copy of a message that is to be sent to the hub, but came through an import. It
@@ -213,6 +218,8 @@ func (s *LeafSubscription) deliver(p *Publisher) bool {
 	}
 	if c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue); queue != "" {
 		c.groups = append(c.groups, queue)
+	} else {
+		c.plain = true
 	}
 	return true
 }
@@ -247,7 +254,7 @@ func (p *Publisher) sendToLeaves() {
 	for i, c := range r.copies {
 		m := p.leafMsg()
 		m.Paced = len(m.To) > 0 && len(r.copies) == 1 && hasOneReceiver(p.cache.Lookup(m.To))
-		m.Groups = c.groups
+		m.Groups, m.GroupsOnly = c.groups, !c.plain && p.acc.Clustered() && c.leaf.hasPlain(p.cache.Lookup(p.to))
 		c.leaf.o.Kind.send(p, c.leaf, m)
 		if crowded := c.leaf.o.Crowded; crowded != nil && len(r.copies) == 1 && p.root.client != nil {
 			if short := crowded(); short != nil {
@@ -265,6 +272,19 @@ func (p *Publisher) sendToLeaves() {
 	r.refusers = r.refusers[:0]
 	r.copies, r.held, r.msg, r.kept = r.copies[:0], r.held[:0], LeafMsg{}, nil
 	r.stored, r.exported, r.claimed = false, false, false
+}
+
+// hasPlain reports whether the lookup result has a plain subscription of the leaf, or its stand-in. In a
+// cluster that may get another copy than the leaf's groups: a node passes a message on if its own members
+// do not take it, and two nodes share a leaf that moves.
+func (l *Leaf) hasPlain(e *subject.Entry[destination]) bool {
+	own := func(d destination) bool {
+		s, ok := d.(*LeafSubscription)
+		return ok && s.leaf == l
+	}
+	return slices.ContainsFunc(e.Plain, own) || slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool {
+		return isStandIn(bareGroup(g.Name)) && slices.ContainsFunc(g.Members, own)
+	})
 }
 
 // sendUp sends a message to the hub. If a local stream has stored the message, it is sent without

@@ -119,6 +119,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 
 	r := p.ensureLeaves()
+	msg.src.groupsOnly = m.GroupsOnly
 	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
 	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses

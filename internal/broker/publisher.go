@@ -157,7 +157,11 @@ func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered 
 	}
 	p.begin(m)
 	p.several = len(e.Plain)+len(e.Queues) > 1
-	for _, d := range e.Plain {
+	plain := e.Plain
+	if m.src.groupsOnly {
+		plain = nil
+	}
+	for _, d := range plain {
 		if d.deliver(p) {
 			delivered = true
 		}

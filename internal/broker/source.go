@@ -18,15 +18,16 @@ type source struct {
 	trace   *Trace   // nil unless the message is traced
 	receipt *Receipt // nil unless the publisher waits for the streams
 
-	via      via
-	request  bool  // handlers may act on the message; see origin.go
-	status   bool  // the message is a status, such as "no responders", that the server sends to the publishing client
-	sole     bool  // this server is the request's only receiver; see Forwarded.Sole
-	foreign  bool  // see Forwarded.MarkForeign
-	will     bool  // the server publishes a client's will, which is a write of that client
-	retained bool  // the will has passed Account.RetainWill
-	hops     uint8 // how often handlers have forwarded the message; see Msg.Hops
-	moves    uint8 // how often the message was passed on to another server to find a queue group's members; see Forwarded.Moves
+	via        via
+	request    bool  // handlers may act on the message; see origin.go
+	status     bool  // the message is a status, such as "no responders", that the server sends to the publishing client
+	sole       bool  // this server is the request's only receiver; see Forwarded.Sole
+	foreign    bool  // see Forwarded.MarkForeign
+	groupsOnly bool  // see LeafMsg.GroupsOnly
+	will       bool  // the server publishes a client's will, which is a write of that client
+	retained   bool  // the will has passed Account.RetainWill
+	hops       uint8 // how often handlers have forwarded the message; see Msg.Hops
+	moves      uint8 // how often the message was passed on to another server to find a queue group's members; see Forwarded.Moves
 	// noBackpressure is set when a stream import or a response brought the message into this account.
 	// Its publisher then does not wait for slow subscribers here.
 	noBackpressure bool

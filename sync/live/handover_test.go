@@ -46,6 +46,7 @@ func TestMoveLosesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub(3)
 		e := r.shop("s1")
+		r.client(e.broker).listen("cmd.>", "tills") // a group may get its copy through the other node
 		streams := []*stream{newStream(e.broker, "alarm.a", r.nodes[2].broker, "s1.alarm.a")}
 		for i, n := range r.nodes {
 			streams = append(streams, newStream(n.broker, fmt.Sprint("s1.cmd.", i), e.broker, fmt.Sprint("cmd.", i)))

@@ -115,6 +115,10 @@ func (l *Link) Why(subj string) string {
 	return l.route(&broker.LeafMsg{Subject: []byte(subj), Request: true}).Refused
 }
 
+// noOthers stands among a message's queue groups for [broker.LeafMsg.GroupsOnly]. No group has this name, so
+// an older peer ignores it.
+const noOthers = ""
+
 // codec converts between the broker's messages and frames. Each lane has its own.
 type codec struct {
 	l                     *Link
@@ -134,6 +138,9 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 	if len(m.To) > 0 {
 		f.Shown = m.Subject
 	}
+	if m.GroupsOnly {
+		f.Groups = append(slices.Clip(f.Groups), noOthers)
+	}
 	if len(m.Reply) > 0 {
 		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.route, f), m.Reply), '.'), m.Reply...)
 		f.Reply = c.reply
@@ -145,7 +152,7 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 // the counters in which to record the message, and the reason to drop it, or "".
 func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused string) {
 	l := c.l
-	*m = broker.LeafMsg{Header: f.Header, Data: f.Data, Groups: f.Groups, Request: f.Request}
+	*m = broker.LeafMsg{Header: f.Header, Data: f.Data, Groups: f.Groups, GroupsOnly: slices.Contains(f.Groups, noOthers), Request: f.Request}
 	t, prefix := l.tally, ""
 	if e := l.table().entryOf(f); e != nil {
 		t, prefix, refused = e.tally, e.prefix, c.decodeEntry(e, f, m)

@@ -248,6 +248,11 @@ func (l *liveTraffic) traffic(st shopTopic, up bool) (t traffic) {
 			continue
 		}
 		beyond := func(x *listener) bool { return (x.at == st.shop) != up }
+		for _, group := range []string{"desk", "crew"} { // a cluster may send a group its own copy
+			if !up && len(l.c.hubs) > 1 && slices.ContainsFunc(l.listeners, func(x *listener) bool { return x.group == group && beyond(x) && x.wants(b) }) {
+				t.published++
+			}
+		}
 		if t.published++; slices.ContainsFunc(b.arrivals, func(a hearing) bool { return beyond(a.to) }) {
 			t.arrived++
 		} else if l.takenByLink(b, st.shop) && slices.ContainsFunc(l.listeners, func(x *listener) bool {
