@@ -163,6 +163,7 @@ func (e *Edit) add(r, given *Rights) {
 		override(&i.MaxBytes, e.MaxBytes)
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
+	before := r.Clone().Exports
 	for _, named := range given.Exports {
 		// If the export exists already, it keeps the options that the edit does not set, and those
 		// of its subjects that do not overlap the new ones.
@@ -170,6 +171,9 @@ func (e *Edit) add(r, given *Rights) {
 		x := plan.Export{Stream: named.Stream, Prefix: given.Prefix}
 		if i := slices.IndexFunc(r.Exports, same); i >= 0 {
 			x = r.Exports[i]
+		} else if former, ok := retargeted(before, given.Exports, &named); ok {
+			x = former
+			x.Subjects = nil
 		}
 		replaced := func(s string) bool {
 			return slices.ContainsFunc(named.Subjects, func(n string) bool { return subject.Overlaps(n, s) })
@@ -189,6 +193,19 @@ func (e *Edit) add(r, given *Rights) {
 		override(&x.Schedule, e.Schedule)
 		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool { return !same(*other) && replaced(s) })
 	}
+}
+
+// retargeted returns the export that named continues under another target: the only one whose
+// subjects it takes, provided that the given exports take all of them.
+func retargeted(before, given []plan.Export, named *plan.Export) (former plan.Export, ok bool) {
+	donors := slices.DeleteFunc(slices.Clone(before), func(x plan.Export) bool { return !subject.AnyOverlap(x.Subjects, named.Subjects) })
+	if len(donors) != 1 {
+		return former, false
+	}
+	stays := func(s string) bool {
+		return !slices.ContainsFunc(given, func(g plan.Export) bool { return subject.AnyOverlap([]string{s}, g.Subjects) })
+	}
+	return donors[0], !slices.ContainsFunc(donors[0].Subjects, stays)
 }
 
 func (e *Edit) remove(r, given *Rights) {

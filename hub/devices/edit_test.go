@@ -59,6 +59,9 @@ func TestEdit(t *testing.T) {
 		"a subject moves": {
 			edit: Edit{Entries: exports("stock.>=STOCK")}, removed: sales, added: "export pos.>=SALES (prefix p, keep 7d)|export stock.>=STOCK (prefix p)|write STOCK",
 		},
+		"all subjects move": {
+			edit: Edit{Entries: exports("pos.>,stock.>=NEW")}, removed: sales + "|write SALES", added: "export pos.>,stock.>=NEW (prefix p, keep 7d)|write NEW",
+		},
 		"a stream moves":    {edit: Edit{Entries: exports("R=OTHER")}, removed: stream + "|write READINGS", added: "export R=OTHER (prefix p)|write OTHER"},
 		"remove a subject":  {edit: Edit{Entries: exports("pos.>=SALES"), Remove: true}, removed: sales, added: "export stock.>=SALES (prefix p, keep 7d)", ended: 1},
 		"remove an export":  {edit: Edit{Entries: exports("stock.>,pos.>=SALES"), Remove: true}, removed: sales + "|write SALES", ended: 1},
