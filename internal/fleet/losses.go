@@ -71,7 +71,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.To, plural(l.Surplus.Msgs, "message", "messages"))
 		}
 		if l.Refused.Recent(now) {
-			return fmt.Sprintf("Make room for %s at the edge, or raise its limits: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
+			return fmt.Sprintf("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
 		}
 		if l.Stale.Recent(now) {
 			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too.", x.To, plural(l.Stale.Msgs, "key", "keys"))
@@ -93,7 +93,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	case Unexported:
 		return fmt.Sprintf("Check its exports: %s had not reached %s when %s %s taken out of the export.", n, x.To, they, were)
 	case Rejected:
-		return fmt.Sprintf("Check max_msg_size and discard_new_per_subject of %s at the hub: it has rejected %s.", x.To, n)
+		return fmt.Sprintf("Check the size limit, per-subject limit, transform and counter setting of %s at the hub: it has rejected %s.", x.To, n)
 	case HubRestored:
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
 	case HubDeleted:
