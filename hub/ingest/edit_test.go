@@ -70,7 +70,7 @@ func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
 }
 
 // An export is changed to write to another stream at the hub. The new stream gets only the messages
-// that were still waiting, and none that the old stream has.
+// that were still waiting, and none that the old stream has. The same holds for the way back.
 func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	lazy := timing
 	lazy.RetryMin = time.Hour // delays the moment at which the edge tells its own streams what the hub has acknowledged
@@ -82,6 +82,7 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 		"with a keep":     {export: transfer.Export{Subjects: []string{"a.*"}, Keep: time.Hour}},
 		"client's stream": {transfer.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
 		"interest":        {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
+		"kept interest":   {transfer.Export{Stream: "OWN", Keep: time.Hour}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
 		"work queue":      {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
 	} {
 		subtest(t, name, func(t *testing.T) {
@@ -105,6 +106,13 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 			send(t, js, "a.5")
 			arrive(t, h, "PLANT_B", "a.4 a.5")
 			counted(t, l, 2, 0, 0)
+			must(t, l.Close())
+			send(t, js, "a.6")
+			c.export.To = "PLANT_A"
+			l = configured(t, edge, h, timing, c.export)
+			send(t, js, "a.7")
+			arrive(t, h, "PLANT_A", "a.1 a.2 a.3 a.6 a.7")
+			counted(t, l, 5, 0, 0)
 		})
 	}
 }
@@ -271,6 +279,48 @@ func TestRefusedStreamLeavesCapture(t *testing.T) {
 				t.Errorf("after %q: %+v, %v", says, ack, err)
 			}
 		}
+	})
+}
+
+// No update of a stream hides messages from the export that reads it.
+func TestUpdatesKeepSubjectsExported(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		edge, h, js, _ := pair(t, nil)
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
+		all := []string{"pos.>"}
+		update := func(cfg jetstream.StreamConfig, refusal string) {
+			t.Helper()
+			if _, err := js.CreateOrUpdateStream(t.Context(), cfg); (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
+				t.Fatalf("%+v: %v, want %q", cfg, err, refusal)
+			}
+		}
+		marked := func(n *engine.Engine, name, key, want string) {
+			t.Helper()
+			if s, ok := n.Stream(name); !ok || s.Config().Metadata[key] != want {
+				t.Fatalf("%s is gone, or its %s is not %q", name, key, want)
+			}
+		}
+		update(jetstream.StreamConfig{Name: "EXPORT_PLANT", Subjects: []string{"pos.1"}}, "keep its subjects")
+		update(jetstream.StreamConfig{Name: "EXPORT_PLANT", Subjects: all, MaxMsgs: 5}, "")
+		marked(edge.engine, "EXPORT_PLANT", engine.MetaExport, "PLANT")
+		send(t, js, "pos.1")
+
+		for range 2 { // a creation, then an update
+			update(jetstream.StreamConfig{Name: "POS", Subjects: all, Metadata: map[string]string{engine.MetaExport: "PLANT"}}, "")
+			marked(edge.engine, "POS", engine.MetaExport, "")
+		}
+		update(jetstream.StreamConfig{Name: "POS", Subjects: []string{"pos.1"}}, "take all of that subject")
+		update(jetstream.StreamConfig{Name: "POS", Subjects: all, SubjectTransform: &jetstream.SubjectTransformConfig{Source: "pos.>", Destination: "v2.>"}}, "without a transform")
+		send(t, js, "pos.2")
+		counted(t, l, 2, 0, 0)
+
+		update(jetstream.StreamConfig{Name: "POS", Subjects: []string{"other"}}, "")
+		send(t, js, "pos.3")
+		arrive(t, h, "PLANT", "pos.1 pos.2 pos.3")
+
+		_, err := connect(t, h.node).UpdateStream(t.Context(), jetstream.StreamConfig{Name: "PLANT", MaxMsgs: 100})
+		must(t, err)
+		marked(h.engine, "PLANT", engine.MetaIngest, "true")
 	})
 }
 

@@ -45,10 +45,11 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if refused := requests.CheckPedantic(&req.StreamConfig, r.o.Cluster.State().Configs(r.acc.Name())); req.Pedantic && refused != nil {
+	find := r.o.Cluster.State().Configs(r.acc.Name())
+	if refused := requests.CheckPedantic(&req.StreamConfig, find); req.Pedantic && refused != nil {
 		return nil, refused
 	}
-	cfg, refused := requests.NormalizeClustered(&req.StreamConfig)
+	cfg, refused := requests.NormalizeClustered(requests.KeepMetadata(find(r.Stream), &req.StreamConfig))
 	if refused != nil {
 		return nil, refused
 	}

@@ -218,11 +218,11 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 			return nil, res, refused
 		}
 	}
-	cfg, refused := requests.Normalize(in)
+	old := s.Config()
+	cfg, refused := requests.Normalize(requests.KeepMetadata(&old, in))
 	if refused != nil {
 		return nil, res, refused
 	}
-	old := s.Config()
 	if refused := cmp.Or(requests.CheckOrigins(cfg, a.streams.configOf(acc.Name())), requests.CheckUpdate(&old, cfg)); refused != nil {
 		return nil, res, refused
 	}

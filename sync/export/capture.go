@@ -68,6 +68,12 @@ type local struct {
 // transforming their subjects.
 func (s *local) covers(subj string) bool { return s.of == "" && !s.mapped && within(subj, s.subjects) }
 
+// blocks reports whether s was created by a client and stores messages that match subj, but does not
+// cover it. No stream can then supply subj to an export.
+func (s *local) blocks(subj string) bool {
+	return s.of == "" && !s.covers(subj) && subject.AnyOverlap([]string{subj}, s.subjects)
+}
+
 // within reports whether subj is a subset of one of the patterns.
 func within(subj string, patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
@@ -350,6 +356,35 @@ func fit(cfg *api.StreamConfig, to string, subjects []string) {
 	cfg.Metadata = meta
 }
 
+// guard refuses a client's configuration if it would keep messages from an export.
+func (s locator) guard(account string, next local) error {
+	streams := locals(s.e, account)
+	for _, have := range streams {
+		if have.name == next.name && have.of != "" && !slices.Equal(slices.Sorted(slices.Values(have.subjects)), slices.Sorted(slices.Values(next.subjects))) {
+			return overlapError("%s captures %q for the hub; keep its subjects, or change the export", have.name, have.subjects)
+		}
+	}
+	for _, c := range s.choices {
+		for _, subj := range c.Subjects {
+			// An export that is blocked already says so, and its streams must stay editable.
+			if c.account() == account && next.blocks(subj) && !slices.ContainsFunc(streams, func(o local) bool { return o.blocks(subj) }) {
+				return partialError("the export to "+c.To, subj)
+			}
+		}
+	}
+	return nil
+}
+
+func partialError(holder, subj string) error {
+	return overlapError("%s captures %q for the hub; take all of that subject, without a transform, or change the export", holder, subj)
+}
+
+func overlapError(format string, args ...any) error {
+	refused := *api.ErrStreamSubjectOverlap
+	refused.Description += ": " + fmt.Sprintf(format, args...)
+	return &refused
+}
+
 // plan implements [jetstream.Planner]. When a client creates or updates a stream with subjects that
 // a capture stream stores for an export, the capture stream gives those subjects up to the client's
 // stream.
@@ -358,7 +393,10 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 	wanted := func(c SubjectExport) bool {
 		return c.account() == account && subject.AnyOverlap(c.Subjects, cfg.Subjects)
 	}
-	if heir.of != "" || !slices.ContainsFunc(s.choices, wanted) {
+	if heir.of != "" {
+		return plan, s.guard(account, heir)
+	}
+	if !slices.ContainsFunc(s.choices, wanted) {
 		return plan, nil
 	}
 	for _, st := range s.e.StreamsOf(account) {
@@ -367,13 +405,14 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 			continue
 		}
 		for _, subj := range subjects {
-			if subject.AnyOverlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // refuse: the part of the subject that the new stream does not store would no longer be exported
-				refused := *api.ErrStreamSubjectOverlap
-				refused.Description += fmt.Sprintf(": %s captures %q for the hub; take all of that subject, without a transform, or change the export", st.Name(), subj)
-				return plan, &refused
+			if heir.blocks(subj) { // a capture stream gives a subject up whole
+				return plan, partialError(st.Name(), subj)
 			}
 		}
 		plan.Donors = append(plan.Donors, st)
+	}
+	if err := s.guard(account, heir); err != nil {
+		return plan, err
 	}
 	st, exists := s.e.StreamOf(account, cfg.Name)
 	for _, c := range s.choices {

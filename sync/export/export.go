@@ -114,6 +114,9 @@ type State struct {
 	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then
 	// say nothing about another hub.
 	MultiHub bool
+	// Ceded is the latest range of sequences that other exports sent while this one was not
+	// configured. It is zero if there is none.
+	Ceded storage.Span
 }
 
 // Prior holds the fields that identify a hub's position.

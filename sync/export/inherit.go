@@ -69,15 +69,25 @@ func (s locator) gone(st *jetstream.Stream, h *Hold) bool {
 // acknowledged returns the last sequence that the hub acknowledged, according to the export's
 // stored state.
 func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
-	b, err := states.Get(Key(st.UID(), to))
-	if err != nil || b == nil {
+	state, ok := formerState(states, st.UID(), to)
+	if !ok || len(state.History) == 0 {
 		return 0
 	}
-	state, err := DecodeState(b)
-	if err != nil || len(state.History) == 0 {
-		return 0
+	return state.Acknowledged()
+}
+
+// rejoin makes an export that returns to a stream begin after through, as a new export does. Its
+// old position at the hub would make it repeat what other exports have sent since. Call it before
+// the export gets its hold, and while no exporter runs.
+func rejoin(states StateStore, st *jetstream.Stream, to string, through uint64, log *slog.Logger) {
+	state, known := formerState(states, st.UID(), to)
+	have := st.DurableState()
+	if _, held := holdFor(st, to); held || !known || through < have.First || !state.cede(min(through, have.Last)) {
+		return
 	}
-	return state.History[len(state.History)-1].Through
+	if err := states.Put(Key(st.UID(), to), state.Encode()); err != nil {
+		log.Warn("messages that the hub has may be sent again", "stream", label(st), "to", to, "err", err)
+	}
 }
 
 // yields reports whether the hold h keeps messages on subjects that have been removed from its
@@ -134,13 +144,16 @@ func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 // inherit makes clients' streams keep unsent messages for new exports, and for subjects added to
 // exports. It must run before subjects are removed from other exports' holds. That removal would
 // erase how far those subjects were sent, and let the stream drop their unsent messages.
-func (s locator) inherit(p jetstream.Placer) {
+func (s locator) inherit(p jetstream.Placer, states StateStore, log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
 		streams := locals(s.e, c.account())
 		for _, of := range split(c.Subjects, streams) {
 			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
 				if h, held := holdFor(st, c.To); !held || !s.yields(st, &h) {
+					if !held {
+						rejoin(states, st, c.To, s.inherited(st, of.subjects), log)
+					}
 					_, _ = s.place(p, c, of, streams) // ignore the error: settle makes the same call later, and logs a failure
 				}
 			}
@@ -161,10 +174,11 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 		return
 	}
 	states := Meta(e.Meta()).(meta)
-	defer states.Close() // nothing was written, so an error of Close does not matter
+	defer states.Close() // nothing was written lazily, so an error of Close does not matter
 	s.catchUp(st, states, log)
 	want := c.Hold(&Location{})
 	want.Through = s.inherited(st, []string{">"})
+	rejoin(states, st, c.To, want.Through, log)
 	if err := st.Hold(&want); err != nil { // this failure is not fatal: the exporter sets the hold again when it starts
 		log.Warn("a stream does not keep messages for its export yet", "err", err)
 	}
@@ -183,6 +197,7 @@ func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Log
 			if n == 0 {
 				continue
 			}
+			rejoin(states, st, heir.To, heir.Through, log)
 			if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
 				return stranded, err
 			}

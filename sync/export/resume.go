@@ -99,7 +99,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	if !known {
 		st.MultiHub = st.MultiHub || len(st.History) > 0
 		return own.begin(st, frame.Position{}, Decision{
-			Action: Start, Next: min(max(st.Origin, 1), have.Last+1), Verified: true, Reason: "the hub has no position of this export",
+			Action: Start, Next: min(st.Skip(max(st.Origin, 1)), have.Last+1), Verified: true, Reason: "the hub has no position of this export",
 		}), nil
 	}
 	if own.copied(&st, hub) {
@@ -111,7 +111,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	}
 	d := Decision{Action: Continue, Next: a.through + 1, Verified: !a.doubtful, Reason: "the hub's position is valid"}
 	if !a.stands {
-		d.Next = min(max(d.Next, st.Origin, 1), have.Last+1)
+		d.Next = min(st.Skip(max(d.Next, st.Origin, 1)), have.Last+1)
 		if st.Prior == prior(hub) && frame.Generation(st.Incarnation) > frame.Generation(hub.Incarnation) {
 			d.Reason = "the hub has not seen this incarnation yet"
 			return own.begin(st, hub, d), nil
@@ -125,6 +125,10 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		d.Reason = fmt.Sprintf("the hub went back from %d to %d", st.History[n-1].Through, hub.Through)
 	}
 	own.ack(hub.Incarnation, hub.Through)
+	if next := min(st.Skip(d.Next), have.Last+1); next > d.Next { // only a new incarnation may leave sequences out
+		d.Next, d.Reason = next, fmt.Sprintf("other exports have sent %d to %d", d.Next, next-1)
+		return own.begin(st, hub, d), nil
+	}
 	if own[hub.Incarnation].Last != Running {
 		return own.begin(st, hub, d), nil
 	}

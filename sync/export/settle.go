@@ -34,14 +34,14 @@ func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog
 
 func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	states := Meta(s.e.Meta()).(meta)
-	defer states.Close() // nothing was written, so an error of Close does not matter
+	defer states.Close() // nothing was written lazily, so an error of Close does not matter
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
 	}
 	s.narrowCaptures(log)
 	s.passSubjects(p, log)
 	s.releaseSubjects(log)
-	s.inherit(p)
+	s.inherit(p, states, log)
 	chosen := map[[3]string]bool{}
 	find := func() (again bool) {
 		for i := range s.choices {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/storage"
 	"petiole/sync/frame"
 )
 
@@ -29,6 +30,37 @@ func (s *State) Acknowledge(points ...frame.ChainPoint) {
 	}
 }
 
+// Acknowledged returns the hub's last known position.
+func (s *State) Acknowledged() uint64 {
+	if n := len(s.History); n > 0 {
+		return s.History[n-1].Through
+	}
+	return max(s.Base, 1) - 1
+}
+
+// Skip returns the first sequence from next on that other exports have not sent in this one's place.
+// A hub that lacks earlier messages gets all later ones too: a duplicate is better than a loss.
+func (s *State) Skip(next uint64) uint64 {
+	if s.Ceded.First <= next && next <= s.Ceded.Last {
+		return s.Ceded.Last + 1
+	}
+	return next
+}
+
+// cede records that other exports have sent the messages after the hub's position, up to through. It
+// reports whether there are any.
+func (s *State) cede(through uint64) bool {
+	first := s.Acknowledged() + 1
+	if through < first {
+		return false
+	}
+	if s.Ceded.Last > 0 && first <= s.Ceded.Last+1 { // the hub's position is still before the previous range
+		first = min(first, s.Ceded.First)
+	}
+	s.Ceded = storage.Span{First: first, Last: through}
+	return true
+}
+
 // clone returns a copy that shares nothing with s.
 func (s *State) clone() State {
 	c := *s
@@ -39,10 +71,11 @@ func (s *State) clone() State {
 // Encode returns the state's form in a StateStore:
 //
 //	1 uid(16) incarnation base origin regressions flags prior incarnation (uvarint each)
-//	  prior, two unused chain points: through(uvarint) chain(16) each
+//	  prior, ceded first, ceded last: through(uvarint) chain(16) each
 //	  points(uvarint) {through chain(16)}…
 //
-// The first version writes only the flag Adopted.
+// The ceded range counts only if its flag is set, and its chains are unused. The first version
+// writes only the flag Adopted.
 func (s *State) Encode() []byte {
 	b := append([]byte{stateVersion}, s.UID[:]...)
 	b = binary.AppendUvarint(b, s.Incarnation)
@@ -50,7 +83,7 @@ func (s *State) Encode() []byte {
 	b = binary.AppendUvarint(b, s.Origin)
 	b = binary.AppendUvarint(b, s.Regressions)
 	flags := uint64(0)
-	for i, set := range []bool{s.Adopted, s.RunsRecorded, s.MultiHub} {
+	for i, set := range []bool{s.Adopted, s.RunsRecorded, s.MultiHub, s.Ceded.Last > 0} {
 		if set {
 			flags |= 1 << i
 		}
@@ -58,7 +91,7 @@ func (s *State) Encode() []byte {
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, s.Prior.Incarnation)
 	b = appendPoint(b, s.Prior.End)
-	b = appendPoint(appendPoint(b, frame.ChainPoint{}), frame.ChainPoint{})
+	b = appendPoint(appendPoint(b, frame.ChainPoint{Through: s.Ceded.First}), frame.ChainPoint{Through: s.Ceded.Last})
 	b = binary.AppendUvarint(b, uint64(len(s.History)))
 	for _, r := range s.History {
 		b = appendPoint(b, r)
@@ -101,8 +134,9 @@ func DecodeState(b []byte) (State, error) {
 	flags := next()
 	s.Adopted, s.RunsRecorded, s.MultiHub = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	s.Prior = Prior{Incarnation: next(), End: point()}
-	point()
-	point()
+	if first, last := point(), point(); flags&8 != 0 {
+		s.Ceded = storage.Span{First: first.Through, Last: last.Through}
+	}
 	n := next()
 	if n > MaxHistory {
 		return State{}, fmt.Errorf("%d chain points: %w", n, errState)

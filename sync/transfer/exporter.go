@@ -125,10 +125,7 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	x.mu.Lock()
 	x.state, x.loaded, x.held = st, true, holdState{}
-	x.through = max(st.Base, 1) - 1
-	if n := len(st.History); n > 0 {
-		x.through = st.History[n-1].Through
-	}
+	x.through = st.Skip(st.Acknowledged()+1) - 1
 	x.dirty = fresh || adopted
 	if x.dirty {
 		x.need++

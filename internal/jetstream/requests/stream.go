@@ -1,6 +1,11 @@
 package requests
 
-import "petiole/internal/jetstream/api"
+import (
+	"maps"
+	"strings"
+
+	"petiole/internal/jetstream/api"
+)
 
 var errMQTTName = Invalid("the server keeps this stream for MQTT: set its limits in the mqtt block of the configuration")
 
@@ -19,6 +24,9 @@ func CreateStream(name string, body []byte, find Lookup) (*api.StreamConfig, err
 	}
 	if cfg.MirrorDirect && cfg.Mirror == nil {
 		return nil, Invalid("stream has no mirror but does have mirror direct")
+	}
+	if cfg.Metadata[api.MetaExport] != "" && find(name) == nil { // a copy of a capture stream's configuration makes an ordinary stream
+		delete(cfg.Metadata, api.MetaExport)
 	}
 	if req.Pedantic {
 		if refused := CheckPedantic(cfg, find); refused != nil {
@@ -52,4 +60,26 @@ func UpdateStream(name string, body []byte) (*api.StreamConfigRequest, error) {
 		return nil, errMQTTName
 	}
 	return &req, nil
+}
+
+// KeepMetadata returns a client's update with the server's own metadata that it omits, because those
+// keys decide how the stream works. A client cannot set or change [api.MetaExport]. old may be nil.
+// Call it before [Normalize].
+func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
+	if old == nil {
+		return update
+	}
+	cfg := *update
+	cfg.Metadata = map[string]string{}
+	maps.Copy(cfg.Metadata, update.Metadata)
+	delete(cfg.Metadata, api.MetaExport)
+	for key, value := range old.Metadata {
+		if _, given := cfg.Metadata[key]; !given && strings.HasPrefix(key, "petiole.") {
+			cfg.Metadata[key] = value
+		}
+	}
+	if len(cfg.Metadata) == 0 {
+		cfg.Metadata = nil
+	}
+	return &cfg
 }
