@@ -184,8 +184,8 @@ func (l *Link) refusesUse(subj string) string {
 }
 
 // refusesEffects checks the side effects of a message whose subject the peer may publish to: an
-// acknowledgement can also pull messages, a rollup header can purge a stream, and a schedule's headers
-// name further subjects. It returns the reason to refuse the message, or "".
+// acknowledgement can also pull messages, a rollup header can purge a stream, and the headers of schedules
+// and conditions name further subjects. It returns the reason to refuse the message, or "".
 func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 	if m.Answer && hasPrefix(m.Subject, "$JS.") {
 		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
@@ -205,7 +205,7 @@ func (l *Link) refusesEffects(m *broker.LeafMsg) string {
 	if m.Answer || l.id == nil {
 		return ""
 	}
-	if refused := l.refusesScheduling(m.Header); refused != "" {
+	if refused := cmp.Or(l.refusesScheduling(m.Header), l.refusesConditions(m.Header)); refused != "" {
 		return refused
 	}
 	purges := false
@@ -260,6 +260,44 @@ func (l *Link) refusesScheduling(hdr []byte) string {
 		return ""
 	}
 	return refused
+}
+
+// refusesConditions checks the subjects that an edge's headers name as a condition of a publish. The
+// stream's refusal would reveal their last sequence or their number of messages. It returns the reason
+// to refuse the message, or "".
+func (l *Link) refusesConditions(hdr []byte) string {
+	if !bytes.Contains(hdr, []byte("Nats-Expected-")) {
+		return ""
+	}
+	var stream string
+	var patterns []string
+	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
+		name, value, found := bytes.Cut(line, []byte(":"))
+		switch value = bytes.TrimSpace(value); {
+		case !found:
+		case string(name) == "Nats-Expected-Stream" && stream == "":
+			stream = cmp.Or(string(value), "*") // a stream reads only the first, also if it is empty
+		case string(name) == "Nats-Expected-Last-Subject-Sequence-Subject":
+			patterns = append(patterns, string(value))
+		case string(name) == api.HeaderExpectedMsgs:
+			_, subj, _ := bytes.Cut(value, []byte(" "))
+			patterns = append(patterns, string(subj))
+		}
+	}
+	for _, p := range patterns {
+		if p != "" && !mayExpect(l.id.Rights(), stream, p) {
+			return "a header expects something of subjects that the hub does not permit this edge to use: permit them there, or name a stream that the edge may read in Nats-Expected-Stream"
+		}
+	}
+	return ""
+}
+
+// mayExpect reports whether the edge may learn of the messages within pattern. stream is the only
+// stream that would answer, or "".
+func mayExpect(r *plan.Rights, stream, pattern string) bool {
+	reads := func(im plan.Import) bool { return im.Bound() != ">" && subject.Subset(pattern, im.Bound()) }
+	return subject.Valid(pattern) &&
+		(r.MayPublishAll(pattern) || r.MaySubscribe(pattern, "") || r.MayRead(stream, pattern) || slices.ContainsFunc(r.Read, reads))
 }
 
 // refuseRequest answers the peer's request to the API with the reason for its refusal. Otherwise

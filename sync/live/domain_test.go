@@ -392,8 +392,8 @@ func TestPauseFollowsTheLine(t *testing.T) {
 // ask sends a request, and returns the answer with its status, or the error.
 func (c client) ask(subject, body string, header ...string) string {
 	m := &nats.Msg{Subject: subject, Data: []byte(body), Header: nats.Header{}}
-	if len(header) > 0 {
-		m.Header.Set(header[0], header[1])
+	for i := 0; i < len(header); i += 2 {
+		m.Header.Set(header[i], header[i+1])
 	}
 	answer, err := c.RequestMsg(m, time.Second)
 	if err != nil {

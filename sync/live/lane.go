@@ -344,7 +344,8 @@ func (l *Link) publish(c *codec, content []byte) error {
 		l.mqtt.retained.onLive(&f, &m)
 		l.noteForSessions(&f)
 		v := b.Publish(&m)
-		if f.Channel == channelWrite && v != broker.Delivered {
+		put := f.Channel == channelAPI && l.id != nil && hasPrefix(f.Subject, "$KV.")
+		if (f.Channel == channelWrite || put) && v != broker.Delivered {
 			l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")
 		}
 		switch v {

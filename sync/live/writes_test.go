@@ -112,6 +112,21 @@ func TestPublishThroughAnImport(t *testing.T) {
 	})
 }
 
+// A condition may name the subjects that the edge may read. A put that no stream takes is answered.
+func TestRefusedWritesThroughAnImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e, hub, shop := r.importing("jobs.s1.done $KV.UP.s1", plan.Import{Stream: "KV_UP"})
+		must(hub.js("").CreateStream(ctx, jetstream.StreamConfig{Name: "KV_UP", MaxMsgsPerSubject: 1, Mirror: &jetstream.StreamSource{Name: "JOBS"}}))
+		r.imports(e, "KV_UP")
+		const put, of = "$JS.hub.API.$KV.UP.s1", "Nats-Expected-Last-Subject-Sequence-Subject"
+		contains(t, "a bucket without subjects", shop.ask(put, ""), "the hub has not stored")
+		contains(t, "a condition on a readable key", shop.ask(put, "", of, "$KV.UP.s2"), "the hub has not stored")
+		contains(t, "a condition on another bucket", shop.ask(put, "", of, "$KV.HR.s2"), "a header expects")
+		r.imports(e, "JOBS")
+		contains(t, "a condition on a readable stream", shop.ask("jobs.s1.done", "", of, "old.>", "Nats-Expected-Last-Subject-Sequence", "0", "Nats-Expected-Stream", "JOBS"), `"seq":1`)
+	})
+}
+
 // An object is put and deleted through an import. No chunk is dropped, although a client sends more
 // than the link's queue holds. An object that has lost a chunk gets no description.
 func TestPutThroughAnImport(t *testing.T) {
