@@ -112,8 +112,12 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 				continue
 			}
 			p := Position{id.account, im.Stream, im.Selection().Subject(), im.Through}
-			if !e.edge.Online && b.created(id.account, im.Stream).After(e.edge.Seen) { // the edge has an earlier stream of that name
-				p.Through = 0
+			if !e.edge.Online {
+				if created := b.created(id.account, im.Stream); created.IsZero() { // the stream is deleted
+					im.Current = false
+				} else if created.After(e.edge.Seen) { // the edge has an earlier stream of that name
+					p.Through = 0
+				}
 			}
 			fn(e, im, p)
 		}

@@ -71,6 +71,13 @@ func TestImportsOfAnOfflineEdge(t *testing.T) {
 	h.edges = []fleet.Edge{{Name: "shop", ID: "U1", Connected: h.now}}
 	expect("behind 0 false") // the edge may not have asked for its import yet
 	expect("")
+
+	h.edges = []fleet.Edge{{Name: "shop", ID: "U1", Imports: []fleet.Import{{Stream: "KV_P", Through: 7, Current: true}}}}
+	expect("current 0 false")
+	h.edges = nil
+	expect("current 0 false")
+	check(js.DeleteStream(t.Context(), "KV_P"))
+	expect("behind 0 false")
 }
 
 // The hub's counts of live messages continue on a new connection. The edge's own are not added twice.

@@ -158,9 +158,12 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		return err
 	}
 	if old != nil {
-		if lost, err = next.inherit(old, c, a.streams.all()); err != nil {
-			return err
-		}
+		lost, err = next.inherit(old, c, a.streams.all())
+	} else {
+		err = next.adoptCopies(a.streams.all())
+	}
+	if err != nil {
+		return err
 	}
 	if err := a.moveConsumers(old, next, c.Shared); err != nil {
 		return err
@@ -186,7 +189,8 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 // holds consumersMu.
 func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stream) (lost uint64, err error) {
 	copies := old.localCopies(streams)
-	if lost, err = old.unprocessed(c, s, old.readers(c, copies)); err != nil {
+	readers := old.readers(c, copies)
+	if lost, err = old.unprocessed(c, s, readers); err != nil {
 		return 0, err
 	}
 	local := old.replica.Config().Import.Local
@@ -196,11 +200,17 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 	} else if len(back) > 0 {
 		local.Identity = back[0].Identity
 	}
+	if was := local.Filtered; was.Through > c.Shared {
+		local.Filtered = api.FilterLoss{}
+	} else if was.Msgs > 0 && s.filterLoss(was.From, was.To, was.Through, readers) == was { // all are back, and no reader has passed one
+		local.Lost, local.Filtered = local.Lost-min(local.Lost, was.Msgs), api.FilterLoss{}
+	}
 	if now := time.Now(); lost > 0 {
 		if now.Sub(time.Unix(local.LostAt, 0)).Abs() > 24*time.Hour {
 			local.Lost = 0
 		}
 		local.Lost, local.LostAt = local.Lost+lost, now.Unix()
+		local.Filtered = old.filterLoss(old.importFilter(), s.importFilter(), c.Shared, readers)
 	}
 	return lost, s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local = local })
 }

@@ -2,10 +2,13 @@ package jetstream
 
 import (
 	"slices"
+	"sync"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
+	"petiole/storage"
 )
 
 // A history that an import has left may return: the hub's stream is created empty and restored
@@ -86,4 +89,37 @@ func (s *Stream) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
 			cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = api.DeliverByStartSequence, through+1, nil
 		}
 	}
+}
+
+// AwaitedThrough returns how far this server's mirrors and sources have copied an earlier stream with
+// the name of the new import s. They would take an import that has less for a restored one.
+func (e *Engine) AwaitedThrough(s *Stream) (through uint64) {
+	for _, c := range s.localCopies(e.streams.all()) {
+		if pos := c.CopyPosition(c.src); pos.Stop == 0 {
+			through = max(through, pos.Through)
+		}
+	}
+	return through
+}
+
+// adoptCopies lets the mirrors and sources of a removed import continue in the new import s. It gives
+// s the identity that they know, if it has the newest message of one of them. Only that message proves
+// the same history. The caller holds consumersMu.
+func (s *Stream) adoptCopies(streams map[catalog.ID]*Stream) error {
+	var furthest command.CopyPosition
+	for _, c := range s.localCopies(streams) {
+		pos := c.CopyPosition(c.src)
+		if pos.Stop != 0 || pos.Newest.Seq <= furthest.Newest.Seq {
+			continue
+		}
+		if err := s.View(func(store storage.Store, _ sync.Locker) error {
+			if m, err := store.Load(pos.Newest.Seq); err == nil && m.Time == pos.Newest.Time {
+				furthest = pos
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	return s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Identity = furthest.Origin })
 }

@@ -52,11 +52,13 @@ func (c localCopy) reads(name string) bool {
 	return strings.HasPrefix(name, req.ConsumerName())
 }
 
-// localCopies returns the mirrors and sources of s among streams.
+// localCopies returns the mirrors and sources of s among streams. For a hidden import these are the
+// ones that will read it.
 func (s *Stream) localCopies(streams map[catalog.ID]*Stream) (list []localCopy) {
+	name := s.replica.Config().Name
 	for _, other := range streams {
 		for _, src := range other.replica.Config().Origins() {
-			if src.External == nil && src.Name == s.Name() && other.Account() == s.Account() {
+			if src.External == nil && src.Name == name && other.Account() == s.Account() {
 				list = append(list, localCopy{other, src})
 			}
 		}
@@ -192,4 +194,33 @@ func (s *Stream) count(filter string, after, through uint64) (n uint64, err erro
 		})
 	})
 	return n, err
+}
+
+// importFilter returns the pattern that selects the messages of the import s.
+func (s *Stream) importFilter() string { return cmp.Or(s.replica.Config().Mirror.FilterSubject, ">") }
+
+// filterLoss counts what a change of the filter would take from the readers of s. After an error it
+// returns no messages, so that no loss is taken back.
+func (s *Stream) filterLoss(from, to string, through uint64, readers []importReader) api.FilterLoss {
+	loss, done := api.FilterLoss{From: from, To: to, Through: through, Readers: len(readers)}, through
+	for _, r := range readers {
+		done = min(done, r.Finished())
+	}
+	if subject.Subset(from, to) || s.View(func(store storage.Store, _ sync.Locker) error {
+		return storage.RangeIntact(store, done+1, func(m storage.Message) bool {
+			if m.Seq <= through && subject.Matches(from, m.Subject) && !subject.Matches(to, m.Subject) {
+				before := loss.Needs
+				for _, r := range readers {
+					if r.Unfinished(m.Seq, m.Subject) {
+						loss.Needs++
+					}
+				}
+				loss.Msgs += min(loss.Needs-before, 1)
+			}
+			return m.Seq < through
+		})
+	}) != nil {
+		return api.FilterLoss{}
+	}
+	return loss
 }

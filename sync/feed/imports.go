@@ -236,7 +236,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 		return context.Cause(f.ctx)
 	}
 	_, old := e.streams(f.stream.Account(), cfg.Name)
-	if (!f.batch.current || f.req.RemovalsOnly) && !usefulEarly(cfg, old, f.batch.through) {
+	if (!f.batch.current || f.req.RemovalsOnly) && !e.usefulEarly(f.stream, old, f.batch.through) {
 		return nil
 	}
 	var common jetstream.Continuity
@@ -251,9 +251,10 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 
 // usefulEarly reports whether a hidden import that has only come through the given sequence serves
 // clients better than old, which may be nil.
-func usefulEarly(cfg *api.StreamConfig, old *jetstream.Stream, through uint64) bool {
+func (e *Edge) usefulEarly(hidden, old *jetstream.Stream, through uint64) bool {
+	cfg := hidden.SharedConfig()
 	if old == nil {
-		return !cfg.ImportsBucket()
+		return !cfg.ImportsBucket() && through >= e.o.Engine.AwaitedThrough(hidden)
 	}
 	return old.SharedConfig().GaveUp() && !cfg.ImportsKeys() && through >= old.State().Last
 }

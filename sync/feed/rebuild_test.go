@@ -364,3 +364,76 @@ func TestFilterIsCountedOnce(t *testing.T) {
 		expect("a purge by pattern", 5, false)
 	})
 }
+
+// The hub's mirror of a bucket has its origin's subjects. Clients read its import, and a filter is refused.
+func TestImportOfAMirroredBucket(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "ORIG"})).PutString(r.ctx, "a", "1"))
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "P", Mirror: &natsjs.StreamSource{Name: "ORIG"}}))
+		r.permit("KV_P")
+		r.imports("KV_P")
+		r.connect()
+		r.expect("KV_P", "1=1")
+		kv := must(r.edge.js.KeyValue(r.ctx, "P"))
+		equal(t, "the value", string(must(kv.Get(r.ctx, "a")).Value()), "1")
+		r.imports("KV_P:a")
+		r.await(Building, "a filter selects no key")
+	})
+}
+
+// A source and a mirror continue when their import is removed and added again, unless the hub's stream is another.
+func TestCopiesContinueThroughARemoval(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 60) // several batches
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}}))
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "COPY", Mirror: &natsjs.StreamSource{Name: "S"}}))
+		readd := func(meanwhile func(), work, copied int) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			r.imports()
+			time.Sleep(time.Minute)
+			meanwhile()
+			r.imports("S")
+			time.Sleep(time.Minute)
+			equal(t, "messages of the source", len(r.edge.messages("WORK")), work)
+			equal(t, "messages of the mirror", len(r.edge.messages("COPY")), copied)
+		}
+		readd(func() { r.publish("s.a=new") }, 61, 61)
+		readd(func() {
+			check(r.hub.js.DeleteStream(r.ctx, "S"))
+			r.stream(natsjs.StreamConfig{})
+			r.fill("s.%d", 1, 70)
+		}, 131, 61)
+	})
+}
+
+// A corrected filter takes the loss back, unless a consumer has passed the messages meanwhile.
+func TestCorrectedFilter(t *testing.T) {
+	for _, passed := range []bool{false, true} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.stream(natsjs.StreamConfig{})
+			r.publish("s.a=1", "s.a=2")
+			r.imports("S:s.a")
+			r.connect()
+			r.await(Current, "")
+			must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+			r.imports("S:s.b")
+			r.expect("S", "")
+			equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 2)
+			if passed {
+				r.publish("s.b=3")
+				r.expect("S", "3=3")
+				must(r.fetch("C", 1, true))
+			}
+			r.imports("S:s.a")
+			r.expect("S", "1=1 2=2")
+			delivered := must(r.fetch("C", 9, true))
+			equal(t, "delivered nothing", len(delivered) == 0, passed)
+			equal(t, "still lost", int(r.edgeFeeds.Status()[0].Lost), 2-len(delivered))
+		})
+	}
+}

@@ -161,6 +161,8 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 		return origin.ErrNotServed
 	case !limits:
 		return fmt.Errorf("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
+	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
+		return fmt.Errorf("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or give the mirror that name", f.req.Source.Name, cfg.MirroredBucket())
 	}
 	defer f.edge.wake.Wake() // the subjects that take writes may change
 	return f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg))

@@ -653,6 +653,27 @@ func TestLowerMaxBytes(t *testing.T) {
 	})
 }
 
+// An import without room follows the number of messages that it lacks, and continues after their purge.
+func TestFullImportFollowsAPurge(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		s := r.stream(natsjs.StreamConfig{})
+		r.fill("s.%d", 1, 40)
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 21_000}}})
+		r.await(Building, api.ImportGaveUp)
+		time.Sleep(time.Minute)
+		r.fill("s.%d", 41, 42)
+		time.Sleep(time.Second)
+		equal(t, "lag", r.edgeFeeds.Status()[0].Lag, 42)
+		check(s.Purge(r.ctx))
+		r.publish("s.a=new")
+		time.Sleep(5 * time.Second)
+		equal(t, "messages", listing(r.edge.messages("S")), "43=new")
+	})
+}
+
 // An import can give up its file although another program has also taken the ballast's space.
 func TestImportYieldsAfterTheBallast(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

@@ -206,6 +206,9 @@ func (s *sender) grant(g *grant) error {
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
 	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
+	if name := s.granted.MirroredBucket(); name != "" { // the subjects of the messages show this name anyway
+		g.Config.Mirror = &api.StreamSource{Name: name}
+	}
 	return s.out(frame.Append(nil, typeGrant, mustJSON(g), s.req.Pack), s.progress())
 }
 
@@ -315,8 +318,9 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	if err != nil {
 		return false, fmt.Errorf("reading stream %q: %w", s.req.Stream, err)
 	}
+	same := b.count == s.count && b.pending == s.pending // an import without room is current although messages are pending
 	s.query.after, s.version, s.pending = b.through, b.version, b.pending
-	if b.current && b.msgs == 0 && b.count == s.count && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
+	if b.current && b.msgs == 0 && same && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
 		return true, nil
 	}
 	s.count, s.owed = b.count, !b.current

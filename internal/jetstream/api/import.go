@@ -1,8 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 )
@@ -13,6 +15,9 @@ const HubAPIPrefix = "$JS.hub.API"
 // MetaImport is a metadata key. STREAM.INFO shows it with the value "true" for an import, which is
 // an edge's read-only mirror of a hub's stream.
 const MetaImport = "petiole.import"
+
+// metaImportOf is a metadata key. It names the hub's stream if an import shows another one as its origin.
+const metaImportOf = "petiole.import_of"
 
 // Import marks a mirror as an import: an edge's read-only copy of a hub's stream. It holds the
 // limits and other settings of the hub's stream, which the edge only shows to clients. The hub
@@ -38,6 +43,9 @@ type Import struct {
 	Batched       bool          `json:"allow_batched,omitempty"`
 	Schedules     bool          `json:"allow_msg_schedules,omitempty"`
 
+	// MirroredBucket is [StreamConfig.MirroredBucket] of the hub's stream.
+	MirroredBucket string `json:"mirrored_bucket,omitempty"`
+
 	Local ImportState `json:"local,omitzero"`
 }
 
@@ -55,12 +63,25 @@ type ImportState struct {
 	// the filter no longer had them. LostAt is the time of that rebuild, in Unix seconds.
 	Lost   uint64 `json:"lost,omitempty"`
 	LostAt int64  `json:"lost_at,omitempty"`
+	// Filtered describes the part of Lost that the last change of the filter has caused.
+	Filtered FilterLoss `json:"filtered,omitzero"`
 	// ReadElsewhere is set once a mirror or a source on another server has read the import.
 	ReadElsewhere bool `json:"read_elsewhere,omitempty"`
 	// Former has the histories that rebuilds have left, newest first.
 	Former []FormerImport `json:"former,omitempty"`
 	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
 	Chunks []string `json:"chunks,omitempty"`
+}
+
+// FilterLoss describes the unprocessed messages up to the sequence Through that the filter From
+// selects, and the filter To does not.
+type FilterLoss struct {
+	From    string `json:"from"`
+	To      string `json:"to"`
+	Through uint64 `json:"through"`
+	Msgs    uint64 `json:"msgs"`
+	Readers int    `json:"readers"` // the import's consumers, mirrors and sources
+	Needs   uint64 `json:"needs"`   // like Msgs, but a message counts once for each reader that needs it
 }
 
 // FormerImport is a history of the hub's stream that a rebuild has left, and how far the import's
@@ -107,8 +128,20 @@ func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 			Sealed: o.Sealed, DenyDelete: o.DenyDelete, DenyPurge: o.DenyPurge, AllowRollup: o.AllowRollup,
 			AllowMsgTTL: o.AllowMsgTTL, MarkerTTL: o.SubjectDeleteMarkerTTL,
 			Counter: o.AllowMsgCounter, Atomic: o.AllowAtomicPublish, Batched: o.AllowBatchPublish, Schedules: o.AllowMsgSchedules,
+			MirroredBucket: o.MirroredBucket(),
 		},
 	}
+}
+
+// MirroredBucket returns the stream of the key-value bucket whose subjects this bucket has, if it
+// mirrors one of another name. Otherwise it returns "".
+func (c *StreamConfig) MirroredBucket() string {
+	m := c.Mirror
+	if m == nil || m.Name == c.Name || !strings.HasPrefix(c.Name, prefixKV) || !strings.HasPrefix(m.Name, prefixKV) ||
+		slices.ContainsFunc(m.SubjectTransforms, func(t SubjectTransform) bool { return t.Destination != "" }) {
+		return ""
+	}
+	return m.Name
 }
 
 // Shown returns the configuration as clients see it. An import shows the limits of the hub's stream
@@ -125,7 +158,23 @@ func (c *StreamConfig) Shown() StreamConfig {
 	s.Sealed, s.DenyDelete, s.DenyPurge, s.AllowRollup = o.Sealed, o.DenyDelete, o.DenyPurge, o.AllowRollup
 	s.AllowMsgTTL, s.SubjectDeleteMarkerTTL = o.AllowMsgTTL, o.MarkerTTL
 	s.AllowMsgCounter, s.AllowAtomicPublish, s.AllowBatchPublish, s.AllowMsgSchedules = o.Counter, o.Atomic, o.Batched, o.Schedules
+	if o.MirroredBucket != "" { // clients derive the subjects of keys from this name
+		s.Mirror = new(*c.Mirror)
+		s.Mirror.Name, s.Metadata[metaImportOf] = o.MirroredBucket, c.Name
+	}
 	return s
+}
+
+// ImportToMirror turns what [StreamConfig.Shown] returns for an import into an ordinary mirror of the
+// hub's stream. It leaves other configurations alone.
+func (c *StreamConfig) ImportToMirror() {
+	if c.Metadata[MetaImport] != "" && c.Mirror != nil {
+		c.Mirror.Name = cmp.Or(c.Metadata[metaImportOf], c.Mirror.Name)
+		c.AllowMsgCounter, c.AllowAtomicPublish, c.AllowBatchPublish, c.AllowMsgSchedules = false, false, false, false
+		c.SubjectDeleteMarkerTTL = 0
+	}
+	delete(c.Metadata, MetaImport)
+	delete(c.Metadata, metaImportOf)
 }
 
 // ImportedSubjects returns the subjects that an import holds, or nil for any other stream.

@@ -45,11 +45,8 @@ func Restore(name string, body []byte) (_ *api.StreamConfig, size uint64, _ erro
 		return nil, 0, api.ErrStreamMismatch
 	}
 	var state natsformat.State
-	_ = json.Unmarshal(req.State, &state)                   // the size only serves to refuse early
-	if c := &req.Config; c.Metadata[api.MetaImport] != "" { // the backup of an import becomes an ordinary mirror, which cannot have these settings
-		c.AllowMsgCounter, c.AllowAtomicPublish, c.AllowBatchPublish, c.AllowMsgSchedules = false, false, false, false
-	}
-	delete(req.Config.Metadata, api.MetaImport)
+	_ = json.Unmarshal(req.State, &state) // the size only serves to refuse early
+	req.Config.ImportToMirror()
 	return &req.Config, state.Bytes, CheckRestore(&req.Config)
 }
 

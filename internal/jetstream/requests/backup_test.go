@@ -1,9 +1,11 @@
 package requests
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
@@ -27,5 +29,23 @@ func TestRestoredConsumers_ObeyOnlyTheOperatorsLimits(t *testing.T) {
 	}
 	if _, err := add(allowed, 1); !errors.Is(err, api.ErrMaximumConsumersLimit) {
 		t.Errorf("one more gives %v", err)
+	}
+}
+
+func TestRestore_MakesAnImportAMirror(t *testing.T) {
+	shown := api.ImportConfig("KV_P", "", &api.StreamConfig{
+		Name: "KV_P", Mirror: &api.StreamSource{Name: "KV_ORIG"}, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Minute,
+		AllowMsgCounter: true, AllowAtomicPublish: true, AllowBatchPublish: true, AllowMsgSchedules: true,
+	}).Shown()
+	body, err := json.Marshal(map[string]any{"config": &shown})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, _, err := Restore("KV_P", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if refused := checkCopy(cfg); refused != nil || cfg.Mirror.Name != "KV_P" || len(cfg.Metadata) > 0 {
+		t.Errorf("got %v for %+v, a mirror of %s", refused, cfg, cfg.Mirror.Name)
 	}
 }

@@ -110,8 +110,8 @@ func (d *driver) mayMakeRoom() bool {
 	return !d.r.Config().ImportsBucket() || time.Since(d.fullSince) >= bucketGrace
 }
 
-// makeRoom reads only the hub's removals, until the message that did not fit has room. A rebuild also
-// takes room from the stream that it replaces.
+// makeRoom reads only the hub's removals, until the message that did not fit has room, or the hub has
+// removed half of what the import lacks. A rebuild also takes room from the stream that it replaces.
 func (d *driver) makeRoom(full *noRoomError) error {
 	size := int64(full.size)
 	fits := func() bool {
@@ -159,7 +159,10 @@ func (d *driver) makeRoom(full *noRoomError) error {
 	}
 	defer feed.Close()
 	defer d.attach(feed)()
-	for !fits() {
+	d.mu.Lock()
+	mostLag := d.lag
+	d.mu.Unlock()
+	for first := true; !fits(); first = false {
 		b, err := feed.Next(ctx)
 		if err != nil {
 			return err
@@ -167,13 +170,18 @@ func (d *driver) makeRoom(full *noRoomError) error {
 		if len(b.Msgs) > 0 {
 			return errors.New("the hub has sent messages to an import that asked only for removals")
 		}
-		if err := d.store(ctx, &b.Copy); err != nil {
-			return err
+		if first || b.First > d.r.Store.State().First || len(b.Drop) > 0 { // a new count alone is not worth a record
+			if err := d.store(ctx, &b.Copy); err != nil {
+				return err
+			}
 		}
 		d.mu.Lock()
 		d.lag = b.Pending
 		d.mu.Unlock()
 		feed.Confirm(d.pos)
+		if mostLag = max(mostLag, b.Pending); b.Pending <= mostLag/2 { // not after each removal: a try costs a batch on the line
+			break
+		}
 	}
 	return nil
 }
