@@ -140,9 +140,10 @@ func TestValueFollowsWhenTheReceiverHasRoom(t *testing.T) {
 		w.has("without room", "")
 		device := w.subscriber("t/#")
 		time.Sleep(time.Minute)
+		w.equal("copies from the retries", heard(device), "")
 		w.store.SetMaxRetained(0)
 		time.Sleep(2 * time.Minute)
-		w.equal("copies from the retries", heard(device), "")
+		w.equal("what a subscriber from the meantime has got", heard(device), pair)
 		w.has("with room", pair)
 	})
 }

@@ -45,7 +45,7 @@ const (
 	modeAgain  = 0 // the value may have crossed before, so it gives way to a later change at the receiver
 	modeNew    = 1
 	modeMissed = 2 // subscribers and streams have missed the value, so they get it even if it equals the last one
-	modeStore  = 3 // subscribers have got the value, but the receiver could not store it
+	modeStore  = 3 // the receiver could not store the value; subscribers get it again only when that succeeds
 )
 
 // An answer has one of these bytes for each item of the request. A hub appends the place of each topic.

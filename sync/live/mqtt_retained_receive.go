@@ -361,6 +361,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 		}
 	}
 	b.Flush()
+	var late []retainedValue
 	for timeout := time.After(retryRetained); open > 0; open-- {
 		select {
 		case res := <-results:
@@ -368,6 +369,10 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			if len(res.lacks) == 0 {
 				answers[res.index] = answerDone
 				r.received(f, v.topic, v.version, hashes[res.index])
+				if v.mode == modeStore {
+					v.mode = modeAgain
+					late = append(late, v)
+				}
 				continue
 			}
 			answers[res.index] = answerFull
@@ -379,6 +384,9 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 		case <-r.l.s.Context().Done():
 			return answers
 		}
+	}
+	if len(late) > 0 { // a client that has subscribed since the first attempt has got neither that nor a retained message
+		r.retain(c, f, late, wanted)
 	}
 	if r.known != nil {
 		return answers
