@@ -28,6 +28,9 @@ func (q *ackQueue) updateHeld(p *publication) {
 	case !held && p.held:
 		srv.countHeld(-1)
 	}
+	if p.held || len(p.lacks) > 0 {
+		q.c.acc.noteUnstored(p.msg, p.lacks)
+	}
 	if p.held = len(p.lacks) > 0; !p.held {
 		return
 	}

@@ -236,6 +236,7 @@ func (s *stored) sendRetained(sub *subscription) {
 	if err != nil {
 		c.Ended(err)
 	} else if !c.client.Closing() && c.client.Context().Err() == nil { // otherwise the next connection continues the pass
+		c.sendUnstored(sub)
 		s.endPass(sub)
 	}
 }

@@ -8,12 +8,15 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/topic"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
 )
 
 // This file stores retained messages, and sends them to new subscriptions.
 //
 // A message is proposed before it is routed. A subscription enters the index before it waits for
 // earlier proposals and reads. So it gets each message live or retained, and perhaps both ways.
+// A held message is stored long after it was routed, so a subscription from the meantime gets it from memory.
 
 // RetainedStore keeps the retained messages of all accounts. The engine is one.
 type RetainedStore interface {
@@ -107,6 +110,49 @@ func (c *conn) sendRetained(sub *subscription) {
 		}
 		return true, nil
 	})
+	c.sendUnstored(sub)
+}
+
+// noteUnstored records whether the retained messages lack a held message.
+func (a *account) noteUnstored(m *wire.Event, lacks []broker.Lack) {
+	if slices.ContainsFunc(lacks, func(l broker.Lack) bool { return l.Stream.Name == api.MQTTRetained }) {
+		a.unstored.Store(string(m.Subject), m)
+	} else {
+		a.unstored.CompareAndDelete(string(m.Subject), m)
+	}
+}
+
+// findUnstored gives new subscriptions the held messages that match them. It must precede [conn.markLive],
+// so that a message that is stored meanwhile is found in one place or the other.
+func (c *conn) findUnstored(subs []*subscription) {
+	for _, sub := range subs {
+		var list []*wire.Event
+		for key, m := range c.acc.unstored.Range {
+			subj := key.(string)
+			matches := func(pattern string) bool { return subject.Matches(pattern, subj) }
+			if slices.ContainsFunc(sub.filter.Subjects(), matches) && !topic.Hidden(sub.filter.Subject, subj) {
+				list = append(list, m.(*wire.Event))
+			}
+		}
+		if len(list) > 0 {
+			sub.unstored.Store(&list)
+		}
+	}
+}
+
+// sendUnstored sends what findUnstored has found. It uses QoS 0, because no session has these messages.
+func (c *conn) sendUnstored(sub *subscription) {
+	list := sub.unstored.Swap(nil)
+	if list == nil || c.stored != nil && !c.stored.out.awaitDrained() {
+		return
+	}
+	for _, held := range *list {
+		if m := c.storedMessage(string(held.Subject), "", nil, held.Header, held.Data); m != nil && !sub.ended.Load() {
+			d := sub.retainedDelivery(m)
+			d.qos, d.retain = 0, len(held.Data) > 0
+			c.outbox.sendAhead(d)
+		}
+	}
 }
 
 // sendOneRetained waits until the client has room for a message, and sends it if the client may get

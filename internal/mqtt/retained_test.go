@@ -141,6 +141,30 @@ func TestRetainedPagesPrecedeLiveMessages(t *testing.T) {
 	}))
 }
 
+// fullStore has no room for retained messages.
+type fullStore struct{ mqtt.RetainedStore }
+
+func (fullStore) Retain(_ string, _ *mqttsession.Message, part *broker.Part) {
+	part.Fail(broker.RetryLater, "the disk is full")
+}
+
+func TestSubscriptionGetsHeldRetainedMessage(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.publish(kept("t", "old", 1))
+		w.node.server.UseRetained(fullStore{w.node.engine})
+		sender := w.client()
+		sender.Send(Message{Topic: "t", Payload: "new", QoS: 1, Retain: true, ID: sender.NewID()}.Encode(w.v))
+		synctest.Wait()
+		clean, persistent := w.subscriber("t", 1), w.dial(lasting("c"), false)
+		persistent.SubscribeAll(nil, Filter{Filter: "#", Options: 1})
+		w.node.server.UseRetained(w.node.engine)
+		sender.Answer(packet.Puback, 1)
+		w.receives(clean, kept("t", "old", 1), kept("t", "new", 0))
+		w.receives(persistent, kept("t", "old", 1), kept("t", "new", 0))
+		w.receives(w.subscriber("t", 1), kept("t", "new", 1))
+	})
+}
+
 // pausedStore holds back each page of a pass until proceed is closed: after reading it, or before.
 type pausedStore struct {
 	mqtt.RetainedStore

@@ -76,6 +76,7 @@ type account struct {
 	status atomic.Pointer[status] // the latest values of $SYS/broker/
 
 	withWill sync.Map // the connections that have a will: *conn by client ID
+	unstored sync.Map // the latest held message that the retained messages lack: *wire.Event by subject
 }
 
 // New makes b speak MQTT on its MQTT listeners. Call it before b starts. Clients are refused until

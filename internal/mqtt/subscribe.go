@@ -24,7 +24,8 @@ type subscription struct {
 	// liveFrom is the place of the first retained message that a subscription of a session that is
 	// not persistent gets as a live one. It is 0 if that is unknown.
 	liveFrom atomic.Uint64
-	places   []*broker.ConnSubscription // its entries in the subject index; they belong to the read loop
+	unstored atomic.Pointer[[]*wire.Event] // see conn.findUnstored
+	places   []*broker.ConnSubscription    // its entries in the subject index; they belong to the read loop
 }
 
 // terms returns the subscription's options and its identifier, which is 0 if it has none.
@@ -89,6 +90,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 		return nil
 	}
 	c.settle()
+	c.findUnstored(wantRetained)
 	c.markLive(wantRetained)
 	c.client.Send(packet.AppendSuback(nil, c.version, p.ID, results, nil))
 	c.catchUp.add(c, wantRetained)
