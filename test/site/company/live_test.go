@@ -385,6 +385,9 @@ func (l *liveTraffic) subscribe(at *machine, model listener) (leave func()) {
 }
 
 func (l *liveTraffic) hear(x *listener, m *nats.Msg) {
+	if strings.HasPrefix(m.Subject, "bulletin.") { // the pattern for all prefixes matches subjects of the activity copies
+		return
+	}
 	known := l.c.identify(m.Data)
 	l.mu.Lock()
 	defer l.mu.Unlock()

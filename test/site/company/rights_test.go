@@ -187,8 +187,10 @@ func (r *rights) attend(cl *client, e *ear, work func()) {
 	r.mu.Unlock()
 	if e.pattern == "" {
 		cl.Subscribe(e.inbox+"*", func(m *nats.Msg) { r.hear(e, m, true) })
-	} else {
-		cl.QueueSubscribe(e.pattern, e.group, func(m *nats.Msg) { r.hear(e, m, false) })
+	} else if e.group == "" {
+		cl.Subscribe(e.pattern, func(m *nats.Msg) { r.hear(e, m, false) })
+	} else { // under the same name, a guest would be a member of another activity's group
+		cl.QueueSubscribe(e.pattern, "rights-"+e.group, func(m *nats.Msg) { r.hear(e, m, false) })
 	}
 	work()
 	r.mu.Lock()
