@@ -11,6 +11,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
 	"petiole/storage"
 )
@@ -33,7 +34,7 @@ type chunkWatch struct {
 	timers map[string]*time.Timer // nil once the edge is closed
 	save   *time.Timer            // nil unless the subjects have changed since they were saved
 
-	saving sync.Mutex // taken before mu
+	saving lifecycle.Lock // taken before mu
 }
 
 // loadChunks watches the subjects that the edge's last run has saved.

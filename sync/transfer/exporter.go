@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
@@ -23,8 +24,8 @@ type exporter struct {
 	conf   Export
 	ledger *export.Ledger
 
-	saveMu sync.Mutex // orders writes of the state
-	holdMu sync.Mutex // serializes the updates that tell the stream which unsent messages to keep
+	saveMu lifecycle.Lock // orders writes of the state
+	holdMu lifecycle.Lock // serializes the updates that tell the stream which unsent messages to keep
 	// busy is a lock that is held while the export is offered or sending, and while the state is
 	// loaded. It is a channel because sending may last for days, and the tests' simulated clock
 	// stops while a goroutine waits for a mutex.

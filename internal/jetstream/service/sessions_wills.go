@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
 )
 
@@ -20,7 +21,8 @@ type sessionsStart struct {
 	epoch uint64   // the highest epoch; 0 if no session had a will to retain
 	wills sync.Map // the *lateWill of each epoch
 
-	once     sync.Once
+	finding  lifecycle.Lock // guards the fields below until tried is set
+	tried    bool
 	retained uint64 // the place of the newest retained message
 	known    bool   // the field retained is set
 }
@@ -90,8 +92,14 @@ func (s *sessionsStart) close() {
 // findRetainedStart notes where the retained messages end, the first time that MQTT is served. The caller
 // holds no lock.
 func (q *Sessions) findRetainedStart() {
-	if q.options().Retained != nil && q.start.epoch != 0 {
-		q.start.once.Do(func() { q.start.retained, q.start.known = q.retainedEnd() })
+	if q.options().Retained == nil || q.start.epoch == 0 {
+		return
+	}
+	q.start.finding.Lock()
+	defer q.start.finding.Unlock()
+	if !q.start.tried {
+		q.start.retained, q.start.known = q.retainedEnd()
+		q.start.tried = true
 	}
 }
 
