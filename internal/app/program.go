@@ -32,7 +32,7 @@ type Hooks struct {
 	// Prepare runs when the accounts are loaded, before clients can connect.
 	Prepare func()
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
-	// and before a link restarts, and calls release after StartLink.
+	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())
 	// StartLink starts a link with the node's configuration, or returns nil if that has none. It
 	// runs when clients can connect, and again for each restart of the link.

@@ -26,6 +26,7 @@ func (n *Node) Stop() error {
 	// may start a link. Reloads and plans that arrive later are refused.
 	defer time.AfterFunc(linkTimeout, n.abandonRelink).Stop()
 	n.changing.Lock()
+	n.holdWrites() // for good: clients can publish after the link has closed
 	call(n.hooks.Stop)
 	link := n.link.Swap(nil)
 	n.changing.Unlock()

@@ -34,7 +34,7 @@ func (u *Uplink) deleteImports(c *config.Config) {
 }
 
 // holdImportWrites makes MQTT messages on the subjects of imports wait until release is called. While the link
-// starts, no handler passes them to the hub, and they would be acknowledged as if no stream wanted them.
+// starts or stops, no handler passes them to the hub, and they would be acknowledged as if no stream wanted them.
 func (u *Uplink) holdImportWrites() (release func()) {
 	var held []*broker.Expectation
 	if u.node.Config().MQTT != nil {
