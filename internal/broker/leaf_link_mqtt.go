@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
 
@@ -21,6 +22,22 @@ func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscrip
 // WatchRetained is like [Leaf.WatchRetained], but needs no leaf.
 func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, error) {
 	return a.NewHandlerSet(fn).handle(subj, "", setRetainedTerm, nil)
+}
+
+// RetainedLate gives m only to this node's watches. Call it for a message that was retained long after it
+// was routed. The caller must hold no lock.
+func (a *Account) RetainedLate(m *wire.Event) {
+	p := a.pool.Get().(*Publisher)
+	e := p.cache.Lookup(m.Subject)
+	p.begin(&message{source{request: true}, m.Subject, m.Subject, nil, m.Header, m.Data})
+	for _, d := range e.Plain {
+		if s, ok := d.(*Subscription); ok && setTerm(s) == setRetainedTerm {
+			s.deliver(p)
+		}
+	}
+	p.end()
+	p.FlushRead()
+	a.pool.Put(p)
 }
 
 // Reach says who gets the copy of a retained message, beside the retained messages. No queue group does.

@@ -113,12 +113,13 @@ func (c *conn) sendRetained(sub *subscription) {
 	c.sendUnstored(sub)
 }
 
-// noteUnstored records whether the retained messages lack a held message.
+// noteUnstored records whether the retained messages lack a held message. When that ends, links must look at
+// the topic again.
 func (a *account) noteUnstored(m *wire.Event, lacks []broker.Lack) {
 	if slices.ContainsFunc(lacks, func(l broker.Lack) bool { return l.Stream.Name == api.MQTTRetained }) {
 		a.unstored.Store(string(m.Subject), m)
-	} else {
-		a.unstored.CompareAndDelete(string(m.Subject), m)
+	} else if a.unstored.CompareAndDelete(string(m.Subject), m) {
+		go a.RetainedLate(m)
 	}
 }
 
