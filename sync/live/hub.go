@@ -294,6 +294,7 @@ func (l *Link) remedy() string {
 // node takes over the counting for that node's edges.
 func (h *Hub) NodeLost() {
 	h.nodesLost.Add(1)
+	h.rescanRetained()
 	h.adoptAfter(0)
 	for _, l := range h.all() {
 		l.work.Lock()

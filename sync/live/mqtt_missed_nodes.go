@@ -151,6 +151,7 @@ func (h *Hub) shareOwn(node string, exchange bool) {
 // NodeUp exchanges the records of absent edges with another node. Call it for each node that is up once
 // [Hub.ServeRelay] is served, and for each that comes up later. It does not block.
 func (h *Hub) NodeUp(node string) {
+	h.rescanRetained()
 	if h.o.Meta != nil {
 		go h.shareOwn(node, true)
 		h.adoptAfter(adoptAfterUp)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -39,6 +40,9 @@ const (
 	kindScanned = 4 // from the hub: the buckets whose topics it has all offered. It has no answer
 	kindCompare = 5 // from the edge: 8 bytes for each bucket of the values that it sends
 )
+
+// digestAgain is a bucket of kindScanned that asks for another digest. An older edge ignores it.
+const digestAgain = maxBuckets
 
 // The modes of an offer.
 const (
@@ -77,6 +81,7 @@ type retainedSync struct {
 	missed  *knownTopics // see missedScope
 	wake    chan struct{}
 	answers chan []byte
+	rescan  atomic.Bool // see [Hub.rescanRetained]
 	flushes chan chan struct{}
 	flushed chan struct{}    // is closed after the current step; belongs to run
 	out     carrier.SendLane // belongs to run
@@ -98,11 +103,12 @@ type retainedFlow struct {
 
 	// These fields belong to run.
 	watch   *broker.Subscription
-	scanned bool
+	scanned bool   // at a hub: it has answered the last digest, and has not asked for another
 	dropped uint64 // the entry's drops at the last look
 
 	// Guarded by retainedSync.mu.
 	changed map[string]change   // at the sender
+	resend  bool                // at an edge: the hub has asked for another digest
 	urgent  bool                // run will look at changed within offerAfter
 	buckets int                 // at an edge that waits for the hub's scan: the size of its digest
 	unseen  map[string]crossing // then also the known topics that the hub has not mentioned since

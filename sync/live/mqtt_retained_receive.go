@@ -304,6 +304,13 @@ func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) 
 	if f == nil {
 		return
 	}
+	if buckets[digestAgain] {
+		r.mu.Lock()
+		f.resend = true
+		r.mu.Unlock()
+		r.wakeUp()
+		return
+	}
 	var values []retainedValue
 	r.mu.Lock()
 	for topic := range f.unseen {

@@ -40,8 +40,15 @@ type change struct {
 
 // step does what is due, and returns when to look again. The zero time means never.
 func (r *retainedSync) step() (next time.Time, err error) {
+	rescan := r.rescan.Swap(false)
 	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
 		f := r.flows[channel]
+		if rescan && f.scanned {
+			f.scanned = false
+			if err := r.send(binary.AppendUvarint(beginRequest(kindScanned, f), digestAgain)); err != nil {
+				return next, err
+			}
+		}
 		if err := r.scan(f); err != nil {
 			return next, err
 		}
@@ -56,10 +63,30 @@ func (r *retainedSync) step() (next time.Time, err error) {
 	return next, nil
 }
 
+// rescanAfter is the time in which a cluster gets over the loss or the return of a node.
+const rescanAfter = 10 * time.Second
+
+// rescanRetained makes the links ask for new digests, because a route that is down hides retained
+// messages from their watches.
+func (h *Hub) rescanRetained() {
+	if h.o.Retained == nil {
+		return
+	}
+	time.AfterFunc(rescanAfter, func() {
+		for _, l := range h.all() {
+			l.mqtt.retained.rescan.Store(true)
+			l.mqtt.retained.wakeUp()
+		}
+	})
+}
+
 // scan finds what has changed before this connection, once for each entry. A hub does so for each digest.
 func (r *retainedSync) scan(f *retainedFlow) error {
 	r.mu.Lock()
 	digest := r.digests[f.channel]
+	if f.resend {
+		f.resend, f.scanned = false, false
+	}
 	r.mu.Unlock()
 	switch {
 	case r.known == nil && (!f.outbound || digest == nil), r.known != nil && f.scanned:
@@ -173,6 +200,7 @@ func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, the
 	r.mu.Lock()
 	delete(r.digests, f.channel)
 	r.mu.Unlock()
+	f.scanned = true
 	if bytes.Equal(ours, theirs) {
 		return nil
 	}
