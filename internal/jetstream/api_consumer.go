@@ -112,7 +112,8 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	if !cfg.ForCopy() {
 		return nil
 	}
-	identity, mismatch := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), requests.CopiedThrough(cfg))
+	lineage, own := s.lineageForCopies()
+	identity, mismatch := requests.Identify(r.header, lineage, own, requests.CopiedThrough(cfg))
 	if err := r.identify(s, identity); err != nil {
 		return err
 	}
@@ -137,7 +138,8 @@ func (r *request) identify(s *Stream, identity string) error {
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, s.replica.Lineage))
+	lineage, _ := s.lineageForCopies()
+	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, lineage))
 	if shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}
@@ -346,7 +348,8 @@ func (r *request) consumerReset() (any, error) {
 	s.consumersMu.Lock()
 	defer s.consumersMu.Unlock()
 	if _, asked := wire.HeaderValue(r.header, api.HeaderStreamIdentity); asked {
-		identity, _ := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), math.MaxUint64) // the requester compares it
+		lineage, own := s.lineageForCopies()
+		identity, _ := requests.Identify(r.header, lineage, own, math.MaxUint64) // the requester compares it
 		if err := r.identify(s, identity); err != nil {
 			return nil, err
 		}

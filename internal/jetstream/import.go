@@ -205,6 +205,7 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 	} else if was.Msgs > 0 && s.filterLoss(was.From, was.To, was.Through, readers) == was { // all are back, and no reader has passed one
 		local.Lost, local.Filtered = local.Lost-min(local.Lost, was.Msgs), api.FilterLoss{}
 	}
+	local.Forks = s.forksAfter(old, c, local.Identity)
 	if now := time.Now(); lost > 0 {
 		if now.Sub(time.Unix(local.LostAt, 0)).Abs() > 24*time.Hour {
 			local.Lost = 0
@@ -240,10 +241,9 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 		var moved []*consumer.Machine
 		old.replica.Lock()
 		for _, c := range old.replica.Consumers.All() {
-			if c.Machine.Config().Direct && len(back) > 0 { // its source asks for a new one, which skips what it has
-				continue
+			if !c.Machine.Config().Direct { // a mirror or a source asks for a new one, and so checks the history
+				moved = append(moved, movedConsumer(c.Machine, shared, back))
 			}
-			moved = append(moved, movedConsumer(c.Machine, shared, back))
 		}
 		old.replica.Unlock()
 		// No record reports the messages that next lacks. The logged state would wait for them, and

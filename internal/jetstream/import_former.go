@@ -1,7 +1,9 @@
 package jetstream
 
 import (
+	"encoding/binary"
 	"slices"
+	"strconv"
 	"sync"
 
 	"petiole/internal/jetstream/api"
@@ -57,6 +59,36 @@ func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImpor
 		return list
 	}
 	return slices.Insert(list[:min(len(list), maxFormer-1)], 0, f)
+}
+
+// forksAfter returns the forks of s, which replaces old and inherits identity. The hub's timestamps cannot
+// show a fork to mirrors and sources, because its clock may have gone back.
+func (s *Stream) forksAfter(old *Stream, c Continuity, identity string) (list []api.ImportFork) {
+	if identity == "" {
+		return nil
+	}
+	if cfg := old.replica.Config(); c.Same {
+		if list = cfg.Import.Local.Forks; old.CopyPosition(cfg.Mirror).Through <= c.Shared {
+			return list
+		}
+	}
+	list = slices.Clip(list[max(len(list)+1-command.MaxRestores, 0):])
+	return append(list, api.ImportFork{ID: int64(binary.BigEndian.Uint64(s.replica.UID[:]) >> 1), Shared: c.Shared})
+}
+
+// lineageForCopies returns what s shows to mirrors and sources, and its own identity for
+// [requests.Identify]. Each fork of an import counts as a restore.
+func (s *Stream) lineageForCopies() (_ *command.Lineage, own string) {
+	im, own := s.replica.Config().Import, s.ownIdentity()
+	if im == nil {
+		return s.replica.Lineage, own
+	}
+	l := &command.Lineage{Identity: own}
+	for _, f := range im.Local.Forks {
+		l.Restores = append(l.Restores, command.Restore{Identity: own, Last: f.Shared, Time: f.ID})
+		own = api.ShortHash(strconv.FormatInt(f.ID, 10))
+	}
+	return l, own
 }
 
 // returned returns the former histories of which a rebuilt import has more than of its predecessor's,

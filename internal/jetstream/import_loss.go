@@ -73,10 +73,12 @@ func (s *Stream) copiedThrough(c localCopy) (through uint64) {
 	if pos.Origin != s.Identity() {
 		return 0
 	}
+	lineage, _ := s.lineageForCopies()
+	newest, read := fmt.Append(nil, pos.Newest.Seq, pos.Newest.Time), c.OriginEpochs(c.src)
 	_ = s.View(func(store storage.Store, _ sync.Locker) error { // after an error, nothing counts as copied
-		shared, restored := requests.Restored(fmt.Append(nil, pos.Newest.Seq, pos.Newest.Time), store, s.replica.Lineage)
-		if through = pos.Through; restored {
-			through = shared
+		through = min(pos.Through, origin.SharedThrough(requests.Restores(newest, store, lineage), read))
+		if shared, restored := requests.Restored(newest, store, s.replica.Lineage); restored {
+			through = min(through, shared)
 		}
 		return nil
 	})

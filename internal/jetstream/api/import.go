@@ -69,6 +69,8 @@ type ImportState struct {
 	ReadElsewhere bool `json:"read_elsewhere,omitempty"`
 	// Former has the histories that rebuilds have left, newest first.
 	Former []FormerImport `json:"former,omitempty"`
+	// Forks has the rebuilds that have left a history of the same identity, oldest first.
+	Forks []ImportFork `json:"forks,omitempty"`
 	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
 	Chunks []string `json:"chunks,omitempty"`
 }
@@ -82,6 +84,12 @@ type FilterLoss struct {
 	Msgs    uint64 `json:"msgs"`
 	Readers int    `json:"readers"` // the import's consumers, mirrors and sources
 	Needs   uint64 `json:"needs"`   // like Msgs, but a message counts once for each reader that needs it
+}
+
+// ImportFork is a rebuild after which an import has used sequences again.
+type ImportFork struct {
+	ID     int64  `json:"id"`     // random
+	Shared uint64 `json:"shared"` // the last sequence that means the same as before
 }
 
 // FormerImport is a history of the hub's stream that a rebuild has left, and how far the import's

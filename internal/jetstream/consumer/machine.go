@@ -504,9 +504,12 @@ func (m *Machine) HandOver() {
 	}
 }
 
-// Moved tells waiting clients to repeat their pull requests. Call it when a rebuilt stream replaces
-// the consumer's stream, and the consumer continues there.
-func (m *Machine) Moved() { m.dismiss("409 Leadership Change") }
+// Moved tells waiting clients to repeat their pull requests, and a mirror or a source to connect again.
+// Call it when a rebuilt stream replaces the consumer's stream.
+func (m *Machine) Moved() {
+	m.dismiss("409 Leadership Change")
+	m.interrupt()
+}
 
 func (m *Machine) dismiss(status string) {
 	for _, r := range m.wait.all() {

@@ -58,6 +58,16 @@ func (b branch) sharedWith(other branch) uint64 {
 	return shared
 }
 
+// SharedThrough returns the last sequence that is certain to mean the same for an origin and its copy.
+// restores is the origin's [api.HeaderRestores], and read the epochs that the copy keeps for it.
+func SharedThrough(restores string, read []command.Epoch) uint64 {
+	b, hasNewest := parseBranch([]byte(restores))
+	if hasNewest {
+		return math.MaxUint64
+	}
+	return b.sharedWith(read)
+}
+
 // checkHistory returns [DivergedError] if the origin stream was restored to a state before pos.
 //
 // A Petiole origin says so in its response, or names another branch. The other sign is a last sequence below pos, for which
