@@ -21,6 +21,8 @@ type importReader interface {
 	Finished() uint64
 	// Unfinished reports whether the reader still needs a message.
 	Unfinished(seq uint64, subj string) bool
+	// Filters returns the subjects that the reader wants, or nil for all.
+	Filters() []string
 }
 
 // copyReader is a mirror or a source. Its consumer may be far ahead of what it has
@@ -31,6 +33,8 @@ type copyReader struct {
 }
 
 func (c copyReader) Finished() uint64 { return c.through }
+
+func (c copyReader) Filters() []string { return c.filters }
 
 func (c copyReader) Unfinished(seq uint64, subj string) bool {
 	return seq > c.through && (len(c.filters) == 0 || slices.ContainsFunc(c.filters, func(f string) bool { return subject.Matches(f, subj) }))
@@ -149,11 +153,13 @@ func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader)
 	if next != nil {
 		filter = cmp.Or(next.replica.Config().Mirror.FilterSubject, ">")
 	}
-	done := st.Last
+	done, after, beyond := st.Last, c.Shared, c.Shared // beyond is like after for the readers that want more than filter
 	for _, r := range readers {
 		done = min(done, r.Finished())
+		if f := r.Filters(); len(f) == 0 || slices.ContainsFunc(f, func(f string) bool { return !subject.Subset(f, filter) }) {
+			beyond = min(beyond, r.Finished())
+		}
 	}
-	after := c.Shared
 	if !subject.Subset(oldFilter, filter) {
 		after = min(after, done)
 	}
@@ -163,10 +169,10 @@ func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader)
 	if len(readers) > 0 {
 		after = max(after, done)
 	}
-	if cfg.GaveUp() && after+1 < st.First { // only sequences are left of these messages, so the count may be too high
-		n = st.First - 1 - after
-		if after < c.Shared {
-			refetched, err := next.count(oldFilter, after, min(st.First-1, c.Shared))
+	if from := max(after, beyond); cfg.GaveUp() && from+1 < st.First { // only sequences are left of these messages, so the count may be too high
+		n = st.First - 1 - from
+		if from < c.Shared {
+			refetched, err := next.count(oldFilter, from, min(st.First-1, c.Shared))
 			if err != nil {
 				return 0, err
 			}

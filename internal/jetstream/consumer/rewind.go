@@ -61,6 +61,9 @@ func (m *Machine) Resume(p api.ConsumerProgress, after, through uint64) {
 	}
 }
 
+// Filters returns the consumer's filter subjects, or nil if it wants all.
+func (m *Machine) Filters() []string { return m.cfg.Filters() }
+
 // Finished returns a sequence up to which the consumer needs no message.
 func (m *Machine) Finished() uint64 {
 	next := m.sseq
