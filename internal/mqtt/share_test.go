@@ -100,6 +100,27 @@ func TestMemberWithoutPermissionLeavesItsTurn(t *testing.T) {
 	})
 }
 
+func TestMemberWithDeniedFilterGetsNothing(t *testing.T) {
+	inWorld(t, func(w *world) {
+		allow := func(subject string) {
+			w.node.more = []broker.User{{Name: "u", Password: "p", Permissions: &broker.Permissions{Subscribe: broker.SubjectPermission{Allow: []string{subject}}}}}
+			w.node.reload()
+		}
+		allow(">")
+		connect := lasting("denied")
+		connect.Username, connect.Password = "u", "p"
+		denied := w.subscribe(w.dial(connect, false), "$share/g/t/+", 1)
+		fit := w.subscribe(w.dial(asAdmin(lasting("fit")), false), "$share/g/t/+", 1)
+		allow("t.a")
+		w.receives(denied)
+		for qos := range uint8(2) {
+			w.publish(slices.Repeat([]mqtttest.Message{{Topic: "t/a", QoS: qos}}, 8)...)
+			w.equal("the messages of the other member", len(takeAll(fit)), 8)
+			w.receives(denied)
+		}
+	})
+}
+
 func TestReloadOffersDeclinedMessagesAgain(t *testing.T) {
 	inWorld(t, func(w *world) {
 		deny := func(subject string) {

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -146,7 +147,9 @@ func (q *Sessions) shareWith(group string, msg mqttsession.Message, declined []u
 			continue
 		}
 		d := mqttsession.Delivery{Message: msg, Share: filter, Declined: declined}
-		s.Mark(&d, filter)
+		if s.Mark(&d, filter); s.WasDenied(filter, math.MaxUint64, msg.Subject) { // the connection checks only the subject, not the filter
+			d.Step = mqttsession.StepDecline
+		}
 		c.direct = append(c.direct, d)
 		c.directBytes += len(msg.Subject) + len(msg.Header) + len(msg.Data) + 128
 		c.wake()
