@@ -40,7 +40,12 @@ func (p *port) refuses(m *broker.LeafMsg) string {
 	if h := p.hold.Load(); h != nil && h.from == nil {
 		return ""
 	}
-	return p.link.Load().route(m).Refused
+	l := p.link.Load()
+	r := l.route(m)
+	if r.Refused != "" && l.countsRefusal(m, &r) {
+		return ""
+	}
+	return r.Refused
 }
 
 func (p *port) congested(to []byte) <-chan struct{} {

@@ -28,6 +28,7 @@
 package live
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
 	"slices"
@@ -234,6 +235,7 @@ func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID st
 	_, err := leaf.Subscribe(l.replyPrefix+">", "")
 	l.leaf.Store(leaf)
 	l.advance(0)
+	context.AfterFunc(l.s.Context(), l.beginAbsence)
 	return err
 }
 
@@ -256,6 +258,9 @@ func (l *Link) refresh() {
 	}
 	l.announceLimit()
 	l.applyDomains() // first, because its notice must precede the deliveries that it permits
+	if l.Away() {    // count before the subscriptions end
+		l.mqtt.absence.update(l)
+	}
 	l.applyEntries()
 	l.peerChanged()
 	l.applyPulls()
@@ -278,6 +283,7 @@ func (l *Link) refreshSoon() {
 // close unregisters the link from the broker, and drops the queued messages. It is called after the
 // session has ended. It returns what the next connection must know, or nil.
 func (l *Link) close() *past {
+	l.beginAbsence()
 	l.inboxes.detach(l)
 	if l.inherits != nil {
 		l.inherits.end()
@@ -288,7 +294,6 @@ func (l *Link) close() *past {
 	} else if leaf := l.Leaf(); leaf != nil {
 		leaf.Close()
 	}
-	l.peerChanged()
 	l.claims.disconnect()
 	l.work.Unlock()
 	l.mu.Lock()

@@ -2,6 +2,7 @@ package live
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
@@ -36,6 +37,7 @@ type Meta interface {
 type mqttLink struct {
 	writes   *confirmedWrites // nil at a hub
 	absence  *absence         // of the peer, across connections
+	ended    atomic.Bool      // absence knows that the connection has ended; set under Link.work
 	mature   bool             // the connection is older than settleWithin; guarded by Link.work
 	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
 	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu

@@ -152,6 +152,24 @@ func (a *absence) update(l *Link) {
 	}
 }
 
+// beginAbsence starts the counting as soon as the connection has ended. The link closes later, because that waits for
+// the session's goroutines. Further calls do nothing.
+func (l *Link) beginAbsence() {
+	l.work.Lock()
+	defer l.work.Unlock()
+	if !l.mqtt.ended.Load() {
+		l.peerChanged()
+		l.mqtt.ended.Store(true)
+	}
+}
+
+// countsRefusal reports whether the link must take a refused message, and count its drop. That holds from the moment
+// at which the peer is gone until the absence counts.
+func (l *Link) countsRefusal(m *broker.LeafMsg, r *Route) bool {
+	return (r.Refused == refusedClosed || r.Refused == refusedAway) && r.entry != nil && isPromised(m, r) &&
+		!l.mqtt.ended.Load() && !l.claims.superseded.Load() && l.held.Load() == nil
+}
+
 // isCurrent reports whether l is the peer's open connection.
 func (l *Link) isCurrent() bool { return l.s.Context().Err() == nil && !l.claims.superseded.Load() }
 
@@ -190,15 +208,14 @@ func (a *absence) stop() {
 
 // start replaces the subscriptions. l is their connection, or nil after a restart. The caller holds a.mu.
 func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
-	a.stop()
 	a.peer = peer
 	edge, open, warned := peer.Edge, l != nil && l.isCurrent(), new(atomic.Bool)
 	a.linked.Store(open)
 	var linked func() bool
 	if edge != nil {
 		linked = edge.linkedSomewhere(acc)
-		a.expire(edge, linked, cmp.Or(edge.Since, time.Now()).Add(forgetAbsent), false)
 	}
+	var flows []*absentFlow
 	for _, in := range peer.Entries {
 		f := &absentFlow{live: in.Entry}
 		f.leaf = acc.NewAbsentLeaf(edge == nil, func(m *broker.Msg, retained bool) {
@@ -231,7 +248,11 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 		for _, item := range in.Items {
 			f.leaf.Subscribe(item)
 		}
-		a.flows = append(a.flows, f)
+		flows = append(flows, f)
+	}
+	a.stop() // only now, so that no message passes uncounted
+	if a.flows = flows; edge != nil {
+		a.expire(edge, linked, cmp.Or(edge.Since, time.Now()).Add(forgetAbsent), false)
 	}
 }
 

@@ -186,6 +186,32 @@ func TestAbsentPeerCountsAsDrop(t *testing.T) {
 	})
 }
 
+func TestMessagesCountWhileLinkCloses(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		var lost atomic.Int64
+		r.mqttLost = func() { lost.Add(1) }
+		hub := r.single()
+		e := r.edge("s1", plan.Live{Up: "alarm.>", Prefix: "s1"})
+		r.client(hub.broker).listen("s1.alarm.fire", "")
+		settle()
+		publish := func() { e.broker.Account().Publish("alarm.fire", "", []byte("NATS/1.0\r\nNmqtt-Pub: 1\r\n\r\n"), nil) }
+		l, slow := e.live.Link(), make(chan struct{})
+		defer close(slow)
+		l.s.Go(func() error { // delays the close, as a slow disk does
+			<-slow
+			return nil
+		})
+		l.work.Lock()
+		l.s.Cancel(fmt.Errorf("the test ends the connection"))
+		publish()
+		l.work.Unlock()
+		r.equal("losses before the link knows of the end", lost.Load(), 1)
+		settle()
+		publish()
+		r.equal("losses before the link has closed", lost.Load(), 2)
+	})
+}
+
 func TestEdgeRemembersAcrossRestart(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		meta := must(metadb.Open(t.TempDir() + "/meta"))
