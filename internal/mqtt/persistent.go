@@ -57,7 +57,7 @@ func (s *stored) flush() error {
 	switch {
 	case len(u.Opened) > 0:
 		if !s.c.await(s.c.propose(&u, s.answer(&u))) {
-			s.in.waiting = nil
+			s.abandonWaiting()
 		}
 	case len(u.Opened)+len(u.Received)+len(u.Released) > 0:
 		s.c.propose(&u, s.answer(&u))

@@ -161,6 +161,20 @@ func (s *stored) publishWaiting() error {
 	return nil
 }
 
+// abandonWaiting releases the new messages of the current read, because the connection closes before it has routed them.
+// Their record may still become durable. The client's resends would then pass for repeats, which reach no link.
+func (s *stored) abandonWaiting() {
+	var u mqttsession.Update
+	for _, w := range s.in.waiting {
+		if !w.repeat {
+			s.in.remove(w.entry)
+			u.Released = append(u.Released, w.entry.Packet)
+		}
+	}
+	s.in.waiting = nil
+	s.c.propose(&u, nil)
+}
+
 // onPubrel releases an identifier. PUBCOMP waits for the record. Otherwise the client could reuse the
 // identifier, and after a crash its new message would pass for a repeat.
 func (s *stored) onPubrel(id uint16) {

@@ -136,6 +136,15 @@ func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
 	})
 }
 
+func TestQoS2ThatWasNeverRoutedIsNoRepeat(t *testing.T) {
+	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
+		c, s := r.resume(packet.V5, mqtttest.Connect{}, []mqttsession.Inbound{opened(1, 8, 5, "repeat")})
+		c.Send(exactlyOnce(1, "repeat"), exactlyOnce(2, "new"))
+		time.Sleep(time.Minute) // the disk stalls
+		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(2, 9, 1, "new")}}, mqttsession.Update{Released: []uint16{2}})
+	})
+}
+
 func TestNegativePubrecWaitsForItsRelease(t *testing.T) {
 	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
 		r.stream("S", "a").set(broker.Rejected, false)
