@@ -3,6 +3,7 @@ package export
 import (
 	"cmp"
 	"encoding/json"
+	"math"
 	"slices"
 	"strings"
 
@@ -82,11 +83,18 @@ func (r *Repeats) Save(states StateStore, uid frame.UID, to string) error {
 // Overlap describes what the hub has from a restored stream beyond their common history.
 type Overlap struct {
 	Former []frame.UID // the streams whose history the restored one continues
-	Msgs   uint64      // at most so many messages
+	// Siblings are the other streams that this store has restored from a backup of the same history.
+	Siblings []frame.UID
+	Msgs     uint64 // at most so many messages
 	// Resent is how many of them the backup itself has, and the export cannot skip by their sequences.
 	Resent uint64
 	// Alone is set if only the stream was restored. The edge's other streams have then kept their messages.
 	Alone bool
+}
+
+// related reports whether a stream has had the same origins from the same start as the restored one.
+func (o *Overlap) related(uid frame.UID) bool {
+	return slices.Contains(o.Former, uid) || slices.Contains(o.Siblings, uid)
 }
 
 // Recopier is a restored stream with origins that have outlived its restore.
@@ -100,12 +108,36 @@ type Recopier struct {
 type recopied struct {
 	src *api.StreamSource
 	via Refetcher // the local copies between the origin and the stream
-	// stable is set if the origin's sequences mean the same as before the restore.
-	stable bool
-	mark   []frame.Sourced // nil if the hub has none from a former stream
-	last   uint64          // the highest sequence in any of the hub's marks
-	// proven is the sequence up to which the hub has the origin's messages. From forked on they differ.
-	proven, forked uint64
+	// stableAfter is the time since which the origin's sequences have kept their meaning. Before its own
+	// restore, a local origin may have had messages that only look like its new ones.
+	stableAfter int64
+	marks       []*mark
+	proven      uint64 // the sequence up to which the hub has the origin's messages
+}
+
+// mark is what the hub has from an origin through one stream. The origin may have gone back between
+// two streams, so each mark is compared on its own.
+type mark struct {
+	frame.SourceMark
+	last   uint64 // the last sequence of Latest
+	proves bool   // a matching message shows that the hub has all earlier ones
+	forked uint64 // the sequence from which the origin has other messages, or 0
+}
+
+// mayHave reports whether the hub may have got the origin's message seq through the mark's stream.
+func (k *mark) mayHave(seq uint64) bool { return seq <= k.last && (k.forked == 0 || seq < k.forked) }
+
+// compare checks one of the origin's messages against the marks.
+func (s *recopied) compare(m frame.Sourced) {
+	for _, k := range s.marks {
+		switch i := slices.IndexFunc(k.Latest, func(had frame.Sourced) bool { return had.Seq == m.Seq }); {
+		case !k.proves || k.forked > 0 || i < 0:
+		case k.Latest[i] == m:
+			s.proven = max(s.proven, m.Seq)
+		default:
+			k.forked = m.Seq
+		}
+	}
 }
 
 // RecopierOf reports whether src may copy messages again that the hub has.
@@ -117,16 +149,23 @@ func RecopierOf(sources Sources, account string, src Source, o Overlap, hub *fra
 	r := &Recopier{stream: st, overlap: o, sources: map[uint64]*recopied{}}
 	cfg := st.SharedConfig()
 	for _, origin := range cfg.Origins() {
-		s := &recopied{src: origin}
+		s, stable := &recopied{src: origin, stableAfter: math.MaxInt64}, false
 		if ext := origin.External; ext != nil {
-			s.stable = strings.HasPrefix(ext.APIPrefix, "$JS.") // otherwise it is in another account of this edge
+			stable = strings.HasPrefix(ext.APIPrefix, "$JS.") // otherwise it is in another account of this edge
 		} else if local, ok := sources.Stream(account, origin.Name); ok {
-			s.via, s.stable = RefetcherOf(sources, account, local)
+			s.via, stable = RefetcherOf(sources, account, local)
 			if from, ok := local.(Descendant); ok && o.Alone {
-				s.stable = s.stable || len(from.Lineage().Restores) == 0
+				if restores := from.Lineage().Restores; len(restores) > 0 {
+					s.stableAfter = restores[len(restores)-1].Time
+				} else {
+					stable = true
+				}
 			} else if !readsAbroad(sources, account, origin.Name, map[string]bool{}) {
 				continue // it was restored too, and all its later messages are new
 			}
+		}
+		if stable {
+			s.stableAfter = math.MinInt64
 		}
 		name, filters, destinations := origin.Identity()
 		r.sources[frame.SourceID([]byte(name), []byte(filters), []byte(destinations))] = s
@@ -136,11 +175,9 @@ func RecopierOf(sources Sources, account string, src Source, o Overlap, hub *fra
 		if s == nil || cfg.Mirror != nil { // a mirror's messages have the marks of its origin's sources
 			continue
 		}
-		s.last = max(s.last, last)
-		if !slices.Contains(o.Former, k.UID) { // it may be from an earlier restore of the same backup
+		s.marks = append(s.marks, &mark{SourceMark: k, last: last, proves: o.related(k.UID) && k.Time > s.stableAfter})
+		if !slices.Contains(o.Former, k.UID) {
 			r.overlap.Msgs += last
-		} else if s.stable && (s.mark == nil || last > s.mark[len(s.mark)-1].Seq) {
-			s.mark = k.Latest
 		}
 	}
 	return r, len(r.sources) > 0 && r.overlap.Msgs > 0
@@ -160,16 +197,22 @@ func readsAbroad(sources Sources, account, name string, seen map[string]bool) bo
 	})
 }
 
-// lacks returns how many of the marked sequences the stream has still to copy from s.
-func (r *Recopier) lacks(s *recopied) uint64 {
-	return s.last - min(s.last, r.stream.CopyPosition(s.src).Through)
+// lacks returns how many sequences up to a mark the stream has still to copy from s.
+func (r *Recopier) lacks(s *recopied, k *mark) uint64 {
+	through := r.stream.CopyPosition(s.src).Through
+	if through >= k.last && r.stream.State().LastTime < k.Time { // the position is the backup's, and the origin has gone back since
+		through = 0
+	}
+	return k.last - min(k.last, through)
 }
 
 // Lacks returns how many sequences the stream has to copy before the marks can be compared.
 func (r *Recopier) Lacks() (n uint64) {
 	for _, s := range r.sources {
-		if s.mark != nil {
-			n += r.lacks(s)
+		for _, k := range s.marks {
+			if k.proves {
+				n += r.lacks(s, k)
+			}
 		}
 	}
 	return n
@@ -187,41 +230,36 @@ func (r *Recopier) Lags() bool {
 // Find lists the repeats among the exported messages from the sequence next on. doubtful is how many
 // others the hub may have too; these are sent, because a duplicate is better than a loss.
 func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint64, err error) {
-	err = r.each(next, only, func(_ uint64, s *recopied, m frame.Sourced) {
-		if s.mark == nil || s.forked > 0 || m.Seq < s.mark[0].Seq || m.Seq > s.mark[len(s.mark)-1].Seq {
-			return
-		}
-		if slices.Contains(s.mark, m) {
-			s.proven = m.Seq
-		} else if slices.ContainsFunc(s.mark, func(k frame.Sourced) bool { return k.Seq == m.Seq }) {
-			s.forked = m.Seq
-		}
-	})
+	err = r.each(next, only, func(_ uint64, s *recopied, m frame.Sourced) { s.compare(m) })
 	if err != nil {
 		return list, 0, err
 	}
 	marked := false
 	doubtful = r.overlap.Resent
 	for _, s := range r.sources {
-		marked = marked || s.last > 0
+		marked = marked || len(s.marks) > 0
 	}
 	for _, s := range r.sources {
-		if s.forked == 0 { // these may still come
-			doubtful += min(r.lacks(s), r.overlap.Msgs)
+		var coming uint64
+		for _, k := range s.marks {
+			if k.forked == 0 && k.last > s.proven {
+				coming = max(coming, r.lacks(s, k))
+			}
 		}
-		if s.last == 0 && (!marked || r.stream.CopyPosition(s.src).Through > 0) { // the hub is older, or has lost the mark
+		doubtful += min(coming, r.overlap.Msgs)
+		if len(s.marks) == 0 && (!marked || r.stream.CopyPosition(s.src).Through > 0) { // the hub is older, or has lost the mark
 			doubtful += r.overlap.Msgs
 		}
 	}
 	reached := map[*recopied]uint64{}
 	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) {
 		if m.Seq <= reached[s] { // the origin has gone back since the restore, so all that follows is new
-			s.proven, s.last = 0, 0
+			s.proven, s.marks = 0, nil
 		}
 		reached[s] = m.Seq
 		if m.Seq <= s.proven {
 			list.add(seq)
-		} else if m.Seq <= s.last && (s.forked == 0 || m.Seq < s.forked) {
+		} else if slices.ContainsFunc(s.marks, func(k *mark) bool { return k.mayHave(m.Seq) }) {
 			doubtful++
 		}
 	})

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -56,6 +57,37 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	return o
 }
 
+// rootKey names the record of the earliest former stream of a restored one.
+func rootKey(uid frame.UID, to string) string { return "root/" + Key(uid, to) }
+
+// FindSiblings sets o.Siblings for the restored stream src, whose export begins at the sequence next.
+// A backup knows nothing of its earlier restores, so each restored stream records where it comes from.
+func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to string, others []frame.OtherStream) error {
+	if len(o.Former) == 0 {
+		return nil
+	}
+	for _, other := range others {
+		root, err := states.Get(rootKey(other.UID, to))
+		if err != nil || len(root) != len(frame.UID{}) || !slices.Contains(o.Former, frame.UID(root)) || o.related(other.UID) {
+			continue // without the record, its messages are sent again
+		}
+		o.Siblings = append(o.Siblings, other.UID)
+		if isMirror(src) { // the marks count those of sources
+			o.Msgs += min(other.Msgs, other.Through-min(other.Through, max(next, 1)-1))
+		}
+	}
+	key, root := rootKey(src.UID(), to), o.Former[len(o.Former)-1]
+	if had, err := states.Get(key); err == nil && bytes.Equal(had, root[:]) {
+		return nil
+	}
+	return states.Put(key, root[:])
+}
+
+func isMirror(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && st.SharedConfig().Mirror != nil
+}
+
 func formerState(states StateStore, uid frame.UID, to string) (State, bool) {
 	b, err := states.Get(Key(uid, to))
 	if err != nil || b == nil {
@@ -65,20 +97,23 @@ func formerState(states StateStore, uid frame.UID, to string) (State, bool) {
 	return st, err == nil
 }
 
-// FormerMirror returns the state of the export from which the hub has later messages of src, if src
-// is a restored mirror. Its history ends within the hub's position, and is not empty.
-func FormerMirror(src Source, states StateStore, to string, o Overlap, others []frame.OtherStream) (State, bool) {
-	st, ok := src.(*jetstream.Stream)
-	if !ok || st.SharedConfig().Mirror == nil || o.Msgs == 0 || len(o.Former) == 0 {
+// FormerMirror returns the state of the export from which the hub has the latest messages of src, if
+// src is a restored mirror. Its history ends within the hub's position, and is not empty.
+func FormerMirror(src Source, states StateStore, to string, o Overlap, others []frame.OtherStream) (furthest State, found bool) {
+	if !isMirror(src) || o.Msgs == 0 {
 		return State{}, false
 	}
-	i := slices.IndexFunc(others, func(other frame.OtherStream) bool { return other.UID == o.Former[0] })
-	former, ok := formerState(states, o.Former[0], to)
-	if i < 0 || !ok || former.Regressions > 0 {
-		return State{}, false
+	for _, other := range others {
+		former, ok := formerState(states, other.UID, to)
+		if !ok || !o.related(other.UID) || former.Regressions > 0 {
+			continue
+		}
+		former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > other.Through })
+		if len(former.History) > 0 && former.Acknowledged() > furthest.Acknowledged() {
+			furthest, found = former, true
+		}
 	}
-	former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > others[i].Through })
-	return former, len(former.History) > 0
+	return furthest, found
 }
 
 // SkipMirrored moves the beginning of a restored mirror's export past the former export's batches, if

@@ -21,6 +21,7 @@ const (
 type SourceMark struct {
 	UID    UID       // of the edge's stream
 	Source uint64    // see [SourceID]
+	Time   int64     // when the edge stored the last of them, Unix nanoseconds
 	Latest []Sourced // ascending, and not empty
 }
 
@@ -61,7 +62,7 @@ func AppendMarks(dst []byte, marks []SourceMark) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(marks)))
 	for _, k := range marks {
 		dst = binary.AppendUvarint(append(dst, k.UID[:]...), k.Source)
-		dst = binary.AppendUvarint(dst, uint64(len(k.Latest)))
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(k.Time)), uint64(len(k.Latest)))
 		for _, m := range k.Latest {
 			dst = binary.AppendUvarint(binary.AppendUvarint(dst, m.Seq), uint64(m.Sum))
 		}
@@ -78,7 +79,7 @@ func ReadMarks(in *varint.Reader) (marks []SourceMark) {
 	for ; n > 0 && !in.Failed(); n-- {
 		var k SourceMark
 		in.Fill(k.UID[:])
-		k.Source = in.Uint()
+		k.Source, k.Time = in.Uint(), int64(in.Uint())
 		length := in.Uint()
 		if length == 0 || length > MarkLength {
 			in.Fail()

@@ -62,6 +62,9 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 	}
 	if !a.Known {
 		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others)
+		if err := export.FindSiblings(&o, src, st.Origin, x.sender.opts.States, x.conf.To, hub.Others); err != nil {
+			return d, o, err
+		}
 		if former, ok := export.FormerMirror(src, x.sender.opts.States, x.conf.To, o, hub.Others); ok {
 			through := former.History[len(former.History)-1].Through
 			if err := r.awaitRefetch(src, lacks(through), func() bool { return export.Lags(src) }); err != nil {

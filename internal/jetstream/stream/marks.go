@@ -42,6 +42,7 @@ func (s *marks) note(key string, uid [16]byte, in *command.IngestMsg) {
 		list = append(list[:i], frame.SourceMark{UID: uid, Source: source})
 	}
 	k := list[i]
+	k.Time = in.Time
 	k.Latest = slices.DeleteFunc(k.Latest, func(m frame.Sourced) bool { return m.Seq >= msg.Seq }) // the origin has gone back
 	k.Latest = append(slices.Delete(k.Latest, 0, max(0, len(k.Latest)-frame.MarkLength+1)), msg)
 	copy(list[1:], list[:i])

@@ -62,13 +62,14 @@ func TestRestoredCopies(t *testing.T) {
 			r.startEdge()
 		}
 	}
-	stream := func(r *run) func() {
-		backup := must(transfertest.Take(r.edge.client(), "MIX", nil))
+	save := func(n *node, name string) (restore func()) {
+		backup := must(transfertest.Take(n.client(), name, nil))
 		return func() {
-			r.edge.ask("$JS.API.STREAM.DELETE.MIX", nil)
-			must(backup.Restore(r.edge.client()))
+			n.ask("$JS.API.STREAM.DELETE."+name, nil)
+			must(backup.Restore(n.client()))
 		}
 	}
+	stream := func(r *run) func() { return save(&r.edge, "MIX") }
 	mix := api.StreamConfig{Name: "MIX", Subjects: []string{"own"}, Sources: []*api.StreamSource{{Name: "P", External: hub}, {Name: "Q", External: hub}, {Name: "ORIGIN"}}}
 	prepare := func(r *run, cfg api.StreamConfig) {
 		r.hub.create(api.StreamConfig{Name: "P", Subjects: []string{"p"}})
@@ -134,6 +135,73 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 	}
+	for name, cfg := range map[string]api.StreamConfig{"sources": mix, "mirror": {Name: "MIX", Mirror: mix.Sources[0]}} {
+		t.Run("one backup twice/"+name, func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				prepare(r, cfg)
+				r.expectAll(t, "[1]", 0)
+				restore := stream(r)
+				r.hub.put("p", 2)
+				r.expectAll(t, "[1 2]", 0)
+				restore()
+				r.hub.put("p", 3, 4)
+				r.expectAll(t, "[1 2 3 4]", 0)
+				restore()
+				r.hub.put("p", 5)
+				r.expectAll(t, "[1 2 3 4 5]", 0)
+			})
+		})
+	}
+	t.Run("the origin has gone back between two restores", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			prepare(r, mix)
+			r.expectAll(t, "[1]", 0)
+			restore, restoreOrigin := stream(r), save(&r.hub, "P")
+			r.hub.put("p", 2, 3, 4)
+			r.expectAll(t, "[1 2 3 4]", 0)
+			restoreOrigin()
+			restore()
+			r.hub.put("p", 5, 6)
+			r.expectAll(t, "[1 2 3 4 5 6]", 0)
+			restore()
+			r.expectAll(t, "[1 2 3 4 5 6]", 0)
+		})
+	})
+	t.Run("the origin has gone back behind the backup", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			prepare(r, mix)
+			restoreOrigin := save(&r.hub, "P")
+			r.hub.put("p", 2, 3, 4)
+			r.expectAll(t, "[1 2 3 4]", 0)
+			restore := stream(r)
+			restoreOrigin()
+			r.hub.put("p", 5, 6)
+			r.expectAll(t, "[1 2 3 4 5 6]", 0)
+			r.cut(true)
+			restore()
+			r.cut(false)
+			r.expectAll(t, "[1 2 3 4 5 6]", 0)
+		})
+	})
+	t.Run("an origin at the edge was restored", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			prepare(r, mix)
+			r.expectAll(t, "[1]", 0)
+			restore, restoreOrigin := stream(r), save(&r.edge, "ORIGIN")
+			restoreOrigin()
+			r.expectAll(t, "[1]", 0)
+			r.edge.put("n", 2, 3)
+			r.expectAll(t, "[1 2 3]", 0)
+			restore()
+			r.expectAll(t, "[1 2 3]", 0)
+			r.cut(true)
+			restoreOrigin()
+			restore()
+			r.edge.put("n", 2, 3) // these are new, although they look the same
+			r.cut(false)
+			r.expectAll(t, "[1 2 2 3 3]", 2)
+		})
+	})
 	t.Run("a repeat without proof is reported", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			inner := mix
