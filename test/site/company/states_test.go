@@ -227,12 +227,20 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 				if got != nil {
 					return leaked("%s retains %v", at.Name, got)
 				}
+			case want == nil && s.metFullDisk(got):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
 				return doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
 			}
 		}
 	}
 	return nil
+}
+
+// metFullDisk reports whether m had QoS 0 and found its origin's disk full: "the other end may still keep that message".
+func (s *states) metFullDisk(m *message) bool {
+	return slices.ContainsFunc(s.values, func(pub *publication) bool {
+		return pub.message == m && pub.qos == 0 && s.c.during(pub.sent, pub.sent.Add(spread), s.c.place(pub.from), diskFull)
+	})
 }
 
 // forgotten reports whether a restore or new hardware has taken a change of the topic from its shop. The hub "keeps
