@@ -2,6 +2,8 @@ package company
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,7 +72,8 @@ func (c *company) join(shop *machine, invite func() (string, error)) {
 type backup struct {
 	site.Backup
 	began time.Time
-	edits int // the number of plan edits before it
+	edits int      // the number of plan edits before it
+	sole  []string // the result of soleCopies
 }
 
 // backUpOrRestore restores the machine's backup. If there is none, it makes one.
@@ -80,14 +83,41 @@ func (c *company) backUpOrRestore(a args) {
 	case !m.running() || c.during(time.Now(), time.Now(), c.shops, revoked):
 	case m.backup == nil:
 		c.backUp(m)
-	case m.isShop || len(c.hubs) == 1 || c.replicated() == nil: // a restored replica has no vote
+	case m.isShop || len(c.hubs) == 1:
+		c.restore(m)
+	case !c.hasSoleCopies(m):
+		c.backUp(m)
+	case c.replicated() == nil && c.healthy(): // a restored replica has no vote
 		c.restore(m)
 	}
 }
 
+// soleCopies lists the unreplicated streams of a running node.
+func soleCopies(m *machine) (list []string) {
+	for _, s := range m.Node().Engine.Streams() {
+		if s.Config().Replicas <= 1 {
+			list = append(list, fmt.Sprint(s.UID()))
+		}
+	}
+	return list
+}
+
+// hasSoleCopies reports whether a node's backup has all its unreplicated streams. A restore loses
+// one that has been created or moved since, and the status then says so.
+func (c *company) hasSoleCopies(m *machine) bool {
+	moved := c.during(m.backup.began, time.Now(), c.hubs, drained)
+	return !slices.ContainsFunc(soleCopies(m), func(uid string) bool { return moved || !slices.Contains(m.backup.sole, uid) })
+}
+
+// healthy reports whether all nodes pass the check that docs/cluster.md asks for before the next
+// one is taken down.
+func (c *company) healthy() bool {
+	return !slices.ContainsFunc(c.hubs, func(m *machine) bool { return !m.running() || m.Node().Cluster().Health() != nil })
+}
+
 func (c *company) backUp(m *machine) {
 	defer c.begin(backedUp, m)()
-	b := &backup{began: time.Now(), edits: len(c.edits)}
+	b := &backup{began: time.Now(), edits: len(c.edits), sole: soleCopies(m)}
 	c.insist("back up", func() (err error) {
 		b.Backup, err = m.Backup()
 		return err
