@@ -95,7 +95,8 @@ func (l *Link) inGrace(e *entry) bool {
 	if e.IsUp() {
 		planned = l.id.Rights().Publish.Live
 	}
-	if !e.accepted || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
+	handedOver := l.inherits != nil && !l.resumed && e.refused == "" // the previous connection carried the entry
+	if !e.accepted && !handedOver || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
 		return false
 	}
 	if e.graceEnds.IsZero() {
