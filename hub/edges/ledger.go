@@ -167,7 +167,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	if carried != (fleet.Ledger{}) {
 		carried.Clamp(now)
-		x.Carried = &carried
+		x.Carried = new(carried)
 		l.Add(&carried)
 	}
 	x.SetLedger(l)

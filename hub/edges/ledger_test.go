@@ -305,3 +305,22 @@ func TestQuietSurvivesReconnect(t *testing.T) {
 		}
 	}
 }
+
+// The hub observes each edge every two seconds, so a copy of each ledger would be most of its garbage.
+func TestUnchangedLedgerIsShared(t *testing.T) {
+	reported := reporting("U1", 1, 0, 0).Exports[0]
+	var e entry
+	for range 2 {
+		is := edge("shop", 0)
+		is.Exports[0] = reported
+		e.observe(noon, &is)
+		if e.edge.Exports[0].Ledger != reported.Ledger {
+			t.Fatal("the hub has copied an unchanged ledger")
+		}
+	}
+	changed := reported
+	changed.SetLedger(fleet.Ledger{Stored: 101})
+	if got := e.edge.Exports[0].Counts().Stored; got != 100 {
+		t.Errorf("a change of one copy has changed another to %d stored", got)
+	}
+}

@@ -158,8 +158,8 @@ type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
 	To       string   `json:"to"`                 // the stream at the hub
 
-	// Ledger counts the export's stored, waiting and lost messages; read it with [Export.Counts].
-	// The fields Waiting, Lost, Damaged, Rejected and LostLast summarize it.
+	// Ledger counts the export's stored, waiting and lost messages; read it with [Export.Counts], and
+	// change it only with [Export.SetLedger]. The fields Waiting, Lost, Damaged, Rejected and LostLast summarize it.
 	Ledger *Ledger `json:"ledger,omitempty"`
 	// Carried holds the counts in Ledger that the hub remembers but the edge does not. They date
 	// from hardware that was replaced, from an older version of the edge, or from before the edge

@@ -71,7 +71,7 @@ func (r *Report) Judge() {
 
 // sortEdges puts the worst edges first. It sorts indexes, because an Edge is large.
 func (r *Report) sortEdges() {
-	edges, order := slices.Clone(r.Edges), make([]int, len(r.Edges))
+	edges, order := r.Edges, make([]int, len(r.Edges))
 	for i := range order {
 		order[i] = i
 	}
@@ -79,8 +79,14 @@ func (r *Report) sortEdges() {
 		a, b := &edges[i], &edges[j]
 		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(zeroLast(a.Since), zeroLast(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name), i-j)
 	})
-	for to, from := range order {
-		r.Edges[to] = edges[from]
+	for start := range order { // rotate each cycle of the permutation
+		to := start
+		for from := order[to]; from != start; from = order[to] {
+			edges[to], edges[from] = edges[from], edges[to]
+			order[to] = to
+			to = from
+		}
+		order[to] = to
 	}
 }
 

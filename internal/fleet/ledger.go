@@ -276,10 +276,14 @@ func (l *Losses) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// SetLedger sets the export's ledger, and the older fields that summarize it.
+// SetLedger sets the export's ledger, and the older fields that summarize it. Copies of an export
+// share their ledger while it is equal: it takes a kilobyte, and a hub copies each export often.
 func (x *Export) SetLedger(l Ledger) {
+	if x.Ledger == nil || *x.Ledger != l {
+		x.Ledger = new(l)
+	}
 	lost := l.Lost.Total()
-	x.Ledger, x.Waiting, x.Lost, x.LostLast = &l, l.Waiting, lost.Msgs, lost.Last
+	x.Waiting, x.Lost, x.LostLast = l.Waiting, lost.Msgs, lost.Last
 	x.Damaged, x.Rejected = l.Lost[Damaged].Msgs, l.Lost[Rejected].Msgs
 }
 

@@ -154,18 +154,18 @@ func (e *Edge) Fleet() fleet.Edge {
 // Fleet describes the edges that are connected.
 func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 	conns := h.conns()
-	list := make([]fleet.Edge, 0, len(conns))
-	for _, c := range conns {
-		e := fleet.Edge{
+	list := make([]fleet.Edge, len(conns))
+	for i, c := range conns {
+		e := &list[i]
+		*e = fleet.Edge{
 			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
 			Online: true, Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
 			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(),
 		}
 		if h.opts.Describe != nil {
-			h.opts.Describe(c.id, &e)
+			h.opts.Describe(c.id, e)
 		}
-		c.reports.Describe(&e, c.receiver, now)
-		list = append(list, e)
+		c.reports.Describe(e, c.receiver, now)
 	}
 	return list
 }

@@ -178,7 +178,9 @@ func (o *Observer) state(now time.Time) []*document {
 	for i := range exports[:min(len(exports), frame.MaxOffers)] {
 		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
 		if !o.gauges[i].behind && v.Queued == 0 { // the export keeps up: omit its backlog and rate
-			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
+			l := x.Counts()
+			l.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, time.Time{}, 0
+			x.SetLedger(l)
 		}
 		x.DischargeDamage()
 		x.KnownDamage = v.KnownDamage
