@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -47,23 +48,44 @@ func hasGroup(e *subject.Entry[destination], name string) bool {
 	})
 }
 
-// deliverRemote gives the message to the nearest other cluster that has members of the named queue
-// group that may read it.
+// deliverRemote gives the message to the nearest other cluster whose members of the named queue group
+// take it. As within a cluster, members that are away come last.
 func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bool {
-	var nearest *PeerSubscription
-	for i := range e.Queues {
-		if g := &e.Queues[i]; g.Name[:1] == remoteGroup && g.Name[1:] == name {
-			for _, d := range g.Members {
-				s := d.(*PeerSubscription)
-				if s.excludes(p) && (p.src.receipt == nil || !isQueueTerm(s.setTerm)) { // a receipt expects the answer of that cluster's queue
-					p.noteWithheld(name)
-				} else if s.live() && (nearest == nil || s.gateway.RTT() < nearest.gateway.RTT()) {
-					nearest = s
-				}
-			}
+	g := findGroup(e, remoteGroup, name)
+	if g == nil {
+		return false
+	}
+	candidates := make([]*PeerSubscription, 0, 8)
+	for _, d := range g.Members {
+		s := d.(*PeerSubscription)
+		if s.excludes(p) && (p.src.receipt == nil || !isQueueTerm(s.setTerm)) { // a receipt expects the answer of that cluster's queue
+			p.noteWithheld(name)
+		} else if s.live() {
+			candidates = append(candidates, s)
 		}
 	}
-	return nearest != nil && p.give(nearest)
+	for len(candidates) > 0 {
+		best := slices.MinFunc(candidates, func(a, b *PeerSubscription) int {
+			return cmp.Or(cmp.Compare(remoteRank(a.setTerm), remoteRank(b.setTerm)), cmp.Compare(a.gateway.RTT(), b.gateway.RTT()))
+		})
+		if p.give(best) {
+			return true
+		}
+		candidates = slices.DeleteFunc(candidates, func(s *PeerSubscription) bool { return s == best })
+	}
+	return false
+}
+
+// remoteRank orders a group's members by their set's term: connected ones, those that keep the message
+// for later, and those that only count its loss.
+func remoteRank(term uint64) int {
+	switch {
+	case term == setAbsentTerm:
+		return 2
+	case isStandbyTerm(term):
+		return 1
+	}
+	return 0
 }
 
 // ReplyPrefix begins a reply subject of the form _GR_.CLUSTER.NODE.X. When a request crosses a
