@@ -128,7 +128,11 @@ next:
 		}
 		var c *client
 		var peer Backlog
+		connected := slices.ContainsFunc(members, func(d destination) bool { return !isStandby(d) })
 		for _, d := range members {
+			if connected && isStandby(d) { // it relieves no connected member
+				continue
+			}
 			switch s := d.(type) {
 			case *clientSub:
 				if !s.congested() {
@@ -185,11 +189,14 @@ func hasOneReceiver(e *subject.Entry[destination]) bool {
 }
 
 // precision returns how specific the most specific subscription in list is, as ranked by
-// [subject.Precision]. Only the subscriptions of clients count, here or on other servers. It
-// returns -1 if there is none.
+// [subject.Precision]. Only the subscriptions of connected clients count, here or on other
+// servers. It returns -1 if there is none.
 func precision(list []destination) int32 {
 	best := int32(-1)
 	for _, d := range list {
+		if term := setTerm(d); term != 0 && term != setConnectedTerm {
+			continue
+		}
 		switch s := d.(type) {
 		case *clientSub:
 			best = max(best, s.precision)
