@@ -49,20 +49,56 @@ func (l *Link) inherit(prefix, tagged string, present bool) {
 	l.refreshSoon()
 }
 
-// changeInherited handles the hub's announcement of an inherited consumer, at an edge. The hub learns a
-// tag for the inbox, which lets it publish there. So that must be a subject which no live entry could
-// carry, unless the hub may add any entry anyway. The caller holds l.work.
+// offer is the state of an inherited consumer at an edge.
+type offer uint8
+
+const (
+	offerWaits   offer = iota // for `hub_api`
+	offerRefused              // and counted as a drop
+	offerTaken                // the edge watches the inbox
+)
+
+// changeInherited handles the hub's announcement of an inherited consumer, at an edge. The caller holds
+// l.work.
 func (l *Link) changeInherited(c frame.Interest) {
-	x := c.Subject
-	switch ordinary := guard.Classify(x) == guard.Ordinary; {
-	case isInbox(x), ordinary && (strings.HasPrefix(x, "_") || l.Settings().Unrestricted):
-		c.Subject = string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte(x))) + "." + x
-		if c.Op != frame.InterestAdd || l.Settings().HubAPI {
-			l.changeConsumer(c)
+	p, x := &l.pushes, c.Subject
+	switch state, known := p.offers[x]; {
+	case c.Op != frame.InterestAdd:
+		delete(p.offers, x)
+		if state == offerTaken {
+			l.changeConsumer(frame.Interest{Op: c.Op, Subject: l.tagInbox(x)})
 		}
-	case c.Op == frame.InterestAdd && l.Settings().HubAPI:
+	case known, !wrappable(x):
+	case len(p.offers) >= maxPushes:
+		l.tally.drop(dropPushes, time.Now())
+	default:
+		if p.offers == nil {
+			p.offers = map[string]offer{}
+		}
+		p.offers[x] = offerWaits
+		l.judgeOffer(x)
+	}
+}
+
+// judgeOffer takes an inherited consumer as soon as the settings permit that. The hub learns a tag for
+// the inbox x, which lets it publish there. So that must be a subject which no live entry could carry,
+// unless the hub may add any entry anyway. The caller holds l.work.
+func (l *Link) judgeOffer(x string) {
+	s, offers := l.Settings(), l.pushes.offers
+	switch ordinary := guard.Classify(x) == guard.Ordinary; {
+	case offers[x] == offerTaken, !s.HubAPI:
+	case isInbox(x), ordinary && (strings.HasPrefix(x, "_") || s.Unrestricted):
+		offers[x] = offerTaken
+		l.changeConsumer(frame.Interest{Op: frame.InterestAdd, Subject: l.tagInbox(x)})
+	case offers[x] == offerWaits:
+		offers[x] = offerRefused
 		l.tally.drop(fmt.Sprintf(dropInherited, x), time.Now())
 	}
+}
+
+// tagInbox returns TAG.X for the inbox x.
+func (l *Link) tagInbox(x string) string {
+	return string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte(x))) + "." + x
 }
 
 // aliasInherited returns the inherited deliver subjects for the inbox in tagged, which has the form

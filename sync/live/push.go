@@ -40,6 +40,7 @@ type pushes struct {
 	// subject. There are none while the peer may not use the consumer.
 	listeners map[broker.Interest]map[string]*broker.LeafSubscription
 	watches   map[string]*pushWatch // one watch for each of the peer's push consumers, by tagged deliver subject ("TAG.X")
+	offers    map[string]offer      // at an edge, the inherited consumers that the hub has announced, by inbox
 
 	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
 	// yet. The link's mu guards it.
@@ -97,6 +98,9 @@ func (l *Link) mayConsume(c broker.PushConsumer) bool {
 // to the current settings and rights. The caller holds l.work.
 func (l *Link) applyPushes() {
 	l.subscribeListeners()
+	for x := range l.pushes.offers {
+		l.judgeOffer(x)
+	}
 	if l.pushes.watching || !l.servesPushes() {
 		return
 	}
