@@ -198,7 +198,7 @@ func (r *rights) checkArrival(n *note) error {
 	}
 	due := r.paths.arrival(n.made)
 	if q := n.answers; q != nil {
-		if n.invited && n.by.user == appUser && q.by.covers(q.made, due) && r.paths.calm(q.made, due, n.from, q.from) && !has(func(e *ear) bool { return e == q.by }) &&
+		if n.invited && n.by.user == appUser && q.by.covers(q.made, due) && r.paths.calm(q.made, due, n.from, q.from) && !n.served() &&
 			(q.by.user == appUser || q.by.user == strangerUser && r.alwaysImports(n, q.from, "service") && r.alwaysImports(q, q.from, "service")) {
 			return vanished("%v, the answer to %v, has not arrived", n, q)
 		}
@@ -213,6 +213,16 @@ func (r *rights) checkArrival(n *note) error {
 		}
 	}
 	return nil
+}
+
+// served reports whether the answer n has reached the request's client. An imported service passes only
+// the first answer (docs/configuration.md, "Accounts").
+func (n *note) served() bool {
+	q := n.answers
+	arrived := func(answer *note) bool {
+		return slices.ContainsFunc(answer.receipts, func(got receipt) bool { return got.by == q.by })
+	}
+	return arrived(n) || q.by.user == strangerUser && slices.ContainsFunc(q.responses, arrived)
 }
 
 // mayHaveLost reports whether a group's member may have been chosen for n just as it left, or lost its right.
