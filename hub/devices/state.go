@@ -23,7 +23,7 @@ type Device struct {
 }
 
 // maxFormer is how many public keys of replaced devices are kept for one edge, so that those
-// devices can be told why they are refused.
+// devices can be told why they are refused, and their push consumers pass to the new one.
 const maxFormer = 16
 
 // Invitation is a stored invitation. It is kept for invitationRetention after it expires, so that a

@@ -131,6 +131,9 @@ func (d *domains) checkFirstAttempt(j *job) error {
 		return nil
 	}
 	from, until := j.waited, j.deliveries[0].when.Add(transit-ackWait)
+	if d.orphaned(j.queue, time.Time{}, j.deliveries[0].when) { // a new deliver subject ends ack_wait
+		until = j.deliveries[0].when
+	}
 	if j.delivered.Before(until) {
 		until = j.delivered
 	}

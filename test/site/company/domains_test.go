@@ -339,7 +339,15 @@ func (d *domains) createConsumer(w *taker) error {
 
 // exists reports whether the consumer was surely there from then until now. The caller holds mu.
 func (d *domains) exists(q *queue, then time.Time) bool {
-	return !q.created.IsZero() && !q.created.After(then) && !d.c.during(q.created, time.Now(), d.homes(q.shop), restored, replaced)
+	return !q.created.IsZero() && !q.created.After(then) && !d.c.during(q.created, time.Now(), d.homes(q.shop), restored, replaced) &&
+		!d.orphaned(q, q.created, time.Now())
+}
+
+// orphaned reports whether a push consumer's shop was replaced more often in that time than the consumer
+// follows (docs/link.md, "JetStream domains").
+func (d *domains) orphaned(q *queue, from, until time.Time) bool {
+	list := slices.DeleteFunc(d.c.eventsOf(replaced), func(e *event) bool { return e.at != q.shop || e.until.Before(from) || e.until.After(until) })
+	return q.style != "pull" && len(list) > 16
 }
 
 func (d *domains) group(q *queue) string {
