@@ -14,12 +14,32 @@ const headerLine = "NATS/1.0"
 // NATS clients do. Blanks around the value are not part of it. The value
 // shares the memory of hdr. Nothing is allocated.
 func HeaderValue(hdr []byte, key string) (value []byte, ok bool) {
-	for k, v := range Headers(hdr) {
-		if string(k) == key {
-			return v, true
+	_, rest, more := cutLine(hdr)
+	for more {
+		var line []byte
+		line, rest, more = cutLine(rest)
+		if len(line) == 0 {
+			break
+		}
+		if n := len(key); n > 0 && len(line) > n && line[n] == ':' && string(line[:n]) == key && bytes.IndexByte(line, ':') == n {
+			return trimBlanks(line[n+1:]), true
 		}
 	}
 	return nil, false
+}
+
+// trimBlanks removes the spaces and tabs around a value. It returns nil for a blank one.
+func trimBlanks(b []byte) []byte {
+	for len(b) > 0 && (b[0] == ' ' || b[0] == '\t') {
+		b = b[1:]
+	}
+	if len(b) == 0 {
+		return nil
+	}
+	for b[len(b)-1] == ' ' || b[len(b)-1] == '\t' {
+		b = b[:len(b)-1]
+	}
+	return b
 }
 
 // Headers walks the keys and values of the raw header block hdr in order.
@@ -37,7 +57,7 @@ func Headers(hdr []byte) iter.Seq2[[]byte, []byte] {
 			if i <= 0 {
 				continue
 			}
-			if !yield(line[:i], bytes.Trim(line[i+1:], " \t")) {
+			if !yield(line[:i], trimBlanks(line[i+1:])) {
 				return
 			}
 		}
@@ -46,11 +66,14 @@ func Headers(hdr []byte) iter.Seq2[[]byte, []byte] {
 
 // cutLine splits b after its first line end. ok is false at the last line.
 func cutLine(b []byte) (line, rest []byte, ok bool) {
-	i := bytes.IndexByte(b, '\n')
-	if i < 0 {
-		return bytes.TrimSuffix(b, []byte{'\r'}), nil, false
+	line = b
+	if i := bytes.IndexByte(b, '\n'); i >= 0 {
+		line, rest, ok = b[:i], b[i+1:], true
 	}
-	return bytes.TrimSuffix(b[:i], []byte{'\r'}), b[i+1:], true
+	if n := len(line); n > 0 && line[n-1] == '\r' {
+		line = line[:n-1]
+	}
+	return line, rest, ok
 }
 
 // HeaderStatus returns code and description of the first line of a status

@@ -234,6 +234,15 @@ func FuzzHeaders(f *testing.F) {
 	f.Fuzz(func(t *testing.T, hdr []byte, key string) {
 		before := bytes.Clone(hdr)
 		want, found := HeaderValue(hdr, key)
+		var listed [][]byte
+		for k, v := range Headers(hdr) {
+			if string(k) == key {
+				listed = append(listed, v)
+			}
+		}
+		if found != (len(listed) > 0) || found && !bytes.Equal(want, listed[0]) {
+			t.Errorf("%q of %q is %q (%v), but Headers lists %q", key, hdr, want, found, listed)
+		}
 		rest := WithoutHeader(nil, hdr, key)
 		if v, ok := HeaderValue(rest, key); ok {
 			t.Errorf("%q still has %q after removal: %q", rest, key, v)
