@@ -42,21 +42,38 @@ func validText(s []byte) bool {
 
 // AppendSubject appends the subject of a valid topic name. It is at most 3*len(name)+1 bytes long.
 func AppendSubject[T Chars](dst []byte, name T) []byte {
+	out := append(dst, name...)
+	if replaceSeparators(out[len(dst):], '/', '.') {
+		return out
+	}
+	dst = out[:len(dst)]
 	for start := 0; ; {
-		end, plain := start, true
-		for ; end < len(name) && name[end] != '/'; end++ {
-			plain = plain && escapes[name[end]] == ""
+		end := start
+		for end < len(name) && name[end] != '/' {
+			end++
 		}
-		if level := name[start:end]; plain && len(level) > 1 {
-			dst = append(dst, level...)
-		} else {
-			dst = appendToken(dst, level)
-		}
+		dst = appendToken(dst, name[start:end])
 		if end == len(name) {
 			return dst
 		}
 		dst, start = append(dst, '.'), end+1
 	}
+}
+
+// replaceSeparators converts the usual topic or subject in place: its parts are not empty, and have
+// only ordinary bytes. For any other it reports false, and b is then garbage.
+func replaceSeparators(b []byte, from, to byte) bool {
+	start := 0
+	for i, c := range b {
+		if ordinary[c] {
+			continue
+		}
+		if c != from || i == start {
+			return false
+		}
+		b[i], start = to, i+1
+	}
+	return start < len(b)
 }
 
 func appendToken[T Chars](dst []byte, level T) []byte {
@@ -81,27 +98,24 @@ func appendToken[T Chars](dst []byte, level T) []byte {
 // AppendName appends the topic name whose subject this is. If no valid name has that subject, it
 // returns dst unchanged and false.
 func AppendName[T Chars](dst []byte, subject T) (_ []byte, ok bool) {
-	out := dst
-	for start, simple := 0, true; ; {
-		end, plain := start, true
-		for ; end < len(subject) && subject[end] != '.'; end++ {
-			plain = plain && ordinary[subject[end]]
-		}
-		if token := subject[start:end]; plain && len(token) > 0 {
-			out = append(out, token...)
-		} else if out, ok = appendLevel(out, token); ok {
-			simple = false
-		} else {
-			return dst, false
-		}
-		if end < len(subject) {
-			out, start = append(out, '/'), end+1
-			continue
-		}
-		if name := out[len(dst):]; len(name) > MaxLen || !simple && !ValidName(name) {
-			return dst, false
-		}
+	out := append(dst, subject...)
+	if len(subject) <= MaxLen && replaceSeparators(out[len(dst):], '.', '/') {
 		return out, true
+	}
+	out = out[:len(dst)]
+	for start := 0; ; {
+		end := start
+		for end < len(subject) && subject[end] != '.' {
+			end++
+		}
+		out, ok = appendLevel(out, subject[start:end])
+		if !ok || end == len(subject) && !ValidName(out[len(dst):]) {
+			return dst, false
+		}
+		if end == len(subject) {
+			return out, true
+		}
+		out, start = append(out, '/'), end+1
 	}
 }
 
