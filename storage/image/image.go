@@ -103,11 +103,12 @@ func Take(o Options) (*Image, error) {
 		o.Free = vfs.OS.Free
 	}
 	m := &Image{o: o, databases: map[string]*database{}, saved: &scratch{dir: o.Dir, free: o.Free}, ended: make(chan struct{})}
-	if err := vfs.Watch(m, m.take); err != nil {
+	unwatch, err := vfs.Watch(o.Dir, m, m.take)
+	if err != nil {
 		m.release()
 		return nil, err
 	}
-	m.guard.Go(m.guardSpace)
+	m.guard.Go(func() { m.guardSpace(unwatch) })
 	return m, nil
 }
 
@@ -305,9 +306,9 @@ func (m *Image) end(err error) {
 
 // guardSpace ends the image if the disk needs the space that the image holds. It releases
 // everything as soon as the image has ended, even if the reader is stuck.
-func (m *Image) guardSpace() {
+func (m *Image) guardSpace(unwatch func()) {
 	defer m.release()
-	defer vfs.Unwatch(m)
+	defer unwatch()
 	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
 	for {

@@ -262,7 +262,7 @@ func (s *Store) clearStep(from uint64, zero zeroer) (nbytes int, next uint64, er
 	ds.awaitReaders()
 	vfs.BeginChange(vfs.Commit, ds.path)
 	nbytes, next, err = clearFree(ds.path, from, eraseStep, zero)
-	vfs.EndChange()
+	vfs.EndChange(ds.path)
 	return nbytes, next, s.checkWrite(err)
 }
 

@@ -220,7 +220,7 @@ func putHighWater(dir string, f HighWaterMark) error {
 	}
 	vfs.BeginChange(vfs.Rewrite, path)
 	_, err = w.WriteAt(f.encode(), int64(f.Generation%2)*highWaterSlot)
-	vfs.EndChange()
+	vfs.EndChange(path)
 	if err == nil {
 		err = boltfile.SyncFailed(path, boltfile.Sync(w))
 	}

@@ -555,7 +555,7 @@ func RemoveDir(fsys vfs.FS, dir string) error {
 		} else {
 			vfs.BeginChange(vfs.Unlink, path)
 			err = fsys.Remove(path)
-			vfs.EndChange()
+			vfs.EndChange(path)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

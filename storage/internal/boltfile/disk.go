@@ -58,10 +58,10 @@ func SetTap(t Tap) {
 // A failed sync is storage.ErrFailed, even on a full disk: the new meta page may be visible
 // although bbolt has rolled back, so a retry would overwrite pages in use.
 func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
-	committing, announced := false, false
+	committing, announced, path := false, false, ""
 	defer func() {
 		if announced {
-			vfs.EndChange()
+			vfs.EndChange(path)
 		}
 	}()
 	fn := func(tx *bbolt.Tx) error {
@@ -70,8 +70,8 @@ func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
 			err = checkLengths(tx)
 		}
 		if committing = err == nil; committing && !announced {
-			vfs.BeginChange(vfs.Commit, db.Path())
-			announced = true
+			announced, path = true, db.Path()
+			vfs.BeginChange(vfs.Commit, path)
 		}
 		return err
 	}
@@ -171,7 +171,7 @@ func Create(name string, contents []byte) error {
 func Rename(oldname, newname string) error {
 	return do(OpRename, oldname, newname, func() error {
 		vfs.BeginChange(vfs.Unlink, newname)
-		defer vfs.EndChange()
+		defer vfs.EndChange(newname)
 		return os.Rename(oldname, newname)
 	})
 }
@@ -180,7 +180,7 @@ func Rename(oldname, newname string) error {
 func Remove(name string) error {
 	return do(OpRemove, name, "", func() error {
 		vfs.BeginChange(vfs.Unlink, name)
-		defer vfs.EndChange()
+		defer vfs.EndChange(name)
 		return os.Remove(name)
 	})
 }
