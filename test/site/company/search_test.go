@@ -68,7 +68,7 @@ func TestPlay(t *testing.T) {
 	play(t, h)
 }
 
-// load reads a history, and refuses unknown verbs.
+// load reads a history, and refuses unknown verbs. It also checks the names of all verbs.
 func load(t *testing.T, file string) history.History {
 	known, verbs := []string{"company"}, new(company).verbs()
 	for _, k := range kinds {
@@ -77,6 +77,9 @@ func load(t *testing.T, file string) history.History {
 	for _, v := range verbs {
 		if slices.Contains(known, v.name) {
 			t.Fatalf("two verbs are called %q: rename one", v.name)
+		}
+		if strings.HasPrefix(v.name, "use-") {
+			t.Fatalf("the verb %q begins with \"use-\", as only the steps that choose activities may: rename it", v.name)
 		}
 		known = append(known, v.name)
 	}
