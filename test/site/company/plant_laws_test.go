@@ -109,6 +109,11 @@ func (p *plant) path(from *machine, topic string, to *machine) []*machine {
 
 // mayRead reports whether the permissions let s have a topic at some time between from and until, and at all times.
 func (p *plant) mayRead(s *deviceSub, topic string, from, until time.Time) (sometimes, always bool) {
+	return p.permits(s.device, s.filter, topic, from, until)
+}
+
+// permits is like [plant.mayRead] for any filter. With the topic as the filter, only the topic decides.
+func (p *plant) permits(d *device, filter, topic string, from, until time.Time) (sometimes, always bool) {
 	permitted, since := true, time.Time{}
 	always = true
 	note := func(end time.Time) {
@@ -117,7 +122,7 @@ func (p *plant) mayRead(s *deviceSub, topic string, from, until time.Time) (some
 		}
 	}
 	for _, r := range p.rights {
-		if s.device.user != fitter || !p.c.samePlace(r.at, s.device.home) {
+		if d.user != fitter || !p.c.samePlace(r.at, d.home) {
 			continue
 		}
 		if nodes := p.c.place(r.at); len(nodes) == 1 {
@@ -128,7 +133,8 @@ func (p *plant) mayRead(s *deviceSub, topic string, from, until time.Time) (some
 			note(r.until.Add(spread))
 		}
 		since = r.from
-		permitted = r.choice == "all" || r.choice == "not-b" && !strings.HasSuffix(topic, "/b") || r.choice == "a" && strings.HasSuffix(s.filter, "/a")
+		permitted = r.choice == "all" || r.choice == "not-b" && !strings.HasSuffix(topic, "/b") ||
+			r.choice == "a" && strings.HasSuffix(filter, "/a") && strings.HasSuffix(topic, "/a")
 	}
 	note(until)
 	return sometimes, always
@@ -155,10 +161,13 @@ func (p *plant) checkArrivals(d *device) error {
 		if stalled := got.conn.stalled; !stalled.IsZero() && !got.at.Before(stalled) && !got.at.After(got.conn.unstalled) {
 			written = stalled
 		}
+		// If a reload denies a filter, "what was queued for it earlier arrives if the user may still read that topic".
+		readable, _ := p.permits(d, got.Topic, got.Topic, written, got.at)
+		queued := readable && got.QoS > 0 && !d.isMember()
 		if !slices.ContainsFunc(d.subs, func(s *deviceSub) bool {
 			then, _ := p.mayRead(s, got.Topic, pub.sent, published)
 			return s.matches(got.Topic) && !s.asked.IsZero() && (s.left.IsZero() || !s.left.Before(pub.sent)) && then
-		}) || !slices.ContainsFunc(d.subs, func(s *deviceSub) bool {
+		}) || !queued && !slices.ContainsFunc(d.subs, func(s *deviceSub) bool {
 			now, _ := p.mayRead(s, got.Topic, written, got.at)
 			return now
 		}) {
