@@ -102,6 +102,9 @@ func Take(o Options) (*Image, error) {
 	if o.Free == nil {
 		o.Free = vfs.OS.Free
 	}
+	if err := awaitLogs(o.Logs); err != nil {
+		return nil, err
+	}
 	m := &Image{o: o, databases: map[string]*database{}, saved: &scratch{dir: o.Dir, free: o.Free}, ended: make(chan struct{})}
 	unwatch, err := vfs.Watch(o.Dir, m, m.take)
 	if err != nil {
@@ -110,6 +113,21 @@ func Take(o Options) (*Image, error) {
 	}
 	m.guard.Go(func() { m.guardSpace(unwatch) })
 	return m, nil
+}
+
+// awaitLogs waits for the logs' running writes. So a stalled disk fails an image before that delays any
+// commit.
+func awaitLogs(logs map[string]*wal.Log) error {
+	for _, l := range logs {
+		segments, err := l.Image()
+		if err != nil {
+			return err
+		}
+		for _, s := range segments {
+			_ = s.Close() // the file was only read
+		}
+	}
+	return nil
 }
 
 // take runs while no database changes. The logs and the small files beside them go on changing, and
