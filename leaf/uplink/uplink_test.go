@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"petiole/internal/app"
@@ -21,6 +22,13 @@ const head = "listen: \"127.0.0.1:-1\"\n"
 // startNode runs p with a configuration file until the test ends.
 func startNode(t *testing.T, p app.Program, text string) *app.Node {
 	t.Helper()
+	n, _ := startStoppable(t, p, text)
+	return n
+}
+
+// startStoppable is startNode for a test that may stop the node earlier.
+func startStoppable(t *testing.T, p app.Program, text string) (_ *app.Node, stop func()) {
+	t.Helper()
 	path := filepath.Join(t.TempDir(), "edge.conf")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -33,12 +41,13 @@ func startNode(t *testing.T, p app.Program, text string) *app.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
+	stop = sync.OnceFunc(func() {
 		if err := n.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	return n
+	t.Cleanup(stop)
+	return n, stop
 }
 
 // An edge restores a damaged device key from its copy. Without a copy, it still serves its clients
