@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/requests"
 	"petiole/storage"
 )
 
@@ -145,7 +146,7 @@ func (s *Stream) adoptCopies(streams map[catalog.ID]*Stream) error {
 			continue
 		}
 		if err := s.View(func(store storage.Store, _ sync.Locker) error {
-			if m, err := store.Load(pos.Newest.Seq); err == nil && m.Time == pos.Newest.Time {
+			if requests.HasCopied(store, pos.Newest) {
 				furthest = pos
 			}
 			return nil

@@ -149,9 +149,9 @@ func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader)
 	if len(readers) == 0 && (!c.Same || cfg.ImportsBucket()) {
 		return 0, nil
 	}
-	filter, oldFilter := ">", cmp.Or(cfg.Mirror.FilterSubject, ">")
+	filter, oldFilter := ">", s.importFilter()
 	if next != nil {
-		filter = cmp.Or(next.replica.Config().Mirror.FilterSubject, ">")
+		filter = next.importFilter()
 	}
 	done, after, beyond := st.Last, c.Shared, c.Shared // beyond is like after for the readers that want more than filter
 	for _, r := range readers {

@@ -72,15 +72,20 @@ func Restored(newest []byte, store storage.Store, l *command.Lineage) (shared ui
 	return 0, false
 }
 
+// HasCopied reports whether store has the message that a mirror or a source has copied last.
+func HasCopied(store storage.Store, newest command.CopyMark) bool {
+	if newest.Seq == 0 {
+		return false
+	}
+	m, err := store.Load(newest.Seq)
+	return err == nil && m.Time == newest.Time
+}
+
 // Restores returns the value of [api.HeaderRestores]. newest is that of [api.HeaderNewestCopied].
 func Restores(newest []byte, store storage.Store, l *command.Lineage) string {
 	var mark command.CopyMark
-	has := false
-	if _, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time); err == nil && mark.Seq > 0 {
-		m, err := store.Load(mark.Seq)
-		has = err == nil && m.Time == mark.Time
-	}
-	value := fmt.Append(nil, has)
+	_, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time)
+	value := fmt.Append(nil, err == nil && HasCopied(store, mark))
 	for _, r := range l.Restores {
 		value = fmt.Appendf(value, " %d %d", uint64(r.Time), r.Last)
 	}
