@@ -47,6 +47,7 @@ type lane struct {
 	gated   atomic.Bool // the writer waits for the monthly budget
 	codec   *codec      // outlives that goroutine, because keying its HMAC costs more than a tag
 	idle    signal      // wakes when that goroutine ends; guarded by Link.mu, as are the fields below
+	taken   time.Time   // when the first message of the writer's last batch was queued
 
 	pauseAt               int    // consumers pause while the queue holds more bytes than this
 	consumers, publishers signal // wake when the queue has shrunk to pauseAt and to crowdedAt
@@ -207,8 +208,10 @@ func (l *Link) write(ln *lane) error {
 		if ln.writing = len(w.batch) > 0; !ln.writing {
 			ln.overloaded = false
 			ln.idle.wake()
-			l.progress.wake()
+		} else {
+			ln.taken = w.batch[0].since
 		}
+		l.progress.wake()
 		l.mu.Unlock()
 		if len(w.batch) == 0 {
 			break
@@ -312,49 +315,54 @@ func (l *Link) publish(c *codec, content []byte) error {
 		if err := f.Decode(&in); err != nil {
 			return err
 		}
-		l.countArrival(f.Channel)
-		t, refused := c.decode(&f, &m)
-		if refused == "" && exceeds(&m, m.Answer, int(l.maxPayload.Load())) {
-			refused = "a message exceeds this end's max_payload"
-		}
-		if f.Channel == channelConfirmed && l.id != nil {
-			l.storeWrite(b, &f, &m, refused)
-			continue
-		}
-		if refused != "" {
-			switch answered := hasPrefix(m.Reply, l.replyPrefix); {
-			case answered && f.Channel == channelAPI:
-				t.receive(true) // the client gets the reason as its response, so nothing is lost
-				l.refuseRequest(f.Subject, m.Reply, refused)
-			case answered && f.Channel == channelWrite:
-				t.receive(true)
-				l.answerWrite(m.Reply, refused)
-			default:
-				t.drop(refused, time.Now())
-				t.loseArrived(&f)
-			}
-			continue
-		}
-		// The link sends no "no responders" status if the message finds no subscriber here. Another
-		// subscriber at the sending end may have received the request, and the status would make
-		// the client publish it a second time.
-		if f.Channel < FirstEntry {
-			c.admitPull(&m)
-		}
-		l.mqtt.retained.onLive(&f, &m)
-		l.noteForSessions(&f)
-		v := b.Publish(&m)
-		put := f.Channel == channelAPI && l.id != nil && hasPrefix(f.Subject, "$KV.")
-		if (f.Channel == channelWrite || put) && v != broker.Delivered {
-			l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")
-		}
-		switch v {
-		case broker.Delivered, broker.NoReceiver, broker.DroppedByMapping:
-			t.receive(v == broker.Delivered)
-		default:
-			t.drop("the broker refused a message: "+v.String(), time.Now())
-			t.loseArrived(&f)
-		}
+		l.publishOne(c, b, &f, &m)
+		l.countArrival(f.Channel) // afterwards, because an offer of retained messages waits for the count
 	}
 	return nil
+}
+
+// publishOne decodes f into m, and publishes or refuses it.
+func (l *Link) publishOne(c *codec, b *broker.LeafBatch, f *frame.Message, m *broker.LeafMsg) {
+	t, refused := c.decode(f, m)
+	if refused == "" && exceeds(m, m.Answer, int(l.maxPayload.Load())) {
+		refused = "a message exceeds this end's max_payload"
+	}
+	if f.Channel == channelConfirmed && l.id != nil {
+		l.storeWrite(b, f, m, refused)
+		return
+	}
+	if refused != "" {
+		switch answered := hasPrefix(m.Reply, l.replyPrefix); {
+		case answered && f.Channel == channelAPI:
+			t.receive(true) // the client gets the reason as its response, so nothing is lost
+			l.refuseRequest(f.Subject, m.Reply, refused)
+		case answered && f.Channel == channelWrite:
+			t.receive(true)
+			l.answerWrite(m.Reply, refused)
+		default:
+			t.drop(refused, time.Now())
+			t.loseArrived(f)
+		}
+		return
+	}
+	// The link sends no "no responders" status if the message finds no subscriber here. Another
+	// subscriber at the sending end may have received the request, and the status would make
+	// the client publish it a second time.
+	if f.Channel < FirstEntry {
+		c.admitPull(m)
+	}
+	l.mqtt.retained.onLive(f, m)
+	l.noteForSessions(f)
+	v := b.Publish(m)
+	put := f.Channel == channelAPI && l.id != nil && hasPrefix(f.Subject, "$KV.")
+	if (f.Channel == channelWrite || put) && v != broker.Delivered {
+		l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")
+	}
+	switch v {
+	case broker.Delivered, broker.NoReceiver, broker.DroppedByMapping:
+		t.receive(v == broker.Delivered)
+	default:
+		t.drop("the broker refused a message: "+v.String(), time.Now())
+		t.loseArrived(f)
+	}
 }

@@ -123,6 +123,29 @@ func TestMissedRetainedMessageArrivesOrCounts(t *testing.T) {
 	})
 }
 
+// A value crosses on another lane than the live messages, and must not overtake an older one.
+func TestLateLiveMessageDoesNotReplaceNewerValue(t *testing.T) {
+	for name, fill := range map[string]int{"at the receiver": 0, "in the sender's queue": 60} {
+		t.Run(name, func(t *testing.T) {
+			bothWays(t, func(w *way) {
+				must(w.to.Account().Handle("t.slow", func(*broker.Msg) { time.Sleep(4 * time.Second) }))
+				must(w.to.Account().Handle("t.fill", func(*broker.Msg) {}))
+				device := w.subscriber("t/a")
+				w.sender.Publish(mqtttest.Message{Topic: "t/slow", QoS: 1})
+				for range fill {
+					w.sender.Publish(mqtttest.Message{Topic: "t/fill", Payload: strings.Repeat("x", 60<<10), QoS: 1})
+				}
+				retain(w.sender, "t/a=old")
+				device.Disconnect()
+				settle()
+				retain(w.sender, "t/a=new")
+				time.Sleep(time.Minute)
+				w.has("afterwards", "t/a=new")
+			})
+		})
+	}
+}
+
 func TestExpiredValueRemovesTheOldOne(t *testing.T) {
 	bothWays(t, func(w *way) {
 		retain(w.sender, "t/a=old")

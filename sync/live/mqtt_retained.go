@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/carrier"
@@ -22,7 +23,8 @@ import (
 
 // The sender of an entry keeps the receiver's retained messages current. It offers the hashes of changed
 // topics, the receiver says which it lacks, and the sender sends their present values. Each end has one
-// request under way, on a lane of low priority. The answers are notices.
+// request under way, on a lane of low priority. The answers are notices. An offer waits at both ends for the
+// entry's earlier live messages, because one of them would otherwise replace the newer value.
 //
 // At the start of a connection, the edge compares its retained messages with [knownTopics] to find what has
 // changed. Then it sends a digest for each entry, in buckets, and the sender offers its topics in the buckets
@@ -35,7 +37,7 @@ import (
 // The kinds of requests. Each begins with its kind and the entry's channel.
 const (
 	kindDigest  = 1 // from the edge: the version of its interest, and 8 bytes for each bucket. It has no answer
-	kindOffer   = 2 // for each topic its subject, mode, hash, and version (down) or place (up)
+	kindOffer   = 2 // the entry's live messages so far; for each topic its subject, mode, hash, and version (down) or place (up)
 	kindValues  = 3 // for some topics of the last offer their index, version, header and data
 	kindScanned = 4 // from the hub: the buckets whose topics it has all offered. It has no answer
 	kindCompare = 5 // from the edge: 8 bytes for each bucket of the values that it sends
@@ -87,7 +89,7 @@ type retainedSync struct {
 	out     carrier.SendLane // belongs to run
 
 	// applying is held while a value is published, so that a live message comes before its check or after it.
-	applying sync.Mutex
+	applying lifecycle.Lock
 
 	mu      sync.Mutex
 	flows   map[uint64]*retainedFlow // by channel; only run changes the map

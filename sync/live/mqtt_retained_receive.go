@@ -2,6 +2,7 @@ package live
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"slices"
 	"time"
@@ -183,12 +184,13 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 	var topics []string
 	var modes []byte
 	var hashes, stamps []uint64
+	live := req.Uint()
 	for req.Len() > 0 && !req.Failed() && len(topics) < maxOffer {
 		topics, modes = append(topics, req.Text()), append(modes, req.Byte())
 		hashes, stamps = append(hashes, req.Uint()), append(stamps, req.Uint())
 	}
 	answers = bytes.Repeat([]byte{answerLater}, len(topics))
-	if f == nil || req.Failed() {
+	if f == nil || req.Failed() || !r.awaitLive(f, live) {
 		return answers
 	}
 	local, wanted := make([]string, len(topics)), map[string]bool{}
@@ -228,6 +230,14 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 		}
 	}
 	return r.appendPlaces(answers, local, hashes, have)
+}
+
+// awaitLive waits until this end has published n live messages of an entry. It gives up after a while,
+// so that the other entries get their turn.
+func (r *retainedSync) awaitLive(f *retainedFlow, n uint64) bool {
+	ctx, cancel := context.WithTimeout(r.l.s.Context(), retryRetained)
+	defer cancel()
+	return r.l.until(ctx, func() bool { return f.crossed.Load() >= n })
 }
 
 // isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not

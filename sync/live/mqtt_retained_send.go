@@ -307,6 +307,9 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	if err := r.l.s.Window().Await(r.l.s.Context(), carrier.UrgencyBulkLow); err != nil { // so that the values are current afterwards
 		return err
 	}
+	if !r.l.awaitQueued() {
+		return context.Cause(r.l.s.Context())
+	}
 	type value struct{ hash, version uint64 }
 	have := map[string]value{}
 	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
@@ -328,7 +331,7 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 			r.known.set(f.scope, topic, crossing{version: version, place: place})
 		}
 	}
-	req := beginRequest(kindOffer, f)
+	req := binary.AppendUvarint(beginRequest(kindOffer, f), f.crossed.Load())
 	var topics []string
 	for _, topic := range list {
 		v, mode := have[topic], open[topic].mode
@@ -361,6 +364,17 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		}
 	}
 	return r.sendValues(f, wanted, open, settle)
+}
+
+// awaitQueued waits until the live messages that are queued now have been sent or dropped. It reports
+// false if the session ends first.
+func (l *Link) awaitQueued() bool {
+	now := time.Now()
+	return l.until(l.s.Context(), func() bool {
+		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool {
+			return ln != nil && !isBulk(ln.urgency) && ln.writing && !ln.taken.After(now)
+		})
+	})
 }
 
 // isOwed reports whether the peer has missed the present value of a topic. It counts a missed message that
