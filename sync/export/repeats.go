@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
@@ -101,11 +102,13 @@ func (o *Overlap) related(uid frame.UID) bool {
 type Recopier struct {
 	stream  *jetstream.Stream
 	overlap Overlap
+	next    uint64               // the first sequence that the export sends
 	sources map[uint64]*recopied // by frame.SourceID
 }
 
 // recopied is one of these origins.
 type recopied struct {
+	id  uint64 // see frame.SourceID
 	src *api.StreamSource
 	via Refetcher // the local copies between the origin and the stream
 	// stableAfter is the time since which the origin's sequences have kept their meaning. Before its own
@@ -119,9 +122,11 @@ type recopied struct {
 // two streams, so each mark is compared on its own.
 type mark struct {
 	frame.SourceMark
-	last   uint64 // the last sequence of Latest
-	proves bool   // a matching message shows that the hub has all earlier ones
-	forked uint64 // the sequence from which the origin has other messages, or 0
+	last     uint64 // the last sequence of Latest
+	proves   bool   // a matching message shows that the hub has all earlier ones
+	forked   uint64 // the sequence from which the origin has other messages, or 0
+	reached  bool   // see [Recopier.reached]
+	searched uint64 // the last sequence of the stream that it has examined
 }
 
 // mayHave reports whether the hub may have got the origin's message seq through the mark's stream.
@@ -140,13 +145,13 @@ func (s *recopied) compare(m frame.Sourced) {
 	}
 }
 
-// RecopierOf reports whether src may copy messages again that the hub has.
-func RecopierOf(sources Sources, account string, src Source, o Overlap, hub *frame.Position) (*Recopier, bool) {
+// RecopierOf reports whether src may copy messages again that the hub has. The export continues at next.
+func RecopierOf(sources Sources, account string, src Source, next uint64, o Overlap, hub *frame.Position) (*Recopier, bool) {
 	st, ok := src.(*jetstream.Stream)
 	if !ok || o.Msgs == 0 && !o.Alone {
 		return nil, false
 	}
-	r := &Recopier{stream: st, overlap: o, sources: map[uint64]*recopied{}}
+	r := &Recopier{stream: st, overlap: o, next: next, sources: map[uint64]*recopied{}}
 	cfg := st.SharedConfig()
 	for _, origin := range cfg.Origins() {
 		s, stable := &recopied{src: origin, stableAfter: math.MaxInt64}, false
@@ -168,7 +173,8 @@ func RecopierOf(sources Sources, account string, src Source, o Overlap, hub *fra
 			s.stableAfter = math.MinInt64
 		}
 		name, filters, destinations := origin.Identity()
-		r.sources[frame.SourceID([]byte(name), []byte(filters), []byte(destinations))] = s
+		s.id = frame.SourceID([]byte(name), []byte(filters), []byte(destinations))
+		r.sources[s.id] = s
 	}
 	for _, k := range hub.Marks {
 		s, last := r.sources[k.Source], k.Latest[len(k.Latest)-1].Seq
@@ -199,11 +205,36 @@ func readsAbroad(sources Sources, account, name string, seen map[string]bool) bo
 
 // lacks returns how many sequences up to a mark the stream has still to copy from s.
 func (r *Recopier) lacks(s *recopied, k *mark) uint64 {
+	reached := r.reached(s, k) // first, because the position goes back before this becomes true
 	through := r.stream.CopyPosition(s.src).Through
-	if through >= k.last && r.stream.State().LastTime < k.Time { // the position is the backup's, and the origin has gone back since
+	if through >= k.last && !reached { // the position is the backup's, and the origin has gone back since
 		through = 0
 	}
 	return k.last - min(k.last, through)
+}
+
+// reached reports whether the position of s is at least as recent as the mark: the history that edge and
+// hub share lasts until then, or s has copied a message since. New messages of other inputs prove nothing.
+func (r *Recopier) reached(s *recopied, k *mark) bool {
+	if k.reached {
+		return true
+	}
+	have := r.stream.State()
+	if have.LastTime < k.Time {
+		return false
+	}
+	if have.Msgs == 0 || have.FirstTime >= k.Time { // limits may have removed the proof
+		return true
+	}
+	_ = r.stream.View(func(store storage.Store, _ sync.Locker) error { // after an error, the export waits and counts a surplus
+		return storage.RangeIntact(store, max(store.SeqAtTime(k.Time), k.searched+1), func(m storage.Message) bool {
+			value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
+			id, _, ok := frame.ParseSourced(value, nil)
+			k.reached, k.searched = m.Seq < r.next || ok && id == s.id, m.Seq
+			return !k.reached
+		})
+	})
+	return k.reached
 }
 
 // Lacks returns how many sequences the stream has to copy before the marks can be compared.

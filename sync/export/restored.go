@@ -76,11 +76,15 @@ func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to str
 			o.Msgs += min(other.Msgs, other.Through-min(other.Through, max(next, 1)-1))
 		}
 	}
-	key, root := rootKey(src.UID(), to), o.Former[len(o.Former)-1]
-	if had, err := states.Get(key); err == nil && bytes.Equal(had, root[:]) {
+	return putChanged(states, rootKey(src.UID(), to), o.Former[len(o.Former)-1][:])
+}
+
+// putChanged spares the disk a write of the value that a key already has.
+func putChanged(states StateStore, key string, value []byte) error {
+	if had, err := states.Get(key); err == nil && bytes.Equal(had, value) {
 		return nil
 	}
-	return states.Put(key, root[:])
+	return states.Put(key, value)
 }
 
 func isMirror(src Source) bool {
@@ -89,12 +93,34 @@ func isMirror(src Source) bool {
 }
 
 func formerState(states StateStore, uid frame.UID, to string) (State, bool) {
-	b, err := states.Get(Key(uid, to))
+	return loadState(states, Key(uid, to))
+}
+
+func loadState(states StateStore, key string) (State, bool) {
+	b, err := states.Get(key)
 	if err != nil || b == nil {
 		return State{}, false
 	}
 	st, err := DecodeState(b)
 	return st, err == nil
+}
+
+// earlierKey names the record of a mirror's last batches before its present incarnation.
+func earlierKey(uid frame.UID, to string) string { return "earlier/" + Key(uid, to) }
+
+// KeepEarlier records the hub's chain points for [FormerMirror], if src is a mirror and d begins a new
+// incarnation. The export's state then has none until it sends a message. st is the state before d.
+func KeepEarlier(st *State, d *Decision, src Source, states StateStore, to string, hub frame.Position) error {
+	points := hubPoints(st, hub, false)
+	if !isMirror(src) || d.Action != Continue || d.State.Incarnation == hub.Incarnation || len(points) < 2 {
+		return nil
+	}
+	earlier := State{UID: st.UID, Incarnation: hub.Incarnation, Base: 1, Adopted: points[0].Through > 0}
+	if !earlier.Adopted { // the first point follows from Base
+		points = points[1:]
+	}
+	earlier.Acknowledge(points...)
+	return putChanged(states, earlierKey(st.UID, to), earlier.Encode())
 }
 
 // FormerMirror returns the state of the export from which the hub has the latest messages of src, if
@@ -104,13 +130,16 @@ func FormerMirror(src Source, states StateStore, to string, o Overlap, others []
 		return State{}, false
 	}
 	for _, other := range others {
-		former, ok := formerState(states, other.UID, to)
-		if !ok || !o.related(other.UID) || former.Regressions > 0 {
+		latest, ok := formerState(states, other.UID, to)
+		if !ok || !o.related(other.UID) || latest.Regressions > 0 {
 			continue
 		}
-		former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > other.Through })
-		if len(former.History) > 0 && former.Acknowledged() > furthest.Acknowledged() {
-			furthest, found = former, true
+		earlier, _ := loadState(states, earlierKey(other.UID, to))
+		for _, former := range []State{earlier, latest} {
+			former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > other.Through })
+			if len(former.History) > 0 && former.Acknowledged() > furthest.Acknowledged() {
+				furthest, found = former, true
+			}
 		}
 	}
 	return furthest, found

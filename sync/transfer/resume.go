@@ -33,7 +33,7 @@ func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (expor
 	}
 	var list export.Repeats
 	d.Doubtful = min(overlap.Resent, overlap.Msgs)
-	if copied, ok := export.RecopierOf(x.sender.opts.Sources, x.conf.Account, src, overlap, &a.Position); ok {
+	if copied, ok := export.RecopierOf(x.sender.opts.Sources, x.conf.Account, src, d.Next, overlap, &a.Position); ok {
 		if err := r.awaitRefetch(src, copied.Lacks, copied.Lags); err != nil {
 			return d, err
 		}
@@ -79,6 +79,9 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 	}
 	if d, err = export.Resume(st, src, hub, true); err != nil {
 		return d, o, err
+	}
+	if err := export.KeepEarlier(&st, &d, src, x.sender.opts.States, x.conf.To, hub); err != nil {
+		x.sender.log.Warn("an export has not recorded its last batches; if its mirror is restored, the hub may store them twice", "stream", x.conf.String(), "to", x.conf.To, "err", err)
 	}
 	if copied, ok := export.RefetcherOf(x.sender.opts.Sources, x.conf.Account, src); ok && d.Action == export.Renew {
 		if err := r.awaitRefetch(src, lacks(hub.Through), copied.Lags); err != nil {

@@ -135,6 +135,26 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 	}
+	for name, after := range map[string][]int{"nothing": nil, "a message": {4}} {
+		t.Run("a mirror after restarts and "+name, func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				prepare(r, api.StreamConfig{Name: "MIX", Mirror: mix.Sources[0]})
+				r.expectAll(t, "[1]", 0)
+				restore := stream(r)
+				r.hub.put("p", 2, 3)
+				for range 2 {
+					r.expectAll(t, "[1 2 3]", 0)
+					r.killEdge()
+				}
+				r.hub.put("p", after...)
+				want := append([]int{1, 2, 3}, after...)
+				r.expectAll(t, fmt.Sprint(want), 0)
+				restore()
+				r.hub.put("p", 5)
+				r.expectAll(t, fmt.Sprint(append(want, 5)), 0)
+			})
+		})
+	}
 	for name, cfg := range map[string]api.StreamConfig{"sources": mix, "mirror": {Name: "MIX", Mirror: mix.Sources[0]}} {
 		t.Run("one backup twice/"+name, func(t *testing.T) {
 			withExport(t, all, func(t *testing.T, r *run) {
@@ -167,22 +187,26 @@ func TestRestoredCopies(t *testing.T) {
 			r.expectAll(t, "[1 2 3 4 5 6]", 0)
 		})
 	})
-	t.Run("the origin has gone back behind the backup", func(t *testing.T) {
-		withExport(t, all, func(t *testing.T, r *run) {
-			prepare(r, mix)
-			restoreOrigin := save(&r.hub, "P")
-			r.hub.put("p", 2, 3, 4)
-			r.expectAll(t, "[1 2 3 4]", 0)
-			restore := stream(r)
-			restoreOrigin()
-			r.hub.put("p", 5, 6)
-			r.expectAll(t, "[1 2 3 4 5 6]", 0)
-			r.cut(true)
-			restore()
-			r.cut(false)
-			r.expectAll(t, "[1 2 3 4 5 6]", 0)
+	for name, own := range map[string][]int{"alone": nil, "another input comes first": {7}} {
+		t.Run("the origin has gone back behind the backup/"+name, func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				prepare(r, mix)
+				restoreOrigin := save(&r.hub, "P")
+				r.hub.put("p", 2, 3, 4)
+				r.expectAll(t, "[1 2 3 4]", 0)
+				restore := stream(r)
+				restoreOrigin()
+				r.hub.put("p", 5, 6)
+				r.expectAll(t, "[1 2 3 4 5 6]", 0)
+				r.cut(true)
+				restore()
+				r.edge.put("own", own...)
+				r.Net.SetDelay(50 * time.Millisecond) // the export resumes before the source has asked its origin
+				r.cut(false)
+				r.expectAll(t, fmt.Sprint(append([]int{1, 2, 3, 4, 5, 6}, own...)), 0)
+			})
 		})
-	})
+	}
 	t.Run("an origin at the edge was restored", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			prepare(r, mix)
