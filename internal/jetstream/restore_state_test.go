@@ -157,6 +157,30 @@ func TestRestore_FinishedJobsStayFinished(t *testing.T) {
 	})
 }
 
+// The message that a worker has got before the restore is gone, and another has its sequence.
+func TestRestore_LateAckSparesTheNewMessage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+		s := r.fill(jetstream.StreamConfig{Name: "S"}, 1, 1)
+		c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+		saved := must(c.Next())
+		b := must(transfertest.Take(r.nc, "S", nil))
+		must(r.js.Publish(ctx, "S.old", nil))
+		old := must(c.Next())
+		time.Sleep(time.Second)
+		must(0, r.js.DeleteStream(ctx, "S"))
+		must(b.Restore(r.nc))
+		must(r.js.Publish(ctx, "S.new", nil))
+		current := must(c.Next())
+		for i, m := range []jetstream.Msg{old, saved, current} {
+			must(0, m.Ack())
+			if n := must(c.Info(ctx)).NumAckPending; n != 2-i {
+				t.Fatalf("%d messages are pending after the acknowledgement of %s, want %d", n, m.Subject(), 2-i)
+			}
+		}
+	})
+}
+
 func TestRestore_ConsumerWithoutPositionStartsAsOfItsCreation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newBackupRig(t, t.TempDir())

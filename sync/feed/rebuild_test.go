@@ -97,6 +97,31 @@ func TestUnprocessedMessagesAreReported(t *testing.T) {
 	})
 }
 
+// A slow worker's acknowledgement does not finish the message that has its sequence after a rebuild.
+func TestLateAckSparesTheNewMessage(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		backup := r.image(r.hub.dir)
+		r.publish("s.a=old")
+		r.imports("S")
+		r.connect()
+		r.awaitEqual("S")
+		c := must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C", AckWait: time.Hour}))
+		must(r.fetch("C", 1, true))
+		old := must(c.Next())
+		r.restoreHub(backup)
+		time.Sleep(time.Second)
+		r.publish("s.a=new")
+		r.expect("S", "1=1 2=new")
+		current := must(c.Next())
+		check(old.Ack())
+		equal(t, "pending after the late acknowledgement", must(c.Info(r.ctx)).NumAckPending, 1)
+		check(current.DoubleAck(r.ctx))
+		equal(t, "pending after the right one", must(c.Info(r.ctx)).NumAckPending, 0)
+	})
+}
+
 // The unprocessed messages of a removed import are reported, until the hub has known of them for a day.
 func TestRemovalReportsUnprocessedMessages(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

@@ -97,7 +97,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	d.r.Lock()
 	defer d.r.Unlock()
 	c = d.served(name)
-	if c == nil || c.m.Config().AckPolicy == api.AckNone || (ref.ViaLeaf || d.ambiguous(m)) && !d.matches(c, ref) {
+	if c == nil || c.m.Config().AckPolicy == api.AckNone || (ref.ViaLeaf || d.ambiguous(m) || d.mayBeOutdated(ref)) && !d.matches(c, ref) {
 		return nil, nil
 	}
 	if c.backlogged() {
@@ -119,6 +119,13 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 // stream and consumer can have the same names.
 func (d *Delivery) ambiguous(m *broker.Msg) bool {
 	return d.acc.Clustered() && !d.r.Replicated || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
+}
+
+// mayBeOutdated reports whether the acknowledgement may be for a message that a restore has removed, here
+// or at an import's hub. Another message may have its sequence now.
+func (d *Delivery) mayBeOutdated(ref consumer.AckRef) bool {
+	restores := d.r.Lineage.Restores
+	return d.r.Config().Import != nil || len(restores) > 0 && ref.Time <= restores[len(restores)-1].Time
 }
 
 // matches reports whether the timestamp in an acknowledgement's subject equals that of the stored
