@@ -32,19 +32,23 @@ type event struct {
 	cause       cause
 	at          *machine
 	from, until time.Time // until is zero while it lasts
+	way         string    // of a cut: "both", "in" or "out"
 }
 
 // begin records an event, and returns the function that ends it.
 func (c *company) begin(why cause, at *machine) (end func()) { return c.began(why, at, time.Now()) }
 
 func (c *company) began(why cause, at *machine, from time.Time) (end func()) {
-	e := &event{cause: why, at: at, from: from}
+	return c.record(&event{cause: why, at: at, from: from})
+}
+
+func (c *company) record(e *event) (end func()) {
 	c.mu.Lock()
 	c.events = append(c.events, e)
 	c.mu.Unlock()
 	c.each(func(_ string, a activity) { a.notice(e) })
 	return func() {
-		c.logf("END of the %s at %s", why, at.Name)
+		c.logf("END of the %s at %s", e.cause, e.at.Name)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		e.until = time.Now()

@@ -293,8 +293,8 @@ func (l *liveTraffic) besideLink(b *bulletin, node, shop *machine) bool {
 	return len(stops) == 1 && stops[0].cause == stopped && stops[0].at != node && len(l.c.hubs) > 1 && slices.Contains(l.c.hubs, stops[0].at)
 }
 
-// checkAway demands "no responders" from about two seconds after the first message that meets a cut
-// (docs/link.md, "Live subjects").
+// checkAway demands "no responders" from about two seconds after the first message that meets a cut, at
+// each end that hears nothing (docs/link.md, "Live subjects").
 func (l *liveTraffic) checkAway(st shopTopic) error {
 	for _, cut := range l.c.eventsOf(lineCut) {
 		if cut.at != st.shop || !l.paths.calm(cut.from.Add(-handover), cut.from.Add(-time.Nanosecond), st.shop) {
@@ -305,6 +305,9 @@ func (l *liveTraffic) checkAway(st shopTopic) error {
 			up := b.from == st.shop
 			if _, leads := b.links(st.shop); b.topic != st.topic || !leads || !b.made.After(cut.from) || !b.made.Before(cut.until) ||
 				!b.sender.until.After(b.made.Add(transit)) || !l.takenByLink(b, st.shop) {
+				continue
+			}
+			if up && cut.way == "out" || !up && cut.way == "in" {
 				continue
 			}
 			if first[up].IsZero() {

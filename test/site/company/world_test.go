@@ -48,7 +48,7 @@ func (c *company) isolate(m *machine, way string) (mend func()) {
 			lines = append(lines, [2]string{peer.Name, m.Name})
 		}
 	}
-	end := c.begin(lineCut, m)
+	end := c.record(&event{cause: lineCut, at: m, from: time.Now(), way: way})
 	for _, l := range lines {
 		c.cuts[l]++
 		c.Net.Cut(l[0], l[1])
