@@ -23,6 +23,10 @@ func (h *Hub) Describe(id *auth.Identity, e *fleet.Edge) {
 	}
 	if l.s.Has(frame.FeatureLive) {
 		st := l.status()
+		st.Other.Lost = 0 // the view has these among the messages of the connection that lost them
+		for i := range st.Entries {
+			st.Entries[i].Lost = 0
+		}
 		e.Live, e.Domain, e.DomainRefused = st.fleet(), st.Domain, st.DomainRefused
 		return
 	}
