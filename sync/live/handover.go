@@ -17,6 +17,8 @@ import (
 //     nodes the hold moves first; see relay.go.
 //  3. When the edge knows the hub's verdicts and subscriptions, it sends a notice to resume. The hub
 //     answers with its own. Each end then sends what it has held.
+//
+// A further change waits until step 3 is over.
 
 const leaveTopic = "live.leave"
 
@@ -39,13 +41,19 @@ func (e *Edge) Leave(ctx context.Context) {
 	if l == nil || l.Away() || !l.s.Has(frame.FeatureLiveChanges) {
 		return
 	}
+	ctx, cancel := l.whilePresent(ctx)
+	defer cancel()
+	if earlier := e.hold.Load(); earlier != nil && earlier.from != l { // its messages are this connection's to send
+		select {
+		case <-earlier.done:
+		case <-ctx.Done():
+		}
+	}
 	h := l.beginHold(func(h *hold, _ uint64) { e.hold.CompareAndSwap(h, nil) })
 	if h == nil {
 		return
 	}
 	e.hold.Store(h)
-	ctx, cancel := l.whilePresent(ctx)
-	defer cancel()
 	if l.awaitWriters(ctx) {
 		l.sayFarewell(ctx, leaveTopic)
 	}
