@@ -2,7 +2,10 @@
 
 package main
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // bug is a mutant, and the rig that must detect it.
 type bug struct {
@@ -170,6 +173,17 @@ func failing(name, pkg, test string) bug {
 		name: name, rig: goTest, pkg: pkg, args: []string{"-test.count", "10", "-test.failfast", "-test.run", "^" + test + "$"},
 		evidence: "--- FAIL: " + test,
 	}
+}
+
+// searched returns the same mutants for the company's generator, which must break a law within d.
+func searched(list []bug, d time.Duration) (generated []bug) {
+	for _, m := range list {
+		generated = append(generated, bug{
+			name: m.name, rig: goTest, pkg: "test/site/company", args: []string{"-test.run", "^TestSeeds$", "-for", d.String(), "-shrink", "0"},
+			evidence: `seed-\d+: BROKEN`,
+		})
+	}
+	return generated
 }
 
 // simulated returns a mutant that the engine's simulation must find. It stops at the first finding.

@@ -7,6 +7,7 @@
 //	go run ./test/faults/mutants                  # all of them
 //	go run ./test/faults/mutants nofsync          # some
 //	go run ./test/faults/mutants -set regressions # the faults that a release had
+//	go run ./test/faults/mutants -search 10m      # let the company's generator look for those
 //	go run ./test/faults/mutants -runs 10         # each ten times
 //	go run ./test/faults/mutants -list            # only print the names
 //	go run ./test/faults/mutants -overlay DIR     # only write the overlay, and print its path
@@ -46,12 +47,13 @@ type options struct {
 	runs     int
 	parallel int
 	timeout  time.Duration
+	tries    int
 }
 
 func main() { rig.Main("mutants", run) }
 
 func run(ctx context.Context, args []string) (err error) {
-	var o options
+	o := options{tries: tries}
 	fs := flag.NewFlagSet("mutants", flag.ContinueOnError)
 	fs.StringVar(&o.rigs, "rigs", "", "directory with the rigs and the healthy programs, built (default: they are built)")
 	fs.StringVar(&o.bin, "bin", "", "directory for what is built; kept, and what is there already is not built again (default: a temporary one)")
@@ -59,6 +61,7 @@ func run(ctx context.Context, args []string) (err error) {
 	fs.IntVar(&o.parallel, "parallel", 2, "rigs at the same time")
 	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "bound for one run of a rig")
 	set := fs.String("set", "all", "the mutants to choose from: all, or regressions for the faults that a release had")
+	search := fs.Duration("search", 0, "give the generator of test/site/company this long for each of the regressions, instead of running their tests")
 	list := fs.Bool("list", false, "run nothing: print the names of the chosen mutants")
 	overlayDir := fs.String("overlay", "", "run nothing: write the patched files into this directory, and print the argument for go build -overlay")
 	if err := fs.Parse(args); err != nil {
@@ -73,9 +76,15 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 		return err
 	}
+	if *search > 0 {
+		*set, o.tries, o.timeout = "regressions", 1, o.timeout+*search
+	}
 	chosen, err := choose(*set, fs.Args())
 	if err != nil {
 		return err
+	}
+	if *search > 0 {
+		chosen = searched(chosen, *search)
 	}
 	if *list {
 		printNames(chosen)
@@ -151,8 +160,8 @@ func (o options) all(ctx context.Context, chosen []bug) error {
 			for n := 1; n <= o.runs; n++ {
 				began := time.Now()
 				line, err := o.catch(ctx, m, binary)
-				for try := 1; err != nil && try < tries && ctx.Err() == nil; try++ {
-					fmt.Printf("mutants: %s: try %d of %d: %v\n", m.name, try, tries, err)
+				for try := 1; err != nil && try < o.tries && ctx.Err() == nil; try++ {
+					fmt.Printf("mutants: %s: try %d of %d: %v\n", m.name, try, o.tries, err)
 					line, err = o.catch(ctx, m, binary)
 				}
 				if err != nil {
