@@ -40,6 +40,7 @@ type tally struct {
 	dropped, lost uint64
 	lastDrop      time.Time
 	reason        string
+	merged        []*tally // of removed entries, oldest first; see [tally.merge]
 }
 
 func (t *tally) send() {
@@ -85,14 +86,18 @@ func (t *tally) loseMQTT() {
 
 // add adds c to this tally alone.
 func (t *tally) add(c Counters) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addLocked(c)
+}
+
+func (t *tally) addLocked(c Counters) {
 	t.sent.Add(c.Sent + c.Lost)
 	t.received.Add(c.Received)
 	t.noReceiver.Add(c.NoReceiver)
 	if c.AtLeast {
 		t.doubts.Add(1)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.dropped, t.lost = t.dropped+c.Dropped, t.lost+c.Lost
 	if c.Dropped > 0 && !c.LastDrop.Before(t.lastDrop) {
 		t.lastDrop, t.reason = c.LastDrop, c.DropReason
@@ -108,13 +113,37 @@ func (t *tally) lose(n uint64, now time.Time) {
 	}
 }
 
+// merge makes the counts of old a part of t's. That includes its later counts, because messages of a
+// removed entry may still be under way. Beyond maxEntries merges, the oldest counts become final.
+func (t *tally) merge(old *tally) {
+	old.mu.Lock()
+	parts := append(old.merged, old)
+	old.merged = nil
+	old.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.merged = append(t.merged, parts...)
+	for ; len(t.merged) > maxEntries; t.merged = t.merged[1:] {
+		t.addLocked(t.merged[0].counters())
+	}
+}
+
 func (t *tally) counters() Counters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return Counters{
+	c := Counters{
 		Sent: t.sent.Load() - t.lost, Received: t.received.Load(), NoReceiver: t.noReceiver.Load(),
 		Dropped: t.dropped, Lost: t.lost, AtLeast: t.doubts.Load() > 0, LastDrop: t.lastDrop, DropReason: t.reason,
 	}
+	if len(t.merged) == 0 {
+		return c
+	}
+	var sum tally
+	sum.add(c)
+	for _, old := range t.merged {
+		sum.add(old.counters())
+	}
+	return sum.counters()
 }
 
 // tallies holds the tally of each entry, including entries that were removed. The keys have no
@@ -146,7 +175,7 @@ func (ts tallies) of(live plan.Live, others []plan.Live, parent *tally) *tally {
 		case t == nil:
 			t = old
 		default:
-			t.add(old.counters())
+			t.merge(old)
 		}
 		delete(ts, key)
 	}
