@@ -123,7 +123,7 @@ func newEngine(o Options) *Engine {
 	res.retainedState.warnings.Interval = 10 * time.Second
 	res.expected = newExpectations(res.accounts)
 	res.catalog.OnRecord = res.expected.onRecord
-	res.feeds.Consumer = new(origin.Consumers)
+	res.feeds.Consumer, res.feeds.Serving = new(origin.Consumers), make(chan struct{})
 	res.accounts.Quota.Settings = o.Server
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)
@@ -254,6 +254,7 @@ func (e *Engine) start() error {
 	e.applier.startRepairs()
 	e.frontend.restorer.removeUnfinished()
 	e.accounts.Serve(e.frontend.subscribe)
+	close(e.feeds.Serving)
 	return nil
 }
 

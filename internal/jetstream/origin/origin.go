@@ -121,6 +121,8 @@ func (d *DivergedError) Error() string {
 // accepts the origin, and otherwise through Consumer.
 type Feeds struct {
 	Consumer Provider
+	// Serving is closed once this server answers API requests. Consumer needs that for a local origin.
+	Serving chan struct{}
 
 	mu      sync.Mutex
 	link    Provider
@@ -173,7 +175,12 @@ func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return f.Consumer.Open(ctx, req)
+	select {
+	case <-f.Serving:
+		return f.Consumer.Open(ctx, req)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // Release implements [Provider]. It calls both the link's provider and Consumer, because the origin
