@@ -12,12 +12,15 @@ import (
 // waiting or were lost. The hub adds what only the hub knows (fleet.Export.Carried): the counts of
 // replaced hardware, and losses that are no longer in the edge's ledger.
 
-// sameExport reports whether two descriptions refer to the same export.
-func sameExport(a, b *fleet.Export) bool {
-	if a.Key != "" && b.Key != "" {
-		return a.Key == b.Key
+// indexOf returns the index of x's description in list, or -1. A match by key comes first, because
+// an offer may have added the same export without its key.
+func indexOf(list []fleet.Export, x *fleet.Export) int {
+	if i := slices.IndexFunc(list, func(y fleet.Export) bool { return x.Key != "" && y.Key == x.Key }); i >= 0 {
+		return i
 	}
-	return a.Stream == b.Stream && a.To == b.To
+	return slices.IndexFunc(list, func(y fleet.Export) bool {
+		return (x.Key == "" || y.Key == "") && y.Stream == x.Stream && y.To == x.To
+	})
 }
 
 // mergeLedgers adds the message counts that only the hub knows to those that a connected edge
@@ -29,7 +32,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		if x.Ledger != nil && x.Key == "" { // skip an export whose message counts have no key of their own; its losses are listed with the first export to the same stream
 			continue
 		}
-		j := slices.IndexFunc(e.exports, func(was fleet.Export) bool { return sameExport(&was, x) })
+		j := indexOf(e.exports, x)
 		if j < 0 {
 			j, e.exports, reported = len(e.exports), append(e.exports, fleet.Export{}), append(reported, true)
 		}
@@ -64,7 +67,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	// hub knows of.
 	kept := e.exports[:0]
 	for j, was := range e.exports {
-		if !reported[j] && was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now)) {
+		if !reported[j] && was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now) || justReplaced(now, &was)) {
 			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)

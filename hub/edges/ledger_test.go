@@ -118,6 +118,31 @@ func TestInferredBacklogCountsOnce(t *testing.T) {
 	}
 }
 
+// The old hardware's counts reach the export of the new one, whichever streams the two read, and
+// whatever the hub knows of the export before the first report.
+func TestReplacedBeforeFirstReport(t *testing.T) {
+	for _, streams := range [][3]string{{"TILLS", "EXPORT", "EXPORT"}, {"EXPORT", "EXPORT", "TILLS"}} {
+		for _, hubRestarts := range []bool{false, true} {
+			old, offered, silent, reported := reporting("U1", 1, 0, 0), edge("shop", 0), edge("shop", 0), reporting("U2", 9, 0, 0)
+			old.Exports[0].Stream, offered.Exports[0].Stream, reported.Exports[0].Stream = streams[0], streams[1], streams[2]
+			old.Seen, offered.Exports[0].Inferred, silent.Exports = noon, true, nil
+			var former, next entry
+			former.observe(noon, &old)
+			next.observe(noon, &offered)
+			next.inherit(noon, &former)
+			if hubRestarts {
+				next.observe(noon, &silent)
+				next = entry{edge: next.edge}
+				next.loadLosses()
+			}
+			next.observe(noon, &reported)
+			if l := next.edge.Exports[0].Counts(); len(next.edge.Exports) != 1 || l.Stored != 200 || !l.Lost[fleet.EdgeReplaced].Unknown {
+				t.Errorf("%v, restart %v: %d exports, the first with %+v", streams, hubRestarts, len(next.edge.Exports), l)
+			}
+		}
+	}
+}
+
 // An edge loses messages early in a long outage. The hub flags the loss for a day from when it
 // learns of it, not from when it happened.
 func TestLossDuringOutage(t *testing.T) {

@@ -1,6 +1,7 @@
 package edges
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,8 +20,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		l := old.Counts()
 		// If the old hardware no longer reported an export, another export has taken over its
 		// backlog, which must not count twice.
-		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
-		if listed {
+		if indexOf(former.edge.Exports, &old) >= 0 {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
 		}
 		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l}
@@ -36,11 +36,12 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		l.Waiting, l.Lost[fleet.EdgeReplaced].Unknown = 0, true
 		machine.Ledger.Waiting = 0
 
-		j := slices.IndexFunc(e.exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
+		j := indexOf(e.exports, &old)
 		if j < 0 {
-			j, e.exports = len(e.exports), append(e.exports, fleet.Export{Stream: old.Stream, Subjects: old.Subjects, To: old.To, Key: old.Key})
+			j, e.exports = len(e.exports), append(e.exports, fleet.Export{Stream: old.Stream, Subjects: old.Subjects, To: old.To})
 		}
 		x := &e.exports[j]
+		x.Key = cmp.Or(x.Key, old.Key)
 		sum, carried := x.Counts(), l
 		if sum.Add(&l); x.Carried != nil {
 			carried.Add(x.Carried)
@@ -58,11 +59,17 @@ func (e *entry) inherit(now time.Time, former *entry) {
 	former.exports, e.wrote = nil, time.Time{} // force a write of the new edge, so that the bucket gets it together with the old edge's removal
 }
 
+// justReplaced reports whether replaced hardware had the export within the last day. It may have lost
+// messages that no count shows.
+func justReplaced(now time.Time, x *fleet.Export) bool {
+	return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return now.Sub(m.Seen) < 24*time.Hour })
+}
+
 // show puts an export whose counts the hub has changed into the edge's list of exports, in place of
 // the previous description.
 func (e *entry) show(x *fleet.Export) {
 	e.edge.Exports = slices.Clone(e.edge.Exports) // copy before changing, because reports that were returned earlier share the slice
-	if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
+	if i := indexOf(e.edge.Exports, x); i >= 0 {
 		e.edge.Exports[i] = *x
 	} else {
 		e.edge.Exports = append(e.edge.Exports, *x)
