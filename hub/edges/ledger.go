@@ -142,7 +142,6 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
-	forgotten.Surplus = fleet.Count{}
 	if was.Epoch == 0 { // there is no record, or an older hub has counted every loss as Dropped, except for damaged and rejected messages
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
@@ -161,6 +160,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 		// provisional counts and for messages that the edge can still deliver.
 		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
 		forgotten.Lost[fleet.HubDamaged] = fleet.Count{}
+		forgotten.Surplus = fleet.Count{} // the edge takes it back when the hub loses messages
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged()+was.SinceReport >= all.Acknowledged() {

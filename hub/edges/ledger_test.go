@@ -48,6 +48,22 @@ func TestCarry(t *testing.T) {
 	}
 }
 
+// The hub keeps the surplus that a restored edge has forgotten, but not one that the edge takes back.
+func TestCarrySurplus(t *testing.T) {
+	var e entry
+	for _, s := range []struct {
+		epoch          uint32
+		reported, want uint64
+	}{{1, 8, 8}, {1, 5, 5}, {2, 0, 5}, {2, 2, 7}} {
+		is := reporting("U1", s.epoch, 0, 0)
+		is.Exports[0].Ledger.Surplus.Add(s.reported, noon)
+		e.observe(noon, &is)
+		if got := e.edge.Exports[0].Counts().Surplus.Msgs; got != s.want {
+			t.Errorf("%+v: the surplus is %d", s, got)
+		}
+	}
+}
+
 // The backlog of replaced hardware counts as lost exactly once, even across a restart of the hub.
 func TestReplacedBacklog(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
