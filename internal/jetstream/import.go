@@ -141,6 +141,13 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 	if err != nil {
 		return err
 	}
+	// The swap records how far mirrors and sources have come. A full one would later store the
+	// messages that it holds, and so get them twice if their history returns.
+	for _, other := range next.localCopies(a.streams.all()) {
+		if svc := other.serving(); svc != nil {
+			defer svc.Copier.Suspend(other.src)()
+		}
+	}
 	next.consumersMu.Lock()
 	defer next.consumersMu.Unlock()
 	if next.replica.Config().GaveUp() {
@@ -154,7 +161,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		old.pauseDelivery(true)
 		defer old.pauseDelivery(false)
 	}
-	if err := a.order.Commit(); err != nil { // wait until the last records of the old stream's consumers are applied
+	if err := a.order.Commit(); err != nil { // wait until the last records of the old stream's readers are applied
 		return err
 	}
 	if old != nil {

@@ -246,6 +246,30 @@ func TestHistoryReturns(t *testing.T) {
 	}
 }
 
+// A full source stores no message of a history that the import has left, and so gets each once when it returns.
+func TestHistoryReturnsToAFullSource(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2", "s.a=3")
+		r.imports("S")
+		r.connect()
+		r.awaitEqual("S")
+		backup := r.image(r.hub.dir)
+		work := natsjs.StreamConfig{Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}, MaxMsgs: 1, Discard: natsjs.DiscardNew}
+		must(r.edge.js.CreateStream(r.ctx, work))
+		r.expect("WORK", "1=1")
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.stream(natsjs.StreamConfig{})
+		r.expect("S", "")
+		work.MaxMsgs = 9
+		must(r.edge.js.UpdateStream(r.ctx, work))
+		time.Sleep(time.Minute)
+		r.restoreHub(backup)
+		r.publish("s.a=4")
+		r.expect("WORK", "1=1 2=2 3=3 4=4")
+	})
+}
+
 // The jobs of a consumer without a durable name count too, and so do those of an import that is removed.
 func TestLossOfANamedConsumer(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

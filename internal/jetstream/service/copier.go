@@ -92,20 +92,41 @@ func (c *Copier) configure() {
 	}
 	for key, src := range wanted {
 		if d := c.drivers[key]; !cfg.Sealed && (d == nil || d.ctx.Err() != nil) {
-			c.start(key, src, d)
+			c.start(key, src, nil)
 		}
 	}
 }
 
-// start starts copying an origin. The new driver first waits until previous, the origin's earlier
-// driver, has ended; previous may be nil. The caller holds the lock.
-func (c *Copier) start(key string, src *api.StreamSource, previous *driver) {
+// Suspend stops copying from src until resume is called, and discards what was fetched but not stored.
+// It returns when the driver has ended. The driver's last record may not be applied yet.
+func (c *Copier) Suspend(src *api.StreamSource) (resume func()) {
+	resumed := make(chan struct{})
+	c.r.Lock()
+	d := c.drivers[src.Key()]
+	if d != nil && d.ctx.Err() == nil {
+		d.cancel(nil)
+		c.start(d.key, d.source, resumed)
+	}
+	c.r.Unlock()
+	if d != nil {
+		<-d.done
+	}
+	return func() { close(resumed) }
+}
+
+// start starts copying an origin. The new driver first waits until the origin's earlier driver has
+// ended, and until resumed is closed, unless that is nil. The caller holds the lock.
+func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{}) {
+	previous := c.drivers[key]
 	d := &driver{Copier: c, key: key, source: src, mirror: c.r.Config().Mirror != nil, done: make(chan struct{})}
 	d.rename, d.firstUID = newRenamer(src, d.mirror), c.r.FirstUID()
 	d.ctx, d.cancel = context.WithCancelCause(c.env.Life.Context())
 	if !c.env.Life.Go(func() {
 		if previous != nil {
 			<-previous.done
+		}
+		if resumed != nil {
+			<-resumed
 		}
 		d.run()
 		d.finish()
