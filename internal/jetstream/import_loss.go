@@ -80,7 +80,7 @@ func (s *Stream) copiedThrough(c localCopy) (through uint64) {
 	lineage, _ := s.lineageForCopies()
 	newest, read := fmt.Append(nil, pos.Newest.Seq, pos.Newest.Time), c.OriginEpochs(c.src)
 	_ = s.View(func(store storage.Store, _ sync.Locker) error { // after an error, nothing counts as copied
-		through = min(pos.Through, origin.SharedThrough(requests.Restores(newest, store, lineage), read))
+		through = min(pos.Through, origin.SharedThrough(requests.Restores(newest, store, lineage), read, pos.Newest.Seq))
 		if shared, restored := requests.Restored(newest, store, s.replica.Lineage); restored {
 			through = min(through, shared)
 		}

@@ -10,8 +10,10 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 
@@ -267,6 +269,38 @@ func TestHistoryReturnsToAFullSource(t *testing.T) {
 		r.restoreHub(backup)
 		r.publish("s.a=4")
 		r.expect("WORK", "1=1 2=2 3=3 4=4")
+	})
+}
+
+// A source has passed purged sequences. It gets the messages that a restored hub stores under them,
+// although the hub still has the source's newest message. A mirror cannot store them, and says so.
+func TestRestoreReusesPurgedSequences(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "WORK", Sources: []*natsjs.StreamSource{{Name: "S"}}}))
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "COPY", Mirror: &natsjs.StreamSource{Name: "S"}}))
+		r.expect("WORK", "1=1")
+		r.expect("COPY", "1=1")
+		backup := r.image(r.hub.dir)
+		r.disconnect()
+		r.publish("s.a=2", "s.a=3")
+		check(must(r.hub.js.Stream(r.ctx, "S")).Purge(r.ctx))
+		r.connect()
+		r.expect("S", "")
+		r.disconnect()
+		r.killEdge() // the new consumers begin after the purged sequences
+		r.connect()
+		time.Sleep(time.Minute)
+		r.restoreHub(backup)
+		r.publish("s.a=new")
+		r.expect("WORK", "1=1 2=new")
+		time.Sleep(time.Minute)
+		st, _ := r.edge.engine.StreamOf(accounts.Global, "COPY")
+		equal(t, "the mirror's state", st.Copies()[0].Position.Stop, command.StopRestored)
 	})
 }
 

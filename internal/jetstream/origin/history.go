@@ -59,13 +59,20 @@ func (b branch) sharedWith(other branch) uint64 {
 }
 
 // SharedThrough returns the last sequence that is certain to mean the same for an origin and its copy.
-// restores is the origin's [api.HeaderRestores], and read the epochs that the copy keeps for it.
-func SharedThrough(restores string, read []command.Epoch) uint64 {
+// restores is the origin's [api.HeaderRestores], read the epochs that the copy keeps for it, and newest
+// the sequence of the last message that it has copied.
+func SharedThrough(restores string, read []command.Epoch, newest uint64) uint64 {
 	b, hasNewest := parseBranch([]byte(restores))
+	return b.provenWith(read, hasNewest, newest)
+}
+
+// provenWith is like sharedWith, but also uses the copy's newest message. A restored origin that is itself
+// a copy may have got that again. It proves nothing about later sequences that the copy has passed.
+func (b branch) provenWith(other branch, hasNewest bool, newest uint64) uint64 {
 	if hasNewest {
-		return math.MaxUint64
+		return max(b.sharedWith(other), newest)
 	}
-	return b.sharedWith(read)
+	return b.sharedWith(other)
 }
 
 // checkHistory returns [DivergedError] if the origin stream was restored to a state before pos.
@@ -75,11 +82,11 @@ func SharedThrough(restores string, read []command.Epoch) uint64 {
 // at all. So it waits only four times rtt, the duration of the previous request, but at least
 // maxPause. It skips that check if no response comes.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
-	forked := info.branch.sharedWith(c.branch)
+	forked := info.branch.provenWith(c.branch, info.hasNewest, pos.Newest.Seq)
 	if shared, err := strconv.ParseUint(string(info.shared), 10, 64); err == nil {
 		return c.restored(ctx, info, pos, min(shared, forked, pos.Through))
 	}
-	if forked < pos.Through && !info.hasNewest { // a restored origin that is itself a copy may have got the same messages again
+	if forked < pos.Through {
 		return c.restored(ctx, info, pos, forked)
 	}
 	unread := pos.Through == 0 || pos.Through+1 == c.req.Source.OptStartSeq // nothing was copied yet, and the configured start sequence may legitimately lie beyond the origin's last message
