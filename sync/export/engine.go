@@ -20,10 +20,19 @@ type engine struct{ e *jetstream.Engine }
 var (
 	_ Repairer = engine{}
 	_ Keeper   = engine{}
+	_ importer = engine{}
 )
 
 func (s engine) Stream(account, name string) (Source, bool) {
 	st, ok := s.e.StreamOf(cmp.Or(account, accounts.Global), name)
+	if !ok {
+		return nil, false
+	}
+	return st, true
+}
+
+func (s engine) hiddenImport(account, name string) (Source, bool) {
+	st, ok := s.e.HiddenImport(cmp.Or(account, accounts.Global), name)
 	if !ok {
 		return nil, false
 	}

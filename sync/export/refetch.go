@@ -40,10 +40,25 @@ func RefetcherOf(sources Sources, account string, src Source) (r Refetcher, _ bo
 		if ext := origins[0].External; ext != nil {
 			return r, strings.HasPrefix(ext.APIPrefix, "$JS.")
 		}
-		if src, ok = sources.Stream(account, origins[0].Name); !ok {
+		if src, ok = localOrigin(sources, account, origins[0].Name); !ok {
 			return Refetcher{}, false
 		}
 	}
+}
+
+// localOrigin returns the local stream that a mirror or a source names. A backup may have an import that
+// is still hidden.
+func localOrigin(sources Sources, account, name string) (Source, bool) {
+	src, ok := sources.Stream(account, name)
+	if im, imports := sources.(importer); !ok && imports {
+		return im.hiddenImport(account, name)
+	}
+	return src, ok
+}
+
+// importer is implemented by Sources that have imports.
+type importer interface {
+	hiddenImport(account, name string) (Source, bool)
 }
 
 // Lags reports whether the origin is known to have messages that the stream still lacks.

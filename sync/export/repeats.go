@@ -157,7 +157,7 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		s, stable := &recopied{src: origin, stableAfter: math.MaxInt64}, false
 		if ext := origin.External; ext != nil {
 			stable = strings.HasPrefix(ext.APIPrefix, "$JS.") // otherwise it is in another account of this edge
-		} else if local, ok := sources.Stream(account, origin.Name); ok {
+		} else if local, ok := localOrigin(sources, account, origin.Name); ok {
 			s.via, stable = RefetcherOf(sources, account, local)
 			if from, ok := local.(Descendant); ok && o.Alone {
 				if restores := from.Lineage().Restores; len(restores) > 0 {
@@ -192,7 +192,7 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 // readsAbroad reports whether messages of another server or account can reach the named stream.
 // seen has the streams that were examined already.
 func readsAbroad(sources Sources, account, name string, seen map[string]bool) bool {
-	src, _ := sources.Stream(account, name)
+	src, _ := localOrigin(sources, account, name)
 	st, ok := src.(*jetstream.Stream)
 	if !ok || seen[name] {
 		return false
