@@ -124,6 +124,11 @@ func (r *reconciler) removeCopy(s *observation) error {
 		if !t.Deleted && s.served != nil {
 			s.served.Suspend() // the stream lives on at other nodes, so the removal must not delete its consumers on its origins
 		}
+		if t.Deleted && led && s.stream != nil {
+			st := s.served.State()
+			r.n.log.Warn("this node has served a stream that was deleted and created again meanwhile, and removes its copy; publish again what it has acknowledged since the deletion",
+				"stream", s.key.String(), "last_seq", st.Last, "last_message", time.Unix(0, st.LastTime).UTC())
+		}
 		err = r.engine.RemoveLocal(t.Account, t.Name)
 	}
 	if err != nil {

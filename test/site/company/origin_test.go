@@ -256,7 +256,17 @@ func (o *origin) wentBack(such func(rollback) bool) bool {
 
 // undone reports whether a rollback may have removed p.
 func (o *origin) undone(p post) bool {
-	return o.wentBack(func(r rollback) bool { return r.undoes(p.made, p.acked) })
+	return o.wentBack(func(r rollback) bool { return r.undoes(p.made, p.acked) || o.outlived(r, p) })
+}
+
+// outlived reports whether a node that was cut off may have taken p for the unreplicated stream that r
+// has deleted (docs/cluster.md, "Failures").
+func (o *origin) outlived(r rollback, p post) bool {
+	const rejoin = 2 * time.Second
+	return r.alone && o.cfg.Replicas <= 1 && len(o.at) > 1 && p.made.After(r.until) && slices.ContainsFunc(o.at, func(node *machine) bool {
+		// With the bounds in this order, one cut must span both.
+		return (p.from == node || p.from.isShop) && o.c.during(p.made.Add(-rejoin), r.until, []*machine{node}, lineCut)
+	})
 }
 
 // due returns the posts that the copies must have, given what the stream has now. A work queue need
