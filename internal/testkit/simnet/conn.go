@@ -124,7 +124,7 @@ func (c *conn) Write(p []byte) (n int, err error) {
 		if c.finished || c.refusedLocked() {
 			return n, opError("write", syscall.EPIPE)
 		}
-		k := min(len(p)-n, c.windowLocked()-c.peer.unread)
+		k := min(len(p)-n, max(c.windowLocked()-c.peer.unread, 0)) // the window shrinks with the line's rate
 		if k > 0 {
 			c.sendLocked(bytes.Clone(p[n : n+k]))
 		}

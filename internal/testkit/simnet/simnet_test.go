@@ -72,6 +72,24 @@ func TestTransfer(t *testing.T) {
 	})
 }
 
+// A write waits while more bytes are unread than a changed line's window allows.
+func TestWindowShrinks(t *testing.T) {
+	connected(t, func(t *testing.T, n *simnet.Network, a, b net.Conn) {
+		n.SetLine("a", "b", simnet.Line{Rate: 1 << 20})
+		a.Write(make([]byte, simnet.Window+1))
+		n.SetLine("a", "b", simnet.Line{})
+		go func() {
+			a.Write([]byte("x"))
+			a.Close()
+		}()
+		synctest.Wait()
+		got, err := io.ReadAll(b)
+		if is(t, err, nil); len(got) != simnet.Window+2 {
+			t.Errorf("got %d bytes", len(got))
+		}
+	})
+}
+
 func TestOneWayCut(t *testing.T) {
 	connected(t, func(t *testing.T, n *simnet.Network, a, b net.Conn) {
 		n.Cut("a", "b")
