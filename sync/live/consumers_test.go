@@ -60,6 +60,34 @@ func TestConsumerOnAnEntryEndsWithItsRight(t *testing.T) {
 	}
 }
 
+// A consumer has no marker while it changes its leader. One without its right gets no listener meanwhile.
+func TestConsumerBetweenLeaders(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.CONSUMER.CREATE.J.>", ""))
+		node, e := r.single(), r.opened("s1")
+		l, account := node.live.Link("", "s1"), node.broker.Account()
+		r.client(e.broker).listen("_INBOX.x", "")
+		to := l.replyPrefix + e.live.Link().tagInbox("_INBOX.x")
+		lead := func(stream string) (resign func()) {
+			hide := account.ShowPushConsumer(broker.PushConsumer{To: to, Stream: stream, Name: "C"})
+			unwatch := account.WatchListeners(to, "", func(bool) {})
+			return func() { unwatch(); hide() }
+		}
+		for _, stream := range []string{"SECRET", "J"} {
+			resign := lead(stream)
+			settle()
+			resign()
+			l.Refresh()
+			equal(t, "a listener between the leaders of "+stream, account.Listens(to, ""), false)
+			resign = lead(stream)
+			settle()
+			equal(t, "a listener for the next leader of "+stream, account.Listens(to, ""), stream == "J")
+			resign()
+			settle()
+		}
+	})
+}
+
 // The status names a consumer for an inbox that has lost its right, also on the next connection.
 func TestStoppedConsumerIsNamed(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

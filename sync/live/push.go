@@ -125,6 +125,9 @@ func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool))
 		l.mu.Lock()
 		if in.Queue == "" {
 			fn(s, present)
+			if present && l.id != nil { // the peer's subscription may have outlasted the previous marker
+				l.refreshSoon()
+			}
 		} else if c, ok := broker.ParsePushConsumer(in); ok && l.id != nil {
 			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
 			if !l.mayConsume(c) {
@@ -282,7 +285,8 @@ func (l *Link) subscribeListeners() {
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
-// unsubscribes instead while the peer is away, or may not use the consumer.
+// unsubscribes instead while the peer is away, or may not use the consumer. A hub also unsubscribes while the
+// subject has no marker, as when the consumer changes its leader: it cannot check the right then.
 func (l *Link) subscribeListener(item broker.Interest) {
 	var wanted []string
 	if l.servesPushes() {
@@ -293,10 +297,11 @@ func (l *Link) subscribeListener(item broker.Interest) {
 		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !l.mayConsume(c) })
 	})
 	l.mu.Unlock()
+	paused := func(to string) bool { return l.Away() || l.id != nil && !l.account.Listens(broker.MarkerOf(to), "") }
 	subs := l.pushes.listeners[item]
 	for to, sub := range subs {
 		permitted := slices.Contains(wanted, to)
-		if !permitted || l.Away() {
+		if !permitted || paused(to) {
 			sub.Close()
 			delete(subs, to)
 		}
@@ -305,7 +310,7 @@ func (l *Link) subscribeListener(item broker.Interest) {
 		}
 	}
 	for _, to := range wanted {
-		if subs[to] != nil || l.Away() {
+		if subs[to] != nil || paused(to) {
 			continue
 		}
 		if sub, err := l.Leaf().Subscribe(to, item.Queue); err == nil { // a queue group with a reserved name simply gets no messages
