@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
@@ -18,7 +19,7 @@ import (
 // them from their markers; see [broker.Account.ShowPushConsumer].
 //
 //   - Their deliveries take the bulk lane, so that no command waits behind them.
-//   - One that the peer has created stops with the peer's right to that request.
+//   - One that the peer has created stops with the peer's right to that request, on whichever node it runs.
 //   - They need a subscription to their exact subject. If the peer announces only the whole entry, the
 //     sending end asks it about each deliver subject.
 
@@ -47,6 +48,17 @@ func (c *entryConsumers) lookup(to []byte) (found, revoked bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.by[string(to)]) > 0, len(c.revoked[string(to)]) > 0
+}
+
+// withoutListener returns a subscription to the same messages as in, whose subject is literal. The result has a
+// wildcard, so no push consumer delivers for it.
+func withoutListener(in broker.Interest) broker.Interest {
+	access := guard.Access{{Allow: []string{in.Subject}}}
+	if !guard.Accessible(guard.ParseAccess(in.Access), in.Subject) {
+		access = guard.NoAccess
+	}
+	in.Subject, in.Access = in.Subject[:strings.LastIndexByte(in.Subject, '.')+1]+"*", access.ShortKey()
+	return in
 }
 
 // applyConsumers applies the current rights to the consumers of an outbound entry. The caller holds l.work.
@@ -90,8 +102,9 @@ func (l *Link) watchEntryConsumers(e *entry) {
 		c.by = setMember(c.by, p.To, p, present)
 		l.judgeConsumer(c, p, present)
 		c.any.Store(len(c.by) > 0)
+		rejudge := present && c.revoked != nil // a marker also ends when its consumer changes its leader
 		c.mu.Unlock()
-		if c.crowded.Load() {
+		if rejudge || c.crowded.Load() {
 			l.mu.Lock()
 			l.refreshSoon()
 			l.mu.Unlock()

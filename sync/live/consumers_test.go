@@ -60,6 +60,33 @@ func TestConsumerOnAnEntryEndsWithItsRight(t *testing.T) {
 	}
 }
 
+// A consumer without its right has no listener on any node. Other messages on its deliver subject go on.
+func TestStoppedConsumerHasNoListener(t *testing.T) {
+	for _, group := range []string{"", "workers"} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.hub(2)
+			e := r.shop("s1")
+			at, other := r.nodes[0], r.nodes[1]
+			if at.live.Link("", "s1") == nil {
+				at, other = other, at
+			}
+			const to = "s1.cmd.feed"
+			r.client(e.broker).serve("cmd.feed", group, "shop")
+			settle()
+			account, hub := other.broker.Account(), r.client(other.broker)
+			hide := account.ShowPushConsumer(broker.PushConsumer{To: to, Stream: "J", Name: "C", Origin: at.live.Link("", "s1").replyPrefix + "CONSUMER.CREATE.J.C"})
+			settle()
+			equal(t, "a listener", account.Listens(to, group), false)
+			hub.expect(to, "shop cmd.feed")
+			hub.expect("s1.cmd.other", noResponders)
+			hide()
+			account.ShowPushConsumer(broker.PushConsumer{To: to, Stream: "J", Name: "OWN"})
+			settle()
+			equal(t, "a listener for the hub's own consumer", account.Listens(to, group), true)
+		})
+	}
+}
+
 // A consumer has no marker while it changes its leader. One without its right gets no listener meanwhile.
 func TestConsumerBetweenLeaders(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

@@ -306,14 +306,25 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 // while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
-	switch wanted := !l.Away() && (l.id == nil || !e.graceEnds.IsZero() || l.id.Rights().MaySubscribe(subj, item.Queue)); {
-	case wanted && sub == nil:
-		sub, _ = l.Leaf().SubscribeInterest(e.local(item)) // ignore the error: a queue group with a reserved name simply gets no messages
-	case !wanted && sub != nil:
-		sub.Close()
-		sub = nil
+	if l.Away() || l.id != nil && e.graceEnds.IsZero() && !l.id.Rights().MaySubscribe(subj, item.Queue) {
+		if sub != nil {
+			sub.Close()
+		}
+		e.peer[item] = nil
+		return
 	}
-	e.peer[item] = sub
+	_, revoked := e.consumers.lookup([]byte(subj))
+	if sub != nil && revoked == (sub.Interest().Subject != subj) {
+		return
+	}
+	in := e.local(item)
+	if revoked {
+		in = withoutListener(in)
+	}
+	e.peer[item], _ = l.Leaf().SubscribeInterest(in) // ignore the error: a queue group with a reserved name simply gets no messages
+	if sub != nil {
+		sub.Retire()
+	}
 }
 
 // local returns one of the peer's subscriptions in this end's subjects.
