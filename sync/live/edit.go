@@ -18,7 +18,8 @@ import (
 //     entries decide about each message, so that passes nothing else.
 //   - The receiver gives a message on an old channel to the entry that has its subject now.
 //   - The hub changes an edge's rights before the edge has the plan. It keeps a narrowed entry for a
-//     while, because it checks the rights for each message too.
+//     while, because it checks the rights for each message too. It also accepts a successor that a later
+//     plan has narrowed already. Meanwhile the edge learns only of subscriptions that the plan overlaps.
 
 // editGrace is how long a hub keeps an entry that the edge's plan has narrowed.
 const editGrace = 10 * time.Second
@@ -95,8 +96,8 @@ func (l *Link) inGrace(e *entry) bool {
 	if e.IsUp() {
 		planned = l.id.Rights().Publish.Live
 	}
-	handedOver := l.inherits != nil && !l.resumed && e.refused == "" // the previous connection carried the entry
-	if !e.accepted && !handedOver || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
+	handedOver := l.inherits != nil && !l.resumed // the previous connection carried the entry
+	if e.refused != "" || !e.accepted && !e.successor && !handedOver || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
 		return false
 	}
 	if e.graceEnds.IsZero() {

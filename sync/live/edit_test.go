@@ -155,3 +155,24 @@ func TestMaxPayloadChanges(t *testing.T) {
 		}
 	})
 }
+
+// The hub may have a narrower plan before the edge has applied the last one. That loses no message, and shows the
+// edge no subscription outside the plan.
+func TestEditOvertakenByTheNext(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		entries := func(tail string) []plan.Live {
+			return []plan.Live{{Up: "alarm." + tail, Prefix: "s1"}, {Down: "cmd." + tail, Prefix: "s1"}}
+		}
+		r.rights.Store((&plan.Plan{Live: entries("a.>")}).Rights(plan.Rights{}))
+		node := r.hub(1)
+		e := r.edge("s1", entries("a.>")...)
+		counter(node.broker, "s1.alarm.b.x")
+		up, down := newStream(e.broker, "alarm.a.x", node.broker, "s1.alarm.a.x"), newStream(node.broker, "s1.cmd.a.x", e.broker, "cmd.>")
+		for _, tail := range []string{">", "a.>"} {
+			e.live.Set(&plan.Settings{Live: entries(tail)})
+			settle()
+			equal(t, "subscriptions that the edge knows", e.live.Status().Entries[0].Interest, 1)
+		}
+		equal(t, "missing", fmt.Sprint(up.end(t, false), down.end(t, false)), "0 0")
+	})
+}

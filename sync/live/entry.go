@@ -2,6 +2,7 @@ package live
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -55,6 +56,7 @@ type entry struct {
 	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
 	peerOverflows bool
 	peerKnown     bool      // the peer has announced its subscriptions
+	successor     bool      // at a hub, the entry has replaced one that carried messages
 	graceEnds     time.Time // at a hub, when an entry that the plan has replaced stops; zero for other entries
 }
 
@@ -145,14 +147,18 @@ func (l *Link) stop(e *entry) {
 // watch starts telling the peer about this end's subscriptions on the subjects of an entry that
 // this end receives. It does nothing if that is already set up.
 func (l *Link) watch(e *entry) {
+	var within []string
+	if !e.graceEnds.IsZero() {
+		within = l.id.Rights().Publish.Live
+	}
 	l.mu.Lock()
 	old := l.announcers[e.channel]
-	current := old != nil && !old.stale()
+	current := old != nil && !old.stale() && slices.Equal(old.within, within)
 	l.mu.Unlock()
 	if current {
 		return
 	}
-	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
+	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
 	a.tellsStandby, a.tellsCrowded = l.s.Has(frame.FeatureStandby), l.s.Has(frame.FeatureLiveChanges)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects

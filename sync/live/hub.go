@@ -181,9 +181,13 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 
 // applyEdits adds and removes the entries that the edge has named. The caller holds l.work.
 func (l *Link) applyEdits() {
+	var replaced []plan.Live // the removed entries that carried messages
 	for _, n := range l.edits {
 		if n.Entry == nil {
 			if e := l.entries[n.Channel]; e != nil {
+				if e.isActive() {
+					replaced = append(replaced, e.Live)
+				}
 				l.remove(e)
 			}
 		} else if err := l.checkNew(&n); err != nil {
@@ -193,7 +197,8 @@ func (l *Link) applyEdits() {
 			for _, e := range l.entries {
 				others = append(others, e.Live)
 			}
-			l.newEntry(n.Channel, *n.Entry, l.tallies.of(*n.Entry, others, l.tally.parent))
+			e := l.newEntry(n.Channel, *n.Entry, l.tallies.of(*n.Entry, others, l.tally.parent))
+			e.successor = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(e.Live, old) })
 		}
 	}
 	l.edits = nil

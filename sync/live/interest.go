@@ -31,6 +31,7 @@ type announcer struct {
 	channel   uint64
 	prefix    string // this end's prefix before the live subject's pattern; it is stripped from announced subjects
 	pattern   string
+	within    []string // unless it is nil, a subscription must overlap one of these subjects, which have the prefix
 	broadcast bool
 	high      bool // the entry has high priority
 
@@ -90,7 +91,7 @@ func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
 // sent an update.
 func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	common, ok := intersect(in.Subject, a.prefix+a.pattern)
-	if !ok {
+	if !ok || a.within != nil && !subject.AnyOverlap([]string{common}, a.within) {
 		return false
 	}
 	item := broker.Interest{Subject: common[len(a.prefix):], Queue: in.Queue, Standby: in.Standby && a.tellsStandby}
