@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"
+	"petiole/sync/frame"
 )
 
 // stream publishes numbered messages at one broker, and records those that arrive at another.
@@ -174,5 +176,31 @@ func TestEditOvertakenByTheNext(t *testing.T) {
 			equal(t, "subscriptions that the edge knows", e.live.Status().Entries[0].Interest, 1)
 		}
 		equal(t, "missing", fmt.Sprint(up.end(t, false), down.end(t, false)), "0 0")
+	})
+}
+
+// The next connection shows the drops that the fleet view has not seen, once.
+func TestLastDropsOfAConnection(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.shop("s1")
+		counter(e.broker, "cmd.a")
+		settle()
+		drop := func(n int) {
+			for range n {
+				node.broker.Account().Publish("s1.cmd.a", "", nil, make([]byte, 2<<20))
+			}
+		}
+		dropped := func() uint64 {
+			var row fleet.Edge
+			node.live.Describe(node.live.Link("", "s1").id, &row)
+			return row.Live[1].Dropped
+		}
+		drop(2)
+		equal(t, "on the first connection", dropped(), 2)
+		drop(3)
+		e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
+		time.Sleep(time.Minute)
+		equal(t, "on the second", dropped(), 3)
 	})
 }

@@ -27,6 +27,7 @@ func (h *Hub) Describe(id *auth.Identity, e *fleet.Edge) {
 		for i := range st.Entries {
 			st.Entries[i].Lost = 0
 		}
+		l.described.Store(&st)
 		e.Live, e.Domain, e.DomainRefused = st.fleet(), st.Domain, st.DomainRefused
 		return
 	}

@@ -124,7 +124,7 @@ func (h *Hub) holdEnded(d device) func(*hold, uint64) {
 			delete(h.holds, d)
 		}
 		if p := h.past[d]; p != nil {
-			p.other.discarded += dropped
+			p.held += dropped
 		} else if held.next != nil && dropped > 0 {
 			c := Counters{Dropped: dropped, LastDrop: time.Now(), DropReason: dropFull}
 			held.next.tally.add(c)

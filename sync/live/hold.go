@@ -60,7 +60,7 @@ func (p *port) congested(to []byte) <-chan struct{} {
 type hold struct {
 	from    *Link // nil if that link was at another node
 	port    *port
-	tally   *tally        // counts drops if from is nil
+	tally   *tally        // counts drops at a hub, where onEnd passes them to the next connection
 	parked  chan struct{} // closed when from has closed
 	done    chan struct{} // closed when the hold has ended
 	onEnd   func(h *hold, dropped uint64)
@@ -92,7 +92,10 @@ func (l *Link) beginHold(onEnd func(*hold, uint64)) *hold {
 	if l.port == nil || l.port.hold.Load() != nil || l.s.Context().Err() != nil {
 		return nil
 	}
-	h := newHold(l, l.memory, l.tally, onEnd)
+	h := newHold(l, l.memory, nil, onEnd)
+	if l.hub != nil {
+		h.tally = &l.hub.total
+	}
 	h.port = l.port
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -137,7 +140,8 @@ func (h *hold) push(m queued) {
 
 // drop counts a message that will not be sent. The caller holds h.mu.
 func (h *hold) drop(m queued, reason string) {
-	if m.route.tally = h.tally; h.from != nil {
+	m.route.tally = h.tally
+	if h.tally == nil {
 		m.route.tally = h.from.route(m.msg).tally
 	}
 	h.queue.drop(m, reason, time.Now())

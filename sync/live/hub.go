@@ -193,16 +193,24 @@ func (l *Link) applyEdits() {
 		} else if err := l.checkNew(&n); err != nil {
 			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
 		} else {
-			var others []plan.Live
-			for _, e := range l.entries {
-				others = append(others, e.Live)
-			}
-			e := l.newEntry(n.Channel, *n.Entry, l.tallies.of(*n.Entry, others, l.tally.parent))
+			e := l.newEntry(n.Channel, *n.Entry, l.tallyOf(*n.Entry))
 			e.successor = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(e.Live, old) })
 		}
 	}
 	l.edits = nil
 	l.refresh()
+}
+
+// tallyOf returns the tally of an entry at a hub. The caller holds l.work.
+func (l *Link) tallyOf(live plan.Live) *tally {
+	var others []plan.Live
+	for _, e := range l.entries {
+		if tallyKey(e.Live) == tallyKey(live) || e.Conflicts(live) {
+			return e.tally
+		}
+		others = append(others, e.Live)
+	}
+	return l.tallies.of(live, others, l.tally.parent)
 }
 
 // checkNew checks that a valid entry fits the link's other entries.

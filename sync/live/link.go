@@ -109,6 +109,7 @@ type Link struct {
 
 	mqtt mqttLink
 
+	described    atomic.Pointer[Status]          // at a hub, what the fleet view has last got; may be nil
 	held         atomic.Pointer[hold]            // set when the link has begun to leave
 	aliases      sync.Map                        // see aliasOf
 	publishRight atomic.Pointer[plan.Permission] // at an edge with imports, what the hub lets it publish; nil until the hub has said

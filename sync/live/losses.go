@@ -1,6 +1,7 @@
 package live
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -44,10 +45,15 @@ type past struct {
 	ended   time.Time
 	got     arrivals
 	other   pastFlow            // the sent messages that belong to no entry
-	entries map[uint64]pastFlow // the entries that have sent or dropped messages, by channel
+	entries map[uint64]pastFlow // the entries that have sent messages, by channel
 	heldAt  string              // see farewell.Node
 	pulls   []broker.Interest   // at an edge, the keys of pulls.served
 	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
+
+	// These fields are set only at a hub.
+	tallies   tallies
+	described *Status // see Link.described
+	held      uint64  // the messages that a hold has dropped
 
 	flight      *flight // may be nil
 	settledMQTT atomic.Bool
@@ -55,11 +61,10 @@ type past struct {
 
 // pastFlow holds the counts of one entry on a connection that has ended.
 type pastFlow struct {
-	live      plan.Live
-	tally     *tally
-	sent      uint64
-	discarded uint64 // messages that were still queued at the end
-	acked     ackedRuns
+	live  plan.Live
+	tally *tally
+	sent  uint64
+	acked ackedRuns
 }
 
 // countSent counts a message that a writer has taken.
@@ -95,8 +100,7 @@ func (l *Link) arrived(n uint64) {
 }
 
 // remember returns the counts of a connection whose goroutines have ended, and marks the tallies
-// that may miss a loss. It returns nil if no message can have crossed. Call it before the queues are
-// emptied.
+// that may miss a loss. It returns nil if no message can have crossed.
 func (l *Link) remember() *past {
 	l.work.Lock()
 	defer l.work.Unlock()
@@ -108,25 +112,19 @@ func (l *Link) remember() *past {
 	p := &past{
 		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
 		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(),
+		tallies: l.tallies, described: l.described.Load(),
 	}
 	if l.id == nil {
 		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
 	}
-	queued := map[*entry]uint64{}
-	for _, ln := range l.lanes {
-		for i := 0; ln != nil && i < len(ln.items); i++ {
-			queued[ln.items[i].route.entry]++
-		}
-	}
-	p.other.discarded = queued[nil]
 	whole := l.hasAll.Load()
 	if !l.s.Has(frame.FeatureLiveChanges) { // an older hub never says what it has sent, and the status says so
 		whole = frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
 	}
 	for _, e := range l.allEntries() {
 		switch n := e.crossed.Load(); {
-		case e.outbound && n+queued[e] > 0:
-			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, queued[e], l.mqtt.acked[e.channel]}
+		case e.outbound && n > 0:
+			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, l.mqtt.acked[e.channel]}
 			p.other.sent -= n
 		case !e.outbound && n > 0:
 			p.got.Entries[e.channel] = n
@@ -197,8 +195,60 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 	count(p.other, got.other())
 }
 
+// drops holds the drops of one entry, or of the other messages if Live is the zero value.
+type drops struct {
+	Live     plan.Live `json:"live,omitzero"`
+	Counters Counters  `json:"counters"`
+}
+
+// unreported returns the drops of a hub's connection that the fleet view lacks. Call it before settle. p may be nil.
+func (p *past) unreported() (list []drops) {
+	if p == nil {
+		return nil
+	}
+	st := cmp.Or(p.described, new(Status))
+	add := func(live plan.Live, t *tally, reported uint64) {
+		if c := t.counters(); c.Dropped > reported {
+			list = append(list, drops{live, Counters{Dropped: c.Dropped - reported, LastDrop: c.LastDrop, DropReason: c.DropReason}})
+		}
+	}
+	add(plan.Live{}, p.other.tally, st.Other.Dropped)
+	for live, t := range p.tallies {
+		add(live, t, st.droppedBy(live))
+	}
+	if p.held > 0 {
+		list = append(list, drops{Counters: Counters{Dropped: p.held, LastDrop: p.ended, DropReason: dropClosed}})
+	}
+	return list
+}
+
+// droppedBy returns the drops of the entry with that key in [tallies], or else of the entries that it succeeds.
+func (st *Status) droppedBy(key plan.Live) (n uint64) {
+	for _, e := range st.Entries {
+		if tallyKey(e.Live) == key {
+			return e.Dropped
+		}
+		if succeeds(key, e.Live) {
+			n += e.Dropped
+		}
+	}
+	return n
+}
+
+// takeOver adds drops of an earlier connection to the counts of a hub's link. The caller holds l.work.
+func (l *Link) takeOver(list ...drops) {
+	for _, d := range list {
+		t := l.tally
+		if d.Live != (plan.Live{}) {
+			t = l.tallyOf(d.Live)
+		}
+		t.add(d.Counters)
+		t.parent.add(d.Counters)
+	}
+}
+
 // settleAtHub counts what the edge's last connection to this node has lost. The fleet view has only
-// the counts of open connections, so the new one takes over those that were made after the end.
+// the counts of open connections, so the new one takes over the drops that the view has missed.
 //
 // If that connection was at another node, or before a restart, its counts are out of reach.
 func (l *Link) settleAtHub(p *past, got *arrivals) {
@@ -209,14 +259,9 @@ func (l *Link) settleAtHub(p *past, got *arrivals) {
 			l.tally.add(Counters{AtLeast: true})
 		}
 	}
+	l.takeOver(p.unreported()...)
 	p.settle(got, func(f pastFlow, lost uint64, known bool) {
-		t := l.tally
-		if f.live != (plan.Live{}) {
-			t = l.tallies.of(f.live, nil, l.tally.parent)
-		}
-		c := Counters{Dropped: lost + f.discarded, Lost: lost, AtLeast: !known && f.sent > 0, LastDrop: p.ended, DropReason: dropClosed}
-		t.add(c)
-		t.parent.add(c)
+		l.takeOver(drops{f.live, Counters{Dropped: lost, Lost: lost, AtLeast: !known && f.sent > 0, LastDrop: p.ended, DropReason: dropClosed}})
 	})
 }
 

@@ -236,6 +236,7 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 			if edge != nil && !open {
 				f.lastNew.Store(time.Now().UnixNano())
 				f.unseen.Add(1)
+				t = &a.hub.total // the next connection would also take over the drop from the old one's tally
 			}
 			if t.loseMissed(); !warned.Swap(true) {
 				attrs := []any{"entry", f.live.String(), "reason", dropMissed}

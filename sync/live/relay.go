@@ -59,7 +59,8 @@ type relayRequest struct {
 type relayResponse struct {
 	Subscriptions []broker.LeafInterest `json:"subscriptions,omitempty"`
 	Messages      []*broker.LeafMsg     `json:"messages,omitempty"`
-	Unsure        bool                  `json:"unsure,omitempty"` // as in the request, including this step
+	Unsure        bool                  `json:"unsure,omitempty"`  // as in the request, including this step
+	Dropped       []drops               `json:"dropped,omitempty"` // in the last response; see past.unreported
 }
 
 var errNoHold = errors.New("this node holds nothing for the edge")
@@ -113,7 +114,9 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	}
 	if len(resp.Messages) == 0 {
 		held.end()
-		h.takePast(d).settle(req.Earlier, func(pastFlow, uint64, bool) {})
+		p := h.takePast(d)
+		resp.Dropped = p.unreported()
+		p.settle(req.Earlier, func(pastFlow, uint64, bool) {})
 	}
 	return json.Marshal(resp)
 }
@@ -188,6 +191,9 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	for {
 		page, err := call(true)
 		if err != nil || len(page.Messages) == 0 {
+			l.work.Lock()
+			l.takeOver(page.Dropped...)
+			l.work.Unlock()
 			break
 		}
 		for _, m := range page.Messages {
