@@ -61,11 +61,12 @@ type role struct {
 	responses                            bool
 }
 
+// A role that denies inboxes also denies those of mirrors and sources, because a delivery does not show its inbox.
 var roles = map[string]*role{
 	"reader":  {pubAllow: []string{"open.>"}, subAllow: []string{"open.>", "_GUEST.>"}},
-	"blind":   {pubDeny: []string{">"}, subDeny: []string{"open.>", "hr.>", "memo.>", "_INBOX.>"}},
+	"blind":   {pubDeny: []string{">"}, subDeny: []string{"open.>", "hr.>", "memo.>", "_INBOX.>", "$JS.M.>", "$JS.S.>"}},
 	"service": {subAllow: []string{"open.>", "memo.>"}, responses: true},
-	"fenced":  {pubDeny: []string{"hr.>", "_INBOX.>"}, subDeny: []string{"hr.>", "_INBOX.>"}},
+	"fenced":  {pubDeny: []string{"hr.>", "_INBOX.>"}, subDeny: []string{"hr.>", "_INBOX.>", "$JS.M.>", "$JS.S.>"}},
 	"hidden":  {pubAllow: []string{"memo.>", "_PR_.>", "_GUEST.>"}, subAllow: []string{"*.x", "_PR_.>", "_GUEST.>"}, subDeny: []string{"memo.*"}},
 	"trusted": {pubDeny: []string{"$JS.>"}},
 }
