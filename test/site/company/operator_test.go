@@ -29,6 +29,11 @@ func (c *company) editPlan(shop *machine, edit devices.Edit) {
 
 func (c *company) sendEdit(e planEdit) {
 	c.insist("edit a plan", func() error {
+		if e.shop.invite != nil { // the script runs this edit while it retries the invitation, which must come first
+			if err := e.shop.invite(); err != nil {
+				return err
+			}
+		}
 		err := c.hub().Set(e.shop.Name, e.edit)
 		if err != nil && strings.Contains(err.Error(), "nothing is removed") {
 			return nil
@@ -58,10 +63,14 @@ func (c *company) changeCarrier(a args) {
 // join gets a token from the hub, and uses it in the shop.
 func (c *company) join(shop *machine, invite func() (string, error)) {
 	var token string
-	c.insist("invite", func() (err error) {
-		token, err = invite()
+	shop.invite = func() (err error) {
+		if token == "" {
+			token, err = invite()
+		}
 		return err
-	})
+	}
+	c.insist("invite", shop.invite)
+	shop.invite = nil
 	c.insist("join", func() error {
 		shop.Start()
 		return shop.Join(token)

@@ -47,7 +47,8 @@ type machine struct {
 	// rights are those of a shop's invitation. Later changes go through [company.editPlan].
 	rights   devices.Rights
 	settings [blocks]map[string]string
-	backup   *backup // the latest, or nil
+	backup   *backup      // the latest, or nil
+	invite   func() error // the command for which [company.join] waits, or nil
 }
 
 // set replaces the lines that key stands for in the configuration. [company.reload] applies them.
