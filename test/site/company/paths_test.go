@@ -49,10 +49,18 @@ func (p *paths) poll() {
 
 func (p *paths) look() {
 	for _, m := range slices.Concat(p.c.hubs[:1], p.c.far, p.c.shops) {
-		if now := time.Now(); !p.calm(now, now, m) && !p.c.during(now.Add(-aftermath), now, p.scope(m), disturbances...) && p.works(m) {
+		if now := time.Now(); !p.calm(now, now, m) && !p.c.during(now.Add(-aftermath), now, p.scope(m), disturbances...) && !p.backsOff(m) && p.works(m) {
 			p.sound[m] = append(p.sound[m], time.Now())
 		}
 	}
+}
+
+// backsOff reports whether a shop may still wait to retransmit after a cut of only its way to the hub. It hears
+// the hub, so its status shows nothing (docs/link.md, "Live subjects").
+func (p *paths) backsOff(m *machine) bool {
+	return m.isShop && slices.ContainsFunc(p.c.eventsOf(lineCut), func(e *event) bool {
+		return (e.at == m && e.way == "out" || slices.Contains(p.c.hubs, e.at) && e.way == "in") && time.Since(e.until) < min(e.until.Sub(e.from), time.Minute)
+	})
 }
 
 // scope lists the machines on which m depends to reach the hub.
