@@ -163,7 +163,7 @@ func (p *plant) checkArrivals(d *device) error {
 		}
 		// If a reload denies a filter, "what was queued for it earlier arrives if the user may still read that topic".
 		readable, _ := p.permits(d, got.Topic, got.Topic, written, got.at)
-		queued := readable && got.QoS > 0 && !d.isMember()
+		queued := readable && got.QoS > 0 && (d.persistent || !d.isMember())
 		if !slices.ContainsFunc(d.subs, func(s *deviceSub) bool {
 			then, _ := p.mayRead(s, got.Topic, pub.sent, published)
 			return s.matches(got.Topic) && !s.asked.IsZero() && (s.left.IsZero() || !s.left.Before(pub.sent)) && then
