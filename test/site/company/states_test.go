@@ -183,7 +183,8 @@ func (s *states) check() error {
 	s.pool.Lock()
 	lost, err := s.checkWills()
 	for _, m := range s.c.places() {
-		err = cmp.Or(err, s.checkOrigin(m, values[m]), s.checkCopies(m, values))
+		unretained, wrong := s.checkCopies(m, values)
+		lost, err = append(lost, unretained...), cmp.Or(err, s.checkOrigin(m, values[m]), wrong)
 	}
 	for _, d := range s.watchers {
 		missed, wrong := s.checkWatcher(d, values[s.c.place(d.home)[0]])
@@ -217,23 +218,27 @@ func (s *states) checkOrigin(at *machine, values map[string]*message) error {
 	return nil
 }
 
-// checkCopies checks that the other ends have the values of a place, and that no other shop has them.
-func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) error {
+// checkCopies checks that the other ends have the values of a place, and that no other shop has them. It returns
+// the wills that only another end retains, because their loss must be counted.
+func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) (lost []*message, _ error) {
 	for _, at := range s.c.places() {
 		for _, topic := range slices.Concat(slices.Sorted(maps.Keys(values[origin])), slices.Sorted(maps.Keys(values[at]))) {
 			switch want, got := values[origin][topic], values[at][topic]; {
 			case at == origin || !strings.HasPrefix(topic, topicOf(statesOf(origin))):
 			case at.isShop && origin.isShop:
 				if got != nil {
-					return leaked("%s retains %v", at.Name, got)
+					return nil, leaked("%s retains %v", at.Name, got)
 				}
 			case want == nil && s.metFullDisk(got):
+			case want == nil && s.willMetFullDisk(got):
+				lost = append(lost, got)
+			case got == nil && s.forgotPurge(want):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
-				return doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
+				return nil, doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
 			}
 		}
 	}
-	return nil
+	return lost, nil
 }
 
 // metFullDisk reports whether m had QoS 0 and found its origin's disk full: "the other end may still keep that message".
@@ -243,8 +248,23 @@ func (s *states) metFullDisk(m *message) bool {
 	})
 }
 
+// willMetFullDisk is [states.metFullDisk] for a will.
+func (s *states) willMetFullDisk(m *message) bool {
+	return slices.ContainsFunc(s.wills, func(w deviceWill) bool {
+		return w.message == m && s.c.during(w.conn.ended, w.conn.ended.Add(spread), s.c.place(w.from), diskFull)
+	})
+}
+
+// forgotPurge reports whether a restore has brought m back to a shop that had purged it. The hub "keeps the values and
+// clearings that the edge has lost".
+func (s *states) forgotPurge(m *message) bool {
+	return m != nil && m.from.isShop && slices.ContainsFunc(s.purges, func(x span) bool {
+		return x.at == m.from && !x.until.Before(m.made) && s.c.wentBack(x.from, x.until, x.at)
+	})
+}
+
 // forgotten reports whether a restore or new hardware has taken a change of the topic from its shop. The hub "keeps
-// the values that the edge has lost".
+// the values and clearings that the edge has lost".
 func (s *states) forgotten(topic string) bool {
 	return slices.ContainsFunc(s.values, func(pub *publication) bool {
 		return topicOf(pub.subject) == topic && s.c.wentBack(pub.made, cmp.Or(pub.acked, time.Now()), pub.from)
