@@ -374,8 +374,9 @@ const (
 	FilesRetry = 5 * time.Millisecond
 )
 
-// With calls fn. If the disk is full, it frees the reserved disk space and calls fn once more. If
-// too many files are open or mapped, it retries while the evictor closes others.
+// With calls fn. If the disk is full, it frees the reserved disk space and calls fn once more. If that
+// fails too, the store counts as full. If too many files are open or mapped, it retries while the
+// evictor closes others.
 func (s *Space) With(fn func() error) error {
 	err := fn()
 	wait := filesWait
@@ -391,6 +392,11 @@ func (s *Space) With(fn func() error) error {
 		if _, serr := s.o.FS.Stat(s.ballastPath()); serr == nil {
 			s.spendBallast()
 			err = fn()
+		}
+	}
+	if IsFull(err) && !NoAddresses(err) && s.Serving.Load() { // no checkpoint may follow that would notice it
+		if why := s.Tight(); why != nil {
+			s.Low(why)
 		}
 	}
 	return err
