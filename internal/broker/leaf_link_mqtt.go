@@ -40,6 +40,19 @@ func (a *Account) RetainedLate(m *wire.Event) {
 	a.pool.Put(p)
 }
 
+// HasSubscription reports whether any node has a subscription to exactly this literal subject. Unlike
+// [Account.HasInterest], it ignores wildcards that match.
+func (a *Account) HasSubscription(subj string) bool {
+	var r subject.Result[destination]
+	a.index.Match(subj, &r)
+	exact := func(d destination) bool {
+		in, ok := interestOf(d)
+		return ok && in.Subject == subj
+	}
+	return slices.ContainsFunc(r.Plain, exact) ||
+		slices.ContainsFunc(r.Queues, func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, exact) })
+}
+
 // Reach says who gets the copy of a retained message, beside the retained messages. No queue group does.
 type Reach uint8
 

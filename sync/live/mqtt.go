@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
@@ -42,6 +43,10 @@ type mqttLink struct {
 	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
 	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu
 	retained *retainedSync    // nil if this end has no retained messages
+
+	// See [Link.showLinked]. Guarded by Link.work.
+	linked *broker.LeafSubscription
+	shown  bool // linked is set, or about to be
 
 	// Guarded by Link.mu.
 	acked  map[uint64]ackedRuns // by channel

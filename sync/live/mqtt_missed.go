@@ -137,6 +137,7 @@ func (a *absence) update(l *Link) {
 		a.unseen = slices.DeleteFunc(a.unseen, l.countOwed)
 	}
 	settled := l.knowsInterest() && (len(l.entries) > 0 || l.mqtt.mature)
+	l.showLinked(settled)
 	switch {
 	case l.isCurrent() && !l.Away():
 		if settled {

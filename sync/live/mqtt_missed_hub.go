@@ -52,10 +52,45 @@ func (l *Link) describeEdge() *savedEdge {
 	return e
 }
 
-// linkedSomewhere reports whether a node of the hub has a connection to the edge.
+// linkedSubject returns the subject to which an edge's link subscribes while it gets the edge's messages. Nothing is
+// published to it. A hold keeps the subscription, and passes it on like the others.
+func linkedSubject(key string) string { return broker.LinkReplyPrefix + replyID(key) + ".linked" }
+
+// linkedSomewhere reports whether a link at any node gets the edge's messages.
 func (e *savedEdge) linkedSomewhere(acc *broker.Account) func() bool {
-	reply := broker.LinkReplyPrefix + replyID(e.Key) + "." + strings.Repeat("A", broker.LinkTagLen) + ".x"
-	return func() bool { return acc.HasInterest(reply) }
+	subj := linkedSubject(e.Key)
+	return func() bool { return acc.HasSubscription(subj) }
+}
+
+// showLinked keeps the subscription to [linkedSubject] current. It ends the counting at the edge's last node, so it
+// waits until all nodes route by the edge's subscriptions. settled says that this node has them. The caller holds l.work.
+func (l *Link) showLinked(settled bool) {
+	m := &l.mqtt
+	subscribe := func() { m.linked, _ = l.Leaf().Subscribe(linkedSubject(l.id.EdgeID), "") } // it fails only if the leaf is closed
+	switch {
+	case l.hub == nil || l.Leaf() == nil || l.held.Load() != nil:
+	case !l.isCurrent():
+		if m.linked != nil {
+			m.linked.Close()
+		}
+		m.linked, m.shown = nil, false
+	case m.shown || !settled && l.inherits == nil:
+	case l.inherits != nil || l.hub.o.Nodes == nil:
+		m.shown = true
+		subscribe()
+	default:
+		m.shown = true
+		go func() {
+			ctx, cancel := context.WithTimeout(l.s.Context(), saveInterestAfter) // then the new record ends the counting anyway
+			defer cancel()
+			_ = l.hub.o.Nodes.SettleMessages(ctx) // the messages of a silent node reach neither this node nor the last one
+			l.work.Lock()
+			defer l.work.Unlock()
+			if l.isCurrent() && m.linked == nil {
+				subscribe()
+			}
+		}()
+	}
 }
 
 // recordKey returns the edge's key in edgesBucket, which is also the prefix of its keys in missedBucket.

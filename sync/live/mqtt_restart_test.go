@@ -135,6 +135,46 @@ func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 	})
 }
 
+// lateNodes know this node's subscriptions when settled is closed.
+type lateNodes struct {
+	twoNodes
+	settled chan struct{}
+}
+
+func (n lateNodes) SettleMessages(context.Context) error {
+	<-n.settled
+	return nil
+}
+
+func TestLastNodeCountsUntilAllKnowTheNextOne(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		hub := r.single()
+		var losses atomic.Int64
+		hub.live.total.mqttLost = func() { losses.Add(1) }
+		e := r.shop("s1")
+		r.client(e.broker).listen("cmd.valve", "")
+		operator, nodes := r.dial(hub.broker, packet.V5, mqtttest.Connect{}), lateNodes{twoNodes{hub.live}, make(chan struct{})}
+		counts := func() int64 {
+			settle()
+			operator.Publish(mqtttest.Message{Topic: "s1/cmd/valve", QoS: 1})
+			settle()
+			return losses.Swap(0)
+		}
+		r.equal("losses at the first node", counts(), 0)
+		r.outage(e, func() {
+			o := hub.live.o
+			o.Nodes = nodes
+			hub.link.Close()
+			hub.live = NewHub(o)
+			r.listen(hub, false)
+		})
+		r.equal("losses while a node may miss the subscription", counts(), 1)
+		close(nodes.settled)
+		r.equal("losses afterwards", counts(), 0)
+	})
+}
+
 func TestRestartHidesNoMessageInFlight(t *testing.T) {
 	for _, c := range []struct {
 		cut, crash bool

@@ -212,6 +212,36 @@ func TestMessagesCountWhileLinkCloses(t *testing.T) {
 	})
 }
 
+func TestHubCountsDespiteOtherSubscriptions(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		hub := r.single()
+		var lost atomic.Int64
+		hub.live.total.mqttLost = func() { lost.Add(1) }
+		e := r.shop("s1")
+		r.client(e.broker).listen("cmd.valve", "")
+		settle()
+		publish := func() {
+			hub.broker.Account().Publish("s1.cmd.valve", "", []byte("NATS/1.0\r\nNmqtt-Pub: 1\r\n\r\n"), nil)
+		}
+		l, slow := hub.live.all()[0], make(chan struct{})
+		l.s.Go(func() error { // delays the close, as a slow disk does
+			<-slow
+			return nil
+		})
+		r.net.SetBlackhole(true)
+		l.s.Cancel(fmt.Errorf("the test ends the connection"))
+		settle()
+		publish()
+		r.equal("losses before the link has closed", lost.Swap(0), 1)
+		close(slow)
+		r.client(hub.broker).listen(">", "")
+		settle()
+		publish()
+		r.equal("losses with a subscriber to everything", lost.Swap(0), 1)
+	})
+}
+
 func TestEdgeRemembersAcrossRestart(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		meta := must(metadb.Open(t.TempDir() + "/meta"))
