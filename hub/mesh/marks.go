@@ -2,17 +2,31 @@ package mesh
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
+	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"petiole/hub/internal/peering"
+	"petiole/internal/broker"
 )
 
 // Messages and calls use different connections. So a node that must know when another's messages have
 // arrived asks it to send a mark after them.
 
-const markService = "mesh.mark"
+// marks holds the marks that a node has been asked for, and that have not arrived.
+type marks struct {
+	awaited atomic.Bool // asked is not empty
+
+	mu     sync.Mutex
+	asked  []mark                    // oldest first
+	leaves map[*broker.Leaf]struct{} // those in asked
+}
+
+type mark struct {
+	arrived chan struct{}
+	leaf    *broker.Leaf // it gets no message that precedes the mark; may be nil
+}
 
 // SettleMessages is like [Mesh.Settle]. It also waits until this node has delivered to its subscribers
 // what the other nodes had sent before they knew the current subscriptions. It returns an error for a
@@ -32,13 +46,37 @@ func (m *Mesh) SettleMessages(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// awaitMark asks for a mark, and waits for it. The request arrives after this node's subscriptions.
+// SkipEarlier keeps from a new leaf the messages that the other nodes have sent so far. A stalled route may still
+// hold some that the leaf's edge has sent or got through another node. Call it before the edge subscribes.
+func (m *Mesh) SkipEarlier(leaf *broker.Leaf) {
+	for _, n := range m.connected() {
+		n.askForMark(leaf)
+	}
+}
+
+// askForMark returns a channel that the mark closes, or nil for an older node. The request arrives in order with
+// this node's subscriptions. leaf may be nil.
+func (n *node) askForMark(leaf *broker.Leaf) <-chan struct{} {
+	if n.hello.Caps&peering.CapMarks == 0 {
+		return nil
+	}
+	k, asked := &n.marks, mark{make(chan struct{}), leaf}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.leaves == nil {
+		k.leaves = map[*broker.Leaf]struct{}{}
+	}
+	k.asked, k.leaves[leaf] = append(k.asked, asked), struct{}{}
+	k.awaited.Store(true)
+	n.out[calls].Send(peering.TypeMark, nil)
+	return asked.arrived
+}
+
+// awaitMark asks for a mark, and waits for it.
 func (n *node) awaitMark(ctx, up context.Context) error {
-	mark, arrived := binary.AppendUvarint(nil, n.lastMark.Add(1)), make(chan struct{})
-	n.marks.Store(string(mark), arrived)
-	defer n.marks.Delete(string(mark))
-	if _, err := n.calls.CallWhile(ctx, up, markService, mark); err != nil && up.Err() == nil {
-		return err
+	arrived := n.askForMark(nil)
+	if arrived == nil {
+		return fmt.Errorf("node %s is too old to confirm its messages; upgrade it", n.hello.Name)
 	}
 	select {
 	case <-arrived:
@@ -58,17 +96,24 @@ func (n *node) silentError() error {
 	return notConnected(n.hello.Name)
 }
 
-func (m *Mesh) serveMark(_ context.Context, from string, mark []byte) ([]byte, error) {
-	n, _ := m.reach(from)
-	if n == nil {
-		return nil, notConnected(from)
+// arrived ends the wait for the oldest mark.
+func (k *marks) arrived() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.asked) == 0 {
+		return
 	}
-	n.out[messages].Send(peering.TypeMark, mark)
-	return nil, nil
+	close(k.asked[0].arrived)
+	delete(k.leaves, k.asked[0].leaf)
+	k.asked[0] = mark{}
+	k.asked = k.asked[1:]
+	k.awaited.Store(len(k.asked) > 0)
 }
 
-func (n *node) onMark(mark []byte) {
-	if arrived, ok := n.marks.LoadAndDelete(string(mark)); ok {
-		close(arrived.(chan struct{}))
-	}
+// predates implements [broker.Forwarded.Predates].
+func (k *marks) predates(leaf *broker.Leaf) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, waits := k.leaves[leaf]
+	return waits
 }

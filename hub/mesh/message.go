@@ -80,7 +80,11 @@ func (n *node) discard() {
 }
 
 // deliver publishes a message that has arrived from another node.
-func deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
+func (n *node) deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
+	m.Predates = nil
+	if n.marks.awaited.Load() {
+		m.Predates = n.marks.predates
+	}
 	if t == peering.TypeEntering {
 		p.RelayGateway(m)
 	} else {
@@ -103,7 +107,7 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 		}
 		return err
 	case peering.TypeMark:
-		n.onMark(content)
+		n.marks.arrived()
 	case peering.TypeEcho:
 		n.out[calls].Send(peering.TypeEcho, nil)
 	case peering.TypeBye:

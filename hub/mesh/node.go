@@ -33,9 +33,8 @@ const interestWindow = 2048
 type node struct {
 	*peering.Sender
 
-	marks    sync.Map // a channel for each mark that is awaited; see marks.go
-	lastMark atomic.Uint64
-	window   window
+	marks  marks
+	window window
 
 	m       *Mesh
 	hello   peering.Hello
@@ -88,7 +87,7 @@ func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.T
 		Deadline: m.o.Broker.WriteDeadline, Dropping: n.dropping,
 	})
 	n.inbox = peering.NewInbox(n.ctx, peering.InboxOptions{
-		Account: m.o.Broker.Account().Named, Deliver: deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending,
+		Account: m.o.Broker.Account().Named, Deliver: n.deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending,
 		Deadline: m.o.Broker.WriteDeadline, Caps: h.Caps, Feedback: n.out[calls], Origins: origins{n},
 	})
 	n.feed.Calls, n.feed.Window, n.feed.Access = n.calls, interestWindow, h.Caps&peering.CapAccess != 0
@@ -207,6 +206,9 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		return err
 	case peering.TypePause, peering.TypeSlowReader, peering.TypeProgress:
 		return n.Frame(t, content)
+	case peering.TypeMark:
+		n.out[messages].Send(peering.TypeMark, nil)
+		return nil
 	case peering.TypeEcho:
 		n.window.onEcho()
 		return nil

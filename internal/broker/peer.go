@@ -58,6 +58,8 @@ type Forwarded struct {
 	// Answer answers for the parts of a receipt in Note, if the message has come through a gateway. This
 	// field is not sent.
 	Answer ReceiptAnswerer
+	// Predates reports whether the message was sent before a leaf came to this node. It may be nil, and is not sent.
+	Predates func(*Leaf) bool
 }
 
 // Size returns the approximate size of the message in bytes.
@@ -327,7 +329,9 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	taken := false
 	if m.Moves == 0 {
 		for _, d := range e.Plain {
-			taken = p.give(d) || taken
+			if m.Predates == nil || !p.mayRepeat(m, d) {
+				taken = p.give(d) || taken
+			}
 		}
 	}
 	for i := range e.Queues {
@@ -346,6 +350,13 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 		status := message{src: source{trace: src.trace}, to: m.Reply, subj: m.Reply, hdr: appendNoResponders(nil, m.Subject)}
 		p.route(p.cache.Lookup(m.Reply), &status)
 	}
+}
+
+// mayRepeat reports whether d belongs to an edge that may have sent or got m, the current message, through another
+// node. An answer goes to one node only. MQTT's acknowledged messages pass, because their loss would not be counted.
+func (p *Publisher) mayRepeat(m *Forwarded, d destination) bool {
+	s, ok := d.(*LeafSubscription)
+	return ok && !isLinkReply(p.to) && !p.setTakes(setStandbyTerm, false) && m.Predates(s.leaf)
 }
 
 // isFor reports whether m must be delivered to the named queue group in the lookup result e. If

@@ -259,6 +259,10 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID, held); err != nil {
 		return err
 	}
+	moved := n.Earlier != nil && (earlier == nil || earlier.Connection != n.Earlier.Connection)
+	if moved && l.inherits == nil && h.o.Nodes != nil {
+		h.o.Nodes.SkipEarlier(l.Leaf())
+	}
 	l.notify(notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier, Holds: l.inherits != nil})
 	l.refresh()
 	return nil

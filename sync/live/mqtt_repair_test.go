@@ -225,8 +225,10 @@ func TestClearingSurvivesRestoreOfHub(t *testing.T) {
 // twoNodes joins two hubs that share a broker.
 type twoNodes struct{ other *Hub }
 
-func (twoNodes) Name() string                         { return "new" }
-func (twoNodes) PeerNames() []string                  { return []string{"old"} }
+func (twoNodes) Name() string             { return "new" }
+func (twoNodes) PeerNames() []string      { return []string{"old"} }
+func (twoNodes) SkipEarlier(*broker.Leaf) {}
+
 func (twoNodes) SettleMessages(context.Context) error { return nil }
 
 func (n twoNodes) Call(ctx context.Context, _, _ string, request []byte) ([]byte, error) {

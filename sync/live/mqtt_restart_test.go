@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -45,7 +46,9 @@ type fakeNode struct {
 	name string
 }
 
-func (n fakeNode) Name() string                       { return n.name }
+func (n fakeNode) Name() string           { return n.name }
+func (fakeNode) SkipEarlier(*broker.Leaf) {}
+
 func (fakeNode) SettleMessages(context.Context) error { return nil }
 
 func (n fakeNode) PeerNames() (names []string) {

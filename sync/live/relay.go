@@ -41,6 +41,8 @@ type Nodes interface {
 	// SettleMessages waits until all nodes know this node's subscriptions, and until the messages that
 	// they have sent before have been delivered here.
 	SettleMessages(ctx context.Context) error
+	// SkipEarlier keeps from a new leaf the messages that the other nodes have sent so far.
+	SkipEarlier(*broker.Leaf)
 }
 
 type relayRequest struct {

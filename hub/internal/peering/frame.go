@@ -51,7 +51,7 @@ const (
 	TypeResume                     // resumes a route after the node was silent; holds the sender's current Hello.Opaque; needs CapResume
 	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 	TypeReceipt                    // the number of a part of a receipt; then, unless its stream has the message, a broker.Cause and the reason
-	TypeMark                       // repeats the request for it, after the messages that the sender had queued by then
+	TypeMark                       // empty: a request on the calls lane, whose answer follows the messages that were queued by then; needs CapMarks
 	TypeEcho                       // empty: follows messages, and returns after the reports of their slow readers
 )
 

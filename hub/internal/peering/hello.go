@@ -29,8 +29,10 @@ const (
 	CapReceipts
 	// CapAccess means that the node decodes [Key.Access].
 	CapAccess
+	// CapMarks means that the node answers a frame of TypeMark.
+	CapMarks
 
-	allCaps = CapFlow | CapResume | CapNotes | CapReceipts | CapAccess
+	allCaps = CapFlow | CapResume | CapNotes | CapReceipts | CapAccess | CapMarks
 )
 
 // Hello is the handshake frame, which is the first frame that each end of a connection sends.
