@@ -176,10 +176,12 @@ func failing(name, pkg, test string) bug {
 }
 
 // searched returns the same mutants for the company's generator, which must break a law within d.
+// A history counts only if it passes with the mutant's switch off.
 func searched(list []bug, d time.Duration) (generated []bug) {
 	for _, m := range list {
 		generated = append(generated, bug{
-			name: m.name, rig: goTest, pkg: "test/site/company", args: []string{"-test.run", "^TestSeeds$", "-for", d.String(), "-shrink", "0"},
+			name: m.name, rig: goTest, pkg: "test/site/company",
+			args:     []string{"-test.run", "^TestSeeds$", "-for", d.String(), "-shrink", "0", "-control", mutantEnv + "="},
 			evidence: `seed-\d+: BROKEN`,
 		})
 	}

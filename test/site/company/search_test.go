@@ -26,10 +26,14 @@ var (
 	findings = flag.Int("findings", 1, "stop after this many failing seeds")
 	shrink   = flag.Duration("shrink", time.Minute, "the time for shrinking a failing history")
 	tries    = flag.Int("tries", 2, "how often a history must pass, in a replay and while shrinking")
+	control  = flag.String("control", "", "KEY=VALUE: a failing seed counts only if it passes with this in its environment")
 	out      = flag.String("out", "", "a directory for failing histories and their logs")
 	replay   = flag.String("replay", "testdata/*.txt", "the histories of TestReplay")
 	playFile = flag.String("play", "", "the history of TestPlay")
 )
+
+// controlRuns is high, because a history may fail by itself in only some orders of goroutines.
+const controlRuns = 10
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
@@ -38,7 +42,12 @@ func TestSeeds(t *testing.T) {
 	only := strings.FieldsFunc(*use, func(r rune) bool { return r == ',' })
 	began, seed, found := time.Now(), *first, 0
 	for ; found < *findings && (time.Since(began) < *duration || *duration == 0 && seed < *first+*seeds); seed++ {
-		if f := attempt(t, generate(seed, only), 1); f != nil {
+		f := attempt(t, generate(seed, only), 1)
+		switch {
+		case f == nil:
+		case *control != "" && attempt(t, f.history, controlRuns, *control) != nil:
+			t.Logf("seed %d does not count: it also fails with %s", seed, *control)
+		default:
 			found++
 			f.shrunk(t).report(t, fmt.Sprint("seed-", seed))
 		}
@@ -119,8 +128,8 @@ type failure struct {
 var failureLine = regexp.MustCompile(`(?m)(BROKEN \[.*?\]|^panic: [^\d\n]{0,30}|^fatal error|DATA RACE|^ +\w+\.go:\d+:).*`)
 
 // attempt runs a history until it fails, at most n times. Each run is a process of its own, so that a
-// panic or a deadlock can be shrunk too.
-func attempt(t *testing.T, h history.History, n int) *failure {
+// panic or a deadlock can be shrunk too. env adds to its environment.
+func attempt(t *testing.T, h history.History, n int, env ...string) *failure {
 	dir := must(os.MkdirTemp("", "history"))
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "history.txt")
@@ -129,7 +138,7 @@ func attempt(t *testing.T, h history.History, n int) *failure {
 	}
 	for range n {
 		cmd := exec.CommandContext(t.Context(), must(os.Executable()), "-test.run=^TestPlay$", "-test.v", "-test.timeout=5m", "-play", file)
-		cmd.Env = append(os.Environ(), "TMPDIR="+dir, "GOMAXPROCS=1", "GOGC=400")
+		cmd.Env = slices.Concat(os.Environ(), []string{"TMPDIR=" + dir, "GOMAXPROCS=1", "GOGC=400"}, env)
 		if log, err := cmd.CombinedOutput(); err != nil {
 			f := &failure{history: h, log: log, line: err.Error()}
 			if match := failureLine.FindSubmatch(log); match != nil {
