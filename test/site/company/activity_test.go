@@ -46,3 +46,10 @@ var kinds = []kind{
 	domainsKind,
 	rightsKind,
 }
+
+func kindNames() (names []string) {
+	for _, k := range kinds {
+		names = append(names, k.name)
+	}
+	return names
+}

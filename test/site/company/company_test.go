@@ -43,13 +43,7 @@ type task struct {
 
 // play runs a history, and fails the test if a law is broken.
 func play(t *testing.T, h history.History) {
-	find := func(name string) (history.Step, bool) {
-		if i := slices.IndexFunc(h, func(s history.Step) bool { return s.Verb == name }); i >= 0 {
-			return h[i], true
-		}
-		return history.Step{}, false
-	}
-	head, _ := find("company")
+	head, _ := h.Find("company")
 	options := companyParams.resolve(head, largest)
 	l := layoutOf(options)
 	site.Run(t, uint64(options.number("disks")), func(s *site.Site) {
@@ -59,7 +53,7 @@ func play(t *testing.T, h history.History) {
 		c.build(l)
 		verbs := c.verbs()
 		for _, k := range kinds {
-			if use, ok := find("use-" + k.name); ok {
+			if use, ok := h.Find("use-" + k.name); ok {
 				a := k.make()
 				c.activities[k.name] = a
 				a.configure(c, k.options.resolve(use, l))

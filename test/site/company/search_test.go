@@ -40,6 +40,11 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 // TestSeeds searches for a history that breaks a law.
 func TestSeeds(t *testing.T) {
 	only := strings.FieldsFunc(*use, func(r rune) bool { return r == ',' })
+	for _, name := range only {
+		if !slices.Contains(kindNames(), name) {
+			t.Fatalf("-use: there is no activity %q; there are: %v", name, kindNames())
+		}
+	}
 	began, seed, found := time.Now(), *first, 0
 	for ; found < *findings && (time.Since(began) < *duration || *duration == 0 && seed < *first+*seeds); seed++ {
 		f := attempt(t, generate(seed, only), 1)
@@ -57,7 +62,11 @@ func TestSeeds(t *testing.T) {
 
 // TestReplay repeats the histories that have found a fault.
 func TestReplay(t *testing.T) {
-	for _, file := range must(filepath.Glob(*replay)) {
+	files, _ := filepath.Glob(*replay)
+	if len(files) == 0 {
+		t.Fatalf("-replay: no file matches %q; a relative path begins in test/site/company", *replay)
+	}
+	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(name, func(t *testing.T) {
 			if f := attempt(t, load(t, file), *tries); f != nil {
@@ -77,26 +86,18 @@ func TestPlay(t *testing.T) {
 	play(t, h)
 }
 
-// load reads a history, and refuses unknown verbs. It also checks the names of all verbs.
+// load reads a history, and refuses one with a mistake.
 func load(t *testing.T, file string) history.History {
-	known, verbs := []string{"company"}, new(company).verbs()
-	for _, k := range kinds {
-		known, verbs = append(known, "use-"+k.name), append(verbs, k.make().verbs()...)
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, v := range verbs {
-		if slices.Contains(known, v.name) {
-			t.Fatalf("two verbs are called %q: rename one", v.name)
-		}
-		if strings.HasPrefix(v.name, "use-") {
-			t.Fatalf("the verb %q begins with \"use-\", as only the steps that choose activities may: rename it", v.name)
-		}
-		known = append(known, v.name)
+	h, err := history.Parse(string(text))
+	if err == nil {
+		h, err = validate(h)
 	}
-	h := must(history.Parse(string(must(os.ReadFile(file)))))
-	for _, s := range h {
-		if !slices.Contains(known, s.Verb) {
-			t.Fatalf("%s: there is no verb %q; there are: %v", file, s.Verb, known)
-		}
+	if err != nil {
+		t.Fatalf("%s: %v", file, err)
 	}
 	return h
 }
@@ -157,6 +158,7 @@ func (f *failure) shrunk(t *testing.T) *failure {
 		if !time.Now().Before(deadline) {
 			return false
 		}
+		h, _ = validate(h) // an activity's steps go with it, and so do the names of a machine
 		next := attempt(t, h, *tries)
 		if next == nil || next.kind != f.kind {
 			return false
@@ -173,6 +175,9 @@ func (f *failure) report(t *testing.T, name string) {
 		return
 	}
 	t.Errorf("%s, %d steps: %s", name, len(f.history), f.line)
+	if err := os.MkdirAll(*out, 0o755); err != nil {
+		t.Fatal(err)
+	}
 	for suffix, content := range map[string][]byte{".txt": fmt.Appendf(nil, "# %s\n%s", f.line, f.history), ".log": f.log} {
 		if err := os.WriteFile(filepath.Join(*out, name+suffix), content, 0o600); err != nil {
 			t.Error(err)

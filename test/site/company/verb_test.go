@@ -39,7 +39,7 @@ func (p params) choose(r *rand.Rand, l layout) (list []history.Arg) {
 	return list
 }
 
-// resolve adds the defaults to a step's arguments. The default also replaces a machine that l lacks.
+// resolve adds the defaults to a step's arguments.
 func (p params) resolve(s history.Step, l layout) args {
 	a := args{}
 	for field := range strings.FieldsSeq(string(p)) {
@@ -47,12 +47,7 @@ func (p params) resolve(s history.Step, l layout) args {
 		a[key] = l.expand(text)[0]
 	}
 	for _, given := range s.Args {
-		if _, known := a[given.Key]; !known {
-			panic(fmt.Sprintf("%q has no parameter %q; it has: %s", s.Verb, given.Key, p))
-		}
-		if slices.Contains(l.all(), given.Value) || !slices.Contains(largest.all(), given.Value) {
-			a[given.Key] = given.Value
-		}
+		a[given.Key] = given.Value
 	}
 	return a
 }

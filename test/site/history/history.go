@@ -39,6 +39,14 @@ func (h History) String() string {
 	return b.String()
 }
 
+// Find returns the first step with that verb.
+func (h History) Find(verb string) (Step, bool) {
+	if i := slices.IndexFunc(h, func(s Step) bool { return s.Verb == verb }); i >= 0 {
+		return h[i], true
+	}
+	return Step{}, false
+}
+
 // Parse reads what [History.String] writes. It skips comments and empty lines.
 func Parse(text string) (h History, _ error) {
 	for i, line := range strings.Split(text, "\n") {
