@@ -200,7 +200,7 @@ func (m *meters) checkReadings(stored map[*message]int) (lost []*message, _ erro
 		case n == 0:
 			return nil, vanished("%v is not in METERS", pub)
 		case heard > 0 || sub.granted.IsZero() || !sub.granted.Before(pub.sent):
-		case m.c.queueMayDrop(hub, pub.sent):
+		case m.c.queueMayDrop(hub, pub.sent), maybeDenied && pub.version == packet.V311: // the right may end between two attempts
 			lost = append(lost, pub.message)
 		default:
 			return nil, vanished("%v has not reached %v", pub, m.office)
