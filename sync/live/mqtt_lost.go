@@ -17,6 +17,9 @@ type ackedRuns [][2]uint64
 
 // noteSent is called after [Route.countSent].
 func (l *Link) noteSent(m *queued) {
+	if m.route.write && m.route.Channel == channelConfirmed {
+		l.noteWriteSent(m.msg)
+	}
 	e := m.route.entry
 	if e == nil || !isPromised(m.msg, &m.route) {
 		return

@@ -343,6 +343,31 @@ func writeWaitsForSessions(t *testing.T, qos uint8, copies int) {
 	})
 }
 
+// The hub answers a write on the connection that has brought it.
+func TestMQTTWriteIsRepeatedSoonAfterHandover(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		e, hub, _ := r.importing("jobs.done")
+		r.imports(e, "JOBS")
+		var attempts atomic.Int64
+		must(r.nodes[0].broker.Account().NewHandlerSet(func(m *broker.Msg) {
+			if part, _ := m.JoinInternal("queue"); attempts.Add(1) > 1 {
+				part.Stored()
+			}
+		}).Handle("jobs.>", broker.SetMember{}))
+		c := r.dial(e.broker, packet.V311, mqtttest.Connect{})
+		c.Send(mqtttest.Message{Topic: "jobs/done", QoS: 2, ID: 1}.Encode(packet.V311))
+		settle()
+		s := e.live.Link().Session()
+		s.Leave(time.Minute)
+		s.Cancel(&frame.Error{Text: "the edge changes its carrier"})
+		time.Sleep(holdTime)
+		r.equal("attempts", attempts.Load(), 2)
+		c.Answer(packet.Pubrec, 1)
+		r.equal("messages", hub.stored("JOBS"), 1)
+	})
+}
+
 // The manual's recipe.
 func TestCommandReachesSleepingDevice(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

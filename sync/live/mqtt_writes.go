@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -37,7 +38,7 @@ const (
 )
 
 // confirmedWrites holds an edge's writes that wait for an answer. After a planned change of the connection,
-// that comes on the next one.
+// the next one brings the answers for the writes that were still queued.
 type confirmedWrites struct {
 	mu      sync.Mutex
 	last    uint64
@@ -49,6 +50,7 @@ type waitingWrite struct {
 	part  *broker.Part
 	link  *Link
 	since time.Time
+	sent  bool // link has sent it, so no other connection brings the answer
 }
 
 // writeConfirmed is [Edge.Write] for a message with a receipt.
@@ -110,11 +112,24 @@ func (l *Link) awaitWrite(part *broker.Part) uint64 {
 		w.waiting = map[uint64]waitingWrite{}
 	}
 	w.last++
-	w.waiting[w.last] = waitingWrite{part, l, time.Now()}
+	w.waiting[w.last] = waitingWrite{part: part, link: l, since: time.Now()}
 	if w.timer == nil {
 		w.timer = time.AfterFunc(presenceTick, w.expire)
 	}
 	return w.last
+}
+
+// noteWriteSent is called for each message that leaves on channelConfirmed.
+func (l *Link) noteWriteSent(m *broker.LeafMsg) {
+	first, _, _ := strings.Cut(m.Groups[0], "/")
+	number, _ := strconv.ParseUint(first, 10, 64) // cannot fail: see writeFormat
+	w := l.mqtt.writes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if waiting, ok := w.waiting[number]; ok {
+		waiting.link, waiting.sent = l, true
+		w.waiting[number] = waiting
+	}
 }
 
 // take returns and forgets the part that waits under a number, or nil.
@@ -132,7 +147,10 @@ func (w *confirmedWrites) expire() {
 	w.mu.Lock()
 	for _, number := range slices.Sorted(maps.Keys(w.waiting)) {
 		waiting := w.waiting[number]
-		l, holding := waiting.link.successor()
+		l, holding := waiting.link, false
+		if !waiting.sent {
+			l, holding = l.successor()
+		}
 		if gone := !holding && (l.Away() || l.s.Context().Err() != nil); gone || time.Since(waiting.since) >= confirmWithin {
 			expired = append(expired, waiting.part)
 			delete(w.waiting, number)
