@@ -20,7 +20,7 @@ import (
 // of each such consumer. The edge answers with a tag of its own. The hub then sends the deliveries
 // under that tag, and shows X in the consumer's description. The consumer itself does not change.
 
-const dropStray = "a client subscribes to %.256q, the deliver subject of another edge's push consumer, and gets nothing; give each edge its own, or share a pull consumer"
+const dropStray = "a client subscribes to %.256q, the deliver subject of another edge's push consumer, and gets nothing; give each edge its own, or share a pull consumer; if hardware that was replaced long ago made it, create it again"
 
 const dropInherited = "a push consumer of the replaced device delivers to %.256q, and `link { deny }` or `plan: ask` keeps the hub from that subject; delete the consumer, and let its client create it again"
 
