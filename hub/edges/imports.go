@@ -78,6 +78,7 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 	omitted := map[string]time.Time{}
 	for _, had := range e.edge.Imports {
 		switch im := is.Import(had.Stream); {
+		case im == nil && had.Removed: // see rememberLosses
 		case im == nil:
 			since := now
 			if t, ok := e.omitted[had.Stream]; ok && is.Connected.Equal(e.edge.Connected) {
@@ -96,8 +97,10 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 		}
 	}
 	e.omitted = omitted
-	slices.SortFunc(is.Imports, func(a, b fleet.Import) int { return strings.Compare(a.Stream, b.Stream) })
+	slices.SortFunc(is.Imports, byStream)
 }
+
+func byStream(a, b fleet.Import) int { return strings.Compare(a.Stream, b.Stream) }
 
 // eachUncounted calls fn for each import whose backlog must be counted. That is every import except
 // those that their connection proves to be current. fn may change the import.

@@ -51,6 +51,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		x.SetLedger(sum)
 		e.show(x)
 	}
+	rememberLosses(now, &former.edge, &e.edge)
 	for to, damaged := range former.damage {
 		if damaged.Msgs > e.damage[to].Msgs {
 			e.setDamage(to, damaged)

@@ -33,6 +33,8 @@ type Import struct {
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
 	// the hub's stream was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
+	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
+	LostHeard time.Time `json:"lost_heard,omitzero"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
 }
