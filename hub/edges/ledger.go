@@ -52,6 +52,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 			l := was.Counts()
 			l.Waiting = x.Waiting
 			x.Key, x.Epoch, x.Carried, x.Provisional = was.Key, was.Epoch, was.Carried, was.Provisional
+			x.Restore, x.Reported = was.Restore, cmp.Or(was.Reported, was.Ledger)
 			x.SetLedger(l)
 		default:
 			e.accumulateLosses(now, x)
@@ -132,6 +133,20 @@ func heard(now time.Time, l, before *fleet.Ledger) {
 	l.Clamp(now)
 }
 
+// notInBackup returns how many messages waited at the last report of an export, and are not in the
+// backup from which its edge has been restored since.
+func notInBackup(was *fleet.Export, restore fleet.Restore) uint64 {
+	reported := cmp.Or(was.Reported, was.Ledger)
+	if reported == nil || was.Epoch == 0 || restore.ID == 0 || restore.ID == was.Restore.ID || restore.Copies {
+		return 0
+	}
+	taken := reported.Taken()
+	if was.Carried != nil {
+		taken -= min(taken, was.Carried.Taken())
+	}
+	return min(reported.Waiting, taken-min(taken, restore.Taken))
+}
+
 // carry preserves message counts that the edge reported earlier but no longer reports, for example
 // after it was restored from a backup. It adds them to the counts that the edge now reports for the
 // export.
@@ -153,6 +168,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 	heard(now, &l, &before)
 	switch {
 	case was.Epoch != x.Epoch:
+		forgotten.Lost[fleet.EdgeRestored].Add(notInBackup(was, x.Restore), now)
 		carried.Add(&forgotten)
 	case !was.Provisional:
 		// The edge no longer reports these losses, but it may be about to detect that it was

@@ -365,3 +365,32 @@ func TestUnchangedLedgerIsShared(t *testing.T) {
 		t.Errorf("a change of one copy has changed another to %d stored", got)
 	}
 }
+
+// The backlog that the hub knew of counts as lost if the edge's backup lacks it.
+func TestRestoredBacklog(t *testing.T) {
+	for _, c := range []struct {
+		what    string
+		restore fleet.Restore
+		want    uint64
+	}{
+		{"a backup before the backlog", fleet.Restore{ID: 7, Taken: 60}, 40},
+		{"a backup with a part of it", fleet.Restore{ID: 7, Taken: 117}, 25},
+		{"a backup with all of it", fleet.Restore{ID: 7, Taken: 150}, 0},
+		{"a mirror", fleet.Restore{ID: 7, Taken: 60, Copies: true}, 0},
+		{"an earlier restore", fleet.Restore{ID: 6, Taken: 10}, 0},
+	} {
+		before, offered := reporting("U1", 1, 2, 40), edge("shop", 0)
+		before.Exports[0].Restore, offered.Exports[0].Inferred = fleet.Restore{ID: 6, Taken: 10}, true
+		var e entry
+		e.observe(noon, &before)
+		e.observe(noon, &offered)
+		for epoch := range uint32(2) { // the edge also notices that the hub is ahead
+			after := reporting("U1", 2+epoch, 2, 50) // with new messages
+			after.Exports[0].Restore = c.restore
+			e.observe(noon, &after)
+			if got := e.edge.Exports[0].Counts().Lost[fleet.EdgeRestored].Msgs; got != c.want {
+				t.Errorf("%s: %d lost, want %d", c.what, got, c.want)
+			}
+		}
+	}
+}

@@ -173,6 +173,8 @@ type Export struct {
 	Key string `json:"key,omitempty"`
 	// Epoch changes when the edge's ledger is reset or restored from a backup.
 	Epoch uint32 `json:"epoch,omitempty"`
+	// Restore is set if the edge's store came from a backup.
+	Restore Restore `json:"restore,omitzero"`
 	// Provisional is true while messages that count as lost may still turn out to be at the hub.
 	Provisional bool `json:"provisional,omitempty"`
 	// KnownDamage is the count for Charged that the edge has. Its reports carry that here, and
@@ -208,6 +210,8 @@ type Export struct {
 	// Inferred is true if the edge has not reported on the export since it connected, so the values
 	// are only what the hub knows. The export's losses and the age of its backlog are then unknown.
 	Inferred bool `json:"-"`
+	// Reported is the last ledger that came from a report, if Inferred is true. It may be nil.
+	Reported *Ledger `json:"-"`
 	// SinceReport is the part of the ledger's stored messages that the hub has added since the edge's
 	// report. It may include resent messages that the report still counts as lost.
 	SinceReport uint64 `json:"-"`

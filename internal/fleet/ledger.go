@@ -50,6 +50,15 @@ type Replaced struct {
 	Ledger Ledger    `json:"ledger"`
 }
 
+// Restore tells the hub how far an export went back when its edge was last restored.
+type Restore struct {
+	ID uint32 `json:"id"` // differs for each restore
+	// Taken is [Ledger.Taken] at the backup.
+	Taken uint64 `json:"taken_msgs"`
+	// Copies is true if the export reads a mirror or source, which may get later messages again.
+	Copies bool `json:"copies,omitempty"`
+}
+
 // Cause is why messages were lost.
 type Cause uint8
 
@@ -88,6 +97,9 @@ func (l *Ledger) Acknowledged() uint64 {
 	sum := l.Stored + l.Waiting + l.Lost.Total().Msgs
 	return sum - min(sum, l.Surplus.Msgs)
 }
+
+// Taken returns how many messages the export has ever had. Only a restore lowers it.
+func (l *Ledger) Taken() uint64 { return l.Acknowledged() + l.Superseded }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
 func (l *Ledger) Alarms() (list [NumCauses + 3]*Count) {

@@ -102,6 +102,8 @@ func (x *Export) lossAdvice(now time.Time) string {
 		return damageAdvice(latest.Msgs, x.To)
 	case StaleKeys:
 		return fmt.Sprintf("Look in %s at the hub for keys that the edge has deleted: %s expired or %s purged unsent.", x.To, n, were)
+	case EdgeRestored:
+		return fmt.Sprintf("Keep the disk from before the restore, or publish again: the backup lacks %s for %s that never reached the hub.", n, x.To)
 	case EdgeReplaced:
 		return fmt.Sprintf("Keep the old machine's disk: it has %s for %s that never reached the hub.", n, x.To)
 	}

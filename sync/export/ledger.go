@@ -35,6 +35,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 			l.catchUp(through, &t)
 		}
 	}
+	r.measureRestore()
 }
 
 // with calls fn with the counts of the stream that the exporter reads, unless counting for that
@@ -140,9 +141,10 @@ func (x *Ledger) Pause() {
 type View struct {
 	Spec
 	Counts fleet.Ledger
-	// Key, Epoch, Provisional and Retired are as in [fleet.Export].
+	// Key, Epoch, Restore, Provisional and Retired are as in [fleet.Export].
 	Key                  string
 	Epoch                uint32
+	Restore              fleet.Restore
 	Provisional, Retired bool
 	KnownDamage, Charged uint64 // as in [fleet.Export]
 	Unreported           bool   // no hub has been sent the latest loss yet
@@ -202,7 +204,7 @@ func (x *Ledger) view() View {
 	v := View{Spec: r.Spec, Retired: r.retired, Unreported: r.Unreported != 0}
 	v.LastMessage, v.Began = r.Latest.times()
 	if x.first {
-		v.Counts, v.Key, v.Epoch = r.Rest, r.key(), r.Epoch
+		v.Counts, v.Key, v.Epoch, v.Restore = r.Rest, r.key(), r.Epoch, r.Restore
 	}
 	for _, l := range r.Streams {
 		counts, own := l.ledger(), l == x.current

@@ -116,6 +116,7 @@ func (ls *Ledgers) Update(now time.Time) {
 				ls.compare(r, l, false, now)
 			}
 		}
+		r.measureRestore()
 		r.noteLatest(now)
 		r.report(ls.log)
 	}

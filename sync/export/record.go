@@ -22,6 +22,7 @@ type record struct {
 	Rest    fleet.Ledger    `json:"rest,omitzero"` // refused publishes, and the summed counts of old streams that were dropped from Streams
 	Streams []*streamLedger `json:"lives"`         // the counts for each stream that the export has used, oldest first
 	Latest  latest          `json:"latest,omitzero"`
+	Restore fleet.Restore   `json:"restore,omitzero"`
 	// HubDamage counts the stored messages that the hub has since lost to damage, as it last said.
 	// The other counts include them as stored, like the hub's positions.
 	HubDamage fleet.Count `json:"hub_damage,omitzero"`
@@ -40,6 +41,8 @@ type record struct {
 	retired bool         // the export is not configured
 	crashed bool         // the stored record lacked Closed, so the edge did not stop cleanly
 	logged  fleet.Ledger // the losses and the surplus already logged
+	// unmeasured is true from a restore until [record.measureRestore] has seen a stream.
+	unmeasured bool
 
 	// Guarded by the store's lock.
 	saved    *record      // a copy of the latest write
@@ -79,7 +82,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -88,7 +91,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})
@@ -101,6 +104,22 @@ func (r *record) sum() fleet.Ledger {
 		sum.Add(&l.Counts)
 	}
 	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Surplus: sum.Surplus, Stale: sum.Stale}
+}
+
+// measureRestore records how many messages the export had at the backup. The hub counts the
+// backlog that it knew beyond those as lost.
+func (r *record) measureRestore() {
+	if !r.unmeasured || len(r.Streams) == 0 {
+		return
+	}
+	sum := r.Rest
+	for _, l := range r.Streams {
+		sum.Add(new(l.ledger()))
+		if t, ok := l.src.(Tallier); ok && len(new(t.Config()).Origins()) > 0 {
+			r.Restore.Copies = true
+		}
+	}
+	r.Restore.Taken, r.unmeasured = sum.Taken(), false
 }
 
 // causeAtHub returns why the hub has lost messages, if its response shows that it has.
@@ -211,10 +230,11 @@ func (r *record) report(log *slog.Logger) {
 	r.logged = sum
 }
 
-// Keys under which the ledgers are saved in the StateStore. Versions without ledgers ignore both.
+// Keys under which the ledgers are saved in the StateStore. Versions without ledgers ignore them.
 const (
-	indexKey     = "ledgers" // the Spec of each record
-	recordPrefix = "ledger/" // followed by the export's key
+	indexKey     = "ledgers"          // the Spec of each record
+	recordPrefix = "ledger/"          // followed by the export's key
+	restoreKey   = "ledgers restored" // the ID of the last [fleet.Restore]
 )
 
 const (
@@ -266,6 +286,10 @@ func (s *ledgerStore) read(spec *Spec) *record {
 		r.saved, r.durable, r.putEpoch, r.crashed = r.clone(), r.sum(), r.Epoch, !r.Closed
 	}
 	r.retired, r.logged = true, r.durable
+	var restore uint32
+	if _, err := s.get(restoreKey, &restore); err == nil && restore != r.Restore.ID {
+		r.Restore, r.Epoch, r.unmeasured = fleet.Restore{ID: restore}, newEpoch(), true
+	}
 	return r
 }
 
@@ -338,7 +362,8 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 }
 
 // MarkRestored records in the ledgers of a restored store that an unknown number of messages is
-// lost. Messages that the edge accepted after the backup and never sent left no trace at the hub.
+// lost. Of those that the edge accepted after the backup and never sent, the hub knows at most the
+// last report's.
 func MarkRestored(states StateStore) error {
 	s := ledgerStore{states: states, log: slog.New(slog.DiscardHandler)} // discard log lines: the next start of the edge reports any damage
 	for _, spec := range s.index() {
@@ -352,6 +377,9 @@ func MarkRestored(states StateStore) error {
 		if err := states.Put(recordPrefix+r.key(), b); err != nil {
 			return fmt.Errorf("mark the ledgers of exports as restored: %w", err)
 		}
+	}
+	if err := states.Put(restoreKey, fmt.Append(nil, newEpoch())); err != nil {
+		return fmt.Errorf("mark the store as restored: %w", err)
 	}
 	return nil
 }

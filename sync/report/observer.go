@@ -224,6 +224,7 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
 		x.Key, x.Epoch, x.Provisional, x.Charged = v.Key, v.Epoch, v.Provisional, v.Charged
+		x.Restore = v.Restore
 	}
 	if s.LagMsgs > 0 && s.LagAge > 0 {
 		x.Oldest = now.Add(-s.LagAge).Round(time.Millisecond)

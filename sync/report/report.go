@@ -122,7 +122,8 @@ func ledgerChange(r0, r *document) int {
 	}
 	a.Waiting, b.Waiting = 0, 0
 	switch {
-	case (r0.Sending == nil) != (r.Sending == nil), r0.Status.Epoch != r.Status.Epoch, r0.Status.Provisional != r.Status.Provisional, a.Stored != b.Stored:
+	case (r0.Sending == nil) != (r.Sending == nil), r0.Status.Epoch != r.Status.Epoch, r0.Status.Restore != r.Status.Restore,
+		r0.Status.Provisional != r.Status.Provisional, a.Stored != b.Stored:
 		return urgent
 	case a == b:
 		return unchanged

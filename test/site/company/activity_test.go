@@ -21,11 +21,6 @@ type activity interface {
 	check() error
 }
 
-// defaults has the methods that an activity may leave out.
-type defaults struct{}
-
-func (defaults) notice(*event) {}
-
 // kind describes an activity. A history has it if it has the step "use-NAME".
 type kind struct {
 	name    string

@@ -17,14 +17,21 @@ var salesKind = kind{"sales", "keep=no|yes prefix=no|yes replicated=yes|no", fun
 
 // sales exports the subjects pos.> of all shops to the hub's stream SALES.
 type sales struct {
-	defaults
 	c       *company
 	options args
 	paused  map[*machine]bool // the shop has had a schedule
+	known   []knownBacklog
 
 	mu      sync.Mutex // guards the following
 	sold    []*sale
 	removed map[*machine]time.Time // the shop's unsent sales from before then may be gone
+}
+
+// knownBacklog is the number of a shop's sales that the hub showed as waiting when the shop was restored.
+type knownBacklog struct {
+	shop    *machine
+	at      time.Time
+	waiting uint64
 }
 
 // sale is a message that a till has published.
@@ -176,6 +183,32 @@ func (s *sales) waiting() (work string) {
 	return work
 }
 
+func (s *sales) notice(e *event) {
+	if e.cause != restored || !e.at.isShop {
+		return
+	}
+	if ledger, err := s.c.ledger(e.at, "SALES"); err == nil {
+		s.known = append(s.known, knownBacklog{e.at, time.Now(), ledger.Waiting})
+	}
+}
+
+// knownLost returns a lower bound for the shop's sales that the hub knew of and a backup lacked
+// (docs/fleet.md, "The ledger").
+func (s *sales) knownLost(shop *machine, sold []*sale) (lost uint64) {
+	for _, k := range s.known {
+		if k.shop != shop || s.c.ever(s.c.hubs, crashed, stopped, drained, lineCut) { // the hub saves a backlog only now and then
+			continue
+		}
+		for _, x := range sold {
+			if k.waiting > 0 && s.c.during(x.made, k.at, []*machine{shop}, backedUp) {
+				k.waiting--
+			}
+		}
+		lost = max(lost, k.waiting)
+	}
+	return lost
+}
+
 func (s *sales) finish() {
 	for shop := range s.paused {
 		s.edit(args{"at": shop.Name, "priority": "normal"})
@@ -266,6 +299,8 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 		return stuck("%d sales wait at %s", ledger.Waiting, shop.Name)
 	case lost.Msgs < uint64(len(missing)) && (!lost.Unknown || !shopWentBack && !hubWentBack):
 		return vanished("%d sales of %s are missing, first %v, but its ledger says %v", len(missing), shop.Name, missing[0], ledger.Details())
+	case lost.Msgs < s.knownLost(shop, sold):
+		return hidden("the hub knew of %d sales that the backup of %s lacked, but its ledger says %v", s.knownLost(shop, sold), shop.Name, ledger.Details())
 	case lost.Msgs > absent && !shopWentBack && !hubWentBack:
 		return doubled("%d sales of %s are missing, but its ledger says %v", absent, shop.Name, ledger.Details())
 	case lost.Msgs > 0 && well(s.c.ends(shop)...):
