@@ -144,6 +144,9 @@ func (a *absence) update(l *Link) {
 			a.stop()
 			a.unseen = nil
 			a.saveSoon(l)
+			if a.saving != nil && a.saved == "" && l.mqtt.linked != nil && a.hub.o.Nodes != nil {
+				a.saving.Reset(0) // the last node may be about to stop, and would then count while it misses this node
+			}
 			if a.hub != nil && l.Leaf() == nil { // the edge has no entries any more
 				a.forget(true)
 			}

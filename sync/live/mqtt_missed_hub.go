@@ -88,6 +88,7 @@ func (l *Link) showLinked(settled bool) {
 			defer l.work.Unlock()
 			if l.isCurrent() && m.linked == nil {
 				subscribe()
+				m.absence.update(l)
 			}
 		}()
 	}

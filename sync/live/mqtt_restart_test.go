@@ -138,6 +138,31 @@ func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 	})
 }
 
+// The last node may stop at once after a move. It must know by then that it does not count any more.
+func TestNextNodeSharesItsRecordAtOnce(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		hub, cluster := r.single(), new(fakeCluster)
+		o := hub.live.o
+		start := func(name string) *Hub {
+			o.Nodes, o.Meta = fakeNode{cluster, name}, r.database()
+			h := NewHub(o)
+			cluster.up.Store(name, h)
+			return h
+		}
+		other := start("other")
+		hub.link.Close()
+		hub.live = start("next")
+		r.listen(hub, false)
+		began := time.Now()
+		r.shop("s1")
+		for len(must(other.records(""))) == 0 && time.Since(began) < saveInterestAfter {
+			time.Sleep(delay)
+		}
+		r.equal("the record has come early", time.Since(began) < saveInterestAfter, true)
+	})
+}
+
 // lateNodes know this node's subscriptions when settled is closed.
 type lateNodes struct {
 	twoNodes
