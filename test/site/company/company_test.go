@@ -22,6 +22,7 @@ type company struct {
 	options          args // of the step "company"
 	shops, hubs, far []*machine
 	activities       map[string]activity
+	pools            []*devicePool
 	edits            []planEdit // all that the hub has accepted
 	agenda           []task     // sorted by time
 	cuts             map[[2]string]int

@@ -133,7 +133,9 @@ func newDevicePool(c *company, name, settings string) *devicePool {
 			m.set(topLevel, "mqtt", fmt.Sprintf("mqtt {\nport: %d\n%s\n}", mqttPort, settings))
 		}
 	}
-	return &devicePool{c: c, name: name}
+	p := &devicePool{c: c, name: name}
+	c.pools = append(c.pools, p)
+	return p
 }
 
 // add starts a device with the [sessionParams] of a. It connects when the caller releases the lock.

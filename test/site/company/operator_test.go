@@ -192,7 +192,9 @@ func (c *company) revoke(a args) {
 	c.lasting(revoked, a, func(m *machine) func() {
 		c.discardBackups(m)
 		c.insist("revoke", func() error { return c.hub().Do(hub.RevokeCommand, m.Name, &hub.Revocation{}) })
+		since := time.Now()
 		return func() {
+			c.checkLockout(m, since)
 			c.join(m, func() (string, error) { return c.hub().Invite(m.Name, devices.Rights{}) })
 		}
 	})
