@@ -239,6 +239,8 @@ func (s *sales) check() error {
 		switch {
 		case m == nil:
 			return doubled("no till has published SALES %d", raw.Sequence)
+		case places[m] == 0 && raw.Subject != s.subjectAtHub(m):
+			return leaked("%v is in SALES as %s", m, raw.Subject)
 		case places[m] == 0:
 			places[m] = raw.Sequence
 		case !s.inRestoredBackup(m):
@@ -251,6 +253,13 @@ func (s *sales) check() error {
 		}
 	}
 	return nil
+}
+
+func (s *sales) subjectAtHub(m *message) string {
+	if s.options.yes("prefix") {
+		return m.from.Name + "." + m.subject
+	}
+	return m.subject
 }
 
 // inRestoredBackup reports whether a restored shop may send m again (docs/backup.md, "Restore").
