@@ -222,20 +222,7 @@ func (b *branch) noteBacklog() {
 	}
 }
 
-func (b *branch) backlog() (lag uint64, _ error) {
-	if !b.copy.host().running() {
-		return 0, errors.New("the shop is down")
-	}
-	st, err := b.copy.host().Status()
-	if err == nil && st.Hub != nil {
-		for _, x := range st.Hub.Exports {
-			if x.To == b.exportTo {
-				lag += x.LagMsgs
-			}
-		}
-	}
-	return lag, err
-}
+func (b *branch) backlog() (uint64, error) { return b.copy.host().backlog(b.exportTo) }
 
 func (k *copies) notice(e *event) {
 	k.news.notice(e)

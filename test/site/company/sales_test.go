@@ -1,6 +1,7 @@
 package company
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ type sales struct {
 	options args
 	paused  map[*machine]bool // the shop has had a schedule
 	known   []knownBacklog
+	lagged  map[*event]bool // the export had a backlog when this backup began
 
 	mu      sync.Mutex // guards the following
 	sold    []*sale
@@ -53,6 +55,7 @@ func (s *sales) verbs() []verb {
 
 func (s *sales) configure(c *company, options args) {
 	s.c, s.options, s.paused, s.removed = c, options, map[*machine]bool{}, map[*machine]time.Time{}
+	s.lagged = map[*event]bool{}
 }
 
 func (s *sales) open() {
@@ -167,23 +170,39 @@ func (s *sales) purge(a args) {
 	})
 }
 
+// backlog returns the number of messages that wait at a shop for a stream of the hub.
+func (m *machine) backlog(stream string) (lag uint64, _ error) {
+	if !m.running() {
+		return 0, errors.New("the shop is down")
+	}
+	st, err := m.Status()
+	if err == nil && st.Hub != nil {
+		for _, x := range st.Hub.Exports {
+			if x.To == stream {
+				lag += x.LagMsgs
+			}
+		}
+	}
+	return lag, err
+}
+
 func (s *sales) waiting() (work string) {
 	for _, shop := range s.c.shops {
 		if !shop.running() || s.paused[shop] || s.c.ever([]*machine{shop}, limited) {
 			continue
 		}
-		if st, err := shop.Status(); err == nil && st.Hub != nil {
-			for _, x := range st.Hub.Exports {
-				if x.To == "SALES" && x.LagMsgs > 0 {
-					work += fmt.Sprintf("%d sales wait at %s; ", x.LagMsgs, shop.Name)
-				}
-			}
+		if lag, _ := shop.backlog("SALES"); lag > 0 {
+			work += fmt.Sprintf("%d sales wait at %s; ", lag, shop.Name)
 		}
 	}
 	return work
 }
 
 func (s *sales) notice(e *event) {
+	if e.cause == backedUp && e.at.isShop {
+		lag, err := e.at.backlog("SALES")
+		s.lagged[e] = lag > 0 || err != nil
+	}
 	if e.cause != restored || !e.at.isShop {
 		return
 	}
@@ -262,10 +281,19 @@ func (s *sales) subjectAtHub(m *message) string {
 	return m.subject
 }
 
-// inRestoredBackup reports whether a restored shop may send m again (docs/backup.md, "Restore").
+// inRestoredBackup reports whether a restored shop may send m again. The hub "stores nothing twice if it had
+// acknowledged all messages when the backup was made" (docs/backup.md, "Restore").
 func (s *sales) inRestoredBackup(m *message) bool {
-	shop := []*machine{m.from}
-	return s.c.ever(shop, restored) && s.c.during(m.made, time.Now(), shop, backedUp)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	restores := s.c.eventsOf(restored)
+	return slices.ContainsFunc(s.c.eventsOf(backedUp), func(b *event) bool {
+		isRestored := slices.ContainsFunc(restores, func(r *event) bool { return r.at == b.at && r.from.Equal(b.from) })
+		soldMeanwhile := slices.ContainsFunc(s.sold, func(x *sale) bool {
+			return x.from == b.at && !x.made.After(b.until) && (x.acked.IsZero() || !x.acked.Before(b.from))
+		})
+		return b.at == m.from && isRestored && !m.made.After(b.until) && (s.lagged[b] || soldMeanwhile)
+	})
 }
 
 // checkShop compares a shop's sales with their places in the hub's stream, and with the ledger.
