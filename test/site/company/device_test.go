@@ -539,12 +539,28 @@ func (c *company) queueMayDrop(at *machine, since time.Time) bool {
 	return ok && (p.options.yes("short-queues") || purgedSince(c, p.purges, at, since))
 }
 
-// counted returns an error unless the machines report the loss of these acknowledged messages
+// loss is an acknowledged MQTT message that is missing.
+type loss struct {
+	*message
+	at []*machine // one of these has dropped it
+}
+
+// counted returns an error unless the machines that have dropped these messages report that
 // (docs/mqtt.md, "Losses").
-func (c *company) counted(lost []*message, machines ...*machine) error {
-	if len(lost) == 0 || c.during(lost[0].made, time.Now(), machines, restored, replaced) { // the count is in the store
+func (c *company) counted(losses []loss) error {
+	var lost []*message
+	var machines []*machine
+	for _, l := range losses {
+		if !c.during(l.made, time.Now(), l.at, restored, replaced) { // the count is in the store
+			lost, machines = append(lost, l.message), append(machines, l.at...)
+		}
+	}
+	if len(lost) == 0 {
 		return nil
 	}
+	slices.SortFunc(lost, func(a, b *message) int { return a.id - b.id })
+	lost = slices.Compact(lost)
+	machines = slices.DeleteFunc(c.machines(), func(m *machine) bool { return !slices.Contains(machines, m) })
 	var sum fleet.MQTTLoss
 	for _, m := range machines {
 		st, err := m.Status()

@@ -172,12 +172,12 @@ func (m *meters) check() error {
 	if err != nil {
 		return err
 	}
-	return m.c.counted(lost, m.c.machines()...)
+	return m.c.counted(lost)
 }
 
 // checkReadings checks that a message "is acknowledged when the hub's stream has stored it, and the hub's sessions too".
 // It returns the messages whose loss must be counted.
-func (m *meters) checkReadings(stored map[*message]int) (lost []*message, _ error) {
+func (m *meters) checkReadings(stored map[*message]int) (lost []loss, _ error) {
 	m.pool.Lock()
 	defer m.pool.Unlock()
 	hub, sub := m.c.hubs[0], m.office.subs[0]
@@ -196,12 +196,14 @@ func (m *meters) checkReadings(stored map[*message]int) (lost []*message, _ erro
 			return nil, leaked("%v has reached the hub without the right", pub)
 		case pub.acked.IsZero() || m.c.wentBack(pub.sent, pub.acked, hub):
 		case n == 0 && maybeDenied && pub.version == packet.V311: // "acknowledged and dropped"
-			lost = append(lost, pub.message)
+			lost = append(lost, loss{pub.message, m.c.ends(pub.from)})
 		case n == 0:
 			return nil, vanished("%v is not in METERS", pub)
 		case heard > 0 || sub.granted.IsZero() || !sub.granted.Before(pub.sent):
-		case m.c.queueMayDrop(hub, pub.sent), maybeDenied && pub.version == packet.V311: // the right may end between two attempts
-			lost = append(lost, pub.message)
+		case maybeDenied && pub.version == packet.V311: // the right may end between two attempts
+			lost = append(lost, loss{pub.message, m.c.ends(pub.from)})
+		case m.c.queueMayDrop(hub, pub.sent):
+			lost = append(lost, loss{pub.message, m.c.hubs})
 		default:
 			return nil, vanished("%v has not reached %v", pub, m.office)
 		}

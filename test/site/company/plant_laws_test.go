@@ -33,7 +33,7 @@ func (p *plant) check() error {
 	if err != nil {
 		return err
 	}
-	return p.c.counted(lost, p.c.machines()...)
+	return p.c.counted(lost)
 }
 
 // publications lists all that were sent, oldest first.
@@ -214,24 +214,22 @@ func (d *device) has(m *message) bool {
 }
 
 // checkPromises returns the messages that are missing for a cause which the product must count.
-func (p *plant) checkPromises() (lost []*message, _ error) {
+func (p *plant) checkPromises() (lost []loss, _ error) {
 	for _, pub := range p.publications() {
 		if err := p.checkOneMember(pub); err != nil {
 			return nil, err
 		}
-		missed := false
 		for _, d := range p.listeners {
 			for _, s := range d.subs {
 				if !p.promised(pub, s) || d.has(pub.message) || d.isMember() && p.leftToGroup(pub, s) {
 					continue
 				}
-				if missed = true; !p.mayDrop(pub, s) {
+				at := p.mayDrop(pub, s)
+				if len(at) == 0 {
 					return nil, vanished("%v has not reached %v through %s", pub, d, s.filter)
 				}
+				lost = append(lost, loss{pub.message, at})
 			}
-		}
-		if missed {
-			lost = append(lost, pub.message)
 		}
 	}
 	return lost, nil
@@ -303,16 +301,21 @@ func (p *plant) knownAcross(pub *publication, s *deviceSub, path []*machine) boo
 	return known.Before(pub.sent) && !c.troubled(s.granted.Add(-recovery), known, path...)
 }
 
-// mayDrop reports whether a cause of the table "Losses", or the link, may have dropped the message for s.
-func (p *plant) mayDrop(pub *publication, s *deviceSub) bool {
-	d := s.device
+// mayDrop lists the machines at which a cause of the table "Losses", or the link, may have dropped the message for s.
+func (p *plant) mayDrop(pub *publication, s *deviceSub) (at []*machine) {
 	if min(pub.qos, s.qos) == 0 {
-		return false
+		return nil
 	}
-	if d.isMember() {
-		return slices.ContainsFunc(p.members(s), func(m *deviceSub) bool { return p.mayDropAt(pub, m) })
+	takers := []*deviceSub{s}
+	if s.device.isMember() {
+		takers = p.members(s)
 	}
-	return p.mayDropAt(pub, s)
+	for _, m := range takers {
+		if p.mayDropAt(pub, m) {
+			at = append(at, p.path(pub.from, topicOf(pub.subject), m.device.home)...)
+		}
+	}
+	return at
 }
 
 func (p *plant) mayDropAt(pub *publication, s *deviceSub) bool {

@@ -194,8 +194,7 @@ func (s *states) check() error {
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(lost, func(a, b *message) int { return a.id - b.id })
-	return s.c.counted(slices.Compact(lost), s.c.machines()...)
+	return s.c.counted(lost)
 }
 
 // checkOrigin checks that no acknowledged value has given way to an older one.
@@ -220,7 +219,7 @@ func (s *states) checkOrigin(at *machine, values map[string]*message) error {
 
 // checkCopies checks that the other ends have the values of a place, and that no other shop has them. It returns
 // the wills that only another end retains, because their loss must be counted.
-func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) (lost []*message, _ error) {
+func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) (lost []loss, _ error) {
 	for _, at := range s.c.places() {
 		for _, topic := range slices.Concat(slices.Sorted(maps.Keys(values[origin])), slices.Sorted(maps.Keys(values[at]))) {
 			switch want, got := values[origin][topic], values[at][topic]; {
@@ -231,7 +230,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 				}
 			case want == nil && s.metFullDisk(got):
 			case want == nil && s.willMetFullDisk(got):
-				lost = append(lost, got)
+				lost = append(lost, loss{got, s.c.place(origin)})
 			case got == nil && s.forgotPurge(want):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
 				return nil, doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
@@ -274,7 +273,7 @@ func (s *states) forgotten(topic string) bool {
 }
 
 // checkWatcher checks that a subscriber has got each current value. It returns those that the queue may have dropped.
-func (s *states) checkWatcher(d *device, values map[string]*message) (lost []*message, _ error) {
+func (s *states) checkWatcher(d *device, values map[string]*message) (lost []loss, _ error) {
 	nodes := s.c.place(d.home)
 	if !d.retired.IsZero() || len(nodes) > 1 { // in a cluster a retained message may miss a client that subscribes
 		return nil, nil
@@ -284,7 +283,7 @@ func (s *states) checkWatcher(d *device, values map[string]*message) (lost []*me
 		case values[topicOf(pub.subject)] != pub.message || d.has(pub.message):
 		case d.persistent && pub.qos == 0, !d.persistent && pub.sends > 1: // see [plant.promised]
 		case d.persistent && s.c.queueMayDrop(d.home, pub.sent):
-			lost = append(lost, pub.message)
+			lost = append(lost, loss{pub.message, nodes})
 		default:
 			return nil, vanished("%v has not got the current value %v", d, pub)
 		}
@@ -293,7 +292,7 @@ func (s *states) checkWatcher(d *device, values map[string]*message) (lost []*me
 }
 
 // checkWills checks that exactly the lost connections' wills are published. It returns those whose loss must be counted.
-func (s *states) checkWills() (lost []*message, _ error) {
+func (s *states) checkWills() (lost []loss, _ error) {
 	c := s.c
 	for _, w := range s.wills {
 		nodes, conn := c.place(w.from), w.conn
@@ -323,7 +322,7 @@ func (s *states) checkWills() (lost []*message, _ error) {
 		case has, unsure && len(w.device.conns) > slices.Index(w.device.conns, conn)+1:
 		case crash && !w.device.persistent && conn.ended.Sub(conn.accepted) < 5*time.Minute+spread: // "a crash before that loses it"
 		case c.queueMayDrop(w.from, conn.ended) || c.troubled(conn.ended.Add(-recovery), conn.ended.Add(recovery), nodes...):
-			lost = append(lost, w.message)
+			lost = append(lost, loss{w.message, nodes})
 		default:
 			return nil, vanished("the will %v of %v is not published", w.message, w.device)
 		}
