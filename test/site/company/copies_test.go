@@ -258,7 +258,7 @@ func (k *copies) all() (list []*copyStream) {
 func (k *copies) waiting() (work string) {
 	k.furnish()
 	for _, s := range k.all() {
-		if !s.host().running() || k.c.ever(k.c.shops, limited) || s.imported != nil && s.imported.planned().Schedule != "" {
+		if !s.host().running() || k.c.during(time.Now(), time.Now(), k.c.shops, limited) || s.imported != nil && s.imported.planned().Schedule != "" {
 			continue
 		}
 		if _, err := k.checkCopy(s); errors.As(err, new(violation)) {

@@ -203,7 +203,7 @@ func (d *domains) waiting() string {
 	for _, j := range d.jobs {
 		if len(j.deliveries) == 0 && !j.stored.IsZero() && d.exists(j.queue, now) && !d.c.ever(d.homes(j.queue.shop), restored, replaced) &&
 			slices.ContainsFunc(d.workers, func(w *taker) bool {
-				return w.queue == j.queue && w.until == never && d.permitted(w.shop, now, now) && !d.c.ever([]*machine{w.shop}, limited)
+				return w.queue == j.queue && w.until == never && d.permitted(w.shop, now, now) && !d.c.now(w.shop, limited)
 			}) {
 			n++
 		}

@@ -163,7 +163,7 @@ func sequencesOf(list []*jetstream.RawStreamMsg) (seqs []uint64) {
 
 // waiting describes how the import differs from its origin, unless a schedule or a budget may pause it.
 func (im *imported) waiting() string {
-	if !im.shop.running() || im.c.ever([]*machine{im.shop}, limited) || im.planned().Schedule != "" {
+	if !im.shop.running() || im.c.now(im.shop, limited) || im.planned().Schedule != "" {
 		return ""
 	}
 	if atHub, err := im.read(); err == nil {

@@ -20,7 +20,7 @@ var salesKind = kind{"sales", "keep=no|yes prefix=no|yes replicated=yes|no", fun
 type sales struct {
 	c       *company
 	options args
-	paused  map[*machine]bool // the shop has had a schedule
+	paused  map[*machine]bool // the shop's plan has a schedule
 	known   []knownBacklog
 	lagged  map[*event]bool // the export had a backlog when this backup began
 
@@ -85,6 +85,7 @@ func (s *sales) edit(a args) {
 	if s.options.yes("keep") {
 		e.Keep = new("7d")
 	}
+	delete(s.paused, shop)
 	if a.yes("paused") {
 		s.paused[shop] = true
 		e.Schedule = new(laterToday())
@@ -188,7 +189,7 @@ func (m *machine) backlog(stream string) (lag uint64, _ error) {
 
 func (s *sales) waiting() (work string) {
 	for _, shop := range s.c.shops {
-		if !shop.running() || s.paused[shop] || s.c.ever([]*machine{shop}, limited) {
+		if !shop.running() || s.paused[shop] || s.c.now(shop, limited) {
 			continue
 		}
 		if lag, _ := shop.backlog("SALES"); lag > 0 {
