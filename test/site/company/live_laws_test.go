@@ -264,15 +264,30 @@ func (l *liveTraffic) traffic(st shopTopic, up bool) (t traffic) {
 	return t
 }
 
-// takenByLink reports whether only the shop's link can have kept "no responders" from b's publisher.
+// takenByLink reports whether the shop's link has surely accepted b. For a request, only the link can have
+// kept "no responders" from its publisher.
 func (l *liveTraffic) takenByLink(b *bulletin, shop *machine) bool {
 	up := b.from == shop
-	if !b.asks || b.refused || !up && !l.besideLink(b, b.from, shop) || l.c.activities["rights"] != nil { // guests subscribe to everything
+	if b.refused || !up && !l.besideLink(b, b.from, shop) {
 		return false
 	}
-	return !slices.ContainsFunc(l.listeners, func(x *listener) bool {
+	if !b.asks {
+		return l.beforeAway(b, shop)
+	}
+	return !l.c.mayOverhear(b) && !slices.ContainsFunc(l.listeners, func(x *listener) bool {
 		return (x.at == shop) == up && x.wants(b) && !x.from.After(b.made) && !l.paths.reaching(x.at)(x.until).Before(b.made)
 	})
+}
+
+// beforeAway reports whether b has met a calm link, or a cut that no end can have noticed yet. That takes
+// about two seconds (docs/link.md, "Live subjects").
+func (l *liveTraffic) beforeAway(b *bulletin, shop *machine) bool {
+	from := b.made.Add(-time.Second)
+	return l.paths.calm(from.Add(-handover), from, shop) && !l.c.during(from.Add(-handover), b.made, l.c.ends(shop), replanned, reloaded, drained) &&
+		!slices.ContainsFunc(l.c.eventsOf(disturbances...), func(e *event) bool {
+			isCut := e.at == shop && e.way != "" // a reset has no way, and is noticed at once
+			return !isCut && slices.Contains(l.c.ends(shop), e.at) && !e.from.Before(from) && !e.from.After(b.made)
+		})
 }
 
 // besideLink reports whether no route or gateway between a node and the shop's link can have lost b. They
@@ -303,7 +318,7 @@ func (l *liveTraffic) checkAway(st shopTopic) error {
 		first := map[bool]time.Time{}
 		for _, b := range l.bulletins {
 			up := b.from == st.shop
-			if _, leads := b.links(st.shop); b.topic != st.topic || !leads || !b.made.After(cut.from) || !b.made.Before(cut.until) ||
+			if _, leads := b.links(st.shop); b.topic != st.topic || !b.asks || !leads || !b.made.After(cut.from) || !b.made.Before(cut.until) ||
 				!b.sender.until.After(b.made.Add(transit)) || !l.takenByLink(b, st.shop) {
 				continue
 			}

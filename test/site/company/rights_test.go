@@ -274,6 +274,19 @@ func (c *company) overheard(m *message) bool {
 	return r.heard[m]
 }
 
+// mayOverhear reports whether an eavesdropper may have been a subscriber to a live message.
+func (c *company) mayOverhear(b *bulletin) bool {
+	r, ok := c.activities["rights"].(*rights)
+	if !ok {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.ContainsFunc(r.ears, func(e *ear) bool {
+		return e.pattern == ">" && !e.from.After(b.made) && !r.paths.reaching(e.at)(e.until).Before(b.made)
+	})
+}
+
 func (r *rights) say(a args) {
 	r.speak(r.c.machine(a["at"]), a["user"], []string{a["subject"]}, a.number("count"), a.duration("every"))
 }
