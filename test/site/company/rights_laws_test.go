@@ -70,7 +70,7 @@ func (r *rights) forbids(n *note, got receipt) string {
 			!r.roles[to.at].ever(n.made, got.when, atOnce, func(g *role) bool { return g.mayReceive("_INBOX.x") }) {
 			return "it may not subscribe to the inbox that this was for"
 		}
-		if to.user == strangerUser && !strings.HasPrefix(got.subject, "open.") && r.c.only("sales", "live", "domains", "rights") {
+		if to.user == strangerUser && !strings.HasPrefix(got.subject, "open.") {
 			return "it is in another account"
 		}
 		return ""
@@ -185,7 +185,7 @@ func (r *rights) checkArrival(n *note) error {
 	group := func(e *ear) bool { return e.group != "" && e.user != strangerUser }
 	for i, got := range n.receipts {
 		for _, earlier := range n.receipts[:i] {
-			if n.by.user != strangerUser && (earlier.by == got.by || group(earlier.by) && group(got.by) && n.answers == nil) {
+			if earlier.by == got.by || group(earlier.by) && group(got.by) && n.answers == nil {
 				return doubled("%v has reached %v and %v", n, earlier.by, got.by)
 			}
 		}
