@@ -323,8 +323,7 @@ func (p *plant) mayDropAt(pub *publication, s *deviceSub) bool {
 	path := p.path(pub.from, topicOf(pub.subject), d.home)
 	crossed := !p.c.samePlace(pub.from, d.home) && (pub.from.isShop || d.home.isShop)
 	return path != nil && (d.persistent && p.c.queueMayDrop(d.home, pub.sent) || !p.unchanged(s, pub) ||
-		crossed && (p.c.during(pub.sent.Add(-recovery), pub.acked.Add(recovery), path, replanned, reloaded) ||
-			p.c.troubled(pub.sent.Add(-recovery), pub.acked.Add(recovery), path...) || d.isMember() && !s.ended.IsZero()))
+		crossed && (p.c.troubled(pub.sent.Add(-recovery), pub.acked.Add(recovery), path...) || d.isMember() && !s.ended.IsZero()))
 }
 
 // members lists all subscriptions of a group.
