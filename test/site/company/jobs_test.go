@@ -505,11 +505,12 @@ func (w *workshop) checkLosses(due []post) error {
 	return nil
 }
 
-// lostUnread reports whether a restore has taken a job from an import without consumers. Nothing counts
-// if the import was edited, or the hub's stream was created again. The caller holds seenMu.
+// lostUnread reports whether a restore has taken a job from an import without consumers. The manual
+// counts only those that a restore takes (docs/link.md, "Imports"). Before that, an edit or the deletion of
+// the hub's stream may have removed the job on request. The caller holds seenMu.
 func (w *workshop) lostUnread(job *message, due []post) bool {
 	return !w.processed[assignment{job, "pull"}] && !w.processed[assignment{job, "push"}] && !w.processed[assignment{job, "source"}] &&
 		!slices.ContainsFunc(due, func(p post) bool { return p.message == job }) &&
 		!w.had(job.made, func(e importEdit) bool { return e.removed || !e.selects(job.subject) }) &&
-		!w.wentBack(func(r rollback) bool { return r.from.IsZero() })
+		!w.wentBack(func(r rollback) bool { return r.alone && r.from.IsZero() && !r.until.Before(job.made) })
 }
