@@ -10,6 +10,7 @@ import (
 // importsEdge is the edge's service for imports, which are local copies of the hub's streams.
 type importsEdge struct {
 	*feed.Edge
+	uplink   *Uplink
 	unfollow func() // stops passing changes of the link settings to the service
 }
 
@@ -17,12 +18,15 @@ type importsEdge struct {
 // streams). The service normally deletes imports that are no longer configured. It keeps them if
 // the edge starts with neither a configuration file nor a plan from the hub.
 func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore) importsEdge {
-	return importsEdge{Edge: feed.NewEdge(feed.EdgeOptions{Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Log: u.node.Log})}
+	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
+		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals, Log: u.node.Log,
+	})}
 }
 
 func (i importsEdge) close() {
 	i.unfollow()
 	i.Close()
+	i.uplink.removals = i.Unsaved()
 }
 
 // deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/ops/admin"
+	"petiole/sync/feed"
 	"petiole/sync/live"
 )
 
@@ -28,6 +29,7 @@ type Uplink struct {
 	// Only hooks that run under the node's lock for changes use these fields.
 	liveService *live.Edge      // see newLive
 	unrecorded  live.Unrecorded // see findUnrecorded
+	removals    feed.Removals   // the losses of removed imports that the last link could not save
 	settled     *config.Config  // see prepareExports; the first link does not prepare the streams again
 }
 

@@ -50,7 +50,9 @@ type EdgeOptions struct {
 	Write jetstream.ImportWriter
 	// States keeps the losses of removed imports. If it is nil, a restart forgets them.
 	States StateStore
-	Log    *slog.Logger
+	// Unsaved is the result of [Edge.Unsaved] for the previous link of this process.
+	Unsaved Removals
+	Log     *slog.Logger
 
 	stored func(*edgeFeed) // test hook; called after the edge has stored each batch
 }
@@ -82,8 +84,9 @@ type Edge struct {
 	copies   map[copyKey]*copyState
 	imports  map[string]*importState
 	followed map[copyKey]followed
-	removals []removal
+	removals Removals
 	unsaved  bool // removals has changed since it was stored
+	failing  bool // the last attempt to store it has failed
 }
 
 // copyKey identifies an import, mirror or source by its local stream and the hub stream that it
@@ -137,6 +140,7 @@ func (e *Edge) Set(s *plan.Settings) {
 func (e *Edge) Close() {
 	close(e.stop)
 	e.manager.Wait()
+	e.saveRemovals()
 	e.saveChunks()
 	e.chunks.close()
 	e.routeWrites(&plan.Settings{})

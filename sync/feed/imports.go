@@ -81,11 +81,13 @@ func (e *Edge) manage() {
 		settings, _, _ := e.state()
 		e.routeWrites(settings)
 		ok := e.prune(settings)
-		ok = e.saveRemovals() && ok
+		saved := e.saveRemovals()
 		for _, im := range settings.Imports {
 			ok = e.provide(accountOf(settings), im) && ok
 		}
-		if retry = nil; !ok {
+		if retry = nil; !saved {
+			retry = time.After(time.Second) // a crash would forget the losses
+		} else if !ok {
 			retry = time.After(maxRetry)
 		} else if slices.ContainsFunc(settings.Imports, func(im plan.Import) bool { return im.Schedule != "" }) {
 			retry = plan.NextMinute() // prune ends the feeds whose schedule has closed

@@ -33,11 +33,25 @@ type removal struct {
 	Unheard bool `json:"unheard,omitempty"`
 }
 
+// Removals lists the imports that were deleted with unprocessed messages.
+type Removals []removal
+
+// Unsaved returns the removals of a closed Edge if a full disk has not taken them, or nil.
+func (e *Edge) Unsaved() Removals {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.unsaved {
+		return nil
+	}
+	return slices.Clone(e.removals)
+}
+
 func (r *removal) shown(now time.Time) bool { return r.Unheard || now.Sub(r.At).Abs() < lossShown }
 
 // loadRemovals reads the removals of earlier runs.
 func (e *Edge) loadRemovals() {
-	if e.o.States == nil {
+	e.removals, e.unsaved = e.o.Unsaved, e.o.Unsaved != nil
+	if e.unsaved || e.o.States == nil {
 		return
 	}
 	b, err := e.o.States.Get(removedKey)
@@ -75,14 +89,14 @@ func (e *Edge) saveRemovals() bool {
 		return true
 	}
 	err := e.o.Engine.WithReserve(func() error { return e.o.States.Put(removedKey, mustJSON(list)) })
-	if err != nil {
-		e.o.Log.Warn("the losses of removed imports are not saved; trying again", "err", err)
-		return false
-	}
 	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.unsaved = false
-	return true
+	warn := err != nil && !e.failing
+	e.unsaved, e.failing = err != nil, err != nil
+	e.mu.Unlock()
+	if warn {
+		e.o.Log.Warn("the losses of removed imports are not saved; trying again", "err", err)
+	}
+	return err == nil
 }
 
 // withRemovals adds the losses of removed imports to the status of the configured ones.
