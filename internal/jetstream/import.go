@@ -123,6 +123,9 @@ func (s *Stream) changeImportLocked(change func(*api.StreamConfig)) error {
 type Continuity struct {
 	Same   bool   // both copy the same stream of the hub, which may have been restored
 	Shared uint64 // the last sequence up to which both have the same history
+	// Restored says that only a restore can have taken messages from the hub's stream. It is set with
+	// Same, and if a backup has replaced another stream of that name.
+	Restored bool
 	// Former is like Shared for each history in the old import's [api.ImportState.Former].
 	Former []uint64
 }

@@ -130,7 +130,7 @@ func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader)
 		}
 	}
 	s.replica.Unlock()
-	if cfg := s.replica.Config(); cfg.Import.Local.ReadElsewhere && !cfg.ImportsBucket() && (c.Same || !connected) {
+	if cfg := s.replica.Config(); cfg.Import.Local.ReadElsewhere && !cfg.ImportsBucket() && (c.Restored || !connected) {
 		list = append(list, copyReader{through: c.Shared})
 	}
 	for _, other := range copies {
@@ -146,7 +146,7 @@ func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader)
 // that a restore takes from a plain stream count. next is nil for a removal.
 func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader) (n uint64, err error) {
 	st, cfg := s.State(), s.replica.Config()
-	if len(readers) == 0 && (!c.Same || cfg.ImportsBucket()) {
+	if len(readers) == 0 && (!c.Restored || cfg.ImportsBucket()) {
 		return 0, nil
 	}
 	filter, oldFilter := ">", s.importFilter()

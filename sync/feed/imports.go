@@ -275,6 +275,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 		})
 	}
 	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
+	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
 	return c, cmp.Or(err, f.local(func(is storage.Store) error {
 		for _, was := range old.SharedConfig().Import.Local.Former {
 			c.Former = append(c.Former, sharedFormer(&was, is, f.origin, f.epochs))

@@ -99,6 +99,28 @@ func TestUnprocessedMessagesAreReported(t *testing.T) {
 	})
 }
 
+// An import without readers counts what a restore takes, also from a stream that was created after the
+// backup. It does not count what a deletion takes.
+func TestRestoreOverARecreatedStream(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		backup := r.image(r.hub.dir)
+		time.Sleep(time.Second)
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=x", "s.a=y")
+		r.expect("S", "1=x 2=y")
+		equal(t, "lost with the deletion", r.edgeFeeds.Status()[0].Lost, 0)
+		r.restoreHub(backup)
+		r.expect("S", "1=1")
+		equal(t, "lost with the restore", r.edgeFeeds.Status()[0].Lost, 2)
+	})
+}
+
 // A slow worker's acknowledgement does not finish the message that has its sequence after a rebuild.
 func TestLateAckSparesTheNewMessage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

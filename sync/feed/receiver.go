@@ -55,6 +55,8 @@ type edgeFeed struct {
 	laneID    atomic.Pointer[uint64] // nil until the hub has opened the lane
 	lane      *frame.Reader
 	origin    string
+	created   int64            // see grant.Created
+	restored  bool             // see grant.Restored
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
 	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
 	batch     *changes         // the last batch, without its messages
@@ -123,6 +125,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return err
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
+	f.created, f.restored = g.Created, g.Restored
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
 		return f.configure(&g.Config)

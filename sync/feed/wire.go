@@ -96,6 +96,10 @@ type grant struct {
 	// Shared is where the histories part, as far as the edge's newest message shows it. The edge uses
 	// it if the epochs do not tell.
 	Shared uint64 `json:"shared,omitempty"`
+	// Created and Restored tell an import whether a stream of another identity comes from a backup.
+	// Created is in Unix nanoseconds. Restored is set after the restore of this one stream.
+	Created  int64 `json:"created,omitempty"`
+	Restored bool  `json:"restored,omitempty"`
 }
 
 // decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's
