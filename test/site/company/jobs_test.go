@@ -497,12 +497,19 @@ func (w *workshop) checkLosses(due []post) error {
 		return nil
 	case len(w.history()) == 0 && !w.had(time.Time{}, func(e importEdit) bool { return e.removed || !e.selects("jobs."+w.shop.Name+".b") }):
 		return doubled("%s reports %d lost jobs without a cause", w.shop.Name, st.Lost)
-	case e.Import("JOBS") == nil || e.Import("JOBS").Lost != st.Lost:
+	case e.Import("JOBS") == nil || e.Import("JOBS").Lost < st.Lost || e.Import("JOBS").Lost > st.Lost && !w.mayForgetLosses():
 		return hidden("%s reports %d lost jobs, but the hub shows %+v", w.shop.Name, st.Lost, e.Import("JOBS"))
 	case well(w.shop) || well(w.c.hubs...):
 		return hidden("a status is well, but %s has lost %d jobs", w.shop.Name, st.Lost)
 	}
 	return nil
+}
+
+// mayForgetLosses reports whether the shop's count may have fallen: with its store, or by a corrected
+// filter. The hub then shows the higher one (docs/link.md, "Imports").
+func (w *workshop) mayForgetLosses() bool {
+	return w.c.ever([]*machine{w.shop}, restored, replaced) ||
+		w.had(time.Time{}, func(e importEdit) bool { return !e.replaced.IsZero() && !e.selects("jobs."+w.shop.Name+".b") })
 }
 
 // lostUnread reports whether a restore has taken a job from an import without consumers. The manual
