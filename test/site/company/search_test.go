@@ -3,6 +3,8 @@ package company
 import (
 	"flag"
 	"fmt"
+	"iter"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,6 +39,38 @@ const controlRuns = 10
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
+// fixedSeeds together take every verb and activity. Each must pass in every order of goroutines.
+var fixedSeeds = []uint64{615, 1252, 1620, 1627, 1808, 1923, 2921}
+
+func TestFixedSeedsTakeEveryVerb(t *testing.T) {
+	missing := grammar()
+	for _, seed := range fixedSeeds {
+		for _, step := range generate(seed, nil) {
+			delete(missing, step.Verb)
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("no history takes %v: choose other fixedSeeds, and run them with -count 10", slices.Sorted(maps.Keys(missing)))
+	}
+}
+
+// chosenSeeds yields the seeds that the flags ask for, or else the fixed ones.
+func chosenSeeds() iter.Seq[uint64] {
+	asked := false
+	flag.Visit(func(f *flag.Flag) { asked = asked || slices.Contains([]string{"first", "seeds", "for", "use"}, f.Name) })
+	if !asked {
+		return slices.Values(fixedSeeds)
+	}
+	return func(yield func(uint64) bool) {
+		began := time.Now()
+		for seed := *first; time.Since(began) < *duration || *duration == 0 && seed < *first+*seeds; seed++ {
+			if !yield(seed) {
+				return
+			}
+		}
+	}
+}
+
 // TestSeeds searches for a history that breaks a law.
 func TestSeeds(t *testing.T) {
 	only := strings.FieldsFunc(*use, func(r rune) bool { return r == ',' })
@@ -45,8 +79,12 @@ func TestSeeds(t *testing.T) {
 			t.Fatalf("-use: there is no activity %q; there are: %v", name, kindNames())
 		}
 	}
-	began, seed, found := time.Now(), *first, 0
-	for ; found < *findings && (time.Since(began) < *duration || *duration == 0 && seed < *first+*seeds); seed++ {
+	began, tried, found := time.Now(), 0, 0
+	for seed := range chosenSeeds() {
+		if found >= *findings {
+			break
+		}
+		tried++
 		f := attempt(t, generate(seed, only), 1)
 		switch {
 		case f == nil:
@@ -57,7 +95,7 @@ func TestSeeds(t *testing.T) {
 			f.shrunk(t).report(t, fmt.Sprint("seed-", seed))
 		}
 	}
-	t.Logf("%d seeds from %d in %v, %d failed", seed-*first, *first, time.Since(began).Round(time.Second), found)
+	t.Logf("%d seeds in %v, %d failed", tried, time.Since(began).Round(time.Second), found)
 }
 
 // TestReplay repeats the histories that have found a fault.
