@@ -128,11 +128,14 @@ func TestStoppedConsumerIsNamed(t *testing.T) {
 		both := func() string { return e.live.Status().Stopped + node.live.Link("", "s1").status().Stopped }
 		equal(t, "with the rights", both(), "")
 		e.live.Set(&plan.Settings{})
-		for range 2 {
-			time.Sleep(2 * askWithin)
+		for _, entries := range [][]plan.Live{nil, {{Down: "cmd.>"}}, nil} {
+			time.Sleep(2 * time.Second)
 			contains(t, "at the edge", both(), "UP of stream J is stopped: the hub has created it, and `manage` is off")
 			contains(t, "at the hub", both(), "DOWN of stream J is stopped: the edge has created it, and `hub_api` is off")
+			connects := e.link.Status().Connects
+			e.live.Set(&plan.Settings{Live: entries})
 			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
+			testwait.Until(t, "the next connection", func() bool { return e.link.Status().Connects > connects })
 		}
 		time.Sleep(2 * askWithin)
 		r.must(hub.js("").DeleteConsumer(ctx, "J", "DOWN"))

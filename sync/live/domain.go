@@ -55,6 +55,7 @@ type domains struct {
 	own         string                    // this end's configured domain
 	serves      func(account string) bool // see EdgeOptions.Serves
 	sent, heard domainNotice
+	told        bool   // the edge has sent a notice on this connection
 	term        uint64 // at a hub, when the edge connected; if two nodes subscribe for the same edge, the newer connection gets the messages
 	subs        map[string]*broker.LeafSubscription
 }
@@ -96,7 +97,7 @@ func (l *Link) onDomainNotice(data []byte) {
 	if l.id == nil && n.Refused != "" && n.Refused != l.domains.heard.Refused {
 		l.log.Warn("the hub's clients cannot reach this edge's JetStream", "reason", n.Refused)
 	}
-	l.domains.heard = n
+	l.domains.heard, l.domains.told = n, l.domains.told || l.id != nil
 	l.refresh()
 	if len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
 		l.claimConnection()
@@ -142,9 +143,9 @@ func (l *Link) applyDomains() {
 		}
 	}
 	l.subscribeDomains(names, open)
-	if before := d.sent; !reflect.DeepEqual(n, before) {
+	if before := d.sent; !reflect.DeepEqual(n, before) || l.id == nil && !d.told {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
-		d.sent = n
+		d.sent, d.told = n, d.told || l.id == nil
 		if l.s.Notify(domainTopic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
 			l.orderAfterNotices()
 		}

@@ -15,8 +15,18 @@ import (
 // This file finds the push consumers that deliver nothing to the peer because it has lost a right, for
 // the status and for `why`.
 
-// askWithin is how long after its login an edge may still have to say that it has `hub_api`.
+// askWithin is how long after its login an older edge may still have to say that it has `hub_api`.
 const askWithin = 10 * time.Second
+
+// mayYetAsk reports whether the edge may still have to say that it has `hub_api`. One that needs no live traffic
+// says nothing. The caller holds l.work.
+func (l *Link) mayYetAsk() bool {
+	wait := askWithin
+	if !l.started {
+		wait = time.Second + 2*l.s.Conn().Stats().RTT
+	}
+	return !l.domains.told && time.Since(time.Unix(0, int64(l.domains.term))) < wait
+}
 
 // StoppedConsumer is a push consumer at this end that keeps its messages from the peer.
 type StoppedConsumer struct {
@@ -78,7 +88,7 @@ func (l *Link) explainStopped(consumers []broker.PushConsumer) (list []StoppedCo
 			why = "the hub has created it, and `manage` is off; delete it, or switch `manage` on"
 		case !l.mayConsume(c):
 			why = "the edge has created it, and has lost the right to that request; delete it, or grant the right"
-		case time.Since(time.Unix(0, int64(l.domains.term))) < askWithin && !l.pushes.watching:
+		case l.mayYetAsk():
 			continue
 		default:
 			why = "the edge has created it, and `hub_api` is off; delete it, or switch `hub_api` on"

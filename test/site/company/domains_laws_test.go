@@ -189,7 +189,9 @@ func (d *domains) checkStopped(r shopRight, since time.Time) {
 	d.mu.Lock()
 	stopped := slices.ContainsFunc(d.queues, func(q *queue) bool { return q.shop == r.shop && q.style != "pull" && d.exists(q, since) })
 	d.mu.Unlock()
-	if stopped && time.Since(since) > 2*aftermath && d.paths.calm(since, time.Now(), r.shop) && well(d.c.ends(r.shop)...) {
+	// After a new connection, the hub needs a moment to learn of hub_api (docs/link.md, "JetStream domains").
+	reconnects := d.atHub && r.name == "plan" && d.c.during(time.Now().Add(-transit), time.Now(), d.c.ends(r.shop), replanned, reloaded, drained)
+	if stopped && !reconnects && time.Since(since) > 2*aftermath && d.paths.calm(since, time.Now(), r.shop) && well(d.c.ends(r.shop)...) {
 		d.c.report("domains", hidden("each status is well, but a push consumer of %s has lost its right", r.shop.Name))
 		d.c.logStatus()
 	}
