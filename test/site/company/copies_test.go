@@ -508,6 +508,7 @@ func (b *branch) sendsAgain(item copyItem) bool {
 		startedOver := b.copy.wentBack(func(z rollback) bool { return z.from.IsZero() && !z.until.Before(r.from) && !z.until.After(r.until) })
 		return startedOver && !item.made.After(r.until) ||
 			!item.made.After(r.from) && slices.ContainsFunc(b.lagged, r.from.Equal) ||
+			!item.made.After(r.from) && b.copy.c.fetchedAgain(b.copy.host(), item.message, r.from, r.until) ||
 			b.copy.c.during(item.made, item.made.Add(time.Second), b.copy.at, backedUp)
 	})
 }

@@ -289,11 +289,25 @@ func (s *sales) inRestoredBackup(m *message) bool {
 	defer s.mu.Unlock()
 	restores := s.c.eventsOf(restored)
 	return slices.ContainsFunc(s.c.eventsOf(backedUp), func(b *event) bool {
-		isRestored := slices.ContainsFunc(restores, func(r *event) bool { return r.at == b.at && r.from.Equal(b.from) })
+		i := slices.IndexFunc(restores, func(r *event) bool { return r.at == b.at && r.from.Equal(b.from) })
 		soldMeanwhile := slices.ContainsFunc(s.sold, func(x *sale) bool {
 			return x.from == b.at && !x.made.After(b.until) && (x.acked.IsZero() || !x.acked.Before(b.from))
 		})
-		return b.at == m.from && isRestored && !m.made.After(b.until) && (s.lagged[b] || soldMeanwhile)
+		if b.at != m.from || i < 0 || m.made.After(b.until) {
+			return false
+		}
+		hubGoesBack := len(s.c.hubs) == 1 || !s.options.yes("replicated")
+		return s.lagged[b] || soldMeanwhile || hubGoesBack && s.c.fetchedAgain(b.at, m, b.from, restores[i].until)
+	})
+}
+
+// fetchedAgain reports whether a restored hub may have fetched m from a shop again between the shop's backup
+// and its restore. The backup then had a backlog without knowing it (docs/backup.md, "Restore").
+func (c *company) fetchedAgain(shop *machine, m *message, backup, restore time.Time) bool {
+	const relink = 30 * time.Second
+	return slices.ContainsFunc(c.eventsOf(restored), func(r *event) bool {
+		return slices.Contains(c.hubs, r.at) && !r.until.Before(m.made) && !r.until.After(restore) &&
+			(backup.Sub(r.until) < relink || c.during(backup.Add(-relink), backup, c.ends(shop), lineCut, stopped, crashed, revoked))
 	})
 }
 
