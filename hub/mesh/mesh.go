@@ -75,6 +75,10 @@ type Options struct {
 	// message then keeps its order with that stream's publishes, and waits for no other stream.
 	StreamOf func(*broker.Msg) string
 
+	// MQTTInDoubt, if set, is called when the session with a node has broken. It gets the subjects, by account,
+	// of the MQTT messages at QoS 1 and 2 that were sent there since the given time. They may have wildcards.
+	MQTTInDoubt func(node string, since time.Time, subjects map[string][]string)
+
 	// MaxPending is the size in bytes from which the limits of the send queue for one node are
 	// derived, see [peering.Sender]. The default is 64 MiB.
 	MaxPending int

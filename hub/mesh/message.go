@@ -77,6 +77,7 @@ func (n *node) discard() {
 			"name", n.hello.Name, "unsent", unsent, "undelivered", undelivered)
 	}
 	n.dropped.Add(uint64(undelivered))
+	n.reportMQTT()
 }
 
 // deliver publishes a message that has arrived from another node.
@@ -119,6 +120,7 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 
 // Forward implements [broker.Peer].
 func (n *node) Forward(m *broker.Forwarded) (crowded bool) {
+	n.noteMQTT(m)
 	n.forward(peering.TypeMessage, m)
 	return n.Crowded()
 }

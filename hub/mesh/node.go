@@ -66,6 +66,7 @@ type node struct {
 	inbox   *peering.Inbox
 
 	receipts peering.Receipts
+	mqtt     sentMQTT
 }
 
 func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.Target) *node {

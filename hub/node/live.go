@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"time"
 
 	"petiole/sync/live"
 )
@@ -12,6 +13,13 @@ func (n *Node) SetLive(h *live.Hub) {
 	n.live.Store(h)
 	for _, name := range n.Mesh.PeerNames() {
 		h.NodeUp(name)
+	}
+}
+
+// routeBroken implements [mesh.Options.MQTTInDoubt].
+func (n *Node) routeBroken(node string, since time.Time, subjects map[string][]string) {
+	if h := n.live.Load(); h != nil {
+		h.RouteBroken(node, since, subjects)
 	}
 }
 

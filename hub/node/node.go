@@ -75,7 +75,9 @@ func New(o Options) (*Node, error) {
 		}
 		return names
 	}
-	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
+	n := &Node{Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
+	o.Mesh.MQTTInDoubt = n.routeBroken
+	n.Mesh = mesh.New(o.Mesh)
 	n.Mesh.Serve(live.RelayService, n.serveRelay)
 	n.Mesh.Watch(func(p mesh.Peer, up bool) {
 		if h := n.live.Load(); h != nil && up {

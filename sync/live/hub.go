@@ -71,6 +71,7 @@ type Hub struct {
 	leaders leaderWatches
 
 	recording sync.Mutex  // orders the changes of the edges' records; taken before mu and absence.mu
+	recorded  sync.Map    // the time at which this run has last stored the record of each device
 	stopped   atomic.Bool // set by Save
 
 	mu     sync.Mutex

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/broker"
+	"petiole/internal/subject"
 	"petiole/storage/metadb"
 )
 
@@ -74,6 +76,7 @@ func (h *Hub) storeRecords(list ...savedInterest) {
 	for _, s := range list {
 		doc, _ := json.Marshal(s) // cannot fail: only strings, numbers and the present time
 		kvs = append(kvs, metadb.KV{Key: s.device().recordKey(), Value: doc})
+		h.recorded.Store(s.device(), time.Now())
 	}
 	for part := range slices.Chunk(kvs, maxSaved) {
 		_ = h.o.Meta.Put(edgesBucket, part...) // the node then counts by older subscriptions
@@ -156,6 +159,30 @@ func (h *Hub) NodeUp(node string) {
 		go h.shareOwn(node, true)
 		h.adoptAfter(adoptAfterUp)
 	}
+}
+
+// RouteBroken reports a doubt if an edge wanted one of the MQTT messages that this node has sent to another one since
+// the given time. That node may have neither sent nor counted them. subjects has their subjects by account.
+func (h *Hub) RouteBroken(node string, since time.Time, subjects map[string][]string) {
+	if h.o.Meta == nil || h.stopped.Load() {
+		return
+	}
+	list, _ := h.records("") // the start has logged a damaged record
+	for _, s := range list {
+		at, stored := h.recorded.Load(s.device())
+		mayHaveMoved := stored && at.(time.Time).After(since)
+		if (s.owner().Node == node || mayHaveMoved) && slices.ContainsFunc(subjects[s.Account], s.wants) {
+			h.flights.report()
+			return
+		}
+	}
+}
+
+// wants reports whether the peer has a subscription that overlaps subj.
+func (s *savedInterest) wants(subj string) bool {
+	return slices.ContainsFunc(s.Entries, func(in peerInterest) bool {
+		return slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return subject.Overlaps(item.Subject, subj) })
+	})
 }
 
 // takeRecords handles a request of [Hub.share].
