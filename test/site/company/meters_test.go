@@ -160,6 +160,17 @@ func (m *meters) denied(pub *publication) (maybe, certainly bool) {
 	return maybe, certainly
 }
 
+// copies returns how often the hub may have a message at QoS 2. "If the connection ends before the refusal arrives,
+// the resend counts as a new message". Only the hub's or the line's trouble makes an edge refuse what the hub has.
+func (m *meters) copies(pub *publication) int {
+	from, until := pub.sent.Add(-recovery), cmp.Or(pub.acked, time.Now())
+	if pub.version == packet.V5 && (m.c.troubled(from, until, m.c.hubs...) ||
+		m.c.during(from, until, []*machine{pub.from}, lineCut, lineSlow, revoked, limited)) {
+		return max(pub.sends, 1)
+	}
+	return 1
+}
+
 func (m *meters) check() error {
 	if err := m.pool.idle(); err != nil {
 		return err
@@ -190,7 +201,7 @@ func (m *meters) checkReadings(stored map[*message]int) (lost []loss, _ error) {
 			}
 		}
 		switch n := stored[pub.message]; {
-		case pub.qos == 2 && max(n, heard) > 1, n > 2*pub.sends: // the edge's retries store "at most one" further copy at QoS 1
+		case pub.qos == 2 && max(n, heard) > m.copies(pub), n > 2*pub.sends: // the edge's retries store "at most one" further copy at QoS 1
 			return nil, doubled("%v is %d times in METERS, and has reached %v %d times", pub, n, m.office, heard)
 		case denied && n+heard > 0:
 			return nil, leaked("%v has reached the hub without the right", pub)
