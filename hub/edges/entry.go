@@ -19,6 +19,8 @@ type entry struct {
 	damage  map[string]fleet.Count // the edge's messages that the hub has lost to damage, by the hub's stream
 	omitted map[string]time.Time   // since when the connected edge has omitted an import, by stream
 	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
+	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.
+	reportedLost map[string]uint64
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket
@@ -90,6 +92,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 		}
 	}
 	e.mergeLedgers(now, is)
+	e.withdrawLosses(is)
 	e.mergeImports(now, is)
 	rememberLosses(now, &e.edge, is)
 	e.mergeLive(is)

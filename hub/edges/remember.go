@@ -7,6 +7,28 @@ import (
 	"petiole/internal/fleet"
 )
 
+// withdrawLosses lowers the losses of imports that the edge takes back, as after a corrected filter.
+// A count that falls within one connection cannot be due to a restore.
+func (e *entry) withdrawLosses(is *fleet.Edge) {
+	if !is.Connected.Equal(e.edge.Connected) {
+		e.reportedLost = nil
+	}
+	for _, im := range is.Imports {
+		before := e.reportedLost[im.Stream]
+		if before == im.Lost {
+			continue
+		}
+		if e.reportedLost == nil {
+			e.reportedLost = map[string]uint64{}
+		}
+		e.reportedLost[im.Stream] = im.Lost
+		e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
+		if had := e.edge.Import(im.Stream); had != nil && im.Lost < before {
+			had.Lost -= min(had.Lost, before-im.Lost)
+		}
+	}
+}
+
 // rememberLosses adds to is the losses of imports and of MQTT that had shows, until their day is over.
 // An edge that was restored or replaced no longer reports them. The losses of exports are in [carry].
 func rememberLosses(now time.Time, had, is *fleet.Edge) {
@@ -33,7 +55,9 @@ func rememberLosses(now time.Time, had, is *fleet.Edge) {
 		}
 	}
 	for i := range is.Imports {
-		if im := &is.Imports[i]; im.Lost > 0 && im.LostHeard.IsZero() {
+		if im := &is.Imports[i]; im.Lost == 0 {
+			im.LostHeard = time.Time{}
+		} else if im.LostHeard.IsZero() {
 			im.LostHeard = fleet.Second(now)
 		}
 	}

@@ -22,7 +22,7 @@ func TestRememberedLosses(t *testing.T) {
 			}
 			for _, after := range []time.Duration{time.Second, time.Minute, 23 * time.Hour, 25 * time.Hour} {
 				is := edge("shop", 0)
-				is.Imports = imports
+				is.Imports, is.Connected = imports, noon.Add(time.Second)
 				e.observe(noon.Add(after), &is)
 				im := e.edge.Import("JOBS")
 				jobs, mqtt := im != nil && im.Lost == 5, e.edge.MQTTLoss != nil && e.edge.MQTTLoss.Msgs == 14
@@ -30,6 +30,19 @@ func TestRememberedLosses(t *testing.T) {
 					t.Errorf("replaced %v, after %v: the imports are %+v, and MQTT has lost %+v", replaced, after, e.edge.Imports, e.edge.MQTTLoss)
 				}
 			}
+		}
+	}
+}
+
+// A corrected filter takes its loss back at the hub too.
+func TestWithdrawnLoss(t *testing.T) {
+	var e entry
+	for _, reported := range []uint64{5, 8, 3, 0} {
+		is := edge("shop", 0)
+		is.Imports = []fleet.Import{{Stream: "JOBS", Lost: reported}}
+		e.observe(noon, &is)
+		if im := e.edge.Import("JOBS"); im.Lost != reported || im.LostHeard.IsZero() != (reported == 0) {
+			t.Errorf("the edge reports %d, and the hub shows %+v", reported, im)
 		}
 	}
 }
