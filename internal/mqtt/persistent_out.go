@@ -165,7 +165,7 @@ func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined boo
 		if group = f.Share; d.Subject[0] == '$' && f.Subject[0] != '$' { // the filter begins with a wildcard, so no member may get it
 			return nil, false
 		}
-		if !c.client.MayReceive(d.Subject, group) {
+		if !c.client.MayReceive(d.Subject, group) || d.Packet == 0 && c.stored.denies(d.Share, d.Subject) {
 			return nil, true
 		}
 	}

@@ -99,6 +99,16 @@ func (c *conn) withholds(d *mqttsession.Delivery) bool {
 	return true
 }
 
+// denies reports whether the subscription with that filter has ended, or may not get a subject. The session learns of
+// such a change only when its record is durable, and a message at QoS 0 does not wait for that.
+func (s *stored) denies(filter, subject string) bool {
+	t := &s.subs
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	sub, ok := t.byFilter[filter]
+	return !ok || !guard.Accessible(sub.Access, subject)
+}
+
 // paused reports whether a subject matches a subscription that the permissions forbid as a whole. The client
 // had the permission for that once.
 func (s *stored) paused(subject string) bool {
