@@ -131,7 +131,8 @@ func (d *domains) checkFirstAttempt(j *job) error {
 		return nil
 	}
 	from, until := j.waited, j.deliveries[0].when.Add(transit-ackWait)
-	if d.orphaned(j.queue, time.Time{}, j.deliveries[0].when) { // a new deliver subject ends ack_wait
+	// A new deliver subject ends ack_wait, and so does a restart that seems to have taken hours.
+	if d.orphaned(j.queue, time.Time{}, j.deliveries[0].when) || d.c.during(j.made, j.deliveries[0].when, d.homes(j.queue.shop), clockLeap) {
 		until = j.deliveries[0].when
 	}
 	if j.delivered.Before(until) {
