@@ -54,6 +54,16 @@ func (m *Mesh) SkipEarlier(leaf *broker.Leaf) {
 	}
 }
 
+// HasOlder reports whether a node that is up has a release without marks.
+func (m *Mesh) HasOlder() bool {
+	for _, n := range *m.up.Load() {
+		if n.hello.Caps&peering.CapMarks == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // askForMark returns a channel that the mark closes, or nil for an older node. The request arrives in order with
 // this node's subscriptions. leaf may be nil.
 func (n *node) askForMark(leaf *broker.Leaf) <-chan struct{} {

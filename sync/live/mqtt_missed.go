@@ -217,7 +217,7 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 	a.linked.Store(open)
 	var linked func() bool
 	if edge != nil {
-		linked = edge.linkedSomewhere(acc)
+		linked = edge.linkedSomewhere(acc, a.hub.o.Nodes)
 	}
 	var flows []*absentFlow
 	for _, in := range peer.Entries {

@@ -56,10 +56,13 @@ func (l *Link) describeEdge() *savedEdge {
 // published to it. A hold keeps the subscription, and passes it on like the others.
 func linkedSubject(key string) string { return broker.LinkReplyPrefix + replyID(key) + ".linked" }
 
-// linkedSomewhere reports whether a link at any node gets the edge's messages.
-func (e *savedEdge) linkedSomewhere(acc *broker.Account) func() bool {
-	subj := linkedSubject(e.Key)
-	return func() bool { return acc.HasSubscription(subj) }
+// linkedSomewhere reports whether a link at any node gets the edge's messages. An older node shows that only by
+// its wildcard for the edge's replies. nodes may be nil.
+func (e *savedEdge) linkedSomewhere(acc *broker.Account, nodes Nodes) func() bool {
+	subj, reply := linkedSubject(e.Key), broker.LinkReplyPrefix+replyID(e.Key)+"."+strings.Repeat("A", broker.LinkTagLen)+".x"
+	return func() bool {
+		return acc.HasSubscription(subj) || nodes != nil && nodes.HasOlder() && acc.HasInterest(reply)
+	}
 }
 
 // showLinked keeps the subscription to [linkedSubject] current. It ends the counting at the edge's last node, so it

@@ -47,6 +47,7 @@ type fakeNode struct {
 }
 
 func (n fakeNode) Name() string           { return n.name }
+func (fakeNode) HasOlder() bool           { return false }
 func (fakeNode) SkipEarlier(*broker.Leaf) {}
 
 func (fakeNode) SettleMessages(context.Context) error { return nil }
@@ -200,6 +201,37 @@ func TestLastNodeCountsUntilAllKnowTheNextOne(t *testing.T) {
 		r.equal("losses while a node may miss the subscription", counts(), 1)
 		close(nodes.settled)
 		r.equal("losses afterwards", counts(), 0)
+	})
+}
+
+// olderNodes is a cluster in a rolling upgrade.
+type olderNodes struct{ lateNodes }
+
+func (olderNodes) HasOlder() bool { return true }
+
+// The next node of an edge may be older, and then never shows that the edge is linked.
+func TestNoLossWhileLinkedAtOlderNode(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		hub := r.single()
+		var losses atomic.Int64
+		hub.live.total.mqttLost = func() { losses.Add(1) }
+		nodes := olderNodes{lateNodes{twoNodes{hub.live}, make(chan struct{})}}
+		defer close(nodes.settled)
+		settle()
+		hub.live.o.Nodes = nodes
+		e := r.shop("s1")
+		r.client(e.broker).listen("cmd.valve", "")
+		settle()
+		r.outage(e, func() {
+			hub.link.Close()
+			hub.live = NewHub(hub.live.o)
+			r.listen(hub, false)
+		})
+		settle()
+		r.dial(hub.broker, packet.V5, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "s1/cmd/valve", QoS: 1})
+		settle()
+		r.equal("losses", losses.Load(), 0)
 	})
 }
 

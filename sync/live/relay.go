@@ -43,6 +43,8 @@ type Nodes interface {
 	SettleMessages(ctx context.Context) error
 	// SkipEarlier keeps from a new leaf the messages that the other nodes have sent so far.
 	SkipEarlier(*broker.Leaf)
+	// HasOlder reports whether a node that is up has an earlier release.
+	HasOlder() bool
 }
 
 type relayRequest struct {
