@@ -16,10 +16,15 @@ import (
 func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
-	if !n.awaitFor(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }) {
-		return refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
+	led := func() bool { return n.MetaLeader() != "" }
+	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
+	if !n.awaitFor(ctx, gracePeriod, led) {
+		return noLeader
 	}
-	if err := n.Sync(ctx); err != nil {
+	switch err := n.Sync(ctx); {
+	case err != nil && !led(): // the leader had lost its majority already
+		return noLeader
+	case err != nil:
 		return err
 	}
 	k := meta.Key{Account: account, Name: name}

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,6 +41,18 @@ func TestRecover(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A meta leader that has just lost its majority names the remedy too.
+func TestRecoverAtDoomedLeader(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		leader := slices.Index([]string{"n0", "n1", "n2"}, r.node(0).MetaLeader())
+		r.Kill((leader + 1) % 3)
+		r.Kill((leader + 2) % 3)
+		r.refused(r.node(leader).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "first run")
+	})
 }
 
 func TestRestoreOneNode(t *testing.T) {
