@@ -49,9 +49,9 @@ func (l *MQTTLoss) Advice(now time.Time) string {
 	}
 	what := plural(l.Msgs, "acknowledged message was", "acknowledged messages were") + " dropped"
 	if l.Msgs == 0 {
-		what = "acknowledged messages may have been lost at a restart"
+		what = "acknowledged messages may have been lost at a restart or a failover"
 	} else if l.AtLeast {
-		what += ", and more may have been lost at a restart"
+		what += ", and more may have been lost at a restart or a failover"
 	}
 	return fmt.Sprintf("%s: %s.", cmp.Or(mqttRemedies[l.Cause], "Look for MQTT in its log"), what)
 }
