@@ -104,10 +104,14 @@ func TestReplay(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("-replay: no file matches %q; a relative path begins in test/site/company", *replay)
 	}
+	n := *tries
+	if testing.Short() {
+		n = 1
+	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(name, func(t *testing.T) {
-			if f := attempt(t, load(t, file), *tries); f != nil {
+			if f := attempt(t, load(t, file), n); f != nil {
 				f.shrunk(t).report(t, name)
 			}
 		})
