@@ -356,7 +356,7 @@ func TestFastPublisher(t *testing.T) {
 	a := start(t, "a", func(o *Options) { o.MaxPending = 40 << 20 })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)
-	const messages, size = 2000, 32 << 10
+	const count, size = 2000, 32 << 10
 	var got atomic.Int32
 	reader := b.client()
 	if _, err := reader.Subscribe("much", func(m *nats.Msg) {
@@ -378,12 +378,13 @@ func TestFastPublisher(t *testing.T) {
 	published := make(chan error, 1)
 	go func() {
 		var err error
-		for i := 0; i < messages && err == nil; i++ {
+		for i := 0; i < count && err == nil; i++ {
 			err = nc.Publish("much", data)
 		}
 		published <- err
 	}()
-	eventually(t, "a stall", func() bool { return a.srv.Stats().Stalls > 0 })
+	// A stall ends early while the sockets still take data, so wait until the queue has built up.
+	eventually(t, "a long queue", func() bool { return a.connected()[0].out[messages].Pending() > 2<<20 })
 	began, before := time.Now(), a.srv.Stats().Stalls
 	const stalls = 10
 	eventually(t, "more stalls", func() bool { return a.srv.Stats().Stalls > before+stalls })
@@ -395,5 +396,5 @@ func TestFastPublisher(t *testing.T) {
 		t.Fatal(err)
 	}
 	flush(t, nc)
-	eventually(t, "all messages", func() bool { return got.Load() == messages })
+	eventually(t, "all messages", func() bool { return got.Load() == count })
 }
