@@ -135,7 +135,7 @@ func (n *node) end(checkpoint bool) {
 	}
 }
 
-func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
+func (n *node) connect(more ...nats.Option) (*nats.Conn, jetstream.JetStream) {
 	n.t.Helper()
 	url, opts := "", []nats.Option{nats.NoReconnect(), nats.Timeout(testwait.Patience)}
 	if n.inProcess {
@@ -143,7 +143,7 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 	} else {
 		url = n.srv.ClientURL()
 	}
-	nc, err := nats.Connect(url, opts...)
+	nc, err := nats.Connect(url, append(opts, more...)...)
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -140,7 +140,7 @@ func TestLastDescriptor(t *testing.T) {
 		const streams = 30
 		system := &descriptors{limit: 8}
 		n := startInProcess(t, t.TempDir(), func(o *Options) { o.openStore, o.openSpare = system.openStore, system.take })
-		_, js := n.connect()
+		_, js := n.connect(withSendBuffer(n))
 		begun := time.Now()
 		createNumbered(t, js, streams)
 		for range 3 {
