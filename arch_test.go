@@ -65,7 +65,7 @@ var layers = [][]string{
 	{"sync/report", "sync/plans", "sync/budget"},
 	{"sync/link"},
 	{"sync/live", "internal/compat/leafnode"},
-	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/devices", "hub/edges", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
+	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/sink", "hub/devices", "hub/edges", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
 	{"hub/meta", "hub/gateway"},
 	{"hub/cluster"},
 	{"hub/router", "hub/edgepool", "hub/mqttrelay"},

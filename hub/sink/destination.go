@@ -1,0 +1,126 @@
+// Package sink writes a hub's streams into tables and files, continuously and exactly once. It reads
+// the stream and decides what to write. A [Destination] stores the rows together with the position.
+// README.md explains the design.
+package sink
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// Destination is a table or a directory. One goroutine at a time calls its methods, but other nodes
+// may use the same table or directory at once. It connects when needed, also after an error.
+//
+// Its errors reach the operator. They name cause and remedy, and contain no password.
+type Destination interface {
+	// Limits returns the size and the pace of batches. It does no I/O.
+	Limits() Limits
+	// Open prepares for commits: it creates what is missing, and completes an interrupted commit. It
+	// returns the position, and events that the next commit should record. The writer calls it first,
+	// and again after each error.
+	Open(ctx context.Context) (Position, []Event, error)
+	// Peek returns the position, and changes nothing. Nodes that do not write call it.
+	Peek(ctx context.Context) (Position, error)
+	// Commit stores all of b durably, or none of it. It fails with [ErrConflict] unless the stored
+	// token is b.Position.Token. It returns the position that it stored: b.Position with a new token,
+	// and with b's rows added to the counts. After any other error, b may or may not be stored.
+	Commit(ctx context.Context, b *Batch) (Position, error)
+	// Close releases connections and files, and does not wait for a server.
+	Close()
+}
+
+// ErrConflict means that the stored position is not the one that the writer read. Another writer has
+// committed, or the destination was restored or deleted.
+var ErrConflict = errors.New("the position has changed since this node read it")
+
+// Limits say when a batch is complete. Its last row may exceed Bytes.
+type Limits struct {
+	Rows  int           // zero means no limit
+	Bytes int           // the sum of [Row.Size]
+	Every time.Duration // how long the first row waits for more; zero means not at all
+}
+
+// Batch is one commit. It may have neither rows nor events.
+type Batch struct {
+	Rows   []Row // by ascending sequence; two may have the same ID
+	Events []Event
+	// Position is the position after this batch, except for Token, Written, Raw and Repeated. These
+	// are still as the destination last returned them.
+	Position Position
+}
+
+// Position says how much of which stream a destination has. Its Stream is empty before the first
+// commit, and after the table or the position was deleted.
+type Position struct {
+	// Token changes with each commit. Only the destination interprets it.
+	Token    string    `json:"token"`
+	Account  string    `json:"account,omitempty"`
+	Stream   string    `json:"stream"`
+	Sequence uint64    `json:"sequence"` // each message up to here is written, or counted as missed
+	Time     time.Time `json:"time"`     // of the commit, by the writer's clock
+	Counts
+	State State `json:"state"`
+}
+
+// State is the part of a position that a destination stores with encoding/json, and never reads.
+type State struct {
+	Identity string `json:"identity"` // of the stream; a recreated stream has another
+	Epochs   []byte `json:"epochs"`   // of the stream; see command.AppendEpochs
+}
+
+// Counts are totals since the position was created. Each message counts in one of them.
+type Counts struct {
+	Written  uint64 `json:"written"`  // rows with data
+	Raw      uint64 `json:"raw"`      // rows with raw in place of data
+	Repeated uint64 `json:"repeated"` // messages that the destination had already
+	Missed   uint64 `json:"missed"`   // messages that left the stream before the sink read them
+}
+
+// Row is one message. Its strings are valid UTF-8 without NUL.
+type Row struct {
+	Time    time.Time // when the edge stored the message, if known, otherwise Stored; in UTC
+	ID      [16]byte  // the same each time that an edge sends this message
+	Edge    string    // empty if unknown
+	Subject string
+	Payload []byte // the exact bytes; may be empty
+	JSON    bool   // jsonb accepts Payload, so it belongs in data, not in raw
+	Headers []byte // a JSON object that jsonb accepts, or nil
+	Seq     uint64
+	Stored  time.Time // in UTC
+}
+
+// rowOverhead is about what the fixed fields of a row take, in memory and as text.
+const rowOverhead = 192
+
+// Size estimates the row's bytes.
+func (r *Row) Size() int {
+	return rowOverhead + len(r.Edge) + len(r.Subject) + len(r.Payload) + len(r.Headers)
+}
+
+// EventKind says what an [Event] reports.
+type EventKind string
+
+const (
+	// Gap means that Count messages between First and Last left the stream before the sink read them.
+	Gap EventKind = "gap"
+	// Restore means that the stream was restored or recreated. The destination's rows from sequence
+	// First to Last belong to a history that the stream has left. Their messages may come again with
+	// other sequences. A batch with this event has no rows, and its position is First-1.
+	Restore EventKind = "restore"
+	// Missing means that the destination has lost rows that its position covers.
+	Missing EventKind = "missing"
+	// Repeats means that the destination cannot recognise all repeats after a restore. The writer calls
+	// Open after it has committed a [Restore], so that the destination can report this.
+	Repeats EventKind = "repeats"
+)
+
+// Event is a fact that readers of the rows should know.
+type Event struct {
+	Time  time.Time `json:"time"` // the writer sets it, also in the events that Open returns
+	Kind  EventKind `json:"kind"`
+	First uint64    `json:"first"`
+	Last  uint64    `json:"last"`
+	Count uint64    `json:"count"`
+	Text  string    `json:"text"` // for people: what happened, and the remedy
+}
