@@ -354,6 +354,8 @@ type Export struct {
 	Priority plan.Priority
 	Schedule plan.Schedule
 	Expect   plan.Expect
+	// Reduce is a rule in canonical form, by which the edge sends only changes or summaries.
+	Reduce string
 }
 
 // Edges configures a hub's listener for edges.

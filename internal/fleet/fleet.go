@@ -157,6 +157,7 @@ type Export struct {
 	Stream   string   `json:"stream"`             // the stream at the edge
 	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
 	To       string   `json:"to"`                 // the stream at the hub
+	Reduce   string   `json:"reduce,omitempty"`   // the rule, if [Export.Raw]
 
 	// Ledger counts the export's stored, waiting and lost messages; read it with [Export.Counts], and
 	// change it only with [Export.SetLedger]. The fields Waiting, Lost, Damaged, Rejected and LostLast summarize it.

@@ -29,6 +29,8 @@ type Ledger struct {
 	// Stale is an upper bound of the keys and objects that the edge has removed without a delete
 	// marker. The hub still has them.
 	Stale Count `json:"stale,omitzero"`
+	// Readings divides Stored, in the ledger of a rule's readings.
+	Readings Readings `json:"readings,omitzero"`
 }
 
 // Count is a number of messages.
@@ -102,17 +104,19 @@ func (l *Ledger) Acknowledged() uint64 {
 func (l *Ledger) Taken() uint64 { return l.Acknowledged() + l.Superseded }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
-func (l *Ledger) Alarms() (list [NumCauses + 3]*Count) {
+func (l *Ledger) Alarms() (list [NumCauses + 4]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
 	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
+	list[NumCauses+3] = &l.Readings.Unreadable
 	return list
 }
 
 // Add adds the counts of another ledger.
 func (l *Ledger) Add(o *Ledger) {
 	l.Stored, l.Waiting, l.Superseded = l.Stored+o.Stored, l.Waiting+o.Waiting, l.Superseded+o.Superseded
+	l.Readings.add(&o.Readings)
 	theirs := o.Alarms()
 	for i, c := range l.Alarms() {
 		c.merge(*theirs[i])

@@ -21,6 +21,7 @@ type Export struct {
 
 	Priority Priority `json:"priority,omitempty"`
 	Schedule Schedule `json:"schedule,omitempty"`
+	Reduce   string   `json:"reduce,omitempty"` // a rule, by which the edge sends only changes or summaries
 }
 
 // String returns the export as `hub invite --export` takes it, such as "pos.>=SALES".
