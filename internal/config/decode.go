@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/access/secret"
 	"petiole/internal/input"
+	"petiole/internal/input/spelling"
 )
 
 // token is the parser's wrapper around a value, which carries its position.
@@ -164,7 +165,7 @@ func (d *decoder) block(v value, keys []key) bool {
 			if v.key != "" { // in a nested block the accepted keys are few, so the error message can list them
 				remedy, accepts = "", strings.Join(d.primary(keys), ", ")
 			}
-			if near := nearest(name, d.known(keys)); near != "" {
+			if near := spelling.Nearest(name, d.known(keys)); near != "" {
 				remedy, accepts = fmt.Sprintf("did you mean %q?", near), ""
 			}
 			d.fail(c, "unknown key", accepts, remedy)

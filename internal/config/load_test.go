@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input/spelling"
 	"petiole/internal/subject/transform"
 	"petiole/sync/frame"
 )
@@ -514,13 +515,13 @@ func TestSuggestions(t *testing.T) {
 			k[:1] + string(k[2]) + string(k[1]) + k[3:]:      "two letters swapped",
 			strings.ToUpper(strings.ReplaceAll(k, "_", "-")): "capitals and dashes",
 		} {
-			got := nearest(typo, known)
+			got := spelling.Nearest(typo, known)
 			if find(topKeys(Default()), got) == nil || find(topKeys(Default()), got).names[0] != find(topKeys(Default()), k).names[0] {
 				t.Errorf("%s (%s of %s) suggests %q", typo, what, k, got)
 			}
 		}
 	}
-	if got := nearest("zzzzzzzz", known); got != "" {
+	if got := spelling.Nearest("zzzzzzzz", known); got != "" {
 		t.Errorf("zzzzzzzz suggests %q", got)
 	}
 }

@@ -1,0 +1,134 @@
+// Package rule parses the rules by which an export sends only changes or summaries, such as
+// "changes deadband=2" and "every=1h fields=Total stats=sum". Package reduce applies them.
+package rule
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"petiole/internal/fleet/reduce/decimal"
+)
+
+const (
+	// MaxRules is the most rules that one edge may have.
+	MaxRules = 16
+	// MaxFields is the most fields that one rule may list.
+	MaxFields = 8
+	// Day as [Rule.Every] is a calendar day, which may have 23 or 25 hours.
+	Day = 24 * time.Hour
+
+	defaultWait  = time.Minute
+	defaultStats = Min | Max | Mean
+)
+
+// Rule is a parsed rule. Either Changes or Every is set.
+type Rule struct {
+	Fields []Path // none: the whole payload
+
+	Changes   bool
+	Deadband  decimal.Number
+	Heartbeat time.Duration // 0: none
+
+	Every  time.Duration
+	Stats  Stats
+	Time   Path          // nil: a reading's time is its arrival
+	Wait   time.Duration // 0 without Time
+	By     Path
+	Tokens []int // counted from 1
+	Zone   *time.Location
+}
+
+// Stats is a set of statistics.
+type Stats uint8
+
+// The statistics, in the order in which a summary lists them.
+const (
+	Min Stats = 1 << iota
+	Max
+	Mean
+	Sum
+	First
+	Last
+)
+
+var statNames = []string{"min", "max", "mean", "sum", "first", "last"}
+
+func (s Stats) String() string {
+	var names []string
+	for i, name := range statNames {
+		if s&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ",")
+}
+
+// String returns the canonical text. Its words have a fixed order, and defaults are left out.
+func (r *Rule) String() string {
+	var words []string
+	add := func(set bool, word string) {
+		if set {
+			words = append(words, word)
+		}
+	}
+	add(r.Changes, "changes")
+	add(r.Deadband != decimal.Number{}, "deadband="+r.Deadband.String())
+	add(r.Heartbeat > 0, "heartbeat="+formatDuration(r.Heartbeat))
+	add(r.Every > 0, "every="+formatDuration(r.Every))
+	add(r.Fields != nil, "fields="+join(r.Fields, Path.String, ","))
+	add(r.Stats != defaultStats, "stats="+r.Stats.String())
+	add(r.Time != nil, "time="+r.Time.String())
+	add(r.Time != nil && r.Wait != defaultWait, "wait="+formatDuration(r.Wait))
+	add(r.By != nil, "by="+r.By.String())
+	add(r.Tokens != nil, "tokens="+join(r.Tokens, strconv.Itoa, ","))
+	add(r.Zone == time.Local, "zone=Local") // its own name depends on the machine
+	add(r.Zone != time.Local && r.Zone != time.UTC, "zone="+r.Zone.String())
+	return strings.Join(words, " ")
+}
+
+func join[T any](items []T, format func(T) string, separator string) string {
+	texts := make([]string, len(items))
+	for i, item := range items {
+		texts[i] = format(item)
+	}
+	return strings.Join(texts, separator)
+}
+
+func formatDuration(d time.Duration) string {
+	switch {
+	case d == 0 || d%time.Minute != 0:
+		return fmt.Sprintf("%ds", d/time.Second)
+	case d%time.Hour != 0:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	case d%Day != 0:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	}
+	return fmt.Sprintf("%dd", d/Day)
+}
+
+// CheckSubject fails if the rule names a token that no subject of the pattern has.
+func (r *Rule) CheckSubject(pattern string) error {
+	tokens := strings.Split(pattern, ".")
+	for _, n := range r.Tokens {
+		if n > len(tokens) && tokens[len(tokens)-1] != ">" {
+			return fmt.Errorf("the rule names token %d, but %q has only %d; count its tokens from 1", n, pattern, len(tokens))
+		}
+	}
+	return nil
+}
+
+// Pattern returns the pattern that the results' subjects match, given that of the readings.
+func (r *Rule) Pattern(pattern string) string {
+	if r.Tokens == nil {
+		return pattern
+	}
+	tokens := strings.Split(pattern, ".")
+	return join(r.Tokens, func(n int) string {
+		if n > len(tokens) || tokens[n-1] == ">" {
+			return "*"
+		}
+		return tokens[n-1]
+	}, ".")
+}

@@ -1,0 +1,102 @@
+package rule
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+	"testing"
+)
+
+// canonical maps rules to their canonical text, or to "" if they are canonical.
+var canonical = map[string]string{
+	"changes deadband=2 heartbeat=1h":                                      "",
+	"every=1h fields=Total stats=sum time=InvoiceDate by=Country tokens=1": "",
+	`every=1d fields="Unit Price",a."b.c",Größe zone=America/New_York`:     "",
+	" heartbeat=1h30m\tChanges\u00a0deadband=0.50\n":                       "changes deadband=0.5 heartbeat=90m",
+	"changes deadband=0": "changes",
+	`zone=utc stats=mean,MAX,min every=24h wait=60s time=t fields="a"`: "every=1d fields=a time=t",
+	"every=90s zone=local wait=0 time=t fields=b,a tokens=2,1":         "every=90s fields=b,a time=t wait=0s tokens=2,1 zone=Local",
+}
+
+var refused = map[string]string{
+	"":                                 `needs "changes" or "every"`,
+	"changes deadbnad=2":               `unknown word "deadbnad"; did you mean "deadband"?`,
+	"changes, deadband=2":              `unknown word "changes,"; did you mean "changes"?`,
+	"window=1h":                        `unknown word "window"; did you mean "every"?`,
+	"every:1h":                         `unknown word "every:1h"; did you mean "every=1h"?`,
+	"every=1h sum":                     `unknown word "sum"; did you mean "stats=sum"?`,
+	"every=1h stats=avg":               `unknown word "avg"; did you mean "mean"?`,
+	"every=1h stats=median":            `unknown word "median"; accepted: min, max`,
+	"every=1h stats=count":             "every summary has the count",
+	"every = 1h":                       "no blank around the =",
+	"every=60":                         `"every=60": accepted: 1d, or`,
+	"every=7m":                         "divide an hour",
+	"every=2h":                         "divide an hour",
+	"every=0s":                         "divide an hour",
+	"every=1h every=1d":                "twice",
+	"every=1h changes":                 "not both",
+	"every=1h deadband=2":              `"deadband" works only with "changes"`,
+	"every=1h time=ts":                 `"time" works only with "fields"`,
+	"every=1h wait=1m":                 `"wait" works only with "time"`,
+	"every=1h fields=a, b":             "ends with a comma",
+	"every=1h fields=a*b":              "no expressions",
+	"every=1h fields=$.a":              "no expressions",
+	"every=1h fields=a..b":             "is empty",
+	"every=1h fields=a,a":              "twice",
+	"every=1h fields=a by=b,c":         "only one field",
+	"every=1h tokens=0":                "from 1 to 32",
+	"every=1h zone=Berlin":             "unknown time zone",
+	"every=1h zone=localtime":          "unknown time zone",
+	"changes=2":                        "takes no value",
+	"changes deadband=5%":              "percent sign",
+	"changes deadband=-1":              "not negative",
+	"changes heartbeat=1500ms":         "whole seconds",
+	`changes fields="a`:                "not closed",
+	"changes fields=a\u200b":           "U+200B",
+	"changes fields=a,b,c,d,e,f,g,h,i": "at most 8 fields",
+	strings.Repeat("x", maxText+1):     "at most 1024 bytes",
+}
+
+func TestCanonical(t *testing.T) {
+	for text, want := range canonical {
+		if got, err := Canonical(text); got != cmp.Or(want, text) {
+			t.Errorf("%q gives %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestRefused(t *testing.T) {
+	for text, want := range refused {
+		_, err := Parse(text)
+		if err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, ErrTooNew) != strings.HasPrefix(want, "unknown word") {
+			t.Errorf("%q gives %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestTokensAndPatterns(t *testing.T) {
+	r := Rule{Tokens: []int{3, 1}}
+	for pattern, want := range map[string]string{"pos.>": "*.pos", "pos.*.sale": "sale.pos", "a.b.>": "*.a"} {
+		if got, err := r.Pattern(pattern), r.CheckSubject(pattern); got != want || err != nil {
+			t.Errorf("%q gives %q, %v; want %q", pattern, got, err, want)
+		}
+	}
+	if r.CheckSubject("pos.*") == nil {
+		t.Error("token 3 of 2 is accepted")
+	}
+}
+
+func FuzzCanonicalIsStable(f *testing.F) {
+	for text := range canonical {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		first, err := Canonical(text)
+		if err != nil {
+			return
+		}
+		if second, err := Canonical(first); second != first {
+			t.Errorf("%q gives %q, and then %q, %v", text, first, second, err)
+		}
+	})
+}
