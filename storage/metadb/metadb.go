@@ -34,11 +34,15 @@ import (
 
 const (
 	version  = 1
-	newest   = 5 // the highest version of a value; see KV.Version
+	newest   = VersionReduce // the highest version of a value; see KV.Version
 	overhead = 5
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// VersionReduce is the version of values that belong to an export with a rule. An older program
+// would ignore the rule, and send the readings.
+const VersionReduce = 6
 
 // KV is one entry to put. A nil Value deletes the key; an empty one does not.
 type KV struct {
