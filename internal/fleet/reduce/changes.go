@@ -1,0 +1,92 @@
+package reduce
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"slices"
+	"strings"
+
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+)
+
+// lastSent is what a subject's next reading is compared with.
+type lastSent struct {
+	arrival int64
+	samples []sample // one for each field
+}
+
+// sample is a number, or the digest of any other value. So its size does not depend on the payload.
+type sample struct {
+	isNumber bool
+	number   decimal.Number
+	digest   [16]byte // zero for a missing field and for null
+}
+
+func sampleOf(value []byte) sample {
+	if n, ok := number(value); ok {
+		return sample{isNumber: true, number: n}
+	}
+	digest := sha256.Sum256(value)
+	return sample{digest: [16]byte(digest[:])}
+}
+
+// sendIfChanged applies a rule with "changes". It returns why the reading is unreadable, or "".
+func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
+	var buf [rule.MaxFields]sample
+	samples := buf[:r.width()]
+	found := r.takeSamples(samples, trim(m.Data))
+
+	r.key = append(r.key[:0], m.Subject...)
+	if len(r.key) > maxGroup {
+		digest := sha256.Sum256(r.key)
+		r.key = append(append(r.key[:0], ' '), digest[:]...) // no subject has a blank
+	}
+	e := r.table.byKey[string(r.key)]
+	switch {
+	case e == nil:
+		e = &entry{}
+		r.insert(e)
+	case r.heartbeatDue(e.arrival, m.Arrival) || !slices.EqualFunc(samples, e.samples, r.alike):
+		r.serial++
+		r.table.reorder(e, r.serial)
+	case !found:
+		return noFields // a mistyped field must not look like a steady value
+	default:
+		r.counts.Unchanged++
+		return ""
+	}
+	e.arrival, e.samples = m.Arrival, append(e.samples[:0], samples...)
+	r.table.touch(e)
+	r.counts.Sent++
+	r.emit(Result{strings.Clone(m.Subject), bytes.Clone(m.Header), bytes.Clone(m.Data), m.Time, m.Seq})
+	return ""
+}
+
+// takeSamples fills samples, and reports whether there was anything to compare. A payload that is no
+// JSON object is compared whole, so that a device's "ERR" gets through.
+func (r *Reducer) takeSamples(samples []sample, payload []byte) (found bool) {
+	if r.rule.Fields == nil || !isObject(payload) {
+		samples[0] = sampleOf(payload)
+		return true
+	}
+	p := r.picker.pick(payload)
+	for i := range samples {
+		if !isNull(p[i]) {
+			samples[i] = sampleOf(p[i])
+		}
+	}
+	return p.hasFields()
+}
+
+func (r *Reducer) alike(a, b sample) bool {
+	if a.isNumber && b.isNumber {
+		return a.number.Within(r.rule.Deadband, b.number)
+	}
+	return a == b
+}
+
+// heartbeatDue also holds if the clock has gone back by the heartbeat's length.
+func (r *Reducer) heartbeatDue(sent, now int64) bool {
+	return r.rule.Heartbeat > 0 && max(now-sent, sent-now) >= int64(r.rule.Heartbeat)
+}

@@ -1,0 +1,93 @@
+package reduce
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+)
+
+// closeWindow sends the summary of the window that is due first.
+func (r *Reducer) closeWindow(now int64, partial bool) {
+	e := r.table.pop()
+	g, _ := parseKey(e.key) // Load has checked it
+	r.counts.Open -= e.count
+	r.counts.Summarised += e.count
+	if partial {
+		r.counts.Partial++
+	}
+	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
+	r.emit(Result{Subject: g.subject, Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
+}
+
+// appendSummary writes the JSON itself, so that its bytes do not depend on the version of Go.
+func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []byte {
+	b = r.calendar.format(append(b, `{"start":"`...), g.start)
+	b = r.calendar.format(append(b, `","end":"`...), w.end)
+	b = strconv.AppendUint(append(b, `","seq":`...), w.seq, 10)
+	switch {
+	case r.rule.By == nil:
+	case g.kind == byText:
+		b = AppendString(append(b, `,"key":`...), g.by)
+	case g.kind == byBool:
+		b = strconv.AppendBool(append(b, `,"key":`...), g.by == "true")
+	default:
+		b = append(b, `,"key":null`...)
+	}
+	b = strconv.AppendUint(append(b, `,"count":`...), w.count, 10)
+	if w.late > 0 {
+		b = strconv.AppendUint(append(b, `,"late":`...), w.late, 10)
+	}
+	if partial {
+		b = append(b, `,"partial":true`...)
+	}
+	b = append(b, `,"fields":{`...)
+	for i := range w.fields {
+		name := "value"
+		if r.rule.Fields != nil {
+			name = r.rule.Fields[i].Name()
+		}
+		if a := &w.fields[i]; a.count > 0 {
+			b = append(AppendString(b, name), ':')
+			b = append(a.appendStats(b, r.rule.Stats), ',')
+		}
+	}
+	return append(bytes.TrimSuffix(b, []byte(",")), "}}"...)
+}
+
+func (a *aggregate) appendStats(b []byte, stats rule.Stats) []byte {
+	exact := func(stat rule.Stats, label string, value decimal.Sum) {
+		if stats&stat != 0 {
+			b = value.Format(append(b, label...))
+		}
+	}
+	b = strconv.AppendUint(append(b, `{"count":`...), a.count, 10)
+	exact(rule.Min, `,"min":`, a.min.Sum())
+	exact(rule.Max, `,"max":`, a.max.Sum())
+	if stats&rule.Mean != 0 {
+		b = strconv.AppendFloat(append(b, `,"mean":`...), a.sum.Mean(a.count), 'f', -1, 64)
+	}
+	exact(rule.Sum, `,"sum":`, a.sum)
+	exact(rule.First, `,"first":`, a.first.Sum())
+	exact(rule.Last, `,"last":`, a.last.Sum())
+	return append(b, '}')
+}
+
+// AppendString appends text as a JSON string, with only the escapes that JSON demands.
+func AppendString(b []byte, text string) []byte {
+	b = append(b, '"')
+	for _, c := range []byte(text) {
+		switch short := strings.IndexByte("\"\\\b\f\n\r\t", c); {
+		case short >= 0:
+			b = append(b, '\\', `"\bfnrt`[short])
+		case c < ' ':
+			b = fmt.Appendf(b, `\u%04x`, c)
+		default:
+			b = append(b, c)
+		}
+	}
+	return append(b, '"')
+}

@@ -1,0 +1,189 @@
+package reduce
+
+import (
+	"encoding/binary"
+
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/subject"
+)
+
+// window adds up the readings of one group and period. The entry's key names both.
+type window struct {
+	end              int64
+	seq, count, late uint64
+	fields           []aggregate
+}
+
+// aggregate has the statistics of one field.
+type aggregate struct {
+	count                 uint64
+	sum                   decimal.Sum
+	min, max, first, last decimal.Number
+	firstAt, lastAt       int64 // since the window's start
+}
+
+func (a *aggregate) add(n decimal.Number, at int64) {
+	if a.count == 0 {
+		*a = aggregate{min: n, max: n, first: n, firstAt: at, lastAt: at}
+	}
+	a.count++
+	a.sum = a.sum.Plus(n)
+	if n.Compare(a.min) < 0 {
+		a.min = n
+	}
+	if n.Compare(a.max) > 0 {
+		a.max = n
+	}
+	if at < a.firstAt {
+		a.first, a.firstAt = n, at
+	}
+	if at >= a.lastAt {
+		a.last, a.lastAt = n, at
+	}
+}
+
+// observation is what a window needs of a reading.
+type observation struct {
+	time     int64
+	by       []byte // as JSON
+	numbers  [rule.MaxFields]decimal.Number
+	isNumber [rule.MaxFields]bool
+}
+
+// width returns the number of values that the rule takes from a reading.
+func (r *Reducer) width() int { return max(1, len(r.rule.Fields)) }
+
+// addToWindow applies a rule with "every". It returns why the reading is unreadable, or "".
+func (r *Reducer) addToWindow(m *Reading) (reason string) {
+	o, reason := r.observe(m)
+	if reason != "" {
+		return reason
+	}
+	start, end := r.calendar.period(o.time)
+	r.key, reason = r.windowKey(r.key, start, m.Subject, o.by)
+	if reason != "" {
+		return reason
+	}
+	wait := int64(r.rule.Wait)
+	late := m.Arrival < start-wait || m.Arrival >= end+wait
+	e := r.table.byKey[string(r.key)]
+	if e == nil {
+		e = &entry{due: end + wait, window: window{end: end, seq: m.Seq, fields: make([]aggregate, r.width())}}
+		if late {
+			// The window stays open for its remaining length, so a device's wrong clock gives whole
+			// windows. The time is set once, so a stopped clock cannot keep it open.
+			e.due += m.Arrival - o.time
+		}
+		r.insert(e)
+	}
+	e.count++
+	r.counts.Open++
+	if late {
+		e.late++
+		r.counts.Late++
+	}
+	for i := range e.fields {
+		if o.isNumber[i] {
+			e.fields[i].add(o.numbers[i], o.time-start)
+		}
+	}
+	r.table.touch(e)
+	return ""
+}
+
+func (r *Reducer) observe(m *Reading) (o observation, reason string) {
+	o.time = m.Arrival
+	payload := trim(m.Data)
+	if r.rule.Fields == nil {
+		o.numbers[0], o.isNumber[0] = number(payload)
+		if !o.isNumber[0] {
+			return o, notNumber
+		}
+		return o, ""
+	}
+	if !isObject(payload) {
+		return o, notObject
+	}
+	p := r.picker.pick(payload)
+	o.by = p[bySlot]
+	for i := range r.rule.Fields {
+		o.numbers[i], o.isNumber[i] = number(p[i])
+	}
+	switch {
+	case !p.hasFields():
+		return o, noFields
+	case o.isNumber == [rule.MaxFields]bool{}:
+		return o, noNumber
+	case r.rule.Time == nil:
+		return o, ""
+	case p[timeSlot] == nil:
+		return o, noTime
+	}
+	t, ok := ParseTime(unquote(p[timeSlot]), r.rule.Zone)
+	if !ok {
+		return o, badTime
+	}
+	o.time = t
+	return o, ""
+}
+
+// A window's key has its start (8 bytes), the length of its subject (2), the kind of its "by" value
+// (1), the subject, and that value's text.
+const (
+	keyHeader = 11
+
+	byNull, byBool, byText byte = 0, 1, 2
+)
+
+// windowKey builds a key in buf, or says why the reading has none.
+func (r *Reducer) windowKey(buf []byte, start int64, subj string, by []byte) (key []byte, reason string) {
+	key = append(binary.BigEndian.AppendUint64(buf[:0], uint64(start)), 0, 0, byNull)
+	if r.rule.Tokens == nil {
+		key = append(key, subj...)
+	}
+	for i, n := range r.rule.Tokens {
+		token := subject.Token(subj, n-1)
+		if token == "" {
+			return key, fewTokens
+		}
+		if i > 0 {
+			key = append(key, '.')
+		}
+		key = append(key, token...)
+	}
+	binary.BigEndian.PutUint16(key[8:], uint16(len(key)-keyHeader))
+	var text []byte
+	switch {
+	case isNull(by):
+	case by[0] == '{' || by[0] == '[':
+		return key, badKey
+	case by[0] == 't' || by[0] == 'f':
+		key[10], text = byBool, by
+	default: // 7 and "7" are one group
+		key[10], text = byText, unquote(by)
+	}
+	if len(key)-keyHeader+len(text) > maxGroup {
+		return key, longGroup
+	}
+	return append(key, text...), ""
+}
+
+// group is a window's key, taken apart.
+type group struct {
+	start       int64
+	subject, by string
+	kind        byte
+}
+
+func parseKey(key string) (g group, ok bool) {
+	if len(key) < keyHeader {
+		return g, false
+	}
+	header, rest := []byte(key[:keyHeader]), key[keyHeader:]
+	length := int(binary.BigEndian.Uint16(header[8:]))
+	if length > len(rest) {
+		return g, false
+	}
+	return group{int64(binary.BigEndian.Uint64(header)), rest[:length], rest[length:], header[10]}, true
+}
