@@ -433,7 +433,7 @@ func (d *FS) Remove(name string) error {
 	return nil
 }
 
-// Rename implements vfs.FS within one directory.
+// Rename implements vfs.FS. It is atomic, and durable after SyncDir of the new name's directory.
 func (d *FS) Rename(oldname, newname string) error {
 	oldname, newname = path.Clean(oldname), path.Clean(newname)
 	err := d.before(OpRename, "rename "+oldname+" to", newname)
@@ -442,7 +442,7 @@ func (d *FS) Rename(oldname, newname string) error {
 		return err
 	}
 	n := d.names[oldname]
-	if n == nil || path.Dir(oldname) != path.Dir(newname) {
+	if n == nil || !d.dirs[path.Dir(newname)] {
 		return &fs.PathError{Op: "rename " + oldname + " to", Path: newname, Err: fs.ErrNotExist}
 	}
 	d.dirOp(path.Dir(newname), dirOp{{oldname, nil}, {newname, n}})
