@@ -1,0 +1,146 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"path"
+	"strings"
+	"time"
+
+	"petiole/hub/sink"
+)
+
+// Commit implements [sink.Destination].
+func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err error) {
+	defer explain(&err)
+	if d.head.Token == "" || d.head.Token != b.Position.Token {
+		return p, sink.ErrConflict
+	}
+	if err := d.loadWritten(ctx); err != nil {
+		return p, err
+	}
+	next, rows := d.head.after(b, &d.written, d.options.Now())
+	if err := d.stage(ctx, &next, rows, b.Events); err != nil {
+		d.discard(next.Token)
+		return p, conflictIfGone(err)
+	}
+	oldHead := d.private(d.head.Token + headSuffix)
+	if err := d.disk.Rename(oldHead, d.private(next.Token+headSuffix)); err != nil {
+		// Over a network, a rename may succeed and yet report an error.
+		if _, err := d.disk.Stat(oldHead); err == nil {
+			d.discard(next.Token)
+		}
+		return p, conflictIfGone(err)
+	}
+	return next.Position, d.complete(next)
+}
+
+func conflictIfGone(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return sink.ErrConflict
+	}
+	return err
+}
+
+// after returns the record that follows r, and the rows of b that are no repeats.
+func (r record) after(b *sink.Batch, written *idSet, now time.Time) (_ record, rows []*sink.Row) {
+	commits, _ := counterOf(r.Token)
+	r.Position = b.Position
+	r.Token = newToken(commits + 1)
+	for i := range b.Rows {
+		row := &b.Rows[i]
+		switch {
+		case written.has(row.ID):
+			r.Repeated++
+			r.Rewind.LastRepeat = max(r.Rewind.LastRepeat, row.Seq)
+			continue
+		case row.JSON:
+			r.Written++
+		default:
+			r.Raw++
+		}
+		rows = append(rows, row)
+	}
+	if len(rows) > 0 {
+		r.File = dataFile{Date: now.UTC().Format(time.DateOnly), Number: r.File.Number + 1, First: rows[0].Seq, Last: rows[len(rows)-1].Seq}
+	}
+	for _, e := range b.Events {
+		r.Rewind = r.Rewind.after(e, r.File.Number, now)
+	}
+	return r, rows
+}
+
+// stage writes the files of a commit durably, under private names.
+func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event) (err error) {
+	base := d.private(next.Token)
+	if len(rows) > 0 {
+		if err := d.write(base+rowsSuffix, func(w io.Writer) error { return encodeRows(ctx, w, rows) }); err != nil {
+			return err
+		}
+	}
+	if len(events) > 0 {
+		next.EventFiles, err = d.freeEventNumber(next.EventFiles + 1)
+		if err != nil {
+			return err
+		}
+		if err := d.write(base+eventsSuffix, func(w io.Writer) error { return encodeEvents(w, events) }); err != nil {
+			return err
+		}
+	}
+	if err := d.write(base+positionSuffix, next.encode); err != nil {
+		return err
+	}
+	return d.disk.SyncDir(d.private(""))
+}
+
+// discard removes the files of a failed commit, so that retries do not fill the disk.
+func (d *Directory) discard(token string) {
+	for _, suffix := range []string{positionSuffix, rowsSuffix, eventsSuffix} {
+		_ = d.disk.Remove(d.private(token + suffix)) // the next commit sweeps what stays
+	}
+}
+
+// complete makes a commit durable, and then public. Any writer may do that, any number of times.
+func (d *Directory) complete(head record) error {
+	if err := d.disk.SyncDir(d.private("")); err != nil {
+		return err
+	}
+	if err := d.publish(head.Token+rowsSuffix, head.File.name()); err != nil {
+		return err
+	}
+	if err := d.publish(head.Token+eventsSuffix, eventFile(head.EventFiles)); err != nil {
+		return err
+	}
+	d.head = head
+	return d.sweep()
+}
+
+// publish gives a staged file its public name. It syncs even if there is no such file, because
+// another writer may have renamed it and died.
+func (d *Directory) publish(staged, name string) error {
+	staged, name = d.private(staged), d.public(name)
+	if !d.gone(staged) {
+		if err := d.mkdir(path.Dir(name)); err != nil {
+			return err
+		}
+		if err := d.disk.Rename(staged, name); err != nil && !d.gone(staged) {
+			return err
+		}
+	}
+	return ignoreGone(d.disk.SyncDir(path.Dir(name)))
+}
+
+// sweep removes the files of earlier commits and of writers that lost. Files with a higher counter may
+// belong to a commit that is under way.
+func (d *Directory) sweep() error {
+	names, err := d.list(d.private(""))
+	current, _ := counterOf(d.head.Token)
+	for _, name := range names {
+		if n, ours := counterOf(name); ours && n <= current && !strings.HasPrefix(name, d.head.Token) {
+			_ = d.disk.Remove(d.private(name)) // the next commit tries again
+		}
+	}
+	return err
+}

@@ -1,0 +1,112 @@
+// Package files writes a sink's rows into a directory, as gzipped JSON lines:
+//
+//	DATE/NUMBER-FIRST-LAST.jsonl.gz   rows; the numbers have no holes
+//	NUMBER.event                      gaps and restores, numbered on their own
+//	.sink/TOKEN.head                  empty; its name says which position holds
+//	.sink/TOKEN.pos                   a position
+//	.sink/TOKEN.part, TOKEN.note      rows and events that are not public yet
+//
+// A commit is the rename of the head from the old token to the new. Only one writer can succeed in
+// that, and a writer that stalls holds no lock. Files get their public names only afterwards, so
+// readers never see one that is partial or will be written again.
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/storage/vfs"
+)
+
+const (
+	fileBytes  = 64 << 20 // before compression
+	privateDir = ".sink"
+)
+
+// Options name a directory.
+type Options struct {
+	Directory string        // must exist, so that a missing mount is an error
+	Every     time.Duration // how long a row waits for its file
+	Disk      vfs.FS
+	Now       func() time.Time
+}
+
+// Directory is a [sink.Destination].
+type Directory struct {
+	options Options
+	disk    vfs.FS
+	mode    fs.FileMode // of the directory; what the sink creates inherits it
+	head    record      // of the last Open or Commit; its files are public
+	written idSet
+}
+
+var _ sink.Destination = (*Directory)(nil)
+
+// New checks the options. It does not touch the disk.
+func New(o Options) (*Directory, error) {
+	if o.Directory == "" {
+		return nil, errors.New("a sink's directory needs a path")
+	}
+	return &Directory{options: o, disk: o.Disk}, nil
+}
+
+// Limits implements [sink.Destination].
+func (d *Directory) Limits() sink.Limits {
+	return sink.Limits{Bytes: fileBytes, Every: d.options.Every}
+}
+
+// Open implements [sink.Destination].
+func (d *Directory) Open(ctx context.Context) (p sink.Position, _ []sink.Event, err error) {
+	defer explain(&err)
+	head, err := d.readHead()
+	if err == nil && head.Token == "" {
+		head, err = d.createHead()
+	}
+	if err != nil {
+		return p, nil, err
+	}
+	if err := d.checkNoLaterFiles(head); err != nil {
+		return p, nil, err
+	}
+	if err := d.complete(head); err != nil {
+		return p, nil, err
+	}
+	if err := d.loadWritten(ctx); err != nil {
+		return p, nil, err
+	}
+	return head.Position, d.written.warning(head.Rewind), nil
+}
+
+// Peek implements [sink.Destination].
+func (d *Directory) Peek(context.Context) (_ sink.Position, err error) {
+	defer explain(&err)
+	head, err := d.readHead()
+	return head.Position, err
+}
+
+// Close implements [sink.Destination].
+func (d *Directory) Close() { d.written = idSet{} }
+
+// public returns the path of a name in the directory.
+func (d *Directory) public(name string) string {
+	return filepath.ToSlash(filepath.Join(d.options.Directory, name))
+}
+
+// private returns the path of a name in the subdirectory .sink.
+func (d *Directory) private(name string) string { return d.public(privateDir + "/" + name) }
+
+// explain adds the remedy to an error of the file system.
+func explain(err *error) {
+	switch {
+	case errors.Is(*err, fs.ErrPermission), errors.Is(*err, syscall.EROFS):
+		*err = fmt.Errorf("%w; let the hub's user write there, and under systemd add the directory to ReadWritePaths", *err)
+	case vfs.IsNoSpace(*err):
+		*err = fmt.Errorf("%w; move old files away, but keep %s", *err, privateDir)
+	}
+}
