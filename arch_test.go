@@ -98,6 +98,7 @@ var never = []struct{ from, to, why string }{
 // decision: it belongs here and in the commit message.
 var direct = []string{
 	"github.com/anishathalye/porcupine", // used only by tests
+	"github.com/jackc/pgx/v5",           // only its pgconn, for the hub's sinks
 	"github.com/klauspost/compress",
 	"github.com/minio/highwayhash", // the checksum in nats-server's files
 	"github.com/nats-io/jwt/v2",
@@ -210,6 +211,17 @@ func TestOnlyItsCarrierImportsQUIC(t *testing.T) {
 		for _, imp := range p.Imports {
 			if under(imp, "github.com/quic-go/quic-go") && p.ImportPath != module+"/sync/carrier/quic" {
 				t.Errorf("%s imports %s: use sync/carrier", p.ImportPath, imp)
+			}
+		}
+	}
+}
+
+// The edge links nothing below hub/, and so no PostgreSQL code. All of pgx is four times pgconn's size.
+func TestOnlyItsSinkImportsPostgres(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, imp := range p.Imports {
+			if under(imp, "github.com/jackc") && (p.ImportPath != module+"/hub/sink/postgres" || imp != "github.com/jackc/pgx/v5/pgconn") {
+				t.Errorf("%s imports %s: only hub/sink/postgres may, and only pgconn", p.ImportPath, imp)
 			}
 		}
 	}

@@ -1,0 +1,109 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"petiole/internal/protocol/network"
+)
+
+const (
+	connectTimeout = 10 * time.Second // for each host, unless the URL has connect_timeout
+	// maxAnswer bounds a message from the server. An error may quote the largest payload.
+	maxAnswer = 80 << 20
+)
+
+// These parameters of libpq are unknown to pgconn, which would send them to the server as settings.
+var (
+	// ignored only tune. Each call has a deadline, and TCP's keep-alives are on.
+	ignored = []string{
+		"keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout",
+		"sslcompression", "load_balance_hosts", "fallback_application_name", "gssencmode", "gsslib", "gssdelegation",
+	}
+	// unsupported demand a check or a peer, so they must not be ignored.
+	unsupported = []string{"hostaddr", "requirepeer", "requiressl", "sslcrl", "sslcrldir", "ssl_min_protocol_version", "ssl_max_protocol_version"}
+)
+
+// strayAt matches a URL whose password has a bare @ or /. A part of that password would become the
+// host or the database, which errors name.
+var strayAt = regexp.MustCompile(`^\w+://([^?]*/|[^/]*@)[^?]*@`)
+
+var errURL = errors.New("the URL is malformed; write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with %40, %2F and %25 for @, / and % in a password")
+
+// parseURL also reads the environment, the password file and the certificates. Its errors never
+// quote the URL.
+func parseURL(url string, n network.Network) (*pgconn.Config, error) {
+	if !strings.HasPrefix(url, "postgres://") && !strings.HasPrefix(url, "postgresql://") || strayAt.MatchString(url) {
+		return nil, errURL
+	}
+	c, err := pgconn.ParseConfig(url)
+	if err != nil {
+		return nil, withoutURL(err)
+	}
+	params := c.RuntimeParams
+	for _, key := range unsupported {
+		if params[key] != "" {
+			return nil, fmt.Errorf("sinks do not support the URL's parameter %s; remove it", key)
+		}
+	}
+	if params["gssencmode"] == "require" {
+		return nil, errors.New("sinks do not support gssencmode=require; use sslmode=verify-full")
+	}
+	for _, key := range ignored {
+		delete(params, key)
+	}
+	params["client_encoding"] = "UTF8"
+	params["application_name"] = cmp.Or(params["application_name"], "petiole")
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout)
+	c.MaxProtocolMessageBodyLen = maxAnswer
+	c.LookupFunc = n.LookupHost
+	c.DialFunc = func(ctx context.Context, family, addr string) (net.Conn, error) {
+		if family == "unix" {
+			return n.DialUnix(ctx, addr)
+		}
+		return n.Dial(ctx, addr)
+	}
+	return c, nil
+}
+
+// withoutURL keeps the cause of a parse error. pgconn cannot mask the password of a malformed URL.
+func withoutURL(err error) error {
+	parse, ok := errors.AsType[*pgconn.ParseConfigError](err)
+	if !ok {
+		return errURL
+	}
+	parse.ConnString = ""
+	_, cause, _ := strings.Cut(parse.Error(), ": ")
+	if strings.Contains(cause, "as URL") {
+		return errURL
+	}
+	return fmt.Errorf("the URL is unusable: %s", cause)
+}
+
+// connect parses the URL each time, so a new password file or certificate needs no reload.
+func (t *Table) connect(ctx context.Context) error {
+	if t.conn != nil {
+		return nil
+	}
+	c, err := parseURL(t.options.URL, t.options.Network)
+	if err != nil {
+		return err
+	}
+	t.user = c.User
+	t.conn, err = pgconn.ConnectConfig(ctx, c)
+	if err != nil {
+		return connectError{clearest(cmp.Or(errors.Unwrap(err), err))}
+	}
+	if encoding := t.conn.ParameterStatus("server_encoding"); encoding != "UTF8" {
+		return fmt.Errorf("the database has the encoding %s; create one with ENCODING 'UTF8' TEMPLATE template0", encoding)
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package postgres
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/testkit/pgtest"
+)
+
+// New connects to nothing, so these hosts need not exist.
+func TestNewRefuses(t *testing.T) {
+	const secret, good = pgtest.Password, "postgres://u:" + pgtest.Password + "@db.invalid/shop"
+	for _, c := range []struct{ url, table, want string }{
+		{good, "", "choose another"},
+		{good, positionsTable, "choose another"},
+		{good, strings.Repeat("é", 32), "63 bytes"},
+		{good, "a\x00", "NUL"},
+		{good, "\xff", "UTF-8"},
+		{"host=db.invalid password=" + secret, "t", "postgres://"},
+		{"postgres://u:a@" + secret + "@db.invalid/shop", "t", "%40"},
+		{"postgres://u:a?b@" + secret + "@db.invalid/shop", "t", "%40"},
+		{"postgres://u:1/" + secret + "@db.invalid/shop", "t", "%2F"},
+		{"postgres://u:%zz" + secret + "@db.invalid/shop", "t", "%25"},
+		{"postgres://u:" + secret + "/shop", "t", "port"},
+		{good + "?sslmode=yes", "t", "sslmode"},
+		{good + "?sslcrl=x", "t", "sslcrl"},
+		{good + "?gssencmode=require", "t", "gssencmode"},
+	} {
+		_, err := New(Options{URL: c.url, Table: c.table})
+		wantError(t, err, c.want)
+	}
+}
+
+func (f fixture) login(url string) error {
+	w := f.writer(Options{URL: url, Table: "logins"})
+	defer w.Close()
+	return w.openAndWrite()
+}
+
+func testLogins(f fixture) {
+	s := f.server
+	good := s.URL("shop")
+	must(f, f.login(good+"?keepalives=1&gssencmode=disable&client_encoding=LATIN1&options=-c%20timezone%3DAsia/Kathmandu&application_name=a@b"))
+	must(f, f.login(fmt.Sprintf("postgres:///shop?user=petiole&host=%s&port=%d", s.Dir, s.Port)))
+	must(f, f.login(fmt.Sprintf("postgresql://petiole@%s:%d/shop", url.PathEscape(s.Dir), s.Port)))
+	must(f, f.login(fmt.Sprintf("postgres://petiole@/shop?host=%s/none,%[1]s&port=%d&target_session_attrs=read-write", s.Dir, s.Port)))
+	wantError(f, f.login(strings.Replace(good, "@", "x@", 1)), "password authentication failed", "PGPASSFILE")
+	wantError(f, f.login(s.URL("none")), "CREATE DATABASE")
+	wantError(f, f.login(good+"?ssl_mode=require"), "ssl_mode", "URL's parameters")
+	wantError(f, f.login(good+"?default_transaction_read_only=on"), "primary")
+	f.sql("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0", "")
+	wantError(f, f.login(s.URL("latin")), "LATIN1", "UTF8")
+
+	file := filepath.Join(f.TempDir(), "pgpass")
+	f.Setenv("PGPASSFILE", file)
+	f.Setenv("PGPASSWORD", "")
+	w := f.writer(Options{URL: strings.Replace(good, ":"+pgtest.Password, "", 1), Table: "logins"})
+	wantError(f, w.open(), "PGPASSFILE")
+	must(f, os.WriteFile(file, []byte("127.0.0.1:*:shop:petiole:"+pgtest.Password+"\n"), 0o600))
+	must(f, w.open())
+}
+
+// certificate returns a file with a self-signed certificate for ip, and its key.
+func (f fixture) certificate(ip string) string {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(f, err)
+	template := &x509.Certificate{NotBefore: morning, NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.ParseIP(ip)}}
+	template.Subject.CommonName = ip
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	must(f, err)
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	must(f, err)
+	path, err := f.server.WriteFile(ip+".pem", append(
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...))
+	must(f, err)
+	return path
+}
+
+func testTLS(f fixture) {
+	mode := f.server.URL("shop") + "?sslmode="
+	wantError(f, f.login(mode+"require"), "ssl = on")
+	onlyTLS, err := f.server.WriteFile("hba", []byte("local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n"))
+	must(f, err)
+	serve := func(cert string) {
+		f.server.Crash()
+		wantError(f, f.login(mode+"prefer"), "connection refused", "check that PostgreSQL runs")
+		must(f, f.server.Start("fsync=off", "ssl=on", "ssl_cert_file="+cert, "ssl_key_file="+cert, "hba_file="+onlyTLS))
+	}
+	right, other := f.certificate("127.0.0.1"), f.certificate("127.0.0.2")
+	serve(right)
+	for _, m := range []string{"allow", "prefer", "require&channel_binding=require", "verify-full&sslrootcert=" + right} {
+		must(f, f.login(mode+m))
+	}
+	wantError(f, f.login(mode+"disable"), "pg_hba.conf admits")
+	wantError(f, f.login(mode+"verify-ca&sslrootcert="+other), "sslrootcert")
+	for _, m := range []string{"allow", "prefer"} {
+		wantError(f, f.login(strings.Replace(mode, "@", "x@", 1)+m), "password authentication failed", "PGPASSFILE")
+	}
+	serve(other)
+	must(f, f.login(mode+"verify-ca&sslrootcert="+other))
+	wantError(f, f.login(mode+"verify-full&sslrootcert="+other), "127.0.0.2", "as its certificate does")
+}

@@ -1,0 +1,150 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Classes and codes of SQLSTATE.
+const (
+	dataException       = "22"
+	constraintViolation = "23"
+	readOnly            = "25006"
+	loginRefused        = "28000"
+	wrongPassword       = "28P01"
+	unknownDatabase     = "3D000"
+	missingRight        = "42501"
+	unknownObject       = "42704"
+	noUniqueIndex       = "42P10"
+	diskFull            = "53100"
+	tooManyConnections  = "53300"
+	limitExceeded       = "54"
+	raisedByTrigger     = "P0"
+	internalError       = "XX000"
+)
+
+// maxCause bounds the characters of a server's error, which may quote a payload.
+const maxCause = 400
+
+// hasState reports whether the server sent err, with a code that begins with prefix.
+func hasState(err error, prefix string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && strings.HasPrefix(e.Code, prefix)
+}
+
+// blamesValue reports whether a row might succeed with its payload in raw. An array of many millions
+// of elements fails with an internal error.
+func blamesValue(err error) bool {
+	return hasState(err, dataException) || hasState(err, limitExceeded) ||
+		hasState(err, internalError) && strings.Contains(err.Error(), "invalid memory alloc request size")
+}
+
+// blamesRow reports whether other rows might succeed.
+func blamesRow(err error) bool {
+	return blamesValue(err) || hasState(err, constraintViolation) || hasState(err, raisedByTrigger)
+}
+
+// explainedError is an error in the operator's words.
+type explainedError struct {
+	text  string
+	cause error
+}
+
+func (e explainedError) Error() string { return e.text }
+func (e explainedError) Unwrap() error { return e.cause }
+
+// explain puts cause and remedy on one line.
+func (t *Table) explain(err error) error {
+	text := err.Error()
+	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
+		text = fmt.Sprintf("%.*s", maxCause, text)
+	}
+	if remedy := t.remedy(err); remedy != "" {
+		text += "; " + remedy
+	}
+	return explainedError{text, err}
+}
+
+// clearest picks from pgconn's attempts to connect, which are to each address with TLS and without.
+// A wrong password says more than the refusal of the other attempt.
+func clearest(err error) error {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list
+		for _, attempt := range joined.Unwrap() {
+			if hasState(attempt, "") && !hasState(attempt, loginRefused) {
+				return attempt
+			}
+		}
+	}
+	return err
+}
+
+// connectError is a failure to connect or to log in. It names each cause once.
+type connectError struct{ cause error }
+
+func (e connectError) Unwrap() error { return e.cause }
+
+func (e connectError) Error() string {
+	if answer, ok := errors.AsType[*pgconn.PgError](e.cause); ok {
+		return answer.Message
+	}
+	var causes []string
+	for line := range strings.SplitSeq(e.cause.Error(), "\n") {
+		if _, cause, ok := strings.Cut(line, "dial error: "); ok {
+			line = cause // it names the address again
+		}
+		if !slices.Contains(causes, line) {
+			causes = append(causes, line)
+		}
+	}
+	return strings.Join(causes, ", ")
+}
+
+func (t *Table) remedy(err error) string {
+	_, connecting := errors.AsType[connectError](err)
+	user := quoteName(t.user)
+	_, unreachable := errors.AsType[net.Error](err)
+	switch {
+	case hasState(err, wrongPassword):
+		return "correct user and password in the URL, or in the file that PGPASSFILE names"
+	case hasState(err, loginRefused):
+		return "check that the user may log in, and that pg_hba.conf admits it from this host with this sslmode"
+	case hasState(err, unknownDatabase):
+		return "correct the URL, or run CREATE DATABASE with OWNER " + user
+	case hasState(err, unknownObject) && connecting:
+		return "correct the URL's parameters"
+	case hasState(err, missingRight) && connecting:
+		return "GRANT CONNECT on the database TO " + user
+	case hasState(err, missingRight):
+		return fmt.Sprintf("the sink needs GRANT USAGE, CREATE ON SCHEMA %s TO %s, and for tables of another owner %s TO %[2]s",
+			quoteName(t.schema), user, t.expand("GRANT SELECT, INSERT, UPDATE, DELETE ON {table}, {positions}, {events}"))
+	case hasState(err, noUniqueIndex):
+		return t.expand("run CREATE UNIQUE INDEX ON {table} (time, id)")
+	case hasState(err, readOnly):
+		return "name the primary in the URL, or list all hosts and add target_session_attrs=read-write"
+	case hasState(err, diskFull):
+		return "make room on the database's disk"
+	case hasState(err, tooManyConnections):
+		return "raise the limit: each sink needs a connection from each node"
+	case blamesRow(err) && !connecting:
+		return "change the table's constraint, trigger or partitions, or delete that message from the stream"
+	case hasState(err, ""):
+		return "see the database's log"
+	case strings.Contains(err.Error(), "x509: "):
+		return "name the server's CA with sslrootcert, and the host as its certificate does"
+	case (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) && !connecting:
+		return "the database does not answer; check that it runs, and look for locks in pg_stat_activity"
+	case !unreachable && strings.Contains(err.Error(), "refused TLS"):
+		return "set ssl = on at the server, or change the URL's sslmode"
+	case connecting || unreachable || errors.Is(err, io.ErrUnexpectedEOF):
+		return "check that PostgreSQL runs at the URL's host and port"
+	}
+	return ""
+}

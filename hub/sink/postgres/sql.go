@@ -1,0 +1,88 @@
+package postgres
+
+import "strings"
+
+// The tables that all sinks of a schema share.
+const (
+	positionsTable = "petiole_sinks"
+	eventsTable    = "petiole_sink_events"
+)
+
+// describeTables finds the schema: $1, or that of the table $2, or the one in which a new table would
+// be. It returns the column types of the tables $2 to $4 there.
+const describeTables = `
+SELECT json_build_object('schema', n.nspname, 'tables', (
+	SELECT json_object_agg(c.relname, (
+		SELECT coalesce(json_object_agg(attname, format_type(atttypid, atttypmod)), '{}')
+		FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped))
+	FROM pg_class c WHERE c.relnamespace = n.oid AND c.relname IN ($2::name, $3::name, $4::name)))
+FROM pg_namespace n
+WHERE n.nspname = coalesce(
+	nullif($1::name, ''),
+	(SELECT nspname FROM pg_class c JOIN pg_namespace s ON s.oid = relnamespace WHERE relname = $2 AND pg_table_is_visible(c.oid)),
+	current_schema())`
+
+// lockCreation makes sinks take turns, because concurrent CREATE TABLE IF NOT EXISTS can fail. The key
+// is "petiole" in ASCII.
+const lockCreation = `SELECT pg_advisory_xact_lock(x'706574696f6c65'::bigint)`
+
+const (
+	addPosition    = `INSERT INTO {positions} (name, token) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING`
+	deletePosition = `DELETE FROM {positions} WHERE name = $1`
+	readPosition   = `SELECT to_json(q) FROM (SELECT p.*, ` + intact + ` AS intact FROM {positions} p WHERE name = $1) q`
+)
+
+// intact is true if the table still has the newest row that the position p covers. Each commit checks
+// it, because the table may be restored between two commits.
+const intact = `(p.newest_id IS NULL OR EXISTS (SELECT FROM {table} r WHERE r.time = p.newest_time AND r.id = p.newest_id))`
+
+// insertRows takes an array for each column. In a select list unnest streams; in FROM it would copy.
+const insertRows = `
+INSERT INTO {table} (time, id, edge, subject, data, raw, headers, seq, stored)
+SELECT unnest($1::timestamptz[]), unnest($2::uuid[]), unnest($3::text[]), unnest($4::text[]), unnest($5::jsonb[]),
+	unnest($6::bytea[]), unnest($7::jsonb[]), unnest($8::bigint[]), unnest($9::timestamptz[])`
+
+const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
+
+// commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
+// the events $12 and the new position $14 to $20. $13 says that an event reports the missing newest row.
+// It returns the new counts, or nothing.
+const commitBatch = `
+WITH locked AS (
+	SELECT CASE WHEN NOT $13 THEN newest_time END AS time, CASE WHEN NOT $13 THEN newest_id END AS id
+	FROM {positions} p WHERE name = $10 AND token = $11 AND ($13 OR ` + intact + `) FOR UPDATE
+), inserted AS (` + insertRows + `
+	WHERE EXISTS (SELECT FROM locked)` + skipRepeats + `
+	RETURNING time, id, raw IS NOT NULL AS is_raw
+), reported AS (
+	INSERT INTO {events} (name, time, kind, first, last, count, text)
+	SELECT $10, e.* FROM locked, json_to_recordset($12) AS e(time timestamptz, kind text, first numeric, last numeric, count numeric, text text)
+)
+UPDATE {positions} p SET
+	token = $14, account = $15, stream = $16, sequence = $17, time = $18, missed = $19, state = $20,
+	written = p.written + added.total - added.raw,
+	raw = p.raw + added.raw,
+	repeated = p.repeated + cardinality($2) - added.total,
+	newest_time = coalesce(newest.time, locked.time, $1[cardinality($2)]),
+	newest_id = coalesce(newest.id, locked.id, $2[cardinality($2)])
+FROM locked,
+	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw FROM inserted) added
+	LEFT JOIN (SELECT time, id FROM inserted ORDER BY time DESC LIMIT 1) newest ON true
+WHERE p.name = $10
+RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated)`
+
+// expand fills in the tables' names. It makes one pass, so braces in a name stay text.
+func (t *Table) expand(sql string) string {
+	return strings.NewReplacer(
+		"{table}", t.qualify(t.options.Table),
+		"{positions}", t.qualify(positionsTable),
+		"{events}", t.qualify(eventsTable),
+	).Replace(sql)
+}
+
+func (t *Table) qualify(table string) string { return quoteName(t.schema) + "." + quoteName(table) }
+
+func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+
+// quoteLiteral is for the remedies. Statements take values as parameters.
+func quoteLiteral(value string) string { return "'" + strings.ReplaceAll(value, "'", "''") + "'" }

@@ -1,0 +1,146 @@
+// Package postgres writes a sink's rows into a table of PostgreSQL. The position is a row of the table
+// petiole_sinks in the same schema. One statement changes both, so they cannot disagree, and a writer
+// that stalls between statements holds no lock.
+package postgres
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"petiole/hub/sink"
+	"petiole/internal/protocol/network"
+)
+
+const (
+	batchRows  = 5000
+	batchBytes = 4 << 20
+	maxName    = 63 // bytes; PostgreSQL cuts a longer name
+)
+
+// Options name a table.
+type Options struct {
+	URL     string // as for libpq
+	Schema  string // if empty, the user's search_path decides
+	Table   string
+	Network network.Network
+}
+
+// Table is a [sink.Destination].
+type Table struct {
+	options Options
+	conn    *pgconn.PgConn // nil before the first call, and after an error
+	user    string         // of the last login
+	schema  string         // as the server resolved it
+	arrays  arrays
+	// refused has the IDs of the rows whose data the server refuses. It lasts until a commit succeeds,
+	// so a search for them that runs out of time makes progress.
+	refused map[[16]byte]bool
+}
+
+var _ sink.Destination = (*Table)(nil)
+
+// New checks the options. It does not connect.
+func New(o Options) (*Table, error) {
+	if o.Table == "" || o.Table == positionsTable || o.Table == eventsTable {
+		return nil, fmt.Errorf("a sink's table cannot have the name %q; choose another", o.Table)
+	}
+	for _, name := range []string{o.Schema, o.Table} {
+		if len(name) > maxName || !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
+			return nil, fmt.Errorf("PostgreSQL cannot keep the name %.80q; use at most %d bytes of UTF-8 without NUL", name, maxName)
+		}
+	}
+	o.Network = network.Or(o.Network)
+	if _, err := parseURL(o.URL, o.Network); err != nil {
+		return nil, err
+	}
+	return &Table{options: o, schema: o.Schema, refused: map[[16]byte]bool{}}, nil
+}
+
+// Limits implements [sink.Destination].
+func (*Table) Limits() sink.Limits { return sink.Limits{Rows: batchRows, Bytes: batchBytes} }
+
+// Open implements [sink.Destination].
+func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event, err error) {
+	defer t.finish(&err)
+	if err := t.prepare(ctx); err != nil {
+		return p, nil, err
+	}
+	if _, err := t.query(ctx, nil, t.expand(addPosition), t.options.Table, rand.Text()); err != nil {
+		return p, nil, err
+	}
+	var stored struct {
+		sink.Position
+		Intact bool
+	}
+	if _, err := t.query(ctx, &stored, t.expand(readPosition), t.options.Table); err != nil {
+		return p, nil, err
+	}
+	if stored.Stream != "" && !stored.Intact {
+		text := fmt.Sprintf("the newest row is missing: the table was restored alone, or rows were deleted; "+
+			"to refill it from the stream, run DELETE FROM %s WHERE name = %s", t.qualify(positionsTable), quoteLiteral(t.options.Table))
+		events = []sink.Event{{Kind: sink.Missing, Last: stored.Sequence, Text: text}}
+	}
+	return stored.Position, events, nil
+}
+
+// Peek implements [sink.Destination].
+func (t *Table) Peek(ctx context.Context) (p sink.Position, err error) {
+	defer t.finish(&err)
+	tables, err := t.inspect(ctx)
+	if err != nil || tables[t.options.Table] == nil || tables[positionsTable] == nil {
+		return p, err
+	}
+	_, err = t.query(ctx, &p, t.expand(readPosition), t.options.Table)
+	return p, err
+}
+
+// Close implements [sink.Destination].
+func (t *Table) Close() {
+	if t.conn == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+	defer cancel()
+	_ = t.conn.Close(ctx) // the socket closes even if the server gets no goodbye
+	t.conn, t.arrays = nil, arrays{}
+}
+
+// finish adds the remedy to a method's error. It also disconnects, because the next connection may
+// reach a new primary.
+func (t *Table) finish(err *error) {
+	if *err != nil && !errors.Is(*err, sink.ErrConflict) {
+		*err = t.explain(*err)
+		t.Close()
+	}
+}
+
+// query runs a statement that returns at most one JSON value, and decodes that into result.
+func (t *Table) query(ctx context.Context, result any, sql string, args ...string) (found bool, _ error) {
+	return decode(t.conn.ExecParams(ctx, sql, textParams(args...), nil, nil, nil), result)
+}
+
+func decode(reader *pgconn.ResultReader, result any) (found bool, _ error) {
+	r := reader.Read()
+	if r.Err != nil || len(r.Rows) == 0 || len(r.Rows[0]) == 0 {
+		return false, r.Err
+	}
+	if err := json.Unmarshal(r.Rows[0][0], result); err != nil {
+		return false, fmt.Errorf("unreadable answer: %w; if the sink's row in %s was edited, delete it", err, positionsTable)
+	}
+	return true, nil
+}
+
+func textParams(args ...string) (params [][]byte) {
+	for _, arg := range args {
+		params = append(params, []byte(arg))
+	}
+	return params
+}

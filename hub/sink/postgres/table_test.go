@@ -1,0 +1,280 @@
+package postgres
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/testkit/pgtest"
+)
+
+// TestServer has all tests that need PostgreSQL, so that they share one server.
+func TestServer(t *testing.T) {
+	server := pgtest.ForTest(t)
+	must(t, server.CreateDatabase("shop"))
+	for _, c := range []struct {
+		name string
+		run  func(fixture)
+	}{
+		{"rows", testRows},
+		{"names", testNames},
+		{"writers", testWriters},
+		{"deletions", testDeletions},
+		{"refusals", testRefusals},
+		{"shapes", testShapes},
+		{"rights", testRights},
+		{"hang", testHang},
+		{"jsonb", testJSONB},
+		{"logins", testLogins},
+		{"tls", testTLS},
+	} {
+		t.Run(c.name, func(t *testing.T) { c.run(fixture{t, server}) })
+	}
+}
+
+type fixture struct {
+	*testing.T
+	server *pgtest.Server
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantError demands one line that has all the parts and no password.
+func wantError(t testing.TB, err error, parts ...string) {
+	t.Helper()
+	t.Log(err)
+	for _, part := range parts {
+		if text := fmt.Sprint(err); !strings.Contains(text, part) || strings.Contains(text, "\n") || strings.Contains(text, pgtest.Password) {
+			t.Errorf("got the error %q, want one with %q", text, part)
+		}
+	}
+}
+
+// sql runs a script as the superuser.
+func (f fixture) sql(script, want string) {
+	f.Helper()
+	got, err := f.server.SQL("shop", script)
+	must(f, err)
+	if got != want {
+		f.Fatalf("%s:\ngot  %s\nwant %s", script, got, want)
+	}
+}
+
+// writer uses a table as a sink does.
+type writer struct {
+	*Table
+	ctx      context.Context
+	position sink.Position
+	events   []sink.Event // for the next commit
+}
+
+func (f fixture) writer(o Options) *writer {
+	f.Helper()
+	if o.URL == "" {
+		o.URL = f.server.URL("shop")
+	}
+	table, err := New(o)
+	must(f, err)
+	f.Cleanup(table.Close)
+	return &writer{Table: table, ctx: f.Context()}
+}
+
+func (w *writer) open() (err error) {
+	w.position, w.events, err = w.Open(w.ctx)
+	return err
+}
+
+func (w *writer) write(rows ...sink.Row) error {
+	b := &sink.Batch{Rows: rows, Events: w.events, Position: w.position}
+	b.Position.Stream, b.Position.Time = "SALES", morning
+	if len(rows) > 0 {
+		b.Position.Sequence = rows[len(rows)-1].Seq
+	}
+	p, err := w.Commit(w.ctx, b)
+	if err == nil {
+		w.position, w.events = p, nil
+	}
+	return err
+}
+
+func (w *writer) openAndWrite(rows ...sink.Row) error {
+	if err := w.open(); err != nil {
+		return err
+	}
+	return w.write(rows...)
+}
+
+var morning = time.Date(2010, 12, 1, 8, 26, 0, 0, time.UTC)
+
+func row(seq uint64, payload string) sink.Row {
+	r := sink.Row{Time: morning.Add(time.Duration(seq) * time.Second), Subject: "pos", Payload: []byte(payload), Seq: seq, Stored: morning}
+	r.JSON = sink.ValidJSONB(r.Payload)
+	binary.BigEndian.PutUint64(r.ID[8:], seq)
+	return r
+}
+
+func testRows(f fixture) {
+	w := f.writer(Options{Table: "sales"})
+	if p, err := w.Peek(w.ctx); err != nil || p.Stream != "" {
+		f.Fatalf("an empty database has the position %v, %v", p, err)
+	}
+	f.sql("SELECT to_regclass('sales')", "")
+	must(f, w.open())
+	first := row(1, `{"price":2.55}`)
+	first.Edge, first.Subject, first.Headers = "O'Hara", `a."{b}",\x00`, []byte(`{"K":"');--"}`)
+	first.Time = time.Date(1969, 1, 2, 3, 4, 5, 678901999, time.UTC)
+	w.position.State.Identity, w.position.Account, w.position.Missed = "\x00'", "A", 3
+	w.events = []sink.Event{{Time: morning, Kind: sink.Gap, First: 5, Last: 1 << 63, Count: 3, Text: `it's "gone"`}}
+	must(f, w.write(first, first, row(2, "\x00\xff"), row(3, "")))
+	must(f, w.write(first, row(4, "null")))
+	must(f, w.write())
+	f.sql("SELECT * FROM sales WHERE seq = 1",
+		`1969-01-02 03:04:05.678901+00|00000000-0000-0000-0000-000000000001|O'Hara|a."{b}",\x00|{"price": 2.55}||{"K": "');--"}|1|2010-12-01 08:26:00+00`)
+	f.sql("SELECT data, raw FROM sales WHERE edge IS NULL AND headers IS NULL ORDER BY seq", "|\\x00ff\n|\\x\nnull|")
+	f.sql("SELECT * FROM petiole_sink_events WHERE name = 'sales'", `sales|2010-12-01 08:26:00+00|gap|5|9223372036854775808|3|it's "gone"`)
+	p, err := f.writer(Options{Table: "sales"}).Peek(w.ctx)
+	p.Time = p.Time.UTC()
+	if err != nil || !reflect.DeepEqual(p, w.position) || p.Counts != (sink.Counts{Written: 2, Raw: 2, Repeated: 2, Missed: 3}) {
+		f.Fatalf("stored %+v, %v; committed %+v", p, err, w.position)
+	}
+}
+
+func testNames(f fixture) {
+	const schema = `S"; --{table}`
+	f.sql("CREATE SCHEMA "+quoteName(schema)+" AUTHORIZATION petiole", "")
+	for _, name := range []string{`a"; DROP TABLE b; --`, "{positions}", `it's $1 \`, "locked", "p", "A.b", strings.Repeat("€", 21)} {
+		w := f.writer(Options{Schema: schema, Table: name})
+		must(f, w.openAndWrite(row(1, "1")))
+		must(f, w.openAndWrite(row(2, "2")))
+		f.sql("SELECT count(*) FROM "+w.qualify(name), "2")
+	}
+}
+
+// Each writer writes rows of its own, so the key cannot hide a second winner.
+func testWriters(f fixture) {
+	f.sql("CREATE SCHEMA race AUTHORIZATION petiole", "")
+	var group sync.WaitGroup
+	must(f, f.writer(Options{Schema: "race", Table: "t"}).open())
+	for i := range 3 {
+		w := f.writer(Options{Schema: "race", Table: "t"})
+		group.Go(func() {
+			for w.open() == nil && w.position.Sequence < 30 {
+				r := row(w.position.Sequence+1, "1")
+				r.ID[0] = byte(i)
+				w.events = []sink.Event{{Kind: sink.Gap}}
+				if err := w.write(r); err != nil && !errors.Is(err, sink.ErrConflict) {
+					f.Error(err)
+					return
+				}
+			}
+		})
+	}
+	group.Wait()
+	f.sql("SELECT count(*), count(DISTINCT seq) FROM race.t; SELECT count(*) FROM race.petiole_sink_events; SELECT written FROM race.petiole_sinks", "30|30\n30\n30")
+}
+
+func testDeletions(f fixture) {
+	w := f.writer(Options{Table: "lost"})
+	refill := func(script string) {
+		f.Helper()
+		f.sql(script, "")
+		if w.write() == nil {
+			f.Fatalf("a commit did not notice %s", script)
+		}
+		must(f, w.open())
+		if w.position.Stream != "" || w.position.Sequence != 0 {
+			f.Fatalf("after %s the position is %+v", script, w.position)
+		}
+		must(f, w.write(row(1, "1"), row(2, "2")))
+		f.sql("SELECT count(*) FROM lost", "2")
+	}
+	must(f, w.openAndWrite(row(1, "1"), row(2, "2")))
+	refill("DROP TABLE lost")
+	refill("DROP TABLE petiole_sinks")
+
+	f.sql("DELETE FROM lost WHERE seq = 1", "") // removing old rows is no loss
+	must(f, w.write())
+	f.sql("TRUNCATE lost", "")
+	if err := w.write(row(3, "3")); !errors.Is(err, sink.ErrConflict) {
+		f.Fatalf("a commit into an emptied table: %v", err)
+	}
+	must(f, w.open())
+	if len(w.events) != 1 || w.events[0].Kind != sink.Missing {
+		f.Fatalf("events: %v", w.events)
+	}
+	_, remedy, _ := strings.Cut(w.events[0].Text, "run ")
+	must(f, w.write())
+	must(f, w.openAndWrite())
+	f.sql("SELECT kind FROM petiole_sink_events WHERE name = 'lost'", "missing")
+	refill(remedy)
+}
+
+func testRefusals(f fixture) {
+	w := f.writer(Options{Table: "typed"})
+	must(f, w.open())
+	f.sql("ALTER TABLE typed ADD n int GENERATED ALWAYS AS ((data->>'n')::int) STORED, ADD CONSTRAINT small CHECK (n < 10)", "")
+	deep := row(4, strings.Repeat("[", 200_000)+strings.Repeat("]", 200_000))
+	deep.JSON = true
+	rows := []sink.Row{row(1, `{"n":1}`), row(2, `{"n":"x"}`), row(3, `{"n":3}`), deep, row(5, `{"n":50}`)}
+	wantError(f, w.write(rows...), "message 5", `"small"`, "constraint")
+	f.sql("ALTER TABLE typed DROP CONSTRAINT small; SELECT count(*) FROM typed", "0")
+	must(f, w.openAndWrite(rows...))
+	f.sql("SELECT n, length(raw) FROM typed ORDER BY seq", "1|\n|9\n3|\n|400000\n50|")
+	if w.position.Counts != (sink.Counts{Written: 3, Raw: 2}) {
+		f.Fatal(w.position.Counts)
+	}
+}
+
+func testShapes(f fixture) {
+	f.sql("SET ROLE petiole; CREATE TABLE other (time timestamptz(0), id int);"+
+		"CREATE TABLE keyless"+shape{columns: rowsShape.columns}.definition()+";"+
+		"CREATE TABLE parted"+rowsShape.definition()+"PARTITION BY RANGE (time)", "")
+	wantError(f, f.writer(Options{Table: "other"}).open(), "another shape", "not timestamp(0)", "id uuid (not integer)", "data jsonb")
+	for _, o := range []Options{{Table: "keyless"}, {Schema: "absent", Table: "t"}} {
+		w := f.writer(o)
+		err := w.openAndWrite()
+		wantError(f, err, "run CREATE")
+		_, remedy, _ := strings.Cut(fmt.Sprint(err), "run ")
+		f.sql(remedy, "")
+		must(f, w.openAndWrite(row(1, "1")))
+	}
+	w := f.writer(Options{Table: "parted"})
+	wantError(f, w.openAndWrite(row(1, "1")), "message 1", "no partition")
+	f.sql("CREATE TABLE rest PARTITION OF parted DEFAULT", "")
+	must(f, w.openAndWrite(row(1, "1")))
+}
+
+func testRights(f fixture) {
+	f.sql("CREATE USER guest PASSWORD '"+pgtest.Password+"'", "")
+	guest := f.writer(Options{URL: strings.Replace(f.server.URL("shop"), pgtest.User, "guest", 1), Table: "theirs"})
+	wantError(f, guest.open(), "permission denied", `GRANT USAGE, CREATE ON SCHEMA "public" TO "guest"`)
+	must(f, f.writer(Options{Table: "theirs"}).open())
+	_, remedy, _ := strings.Cut(fmt.Sprint(guest.open()), "another owner ")
+	f.sql(remedy, "")
+	must(f, guest.openAndWrite(row(1, "1")))
+}
+
+func testHang(f fixture) {
+	w := f.writer(Options{Table: "hung"})
+	must(f, w.open())
+	f.server.Pause()
+	ctx, cancel := context.WithTimeout(w.ctx, 500*time.Millisecond)
+	defer cancel()
+	w.ctx = ctx
+	wantError(f, w.write(row(1, strings.Repeat("x", 16<<20))), "does not answer") // more than the sockets buffer
+	f.server.Resume()
+	w.ctx = f.Context()
+	must(f, w.openAndWrite(row(1, "1")))
+}
