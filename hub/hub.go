@@ -22,17 +22,19 @@ type Options struct {
 
 // Program returns the parts that make a node a hub.
 func Program(o Options) app.Program {
-	return app.Program{Program: config.Hub, Hooks: o.hooks}
+	return app.Program{Program: config.Hub, Validate: checkSinks, Hooks: o.hooks}
 }
 
 func (o Options) hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
+	sinks := &sinks{node: n}
 	return app.Hooks{
 		Cluster:   newClusterMember(n.Config()),
 		StartLink: func() (*app.Link, error) { return o.startLink(n) },
 		Command: func(_ context.Context, name string, request []byte) (any, error) {
 			return commandWithoutEdges(n, name, request)
 		},
+		Started: sinks.apply, Sinks: sinks.status, Reloaded: sinks.reloaded, Stop: sinks.stop,
 	}
 }
 

@@ -27,7 +27,9 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 		_, err := invited.Find(edge)
 		return err != nil
 	}
-	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
+	exports := ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log})
+	exports.RequireOrigin(hasSink(n))
+	return exports, invited, nil
 }
 
 // openScope returns the [edgeScope] through which the hub keeps track of its edges. The hub

@@ -12,7 +12,7 @@ import (
 
 // exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
 // nil if no export by subject takes them.
-func exportPaths(known []fleet.Edge, q admin.WhyRequest) []admin.Path {
+func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []admin.Path {
 	var streams []string
 	for i := range known {
 		for _, x := range known[i].Exports {
@@ -29,6 +29,7 @@ func exportPaths(known []fleet.Edge, q admin.WhyRequest) []admin.Path {
 	for _, to := range streams {
 		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
 			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})
+		path.Steps = append(path.Steps, sinkSteps(sinks, q.Account, to)...)
 	}
 	return []admin.Path{path}
 }

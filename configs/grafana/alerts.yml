@@ -127,6 +127,25 @@ groups:
         annotations:
           summary: "{{ $labels.edge }} has refused messages for {{ $labels.to }}"
           description: "The edge had no room for them. Publishers that do not wait for an answer have lost them."
+      - alert: PetioleSinkFailing
+        expr: petiole_sink_failing == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Sink {{ $labels.sink }} fails at {{ $labels.instance }}"
+          description: "`hub status` names cause and remedy. Messages wait in the stream, within its limits."
+      - alert: PetioleSinkBehind
+        expr: petiole_sink_overdue == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "Sink {{ $labels.sink }} is over five minutes behind"
+          description: "Check the load of the destination, and `hub status` at the stream's leader."
+      - alert: PetioleSinkGapOrRestore
+        expr: petiole_sink_recent_events > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Sink {{ $labels.sink }} has recorded a gap or a restore"
+          description: "Its rows may be incomplete or repeated. `hub status` names the sequences."
       - alert: PetioleClockWrong
         expr: abs(petiole_edge_clock_offset_seconds) > 60
         for: 10m

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode"
 
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/subject"
 	"petiole/sync/auth"
@@ -26,6 +27,17 @@ func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err 
 		k.Edge, k.Stream = headerValue(cmp.Or(id.Name, id.EdgeID)), headerValue(o.Stream)
 	}
 	return k, nil
+}
+
+// RequireOrigin adds the origin headers to all exports into the streams that needs selects. The
+// stream's leader calls needs for each batch, so it must not block.
+func (s *Sink) RequireOrigin(needs func(*jetstream.Stream) bool) { s.needsOrigin.Store(&needs) }
+
+// addOrigin turns the origin headers on if the stream needs them.
+func (t *target) addOrigin(k *command.Annotation) {
+	if needs := t.sink.needsOrigin.Load(); k.Edge == "" && needs != nil && (*needs)(t.stream) {
+		k.Edge, k.Stream = headerValue(cmp.Or(t.req.Name, t.req.Edge)), headerValue(t.req.From)
+	}
 }
 
 // headerValue sanitizes a string from an edge for use as a header value.

@@ -28,7 +28,8 @@ type exportKey struct {
 // exchange it as JSON.
 type request struct {
 	exportKey
-	Name    string `json:"name"` // the edge's name
+	Name    string `json:"name"`           // the edge's name
+	From    string `json:"from,omitempty"` // the edge's stream; older nodes omit it
 	Invited bool   `json:"invited,omitempty"`
 	// IfOwn is the error text to return if the stream holds messages of the hub's own clients. It
 	// is empty if the edge may write to such a stream.
@@ -37,7 +38,7 @@ type request struct {
 }
 
 func newRequest(id *auth.Identity, o *frame.Offer) *request {
-	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, Invited: id.Invited(), First: o.First}
+	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, From: o.Stream, Invited: id.Invited(), First: o.First}
 	if !id.MayWriteByName(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
 			o.To, id.User, id.Remedy(o.To))

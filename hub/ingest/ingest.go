@@ -65,6 +65,8 @@ type Sink struct {
 	total *budget
 	msgs  atomic.Int64 // the number of messages that are proposed but not applied yet; the field total counts their bytes
 
+	needsOrigin atomic.Pointer[func(*jetstream.Stream) bool] // see RequireOrigin
+
 	accounts sync.Map // maps an account's name to an *atomic.Int64 that counts the account's bytes in flight
 
 	waiting sync.Map // for each account and edge, the one export (*target) that is waiting for space in a full stream

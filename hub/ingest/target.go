@@ -185,6 +185,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	} else if copies(t.stream.SharedConfig()) { // a client has added a source since the export was opened
 		t.end(t.refusedCopy())
 	}
+	t.addOrigin(&in.Annotation)
 	size, msgs := sizeOf(in), int64(len(in.Msgs))
 	if err := takeBoth(t.ctx, t.own, t.sink.total, size); err != nil {
 		return err

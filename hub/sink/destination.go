@@ -63,12 +63,6 @@ type Position struct {
 	State State `json:"state"`
 }
 
-// State is the part of a position that a destination stores with encoding/json, and never reads.
-type State struct {
-	Identity string `json:"identity"` // of the stream; a recreated stream has another
-	Epochs   []byte `json:"epochs"`   // of the stream; see command.AppendEpochs
-}
-
 // Counts are totals since the position was created. Each message counts in one of them.
 type Counts struct {
 	Written  uint64 `json:"written"`  // rows with data

@@ -29,6 +29,14 @@ func (n *Node) Hub() fleet.Hub {
 	return fleet.Hub{Name: nodes[0].Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: nodes}
 }
 
+// Sinks describes the sinks of a hub.
+func (n *Node) Sinks() []fleet.Sink {
+	if n.hooks.Sinks == nil {
+		return nil
+	}
+	return n.hooks.Sinks()
+}
+
 // Self describes this server, including its most serious problem.
 func (n *Node) Self() fleet.Node {
 	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}

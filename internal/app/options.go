@@ -132,7 +132,10 @@ func StoreDir(p config.Program, cfg *config.Config) (string, error) {
 }
 
 // Check returns an error if the broker would refuse cfg. It starts nothing.
-func Check(cfg *config.Config) error {
+func Check(p Program, cfg *config.Config) error {
+	if err := p.validate(cfg); err != nil {
+		return err
+	}
 	_, err := broker.New(brokerOptions(cfg))
 	if err == nil {
 		err = leafnode.Check(leafOptions(cfg, nil, slog.New(slog.DiscardHandler)))

@@ -33,6 +33,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 			if !linked {
 				r = fleet.Report{Time: time.Now(), Hub: n.describeStandalone(&streams)}
 			}
+			r.Hub.Sinks = n.Sinks()
 			return r, linked
 		},
 	})

@@ -14,6 +14,9 @@ type Program struct {
 	Program config.Program // selects the name in texts, and the default store directory
 	Machine Machine
 
+	// Validate finds the mistakes in a configuration that package config cannot know. It may be nil.
+	Validate func(*config.Config) error
+
 	// Hooks returns what the program adds to n. [Start] calls it first, when n has only its
 	// configuration and its log. Without Hooks the node is a plain server.
 	Hooks func(n *Node) Hooks
@@ -22,10 +25,18 @@ type Program struct {
 	ownsProcess bool
 }
 
+func (p *Program) validate(cfg *config.Config) error {
+	if p.Validate == nil {
+		return nil
+	}
+	return Exit(ExitConfig, p.Validate(cfg))
+}
+
 // Hooks are all that a program adds to a node, in the order of the node's life. Any field may be
 // nil. Errors carry exit codes; see [Exit].
 //
-// Run and Command may call [Node.Reconfigure]. The other functions run under its lock already.
+// Run and Command may call [Node.Reconfigure]. Sinks runs at any time. The other functions run under
+// its lock already.
 type Hooks struct {
 	// Cluster makes the node a member of a cluster.
 	Cluster Cluster
@@ -37,6 +48,10 @@ type Hooks struct {
 	// StartLink starts a link with the node's configuration, or returns nil if that has none. It
 	// runs when clients can connect, and again for each restart of the link.
 	StartLink func() (*Link, error)
+	// Started runs when the start can no longer fail, so Stop will follow.
+	Started func()
+	// Sinks describes the node's sinks. It does not wait.
+	Sinks func() []fleet.Sink
 	// Run runs in the background while [Serve] does.
 	Run func(context.Context)
 	// Command runs the admin commands that neither the node, its cluster nor its link takes.

@@ -120,6 +120,7 @@ var settings = []setting{
 		}
 		return &e
 	}},
+	{"sinks", applied, func(c *config.Config) any { return c.Sinks }},
 	{"edges.jwt_rights", applied, func(c *config.Config) any { return c.Edges != nil && c.Edges.JWTRights }},
 	{"edges.users", applied, func(c *config.Config) any { // this entry detects only changes to the users' rights
 		rights := map[string]plan.Rights{}
@@ -353,6 +354,9 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	}
 	if len(refused) > 0 {
 		return nil, &config.Error{Problems: refused}
+	}
+	if err := n.program.validate(next); err != nil {
+		return nil, err
 	}
 	leafs := n.leafOptions(next)
 	if err := leafnode.Check(leafs); err != nil {

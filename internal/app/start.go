@@ -38,6 +38,9 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			return n, Exit(ExitConfig, err)
 		}
 	}
+	if err := p.validate(cfg); err != nil {
+		return n, err
+	}
 	if p.Hooks != nil {
 		n.hooks = p.Hooks(n)
 	}
@@ -147,6 +150,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.web != nil {
 		n.docs.Store(monitor.NewDocuments(n.source()))
 	}
+	call(n.hooks.Started)
 	n.ready.Store(int64(max(time.Since(n.start), 1))) // store at least 1: a coarse clock may measure 0, which means "still starting"
 	return n, nil
 }

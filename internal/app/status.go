@@ -89,6 +89,7 @@ func (n *Node) Status() admin.Status {
 	if link := n.link.Load(); link != nil {
 		link.Describe(&st)
 	}
+	st.Sinks = n.Sinks()
 	st.NameConflicts = n.Names.Conflicts()
 	if r, ok := n.Fleet(); ok {
 		st.HubAdvice = r.Advice

@@ -71,7 +71,7 @@ func (n *Node) metricsSource(public bool) (*metrics.Source, error) {
 	}
 	return &metrics.Source{
 		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Fleet: n.Fleet, Cluster: n.surveyCluster, MQTT: n.mqttTotals,
-		LeafNodes: n.describeLeafs, Public: public,
+		LeafNodes: n.describeLeafs, Sinks: n.Sinks(), Public: public,
 		Healthy: func() bool {
 			code, _, err := n.docs.Load().Health(nil)
 			return err == nil && code == http.StatusOK

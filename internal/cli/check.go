@@ -34,7 +34,7 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if err := app.Check(cfg); err != nil {
+	if err := app.Check(f.program.Server, cfg); err != nil {
 		return err
 	}
 	for _, w := range cfg.Warnings {

@@ -144,6 +144,13 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	} else {
 		row("jetstream", "off")
 	}
+	for i := range st.Sinks {
+		s := &st.Sinks[i]
+		row("sink "+accounts.Label(s.Account, s.Name), "%s: %s", s.Destination, s.Summary)
+		for _, e := range s.Events {
+			row("", "%s ago, %s", fleet.Span(max(time.Since(e.Time), 0)), e.Text)
+		}
+	}
 	if h := st.Hub; h != nil {
 		if h.ProxyError != "" {
 			row("proxy", "none is used: %s", h.ProxyError)

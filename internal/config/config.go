@@ -108,6 +108,7 @@ type Config struct {
 	Uplink  *Uplink  // hub (edge only); nil: the edge works alone
 	Exports []Export // exports (edge only)
 	Edges   *Edges   // edges (hub only); nil: no edge can connect
+	Sinks   []Sink   // sinks (hub only)
 	Cluster *Cluster // cluster (hub only); nil: a single hub
 	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
 	Tags    []string // server_tags, in lower case; they decide on which nodes streams are placed

@@ -127,6 +127,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: only(Edge)},
 		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: commaLists(&c.Exports, c.exports), only: only(Edge)},
 		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
+		{names: []string{"sinks"}, accepts: "a list of " + acceptsSink, set: c.sinks, only: only(Hub)},
 		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
@@ -580,7 +581,7 @@ func accountKey(to *string) func(*decoder, value, string) {
 	}
 }
 
-// checkLink validates the accounts that exports and edge logins name.
+// checkLink validates the accounts that exports, sinks and edge logins name.
 func (d *decoder) checkLink(c *Config, at func(string) value) {
 	check := func(v value, name, what string) {
 		i := slices.IndexFunc(c.Accounts, func(a Account) bool { return a.Name == name })
@@ -607,6 +608,9 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 	}
 	for _, e := range c.Exports {
 		check(at("exports"), e.Account, "its streams are not served")
+	}
+	for i := range c.Sinks {
+		check(at("sinks"), c.Sinks[i].Account, "its sinks have nothing to write")
 	}
 	if c.Link.Account != "" || c.UsesLink() {
 		check(at("link.account"), c.Link.Account, "it can have no imports or exports")
@@ -689,6 +693,9 @@ func (d *decoder) check(c *Config) {
 				Remedy: "the only connection types here are " + strings.Join(served, ", ") + ": add one to allowed_connection_types",
 			})
 		}
+	}
+	if len(c.Sinks) > 0 && !c.JetStream.Enabled {
+		d.fail(at("sinks"), "a sink reads a stream of JetStream, which is off", "", "turn `jetstream` on, or remove `sinks` from this node")
 	}
 	if len(c.Exports) > 0 && !c.JetStream.Enabled {
 		d.fail(at("exports"), "streams can only be exported with JetStream, which is off", "", "turn `jetstream` on")

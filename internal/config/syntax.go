@@ -139,7 +139,7 @@ func describeUnparsed(p *Problem, text string) bool {
 }
 
 // unquoted matches a secret without quotes, up to the next blank.
-var unquoted = regexp.MustCompile(`(?i)(?:password|pass|token)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
+var unquoted = regexp.MustCompile(`(?i)(?:password|pass|token|postgres(?:ql)?://)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
 
 // restOfSecret reports whether name, which the parser took for a key, is really the rest of an
 // unquoted secret after a comma or semicolon on that line.

@@ -46,6 +46,7 @@ type Hub struct {
 	History []*int64 `json:"history"`
 	Streams []Stream `json:"streams"`
 	Nodes   []Node   `json:"nodes"`
+	Sinks   []Sink   `json:"sinks,omitempty"` // as the reporting node sees them; only the page has them
 }
 
 // Stream is a hub stream that edges export to.

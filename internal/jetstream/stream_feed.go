@@ -9,7 +9,7 @@ import (
 	"petiole/storage"
 )
 
-// This file has the methods through which package sync/feed reads a stream.
+// This file has the methods through which packages sync/feed and hub/sink read a stream.
 
 // ServeFeeds says that edges may read this server's streams over the link. A stream's backup then has
 // an epoch, even if no edge has read the stream yet.

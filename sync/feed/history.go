@@ -42,28 +42,7 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 	return w.Through <= end.Last && !command.Newer(w.Version, end.Version)
 }
 
-// shared returns the last sequence up to which the edge's copy and the hub's stream have the same
-// history. found is false if they have no epoch in common.
-// An epoch is a period in which one hub node serves the stream
-// without interruption. shared finds the newest epoch that is in both lists, and returns the lower
-// of the two sequences at which it ends. The edge's last epoch ends at through, and the hub's at
-// last.
-func shared(own []command.Epoch, through uint64, hubs []command.Epoch, last uint64) (_ uint64, found bool) {
-	end := func(list []command.Epoch, i int, last uint64) uint64 {
-		if i+1 < len(list) {
-			return min(list[i+1].Last, last)
-		}
-		return last
-	}
-	for i := len(own) - 1; i >= 0; i-- {
-		if k := indexOf(hubs, own[i].ID); k >= 0 {
-			return min(end(own, i, through), end(hubs, k, last)), true
-		}
-	}
-	return 0, false
-}
-
-// sharedMessages is like shared for a stream from a backup that has no epochs. It compares the
+// sharedMessages is like [command.Shared] for a stream from a backup that has no epochs. It compares the
 // messages of the old import and the new one, and returns the last sequence at which they agree
 // before they first differ. A message's timestamp tells it from any other.
 func sharedMessages(was, is storage.Store) (through uint64, _ error) {
@@ -82,11 +61,11 @@ func sharedMessages(was, is storage.Store) (through uint64, _ error) {
 	return through, err
 }
 
-// sharedFormer is like shared for a history that the import has left. is has the messages of the
+// sharedFormer is like [command.Shared] for a history that the import has left. is has the messages of the
 // rebuilt import, and origin and epochs are those of the hub's stream.
 func sharedFormer(was *api.FormerImport, is storage.Store, origin string, epochs []command.Epoch) uint64 {
 	r := varint.NewReader(was.Epochs)
-	if through, found := shared(command.ReadEpochs(&r), was.Through, epochs, is.State().Last); found {
+	if through, found := command.Shared(command.ReadEpochs(&r), was.Through, epochs, is.State().Last); found {
 		return through
 	}
 	if m, err := is.Load(was.First); was.Origin != origin && (err != nil || m.Time != was.FirstTime) {
@@ -95,7 +74,7 @@ func sharedFormer(was *api.FormerImport, is storage.Store, origin string, epochs
 	return min(was.Through, max(is.SeqAtTime(was.LastTime+1), 1)-1)
 }
 
-// sharedByTime is like shared for a mirror or a source, whose newest message has the mark newest.
+// sharedByTime is like [command.Shared] for a mirror or a source, whose newest message has the mark newest.
 // If the hub's stream has another identity, only that very message proves a common history.
 func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyMark, sameOrigin bool) uint64 {
 	if m, err := store.Load(newest.Seq); err == nil && m.Time == newest.Time {

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/sync/carrier"
 )
@@ -266,7 +267,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 	src := old.SharedConfig().Mirror
 	pos := old.CopyPosition(src)
 	var found bool
-	if c.Shared, found = shared(old.OriginEpochs(src), pos.Through, f.epochs, f.batch.through); !found {
+	if c.Shared, found = command.Shared(old.OriginEpochs(src), pos.Through, f.epochs, f.batch.through); !found {
 		err = old.View(func(was storage.Store, _ sync.Locker) error {
 			return f.local(func(is storage.Store) (err error) {
 				c.Shared, err = sharedMessages(was, is)

@@ -133,7 +133,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return e.rebuild(f, "the hub's stream was recreated or restored")
 	}
 	resume := command.CopyPosition{Origin: g.Origin, Epoch: epochs[len(epochs)-1].ID}
-	switch through, found := shared(known, pos.Through, epochs, g.Last); {
+	switch through, found := command.Shared(known, pos.Through, epochs, g.Last); {
 	case found:
 		resume.Through = through
 	case g.Origin == pos.Origin && len(known) == 0 && g.Shared == 0:

@@ -21,6 +21,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/protocol/network"
 	"petiole/storage/vfs"
@@ -70,6 +71,8 @@ type Status struct {
 	// hub, for its connected edges.
 	Imports []feed.Status    `json:"imports,omitempty"`
 	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
+	// Sinks describes the tables and directories into which a hub writes streams.
+	Sinks []fleet.Sink `json:"sinks,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/escape"
 )
 
@@ -76,6 +77,12 @@ func (st *Status) Troubles() []Trouble {
 	if st.Refused != nil {
 		for _, reason := range st.Refused.Reasons {
 			other("the previous configuration is in force, because the reload failed: %s", reason)
+		}
+	}
+	for i := range st.Sinks {
+		s := &st.Sinks[i]
+		for _, text := range s.Problems {
+			other("sink %s: %s", accounts.Label(s.Account, s.Name), text)
 		}
 	}
 	for _, text := range st.NameConflicts {

@@ -4,7 +4,7 @@ import { Locked, Unready, edges, fleet, forget, now, read } from './data.js';
 import { $, announce, figure, put, set, sign } from './draw.js';
 import { drawHere, drawPanel } from './edge.js';
 import * as login from './login.js';
-import { announceNodes, drawIll, drawInvitations, drawServer, illNodes } from './server.js';
+import { announceHub, drawIll, drawInvitations, drawServer, hubIsIll } from './server.js';
 import { clearTable, drawTable, rowOf, updateRows } from './table.js';
 import { minute, number, plural, states, toSecond } from './words.js';
 
@@ -19,11 +19,11 @@ function drawVerdict() {
   const [silent, behind, check, awaited, step, revoked] = Object.keys(states).map(count), members = all.length - revoked;
   const act = all.filter(edge => edge.act).length, alone = all.filter(edge => edge.state === 'behind' && !edge.act).length;
   const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 || members === 1 ? 'is' : 'are'} in step.`;
-  const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : illNodes().length ? '' : 'Nothing to do.';
+  const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : hubIsIll() ? '' : 'Nothing to do.';
   const invited = fleet.invitations.length;
 
-  if (illNodes().length && !act) {
-    announceNodes(members && inStep, awaited && `${number(awaited)} ${awaited === 1 ? 'is' : 'are'} reconnecting.`);
+  if (hubIsIll() && !act) {
+    announceHub(members && inStep, awaited && `${number(awaited)} ${awaited === 1 ? 'is' : 'are'} reconnecting.`);
   } else if (!members && invited) {
     announce('', 'No edge yet', `${plural(invited, 'invitation')} ${invited === 1 ? 'is' : 'are'} unused.`, 'An edge appears here as soon as it has linked.');
   } else if (!members) {
@@ -39,7 +39,7 @@ function drawVerdict() {
   } else {
     announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
   }
-  $('invite').hidden = members + invited + illNodes().length > 0;
+  $('invite').hidden = members + invited > 0 || hubIsIll();
   drawInvitations();
   if (all.length) $('total').replaceChildren(figure('Edges silent or behind, last 24 h', fleet.hub.history, 20));
 

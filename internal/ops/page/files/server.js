@@ -9,19 +9,25 @@ function table(title, heads, lines) {
     : html('p.soft', 'None'));
 }
 
-export const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
+const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
+const illSinks = () => (fleet.hub.sinks || []).filter(sink => sink.problems);
+const label = ({ account, name }) => account ? `${account}: ${name}` : name;
 
-export function announceNodes(...rest) {
-  const ill = illNodes();
-  announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
+export const hubIsIll = () => illNodes().length + illSinks().length > 0;
+
+export function announceHub(...rest) {
+  const ill = illNodes(), sinks = illSinks();
+  if (!ill.length) announce(sign('check', true), sinks.length > 1 ? `${sinks.length} sinks need you` : `Sink ${label(sinks[0])} needs you`, '', ...rest);
+  else announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
 }
 
 const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked' && edge.refused).length;
 
-// drawIll lists the nodes in trouble, and the causes that many edges share, below the verdict of any view.
+// drawIll lists the nodes and sinks in trouble, and the causes that many edges share, below the verdict of any view.
 export function drawIll() {
   $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
     ...[...fleet.advice || [], ...(fleet.hub.streams || []).flatMap(stream => stream.advice || [])].map(text => html('li', html('strong.act', 'The hub'), ': ', ...prose(text))),
+    ...illSinks().flatMap(sink => sink.problems.map(text => html('li', html('strong.act', `Sink ${label(sink)}`), ': ', ...prose(text), '.'))),
     dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }
@@ -35,14 +41,17 @@ export function drawInvitations() {
     html('ul', ...all.slice(0, most).map(line), all.length > most ? html('li', ...prose('`hub edges` lists the others.')) : '')));
 }
 
+const sinkLine = sink => html('p', html(sink.problems ? 'strong.act' : 'strong', label(sink)), ` into ${sink.destination}: `, ...prose(sink.summary));
+
 export function drawServer() {
   const { name, started } = fleet.hub, nodes = fleet.hub.nodes || [], streams = fleet.hub.streams || [];
   const runs = started ? `It has been running for ${span(now - started)}.` : '';
-  if (illNodes().length) announceNodes(runs);
+  if (hubIsIll()) announceHub(runs);
   else if (nodes.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, `The hub has been running for ${span(now - started)}.`);
   else announce(sign('step'), `${name} is well`, runs, fleet.alone ? 'It has no link: neither to a hub, nor for edges.' : '');
   $('hub').replaceChildren(
     table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
     table('Streams', ['Name', 'Messages', 'Size', 'Rate'],
-      streams.map(s => [s.account ? `${s.account}: ${s.name}` : s.name, s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])));
+      streams.map(s => [label(s), s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])),
+    fleet.hub.sinks ? html('section', html('h2.part', 'Sinks'), ...fleet.hub.sinks.map(sinkLine)) : '');
 }

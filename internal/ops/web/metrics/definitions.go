@@ -47,6 +47,13 @@ var definitions = []definition{
 	{"log_stall_seconds", "", "For how long the disk has not answered; 0 if it does."},
 	{"damaged_messages_total", "", "Messages lost to damaged files since the start."},
 
+	{"sink_waiting_messages", "account sink", "Messages that the sink has not written yet."},
+	{"sink_lag_seconds", "account sink", "For how long the oldest of the sink's messages has waited."},
+	{"sink_overdue", "account sink", "1 if a message has waited five minutes longer than the sink intends."},
+	{"sink_failing", "account sink", "1 while the sink has an error; the status names it."},
+	{"sink_recent_events", "account sink", "Kinds of events, such as gaps and restores, that the sink has recorded within a day."},
+	{"sink_messages_total", "account sink outcome", "Messages that were written as JSON, written raw, skipped as repeated, or missed. All nodes report the same totals."},
+
 	{"streams", "", "Streams, those out of service included."},
 	{"stream_up", "account stream", "1 if the stream is served, 0 if its files are damaged."},
 	{"stream_messages", "account stream", "Messages that the stream holds."},

@@ -17,7 +17,7 @@ import (
 	"petiole/internal/ops/admin"
 )
 
-// Source provides the data for the metrics. Engine, Cluster, MQTT and LeafNodes may be nil. All other
+// Source provides the data for the metrics. Engine, Cluster, MQTT, LeafNodes and Sinks may be nil. All other
 // fields are required.
 type Source struct {
 	Program, Version string
@@ -29,7 +29,8 @@ type Source struct {
 	Cluster          func(*admin.Status)         // fills in routes, replicas and gateways
 	MQTT             func() *admin.MQTT          // returns nil if MQTT is off
 	LeafNodes        func() *admin.LeafNodes     // returns nil without leaf nodes and remotes
-	Public           bool                        // true if the scraper has not logged in; the metrics then count the edges but do not name them
+	Sinks            []fleet.Sink
+	Public           bool // true if the scraper has not logged in; the metrics then count the edges but do not name them
 }
 
 // These constants bound the cost of a scrape, mainly by limiting how many objects get time series
@@ -112,6 +113,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if src.Engine != nil {
 		s.jetstream()
+	}
+	for i := range src.Sinks {
+		s.sink(&src.Sinks[i])
 	}
 	if src.Cluster != nil {
 		s.cluster()

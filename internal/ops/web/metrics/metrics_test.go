@@ -71,7 +71,8 @@ func source(t *testing.T) *metrics.Source {
 			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
 			return r, ok
 		},
-		MQTT: func() *admin.MQTT { return &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}} },
+		Sinks: []fleet.Sink{{Name: "SALES", Committed: sample.Start, Waiting: 1450, Lag: 180, Error: "connection refused"}},
+		MQTT:  func() *admin.MQTT { return &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}} },
 		LeafNodes: func() *admin.LeafNodes {
 			return &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}}
 		},
@@ -132,6 +133,7 @@ func TestMetrics(t *testing.T) {
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
 		"petiole_edge_budget_used_ratio": 0.25,
 		"petiole_mqtt_queued_messages":   5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
+		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
 		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,
 	} {

@@ -1,0 +1,202 @@
+package sink
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/internal/access/secret"
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/storage"
+)
+
+// These decide what the status says, and when the check fails.
+const (
+	slowCall      = 10 * time.Second // a longer call of the destination shows as an error
+	errorPatience = time.Minute
+	lagPatience   = 5 * time.Minute // in addition to Limits.Every
+	eventLifetime = 24 * time.Hour
+)
+
+// progress is what a node knows about a sink. It does no I/O, so the status never waits for a
+// destination.
+type progress struct {
+	now func() time.Time
+
+	mu       sync.Mutex
+	position Position
+	moved    time.Time // when the position last changed, by this node's clock
+	replica  *replica  // nil if this node does not have the stream
+	identity string    // of the last one that it had
+	before   holes     // of that stream, when this node first saw it
+	backlog  backlog
+
+	calling time.Time // when the running call of the destination began, or zero
+	err     string
+	failing time.Time // when the errors began, or zero
+}
+
+// replica is the state of this node's copy of the stream.
+type replica struct {
+	storage.State
+	identity string
+	leading  bool
+	isNew    bool // the stream is younger than the sink
+}
+
+// setReplica records the stream's state, and returns how long the oldest message has waited.
+func (p *progress) setReplica(r *replica) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.replica = r
+	if r != nil {
+		if r.identity != p.identity {
+			p.backlog, p.before = nil, holes{}
+			if !r.isNew {
+				p.before = holes{Through: r.Last, Count: r.Last - r.Msgs}
+			}
+		}
+		p.identity = r.identity
+		if state := &p.position.State; state.Identity == r.identity {
+			state.Last = max(state.Last, r.Last)
+		}
+	}
+	written, last := p.span()
+	p.backlog = p.backlog.update(written, last, p.now())
+	return p.backlog.lag(p.now())
+}
+
+// span returns how far the stream is written, and where it ends. The caller holds mu.
+func (p *progress) span() (written, last uint64) {
+	switch {
+	case p.replica == nil:
+		return p.position.Sequence, p.position.State.Last
+	case p.replica.identity != p.position.State.Identity:
+		return 0, p.replica.Last
+	}
+	return p.position.Sequence, p.replica.Last
+}
+
+func (p *progress) holesBefore() holes {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.before
+}
+
+// setPosition records the destination's position, and returns how long it has not changed. If this
+// node has seen the stream grow since that commit, it raises pos.State.Last. So the backlog of a
+// deleted stream can be counted.
+func (p *progress) setPosition(pos *Position) (age time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := p.now()
+	switch {
+	case !p.position.exists() && pos.Time.Before(now):
+		p.moved = pos.Time
+	case pos.Token != p.position.Token:
+		p.moved = now
+	}
+	if was := &p.position; pos.State.Identity == was.State.Identity && pos.epoch() == was.epoch() {
+		pos.State.Last = max(pos.State.Last, was.State.Last)
+	}
+	if pos.exists() {
+		p.before = holes{} // if the table is dropped, its refill is no first start
+	}
+	p.position = *pos
+	return now.Sub(p.moved)
+}
+
+// beginCall records that the sink waits for its destination, until it calls end.
+func (p *progress) beginCall() (end func(error)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.calling = p.now()
+	return func(err error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if err != nil && p.failing.IsZero() {
+			p.failing = p.calling
+		}
+		p.calling = time.Time{}
+	}
+}
+
+// setError records an error, or with nil the end of all errors. It returns the error's text, and
+// whether that has changed.
+func (p *progress) setError(err error) (text string, changed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil {
+		p.failing = time.Time{}
+	} else {
+		text = escape.Line(secret.MaskKeys(err.Error()))
+		if p.failing.IsZero() {
+			p.failing = p.now()
+		}
+	}
+	changed, p.err = text != p.err, text
+	return text, changed
+}
+
+// describe completes a sink's status. every is how long messages are meant to wait.
+func (p *progress) describe(s *fleet.Sink, every time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now, pos := p.now(), &p.position
+	s.Committed, s.Sequence = pos.Time, pos.Sequence
+	s.Written, s.Raw, s.Repeated, s.Missed = pos.Written, pos.Raw, pos.Repeated, pos.Missed
+	written, last := p.span()
+	s.Waiting = last - min(written, last)
+	s.Writer = p.replica != nil && p.replica.leading
+	lag := p.backlog.lag(now)
+	s.Lag, s.Overdue = lag.Seconds(), pos.exists() && lag-every >= lagPatience
+
+	failing := p.failing
+	s.Error = p.err
+	if s.Error == "" && !p.calling.IsZero() && now.Sub(p.calling) >= slowCall {
+		s.Error, failing = errSilent.Error(), p.calling
+	}
+	s.Summary = summarize(s, lag)
+	switch {
+	case s.Error != "" && (s.Overdue || now.Sub(failing) >= errorPatience):
+		s.Problems = append(s.Problems, fmt.Sprintf("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error))
+	case s.Overdue:
+		remedy := "check the load of the destination and of the hub"
+		if !s.Writer {
+			remedy = "see the status of the stream's leader"
+		}
+		s.Problems = append(s.Problems, fmt.Sprintf("%s is behind, with %s waiting for %s: %s", s.Destination, fleet.Number(s.Waiting), fleet.Span(lag), remedy))
+	}
+	for _, e := range pos.recent(now) {
+		text := escape.Line(e.Text)
+		s.Events = append(s.Events, fleet.SinkEvent{Time: e.Time, Kind: string(e.Kind), Text: text})
+		s.Problems = append(s.Problems, fmt.Sprintf("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text))
+	}
+}
+
+// summarize returns [fleet.Sink.Summary].
+func summarize(s *fleet.Sink, lag time.Duration) string {
+	line := "nothing waiting"
+	if s.Committed.IsZero() {
+		line = "no position yet"
+	} else if s.Waiting > 0 {
+		line = fmt.Sprintf("%s waiting for %s", fleet.Number(s.Waiting), fleet.Span(lag))
+	}
+	total := func(n uint64, what string) {
+		if n > 0 {
+			line += fmt.Sprintf(", %s %s", fleet.Number(n), what)
+		}
+	}
+	total(s.Written, "written")
+	total(s.Raw, "written raw")
+	total(s.Repeated, "skipped as repeats")
+	total(s.Missed, "missed")
+	switch {
+	case s.Error != "":
+		line += "; " + s.Error
+	case !s.Writer && !s.Committed.IsZero():
+		line += "; the stream's leader writes"
+	}
+	return line
+}

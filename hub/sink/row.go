@@ -1,0 +1,110 @@
+package sink
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
+)
+
+// origin has the values of the headers that the hub adds to an exported message, in the order of
+// originKeys. A missing header is nil.
+type origin [4][]byte
+
+var originKeys = []string{command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime}
+
+func (o *origin) edge() []byte     { return o[0] }
+func (o *origin) sequence() []byte { return o[2] }
+func (o *origin) time() []byte     { return o[3] }
+
+// NewRow converts a message. The row shares no memory with it.
+func NewRow(m *storage.Message) Row {
+	from, headers := splitHeaders(m.Header)
+	stored := time.Unix(0, m.Time).UTC()
+	r := Row{
+		Time: stored, ID: idOf(m, &from), Edge: text(from.edge()), Subject: text([]byte(m.Subject)),
+		Payload: bytes.Clone(m.Data), JSON: ValidJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
+	}
+	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
+	if t, err := time.Parse(time.RFC3339Nano, string(from.time())); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
+		r.Time = t.UTC()
+	}
+	return r
+}
+
+// idOf returns a message's ID. Destinations store it, so the algorithm must never change.
+func idOf(m *storage.Message, from *origin) [16]byte {
+	b := make([]byte, 0, 256)
+	if from.edge() != nil && from.sequence() != nil && from.time() != nil {
+		b = append(b, 'e')
+		for _, value := range from {
+			b = append(binary.AppendUvarint(b, uint64(len(value))), value...)
+		}
+	} else {
+		b = append(b, 'h')
+		b = binary.BigEndian.AppendUint64(b, m.Seq)
+		b = binary.BigEndian.AppendUint64(b, uint64(m.Time))
+	}
+	b = append(binary.AppendUvarint(b, uint64(len(m.Subject))), m.Subject...)
+	h := sha256.New()
+	h.Write(b)
+	h.Write(m.Data)
+	return [16]byte(h.Sum(b[:0]))
+}
+
+// splitHeaders returns the origin headers, and the publisher's own as a JSON object, or nil. A key
+// that occurs more than once has a list of values.
+func splitHeaders(block []byte) (from origin, own []byte) {
+	var object map[string]any
+	for key, value := range wire.Headers(block) {
+		if bytes.HasPrefix(key, []byte("Petiole-")) {
+			if i := slices.Index(originKeys, string(key)); i >= 0 {
+				from[i] = value
+			}
+			continue
+		}
+		if object == nil {
+			object = map[string]any{}
+		}
+		k, v := text(key), text(value)
+		switch earlier := object[k].(type) {
+		case string:
+			object[k] = []string{earlier, v}
+		case []string:
+			object[k] = append(earlier, v)
+		default:
+			object[k] = v
+		}
+	}
+	if object != nil {
+		own, _ = json.Marshal(object) // cannot fail for strings
+	}
+	return from, own
+}
+
+// text returns b with \xNN in place of NUL and invalid UTF-8, which PostgreSQL refuses.
+func text(b []byte) string {
+	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 {
+		return string(b)
+	}
+	var s strings.Builder
+	for len(b) > 0 {
+		r, n := utf8.DecodeRune(b)
+		if r == 0 || r == utf8.RuneError && n == 1 {
+			fmt.Fprintf(&s, `\x%02x`, b[0])
+		} else {
+			s.Write(b[:n])
+		}
+		b = b[n:]
+	}
+	return s.String()
+}

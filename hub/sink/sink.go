@@ -1,0 +1,259 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+const (
+	pollInterval  = time.Second      // how often a node looks at its copy of the stream
+	watchInterval = 10 * time.Second // how often a node that does not write reads the position
+	// staleAfter is the age from which a position is an error, so the check fails at five minutes.
+	staleAfter = 5*time.Minute - errorPatience
+
+	minRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
+	// A call's timeout doubles whenever it expires, so that a slow destination still makes progress.
+	minTimeout, maxTimeout = time.Minute, 16 * time.Minute
+	// stopGrace is how long a stop waits for the last commit, and then again for its cancellation.
+	stopGrace = time.Second
+)
+
+var errSilent = errors.New("it does not answer: check its server or its disk, the network and locks")
+
+// Cluster is what a sink needs from a hub with several nodes.
+type Cluster interface {
+	// Leader returns the node that leads a stream, or "", and whether the stream exists.
+	Leader(account, stream string) (node string, exists bool)
+	// RequireArrivals returns an error until all nodes keep an edge's time in the origin headers.
+	RequireArrivals() error
+}
+
+// Options configure a sink. Only Account and Cluster may be zero.
+type Options struct {
+	Name, Account, Stream string
+
+	Destination Destination // the sink closes it
+	Label       string      // names the destination, such as "table sales"
+
+	Engine  *jetstream.Engine
+	Cluster Cluster
+	Now     func() time.Time
+	Log     *slog.Logger
+}
+
+// Sink writes a stream while this node leads it, and otherwise watches the position.
+type Sink struct {
+	o        Options
+	account  string // as the engine names it
+	limits   Limits
+	started  time.Time
+	progress progress
+
+	sampling  sync.Mutex       // keeps samples in order
+	wake      lifecycle.Signal // ends the pause between two attempts
+	displaced atomic.Bool      // another hub writes to the destination, so this sink waits for a reload
+	stopping  chan struct{}
+	cancel    context.CancelFunc
+	done      chan struct{}
+
+	// Only the goroutine of run uses these.
+	claim          claim
+	retry, timeout time.Duration
+	gapLogged      time.Time // a stream with tight limits has a gap in each batch
+}
+
+// Start starts a sink. It does not wait for the destination.
+func Start(o Options) *Sink {
+	o.Log = o.Log.With("sink", accounts.Label(o.Account, o.Name), "destination", o.Label)
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &Sink{
+		o: o, account: cmp.Or(o.Account, accounts.Global), limits: o.Destination.Limits(), started: o.Now(), progress: progress{now: o.Now},
+		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
+	}
+	s.sample()
+	go func() {
+		defer close(s.done)
+		var polling sync.WaitGroup
+		polling.Go(s.poll)
+		s.run(ctx)
+		o.Destination.Close()
+		polling.Wait()
+	}()
+	return s
+}
+
+// Stop commits the rows that the sink has collected, if that is quick, and ends the sink. It abandons
+// a call that ignores its context, such as a write to a dead network mount.
+func (s *Sink) Stop() {
+	close(s.stopping)
+	for range 2 {
+		select {
+		case <-s.done:
+		case <-time.After(stopGrace):
+		}
+		s.cancel()
+	}
+}
+
+// Reloaded makes a failing sink try again at once. One that has given way to another hub takes over.
+func (s *Sink) Reloaded() {
+	s.displaced.Store(false)
+	s.wake.Wake()
+}
+
+// Status describes the sink. It does not wait for the destination.
+func (s *Sink) Status() fleet.Sink {
+	s.sample()
+	st := fleet.Sink{Name: escape.Line(s.o.Name), Account: s.o.Account, Stream: s.o.Stream, Destination: escape.Line(s.o.Label)}
+	s.progress.describe(&st, s.limits.Every)
+	return st
+}
+
+func (s *Sink) stopped() bool {
+	select {
+	case <-s.stopping:
+		return true
+	default:
+		return false
+	}
+}
+
+// led returns the stream if this node leads it, or nil.
+func (s *Sink) led() *jetstream.Stream {
+	if st, ok := s.o.Engine.StreamOf(s.account, s.o.Stream); ok && st.Leading() {
+		return st
+	}
+	return nil
+}
+
+// sample records the stream's state, and returns how long the oldest message has waited.
+func (s *Sink) sample() time.Duration {
+	s.sampling.Lock()
+	defer s.sampling.Unlock()
+	st, ok := s.o.Engine.StreamOf(s.account, s.o.Stream)
+	if !ok {
+		return s.progress.setReplica(nil)
+	}
+	return s.progress.setReplica(&replica{State: st.DurableState(), identity: st.Identity(), leading: st.Leading(), isNew: st.Created().After(s.started)})
+}
+
+// poll follows the stream, also while the destination hangs. It wakes run when this node begins to lead.
+func (s *Sink) poll() {
+	changed := lifecycle.NewSignal()
+	defer s.o.Engine.WatchStreams(changed.Wake)()
+	var led *jetstream.Stream
+	for {
+		s.sample()
+		if now := s.led(); now != led {
+			led = now
+			s.wake.Wake()
+		}
+		select {
+		case <-changed:
+		case <-time.After(pollInterval):
+		case <-s.stopping:
+			return
+		}
+	}
+}
+
+// run writes or watches until the sink stops.
+func (s *Sink) run(ctx context.Context) {
+	for !s.stopped() {
+		pause := watchInterval
+		if st := s.led(); st != nil {
+			if err := s.write(ctx, st); !errors.Is(err, errEnded) {
+				s.report(err)
+			}
+			s.retry = min(max(2*s.retry, minRetry), maxRetry)
+			pause = s.retry
+		} else if err := s.watch(ctx); err != nil {
+			s.report(err)
+			pause = maxRetry
+		} else {
+			s.report(nil)
+		}
+		select {
+		case <-time.After(pause):
+		case <-s.wake:
+		case <-s.stopping:
+		}
+	}
+}
+
+// report records an error, or with nil that the sink works. It logs each change.
+func (s *Sink) report(err error) {
+	if err == nil {
+		s.retry = 0
+	}
+	text, changed := s.progress.setError(err)
+	switch {
+	case !changed || s.stopped():
+	case err != nil:
+		s.o.Log.Warn("a sink fails, and keeps trying", "error", text)
+	default:
+		s.o.Log.Info("a sink works")
+	}
+}
+
+// call runs a method of the destination with a timeout.
+func (s *Sink) call(ctx context.Context, method func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	end := s.progress.beginCall()
+	err := method(ctx)
+	end(err)
+	if err != nil && ctx.Err() != nil {
+		s.timeout = min(2*s.timeout, maxTimeout)
+		return errSilent
+	}
+	return err
+}
+
+// watch returns an error unless another node writes the stream, and this node could take over.
+func (s *Sink) watch(ctx context.Context) error {
+	var pos Position
+	err := s.call(ctx, func(ctx context.Context) (err error) {
+		pos, err = s.o.Destination.Peek(ctx)
+		return err
+	})
+	if err := cmp.Or(err, pos.checkStream(s.o.Account, s.o.Stream)); err != nil {
+		return err
+	}
+	age := s.progress.setPosition(&pos)
+	leader, exists := s.leader()
+	const remedy = "see its status, give all nodes the same `sinks`, and let them share any directory"
+	switch {
+	case !exists:
+		return fmt.Errorf("there is no stream %s: create it, let an edge export to it, or correct `stream` and `account`", accounts.Label(s.o.Account, s.o.Stream))
+	case leader == "":
+		return fmt.Errorf("stream %s is out of service or has no leader: the status says why", s.o.Stream)
+	case !pos.exists():
+		return fmt.Errorf("node %s leads the stream, but has written no position: %s", leader, remedy)
+	case age >= staleAfter:
+		return fmt.Errorf("node %s leads the stream, but has not written since %s: %s", leader, pos.Time.UTC().Format(time.RFC3339), remedy)
+	}
+	return nil
+}
+
+// leader returns the other node that leads the stream, or "", and whether the stream exists.
+func (s *Sink) leader() (node string, exists bool) {
+	if s.o.Cluster != nil {
+		return s.o.Cluster.Leader(s.account, s.o.Stream)
+	}
+	_, online := s.o.Engine.StreamOf(s.account, s.o.Stream)
+	_, offline := s.o.Engine.OfflineSpec(s.account, s.o.Stream)
+	return "", online || offline
+}

@@ -1,0 +1,282 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage"
+)
+
+const (
+	// heartbeat is the longest time between two commits. They show other nodes that the leader has the
+	// sink, and show the leader that the position is still its own.
+	heartbeat = 30 * time.Second
+	// linger is the least time for which a row waits for others. It spares a database a commit for each.
+	linger = 50 * time.Millisecond
+)
+
+var (
+	// errEnded ends a writer without a fault: the sink stops, or this node no longer leads the stream.
+	errEnded     = errors.New("the writer has ended")
+	errSecondHub = errors.New("another hub writes there, so this one has stopped: give each hub a table or a directory of its own, then reload")
+)
+
+// CheckStream returns an error unless a sink can write such a stream. A sink counts each missing
+// sequence as a loss, so it refuses streams in which those are normal.
+func CheckStream(cfg *api.StreamConfig) error {
+	const remedy = "give the sink a file stream with limits retention"
+	switch m := cfg.Mirror; {
+	case cfg.Storage == api.MemoryStorage:
+		return fmt.Errorf("stream %s is in memory: %s", cfg.Name, remedy)
+	case cfg.Bucket() != "" || cfg.IsMQTT():
+		return fmt.Errorf("stream %s is a bucket, an object store or MQTT's own, and replaces its messages: %s", cfg.Name, remedy)
+	case cfg.Retention != api.LimitsPolicy:
+		return fmt.Errorf("stream %s removes what its consumers have read: %s", cfg.Name, remedy)
+	case m != nil && filters(m):
+		return fmt.Errorf("stream %s is a mirror with a filter, which skips sequences: give the sink a stream with a filtered source", cfg.Name)
+	}
+	return nil
+}
+
+func filters(src *api.StreamSource) bool {
+	filter := src.FilterSubject
+	if len(src.SubjectTransforms) > 0 { // if there are several, none selects everything
+		filter = src.SubjectTransforms[0].Source
+	}
+	return filter != "" && filter != ">"
+}
+
+// writer copies a stream during one epoch, until the first error. Its successor reads the position again.
+type writer struct {
+	*Sink
+	stream  *jetstream.Stream
+	changed lifecycle.Signal
+	deposed atomic.Bool
+
+	position  Position // as last committed
+	committed time.Time
+	pending   pending
+}
+
+// pending is what a writer has read after its position.
+type pending struct {
+	rows    []Row
+	bytes   int
+	gap     gap
+	through uint64
+}
+
+func (p *pending) add(m *storage.Message) {
+	row := NewRow(m)
+	p.gap.add(p.through+1, m.Seq-1)
+	p.rows, p.bytes, p.through = append(p.rows, row), p.bytes+row.Size(), m.Seq
+}
+
+func (p *pending) full(l Limits) bool {
+	return p.bytes >= l.Bytes || l.Rows > 0 && len(p.rows) >= l.Rows
+}
+
+// write runs a writer, and returns why it has ended.
+func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
+	if s.displaced.Load() {
+		return errSecondHub
+	}
+	if err := CheckStream(st.SharedConfig()); err != nil {
+		return err
+	}
+	if s.o.Cluster != nil {
+		if err := s.o.Cluster.RequireArrivals(); err != nil {
+			return fmt.Errorf("the cluster is not ready for sinks: %w", err)
+		}
+	}
+	w := &writer{Sink: s, stream: st, changed: lifecycle.NewSignal()}
+	depose := func() {
+		w.deposed.Store(true)
+		w.changed.Wake()
+	}
+	defer st.WatchRole(depose)()
+	defer st.OnDelete(depose)()
+	defer st.Watch(w.changed.Wake)()
+	err := w.open(ctx)
+	for err == nil {
+		err = w.step(ctx)
+	}
+	return err
+}
+
+func (w *writer) ended() bool { return w.stopped() || w.deposed.Load() || w.led() != w.stream }
+
+// open reads the position, and commits one that belongs to this epoch.
+func (w *writer) open(ctx context.Context) error {
+	var pos Position
+	var events []Event
+	err := w.call(ctx, func(ctx context.Context) (err error) {
+		pos, events, err = w.o.Destination.Open(ctx)
+		return err
+	})
+	if err := cmp.Or(err, pos.checkStream(w.o.Account, w.o.Stream)); err != nil {
+		return err
+	}
+	h, err := w.history()
+	switch {
+	case w.ended():
+		return errEnded
+	case err != nil:
+		return fmt.Errorf("stream %s: %w", w.o.Stream, err)
+	case w.claim.overwritten(&pos, h):
+		w.displaced.Store(true)
+		w.claim = claim{} // a reload takes over
+		return errSecondHub
+	}
+	w.progress.setPosition(&pos)
+	b := resume(pos, h, w.o.Now().UTC())
+	for _, e := range events {
+		e.Time = w.o.Now().UTC()
+		b.report(e)
+	}
+	if err := w.commit(ctx, b); err != nil {
+		return err
+	}
+	if epoch := w.position.epoch(); epoch != w.claim.epoch {
+		w.claim = claim{epoch, w.position.Time}
+	}
+	w.pending = pending{through: w.position.Sequence}
+	if hasKind(b.Events, Restore) {
+		return errEnded // the next writer opens the destination again; see [Repeats]
+	}
+	return nil
+}
+
+// history describes the stream, once a majority has confirmed this leader. Call it after reading the
+// position: a deposed leader would take its successor's commits for a restore.
+func (w *writer) history() (*history, error) {
+	if w.ended() {
+		return nil, errEnded
+	}
+	confirmed := make(chan error, 1)
+	w.stream.Read(func(err error) { confirmed <- err })
+	select {
+	case err := <-confirmed:
+		if err != nil {
+			return nil, err
+		}
+	case <-w.stopping:
+		return nil, errEnded
+	}
+	epochs, err := w.stream.Epochs()
+	if err != nil {
+		return nil, err
+	}
+	w.sample()
+	return &history{
+		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
+		last: w.stream.State().Last, before: w.progress.holesBefore(),
+	}, w.stream.AwaitDurable()
+}
+
+// step reads new messages, and then commits or waits.
+func (w *writer) step(ctx context.Context) error {
+	if err := w.read(); err != nil {
+		return cmp.Or(w.flush(ctx), err) // the stream may no longer have the pending rows
+	}
+	wait := heartbeat - w.o.Now().Sub(w.committed)
+	if w.pending.through > w.position.Sequence {
+		due := max(w.limits.Every, linger) - w.sample()
+		if due <= 0 || w.pending.full(w.limits) || w.hasNewGap() {
+			return w.flush(ctx)
+		}
+		wait = min(wait, due)
+	}
+	if wait <= 0 {
+		return w.commit(ctx, &Batch{Position: w.position})
+	}
+	w.report(nil) // not earlier: a destination may take a position, and refuse rows
+	select {
+	case <-w.changed:
+	case <-time.After(wait):
+	case <-w.stopping:
+	}
+	return nil
+}
+
+// hasNewGap reports whether the check would pass although the writer has found a gap.
+func (w *writer) hasNewGap() bool {
+	return !w.position.State.Before.covers(w.pending.gap) && !hasKind(w.position.recent(w.o.Now()), Gap)
+}
+
+// read adds durable messages to the pending batch until that is full. After an error it has added none.
+func (w *writer) read() error {
+	if w.ended() {
+		return errEnded
+	}
+	next, last := w.pending, w.stream.DurableState().Last
+	if err := CheckStream(w.stream.SharedConfig()); err != nil || last <= next.through {
+		return err
+	}
+	err := w.stream.View(func(storage.Store, sync.Locker) error {
+		return w.stream.Range(next.through+1, func(m storage.Message) bool {
+			next.add(&m)
+			return !next.full(w.limits)
+		})
+	})
+	switch {
+	case w.ended(): // the messages may belong to the next epoch
+		return errEnded
+	case err != nil:
+		return fmt.Errorf("read stream %s: %w", w.o.Stream, err)
+	case !next.full(w.limits) && next.through < last:
+		next.gap.add(next.through+1, last)
+		next.through = last
+	}
+	w.pending = next
+	return nil
+}
+
+// flush commits the pending batch, if there is one.
+func (w *writer) flush(ctx context.Context) error {
+	if w.pending.through == w.position.Sequence {
+		return nil
+	}
+	b := &Batch{Rows: w.pending.rows, Position: w.position}
+	b.Position.Sequence = w.pending.through
+	if w.pending.gap.count > 0 {
+		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
+	}
+	if err := w.commit(ctx, b); err != nil {
+		return err
+	}
+	w.pending, w.timeout = pending{through: w.position.Sequence}, minTimeout
+	w.report(nil)
+	return nil
+}
+
+func (w *writer) commit(ctx context.Context, b *Batch) error {
+	b.Position.Time, b.Position.State.Last = w.o.Now().UTC(), w.stream.DurableState().Last
+	err := w.call(ctx, func(ctx context.Context) (err error) {
+		w.position, err = w.o.Destination.Commit(ctx, b)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w.committed = w.o.Now()
+	w.progress.setPosition(&w.position)
+	for _, e := range b.Events {
+		if e.Kind == Gap {
+			if w.committed.Sub(w.gapLogged) < time.Minute {
+				continue
+			}
+			w.gapLogged = w.committed
+		}
+		w.o.Log.Warn("a sink has recorded an event", "kind", e.Kind, "event", e.Text)
+	}
+	return nil
+}

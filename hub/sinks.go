@@ -1,0 +1,154 @@
+package hub
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"petiole/hub/sink"
+	"petiole/hub/sink/files"
+	"petiole/hub/sink/postgres"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/secret"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+)
+
+// sinks runs the sinks of a node's configuration. The node's lock orders its changes.
+type sinks struct {
+	node    *app.Node
+	entries atomic.Pointer[[]sinkEntry] // in the order of the configuration; nil unless the node runs
+}
+
+type sinkEntry struct {
+	config config.Sink
+	sink   *sink.Sink
+	err    error // why sink is nil: a file that the URL names has changed since checkSinks
+}
+
+func (s *sinks) list() []sinkEntry {
+	if entries := s.entries.Load(); entries != nil {
+		return *entries
+	}
+	return nil
+}
+
+// apply makes the running sinks those of the configuration. An unchanged sink keeps running.
+func (s *sinks) apply() {
+	want := s.node.Config().Sinks
+	kept := s.stopExcept(want)
+	var next []sinkEntry
+	for _, c := range want {
+		e := sinkEntry{config: c, sink: kept[c]}
+		if e.sink != nil {
+			e.sink.Reloaded()
+		} else {
+			e.sink, e.err = startSink(s.node, &c)
+		}
+		next = append(next, e)
+	}
+	s.entries.Store(&next)
+}
+
+// reloaded is [app.Hooks.Reloaded], which also runs if a stopping node refuses a reload.
+func (s *sinks) reloaded() {
+	if s.entries.Load() != nil {
+		s.apply()
+	}
+}
+
+func (s *sinks) stop() {
+	s.stopExcept(nil)
+	s.entries.Store(nil)
+}
+
+// stopExcept stops the sinks that are not wanted, and returns the others.
+func (s *sinks) stopExcept(want []config.Sink) map[config.Sink]*sink.Sink {
+	kept := map[config.Sink]*sink.Sink{}
+	var stopping sync.WaitGroup
+	for _, e := range s.list() {
+		if slices.Contains(want, e.config) {
+			kept[e.config] = e.sink
+		} else if e.sink != nil {
+			stopping.Go(e.sink.Stop)
+		}
+	}
+	stopping.Wait()
+	return kept
+}
+
+// status is [app.Hooks.Sinks].
+func (s *sinks) status() (list []fleet.Sink) {
+	for _, e := range s.list() {
+		if e.sink != nil {
+			list = append(list, e.sink.Status())
+			continue
+		}
+		c, text := &e.config, escape.Line(secret.MaskKeys(e.err.Error()))+"; then reload"
+		list = append(list, fleet.Sink{
+			Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: destinationLabel(c), Error: text, Summary: text, Problems: []string{text},
+		})
+	}
+	return list
+}
+
+func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
+	to, err := newDestination(c, n.Machine())
+	if err != nil {
+		return nil, err
+	}
+	o := sink.Options{
+		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
+	}
+	if member := clusterNode(n); member != nil {
+		o.Cluster = member.Cluster
+	}
+	return sink.Start(o), nil
+}
+
+func newDestination(c *config.Sink, m app.Machine) (sink.Destination, error) {
+	if c.Postgres != "" {
+		return postgres.New(postgres.Options{URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network})
+	}
+	return files.New(files.Options{Directory: c.Directory, Every: c.Every, Disk: m.Disk, Now: m.Now})
+}
+
+// destinationLabel names a destination for people. It leaves out the URL, which may have a password.
+func destinationLabel(c *config.Sink) string {
+	if c.Postgres != "" {
+		return "table " + secret.Mask(strings.TrimPrefix(c.Schema+"."+c.Table, "."))
+	}
+	return "directory " + app.FullPath(c.Directory)
+}
+
+// checkSinks finds the mistakes that only a destination's own package knows. It contacts no destination.
+func checkSinks(cfg *config.Config) error {
+	var problems []*config.Problem
+	for _, c := range cfg.Sinks {
+		if _, err := newDestination(&c, app.Machine{}.WithDefaults()); err != nil {
+			p := cfg.At("sinks")
+			p.What = secret.MaskKeys(fmt.Sprintf("sink %q: %v", c.Name, err))
+			problems = append(problems, p)
+		}
+	}
+	if len(problems) > 0 {
+		return &config.Error{Problems: problems}
+	}
+	return nil
+}
+
+// hasSink returns the function that reports whether a sink of n writes a stream.
+func hasSink(n *app.Node) func(*jetstream.Stream) bool {
+	return func(st *jetstream.Stream) bool {
+		writes := func(c config.Sink) bool {
+			return c.Stream == st.Name() && cmp.Or(c.Account, accounts.Global) == st.Account()
+		}
+		return slices.ContainsFunc(n.Config().Sinks, writes) && sink.CheckStream(st.SharedConfig()) == nil
+	}
+}

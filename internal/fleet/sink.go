@@ -1,0 +1,39 @@
+package fleet
+
+import "time"
+
+// Sink is what one node of a hub knows about a sink, which writes a stream into a table or a
+// directory. Its texts are safe for terminals, and contain no password.
+type Sink struct {
+	Name        string `json:"name"`
+	Account     string `json:"account,omitempty"`
+	Stream      string `json:"stream"`
+	Destination string `json:"destination"` // such as "table sales"
+	Writer      bool   `json:"writer"`      // this node leads the stream; other nodes only watch
+
+	// Committed is the time of the last commit. It is zero until this node has read a position.
+	// Sequence and the totals are unknown until then, and all messages count as waiting.
+	Committed time.Time `json:"committed,omitzero"`
+	Sequence  uint64    `json:"sequence"`
+	Written   uint64    `json:"written"`
+	Raw       uint64    `json:"raw"`
+	Repeated  uint64    `json:"repeated"`
+	Missed    uint64    `json:"missed"`
+
+	Waiting uint64  `json:"waiting"`
+	Lag     float64 `json:"lag_seconds"` // how long this node has seen the oldest message wait
+	Overdue bool    `json:"overdue,omitempty"`
+	Error   string  `json:"error,omitempty"`
+	// Events has the latest event of each kind, for a day.
+	Events []SinkEvent `json:"events,omitempty"`
+
+	Summary  string   `json:"summary"`            // the backlog, the totals and the error, in one line
+	Problems []string `json:"problems,omitempty"` // what fails `status --check`
+}
+
+// SinkEvent is a gap, a restore or another fact that readers of a sink's rows should know.
+type SinkEvent struct {
+	Time time.Time `json:"time"`
+	Kind string    `json:"kind"`
+	Text string    `json:"text"`
+}
