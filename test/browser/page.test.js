@@ -52,6 +52,8 @@ test('each trouble is told in plain words, to its end', async t => {
     ['restored/', '1 silent, 1 behind', '1 more to check. 2 of 5 edges are in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],
     ['restored/#edge=Shop+Leeds', '1 silent, 1 behind', '800 lost: missing since the hub was restored', '21,500 of 22,300', '37 refused', 'An unknown number lost'],
     ['nodes/', '2 of 3 nodes need you', 'zurich-3: it is not connected', 'zurich-2: its streams have reached max_file'],
+    ['sinks/', 'Sink SALES needs you', 'table <sales> has been failing for 3 min'],
+    ['sinks/#view=hub', 'Sink SALES needs you', '1,450 waiting for 3 min', 'archive into directory /srv/sales: nothing waiting'],
     ['edge-blocked/', '2 messages cannot leave', 'blocked'],
     ['edge-lost/', 'Messages were lost', 'the restored hub lacks 800 messages'],
     ['edge-refused/', 'Not linked to the hub for 5 h', 'use it here with edge join.'],

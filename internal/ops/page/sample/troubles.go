@@ -52,3 +52,14 @@ func breakNodes(h *fleet.Hub) {
 	h.Nodes[1].Well, h.Nodes[1].Trouble = false, "its streams have reached max_file: messages are refused until it is raised"
 	h.Nodes[2] = fleet.Node{Name: h.Nodes[2].Name, Free: -1, Trouble: "it is not connected: start it, or check the network to it"}
 }
+
+// sinks returns a sink that fails, and one that works.
+func sinks() []fleet.Sink {
+	return []fleet.Sink{
+		{
+			Name: "SALES", Destination: "table <sales>", Summary: "1,450 waiting for 3 min; connection refused",
+			Problems: []string{"table <sales> has been failing for 3 min: connection refused"},
+		},
+		{Name: "archive", Destination: "directory /srv/sales", Summary: "nothing waiting, 52,000 written"},
+	}
+}

@@ -1,0 +1,123 @@
+package sink
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+)
+
+var noon = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+
+type epochs = []command.Epoch
+
+func positionAt(seq, last uint64, list epochs) Position {
+	return Position{Token: "t", Stream: "S", Sequence: seq, Time: noon, State: State{Identity: "x", Last: last, Epochs: command.AppendEpochs(nil, list)}}
+}
+
+func TestResume(t *testing.T) {
+	a, b, c := command.Epoch{ID: 1}, command.Epoch{ID: 2, Last: 10}, command.Epoch{ID: 3, Last: 4}
+	for name, x := range map[string]struct {
+		pos      Position
+		identity string
+		epochs   epochs
+		want     string // the sequence and the events
+	}{
+		"first start":                {Position{Token: "t"}, "x", epochs{a}, "0"},
+		"restart":                    {positionAt(10, 10, epochs{a}), "x", epochs{a, b}, "10"},
+		"restored database":          {positionAt(3, 3, epochs{a}), "x", epochs{a, b}, "3"},
+		"restored and refilled hub":  {positionAt(12, 12, epochs{a, b}), "x", epochs{a, c}, "4 restore 5-12"},
+		"restored beyond the sink":   {positionAt(3, 12, epochs{a, b}), "x", epochs{a, c}, "3"},
+		"backup older than the sink": {positionAt(12, 12, epochs{b}), "x", epochs{c}, "0 restore 1-12"},
+		"recreated":                  {positionAt(12, 12, epochs{a}), "y", epochs{c}, "0 restore 1-12"},
+		"deleted with a backlog":     {positionAt(12, 15, epochs{a}), "y", epochs{c}, "0 gap 13-15 restore 1-12"},
+	} {
+		batch := resume(x.pos, &history{stream: "S", identity: x.identity, epochs: x.epochs, last: 20}, noon)
+		p := &batch.Position
+		got := fmt.Sprint(p.Sequence)
+		for _, e := range batch.Events {
+			got += fmt.Sprintf(" %s %d-%d", e.Kind, e.First, e.Last)
+		}
+		if got != x.want || p.Token != "t" || p.epoch() != x.epochs[len(x.epochs)-1].ID {
+			t.Errorf("%s: %q, want %q; %+v", name, got, x.want, p)
+		}
+		if len(p.recent(noon.Add(23*time.Hour))) != len(batch.Events) || len(p.recent(noon.Add(24*time.Hour))) > 0 {
+			t.Errorf("%s: the events do not last for a day", name)
+		}
+	}
+}
+
+func TestOverwritten(t *testing.T) {
+	h := &history{epochs: epochs{{ID: 1}, {ID: 2}}}
+	own, foreign := positionAt(1, 1, h.epochs), positionAt(1, 1, epochs{{ID: 1}, {ID: 9}})
+	for name, x := range map[string]struct {
+		claim claim
+		pos   Position
+		want  bool
+	}{
+		"a second hub":        {claim{2, noon}, foreign, true},
+		"another node":        {claim{1, noon}, own, false},
+		"no commit yet":       {claim{}, foreign, false},
+		"a recreated stream":  {claim{9, noon}, foreign, false},
+		"a restored database": {claim{2, noon.Add(time.Hour)}, foreign, false},
+		"a deleted position":  {claim{2, noon}, Position{}, false},
+	} {
+		if got := x.claim.overwritten(&x.pos, h); got != x.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+func TestOnlyGapsOlderThanTheSinkPassTheCheck(t *testing.T) {
+	b := &Batch{Position: Position{State: State{Before: holes{Through: 100, Count: 12}}}}
+	for i, g := range []gap{{1, 10, 10}, {20, 30, 2}, {40, 40, 1}} {
+		b.addGap(g, "", noon)
+		if fails := len(b.Position.recent(noon)) > 0; fails != (i == 2) {
+			t.Errorf("after %v the check fails: %v", g, fails)
+		}
+	}
+	if b.Position.Missed != 13 || len(b.Events) != 3 {
+		t.Errorf("batch %+v", b)
+	}
+}
+
+func TestBacklogIsBoundedAndHidesNoWait(t *testing.T) {
+	const n = 10 * maxArrivals
+	var b backlog
+	at := func(seq uint64) time.Time { return noon.Add(time.Duration(seq) * time.Second) }
+	for seq := range uint64(n + 1) {
+		b = b.update(0, seq, at(seq))
+	}
+	if len(b) > maxArrivals {
+		t.Errorf("%d arrivals", len(b))
+	}
+	for written := range uint64(n) {
+		b = b.update(written, n, at(n))
+		if got, want := b.lag(at(n)), at(n).Sub(at(written+1)); got < want || written > n-100 && got != want {
+			t.Fatalf("after %d the lag is %v, want %v", written, got, want)
+		}
+	}
+}
+
+func TestCheckStream(t *testing.T) {
+	for name, x := range map[string]struct {
+		change   func(*api.StreamConfig)
+		accepted bool
+	}{
+		"mirror":          {func(c *api.StreamConfig) { c.Mirror = &api.StreamSource{} }, true},
+		"filtered source": {func(c *api.StreamConfig) { c.Sources = []*api.StreamSource{{FilterSubject: "a"}} }, true},
+		"filtered mirror": {func(c *api.StreamConfig) { c.Mirror = &api.StreamSource{FilterSubject: "a"} }, false},
+		"memory":          {func(c *api.StreamConfig) { c.Storage = api.MemoryStorage }, false},
+		"interest":        {func(c *api.StreamConfig) { c.Retention = api.InterestPolicy }, false},
+		"bucket":          {func(c *api.StreamConfig) { c.Name, c.MaxMsgsPer = "KV_A", 1 }, false},
+		"object store":    {func(c *api.StreamConfig) { c.Name, c.AllowRollup = "OBJ_A", true }, false},
+	} {
+		cfg := &api.StreamConfig{Name: "S", Storage: api.FileStorage, Retention: api.LimitsPolicy}
+		x.change(cfg)
+		if err := CheckStream(cfg); (err == nil) != x.accepted {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

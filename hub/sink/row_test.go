@@ -1,0 +1,75 @@
+package sink
+
+import (
+	"encoding/hex"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
+)
+
+// exported returns a sale as the hub stores it.
+func exported(edge string, seq uint64) *storage.Message {
+	k := command.Annotation{Edge: edge, Stream: "POS"}
+	m := k.Apply(&command.IngestMsg{Seq: seq, Time: 1e18, Subject: "pos.1", Data: []byte("{}")})
+	return &storage.Message{Seq: 7, Time: 2e18, Subject: m.Subject, Header: m.Header, Data: m.Data}
+}
+
+func TestRowOfAnExport(t *testing.T) {
+	r := NewRow(exported("north", 1))
+	if r.Edge != "north" || r.Time.UnixNano() != 1e18 || r.Stored.UnixNano() != 2e18 || r.Seq != 7 || !r.JSON || r.Headers != nil {
+		t.Errorf("row %+v", r)
+	}
+	if got := hex.EncodeToString(r.ID[:]); got != "837292328e51e1e13a1f655859a23f00" {
+		t.Errorf("the ID is %s: destinations have stored the former one", got)
+	}
+	resent := exported("north", 1)
+	resent.Seq, resent.Time = 9, 3e18
+	if again := NewRow(resent); again.ID != r.ID || !again.Time.Equal(r.Time) {
+		t.Error("a resent message has another key")
+	}
+}
+
+func TestEqualContentsHaveDifferentIDs(t *testing.T) {
+	partial := wire.AppendHeader(nil, command.HeaderEdge, "north")
+	seen := map[[16]byte]bool{}
+	for _, m := range []*storage.Message{
+		exported("north", 1), exported("north", 2), exported("south", 1),
+		{Seq: 1, Time: 1}, {Seq: 2, Time: 1}, {Seq: 1, Time: 2},
+		{Seq: 3, Header: partial}, {Seq: 4, Header: partial},
+		{Subject: "ab"}, {Subject: "a", Data: []byte("b")},
+	} {
+		id := NewRow(m).ID
+		if seen[id] {
+			t.Errorf("%+v repeats an ID", m)
+		}
+		seen[id] = true
+	}
+}
+
+func TestOddBytesStayData(t *testing.T) {
+	r := NewRow(&storage.Message{
+		Time: 5, Subject: "a'\"\x00\xff\ufffd", Data: []byte("\x00\xff"),
+		Header: wire.AppendHeader(nil, "K", "1", "K", "\"\x00", "K", "3", "\xfe", "", command.HeaderTime, "0000-01-01T00:00:00+23:00"),
+	})
+	if r.Subject != `a'"\x00\xff`+"\ufffd" || string(r.Payload) != "\x00\xff" || r.JSON || !r.Time.Equal(time.Unix(0, 5)) {
+		t.Errorf("row %+v", r)
+	}
+	if want := `{"K":["1","\"\\x00","3"],"\\xfe":""}`; string(r.Headers) != want {
+		t.Errorf("headers %s, want %s", r.Headers, want)
+	}
+}
+
+func FuzzRow(f *testing.F) {
+	f.Add("a\xed\xa0\x80", []byte("NATS/1.0\r\nPetiole-Edge: \x00\r\nK: \\u0000\r\n\r\n"))
+	f.Fuzz(func(t *testing.T, subject string, header []byte) {
+		r := NewRow(&storage.Message{Subject: subject, Header: header})
+		if s := r.Subject + " " + r.Edge; !utf8.ValidString(s) || strings.Contains(s, "\x00") || r.Headers != nil && !ValidJSONB(r.Headers) {
+			t.Errorf("PostgreSQL would refuse %+v", r)
+		}
+	})
+}
