@@ -76,6 +76,7 @@ type Export struct {
 	Stream, To string
 	Priority   string // "high", "normal" or "low"; empty: normal
 	Schedule   string // the local hours in which messages are sent, such as "22:00-06:00"; empty: always
+	Reduce     string // a rule by which only changes or summaries are sent, such as "every=1h"; empty: none
 }
 
 // Live names subjects whose messages cross the link without being stored. Set exactly one of Up,
@@ -171,7 +172,14 @@ func New(cfg Config) (*Leaf, error) {
 		if err != nil {
 			return nil, fmt.Errorf("leaf: export %q: %w", e.Stream, err)
 		}
-		c.Exports = append(c.Exports, config.Export{Stream: e.Stream, To: e.To, Priority: priority, Schedule: schedule})
+		x := config.Export{Stream: e.Stream, To: e.To, Priority: priority, Schedule: schedule}
+		if e.Reduce != "" {
+			x.Reduce, err = plan.ParseRule(e.Reduce)
+		}
+		if err := errors.Join(err, x.CheckRule(c.Exports)); err != nil {
+			return nil, fmt.Errorf("leaf: export %q: %w", e.Stream, err)
+		}
+		c.Exports = append(c.Exports, x)
 	}
 	if err := addEntries(&c.Link, &cfg); err != nil {
 		return nil, fmt.Errorf("leaf: %w", err)

@@ -38,6 +38,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&e.Priority)},
 			scheduleKey(&e.Schedule),
 			expectKey(&e.Expect),
+			reduceKey(&e.Reduce),
 			{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
 		}) {
 			return
@@ -55,6 +56,11 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			if !d.compatibleExport(item, &e, &c.Exports[i], own && named[i]) {
 				return
 			}
+		}
+		if err := e.CheckRule(c.Exports); err != nil {
+			what, remedy, _ := strings.Cut(err.Error(), "; ")
+			d.fail(item, what, "", remedy)
+			return
 		}
 		c.Exports, named = append(c.Exports, e), append(named, own)
 	})

@@ -60,7 +60,14 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 	for i, invited := range exports {
 		refuse := func(what, remedy string) {
 			warn(what, remedy)
-			off = append(off, plan.Refusal{Entry: "export " + PlanOf(exports[i : i+1]).Exports[0].String(), Reason: what})
+			off = append(off, plan.Refusal{Entry: "export " + exports[i].planned().String(), Reason: what})
+		}
+		// A merge would widen a rule, or send its readings.
+		if err := invited.CheckRule(c.Exports); err != nil && !slices.ContainsFunc(own, invited.sameRule) {
+			what, _, _ := strings.Cut(err.Error(), "; ")
+			refuse(fmt.Sprintf("the invitation's export to %q is off, because the configuration takes precedence: %s", invited.To, what),
+				"remove one of the exports from the plan or from the configuration")
+			continue
 		}
 		twin := slices.IndexFunc(own, func(e Export) bool {
 			return e.Account == invited.Account && e.Stream == invited.Stream && (e.Stream != "" || e.To == invited.To)

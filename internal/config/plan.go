@@ -118,18 +118,23 @@ func ParseExports(list []plan.Export) ([]Export, error) {
 func PlanOf(exports []Export) *plan.Plan {
 	p := &plan.Plan{}
 	for _, e := range exports {
-		x := plan.Export{
-			Subjects: e.Subjects, Stream: e.Stream, To: e.To, Prefix: e.Prefix, Origin: e.Origin, OnFull: e.OnFull, Outbox: e.Outbox,
-			Priority: e.Priority, Schedule: e.Schedule,
-		}
-		if day := 24 * time.Hour; e.Keep%day != 0 {
-			x.Keep = e.Keep.String()
-		} else if e.Keep > 0 {
-			x.Keep = fmt.Sprintf("%dd", e.Keep/day)
-		}
-		p.Exports = append(p.Exports, x)
+		p.Exports = append(p.Exports, e.planned())
 	}
 	return p
+}
+
+// planned returns the export as an entry of a plan.
+func (e *Export) planned() plan.Export {
+	x := plan.Export{
+		Subjects: e.Subjects, Stream: e.Stream, To: e.To, Prefix: e.Prefix, Origin: e.Origin, OnFull: e.OnFull, Outbox: e.Outbox,
+		Priority: e.Priority, Schedule: e.Schedule, Reduce: e.Reduce,
+	}
+	if day := 24 * time.Hour; e.Keep%day != 0 {
+		x.Keep = e.Keep.String()
+	} else if e.Keep > 0 {
+		x.Keep = fmt.Sprintf("%dd", e.Keep/day)
+	}
+	return x
 }
 
 // SamePlan reports whether two plans have the same effect. They may differ in their times, and in

@@ -151,7 +151,8 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 }
 
 // withPlan returns the contents of joined.conf: head, the followsPlan line, and a copy of the
-// plan's exports.
+// plan's exports. Their rules stay in the copy: a release without rules then refuses the file and has
+// no link, where it would otherwise send the readings.
 func withPlan(head string, exports []plan.Export) []byte {
 	exports = slices.Clone(exports)
 	for i := range exports {

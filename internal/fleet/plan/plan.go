@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"petiole/internal/fleet/reduce/rule"
 )
 
 // Limits of a plan, and of an edge's own configuration.
@@ -44,11 +46,11 @@ func (p *Plan) Touch(now time.Time) {
 	p.Changed = now
 }
 
-// OnlyExports reports whether the plan has nothing but exports without a priority or a schedule.
+// OnlyExports reports whether the plan has nothing but exports without a priority, schedule or rule.
 // Even edges too old for plans understand those.
 func (p *Plan) OnlyExports() bool {
 	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} &&
-		!slices.ContainsFunc(p.Exports, func(x Export) bool { return x.Priority != Normal || x.Schedule != "" })
+		!slices.ContainsFunc(p.Exports, func(x Export) bool { return x.Priority != Normal || x.Schedule != "" || x.Reduce != "" })
 }
 
 // BoundsImports reports whether an import has max_bytes.
@@ -120,7 +122,9 @@ func Decode(data []byte) (*Plan, error) {
 	if year := p.Changed.UTC().Year(); year < 1 || year > 9999 {
 		return nil, errors.New("the plan is malformed: its time is out of range")
 	}
-	if err := p.Validate(); err != nil {
+	if err := p.Validate(); errors.Is(err, rule.ErrTooNew) {
+		return nil, ErrTooNew
+	} else if err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -143,7 +147,7 @@ func (p *Plan) Validate() error {
 	if len(p.Encode()) > MaxSize {
 		return errTooLarge
 	}
-	return nil
+	return p.validateRules()
 }
 
 // Entry is a live entry, an import or an export.

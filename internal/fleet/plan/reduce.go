@@ -1,6 +1,15 @@
 package plan
 
-import "strings"
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/subject"
+)
 
 // An export with a rule has two halves. The first ends inside the edge:
 //
@@ -10,6 +19,9 @@ const (
 	ReducedPrefix = "REDUCED_"
 	rawSuffix     = "/raw" // no stream's name has a slash
 )
+
+// maxRuleTarget keeps the derived names within the 128 bytes that a hub shows of an edge's names.
+const maxRuleTarget = 120
 
 // RawStream names the stream in which the edge captures the readings for the hub's stream to.
 func RawStream(to string) string { return RawPrefix + to }
@@ -25,3 +37,116 @@ func CutRawRow(row string) (to string, ok bool) { return strings.CutSuffix(row, 
 
 // IsRawRow reports whether row is a result of [RawRow].
 func IsRawRow(row string) bool { return strings.HasSuffix(row, rawSuffix) }
+
+// ParseRule returns a rule in canonical form, or "" for "none".
+func ParseRule(text string) (string, error) {
+	if strings.EqualFold(strings.TrimSpace(text), "none") {
+		return "", nil
+	}
+	return rule.Canonical(text)
+}
+
+// Summarises reports whether a canonical rule sends summaries, and so no reading.
+func Summarises(canonical string) bool { return strings.HasPrefix(canonical, "every=") }
+
+// HasRule reports whether one of the plan's exports has a rule.
+func (p *Plan) HasRule() bool { return countRules(p.Exports) > 0 }
+
+// RuleFor returns the rule of the export to the hub's stream to, or "".
+func (p *Plan) RuleFor(to string) string {
+	if i := slices.IndexFunc(p.Exports, func(x Export) bool { return x.To == to }); i >= 0 {
+		return p.Exports[i].Reduce
+	}
+	return ""
+}
+
+// RuleBypasses returns a warning for each live entry that carries a rule's readings to the hub.
+func (p *Plan) RuleBypasses() (warnings []string) {
+	for _, x := range p.Exports {
+		for _, l := range p.Live {
+			if x.Reduce != "" && l.IsUp() && subject.AnyOverlap(x.Subjects, []string{l.Up}) {
+				warnings = append(warnings, fmt.Sprintf("the entry %q still carries the readings of %q to subscribers at the hub; remove it if they must stay at the edge", l, x))
+			}
+		}
+	}
+	return warnings
+}
+
+func countRules(exports []Export) (n int) {
+	for i := range exports {
+		if exports[i].Reduce != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// CheckRule returns an error if the export's rule does not fit it, or if any rule forbids adding the
+// export to the others.
+func (x Export) CheckRule(others []Export) error {
+	for _, o := range others {
+		switch {
+		case x.To == o.To && (x.Reduce != "" || o.Reduce != ""):
+			return fmt.Errorf("the export %q goes to the same stream, and one of the two has a rule; give each a stream of its own at the hub", o)
+		case x.owns(o.Stream):
+			return errOwned(x, o.Stream)
+		case o.owns(x.Stream):
+			return errOwned(o, x.Stream)
+		}
+	}
+	switch {
+	case x.Reduce == "":
+		return nil
+	case countRules(others) >= rule.MaxRules:
+		return fmt.Errorf("an edge has at most %d rules; use fewer, with wildcards", rule.MaxRules)
+	}
+	return x.validateRule()
+}
+
+func (x Export) validateRule() error {
+	r, err := rule.Parse(x.Reduce)
+	keyed := func(stream string) bool {
+		return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, "OBJ_")
+	}
+	switch {
+	case err != nil:
+		return err
+	case strings.ContainsFunc(x.Reduce, unicode.IsControl):
+		return errors.New("its rule has control characters")
+	case len(x.Subjects) > 1:
+		return errors.New("a rule takes one subject pattern or one stream; use a wildcard, or give each pattern a stream of its own at the hub")
+	case keyed(x.Stream), keyed(x.To), subject.AnyOverlap(x.Subjects, []string{"$KV.>", "$O.>"}):
+		return errors.New("a rule cannot read or fill a bucket or an object store; export that without a rule")
+	case len(x.To) > maxRuleTarget:
+		return fmt.Errorf("with a rule, the name of the hub's stream has at most %d bytes; shorten it", maxRuleTarget)
+	case x.owns(x.Stream):
+		return errOwned(x, x.Stream)
+	case len(x.Subjects) == 1:
+		return r.CheckSubject(x.Subjects[0])
+	}
+	return nil
+}
+
+// owns reports whether the edge creates the stream for the export's rule.
+func (x Export) owns(stream string) bool {
+	return x.Reduce != "" && (stream == ReducedStream(x.To) || x.Stream == "" && stream == RawStream(x.To))
+}
+
+func errOwned(x Export, stream string) error {
+	return fmt.Errorf("the rule of %q needs the edge's stream %s for itself; send its results to a stream of another name", x, stream)
+}
+
+// validateRules checks the rules of a plan whose entries are valid otherwise.
+func (p *Plan) validateRules() error {
+	for k, x := range p.Exports {
+		if err := x.CheckRule(p.Exports[:k]); err != nil {
+			return fmt.Errorf("export %.300q: %w", x, err)
+		}
+		for _, i := range p.Imports {
+			if x.owns(i.Stream) {
+				return errOwned(x, i.Stream)
+			}
+		}
+	}
+	return nil
+}

@@ -43,7 +43,7 @@ func (p *Plan) Lines() (lines []string) {
 	}
 	value := func(key, value string) string { return flag(key+" "+value, value != "") }
 	for _, x := range p.Exports {
-		add("export "+x.String(), value("prefix", x.Prefix), flag("origin", x.Origin), value("keep", x.Keep), value("on_full", x.OnFull), flag("outbox", x.Outbox), value("priority", string(x.Priority)), value("schedule", string(x.Schedule)))
+		add("export "+x.String(), value("prefix", x.Prefix), flag("origin", x.Origin), value("keep", x.Keep), value("on_full", x.OnFull), flag("outbox", x.Outbox), value("priority", string(x.Priority)), value("schedule", string(x.Schedule)), flag("reduce '"+x.Reduce+"'", x.Reduce != ""))
 	}
 	for _, i := range p.Imports {
 		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0))

@@ -1,0 +1,36 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
+)
+
+func reduceKey(to *string) key {
+	return key{names: []string{"reduce"}, accepts: `a rule in quotes, such as "changes deadband=2" or "every=1h"`, set: parsedKey(to, plan.ParseRule)}
+}
+
+// CheckRule returns an error if a rule of e, or of one of the others, forbids adding e to them.
+func (e *Export) CheckRule(others []Export) error {
+	if e.Reduce == "" && !slices.ContainsFunc(others, func(o Export) bool { return o.Reduce != "" }) {
+		return nil
+	}
+	x := e.planned()
+	if err := x.CheckRule(PlanOf(others).Exports); err != nil {
+		return err
+	}
+	for _, o := range others {
+		shared := e.Stream != "" && e.Stream == o.Stream || subject.AnyOverlap(e.Subjects, o.Subjects)
+		if shared && e.Account == o.Account && (e.Reduce != "" || o.Reduce != "") {
+			return fmt.Errorf("the export %q takes the same messages, and one of the two has a rule; keep one of them", o.planned())
+		}
+	}
+	return nil
+}
+
+// sameRule reports whether both exports apply one rule to the same messages, for the same stream.
+func (e *Export) sameRule(o Export) bool {
+	return e.Reduce != "" && e.Reduce == o.Reduce && e.Account == o.Account && e.To == o.To && e.Stream == o.Stream && slices.Equal(e.Subjects, o.Subjects)
+}
