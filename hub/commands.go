@@ -24,8 +24,10 @@ const (
 	inviteCommand       = "invite"
 	invitePlanCommand   = "invite-plan"
 	inviteExpectCommand = "invite-expect"
+	inviteReduceCommand = "invite-reduce"
 	setCommand          = "set"
 	setExpectCommand    = "set-expect"
+	setReduceCommand    = "set-reduce"
 )
 
 // Command is [app.Link.Command].
@@ -36,7 +38,7 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 	case EdgesCommand:
 		r, _ := e.node.Fleet()
 		return r, nil
-	case setCommand, setExpectCommand:
+	case setCommand, setExpectCommand, setReduceCommand:
 		req := &SetRequest{}
 		if err := decodeRequest(request, req); err != nil {
 			return nil, err
@@ -48,7 +50,7 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 			return nil, err
 		}
 		return e.planOf(edge), nil
-	case inviteCommand, inviteExpectCommand, invitePlanCommand:
+	case inviteCommand, inviteExpectCommand, invitePlanCommand, inviteReduceCommand:
 		i := &InviteRequest{}
 		if err := decodeRequest(request, i); err != nil {
 			return nil, err

@@ -35,6 +35,8 @@ type InviteRequest struct {
 // Command returns the name of the admin command that takes i, and returns an [InviteResponse].
 func (i *InviteRequest) Command() string {
 	switch {
+	case i.HasRule():
+		return inviteReduceCommand
 	case i.Expected != nil:
 		return inviteExpectCommand
 	case !i.ExportsOnly():
@@ -141,6 +143,8 @@ func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, err
 		account := cmp.Or(r.Account, d.Account)
 		r = d.Rights
 		r.Account = account
+	} else if unknown == nil && err == nil && !d.Revoked.IsZero() {
+		err = checkReinvited(&d, &r.Plan)
 	}
 	return i.request(name, r), err
 }
@@ -216,7 +220,7 @@ func (e edgeServer) replace(i *InviteRequest) ([]devices.Invited, error) {
 	r.PermitExports()
 	r.InheritExpect(d.Exports, d.Expect)
 	request := i.request(i.Name, r)
-	if err := e.check(i.Name, &request.Rights); err != nil {
+	if err := cmp.Or(e.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
 	made, err := e.invited.Replace(request)

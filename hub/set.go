@@ -21,7 +21,10 @@ type SetRequest struct {
 
 // Command returns the name of the admin command that takes r, and returns a list of [SetResult].
 func (r *SetRequest) Command() string {
-	if r.Expect != nil {
+	switch {
+	case r.Edit.Reduce != nil:
+		return setReduceCommand
+	case r.Expect != nil:
 		return setExpectCommand
 	}
 	return setCommand
@@ -47,11 +50,9 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 		return nil, err
 	}
 	reports := map[string]*fleet.Edge{} // the edges' health, by public device key; it is read before the device registry is locked
-	if len(req.Edit.Entries.Exports)+len(req.Edit.Entries.Imports) > 0 || req.Force {
-		r := e.scope.Report()
-		for i := range r.Edges {
-			reports[r.Edges[i].ID] = &r.Edges[i]
-		}
+	known, all := e.scope.Report().Edges, e.invited.Targets()
+	for i := range known {
+		reports[known[i].ID] = &known[i]
 	}
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
 	tokens := e.newTokenChooser(adds, false, "", nil)
@@ -74,6 +75,9 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 					return next, fmt.Errorf("%w; nothing is changed", err)
 				}
 			}
+			if err := checkRules(&t.Plan, &next.Plan, reports[t.Key]); err != nil && t.Key != "" && !req.Force {
+				return next, err
+			}
 			for _, x := range devices.Ended(t.Exports, next.Exports) {
 				if why := backlog(reports[t.Key], x); t.Key != "" && !req.Force && why != "" {
 					return next, fmt.Errorf("the export %q would end or lose subjects, but %s; nothing is changed: wait, or add --force, and the hub may not get those messages", x, why)
@@ -87,6 +91,7 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 	}
 	var results []SetResult
 	var review []string
+	filled := &filledStreams{e.scope, map[fleet.Stream]bool{}}
 	for _, u := range done {
 		changes := plan.Changes(slices.Concat(u.Before.Plan.Lines(), u.Before.Lines()), slices.Concat(u.Plan.Lines(), u.Lines()))
 		r := SetResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes, NameToken: tokens.chosen[u.Name]}
@@ -94,6 +99,7 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
 		}
 		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
+		r.Notes = append(r.Notes, ruleNotes(&u, all, filled)...)
 		results = append(results, r)
 		if u.Changed && !slices.Contains(review, u.Account) {
 			review = append(review, u.Account)
@@ -132,7 +138,7 @@ func backlog(e *fleet.Edge, x plan.Export) string {
 	var waiting uint64
 	reported := false
 	for i := range e.Exports {
-		if y := &e.Exports[i]; y.To == x.To {
+		if y := &e.Exports[i]; y.Target() == x.To {
 			waiting, reported = waiting+y.Waiting, reported || !y.Inferred
 		}
 	}

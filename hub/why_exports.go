@@ -29,7 +29,7 @@ func exportOf(exports []fleet.Export, subj string) (x *fleet.Export, sure bool) 
 		if slices.ContainsFunc(subjects, func(pattern string) bool { return subject.Matches(pattern, subj) }) {
 			return &exports[i], true
 		}
-		if len(subjects) == 0 && x == nil {
+		if len(subjects) == 0 && x == nil && path.Base(exports[i].Stream) != plan.ReducedStream(exports[i].To) {
 			x = &exports[i]
 		}
 	}
@@ -59,13 +59,15 @@ func fromExportedStream(from string, c live.Crossing, arrived broker.Explanation
 		switch r := &arrived.Receivers[i]; {
 		case r.Refused != "" || r.Kind != broker.KindStream && r.Leader == "":
 		case sure:
-			r.Refused = "the edge exports the message, so the hub stores it only through the export to " + x.To
+			r.Refused = "the edge exports the message, so the hub stores it only through the export to " + x.Target()
 		default:
 			r.Condition = "unless the edge's exported stream " + x.Stream + " stores it"
 		}
 	}
 	p := app.ArrivalPath(from, c, arrived)
-	if sure && x.Paused == "" {
+	if sure && x.Raw() {
+		p.Steps = append(p.Steps, app.RuleStep(x.Target(), x.Reduce))
+	} else if sure && x.Paused == "" {
 		p.Steps = append(p.Steps, admin.Step{To: "export to " + x.To, Reached: true, Detail: "carries it from the edge's stream " + x.Stream})
 	}
 	return p

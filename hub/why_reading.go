@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
@@ -14,10 +15,12 @@ import (
 // nil if no export by subject takes them.
 func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []admin.Path {
 	var streams []string
+	rules := map[string]string{} // by stream
 	for i := range known {
 		for _, x := range known[i].Exports {
-			if known[i].Account == q.Account && !x.Retired && !slices.Contains(streams, x.To) && mayExport(x.Subjects, q.Subject) {
-				streams = append(streams, x.To)
+			if known[i].Account == q.Account && !x.Retired && !slices.Contains(streams, x.Target()) && mayExport(x.Subjects, q.Subject) {
+				streams = append(streams, x.Target())
+				rules[x.Target()] = x.Reduce
 			}
 		}
 	}
@@ -27,6 +30,9 @@ func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []a
 	slices.Sort(streams)
 	path := admin.Path{From: "exported by an edge"}
 	for _, to := range streams {
+		if rules[to] != "" {
+			path.Steps = append(path.Steps, app.RuleStep(to, rules[to]))
+		}
 		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
 			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})
 		path.Steps = append(path.Steps, sinkSteps(sinks, q.Account, to)...)

@@ -98,6 +98,8 @@ func exportList(f *cli.Flags) *cobra.Command {
 				switch {
 				case e.Retired && e.LagMsgs == 0:
 					state = "removed"
+				case e.Active && e.Reduce != "":
+					state = "reducing"
 				case e.Active && e.LagMsgs == 0:
 					state = "in step"
 				case e.Active:

@@ -141,6 +141,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err
 	}
+	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", rights.RuleBypasses())
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
 		return cli.WriteJSON(cmd.OutOrStdout(), got)
 	}

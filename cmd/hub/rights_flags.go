@@ -16,6 +16,7 @@ type rightsFlags struct {
 	exports                        exportFlag
 	priority                       parsedFlag[plan.Priority]
 	schedule                       parsedFlag[plan.Schedule]
+	reduce                         parsedFlag[string]
 	expect                         parsedFlag[plan.Expect]
 	rate                           parsedFlag[plan.Rate]
 	monthly, maxBytes              parsedFlag[plan.Volume]
@@ -41,6 +42,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	r.expect.define(c, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h 08:00-20:00'; or none")
 	r.rate.define(c, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
 	r.monthly.define(c, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
+	r.reduce.define(c, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
 	fl.BoolVar(&r.origin, "origin", false, "add headers at the hub that identify the source of each exported message")
 	fl.StringVar(&r.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
 	fl.StringVar(&r.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
@@ -50,7 +52,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.Var((*input.ListFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
 	fl.Var((*input.ListFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
-	for _, name := range []string{"prefix", "priority", "schedule", "expect", "max-bytes", "rate", "monthly", "keep", "on-full"} {
+	for _, name := range []string{"prefix", "priority", "schedule", "expect", "max-bytes", "rate", "monthly", "keep", "on-full", "reduce"} {
 		f := fl.Lookup(name)
 		f.Value = &singleFlag{Value: f.Value}
 	}
@@ -62,6 +64,9 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	out := devices.Rights{Streams: r.streams}
 	if len(r.exports) == 0 && (r.origin || r.keep != "" || r.onFull != "" || r.outbox) {
 		return out, usage("--origin, --keep, --on-full and --outbox apply to exports: name those with --export")
+	}
+	if r.reduce.value != nil && len(r.exports) == 0 {
+		return out, usage("--reduce applies to exports: name those with --export")
 	}
 	if r.priority.value != nil && len(r.exports)+len(r.imports)+len(r.up)+len(r.down)+len(r.broadcast) == 0 {
 		return out, usage("--priority applies to the entries of this command: name those with --export, --import, --up, --down or --broadcast")
@@ -115,6 +120,7 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	for k := range out.Exports {
 		x := &out.Exports[k]
 		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, r.keep, r.onFull, r.outbox
+		x.Reduce = r.reduce.orZero()
 	}
 	for k := range out.Imports {
 		out.Imports[k].MaxBytes = r.maxBytes.orZero()

@@ -28,6 +28,7 @@ matches any characters. The command changes all that match, or none.
   hub edges set 'store-*' --down 'cmd.>'                 add an entry, or replace those that it overlaps
   hub edges set 'store-*' --import 'JOBS:jobs.{name}.>'  {name} is each edge's name, {n} its number
   hub edges set store-42 --export 'pos.>=SALES' --keep 7d
+  hub edges set 'store-*' --export 'pos.>=HOURLY' --reduce 'every=1h fields=Total stats=sum'
   hub edges set 'store-*' --rate 64kbit/s --monthly 100MB
   hub edges set 'store-*' --expect '1h 08:00-20:00'
   hub edges set store-42 --remove --down 'cmd.>'
@@ -48,8 +49,10 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			e.Origin, e.Outbox = ifGiven(cmd, "origin", &flags.origin), ifGiven(cmd, "outbox", &flags.outbox)
 			e.NoRetain = ifGiven(cmd, "no-retain", &flags.noRetain)
 			e.Priority, e.Schedule, e.Rate, e.Monthly = flags.priority.value, flags.schedule.value, flags.rate.value, flags.monthly.value
-			e.MaxBytes = flags.maxBytes.value
+			e.MaxBytes, e.Reduce = flags.maxBytes.value, flags.reduce.value
 			switch {
+			case e.Reduce != nil && e.Remove:
+				return usage("--remove would end the whole export: leave out --reduce for that, or end only its rule with --reduce none")
 			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0:
 				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")
 			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && flags.expect.value == nil && (!req.Force || e.Remove):
@@ -75,7 +78,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 	}
 	flags.define(c)
 	c.Flags().BoolVar(&req.Edit.Remove, "remove", false, "remove the named entries and rights")
-	c.Flags().BoolVar(&req.Force, "force", false, "end exports whose messages may still wait, and send the plan even if it is unchanged")
+	c.Flags().BoolVar(&req.Force, "force", false, "end rules, and exports whose messages may still wait; give a rule to an older edge; send the plan even if it is unchanged")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }

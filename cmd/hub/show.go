@@ -28,6 +28,7 @@ JetStream domain. Show the ledger of each export of any edge:
 
   acknowledged = stored at the hub + waiting + lost
 
+An export with a rule has a second ledger, such as TEMPS/raw, for its readings.
 Each loss is listed under its cause, and refused publishes beside the sum. NAME may
 be a device key, where several edges have one name.`,
 		Args: oneName,
@@ -127,6 +128,9 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 	if x.Retired {
 		text.WriteString(" (no longer exported)")
 	}
+	if x.Reduce != "" {
+		fmt.Fprintf(text, ", by the rule '%s' (reported every %s)", x.Reduce, fleet.Span(fleet.ReadingsInterval))
+	}
 	text.WriteByte('\n')
 	w := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
 	defer w.Flush() // writing to memory cannot fail
@@ -141,7 +145,16 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 	lost := l.Lost.Total()
 	lost.Unknown, l.Refused.Unknown = lost.Unknown || older, older
 	row("acknowledged", fleet.Count{Msgs: l.Acknowledged(), Unknown: lost.Unknown})
-	row("stored at the hub", fleet.Count{Msgs: l.Stored, Unknown: older})
+	if x.Raw() {
+		row("reduced at the edge", fleet.Count{Msgs: l.Stored})
+	} else {
+		row("stored at the hub", fleet.Count{Msgs: l.Stored, Unknown: older})
+	}
+	for _, o := range l.Readings.Outcomes() {
+		if o.Msgs > 0 {
+			row("  "+o.Text, o.Count)
+		}
+	}
 	if l.Surplus.Msgs > 0 {
 		row("  of these stored twice", l.Surplus)
 	}
@@ -153,6 +166,10 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 		}
 	}
 	row("refused", l.Refused)
+	if l.Readings.Late+l.Readings.Partial > 0 {
+		row("late readings", fleet.Count{Msgs: l.Readings.Late})
+		row("partial summaries", fleet.Count{Msgs: l.Readings.Partial})
+	}
 	if l.Stale.Msgs > 0 {
 		row("stale keys at the hub, at most", l.Stale)
 	}

@@ -146,6 +146,12 @@ groups:
         annotations:
           summary: "Sink {{ $labels.sink }} has recorded a gap or a restore"
           description: "Its rows may be incomplete or repeated. `hub status` names the sequences."
+      - alert: PetioleReadingsUnreadable
+        expr: delta(petiole_export_readings{outcome="unreadable"}[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.edge }} has readings that its rule cannot read, for {{ $labels.to }}"
+          description: "No result has them. hub edges show NAME names the last one and the reason."
       - alert: PetioleClockWrong
         expr: abs(petiole_edge_clock_offset_seconds) > 60
         for: 10m

@@ -27,6 +27,7 @@ type Edit struct {
 	Keep   *string `json:"keep,omitempty"`
 	OnFull *string `json:"on_full,omitempty"`
 	Outbox *bool   `json:"outbox,omitempty"`
+	Reduce *string `json:"reduce,omitempty"`
 
 	// Priority applies to the exports, imports and live subjects in Entries.
 	Priority *plan.Priority `json:"priority,omitempty"`
@@ -189,6 +190,7 @@ func (e *Edit) add(r, given *Rights) {
 		override(&x.Keep, e.Keep)
 		override(&x.OnFull, e.OnFull)
 		override(&x.Outbox, e.Outbox)
+		override(&x.Reduce, e.Reduce)
 		override(&x.Priority, e.Priority)
 		override(&x.Schedule, e.Schedule)
 		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool { return !same(*other) && replaced(s) })

@@ -58,7 +58,9 @@ type SharedOptions struct {
 	PlansReady func() error
 	// FieldsReady is like PlansReady for the max_bytes of imports, and for Token and Expect of [Rights].
 	FieldsReady func() error
-	Log         *slog.Logger
+	// RulesReady is like PlansReady for the rules of exports.
+	RulesReady func() error
+	Log        *slog.Logger
 }
 
 // replica is a registry's local copy of the shared entries.
@@ -215,6 +217,9 @@ func (b *Registry) changeShared(ctx context.Context, decide func(*state, time.Ti
 			if changes, err = decide(v.state, b.now().Round(0)); err != nil || len(changes) == 0 {
 				return err
 			}
+		}
+		if err := r.checkRules(changes); err != nil {
+			return err
 		}
 		switch err := r.Shared.Swap(ctx, v.version, changes); {
 		case err == nil && len(v.unadopted) == 0:

@@ -20,6 +20,9 @@ const devicesKey = "edges/devices/"
 // configurations that the hub sends to edges.
 const plansVersion = 2
 
+// rulesVersion is the first version of the cluster protocol in which all nodes keep the rules of exports.
+const rulesVersion = 4
+
 // sharedDevices implements [devices.Shared].
 type sharedDevices struct{ *cluster.Node }
 

@@ -100,6 +100,7 @@ func NewMember(o Options) (*Member, error) {
 		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
 		PlansReady:  func() error { return o.Cluster.State().Require(plansVersion) },
 		FieldsReady: func() error { return o.Cluster.State().Require(fieldsVersion) },
+		RulesReady:  func() error { return o.Cluster.State().Require(rulesVersion) },
 	}); err != nil {
 		return nil, err
 	}

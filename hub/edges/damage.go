@@ -21,7 +21,7 @@ func (b *Tracker) measureDamage() {
 	b.mu.Lock()
 	for _, e := range b.edges {
 		for i := range e.edge.Exports {
-			filled[streamKey(e.edge.Account, e.edge.Exports[i].To)] = true
+			filled[streamKey(e.edge.Account, e.edge.Exports[i].Target())] = true
 		}
 	}
 	b.mu.Unlock()

@@ -93,13 +93,17 @@ func own(x *fleet.Export) fleet.Ledger {
 	if x.Carried != nil {
 		l = without(l, x.Carried)
 	}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus, Stale: l.Stale}
+	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus, Stale: l.Stale, Readings: fleet.Readings{Unreadable: l.Readings.Unreadable}}
 }
 
 // without returns the message counts in l minus those in part.
 func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
 	l.Stored -= min(l.Stored, part.Stored)
 	l.Superseded -= min(l.Superseded, part.Superseded)
+	readings := part.Readings.Counters()
+	for i, n := range l.Readings.Counters() {
+		*n -= min(*n, *readings[i])
+	}
 	parts := part.Alarms()
 	for i, c := range l.Alarms() {
 		*c = above(*c, *parts[i])
@@ -144,7 +148,7 @@ func notInBackup(was *fleet.Export, restore fleet.Restore) uint64 {
 	if was.Carried != nil {
 		taken -= min(taken, was.Carried.Taken())
 	}
-	return min(reported.Waiting, taken-min(taken, restore.Taken))
+	return min(reported.Waiting+reported.Readings.Open, taken-min(taken, restore.Taken))
 }
 
 // carry preserves message counts that the edge reported earlier but no longer reports, for example
@@ -157,7 +161,8 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
-	if was.Epoch == 0 { // there is no record, or an older hub has counted every loss as Dropped, except for damaged and rejected messages
+	forgotten.Readings = fleet.Readings{} // these are parts of Stored, which is not carried either
+	if was.Epoch == 0 {                   // there is no record, or an older hub has counted every loss as Dropped, except for damaged and rejected messages
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
 		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)

@@ -13,8 +13,8 @@ import (
 const maxReplaced = 8
 
 // inherit adds the message counts of the replaced hardware (former) to the edge that has replaced
-// it. The messages that still waited on the old hardware count as lost. How many messages that
-// hardware accepted after its last report is unknown.
+// it. The messages that still waited on the old hardware, or were in its open windows, count as lost.
+// How many messages that hardware accepted after its last report is unknown.
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
@@ -22,6 +22,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		// backlog, which must not count twice.
 		if indexOf(former.edge.Exports, &old) >= 0 {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
+			l.LoseOpen(fleet.EdgeReplaced, now)
 		}
 		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l}
 		var machines []fleet.Replaced
@@ -85,7 +86,7 @@ func (e *entry) countDeleted(now time.Time, created func(stream string) time.Tim
 		x := &e.exports[j]
 		for i := range x.Replaced {
 			n := x.Replaced[i].Ledger.Stored
-			if n == 0 || x.Carried == nil || !created(x.To).After(x.Replaced[i].Seen) {
+			if n == 0 || x.Raw() || x.Carried == nil || !created(x.To).After(x.Replaced[i].Seen) {
 				continue
 			}
 			sum, carried := x.Counts(), *x.Carried

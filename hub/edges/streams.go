@@ -18,7 +18,9 @@ func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fle
 	rates := map[fleet.Stream]float64{}
 	for i := range of {
 		for _, x := range of[i].Exports {
-			rates[streamKey(of[i].Account, x.To)] += x.Leaves
+			if !x.Raw() {
+				rates[streamKey(of[i].Account, x.To)] += x.Leaves
+			}
 		}
 	}
 	filled := []fleet.Stream{anyDamaged}

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
@@ -184,4 +185,13 @@ func ImportStep(to string, im *fleet.Import, subj string, online bool) admin.Ste
 		step.Reached, step.Detail = true, fmt.Sprintf("copies it from the hub's stream, by the import %q (%s)", im.Label(), im.State())
 	}
 	return step
+}
+
+// RuleStep returns the step of an export that applies a rule to the message.
+func RuleStep(to, rule string) admin.Step {
+	sends := "sends it to the hub only if it is a change, or a heartbeat is due"
+	if plan.Summarises(rule) {
+		sends = "sends only summaries to the hub; the message stays at the edge"
+	}
+	return admin.Step{To: "export to " + to, Reached: true, Detail: "its rule '" + rule + "' " + sends}
 }

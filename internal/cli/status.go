@@ -271,9 +271,12 @@ func exportText(e *transfer.ExportStatus, now time.Time) string {
 	if len(e.Subjects) > 0 && e.Stream != "" {
 		text += " by stream " + e.Stream
 	}
-	if e.Retired {
+	switch {
+	case e.Retired:
 		text += ", no longer exported"
-	} else {
+	case e.Reduce != "":
+		text += fmt.Sprintf(", rule '%s' has reduced %d of %d", e.Reduce, e.Ledger.Stored, e.Ledger.Acknowledged())
+	default:
 		text += fmt.Sprintf(", hub has %d of %d", e.Through, e.Last)
 	}
 	if e.LagMsgs > 0 {

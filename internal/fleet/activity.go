@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet/plan"
@@ -58,6 +59,9 @@ func (r *Report) quietAdvice(e *Edge) string {
 	latest := map[string]time.Time{} // by target stream, because several local streams may fill one
 	for i := range e.Exports {
 		x := &e.Exports[i]
+		if !x.Raw() && strings.HasSuffix(x.Stream, plan.ReducedStream(x.To)) && e.Reduces(x.To) { // the readings show whether the publishers live
+			continue
+		}
 		since := cmp.Or(x.LastMessage, x.Began, x.Watched, e.Connected)
 		if x.Paused != "" && x.Waiting > 0 && r.Here == "" { // a paused export sends few reports
 			since = since.Add(x.Slack)
@@ -65,8 +69,11 @@ func (r *Report) quietAdvice(e *Edge) string {
 				since = now
 			}
 		}
-		if !x.Retired && since.After(latest[x.To]) {
-			latest[x.To] = since
+		if x.Raw() && r.Here == "" && !x.LastMessage.IsZero() { // later readings may wait for the next report
+			since = since.Add(min(ReadingsInterval+maxLag, now.Sub(since)))
+		}
+		if !x.Retired && since.After(latest[x.Target()]) {
+			latest[x.Target()] = since
 		}
 		switch {
 		case x.Retired:
@@ -80,9 +87,10 @@ func (r *Report) quietAdvice(e *Edge) string {
 	}
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		for _, expect := range []plan.Expect{x.Expect, e.Expect[x.To]} {
-			if !x.Retired && expect.Missed(latest[x.To], now) {
-				return advice("the export to "+x.To+" has", latest[x.To], expect)
+		to := x.Target()
+		for _, expect := range []plan.Expect{x.Expect, e.Expect[to]} {
+			if !x.Retired && expect.Missed(latest[to], now) {
+				return advice("the export to "+to+" has", latest[to], expect)
 			}
 		}
 	}

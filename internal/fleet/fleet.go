@@ -116,6 +116,8 @@ type Edge struct {
 	// Plan says whether the edge has applied the settings that the hub gave it. It is nil for an
 	// edge that did not join by invitation.
 	Plan *plan.Status `json:"plan,omitempty"`
+	// KnowsRules says that the edge's version can apply the rule of an export. Only a hub sets it.
+	KnowsRules bool `json:"knows_rules,omitempty"`
 
 	Budget *Budget `json:"budget,omitempty"` // nil if the link has none
 	// BytesSent and BytesReceived count the link's traffic since it started. Only an edge sets them.

@@ -194,6 +194,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if advice := e.budgetAdvice(); advice != "" {
 		return connected(2, "%s", advice)
 	}
+	if i := slices.IndexFunc(behind, func(x *Export) bool { return x.Raw() && x.Leaves <= x.Comes }); i >= 0 {
+		return connected(2, "Check its processor and its free space: the rule for %s does not keep up with the readings.", behind[i].Target())
+	}
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {
 		if e.Budget != nil && e.Budget.Rate > 0 {
 			return connected(2, "Raise its rate of %v or export less: more comes in than gets out.", e.Budget.Rate)

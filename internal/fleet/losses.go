@@ -25,8 +25,9 @@ var causeTexts = [NumCauses]string{
 func (c Cause) Text() string { return causeTexts[c] }
 
 // Details returns one phrase for each cause of loss, such as "5 purged or deleted at the edge", and
-// one for the refused publishes.
-func (l *Ledger) Details() (list []string) {
+// one for the refused publishes. The counts of a rule's readings come first.
+func (l *Ledger) Details() []string {
+	list := l.Readings.details()
 	for c, n := range l.Lost {
 		if n.Msgs > 0 {
 			list = append(list, n.String()+" "+Cause(c).Text())
@@ -75,6 +76,9 @@ func (x *Export) lossAdvice(now time.Time) string {
 		}
 		if l.Stale.Recent(now) {
 			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too.", x.To, plural(l.Stale.Msgs, "key", "keys"))
+		}
+		if l.Readings.Unreadable.Recent(now) {
+			return x.unreadableAdvice(&l.Readings)
 		}
 		return ""
 	}

@@ -2,9 +2,16 @@ package fleet
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
 
 	"petiole/internal/fleet/plan"
 )
+
+// ReadingsInterval is how often an edge reports the progress of a rule to its hub.
+const ReadingsInterval = 5 * time.Minute
 
 // Readings counts what an export's rule has made of the readings. It is part of the ledger whose
 // destination is [plan.RawRow]. In that ledger, Stored counts the reduced readings:
@@ -51,3 +58,63 @@ func (r *Readings) add(o *Readings) {
 
 // Raw reports whether x counts the readings of an export with a rule. These stay at the edge.
 func (x *Export) Raw() bool { return plan.IsRawRow(x.To) }
+
+// Target returns the hub's stream that gets the export's messages, or the results of its rule.
+func (x *Export) Target() string {
+	to, _ := plan.CutRawRow(x.To)
+	return to
+}
+
+// Reduces reports whether the edge applies a rule to its export to that stream.
+func (e *Edge) Reduces(to string) bool {
+	return slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Raw() && x.Target() == to && !x.Retired })
+}
+
+// Outcome is one term of the sum of reduced readings.
+type Outcome struct {
+	Name, Text string // for metrics, and for display
+	Count
+}
+
+// Outcomes returns the terms of [Readings.Reduced].
+func (r *Readings) Outcomes() []Outcome {
+	return []Outcome{
+		{"summarised", "summarised", Count{Msgs: r.Summarised}},
+		{"open", "in open windows", Count{Msgs: r.Open}},
+		{"sent", "sent", Count{Msgs: r.Sent}},
+		{"unchanged", "unchanged", Count{Msgs: r.Unchanged}},
+		{"unreadable", "unreadable", r.Unreadable},
+	}
+}
+
+// details returns a phrase for each count that is not zero.
+func (r *Readings) details() (list []string) {
+	for _, o := range r.Outcomes() {
+		if o.Msgs > 0 {
+			list = append(list, o.String()+" "+o.Text)
+		}
+	}
+	if r.Late > 0 {
+		list = append(list, Number(r.Late)+" came late")
+	}
+	if r.Partial > 0 {
+		list = append(list, plural(r.Partial, "partial summary", "partial summaries"))
+	}
+	return list
+}
+
+// LoseOpen counts the readings in open windows as lost. No summary will have them.
+func (l *Ledger) LoseOpen(cause Cause, now time.Time) {
+	n := min(l.Readings.Open, l.Stored)
+	l.Stored, l.Readings.Open = l.Stored-n, 0
+	l.Lost[cause].Add(n, now)
+}
+
+// unreadableAdvice returns what to do about the export's unreadable readings.
+func (x *Export) unreadableAdvice(r *Readings) string {
+	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: %s unreadable.", x.Target(), x.Label(), plural(r.Unreadable.Msgs, "reading was", "readings were"))
+	if last := r.LastUnreadable; last.Seq > 0 {
+		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
+	}
+	return advice
+}

@@ -48,7 +48,7 @@ func (e *Edge) cause() string {
 	}
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" && strings.Contains(e.Advice, strings.TrimSuffix(x.Error, ".")) {
-			return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", x.To, strings.TrimSuffix(x.Error, "."))
+			return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", x.Target(), strings.TrimSuffix(x.Error, "."))
 		}
 	}
 	for i := range e.Imports {

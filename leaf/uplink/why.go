@@ -9,12 +9,14 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/broker"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
+	"petiole/sync/transfer"
 )
 
 // why runs [admin.WhyCommand].
@@ -106,24 +108,38 @@ func (u *Uplink) ifPermitted(c live.Crossing) live.Crossing {
 }
 
 // pausedExports returns a step for each export that selects the message in the dry run x, and that
-// the monthly budget or its schedule holds back. flows says that another export sends the message.
+// the monthly budget or its schedule holds back, or that has a rule. flows says that another export
+// sends the message.
 func (l *hubLink) pausedExports(x broker.Explanation) (steps []admin.Step, flows bool) {
 	for _, r := range x.Receivers {
 		if r.Kind != broker.KindStream || r.Refused != "" {
 			continue
 		}
 		for _, e := range l.Selecting(r.Account, r.Name, r.As) {
-			switch {
-			case e.Priority != plan.High && l.meter.Fleet().StopsBulk():
-				steps = append(steps, app.PausedExportStep(e.String(), e.To, fleet.Exhausted))
-			case !e.Schedule.Open(time.Now()):
-				steps = append(steps, app.PausedExportStep(e.String(), e.To, e.Schedule.Paused()))
-			default:
-				flows = true
+			to, raw := plan.CutRawRow(e.To)
+			if !raw {
+				paused := l.pauseOf(&e)
+				steps, flows = append(steps, paused...), flows || paused == nil
+				continue
+			}
+			steps = append(steps, app.RuleStep(to, config.PlanOf(l.uplink.node.Config().Exports).RuleFor(to)))
+			for _, results := range l.Selecting(r.Account, plan.ReducedStream(to), r.As) {
+				steps = append(steps, l.pauseOf(&results)...)
 			}
 		}
 	}
 	return steps, flows
+}
+
+// pauseOf returns a step if the monthly budget or its schedule holds the export back.
+func (l *hubLink) pauseOf(e *transfer.Export) []admin.Step {
+	switch {
+	case e.Priority != plan.High && l.meter.Fleet().StopsBulk():
+		return []admin.Step{app.PausedExportStep(e.String(), e.To, fleet.Exhausted)}
+	case !e.Schedule.Open(time.Now()):
+		return []admin.Step{app.PausedExportStep(e.String(), e.To, e.Schedule.Paused())}
+	}
+	return nil
 }
 
 // unlinked describes what happens to a live message between edge and hub while they are not

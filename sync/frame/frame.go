@@ -126,6 +126,8 @@ const (
 	FeatureObstacles uint64 = 1 << 24
 	// FeatureInquiry says that the connection only asks for these obstacles, and replaces no other.
 	FeatureInquiry uint64 = 1 << 25
+	// FeatureRules says that this end knows exports with a rule, and the reports about their readings.
+	FeatureRules uint64 = 1 << 26
 )
 
 // Type says what a frame holds.

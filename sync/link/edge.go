@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
@@ -161,6 +162,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	e.observer = report.NewObserver(report.Options{
+		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger,
 	})

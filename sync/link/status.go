@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/carrier"
+	"petiole/sync/frame"
 	"petiole/sync/report"
 	"petiole/sync/transfer"
 )
@@ -160,7 +161,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 		*e = fleet.Edge{
 			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
 			Online: true, Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
-			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(),
+			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules),
 		}
 		if h.opts.Describe != nil {
 			h.opts.Describe(c.id, e)

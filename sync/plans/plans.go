@@ -169,3 +169,9 @@ func (h *Hub) Status() *plan.Status {
 		return &plan.Status{ID: g.Plan.Hash(), State: plan.Applied}
 	}
 }
+
+// Applied reports whether the edge has applied its current plan.
+func (h *Hub) Applied() bool {
+	st := h.Status()
+	return st != nil && st.State == plan.Applied && st.ID == h.id.Grant().Plan.Hash()
+}

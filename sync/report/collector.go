@@ -33,7 +33,7 @@ type Collector struct {
 
 // Attach registers the collector with a session.
 func (t *Collector) Attach(s *session.Session) {
-	s.Register(session.Service{Feature: frame.FeatureReport, Frames: map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport}})
+	s.Register(session.Service{Feature: frame.FeatureReport, Options: frame.FeatureRules, Frames: map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport}})
 }
 
 // onReport applies a report. Only a frame that cannot be decoded is an error: an unreadable
@@ -70,9 +70,11 @@ func (t *Collector) onReport(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
-	x.Paused = display.Readable(x.Paused)
+	x.Paused, x.Reduce = display.Readable(x.Paused), display.Readable(x.Reduce)
 	x.Key, x.Carried, x.Replaced, x.Rejected, x.Charged = display.Readable(x.Key), nil, nil, 0, 0 // clear the fields that only the hub may set
 	if x.Ledger != nil {
+		last := &x.Ledger.Readings.LastUnreadable
+		last.Reason = display.Readable(last.Reason)
 		x.SetLedger(*x.Ledger)
 	}
 	for i := range x.Subjects {

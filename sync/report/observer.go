@@ -23,6 +23,7 @@ type gauge struct {
 	lasts   []uint64 // the stream's last sequence at each recent observation, oldest first
 	through uint64
 	inRate  replay.Meter
+	outRate replay.Meter
 	behind  bool
 	moved   bool      // the hub acknowledged something since the previous observation
 	at      time.Time // when the hub's position last advanced
@@ -37,6 +38,11 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 		g.inRate.Add(now, 0, 0)
 	}
 	g.behind = len(g.lasts) >= steps && through < g.lasts[len(g.lasts)-steps]
+	if len(g.lasts) == 0 {
+		g.outRate.Add(now, 0, 0)
+	} else if through > g.through {
+		g.outRate.Add(now, through-g.through, 0)
+	}
 	if g.moved = through != g.through; g.moved {
 		g.through, g.at = through, now
 	}
@@ -50,6 +56,7 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 type Options struct {
 	Sender    *transfer.Sender
 	Exports   int                    // number of configured exports
+	Raw       func(export int) bool  // whether an export ends at a rule; may be nil
 	Disk      func() fleet.Disk      // nil: the disk is not reported
 	Live      func() []fleet.Live    // the live entries; may be nil
 	Imports   func() []fleet.Import  // may be nil
@@ -78,7 +85,7 @@ func NewObserver(o Options) *Observer {
 
 // Attach registers the observer with a session, and sends the next reports there.
 func (o *Observer) Attach(s *session.Session) {
-	s.Register(session.Service{Feature: frame.FeatureReport})
+	s.Register(session.Service{Feature: frame.FeatureReport, Options: frame.FeatureRules})
 	o.session.Store(s)
 }
 
@@ -126,7 +133,11 @@ func (o *Observer) Run(ctx context.Context) {
 		if s.Window().Postponed(window.Reports) {
 			continue
 		}
-		for _, r := range rep.next(now, o.state(now), along) {
+		state := o.state(now)
+		if !s.Has(frame.FeatureRules) {
+			state = withoutReadings(state, now)
+		}
+		for _, r := range rep.next(now, state, along) {
 			if doc := r.encode(); doc != nil {
 				report := wire.Append(nil, doc)
 				s.Window().Charge(window.Reports, len(report))
@@ -146,8 +157,12 @@ func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) 
 	for i := range o.opts.Exports {
 		last, through := o.opts.Sender.Position(i)
 		g := &o.gauges[i]
-		g.step(now, last, through, min(steps, 60))
-		moved = moved || g.moved
+		if o.opts.Raw != nil && o.opts.Raw(i) {
+			g.step(now, last, through, int(maxRuleDelay/step)+1)
+		} else {
+			g.step(now, last, through, min(steps, 60))
+			moved = moved || g.moved
+		}
 		if last > through && g.behind {
 			waiting += int64(last - through)
 		}
@@ -187,9 +202,12 @@ func (o *Observer) state(now time.Time) []*document {
 		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
 		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
-		x.Leaves, x.Slack = 0, slack(&x)
+		if !x.Raw() || x.Waiting == 0 { // the hub measures what reaches it
+			x.Leaves = 0
+		}
+		x.Slack = slack(&x)
 		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
-		list = append(list, &document{Export: i + 1, Status: &x, Sending: v.Sending})
+		list = append(list, &document{Export: i + 1, Status: &x, Sending: v.Sending, at: now})
 	}
 	return list
 }
@@ -220,7 +238,7 @@ func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return descr
 // describe converts an export's status to the fleet view. g may be nil.
 func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	x := fleet.Export{Stream: s.Stream, Subjects: s.Subjects, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired, Paused: s.Paused}
-	x.Activity = s.Activity
+	x.Activity, x.Reduce = s.Activity, s.Reduce
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
 		x.Key, x.Epoch, x.Provisional, x.Charged = v.Key, v.Epoch, v.Provisional, v.Charged
@@ -231,6 +249,9 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	}
 	if g != nil {
 		x.Comes, _ = g.inRate.Rate(now)
+		if x.Raw() {
+			x.Leaves, _ = g.outRate.Rate(now)
+		}
 	}
 	// s.Failing is false between the attempts of an export that keeps failing. So also treat the
 	// export as failing if it is behind and has made no progress since its last error.

@@ -37,6 +37,8 @@ type document struct {
 	Budget  *fleet.Budget  `json:"budget,omitempty"`
 
 	MQTTLoss *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
+
+	at time.Time // when the edge observed the export
 }
 
 // Limits of a report.
@@ -72,6 +74,9 @@ const (
 func (r *document) changeSince(r0 *document) int {
 	if r0 == nil {
 		return urgent
+	}
+	if r.Status != nil && r.Status.Raw() {
+		return readingsChange(r0, r)
 	}
 	if r.Status != nil {
 		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r))
@@ -203,6 +208,10 @@ func (r *document) encode() []byte {
 		case r.Status != nil && r.Status.Error != "":
 			x := *r.Status
 			x.Error = display.Shorten(x.Error, len(x.Error)/2)
+			short.Status = &x
+		case r.Status != nil && r.Status.Reduce != "":
+			x := *r.Status
+			x.Reduce = display.Shorten(x.Reduce, len(x.Reduce)/2)
 			short.Status = &x
 		case len(r.Imports) > len(r.Live):
 			short.Imports = r.Imports[:len(r.Imports)-1]

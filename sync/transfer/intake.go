@@ -234,6 +234,9 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 		if p.batch.Offer != id {
 			return &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("a batch of offer %d on the stream of %d", p.batch.Offer, id)}
 		}
+		if fe := c.checkBatch(&in.o, &p.batch); fe != nil {
+			in.withdraw(fe)
+		}
 		in.mu.Lock()
 		denied := in.denied != nil
 		if !denied {

@@ -63,6 +63,8 @@ type ReceiverOptions struct {
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
 	Watchdog    bool          // the edge leaves an isolated node by itself, if another is better
 	Log         *slog.Logger
+	// PlanApplied reports whether the edge has applied its current plan. It is needed if that has a rule.
+	PlanApplied func() bool
 	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.
 	Refuse func(peer, kind, msg string, args ...any)
 }
@@ -116,6 +118,8 @@ func (c *Receiver) Review() {
 	for _, in := range c.intakes() {
 		if !c.id.MayWrite(in.o.To) {
 			in.withdraw(frame.Errorf(frame.CodeDenied, "user %q may not write stream %q of the hub any more: %s", c.id.User, in.o.To, c.id.Remedy(in.o.To)))
+		} else if fe := c.checkOffer(&in.o); fe != nil {
+			in.withdraw(fe)
 		} else if o := in.o; c.id.Enforce(&o) {
 			in.stop(&frame.Error{Code: frame.CodeOrder, Text: "the edge's invitation has another prefix or origin now; the export goes on with these"})
 		}
@@ -193,7 +197,7 @@ func (c *Receiver) offer(content []byte) error {
 			c.forget(x)
 		}
 		a := frame.Accept{Offer: o.ID}
-		target, err := c.opts.Sink.Open(in.ctx, c.id, &in.o)
+		target, err := c.open(in)
 		if err != nil {
 			if errors.Is(err, frame.ErrIsolated) && c.opts.Watchdog {
 				err = &frame.Error{Code: frame.CodeStorage, RetryAfter: 1, Text: frame.ErrIsolated.Error()}
@@ -222,6 +226,14 @@ func (c *Receiver) offer(content []byte) error {
 		return nil
 	})
 	return nil
+}
+
+// open returns the target of an offer, unless a rule forbids it.
+func (c *Receiver) open(in *intake) (Target, error) {
+	if fe := c.checkOffer(&in.o); fe != nil {
+		return nil, fe
+	}
+	return c.opts.Sink.Open(in.ctx, c.id, &in.o)
 }
 
 // refuse logs why an offer is refused, and returns the error for the edge.

@@ -52,6 +52,8 @@ type ExportStatus struct {
 	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
 	Ledger fleet.Ledger `json:"ledger"`
 	fleet.Activity
+	// Reduce is the rule, in the row of its readings.
+	Reduce string `json:"reduce,omitempty"`
 	// Retired is as in [fleet.Export].
 	Retired bool `json:"retired,omitempty"`
 

@@ -24,19 +24,31 @@ function losses({ ledger, lost_msgs: lost }) {
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
     ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : '',
+    ledger.readings?.unreadable ? line(ledger.readings.unreadable, 'unreadable for the rule') : '',
     ledger.surplus ? line(ledger.surplus, 'stored twice') : '',
     ledger.stale ? line(ledger.stale, 'removed without a delete marker, and stale at the hub') : ''];
 }
 
 const paused = entry => entry.paused ? html('div.soft', `Paused: ${entry.paused}`) : '';
 
+const outcomes = { summarised_msgs: 'summarised', open_msgs: 'in open windows', sent_msgs: 'sent', unchanged_msgs: 'unchanged', late_msgs: 'came late' };
+
+// reduced says what a rule has made of its readings.
+function reduced({ stored_msgs: done, acknowledged_msgs: all, readings = {} }) {
+  const parts = Object.entries(outcomes).filter(([key]) => readings[key]).map(([key, text]) => `${number(readings[key])} ${text}`);
+  if (readings.partial_summaries) parts.push(`${plural(readings.partial_summaries, 'window')} closed early`);
+  return `${number(done)} of ${plural(all, 'reading')} reduced at the edge${parts.length ? ': ' + parts.join(', ') : ''}`;
+}
+
 function exported(e, online) {
+  const raw = e.to.endsWith('/raw');
   const { waiting_msgs: waiting, ledger } = e, whole = !e.lost_msgs && !ledger?.lost;
   const state = waiting ? `${number(waiting)} waiting` : e.error ? 'blocked' : online && whole ? 'in step' : 'nothing waiting';
-  const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error ? 'Everything is at the hub' : '';
+  const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error && !raw ? 'Everything is at the hub' : '';
   return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}${e.retired ? ' (no longer exported)' : ''}`, state),
-    html('div.soft', pair(reach, pace(e, online))),
-    ledger ? html('div.soft', `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
+    html('div.soft', pair(reach, raw ? '' : pace(e, online))),
+    e.reduce ? html('div.soft', 'Rule: ', html('code', e.reduce)) : '',
+    ledger ? html('div.soft', raw ? reduced(ledger) : `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
     e.last_message ? html('div.soft', `Last message: ${when(Date.parse(e.last_message))}`) : e.began ? html('div', 'It has never had a message') : '',
     paused(e), e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
 }
@@ -134,6 +146,7 @@ function trouble({ exports, disk, waiting, state, budget, imports = [], live: en
   if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
   if (exports.some(e => recent(e.ledger?.surplus))) return 'Messages were stored twice';
   if (exports.some(e => recent(e.ledger?.stale))) return 'The hub keeps removed keys';
+  if (exports.some(e => recent(e.ledger?.readings?.unreadable))) return 'Readings were unreadable';
   if (budget?.stops_bulk) return 'The monthly budget is used up';
   if (imports.some(i => i.error)) return 'An import is failing';
   if (entries.some(l => l.refused)) return 'A live subject is off';

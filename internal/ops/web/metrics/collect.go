@@ -202,6 +202,9 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 			lag = max(r.Time.Sub(x.Oldest).Seconds(), 0)
 		}
 		s.ledger(x.Counts(), name, x.Stream, x.To)
+		if x.Raw() {
+			s.readings(x.Counts().Readings, name, x.Stream, x.To)
+		}
 		s.put("export_waiting_bytes", float64(x.WaitingBytes), name, x.Stream, x.To)
 		s.put("export_lag_seconds", lag, name, x.Stream, x.To)
 		s.put("export_paused", boolValue(x.Paused != ""), name, x.Stream, x.To)
@@ -241,6 +244,15 @@ func (s *scrape) live(entries []fleet.Live, edge string) {
 		}
 	}
 	s.put("edge_live_refused_entries", refused, edge)
+}
+
+// readings reports what a rule has made of its readings.
+func (s *scrape) readings(r fleet.Readings, edge, stream, to string) {
+	for _, o := range r.Outcomes() {
+		s.put("export_readings", float64(o.Msgs), edge, stream, to, o.Name)
+	}
+	s.put("export_late_readings_total", float64(r.Late), edge, stream, to)
+	s.put("export_partial_summaries_total", float64(r.Partial), edge, stream, to)
 }
 
 func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {

@@ -69,6 +69,8 @@ func source(t *testing.T) *metrics.Source {
 		Fleet: func() (fleet.Report, bool) {
 			r, ok := edges.Report(sample.Start)
 			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
+			readings := fleet.Export{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}
+			r.Edges[0].Exports = append([]fleet.Export{readings}, r.Edges[0].Exports...)
 			return r, ok
 		},
 		Sinks: []fleet.Sink{{Name: "SALES", Committed: sample.Start, Waiting: 1450, Lag: 180, Error: "connection refused"}},
@@ -131,9 +133,9 @@ func TestMetrics(t *testing.T) {
 	for name, want := range map[string]float64{
 		"petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
-		"petiole_edge_budget_used_ratio": 0.25,
-		"petiole_mqtt_queued_messages":   5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
+		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,
+		"petiole_mqtt_queued_messages": 5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
 		"petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
 		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,
 	} {

@@ -1,0 +1,89 @@
+package hub
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+)
+
+// This file guards the commands that add or end the rule of an export.
+
+// checkRules returns an error if a change of a joined edge's plan needs --force because of a rule.
+// report is the edge's last known state, and may be nil.
+func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
+	if x, ok := endedRule(before, next); ok {
+		return fmt.Errorf("the rule of the export %q would end, and readings that the edge has kept may then reach the hub; nothing is changed: add --force if you mean that", x)
+	}
+	if report == nil {
+		return nil
+	}
+	for _, x := range next.Exports {
+		if x.Reduce != "" && before.RuleFor(x.To) == "" && !report.KnowsRules {
+			return fmt.Errorf("its version had no rules when it last linked, so the export %q would stall; nothing is changed: upgrade the edge, or add --force, and it keeps its readings until the upgrade", x)
+		}
+		// An edge refuses the plan of a restored hub, but would take this newer one.
+		if x.Reduce == "" && report.Plan != nil && report.Plan.State == plan.Refused && report.Reduces(x.To) {
+			return fmt.Errorf("it has a rule for the export %q that the hub's plan lacks, as after a restore of the hub; nothing is changed: set the rule again with --reduce, or add --force to end it", x)
+		}
+	}
+	return nil
+}
+
+// endedRule returns an export of before whose rule does not go on in next.
+func endedRule(before, next *plan.Plan) (plan.Export, bool) {
+	for _, x := range before.Exports {
+		unreduced := func(y plan.Export) bool { return y.Reduce == "" && y.Conflicts(x) }
+		if x.Reduce != "" && (next.RuleFor(x.To) == "" || slices.ContainsFunc(next.Exports, unreduced)) {
+			return x, true
+		}
+	}
+	return plan.Export{}, false
+}
+
+// checkReinvited returns an error if a new invitation for a known edge drops one of its rules.
+func checkReinvited(d *devices.Device, next *plan.Plan) error {
+	if x, ok := endedRule(&d.Plan, next); ok {
+		return usage("the export %q of %s has a rule, which this invitation would end: repeat it with --reduce '%s', or leave out the entries and change them afterwards with `hub edges set`", x, d.Name, x.Reduce)
+	}
+	return nil
+}
+
+// filledStreams remembers whether the hub's streams have messages. One command may ask for hundreds
+// of edges, and in a cluster each measurement takes a round trip.
+type filledStreams struct {
+	scope edgeScope
+	known map[fleet.Stream]bool
+}
+
+func (f *filledStreams) has(account, name string) bool {
+	key := fleet.Stream{Account: account, Name: name}
+	filled, ok := f.known[key]
+	if !ok {
+		filled = slices.ContainsFunc(f.scope.Measure([]fleet.Stream{key}), func(s fleet.Stream) bool { return s.Msgs > 0 })
+		f.known[key] = filled
+	}
+	return filled
+}
+
+// ruleNotes returns the warnings about the rules in an edge's new plan. all lists the hub's edges
+// before the change.
+func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) []string {
+	notes := u.RuleBypasses()
+	for _, x := range u.Exports {
+		if !plan.Summarises(x.Reduce) || plan.Summarises(u.Before.RuleFor(x.To)) {
+			continue
+		}
+		sends := func(summaries bool) bool {
+			return slices.ContainsFunc(all, func(t devices.Target) bool {
+				return t.Account == u.Account && slices.ContainsFunc(t.Exports, func(y plan.Export) bool { return y.To == x.To && plan.Summarises(y.Reduce) == summaries })
+			})
+		}
+		if filled.has(u.Account, x.To) && (sends(false) || !sends(true)) {
+			notes = append(notes, fmt.Sprintf("summaries will join the messages that %s already has; if its readers expect readings, export to a new stream", x.To))
+		}
+	}
+	return notes
+}

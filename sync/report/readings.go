@@ -1,0 +1,47 @@
+package report
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+)
+
+// maxRuleDelay is maxDelay for readings. A rule without results stores its progress only every 10 s.
+const maxRuleDelay = 15 * time.Second
+
+// readingsChange returns the urgency of a change in the row of a rule's readings. The hub cannot
+// count these itself, but reports of mere progress would spend the bytes that the rule saves.
+func readingsChange(r0, r *document) int {
+	a, b := r0.Status.Counts(), r.Status.Counts()
+	doubled := func(from, to uint64) bool { return to > 2*from } // so a new rule shows its first counts soon
+	progress := a.Stored != b.Stored || a.Superseded != b.Superseded || a.Readings != b.Readings || !r0.Status.LastMessage.Equal(r.Status.LastMessage)
+	switch was, is := a.Readings.Unreadable, b.Readings.Unreadable; {
+	case r0.Status.Reduce != r.Status.Reduce, doubled(a.Stored, b.Stored),
+		doubled(was.Msgs, is.Msgs), is.Recent(r.at) && !was.Recent(r.at),
+		progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
+		return urgent
+	}
+	rest := *r.Status
+	b.Stored, b.Superseded, b.Readings = a.Stored, a.Superseded, a.Readings
+	rest.SetLedger(b)
+	return max(exportChange(r0.Status, &rest), ledgerChange(r0, &document{Status: &rest, Sending: r.Sending}))
+}
+
+// withoutReadings removes the rows of readings, which an older hub would show as stored there. If such
+// a row has a problem, the row of its results says so.
+func withoutReadings(list []*document, now time.Time) []*document {
+	raw := func(r *document) bool { return r.Status != nil && r.Status.Raw() }
+	for _, r := range list {
+		if !raw(r) || r.Status.Error == "" && !r.Status.Ledger.Recent(now) {
+			continue
+		}
+		for _, results := range list {
+			if x := results.Status; x != nil && x.Error == "" && plan.RawRow(x.To) == r.Status.To {
+				x.Error = "its rule has a problem that this hub is too old to show: run `edge status` there"
+			}
+		}
+	}
+	return slices.DeleteFunc(list, raw)
+}

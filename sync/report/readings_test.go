@@ -1,0 +1,53 @@
+package report
+
+import (
+	"testing"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+func readingsRow(now time.Time, l fleet.Ledger) *document {
+	x := &fleet.Export{Stream: "RAW_T", To: "T/raw", Reduce: "changes"}
+	l.Stored = l.Readings.Reduced()
+	x.SetLedger(l)
+	return &document{Export: 2, Status: x, at: now}
+}
+
+func TestReportsOfReadingsInAnHour(t *testing.T) {
+	for name, c := range map[string]struct {
+		each func(*fleet.Ledger, time.Time)
+		want int
+	}{
+		"none":       {func(*fleet.Ledger, time.Time) {}, 1},
+		"unchanged":  {func(l *fleet.Ledger, _ time.Time) { l.Readings.Unchanged++ }, 12},
+		"unreadable": {func(l *fleet.Ledger, now time.Time) { l.Readings.Unreadable.Add(1, now) }, 19}, // also at 3, 7, 15 ... 511
+	} {
+		var rep reporter
+		now, l, sent := time.Now(), fleet.Ledger{Readings: fleet.Readings{Unchanged: 10000}}, 0
+		for range 3600 {
+			now = now.Add(time.Second)
+			c.each(&l, now)
+			sent += len(rep.next(now, []*document{readingsRow(now, l)}, true))
+		}
+		if sent != c.want {
+			t.Errorf("%s: %d reports, want %d", name, sent, c.want)
+		}
+		l.Lost[fleet.Dropped].Add(1, now)
+		if len(rep.next(now.Add(time.Second), []*document{readingsRow(now, l)}, false)) == 0 {
+			t.Errorf("%s: a loss is not reported at once", name)
+		}
+	}
+}
+
+func TestOlderHubLearnsOfARulesProblem(t *testing.T) {
+	for unreadable := range uint64(2) {
+		now, l := time.Now(), fleet.Ledger{}
+		l.Readings.Unreadable.Add(unreadable, now)
+		results := &fleet.Export{Stream: "REDUCED_T", To: "T"}
+		list := withoutReadings([]*document{{}, {Export: 1, Status: results}, readingsRow(now, l)}, now)
+		if len(list) != 2 || (results.Error != "") != (unreadable > 0) {
+			t.Errorf("%d unreadable: %d reports, error %q", unreadable, len(list), results.Error)
+		}
+	}
+}
