@@ -24,7 +24,7 @@ func exportCommand(f *cli.Flags) *cobra.Command {
 		Short: "Inspect the streams that are exported to the hub",
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
-	c.AddCommand(exportList(f))
+	c.AddCommand(exportList(f), cli.ExportTryCommand(f))
 	return c
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/dryrun"
 )
 
 // Command runs a command as the admin socket does. The request is JSON.
@@ -23,6 +24,9 @@ func (n *Node) Command(ctx context.Context, name string, request []byte) (any, e
 func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any, error) {
 	if name == admin.SessionsCommand || name == admin.RemoveSessionCommand {
 		return n.sessionCommand(ctx, name, request)
+	}
+	if name == dryrun.Command {
+		return n.tryRule(ctx, request)
 	}
 	if name == ReloadCommand {
 		return n.reloadCommand(request)

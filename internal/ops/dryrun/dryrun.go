@@ -1,0 +1,156 @@
+// Package dryrun shows what an export's rule would send, for `export try`. It runs the same reducer
+// as an export, on a stream's messages or on the rows of a CSV file.
+package dryrun
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"hash"
+	"math"
+	"slices"
+
+	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+)
+
+// Command is the admin command that tries a rule on a stream. It takes a [Request], and returns a [Report].
+const Command = "export-try"
+
+// maxShown bounds the bytes of the results in a report, because a running edge may have to hold them.
+const maxShown = 8 << 20
+
+// Request names a rule and the messages to try it on.
+type Request struct {
+	Rule    string `json:"rule"`
+	Account string `json:"account,omitempty"`
+	Stream  string `json:"stream"`
+	Filter  string `json:"filter,omitempty"`
+	Show    uint   `json:"show"` // how many results to return
+}
+
+// Report is the outcome of a dry run.
+type Report struct {
+	Rule     string   `json:"rule"`
+	Readings Volume   `json:"readings"`
+	Results  Volume   `json:"results"`
+	Ledger   Ledger   `json:"ledger"`
+	SHA256   string   `json:"sha256"` // of all results, each as a line "SUBJECT PAYLOAD"
+	First    []Result `json:"first_results"`
+	Notes    []string `json:"notes,omitempty"`
+}
+
+// Volume counts messages, and the bytes of their subjects, headers and payloads.
+type Volume struct {
+	Msgs  uint64 `json:"msgs"`
+	Bytes uint64 `json:"bytes"`
+}
+
+func (v *Volume) add(subject string, header, data []byte) {
+	v.Msgs++
+	v.Bytes += uint64(len(subject) + len(header) + len(data))
+}
+
+// Ledger says what became of the readings; see [reduce.Counts].
+type Ledger struct {
+	Summarised uint64 `json:"summarised"`
+	Sent       uint64 `json:"sent"`
+	Unchanged  uint64 `json:"unchanged"`
+	Unreadable uint64 `json:"unreadable"`
+	Late       uint64 `json:"late"`
+	Partial    uint64 `json:"partial"`
+}
+
+// Result is a message that the rule would send.
+type Result struct {
+	Subject string `json:"subject"`
+	Data    string `json:"data"`
+}
+
+// Saving compares the results with the readings, such as "87.5 % fewer messages and 12.0 % more bytes".
+func (r *Report) Saving() string {
+	compare := func(before, after uint64) string {
+		word := "fewer"
+		if after > before {
+			word = "more"
+		}
+		permille := (max(before, after) - min(before, after)) * 1000 / max(1, before) // rounds down, so 100 % means all
+		return fmt.Sprintf("%d.%d %% %s", permille/10, permille%10, word)
+	}
+	return compare(r.Readings.Msgs, r.Results.Msgs) + " messages and " + compare(r.Readings.Bytes, r.Results.Bytes) + " bytes"
+}
+
+// Run is a dry run in progress.
+type Run struct {
+	reducer *reduce.Reducer
+	report  Report
+	digest  hash.Hash
+	show    uint
+	objects bool        // a payload looked like a JSON object
+	unseen  []rule.Path // fields that no summary has had
+}
+
+// New starts a dry run that keeps the first show results.
+func New(r *rule.Rule, show uint) *Run {
+	return &Run{reducer: reduce.New(r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show, unseen: slices.Clone(r.Fields)}
+}
+
+// Add takes a stream's message, which arrives at its timestamp.
+func (r *Run) Add(m reduce.Reading) { r.add(m, "sequence", m.Seq) }
+
+// add takes a reading. A note would name its place by unit and number.
+func (r *Run) add(m reduce.Reading, unit string, number uint64) {
+	before := r.reducer.Counts().Unreadable
+	m.Arrival = m.Time
+	r.reducer.Add(m)
+	if c := r.reducer.Counts(); before == 0 && c.Unreadable > 0 {
+		r.note("the first unreadable reading is at %s %d: %s", unit, number, c.LastUnreadable.Reason)
+	}
+	r.report.Readings.add(m.Subject, m.Header, m.Data)
+	r.objects = r.objects || bytes.HasPrefix(m.Data, []byte("{"))
+	if r.reducer.Results() > 0 && r.reducer.Size() >= 1<<20 {
+		r.collect()
+	}
+}
+
+func (r *Run) note(format string, args ...any) {
+	r.report.Notes = append(r.report.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *Run) collect() {
+	for _, m := range r.reducer.Take().Results {
+		if uint(len(r.report.First)) < r.show && r.report.Results.Bytes < maxShown {
+			r.report.First = append(r.report.First, Result{m.Subject, string(m.Data)})
+		}
+		r.report.Results.add(m.Subject, m.Header, m.Data)
+		fmt.Fprintf(r.digest, "%s %s\n", m.Subject, m.Data)
+		r.unseen = slices.DeleteFunc(r.unseen, func(p rule.Path) bool { return bytes.Contains(m.Data, []byte(`"`+p.Name()+`":{"count":`)) })
+	}
+}
+
+// Finish closes the open windows as time would, and returns the report.
+func (r *Run) Finish() *Report {
+	for r.reducer.CloseDue(math.MaxInt64) {
+	}
+	r.collect()
+	c, applied := r.reducer.Counts(), r.reducer.Rule()
+	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Unreadable, c.Late, c.Partial}
+	r.report.SHA256 = hex.EncodeToString(r.digest.Sum(nil))
+	if c.Summarised > 0 {
+		for _, path := range r.unseen {
+			r.note("no reading has a number in the field %q", path.Name())
+		}
+	}
+	if r.objects && applied.Fields == nil && applied.Deadband != (decimal.Number{}) {
+		r.note("the deadband does not apply to whole JSON objects; name their numbers with fields=")
+	}
+	if c.Partial > 0 {
+		r.note("more than %d windows were open at once, so some closed early; group by fewer subjects or keys", reduce.MaxKeys)
+	}
+	if uint64(len(r.report.First)) < min(uint64(r.show), r.report.Results.Msgs) {
+		r.note("only the first %d MiB of results are shown", maxShown>>20)
+	}
+	return &r.report
+}
