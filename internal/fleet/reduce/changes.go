@@ -66,11 +66,11 @@ func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 // takeSamples fills samples, and reports whether there was anything to compare. A payload that is no
 // JSON object is compared whole, so that a device's "ERR" gets through.
 func (r *Reducer) takeSamples(samples []sample, payload []byte) (found bool) {
-	if r.rule.Fields == nil || !isObject(payload) {
+	p, isObject := r.picker.pick(payload)
+	if r.rule.Fields == nil || !isObject {
 		samples[0] = sampleOf(payload)
 		return true
 	}
-	p := r.picker.pick(payload)
 	for i := range samples {
 		if !isNull(p[i]) {
 			samples[i] = sampleOf(p[i])

@@ -15,10 +15,6 @@ func trim(payload []byte) []byte {
 	return bytes.TrimSpace(bytes.TrimRight(bytes.TrimPrefix(payload, []byte("\ufeff")), "\x00"))
 }
 
-func isObject(payload []byte) bool {
-	return len(payload) > 0 && payload[0] == '{' && json.Valid(payload)
-}
-
 func isNull(value []byte) bool { return value == nil || string(value) == "null" }
 
 // number reads a number, which may stand in a JSON string.
@@ -53,8 +49,7 @@ func (p *picked) hasFields() bool {
 	return slices.ContainsFunc(p[:rule.MaxFields], func(value []byte) bool { return value != nil })
 }
 
-// picker finds a rule's fields in a payload. Unlike a decoder, it allocates nothing, and it keeps
-// the text of numbers.
+// picker finds a rule's fields in a payload.
 type picker []target
 
 type target struct {
@@ -70,64 +65,28 @@ func newPicker(r *rule.Rule) picker {
 	return slices.DeleteFunc(p, func(t target) bool { return t.path == nil })
 }
 
-// pick needs a valid JSON object. Of two members with one name, the last counts.
-func (p picker) pick(object []byte) (found picked) {
-	for name, value, rest := nextMember(object); value != nil; name, value, rest = nextMember(rest) {
+// pick fails unless the payload is a JSON object. Of two members with one name, the last counts.
+func (p picker) pick(payload []byte) (found picked, ok bool) {
+	ok = scanObject(payload, func(name, value []byte) {
 		for _, t := range p {
 			if t.path[0] == string(name) {
 				found[t.slot] = descend(value, t.path[1:])
 			}
 		}
-	}
-	return found
+	})
+	return found, ok
 }
 
+// descend follows a path into a valid JSON value.
 func descend(value []byte, path rule.Path) []byte {
-	switch {
-	case len(path) == 0:
-		return value
-	case value[0] != '{':
-		return nil
+	for _, wanted := range path {
+		object := value
+		value = nil
+		scanObject(object, func(name, member []byte) {
+			if wanted == string(name) {
+				value = member
+			}
+		})
 	}
-	return picker{{path, 0}}.pick(value)[0]
-}
-
-// nextMember reads a valid object from its start, or from the end of a member. The value is nil
-// after the last member.
-func nextMember(text []byte) (name, value, rest []byte) {
-	start := bytes.IndexByte(text, '"')
-	if start < 0 {
-		return nil, nil, nil
-	}
-	i := endOfString(text, start)
-	name = unquote(text[start:i])
-	for text[i] == ':' || text[i] <= ' ' {
-		i++
-	}
-	end := endOfValue(text, i)
-	return name, text[i:end], text[end:]
-}
-
-func endOfString(text []byte, i int) int {
-	for i++; text[i] != '"'; i++ {
-		if text[i] == '\\' {
-			i++
-		}
-	}
-	return i + 1
-}
-
-func endOfValue(text []byte, i int) int {
-	for depth := 0; ; i++ {
-		switch c := text[i]; {
-		case depth == 0 && (c == ',' || c == '}' || c <= ' '):
-			return i
-		case c == '"':
-			i = endOfString(text, i) - 1
-		case c == '{' || c == '[':
-			depth++
-		case c == '}' || c == ']':
-			depth--
-		}
-	}
+	return value
 }

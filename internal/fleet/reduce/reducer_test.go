@@ -189,6 +189,7 @@ func TestUnreadableReadingsHaveAReason(t *testing.T) {
 	for _, c := range []struct{ subject, data, reason string }{
 		{"", "\ufeff {\"v\":1,\"t\":1}\r\n\x00", ""},
 		{"", `{"v":1,"t":1`, notObject},
+		{"", strings.Repeat(`{"v":`, maxDepth+1) + "1" + strings.Repeat("}", maxDepth+1), notObject},
 		{"", `{"V":1,"t":1}`, noFields},
 		{"", `{"v":true,"t":1}`, noNumber},
 		{"", `{"v":1}`, noTime},
@@ -297,6 +298,9 @@ func FuzzPayload(f *testing.F) {
 	f.Add(`{ "x" : ["}",{"v":9}] , "\u0076" : -1.5e2 ,"a":{"b":"2","c":"\\"},"k":"\ud800\u0001","t":"2026-01-01T00:00Z" }`)
 	f.Add(`{"a":{"b":1},"a":{},"":0,"v":1,"v":2,"k":false,"t":1.5}`)
 	f.Add(`{}`)
+	for value := range strings.FieldsSeq(`01 - -0 1. .5 1e 1E+2 1e+-2 +1 NaN nul truex null [] [1,] [,] [1} {"a"} {1:1} 1, 1} "\x" "\u12g4" "\u12" "\/" "\" "ä"`) {
+		f.Add(`{"v":` + value + `}`)
+	}
 	f.Fuzz(func(t *testing.T, data string) {
 		d := newDriver(t, "every=1h fields=v,a.b time=t by=k")
 		d.add(0, "s", data)
@@ -305,7 +309,11 @@ func FuzzPayload(f *testing.F) {
 			t.Fatalf("%+v, %+v", d.sent, d.Counts())
 		}
 		payload := trim([]byte(data))
-		if !isObject(payload) {
+		found, ok := d.picker.pick(payload)
+		if want := json.Valid(payload) && payload[0] == '{'; ok != want && len(payload) < 2*maxDepth {
+			t.Fatalf("taken as an object: %v", ok)
+		}
+		if !ok {
 			return
 		}
 		for _, target := range d.picker {
@@ -315,7 +323,7 @@ func FuzzPayload(f *testing.F) {
 				_ = json.Unmarshal(want, &object) // other values have no members
 				want = object[name]
 			}
-			if got := d.picker.pick(payload)[target.slot]; string(got) != string(want) {
+			if got := found[target.slot]; string(got) != string(want) {
 				t.Errorf("%v is %q, want %q", target.path, got, want)
 			}
 		}

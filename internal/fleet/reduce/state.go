@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -51,7 +52,7 @@ func (r *Reducer) Dirty() bool { return r.dirty }
 // Take returns the next batch, which then belongs to the caller.
 func (r *Reducer) Take() Batch {
 	r.entries = uint64(len(r.table.queue))
-	b := Batch{Results: r.results, Head: r.encode()}
+	b := Batch{Results: r.results, Changes: slices.Grow([]Change(nil), len(r.table.changed)), Head: r.encode()}
 	for _, e := range r.table.changed {
 		switch {
 		case !e.removed:

@@ -102,10 +102,10 @@ func (r *Reducer) observe(m *Reading) (o observation, reason string) {
 		}
 		return o, ""
 	}
-	if !isObject(payload) {
+	p, isObject := r.picker.pick(payload)
+	if !isObject {
 		return o, notObject
 	}
-	p := r.picker.pick(payload)
 	o.by = p[bySlot]
 	for i := range r.rule.Fields {
 		o.numbers[i], o.isNumber[i] = number(p[i])
