@@ -209,6 +209,9 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if s.replica.Config().Import != nil {
 		return nil, res, api.ErrImport
 	}
+	if s.replica.Config().IsDerived() {
+		return nil, res, api.ErrDerived
+	}
 	// The new configuration can change which consumers write their state to the log. So block
 	// changes to consumers until the configuration is applied.
 	s.consumersMu.Lock()
@@ -389,25 +392,27 @@ func (a *admin) remove(s *Stream) error {
 }
 
 // removeNamed deletes the stream with the given name, even if it is offline and cannot be repaired.
-func (a *admin) removeNamed(acc *tenant.Account, name string, imports bool) error {
-	err := a.removeLocal(acc.Name(), name, imports)
+func (a *admin) removeNamed(acc *tenant.Account, name string, force bool) error {
+	err := a.removeLocal(acc.Name(), name, force)
 	if err == nil {
 		acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
 	}
 	return err
 }
 
-// removeLocal deletes a stream of this node. Unless imports is set, it refuses to delete an online
-// stream that is imported from the hub.
-func (a *admin) removeLocal(account, name string, imports bool) error {
+// removeLocal deletes a stream of this node. Unless force is set, it refuses to delete an online
+// stream that is imported from the hub, or a derived stream that is still exported.
+func (a *admin) removeLocal(account, name string, force bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var group storage.GroupID
 	id := catalog.ID{Account: account, Name: name}
 	s, offline := a.streams.lookup(id)
 	switch d := a.repairs.Find(id); {
-	case s != nil && s.replica.Config().Import != nil && !imports:
+	case s != nil && s.replica.Config().Import != nil && !force:
 		return api.ErrImport
+	case s != nil && s.replica.Config().IsDerived() && len(s.Holds()) > 0 && !force:
+		return api.ErrDerived
 	case s != nil: // delete it even if it is not being served: its conversion to a replica may be waiting for disk space
 		group = s.replica.Group
 	case d != nil:

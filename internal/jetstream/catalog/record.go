@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/storage/metadb"
 )
 
 // The catalog's bucket and keys in the meta database.
@@ -47,6 +48,7 @@ type Record struct {
 // version returns the format version under which the record is saved. A higher version locks out
 // older programs that would mishandle the stream:
 //
+//   - A program without rules would send the readings that a derived stream replaces.
 //   - A program without schedules and counters would not fire the former, and would break the latter.
 //   - A program that cannot restore backups would keep the stream of an unfinished restore.
 //   - A program without MQTT would not know the records of sessions and their messages.
@@ -56,6 +58,8 @@ type Record struct {
 //   - A program without replication would serve a replica as if it were the only one.
 func (r *Record) version() byte {
 	switch {
+	case r.Config.IsDerived():
+		return metadb.VersionReduce
 	case r.Config.AllowMsgSchedules || r.Config.AllowMsgCounter || r.ID().Restoring():
 		return 5
 	case r.Config.IsMQTT():

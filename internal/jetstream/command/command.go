@@ -19,7 +19,7 @@ import (
 type Kind uint8
 
 // Record kinds. Consumer kinds (64 and up) are in consumer.go, session kinds (96 and up) in
-// session.go, and KindFire in fire.go.
+// session.go, and the kinds from 104 on in the files of their names.
 const (
 	KindInvalid   Kind = 0
 	KindPublish   Kind = 1  // stream: store a message
@@ -70,7 +70,7 @@ func Messages(b []byte) int {
 	switch KindOf(b) {
 	case KindPublish, KindFast, KindProduced, KindFire:
 		return 1
-	case KindBatch, KindCopy, KindLoad:
+	case KindBatch, KindCopy, KindLoad, KindReduced:
 		r := newReader(b, KindOf(b))
 		return int(r.Uint())
 	case KindIngest, KindAnnotated, KindArrived:
@@ -89,7 +89,7 @@ func Time(b []byte) (int64, bool) {
 	case KindPublish, KindFire:
 	case KindProduced:
 		readProducer(&r)
-	case KindFast, KindExpire, KindCopy, KindLoad:
+	case KindFast, KindExpire, KindCopy, KindLoad, KindReduced:
 		r.Uint()
 	case KindBatch:
 		r.Uint()
@@ -106,7 +106,7 @@ func Time(b []byte) (int64, bool) {
 // error wraps storage.ErrFormat: the record has passed its checksum, so a newer version must have
 // written it.
 func Unknown(k Kind, group string) error {
-	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd && !IsSession(k) && k != KindFire && k != KindLoad {
+	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd && !IsSession(k) && k != KindFire && k != KindLoad && k != KindReduced {
 		return fmt.Errorf("a command in the log is of kind %d, which is none of %s: %w", k, group, storage.ErrFormat)
 	}
 	return fmt.Errorf("%w: kind %d is not %s", ErrMalformed, k, group)

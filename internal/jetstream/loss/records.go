@@ -63,7 +63,7 @@ const (
 // StoresMessages reports whether a record may store messages.
 func StoresMessages(k command.Kind) bool {
 	switch k {
-	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindCopy, command.KindFire:
+	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindCopy, command.KindFire, command.KindReduced:
 		return true
 	}
 	return false
@@ -78,6 +78,8 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		each = maxIngest
 	case cfg.IsCopy():
 		each = command.MaxCopyMsgs
+	case cfg.IsDerived():
+		each = command.MaxReducedMsgs
 	case cfg.AllowAtomicPublish:
 		each = batch.MaxMessages
 	}
@@ -98,6 +100,8 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		return n * maxIngest
 	case kind == command.KindCopy:
 		return n * command.MaxCopyMsgs
+	case kind == command.KindReduced:
+		return n * command.MaxReducedMsgs
 	case kind != command.KindInvalid:
 		return 0
 	case room > 0:

@@ -60,11 +60,13 @@ func RestoredConfig(raw json.RawMessage) (*api.StreamConfig, error) {
 	return &cfg, nil
 }
 
-// CheckRestore rejects the streams that cannot be restored.
+// CheckRestore rejects the streams that cannot be restored. It makes a derived stream an ordinary one,
+// because a backup has only its results.
 func CheckRestore(cfg *api.StreamConfig) error {
 	if cfg.Storage == api.MemoryStorage {
 		return api.ErrStreamRestore.With("err", `a stream cannot be restored into memory: set its storage to "file"`)
 	}
+	delete(cfg.Metadata, api.MetaDerived)
 	return nil
 }
 

@@ -120,7 +120,7 @@ func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Erro
 	if cfg.Import != nil {
 		return nil, api.Unsupported("creating or changing an import through the API")
 	}
-	if len(cfg.Subjects) == 0 && !cfg.IsCopy() && !cfg.IsMQTT() && cfg.Metadata[api.MetaIngest] != "true" {
+	if len(cfg.Subjects) == 0 && !cfg.IsCopy() && !cfg.IsMQTT() && !cfg.IsDerived() && cfg.Metadata[api.MetaIngest] != "true" {
 		cfg.Subjects = []string{cfg.Name}
 	}
 	if e := checkSubjects(&cfg); e != nil {

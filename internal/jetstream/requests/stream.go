@@ -28,6 +28,7 @@ func CreateStream(name string, body []byte, find Lookup) (*api.StreamConfig, err
 	if cfg.Metadata[api.MetaExport] != "" && find(name) == nil { // a copy of a capture stream's configuration makes an ordinary stream
 		delete(cfg.Metadata, api.MetaExport)
 	}
+	delete(cfg.Metadata, api.MetaDerived)
 	if req.Pedantic {
 		if refused := CheckPedantic(cfg, find); refused != nil {
 			return nil, refused
@@ -73,6 +74,7 @@ func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	cfg.Metadata = map[string]string{}
 	maps.Copy(cfg.Metadata, update.Metadata)
 	delete(cfg.Metadata, api.MetaExport)
+	delete(cfg.Metadata, api.MetaDerived)
 	for key, value := range old.Metadata {
 		if _, given := cfg.Metadata[key]; !given && strings.HasPrefix(key, "petiole.") {
 			cfg.Metadata[key] = value

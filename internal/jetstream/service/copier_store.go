@@ -142,27 +142,27 @@ func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
 
 // await proposes a record and waits until it is applied or ctx ends. Unlike term.propose, it never
 // uses the log's reserved space. It does not retain the record.
-func (d *driver) await(ctx context.Context, record []byte) (proposal.Result, error) {
+func (t *term) await(ctx context.Context, record []byte) (proposal.Result, error) {
 	if err := ctx.Err(); err != nil {
 		return proposal.Result{}, err
 	}
-	if d.r.Memory {
-		return d.propose(slices.Clone(record))
+	if t.r.Memory {
+		return t.propose(slices.Clone(record))
 	}
 	applied := make(chan proposal.Result, 1)
-	err := d.env.Order.Propose(d.r.Group, &proposal.Call{Done: func(r proposal.Result) { applied <- r }}, record)
+	err := t.env.Order.Propose(t.r.Group, &proposal.Call{Done: func(r proposal.Result) { applied <- r }}, record)
 	if space.IsFull(err) {
 		err = api.ErrInsufficientResources
 	}
 	if err != nil {
 		return proposal.Result{}, err
 	}
-	d.env.Order.Kick()
+	t.env.Order.Kick()
 	select {
 	case r := <-applied:
 		return r, r.Unknown
-	case <-d.env.Life.Broken():
-		return proposal.Result{}, cmp.Or(d.env.Life.Err(), storage.ErrFailed)
+	case <-t.env.Life.Broken():
+		return proposal.Result{}, cmp.Or(t.env.Life.Err(), storage.ErrFailed)
 	case <-ctx.Done():
 		return proposal.Result{}, ctx.Err()
 	}

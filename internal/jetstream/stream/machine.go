@@ -124,6 +124,7 @@ type Machine struct {
 	unused    unused
 	ended     ended
 	marks     marks
+	reducer   reducer
 	obs       Observer // may be nil
 
 	// The following fields track what has changed since the last checkpoint.
@@ -153,7 +154,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	var taken, kept []byte
 	err := store.KVs("", func(key string, value []byte) error {
 		switch {
-		case m.index.restore(key, value), m.schedules.timetable.restore(key, value):
+		case m.index.restore(key, value), m.schedules.timetable.restore(key, value), m.reducer.restore(key, value):
 		case key == KeyConfig:
 			var c api.StreamConfig
 			if err := json.Unmarshal(value, &c); err != nil {
@@ -407,6 +408,11 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.load(&c, &r)
 		}
+	case command.KindReduced:
+		var c command.Reduced
+		if err = c.Decode(record); err == nil {
+			err = m.reduced(&c, &r)
+		}
 	case command.KindEpoch:
 		var c command.Epoch
 		if err = c.Decode(record); err == nil {
@@ -524,6 +530,7 @@ func (m *Machine) Changes() []storage.KV {
 		kvs = append(kvs, kv)
 	}
 	kvs = m.marks.changes(kvs)
+	kvs = m.reducer.changes(kvs)
 	kvs = m.schedules.changes(kvs)
 	return m.ids.changes(m.index.changes(m.copies.changes(m.producers.changes(kvs)), m.ttlHead()))
 }
@@ -540,6 +547,7 @@ func (m *Machine) Touch() {
 		m.dirtyPast[key] = struct{}{}
 	}
 	m.marks.touch()
+	m.reducer.touch()
 	m.copies.touch()
 	m.producers.touch()
 	m.index.touch()
@@ -561,6 +569,7 @@ func (m *Machine) Saved() {
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
 	clear(m.marks.dirty)
+	m.reducer.saved()
 	m.copies.saved()
 	clear(m.producers.dirty)
 	m.index.saved(m.ttlHead())

@@ -181,6 +181,10 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.Load
 		err = c.Decode(b)
 		return "load", fmt.Sprintf("messages %d through seq %d origins %d exports %d", len(c.Msgs), c.Through, len(c.Origins), len(c.Exports)), err
+	case command.KindReduced:
+		var c command.Reduced
+		err = c.Decode(b)
+		return "reduced", fmt.Sprintf("step %d results %d keys %d reset %t", c.Step, len(c.Msgs), len(c.State), c.Reset), err
 	case command.KindEpoch:
 		var c command.Epoch
 		err = c.Decode(b)
