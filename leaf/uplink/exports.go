@@ -16,11 +16,16 @@ import (
 )
 
 // exportsOf returns the configured exports, and separately those that select messages by subject.
+// An export with a rule becomes two.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
 		x := transfer.Export{
 			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
 			Prefix: e.Prefix, Origin: e.Origin, Priority: e.Priority, Schedule: e.Schedule, Expect: e.Expect,
+		}
+		if e.Reduce != "" {
+			results, readings := x.Split(e.Reduce)
+			list, x = append(list, results), readings
 		}
 		list = append(list, x)
 		if choice, ok := x.BySubject(); ok {
@@ -28,6 +33,19 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 		}
 	}
 	return list, choices
+}
+
+// withLeftovers adds an export for the last results of each removed rule, if another export to their
+// stream at the hub remains.
+func withLeftovers(e *jetstream.Engine, exports []transfer.Export) []transfer.Export {
+	list := slices.Clone(exports)
+	for _, x := range exports {
+		results := x.OfResults()
+		if export.HasDerived(e, x.Account, results.To) && !byName(list)(cmp.Or(x.Account, accounts.Global), results.Stream, results.To) {
+			list = append(list, results)
+		}
+	}
+	return list
 }
 
 // byName returns a predicate that reports whether an export names a stream, as opposed to selecting
@@ -46,8 +64,10 @@ func byName(exports []transfer.Export) export.Named {
 func (u *Uplink) settleExports(c *config.Config) {
 	if u.node.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
+		export.SettleRules(u.node.Engine, transfer.Rules(exports), u.node.Log)
+		exports = withLeftovers(u.node.Engine, exports)
 		for i := range exports {
-			if choice, bySubject := exports[i].BySubject(); !bySubject {
+			if choice, bySubject := exports[i].BySubject(); !bySubject && !choice.Results {
 				export.InheritBacklog(u.node.Engine, exports[i].Stream, &choice, choices, byName(exports), u.node.Log)
 			}
 		}
@@ -67,7 +87,7 @@ func (u *Uplink) prepareExports() {
 // partsOf splits the exports by source stream: it returns one export for each local stream that
 // they take messages from.
 func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
-	for _, x := range exports {
+	for _, x := range withLeftovers(e, exports) {
 		choice, bySubject := x.BySubject()
 		if !bySubject {
 			parts = append(parts, x)
@@ -84,7 +104,7 @@ func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.E
 // watchParts restarts the link when the set of local streams that the exports read from changes.
 // That can happen when a stream is created or deleted. parts is the current result of partsOf.
 func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
-	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
+	if len(parts) == len(exports) && !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
 		return func() {}
 	}
 	changed, stopped := make(chan struct{}, 1), make(chan struct{})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
@@ -29,6 +30,8 @@ type SubjectExport struct {
 	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
 	// Reject for a stream that the edge has created for the export, and otherwise DropOldest.
 	OnFull OnFull
+	// Results says that the export names a derived stream, which exists only for it.
+	Results bool
 	// Unchecked reports whether the stream with this UID should be offered to the hub again, in
 	// case the hub has lost messages. It is called for streams that the edge once created for this
 	// export, and that still store messages already sent to the hub. It may be nil.
@@ -131,6 +134,15 @@ func survey(to string, subjects []string, streams []local, claimed func(to strin
 // prefixMade begins the name of each stream that the edge creates to store an export's subjects (a
 // capture stream).
 const prefixMade = "EXPORT_"
+
+// captureName returns the name for an export's capture stream. It leaves room for a number.
+func captureName(to string) string {
+	name := prefixMade + to
+	if to, ok := plan.CutRawRow(to); ok {
+		name = plan.RawStream(to)
+	}
+	return name[:min(len(name), api.MaxNameLen-4)]
+}
 
 // Named reports whether the configuration has an export that names this stream (rather than
 // subjects) and sends it to the hub stream named to.
@@ -322,7 +334,7 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 		}
 		return found, nil
 	}
-	base := prefixMade + c.To[:min(len(c.To), api.MaxNameLen-len(prefixMade)-4)]
+	base := captureName(c.To)
 	cfg := api.StreamConfig{Name: base, Description: "made for the export to " + c.To, Replicas: 1}
 	for i := 2; slices.ContainsFunc(streams, func(s local) bool { return s.name == cfg.Name }); i++ {
 		cfg.Name = fmt.Sprint(base, "_", i)

@@ -1,6 +1,15 @@
 package export
 
-import "petiole/internal/jetstream/command"
+import (
+	"time"
+
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/command"
+)
+
+// keepReadings is the default keep of a rule's captured readings. One mistyped field makes all of them
+// unreadable, and nothing else has them.
+const keepReadings = 7 * 24 * time.Hour
 
 // Hold is a rule that makes a stream keep an export's unsent messages. It says up to which sequence
 // the hub has the messages, and how limits treat the later ones.
@@ -58,13 +67,16 @@ const (
 // false if the stream needs no hold.
 func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 	hold := c.Hold(found)
-	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
+	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0 || plan.IsRawRow(c.To)
 }
 
 // Hold returns the rule by which the stream in found must keep the export's unsent messages.
 func (c *SubjectExport) Hold(found *Location) Hold {
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
-	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured
+	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured || c.Results
+	if captured && c.Keep == 0 && plan.IsRawRow(c.To) {
+		hold.Rules = command.HoldKeep(keepReadings)
+	}
 	if c.OnFull == Reject || captured && c.OnFull == "" {
 		hold.Rules |= command.HoldLimits
 	}

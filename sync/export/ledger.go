@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -157,6 +158,8 @@ type View struct {
 	LastStream string // name of the export's most recent stream
 	// LastMessage and Began are as in [fleet.Activity].
 	LastMessage, Began time.Time
+	// Windows counts the lost readings that were in a rule's open windows when its state was damaged.
+	Windows fleet.Count
 
 	backlogs []backlog
 }
@@ -216,7 +219,7 @@ func (x *Ledger) view() View {
 		}
 		v.Counts.Add(&counts)
 		v.Provisional, v.LastStream = v.Provisional || x.first && l.doubtful(), l.Stream
-		if own && l.sending {
+		if own && l.sending && !plan.IsRawRow(r.To) {
 			v.Sending = &counts.Stored
 		} else if !own {
 			v.Queued += counts.Waiting
@@ -226,6 +229,8 @@ func (x *Ledger) view() View {
 		}
 	}
 	if x.first {
+		r.Reducer.addTo(&v.Counts)
+		v.Windows = r.Reducer.Damaged
 		v.KnownDamage = r.HubDamage.Msgs
 		v.Charged = v.Counts.ChargeDamage(r.HubDamage)
 	}

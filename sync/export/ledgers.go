@@ -107,6 +107,7 @@ func (ls *Ledgers) Update(now time.Time) {
 	}
 	for _, r := range ls.records {
 		r.Rest.Review(now)
+		r.Reducer.review(now)
 		if r.HubDamage.Last.After(now) { // the clock has gone back
 			r.HubDamage.Last = fleet.Second(now)
 		}

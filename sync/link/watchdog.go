@@ -96,7 +96,7 @@ func (e *Edge) work() (w work) {
 		}
 	}
 	for _, x := range e.sender.Status(time.Now()) {
-		if !x.Retired {
+		if !x.Retired && x.Reduce == "" {
 			add(x.To, x.Failing)
 			w.through += x.Through
 		}

@@ -30,6 +30,10 @@ type Export struct {
 	Priority plan.Priority
 	Schedule plan.Schedule
 	Expect   plan.Expect // only reported
+	// Reduce is the rule of an export that ends at the edge's reducer. Results marks the export of that
+	// reducer's derived stream. See [Export.Split].
+	Reduce  string
+	Results bool
 }
 
 // String returns the export's configured subjects or stream.
@@ -41,7 +45,7 @@ func exportLabel(account, stream string, subjects []string) string {
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) BySubject() (export.SubjectExport, bool) {
-	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull}, len(x.Subjects) > 0
+	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull, Results: x.Results}, len(x.Subjects) > 0
 }
 
 // same reports whether both exports have the same source and destination.
@@ -76,7 +80,13 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if export.IsImport(src) {
 		return nil, false, fmt.Errorf("stream %s is an import, whose messages the hub already has: remove the export", name)
 	}
-	return src, ok, nil
+	if x.conf.Stream != "" && export.HasReadings(src) {
+		return nil, false, fmt.Errorf("stream %s has the readings of a rule, which stay at the edge: remove the export", name)
+	}
+	if x.conf.Results {
+		err = export.CheckDerived(src)
+	}
+	return src, ok, err
 }
 
 // unchecked implements [export.SubjectExport.Unchecked]. It makes the edge offer each stream that

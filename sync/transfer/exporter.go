@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/lifecycle"
@@ -30,6 +31,9 @@ type exporter struct {
 	// loaded. It is a channel because sending may last for days, and the tests' simulated clock
 	// stops while a goroutine waits for a mutex.
 	busy chan struct{}
+	// wake wakes the export's reducer, if it has one. pressed asks it to release its readings soon.
+	wake    lifecycle.Signal
+	pressed atomic.Bool
 
 	mu          sync.Mutex
 	src         export.Source

@@ -18,7 +18,7 @@ import (
 // that it keeps that export's unsent messages.
 func (s *Sender) holds(account, stream string) (list []export.Hold) {
 	for _, x := range s.exports {
-		if x.conf.Stream != stream || cmp.Or(x.conf.Account, accounts.Global) != account {
+		if x.conf.Stream != stream || x.conf.Results || cmp.Or(x.conf.Account, accounts.Global) != account {
 			continue
 		}
 		c, _ := x.conf.BySubject()
@@ -148,6 +148,8 @@ func (x *exporter) confirm() error { return x.updateHold(false) }
 // can free space. It is called when room is short, and when the sender is closed.
 func (s *Sender) confirmAll() {
 	for _, x := range s.exports {
+		x.pressed.Store(true)
+		x.wake.Wake()
 		if err := x.updateHold(true); err != nil {
 			s.saveSoon() // the saving goroutine retries the update, and reports a failure
 		}

@@ -105,6 +105,10 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	if s.LagMsgs == 0 {
 		s.Paused = ""
 	}
+	if d := v.Windows; d.Unknown && d.Msgs == 0 && !s.Failing && now.Sub(d.Last).Abs() < 24*time.Hour { // no count draws attention to it
+		s.Failing, s.LastErrorTime = true, d.Last
+		s.LastError = "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk"
+	}
 	var oldest time.Time
 	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {
 		s.LagAge = max(0, now.Sub(oldest))

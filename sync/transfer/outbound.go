@@ -22,7 +22,8 @@ type outbound struct {
 // Attach registers the sender with a session, on which it then offers its exports.
 func (s *Sender) Attach(to *session.Session) {
 	out := &outbound{Session: to, runs: map[uint32]*run{}}
-	if slices.ContainsFunc(s.exports, func(x *exporter) bool { return x.conf.Priority != s.exports[0].conf.Priority || x.conf.Schedule != "" }) {
+	exports := s.toHub()
+	if slices.ContainsFunc(exports, func(x *exporter) bool { return x.conf.Priority != exports[0].conf.Priority || x.conf.Schedule != "" }) {
 		to.Window().Enable()
 	}
 	options := frame.FeatureTokens | frame.FeatureAnnotate
@@ -38,7 +39,7 @@ func (s *Sender) Attach(to *session.Session) {
 			}
 		},
 		Start: func() {
-			for _, x := range s.exports {
+			for _, x := range exports {
 				to.Go(func() error { return x.drive(out) })
 			}
 		},

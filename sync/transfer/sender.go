@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
 	"petiole/sync/export"
 	"petiole/sync/internal/loglimit"
@@ -60,7 +61,10 @@ func NewSender(o SenderOptions) (*Sender, error) {
 		if x.Stream == "" && (len(x.Subjects) == 0 || x.To == "") || twice {
 			return nil, fmt.Errorf("export of stream %q to %q is empty or listed twice", x.String(), x.To)
 		}
-		s.exports = append(s.exports, &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), logLimiter: loglimit.Limiter{}})
+		if _, derives := o.Sources.(export.Deriver); x.Reduce != "" && !derives {
+			return nil, fmt.Errorf("these sources cannot store the results of a rule for %q", x.String())
+		}
+		s.exports = append(s.exports, &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}})
 	}
 	s.openLedgers()
 	return s, nil
@@ -82,9 +86,17 @@ func (s *Sender) Start(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
 	wg.Go(func() { s.countStreams(ctx) })
+	deriver, derives := s.opts.Sources.(export.Deriver)
 	for _, x := range s.exports {
 		x.holdNamed()
-		wg.Go(func() { x.follow(ctx) })
+		if x.conf.Reduce != "" {
+			wg.Go(func() { x.reduce(ctx, deriver) })
+		} else {
+			wg.Go(func() { x.follow(ctx) })
+		}
+	}
+	if derives {
+		wg.Go(func() { s.deleteEnded(ctx, deriver) })
 	}
 	s.stop = sync.OnceFunc(func() {
 		unexport()
@@ -126,10 +138,15 @@ func (s *Sender) Close() error {
 	return errors.Join(errs...)
 }
 
+// toHub returns the exports that go to the hub, and not to a reducer.
+func (s *Sender) toHub() []*exporter {
+	return slices.DeleteFunc(slices.Clone(s.exports), func(x *exporter) bool { return x.conf.Reduce != "" })
+}
+
 // SentAway records, as each export's error, that a hub node ended the connection because it is cut
 // off from its cluster. The error remains until a node accepts the export or its stream is deleted.
 func (s *Sender) SentAway(reason error) {
-	for _, x := range s.exports {
+	for _, x := range s.toHub() {
 		x.mu.Lock()
 		if x.src != nil { // an export without a stream makes no offer, so nothing would clear the error
 			x.err, x.errTime, x.failing = reason.Error(), time.Now(), true

@@ -82,7 +82,7 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	if x.win != nil {
 		st.InFlight, _ = x.win.InFlight()
 	}
-	st.Expect = x.conf.Expect
+	st.Expect, st.Reduce = x.conf.Expect, x.conf.Reduce
 	st.MsgRate, st.ByteRate = x.meter.Rate(now)
 	x.mu.Unlock()
 	if src == nil {

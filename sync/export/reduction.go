@@ -1,0 +1,267 @@
+package export
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/service"
+	"petiole/storage"
+)
+
+// The keys of a reducer's state in its derived stream.
+const (
+	keyProgress = "progress" // a progress, in JSON
+	keyHead     = "head"     // reduce.Batch.Head
+	prefixState = "k"        // followed by reduce.Change.Key
+)
+
+const (
+	// largeRecord is the size in bytes at which a record is full, and smallRecord that while the edge
+	// has no room.
+	largeRecord = 1 << 20
+	smallRecord = 64 << 10
+)
+
+// Reduction applies a rule to readings, and stores the results and its state in a derived stream.
+// After an error other than [ErrNoRoom] it must be opened again. It is not safe for concurrent use.
+type Reduction struct {
+	progress
+	derived *jetstream.Stream
+	core    *reduce.Reducer // nil if the stream has no usable state
+	wanted  *rule.Rule      // replaces the core's rule once its windows are closed; nil if it has
+	stored  reduce.Counts   // the counts in the stream when it was loaded
+	ledger  *Ledger
+	reader
+
+	small   bool             // the records are small, because the edge has no room
+	reset   bool             // the next record replaces the stream's whole state
+	changed bool             // the progress must be stored, even if the core has not changed
+	refused *command.Reduced // the record that waits for room
+}
+
+// progress is the stored state of a Reduction, except for that of its core.
+type progress struct {
+	Step      uint64     `json:"-"`                   // of the latest record
+	Ledger    string     `json:"ledger"`              // the key of the ledger that counts the readings
+	Positions []position `json:"positions,omitempty"` // the stream that was read last comes first
+	// Damaged counts the readings of open windows that were lost with an earlier state.
+	Damaged fleet.Count `json:"damaged,omitzero"`
+	Restore uint32      `json:"restore,omitempty"` // the ID of the store's latest restore
+	// BackupEnds has the streams' last sequences in the backup, by UID. It is nil once the windows
+	// that were open at the backup have closed.
+	BackupEnds map[string]uint64 `json:"backup_ends,omitzero"`
+	Ended      bool              `json:"ended,omitempty"` // the rule was removed, and all windows are closed
+	Sent       uint64            `json:"sent,omitempty"`  // how far the hub had the results then
+}
+
+// position says how far one stream's readings are reduced.
+type position struct {
+	UID     string `json:"uid"`
+	Through uint64 `json:"through"`
+	Msgs    uint64 `json:"msgs"` // the number of reduced readings
+}
+
+func (p *progress) position(uid string) (position, bool) {
+	if i := slices.IndexFunc(p.Positions, func(p position) bool { return p.UID == uid }); i >= 0 {
+		return p.Positions[i], true
+	}
+	return position{}, false
+}
+
+// loadReduction reads what is intact of a derived stream's state.
+func loadReduction(derived *jetstream.Stream) (*Reduction, error) {
+	state := derived.ReducerState()
+	if err := derived.Sync(); err != nil {
+		return nil, err
+	}
+	r := &Reduction{derived: derived}
+	intact := json.Unmarshal(state.Values[keyProgress], &r.progress) == nil && !state.Incomplete && state.Step > 0
+	r.Step = state.Step
+	if _, counts, err := reduce.ReadHead(state.Values[keyHead]); err == nil {
+		r.stored = counts
+	}
+	if !intact || r.Ended {
+		return r, nil
+	}
+	core, err := reduce.Load(state.Values[keyHead], func(yield func(string, []byte) bool) {
+		for key, value := range state.Values {
+			if key, ok := strings.CutPrefix(key, prefixState); ok && !yield(key, value) {
+				return
+			}
+		}
+	})
+	if errors.Is(err, rule.ErrTooNew) {
+		return nil, fmt.Errorf("stream %s has the open windows of a newer version's rule: %w; upgrade the edge", derived.Name(), err)
+	}
+	if err == nil {
+		r.core = core
+	}
+	return r, nil
+}
+
+// OpenReduction continues from the state in a derived stream. Without a usable one it continues from
+// the ledger of the readings. small must be set after [ErrRecordTooLarge].
+func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small bool) (*Reduction, error) {
+	wanted, err := rule.Parse(conf.Text)
+	if err != nil {
+		return nil, err
+	}
+	r, err := loadReduction(derived)
+	if err != nil {
+		return nil, err
+	}
+	r.ledger, r.small = ledger, small
+	known, restore := ledger.reduction(wanted.Changes)
+	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
+	if r.core != nil && !wentBack {
+		if r.core.Rule().String() != wanted.String() {
+			r.wanted = wanted
+		}
+		ledger.noteReduction(r.totals())
+		return r, nil
+	}
+	damaged := wentBack || !r.Ended && (r.Step > 0 || r.Ledger != "")
+	if wentBack || r.Ended || r.Ledger != conf.key() || r.stored == (reduce.Counts{}) {
+		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged}, known.counts()
+	}
+	if damaged {
+		r.loseWindows()
+		ledger.all.log.Error("the state of an export's rule is damaged; the readings of its open windows are in no summary; check the disk",
+			"stream", label(derived), "readings", r.stored.Open)
+	}
+	r.Ledger, r.Restore = conf.key(), restore
+	r.core, r.reset, r.changed = reduce.Resume(wanted, r.stored), true, true
+	return r, nil
+}
+
+// loseWindows counts the readings of the open windows in a damaged state.
+func (r *Reduction) loseWindows() {
+	r.Damaged = fleet.Count{Msgs: r.Damaged.Msgs + r.stored.Open, Last: fleet.Second(time.Now()), Unknown: true}
+}
+
+// Uses reports whether st is still the derived stream, which a repair replaces.
+func (r *Reduction) Uses(st *jetstream.Stream) bool { return r.derived == st }
+
+// Full reports whether [Reduction.Commit] must be called before anything else.
+func (r *Reduction) Full() bool {
+	limit := largeRecord
+	if r.small {
+		limit = smallRecord
+	}
+	return r.reset || r.refused != nil || r.core.Size() >= limit || r.core.Results() >= command.MaxReducedMsgs/2 || r.bytes >= maxUncommitted
+}
+
+// Dirty reports whether there is something to commit.
+func (r *Reduction) Dirty() bool { return r.changed || r.core.Dirty() || r.passed >= maxPassed }
+
+// Urgent reports whether a commit should come soon: results wait for it, or the stream of the
+// readings is too small to keep them for long.
+func (r *Reduction) Urgent() bool {
+	return r.changed || r.core.Results() > 0 || r.src != nil && r.src.DurableState().First > r.committed+1
+}
+
+var (
+	// ErrNoRoom says that the edge has no room for the results. Commit may be called again.
+	ErrNoRoom = errors.New("the readings wait, because the edge has no room for more results until the hub has the earlier ones: restore the link, free some space or raise the limit")
+	// ErrRecordTooLarge says that the Reduction must be opened again, with small records.
+	ErrRecordTooLarge = errors.New("the edge has no room for a large record of results")
+)
+
+// Commit stores the results, the state and the position in one durable record.
+func (r *Reduction) Commit(ctx context.Context) error {
+	small := r.small || r.core.Size() <= smallRecord
+	if r.refused == nil {
+		r.refused = r.take()
+	}
+	err := r.write(ctx, r.refused, service.NoOverdraft)
+	r.small = noRoom(err)
+	if r.small && !small {
+		return ErrRecordTooLarge
+	}
+	if r.small && !r.resultsWait() { // nothing else would make room, and the record frees readings
+		err = r.write(ctx, r.refused, service.IntoReserve)
+	}
+	if noRoom(err) {
+		return ErrNoRoom
+	}
+	if err != nil {
+		return fmt.Errorf("store results in stream %s: %w", r.derived.Name(), err)
+	}
+	r.refused, r.msgs, r.bytes, r.passed = nil, 0, 0, 0
+	if r.src == nil {
+		r.ledger.noteReduction(r.totals())
+		return nil
+	}
+	r.committed = r.Positions[0].Through
+	r.ledger.reduced(r.Positions[0], r.totals())
+	return nil
+}
+
+func noRoom(err error) bool {
+	return errors.Is(err, api.ErrInsufficientResources) || errors.Is(err, api.ErrAccountResourcesExceeded)
+}
+
+// resultsWait reports whether the derived stream has results that the hub lacks.
+func (r *Reduction) resultsWait() bool {
+	h, _ := holdFor(r.derived, targetOf(r.derived))
+	st := r.derived.State()
+	return st.Msgs > 0 && h.Through < st.Last
+}
+
+// take returns the next record.
+func (r *Reduction) take() *command.Reduced {
+	encoded, _ := json.Marshal(&r.progress) // strings and numbers always encode
+	c := &command.Reduced{Step: r.Step + 1, Reset: r.reset, State: []storage.KV{{Key: keyProgress, Value: encoded}}}
+	r.reset, r.changed = false, false
+	if r.core == nil {
+		return c
+	}
+	b := r.core.Take()
+	c.State = append(slices.Grow(c.State, 1+len(b.Changes)), storage.KV{Key: keyHead, Value: b.Head})
+	for _, change := range b.Changes {
+		c.State = append(c.State, storage.KV{Key: prefixState + change.Key, Value: change.Value})
+	}
+	for _, m := range b.Results {
+		c.Msgs = append(c.Msgs, storage.Message{Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
+	}
+	return c
+}
+
+func (r *Reduction) write(ctx context.Context, c *command.Reduced, may service.Overdraft) error {
+	if err := r.derived.StoreReduced(ctx, c, may); err != nil {
+		return err
+	}
+	r.Step = c.Step
+	return nil
+}
+
+// end closes all windows, because the rule was removed. Their summaries may exceed the limits, since
+// no reducer remains that could wait for room.
+func (r *Reduction) end() error {
+	if r.core == nil {
+		r.loseWindows()
+		r.stored.Open = 0
+	}
+	for r.core != nil && !r.closeEarly() {
+		if err := r.write(context.Background(), r.take(), service.OverLimits); err != nil {
+			return err
+		}
+	}
+	may := service.IntoReserve
+	if r.core != nil && r.core.Size() > smallRecord {
+		may = service.OverLimits
+	}
+	r.Ended, r.reset = true, true
+	return r.write(context.Background(), r.take(), may)
+}

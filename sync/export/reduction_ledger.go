@@ -1,0 +1,183 @@
+package export
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/reduce"
+)
+
+// In the ledger of a rule's readings the derived stream takes the hub's part: a reading counts as
+// stored once it is reduced.
+
+// reducerTotals is the ledger's copy of the counts in a derived stream. It outlasts that stream, and
+// shows if the stream has lost records.
+type reducerTotals struct {
+	Step     uint64         `json:"step,omitempty"` // 0 once the rule has ended
+	Readings fleet.Readings `json:"readings,omitzero"`
+	Damaged  fleet.Count    `json:"damaged,omitzero"` // as in progress
+	// UnreadableAt is the arrival of the last unreadable reading, in Unix nanoseconds.
+	UnreadableAt int64 `json:"unreadable_at,omitempty"`
+}
+
+func (r *Reduction) totals() reducerTotals {
+	c := r.stored
+	if r.core != nil {
+		c = r.core.Counts()
+	}
+	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial,
+		Unreadable: fleet.Count{Msgs: c.Unreadable},
+	}}
+	t.Readings.LastUnreadable.Seq, t.Readings.LastUnreadable.Reason = c.LastUnreadable.Seq, c.LastUnreadable.Reason
+	return t
+}
+
+func (t *reducerTotals) counts() reduce.Counts {
+	c := &t.Readings
+	return reduce.Counts{
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial,
+		Unreadable: c.Unreadable.Msgs, LastUnreadable: reduce.Unreadable{Seq: c.LastUnreadable.Seq, Time: t.UnreadableAt, Reason: c.LastUnreadable.Reason},
+	}
+}
+
+// update replaces the totals. An unreadable reading is dated when it is found, so that one in an old
+// backlog gets its day of attention too.
+func (t *reducerTotals) update(next reducerTotals) {
+	unreadable := &next.Readings.Unreadable
+	if had := t.Readings.Unreadable; unreadable.Msgs > had.Msgs {
+		unreadable.Last = fleet.Second(time.Now())
+	} else if unreadable.Msgs > 0 {
+		unreadable.Last, unreadable.Heard = had.Last, had.Heard
+	}
+	*t = next
+}
+
+// review is [fleet.Ledger.Review].
+func (t *reducerTotals) review(now time.Time) {
+	if t.Readings.Unreadable.Msgs > 0 {
+		l := fleet.Ledger{Readings: t.Readings}
+		l.Review(now)
+		t.Readings = l.Readings
+	}
+}
+
+// addTo completes the sum of a record's streams.
+func (t *reducerTotals) addTo(sum *fleet.Ledger) {
+	more := fleet.Ledger{Readings: t.Readings}
+	more.Lost[fleet.Damaged] = t.Damaged
+	sum.Add(&more)
+	sum.Stored -= min(sum.Stored, t.Damaged.Msgs)
+}
+
+// reduction returns the totals from which a reducer without a state continues, and the ID of the
+// latest restore. After a crash the holds may show more reduced readings than the totals. Those count
+// as the rule's usual outcome.
+func (x *Ledger) reduction(changes bool) (t reducerTotals, restore uint32) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	t = x.record.Reducer
+	stored := x.view().Counts.Stored
+	if more := stored - min(stored, t.Readings.Reduced()); changes {
+		t.Readings.Unchanged += more
+	} else {
+		t.Readings.Summarised += more
+	}
+	return t, x.record.Restore.ID
+}
+
+// position returns how far the current stream src is reduced, according to the ledger.
+func (x *Ledger) position(src Source) position {
+	p := position{UID: uidOf(src)}
+	x.with(func(l *streamLedger) { p.Through, p.Msgs = l.Through, l.Counts.Stored })
+	return p
+}
+
+func (x *Ledger) noteReduction(t reducerTotals) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	x.record.Reducer.update(t)
+}
+
+// resumeReduction is [Ledger.Resume] for a reducer. The first position is that of the current stream.
+// skips says that it leaves out readings which are not this export's to reduce.
+func (x *Ledger) resumeReduction(positions []position, skips bool) {
+	r, now := x.record, time.Now()
+	x.all.Changed()
+	x.all.Update(now)
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	for _, l := range r.Streams {
+		i := slices.IndexFunc(positions, func(p position) bool { return p.UID == l.UID })
+		if i < 0 {
+			continue
+		}
+		var t Tally
+		if l.src != nil {
+			t = tally(l.src, r.To, max(positions[i].Through, tally(l.src, r.To, 0, true).Hold.Through), false)
+		}
+		if t.Stopped || l.src == nil && !l.Ended {
+			continue
+		}
+		l.pause()
+		l.settleReduced(positions[i], &t, i == 0 && skips, now)
+		l.sending = i == 0 && !l.Ended
+	}
+	r.report(x.all.log)
+}
+
+// settleReduced corrects the counts by the reducer's position. t counts the readings after it.
+func (l *streamLedger) settleReduced(p position, t *Tally, skips bool, now time.Time) {
+	if !l.Ended {
+		l.take(t.Taken)
+	}
+	l.Through, l.Counts.Stored = max(p.Through, t.Hold.Through), p.Msgs
+	switch n := l.missing(t.Pending); {
+	case n < 0: // readings that counted as lost had been reduced before they were removed
+		left := l.recover(uint64(-n), fleet.Deleted, fleet.Dropped, fleet.Damaged)
+		l.Counts.Superseded -= min(left, l.Counts.Superseded)
+	case n > 0 && l.Ended:
+		l.lose(fleet.Deleted, uint64(n), now)
+	case n > 0 && !skips:
+		l.compare(t, hintsOf(l.src, 0, true), now)
+	}
+	l.looked = l.Through
+	l.rebase(t.Pending)
+}
+
+// reduced records that all readings which were read are durably reduced.
+func (x *Ledger) reduced(p position, t reducerTotals) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	x.record.Reducer.update(t)
+	for _, l := range x.record.Streams {
+		switch {
+		case l.UID != p.UID:
+		case l.Ended: // the stream was deleted after these readings had been read
+			l.settleReduced(p, &Tally{}, false, time.Now())
+		default:
+			l.Through, l.Counts.Stored, l.inFlight = p.Through, p.Msgs, 0
+		}
+	}
+}
+
+// lastRestore returns the ID of the store's latest restore, or 0.
+func (s *ledgerStore) lastRestore() (id uint32) {
+	_, _ = s.get(restoreKey, &id) // get logs the error
+	return id
+}
+
+// endReduction stores the last totals of a rule. The ledgers must not be open.
+func (s *ledgerStore) endReduction(key string, t reducerTotals) error {
+	var r record
+	if b, err := s.get(recordPrefix+key, &r); b == nil {
+		return err
+	}
+	t.Step = 0
+	r.Reducer.update(t)
+	r.Puts++
+	b, _ := json.Marshal(&r) // strings and numbers always encode
+	return s.states.Put(recordPrefix+key, b)
+}

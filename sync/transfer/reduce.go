@@ -1,0 +1,260 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"petiole/internal/jetstream/command"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+)
+
+const (
+	// A result is stored after resultDelay, and other progress after progressDelay. The latter can
+	// be computed again, and each record is a write to a disk that may be cheap flash.
+	resultDelay   = 100 * time.Millisecond
+	progressDelay = 10 * time.Second
+	// clockCheck is how soon an idle reducer notices that the clock was set.
+	clockCheck = time.Minute
+	// reduceRetry is the pause after a failure.
+	reduceRetry = time.Second
+)
+
+// reducer drives the half of an export that ends inside the edge. It takes the place of
+// [exporter.follow] and [exporter.drive], and runs with or without a hub.
+type reducer struct {
+	*export.Reduction
+	x       *exporter
+	deriver export.Deriver
+
+	src      export.Source // nil while the readings have no stream
+	unwatch  func()
+	atEnd    bool            // the last step has read all of src; in a backlog the readings close the windows
+	located  <-chan struct{} // closed when src may be outdated; nil if it is
+	deadline time.Time       // when the next record is due; zero if there is nothing to store
+	checked  time.Time       // when the clock was last compared with the windows
+}
+
+// reduce applies the export's rule until ctx ends.
+func (x *exporter) reduce(ctx context.Context, deriver export.Deriver) {
+	x.busy <- struct{}{}
+	defer func() { <-x.busy }()
+	for small := false; ctx.Err() == nil; {
+		r := &reducer{x: x, deriver: deriver, unwatch: func() {}}
+		err := r.run(ctx, small)
+		r.unwatch()
+		x.ledger.Pause()
+		x.mu.Lock()
+		x.active = false
+		x.mu.Unlock()
+		small = errors.Is(err, export.ErrRecordTooLarge)
+		if ctx.Err() == nil && !small && !errors.Is(err, errGone) {
+			x.fail(err)
+			sleep(ctx, reduceRetry)
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// run continues from the stored state, until ctx ends or something fails.
+func (r *reducer) run(ctx context.Context, small bool) error {
+	x := r.x
+	derived, err := r.deriver.Derive(x.conf.rule())
+	if err == nil {
+		r.Reduction, err = export.OpenReduction(derived, x.conf.rule(), x.ledger, small)
+	}
+	if err != nil {
+		_, _ = x.load() // the readings must be held and counted meanwhile; err is the error to report
+		return err
+	}
+	for {
+		stopping := ctx.Err() != nil
+		idle, err := r.step(ctx)
+		if err != nil {
+			return err
+		}
+		r.schedule()
+		if r.Full() || r.Dirty() && (stopping || !time.Now().Before(r.deadline)) {
+			if err := r.commit(ctx); err != nil {
+				return err
+			}
+		}
+		if stopping {
+			return nil
+		}
+		if idle {
+			r.await(ctx)
+		}
+	}
+}
+
+// step does a bounded amount of work, and reports whether none is left.
+func (r *reducer) step(ctx context.Context) (idle bool, err error) {
+	var horizon int64
+	until, open := r.UntilDue()
+	ticks := r.atEnd && open && (until <= 0 || time.Since(r.checked) >= clockCheck)
+	if ticks {
+		if horizon, err = r.Horizon(); err != nil {
+			return false, err
+		}
+	}
+	if err := r.locate(ctx); err != nil {
+		return false, err
+	}
+	done, err := r.Read()
+	r.atEnd = done
+	switch {
+	case err != nil && r.outdated():
+		return false, nil
+	case err != nil || !done:
+		return false, err
+	case r.src != nil && r.x.draining(): // no window closes, because the next stream may have readings for it
+		return false, r.leave(ctx)
+	case !r.LeaveBackup(), ticks && !r.CloseDue(horizon):
+		return false, nil
+	case ticks:
+		r.checked = time.Now()
+	}
+	return true, nil
+}
+
+// outdated reports whether streams have come, gone or changed since locate has looked.
+func (r *reducer) outdated() bool { return r.located != r.x.sender.streamsChanged() }
+
+// locate finds the stream that has the next readings.
+func (r *reducer) locate(ctx context.Context) error {
+	if !r.outdated() {
+		return nil
+	}
+	x := r.x
+	r.located = x.sender.streamsChanged()
+	if derived, err := r.deriver.Derive(x.conf.rule()); err != nil || !r.Uses(derived) {
+		return errGone
+	}
+	if r.Dirty() { // the ledger and the hold are about to follow another stream
+		if err := r.commit(ctx); err != nil {
+			return err
+		}
+	}
+	src, err := x.load()
+	if err != nil {
+		return err
+	}
+	if repairer, ok := x.sender.opts.Sources.(export.Repairer); ok && src == nil && repairer.Repairing(x.conf.Account, x.stream()) {
+		return errors.New("the readings' stream " + x.stream() + " is offline, so its windows stay open until it is repaired or deleted")
+	}
+	if src != r.src {
+		r.follow(src)
+	}
+	r.confirm()
+	return nil
+}
+
+// follow begins to read src, which may be nil.
+func (r *reducer) follow(src export.Source) {
+	r.unwatch()
+	r.src, r.unwatch = src, func() {}
+	if src != nil {
+		r.unwatch = src.Watch(r.x.wake.Wake)
+	}
+	r.Follow(src, r.x.only())
+	r.x.sender.saveLedgers(time.Now())
+}
+
+// leave ends the reading of a stream that gets no more readings.
+func (r *reducer) leave(ctx context.Context) error {
+	if err := r.commit(ctx); err != nil {
+		return err
+	}
+	src, through := r.src, r.Through()
+	r.x.ledger.Pause()
+	r.follow(nil)
+	r.located = nil
+	return r.x.leave(src, through)
+}
+
+// schedule sets the time of the next record.
+func (r *reducer) schedule() {
+	if !r.Dirty() {
+		return
+	}
+	delay := progressDelay
+	if r.Urgent() || r.x.pressed.Load() || r.x.limited() {
+		delay = resultDelay
+	}
+	if at := time.Now().Add(delay); r.deadline.IsZero() || at.Before(r.deadline) {
+		r.deadline = at
+	}
+}
+
+// limited reports whether the stream may refuse new messages for those that the export holds, or
+// replace those.
+func (x *exporter) limited() bool {
+	x.mu.Lock()
+	h, rules := x.held.holder, x.held.hold.Rules
+	x.mu.Unlock()
+	return h != nil && (h.Replaces() || h.Refuses(rules&command.HoldLimits != 0))
+}
+
+// commit stores a record. It waits for room until ctx ends.
+func (r *reducer) commit(ctx context.Context) error {
+	msgs, bytes := r.Uncommitted()
+	for began := time.Now(); ; sleep(ctx, min(time.Since(began)+resultDelay, reduceRetry)) {
+		err := r.Commit(context.WithoutCancel(ctx))
+		if err == nil {
+			break
+		}
+		if !errors.Is(err, export.ErrNoRoom) || ctx.Err() != nil {
+			return err
+		}
+		if time.Since(began) >= progressDelay { // a connected hub makes room sooner
+			r.x.fail(err)
+		}
+	}
+	r.x.mu.Lock()
+	r.x.sent += msgs
+	r.x.meter.Add(time.Now(), msgs, bytes)
+	r.x.mu.Unlock()
+	r.deadline = time.Time{}
+	r.x.pressed.Store(false)
+	r.confirm()
+	return nil
+}
+
+// confirm lets the hold follow the reducer, as an acknowledgement does for another export.
+func (r *reducer) confirm() {
+	x := r.x
+	x.mu.Lock()
+	x.active, x.failing = r.src != nil, false
+	if r.src != nil && x.through != r.Through() {
+		x.through, x.dirty = r.Through(), true
+		x.state.History = []frame.ChainPoint{{Through: x.through}}
+	}
+	x.mu.Unlock()
+	x.sender.saveSoon()
+}
+
+// await waits until there may be something to do.
+func (r *reducer) await(ctx context.Context) {
+	var window, record <-chan time.Time
+	if until, open := r.UntilDue(); open {
+		window = time.After(min(until, clockCheck))
+	}
+	if !r.deadline.IsZero() {
+		record = time.After(time.Until(r.deadline))
+	}
+	select {
+	case <-ctx.Done():
+	case <-r.x.wake:
+	case <-r.located:
+	case <-window:
+	case <-record:
+	}
+}
