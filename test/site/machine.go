@@ -19,8 +19,9 @@ import (
 type Machine struct {
 	Name       string
 	ConfigFile string
-	Disk       *simdisk.Disk // replaced when the program ends
-	Clock      time.Duration // how far the engine's clock is ahead, from the next start on
+	Disk       *simdisk.Disk    // replaced when the program ends
+	Clock      time.Duration    // how far the engine's clock is ahead, from the next start on
+	Now        func() time.Time // if set, it replaces that clock, from the next start on
 
 	site    *Site
 	ports   string // the part of the configuration that [Machine.Configure] keeps
@@ -75,8 +76,11 @@ func (m *Machine) load() (*config.Config, error) {
 
 // hardware returns what a process that starts now runs on.
 func (m *Machine) hardware() app.Machine {
-	ahead := m.Clock
-	return app.Machine{Disk: m.Disk, Network: m.site.Net.Host(m.Name), Now: func() time.Time { return time.Now().Add(ahead) }}
+	ahead, now := m.Clock, m.Now
+	if now == nil {
+		now = func() time.Time { return time.Now().Add(ahead) }
+	}
+	return app.Machine{Disk: m.Disk, Network: m.site.Net.Host(m.Name), Now: now}
 }
 
 // Start starts the program, unless it runs.
