@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -88,10 +89,13 @@ func New(settings ...string) (_ *Server, err error) {
 	return s, err
 }
 
+// portsTried keeps the servers of one process from choosing the same port.
+var portsTried atomic.Int32
+
 // freePort returns a port below the ephemeral range, so no connection takes it during a restart.
 func freePort() (port int, err error) {
-	for try := range 1000 {
-		port = 6100 + (os.Getpid()*7+try)%3000
+	for range 1000 {
+		port = 6100 + (os.Getpid()*7+int(portsTried.Add(1)))%3000
 		var l net.Listener
 		l, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
 		if err == nil {

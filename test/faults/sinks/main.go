@@ -1,0 +1,97 @@
+//go:build linux
+
+// Command sinks sends sales from five edges through a hub into a table and a directory, while it kills,
+// pauses and restores hubs and database. Both must then hold each acknowledged sale once, with its
+// shop's name and time, unless an event counts it as a gap. It starts PostgreSQL itself.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/testkit/pgtest"
+	"petiole/test/faults/rig"
+)
+
+// scenario is one case. Each has programs, a database and a directory of its own.
+type scenario struct {
+	name      string
+	run       func(*world)
+	nodes     int
+	ownServer bool // it stops PostgreSQL
+}
+
+// The slowest come first.
+var scenarios = []scenario{
+	{"leaders", changeLeaders, 3, false},
+	{"hang", hangDatabase, 1, true},
+	{"kills", killAll, 1, true},
+	{"stream", restoreStream, 1, false},
+	{"hub", restoreHub, 1, false},
+	{"database", restoreDestinations, 1, false},
+	{"deletions", deleteDestinations, 1, false},
+	{"gaps", loseMessages, 1, false},
+	{"rivals", addRivals, 1, false},
+}
+
+// settings are the same for all cases.
+type settings struct {
+	programs rig.Programs
+	sales    []sale
+	rounds   int
+	server   *pgtest.Server
+}
+
+func main() { rig.Main("sinks", run) }
+
+func run(ctx context.Context, args []string) error {
+	var all, chosen []string
+	for _, s := range scenarios {
+		all = append(all, s.name)
+	}
+	c := rig.NewCommand("sinks")
+	c.NeedsHub, c.Timeout = true, time.Hour
+	c.Choice(&chosen, "cases", all, "the cases")
+	csv := c.String("csv", "", "`pattern` of CSV files whose rows are the sales (default: the samples)")
+	rounds := c.Int("rounds", 10, "how often to kill each program, and to pause the leader")
+	parallel := c.Int("parallel", 5, "cases at a time")
+	speed := c.Int("speed", 0, "only measure how fast a backlog of so many `rows` is written")
+	if err := c.Parse(args); err != nil {
+		return err
+	}
+	sales, err := loadSales(*csv)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("sinks: %d sales, of which %d equal an earlier one\n", len(sales), countEqual(sales))
+	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
+		server, err := pgtest.New()
+		if err != nil {
+			return err
+		}
+		defer server.Close()
+		set := settings{p, sales, max(*rounds, 1), server}
+		if *speed > 0 {
+			return play(ctx, dir, set, scenario{name: "speed", nodes: 1, run: func(w *world) { measure(w, *speed) }})
+		}
+		var group sync.WaitGroup
+		errs, turns := make([]error, len(scenarios)), make(chan struct{}, max(*parallel, 1))
+		for i, s := range scenarios {
+			if !slices.Contains(chosen, s.name) {
+				continue
+			}
+			turns <- struct{}{}
+			group.Go(func() {
+				errs[i] = rig.Cases("sinks", []string{s.name}, func(name string) error { return play(ctx, filepath.Join(dir, name), set, s) })
+				<-turns
+			})
+		}
+		group.Wait()
+		return errors.Join(errs...)
+	})
+}
