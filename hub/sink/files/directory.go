@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -101,8 +102,12 @@ func (d *Directory) public(name string) string {
 // private returns the path of a name in the subdirectory .sink.
 func (d *Directory) private(name string) string { return d.public(privateDir + "/" + name) }
 
-// explain adds the remedy to an error of the file system.
+// explain adds the remedy to an error of the file system. It drops the random part of tokens, so that
+// each retry has the same error, and the log has it once.
 func explain(err *error) {
+	if e, ok := errors.AsType[*fs.PathError](*err); ok {
+		*err = fmt.Errorf("%s%w", anyToken.ReplaceAllString(strings.TrimSuffix((*err).Error(), e.Err.Error()), "$1-*"), e.Err)
+	}
 	switch {
 	case errors.Is(*err, fs.ErrPermission), errors.Is(*err, syscall.EROFS):
 		*err = fmt.Errorf("%w; let the hub's user write there, and under systemd add the directory to ReadWritePaths", *err)

@@ -248,6 +248,22 @@ func TestFailingDisk(t *testing.T) {
 	}
 }
 
+func TestRetriesLeaveNothing(t *testing.T) {
+	for _, op := range []simfs.Op{simfs.OpWrite, simfs.OpRename} {
+		disk := newDisk(t, 1)
+		w := newWriter(t, disk)
+		must(t, w.fill(1))
+		names := disk.Names("")
+		disk.Inject(simfs.Fault{Op: op, Times: -1, Err: syscall.EROFS})
+		first := w.fill(2)
+		wantError(t, first, "ReadWritePaths")
+		wantError(t, w.fill(2), first.Error())
+		if now := disk.Names(""); !slices.Equal(now, names) {
+			t.Errorf("the files %v became %v", names, now)
+		}
+	}
+}
+
 func TestRefusals(t *testing.T) {
 	wantError(t, newWriter(t, simfs.New(1)).open(), "mount")
 	for want, damage := range map[string]func(*simfs.FS){

@@ -2,6 +2,7 @@ package files
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -24,7 +25,7 @@ func (d *Directory) write(name string, fill func(io.Writer) error) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	defer func() { err = cmp.Or(err, f.Close()) }()
 	d.inheritMode(name, fileBits)
 	w := bufio.NewWriterSize(io.NewOffsetWriter(f, 0), bufferSize)
 	if err := fill(w); err != nil {

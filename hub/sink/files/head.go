@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -53,6 +54,8 @@ func (r record) encode(w io.Writer) error {
 
 // newToken returns a token that sorts by its counter of commits.
 func newToken(counter uint64) string { return fmt.Sprintf("%012d-%s", counter, rand.Text()) }
+
+var anyToken = regexp.MustCompile(`(\d{12})-[A-Z2-7]{26,}`)
 
 // counterOf returns the counter of a token, or of the name of one of its files.
 func counterOf(name string) (_ uint64, ok bool) {

@@ -128,7 +128,7 @@ func (d *Directory) loadFile(f dataFile) error {
 	defer file.Close()
 	ids, err := decodeIDs(io.NewSectionReader(file, 0, math.MaxInt64), maxIDs+1-len(s.ids))
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
-		return fmt.Errorf("%w; if that lasts, move the file away", err)
+		return fmt.Errorf("cannot load a file from before the restore (if that lasts, move it away): %w", err)
 	} else if err != nil {
 		s.flaw = fmt.Sprintf("%s is damaged (%v)", f.name(), err)
 	}

@@ -21,20 +21,28 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if t.conn == nil {
 		return p, sink.ErrConflict // the writer must open the table again
 	}
-	p, err = t.commit(ctx, b)
+	large, statement := len(b.Rows) >= largeBatch, commitBatch
+	if large && t.draining {
+		statement = commitNewRows
+	}
+	p, err = t.commit(ctx, statement, b)
+	if statement == commitNewRows && hasState(err, uniqueViolation) {
+		p, err = t.commit(ctx, commitBatch, b)
+	}
 	if len(b.Rows) > 0 && blamesRow(err) {
 		if err := t.findRefused(ctx, b.Rows); err != nil {
 			return p, err
 		}
-		p, err = t.commit(ctx, b)
+		p, err = t.commit(ctx, commitBatch, b)
 	}
+	t.draining = err == nil && large && p.Repeated == b.Position.Repeated
 	if err == nil {
 		clear(t.refused)
 	}
 	return p, err
 }
 
-func (t *Table) commit(ctx context.Context, b *sink.Batch) (sink.Position, error) {
+func (t *Table) commit(ctx context.Context, statement string, b *sink.Batch) (sink.Position, error) {
 	p := b.Position
 	p.Token = rand.Text()
 	state, err1 := json.Marshal(p.State)
@@ -53,7 +61,7 @@ func (t *Table) commit(ctx context.Context, b *sink.Batch) (sink.Position, error
 	for i := range arrays {
 		formats[i] = binaryFormat
 	}
-	found, err := decode(t.conn.ExecParams(ctx, t.expand(commitBatch), params, nil, formats, nil), &p.Counts)
+	found, err := decode(t.conn.ExecParams(ctx, t.expand(statement), params, nil, formats, nil), &p.Counts)
 	if err != nil {
 		return sink.Position{}, err
 	}

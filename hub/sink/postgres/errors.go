@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,12 +18,14 @@ import (
 const (
 	dataException       = "22"
 	constraintViolation = "23"
+	uniqueViolation     = "23505"
 	readOnly            = "25006"
 	loginRefused        = "28000"
 	wrongPassword       = "28P01"
 	unknownDatabase     = "3D000"
 	missingRight        = "42501"
 	unknownObject       = "42704"
+	unknownTable        = "42P01"
 	noUniqueIndex       = "42P10"
 	diskFull            = "53100"
 	tooManyConnections  = "53300"
@@ -61,9 +64,12 @@ type explainedError struct {
 func (e explainedError) Error() string { return e.text }
 func (e explainedError) Unwrap() error { return e.cause }
 
+// localAddress differs at each retry, so the log would repeat the error.
+var localAddress = regexp.MustCompile(`( tcp )\S+->`)
+
 // explain puts cause and remedy on one line.
 func (t *Table) explain(err error) error {
-	text := err.Error()
+	text := localAddress.ReplaceAllString(err.Error(), "$1")
 	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
 		text = fmt.Sprintf("%.*s", maxCause, text)
 	}
@@ -125,6 +131,8 @@ func (t *Table) remedy(err error) string {
 	case hasState(err, missingRight):
 		return fmt.Sprintf("the sink needs GRANT USAGE, CREATE ON SCHEMA %s TO %s, and for tables of another owner %s TO %[2]s",
 			quoteName(t.schema), user, t.expand("GRANT SELECT, INSERT, UPDATE, DELETE ON {table}, {positions}, {events}"))
+	case hasState(err, unknownTable):
+		return "if it is the sink's table, the sink creates it again, and refills it from the stream"
 	case hasState(err, noUniqueIndex):
 		return t.expand("run CREATE UNIQUE INDEX ON {table} (time, id)")
 	case hasState(err, readOnly):

@@ -66,10 +66,13 @@ UPDATE {positions} p SET
 	newest_time = coalesce(newest.time, locked.time, $1[cardinality($2)]),
 	newest_id = coalesce(newest.id, locked.id, $2[cardinality($2)])
 FROM locked,
-	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw FROM inserted) added
-	LEFT JOIN (SELECT time, id FROM inserted ORDER BY time DESC LIMIT 1) newest ON true
+	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time FROM inserted) added
+	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time LIMIT 1) newest ON true
 WHERE p.name = $10
 RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated)`
+
+// commitNewRows is like commitBatch, but fails at a repeat. It takes the server a quarter less time.
+var commitNewRows = strings.Replace(commitBatch, skipRepeats, "", 1)
 
 // expand fills in the tables' names. It makes one pass, so braces in a name stay text.
 func (t *Table) expand(sql string) string {

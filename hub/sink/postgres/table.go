@@ -21,6 +21,7 @@ import (
 
 const (
 	batchRows  = 5000
+	largeBatch = 1000 // rows
 	batchBytes = 4 << 20
 	maxName    = 63 // bytes; PostgreSQL cuts a longer name
 )
@@ -35,11 +36,12 @@ type Options struct {
 
 // Table is a [sink.Destination].
 type Table struct {
-	options Options
-	conn    *pgconn.PgConn // nil before the first call, and after an error
-	user    string         // of the last login
-	schema  string         // as the server resolved it
-	arrays  arrays
+	options  Options
+	conn     *pgconn.PgConn // nil before the first call, and after an error
+	user     string         // of the last login
+	schema   string         // as the server resolved it
+	arrays   arrays
+	draining bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the IDs of the rows whose data the server refuses. It lasts until a commit succeeds,
 	// so a search for them that runs out of time makes progress.
 	refused map[[16]byte]bool
