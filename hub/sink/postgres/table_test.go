@@ -24,6 +24,7 @@ func TestServer(t *testing.T) {
 		run  func(fixture)
 	}{
 		{"rows", testRows},
+		{"backlog", testBacklog},
 		{"names", testNames},
 		{"writers", testWriters},
 		{"deletions", testDeletions},
@@ -32,6 +33,7 @@ func TestServer(t *testing.T) {
 		{"rights", testRights},
 		{"hang", testHang},
 		{"jsonb", testJSONB},
+		{"manual", testManual},
 		{"logins", testLogins},
 		{"tls", testTLS},
 	} {
@@ -149,6 +151,20 @@ func testRows(f fixture) {
 	if err != nil || !reflect.DeepEqual(p, w.position) || p.Counts != (sink.Counts{Written: 2, Raw: 2, Repeated: 2, Missed: 3}) {
 		f.Fatalf("stored %+v, %v; committed %+v", p, err, w.position)
 	}
+}
+
+// The third batch has a repeat when the table no longer expects one.
+func testBacklog(f fixture) {
+	w := f.writer(Options{Table: "backlog"})
+	must(f, w.open())
+	for _, first := range []uint64{1, largeBatch + 1, 2 * largeBatch} {
+		var rows []sink.Row
+		for i := range uint64(largeBatch) {
+			rows = append(rows, row(first+i, "1"))
+		}
+		must(f, w.write(rows...))
+	}
+	f.sql("SELECT (SELECT count(*) FROM backlog), written, repeated FROM petiole_sinks WHERE name = 'backlog'", "2999|2999|1")
 }
 
 func testNames(f fixture) {
