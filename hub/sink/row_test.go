@@ -39,9 +39,13 @@ func TestEqualContentsHaveDifferentIDs(t *testing.T) {
 	seen := map[[16]byte]bool{}
 	for _, m := range []*storage.Message{
 		exported("north", 1), exported("north", 2), exported("south", 1),
-		{Seq: 1, Time: 1}, {Seq: 2, Time: 1}, {Seq: 1, Time: 2},
-		{Seq: 3, Header: partial}, {Seq: 4, Header: partial},
-		{Subject: "ab"}, {Subject: "a", Data: []byte("b")},
+		{Seq: 1, Time: 1},
+		{Seq: 2, Time: 1},
+		{Seq: 1, Time: 2},
+		{Seq: 3, Header: partial},
+		{Seq: 4, Header: partial},
+		{Subject: "ab"},
+		{Subject: "a", Data: []byte("b")},
 	} {
 		id := NewRow(m).ID
 		if seen[id] {
@@ -72,4 +76,12 @@ func FuzzRow(f *testing.F) {
 			t.Errorf("PostgreSQL would refuse %+v", r)
 		}
 	})
+}
+
+func BenchmarkNewRow(b *testing.B) {
+	m := exported("north", 1)
+	m.Data = []byte(`{"invoice":"536365","item":"85123A","text":"WHITE HANGING HEART","quantity":6,"price":2.55,"country":"United Kingdom"}`)
+	for b.Loop() {
+		NewRow(m)
+	}
 }

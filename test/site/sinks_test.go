@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -39,6 +40,7 @@ type archived struct {
 }
 
 func (a archive) rows() (rows []archived) {
+	synctest.Wait() // a file appears before its commit returns, and so before the status has it
 	names, err := filepath.Glob(filepath.Join(a.dir, "*", "*.jsonl.gz"))
 	a.s.Must("list the files", err)
 	for _, name := range names {
@@ -330,5 +332,123 @@ func TestSecondHubStopsASinkUntilAReload(t *testing.T) {
 
 		reconfigure(s, first, strings.Replace(a.settings("1s"), "SALES", "OTHER", 1))
 		awaitSink(s, first, "the refusal", func(k *fleet.Sink) bool { return strings.Contains(k.Error, "another stream, SALES") })
+	})
+}
+
+// backUpStream does what `nats stream backup` does. It returns the function that restores the stream.
+func backUpStream(s *site.Site, nc *nats.Conn) (restore func()) {
+	request := func(subject string, body []byte) (reply map[string]json.RawMessage) {
+		m, err := nc.Request(subject, body, site.Patience)
+		s.Must(subject, err)
+		if json.Unmarshal(m.Data, &reply) == nil && reply["error"] != nil {
+			s.T.Fatalf("%s: %s", subject, m.Data)
+		}
+		return reply
+	}
+	sub, err := nc.SubscribeSync("chunks")
+	s.Must("subscribe", err)
+	about := request("$JS.API.STREAM.SNAPSHOT.SALES", []byte(`{"deliver_subject":"chunks"}`))
+	var chunks [][]byte
+	for more := true; more; {
+		m, err := sub.NextMsg(site.Patience)
+		s.Must("read a chunk", err)
+		_ = m.Respond(nil) // not every chunk wants an answer
+		chunks, more = append(chunks, m.Data), len(m.Data) > 0
+	}
+	return func() {
+		to := request("$JS.API.STREAM.RESTORE.SALES", fmt.Appendf(nil, `{"config":%s,"state":%s}`, about["config"], about["state"]))
+		for _, chunk := range chunks {
+			request(strings.Trim(string(to["deliver_subject"]), `"`), chunk)
+		}
+	}
+}
+
+// The restored stream passes the position again while the sink is away.
+func TestSinkNoticesARestoredStream(t *testing.T) {
+	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
+		site.Run(t, 1, func(s *site.Site) {
+			a := newArchive(s)
+			hubs := s.Hubs(a.settings("1s"), nodes...)
+			o := openOffice(s, hubs[0], len(hubs))
+			o.publish(2, "1")
+			a.await("the first rows", map[string]int{"1": 2})
+			restore := backUpStream(s, s.Connect(hubs[0]))
+			o.publish(3, "2")
+			a.await("the rows after the backup", map[string]int{"1": 2, "2": 3})
+			for _, m := range hubs {
+				reconfigure(s, m, "")
+			}
+			s.Must("delete", o.DeleteStream("SALES"))
+			restore()
+			o.publish(4, "3")
+			for _, m := range hubs {
+				reconfigure(s, m, a.settings("1s"))
+			}
+			a.await("both histories", map[string]int{"1": 2, "2": 3, "3": 4})
+			wantCheck(s, writerOf(s, hubs), "from sequence 5 to 2")
+		})
+	}
+}
+
+func TestSinkPassesDamage(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		const victim = `"k7Qx9ZpW2mVb4RtY"`
+		a, hub := newArchive(s), s.Hubs("", "hub")[0]
+		o := openOffice(s, hub, 1)
+		for _, payload := range []string{"1", victim, "2"} {
+			o.publish(1, payload)
+			o.publish(100, strings.Repeat("3", 1000))
+		}
+		hub.Stop()
+		image := hub.Snapshot()
+		for name, content := range image {
+			if strings.HasSuffix(name, ".db") {
+				image[name] = bytes.ReplaceAll(content, []byte(victim), []byte(strings.ToUpper(victim)))
+			}
+		}
+		hub.ReplaceDisk(image)
+		hub.Configure(a.settings("1s"), "")
+		hub.Start()
+		awaitSink(s, hub, "the gap", func(k *fleet.Sink) bool { return k.Missed > 0 && k.Written > 200 && k.Missed+k.Written == 303 })
+		wantCheck(s, hub, "a gap")
+	})
+}
+
+// A refill is no first start: the lost files had the messages that the stream lacks.
+func TestRefillWithHolesFailsTheSinksCheck(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		o := openOffice(s, hub, 1)
+		o.publish(2, "1")
+		a.await("the rows", map[string]int{"1": 2})
+		s.Must("delete a message", o.DeleteMsg("SALES", 1))
+		hub.Stop()
+		hub.Start()
+		time.Sleep(time.Second)
+		s.Must("remove the files", os.RemoveAll(a.dir))
+		s.Must("recreate the directory", os.Mkdir(a.dir, 0o700))
+		a.await("the refill", map[string]int{"1": 1})
+		wantCheck(s, hub, "1 of the messages 1 to 1")
+	})
+}
+
+func TestSinkFollowsAnAccountsStreamThatIsScaled(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		const accounts = "accounts { A { jetstream: enabled, users: [{ user: u, password: p }] } }\nno_auth_user: u\n"
+		a := newArchive(s)
+		hubs := s.Hubs(accounts+strings.Replace(a.settings("1s"), "SALES", "SALES, account: A", 1), "a", "b", "c")
+		o := openOffice(s, hubs[0], 1)
+		for _, replicas := range []int{3, 1} {
+			o.publish(2, "1")
+			_, err := o.UpdateStream(&nats.StreamConfig{Name: "SALES", Subjects: []string{"office"}, Replicas: replicas})
+			s.Must("scale", err)
+			time.Sleep(10 * time.Second)
+		}
+		o.publish(2, "1")
+		for _, m := range hubs {
+			awaitSink(s, m, "all rows", func(k *fleet.Sink) bool { return k.Written == 6 && k.Repeated == 0 && k.Error == "" })
+			wantCheck(s, m, "")
+		}
 	})
 }
