@@ -184,7 +184,7 @@ func (w *writer) history() (*history, error) {
 
 // step reads new messages, and then commits or waits.
 func (w *writer) step(ctx context.Context) error {
-	if err := w.read(); err != nil {
+	if err := w.read(&w.pending); err != nil {
 		return cmp.Or(w.flush(ctx), err) // the stream may no longer have the pending rows
 	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
@@ -212,13 +212,13 @@ func (w *writer) hasNewGap() bool {
 	return !w.position.State.Before.covers(w.pending.gap) && !hasKind(w.position.recent(w.o.Now()), Gap)
 }
 
-// read adds durable messages to the pending batch until that is full. After an error it has added none.
-func (w *writer) read() error {
+// read adds durable messages to p until it is full. After an error it has added none.
+func (w *writer) read(p *pending) error {
 	if w.ended() {
 		return errEnded
 	}
-	next, last := w.pending, w.stream.DurableState().Last
-	if err := CheckStream(w.stream.SharedConfig()); err != nil || last <= next.through {
+	next, last := *p, w.stream.DurableState().Last
+	if err := CheckStream(w.stream.SharedConfig()); err != nil || last <= next.through || next.full(w.limits) {
 		return err
 	}
 	err := w.stream.View(func(storage.Store, sync.Locker) error {
@@ -236,7 +236,7 @@ func (w *writer) read() error {
 		next.gap.add(next.through+1, last)
 		next.through = last
 	}
-	w.pending = next
+	*p = next
 	return nil
 }
 
@@ -250,10 +250,18 @@ func (w *writer) flush(ctx context.Context) error {
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
 	}
-	if err := w.commit(ctx, b); err != nil {
+	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
+	next := pending{through: w.pending.through}
+	var reading sync.WaitGroup
+	if w.limits.Every == 0 && w.pending.full(w.limits) {
+		reading.Go(func() { _ = w.read(&next) }) // the next step reads again, and handles the error
+	}
+	err := w.commit(ctx, b)
+	reading.Wait()
+	if err != nil {
 		return err
 	}
-	w.pending, w.timeout = pending{through: w.position.Sequence}, minTimeout
+	w.pending, w.timeout = next, minTimeout
 	w.report(nil)
 	return nil
 }

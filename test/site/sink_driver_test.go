@@ -83,7 +83,7 @@ func wantProblem(t *testing.T, k *sink.Sink, want string) {
 	}
 }
 
-func TestSinkHoldsOneBatchAndSurvivesLostReplies(t *testing.T) {
+func TestSinkBoundsItsBatchesAndSurvivesLostReplies(t *testing.T) {
 	commits := 0
 	d := &scripted{around: func(b *sink.Batch, store func()) error {
 		if len(b.Rows) > scriptedBytes/1000 {
