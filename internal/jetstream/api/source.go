@@ -25,8 +25,9 @@ const (
 	// message. nats-server knows neither header.
 	HeaderNewestCopied  = "Petiole-Newest-Copied"
 	HeaderSharedThrough = "Petiole-Shared-Through"
-	// HeaderRestores is in the response to HeaderNewestCopied. It says "true" if the origin has that
-	// message, and then lists the time and the last sequence of each restore in the origin's history.
+	// HeaderRestores is in the response to HeaderNewestCopied. If the origin has that message, it begins
+	// with the first sequence that has the same timestamp, and otherwise with 0. It then lists the time
+	// and the last sequence of each restore in the origin's history.
 	HeaderRestores = "Petiole-Restores"
 )
 

@@ -121,8 +121,10 @@ type consumerInfo struct {
 	identity  string // the identity of the origin stream
 	shared    []byte // the value of api.HeaderSharedThrough; empty unless the origin has found that it was restored
 	branch    branch // empty if the origin names none
-	hasNewest bool   // the origin has the last message that was copied
 	selection uint64 // see command.CopyPosition.Selection
+	// sameTimeFrom is the origin's first sequence with the timestamp of the last message that was
+	// copied, or 0 if the origin lacks that message.
+	sameTimeFrom uint64
 }
 
 // ValidIdentity reports whether a stream's identity is short and plain enough to be stored in a
@@ -178,7 +180,7 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	}
 	info.shared, _ = wire.HeaderValue(header, api.HeaderSharedThrough)
 	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
-	info.branch, info.hasNewest = parseBranch(restores)
+	info.branch, info.sameTimeFrom = parseBranch(restores)
 	return &info, nil
 }
 

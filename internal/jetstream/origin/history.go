@@ -26,21 +26,24 @@ type branch []command.Epoch
 var branchRoot = command.Epoch{ID: 1}
 
 // parseBranch reads the value of [api.HeaderRestores]. Other servers and older versions send none.
-func parseBranch(value []byte) (b branch, hasNewest bool) {
+func parseBranch(value []byte) (b branch, sameTimeFrom uint64) {
 	fields := strings.Fields(string(value))
 	if len(fields)%2 == 0 || len(fields)/2 > command.MaxRestores {
-		return nil, false
+		return nil, 0
 	}
 	b = branch{branchRoot}
 	for pair := range slices.Chunk(fields[1:], 2) {
 		id, idErr := strconv.ParseUint(pair[0], 10, 64)
 		last, lastErr := strconv.ParseUint(pair[1], 10, 64)
 		if idErr != nil || lastErr != nil {
-			return nil, false
+			return nil, 0
 		}
 		b = append(b, command.Epoch{ID: max(id, branchRoot.ID+1), Last: last})
 	}
-	return b, fields[0] == "true"
+	if sameTimeFrom, err := strconv.ParseUint(fields[0], 10, 64); err == nil {
+		return b, sameTimeFrom
+	}
+	return b, 0
 }
 
 // sharedWith returns the last sequence that means the same in both histories. That is math.MaxUint64
@@ -62,17 +65,21 @@ func (b branch) sharedWith(other branch) uint64 {
 // restores is the origin's [api.HeaderRestores], read the epochs that the copy keeps for it, and newest
 // the sequence of the last message that it has copied.
 func SharedThrough(restores string, read []command.Epoch, newest uint64) uint64 {
-	b, hasNewest := parseBranch([]byte(restores))
-	return b.provenWith(read, hasNewest, newest)
+	b, sameTimeFrom := parseBranch([]byte(restores))
+	return b.provenWith(read, sameTimeFrom, newest)
 }
 
 // provenWith is like sharedWith, but also uses the copy's newest message. A restored origin that is itself
 // a copy may have got that again. It proves nothing about later sequences that the copy has passed.
-func (b branch) provenWith(other branch, hasNewest bool, newest uint64) uint64 {
-	if hasNewest {
-		return max(b.sharedWith(other), newest)
+//
+// Timestamps stand still after a clock is set back, and both histories then give new messages the
+// same one. So the message is proof only if its timestamp first appears after the fork.
+func (b branch) provenWith(other branch, sameTimeFrom, newest uint64) uint64 {
+	shared := b.sharedWith(other)
+	if sameTimeFrom > shared {
+		return max(shared, newest)
 	}
-	return b.sharedWith(other)
+	return shared
 }
 
 // checkHistory returns [DivergedError] if the origin stream was restored to a state before pos.
@@ -82,7 +89,7 @@ func (b branch) provenWith(other branch, hasNewest bool, newest uint64) uint64 {
 // at all. So it waits only four times rtt, the duration of the previous request, but at least
 // maxPause. It skips that check if no response comes.
 func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, rtt time.Duration) error {
-	forked := info.branch.provenWith(c.branch, info.hasNewest, pos.Newest.Seq)
+	forked := info.branch.provenWith(c.branch, info.sameTimeFrom, pos.Newest.Seq)
 	if shared, err := strconv.ParseUint(string(info.shared), 10, 64); err == nil {
 		return c.restored(ctx, info, pos, min(shared, forked, pos.Through))
 	}

@@ -84,8 +84,11 @@ func HasCopied(store storage.Store, newest command.CopyMark) bool {
 // Restores returns the value of [api.HeaderRestores]. newest is that of [api.HeaderNewestCopied].
 func Restores(newest []byte, store storage.Store, l *command.Lineage) string {
 	var mark command.CopyMark
-	_, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time)
-	value := fmt.Append(nil, err == nil && HasCopied(store, mark))
+	var sameTimeFrom uint64
+	if _, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time); err == nil && HasCopied(store, mark) {
+		sameTimeFrom = store.SeqAtTime(mark.Time)
+	}
+	value := fmt.Append(nil, sameTimeFrom)
 	for _, r := range l.Restores {
 		value = fmt.Appendf(value, " %d %d", uint64(r.Time), r.Last)
 	}
