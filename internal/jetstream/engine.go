@@ -74,7 +74,10 @@ func Open(o Options) (*Engine, error) {
 		if err := e.repairer.settleLost(); err != nil {
 			return err
 		}
-		if err := e.openRuns(); err != nil {
+		if err := e.openRuns(e.lastSequences()); err != nil {
+			return err
+		}
+		if err := e.openRestores(e.lastSequences()); err != nil {
 			return err
 		}
 		return e.start()
@@ -197,16 +200,21 @@ func (e *Engine) recover() error {
 	return r.run()
 }
 
-// openRuns opens the export history. For each stream it records the current last sequence as the
-// highest that this server can have exported before this start. It must be called before any stream
+// lastSequences returns the last sequence of each local stream. It must be called before any stream
 // stores a new message.
-func (e *Engine) openRuns() error {
+func (e *Engine) lastSequences() map[storage.GroupID]uint64 {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
-	opened := map[storage.GroupID]uint64{}
+	last := map[storage.GroupID]uint64{}
 	for g, s := range e.applier.groups {
-		opened[g] = s.replica.Store.State().Last
+		last[g] = s.replica.Store.State().Last
 	}
+	return last
+}
+
+// openRuns opens the export history. For each stream it records the sequence in opened as the highest
+// that this server can have exported before this start.
+func (e *Engine) openRuns(opened map[storage.GroupID]uint64) error {
 	err := e.runs.Open(opened, func(g storage.GroupID) bool { return e.repairs.Of(g) != nil }, func(bucket string, kvs ...metadb.KV) error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})

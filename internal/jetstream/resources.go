@@ -53,9 +53,10 @@ type resources struct {
 	hasImports    atomic.Bool // an import has been opened since the start
 
 	// Opened by recovery.
-	meta  *metadb.DB
-	runs  *exports.History // how far streams have been exported
-	order ordering.Log     // all proposals to the local log go through this interface
+	meta     *metadb.DB
+	runs     *exports.History // how far streams have been exported
+	restores []storeRestore   // oldest first
+	order    ordering.Log     // all proposals to the local log go through this interface
 }
 
 // kick starts committing the pending proposals of all logs.

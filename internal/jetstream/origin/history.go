@@ -25,6 +25,10 @@ type branch []command.Epoch
 
 var branchRoot = command.Epoch{ID: 1}
 
+// StoreRestore is set in the ID of a restore of the origin's whole store. The origin forgets such a
+// restore when it leaves that store, so its absence shows no fork.
+const StoreRestore = 1 << 63
+
 // parseBranch reads the value of [api.HeaderRestores]. Other servers and older versions send none.
 func parseBranch(value []byte) (b branch, sameTimeFrom uint64) {
 	fields := strings.Fields(string(value))
@@ -47,14 +51,14 @@ func parseBranch(value []byte) (b branch, sameTimeFrom uint64) {
 }
 
 // sharedWith returns the last sequence that means the same in both histories. That is math.MaxUint64
-// if they are the same, or if one is unknown.
+// if they are the same, or if one is unknown. b is the origin's, and other the one that was read.
 func (b branch) sharedWith(other branch) uint64 {
 	shared := uint64(math.MaxUint64)
 	if len(b) == 0 || len(other) == 0 || b[0] != branchRoot || other[0] != branchRoot {
 		return shared
 	}
 	for _, e := range slices.Concat(b, other) {
-		if !slices.Contains(b, e) || !slices.Contains(other, e) {
+		if !slices.Contains(b, e) && e.ID&StoreRestore == 0 || !slices.Contains(other, e) {
 			shared = min(shared, e.Last)
 		}
 	}

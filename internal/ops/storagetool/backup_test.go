@@ -19,6 +19,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	engine "petiole/internal/jetstream"
+	"petiole/storage/metadb"
 	"petiole/storage/vfs"
 )
 
@@ -32,6 +34,22 @@ func kept(t *testing.T, dir string) map[string][]byte {
 			files[rel] = b
 		}
 	}
+	return files
+}
+
+// marked returns the files of a store as a restore must leave them: with its mark in the meta database.
+func marked(t *testing.T, files map[string][]byte) map[string][]byte {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "meta.db")
+	if err := os.WriteFile(path, files["meta.db"], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	db := must(metadb.Open(path))
+	if err := errors.Join(engine.MarkRestored(db), db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	files = maps.Clone(files)
+	files["meta.db"] = must(os.ReadFile(path))
 	return files
 }
 
@@ -74,7 +92,7 @@ func TestBackupAndRestore(t *testing.T) {
 			if got.FileCount != len(m.Files) || got.FileBytes != m.Bytes() {
 				t.Errorf("restored %+v of %+v", got, m.Files)
 			}
-			if !maps.EqualFunc(want, kept(t, target), bytes.Equal) {
+			if !maps.EqualFunc(marked(t, want), kept(t, target), bytes.Equal) {
 				t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 			}
 			if r := must(open(t, target).Verify()); len(r.Damage) > 0 || r.Messages != perStream-1 {
@@ -308,7 +326,7 @@ func TestBackupOfLinks(t *testing.T) {
 		if _, err := Restore(t.Context(), to, through, RestoreOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if !maps.EqualFunc(want, kept(t, target), bytes.Equal) {
+		if !maps.EqualFunc(marked(t, want), kept(t, target), bytes.Equal) {
 			t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 		}
 	}

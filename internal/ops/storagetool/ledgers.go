@@ -6,24 +6,29 @@ import (
 	"os"
 	"path/filepath"
 
+	"petiole/internal/jetstream"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 )
 
-// markLedgers marks the export ledgers (an edge's accounting of what it has exported) in an
-// unpacked backup as restored.
-func markLedgers(store string) error {
+// markMeta marks the streams and the export ledgers of an unpacked backup as restored.
+func markMeta(store string) error {
 	path := filepath.Join(store, "meta.db")
-	for _, needed := range []string{path, filepath.Join(store, auth.DeviceFile)} {
-		if _, err := os.Stat(needed); errors.Is(err, os.ErrNotExist) {
-			return nil // the store has never exported a stream, so it has no ledgers to mark
-		}
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		return nil
 	}
 	db, err := metadb.Open(path)
 	if err != nil {
 		return err
 	}
+	return errors.Join(jetstream.MarkRestored(db), markLedgers(store, db), db.Close())
+}
+
+func markLedgers(store string, db *metadb.DB) error {
+	if _, err := os.Stat(filepath.Join(store, auth.DeviceFile)); errors.Is(err, os.ErrNotExist) {
+		return nil // the store has never exported a stream
+	}
 	states := export.Meta(db)
-	return errors.Join(export.MarkRestored(states), states.(io.Closer).Close(), db.Close())
+	return errors.Join(export.MarkRestored(states), states.(io.Closer).Close())
 }

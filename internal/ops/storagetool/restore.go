@@ -117,7 +117,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	if len(report.Damage) > 0 && !m.Damaged {
 		return nil, fmt.Errorf("%w: the store in it is damaged: %s", ErrBadBackup, report.Damage[0].Problem)
 	}
-	if err := markLedgers(tmp); err != nil && !m.Damaged {
+	if err := markMeta(tmp); err != nil && !m.Damaged {
 		return nil, err
 	}
 	return m, nil
