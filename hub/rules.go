@@ -71,10 +71,14 @@ func (f *filledStreams) has(account, name string) bool {
 // ruleNotes returns the warnings about the rules in an edge's new plan. all lists the hub's edges
 // before the change.
 func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) []string {
-	notes := u.RuleBypasses()
+	known := u.Before.RuleBypasses()
+	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
 	for _, x := range u.Exports {
 		if !plan.Summarises(x.Reduce) || plan.Summarises(u.Before.RuleFor(x.To)) {
 			continue
+		}
+		if u.Key != "" && u.Before.RuleFor(x.To) != "" {
+			notes = append(notes, "the changes that its previous rule selects until the edge applies this plan still reach the hub")
 		}
 		sends := func(summaries bool) bool {
 			return slices.ContainsFunc(all, func(t devices.Target) bool {

@@ -112,6 +112,9 @@ messages; "hub invite NAME" admits it again.`,
 }
 
 func oneName(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 && cmd.Flags().Changed("reduce") {
+		return usage("%s needs one edge name, not %d: put the rule of --reduce in quotes", cmd.CommandPath(), len(args))
+	}
 	if len(args) != 1 {
 		return usage("%s needs one edge name, not %d", cmd.CommandPath(), len(args))
 	}
