@@ -13,7 +13,10 @@
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
 // upgrades three nodes of that release one by one: they serve MQTT only when all are new.
 //
-// Both releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
+// The case "rules" starts from the last release without rules. It mixes old and new programs around an
+// export with a rule, and searches the hub's store for the readings after each step.
+//
+// The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
 //	go run ./test/faults/upgrade
@@ -49,6 +52,12 @@ const (
 	caseCluster = "cluster"
 )
 
+// beforeRules is the last release whose exports had no rules. The case caseRules starts from it.
+const (
+	beforeRules = "3560237"
+	caseRules   = "rules"
+)
+
 const (
 	exported = "READINGS" // the stream's name at the edge
 	arrived  = "PLANT"    // the stream's name at the hub
@@ -63,7 +72,7 @@ func main() { rig.Main("upgrade", run) }
 
 func run(ctx context.Context, args []string) error {
 	var o options
-	var old, last rig.Programs
+	var old, last, ruleless rig.Programs
 	var names, chosen []string
 	for _, way := range ways {
 		names = append(names, way.name)
@@ -75,7 +84,9 @@ func run(ctx context.Context, args []string) error {
 	c.StringVar(&old.Hub, "old-hub", "", "old hub binary (default: built from -from)")
 	c.StringVar(&last.Edge, "last-edge", "", "old edge binary for the case plans (default: built from "+beforePlans+")")
 	c.StringVar(&last.Hub, "last-hub", "", "old hub binary for the cases plans and cluster (default: built from "+beforePlans+")")
-	c.Choice(&chosen, "cases", append(slices.Clone(names), casePlans, caseCluster), "which cases to run")
+	c.StringVar(&ruleless.Edge, "rules-edge", "", "old edge binary for the case rules (default: built from "+beforeRules+")")
+	c.StringVar(&ruleless.Hub, "rules-hub", "", "old hub binary for the case rules (default: built from "+beforeRules+")")
+	c.Choice(&chosen, "cases", append(slices.Clone(names), casePlans, caseCluster, caseRules), "which cases to run")
 	c.DurationVar(&o.linking, "linking", time.Minute, "how long the hub may take to get everything")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -86,6 +97,12 @@ func run(ctx context.Context, args []string) error {
 	c.NeedsHub = true
 	return c.Work(ctx, func(ctx context.Context, dir string, now rig.Programs) error {
 		return rig.Cases("upgrade", chosen, func(name string) error {
+			if name == caseRules {
+				if err := buildOld(ctx, &ruleless, beforeRules, filepath.Join(dir, "ruleless")); err != nil {
+					return err
+				}
+				return runRules(ctx, ruleless, now, filepath.Join(dir, name))
+			}
 			if name == casePlans || name == caseCluster {
 				if err := buildOld(ctx, &last, beforePlans, filepath.Join(dir, "last")); err != nil {
 					return err
