@@ -135,7 +135,9 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, store 
 		}
 	}
 	switch {
-	case r.Step > 0 && !r.Ended && (rule == nil || r.core != nil && r.Ledger != rule.key()):
+	case r.Ended: // a crash may have kept this from the ledger
+		return store.endReduction(r.Ledger, r.totals())
+	case r.Step > 0 && (rule == nil || r.core != nil && r.Ledger != rule.key()):
 		r.Sent = acknowledged(store.states, st, targetOf(st))
 		if err := r.end(); err != nil {
 			return err

@@ -174,7 +174,7 @@ type backlog struct {
 // Relevant reports whether messages wait, were lost or refused within the last day, or a loss is
 // still to be reported.
 func (v View) Relevant(now time.Time) bool {
-	return v.Counts.Waiting > 0 || v.Unreported || v.Counts.Recent(now)
+	return v.Counts.Waiting > 0 || v.Counts.Readings.Open > 0 || v.Unreported || v.Counts.Recent(now)
 }
 
 // Backlog estimates the bytes of the waiting messages, and returns the time of the oldest.

@@ -169,10 +169,11 @@ func (s *ledgerStore) lastRestore() (id uint32) {
 	return id
 }
 
-// endReduction stores the last totals of a rule. The ledgers must not be open.
+// endReduction stores the last totals of a rule, unless the ledger has them. The ledgers must
+// not be open.
 func (s *ledgerStore) endReduction(key string, t reducerTotals) error {
 	var r record
-	if b, err := s.get(recordPrefix+key, &r); b == nil {
+	if b, err := s.get(recordPrefix+key, &r); b == nil || r.Reducer.Step == 0 && r.Reducer.Readings.Reduced() >= t.Readings.Reduced() {
 		return err
 	}
 	t.Step = 0

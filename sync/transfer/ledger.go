@@ -93,6 +93,9 @@ func retired(v *export.View, now time.Time) ExportStatus {
 	if v.Counts.Waiting > 0 {
 		st.Failing, st.LastErrorTime = true, now
 		st.LastError = "no export takes the messages in stream " + st.Stream + ": export their subjects again, or delete the stream"
+	} else if v.Counts.Readings.Open > 0 {
+		st.Failing, st.LastErrorTime = true, now
+		st.LastError = "the open windows of a removed rule could not be closed: free some space and restart the edge, or set the rule again"
 	}
 	return st
 }
@@ -118,5 +121,5 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 // Settled reports whether an export that was removed from the configuration has nothing left to
 // report.
 func (s *ExportStatus) Settled(now time.Time) bool {
-	return s.Retired && s.Ledger.Waiting == 0 && !s.Ledger.Recent(now) && (s.view == nil || !s.view.Unreported)
+	return s.Retired && s.Ledger.Waiting == 0 && s.Ledger.Readings.Open == 0 && !s.Ledger.Recent(now) && (s.view == nil || !s.view.Unreported)
 }

@@ -150,6 +150,11 @@ func (r *reducer) locate(ctx context.Context) error {
 	if repairer, ok := x.sender.opts.Sources.(export.Repairer); ok && src == nil && repairer.Repairing(x.conf.Account, x.stream()) {
 		return errors.New("the readings' stream " + x.stream() + " is offline, so its windows stay open until it is repaired or deleted")
 	}
+	if x.draining() { // its last readings must be durable before the reducer looks for its end
+		if _, err := r.Horizon(); err != nil {
+			return err
+		}
+	}
 	if src != r.src {
 		r.follow(src)
 	}
