@@ -36,6 +36,10 @@ var samples = []decoder{
 	&Sweep{Removal: 3, Remove: 500, Subjects: []string{"a", "b.c"}, Last: true},
 	&StreamCreate{Group: 2, UID: [16]byte{1, 2}, Created: 5, Name: "S", Config: []byte("{}")},
 	&StreamDelete{Group: 2},
+	&Reduced{
+		Time: 9, Step: 1 << 40, Reset: true, Msgs: []storage.Message{{Time: 7, Subject: "a", Header: []byte("h"), Data: []byte("x")}},
+		State: []storage.KV{{Key: "k", Value: []byte("v")}},
+	},
 	&SessionConnect{ClientID: "c", Owner: "o", Epoch: 1 << 50, Expiry: Never, Window: 9, Clean: true, Will: &Will{Subject: "a", Header: []byte("h"), Data: []byte("x"), Retain: true, Delay: 5}},
 	&SessionUpdate{
 		Epoch: 3, Received: []uint16{1}, Completed: []uint16{2, 65535}, Released: []uint16{4}, Opened: []Inbound{{5, 3, 6, 1 << 63}},
@@ -122,6 +126,8 @@ func TestMessages(t *testing.T) {
 			}
 		case *Fast, *Produced:
 			want = 1
+		case *Reduced:
+			want = len(c.Msgs)
 		case *Batch:
 			want = len(c.Msgs)
 		case *Ingest:

@@ -1,0 +1,203 @@
+package summaries
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/fleet"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+)
+
+func (p *plant) addStream(cfg nats.StreamConfig) {
+	p.T.Helper()
+	_, err := p.js.AddStream(&cfg)
+	p.Must("create "+cfg.Name, err)
+}
+
+func (p *plant) awaitNoDerivedStream() {
+	p.T.Helper()
+	p.Await("the end of the derived stream", func() error {
+		st, err := p.edge.Status()
+		if err != nil || st.Hub == nil || streamOf(p.edge, "REDUCED_OUT") != nil {
+			return errors.Join(err, errors.New("it exists, or the link restarts"))
+		}
+		for _, x := range st.Hub.Exports {
+			if x.Stream == "REDUCED_OUT" || x.To == "OUT/raw" || x.Lost() > 0 {
+				return fmt.Errorf("the status lists %+v", x)
+			}
+		}
+		return nil
+	})
+}
+
+func (p *plant) awaitFailure(to, text string) {
+	p.T.Helper()
+	p.Await("the failure of "+to, func() error {
+		if _, failure := p.ledger(to); !strings.Contains(failure, text) {
+			return fmt.Errorf("got %q, want %q", failure, text)
+		}
+		return nil
+	})
+}
+
+func TestRuleIsAddedEditedAndRemoved(t *testing.T) {
+	for name, own := range map[string]bool{"captured": false, "application's stream": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, raw, func(p *plant) {
+				if own {
+					p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+				}
+				p.publish(1)
+				p.expect("1")
+				p.hub.Stop()
+				p.publish(2, 3)
+				p.export(bySubject(hourly))
+				p.publish(4)
+				p.await(counts{reduced: 3, open: 3})
+				p.export(bySubject("every=30m stats=sum"))
+				p.publish(5, 6)
+				p.await(counts{reduced: 5, open: 2})
+				p.edge.PowerCut() // before the hold has followed
+				p.configure(raw)
+				p.start()
+				p.hub.Start()
+				p.expect("1", "9/3 partial", "11/2 partial")
+				p.publish(7)
+				p.awaitNoDerivedStream()
+				p.expect("1", "9/3 partial", "11/2 partial", "7")
+				p.export(bySubject(hourly))
+				p.publish(8)
+				p.finish(6)
+				p.expect("1", "9/3 partial", "11/2 partial", "7", "8/1")
+			})
+		})
+	}
+}
+
+func TestResultsOfARemovedExport(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.publish(1, 2)
+		p.export("")
+		if l, _ := p.ledger("OUT"); l.Lost[fleet.Unexported].Msgs != 1 {
+			p.T.Errorf("lost: %+v, want one unexported summary", l.Lost)
+		}
+		p.export(bySubject(hourly))
+		p.publish(4)
+		p.finish(3)
+		p.expect("3/2 partial", "4/1")
+		p.export("")
+		p.awaitNoDerivedStream()
+	})
+}
+
+func TestStreamComesAndGoesDuringAWindow(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.publish(1, 2)
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>", "other"}, Retention: nats.InterestPolicy})
+		_, err := p.js.Publish("other", []byte("100"))
+		p.Must("publish", err)
+		p.publish(3)
+		p.edge.PowerCut()
+		p.start()
+		p.publish(4)
+		time.Sleep(time.Second) // the reading is read, but in no record yet
+		p.Must("delete", p.js.DeleteStream("APP"))
+		p.publish(5)
+		p.finish(5)
+		p.expect("15/5")
+	})
+}
+
+func TestStreamByName(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, MaxMsgs: 3})
+		p.publish(1, 2)
+		p.advance(time.Hour)
+		p.export(`{stream: APP, to: OUT, on_full: reject, reduce: "` + hourly + `"}`)
+		for range 10 { // the small stream must not wait for the usual record
+			time.Sleep(300 * time.Millisecond)
+			p.publish(1)
+		}
+		p.await(counts{reduced: 12, open: 10})
+		p.export(bySubject(hourly)) // the same readings under another ledger
+		p.publish(7)
+		p.finish(1)
+		p.expect("3/2", "10/10 partial", "7/1")
+	})
+}
+
+func TestClientsCannotChangeTheDerivedStream(t *testing.T) {
+	run(t, "", func(p *plant) {
+		forged := nats.StreamConfig{Name: "REDUCED_OUT", Subjects: []string{"mine"}, Metadata: map[string]string{"petiole.reduced": "OUT"}}
+		p.addStream(forged)
+		_, err := p.js.Publish("mine", []byte("private"))
+		p.Must("publish", err)
+		p.export(bySubject(hourly))
+		p.publish(1)
+		p.awaitFailure("OUT/raw", "an application's stream has it")
+		p.await(counts{waiting: 1})
+		p.Must("delete", p.js.DeleteStream(forged.Name))
+		p.await(counts{reduced: 1, open: 1})
+		_, err = p.js.UpdateStream(&forged)
+		for _, err := range []error{err, p.js.DeleteStream(forged.Name)} {
+			if !strings.Contains(fmt.Sprint(err), "change the export") {
+				p.T.Errorf("a client's change: %v", err)
+			}
+		}
+		p.Must("purge", p.js.PurgeStream(forged.Name))
+		p.finish(1)
+		p.export(`{stream: RAW_OUT, to: OUT}`)
+		p.awaitFailure("OUT", "stay at the edge")
+		p.expect("1/1")
+	})
+}
+
+func TestChangeKeepsItsHeadersAndTimestamp(t *testing.T) {
+	run(t, raw, func(p *plant) {
+		p.hub.Stop()
+		_, err := p.js.Publish(sensor, []byte("1"), nats.ExpectStream("EXPORT_OUT"), nats.MsgId("first"))
+		p.Must("publish", err)
+		p.advance(time.Hour)
+		p.export(bySubject("changes"))
+		p.publish(1, 2)
+		p.await(counts{reduced: 3})
+		m, err := p.js.GetMsg("REDUCED_OUT", 1)
+		if err != nil || !m.Time.Equal(morning) || m.Header.Get(nats.MsgIdHdr) != "first" {
+			p.T.Errorf("the first result is %+v: %v", m, err)
+		}
+		p.hub.Start()
+		p.expect("1", "2")
+	})
+}
+
+func TestMQTTReadingsStayForAWeek(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		socket, err := p.edge.Dial(1883)
+		p.Must("dial", err)
+		device := mqtttest.Dial(p.T, socket, packet.V5, mqtttest.Connect{ClientID: "m1"})
+		for i, value := range []string{"0.1", "0.2", "0.3", "secret", "0.4"} {
+			device.Publish(mqtttest.Message{Topic: "plant/m1/temp", Payload: value, QoS: byte(i % 3)})
+		}
+		device.Disconnect()
+		l := p.await(counts{reduced: 5, open: 4})
+		if !l.Readings.Unreadable.Recent(time.Now()) || l.Readings.LastUnreadable.Seq != 4 {
+			p.T.Errorf("the unreadable reading is not reported: %+v", l.Readings)
+		}
+		p.finish(5)
+		p.expect("1/4")
+		for name, contents := range p.hub.Snapshot() {
+			if strings.Contains(string(contents), "secret") {
+				p.T.Errorf("the hub's file %s has a reading", name)
+			}
+		}
+		if st := streamOf(p.edge, "RAW_OUT"); st.State().Msgs != 5 || st.Holds()[0].Rules.Keep() != 7*24*time.Hour {
+			p.T.Errorf("the edge keeps %d readings by %+v", st.State().Msgs, st.Holds())
+		}
+	})
+}
