@@ -123,6 +123,9 @@ func (d *outage) show(ctx context.Context) error {
 	if err := d.command(ctx, nc); err != nil {
 		return err
 	}
+	if err := d.deadband(ctx, nc); err != nil {
+		return err
+	}
 	d.say("took %s in all", time.Since(began).Round(100*time.Millisecond))
 	return nil
 }
@@ -230,6 +233,7 @@ func (d *outage) startEdge(ctx context.Context) (time.Duration, error) {
 	for _, e := range exports {
 		fmt.Fprintf(&list, "  { stream: %s, to: %s }\n", e.stream, e.to)
 	}
+	fmt.Fprintf(&list, "  { subjects: %q, to: %s, reduce: %q }\n", ovenSubject, ovenStream, ovenRule)
 	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-edge\njetstream { store_dir: %q }\nhub {\n  urls: [\"quic://%s\"]\n  user: demo, password: %q\n  tls { pinned: %q }\n}\nlive: [{ down: \"cmd.>\", prefix: demo-edge }]\nimports: [{ bucket: %s }]\nexports: [\n%s]\n",
 		d.store("edge"), d.hubAddr, d.password, d.pin, priceBucket, list.String())
 	p, took, err := d.start(ctx, config.Edge, "edge", conf)
@@ -282,6 +286,7 @@ func (d *outage) lookAround() {
 		"nats -s " + hub + " request " + commandSubject + " 'press 8'",
 		d.Edge + " status -sd " + d.store("edge"),
 		d.Edge + " export ls -sd " + d.store("edge"),
+		d.Edge + " export try every=1h fields=wert --stream READINGS -sd " + d.store("edge"),
 		d.Hub + " status -sd " + d.store("hub"),
 		"kill -9 " + strconv.Itoa(d.hub.pid()) + "    # and publish on",
 	} {
