@@ -105,6 +105,7 @@ func (r *Reduction) Read() (done bool, err error) {
 // the record became full first.
 func (r *Reduction) LeaveBackup() bool {
 	if r.BackupEnds != nil && r.closeEarly() {
+		r.core.MarkRestored(r.derived.Now().UnixNano())
 		r.BackupEnds, r.changed = nil, true
 	}
 	return r.BackupEnds == nil

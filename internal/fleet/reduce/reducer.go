@@ -113,6 +113,13 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, zone: next.Zone}
 }
 
+// MarkRestored puts the time of a restore into all later summaries. A restored stream uses sequences
+// again, so readers could otherwise take a new summary for a repeated one. The caller must first
+// close the windows of the backup.
+func (r *Reducer) MarkRestored(now int64) {
+	r.restored, r.dirty = max(now, r.restored+int64(time.Second)), true
+}
+
 // Arrival returns when the next reading arrived. That is its timestamp, unless the clock was set
 // back: a stream's timestamps then stand still until the clock has caught up. thisRun says that the
 // reading was stored after the program started.

@@ -78,8 +78,8 @@ func (d *driver) finish() {
 	d.commit()
 }
 
-// A script's lines are "ARRIVAL SUBJECT PAYLOAD", "rule RULE", or "> SUBJECT RESULT" in the order of
-// sending. Results omit the date 2026-01-01, and the seconds.
+// A script's lines are "ARRIVAL SUBJECT PAYLOAD", "rule RULE", "restored", or "> SUBJECT RESULT" in the
+// order of sending. Results omit the date 2026-01-01, and the seconds.
 var scripts = []struct {
 	name, rule, script string
 	counts             Counts
@@ -141,6 +141,10 @@ var scripts = []struct {
 		> x.a {"start":"00:00","end":"01:00","seq":3,"key":null,"count":1,"fields":{"w":{"count":1,"sum":3}}}
 		> x.a {"start":"00:00","end":"01:00","seq":4,"key":"ä\"\n","count":1,"fields":{"v":{"count":1,"sum":4}}}`,
 		Counts{Summarised: 4, Partial: 1}},
+	{"summaries name the last restore", "every=1h stats=sum", `
+		restored
+		0s t 1
+		> t {"start":"00:00","end":"01:00","seq":1,"restored":"00:00","count":1,"fields":{"value":{"count":1,"sum":1}}}`, Counts{Summarised: 1}},
 	{"the clock goes back, and the rule is edited", "every=1h stats=sum", `
 		9h t 1
 		0s t 2
@@ -162,6 +166,8 @@ func TestScripts(t *testing.T) {
 				switch first, rest, _ := strings.Cut(strings.TrimSpace(line), " "); first {
 				case ">":
 					want += rest + "\n"
+				case "restored":
+					d.MarkRestored(epoch)
 				case "rule":
 					d.SetRule(parse(t, rest))
 				default:

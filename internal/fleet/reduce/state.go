@@ -116,6 +116,7 @@ type head struct {
 	lastStamp, lastArrival int64
 	serial                 uint64 // the last id or order given to an entry
 	entries                uint64 // at the time of the batch
+	restored               int64  // see [Reducer.MarkRestored]; stored last, unless it is 0
 }
 
 // layout lists the fields in their stored order.
@@ -127,7 +128,7 @@ func (h *head) layout() ([]*uint64, []*int64, []*string) {
 }
 
 func (h *head) maxEncoded() int {
-	return 16*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
+	return 17*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
 }
 
 func (h *head) encode() []byte {
@@ -141,6 +142,9 @@ func (h *head) encode() []byte {
 	}
 	for _, s := range texts {
 		b = appendText(b, *s)
+	}
+	if h.restored != 0 {
+		b = binary.AppendVarint(b, h.restored)
 	}
 	return b
 }
@@ -157,6 +161,9 @@ func decodeHead(stored []byte) (h head, err error) {
 	}
 	for _, s := range texts {
 		*s = in.Text()
+	}
+	if in.Len() > 0 {
+		h.restored = in.Int()
 	}
 	if version != stateVersion || in.Failed() || in.Len() > 0 {
 		return head{}, ErrDamaged

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -28,6 +29,10 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 	b = r.calendar.format(append(b, `{"start":"`...), g.start)
 	b = r.calendar.format(append(b, `","end":"`...), w.end)
 	b = strconv.AppendUint(append(b, `","seq":`...), w.seq, 10)
+	if r.restored != 0 {
+		b = time.Unix(0, r.restored).UTC().AppendFormat(append(b, `,"restored":"`...), time.RFC3339)
+		b = append(b, '"')
+	}
 	switch {
 	case r.rule.By == nil:
 	case g.kind == byText:
