@@ -40,6 +40,7 @@ var kinds = []kind{
 	liveKind,
 	domainsKind,
 	rightsKind,
+	rulesKind,
 }
 
 func kindNames() (names []string) {

@@ -40,7 +40,7 @@ const controlRuns = 10
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // fixedSeeds together take every verb and activity. Each must pass in every order of goroutines.
-var fixedSeeds = []uint64{615, 1252, 1620, 1627, 1808, 1923, 2921}
+var fixedSeeds = []uint64{476, 681, 749, 1299, 1841, 2707}
 
 func TestFixedSeedsTakeEveryVerb(t *testing.T) {
 	missing := grammar()
