@@ -138,7 +138,7 @@ func (d *domains) checkFirstAttempt(j *job) error {
 	if j.delivered.Before(until) {
 		until = j.delivered
 	}
-	if until = d.paths.arrival(until); d.leaderMoves(from, until) || d.c.during(j.made, j.deliveries[0].when, d.homes(j.queue.shop), restored, crashed) || d.c.overheard(j.message) {
+	if until = d.paths.arrival(until); d.leaderMoves(from, until) || d.c.during(j.made, j.deliveries[0].when, d.homes(j.queue.shop), restored, crashed) || d.c.overheard(j.message, from, until) {
 		return nil
 	}
 	if slices.ContainsFunc(d.workers, func(w *taker) bool {

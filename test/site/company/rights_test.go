@@ -262,16 +262,19 @@ func (r *rights) hear(e *ear, m *nats.Msg, inbox bool) {
 	}
 }
 
-// overheard reports whether a guest has got another activity's message. Like any subscriber, it may
-// have kept a consumer delivering.
-func (c *company) overheard(m *message) bool {
+// overheard reports whether a guest has got another activity's message, or has subscribed to all inboxes
+// in that time. Like any subscriber, it may have kept a consumer delivering (docs/link.md, "JetStream domains").
+func (c *company) overheard(m *message, from, until time.Time) bool {
 	r, ok := c.activities["rights"].(*rights)
 	if !ok {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.heard[m]
+	return r.heard[m] || slices.ContainsFunc(r.ears, func(e *ear) bool {
+		return (e.pattern == "_PR_.>" || e.pattern == "_INBOX.>" || e.pattern == ">") && e.user == guestUser &&
+			!e.from.After(until) && !e.until.Before(from.Add(-transit))
+	})
 }
 
 // mayOverhear reports whether an eavesdropper may have been a subscriber to a live message.
