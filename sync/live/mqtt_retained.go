@@ -32,6 +32,7 @@ import (
 // buckets. Going up, it offers its latest clearings again. So a hub stores no list of an edge's topics.
 //
 //	mqtt_retained_send.go     the sender
+//	mqtt_retained_confirm.go  a hub's second look at what it has offered
 //	mqtt_retained_receive.go  the receiver
 
 // The kinds of requests. Each begins with its kind and the entry's channel.
@@ -107,6 +108,8 @@ type retainedFlow struct {
 	watch   *broker.Subscription
 	scanned bool   // at a hub: it has answered the last digest, and has not asked for another
 	dropped uint64 // the entry's drops at the last look
+	// unconfirmed has, at a hub, the topics that were offered soon after a change; see [retainedSync.confirm].
+	unconfirmed map[string]offeredVersion
 
 	// Guarded by retainedSync.mu.
 	changed map[string]change   // at the sender
@@ -249,7 +252,7 @@ func (r *retainedSync) setFlows(t *table) {
 }
 
 func (r *retainedSync) newFlow(e *entry) *retainedFlow {
-	f := &retainedFlow{entry: e, changed: map[string]change{}}
+	f := &retainedFlow{entry: e, changed: map[string]change{}, unconfirmed: map[string]offeredVersion{}}
 	switch {
 	case r.known != nil:
 		f.scope = scopeOf(r.l.account.Name(), r.l.s.Welcome().Account, e)

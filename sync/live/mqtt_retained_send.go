@@ -52,9 +52,15 @@ func (r *retainedSync) step() (next time.Time, err error) {
 		if err := r.scan(f); err != nil {
 			return next, err
 		}
+		if err := r.confirm(f); err != nil {
+			return next, err
+		}
 		due, later := r.takeDue(f)
 		if err := r.offerAll(f, due); err != nil {
 			return next, err
+		}
+		if later.IsZero() && len(f.unconfirmed) > 0 {
+			later = time.Now().Add(rescanAfter)
 		}
 		if !later.IsZero() && (next.IsZero() || later.Before(next)) {
 			next = later
@@ -320,8 +326,13 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	}
 	settle := func(topic string, version, place uint64) {
 		r.missed.remove(missedScope, f.prefix+topic)
-		switch delete(open, topic); {
+		recent := open[topic].mode == modeNew
+		delete(open, topic)
+		switch {
 		case r.known == nil:
+			if recent && len(f.unconfirmed) < maxChanged {
+				f.unconfirmed[topic] = offeredVersion{version, time.Now()}
+			}
 		case version == cleared:
 			if r.known.remove(f.scope, topic); place != 0 && place != unknownPlace {
 				r.known.setBounded(f.goneScope(), topic, crossing{place: place}, maxGone)

@@ -1,0 +1,50 @@
+package live
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+)
+
+// lagging answers with an earlier page, like a leader that has not got the newest message yet.
+type lagging struct {
+	RetainedStore
+	page atomic.Pointer[mqttsession.RetainedPage]
+}
+
+func (s *lagging) ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error) {
+	if page := s.page.Load(); page != nil {
+		return *page, nil
+	}
+	return s.RetainedStore.ReadRetained(account, q)
+}
+
+func TestValueThatIsStoredAfterItsOfferCrosses(t *testing.T) {
+	for change, want := range map[string]string{"t/a=new": "t/a=new", "t/a=": ""} {
+		simulate(t, func(_ *testing.T, r *rig) {
+			r.mqtt = true
+			r.rights.Store(permit("t.>", "t.>"))
+			hub := r.single()
+			store := &lagging{RetainedStore: r.engine}
+			hub.live.o.Retained = store
+			edge := r.edge("s1", plan.Live{Down: "t.>"})
+			sender := r.dial(hub.broker, packet.V5, mqtttest.Connect{})
+			retain(sender, "t/a=old")
+			time.Sleep(time.Minute)
+
+			page := must(store.ReadRetained(hub.broker.Account().Name(), mqttsession.RetainedQuery{Subjects: []string{"t.a"}, Max: 1}))
+			page.Next = nil
+			store.page.Store(&page)
+			retain(sender, change)
+			time.Sleep(3 * offerAfter)
+			store.page.Store(nil)
+			time.Sleep(time.Minute)
+			r.equal("after "+change, r.state(edge.broker, "t/#"), want)
+		})
+	}
+}
