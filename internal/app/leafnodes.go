@@ -213,7 +213,7 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 	s := n.leafs.Stats()
 	st.Total, st.InMsgs, st.OutMsgs, st.InBytes, st.OutBytes = s.Total, s.InMsgs, s.OutMsgs, s.InBytes, s.OutBytes
 	st.Failures = map[string]uint64{"slow": s.Slow, "stale": s.Stale, "login": s.AuthErrors, "loop": s.Loops}
-	st.Dropped = s.Dropped.ByCause()
+	st.Dropped, st.TooLargeFor = s.Dropped.ByCause(), n.leafs.TooLargeFor()
 	if n.cluster != nil {
 		for _, x := range n.cluster.Leafs().Excluded() {
 			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})

@@ -460,6 +460,23 @@ func TestBadPeers(t *testing.T) {
 	})
 }
 
+// A stored message can exceed max_payload by the headers that servers have added.
+func TestNoMessageExceedsWhatAPeerTakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hub := newNode(t, broker.Options{MaxPayload: 4}, Options{Listener: &Listener{}})
+		other, own := hub.join("other", ""), hub.join("own", `,"petiole_origins":true`)
+		other.say("LS+ a")
+		own.say("LS+ a")
+		hub.publish("a", "", "12345")
+		hub.publish("a", "", "1234")
+		same(t, other.messages(), "[LMSG a 4 1234]")
+		same(t, own.messages(), "[LMSG a 5 12345 LMSG a 4 1234]")
+		same(t, []any{hub.Stats().Dropped[causeTooLarge], hub.TooLargeFor()}, "[1 other]")
+		time.Sleep(oversizeLifetime)
+		same(t, hub.TooLargeFor(), "")
+	})
+}
+
 func TestSlowPeer(t *testing.T) {
 	for _, messages := range []int{30, 200} { // ends by write_deadline, and by max_pending
 		synctest.Test(t, func(t *testing.T) {

@@ -1,8 +1,10 @@
 package leafnode
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
+	"time"
 
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
@@ -91,6 +93,7 @@ const (
 	refusedReply    = "the reply subject leads to a bucket or an API, so the request does not cross a leaf-node connection"
 	refusedTooLong  = "the subject is too long for a leaf node"
 	refusedTooLarge = "the message exceeds max_payload of the peer; raise it there"
+	refusedOversize = "with the headers that servers have added, the message exceeds max_payload; raise it here and at the peer"
 )
 
 // refuses implements [broker.LeafOptions.Refuses].
@@ -123,6 +126,18 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 	return ""
 }
 
+// tooLarge returns why the peer cannot take a message of that size, or "". A server that dials does not
+// tell its max_payload, so this server's stands for it. Only Petiole has [headerRoom] beyond that.
+func (c *conn) tooLarge(size int) string {
+	switch {
+	case c.peerPayload > 0 && size > c.peerPayload:
+		return refusedTooLarge
+	case c.peerPayload == 0 && !c.origins && size > c.s.broker.Settings().MaxPayload:
+		return refusedOversize
+	}
+	return ""
+}
+
 // forward implements [broker.LeafOptions.Send].
 func (c *conn) forward(m *broker.LeafMsg) {
 	subj, plain := c.replies.targetAtPeer(m.Target())
@@ -133,8 +148,9 @@ func (c *conn) forward(m *broker.LeafMsg) {
 		hdr = broker.WithoutRequester(hdr) // the peer would look for the account that the header names
 	}
 	size := len(hdr) + len(m.Data)
-	if c.peerPayload > 0 && size > c.peerPayload { // the peer would close the connection
-		c.dropOutbound(causeTooLarge, m.Subject, refusedTooLarge)
+	if reason := c.tooLarge(size); reason != "" { // the peer would close the connection
+		c.dropOutbound(causeTooLarge, m.Subject, reason)
+		c.s.oversize.Store(&oversize{cmp.Or(c.about.Name, "without a name"), time.Now()})
 		return
 	}
 	c.mu.Lock()

@@ -32,6 +32,8 @@ const (
 
 // Server accepts leaf nodes and keeps its remotes connected. It is safe for concurrent use.
 type Server struct {
+	oversize atomic.Pointer[oversize] // the latest
+
 	broker   *broker.Server
 	log      *slog.Logger
 	loop     string // begins this server's subjects for detecting loops

@@ -17,6 +17,8 @@ type LeafNodes struct {
 	Failures map[string]uint64 `json:"failures"`
 	// Dropped counts the messages that were dropped in either direction, by cause.
 	Dropped map[string]uint64 `json:"dropped"`
+	// TooLargeFor names a server for which a message was too large in the last five minutes.
+	TooLargeFor string `json:"too_large_for,omitempty"`
 	// Excluded lists the servers that cannot join, because another node serves their cluster.
 	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
 }

@@ -19,6 +19,9 @@ func (st *Status) Troubles() []Trouble {
 		others = append(others, Trouble{Text: fmt.Sprintf(format, args...)})
 	}
 	if l := st.LeafNodes; l != nil {
+		if l.TooLargeFor != "" {
+			other("a message was too large for leaf node %s, which stalls a mirror or a consumer that needs it: raise max_payload at both ends", escape.Line(l.TooLargeFor))
+		}
 		for _, x := range l.Excluded {
 			other("leaf node %s", x.Text())
 		}
