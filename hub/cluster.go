@@ -68,7 +68,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
-		m.node.Edges.Sink.RequireOrigin(hasSink(n))
+		m.node.Edges.Sink.RequireOrigin(feedsSink(n))
 	}
 	return nil
 }

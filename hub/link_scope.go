@@ -28,7 +28,7 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 		return err != nil
 	}
 	exports := ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log})
-	exports.RequireOrigin(hasSink(n))
+	exports.RequireOrigin(feedsSink(n))
 	return exports, invited, nil
 }
 

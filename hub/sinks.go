@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,13 +10,11 @@ import (
 	"petiole/hub/sink"
 	"petiole/hub/sink/files"
 	"petiole/hub/sink/postgres"
-	"petiole/internal/access/accounts"
 	"petiole/internal/access/secret"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/jetstream"
 )
 
 // sinks runs the sinks of a node's configuration. The node's lock orders its changes.
@@ -105,6 +102,7 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 	}
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
+		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
 	}
 	if member := clusterNode(n); member != nil {
 		o.Cluster = member.Cluster
@@ -141,14 +139,4 @@ func checkSinks(cfg *config.Config) error {
 		return &config.Error{Problems: problems}
 	}
 	return nil
-}
-
-// hasSink returns the function that reports whether a sink of n writes a stream.
-func hasSink(n *app.Node) func(*jetstream.Stream) bool {
-	return func(st *jetstream.Stream) bool {
-		writes := func(c config.Sink) bool {
-			return c.Stream == st.Name() && cmp.Or(c.Account, accounts.Global) == st.Account()
-		}
-		return slices.ContainsFunc(n.Config().Sinks, writes) && sink.CheckStream(st.SharedConfig()) == nil
-	}
 }

@@ -14,7 +14,7 @@ import (
 //
 // Its errors reach the operator. They name cause and remedy, and contain no password.
 type Destination interface {
-	// Limits returns the size and the pace of batches. It does no I/O.
+	// Limits returns the size and the pace of batches. The size may change with each commit. It does no I/O.
 	Limits() Limits
 	// Open prepares for commits: it creates what is missing, and completes an interrupted commit. It
 	// returns the position, and events that the next commit should record. The writer calls it first,
@@ -41,6 +41,9 @@ type Limits struct {
 	Every time.Duration // how long the first row waits for more; zero means not at all
 }
 
+// files reports whether each batch becomes a file.
+func (l Limits) files() bool { return l.Every > 0 }
+
 // Batch is one commit. It may have neither rows nor events.
 type Batch struct {
 	Rows   []Row // by ascending sequence; two may have the same ID
@@ -63,7 +66,8 @@ type Position struct {
 	State State `json:"state"`
 }
 
-// Counts are totals since the position was created. Each message counts in one of them.
+// Counts are totals since the position was created. Each message counts in one of them, or in
+// [State.Control].
 type Counts struct {
 	Written  uint64 `json:"written"`  // rows with data
 	Raw      uint64 `json:"raw"`      // rows with raw in place of data
@@ -98,9 +102,17 @@ type EventKind string
 const (
 	// Gap means that Count messages between First and Last left the stream before the sink read them.
 	Gap EventKind = "gap"
+	// PossibleGap is like Gap, but the destination may have the messages, or edges may send them again.
+	// They do not count as missed.
+	PossibleGap EventKind = "possible_gap"
+	// Refill means that the sink writes messages again, because the position is gone or has gone back.
+	// If Open reports it, the destination has a row with the sequence Last.
+	Refill EventKind = "refill"
+	// Refused means that Count payloads between First and Last are raw, although they are JSON.
+	Refused EventKind = "refused"
 	// Restore means that the stream was restored or recreated. The destination's rows from sequence
 	// First to Last belong to a history that the stream has left. Their messages may come again with
-	// other sequences. A batch with this event has no rows, and its position is First-1.
+	// other sequences. A batch with this event has no rows, and its position is at least First-1.
 	Restore EventKind = "restore"
 	// Missing means that the destination has lost rows that its position covers.
 	Missing EventKind = "missing"

@@ -14,22 +14,43 @@ const (
 	maxFractionDigits = 16383
 )
 
+// PostgreSQL prints numbers without an exponent, and cannot print or dump a value of over 1 GiB. These
+// bound the digits that exponents add to a payload. The first leaves room for any float64.
+const (
+	maxGrowthPerByte = 64
+	maxGrowth        = 16 << 20
+)
+
+// fitsJSONB reports whether jsonb accepts b, and prints it at a reasonable length.
+func fitsJSONB(b []byte) bool {
+	growth, ok := scanJSONB(b)
+	return ok && growth <= min(maxGrowthPerByte*int64(len(b)), maxGrowth)
+}
+
 // ValidJSONB reports whether PostgreSQL's jsonb accepts b. Unlike [json.Valid], it refuses invalid
 // UTF-8, \u0000, lone surrogates and numbers beyond the range of numeric. A server may still refuse
 // a value for its size or depth.
 func ValidJSONB(b []byte) bool {
-	ok := utf8.Valid(b) && json.Valid(b)
+	_, ok := scanJSONB(b)
+	return ok
+}
+
+// scanJSONB checks b, and adds up the sizes of its exponents.
+func scanJSONB(b []byte) (growth int64, ok bool) {
+	ok = utf8.Valid(b) && json.Valid(b)
 	for ok && len(b) > 0 {
 		switch c := b[0]; {
 		case c == '"':
 			b, ok = skipString(b[1:])
 		case isDigit(c):
-			b, ok = skipNumber(b)
+			var exponent int
+			b, exponent, ok = skipNumber(b)
+			growth += int64(max(exponent, -exponent))
 		default:
 			b = b[1:]
 		}
 	}
-	return ok
+	return growth, ok
 }
 
 // skipString checks the escapes of a well-formed string. b begins after its opening quote.
@@ -65,8 +86,8 @@ func codeUnit(b []byte) rune {
 
 // skipNumber checks the range of a well-formed number. b begins after its sign. Leading zeros count
 // as digits, which errs on the safe side.
-func skipNumber(b []byte) (rest []byte, ok bool) {
-	integer, fraction, exponent := countDigits(b), 0, 0
+func skipNumber(b []byte) (rest []byte, exponent int, ok bool) {
+	integer, fraction := countDigits(b), 0
 	b = b[integer:]
 	if len(b) > 0 && b[0] == '.' {
 		fraction = countDigits(b[1:])
@@ -76,11 +97,11 @@ func skipNumber(b []byte) (rest []byte, ok bool) {
 		end := 2 + countDigits(b[2:]) // b[1] is a sign or a digit
 		n, err := strconv.ParseInt(string(b[1:end]), 10, 24)
 		if err != nil {
-			return nil, false
+			return nil, 0, false
 		}
 		exponent, b = int(n), b[end:]
 	}
-	return b, integer+exponent <= maxIntegerDigits && fraction-exponent <= maxFractionDigits
+	return b, exponent, integer+exponent <= maxIntegerDigits && fraction-exponent <= maxFractionDigits
 }
 
 func countDigits(b []byte) (n int) {

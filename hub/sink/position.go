@@ -13,13 +13,33 @@ import (
 
 // This file decides how a position moves. It does no I/O.
 
-// State is the part of a position that a destination stores with encoding/json, and never reads.
+// State is the part of a position that a destination stores with encoding/json, and need not understand.
 type State struct {
 	Identity string  `json:"identity"`         // of the stream; a recreated stream has another
 	Epochs   []byte  `json:"epochs"`           // of the stream; see command.AppendEpochs
-	Last     uint64  `json:"last"`             // the stream's last sequence, for nodes without a replica
+	Last     uint64  `json:"last"`             // the stream's last sequence in those epochs
 	Before   holes   `json:"before,omitzero"`  // what the stream lacked already when the sink first started
 	Latest   []Event `json:"latest,omitempty"` // the latest event of each kind that fails the check
+
+	Sink string `json:"sink,omitempty"` // the writer's name
+	Left branch `json:"left,omitzero"`  // where the sink was before it last went back
+	// Passed is how far the sink had come in a history that it cannot compare with the stream's.
+	Passed uint64 `json:"passed,omitzero"`
+
+	Control uint64 `json:"control,omitzero"` // schedules and delete markers, which become no rows
+	NoEdge  uint64 `json:"no_edge,omitzero"` // exported or copied messages without origin headers
+}
+
+// branch is a history of the stream up to a sequence.
+type branch struct {
+	Epochs  []byte `json:"epochs"`
+	Through uint64 `json:"through"`
+}
+
+// shared returns up to which sequence h has the same messages, and whether they have a common epoch.
+func (b branch) shared(h *history) (uint64, bool) {
+	r := varint.NewReader(b.Epochs)
+	return command.Shared(command.ReadEpochs(&r), b.Through, h.epochs, h.last)
 }
 
 // holes counts the sequences up to Through that have no message.
@@ -34,7 +54,7 @@ type history struct {
 	identity        string
 	epochs          []command.Epoch
 	last            uint64
-	before          holes // when this node first saw the stream
+	memo            Memo
 }
 
 func (h *history) has(epoch uint64) bool {
@@ -42,6 +62,8 @@ func (h *history) has(epoch uint64) bool {
 }
 
 func (p *Position) exists() bool { return p.Stream != "" }
+
+func (p *Position) rows() uint64 { return p.Written + p.Raw }
 
 func (p *Position) epochs() []command.Epoch {
 	r := varint.NewReader(p.State.Epochs)
@@ -64,6 +86,15 @@ func (p *Position) checkStream(account, stream string) error {
 	return fmt.Errorf("it has the position of another stream, %s: give each stream a table or a directory of its own", accounts.Label(p.Account, p.Stream))
 }
 
+// checkSink returns an error if a sink of another name keeps committing. A renamed sink's last commit
+// precedes the start of its successor.
+func (p *Position) checkSink(name string, started, now time.Time) error {
+	if !p.exists() || p.State.Sink == text([]byte(name)) || !p.Time.After(started) || now.Sub(p.Time) > 2*heartbeat {
+		return nil
+	}
+	return fmt.Errorf("sink %q writes there too: give each sink a table or a directory of its own", p.State.Sink)
+}
+
 // claim is a node's first commit in an epoch.
 type claim struct {
 	epoch uint64
@@ -80,29 +111,57 @@ func (c claim) overwritten(p *Position, h *history) bool {
 func resume(p Position, h *history, now time.Time) *Batch {
 	b := &Batch{Position: p}
 	next := &b.Position
-	shared, _ := command.Shared(p.epochs(), p.Sequence, h.epochs, h.last)
+	last := max(p.State.Last, p.Sequence)
+	shared, related := branch{p.State.Epochs, last}.shared(h)
+	gone := h.memo.Deleted
+	var unwritten gap
+	cause := "the stream was deleted"
 	switch {
 	case !p.exists():
-		*next = Position{Token: p.Token, Account: text([]byte(h.account)), Stream: text([]byte(h.stream)), State: State{Before: h.before}}
+		*next = Position{Token: p.Token, Account: text([]byte(h.account)), Stream: text([]byte(h.stream)), State: State{Before: h.memo.Before}}
+		unwritten = gone.after(0)
 	case p.State.Identity != h.identity:
-		if p.State.Last > p.Sequence {
-			b.addGap(gap{p.Sequence + 1, p.State.Last, p.State.Last - p.Sequence}, "the stream was deleted", now)
+		if gone.Identity != p.State.Identity {
+			gone = deleted{}
 		}
+		gone.Last = max(gone.Last, last)
+		unwritten = gone.after(p.Sequence)
 		b.rewind(0, "the stream was recreated, or is that of another hub", now)
-	case shared < p.Sequence:
-		b.rewind(shared, "the stream was restored", now)
+	case shared < last:
+		cause = "the stream was restored"
+		unwritten.add(max(shared, p.Sequence)+1, last)
+		if shared < p.Sequence {
+			b.rewind(shared, cause, now)
+		}
 	}
-	next.State.Identity, next.State.Epochs = h.identity, command.AppendEpochs(nil, h.epochs)
+	b.addPossibleGap(unwritten, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
+	if !related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
+		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
+	}
+	written, _ := p.State.Left.shared(h) // a history may come back, as after a trial of a backup
+	next.Sequence = max(next.Sequence, written)
+	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
+	next.State.Sink = text([]byte(h.memo.Name))
 	return b
+}
+
+// after returns the messages of the deleted streams that follow a sequence of the first.
+func (d deleted) after(written uint64) (g gap) {
+	g.add(max(written, d.Unused)+1, d.Last)
+	if d.Later > 0 {
+		g = gap{1, d.Last + d.Later, g.count + d.Later} // as if they were one stream
+	}
+	return g
 }
 
 // rewind moves the position back to the last sequence that it shares with the stream.
 func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
 	p := &b.Position
-	b.report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
+	b.Report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
 		"%s, so the sink went back from sequence %d to %d; its rows stay, and it skips what edges send again, "+
 			"but messages that were stored without origin headers or under another prefix can repeat", cause, p.Sequence, shared)})
-	p.Sequence, p.State.Before = shared, holes{}
+	p.State.Left = branch{p.State.Epochs, p.Sequence}
+	p.Sequence, p.State.Before, p.State.Passed = shared, holes{}, min(p.State.Passed, shared)
 }
 
 // gap counts the messages between first and last that the sink did not find.
@@ -135,15 +194,32 @@ func (b *Batch) addGap(g gap, cause string, now time.Time) {
 		return
 	}
 	e.Text = what + " before the sink could write them: " + cause
-	b.report(e)
+	b.Report(e)
 }
 
-// report records an event that fails the check. The position keeps it, so all nodes see it, also
-// after a restart.
-func (b *Batch) report(e Event) {
-	state := &b.Position.State
-	others := slices.DeleteFunc(slices.Clone(state.Latest), func(old Event) bool { return old.Kind == e.Kind })
-	b.Events, state.Latest = append(b.Events, e), append(others, e)
+// addPossibleGap records g, unless it is empty.
+func (b *Batch) addPossibleGap(g gap, what string, now time.Time) {
+	if g.count > 0 {
+		b.Report(Event{Time: now, Kind: PossibleGap, First: g.first, Last: g.last, Count: g.count, Text: fmt.Sprintf(
+			"a possible gap: %s of the messages %d to %d %s", fleet.Number(g.count), g.first, g.last, what)})
+	}
+}
+
+// Report records an event that fails the check. The position keeps it, so all nodes see it, also
+// after a restart. There it includes the count of the event that it replaces.
+func (b *Batch) Report(e Event) {
+	b.Events = append(slices.Clip(b.Events), e)
+	var latest []Event
+	for _, old := range b.Position.recent(e.Time) {
+		if old.Kind != e.Kind {
+			latest = append(latest, old)
+		} else if old.Count > 0 && e.Kind != Restore {
+			e.Count += old.Count
+			e.Text += fmt.Sprintf(" (%s messages with the events before it)", fleet.Number(e.Count))
+		}
+	}
+	latest = append(latest, e)
+	b.Position.State.Latest = latest
 }
 
 // recent returns the events that still fail the check.

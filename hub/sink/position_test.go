@@ -1,7 +1,9 @@
 package sink
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,10 +31,10 @@ func TestResume(t *testing.T) {
 		"restart":                    {positionAt(10, 10, epochs{a}), "x", epochs{a, b}, "10"},
 		"restored database":          {positionAt(3, 3, epochs{a}), "x", epochs{a, b}, "3"},
 		"restored and refilled hub":  {positionAt(12, 12, epochs{a, b}), "x", epochs{a, c}, "4 restore 5-12"},
-		"restored beyond the sink":   {positionAt(3, 12, epochs{a, b}), "x", epochs{a, c}, "3"},
+		"restored beyond the sink":   {positionAt(3, 12, epochs{a, b}), "x", epochs{a, c}, "3 possible_gap 5-12"},
 		"backup older than the sink": {positionAt(12, 12, epochs{b}), "x", epochs{c}, "0 restore 1-12"},
 		"recreated":                  {positionAt(12, 12, epochs{a}), "y", epochs{c}, "0 restore 1-12"},
-		"deleted with a backlog":     {positionAt(12, 15, epochs{a}), "y", epochs{c}, "0 gap 13-15 restore 1-12"},
+		"deleted with a backlog":     {positionAt(12, 15, epochs{a}), "y", epochs{c}, "0 restore 1-12 possible_gap 13-15"},
 	} {
 		batch := resume(x.pos, &history{stream: "S", identity: x.identity, epochs: x.epochs, last: 20}, noon)
 		p := &batch.Position
@@ -46,6 +48,38 @@ func TestResume(t *testing.T) {
 		if len(p.recent(noon.Add(23*time.Hour))) != len(batch.Events) || len(p.recent(noon.Add(24*time.Hour))) > 0 {
 			t.Errorf("%s: the events do not last for a day", name)
 		}
+	}
+}
+
+func TestRewindRemembersWhatWasWritten(t *testing.T) {
+	own := &history{identity: "x", epochs: epochs{{ID: 1}}, last: 31}
+	start := positionAt(30, 30, own.epochs)
+	trial := resume(start, &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 10}, noon).Position
+	if back := resume(trial, own, noon).Position; trial.Sequence != 10 || trial.State.Passed != 0 || back.Sequence != 30 {
+		t.Errorf("a trial of a backup leaves %+v, and then %+v", trial, back)
+	}
+	if p := resume(start, &history{identity: "y", epochs: epochs{{ID: 3, Last: 20}}, last: 40}, noon).Position; p.State.Passed != 20 {
+		t.Errorf("a backup without epochs leaves %+v", p)
+	}
+}
+
+func TestSmallGapHidesNoLargeOne(t *testing.T) {
+	var b Batch
+	b.addGap(gap{1, 90, 90}, "", noon)
+	b.addGap(gap{95, 95, 1}, "", noon)
+	if list := b.Position.recent(noon); len(list) != 1 || !strings.Contains(list[0].Text, "91 messages") || b.Events[1].Count != 1 {
+		t.Errorf("%+v", b)
+	}
+}
+
+func TestTwoSinksAtOneDestination(t *testing.T) {
+	p, earlier := positionAt(1, 1, nil), noon.Add(-time.Second)
+	p.State.Sink = "a"
+	if p.checkSink("b", earlier, noon) == nil {
+		t.Error("the other sink goes unnoticed")
+	}
+	if err := errors.Join(p.checkSink("a", earlier, noon), p.checkSink("renamed", noon, noon), p.checkSink("left alone", earlier, noon.Add(time.Hour))); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -112,6 +146,7 @@ func TestCheckStream(t *testing.T) {
 		"memory":          {func(c *api.StreamConfig) { c.Storage = api.MemoryStorage }, false},
 		"interest":        {func(c *api.StreamConfig) { c.Retention = api.InterestPolicy }, false},
 		"bucket":          {func(c *api.StreamConfig) { c.Name, c.MaxMsgsPer = "KV_A", 1 }, false},
+		"last values":     {func(c *api.StreamConfig) { c.MaxMsgsPer = 1 }, false},
 		"object store":    {func(c *api.StreamConfig) { c.Name, c.AllowRollup = "OBJ_A", true }, false},
 	} {
 		cfg := &api.StreamConfig{Name: "S", Storage: api.FileStorage, Retention: api.LimitsPolicy}

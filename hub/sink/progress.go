@@ -8,6 +8,7 @@ import (
 	"petiole/internal/access/secret"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
 
@@ -28,8 +29,7 @@ type progress struct {
 	position Position
 	moved    time.Time // when the position last changed, by this node's clock
 	replica  *replica  // nil if this node does not have the stream
-	identity string    // of the last one that it had
-	before   holes     // of that stream, when this node first saw it
+	memo     Memo
 	backlog  backlog
 
 	calling time.Time // when the running call of the destination began, or zero
@@ -42,7 +42,25 @@ type replica struct {
 	storage.State
 	identity string
 	leading  bool
-	isNew    bool // the stream is younger than the sink
+	created  time.Time
+	config   *api.StreamConfig
+}
+
+// unused returns how many of its first sequences the stream never had. fresh says that it has only
+// just got its first sequence.
+func (r *replica) unused(fresh bool) uint64 {
+	absent := r.Last
+	if r.Msgs > 0 {
+		absent = r.First - 1
+	}
+	first := r.config.FirstSeq
+	if m := r.config.Mirror; m != nil {
+		if fresh && r.FirstTime <= r.created.UnixNano() { // its origin had lost them, or it starts at a time
+			return absent
+		}
+		first = m.OptStartSeq
+	}
+	return min(max(first, 1)-1, absent)
 }
 
 // setReplica records the stream's state, and returns how long the oldest message has waited.
@@ -51,16 +69,10 @@ func (p *progress) setReplica(r *replica) time.Duration {
 	defer p.mu.Unlock()
 	p.replica = r
 	if r != nil {
-		if r.identity != p.identity {
-			p.backlog, p.before = nil, holes{}
-			if !r.isNew {
-				p.before = holes{Through: r.Last, Count: r.Last - r.Msgs}
-			}
+		if r.identity != p.memo.Identity {
+			p.backlog = nil
 		}
-		p.identity = r.identity
-		if state := &p.position.State; state.Identity == r.identity {
-			state.Last = max(state.Last, r.Last)
-		}
+		p.memo.seeReplica(r)
 	}
 	written, last := p.span()
 	p.backlog = p.backlog.update(written, last, p.now())
@@ -73,20 +85,34 @@ func (p *progress) span() (written, last uint64) {
 	case p.replica == nil:
 		return p.position.Sequence, p.position.State.Last
 	case p.replica.identity != p.position.State.Identity:
-		return 0, p.replica.Last
+		return p.memo.Unused, p.replica.Last
 	}
 	return p.position.Sequence, p.replica.Last
 }
 
-func (p *progress) holesBefore() holes {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.before
+// gone returns how many of the waiting messages have left the stream, at least. The caller holds mu.
+func (p *progress) gone(waiting uint64) uint64 {
+	if p.replica == nil || !p.position.exists() && !p.memo.Committed.IsZero() {
+		return 0 // unknown
+	}
+	return waiting - min(waiting, p.replica.Msgs+p.memo.Before.Count+p.position.State.Before.Count)
 }
 
-// setPosition records the destination's position, and returns how long it has not changed. If this
-// node has seen the stream grow since that commit, it raises pos.State.Last. So the backlog of a
-// deleted stream can be counted.
+func (p *progress) remembered() Memo {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.memo
+}
+
+// setCommitted records a position that this node has just committed.
+func (p *progress) setCommitted(pos *Position) {
+	p.mu.Lock()
+	p.memo.Committed = pos.Time // it is the newest, whatever the clocks say
+	p.mu.Unlock()
+	p.setPosition(pos)
+}
+
+// setPosition records the destination's position, and returns how long it has not changed.
 func (p *progress) setPosition(pos *Position) (age time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,12 +123,7 @@ func (p *progress) setPosition(pos *Position) (age time.Duration) {
 	case pos.Token != p.position.Token:
 		p.moved = now
 	}
-	if was := &p.position; pos.State.Identity == was.State.Identity && pos.epoch() == was.epoch() {
-		pos.State.Last = max(pos.State.Last, was.State.Last)
-	}
-	if pos.exists() {
-		p.before = holes{} // if the table is dropped, its refill is no first start
-	}
+	p.memo.seePosition(pos)
 	p.position = *pos
 	return now.Sub(p.moved)
 }
@@ -157,10 +178,14 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	if s.Error == "" && !p.calling.IsZero() && now.Sub(p.calling) >= slowCall {
 		s.Error, failing = errSilent.Error(), p.calling
 	}
-	s.Summary = summarize(s, lag)
+	loss := ""
+	if n := p.gone(s.Waiting); n > 0 && s.Error != "" { // a writer that works may hold them
+		loss = fmt.Sprintf("; %s of the waiting messages have already left the stream: raise its limits", fleet.Number(n))
+	}
+	s.Summary = summarize(s, &pos.State, lag) + loss
 	switch {
 	case s.Error != "" && (s.Overdue || now.Sub(failing) >= errorPatience):
-		s.Problems = append(s.Problems, fmt.Sprintf("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error))
+		s.Problems = append(s.Problems, fmt.Sprintf("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error+loss))
 	case s.Overdue:
 		remedy := "check the load of the destination and of the hub"
 		if !s.Writer {
@@ -176,7 +201,7 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 }
 
 // summarize returns [fleet.Sink.Summary].
-func summarize(s *fleet.Sink, lag time.Duration) string {
+func summarize(s *fleet.Sink, state *State, lag time.Duration) string {
 	line := "nothing waiting"
 	if s.Committed.IsZero() {
 		line = "no position yet"
@@ -192,6 +217,8 @@ func summarize(s *fleet.Sink, lag time.Duration) string {
 	total(s.Raw, "written raw")
 	total(s.Repeated, "skipped as repeats")
 	total(s.Missed, "missed")
+	total(state.Control, "skipped as schedules or delete markers")
+	total(state.NoEdge, "without an edge's name")
 	switch {
 	case s.Error != "":
 		line += "; " + s.Error

@@ -18,13 +18,14 @@ import (
 
 // origin has the values of the headers that the hub adds to an exported message, in the order of
 // originKeys. A missing header is nil.
-type origin [4][]byte
+type origin [3][]byte
 
-var originKeys = []string{command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime}
+// originKeys lacks the edge's stream, whose name is empty if an older node has relayed the export.
+var originKeys = []string{command.HeaderEdge, command.HeaderSequence, command.HeaderTime}
 
 func (o *origin) edge() []byte     { return o[0] }
-func (o *origin) sequence() []byte { return o[2] }
-func (o *origin) time() []byte     { return o[3] }
+func (o *origin) sequence() []byte { return o[1] }
+func (o *origin) time() []byte     { return o[2] }
 
 // NewRow converts a message. The row shares no memory with it.
 func NewRow(m *storage.Message) Row {
@@ -32,7 +33,7 @@ func NewRow(m *storage.Message) Row {
 	stored := time.Unix(0, m.Time).UTC()
 	r := Row{
 		Time: stored, ID: idOf(m, &from), Edge: text(from.edge()), Subject: text([]byte(m.Subject)),
-		Payload: bytes.Clone(m.Data), JSON: ValidJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
+		Payload: bytes.Clone(m.Data), JSON: fitsJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
 	}
 	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
 	if t, err := time.Parse(time.RFC3339Nano, string(from.time())); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {

@@ -24,11 +24,12 @@ func TestRowOfAnExport(t *testing.T) {
 	if r.Edge != "north" || r.Time.UnixNano() != 1e18 || r.Stored.UnixNano() != 2e18 || r.Seq != 7 || !r.JSON || r.Headers != nil {
 		t.Errorf("row %+v", r)
 	}
-	if got := hex.EncodeToString(r.ID[:]); got != "837292328e51e1e13a1f655859a23f00" {
+	if got := hex.EncodeToString(r.ID[:]); got != "5a4e827ee696d5c2931f4cbef082f653" {
 		t.Errorf("the ID is %s: destinations have stored the former one", got)
 	}
 	resent := exported("north", 1)
 	resent.Seq, resent.Time = 9, 3e18
+	resent.Header = []byte(strings.Replace(string(resent.Header), "POS", "", 1)) // as through an older node
 	if again := NewRow(resent); again.ID != r.ID || !again.Time.Equal(r.Time) {
 		t.Error("a resent message has another key")
 	}
@@ -65,6 +66,26 @@ func TestOddBytesStayData(t *testing.T) {
 	}
 	if want := `{"K":["1","\"\\x00","3"],"\\xfe":""}`; string(r.Headers) != want {
 		t.Errorf("headers %s, want %s", r.Headers, want)
+	}
+}
+
+func TestNumbersThatPrintVeryLongGoRaw(t *testing.T) {
+	for payload, want := range map[string]bool{"[1e308,5e-324]": true, `"1e131071"`: true, "[1e131071]": false, "[1e9999,1e-9999]": false} {
+		if got := NewRow(&storage.Message{Data: []byte(payload)}).JSON; got != want {
+			t.Errorf("%s: JSON is %v", payload, got)
+		}
+	}
+}
+
+func TestPendingCountsWhatBecomesNoRow(t *testing.T) {
+	p := pending{passed: 3}
+	for i, header := range [][]string{
+		{"Nats-Schedule", "@hourly", "Nats-Schedule-Target", "a"}, {"Nats-Marker-Reason", "MaxAge"}, {"Nats-Scheduler", "b"}, {"Nats-Stream", "REPUBLISHED"},
+	} {
+		p.add(&storage.Message{Seq: uint64(6 + i), Header: wire.AppendHeader(nil, header...)}, true)
+	}
+	if len(p.rows) != 2 || p.control != 2 || p.noEdge != 1 || p.possibleGap != (gap{1, 3, 3}) || p.gap != (gap{4, 5, 2}) {
+		t.Errorf("%+v", p)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage/vfs"
 )
 
 const (
@@ -47,6 +48,9 @@ type Options struct {
 	Destination Destination // the sink closes it
 	Label       string      // names the destination, such as "table sales"
 
+	StoreDir string // has the sink's [Memo]
+	Disk     vfs.Disk
+
 	Engine  *jetstream.Engine
 	Cluster Cluster
 	Now     func() time.Time
@@ -56,14 +60,15 @@ type Options struct {
 // Sink writes a stream while this node leads it, and otherwise watches the position.
 type Sink struct {
 	o        Options
-	account  string // as the engine names it
-	limits   Limits
+	account  string        // as the engine names it
+	every    time.Duration // see [Limits]
 	started  time.Time
 	progress progress
 
 	sampling  sync.Mutex       // keeps samples in order
 	wake      lifecycle.Signal // ends the pause between two attempts
 	displaced atomic.Bool      // another hub writes to the destination, so this sink waits for a reload
+	saving    sync.WaitGroup
 	stopping  chan struct{}
 	cancel    context.CancelFunc
 	done      chan struct{}
@@ -79,10 +84,12 @@ func Start(o Options) *Sink {
 	o.Log = o.Log.With("sink", accounts.Label(o.Account, o.Name), "destination", o.Label)
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Sink{
-		o: o, account: cmp.Or(o.Account, accounts.Global), limits: o.Destination.Limits(), started: o.Now(), progress: progress{now: o.Now},
+		o: o, account: cmp.Or(o.Account, accounts.Global), every: o.Destination.Limits().Every, started: o.Now(), progress: progress{now: o.Now},
 		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
 	}
+	s.progress.memo = s.loadMemo()
 	s.sample()
+	s.saving.Go(s.keepMemo)
 	go func() {
 		defer close(s.done)
 		var polling sync.WaitGroup
@@ -105,6 +112,9 @@ func (s *Sink) Stop() {
 		}
 		s.cancel()
 	}
+	s.saving.Wait()
+	memo := s.progress.remembered()
+	s.saveMemo(&memo)
 }
 
 // Reloaded makes a failing sink try again at once. One that has given way to another hub takes over.
@@ -117,7 +127,7 @@ func (s *Sink) Reloaded() {
 func (s *Sink) Status() fleet.Sink {
 	s.sample()
 	st := fleet.Sink{Name: escape.Line(s.o.Name), Account: s.o.Account, Stream: s.o.Stream, Destination: escape.Line(s.o.Label)}
-	s.progress.describe(&st, s.limits.Every)
+	s.progress.describe(&st, s.every)
 	return st
 }
 
@@ -146,7 +156,7 @@ func (s *Sink) sample() time.Duration {
 	if !ok {
 		return s.progress.setReplica(nil)
 	}
-	return s.progress.setReplica(&replica{State: st.DurableState(), identity: st.Identity(), leading: st.Leading(), isNew: st.Created().After(s.started)})
+	return s.progress.setReplica(&replica{State: st.DurableState(), identity: st.Identity(), leading: st.Leading(), created: st.Created(), config: st.SharedConfig()})
 }
 
 // poll follows the stream, also while the destination hangs. It wakes run when this node begins to lead.

@@ -40,6 +40,8 @@ func CheckStream(cfg *api.StreamConfig) error {
 		return fmt.Errorf("stream %s is a bucket, an object store or MQTT's own, and replaces its messages: %s", cfg.Name, remedy)
 	case cfg.Retention != api.LimitsPolicy:
 		return fmt.Errorf("stream %s removes what its consumers have read: %s", cfg.Name, remedy)
+	case cfg.MaxMsgsPer == 1 && !cfg.DiscardNewPer:
+		return fmt.Errorf("stream %s keeps only the last message of each subject, so a sink would miss others: raise its max_msgs_per_subject", cfg.Name)
 	case m != nil && filters(m):
 		return fmt.Errorf("stream %s is a mirror with a filter, which skips sequences: give the sink a stream with a filtered source", cfg.Name)
 	}
@@ -61,27 +63,10 @@ type writer struct {
 	changed lifecycle.Signal
 	deposed atomic.Bool
 
+	limits    Limits
 	position  Position // as last committed
 	committed time.Time
 	pending   pending
-}
-
-// pending is what a writer has read after its position.
-type pending struct {
-	rows    []Row
-	bytes   int
-	gap     gap
-	through uint64
-}
-
-func (p *pending) add(m *storage.Message) {
-	row := NewRow(m)
-	p.gap.add(p.through+1, m.Seq-1)
-	p.rows, p.bytes, p.through = append(p.rows, row), p.bytes+row.Size(), m.Seq
-}
-
-func (p *pending) full(l Limits) bool {
-	return p.bytes >= l.Bytes || l.Rows > 0 && len(p.rows) >= l.Rows
 }
 
 // write runs a writer, and returns why it has ended.
@@ -97,7 +82,8 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 			return fmt.Errorf("the cluster is not ready for sinks: %w", err)
 		}
 	}
-	w := &writer{Sink: s, stream: st, changed: lifecycle.NewSignal()}
+	_, _ = st.Epochs() // they must begin even if the destination is down; history handles the error
+	w := &writer{Sink: s, stream: st, limits: s.o.Destination.Limits(), changed: lifecycle.NewSignal()}
 	depose := func() {
 		w.deposed.Store(true)
 		w.changed.Wake()
@@ -112,7 +98,9 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	return err
 }
 
-func (w *writer) ended() bool { return w.stopped() || w.deposed.Load() || w.led() != w.stream }
+func (w *writer) ended() bool { return w.stopped() || !w.leads() }
+
+func (w *writer) leads() bool { return !w.deposed.Load() && w.led() == w.stream }
 
 // open reads the position, and commits one that belongs to this epoch.
 func (w *writer) open(ctx context.Context) error {
@@ -122,7 +110,7 @@ func (w *writer) open(ctx context.Context) error {
 		pos, events, err = w.o.Destination.Open(ctx)
 		return err
 	})
-	if err := cmp.Or(err, pos.checkStream(w.o.Account, w.o.Stream)); err != nil {
+	if err := cmp.Or(err, pos.checkStream(w.o.Account, w.o.Stream), pos.checkSink(w.o.Name, w.started, w.o.Now())); err != nil {
 		return err
 	}
 	h, err := w.history()
@@ -138,9 +126,16 @@ func (w *writer) open(ctx context.Context) error {
 	}
 	w.progress.setPosition(&pos)
 	b := resume(pos, h, w.o.Now().UTC())
+	if w.limits.files() && pos.rows() < h.memo.Rows && pos.Time.Before(h.memo.Committed) {
+		events = append(events, Event{Kind: Refill, Text: fmt.Sprintf("the directory was restored or replaced, so the sink writes again from sequence %d, "+
+			"under other file names: in copies of the directory, remove the former files from there on, or take one row for each id", b.Position.Sequence+1)})
+	}
 	for _, e := range events {
+		if e.Kind == Refill {
+			b.Position.State.Passed = max(b.Position.State.Passed, min(e.Last, h.last))
+		}
 		e.Time = w.o.Now().UTC()
-		b.report(e)
+		b.Report(e)
 	}
 	if err := w.commit(ctx, b); err != nil {
 		return err
@@ -148,7 +143,7 @@ func (w *writer) open(ctx context.Context) error {
 	if epoch := w.position.epoch(); epoch != w.claim.epoch {
 		w.claim = claim{epoch, w.position.Time}
 	}
-	w.pending = pending{through: w.position.Sequence}
+	w.pending = pending{through: w.position.Sequence, passed: w.position.State.Passed}
 	if hasKind(b.Events, Restore) {
 		return errEnded // the next writer opens the destination again; see [Repeats]
 	}
@@ -178,7 +173,7 @@ func (w *writer) history() (*history, error) {
 	w.sample()
 	return &history{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
-		last: w.stream.State().Last, before: w.progress.holesBefore(),
+		last: w.stream.State().Last, memo: w.progress.remembered(),
 	}, w.stream.AwaitDurable()
 }
 
@@ -218,12 +213,18 @@ func (w *writer) read(p *pending) error {
 		return errEnded
 	}
 	next, last := *p, w.stream.DurableState().Last
-	if err := CheckStream(w.stream.SharedConfig()); err != nil || last <= next.through || next.full(w.limits) {
+	cfg := w.stream.SharedConfig()
+	if err := CheckStream(cfg); err != nil || last <= next.through || next.full(w.limits) {
 		return err
 	}
+	from := next.through + 1
+	if from == 1 {
+		w.sample()
+		next.through = min(w.progress.remembered().Unused, last)
+	}
 	err := w.stream.View(func(storage.Store, sync.Locker) error {
-		return w.stream.Range(next.through+1, func(m storage.Message) bool {
-			next.add(&m)
+		return w.stream.Range(from, func(m storage.Message) bool {
+			next.add(&m, len(cfg.Subjects) > 0)
 			return !next.full(w.limits)
 		})
 	})
@@ -233,8 +234,7 @@ func (w *writer) read(p *pending) error {
 	case err != nil:
 		return fmt.Errorf("read stream %s: %w", w.o.Stream, err)
 	case !next.full(w.limits) && next.through < last:
-		next.gap.add(next.through+1, last)
-		next.through = last
+		next.skipTo(last)
 	}
 	*p = next
 	return nil
@@ -247,13 +247,16 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 	b := &Batch{Rows: w.pending.rows, Position: w.position}
 	b.Position.Sequence = w.pending.through
+	b.Position.State.Control += w.pending.control
+	b.Position.State.NoEdge += w.pending.noEdge
+	b.addPossibleGap(w.pending.possibleGap, "have left the stream; the sink had passed these sequences before it went back, so their rows may exist", w.o.Now().UTC())
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
 	}
 	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
-	next := pending{through: w.pending.through}
+	next := pending{through: w.pending.through, passed: w.pending.passed}
 	var reading sync.WaitGroup
-	if w.limits.Every == 0 && w.pending.full(w.limits) {
+	if !w.limits.files() && w.pending.full(w.limits) {
 		reading.Go(func() { _ = w.read(&next) }) // the next step reads again, and handles the error
 	}
 	err := w.commit(ctx, b)
@@ -261,13 +264,16 @@ func (w *writer) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.pending, w.timeout = next, minTimeout
+	w.pending, w.timeout, w.limits = next, minTimeout, w.o.Destination.Limits()
 	w.report(nil)
 	return nil
 }
 
 func (w *writer) commit(ctx context.Context, b *Batch) error {
-	b.Position.Time, b.Position.State.Last = w.o.Now().UTC(), w.stream.DurableState().Last
+	b.Position.Time = w.o.Now().UTC()
+	if last := w.stream.DurableState().Last; w.leads() { // a sequence of the next epoch would look like a restore
+		b.Position.State.Last = last
+	}
 	err := w.call(ctx, func(ctx context.Context) (err error) {
 		w.position, err = w.o.Destination.Commit(ctx, b)
 		return err
@@ -276,7 +282,7 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 		return err
 	}
 	w.committed = w.o.Now()
-	w.progress.setPosition(&w.position)
+	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
 		if e.Kind == Gap {
 			if w.committed.Sub(w.gapLogged) < time.Minute {

@@ -99,11 +99,18 @@ func (d *decoder) compareSinks(item value, s, other *Sink) {
 	switch {
 	case s.Postgres != "" && s.Postgres == other.Postgres && s.Schema == other.Schema && s.Table == other.Table:
 		d.fail(item, fmt.Sprintf("sink %s writes into the same table", show(other.Name)), "", "give each sink a table of its own")
-	case s.Directory != "" && other.Directory != "" && filepath.Clean(s.Directory) == filepath.Clean(other.Directory):
+	case s.Directory != "" && other.Directory != "" && sameDirectory(s.Directory, other.Directory):
 		d.fail(item, fmt.Sprintf("sink %s writes into the same directory", show(other.Name)), "", "give each sink a directory of its own")
 	case s.Account == other.Account && s.Name == other.Name:
 		d.fail(item, "two sinks are called "+show(s.Name), "", "give one of them another `name`")
 	}
+}
+
+// sameDirectory compares two paths. The running sinks notice other ways to name one destination.
+func sameDirectory(a, b string) bool {
+	a, errA := filepath.Abs(a)
+	b, errB := filepath.Abs(b)
+	return errA == nil && errB == nil && a == b
 }
 
 // cutPassword matches a URL in which a character of the password ends the host part. Errors would

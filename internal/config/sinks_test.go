@@ -53,6 +53,7 @@ func TestMistakesInSinksHidePasswords(t *testing.T) {
 		{`{ stream: S, account: A, ` + db + ` }`, "there is no account"},
 		{`{ stream: S, table: ` + strings.Repeat("t", 64) + `, ` + db + ` }`, "1 to 63 bytes"},
 		{`{ stream: S, directory: d }, { stream: T, directory: "d/" }`, "the same directory"},
+		{`{ stream: S, directory: d }, { stream: T, directory: "../config/d" }`, "the same directory"},
 		{`{ stream: S, ` + db + ` }, { stream: s, ` + db + ` }`, "the same table"},
 		{`{ stream: S, ` + db + ` }, { stream: S, directory: d }`, "two sinks are called"},
 		{`{ stream: S, postgres: "host=db password=hush" }`, "a URL in quotes"},

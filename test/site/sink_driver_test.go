@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/sink"
+	"petiole/storage/vfs"
 	"petiole/test/site"
 )
 
@@ -66,7 +67,10 @@ func runScripted(t *testing.T, d *scripted, script func(*sink.Sink, office)) {
 		hub := s.Hubs("", "hub")[0]
 		o := openOffice(s, hub, 1)
 		o.publish(300, strings.Repeat("1", 1000))
-		k := sink.Start(sink.Options{Name: "SALES", Stream: "SALES", Destination: d, Label: "script", Engine: hub.Node().Engine, Now: time.Now, Log: hub.Node().Log})
+		k := sink.Start(sink.Options{
+			Name: "SALES", Stream: "SALES", Destination: d, Label: "script", Engine: hub.Node().Engine, Now: time.Now, Log: hub.Node().Log,
+			StoreDir: t.TempDir(), Disk: vfs.OSDisk,
+		})
 		script(k, o)
 		began := time.Now()
 		k.Stop()

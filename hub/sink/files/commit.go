@@ -22,6 +22,9 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 		return p, err
 	}
 	next, rows := d.head.after(b, &d.written, d.options.Now())
+	if len(rows) > 0 && d.written.warning(next.Rewind) != nil {
+		return p, sink.ErrConflict // Open returns the warning
+	}
 	if err := d.stage(ctx, &next, rows, b.Events); err != nil {
 		d.discard(next.Token)
 		return p, conflictIfGone(err)
@@ -33,6 +36,9 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 			d.discard(next.Token)
 		}
 		return p, conflictIfGone(err)
+	}
+	if len(rows) > 0 && next.Rewind.LastFile == next.File.Number {
+		d.written.extend(next.Rewind, rows)
 	}
 	return next.Position, d.complete(next)
 }
@@ -49,10 +55,11 @@ func (r record) after(b *sink.Batch, written *idSet, now time.Time) (_ record, r
 	commits, _ := counterOf(r.Token)
 	r.Position = b.Position
 	r.Token = newToken(commits + 1)
+	held := map[[16]byte]bool{} // the new rows that may come again
 	for i := range b.Rows {
 		row := &b.Rows[i]
 		switch {
-		case written.has(row.ID):
+		case written.has(row.ID), held[row.ID]:
 			r.Repeated++
 			r.Rewind.LastRepeat = max(r.Rewind.LastRepeat, row.Seq)
 			continue
@@ -62,12 +69,18 @@ func (r record) after(b *sink.Batch, written *idSet, now time.Time) (_ record, r
 			r.Raw++
 		}
 		rows = append(rows, row)
+		if row.Seq <= r.Rewind.Held && now.Before(r.Rewind.Until) {
+			held[row.ID] = true
+		}
 	}
 	if len(rows) > 0 {
 		r.File = dataFile{Date: now.UTC().Format(time.DateOnly), Number: r.File.Number + 1, First: rows[0].Seq, Last: rows[len(rows)-1].Seq}
 	}
+	if len(held) > 0 {
+		r.Rewind.LastFile = r.File.Number
+	}
 	for _, e := range b.Events {
-		r.Rewind = r.Rewind.after(e, r.File.Number, now)
+		r.Rewind = r.Rewind.after(e, r.File.Number, b.Position.State.Last, now)
 	}
 	return r, rows
 }

@@ -2,7 +2,7 @@
 //
 //	DATE/NUMBER-FIRST-LAST.jsonl.gz   rows; the numbers have no holes
 //	NUMBER.event                      gaps and restores, numbered on their own
-//	.sink/TOKEN.head                  empty; its name says which position holds
+//	.sink/TOKEN.head                  its name says which position holds
 //	.sink/TOKEN.pos                   a position
 //	.sink/TOKEN.part, TOKEN.note      rows and events that are not public yet
 //

@@ -304,10 +304,36 @@ func TestRestores(t *testing.T) {
 	}
 }
 
+// The restored stream has the sales 1 to 4, and then gets them all again.
+func TestRestoreWhileBehind(t *testing.T) {
+	disk := newDisk(t, 1)
+	w := newWriter(t, disk)
+	must(t, w.fill(1))
+	w.position.State.Last = 4
+	w.restore(0)
+	must(t, w.write(1, 2))
+	must(t, w.write(3, 4, 1, 2, 3))
+	w.Close()
+	must(t, w.open())
+	must(t, w.write(4, 5))
+	wantSales(t, disk, 1, 2, 3, 4, 5)
+}
+
+func TestEmptyFilesMayBeRemoved(t *testing.T) {
+	disk := newDisk(t, 1)
+	must(t, newWriter(t, disk).fill(2))
+	for _, name := range disk.Names("") {
+		if len(disk.Contents(name)) == 0 {
+			disk.Lose(name)
+		}
+	}
+	finish(t, disk, 2)
+}
+
 func TestWarnsOfRepeats(t *testing.T) {
 	limit := maxIDs
 	for want, damage := range map[string]func(*simfs.FS, []string){
-		"[]":               func(d *simfs.FS, files []string) { d.Lose(files[0]) }, // not needed
+		"[]":               func(d *simfs.FS, files []string) { d.Lose(files[0]); d.Lose(files[1]) }, // not needed
 		"number 3 is gone": func(d *simfs.FS, files []string) { d.Lose(files[2]) },
 		"number 5 is gone": func(d *simfs.FS, files []string) { d.Lose(files[4]) },
 		"is damaged":       func(d *simfs.FS, files []string) { d.Flip(files[2], 300) },

@@ -28,6 +28,7 @@ const (
 	formatVersion = 1
 	maxRecord     = 16 << 20 // bytes
 	headAttempts  = 5
+	headText      = "The name of this file says which position holds.\n" // some tools drop empty files
 	startOver     = "put back the newest " + privateDir + ", or move everything away (" + privateDir + " too) to refill from the stream"
 )
 
@@ -148,7 +149,10 @@ func (d *Directory) createHead() (r record, _ error) {
 		return r, err
 	}
 	r.Token = newToken(0)
-	return r, d.write(d.private(r.Token+headSuffix), func(io.Writer) error { return nil })
+	return r, d.write(d.private(r.Token+headSuffix), func(w io.Writer) error {
+		_, err := io.WriteString(w, headText)
+		return err
+	})
 }
 
 // checkNoLaterFiles refuses files that the position does not cover. The sink would double their rows.

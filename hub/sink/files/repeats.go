@@ -25,6 +25,8 @@ type rewind struct {
 	span
 	Until      time.Time `json:"until"`
 	LastRepeat uint64    `json:"last_repeat"` // the highest sequence that was skipped
+	FirstEnd   uint64    `json:"first_end"`   // the last file before the earliest restore; up to it, sequences only rise
+	Held       uint64    `json:"held"`        // the restored stream's last sequence; edges may send those messages again too
 	Warned     bool      `json:"warned"`      // an event has said that repeats may pass
 }
 
@@ -34,19 +36,19 @@ type span struct {
 	LastFile uint64 `json:"last_file"`
 }
 
-// after returns the rewind that holds once e is committed.
-func (r rewind) after(e sink.Event, lastFile uint64, now time.Time) rewind {
+// after returns the rewind that holds once e is committed. held is the stream's last sequence.
+func (r rewind) after(e sink.Event, lastFile, held uint64, now time.Time) rewind {
 	if e.Kind == sink.Repeats {
 		r.Warned = true
 	}
-	if e.Kind != sink.Restore || e.Last < e.First {
+	if e.Kind != sink.Restore || max(e.Last, held) < e.First {
 		return r
 	}
-	next := rewind{span: span{e.First, lastFile}, Until: now.Add(repeatWindow).UTC()}
+	next := rewind{span: span{e.First, lastFile}, FirstEnd: lastFile, Held: held, Until: now.Add(repeatWindow).UTC()}
 	// The files of the last restore still count if their messages may yet come, or have come under
 	// sequences that are now lost again.
 	if now.Before(r.Until) || e.First <= r.LastRepeat {
-		next.First, next.LastRepeat = min(e.First, r.First), r.LastRepeat
+		next.First, next.LastRepeat, next.FirstEnd = min(e.First, r.First), r.LastRepeat, r.FirstEnd
 	}
 	return next
 }
@@ -64,6 +66,23 @@ func compareIDs(a, b [16]byte) int { return bytes.Compare(a[:], b[:]) }
 func (s *idSet) has(id [16]byte) bool {
 	_, found := slices.BinarySearchFunc(s.ids, id, compareIDs)
 	return found
+}
+
+// extend adds the rows of the file by which r has grown.
+func (s *idSet) extend(r rewind, rows []*sink.Row) {
+	s.of = r
+	if len(s.ids)+len(rows) > maxIDs {
+		s.overflow()
+		return
+	}
+	for _, row := range rows {
+		s.ids = append(s.ids, row.ID)
+	}
+	slices.SortFunc(s.ids, compareIDs)
+}
+
+func (s *idSet) overflow() {
+	s.unread, s.flaw = 0, fmt.Sprintf("there are more than %d of them", maxIDs)
 }
 
 func (s *idSet) warning(r rewind) []sink.Event {
@@ -135,8 +154,8 @@ func (d *Directory) loadFile(f dataFile) error {
 	s.ids = append(s.ids, ids...)
 	switch {
 	case len(s.ids) > maxIDs:
-		s.unread, s.flaw = 0, fmt.Sprintf("there are more than %d of them", maxIDs)
-	case f.First < s.of.First:
+		s.overflow()
+	case f.First < s.of.First, f.First == s.of.First && f.Number <= s.of.FirstEnd:
 		s.unread = 0
 	default:
 		s.unread--

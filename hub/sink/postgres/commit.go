@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -21,6 +22,7 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if t.conn == nil {
 		return p, sink.ErrConflict // the writer must open the table again
 	}
+	defer func() { t.resize(len(b.Rows), err) }()
 	large, statement := len(b.Rows) >= largeBatch, commitBatch
 	if large && t.draining {
 		statement = commitNewRows
@@ -34,6 +36,9 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 			return p, err
 		}
 		p, err = t.commit(ctx, commitBatch, b)
+		if blamesRow(err) {
+			err = fmt.Errorf("the table refuses messages %d to %d together: %w", b.Rows[0].Seq, b.Rows[len(b.Rows)-1].Seq, err)
+		}
 	}
 	t.draining = err == nil && large && p.Repeated == b.Position.Repeated
 	if err == nil {
@@ -42,7 +47,38 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	return p, err
 }
 
+// resize halves the next batch if fewer rows might have succeeded. So a backlog passes a time limit, and
+// the sink advances to the very row that a constraint refuses.
+func (t *Table) resize(rows int, err error) {
+	switch {
+	case rows == 0:
+	case blamesRow(err) || timedOut(err):
+		t.maxRows, t.streak = max(rows/2, 1), 0
+	case err == nil && t.streak < growAfter:
+		t.streak++
+	case err == nil:
+		t.maxRows, t.streak = min(2*t.maxRows, batchRows), 0
+	}
+}
+
+// withRefusals returns b, with an event if the server has refused some of its payloads.
+func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
+	e := sink.Event{Time: b.Position.Time, Kind: sink.Refused}
+	for i := range b.Rows {
+		if r := &b.Rows[i]; t.refused[r.ID] {
+			e.First, e.Last, e.Count = cmp.Or(e.First, r.Seq), r.Seq, e.Count+1
+		}
+	}
+	if e.Count > 0 {
+		e.Text = fmt.Sprintf("%d of the messages %d to %d are in raw, because the table refused their data: %.*s; check its generated columns, indexes and triggers",
+			e.Count, e.First, e.Last, maxCause, t.refusal)
+		b.Report(e)
+	}
+	return &b
+}
+
 func (t *Table) commit(ctx context.Context, statement string, b *sink.Batch) (sink.Position, error) {
+	b = t.withRefusals(*b)
 	p := b.Position
 	p.Token = rand.Text()
 	state, err1 := json.Marshal(p.State)
@@ -84,7 +120,7 @@ func (t *Table) findRefused(ctx context.Context, rows []sink.Row) error {
 		}
 		return t.findRefused(ctx, rows[len(rows)/2:])
 	case blamesValue(err) && !t.refused[rows[0].ID]:
-		t.refused[rows[0].ID] = true
+		t.refused[rows[0].ID], t.refusal = true, err
 		return t.findRefused(ctx, rows)
 	default:
 		delete(t.refused, rows[0].ID) // its data may fit once the table is mended
@@ -97,6 +133,7 @@ func (t *Table) try(ctx context.Context, rows []sink.Row) error {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN", nil, nil, nil, nil)
 	batch.ExecParams(t.expand(insertRows+skipRepeats), t.arrays.encode(rows, t.refused), nil, []int16{binaryFormat}, nil)
+	batch.ExecParams("SET CONSTRAINTS ALL IMMEDIATE", nil, nil, nil, nil)
 	batch.ExecParams("ROLLBACK", nil, nil, nil, nil)
 	err := t.conn.ExecBatch(ctx, &batch).Close()
 	if blamesRow(err) { // the server has skipped the ROLLBACK

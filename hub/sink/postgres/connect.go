@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,13 +40,33 @@ var strayAt = regexp.MustCompile(`^\w+://([^?]*/|[^/]*@)[^?]*@`)
 
 var errURL = errors.New("the URL is malformed; write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with %40, %2F and %25 for @, / and % in a password")
 
+// errFile is no mistake in the configuration, so it fails only the sink.
+var errFile = errors.New("a file that the URL needs is unusable")
+
+// fileCause matches pgconn's errors about certificates, keys and service files. They have no type.
+var fileCause = regexp.MustCompile(`^failed to (read service|configure TLS \((unable|failed) to)`)
+
+// checkEnvironment refuses the variables that stand for unsupported parameters. pgconn ignores them.
+func checkEnvironment() error {
+	for _, key := range unsupported {
+		name := "PG" + strings.ToUpper(strings.ReplaceAll(key, "_", ""))
+		if value := os.Getenv(name); value != "" && value != "0" {
+			return fmt.Errorf("sinks do not support %s; remove it from the hub's environment, and use the URL's host and sslmode", name)
+		}
+	}
+	if os.Getenv("PGGSSENCMODE") == "require" {
+		return errors.New("sinks do not support PGGSSENCMODE=require; remove it from the hub's environment, and use sslmode=verify-full")
+	}
+	return nil
+}
+
 // parseURL also reads the environment, the password file and the certificates. Its errors never
 // quote the URL.
 func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 	if !strings.HasPrefix(url, "postgres://") && !strings.HasPrefix(url, "postgresql://") || strayAt.MatchString(url) {
 		return nil, errURL
 	}
-	c, err := pgconn.ParseConfig(url)
+	c, err := parseConfig(url)
 	if err != nil {
 		return nil, withoutURL(err)
 	}
@@ -74,6 +96,18 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 	return c, nil
 }
 
+// parseConfig is like [pgconn.ParseConfig], but needs no CA file if the URL turns TLS off.
+func parseConfig(url string) (*pgconn.Config, error) {
+	c, err := pgconn.ParseConfig(url)
+	if err != nil && strings.Contains(url, "sslmode=disable") {
+		usesTLS := func(f *pgconn.FallbackConfig) bool { return f.TLSConfig != nil }
+		if c, err := pgconn.ParseConfig(url + "&sslrootcert="); err == nil && c.TLSConfig == nil && !slices.ContainsFunc(c.Fallbacks, usesTLS) {
+			return c, nil
+		}
+	}
+	return c, err
+}
+
 // withoutURL keeps the cause of a parse error. pgconn cannot mask the password of a malformed URL.
 func withoutURL(err error) error {
 	parse, ok := errors.AsType[*pgconn.ParseConfigError](err)
@@ -85,6 +119,9 @@ func withoutURL(err error) error {
 	if strings.Contains(cause, "as URL") {
 		return errURL
 	}
+	if fileCause.MatchString(cause) {
+		return fmt.Errorf("%w: %s", errFile, cause)
+	}
 	return fmt.Errorf("the URL is unusable: %s", cause)
 }
 
@@ -94,7 +131,7 @@ func (t *Table) connect(ctx context.Context) error {
 		return nil
 	}
 	c, err := parseURL(t.options.URL, t.options.Network)
-	if err != nil {
+	if err := cmp.Or(err, checkEnvironment()); err != nil {
 		return err
 	}
 	t.user = c.User

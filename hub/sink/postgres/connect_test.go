@@ -62,6 +62,15 @@ func testLogins(f fixture) {
 	f.sql("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0", "")
 	wantError(f, f.login(s.URL("latin")), "LATIN1", "UTF8")
 
+	noCA := good + "?sslrootcert=" + s.Dir + "/none&sslmode="
+	must(f, f.login(noCA+"disable"))
+	wantError(f, f.login(noCA+"disable&sslmode=require"), "CA file", "put it back") // New has accepted it
+	for name, value := range map[string]string{"PGREQUIRESSL": "1", "PGGSSENCMODE": "require", "PGREQUIREPEER": "x", "PGSSLMINPROTOCOLVERSION": "TLSv1.3"} {
+		f.Setenv(name, value)
+		wantError(f, f.login(good), name)
+		f.Setenv(name, "")
+	}
+
 	file := filepath.Join(f.TempDir(), "pgpass")
 	f.Setenv("PGPASSFILE", file)
 	f.Setenv("PGPASSWORD", "")

@@ -20,6 +20,7 @@ const (
 	constraintViolation = "23"
 	uniqueViolation     = "23505"
 	readOnly            = "25006"
+	transactionTimeout  = "25P04"
 	loginRefused        = "28000"
 	wrongPassword       = "28P01"
 	unknownDatabase     = "3D000"
@@ -30,6 +31,7 @@ const (
 	diskFull            = "53100"
 	tooManyConnections  = "53300"
 	limitExceeded       = "54"
+	queryCanceled       = "57014"
 	raisedByTrigger     = "P0"
 	internalError       = "XX000"
 )
@@ -53,6 +55,17 @@ func blamesValue(err error) bool {
 // blamesRow reports whether other rows might succeed.
 func blamesRow(err error) bool {
 	return blamesValue(err) || hasState(err, constraintViolation) || hasState(err, raisedByTrigger)
+}
+
+// timedOut reports whether a time limit of the server or of the sink has ended a statement.
+func timedOut(err error) bool {
+	return hasState(err, queryCanceled) || hasState(err, transactionTimeout) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// raisedIn reports whether that function of the server raised err. Unlike the text, it is never translated.
+func raisedIn(err error, routine string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Routine == routine
 }
 
 // explainedError is an error in the operator's words.
@@ -118,6 +131,8 @@ func (t *Table) remedy(err error) string {
 	user := quoteName(t.user)
 	_, unreachable := errors.AsType[net.Error](err)
 	switch {
+	case errors.Is(err, errFile):
+		return "put it back, and let the hub's user read it"
 	case hasState(err, wrongPassword):
 		return "correct user and password in the URL, or in the file that PGPASSFILE names"
 	case hasState(err, loginRefused):
@@ -128,8 +143,12 @@ func (t *Table) remedy(err error) string {
 		return "correct the URL's parameters"
 	case hasState(err, missingRight) && connecting:
 		return "GRANT CONNECT on the database TO " + user
+	case hasState(err, missingRight) && raisedIn(err, "nextval_internal"):
+		return "GRANT USAGE on that sequence TO " + user
+	case hasState(err, missingRight) && raisedIn(err, "ExecWithCheckOptions"):
+		return "CREATE POLICY on that table, so that " + user + " may read and write all rows"
 	case hasState(err, missingRight):
-		return fmt.Sprintf("the sink needs GRANT USAGE, CREATE ON SCHEMA %s TO %s, and for tables of another owner %s TO %[2]s",
+		return fmt.Sprintf("besides what triggers use, the sink needs GRANT USAGE, CREATE ON SCHEMA %s TO %s, and for tables of another owner %s TO %[2]s",
 			quoteName(t.schema), user, t.expand("GRANT SELECT, INSERT, UPDATE, DELETE ON {table}, {positions}, {events}"))
 	case hasState(err, unknownTable):
 		return "if it is the sink's table, the sink creates it again, and refills it from the stream"
@@ -143,11 +162,13 @@ func (t *Table) remedy(err error) string {
 		return "raise the limit: each sink needs a connection from each node"
 	case blamesRow(err) && !connecting:
 		return "change the table's constraint, trigger or partitions, or delete that message from the stream"
+	case hasState(err, "") && timedOut(err):
+		return "the sink tries fewer rows; if this lasts, raise the user's statement_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, ""):
 		return "see the database's log"
 	case strings.Contains(err.Error(), "x509: "):
 		return "name the server's CA with sslrootcert, and the host as its certificate does"
-	case (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) && !connecting:
+	case timedOut(err) && !connecting:
 		return "the database does not answer; check that it runs, and look for locks in pg_stat_activity"
 	case !unreachable && strings.Contains(err.Error(), "refused TLS"):
 		return "set ssl = on at the server, or change the URL's sslmode"

@@ -32,6 +32,9 @@ const (
 	readPosition   = `SELECT to_json(q) FROM (SELECT p.*, ` + intact + ` AS intact FROM {positions} p WHERE name = $1) q`
 )
 
+// readLastSeq returns the highest sequence among the latest rows, or null. It needs no scan of the table.
+const readLastSeq = `SELECT coalesce(to_json(max(seq)), 'null') FROM (SELECT seq FROM {table} ORDER BY time DESC LIMIT 5000) r WHERE seq > 0`
+
 // intact is true if the table still has the newest row that the position p covers. Each commit checks
 // it, because the table may be restored between two commits.
 const intact = `(p.newest_id IS NULL OR EXISTS (SELECT FROM {table} r WHERE r.time = p.newest_time AND r.id = p.newest_id))`
@@ -46,6 +49,7 @@ const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 
 // commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
 // the events $12 and the new position $14 to $20. $13 says that an event reports the missing newest row.
+// If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
 // It returns the new counts, or nothing.
 const commitBatch = `
 WITH locked AS (
@@ -63,9 +67,12 @@ UPDATE {positions} p SET
 	written = p.written + added.total - added.raw,
 	raw = p.raw + added.raw,
 	repeated = p.repeated + cardinality($2) - added.total,
-	newest_time = coalesce(newest.time, locked.time, $1[cardinality($2)]),
-	newest_id = coalesce(newest.id, locked.id, $2[cardinality($2)])
-FROM locked,
+	newest_time = coalesce(newest.time, known.time),
+	newest_id = coalesce(newest.id, known.id)
+FROM locked
+	LEFT JOIN LATERAL (
+		SELECT r.time, r.id FROM {table} r WHERE (r.time, r.id) IN ((locked.time, locked.id), ($1[cardinality($2)], $2[cardinality($2)]))
+		ORDER BY r.stored DESC, r.seq DESC LIMIT 1) known ON true,
 	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time FROM inserted) added
 	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time LIMIT 1) newest ON true
 WHERE p.name = $10

@@ -22,6 +22,7 @@ import (
 const (
 	batchRows  = 5000
 	largeBatch = 1000 // rows
+	growAfter  = 64   // commits with rows, after which a reduced batch doubles
 	batchBytes = 4 << 20
 	maxName    = 63 // bytes; PostgreSQL cuts a longer name
 )
@@ -45,11 +46,15 @@ type Table struct {
 	// refused has the IDs of the rows whose data the server refuses. It lasts until a commit succeeds,
 	// so a search for them that runs out of time makes progress.
 	refused map[[16]byte]bool
+	refusal error // why the server refused the last of them
+
+	maxRows int // of a batch
+	streak  int // commits with rows since maxRows changed
 }
 
 var _ sink.Destination = (*Table)(nil)
 
-// New checks the options. It does not connect.
+// New checks the options. It does not connect, and accepts a URL whose files are missing.
 func New(o Options) (*Table, error) {
 	if o.Table == "" || o.Table == positionsTable || o.Table == eventsTable {
 		return nil, fmt.Errorf("a sink's table cannot have the name %q; choose another", o.Table)
@@ -60,14 +65,14 @@ func New(o Options) (*Table, error) {
 		}
 	}
 	o.Network = network.Or(o.Network)
-	if _, err := parseURL(o.URL, o.Network); err != nil {
+	if _, err := parseURL(o.URL, o.Network); err != nil && !errors.Is(err, errFile) {
 		return nil, err
 	}
-	return &Table{options: o, schema: o.Schema, refused: map[[16]byte]bool{}}, nil
+	return &Table{options: o, schema: o.Schema, maxRows: batchRows, refused: map[[16]byte]bool{}}, nil
 }
 
 // Limits implements [sink.Destination].
-func (*Table) Limits() sink.Limits { return sink.Limits{Rows: batchRows, Bytes: batchBytes} }
+func (t *Table) Limits() sink.Limits { return sink.Limits{Rows: t.maxRows, Bytes: batchBytes} }
 
 // Open implements [sink.Destination].
 func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event, err error) {
@@ -85,12 +90,24 @@ func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event,
 	if _, err := t.query(ctx, &stored, t.expand(readPosition), t.options.Table); err != nil {
 		return p, nil, err
 	}
-	if stored.Stream != "" && !stored.Intact {
+	if stored.Stream == "" {
+		events, err = t.findRefill(ctx)
+	} else if !stored.Intact {
 		text := fmt.Sprintf("the newest row is missing: the table was restored alone, or rows were deleted; "+
 			"to refill it from the stream, run DELETE FROM %s WHERE name = %s", t.qualify(positionsTable), quoteLiteral(t.options.Table))
 		events = []sink.Event{{Kind: sink.Missing, Last: stored.Sequence, Text: text}}
 	}
-	return stored.Position, events, nil
+	return stored.Position, events, err
+}
+
+// findRefill returns an event if a table without a position has rows.
+func (t *Table) findRefill(ctx context.Context) ([]sink.Event, error) {
+	var last uint64
+	if _, err := t.query(ctx, &last, t.expand(readLastSeq)); err != nil || last == 0 {
+		return nil, err
+	}
+	const text = "the table had rows but no position, so the sink refills it from the stream: rows that you had deleted may be back"
+	return []sink.Event{{Kind: sink.Refill, Last: last, Text: text}}, nil
 }
 
 // Peek implements [sink.Destination].

@@ -29,6 +29,9 @@ func TestServer(t *testing.T) {
 		{"writers", testWriters},
 		{"deletions", testDeletions},
 		{"refusals", testRefusals},
+		{"refill", testRefill},
+		{"triggers", testTriggers},
+		{"constraints", testConstraints},
 		{"shapes", testShapes},
 		{"rights", testRights},
 		{"hang", testHang},
@@ -233,7 +236,7 @@ func testDeletions(f fixture) {
 	_, remedy, _ := strings.Cut(w.events[0].Text, "run ")
 	must(f, w.write())
 	must(f, w.openAndWrite())
-	f.sql("SELECT kind FROM petiole_sink_events WHERE name = 'lost'", "missing")
+	f.sql("SELECT kind FROM petiole_sink_events WHERE name = 'lost'", "refill\nmissing")
 	refill(remedy)
 }
 
@@ -248,9 +251,61 @@ func testRefusals(f fixture) {
 	f.sql("ALTER TABLE typed DROP CONSTRAINT small; SELECT count(*) FROM typed", "0")
 	must(f, w.openAndWrite(rows...))
 	f.sql("SELECT n, length(raw) FROM typed ORDER BY seq", "1|\n|9\n3|\n|400000\n50|")
+	f.sql("SELECT kind, first, last, count, text ~ 'SQLSTATE' FROM petiole_sink_events WHERE name = 'typed'", "refused|2|4|2|t")
 	if w.position.Counts != (sink.Counts{Written: 3, Raw: 2}) {
 		f.Fatal(w.position.Counts)
 	}
+}
+
+func testRefill(f fixture) {
+	must(f, f.writer(Options{Table: "former"}).openAndWrite(row(1, "1"), row(2, "2")))
+	f.sql("ALTER TABLE former RENAME TO renamed", "")
+	w := f.writer(Options{Table: "renamed"})
+	for _, seq := range []uint64{1, 2, 1} {
+		must(f, w.openAndWrite(row(seq, "1")))
+	}
+	f.sql("DELETE FROM renamed WHERE seq = 2", "")
+	must(f, w.openAndWrite())
+	f.sql("SELECT kind, last FROM petiole_sink_events WHERE name = 'renamed'", "refill|2\nmissing|1")
+}
+
+// drain writes rows in batches of the table's size. It returns the error of its last attempt.
+func (w *writer) drain(rows ...sink.Row) (err error) {
+	for range 2 * len(rows) {
+		rest := rows[w.position.Sequence:]
+		err = w.openAndWrite(rest[:min(len(rest), w.Limits().Rows)]...)
+	}
+	return err
+}
+
+// The trigger drops the first row, and times out at a statement's second row.
+func testTriggers(f fixture) {
+	w := f.writer(Options{Table: "slow"})
+	must(f, w.open())
+	f.sql(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			IF current_setting('test.busy', true) = 'yes' THEN RAISE query_canceled; END IF;
+			PERFORM set_config('test.busy', 'yes', true);
+			IF new.seq = 1 THEN RETURN NULL; END IF;
+			RETURN new;
+		END $$;
+		CREATE TRIGGER slow BEFORE INSERT ON slow FOR EACH ROW EXECUTE FUNCTION slow()`, "")
+	must(f, w.drain(row(1, "1"), row(2, "2"), row(3, "3"), row(4, "4")))
+	f.sql("SELECT count(*) FROM slow; SELECT count(*) FROM petiole_sink_events WHERE name = 'slow'", "3\n0")
+	for range growAfter {
+		w.resize(1, nil)
+	}
+	if n := w.Limits().Rows; n != 2 {
+		f.Errorf("batches have grown to %d rows", n)
+	}
+}
+
+func testConstraints(f fixture) {
+	w := f.writer(Options{Table: "receipts"})
+	must(f, w.open())
+	f.sql("ALTER TABLE receipts ADD UNIQUE (data) DEFERRABLE INITIALLY DEFERRED", "")
+	rows := []sink.Row{row(1, "1"), row(2, "2"), row(3, "1")}
+	wantError(f, w.write(rows...), "messages 1 to 3")
+	wantError(f, w.drain(rows...), "message 3:")
 }
 
 func testShapes(f fixture) {
@@ -280,6 +335,10 @@ func testRights(f fixture) {
 	_, remedy, _ := strings.Cut(fmt.Sprint(guest.open()), "another owner ")
 	f.sql(remedy, "")
 	must(f, guest.openAndWrite(row(1, "1")))
+	f.sql("ALTER TABLE theirs ADD n bigserial", "")
+	wantError(f, guest.openAndWrite(row(2, "2")), "USAGE on that sequence")
+	f.sql("ALTER TABLE theirs DROP n, ENABLE ROW LEVEL SECURITY", "")
+	wantError(f, guest.openAndWrite(row(2, "2")), "CREATE POLICY")
 }
 
 func testHang(f fixture) {

@@ -150,7 +150,7 @@ func restoreDestinations(w *world) {
 	w.must(os.Rename(w.out, w.out+".old"))
 	w.must(os.Rename(w.out+".copy", w.out))
 	w.sell(60)
-	w.verifyWith(nil)
+	w.verifyWith(map[string]int{"refill": 1}) // for copies of the directory
 
 	w.sql("TRUNCATE sales")
 	restore("--data-only", "--table=sales")
@@ -181,6 +181,10 @@ func loseMessages(w *world) {
 	w.restart(w.edgesBlocks[0])
 	w.sql("DROP TABLE IF EXISTS sales, petiole_sinks")
 	w.must(os.RemoveAll(filepath.Join(w.out, ".sink")))
+	memos, _ := filepath.Glob(filepath.Join(w.node().Store, "sink-*.json"))
+	for _, memo := range memos {
+		w.must(os.Remove(memo))
+	}
 	w.lose(w.sell(10))
 	w.arrive()
 	w.purge()

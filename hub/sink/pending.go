@@ -1,0 +1,53 @@
+package sink
+
+import (
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
+)
+
+// pending is what a writer has read after its position.
+type pending struct {
+	through uint64
+	passed  uint64 // see [State.Passed]
+
+	rows             []Row
+	bytes            int
+	gap, possibleGap gap
+	control, noEdge  uint64 // see [State]
+}
+
+// add appends a message. local says that the hub's clients can publish to its stream.
+func (p *pending) add(m *storage.Message, local bool) {
+	p.skipTo(m.Seq - 1)
+	p.through = m.Seq
+	if isControl(m) {
+		p.control++
+		return
+	}
+	row := NewRow(m)
+	if row.Edge == "" && (!local || hasHeader(m, "Nats-Stream-Source") || hasHeader(m, "Nats-Stream")) {
+		p.noEdge++
+	}
+	p.rows, p.bytes = append(p.rows, row), p.bytes+row.Size()
+}
+
+// skipTo records that the stream has no further message up to seq.
+func (p *pending) skipTo(seq uint64) {
+	p.possibleGap.add(p.through+1, min(seq, p.passed))
+	p.gap.add(max(p.through, p.passed)+1, seq)
+	p.through = seq
+}
+
+func (p *pending) full(l Limits) bool {
+	return p.bytes >= l.Bytes || l.Rows > 0 && len(p.rows) >= l.Rows
+}
+
+// isControl reports whether m is a delete marker or a schedule. Each firing is a message of its own.
+func isControl(m *storage.Message) bool {
+	return len(m.Data) == 0 && hasHeader(m, "Nats-Marker-Reason") || hasHeader(m, "Nats-Schedule") && hasHeader(m, "Nats-Schedule-Target")
+}
+
+func hasHeader(m *storage.Message, key string) bool {
+	value, _ := wire.HeaderValue(m.Header, key)
+	return len(value) > 0
+}

@@ -1,0 +1,117 @@
+package site_test
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/test/site"
+)
+
+func (o office) add(cfg nats.StreamConfig) {
+	_, err := o.AddStream(&cfg)
+	o.s.Must("create "+cfg.Name, err)
+}
+
+// The directory is missing from the first day, and the hub is killed before that is mended.
+func TestSinkRemembersLossesBeforeItsFirstCommit(t *testing.T) {
+	for want, lose := range map[string]func(office, *site.Machine){
+		"a gap: 5 of the messages 1 to 5": func(o office, hub *site.Machine) {
+			o.s.Must("purge", o.PurgeStream("SALES"))
+			wantCheck(o.s, hub, "5 of the waiting messages have already left")
+		},
+		"5 of the messages 1 to 5 were not yet written": func(o office, hub *site.Machine) {
+			o.s.Must("delete", o.DeleteStream("SALES"))
+			openOffice(o.s, hub, 1)
+		},
+	} {
+		site.Run(t, 1, func(s *site.Site) {
+			a, hub := newArchive(s), s.Hubs("", "hub")[0]
+			o := openOffice(s, hub, 1)
+			s.Must("remove the directory", os.Remove(a.dir))
+			reconfigure(s, hub, a.settings("1s"))
+			o.publish(5, "1")
+			time.Sleep(70 * time.Second)
+			lose(o, hub)
+			o.publish(1, "2")
+			hub.Kill()
+			s.Must("create the directory", os.Mkdir(a.dir, 0o700))
+			hub.Start()
+			a.await("the row", map[string]int{"2": 1})
+			wantCheck(s, hub, want)
+		})
+	}
+}
+
+func TestSinkReportsADirectoryEmptiedDuringAStop(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		o := openOffice(s, hub, 1)
+		o.publish(2, "1")
+		a.await("the rows", map[string]int{"1": 2})
+		s.Must("delete a message", o.DeleteMsg("SALES", 1))
+		hub.Stop()
+		s.Must("remove the files", os.RemoveAll(a.dir))
+		s.Must("recreate the directory", os.Mkdir(a.dir, 0o700))
+		hub.Start()
+		a.await("the refill", map[string]int{"1": 1})
+		wantCheck(s, hub, "a gap: 1 of")
+		wantCheck(s, hub, "under other file names")
+	})
+}
+
+func TestSinkMissesNoSequenceThatItsStreamNeverHad(t *testing.T) {
+	for _, cfg := range []nats.StreamConfig{
+		{Name: "SALES", FirstSeq: 1000, Sources: []*nats.StreamSource{{Name: "OLD"}}},
+		{Name: "SALES", Mirror: &nats.StreamSource{Name: "OLD"}},
+	} {
+		site.Run(t, 1, func(s *site.Site) {
+			hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
+			js, err := s.Connect(hub).JetStream()
+			s.Must("open the office", err)
+			o := office{js, s}
+			o.add(nats.StreamConfig{Name: "OLD", Subjects: []string{"office"}, MaxMsgs: 2})
+			o.publish(5, "1")
+			time.Sleep(time.Second)
+			o.add(cfg)
+			awaitSink(s, hub, "the rows", func(k *fleet.Sink) bool { return k.Written == 2 && k.Missed == 0 })
+			wantCheck(s, hub, "")
+		})
+	}
+}
+
+func TestSinkKnowsTheEdgeThroughCopiesAndPauses(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hubs := s.Hubs(a.settings("1s"), "a", "b", "c")
+		o := openOffice(s, hubs[0], 1)
+		o.add(nats.StreamConfig{Name: "COPY", Mirror: &nats.StreamSource{Name: "SHOPS"}})
+		_, err := o.UpdateStream(&nats.StreamConfig{Name: "SALES", Sources: []*nats.StreamSource{{Name: "COPY"}}})
+		s.Must("add a source", err)
+		shop := s.AddEdge("shop")
+		shop.Configure("", "")
+		shop.Start()
+		token, err := hubs[0].Invite("shop", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "SHOPS"}}}})
+		s.Must("invite", err)
+		s.Must("join", shop.Join(token))
+		till, err := s.Connect(shop).JetStream()
+		s.Must("open a till", err)
+		for _, settings := range []string{"", a.settings("1s")} {
+			for _, m := range hubs {
+				reconfigure(s, m, settings)
+			}
+			s.Await("sell", func() error {
+				_, err := till.Publish("pos", []byte("1"))
+				return err
+			})
+			time.Sleep(10 * time.Second)
+		}
+		a.await("both sales", map[string]int{"shop1": 2})
+	})
+}
