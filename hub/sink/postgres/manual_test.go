@@ -3,6 +3,8 @@ package postgres
 import (
 	"os"
 	"regexp"
+
+	"petiole/hub/sink"
 )
 
 // testManual runs the views and the query of the manual.
@@ -13,12 +15,16 @@ func testManual(f fixture) {
 	must(f, f.writer(Options{Schema: "manual", Table: "sales"}).openAndWrite(
 		row(1, `{"Quantity":6,"UnitPrice":2.55}`), row(2, `{"Quantity":"-1","UnitPrice":"0.30"}`), row(3, `{"Quantity":"six"}`), row(4, "\xff"),
 	))
-	const window = `{"start":"2010-12-01T08:00:00Z",`
+	summary := func(seq uint64, id, rest string) sink.Row {
+		r := row(seq, `{"start":"2010-12-01T08:00:00Z",`+rest+`}`)
+		r.Headers = []byte(`{"Summary-Id":"` + id + `"}`)
+		return r
+	}
 	must(f, f.writer(Options{Schema: "manual", Table: "hourly"}).openAndWrite(
-		row(1, window+`"seq":1,"count":3,"fields":{"Total":{"count":3,"sum":6,"min":1,"max":3}}}`),
-		row(2, window+`"seq":4,"count":1,"fields":{}}`),
-		row(3, window+`"seq":1,"count":2,"fields":{"Total":{"count":2,"sum":3,"min":1,"max":2}}}`), // from the edge's backup
-		row(4, window+`"seq":4,"count":1,"restored":"2010-12-01T08:30:00Z","fields":{"Total":{"count":1,"sum":10,"min":10,"max":10}}}`),
+		summary(1, "a", `"count":3,"fields":{"Total":{"count":3,"sum":6,"min":1,"max":3}}`),
+		summary(2, "b", `"count":1,"fields":{}`),
+		summary(3, "a", `"count":2,"fields":{"Total":{"count":2,"sum":3,"min":1,"max":2}}`), // from the edge's backup
+		summary(4, "c", `"count":1,"fields":{"Total":{"count":1,"sum":10,"min":10,"max":10}}`),
 	))
 	script := "SET ROLE petiole; SET search_path = manual;"
 	for _, block := range regexp.MustCompile("(?s)```sql(.*?)```").FindAllSubmatch(manual, -1) {
