@@ -3,6 +3,7 @@ package leaf
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -262,4 +263,45 @@ func TestJoined(t *testing.T) {
 	if l, err = New(Config{StoreDir: dir, Hub: &Hub{URLs: []string{"quic://other:1"}}}); err != nil || l.cfg.Uplink.URLs[0] != "quic://other:1" {
 		t.Errorf("a hub that is named counts less: %+v, %v", l, err)
 	}
+}
+
+// The rule works while the hub is away.
+func TestExportWithARule(t *testing.T) {
+	cfg := Config{StoreDir: t.TempDir(), Hub: &Hub{URLs: []string{"quic://" + silentHub(t)}}, Exports: []Export{{Stream: "S", To: "T", Reduce: "chnages"}}}
+	if _, err := New(cfg); err == nil {
+		t.Error("a mistyped rule is accepted")
+	}
+	cfg.Exports[0].Reduce = "changes deadband=2"
+	l, _ := start(t, cfg)
+	js, err := connect(t, l, "").JetStream(nats.MaxWait(testwait.Patience))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := js.AddStream(&nats.StreamConfig{Name: "S"}); err != nil {
+		t.Fatal(err)
+	}
+	for _, reading := range []string{"20", "21", "25"} {
+		if _, err := js.Publish("S", []byte(reading)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	results, err := js.SubscribeSync("", nats.BindStream("REDUCED_T"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"20", "25"} {
+		if m, err := results.NextMsg(testwait.Patience); err != nil || string(m.Data) != want {
+			t.Fatalf("got %v, %v; want %s", m, err, want)
+		}
+	}
+}
+
+// silentHub returns the address of a socket that never answers.
+func silentHub(t *testing.T) string {
+	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = socket.Close() })
+	return socket.LocalAddr().String()
 }

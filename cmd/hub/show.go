@@ -170,6 +170,9 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 		row("late readings", fleet.Count{Msgs: l.Readings.Late})
 		row("partial summaries", fleet.Count{Msgs: l.Readings.Partial})
 	}
+	if n := l.Readings.Untracked; n > 0 {
+		row("sent for too many subjects", fleet.Count{Msgs: n})
+	}
 	if l.Stale.Msgs > 0 {
 		row("stale keys at the hub, at most", l.Stale)
 	}

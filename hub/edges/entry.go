@@ -197,7 +197,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
-		a.Reduce == b.Reduce && a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
+		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
+		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
 		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 

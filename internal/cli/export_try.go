@@ -67,7 +67,7 @@ A rule has one of two forms. docs/summaries.md explains the words.
 	flags.StringVar(&t.csv.Value, "value", "", "`column` that is the whole payload (default: the row as a JSON object)")
 	flags.StringVar(&t.csv.Zone, "time-zone", "", "`zone` of the --time column (default: UTC, or the rule's zone for its time field)")
 	flags.StringVar(&t.csv.Decimal, "decimal", "", "decimal `mark`, if the file leaves it open: point or comma")
-	flags.StringVar(&t.csv.Dates, "dates", "", "`form` of dates, if the file leaves it open: dmy, mdy or unix")
+	flags.StringVar(&t.csv.Dates, "dates", "", "`form` of dates, if the file leaves it open: dmy, mdy or ymd")
 	flags.StringVar(&t.request.Stream, "stream", "", "`name` of a stream of the running program")
 	flags.StringVar(&t.request.Account, "account", "", "the stream's `account`, if several have that name")
 	flags.StringVar(&t.csv.Subject, "subject", "", "`subject` of the rows, such as plant.{COLUMN}.temp; with --stream, a filter")

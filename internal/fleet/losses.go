@@ -80,7 +80,10 @@ func (x *Export) lossAdvice(now time.Time) string {
 		if l.Readings.Unreadable.Recent(now) {
 			return x.unreadableAdvice(&l.Readings)
 		}
-		return ""
+		return x.unmatchedAdvice(&l.Readings)
+	}
+	if advice := x.ruleLossAdvice(cause, latest.Msgs); advice != "" {
+		return advice
 	}
 	n := plural(latest.Msgs, "message", "messages")
 	they, were := "they", "were"

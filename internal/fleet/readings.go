@@ -27,6 +27,11 @@ type Readings struct {
 	// Late readings and Partial summaries stand beside the sum.
 	Late    uint64 `json:"late_msgs,omitempty"`
 	Partial uint64 `json:"partial_summaries,omitempty"`
+	// Untracked counts the part of Sent that was not compared, because the rule has too many subjects.
+	Untracked uint64 `json:"untracked_msgs,omitempty"`
+
+	// Unmatched lists the rule's fields that it has never found, in quotes.
+	Unmatched string `json:"unmatched_fields,omitempty"`
 
 	LastUnreadable Unreadable `json:"last_unreadable,omitzero"`
 }
@@ -43,8 +48,8 @@ func (r *Readings) Reduced() uint64 {
 }
 
 // Counters returns the counts other than Unreadable, always in the same order.
-func (r *Readings) Counters() [6]*uint64 {
-	return [...]*uint64{&r.Summarised, &r.Open, &r.Sent, &r.Unchanged, &r.Late, &r.Partial}
+func (r *Readings) Counters() [7]*uint64 {
+	return [...]*uint64{&r.Summarised, &r.Open, &r.Sent, &r.Unchanged, &r.Late, &r.Partial, &r.Untracked}
 }
 
 // add adds all counts but Unreadable, which is one of the [Ledger.Alarms].
@@ -54,6 +59,7 @@ func (r *Readings) add(o *Readings) {
 		*n += *theirs[i]
 	}
 	r.LastUnreadable = cmp.Or(r.LastUnreadable, o.LastUnreadable)
+	r.Unmatched = cmp.Or(r.Unmatched, o.Unmatched)
 }
 
 // Raw reports whether x counts the readings of an export with a rule. These stay at the edge.
@@ -100,6 +106,9 @@ func (r *Readings) details() (list []string) {
 	if r.Partial > 0 {
 		list = append(list, plural(r.Partial, "partial summary", "partial summaries"))
 	}
+	if r.Untracked > 0 {
+		list = append(list, Number(r.Untracked)+" sent because the rule has too many subjects")
+	}
 	return list
 }
 
@@ -117,4 +126,28 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
 	}
 	return advice
+}
+
+// unmatchedAdvice returns what to do about fields that the export's rule has never found, or "".
+func (x *Export) unmatchedAdvice(r *Readings) string {
+	if r.Unmatched == "" || x.Retired {
+		return ""
+	}
+	return fmt.Sprintf("Check the rule for %s, and the publishers of %s: no reading has had a usable value in %s.", x.Target(), x.Label(), r.Unmatched)
+}
+
+// ruleLossAdvice returns the advice for a loss that means something else with a rule, or "".
+func (x *Export) ruleLossAdvice(cause Cause, n uint64) string {
+	results := !x.Raw() && strings.HasSuffix(x.Stream, plan.ReducedStream(x.To))
+	switch {
+	case x.Raw() && (cause == EdgeRestored || cause == EdgeReplaced): // results may have followed the last report
+		return fmt.Sprintf("Keep the edge's former disk: at its last report, %s no result yet. Look in %s before you repeat any, or they may count twice.", plural(n, "reading had", "readings had"), x.Target())
+	case cause == Dropped && (results || x.Raw() && strings.HasSuffix(x.Stream, plan.RawStream(x.Target()))):
+		return fmt.Sprintf("Raise max_file_store at the edge, or free some of its disk: %s been dropped from %s.", plural(n, "message has", "messages have"), x.Stream)
+	case cause == Unexported && results:
+		return fmt.Sprintf("Export to %s again: the edge still has %s of the removed rule in %s.", x.To, plural(n, "result", "results"), x.Stream)
+	case cause == Rejected && results:
+		return fmt.Sprintf("The hub has rejected %s for %s. It takes no more changes once a rule has `every`. If there was no such edit, check the stream's limits.", plural(n, "result", "results"), x.To)
+	}
+	return ""
 }

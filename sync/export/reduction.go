@@ -198,6 +198,8 @@ func (r *Reduction) Commit(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("store results in stream %s: %w", r.derived.Name(), err)
 	}
+	stored := r.derived.ReducerState().Values
+	r.core.Share(func(key string) []byte { return stored[prefixState+key] })
 	r.refused, r.msgs, r.bytes, r.passed = nil, 0, 0, 0
 	if r.src == nil {
 		r.ledger.noteReduction(r.totals())

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/reduce"
+	"petiole/sync/internal/display"
 )
 
 // In the ledger of a rule's readings the derived stream takes the hub's part: a reading counts as
@@ -28,17 +29,20 @@ func (r *Reduction) totals() reducerTotals {
 		c = r.core.Counts()
 	}
 	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: fleet.Count{Msgs: c.Unreadable},
 	}}
 	t.Readings.LastUnreadable.Seq, t.Readings.LastUnreadable.Reason = c.LastUnreadable.Seq, c.LastUnreadable.Reason
+	if r.core != nil && !r.Ended {
+		t.Readings.Unmatched = display.Shorten(r.core.Unmatched(), 200) // it must fit a report
+	}
 	return t
 }
 
 func (t *reducerTotals) counts() reduce.Counts {
 	c := &t.Readings
 	return reduce.Counts{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: c.Unreadable.Msgs, LastUnreadable: reduce.Unreadable{Seq: c.LastUnreadable.Seq, Time: t.UnreadableAt, Reason: c.LastUnreadable.Reason},
 	}
 }

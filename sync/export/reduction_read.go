@@ -126,7 +126,7 @@ func (r *Reduction) readThrough(last uint64) error {
 				stopped = true
 				return false
 			}
-			r.core.Add(reduce.Reading{Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
+			r.core.Add(reduce.Reading{Stream: r.src.UID(), Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
 			p.Msgs++
 			r.msgs, r.bytes = r.msgs+1, r.bytes+m.Size()
 		}

@@ -75,6 +75,7 @@ func (t *Collector) onReport(rest []byte) error {
 	if x.Ledger != nil {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
+		x.Ledger.Readings.Unmatched = display.Readable(x.Ledger.Readings.Unmatched)
 		x.SetLedger(*x.Ledger)
 	}
 	for i := range x.Subjects {

@@ -17,9 +17,12 @@ func readingsChange(r0, r *document) int {
 	a, b := r0.Status.Counts(), r.Status.Counts()
 	doubled := func(from, to uint64) bool { return to > 2*from } // so a new rule shows its first counts soon
 	progress := a.Stored != b.Stored || a.Superseded != b.Superseded || a.Readings != b.Readings || !r0.Status.LastMessage.Equal(r.Status.LastMessage)
+	// If the edge dies, the hub counts the open readings as lost. So it must learn of their summaries.
+	closed := a.Readings.Open > 0 && b.Readings.Summarised != a.Readings.Summarised
 	switch was, is := a.Readings.Unreadable, b.Readings.Unreadable; {
 	case r0.Status.Reduce != r.Status.Reduce, doubled(a.Stored, b.Stored),
 		doubled(was.Msgs, is.Msgs), is.Recent(r.at) && !was.Recent(r.at),
+		a.Readings.Unmatched != b.Readings.Unmatched, closed && (b.Readings.Open == 0 || r.at.Sub(r0.at) >= maxRuleDelay),
 		progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
 		return urgent
 	}
@@ -34,7 +37,7 @@ func readingsChange(r0, r *document) int {
 func withoutReadings(list []*document, now time.Time) []*document {
 	raw := func(r *document) bool { return r.Status != nil && r.Status.Raw() }
 	for _, r := range list {
-		if !raw(r) || r.Status.Error == "" && !r.Status.Ledger.Recent(now) {
+		if !raw(r) || r.Status.Error == "" && !r.Status.Ledger.Recent(now) && r.Status.Ledger.Readings.Unmatched == "" {
 			continue
 		}
 		for _, results := range list {

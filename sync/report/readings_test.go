@@ -51,3 +51,22 @@ func TestOlderHubLearnsOfARulesProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestClosedWindowsAreReported(t *testing.T) {
+	now := time.Now()
+	before := readingsRow(now, fleet.Ledger{Readings: fleet.Readings{Summarised: 100, Open: 5}})
+	for _, c := range []struct {
+		after    time.Duration
+		readings fleet.Readings
+		want     int
+	}{
+		{time.Minute, fleet.Readings{Summarised: 100, Open: 9}, unchanged},
+		{time.Second, fleet.Readings{Summarised: 105}, urgent},
+		{time.Second, fleet.Readings{Summarised: 105, Open: 1}, unchanged},
+		{maxRuleDelay, fleet.Readings{Summarised: 105, Open: 1}, urgent},
+	} {
+		if got := readingsRow(now.Add(c.after), fleet.Ledger{Readings: c.readings}).changeSince(before); got != c.want {
+			t.Errorf("%+v: urgency %d", c, got)
+		}
+	}
+}

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
-const year2200 = 7_258_118_400 // Unix seconds
+const year1990, year2200 = 631_152_000, 7_258_118_400 // Unix seconds
 
 // calendar divides time into the periods of windows.
 type calendar struct {
@@ -68,14 +68,15 @@ func ParseTime(text []byte, zone *time.Location) (int64, bool) {
 	return t.UnixNano(), ok && t.Unix() >= 0 && t.Unix() < year2200
 }
 
-// unixTime takes n as seconds, milliseconds, microseconds or nanoseconds, as its size suggests.
+// unixTime takes n as seconds, milliseconds, microseconds or nanoseconds, as its size suggests. What
+// would lie before 1990 is rather an uptime, a day number or a date such as 20240131.
 func unixTime(n decimal.Number) (int64, bool) {
 	whole, billionths, ok := n.Split()
 	perSecond := uint64(1)
 	for whole/perSecond >= 1e11 {
 		perSecond *= 1000
 	}
-	return int64(whole*(1e9/perSecond) + billionths/perSecond), ok && whole/perSecond < year2200
+	return int64(whole*(1e9/perSecond) + billionths/perSecond), ok && whole/perSecond >= year1990 && whole/perSecond < year2200
 }
 
 // The layouts of a time without its offset, and of an offset, by their lengths.

@@ -10,6 +10,10 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
+// admitEvery says which of the untracked readings takes a place in a full table. If each did, a
+// gateway that polls one subject too many would always push out the subject that comes next.
+const admitEvery = 16
+
 // lastSent is what a subject's next reading is compared with.
 type lastSent struct {
 	arrival int64
@@ -27,6 +31,10 @@ func sampleOf(value []byte) sample {
 	if n, ok := number(value); ok {
 		return sample{isNumber: true, number: n}
 	}
+	return digestOf(value)
+}
+
+func digestOf(value []byte) sample {
 	digest := sha256.Sum256(value)
 	return sample{digest: [16]byte(digest[:])}
 }
@@ -35,7 +43,7 @@ func sampleOf(value []byte) sample {
 func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 	var buf [rule.MaxFields]sample
 	samples := buf[:r.width()]
-	found := r.takeSamples(samples, trim(m.Data))
+	found := r.takeSamples(samples, m.Data)
 
 	r.key = append(r.key[:0], m.Subject...)
 	if len(r.key) > maxGroup {
@@ -43,6 +51,13 @@ func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 		r.key = append(append(r.key[:0], ' '), digest[:]...) // no subject has a blank
 	}
 	e := r.table.byKey[string(r.key)]
+	if e == nil && len(r.table.queue) >= r.maxKeys {
+		r.counts.Untracked++
+		if r.counts.Untracked%admitEvery != 1 {
+			r.send(m)
+			return ""
+		}
+	}
 	switch {
 	case e == nil:
 		e = &entry{}
@@ -58,25 +73,39 @@ func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 	}
 	e.arrival, e.samples = m.Arrival, append(e.samples[:0], samples...)
 	r.table.touch(e)
+	r.send(m)
+	return ""
+}
+
+func (r *Reducer) send(m *Reading) {
 	r.counts.Sent++
 	r.emit(Result{strings.Clone(m.Subject), bytes.Clone(m.Header), bytes.Clone(m.Data), m.Time, m.Seq})
-	return ""
 }
 
 // takeSamples fills samples, and reports whether there was anything to compare. A payload that is no
 // JSON object is compared whole, so that a device's "ERR" gets through.
 func (r *Reducer) takeSamples(samples []sample, payload []byte) (found bool) {
-	p, isObject := r.picker.pick(payload)
+	p, isObject := r.picker.pick(trim(payload))
 	if r.rule.Fields == nil || !isObject {
-		samples[0] = sampleOf(payload)
+		samples[0] = r.sampleOfWhole(payload)
 		return true
 	}
 	for i := range samples {
+		r.match(i, p[i] != nil)
 		if !isNull(p[i]) {
 			samples[i] = sampleOf(p[i])
 		}
 	}
 	return p.hasFields()
+}
+
+// sampleOfWhole reads a payload as a number only for a deadband. Binary data may look like a number,
+// or like blanks, and each of its bytes counts.
+func (r *Reducer) sampleOfWhole(payload []byte) sample {
+	if n, ok := number(trim(payload)); ok && r.rule.Deadband != (decimal.Number{}) {
+		return sample{isNumber: true, number: n}
+	}
+	return digestOf(payload)
 }
 
 func (r *Reducer) alike(a, b sample) bool {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"slices"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"petiole/internal/fleet/reduce/decimal"
@@ -47,6 +49,25 @@ type picked [slots][]byte
 
 func (p *picked) hasFields() bool {
 	return slices.ContainsFunc(p[:rule.MaxFields], func(value []byte) bool { return value != nil })
+}
+
+// match notes whether a reading has had the field in a slot.
+func (r *Reducer) match(slot int, found bool) {
+	if found {
+		r.matched |= 1 << slot
+	}
+}
+
+// Unmatched lists, in quotes, the fields that the rule has never found, although it has found others.
+// A field of a summary must have held a number. Such a field is probably mistyped.
+func (r *Reducer) Unmatched() string {
+	var names []string
+	for _, t := range r.picker {
+		if r.matched != 0 && r.matched&(1<<t.slot) == 0 && t.slot != timeSlot {
+			names = append(names, strconv.Quote(t.path.Name()))
+		}
+	}
+	return strings.Join(names, ", ")
 }
 
 // picker finds a rule's fields in a payload.

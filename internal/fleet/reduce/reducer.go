@@ -23,6 +23,7 @@ const (
 
 // Reading is a stored message. A reducer retains none of its memory.
 type Reading struct {
+	Stream       [16]byte // its UID
 	Seq          uint64
 	Time         int64 // the stream's timestamp
 	Arrival      int64 // see [Reducer.Arrival]
@@ -44,6 +45,7 @@ type Counts struct {
 
 	Late           uint64 // readings that arrived outside their window's time
 	Partial        uint64 // summaries that closed early
+	Untracked      uint64 // changes that were sent without a comparison, because the table was full
 	LastUnreadable Unreadable
 }
 
@@ -63,7 +65,7 @@ const (
 	noFields  = "it has none of the rule's fields"
 	noNumber  = "none of the rule's fields holds a number"
 	noTime    = "it lacks the rule's time field"
-	badTime   = "its time field holds no RFC 3339 or Unix time between 1970 and 2199"
+	badTime   = "its time field holds no RFC 3339 time from 1970 to 2199, and no Unix time from 1990 on"
 	badKey    = "the field to group by holds an object or an array"
 	fewTokens = "its subject has fewer tokens than the rule names"
 	longGroup = "its subject and key have more than 256 bytes"
@@ -82,6 +84,8 @@ type Reducer struct {
 	results     []Result
 	resultBytes int
 	dirty       bool
+
+	packed []*entry // the windows of the last batch, until Share
 
 	key, text []byte // scratch space
 }
@@ -110,14 +114,14 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	for r.CloseEarly() {
 	}
 	r.rule, r.ruleText, r.dirty = next, next.String(), true
+	r.matched = 0
 	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, zone: next.Zone}
 }
 
-// MarkRestored puts the time of a restore into all later summaries. A restored stream uses sequences
-// again, so readers could otherwise take a new summary for a repeated one. The caller must first
-// close the windows of the backup.
+// MarkRestored gives all later windows new IDs. A restored stream uses sequences again, and even
+// timestamps if the clock is behind. The caller must first close the windows of the backup.
 func (r *Reducer) MarkRestored(now int64) {
-	r.restored, r.dirty = max(now, r.restored+int64(time.Second)), true
+	r.restored, r.dirty = max(now, r.restored+1), true
 }
 
 // Arrival returns when the next reading arrived. That is its timestamp, unless the clock was set

@@ -1,6 +1,7 @@
 package reduce
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -49,11 +50,12 @@ func (d *driver) commit() {
 	b := d.Take()
 	for _, c := range b.Changes {
 		room -= len(c.Key) + len(c.Value) + changeFraming
-		d.state[c.Key] = c.Value
+		d.state[c.Key] = bytes.Clone(c.Value)
 		if len(c.Value) == 0 {
 			delete(d.state, c.Key)
 		}
 	}
+	d.Share(func(key string) []byte { return d.state[key] })
 	for _, m := range b.Results {
 		room -= len(m.Subject) + len(m.Header) + len(m.Data) + resultFraming
 	}
@@ -78,7 +80,7 @@ func (d *driver) finish() {
 	d.commit()
 }
 
-// A script's lines are "ARRIVAL SUBJECT PAYLOAD", "rule RULE", "restored", or "> SUBJECT RESULT" in the
+// A script's lines are "ARRIVAL SUBJECT PAYLOAD", "rule RULE", or "> SUBJECT RESULT" in the
 // order of sending. Results omit the date 2026-01-01, and the seconds.
 var scripts = []struct {
 	name, rule, script string
@@ -116,7 +118,7 @@ var scripts = []struct {
 		> c 1
 		0s a 2
 		0s b 1
-		> b 1`, Counts{Sent: 5, Unchanged: 1}},
+		> b 1`, Counts{Sent: 5, Unchanged: 1, Untracked: 2}},
 	{"sums are exact", "every=1h stats=min,max,mean,sum", `
 		0s t 0.1
 		1s t "2e-1"
@@ -141,10 +143,6 @@ var scripts = []struct {
 		> x.a {"start":"00:00","end":"01:00","seq":3,"key":null,"count":1,"fields":{"w":{"count":1,"sum":3}}}
 		> x.a {"start":"00:00","end":"01:00","seq":4,"key":"ä\"\n","count":1,"fields":{"v":{"count":1,"sum":4}}}`,
 		Counts{Summarised: 4, Partial: 1}},
-	{"summaries name the last restore", "every=1h stats=sum", `
-		restored
-		0s t 1
-		> t {"start":"00:00","end":"01:00","seq":1,"restored":"00:00","count":1,"fields":{"value":{"count":1,"sum":1}}}`, Counts{Summarised: 1}},
 	{"the clock goes back, and the rule is edited", "every=1h stats=sum", `
 		9h t 1
 		0s t 2
@@ -166,8 +164,6 @@ func TestScripts(t *testing.T) {
 				switch first, rest, _ := strings.Cut(strings.TrimSpace(line), " "); first {
 				case ">":
 					want += rest + "\n"
-				case "restored":
-					d.MarkRestored(epoch)
 				case "rule":
 					d.SetRule(parse(t, rest))
 				default:
@@ -193,23 +189,86 @@ func TestScripts(t *testing.T) {
 
 func TestUnreadableReadingsHaveAReason(t *testing.T) {
 	for _, c := range []struct{ subject, data, reason string }{
-		{"", "\ufeff {\"v\":1,\"t\":1}\r\n\x00", ""},
-		{"", `{"v":1,"t":1`, notObject},
+		{"", "\ufeff {\"v\":1,\"t\":1e9}\r\n\x00", ""},
+		{"", `{"v":1,"t":1e9`, notObject},
 		{"", strings.Repeat(`{"v":`, maxDepth+1) + "1" + strings.Repeat("}", maxDepth+1), notObject},
-		{"", `{"V":1,"t":1}`, noFields},
-		{"", `{"v":true,"t":1}`, noNumber},
+		{"", `{"V":1,"t":1e9}`, noFields},
+		{"", `{"v":true,"t":1e9}`, noNumber},
 		{"", `{"v":1}`, noTime},
 		{"", `{"v":1,"t":"01/02/2024"}`, badTime},
-		{"", `{"v":1,"t":1,"k":[]}`, badKey},
-		{"a", `{"v":1,"t":1}`, fewTokens},
-		{"", `{"v":1,"t":1,"k":"` + strings.Repeat("x", 255) + `"}`, ""},
-		{"", `{"v":1,"t":1,"k":"` + strings.Repeat("x", 256) + `"}`, longGroup},
+		{"", `{"v":1,"t":1e9,"k":[]}`, badKey},
+		{"a", `{"v":1,"t":1e9}`, fewTokens},
+		{"", `{"v":1,"t":1e9,"k":"` + strings.Repeat("x", 255) + `"}`, ""},
+		{"", `{"v":1,"t":1e9,"k":"` + strings.Repeat("x", 256) + `"}`, longGroup},
 	} {
 		d := newDriver(t, "every=1h fields=v time=t by=k tokens=2")
 		d.add(0, cmp.Or(c.subject, "a.b"), c.data)
 		if got := d.Counts().LastUnreadable.Reason; got != c.reason {
 			t.Errorf("%s: %q, want %q", c.data, got, c.reason)
 		}
+	}
+}
+
+func TestEachByteOfARegisterCounts(t *testing.T) {
+	for _, text := range []string{"changes", "changes fields=v"} {
+		d := newDriver(t, text)
+		for v := range 1 << 14 {
+			d.add(0, "big", string([]byte{byte(v >> 8), byte(v)}))
+			d.add(0, "little", string([]byte{byte(v), byte(v >> 8)}))
+		}
+		if c := d.Counts(); c.Sent != c.Reduced() {
+			t.Errorf("%s: %+v", text, c)
+		}
+	}
+}
+
+func TestUnmatchedFields(t *testing.T) {
+	for _, c := range []struct{ rule, readings, want string }{
+		{"changes fields=a,b", ``, ``},
+		{"changes fields=a,b", `{"a":1,"B":1}`, `"b"`},
+		{"changes fields=a,b", `{"a":1} {"b":null}`, ``},
+		{"every=1h fields=a,b by=k", `{"a":1,"b":"12,50"}`, `"k", "b"`},
+		{"every=1h fields=a,b by=k time=t", `{"a":1,"t":1e9} {"b":1,"k":null,"t":1e9}`, ``},
+	} {
+		d := newDriver(t, "changes fields=x,y") // what an earlier rule has found does not count
+		d.add(0, "s", `{"x":1,"y":1}`)
+		d.SetRule(parse(t, c.rule))
+		for data := range strings.FieldsSeq(c.readings) {
+			d.add(0, "s", data)
+			d.commit()
+			d.restart()
+		}
+		if got := d.Unmatched(); got != c.want {
+			t.Errorf("%s on %s: %s, want %s", c.rule, c.readings, got, c.want)
+		}
+	}
+}
+
+func TestHeadersOfSummaries(t *testing.T) {
+	header := func(stream byte, restored bool, seqs ...uint64) string {
+		d := newDriver(t, "every=1h")
+		if restored {
+			d.MarkRestored(epoch)
+		}
+		for _, seq := range seqs {
+			d.commit()
+			d.restart()
+			d.Add(Reading{Stream: [16]byte{stream}, Seq: seq, Time: epoch, Arrival: epoch, Subject: "s", Data: []byte("1")})
+		}
+		d.finish()
+		return string(d.sent[0].Header)
+	}
+	first := header(1, false, 1)
+	if fuller := header(1, false, 1, 2); fuller != first || !IsSummary([]byte(first)) {
+		t.Errorf("one window has the headers %q and %q", first, fuller)
+	}
+	for name, other := range map[string]string{"stream": header(2, false, 1), "restore": header(1, true, 1), "reading": header(1, false, 2)} {
+		if other == first {
+			t.Errorf("another %s gives the same ID", name)
+		}
+	}
+	if got := header(1, false, 1, 301, 601); got != strings.TrimSuffix(first, "\r\n")+"Summary-Last: 601\r\n\r\n" {
+		t.Errorf("scattered readings give %q", got)
 	}
 }
 
@@ -241,7 +300,7 @@ func TestCrashesAndTimersChangeNoByte(t *testing.T) {
 		for i := range uint64(500) {
 			now += rng.Int64N(3) * int64(30*time.Second)
 			data := fmt.Appendf(nil, `{"v":%.2f,"k":%d,"t":%d}`, rng.NormFloat64()*30, rng.IntN(2), now+int64(rng.NormFloat64()*3e11))
-			readings = append(readings, Reading{i + 1, now, now, fmt.Sprint("s.", rng.IntN(5)), nil, data[rng.IntN(20)/19:]})
+			readings = append(readings, Reading{Seq: i + 1, Time: now, Arrival: now, Subject: fmt.Sprint("s.", rng.IntN(5)), Data: data[rng.IntN(20)/19:]})
 			calm.Add(readings[i])
 		}
 		rough.commit()
@@ -270,7 +329,7 @@ func TestCrashesAndTimersChangeNoByte(t *testing.T) {
 func FuzzLoad(f *testing.F) {
 	for _, text := range randomRules {
 		d := newDriver(f, text)
-		d.add(0, "a", `{"v":1,"k":"x","t":1}`)
+		d.add(0, "a", `{"v":1,"k":"x","t":1e9}`)
 		b := d.Take()
 		if _, err := Load(b.Head, maps.All(d.state)); !errors.Is(err, ErrDamaged) {
 			f.Errorf("a missing entry gives %v", err)
@@ -285,7 +344,7 @@ func FuzzLoad(f *testing.F) {
 		if errors.Is(err, ErrDamaged) || errors.Is(err, rule.ErrTooNew) {
 			return
 		}
-		d.add(0, "a", `{"v":2,"k":"x","t":1}`)
+		d.add(0, "a", `{"v":2,"k":"x","t":1e9}`)
 		d.SetRule(d.Rule())
 		d.commit()
 		for _, m := range d.sent {
@@ -302,7 +361,7 @@ func FuzzLoad(f *testing.F) {
 // The picker must find what encoding/json finds.
 func FuzzPayload(f *testing.F) {
 	f.Add(`{ "x" : ["}",{"v":9}] , "\u0076" : -1.5e2 ,"a":{"b":"2","c":"\\"},"k":"\ud800\u0001","t":"2026-01-01T00:00Z" }`)
-	f.Add(`{"a":{"b":1},"a":{},"":0,"v":1,"v":2,"k":false,"t":1.5}`)
+	f.Add(`{"a":{"b":1},"a":{},"":0,"v":1,"v":2,"k":false,"t":1.5e9}`)
 	f.Add(`{}`)
 	for value := range strings.FieldsSeq(`01 - -0 1. .5 1e 1E+2 1e+-2 +1 NaN nul truex null [] [1,] [,] [1} {"a"} {1:1} 1, 1} "\x" "\u12g4" "\u12" "\/" "\" "ä"`) {
 		f.Add(`{"v":` + value + `}`)

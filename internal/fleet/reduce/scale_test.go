@@ -3,6 +3,7 @@ package reduce
 import (
 	"fmt"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ func liveHeap() int64 {
 }
 
 // The worst case has the longest subjects and numbers, all fields and all statistics, and more
-// subjects than fit. The bound covers the reducer. The stream keeps the stored form besides.
+// subjects than fit. The bound covers the reducer and the stored form, which the stream keeps.
 func TestMemoryIsBounded(t *testing.T) {
 	data := strings.ReplaceAll(`{"a":N,"b":N,"c":N,"d":N,"e":N,"f":N,"g":N,"h":N}`, "N", "99999999999999999999")
 	for _, text := range []string{"every=1d stats=min,max,mean,sum,first,last", "changes"} {
@@ -27,12 +28,63 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 		d.commit()
 		d.sent = nil
-		both, keys := liveHeap()-before, len(d.state)
-		d.state = nil
-		alone := liveHeap() - before
-		t.Logf("%s: %.1f MB, with the stored form %.1f MB", d.Rule(), float64(alone)/1e6, float64(both)/1e6)
-		if alone > 25e6 || keys != MaxKeys {
-			t.Errorf("%s: %d bytes for %d keys", text, alone, keys)
+		running := liveHeap() - before
+		d.restart()
+		most := max(running, liveHeap()-before)
+		t.Logf("%s: %.1f MB", d.Rule(), float64(most)/1e6)
+		if most > 25e6 || len(d.state) != MaxKeys {
+			t.Errorf("%s: %d bytes for %d keys", text, most, len(d.state))
+		}
+	}
+}
+
+func TestTooManySubjectsCostLittle(t *testing.T) {
+	d := newDriver(t, "changes")
+	d.maxKeys = 100
+	poll := func(prefix string, subjects, rounds int) (sentInLast uint64) {
+		for range rounds {
+			before := d.Counts().Sent
+			for i := range subjects {
+				d.add(0, fmt.Sprint(prefix, i), "1")
+			}
+			sentInLast = d.Counts().Sent - before
+		}
+		return sentInLast
+	}
+	if sent := poll("old", 110, 5); sent > 12 || d.Counts().Untracked != d.Counts().Sent-100 {
+		t.Errorf("10 subjects too many: %d sent in a round, %+v", sent, d.Counts())
+	}
+	if sent := poll("new", 100, 100); sent > 0 {
+		t.Errorf("%d new subjects have not replaced silent ones", sent)
+	}
+}
+
+// Work is what a reducer allocates and stores, which does not depend on the machine's speed.
+func TestWorkIsLinear(t *testing.T) {
+	work := func(text string, readings, subjects int) [3]uint64 {
+		r := New(parse(t, text))
+		var before, after runtime.MemStats
+		var stored int
+		runtime.ReadMemStats(&before)
+		for i := range readings {
+			r.Add(Reading{Seq: uint64(i), Time: epoch, Arrival: epoch, Subject: strconv.Itoa(1e6 + i%subjects), Data: []byte{'0' + byte(i%7)}})
+			if i%100 == 99 {
+				for _, c := range r.Take().Changes {
+					stored += len(c.Value)
+				}
+			}
+		}
+		runtime.ReadMemStats(&after)
+		return [...]uint64{after.Mallocs - before.Mallocs, after.TotalAlloc - before.TotalAlloc, uint64(stored)}
+	}
+	for _, text := range []string{"every=1h", "changes"} {
+		for _, subjects := range [][2]int{{1, 1}, {1000, MaxKeys}} {
+			few, many := work(text, 5000, subjects[0]), work(text, 50000, subjects[1])
+			for i, name := range []string{"allocations", "allocated bytes", "stored bytes"} {
+				if many[i] > 12*few[i] {
+					t.Errorf("%s on %v subjects: %d %s, and %d for ten times the readings", text, subjects, few[i], name, many[i])
+				}
+			}
 		}
 	}
 }

@@ -49,15 +49,15 @@ func (r *Reducer) Size() int { return r.maxEncoded() + r.resultBytes + r.table.c
 // Dirty reports whether anything has changed since the previous batch.
 func (r *Reducer) Dirty() bool { return r.dirty }
 
-// Take returns the next batch, which then belongs to the caller.
+// Take returns the next batch, whose values the caller must not change.
 func (r *Reducer) Take() Batch {
 	r.entries = uint64(len(r.table.queue))
 	b := Batch{Results: r.results, Changes: slices.Grow([]Change(nil), len(r.table.changed)), Head: r.encode()}
+	r.packed = nil
 	for _, e := range r.table.changed {
 		switch {
 		case !e.removed:
-			r.text = e.encode(r.text[:0], r.rule)
-			b.Changes = append(b.Changes, Change{storedKey(e.id), bytes.Clone(r.text)})
+			b.Changes = append(b.Changes, Change{storedKey(e.id), r.pack(e)})
 		case e.stored:
 			b.Changes = append(b.Changes, Change{Key: storedKey(e.id)})
 		}
@@ -68,13 +68,45 @@ func (r *Reducer) Take() Batch {
 	return b
 }
 
+// pack returns e's stored value. A window then has its statistics only in that form.
+func (r *Reducer) pack(e *entry) []byte {
+	r.text = e.encode(r.text[:0], r.rule)
+	start := len(r.text)
+	for i := range e.fields {
+		r.text = e.fields[i].encode(r.text, r.rule.Stats)
+	}
+	value := bytes.Clone(r.text)
+	if e.fields != nil {
+		e.fields, e.packed, r.packed = nil, value[start:], append(r.packed, e)
+	}
+	return value
+}
+
+func (r *Reducer) unpack(e *entry) {
+	if e.fields == nil {
+		in := varint.NewReader(e.packed) // pack has written it, or Load has checked it
+		e.fields, e.packed = r.decodeFields(&in), nil
+	}
+}
+
+// Share lets the windows of the last batch use the store's immutable copies of their values, so that
+// their statistics are in memory only once.
+func (r *Reducer) Share(stored func(key string) []byte) {
+	for _, e := range r.packed {
+		if value := stored(storedKey(e.id)); bytes.HasSuffix(value, e.packed) {
+			e.packed = value[len(value)-len(e.packed):]
+		}
+	}
+	r.packed = nil
+}
+
 func storedKey(id uint64) string {
 	var buf [maxVarint]byte
 	return string(binary.AppendUvarint(buf[:0], id))
 }
 
 // Load continues from stored batches: the last head, and the keys that their changes leave, in any
-// order. It fails with [ErrDamaged] or [rule.ErrTooNew].
+// order. It retains the values. It fails with [ErrDamaged] or [rule.ErrTooNew].
 func Load(storedHead []byte, state iter.Seq2[string, []byte]) (*Reducer, error) {
 	h, err := decodeHead(storedHead)
 	if err != nil {
@@ -116,19 +148,20 @@ type head struct {
 	lastStamp, lastArrival int64
 	serial                 uint64 // the last id or order given to an entry
 	entries                uint64 // at the time of the batch
-	restored               int64  // see [Reducer.MarkRestored]; stored last, unless it is 0
+	restored               int64  // see [Reducer.MarkRestored]
+	matched                uint64 // a bit for each slot; see [Reducer.Unmatched]
 }
 
 // layout lists the fields in their stored order.
 func (h *head) layout() ([]*uint64, []*int64, []*string) {
 	c, u := &h.counts, &h.counts.LastUnreadable
-	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Unreadable, &c.Late, &c.Partial, &u.Seq, &h.serial, &h.entries},
-		[]*int64{&u.Time, &h.lastStamp, &h.lastArrival},
+	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Unreadable, &c.Late, &c.Partial, &c.Untracked, &u.Seq, &h.serial, &h.entries, &h.matched},
+		[]*int64{&u.Time, &h.lastStamp, &h.lastArrival, &h.restored},
 		[]*string{&u.Reason, &h.ruleText}
 }
 
 func (h *head) maxEncoded() int {
-	return 17*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
+	return 19*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
 }
 
 func (h *head) encode() []byte {
@@ -142,9 +175,6 @@ func (h *head) encode() []byte {
 	}
 	for _, s := range texts {
 		b = appendText(b, *s)
-	}
-	if h.restored != 0 {
-		b = binary.AppendVarint(b, h.restored)
 	}
 	return b
 }
@@ -162,9 +192,6 @@ func decodeHead(stored []byte) (h head, err error) {
 	for _, s := range texts {
 		*s = in.Text()
 	}
-	if in.Len() > 0 {
-		h.restored = in.Int()
-	}
 	if version != stateVersion || in.Failed() || in.Len() > 0 {
 		return head{}, ErrDamaged
 	}
@@ -181,9 +208,10 @@ func (e *entry) maxEncoded() int {
 	if e.removed {
 		return key
 	}
-	return key + len(e.key) + 7*maxVarint + len(e.fields)*(3*maxVarint+5*decimal.MaxEncoded) + len(e.samples)*(1+decimal.MaxEncoded)
+	return key + len(e.key) + len(e.summary) + 8*maxVarint + len(e.fields)*(3*maxVarint+5*decimal.MaxEncoded) + len(e.samples)*(1+decimal.MaxEncoded)
 }
 
+// encode appends all but the statistics.
 func (e *entry) encode(b []byte, r *rule.Rule) []byte {
 	b = binary.AppendUvarint(appendText(b, e.key), e.order)
 	if r.Changes {
@@ -194,13 +222,10 @@ func (e *entry) encode(b []byte, r *rule.Rule) []byte {
 		return b
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, e.end), e.due-e.end)
-	for _, n := range []uint64{e.seq, e.count, e.late} {
+	for _, n := range []uint64{e.seq, e.lastSeq, e.count, e.late} {
 		b = binary.AppendUvarint(b, n)
 	}
-	for i := range e.fields {
-		b = e.fields[i].encode(b, r.Stats)
-	}
-	return b
+	return append(b, e.summary[:]...)
 }
 
 func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, ok bool) {
@@ -215,15 +240,23 @@ func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, ok bool) {
 	} else {
 		e.end = in.Int()
 		e.due = e.end + in.Int()
-		e.seq, e.count, e.late, e.fields = in.Uint(), in.Uint(), in.Uint(), make([]aggregate, r.width())
-		for i := range e.fields {
-			e.fields[i].decode(&in, r.rule.Stats)
-		}
+		e.seq, e.lastSeq, e.count, e.late = in.Uint(), in.Uint(), in.Uint(), in.Uint()
+		in.Fill(e.summary[:])
+		e.packed = value[len(value)-in.Len():]
+		r.decodeFields(&in) // only to check them
 		if _, ok := parseKey(e.key); !ok {
 			in.Fail()
 		}
 	}
 	return e, !in.Failed() && in.Len() == 0 && key == storedKey(id) && max(id, e.order) <= r.serial
+}
+
+func (r *Reducer) decodeFields(in *varint.Reader) []aggregate {
+	fields := make([]aggregate, r.width())
+	for i := range fields {
+		fields[i].decode(in, r.rule.Stats)
+	}
+	return fields
 }
 
 func (s *sample) encode(b []byte) []byte {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -14,6 +13,7 @@ import (
 // closeWindow sends the summary of the window that is due first.
 func (r *Reducer) closeWindow(now int64, partial bool) {
 	e := r.table.pop()
+	r.unpack(e)
 	g, _ := parseKey(e.key) // Load has checked it
 	r.counts.Open -= e.count
 	r.counts.Summarised += e.count
@@ -21,7 +21,7 @@ func (r *Reducer) closeWindow(now int64, partial bool) {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
-	r.emit(Result{Subject: g.subject, Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
+	r.emit(Result{Subject: g.subject, Header: e.header(), Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
 }
 
 // appendSummary writes the JSON itself, so that its bytes do not depend on the version of Go.
@@ -29,10 +29,6 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 	b = r.calendar.format(append(b, `{"start":"`...), g.start)
 	b = r.calendar.format(append(b, `","end":"`...), w.end)
 	b = strconv.AppendUint(append(b, `","seq":`...), w.seq, 10)
-	if r.restored != 0 {
-		b = time.Unix(0, r.restored).UTC().AppendFormat(append(b, `,"restored":"`...), time.RFC3339)
-		b = append(b, '"')
-	}
 	switch {
 	case r.rule.By == nil:
 	case g.kind == byText:

@@ -10,9 +10,14 @@ import (
 
 // window adds up the readings of one group and period. The entry's key names both.
 type window struct {
-	end              int64
-	seq, count, late uint64
-	fields           []aggregate
+	end          int64
+	summary      summaryID
+	seq, lastSeq uint64
+	count, late  uint64
+
+	// A window has its statistics in one of two forms; see [Reducer.Share].
+	fields []aggregate
+	packed []byte // the end of its stored value
 }
 
 // aggregate has the statistics of one field.
@@ -69,7 +74,7 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 	late := m.Arrival < start-wait || m.Arrival >= end+wait
 	e := r.table.byKey[string(r.key)]
 	if e == nil {
-		e = &entry{due: end + wait, window: window{end: end, seq: m.Seq, fields: make([]aggregate, r.width())}}
+		e = &entry{due: end + wait, window: window{end: end, summary: r.identify(m), seq: m.Seq, fields: make([]aggregate, r.width())}}
 		if late {
 			// The window stays open for its remaining length, so a device's wrong clock gives whole
 			// windows. The time is set once, so a stopped clock cannot keep it open.
@@ -77,6 +82,9 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 		}
 		r.insert(e)
 	}
+	r.unpack(e)
+	r.match(bySlot, o.by != nil)
+	e.lastSeq = m.Seq
 	e.count++
 	r.counts.Open++
 	if late {
@@ -84,6 +92,7 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 		r.counts.Late++
 	}
 	for i := range e.fields {
+		r.match(i, o.isNumber[i])
 		if o.isNumber[i] {
 			e.fields[i].add(o.numbers[i], o.time-start)
 		}

@@ -21,10 +21,29 @@ func (s *Sheet) Numbers(columns ...int) (Notation, error) {
 	return s.choose(columns, DecimalPoint, DecimalComma, usual)
 }
 
-// Dates finds out whether the columns have the day or the month first.
+// Dates finds out whether the columns have the day or the month first. It fails if all their dates
+// could also begin with a year of two digits.
 func (s *Sheet) Dates(columns ...int) (Notation, error) {
 	usual := func(cell string) bool { return strings.Contains(cell[:3], ".") }
+	if doubt := s.shortYearFirst(columns, usual); doubt != "" {
+		return nil, fmt.Errorf("the file is ambiguous: %s may begin with the year", doubt)
+	}
 	return s.choose(columns, DayFirst, MonthFirst, usual)
+}
+
+// shortYearFirst names the first cell such as 24-01-31, unless another date rules that order out.
+func (s *Sheet) shortYearFirst(columns []int, usual func(cell string) bool) (place string) {
+	for line, cells := range s.Rows() {
+		for _, i := range columns {
+			switch as := YearFirst(cells[i]); {
+			case as == "" && DayFirst(cells[i])+MonthFirst(cells[i]) != "":
+				return ""
+			case as != "" && place == "" && as != date(cells[i]) && !usual(cells[i]):
+				place = fmt.Sprintf("%.64q in line %d", cells[i], line)
+			}
+		}
+	}
+	return place
 }
 
 // choose returns the notation that some cell demands. It fails if cells demand both, or if none
@@ -104,6 +123,9 @@ func DayFirst(cell string) string { return date(cell, "2 1 2006", "2 1 06") }
 
 // MonthFirst is like [DayFirst] for dates such as 1/31/2024 8:00 AM.
 func MonthFirst(cell string) string { return date(cell, "1 2 2006", "1 2 06") }
+
+// YearFirst is like [DayFirst] for dates such as 24-01-31.
+func YearFirst(cell string) string { return date(cell, "06 1 2") }
 
 var dateParts = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(\w{1,9})[-./ ]+(\w{1,9})[-./, ]+(\d{1,4})(?:[, T]+(\d[\d:.,]+)[ \x{202f}]?([AP]M)?)?$`)

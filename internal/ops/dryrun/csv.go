@@ -27,7 +27,7 @@ type CSV struct {
 // The notations that flags can choose. Without a flag, the file must show which one it has.
 var (
 	decimals = map[string]sheet.Notation{"point": sheet.DecimalPoint, "comma": sheet.DecimalComma}
-	dates    = map[string]sheet.Notation{"dmy": sheet.DayFirst, "mdy": sheet.MonthFirst, "unix": sheet.DecimalPoint}
+	dates    = map[string]sheet.Notation{"dmy": sheet.DayFirst, "mdy": sheet.MonthFirst, "ymd": sheet.YearFirst}
 )
 
 // Files is a dry run on CSV files.
@@ -81,7 +81,9 @@ func (o *CSV) check(r *rule.Rule) error {
 	case o.Decimal != "" && decimals[o.Decimal] == nil:
 		return errors.New("--decimal takes point or comma")
 	case o.Dates != "" && dates[o.Dates] == nil:
-		return errors.New("--dates takes dmy, mdy or unix")
+		return errors.New("--dates takes dmy, mdy or ymd")
+	case o.Zone != "" && r.Time != nil && strings.EqualFold(o.Time, r.Time.Name()) && o.Zone != r.Zone.String():
+		return fmt.Errorf("the rule itself reads the column %q; write zone=%s in the rule, in place of --time-zone", o.Time, o.Zone)
 	}
 	for token := range strings.SplitSeq(o.Subject, ".") {
 		if placeholder(token) == "" && (!subject.ValidLiteral(token) || strings.ContainsAny(token, "{}")) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/decimal"
@@ -75,7 +76,7 @@ func (f *file) open(data []byte) (err error) {
 	}
 	f.date, err = f.notation(dates[f.Dates], f.sheet.Dates, f.times)
 	if err != nil {
-		return fmt.Errorf("%w; choose with --dates dmy or --dates mdy", err)
+		return fmt.Errorf("%w; choose with --dates dmy, mdy or ymd", err)
 	}
 	return nil
 }
@@ -94,9 +95,6 @@ func (f *file) notation(chosen sheet.Notation, detect func(...int) (sheet.Notati
 func (f *file) addRow(line int, cells []string) error {
 	for _, name := range f.times {
 		cell := &cells[f.column[name]]
-		if f.Dates != "unix" && isDoubtfulTime(*cell) {
-			return fmt.Errorf("%q in line %d may be a spreadsheet's day number, a date without separators, or Unix time; save times as 2024-01-31 08:00:00, or add --dates unix", *cell, line)
-		}
 		*cell = cmp.Or(f.date(*cell), *cell)
 	}
 	if f.Time != "" {
@@ -130,17 +128,14 @@ func isNumber(cell string) bool {
 	return ok
 }
 
-// isDoubtfulTime matches a number that has not as many digits as today's Unix times.
-func isDoubtfulTime(cell string) bool {
-	whole, _, _ := strings.Cut(cell, ".")
-	return isNumber(cell) && !slices.Contains([]int{10, 13, 16, 19}, len(whole))
-}
+// breaksToken matches the characters that a cell cannot bring into one token of a subject.
+func breaksToken(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".*>", c) }
 
 func (f *file) subject(cells []string) string {
 	tokens := slices.Clone(f.tokens)
 	for i, token := range tokens {
 		if name := placeholder(token); name != "" {
-			tokens[i] = cmp.Or(strings.Join(strings.Fields(cells[f.column[name]]), "_"), "_")
+			tokens[i] = cmp.Or(strings.Join(strings.FieldsFunc(cells[f.column[name]], breaksToken), "_"), "_")
 		}
 	}
 	return strings.Join(tokens, ".")

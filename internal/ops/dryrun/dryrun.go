@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash"
 	"math"
-	"slices"
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/decimal"
@@ -88,13 +87,12 @@ type Run struct {
 	report  Report
 	digest  hash.Hash
 	show    uint
-	objects bool        // a payload looked like a JSON object
-	unseen  []rule.Path // fields that no summary has had
+	objects bool // a payload looked like a JSON object
 }
 
 // New starts a dry run that keeps the first show results.
 func New(r *rule.Rule, show uint) *Run {
-	return &Run{reducer: reduce.New(r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show, unseen: slices.Clone(r.Fields)}
+	return &Run{reducer: reduce.New(r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show}
 }
 
 // Add takes a stream's message, which arrives at its timestamp.
@@ -126,7 +124,6 @@ func (r *Run) collect() {
 		}
 		r.report.Results.add(m.Subject, m.Header, m.Data)
 		fmt.Fprintf(r.digest, "%s %s\n", m.Subject, m.Data)
-		r.unseen = slices.DeleteFunc(r.unseen, func(p rule.Path) bool { return bytes.Contains(m.Data, []byte(`"`+p.Name()+`":{"count":`)) })
 	}
 }
 
@@ -138,10 +135,11 @@ func (r *Run) Finish() *Report {
 	c, applied := r.reducer.Counts(), r.reducer.Rule()
 	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Unreadable, c.Late, c.Partial}
 	r.report.SHA256 = hex.EncodeToString(r.digest.Sum(nil))
-	if c.Summarised > 0 {
-		for _, path := range r.unseen {
-			r.note("no reading has a number in the field %q", path.Name())
-		}
+	if fields := r.reducer.Unmatched(); fields != "" {
+		r.note("no reading has a usable value in %s", fields)
+	}
+	if c.Untracked > 0 {
+		r.note("there are more than %d subjects, so %d readings were sent without a comparison; divide them among several rules", reduce.MaxKeys, c.Untracked)
 	}
 	if r.objects && applied.Fields == nil && applied.Deadband != (decimal.Number{}) {
 		r.note("the deadband does not apply to whole JSON objects; name their numbers with fields=")

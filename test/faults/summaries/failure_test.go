@@ -43,7 +43,7 @@ func TestNoSaleCountsTwiceAfterARestore(t *testing.T) {
 		for _, m := range p.stored() {
 			var s summary
 			p.Must("decode", json.Unmarshal(m.Data, &s))
-			if key := fmt.Sprint(m.Subject, s.Start, s.Seq); s.Count > largest[key].Count {
+			if key := summaryID(m); s.Count > largest[key].Count {
 				largest[key] = s
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce"
 )
 
 var rulesKind = kind{"rules", "replicated=yes|no", func() activity { return &rules{} }}
@@ -232,10 +232,10 @@ func (r *rules) mayRepeat(s *series, i int) bool {
 
 // tally is a summary in TALLY.
 type tally struct {
-	Start, Restored string
-	Seq, Count      int
-	Key             int `json:",string"`
-	Fields          struct{ Amount struct{ Sum json.Number } }
+	Start      string
+	Seq, Count int
+	Key        int `json:",string"`
+	Fields     struct{ Amount struct{ Sum json.Number } }
 }
 
 // countSummaries adds up TALLY as docs/summaries.md tells readers to.
@@ -250,9 +250,9 @@ func (r *rules) countSummaries(counted map[readingID]int) error {
 		if json.Unmarshal(m.Data, &t) != nil || t.Count == 0 || bytes.Contains(m.Data, []byte("private")) {
 			return leaked("TALLY %d is no summary: %s", m.Sequence, m.Data)
 		}
-		identity := strconv.FormatUint(m.Sequence, 10)
-		if shop, _, _ := strings.Cut(m.Subject, "."); r.c.ever([]*machine{r.c.machine(shop)}, restored) {
-			identity = fmt.Sprintln(m.Subject, t.Start, t.Seq, t.Restored)
+		identity := m.Header.Get(reduce.IDHeader)
+		if shop, _, _ := strings.Cut(m.Subject, "."); kept[identity].Count > 0 && !r.c.ever([]*machine{r.c.machine(shop)}, restored) {
+			return doubled("TALLY %d repeats the ID %q", m.Sequence, identity)
 		}
 		if t.Count > kept[identity].Count {
 			kept[identity] = t

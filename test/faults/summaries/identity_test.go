@@ -1,0 +1,32 @@
+package summaries
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/fleet/reduce"
+	"petiole/storage"
+)
+
+func summaryID(m storage.Message) string {
+	return must(nats.DecodeHeadersMsg(m.Header)).Get(reduce.IDHeader)
+}
+
+// The clock stands still, so the two readings differ in nothing but their stream.
+func TestRecreatedStreamGivesNewIDs(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		for i, rule := range []string{hourly + ",min", hourly} {
+			p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+			p.publish(1)
+			p.await(counts{reduced: uint64(i + 1), open: 1})
+			p.Must("delete", p.js.DeleteStream("APP"))
+			p.export(bySubject(rule))
+			p.await(counts{reduced: uint64(i + 1)})
+		}
+		p.expect("1/1 partial", "1/1 partial")
+		if list := p.stored(); summaryID(list[0]) == summaryID(list[1]) {
+			p.T.Errorf("both summaries have the header %q", list[0].Header)
+		}
+	})
+}
