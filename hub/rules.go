@@ -15,7 +15,12 @@ import (
 // report is the edge's last known state, and may be nil.
 func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
 	if x, ok := endedRule(before, next); ok {
-		return fmt.Errorf("the rule of the export %q would end, and readings that the edge has kept may then reach the hub; nothing is changed: add --force if you mean that", x)
+		return fmt.Errorf("the rule of the export %q would end, and %s; nothing is changed: add --force if you mean that", x, afterEnd(x, next))
+	}
+	for _, x := range next.Exports {
+		if why := backlog(report, x); why != "" && endsChanges(before, x) {
+			return fmt.Errorf("the hub would reject the unsent changes of the export %q, and %s; nothing is changed: wait, or add --force, and they count as lost", x, why)
+		}
 	}
 	if report == nil {
 		return nil
@@ -25,22 +30,41 @@ func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
 			return fmt.Errorf("its version had no rules when it last linked, so the export %q would stall; nothing is changed: upgrade the edge, or add --force, and it keeps its readings until the upgrade", x)
 		}
 		// An edge refuses the plan of a restored hub, but would take this newer one.
-		if x.Reduce == "" && report.Plan != nil && report.Plan.State == plan.Refused && report.Reduces(x.To) {
+		stricter := func(y fleet.Export) bool {
+			return y.To == plan.RawRow(x.To) && !y.Retired && plan.Reveals(y.Reduce, x.Reduce)
+		}
+		if report.Plan != nil && report.Plan.State == plan.Refused && slices.ContainsFunc(report.Exports, stricter) {
 			return fmt.Errorf("it has a rule for the export %q that the hub's plan lacks, as after a restore of the hub; nothing is changed: set the rule again with --reduce, or add --force to end it", x)
 		}
 	}
 	return nil
 }
 
-// endedRule returns an export of before whose rule does not go on in next.
+// endedRule returns an export of before whose rule does not go on in next. Changes do not
+// continue summaries, because they are readings.
 func endedRule(before, next *plan.Plan) (plan.Export, bool) {
 	for _, x := range before.Exports {
-		unreduced := func(y plan.Export) bool { return y.Reduce == "" && y.Conflicts(x) }
-		if x.Reduce != "" && (next.RuleFor(x.To) == "" || slices.ContainsFunc(next.Exports, unreduced)) {
+		unreduced := func(y plan.Export) bool { return plan.Reveals(x.Reduce, y.Reduce) && y.Conflicts(x) }
+		if plan.Reveals(x.Reduce, next.RuleFor(x.To)) || slices.ContainsFunc(next.Exports, unreduced) {
 			return x, true
 		}
 	}
 	return plan.Export{}, false
+}
+
+// afterEnd says what follows if the plan next ends the rule of x.
+func afterEnd(x plan.Export, next *plan.Plan) string {
+	const leak = "readings, also those that the edge has kept, may then reach the hub"
+	if slices.ContainsFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }) {
+		return leak
+	}
+	return fmt.Sprintf("%s; its open windows and unsent results go to an export that has all its subjects, or else count as lost until the edge exports to %s again", leak, x.To)
+}
+
+// endsChanges reports whether x has summaries in place of the changes in the plan before.
+func endsChanges(before *plan.Plan, x plan.Export) bool {
+	was := before.RuleFor(x.To)
+	return was != "" && !plan.Summarises(was) && plan.Summarises(x.Reduce)
 }
 
 // checkReinvited returns an error if a new invitation for a known edge drops one of its rules.
@@ -77,8 +101,11 @@ func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) 
 		if !plan.Summarises(x.Reduce) || plan.Summarises(u.Before.RuleFor(x.To)) {
 			continue
 		}
-		if u.Key != "" && u.Before.RuleFor(x.To) != "" {
-			notes = append(notes, "the changes that its previous rule selects until the edge applies this plan still reach the hub")
+		if u.Key != "" && endsChanges(&u.Before.Plan, x) {
+			notes = append(notes, "the hub rejects the changes that its previous rule selects until the edge applies this plan, and counts them as lost")
+		}
+		if len(all) > 1 && x.Prefix == "" && !x.Origin {
+			notes = append(notes, fmt.Sprintf("the summaries in %s will not name their edge; if several edges have these subjects, add --origin or --prefix '{name}'", x.To))
 		}
 		sends := func(summaries bool) bool {
 			return slices.ContainsFunc(all, func(t devices.Target) bool {

@@ -95,6 +95,8 @@ type export struct {
 	objects    naming
 	log        *slog.Logger
 	ahead      bool // the warning that the edge's clock is ahead has already been logged
+
+	onlySummaries bool // as in the current batch
 }
 
 // Ingest implements transfer.Target. It ignores its context argument, and uses the context that was
@@ -103,6 +105,7 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
 	x.fill(in, b)
+	x.onlySummaries = b.OnlySummaries
 	if slices.ContainsFunc(in.Msgs, x.rewrites) {
 		return x.writeRewritten(*in, done)
 	}

@@ -4,13 +4,19 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/jetstream/command"
 	"petiole/sync/frame"
 )
 
 // rewrites reports whether the hub has to change a message before storing it.
 func (x *export) rewrites(m command.IngestMsg) bool {
-	return hasReserved(m) || x.objects.changes(m.Subject)
+	return hasReserved(m) || x.objects.changes(m.Subject) || x.rejects(m)
+}
+
+// rejects reports whether a gap must take the message's place.
+func (x *export) rejects(m command.IngestMsg) bool {
+	return x.onlySummaries && !reduce.IsSummary(m.Header)
 }
 
 // rewrite removes a message's reserved headers. If the message describes an object of an object
@@ -64,15 +70,20 @@ func (x *export) cutRewritten(rest *command.Ingest) *command.Ingest {
 	m := &rest.Msgs[i]
 	chain := rest.ChainAt(m.Seq)
 	x.rewrite(m)
-	if m.Seq == rest.Through {
-		return nil
-	}
 	gaps := 0
 	for gaps < len(rest.Gaps) && rest.Gaps[gaps].First < m.Seq {
 		gaps++
 	}
 	part := *rest
 	part.Through, part.Chain, part.Msgs, part.Gaps = m.Seq, chain, rest.Msgs[:i+1], rest.Gaps[:gaps]
+	if x.rejects(*m) { // it must not reach the log either
+		part.Msgs = part.Msgs[:i]
+		part.Gaps = append(slices.Clip(part.Gaps), command.Gap{First: m.Seq, Last: m.Seq, Reason: uint8(frame.GapDeleted)})
+	}
+	if m.Seq == rest.Through {
+		rest.Msgs, rest.Gaps = part.Msgs, part.Gaps
+		return nil
+	}
 	rest.First, rest.PrevChain, rest.Msgs, rest.Gaps = m.Seq+1, chain, rest.Msgs[i+1:], rest.Gaps[gaps:]
 	return &part
 }

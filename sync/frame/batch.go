@@ -73,6 +73,9 @@ type Batch struct {
 	Chain       Chain // hash chain after the sequence Through
 	Gaps        []Gap
 	Msgs        []Msg
+
+	// OnlySummaries is not sent. The hub sets it if its stream must reject all other messages.
+	OnlySummaries bool
 }
 
 // MaxRecords bounds the records in a batch. A decoded record takes many times its wire size in

@@ -237,6 +237,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 		if fe := c.checkBatch(&in.o, &p.batch); fe != nil {
 			in.withdraw(fe)
 		}
+		p.batch.OnlySummaries = c.onlySummaries(in.o.To)
 		in.mu.Lock()
 		denied := in.denied != nil
 		if !denied {

@@ -116,10 +116,10 @@ func (c *Receiver) Close() {
 // Review ends the exports that the edge's current rights no longer allow.
 func (c *Receiver) Review() {
 	for _, in := range c.intakes() {
-		if !c.id.MayWrite(in.o.To) {
-			in.withdraw(frame.Errorf(frame.CodeDenied, "user %q may not write stream %q of the hub any more: %s", c.id.User, in.o.To, c.id.Remedy(in.o.To)))
-		} else if fe := c.checkOffer(&in.o); fe != nil {
+		if fe := c.checkOffer(&in.o); fe != nil {
 			in.withdraw(fe)
+		} else if !c.id.MayWrite(in.o.To) {
+			in.withdraw(frame.Errorf(frame.CodeDenied, "user %q may not write stream %q of the hub any more: %s", c.id.User, in.o.To, c.id.Remedy(in.o.To)))
 		} else if o := in.o; c.id.Enforce(&o) {
 			in.stop(&frame.Error{Code: frame.CodeOrder, Text: "the edge's invitation has another prefix or origin now; the export goes on with these"})
 		}

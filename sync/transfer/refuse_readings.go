@@ -1,7 +1,11 @@
 package transfer
 
 import (
+	"slices"
+	"strings"
+
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
@@ -18,38 +22,52 @@ func (c *Receiver) planned() []plan.Export {
 	return nil
 }
 
-// checkOffer refuses an offer of anything but results for a stream that has a rule.
+// checkOffer refuses an offer of anything but results for a stream that has a rule. An edge that
+// is too old for the rule also offers to streams that its plan has given up. No right would help it.
 func (c *Receiver) checkOffer(o *frame.Offer) *frame.Error {
 	for _, x := range c.planned() {
-		if x.Reduce != "" && x.To == o.To && o.Stream != plan.ReducedStream(x.To) {
+		if x.Reduce == "" || offersResults(o) {
+			continue
+		}
+		if x.To == o.To || !c.s.Has(frame.FeatureRules) && !c.id.MayWrite(o.To) {
 			return c.refuseReadings(x)
 		}
 	}
 	return nil
 }
 
-// checkBatch refuses a rule's readings on their way to another stream, which the previous plan may
-// name. After the edge has applied its plan, such an export is its owner's choice.
+// checkBatch refuses a rule's readings that the previous plan sends to another stream, or as changes.
+// After the edge has applied its plan, an export to another stream is its owner's choice.
 func (c *Receiver) checkBatch(o *frame.Offer, b *frame.Batch) *frame.Error {
 	for _, x := range c.planned() {
-		if x.Reduce != "" && o.Stream != plan.ReducedStream(o.To) && hasReadings(x, o, b) && !c.opts.PlanApplied() {
+		if x.Reduce != "" && hasReadings(x, o, b) && !c.opts.PlanApplied() {
 			return c.refuseReadings(x)
 		}
 	}
 	return nil
 }
 
-// hasReadings reports whether the batch has a message that x selects.
+// hasReadings reports whether the batch may have a reading that the rule of x withholds.
 func hasReadings(x plan.Export, o *frame.Offer, b *frame.Batch) bool {
-	for _, pattern := range x.Subjects {
-		for i := range b.Msgs {
-			if subject.Matches(pattern, b.Msgs[i].Subject) {
-				return true
-			}
-		}
+	selected := func(m frame.Msg) bool { return len(x.Subjects) > 0 && subject.Matches(x.Subjects[0], m.Subject) }
+	if !offersResults(o) {
+		return x.Stream == o.Stream || slices.ContainsFunc(b.Msgs, selected)
 	}
-	return x.Stream == o.Stream
+	return plan.Summarises(x.Reduce) && slices.ContainsFunc(b.Msgs, func(m frame.Msg) bool {
+		return isChange(m) && (x.To == o.To || x.Stream != "" || selected(m))
+	})
 }
+
+// onlySummaries reports whether the plan has summaries for a stream. Once the edge has applied it,
+// the hub rejects the changes of an earlier rule. To refuse them would block the summaries behind them.
+func (c *Receiver) onlySummaries(to string) bool {
+	return slices.ContainsFunc(c.planned(), func(x plan.Export) bool { return x.To == to && plan.Summarises(x.Reduce) })
+}
+
+// offersResults also holds for the last results of a rule that had another stream at the hub.
+func offersResults(o *frame.Offer) bool { return strings.HasPrefix(o.Stream, plan.ReducedPrefix) }
+
+func isChange(result frame.Msg) bool { return !reduce.IsSummary(result.Header) }
 
 func (c *Receiver) refuseReadings(x plan.Export) *frame.Error {
 	remedy := "they wait until the edge applies that export; `edge plan` shows why it has not"

@@ -130,6 +130,59 @@ func TestHubRefusesReadingsUntilTheRuleApplies(t *testing.T) {
 	}
 }
 
+func TestNoChangeReachesTheHubOnceSummariesAreSet(t *testing.T) {
+	runGuardedPlant(t, "link { plan: ask }", plantExport("TEMPS", "changes"), func(p *guardedPlant) {
+		p.measure(1, "20", 5*time.Second)
+		p.Must("edit the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
+		for i := range 3 {
+			p.measure(1, fmt.Sprint(privateText, i), time.Second)
+		}
+		p.await("the stall", func(e fleet.Edge, _ fleet.Ledger) bool { return strings.Contains(e.Advice, "takes no readings") })
+
+		p.hub.Stop() // so that changes and a summary share a batch
+		var report uplink.PlanReport
+		p.Must("look at the plan", p.edge.Do(uplink.PlanCommand, nil, &report))
+		p.Must("accept it", p.edge.Do(uplink.AcceptPlanCommand, report.Latest.ID, &report))
+		time.Sleep(5 * time.Second)
+		p.measure(2, privateReading, 15*time.Second)
+		p.hub.Start()
+		p.await("the loss", func(e fleet.Edge, _ fleet.Ledger) bool { return strings.Contains(e.Advice, "rejected 3 results") })
+		p.awaitSummarised(2)
+		for name, contents := range p.hub.Snapshot() {
+			if strings.Contains(string(contents), privateText) {
+				p.T.Errorf("the hub's file %s has a reading", name)
+			}
+		}
+	})
+}
+
+func TestFieldThatIsNeverFound(t *testing.T) {
+	runGuardedPlant(t, "", plantExport("TEMPS", "changes fields=temp,alarm"), func(p *guardedPlant) {
+		p.measure(3, `{"temp":1}`, time.Second)
+		p.await("the advice", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Act && strings.Contains(e.Advice, `"alarm"`) })
+		if st, err := p.edge.Status(); err != nil || len(st.Troubles()) == 0 {
+			p.T.Errorf("the edge passes its check: %v", err)
+		}
+		p.measure(1, `{"alarm":1}`, 0)
+		p.await("its end", func(e fleet.Edge, _ fleet.Ledger) bool { return e.State == fleet.InStep })
+	})
+}
+
+func TestRuleInANamedAccount(t *testing.T) {
+	const settings = `accounts { A { jetstream: enabled, users: [{ user: u, password: p }] } }, no_auth_user: u
+		exports: [{ account: A, subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
+	runGuardedPlant(t, settings, devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+		p.measure(5, privateReading, 0)
+		p.edge.PowerCut()
+		p.edge.Start()
+		p.awaitSummarised(5)
+		p.await("the ledger", func(e fleet.Edge, l fleet.Ledger) bool { return e.State == fleet.InStep && l.Readings.Summarised == 5 })
+		if _, ok := p.edge.Node().Engine.StreamOf("A", "REDUCED_TEMPS"); !ok {
+			p.T.Error("the results are not in the account")
+		}
+	})
+}
+
 func TestNoPlanReachesDeniedReadings(t *testing.T) {
 	const deny = `link { deny: "plant.>" }` + "\n"
 	const own = `exports: [{ subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
@@ -185,8 +238,8 @@ func TestHubShowsUnreadableAndReplacedReadings(t *testing.T) {
 		token, err := p.hub.Replace("plant")
 		p.Must("replace", err)
 		p.Must("join", p.Edge("", "spare").Join(token))
-		p.await("the loss", func(_ fleet.Edge, l fleet.Ledger) bool {
-			return l.Lost[fleet.EdgeReplaced].Msgs == 4 && l.Readings.Open == 0 && l.Acknowledged() == 5
+		p.await("the loss", func(e fleet.Edge, l fleet.Ledger) bool {
+			return strings.Contains(e.Advice, "may count twice") && l.Lost[fleet.EdgeReplaced].Msgs == 4 && l.Readings.Open == 0 && l.Acknowledged() == 5
 		})
 	})
 }

@@ -60,16 +60,40 @@ func (p *Plan) RuleFor(to string) string {
 	return ""
 }
 
-// RuleBypasses returns a warning for each live entry that carries a rule's readings to the hub.
+// Reveals reports whether the rule next, or none, sends readings that the rule before withholds by
+// its kind.
+func Reveals(before, next string) bool {
+	return before != "" && next == "" || Summarises(before) && !Summarises(next)
+}
+
+// RuleBypasses returns a warning for each other entry that may carry a rule's readings to the hub.
+// Only the edge knows which subjects its streams have.
 func (p *Plan) RuleBypasses() (warnings []string) {
 	for _, x := range p.Exports {
+		warn := func(format string, entry fmt.Stringer) {
+			warnings = append(warnings, fmt.Sprintf(format, entry, x)+"; remove it if they must stay at the edge")
+		}
 		for _, l := range p.Live {
-			if x.Reduce != "" && l.IsUp() && subject.AnyOverlap(x.Subjects, []string{l.Up}) {
-				warnings = append(warnings, fmt.Sprintf("the entry %q still carries the readings of %q to subscribers at the hub; remove it if they must stay at the edge", l, x))
+			switch {
+			case x.Reduce == "" || !l.IsUp():
+			case x.Stream != "":
+				warn("the entry %q still carries the readings of %q, if that stream has its subjects", l)
+			case subject.AnyOverlap(x.Subjects, []string{l.Up}):
+				warn("the entry %q still carries the readings of %q to subscribers at the hub", l)
+			}
+		}
+		for _, y := range p.Exports {
+			if Reveals(x.Reduce, y.Reduce) && x.Stream+y.Stream != "" && !keyed(y.Stream) {
+				warn("the export %q still sends the readings of %q, if the edge stores them in its stream", y)
 			}
 		}
 	}
 	return warnings
+}
+
+// keyed reports whether a stream is a bucket or an object store.
+func keyed(stream string) bool {
+	return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, "OBJ_")
 }
 
 func countRules(exports []Export) (n int) {
@@ -105,9 +129,6 @@ func (x Export) CheckRule(others []Export) error {
 
 func (x Export) validateRule() error {
 	r, err := rule.Parse(x.Reduce)
-	keyed := func(stream string) bool {
-		return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, "OBJ_")
-	}
 	switch {
 	case err != nil:
 		return err

@@ -50,6 +50,7 @@ func runRules(ctx context.Context, old, now rig.Programs, dir string) error {
 		{"old programs export readings", r.begin},
 		{"a new hub sets a rule for the old edge", r.setRule},
 		{"the hub refuses the old edge's readings", r.stall},
+		{"the advice holds if the rule has another stream", r.retarget},
 		{"the upgraded edge reduces them", r.upgradeEdge},
 		{"neither end can be downgraded", r.downgrade},
 		{"an old edge joins, and ignores the rule", func(ctx context.Context) error { return r.replace(ctx, old.Edge) }},
@@ -124,6 +125,16 @@ func (r *reducing) setRule(ctx context.Context) error {
 func (r *reducing) stall(ctx context.Context) error {
 	const advice = "takes no readings: upgrade the edge"
 	return errors.Join(r.sell(), awaitOutput(ctx, advice, r.site.EdgeCommand, "status"), awaitOutput(ctx, advice, r.site.HubCommand, "edges", "show", shopName))
+}
+
+// retarget takes the right to its former stream from the old edge for a while.
+func (r *reducing) retarget(ctx context.Context) error {
+	set := func(export string) error {
+		_, err := r.site.HubCommand(ctx, "edges", "set", shopName, "--export", export, "--reduce", rule, "--force")
+		return err
+	}
+	const advice = `_NEW" has a rule, so the hub takes no readings: upgrade the edge`
+	return errors.Join(set(ruleExport+"_NEW"), awaitOutput(ctx, advice, r.site.EdgeCommand, "status"), set(ruleExport))
 }
 
 func (r *reducing) upgradeEdge(ctx context.Context) error {
