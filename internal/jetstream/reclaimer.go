@@ -63,7 +63,9 @@ func (rc *reclaimer) hasVictims() bool {
 type victimKind int
 
 const (
-	delivered victimKind = iota // messages that the hub already has
+	spareReadings victimKind = iota // reduced readings that a rule keeps by default
+	spareResults                    // delivered results that a rule keeps by default
+	delivered                       // other messages that the hub already has
 	hiddenImport
 	importedStream
 	importedBucket
@@ -71,6 +73,18 @@ const (
 )
 
 func (k victimKind) isImport() bool { return k > delivered && k < unsent }
+
+// spareKind returns the kind of the messages that s has only for a keep duration.
+func spareKind(s *Stream) victimKind {
+	configured := func(h command.Hold) bool { return h.Rules.Keep() > 0 && h.Rules&command.HoldYields == 0 }
+	switch {
+	case slices.ContainsFunc(s.Holds(), configured):
+		return delivered
+	case s.replica.Config().IsDerived():
+		return spareResults
+	}
+	return spareReadings
+}
 
 // victim is a stream from which messages can be evicted to make room.
 type victim struct {
@@ -94,7 +108,7 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 			continue
 		}
 		if oldest, ok := svc.Expiry.Spare(false); ok {
-			list = append(list, victim{s, svc.Expiry, delivered, oldest})
+			list = append(list, victim{s, svc.Expiry, spareKind(s), oldest})
 		} else if !own {
 			continue
 		} else if s.replica.Config().Import != nil && s.State().Msgs > 0 {
@@ -296,8 +310,8 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	for i := range list {
 		v := &list[i]
 		// If the stream that needs room has messages that the hub already has, evict those and
-		// leave the other streams alone, unless the disk is already full.
-		reuses := own >= 0 && list[own].kind == delivered && !rc.space.Full.Load()
+		// leave the other streams alone, unless their kind goes first or the disk is already full.
+		reuses := own >= 0 && list[own].kind <= min(v.kind, delivered) && !rc.space.Full.Load()
 		if v.kind == unsent || reuses || rc.free() >= diskLow+int64(n) && !space.NoAddresses(rc.space.Tight()) {
 			break
 		}

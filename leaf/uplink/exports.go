@@ -35,14 +35,17 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 	return list, choices
 }
 
-// withLeftovers adds an export for the last results of each removed rule, if another export to their
-// stream at the hub remains.
+// withLeftovers adds an export for the last results of each removed rule that has an heir; see
+// [transfer.Heirs].
 func withLeftovers(e *jetstream.Engine, exports []transfer.Export) []transfer.Export {
 	list := slices.Clone(exports)
 	for _, x := range exports {
 		results := x.OfResults()
-		if export.HasDerived(e, x.Account, results.To) && !byName(list)(cmp.Or(x.Account, accounts.Global), results.Stream, results.To) {
-			list = append(list, results)
+		for _, name := range export.DerivedFor(e, x.Account, results.To) {
+			results.Stream = name
+			if !byName(list)(cmp.Or(x.Account, accounts.Global), name, results.To) {
+				list = append(list, results)
+			}
 		}
 	}
 	return list
@@ -64,7 +67,7 @@ func byName(exports []transfer.Export) export.Named {
 func (u *Uplink) settleExports(c *config.Config) {
 	if u.node.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
-		export.SettleRules(u.node.Engine, transfer.Rules(exports), u.node.Log)
+		export.SettleRules(u.node.Engine, transfer.Rules(exports), transfer.Heirs(exports), u.node.Log)
 		exports = withLeftovers(u.node.Engine, exports)
 		for i := range exports {
 			if choice, bySubject := exports[i].BySubject(); !bySubject && !choice.Results {

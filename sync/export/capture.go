@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -200,6 +201,9 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 		if err == nil && first == c.Subjects[0] {
 			err = s.former(c, parts, unchecked, &found)
 		}
+		if err == nil {
+			err = s.checkSeparated(c, found.Stream)
+		}
 	})
 	return found, err
 }
@@ -284,7 +288,7 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !subject.AnyOverlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // a hold without subjects applies to the whole stream
-		ended = captureOf(st) == h.To && closed(st)
+		ended = strings.TrimSuffix(captureOf(st), handedOver) == h.To && closed(st)
 	}
 	if !ended || s.named(st.Account(), st.Name(), h.To) {
 		return false

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
 )
 
@@ -68,15 +69,29 @@ func HasReadings(src Source) bool {
 	return ok && plan.IsRawRow(strings.TrimSuffix(captureOf(st), handedOver))
 }
 
-// HasDerived reports whether an export to the hub's stream to has a derived stream, which may be
-// offline.
-func HasDerived(e *jetstream.Engine, account, to string) bool {
+// HasOrigins reports whether src is a mirror or has sources.
+func HasOrigins(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && len(st.SharedConfig().Origins()) > 0
+}
+
+// DerivedFor returns the sorted names of the derived streams whose results go to the hub's stream to.
+// Its own may be offline.
+func DerivedFor(e *jetstream.Engine, account, to string) (names []string) {
 	account = cmp.Or(account, accounts.Global)
-	if st, ok := e.StreamOf(account, plan.ReducedStream(to)); ok {
-		return st.SharedConfig().IsDerived()
+	for _, st := range e.StreamsOf(account) {
+		if targetOf(st) == "" {
+			continue
+		}
+		if h, held := resultsHold(st); targetOf(st) == to || held && h.To == to {
+			names = append(names, st.Name())
+		}
 	}
-	spec, ok := e.OfflineSpec(account, plan.ReducedStream(to))
-	return ok && spec.Config.IsDerived()
+	if spec, ok := e.OfflineSpec(account, plan.ReducedStream(to)); ok && spec.Config.IsDerived() {
+		names = append(names, spec.Config.Name)
+	}
+	slices.Sort(names)
+	return names
 }
 
 // targetOf returns the hub's stream for which st has results, or "".
@@ -90,17 +105,23 @@ func ruleOf(st *jetstream.Stream, rules []Rule) *Rule {
 	return nil
 }
 
+// HeirOf returns the export of results that takes over from an export whose rule has ended.
+type HeirOf func(ended Spec) (SubjectExport, bool)
+
 // SettleRules makes the derived streams match the configured rules. Call it before [InheritBacklog]
 // and [Settle], which pass unreduced readings on to other exports.
-func SettleRules(e *jetstream.Engine, rules []Rule, log *slog.Logger) {
+func SettleRules(e *jetstream.Engine, rules []Rule, heirOf HeirOf, log *slog.Logger) {
 	states := Meta(e.Meta()).(meta)
 	defer states.Close() // nothing was written lazily, so an error of Close does not matter
 	store := &ledgerStore{states: states, log: log}
+	if err := store.noteBackup(e); err != nil {
+		log.Warn("the backlog of the restored backup is not recorded; a new rule may reduce readings that the hub has", "err", err)
+	}
 	for _, st := range e.Streams() {
 		if targetOf(st) == "" {
 			continue
 		}
-		if err := settleDerived(e, st, ruleOf(st, rules), store); err != nil {
+		if err := settleDerived(e, st, ruleOf(st, rules), heirOf, store); err != nil {
 			log.Error("the state of an export's rule cannot be brought up to date; the next start tries again", "stream", label(st), "err", err)
 		}
 	}
@@ -112,7 +133,7 @@ func SettleRules(e *jetstream.Engine, rules []Rule, log *slog.Logger) {
 }
 
 // settleDerived prepares one derived stream. rule is nil if it has none any more.
-func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, store *ledgerStore) error {
+func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf HeirOf, store *ledgerStore) error {
 	r, err := loadReduction(st)
 	if err != nil {
 		return err
@@ -121,12 +142,23 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, store 
 	if restored {
 		r.Restore, r.BackupEnds = store.lastRestore(), map[string]uint64{}
 	}
-	for _, raw := range e.StreamsOf(st.Account()) {
-		h, held := holdFor(raw, plan.RawRow(targetOf(st)))
-		if held && restored {
+	streams, row := e.StreamsOf(st.Account()), plan.RawRow(targetOf(st))
+	for _, raw := range streams {
+		if _, held := holdFor(raw, row); held && restored {
 			r.BackupEnds[uidOf(raw)] = raw.Opened()
 		}
-		// A crash may have left the hold behind. An heir would then send reduced readings.
+	}
+	ends := !r.Ended && r.Step > 0 && (rule == nil || r.core != nil && r.Ledger != rule.key())
+	if ends && r.core != nil && r.BackupEnds != nil {
+		err = r.finishBackup(streams)
+	} else if restored {
+		err = r.write(context.Background(), r.take(), service.IntoReserve)
+	}
+	if err != nil {
+		return err
+	}
+	for _, raw := range streams { // a crash may have left a hold behind, and an heir would then send reduced readings
+		h, held := holdFor(raw, row)
 		if p, _ := r.position(uidOf(raw)); held && p.Through > h.Through {
 			h.Through = p.Through
 			if err := raw.Hold(&h); err != nil {
@@ -134,19 +166,57 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, store 
 			}
 		}
 	}
+	sent := r.Sent
+	if h, held := resultsHold(st); held {
+		r.Sent = max(h.Through, acknowledged(store.states, st, h.To))
+	}
 	switch {
-	case r.Ended: // a crash may have kept this from the ledger
-		return store.endReduction(r.Ledger, r.totals())
-	case r.Step > 0 && (rule == nil || r.core != nil && r.Ledger != rule.key()):
-		r.Sent = acknowledged(store.states, st, targetOf(st))
-		if err := r.end(); err != nil {
+	case ends:
+		err = r.end()
+	case !r.Ended:
+		return nil
+	case r.Sent != sent: // the hold may be about to end
+		err = r.write(context.Background(), r.take(), service.IntoReserve)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(store.endReduction(r.Ledger, r.totals()), r.passResults(heirOf, store))
+}
+
+// resultsHold returns the hold of the export that sends a derived stream.
+func resultsHold(st *jetstream.Stream) (Hold, bool) {
+	for _, h := range st.Holds() {
+		if h.Rules&command.HoldFrees != 0 {
+			return h, true
+		}
+	}
+	return Hold{}, false
+}
+
+// passResults gives the last results of an ended rule to its heir.
+func (r *Reduction) passResults(heirOf HeirOf, store *ledgerStore) error {
+	st := r.derived
+	var ended Spec
+	_, _ = store.get(recordPrefix+r.Ledger, &ended) // get logs the error
+	ended.Account, ended.To = st.Account(), targetOf(st)
+	heir, found := heirOf(ended)
+	if !found {
+		return nil
+	}
+	if old, held := resultsHold(st); held && old.To != heir.To {
+		old.Rules = command.HoldEnds
+		if err := st.Hold(&old); err != nil {
 			return err
 		}
-		return store.endReduction(r.Ledger, r.totals())
-	case restored:
-		return r.write(context.Background(), r.take(), service.IntoReserve)
 	}
-	return nil
+	if _, held := holdFor(st, heir.To); held {
+		return nil
+	}
+	h := heir.Hold(&Location{})
+	h.Through = r.Sent
+	rejoin(store.states, st, h.To, h.Through, store.log)
+	return st.Hold(&h)
 }
 
 // key returns the key of the readings' ledger.
@@ -165,7 +235,7 @@ func (s engine) DeleteEnded(rules []Rule, count func()) (err error) {
 		if failed != nil || r.core != nil { // SettleRules has logged why the rule could not end
 			continue
 		}
-		h, held := holdFor(st, targetOf(st))
+		h, held := resultsHold(st)
 		if !held {
 			h.Through = r.Sent
 		}

@@ -7,9 +7,9 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// keepReadings is the default keep of a rule's captured readings. One mistyped field makes all of them
-// unreadable, and nothing else has them.
-const keepReadings = 7 * 24 * time.Hour
+// ruleKeep is the default keep of a rule's captured readings and of its results. One mistyped field
+// makes all readings unreadable, and nothing computes the results again for a restored hub.
+const ruleKeep = 7 * 24 * time.Hour
 
 // Hold is a rule that makes a stream keep an export's unsent messages. It says up to which sequence
 // the hub has the messages, and how limits treat the later ones.
@@ -74,8 +74,8 @@ func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 func (c *SubjectExport) Hold(found *Location) Hold {
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured || c.Results
-	if captured && c.Keep == 0 && plan.IsRawRow(c.To) {
-		hold.Rules = command.HoldKeep(keepReadings)
+	if captured && c.Keep == 0 && (c.Results || plan.IsRawRow(c.To)) {
+		hold.Rules = command.HoldKeep(ruleKeep) | command.HoldYields
 	}
 	if c.OnFull == Reject || captured && c.OnFull == "" {
 		hold.Rules |= command.HoldLimits

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -107,7 +108,7 @@ func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 // that the hub already has.
 func (s locator) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
-		if !s.yields(st, &h) {
+		if !s.yields(st, &h) && len(s.rulesIn(st, &h)) == 0 {
 			continue
 		}
 		if through := min(acknowledged(states, st, h.To), st.State().Last); through > h.Through {
@@ -184,35 +185,19 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 	}
 }
 
-// handOver passes the unsent messages in the stream of a removed export to the exports that now
+// handOver passes the unsent messages in a retired capture stream to the exports that now
 // list their subjects. It returns the number of messages that no export takes over.
 func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
 	for _, old := range st.Holds() {
-		if !s.gone(st, &old) {
-			continue
+		gone := s.gone(st, &old)
+		heirs := s.choices
+		if !gone {
+			heirs = s.rulesIn(st, &old)
 		}
-		var taken []string
-		for i := range s.choices {
-			heir, n := s.heir(st, &old, &s.choices[i], states)
-			if n == 0 {
-				continue
-			}
-			rejoin(states, st, heir.To, heir.Through, log)
-			if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
-				return stranded, err
-			}
-			taken = append(taken, s.choices[i].Subjects...)
-			log.Info("captured messages go to the export that names their subjects now", "now_to", heir.To, "messages", n)
+		if err := s.passBacklog(st, &old, heirs, states, log); err != nil {
+			return stranded, err
 		}
-		if len(taken) > 0 {
-			if old.Subjects = remainder(st, &old, taken); len(old.Subjects) == 0 {
-				old.Rules = command.HoldEnds
-			}
-			if err := st.Hold(&old); err != nil {
-				return stranded, err
-			}
-		}
-		if old.Rules != command.HoldEnds {
+		if gone && old.Rules != command.HoldEnds {
 			n, _ := st.Pending(old.Subjects, old.Through)
 			stranded += n
 		}
@@ -220,13 +205,94 @@ func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Log
 	return stranded, nil
 }
 
+// passBacklog gives each of the heirs its share of the unsent messages under old, and narrows old to
+// the rest. The stream must take no more messages for old.
+func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExport, states StateStore, log *slog.Logger) error {
+	var taken []string
+	for i := range heirs {
+		heir, n := s.heir(st, old, &heirs[i], states)
+		if n == 0 {
+			continue
+		}
+		rejoin(states, st, heir.To, heir.Through, log)
+		if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
+			return err
+		}
+		taken = append(taken, heirs[i].Subjects...)
+		log.Info("captured messages go to the export that names their subjects now", "now_to", heir.To, "messages", n)
+	}
+	if len(taken) == 0 {
+		return nil
+	}
+	rest := *old
+	if !s.gone(st, old) { // it goes on keeping what it has sent
+		rest.Through = 0
+	}
+	old.Subjects = remainder(st, &rest, taken)
+	if len(old.Subjects) == 0 {
+		old.Rules = command.HoldEnds
+	}
+	return st.Hold(old)
+}
+
+// rulesIn returns the rules that have readings among the unsent messages of another export by subject,
+// whose hold is h.
+func (s locator) rulesIn(st *jetstream.Stream, h *Hold) (rules []SubjectExport) {
+	for _, c := range s.choices {
+		if !plan.IsRawRow(c.To) || c.To == h.To || c.account() != st.Account() || s.named(st.Account(), st.Name(), h.To) {
+			continue
+		}
+		if (selection{subjects: shareOf(&c, h)}).count(st, h.Through) > 0 {
+			rules = append(rules, c)
+		}
+	}
+	return rules
+}
+
+// separateReadings keeps an export from sending its backlog on subjects that a rule has taken from it.
+// Its capture stream is retired like that of a removed export, and it gets a new one.
+func (s locator) separateReadings(st *jetstream.Stream, states StateStore, log *slog.Logger) {
+	for _, h := range st.Holds() {
+		var err error
+		switch rules := s.rulesIn(st, &h); {
+		case len(rules) == 0 || s.gone(st, &h):
+		case captureOf(st) != "":
+			err = markHandedOver(st)
+		case s.unsent(st, &h): // inherit covers a client's stream that still takes the subjects
+			err = s.passBacklog(st, &h, rules, states, log)
+		}
+		if err != nil {
+			log.Error("a rule cannot take its readings from another export's backlog; free some space and restart the edge", "stream", label(st), "to", h.To, "err", err)
+		}
+	}
+}
+
+// checkSeparated returns an error if c would send a rule's readings from a capture stream, because
+// their handover has failed.
+func (s locator) checkSeparated(c *SubjectExport, stream string) error {
+	st, ok := s.e.StreamOf(c.account(), stream)
+	if !ok || captureOf(st) == "" {
+		return nil
+	}
+	h, held := holdFor(st, c.To)
+	if rules := s.rulesIn(st, &h); held && len(rules) > 0 {
+		return fmt.Errorf("stream %s has readings on %s that their rule could not take over: free some space and restart the edge, or purge that subject", stream, rules[0].Subjects[0])
+	}
+	return nil
+}
+
+// shareOf returns the subjects of c that h covers.
+func shareOf(c *SubjectExport, h *Hold) []string {
+	if len(h.Subjects) == 0 {
+		return c.Subjects
+	}
+	return intersection(c.Subjects, h.Subjects)
+}
+
 // heir returns the hold that lets export c take over the unsent messages on its subjects from a
 // removed export's hold, and the number of those messages.
 func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states StateStore) (heir Hold, n uint64) {
-	share := c.Subjects
-	if len(old.Subjects) > 0 {
-		share = intersection(c.Subjects, old.Subjects)
-	}
+	share := shareOf(c, old)
 	if c.account() != st.Account() || len(share) == 0 || s.named(st.Account(), st.Name(), c.To) {
 		return heir, 0
 	}
@@ -234,7 +300,7 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub accepts each sequence once per export, so c cannot send messages before its acknowledged position
 		return heir, 0
 	}
-	heir = c.Hold(&Location{Only: share, Captured: true})
+	heir = c.Hold(&Location{Only: share, Captured: captureOf(st) != ""})
 	heir.Through = old.Through
 	if have, held := holdFor(st, c.To); held {
 		heir.Through = min(heir.Through, have.Through)
@@ -245,7 +311,7 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 
 func markHandedOver(st *jetstream.Stream) error {
 	of := captureOf(st)
-	if strings.HasSuffix(of, handedOver) {
+	if of == "" || strings.HasSuffix(of, handedOver) {
 		return nil
 	}
 	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+handedOver, cfg.Subjects) })

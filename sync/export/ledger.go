@@ -73,6 +73,9 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		if hub.Others != nil {
 			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 		}
+		if r.Stream == plan.ReducedStream(r.To) {
+			x.all.backup.settle(&r.Spec, hub.Others)
+		}
 		r.report(x.all.log)
 	})
 }
@@ -160,6 +163,8 @@ type View struct {
 	LastMessage, Began time.Time
 	// Windows counts the lost readings that were in a rule's open windows when its state was damaged.
 	Windows fleet.Count
+	// Vanished is when a crash last hid how many readings were deleted with their stream.
+	Vanished time.Time
 
 	backlogs []backlog
 }
@@ -218,6 +223,9 @@ func (x *Ledger) view() View {
 			counts.Stored, counts.Waiting = 0, 0
 		}
 		v.Counts.Add(&counts)
+		if l.Vanished != 0 {
+			v.Vanished = time.Unix(l.Vanished, 0)
+		}
 		v.Provisional, v.LastStream = v.Provisional || x.first && l.doubtful(), l.Stream
 		if own && l.sending && !plan.IsRawRow(r.To) {
 			v.Sending = &counts.Stored

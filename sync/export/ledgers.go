@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/subject"
 )
@@ -40,6 +41,7 @@ type Ledgers struct {
 	stale   atomic.Bool // streams, or their rules for keeping unsent messages, may have changed since the last update
 
 	mu      sync.Mutex
+	backup  backup
 	records []*record // the records of the configured exports, then those of exports removed from the configuration
 	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages, or recent losses or refusals
 }
@@ -59,6 +61,7 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	for _, s := range ls.store.index() {
 		ls.record(&s)
 	}
+	_, _ = ls.store.get(backupKey, &ls.backup) // get logs the error
 	inheritLatest(ls.records)
 	now := time.Now()
 	ls.Changed()
@@ -187,6 +190,9 @@ func (ls *Ledgers) locate(now time.Time) {
 					}
 				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
+					if plan.IsRawRow(r.To) {
+						l.Vanished = now.Unix()
+					}
 				}
 				r.countDeleted(l, now)
 				l.end(fleet.Deleted, now)

@@ -48,6 +48,8 @@ type Reduction struct {
 	reset   bool             // the next record replaces the stream's whole state
 	changed bool             // the progress must be stored, even if the core has not changed
 	refused *command.Reduced // the record that waits for room
+
+	forgotAt uint64 // the derived stream's last sequence when forgetLost last acted
 }
 
 // progress is the stored state of a Reduction, except for that of its core.
@@ -62,7 +64,9 @@ type progress struct {
 	// that were open at the backup have closed.
 	BackupEnds map[string]uint64 `json:"backup_ends,omitzero"`
 	Ended      bool              `json:"ended,omitempty"` // the rule was removed, and all windows are closed
-	Sent       uint64            `json:"sent,omitempty"`  // how far the hub had the results then
+	Sent       uint64            `json:"sent,omitempty"`  // how far the hub had the results at the last edit since then
+	// LostResults is how many results were lost when the rule last had no values.
+	LostResults uint64 `json:"lost_results,omitempty"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -141,6 +145,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 			"stream", label(derived), "readings", r.stored.Open)
 	}
 	r.Ledger, r.Restore = conf.key(), restore
+	r.LostResults, _, _ = ledger.results()
 	r.core, r.reset, r.changed = reduce.Resume(wanted, r.stored), true, true
 	return r, nil
 }
@@ -164,6 +169,10 @@ func (r *Reduction) Full() bool {
 
 // Dirty reports whether there is something to commit.
 func (r *Reduction) Dirty() bool { return r.changed || r.core.Dirty() || r.passed >= maxPassed }
+
+// Releases reports whether a commit would release many readings, and more bytes than it writes. Until
+// then a full edge cannot evict them.
+func (r *Reduction) Releases() bool { return r.bytes >= uint64(max(worthReleasing, r.core.Size())) }
 
 // Urgent reports whether a commit should come soon: results wait for it, or the stream of the
 // readings is too small to keep them for long.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
 	"petiole/sync/internal/display"
 )
@@ -90,6 +91,24 @@ func (x *Ledger) reduction(changes bool) (t reducerTotals, restore uint32) {
 		t.Readings.Summarised += more
 	}
 	return t, x.record.Restore.ID
+}
+
+// results describes the other half of the rule's export: how many results are lost, and the hub's
+// position if it is getting them. Rejected results do not count, since the hub would reject them again.
+func (x *Ledger) results() (lost, through uint64, sending bool) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	to, _ := plan.CutRawRow(x.record.To)
+	r := x.all.record(&Spec{Account: x.record.Account, Stream: plan.ReducedStream(to), To: to})
+	for _, l := range r.Streams {
+		if l.sending {
+			through, sending = l.Through, true
+		}
+	}
+	for _, l := range r.counts() {
+		lost += l.Lost.Total().Msgs - l.Lost[fleet.Rejected].Msgs
+	}
+	return lost + r.HubDamage.Msgs, through, sending
 }
 
 // position returns how far the current stream src is reduced, according to the ledger.

@@ -16,6 +16,8 @@ const (
 	readAtOnce = 4096
 	// maxUncommitted is how many bytes of readings may wait for one record.
 	maxUncommitted = 8 << 20
+	// worthReleasing is how many bytes of readings justify a record by the room that they take.
+	worthReleasing = 32 << 10
 )
 
 // reader is the part of a [Reduction] that reads a stream. Its position is the first one of the
@@ -36,10 +38,10 @@ func (r *Reduction) Through() uint64 { return r.committed }
 
 // Follow makes the reduction read src, which may be nil. Everything must be committed, and the ledger
 // must follow src. only lists the subjects of the readings, or is nil.
-func (r *Reduction) Follow(src Source, only []string) {
+func (r *Reduction) Follow(src Source, only []string) error {
 	r.reader = reader{src: src, filter: subjectFilter{only: only}}
 	if src == nil {
-		return
+		return nil
 	}
 	p, known := r.position(uidOf(src))
 	if !known {
@@ -47,14 +49,24 @@ func (r *Reduction) Follow(src Source, only []string) {
 	}
 	skip := tally(src, r.ledger.record.To, 0, true).Hold.Through // other exports may have sent readings meanwhile
 	if !known {
-		skip = max(skip, r.beforeBackup(src))
+		sent, err := r.ledger.sentRaw(src, only, skip)
+		if err != nil {
+			return err
+		}
+		skip = max(skip, sent, r.beforeBackup(src))
 	}
 	skips := skip > p.Through
 	p.Through = min(max(p.Through, skip), src.DurableState().Last)
-	others := slices.DeleteFunc(r.Positions, func(o position) bool { return o.UID == p.UID })
-	r.Positions = append([]position{p}, others[:min(len(others), maxStreams-1)]...)
+	r.putFirst(p)
 	r.committed = p.Through
 	r.ledger.resumeReduction(r.Positions, skips)
+	return nil
+}
+
+// putFirst makes p the position of the current stream.
+func (r *Reduction) putFirst(p position) {
+	others := slices.DeleteFunc(r.Positions, func(o position) bool { return o.UID == p.UID })
+	r.Positions = append([]position{p}, others[:min(len(others), maxStreams-1)]...)
 }
 
 // beforeBackup returns how far the readings of a restored stream were reduced in the stream that was
@@ -75,29 +87,53 @@ func (r *Reduction) beforeBackup(src Source) (through uint64) {
 
 // Read reduces some of the durable readings, and reports whether it has reached the stream's end.
 func (r *Reduction) Read() (done bool, err error) {
-	if r.wanted != nil {
-		if !r.closeEarly() {
-			return false, nil
-		}
-		r.core.SetRule(r.wanted)
-		r.wanted, r.changed = nil, true
-	}
 	if r.src == nil {
-		return true, nil
+		return r.LeaveBackup() && r.applyEdit(), nil
 	}
 	last, p := r.src.DurableState().Last, &r.Positions[0]
-	if end := r.BackupEnds[p.UID]; r.BackupEnds != nil && end < last {
-		if p.Through < end {
+	if r.BackupEnds != nil { // the backup's readings belong to the backup's rule
+		if end := min(r.BackupEnds[p.UID], last); p.Through < end {
 			return false, r.readThrough(end)
 		}
-		if !r.LeaveBackup() {
-			return false, nil
+		if p.Through >= last { // the next stream may have more of them
+			return true, nil
 		}
+	}
+	if !r.LeaveBackup() || !r.applyEdit() || !r.forgetLost() {
+		return false, nil
 	}
 	if p.Through < last {
 		err = r.readThrough(last)
 	}
 	return p.Through >= last, err
+}
+
+// applyEdit switches to the configured rule. It reports false if the record became full first.
+func (r *Reduction) applyEdit() bool {
+	if r.wanted != nil && r.closeEarly() {
+		r.core.SetRule(r.wanted)
+		r.LostResults, _, _ = r.ledger.results()
+		r.wanted, r.changed = nil, true
+	}
+	return r.wanted == nil
+}
+
+// forgetLost makes a rule of changes forget its last values after a loss of results, because the hub
+// may lack any of them. It waits for a hub, and then acts once for each backlog. Otherwise the repeated
+// values would push more results out of a full edge. It reports false if the record became full first.
+func (r *Reduction) forgetLost() bool {
+	if !r.core.Rule().Changes {
+		return true
+	}
+	lost, through, sending := r.ledger.results()
+	if lost == r.LostResults || !sending || through < r.forgotAt {
+		return true
+	}
+	if !r.closeEarly() {
+		return false
+	}
+	r.LostResults, r.forgotAt, r.changed = lost, r.derived.State().Last, true
+	return true
 }
 
 // LeaveBackup closes the windows of a restored edge once all readings of the backup are in them. The
@@ -111,8 +147,16 @@ func (r *Reduction) LeaveBackup() bool {
 	return r.BackupEnds == nil
 }
 
-// readThrough reduces readings up to the sequence last. It stops early if the record becomes full.
+// readThrough calls reduceThrough, and tells the ledger.
 func (r *Reduction) readThrough(last uint64) error {
+	r.ledger.Reading()
+	read, err := r.reduceThrough(last)
+	r.ledger.Read([]*Batch{read}, r.Positions[0].Through)
+	return err
+}
+
+// reduceThrough reduces readings up to the sequence last. It stops early if the record becomes full.
+func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 	p := &r.Positions[0]
 	before, opened, now := *p, r.src.Opened(), r.derived.Now().UnixNano()
 	seen, stopped := uint64(0), false
@@ -134,7 +178,6 @@ func (r *Reduction) readThrough(last uint64) error {
 		p.Through, stopped = m.Seq, seen == readAtOnce
 		return !stopped
 	}
-	r.ledger.Reading()
 	var damaged []uint64
 	var err error
 	for suspect := uint64(0); ; {
@@ -157,11 +200,10 @@ func (r *Reduction) readThrough(last uint64) error {
 	}
 	r.passed += p.Through - before.Through
 	r.changed = r.changed || len(damaged) > 0 || r.filter.only == nil && seen < p.Through-before.Through
-	r.ledger.Read([]*Batch{{Msgs: p.Msgs - before.Msgs, Damaged: damaged}}, p.Through)
 	if err != nil {
-		return fmt.Errorf("read stream from %d: %w", p.Through+1, err)
+		err = fmt.Errorf("read stream from %d: %w", p.Through+1, err)
 	}
-	return nil
+	return &Batch{Msgs: p.Msgs - before.Msgs, Damaged: damaged}, err
 }
 
 // Horizon returns a recent time before which every reading is durable. The caller passes it to

@@ -37,6 +37,7 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	defer states.Close() // nothing was written lazily, so an error of Close does not matter
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
+		s.separateReadings(st, states, log)
 	}
 	s.narrowCaptures(log)
 	s.passSubjects(p, log)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/sync/frame"
 )
@@ -71,6 +72,8 @@ type balance struct {
 	Synced bool `json:"synced,omitempty"`
 	// Agreed is set while Acked has grown only by accepted messages since a hub's last response.
 	Agreed incarnations `json:"agreed,omitzero"`
+	// Vanished is when a stream of readings was found deleted after a crash, in Unix seconds.
+	Vanished int64 `json:"vanished,omitempty"`
 	// Ended says that the export no longer uses the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`
 }
@@ -195,6 +198,9 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 			n := share(t.Deleted - l.seen.Deleted)
 			removed(fleet.Deleted, n, t.DeletedAt)
 			l.deleted += n
+		}
+		if plan.IsRawRow(t.Hold.To) { // for a rule, no reading stands in for an earlier one
+			removed(fleet.Dropped, share(left), t.State.Last)
 		}
 		l.Counts.Superseded += left
 		if !l.sending && l.Synced {

@@ -83,6 +83,9 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if x.conf.Stream != "" && export.HasReadings(src) {
 		return nil, false, fmt.Errorf("stream %s has the readings of a rule, which stay at the edge: remove the export", name)
 	}
+	if x.conf.Reduce != "" && export.HasOrigins(src) {
+		return nil, false, fmt.Errorf("stream %s is a mirror or has sources, so a rule would count its readings twice after a restore: set the rule where they are published", name)
+	}
 	if x.conf.Results {
 		err = export.CheckDerived(src)
 	}

@@ -108,9 +108,16 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	if s.LagMsgs == 0 {
 		s.Paused = ""
 	}
-	if d := v.Windows; d.Unknown && d.Msgs == 0 && !s.Failing && now.Sub(d.Last).Abs() < 24*time.Hour { // no count draws attention to it
-		s.Failing, s.LastErrorTime = true, d.Last
-		s.LastError = "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk"
+	uncounted := func(at time.Time, loss string) { // no count draws attention to such a loss
+		if !s.Failing && now.Sub(at).Abs() < 24*time.Hour {
+			s.Failing, s.LastErrorTime, s.LastError = true, at, loss
+		}
+	}
+	if d := v.Windows; d.Unknown && d.Msgs == 0 {
+		uncounted(d.Last, "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk")
+	}
+	if !v.Counts.Lost[fleet.Deleted].Recent(now) {
+		uncounted(v.Vanished, "the readings' stream was deleted just before a crash, so its last readings may be in no result; the rule goes on: find out who deleted it")
 	}
 	var oldest time.Time
 	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {

@@ -81,7 +81,7 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 			return err
 		}
 		r.schedule()
-		if r.Full() || r.Dirty() && (stopping || !time.Now().Before(r.deadline)) {
+		if r.Full() || r.Dirty() && (stopping || idle && r.Releases() || !time.Now().Before(r.deadline)) {
 			if err := r.commit(ctx); err != nil {
 				return err
 			}
@@ -156,21 +156,24 @@ func (r *reducer) locate(ctx context.Context) error {
 		}
 	}
 	if src != r.src {
-		r.follow(src)
+		if err := r.follow(src); err != nil {
+			return err
+		}
 	}
 	r.confirm()
 	return nil
 }
 
 // follow begins to read src, which may be nil.
-func (r *reducer) follow(src export.Source) {
+func (r *reducer) follow(src export.Source) error {
 	r.unwatch()
 	r.src, r.unwatch = src, func() {}
 	if src != nil {
 		r.unwatch = src.Watch(r.x.wake.Wake)
 	}
-	r.Follow(src, r.x.only())
+	err := r.Follow(src, r.x.only())
 	r.x.sender.saveLedgers(time.Now())
+	return err
 }
 
 // leave ends the reading of a stream that gets no more readings.
@@ -180,9 +183,8 @@ func (r *reducer) leave(ctx context.Context) error {
 	}
 	src, through := r.src, r.Through()
 	r.x.ledger.Pause()
-	r.follow(nil)
 	r.located = nil
-	return r.x.leave(src, through)
+	return errors.Join(r.follow(nil), r.x.leave(src, through))
 }
 
 // schedule sets the time of the next record.

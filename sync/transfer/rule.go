@@ -3,9 +3,12 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 	"petiole/sync/export"
 )
 
@@ -45,6 +48,28 @@ func Rules(exports []Export) (rules []export.Rule) {
 		}
 	}
 	return rules
+}
+
+// Heirs chooses the export that sends the last results of an ended rule. That is one to the same stream
+// at the hub, or else one that takes all of the rule's readings.
+func Heirs(exports []Export) export.HeirOf {
+	return func(ended export.Spec) (heir export.SubjectExport, found bool) {
+		takes := func(pattern string) bool {
+			return len(ended.Subjects) == 1 && subject.Subset(ended.Subjects[0], pattern)
+		}
+		for _, x := range exports {
+			x.To, _ = plan.CutRawRow(x.To)
+			results, _ := new(x.OfResults()).BySubject()
+			switch {
+			case cmp.Or(x.Account, accounts.Global) != ended.Account:
+			case results.To == ended.To:
+				return results, true
+			case x.Stream != "" && x.Stream == ended.Stream, slices.ContainsFunc(x.Subjects, takes):
+				heir, found = results, true
+			}
+		}
+		return heir, found
+	}
 }
 
 // deleteEnded deletes the derived streams of former rules once the hub has their results. It returns

@@ -31,6 +31,9 @@ const (
 	// HoldOutbox makes a work queue treat a message as consumed once the hub has it, unless a
 	// consumer still needs it.
 	HoldOutbox HoldRules = 1 << 3
+	// HoldYields marks a keep duration that nobody has configured. Its messages are evicted before
+	// those of other exports. It has no effect on a replay.
+	HoldYields HoldRules = 1 << 6
 
 	holdEvicts       HoldRules = 1 << 4 // the record is an encoded Evict command; see Evict.AppendTo
 	holdEvictsUnsent HoldRules = 1 << 5

@@ -201,3 +201,76 @@ func TestMQTTReadingsStayForAWeek(t *testing.T) {
 		}
 	})
 }
+
+func TestRuleTakesItsBacklogFromAnExportThatStays(t *testing.T) {
+	const logs = `{subjects: "log.>", to: LOGS}`
+	app := nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>", "log.>"}}
+	for _, where := range []string{"capture", "former capture", "stream", "former stream"} {
+		t.Run(where, func(t *testing.T) {
+			run(t, `{subjects: ["plant.>", "log.>"], to: LOGS}`, func(p *plant) {
+				if strings.HasSuffix(where, "stream") {
+					p.addStream(app)
+				}
+				p.publish(1)
+				p.expectIn("LOGS", "1")
+				p.hub.Stop()
+				p.publish(10)
+				p.publishOn("log.a", "a")
+				p.publish(100)
+				switch where {
+				case "former capture":
+					p.addStream(app)
+				case "former stream":
+					must(p.js.UpdateStream(&nats.StreamConfig{Name: "APP", Subjects: []string{"other"}}))
+				}
+				p.export(logs + "," + bySubject(hourly))
+				p.publishOn("log.a", "b")
+				p.publish(1000)
+				p.edge.PowerCut()
+				p.start()
+				p.hub.Start()
+				p.finish(3)
+				p.expect("1110/3")
+				p.expectIn("LOGS", "1", "a", "b")
+				if l, failure := p.ledger("LOGS"); l.Stored != 3 || l.Acknowledged() != 3 || failure != "" {
+					p.T.Errorf("the other export has %+v; %s", l, failure)
+				}
+			})
+		})
+	}
+}
+
+func TestLastResultsFollowTheExport(t *testing.T) {
+	to := func(stream string) string { return strings.Replace(bySubject(hourly), "OUT", stream, 1) }
+	for name, next := range map[string]string{"with a rule": to("NEXT"), "without": `{subjects: "plant.>", to: NEXT}`} {
+		t.Run(name, func(t *testing.T) {
+			run(t, bySubject(hourly), func(p *plant) {
+				p.publish(1)
+				p.finish(1)
+				p.publish(2, 3)
+				p.hub.Stop()
+				p.export(to("TYPO"))
+				p.export(next)
+				p.hub.Start()
+				p.expectIn("NEXT", "5/2 partial")
+				p.export(bySubject(hourly))
+				p.publish(4)
+				p.finish(4)
+				p.expect("1/1", "4/1")
+				p.export(next)
+				p.awaitNoDerivedStream()
+				p.expectIn("NEXT", "5/2 partial")
+			})
+		})
+	}
+}
+
+func TestRuleRefusesACopy(t *testing.T) {
+	run(t, `{stream: COPY, to: OUT, reduce: "changes"}`, func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		p.addStream(nats.StreamConfig{Name: "COPY", Mirror: &nats.StreamSource{Name: "APP"}})
+		p.publish(1)
+		p.awaitFailure("OUT/raw", "is a mirror or has sources")
+		p.expect()
+	})
+}

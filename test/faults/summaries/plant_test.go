@@ -89,8 +89,13 @@ const sensor = "plant.m1.temp"
 
 func (p *plant) publish(values ...any) {
 	p.T.Helper()
+	p.publishOn(sensor, values...)
+}
+
+func (p *plant) publishOn(subject string, values ...any) {
+	p.T.Helper()
 	for _, v := range values {
-		_, err := p.js.Publish(sensor, fmt.Append(nil, v))
+		_, err := p.js.Publish(subject, fmt.Append(nil, v))
 		p.Must("publish", err)
 	}
 }
@@ -101,8 +106,10 @@ func streamOf(m *site.Machine, name string) *jetstream.Stream {
 }
 
 // stored returns the hub's messages.
-func (p *plant) stored() (list []storage.Message) {
-	if st := streamOf(p.hub, "OUT"); st != nil {
+func (p *plant) stored() []storage.Message { return p.storedIn("OUT") }
+
+func (p *plant) storedIn(stream string) (list []storage.Message) {
+	if st := streamOf(p.hub, stream); st != nil {
 		p.Must("read the hub's stream", st.Range(1, func(m storage.Message) bool {
 			m.Header, m.Data = slices.Clone(m.Header), slices.Clone(m.Data)
 			list = append(list, m)
@@ -122,9 +129,14 @@ type summary struct {
 // expect waits until the hub has exactly these messages. A summary is written as "sum/count".
 func (p *plant) expect(want ...string) {
 	p.T.Helper()
+	p.expectIn("OUT", want...)
+}
+
+func (p *plant) expectIn(stream string, want ...string) {
+	p.T.Helper()
 	p.Await("the hub's messages", func() error {
 		var got []string
-		for _, m := range p.stored() {
+		for _, m := range p.storedIn(stream) {
 			text, s := string(m.Data), summary{}
 			if json.Unmarshal(m.Data, &s) == nil {
 				text = fmt.Sprint(s.Fields["value"].Sum, "/", s.Count)

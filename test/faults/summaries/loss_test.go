@@ -1,0 +1,86 @@
+package summaries
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/fleet"
+)
+
+func TestReplacedReadingsAreLost(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, MaxMsgsPerSubject: 2})
+		p.addStream(nats.StreamConfig{Name: "REDUCED_OUT"}) // makes the rule wait
+		p.export(bySubject(hourly))
+		p.publish(1, 2, 3, 4, 5)
+		p.Must("delete", p.js.DeleteStream("REDUCED_OUT"))
+		if l := p.await(counts{reduced: 2, open: 2, lost: 3}); !l.Lost[fleet.Dropped].Recent(time.Now()) {
+			p.T.Errorf("the causes are %+v", l.Lost)
+		}
+	})
+}
+
+func TestStreamIsDeletedJustBeforeAPowerCut(t *testing.T) {
+	run(t, `{stream: APP, to: OUT, reduce: "`+hourly+`"}`, func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		time.Sleep(time.Minute)
+		p.publish(1, 2)
+		p.Must("delete", p.js.DeleteStream("APP"))
+		p.edge.PowerCut()
+		p.start()
+		p.Await("a report of the readings", func() error {
+			if l, failure := p.ledger("OUT/raw"); l.Acknowledged() != 2 && !strings.Contains(failure, "deleted just before a crash") {
+				return fmt.Errorf("got %+v; %s", l, failure)
+			}
+			return nil
+		})
+	})
+}
+
+func TestLostChangeIsRepeated(t *testing.T) {
+	run(t, bySubject("changes"), func(p *plant) {
+		p.publish("closed")
+		p.finish(1)
+		p.hub.Stop()
+		p.publish("open")
+		p.await(counts{reduced: 2})
+		p.Must("purge", p.js.PurgeStream("REDUCED_OUT"))
+		p.edge.PowerCut()
+		p.start()
+		p.hub.Start()
+		p.publishOn("plant.m2.temp", "linked")
+		p.expect("closed", "linked")
+		p.publish("open", "open")
+		p.edge.Stop()
+		p.start()
+		p.publish("open", "ajar")
+		p.expect("closed", "linked", "open", "ajar")
+	})
+}
+
+// The edge has room for less than a second of readings.
+func TestRuleGivesWayOnASmallEdge(t *testing.T) {
+	for _, rule := range []string{hourly, "changes"} {
+		run(t, "", func(p *plant) {
+			p.edge.Stop()
+			p.limits = "max_file_store: 1MB"
+			p.configure(`{subjects: "sale.>", to: SALES, keep: "30d"},` + bySubject(rule))
+			p.start()
+			p.publishOn("sale.a", 1, 2)
+			p.expectIn("SALES", "1", "2")
+			for i := range 60 {
+				p.advance(time.Second)
+				p.publish(fmt.Sprint(i, strings.Repeat(" ", 40_000)))
+				time.Sleep(30 * time.Millisecond)
+			}
+			p.finish(60)
+			if n := streamOf(p.edge, "EXPORT_SALES").State().Msgs; n != 2 {
+				p.T.Errorf("%s: the edge keeps %d of 2 sales", rule, n)
+			}
+		})
+	}
+}

@@ -1,0 +1,65 @@
+package summaries
+
+import "testing"
+
+func TestBackupIsReducedByItsOwnRule(t *testing.T) {
+	for last, next := range map[string]string{"1000/1": bySubject("every=1h stats=sum,max"), "1000": raw} {
+		run(t, bySubject(hourly), func(p *plant) {
+			p.publish(1)
+			p.await(counts{reduced: 1, open: 1})
+			p.publish(10, 100) // in the backup, but not in its window
+			backup := must(p.edge.Backup())
+			p.export(next)
+			p.expect("111/3 partial")
+			p.edge.Stop()
+			p.edge.Restore(backup)
+			p.start()
+			p.expect("111/3 partial", "111/3 partial") // readers know this repeat
+			p.publish(1000)
+			if next != raw {
+				p.finish(4)
+			}
+			p.expect("111/3 partial", "111/3 partial", last)
+		})
+	}
+}
+
+func TestBackupIsOlderThanTheRule(t *testing.T) {
+	for _, first := range []string{raw, bySubject(hourly)} { // a plan's rule arrives after the start
+		run(t, raw, func(p *plant) {
+			p.hub.Stop()
+			p.publish(1, 2)
+			backup := must(p.edge.Backup())
+			p.publish(3)
+			p.hub.Start()
+			p.expect("1", "2", "3")
+			p.hub.Stop()
+			p.edge.Stop()
+			p.edge.Restore(backup)
+			p.configure(first)
+			p.start()
+			p.publish(10) // may get a sequence that the hub has
+			p.edge.PowerCut()
+			p.start()
+			p.export(bySubject(hourly))
+			p.awaitFailure("OUT/raw", "older than the rule")
+			p.hub.Start()
+			p.finish(1)
+			p.expect("1", "2", "3", "10/1")
+		})
+	}
+}
+
+func TestRestoredHubGetsTheResultsAgain(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		backup := must(p.hub.Backup())
+		p.publish(1, 2)
+		p.finish(2)
+		p.edge.Stop() // the hold follows the hub
+		p.hub.Stop()
+		p.hub.Restore(backup)
+		p.hub.Start()
+		p.start()
+		p.expect("3/2")
+	})
+}
