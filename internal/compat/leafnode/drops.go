@@ -60,23 +60,6 @@ func (c *conn) drop(why cause, msg string, subj []byte, reason string) {
 	}
 }
 
-// oversizeLifetime outlasts the pauses of a mirror or a consumer that keeps asking for a message.
-const oversizeLifetime = 5 * time.Minute
-
-// oversize records that a message was too large for a peer.
-type oversize struct {
-	peer string
-	time time.Time
-}
-
-// TooLargeFor names a peer for which a message was recently too large, or returns "".
-func (s *Server) TooLargeFor() string {
-	if o := s.oversize.Load(); o != nil && time.Since(o.time) < oversizeLifetime {
-		return o.peer
-	}
-	return ""
-}
-
 // mayWarn reports whether warnEvery has passed since the warning that last records.
 func (c *conn) mayWarn(last *atomic.Int64) bool {
 	now, before := int64(time.Since(c.about.Start)+warnEvery), last.Load()

@@ -82,6 +82,9 @@ func (c *conn) process() error {
 			}
 		case wire.OpErr:
 			err = newPeerError(ev.Arg)
+			if err == peerError(wire.ErrMaxPayload.Error()) {
+				c.onPayloadViolation()
+			}
 		case wire.OpConnect:
 			err = wire.ErrProtocol
 		}

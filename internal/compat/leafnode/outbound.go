@@ -1,10 +1,8 @@
 package leafnode
 
 import (
-	"cmp"
 	"strconv"
 	"strings"
-	"time"
 
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
@@ -126,18 +124,6 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 	return ""
 }
 
-// tooLarge returns why the peer cannot take a message of that size, or "". A server that dials does not
-// tell its max_payload, so this server's stands for it. Only Petiole has [headerRoom] beyond that.
-func (c *conn) tooLarge(size int) string {
-	switch {
-	case c.peerPayload > 0 && size > c.peerPayload:
-		return refusedTooLarge
-	case c.peerPayload == 0 && !c.origins && size > c.s.broker.Settings().MaxPayload:
-		return refusedOversize
-	}
-	return ""
-}
-
 // forward implements [broker.LeafOptions.Send].
 func (c *conn) forward(m *broker.LeafMsg) {
 	subj, plain := c.replies.targetAtPeer(m.Target())
@@ -150,7 +136,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	size := len(hdr) + len(m.Data)
 	if reason := c.tooLarge(size); reason != "" { // the peer would close the connection
 		c.dropOutbound(causeTooLarge, m.Subject, reason)
-		c.s.oversize.Store(&oversize{cmp.Or(c.about.Name, "without a name"), time.Now()})
+		c.reportOversize()
 		return
 	}
 	c.mu.Lock()

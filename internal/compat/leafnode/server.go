@@ -32,8 +32,6 @@ const (
 
 // Server accepts leaf nodes and keeps its remotes connected. It is safe for concurrent use.
 type Server struct {
-	oversize atomic.Pointer[oversize] // the latest
-
 	broker   *broker.Server
 	log      *slog.Logger
 	loop     string // begins this server's subjects for detecting loops
@@ -45,6 +43,12 @@ type Server struct {
 
 	handshakes, handshakesVia *pending.Set // the connections before their login: on the port, and from Serve
 	tlsRate                   rate
+
+	oversize atomic.Pointer[oversize] // the latest
+	strict   struct {
+		sync.Mutex
+		ids map[string]bool // the servers that have refused a message for its size
+	}
 
 	reloading sync.Mutex // held by Start and Reload
 	started   bool
