@@ -53,7 +53,7 @@ func testLogins(f fixture) {
 	good := s.URL("shop")
 	must(f, f.login(good+"?keepalives=1&gssencmode=disable&client_encoding=LATIN1&options=-c%20timezone%3DAsia/Kathmandu&application_name=a@b"))
 	must(f, f.login(fmt.Sprintf("postgres:///shop?user=petiole&host=%s&port=%d", s.Dir, s.Port)))
-	must(f, f.login(fmt.Sprintf("postgresql://petiole@%s:%d/shop", url.PathEscape(s.Dir), s.Port)))
+	must(f, f.login("postgresql://petiole@"+net.JoinHostPort(url.PathEscape(s.Dir), fmt.Sprint(s.Port))+"/shop"))
 	must(f, f.login(fmt.Sprintf("postgres://petiole@/shop?host=%s/none,%[1]s&port=%d&target_session_attrs=read-write", s.Dir, s.Port)))
 	wantError(f, f.login(strings.Replace(good, "@", "x@", 1)), "password authentication failed", "PGPASSFILE")
 	wantError(f, f.login(s.URL("none")), "CREATE DATABASE")

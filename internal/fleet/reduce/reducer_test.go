@@ -119,22 +119,27 @@ var scripts = []struct {
 		0s a 2
 		0s b 1
 		> b 1`, Counts{Sent: 5, Unchanged: 1, Untracked: 2}},
-	{"sums are exact", "every=1h stats=min,max,mean,sum", `
+	{
+		"sums are exact", "every=1h stats=min,max,mean,sum", `
 		0s t 0.1
 		1s t "2e-1"
 		2s t NaN
 		59m59s t -0.2
 		> t {"start":"00:00","end":"01:00","seq":1,"count":3,"fields":{"value":{"count":3,"min":-0.2,"max":0.2,"mean":0.03333333333333333,"sum":0.1}}}`,
-		Counts{Summarised: 3, Unreadable: 1}},
-	{"late readings open their window again", "every=1h fields=v time=t stats=first,last", `
+		Counts{Summarised: 3, Unreadable: 1},
+	},
+	{
+		"late readings open their window again", "every=1h fields=v time=t stats=first,last", `
 		30m t {"v":1,"t":"2026-01-01 00:30:00"}
 		60m59s t {"v":2,"t":"2026-01-01T01:10:00+01:00"}
 		> t {"start":"00:00","end":"01:00","seq":1,"count":2,"fields":{"v":{"count":2,"first":2,"last":1}}}
 		61m t {"v":3,"t":1767225600}
 		2h t {"v":4,"t":1767225600000}
 		> t {"start":"00:00","end":"01:00","seq":3,"count":2,"late":2,"fields":{"v":{"count":2,"first":3,"last":4}}}`,
-		Counts{Summarised: 4, Late: 2}},
-	{"groups, and one too many", "every=1h fields=v,w by=k tokens=3,1 stats=sum", `
+		Counts{Summarised: 4, Late: 2},
+	},
+	{
+		"groups, and one too many", "every=1h fields=v,w by=k tokens=3,1 stats=sum", `
 		0s a.1.x {"v":1,"k":7}
 		0s a.2.x {"v":2,"w":5,"k":"7"}
 		0s a.1.x {"w":3}
@@ -142,7 +147,8 @@ var scripts = []struct {
 		> x.a {"start":"00:00","end":"01:00","seq":1,"key":"7","count":2,"partial":true,"fields":{"v":{"count":2,"sum":3},"w":{"count":1,"sum":5}}}
 		> x.a {"start":"00:00","end":"01:00","seq":3,"key":null,"count":1,"fields":{"w":{"count":1,"sum":3}}}
 		> x.a {"start":"00:00","end":"01:00","seq":4,"key":"ä\"\n","count":1,"fields":{"v":{"count":1,"sum":4}}}`,
-		Counts{Summarised: 4, Partial: 1}},
+		Counts{Summarised: 4, Partial: 1},
+	},
 	{"the clock goes back, and the rule is edited", "every=1h stats=sum", `
 		9h t 1
 		0s t 2
