@@ -16,3 +16,30 @@ func TestAbandonedImports(t *testing.T) {
 		t.Errorf("got %q", notes)
 	}
 }
+
+func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
+	with := func(rule string) *plan.Plan {
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "TEMPS", Reduce: rule}}}
+	}
+	linked := func(exports ...fleet.Export) *fleet.Edge { return &fleet.Edge{Online: true, Exports: exports} }
+	for name, c := range map[string]struct {
+		report *fleet.Edge
+		want   string
+	}{
+		"unknown":         {nil, "not linked"},
+		"offline":         {&fleet.Edge{}, "not linked"},
+		"no report":       {linked(), "has not reported"},
+		"backlog":         {linked(fleet.Export{To: "TEMPS", Waiting: 3}), "3 of its messages"},
+		"another backlog": {linked(fleet.Export{To: "TEMPS"}, fleet.Export{To: "SALES", Waiting: 3}), ""},
+	} {
+		err := checkRules(with("changes"), with("every=1h"), c.report)
+		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "--force")) {
+			t.Errorf("%s: got %v, want %q", name, err, c.want)
+		}
+		for before, next := range map[string]string{"changes": "changes deadband=2", "every=1h": "every=1m"} {
+			if err := checkRules(with(before), with(next), c.report); err != nil {
+				t.Errorf("%s: from %q to %q: %v", name, before, next, err)
+			}
+		}
+	}
+}
