@@ -37,6 +37,8 @@ type admin struct {
 	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
 	heir        atomic.Pointer[catalog.ID] // the stream that is currently taking over subjects from a capture stream (one created to store an export's subjects); see handover.go
 
+	aroundDelete atomic.Pointer[func(uid [16]byte) (done func())] // see Engine.AroundDelete
+
 	placing commitLock // blocks clients from creating or updating streams while Engine.Place runs; taken before mu
 
 	mu       commitLock // serializes changes and guards the field below; held while waiting for the log
@@ -391,8 +393,20 @@ func (a *admin) remove(s *Stream) error {
 	return err
 }
 
+// AroundDelete calls fn before a client's deletion of a stream, until cancel is called. done is called
+// before the client gets its response, also if the deletion fails. Both may block.
+func (e *Engine) AroundDelete(fn func(uid [16]byte) (done func())) (cancel func()) {
+	e.admin.aroundDelete.Store(&fn)
+	return func() { e.admin.aroundDelete.CompareAndSwap(&fn, nil) }
+}
+
 // removeNamed deletes the stream with the given name, even if it is offline and cannot be repaired.
 func (a *admin) removeNamed(acc *tenant.Account, name string, force bool) error {
+	s, _ := a.streams.lookup(catalog.ID{Account: acc.Name(), Name: name})
+	if fn := a.aroundDelete.Load(); fn != nil && s != nil {
+		done := (*fn)(s.UID())
+		defer done()
+	}
 	err := a.removeLocal(acc.Name(), name, force)
 	if err == nil {
 		acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)

@@ -73,9 +73,6 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		if hub.Others != nil {
 			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 		}
-		if r.Stream == plan.ReducedStream(r.To) {
-			x.all.backup.settle(&r.Spec, hub.Others)
-		}
 		r.report(x.all.log)
 	})
 }
@@ -163,7 +160,7 @@ type View struct {
 	LastMessage, Began time.Time
 	// Windows counts the lost readings that were in a rule's open windows when its state was damaged.
 	Windows fleet.Count
-	// Vanished is when a crash last hid how many readings were deleted with their stream.
+	// Vanished is when a crash last hid how many messages were deleted with their stream.
 	Vanished time.Time
 
 	backlogs []backlog

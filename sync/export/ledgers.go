@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/subject"
+	"petiole/sync/frame"
 )
 
 // Spec names an export as it is configured.
@@ -190,7 +191,7 @@ func (ls *Ledgers) locate(now time.Time) {
 					}
 				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
-					if plan.IsRawRow(r.To) {
+					if l.Deleting || plan.IsRawRow(r.To) {
 						l.Vanished = now.Unix()
 					}
 				}
@@ -266,6 +267,7 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 		return
 	}
 	l.src, l.seen, l.staleKeys, l.deleted, l.unmarked = src, Tally{}, 0, 0, 0
+	l.Deleting = false
 	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
 		l.catchUp(t.Hold.Through, &t)
@@ -352,6 +354,22 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported, fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged)
 	l.Only, l.Taken, l.seen = next.Hold.Subjects, next.Taken, next
 	l.rebase(next.Pending)
+}
+
+// SetDeleting records that the deletion of a stream begins or has ended, and makes the next Save of its
+// ledgers durable. After a crash no comparison could count a deleted stream's messages.
+func (ls *Ledgers) SetDeleting(uid frame.UID, deleting bool, now time.Time) {
+	ls.Changed()
+	ls.Update(now)
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, r := range ls.records {
+		for _, l := range r.Streams {
+			if l.UID == uid.String() {
+				l.Deleting, r.urgent = deleting, true
+			}
+		}
+	}
 }
 
 // Save stores the ledgers that have changed.

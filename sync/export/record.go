@@ -41,6 +41,7 @@ type record struct {
 
 	retired bool         // the export is not configured
 	crashed bool         // the stored record lacked Closed, so the edge did not stop cleanly
+	urgent  bool         // the next write must be synced
 	logged  fleet.Ledger // the losses and the surplus already logged
 	// unmeasured is true from a restore until [record.measureRestore] has seen a stream.
 	unmeasured bool
@@ -253,6 +254,7 @@ type ledgerStore struct {
 	log    *slog.Logger
 
 	mu      sync.Mutex // orders the writes
+	closed  bool       // the records may belong to the next link's ledgers now
 	indexed []Spec     // the index as it is stored
 }
 
@@ -302,6 +304,10 @@ func (ls *Ledgers) save(now time.Time, closing bool) error {
 	s := &ls.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.closed && !closing {
+		return nil
+	}
+	s.closed = closing
 	ls.mu.Lock()
 	records := slices.Clone(ls.records[:min(len(ls.records), len(ls.specs)+maxRetired)])
 	ls.mu.Unlock()
@@ -330,13 +336,14 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	sum, epoch := r.sum(), r.Epoch
 	changed, important := !r.equal(r.saved), sum != r.durable || epoch != r.putEpoch
 	noter, notes := ls.store.states.(LazyStore)
-	put := important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
+	put := r.urgent || important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
 	if !put && !changed {
 		ls.mu.Unlock()
 		return nil
 	}
 	if put {
 		r.Puts++
+		r.urgent = false
 	}
 	next := r.clone()
 	ls.mu.Unlock()

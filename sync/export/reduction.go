@@ -133,6 +133,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 			r.wanted = wanted
 		}
 		ledger.noteReduction(r.totals())
+		ledger.settleEnded(r.Positions)
 		return r, nil
 	}
 	damaged := wentBack || !r.Ended && (r.Step > 0 || r.Ledger != "")

@@ -2,6 +2,7 @@ package export
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -53,8 +54,7 @@ type restoredBacklog struct {
 	UID string `json:"uid"`
 	End uint64 `json:"end"` // later sequences may have had other messages before the restore
 
-	settled bool   // a hub has answered
-	sent    uint64 // how far that hub has the backlog
+	hub *frame.Position // the former export's; nil until a hub has answered
 }
 
 // noteBackup stores the backup at the first start after a restore, before clients connect.
@@ -82,38 +82,75 @@ func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 	return s.states.Put(backupKey, encoded)
 }
 
-// settle learns from the hub's response to a rule's results how far it has the backlogs.
-func (b *backup) settle(results *Spec, others []frame.OtherStream) {
-	for i := range b.Backlogs {
-		l := &b.Backlogs[i]
-		if l.Account != results.Account || l.To != results.To {
+// AskForBacklogs gets the hub's positions of the backlogs that a rule has taken over from a backup.
+// x is the ledger of the rule's results; for other exports it does nothing.
+func (x *Ledger) AskForBacklogs(ask func(frame.UID) (frame.Position, error)) error {
+	r := x.record
+	if !slices.ContainsFunc(x.all.specs, func(s Spec) bool { return s.Account == r.Account && s.To == plan.RawRow(r.To) }) {
+		return nil
+	}
+	for i, l := range x.all.restoredBacklogs() {
+		if l.hub != nil || l.Account != r.Account || l.To != r.To {
 			continue
 		}
-		l.settled, l.sent = true, 0
-		for _, o := range others {
-			if o.UID.String() == l.UID && o.Msgs <= o.Through { // more messages show another history of the stream
-				l.sent = min(o.Through, l.End)
-			}
+		var uid frame.UID
+		decoded, _ := hex.DecodeString(l.UID) // a malformed UID matches no stream
+		copy(uid[:], decoded)
+		hub, err := ask(uid)
+		if err != nil {
+			return err
 		}
+		x.all.mu.Lock()
+		x.all.backup.Backlogs[i].hub = &hub
+		x.all.mu.Unlock()
 	}
+	return nil
+}
+
+func (ls *Ledgers) restoredBacklogs() []restoredBacklog {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return slices.Clone(ls.backup.Backlogs)
 }
 
 var errBackupUnsettled = errors.New("the readings wait for the link, because this edge's backup is older than the rule, and the hub may have some of them already")
 
-// sentRaw returns the sequence up to which the hub got the readings of a restored src before the rule
-// began. only lists their subjects, or is nil. The rule would otherwise begin after the sequence after.
+// sentRaw returns the sequence up to which the hub provably got the readings of a restored src before the
+// rule began. only lists their subjects, or is nil. The rule would otherwise begin after the sequence after.
 func (x *Ledger) sentRaw(src Source, only []string, after uint64) (uint64, error) {
-	x.all.mu.Lock()
-	defer x.all.mu.Unlock()
-	for _, l := range x.all.backup.Backlogs {
+	for _, l := range x.all.restoredBacklogs() {
 		covers := l.Subjects == nil || only != nil && !slices.ContainsFunc(only, func(subj string) bool { return !within(subj, l.Subjects) })
 		if l.UID != uidOf(src) || plan.RawRow(l.To) != x.record.To || l.End <= after || !covers {
 			continue
 		}
-		if !l.settled {
+		if l.hub == nil {
 			return 0, errBackupUnsettled
 		}
-		return l.sent, nil
+		sent, err := l.proven(src, after)
+		if doubted := min(l.hub.Through, l.End); err == nil && sent < doubted {
+			x.all.log.Warn("nothing proves that the hub has these readings of the restored backup, so the rule reduces them; look for raw duplicates at the hub",
+				"to", l.To, "first", sent+1, "last", doubted)
+		}
+		return sent, err
 	}
 	return 0, nil
+}
+
+// proven returns how far the hub has the backlog, which begins after the sequence after. Its position
+// alone proves nothing: another backup may have sent other messages under the same sequences.
+func (l *restoredBacklog) proven(src Source, after uint64) (uint64, error) {
+	hub := l.hub
+	if hub.Gaps == 0 && hub.Msgs == hub.Through { // nothing was left out, so this store's incarnations have sent its messages
+		ends := append(slices.Clone(hub.Past), frame.IncarnationEnd{Incarnation: hub.Incarnation, Through: hub.Through})
+		for _, run := range src.Runs() {
+			for _, end := range ends {
+				if end.Incarnation == run.Incarnation && !frame.IsLegacy(run.Incarnation) {
+					after = max(after, min(end.Through, run.Last, l.End))
+				}
+			}
+		}
+	}
+	points := hubPoints(&State{UID: src.UID(), Origin: after + 1}, *hub, false)
+	c, err := compare(points, after, l.End, Chain(src, l.Subjects))
+	return c.joined, err
 }

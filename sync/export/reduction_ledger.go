@@ -151,6 +151,19 @@ func (x *Ledger) resumeReduction(positions []position, skips bool) {
 	r.report(x.all.log)
 }
 
+// settleEnded takes back the loss of a deleted stream's readings that were reduced just before a crash.
+func (x *Ledger) settleEnded(positions []position) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	for _, l := range x.record.Streams {
+		for _, p := range positions {
+			if l.Ended && l.UID == p.UID && p.Msgs > l.Counts.Stored {
+				l.settleReduced(p, &Tally{}, false, time.Now())
+			}
+		}
+	}
+}
+
 // settleReduced corrects the counts by the reducer's position. t counts the readings after it.
 func (l *streamLedger) settleReduced(p position, t *Tally, skips bool, now time.Time) {
 	if !l.Ended {

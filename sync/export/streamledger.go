@@ -72,7 +72,9 @@ type balance struct {
 	Synced bool `json:"synced,omitempty"`
 	// Agreed is set while Acked has grown only by accepted messages since a hub's last response.
 	Agreed incarnations `json:"agreed,omitzero"`
-	// Vanished is when a stream of readings was found deleted after a crash, in Unix seconds.
+	// Deleting says that a client's deletion of the stream is under way.
+	Deleting bool `json:"deleting,omitempty"`
+	// Vanished is when such a stream, or one of readings, was found deleted after a crash, in Unix seconds.
 	Vanished int64 `json:"vanished,omitempty"`
 	// Ended says that the export no longer uses the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`

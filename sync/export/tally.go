@@ -20,13 +20,15 @@ type Tallier interface {
 	Config() api.StreamConfig
 }
 
-// Auditor is implemented by Sources that report refused publishes, and which streams keep unsent
-// messages for exports. The ledgers need both facts, and cannot get them from the exporters.
+// Auditor is implemented by Sources that report refused publishes, deletions, and which streams keep
+// unsent messages for exports. The ledgers need these facts, and cannot get them from the exporters.
 type Auditor interface {
 	// Holds returns, for all streams, the holds by which they keep unsent messages for exports.
 	Holds() []Held
 	// TakeRefusals is [jetstream.Engine.TakeRefusals].
 	TakeRefusals() map[jetstream.Refusal]uint64
+	// AroundDelete is [jetstream.Engine.AroundDelete].
+	AroundDelete(fn func(uid [16]byte) (done func())) (cancel func())
 }
 
 // Held is a hold (a rule to keep an export's unsent messages) with the name of its stream.
@@ -50,6 +52,8 @@ func (s engine) Holds() (list []Held) {
 }
 
 func (s engine) TakeRefusals() map[jetstream.Refusal]uint64 { return s.e.TakeRefusals() }
+
+func (s engine) AroundDelete(fn func(uid [16]byte) func()) func() { return s.e.AroundDelete(fn) }
 
 // shortAccount returns the account's name, or "" for the global account.
 func shortAccount(account string) string {

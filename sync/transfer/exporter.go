@@ -363,6 +363,9 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if err := x.checkAnnotation(s); err != nil {
 		return false, err
 	}
+	if err := x.ledger.AskForBacklogs(func(uid frame.UID) (frame.Position, error) { return x.askPosition(s, uid) }); err != nil {
+		return false, err
+	}
 	x.mu.Lock()
 	st := x.state
 	x.mu.Unlock()

@@ -52,6 +52,16 @@ func (s *Sender) countStreams(ctx context.Context) {
 	}
 }
 
+// countDeletion makes a stream's ledgers durable before its deletion, and again after it.
+func (s *Sender) countDeletion(uid [16]byte) (done func()) {
+	save := func(deleting bool) {
+		s.ledgers.SetDeleting(uid, deleting, time.Now())
+		s.saveLedgers(time.Now())
+	}
+	save(true)
+	return func() { save(false) }
+}
+
 // Reported is [export.Ledgers.Reported].
 func (s *Sender) Reported(now time.Time) { s.ledgers.Reported(now) }
 
@@ -117,7 +127,7 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 		uncounted(d.Last, "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk")
 	}
 	if !v.Counts.Lost[fleet.Deleted].Recent(now) {
-		uncounted(v.Vanished, "the readings' stream was deleted just before a crash, so its last readings may be in no result; the rule goes on: find out who deleted it")
+		uncounted(v.Vanished, "the export's stream was deleted just before a crash, so its last messages may be lost uncounted; the export goes on: find out who deleted it")
 	}
 	var oldest time.Time
 	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {

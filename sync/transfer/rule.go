@@ -10,6 +10,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/export"
+	"petiole/sync/frame"
 )
 
 // Split returns the two exports that carry out x with a rule. The readings end at the reducer, and
@@ -89,5 +90,34 @@ func (s *Sender) deleteEnded(ctx context.Context, deriver export.Deriver) {
 			return
 		}
 		sleep(ctx, progressDelay)
+	}
+}
+
+// askPosition returns the hub's position of another stream at the export's destination. Only the response
+// to an offer has chain points, so it makes an offer and withdraws it.
+func (x *exporter) askPosition(s *outbound, uid frame.UID) (frame.Position, error) {
+	r := &run{x: x, s: s, accept: make(chan frame.Accept, 1)}
+	r.ctx, r.cancel = context.WithCancelCause(s.Context())
+	defer r.cancel(nil)
+	if err := s.offer(r, frame.Offer{
+		Account: x.conf.Account, Stream: x.stream(), To: x.conf.To, UID: uid,
+		Incarnation: 1, Base: 1, Prefix: x.conf.Prefix, Origin: x.conf.Origin,
+	}); err != nil {
+		return frame.Position{}, err
+	}
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.runs, r.id)
+	}()
+	select {
+	case <-r.ctx.Done():
+		return frame.Position{}, context.Cause(r.ctx)
+	case a := <-r.accept:
+		if a.Error.Code != frame.CodeNone {
+			return frame.Position{}, &a.Error
+		}
+		s.Send((&frame.Error{Code: frame.CodeNone, Offer: r.id, Text: "only the position was needed"}).Append)
+		return a.Position, nil
 	}
 }

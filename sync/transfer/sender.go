@@ -83,6 +83,10 @@ func (s *Sender) Start(ctx context.Context) {
 	if k, ok := s.opts.Sources.(export.Keeper); ok {
 		unkeep, unpress, unexport = k.OnKeep(s.holds), k.OnPressure(s.confirmAll), k.OnExport(s.selects)
 	}
+	unaudit := func() {}
+	if a, ok := s.opts.Sources.(export.Auditor); ok {
+		unaudit = a.AroundDelete(s.countDeletion)
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
 	wg.Go(func() { s.countStreams(ctx) })
@@ -99,6 +103,7 @@ func (s *Sender) Start(ctx context.Context) {
 		wg.Go(func() { s.deleteEnded(ctx, deriver) })
 	}
 	s.stop = sync.OnceFunc(func() {
+		unaudit()
 		unexport()
 		unpress()
 		unkeep()

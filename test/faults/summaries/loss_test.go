@@ -25,20 +25,27 @@ func TestReplacedReadingsAreLost(t *testing.T) {
 }
 
 func TestStreamIsDeletedJustBeforeAPowerCut(t *testing.T) {
-	run(t, `{stream: APP, to: OUT, reduce: "`+hourly+`"}`, func(p *plant) {
-		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
-		time.Sleep(time.Minute)
-		p.publish(1, 2)
-		p.Must("delete", p.js.DeleteStream("APP"))
-		p.edge.PowerCut()
-		p.start()
-		p.Await("a report of the readings", func() error {
-			if l, failure := p.ledger("OUT/raw"); l.Acknowledged() != 2 && !strings.Contains(failure, "deleted just before a crash") {
-				return fmt.Errorf("got %+v; %s", l, failure)
-			}
-			return nil
-		})
-	})
+	for row, export := range map[string]string{"OUT": raw, "OUT/raw": `{stream: APP, to: OUT, reduce: "` + hourly + `"}`} {
+		for _, pause := range []time.Duration{0, time.Second} {
+			run(t, export, func(p *plant) {
+				p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+				time.Sleep(time.Minute)
+				p.hub.Stop()
+				p.publish(1, 2)
+				p.Must("delete", p.js.DeleteStream("APP"))
+				time.Sleep(pause)
+				p.edge.PowerCut()
+				p.start()
+				p.Await("an exact count in "+row, func() error {
+					l, failure := p.ledger(row)
+					if lost := l.Lost[fleet.Deleted]; lost.Unknown || lost.Msgs+l.Stored != 2 || l.Stored != l.Readings.Reduced() {
+						return fmt.Errorf("got %+v; %s", l, failure)
+					}
+					return nil
+				})
+			})
+		}
+	}
 }
 
 func TestLostChangeIsRepeated(t *testing.T) {

@@ -27,12 +27,14 @@ func TestBackupIsReducedByItsOwnRule(t *testing.T) {
 func TestBackupIsOlderThanTheRule(t *testing.T) {
 	for _, first := range []string{raw, bySubject(hourly)} { // a plan's rule arrives after the start
 		run(t, raw, func(p *plant) {
+			p.publish(0) // so the backup knows the incarnation
+			p.expect("0")
 			p.hub.Stop()
 			p.publish(1, 2)
 			backup := must(p.edge.Backup())
 			p.publish(3)
 			p.hub.Start()
-			p.expect("1", "2", "3")
+			p.expect("0", "1", "2", "3")
 			p.hub.Stop()
 			p.edge.Stop()
 			p.edge.Restore(backup)
@@ -45,7 +47,46 @@ func TestBackupIsOlderThanTheRule(t *testing.T) {
 			p.awaitFailure("OUT/raw", "older than the rule")
 			p.hub.Start()
 			p.finish(1)
-			p.expect("1", "2", "3", "10/1")
+			p.expect("0", "1", "2", "3", "10/1")
+		})
+	}
+}
+
+// The hub's position comes from a run that the backup does not know.
+func TestRuleSkipsOnlyProvenReadings(t *testing.T) {
+	for name, c := range map[string]struct {
+		otherBackup bool
+		more        []any
+		sent        []string
+		reduced     int
+		summary     string
+	}{
+		"the same batch": {false, nil, []string{"1", "2"}, 1, "100/1"},
+		"a longer batch": {false, []any{3}, []string{"1", "2", "3"}, 3, "103/3"},
+		"another backup": {true, []any{10, 20}, []string{"10", "20"}, 3, "103/3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, raw, func(p *plant) {
+				p.hub.Stop()
+				empty := must(p.edge.Backup())
+				p.publish(1, 2)
+				backup := must(p.edge.Backup())
+				p.edge.Stop()
+				if c.otherBackup {
+					p.edge.Restore(empty)
+				}
+				p.start()
+				p.publish(c.more...)
+				p.hub.Start()
+				p.expect(c.sent...)
+				p.edge.Stop()
+				p.edge.Restore(backup)
+				p.configure(bySubject(hourly))
+				p.start()
+				p.publish(100)
+				p.finish(c.reduced)
+				p.expect(append(c.sent, c.summary)...)
+			})
 		})
 	}
 }
