@@ -78,8 +78,8 @@ func TestNewerFormats(t *testing.T) {
 	for name, change := range map[string]func(dir string) error{
 		"meta.db": func(dir string) error {
 			key := catalog.Key(2)
-			return value(filepath.Join(dir, "meta.db"), catalog.Bucket, key, 6, func(c string) uint32 {
-				return sum(5, catalog.Bucket, "\x00", key, "\x00", c)
+			return value(filepath.Join(dir, "meta.db"), catalog.Bucket, key, 7, func(c string) uint32 {
+				return sum(6, catalog.Bucket, "\x00", key, "\x00", c)
 			})
 		},
 		"msgs.db": func(dir string) error {
