@@ -267,7 +267,7 @@ func TestJoined(t *testing.T) {
 
 // The rule works while the hub is away.
 func TestExportWithARule(t *testing.T) {
-	cfg := Config{StoreDir: t.TempDir(), Hub: &Hub{URLs: []string{"quic://" + silentHub(t)}}, Exports: []Export{{Stream: "S", To: "T", Reduce: "chnages"}}}
+	cfg := Config{StoreDir: t.TempDir(), Hub: &Hub{URLs: []string{"quic://" + silentHub(t)}}, Exports: []Export{{Stream: "S", To: "T", Reduce: "changez"}}}
 	if _, err := New(cfg); err == nil {
 		t.Error("a mistyped rule is accepted")
 	}
