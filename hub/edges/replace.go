@@ -18,7 +18,7 @@ const maxReplaced = 8
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
-		l.Readings.Unmatched = "" // the new hardware judges the rule anew
+		l.Readings.Unmatched = "" // the new hardware checks the fields again
 		// If the old hardware no longer reported an export, another export has taken over its
 		// backlog, which must not count twice.
 		if indexOf(former.edge.Exports, &old) >= 0 {
