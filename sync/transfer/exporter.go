@@ -306,16 +306,25 @@ func (x *exporter) drive(s *outbound) error {
 			x.fail(err)
 			backoff = x.wait(err, backoff)
 		}
-		timer := time.NewTimer(backoff)
-		select {
-		case <-s.Context().Done():
-		case <-changed:
-		case <-timer.C:
-		}
-		timer.Stop()
+		x.backOff(s.Context(), backoff, changed)
 		_ = s.Window().Await(s.Context(), carrier.BulkUrgency(x.conf.Priority)) // repeated offers would use a used-up budget; an error ends the loop
 	}
 	return nil
+}
+
+// backOff waits for d after a failure, or until streams change. It always waits a little, because the
+// failed attempt may have changed streams itself.
+func (x *exporter) backOff(ctx context.Context, d time.Duration, changed <-chan struct{}) {
+	least, most := time.After(x.sender.opts.RetryMin/100), time.After(d)
+	select {
+	case <-ctx.Done():
+	case <-changed:
+	case <-most:
+	}
+	select {
+	case <-ctx.Done():
+	case <-least:
+	}
 }
 
 // wait returns the back-off after a failure, given the previous back-off.

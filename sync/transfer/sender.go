@@ -74,10 +74,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 func (s *Sender) Start(ctx context.Context) {
 	unwatch := s.opts.Sources.WatchStreams(func() {
 		s.ledgers.Changed()
-		s.mu.Lock()
-		close(s.streams)
-		s.streams = make(chan struct{})
-		s.mu.Unlock()
+		s.signalStreams()
 	})
 	unkeep, unpress, unexport := func() {}, func() {}, func() {}
 	if k, ok := s.opts.Sources.(export.Keeper); ok {
@@ -204,6 +201,14 @@ func (x *exporter) sending() bool {
 	return batches > 0
 }
 
+// signalStreams wakes those who wait for [Sender.streamsChanged].
+func (s *Sender) signalStreams() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.streams)
+	s.streams = make(chan struct{})
+}
+
 // streamsChanged returns a channel that is closed when streams come or go.
 func (s *Sender) streamsChanged() <-chan struct{} {
 	s.mu.Lock()
@@ -275,15 +280,14 @@ func (x *exporter) follow(ctx context.Context) {
 			_, err = x.load()
 		}
 		<-x.busy
-		var again <-chan time.Time
 		if err != nil {
 			x.fail(err)
-			again = time.After(x.sender.opts.RetryMax) // poll, because no event signals that the export's stream can be created now
+			x.backOff(ctx, x.sender.opts.RetryMax, changed) // poll, because no event signals that the export's stream can be created now
+			continue
 		}
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-again:
 		}
 	}
 }

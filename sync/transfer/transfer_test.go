@@ -2,13 +2,17 @@ package transfer
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"petiole/internal/fleet"
 	"petiole/sync/carrier"
+	"petiole/sync/export"
 	"petiole/sync/frame"
+	"petiole/sync/internal/loglimit"
 	"petiole/sync/session"
 )
 
@@ -98,4 +102,36 @@ func TestPayloadLimit(t *testing.T) {
 			}
 		}
 	}
+}
+
+// restlessSources fail to create a stream, and signal a change of streams each time.
+type restlessSources struct {
+	export.Sources
+	changed func()
+	tries   int
+}
+
+func (s *restlessSources) Find(*export.SubjectExport) (export.Location, error) {
+	if s.tries++; s.tries < 1000 { // ends a spin, in which time stands still
+		s.changed()
+	}
+	return export.Location{}, errors.New("the disk is full")
+}
+
+func TestFailureThatChangesStreamsDoesNotSpin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sources := &restlessSources{}
+		s := &Sender{
+			opts: SenderOptions{Sources: sources, RetryMin: 10 * time.Second, RetryMax: time.Minute},
+			log:  slog.New(slog.DiscardHandler), streams: make(chan struct{}),
+		}
+		sources.changed = s.signalStreams
+		x := &exporter{sender: s, conf: Export{Subjects: []string{"sales.>"}, To: "SALES"}, busy: make(chan struct{}, 1), logLimiter: loglimit.Limiter{}}
+		ctx, cancel := context.WithTimeout(t.Context(), 950*time.Millisecond)
+		defer cancel()
+		x.follow(ctx)
+		if sources.tries != 10 {
+			t.Errorf("%d tries in a second, want 10", sources.tries)
+		}
+	})
 }
