@@ -152,12 +152,19 @@ func FormerMirror(src Source, states StateStore, to string, o Overlap, others []
 
 // SkipMirrored moves the beginning of a restored mirror's export past the former export's batches, if
 // the mirror has the same messages again.
-func SkipMirrored(st *State, o *Overlap, src Source, former *State) error {
+func SkipMirrored(st *State, o *Overlap, src Source, former *State, others []frame.OtherStream) error {
 	end, agreed := former.History[len(former.History)-1], max(st.Origin, 1)-1
 	sent := frame.Position{Incarnation: former.Incarnation, Through: end.Through, Chain: end.Chain, History: former.History}
 	same, err := refetched(former, src, sent, agreed)
-	if same && err == nil {
-		st.Origin, o.Msgs = end.Through+1, o.Msgs-min(o.Msgs, end.Through-agreed)
+	if !same || err != nil {
+		return err
 	}
-	return err
+	var later uint64 // a mirror has gaps, so the skipped sequences do not count its messages
+	for _, other := range others {
+		if o.related(other.UID) {
+			later += other.Through - min(other.Through, end.Through)
+		}
+	}
+	st.Origin, o.Msgs = end.Through+1, min(o.Msgs, later)
+	return nil
 }

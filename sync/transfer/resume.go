@@ -70,7 +70,7 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 			if err := r.awaitRefetch(src, lacks(through), func() bool { return export.Lags(src) }); err != nil {
 				return d, o, err
 			}
-			if err := export.SkipMirrored(&st, &o, src, &former); err != nil {
+			if err := export.SkipMirrored(&st, &o, src, &former, hub.Others); err != nil {
 				return d, o, err
 			}
 		}
