@@ -10,8 +10,8 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/resolver"
+	"petiole/internal/app"
 	"petiole/internal/broker"
-	"petiole/internal/jetstream"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -85,15 +85,15 @@ func grant(adm *broker.Admission) *auth.Grant {
 	return g
 }
 
-// admitEdge returns a check that refuses edges whose account has no JetStream. The check first
-// calls find for an unknown account, because an operator's accounts are loaded on demand.
-func admitEdge(e *jetstream.Engine, find func(account string)) func(*auth.Identity) error {
+// admitEdge returns a check that refuses edges whose account is not valid, or has no JetStream.
+func admitEdge(n *app.Node) func(*auth.Identity) error {
 	return func(id *auth.Identity) error {
 		account := cmp.Or(id.Account, accounts.Global)
-		if !e.Serves(account) {
-			find(account)
+		if err := n.CheckAccount(id.Account); err != nil {
+			return fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+				"account %q of the hub has expired, is not valid yet or is missing; its JWT has to be pushed there, and this edge keeps its messages until then", account)}, err)
 		}
-		if e.Serves(account) {
+		if n.Engine.Serves(account) {
 			return nil
 		}
 		return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(

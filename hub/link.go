@@ -86,7 +86,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 		Login:      credentials,
 		Rights:     edgeRights(n.Config, invitedToken(invited, n.Names)),
 		Devices:    invited.Edges(),
-		Admit:      admitEdge(n.Engine, n.FindAccount),
+		Admit:      admitEdge(n),
 		Describe:   describe,
 		Limits:     n.EdgeLimits,
 		CountOlder: countOlder,

@@ -85,6 +85,38 @@ func TestHubOfAnOperator(t *testing.T) {
 	}
 }
 
+// An edge of the hub's configuration has no JWT of its own, but its account has one.
+func TestExpiredAccountAdmitsNoEdge(t *testing.T) {
+	op := optest.NewOperator(t)
+	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
+	acc, sys := op.Account("APP", streams), op.Account("SYS")
+	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
+		resolver_preload { %[2]s: %[4]s, %s: %s }
+		edges { listen: "127.0.0.1:-1", users: [ { user: plant, password: p, account: %[5]s, streams: "*" } ] }`,
+		op.JWT, sys.Key, t.TempDir(), sys.JWT, acc.Key, acc.JWT))
+	at := hub.Status().Edges
+	edge := startProgram(t, uplink.Edge(), fmt.Sprintf(`hub { urls: "quic://%s", user: plant, password: p, tls { pinned: %q } }`, at.Addr, at.Fingerprint))
+	testwait.Until(t, "the link", func() bool { return len(hub.Status().Edges.Edges) == 1 })
+
+	admin, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
+	must(t, err)
+	defer admin.Close()
+	expired := acc.Edit(func(c *jwt.AccountClaims) { c.Expires = 1 })
+	_, err = admin.Request("$SYS.REQ.CLAIMS.UPDATE", []byte(expired), testwait.Patience)
+	must(t, err)
+	testwait.Until(t, "the refusal", func() bool { return strings.Contains(edge.Status().Hub.LastError, "of the hub has expired") })
+}
+
+func TestLinkNeedsNoClientOfItsAccount(t *testing.T) {
+	op := optest.NewOperator(t)
+	acc, sys := op.Account("APP", func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }), op.Account("SYS")
+	edge := startProgram(t, uplink.Edge(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY, resolver_preload { %[2]s: %s, %s: %s }
+		link { account: %[4]s }`, op.JWT, sys.Key, sys.JWT, acc.Key, acc.JWT))
+	if !edge.Engine.Serves(acc.Key) {
+		t.Error("the link's account is not loaded")
+	}
+}
+
 // At its upgrade, a managed edge in operator mode lists the push consumers of the link's account.
 func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)

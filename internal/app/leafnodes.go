@@ -129,7 +129,6 @@ func (n *Node) leafLimit(ctx context.Context, account string) int {
 
 // startLeafs opens the port for leaf nodes, and begins to dial the remotes.
 func (n *Node) startLeafs(c *config.Config) error {
-	n.findRemoteAccounts(c)
 	if err := n.leafs.Start(); err != nil {
 		l := &c.LeafNodes
 		return listenError(net.JoinHostPort(l.Host, strconv.Itoa(max(l.Port, 0))), "leafnodes { listen }", err)
@@ -143,17 +142,8 @@ func (n *Node) startLeafs(c *config.Config) error {
 	return nil
 }
 
-// findRemoteAccounts loads the operator's accounts that have remotes, so that their imports and
-// streams work before a client has logged in.
-func (n *Node) findRemoteAccounts(c *config.Config) {
-	for _, r := range c.LeafNodes.Remotes {
-		n.FindAccount(r.Account)
-	}
-}
-
 // reloadLeafs applies options that [leafnode.Check] has accepted.
 func (n *Node) reloadLeafs(o leafnode.Options) {
-	n.findRemoteAccounts(n.Config())
 	if err := n.leafs.Reload(o); err != nil {
 		n.Log.Error("leafnodes not reloaded", "error", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/access/callout/caller"
 	"petiole/internal/access/operator"
@@ -123,6 +124,35 @@ func (n *Node) FindAccount(key string) {
 	if _, err := n.operator.Account(context.Background(), key); err != nil {
 		n.Log.Warn("account not found", "account", key, "err", err)
 	}
+}
+
+// needAccounts loads the operator's accounts of the link, the exports and the remotes. These must work
+// before a client of the account has logged in.
+func (n *Node) needAccounts(c *config.Config) {
+	if n.operator == nil {
+		return
+	}
+	keys := []string{c.Link.Account}
+	for _, x := range c.Exports {
+		keys = append(keys, x.Account)
+	}
+	for _, r := range c.LeafNodes.Remotes {
+		keys = append(keys, r.Account)
+	}
+	n.operator.Need(keys...)
+}
+
+// CheckAccount loads an operator's account. It returns an error if the account is missing, has expired
+// or is not valid yet.
+func (n *Node) CheckAccount(key string) error {
+	if n.operator == nil || key == "" {
+		return nil
+	}
+	a, err := n.operator.Account(context.Background(), key)
+	if err != nil {
+		return err
+	}
+	return a.Current(time.Now())
 }
 
 // EdgeLimits returns an account's limits on the number of edges and the size of their messages.

@@ -435,6 +435,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	}
 	n.conf.Store(next)
 	n.tls.Store(opts.TLS)
+	n.needAccounts(next)
 	n.reloadLeafs(leafs)
 	if n.cluster != nil {
 		n.cluster.Reload(next)

@@ -116,6 +116,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			return n, Exit(ExitConfig, err)
 		}
 	}
+	n.needAccounts(cfg)
 	n.startMonitor(cfg)
 	call(n.hooks.Prepare)
 	n.startMQTT(cfg.MQTT)

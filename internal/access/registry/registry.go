@@ -53,7 +53,7 @@ type Registry struct {
 	// importers maps an account's key to the accounts that import from it.
 	importers map[string]map[string]bool
 	searches  map[string]*search
-	wanted    map[string]bool   // accounts that have streams but could not be loaded
+	wanted    map[string]bool   // accounts that are needed without clients, but could not be loaded
 	changes   uint64            // counts calls of Update
 	changed   map[string]uint64 // for each account, the value that Registry.changes had when Update was last called for the account
 }
@@ -92,16 +92,15 @@ func New(o Options) *Registry {
 // loaded at once, because streams work without clients.
 func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system string) error {
 	r.broker, r.engine = b, engine
+	var early []string
 	if engine != nil {
 		for _, s := range engine.Streams() {
-			r.wanted[s.Account()] = true
+			early = append(early, s.Account())
 		}
 		for _, d := range engine.OfflineStreams() {
-			r.wanted[d.Account] = true
+			early = append(early, d.Account)
 		}
-		delete(r.wanted, broker.GlobalAccount)
 	}
-	early := slices.Collect(maps.Keys(r.wanted))
 	if system != "" {
 		var o broker.AccountOptions
 		o.Name = system
@@ -110,8 +109,20 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 		}
 		early = append(early, system)
 	}
+	r.Need(early...)
+	return nil
+}
+
+// Need loads accounts that must work although no client has logged in to them. It waits for the first
+// attempt, and retries in the background. It ignores the global account.
+func (r *Registry) Need(keys ...string) {
 	var all sync.WaitGroup
-	for _, key := range early {
+	r.mu.Lock()
+	for _, key := range keys {
+		if key == "" || key == broker.GlobalAccount || r.accounts[key] != nil || r.wanted[key] {
+			continue
+		}
+		r.wanted[key] = true
 		all.Go(func() {
 			if err := r.find(r.life, key); err != nil {
 				r.o.Log.Warn("cannot load an account that is needed at startup; retrying", "account", key, "err", err)
@@ -119,8 +130,8 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 			}
 		})
 	}
+	r.mu.Unlock()
 	all.Wait()
-	return nil
 }
 
 // Close cancels the resolver lookups that are running.
