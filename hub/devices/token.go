@@ -12,15 +12,20 @@ import (
 // TokenOf returns the subject token of the named edge, which has these rights.
 func (r *Rights) TokenOf(name string) string { return plan.Token(cmp.Or(r.Token, name)) }
 
-// HasToken reports whether the account has a joined edge whose name gives this subject token when
-// the placeholder {name} is expanded.
+// HasToken reports whether this subject token addresses a joined edge of the account: as what the
+// placeholder {name} stands for, or as the edge's prefix for commands.
 func (b *Registry) HasToken(account, token string) bool {
 	for name, d := range b.state.Load().devices {
-		if d.Account == account && d.TokenOf(name) == token {
+		if d.Account == account && (d.TokenOf(name) == token || d.Revoked.IsZero() && d.commandedAs(token)) {
 			return true
 		}
 	}
 	return false
+}
+
+// commandedAs reports whether token is the edge's prefix, and that of a "down" entry.
+func (r *Rights) commandedAs(token string) bool {
+	return r.DefaultPrefix() == token && slices.ContainsFunc(r.Live, func(l plan.Live) bool { return l.Down != "" && l.Prefix == token })
 }
 
 // SharesToken reports whether the account has another joined edge, not revoked, whose name gives the

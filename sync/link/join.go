@@ -43,10 +43,12 @@ func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 
 // reviewReplaced checks the connected edges again after the edge id has joined. It disconnects
 // those that the new edge replaces: an invited edge with the same name, or the same device under
-// another name. An edge that was not invited but uses that name loses the rights that come with it.
+// another name. An edge that was not invited loses its rights if its name now addresses the new edge.
 func (h *Hub) reviewReplaced(id *auth.Identity) {
 	for _, c := range h.conns() {
-		if c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID) || !c.id.Invited() && plan.Token(c.id.Name) == plan.Token(id.Name) {
+		replaced := c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID)
+		displaced := !c.id.Invited() && !c.id.Rights().IsZero() && h.opts.Rights != nil && h.opts.Rights(c.id) == nil
+		if replaced || displaced {
 			h.review(c)
 		}
 	}
