@@ -27,6 +27,7 @@ type InviteRequest struct {
 	Replace        bool          `json:"replace,omitempty"`
 	devices.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
 	Expected       *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
+	Options        devices.Edit  `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 
@@ -103,7 +104,7 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 	var made []devices.Invited
 	switch {
 	case i.Replace:
-		made, err = e.replace(i)
+		made, err = e.replace(i, out)
 	case len(i.Names) > 0:
 		made, err = e.inviteListed(ctx, i)
 	default:
@@ -121,7 +122,7 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
-	out.Warnings = e.accountWarnings(made)
+	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
 	e.node.Log.Info("edges invited", "name", cmp.Or(i.Name, made[0].Name), "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
 	return out, nil
 }
@@ -166,6 +167,7 @@ func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, err
 		account := cmp.Or(r.Account, d.Account)
 		r = d.Rights
 		r.Account = account
+		i.Options.SetSwitches(&r)
 	} else if unknown == nil && err == nil && !d.Revoked.IsZero() {
 		err = checkReinvited(&d, &r.Plan)
 	}
@@ -216,7 +218,7 @@ func (e edgeServer) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.
 
 // replace issues an invitation for a new device that takes the place of an existing edge. The new
 // device inherits all rights that the request does not specify.
-func (e edgeServer) replace(i *InviteRequest) ([]devices.Invited, error) {
+func (e edgeServer) replace(i *InviteRequest, out *InviteResponse) ([]devices.Invited, error) {
 	d, err := e.device(i.Name)
 	if err != nil {
 		return nil, err
@@ -225,37 +227,15 @@ func (e edgeServer) replace(i *InviteRequest) ([]devices.Invited, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := d.Rights
-	r.Token = given.Token
-	if r.Prefix = d.DefaultPrefix(); given.Prefix != "" {
-		r.Prefix = given.Prefix
+	request := i.request(i.Name, i.Options.Succeed(d.Rights, given))
+	for _, l := range devices.KeptCommands(&d.Rights, &request.Rights) {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still gets %s; to move that to the new prefix, repeat the command with --down '%s'", i.Name, l.HubSubject(), l.Down))
 	}
-	devices.SetPrefix(given.Live, r.Prefix)
-	r.Account, r.Manage, r.HubAPI = cmp.Or(given.Account, r.Account), r.Manage || given.Manage, r.HubAPI || given.HubAPI
-	r.Budget = plan.Budget{Rate: cmp.Or(given.Budget.Rate, r.Budget.Rate), Monthly: cmp.Or(given.Budget.Monthly, r.Budget.Monthly)}
-	r.Streams, r.Exports, r.Imports = orElse(given.Streams, r.Streams), orElse(given.Exports, r.Exports), orElse(given.Imports, r.Imports)
-	r.Live = append(slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool {
-		return slices.ContainsFunc(given.Live, func(g plan.Live) bool { return g.Direction() == l.Direction() })
-	}), given.Live...)
-	r.Extra.Publish.Allow = orElse(given.Extra.Publish.Allow, r.Extra.Publish.Allow)
-	r.Extra.Subscribe.Allow = orElse(given.Extra.Subscribe.Allow, r.Extra.Subscribe.Allow)
-	r.Extra.Read = orElse(given.Extra.Read, r.Extra.Read)
-	r.PermitExports()
-	r.InheritExpect(d.Exports, d.Expect)
-	request := i.request(i.Name, r)
 	if err := cmp.Or(e.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
 	made, err := e.invited.Replace(request)
 	return []devices.Invited{made}, err
-}
-
-// orElse returns given, or inherited if given is empty.
-func orElse[E any](given, inherited []E) []E {
-	if len(given) == 0 {
-		return inherited
-	}
-	return given
 }
 
 // expandRights returns the rights for one edge, with {name} replaced by its name and {n} by its

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -98,6 +99,9 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 		r := SetResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes, NameToken: tokens.chosen[u.Name]}
 		for _, l := range req.Edit.Leftovers(&u.Before, &u.Rights) {
 			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
+		}
+		for _, name := range req.Edit.Unmatched(cmp.Or(r.NameToken, u.Name), u.Before) {
+			r.Notes = append(r.Notes, fmt.Sprintf("not removed, because it has no such entry: %s", name))
 		}
 		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
 		r.Notes = append(r.Notes, ruleNotes(&u, all, filled)...)

@@ -79,8 +79,8 @@ func replaceCommand(f *cli.Flags) *cobra.Command {
 command with which it joins. The current edge keeps its access until then. Its messages
 stay at the hub, and the new edge's messages are added to them.
 
-A flag such as --export or --up replaces all entries of its kind. The current hardware may
-also use the invitation.`,
+A flag such as --export or --up replaces all entries of its kind. An entry keeps its prefix
+and the options that you do not give. The current hardware may also use the invitation.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i.Name = args[0]
@@ -140,6 +140,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	rights.Account = i.Account
 	i.Rights, i.Expected = rights, i.given.expect.value
+	i.given.options(cmd, &i.Options)
 	var got hub.InviteResponse
 	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err

@@ -98,6 +98,24 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	return out, err
 }
 
+// options sets those options of e whose flags are on the command line.
+func (r *rightsFlags) options(cmd *cobra.Command, e *devices.Edit) {
+	e.Manage, e.HubAPI = ifGiven(cmd, "manage", &r.manage), ifGiven(cmd, "hub-api", &r.hubAPI)
+	e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &r.prefix), ifGiven(cmd, "keep", &r.keep), ifGiven(cmd, "on-full", &r.onFull)
+	e.Origin, e.Outbox = ifGiven(cmd, "origin", &r.origin), ifGiven(cmd, "outbox", &r.outbox)
+	e.NoRetain = ifGiven(cmd, "no-retain", &r.noRetain)
+	e.Priority, e.Schedule, e.Rate, e.Monthly = r.priority.value, r.schedule.value, r.rate.value, r.monthly.value
+	e.MaxBytes, e.Reduce = r.maxBytes.value, r.reduce.value
+}
+
+// ifGiven returns value if the flag is on the command line, and otherwise nil.
+func ifGiven[T any](cmd *cobra.Command, flag string, value *T) *T {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+	return value
+}
+
 func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
 	for _, text := range texts {
 		i := plan.ParseImport(text)

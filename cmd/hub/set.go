@@ -44,12 +44,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			if e.Entries, err = flags.entries(); err != nil {
 				return err
 			}
-			e.Manage, e.HubAPI = ifGiven(cmd, "manage", &flags.manage), ifGiven(cmd, "hub-api", &flags.hubAPI)
-			e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &flags.prefix), ifGiven(cmd, "keep", &flags.keep), ifGiven(cmd, "on-full", &flags.onFull)
-			e.Origin, e.Outbox = ifGiven(cmd, "origin", &flags.origin), ifGiven(cmd, "outbox", &flags.outbox)
-			e.NoRetain = ifGiven(cmd, "no-retain", &flags.noRetain)
-			e.Priority, e.Schedule, e.Rate, e.Monthly = flags.priority.value, flags.schedule.value, flags.rate.value, flags.monthly.value
-			e.MaxBytes, e.Reduce = flags.maxBytes.value, flags.reduce.value
+			flags.options(cmd, e)
 			switch {
 			case e.Reduce != nil && e.Remove:
 				return usage("--remove would end the whole export: leave out --reduce for that, or end only its rule with --reduce none")
@@ -81,14 +76,6 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 	c.Flags().BoolVar(&req.Force, "force", false, "end rules, and exports whose messages may still wait; give a rule to an older edge; send the plan even if it is unchanged")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
-}
-
-// ifGiven returns value if the flag is on the command line, and otherwise nil.
-func ifGiven[T any](cmd *cobra.Command, flag string, value *T) *T {
-	if !cmd.Flags().Changed(flag) {
-		return nil
-	}
-	return value
 }
 
 // maxShown is the number of edges whose changes `hub edges set` lists.

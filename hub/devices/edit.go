@@ -2,7 +2,6 @@ package devices
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"petiole/internal/fleet/plan"
@@ -42,26 +41,28 @@ type Edit struct {
 	Monthly *plan.Volume `json:"monthly,omitempty"`
 }
 
-// Apply returns the rights of the named edge after the edit. It does not change r.
-func (e *Edit) Apply(name string, r Rights) (Rights, error) {
+// given returns the edit's entries for the named edge, whose rights are r.
+func (e *Edit) given(name string, r *Rights) (Rights, error) {
 	given := e.Entries
 	override(&given.Prefix, e.Prefix)
 	given, err := given.Expand(name)
 	if err != nil {
-		return r, err
+		return given, err
 	}
+	SetPrefix(given.Live, given.Prefix)
 	if e.Prefix == nil {
 		given.Prefix = r.DefaultPrefix()
+		r.lendPrefixes(given.Live)
 	}
-	for i := range given.Live {
-		if l := &given.Live[i]; l.Broadcast == "" {
-			l.Prefix = given.Prefix
-		}
-	}
-	if err := given.Validate(); err != nil { // validate the given entries on their own, because two entries of one command must not replace each other
+	return given, given.Validate() // on their own, because two entries of one command must not replace each other
+}
+
+// Apply returns the rights of the named edge after the edit. It does not change r.
+func (e *Edit) Apply(name string, r Rights) (Rights, error) {
+	given, err := e.given(name, &r)
+	if err != nil {
 		return r, err
 	}
-
 	next := r
 	next.Plan = *r.Clone()
 	if e.Remove {
@@ -69,16 +70,12 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	} else {
 		e.add(&next, &given)
 	}
-	next.Streams = editList(next.Streams, given.Streams, e.Remove)
-	next.Extra.Publish.Allow = editList(next.Extra.Publish.Allow, given.Extra.Publish.Allow, e.Remove)
-	next.Extra.Subscribe.Allow = editList(next.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow, e.Remove)
-	next.Extra.Read = editList(next.Extra.Read, given.Extra.Read, e.Remove)
 	// When the last export to a stream is removed, the right to write that stream is removed too.
 	// Otherwise the edge could go on writing there, without the subject prefix that the hub
 	// enforces for an export.
 	for _, x := range r.Exports {
 		if !slices.ContainsFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }) && (e.Remove || !slices.Contains(given.Streams, x.To)) {
-			next.Streams = editList(next.Streams, []string{x.To}, true)
+			drop(&next.Streams, equals(x.To))
 		}
 	}
 	next.PermitExports()
@@ -89,11 +86,27 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	return next, next.Validate()
 }
 
+// lendPrefixes gives each of the entries the prefix that it has in r. A new entry gets the edge's, and so
+// does one that r has with several.
+func (r *Rights) lendPrefixes(entries []plan.Live) {
+	SetPrefix(entries, r.DefaultPrefix())
+	for i, named := range entries {
+		if same := r.liveNamed(named); len(same) == 1 {
+			entries[i].Prefix = same[0].Prefix
+		}
+	}
+}
+
+// liveNamed returns the live entries that have the direction and the subject of named.
+func (r *Rights) liveNamed(named plan.Live) []plan.Live {
+	return slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool { return l.String() != named.String() })
+}
+
 // rename completes an edit that takes entries away from the edge's prefix.
 //
 // A "down" entry may exist with several prefixes, so a new prefix alone adds one. But an edit that
 // also moves an export or an "up" entry renames the edge, and its "down" entries move too. When the
-// old prefix is left without entries, later ones get the new prefix.
+// old prefix is left without entries, later ones get the prefix that has taken them over.
 func (e *Edit) rename(before, next, given *Rights) {
 	old := before.DefaultPrefix()
 	if e.Prefix == nil || old == "" || (given.Prefix == old) != e.Remove {
@@ -113,7 +126,11 @@ func (e *Edit) rename(before, next, given *Rights) {
 	case !e.Remove:
 		next.Prefix = given.Prefix
 	case len(left) == 1:
-		next.Prefix = slices.Collect(maps.Keys(left))[0]
+		for _, removed := range given.Live {
+			if heirs := next.liveNamed(removed); len(heirs) > 0 && prefixed(removed) {
+				next.Prefix = cmp.Or(heirs[0].Prefix, old)
+			}
+		}
 	}
 }
 
@@ -132,21 +149,30 @@ func (r *Rights) prefixes(selected func(plan.Live) bool) map[string]int {
 }
 
 // Leftovers returns the "down" entries that keep the edge's prefix, although the edit has given
-// entries another one.
+// entries another one. Entries without a prefix are no sign of a rename.
 func (e *Edit) Leftovers(before, after *Rights) []plan.Live {
 	old := before.DefaultPrefix()
-	another := slices.ContainsFunc(addedLive(before.Live, after.Live), func(l plan.Live) bool { return l.Broadcast == "" && l.Prefix != old })
+	another := slices.ContainsFunc(addedLive(before.Live, after.Live), func(l plan.Live) bool { return l.Prefix != "" && l.Prefix != old })
 	if e.Prefix == nil || old == "" || !another {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool { return l.Down == "" || l.Prefix != old })
 }
 
-func (e *Edit) add(r, given *Rights) {
+// SetSwitches applies the settings that belong to no entry.
+func (e *Edit) SetSwitches(r *Rights) {
 	override(&r.Manage, e.Manage)
 	override(&r.HubAPI, e.HubAPI)
 	override(&r.Budget.Rate, e.Rate)
 	override(&r.Budget.Monthly, e.Monthly)
+}
+
+func (e *Edit) add(r, given *Rights) {
+	e.SetSwitches(r)
+	r.Streams = union(r.Streams, given.Streams)
+	r.Extra.Publish.Allow = union(r.Extra.Publish.Allow, given.Extra.Publish.Allow)
+	r.Extra.Subscribe.Allow = union(r.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow)
+	r.Extra.Read = union(r.Extra.Read, given.Extra.Read)
 	for _, l := range given.Live {
 		if k := slices.IndexFunc(r.Live, l.Conflicts); k >= 0 {
 			l.Priority, l.NoRetain = r.Live[k].Priority, r.Live[k].NoRetain
@@ -158,6 +184,9 @@ func (e *Edit) add(r, given *Rights) {
 	for _, i := range given.Imports {
 		if k := slices.IndexFunc(r.Imports, i.Conflicts); k >= 0 {
 			i.Priority, i.Schedule, i.MaxBytes = r.Imports[k].Priority, r.Imports[k].Schedule, r.Imports[k].MaxBytes
+			if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
+				i.Filter = cmp.Or(i.Filter, r.Imports[k].Filter)
+			}
 		}
 		override(&i.Priority, e.Priority)
 		override(&i.Schedule, e.Schedule)
@@ -180,9 +209,9 @@ func (e *Edit) add(r, given *Rights) {
 			return slices.ContainsFunc(named.Subjects, func(n string) bool { return subject.Overlaps(n, s) })
 		}
 		x.To = named.To
-		x.Subjects = editList(slices.DeleteFunc(slices.Clone(x.Subjects), func(s string) bool {
+		x.Subjects = union(slices.DeleteFunc(slices.Clone(x.Subjects), func(s string) bool {
 			return replaced(s) && !slices.Contains(named.Subjects, s)
-		}), named.Subjects, false)
+		}), named.Subjects)
 		if e.Prefix != nil {
 			x.Prefix = given.Prefix
 		}
@@ -210,36 +239,12 @@ func retargeted(before, given []plan.Export, named *plan.Export) (former plan.Ex
 	return donors[0], !slices.ContainsFunc(donors[0].Subjects, stays)
 }
 
-func (e *Edit) remove(r, given *Rights) {
-	r.Manage, r.HubAPI = r.Manage && e.Manage == nil, r.HubAPI && e.HubAPI == nil
-	if e.Rate != nil {
-		r.Budget.Rate = 0
-	}
-	if e.Monthly != nil {
-		r.Budget.Monthly = 0
-	}
-	for _, named := range given.Live {
-		r.Live = slices.DeleteFunc(r.Live, func(l plan.Live) bool {
-			return l.String() == named.String() && (e.Prefix == nil || l.Prefix == named.Prefix)
-		})
-	}
-	for _, named := range given.Imports {
-		r.Imports = slices.DeleteFunc(r.Imports, func(i plan.Import) bool {
-			return i.Stream == named.Stream && (named.Filter == "" || i.Filter == named.Filter)
-		})
-	}
-	for _, named := range given.Exports {
-		r.Exports = slices.DeleteFunc(r.Exports, func(x plan.Export) bool { return x.Stream != "" && x.Stream == named.Stream && x.To == named.To })
-		r.Exports = dropSubjects(r.Exports, func(x *plan.Export, s string) bool { return x.To == named.To && slices.Contains(named.Subjects, s) })
-	}
-}
-
-// dropSubjects removes from the exports the subjects for which drop returns true. It also removes
+// dropSubjects removes from the exports the subjects for which unwanted returns true. It also removes
 // each export that is then left without subjects.
-func dropSubjects(exports []plan.Export, drop func(*plan.Export, string) bool) []plan.Export {
+func dropSubjects(exports []plan.Export, unwanted func(*plan.Export, string) bool) []plan.Export {
 	for i := range exports {
 		x := &exports[i]
-		x.Subjects = slices.DeleteFunc(x.Subjects, func(s string) bool { return drop(x, s) })
+		x.Subjects = slices.DeleteFunc(x.Subjects, func(s string) bool { return unwanted(x, s) })
 	}
 	return slices.DeleteFunc(exports, func(x plan.Export) bool { return x.Stream == "" && len(x.Subjects) == 0 })
 }
@@ -275,14 +280,11 @@ func replace[E any](list []E, item E, replaces func(E) bool) []E {
 	return slices.Insert(slices.DeleteFunc(list, replaces), i, item)
 }
 
-// editList returns a copy of list with the items added, or with the items removed if remove is
-// true.
-func editList[E comparable](list, items []E, remove bool) []E {
+// union returns a copy of list with those items added that it lacks.
+func union[E comparable](list, items []E) []E {
 	list = slices.Clone(list)
 	for _, item := range items {
-		if i := slices.Index(list, item); i >= 0 && remove {
-			list = slices.Delete(list, i, i+1)
-		} else if i < 0 && !remove {
+		if !slices.Contains(list, item) {
 			list = append(list, item)
 		}
 	}

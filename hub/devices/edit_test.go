@@ -107,6 +107,60 @@ func TestEdit(t *testing.T) {
 	}
 }
 
+func TestOptionKeepsFilter(t *testing.T) {
+	for want, edit := range map[string]Edit{
+		"jobs.7.>": {Entries: imports("JOBS"), Priority: new(plan.Low)},
+		"other":    {Entries: imports("JOBS:other"), Priority: new(plan.Low)},
+		"":         {Entries: imports("JOBS")},
+	} {
+		if next, err := edit.Apply("shop", imports("JOBS:jobs.7.>")); err != nil || next.Imports[0].Filter != want {
+			t.Errorf("%v, %v; want the filter %q", next.Imports, err, want)
+		}
+	}
+}
+
+func TestUnmatched(t *testing.T) {
+	r := exports("pos.>,stock.>=SALES")
+	r.Live, r.Extra.Read = []plan.Live{{Down: "cmd.>", Prefix: "p"}}, []plan.Import{plan.ParseImport("JOBS:jobs.>")}
+	edit := Edit{Entries: exports("pos.>,typo=SALES"), Remove: true}
+	edit.Entries.Live, edit.Entries.Extra.Read = []plan.Live{{Down: "p.cmd.>"}}, []plan.Import{{Stream: "JOBS"}}
+	if got, want := edit.Unmatched("shop", r), []string{"down p.cmd.>", "export typo=SALES"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if next, err := edit.Apply("shop", r); err != nil || len(next.Extra.Read) > 0 || len(r.Extra.Read) != 1 {
+		t.Errorf("from %v to %v, %v", r.Extra.Read, next.Extra.Read, err)
+	}
+}
+
+func TestSucceed(t *testing.T) {
+	r := Rights{Prefix: "p", Streams: []string{"SALES"}, Plan: plan.Plan{
+		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "p", Origin: true, Keep: "7d"}},
+		Live:    []plan.Live{{Down: "cmd.>", Prefix: "p"}, {Up: "alarm", Prefix: "north", Priority: plan.High}},
+		Manage:  true,
+	}}
+	renamed := exports("pos.>=SALES")
+	renamed.Prefix, renamed.Exports[0].Prefix = "q", "q"
+	for want, c := range map[string]struct {
+		given   Rights
+		options Edit
+		kept    int
+	}{
+		"export pos.>,stock.>=SALES (prefix p, origin, keep 7d)": {given: exports("pos.>,stock.>=SALES")},
+		"export log.>=LOGS (prefix p)":                           {given: exports("log.>=LOGS")},
+		"export pos.>=SALES (prefix p, keep 7d)":                 {given: exports("pos.>=SALES"), options: Edit{Origin: new(false)}},
+		"export pos.>=SALES (prefix q, origin, keep 7d)":         {given: renamed, kept: 1},
+		"up alarm (prefix north, priority high)":                 {given: live(plan.Live{Up: "alarm"})},
+	} {
+		next := c.options.Succeed(r, c.given)
+		if !slices.Contains(describe(next), want) || !next.Manage || len(KeptCommands(&r, &next)) != c.kept {
+			t.Errorf("%q lacks %q, or keeps %v", describe(next), want, KeptCommands(&r, &next))
+		}
+	}
+	if next := (&Edit{Manage: new(false)}).Succeed(r, Rights{}); next.Manage {
+		t.Error("--manage=false has no effect")
+	}
+}
+
 // An export that takes subjects from another may pass over their backlog, unless it is new.
 func TestEndedByMerge(t *testing.T) {
 	before := exports("a.>,b.>=A", "c.>=C").Exports
@@ -221,6 +275,24 @@ func TestTokenInUse(t *testing.T) {
 	b := open(t, &memory{})
 	if _, err := b.Invite(Request{Name: "東京", Rights: imports("KV_A")}, Request{Name: "大阪", Rights: imports("KV_A")}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestPrefixForCommandsIsAToken(t *testing.T) {
+	b := open(t, &memory{})
+	r := live(plan.Live{Down: "cmd.>", Prefix: "shop7"}, plan.Live{Down: "news", Prefix: "north"})
+	r.Prefix = "shop7"
+	made, err := b.Invite(Request{Name: "store-7", Rights: r, Valid: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Join("U7", made[0].Secret.String()); err != nil {
+		t.Fatal(err)
+	}
+	for token, want := range map[string]bool{"store-7": true, "shop7": true, "north": false} {
+		if got := b.HasToken("", token); got != want {
+			t.Errorf("%s: %v", token, got)
+		}
 	}
 }
 

@@ -134,6 +134,21 @@ func TestNewPrefix(t *testing.T) {
 			[]Edit{{Entries: live(down), Prefix: new("new")}, {Entries: live(down), Prefix: new("old"), Remove: true}},
 			"new.cmd new.later", 1,
 		},
+		"an entry for all shops is left": {
+			[]plan.Live{down},
+			[]Edit{{Entries: live(plan.Live{Down: "all"}), Prefix: new("")}, {Entries: live(down), Prefix: new("old"), Remove: true}},
+			"all old.later", 0,
+		},
+		"a region's entry is left": {
+			[]plan.Live{down},
+			[]Edit{{Entries: live(up), Prefix: new("north")}, {Entries: live(down), Prefix: new("old"), Remove: true}},
+			"north.alarm old.later", 1,
+		},
+		"an option keeps the prefix": {
+			nil,
+			[]Edit{{Entries: live(up, down), Prefix: new("north")}, {Entries: live(up, down), Priority: new(plan.High)}},
+			"north.alarm north.cmd old.later", 0,
+		},
 	} {
 		r, leftovers := Rights{Prefix: "old"}, 0
 		for _, e := range append(append([]Edit{{Entries: live(c.has...)}}, c.edits...), Edit{Entries: live(plan.Live{Down: "later"})}) {
