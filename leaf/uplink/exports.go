@@ -37,7 +37,7 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 	return list, choices
 }
 
-// strandedExports names an export by subject in an account that no client can publish in.
+// strandedExports names an export by subject, or a domain, in an account that no client can publish in.
 func strandedExports(c *config.Config) []admin.Trouble {
 	if c.PlanWarning() != "" { // the plan's status reports it
 		return nil
@@ -47,6 +47,10 @@ func strandedExports(c *config.Config) []admin.Trouble {
 			text := fmt.Sprintf("the export to %s takes nothing, because account %s has no users: give the export the `account` of its publishers", e.To, account)
 			return []admin.Trouble{{Text: text}}
 		}
+	}
+	if account := cmp.Or(c.Link.Account, accounts.Global); (isSet(c.Link.Manage) || isSet(c.Link.HubAPI)) && !c.Reachable(account) {
+		text := fmt.Sprintf("manage and hub_api serve the account %s, which has no users: name the clients' account with `link { account }`", account)
+		return []admin.Trouble{{Text: text}}
 	}
 	return nil
 }
@@ -157,3 +161,5 @@ func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
 		close(stopped)
 	})
 }
+
+func isSet(key *bool) bool { return key != nil && *key }

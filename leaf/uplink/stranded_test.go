@@ -14,6 +14,7 @@ func TestStrandedExports(t *testing.T) {
 	}{
 		"users in another account": {func(*config.Config) {}, 1},
 		"export in their account":  {func(c *config.Config) { c.Exports[0].Account = "TILLS" }, 0},
+		"only a domain":            {func(c *config.Config) { c.Exports, c.Link.HubAPI = nil, new(true) }, 1},
 		"no logins":                {func(c *config.Config) { c.Auth.Users = nil }, 0},
 		"fed by a remote":          {func(c *config.Config) { c.LeafNodes.Remotes = []config.LeafRemote{{}} }, 0},
 	} {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/sync/export"
 )
@@ -105,7 +106,7 @@ func retired(v *export.View, now time.Time) ExportStatus {
 	st := ExportStatus{Account: v.Account, Stream: cmp.Or(v.Stream, v.LastStream), Subjects: v.Subjects, To: v.To, Retired: true}
 	if v.Counts.Waiting > 0 {
 		st.Failing, st.LastErrorTime = true, now
-		st.LastError = "no export takes the messages in stream " + st.Stream + ": export their subjects again, or delete the stream"
+		st.LastError = "no export takes the messages in stream " + accounts.Label(st.Account, st.Stream) + ": export their subjects again in that account, or delete the stream"
 	} else if v.Counts.Readings.Open > 0 {
 		st.Failing, st.LastErrorTime = true, now
 		st.LastError = "the open windows of a removed rule could not be closed: free some space and restart the edge, or set the rule again"
