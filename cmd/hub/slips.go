@@ -73,6 +73,9 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	subjects("--down", r.down)
 	subjects("--broadcast", r.broadcast)
 	subjects("--publish", r.publish)
+	for _, typed := range r.publish {
+		warn("--publish", input.CheckHubRight(typed))
+	}
 	subjects("--subscribe", r.subscribe)
 	imports("--import", r.imports)
 	imports("--read", r.read)

@@ -156,6 +156,11 @@ func rightsKeys(r *plan.Rights) []key {
 			var s Subjects
 			subjectsKey(&s, valid)(d, v, accepts)
 			to.Allow, to.Deny = s.Allow, s.Deny
+			if name == "publish" {
+				for _, typed := range slices.Concat(s.Allow, s.Deny) {
+					d.warnSlip(v, input.CheckHubRight(typed), "")
+				}
+			}
 			if len(s.Allow) == 0 && len(s.Deny) > 0 {
 				d.warn(v, "permits nothing, because an edge has no rights by default", "add `allow`")
 			}

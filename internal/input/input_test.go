@@ -170,3 +170,20 @@ func TestUnseen(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckHubRight(t *testing.T) {
+	for typed, want := range map[string]string{
+		"$JS.hub.API.STREAM.DELETE.*": "$JS.API.STREAM.DELETE.*",
+		"$JS.hub.API.$KV.B.>":         "$KV.B.>",
+		"$JS.API.>":                   "",
+		"$JS.store-1.API.>":           "",
+	} {
+		var got string
+		if slip := CheckHubRight(typed); slip != nil {
+			got = slip.Meant[0]
+		}
+		if got != want {
+			t.Errorf("%s: meant %q, want %q", typed, got, want)
+		}
+	}
+}

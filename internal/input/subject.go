@@ -222,6 +222,19 @@ func CheckPermission(typed string) *Slip {
 	return CheckSubject(subj)
 }
 
+// CheckHubRight returns the slip in a subject that an edge may or may not publish to, or nil. The hub
+// removes its domain from a subject before it checks the right.
+func CheckHubRight(typed string) *Slip {
+	rest, ok := strings.CutPrefix(typed, "$JS.hub.API.")
+	if !ok {
+		return nil
+	}
+	if !strings.HasPrefix(rest, "$KV.") {
+		rest = "$JS.API." + rest
+	}
+	return &Slip{Typed: typed, Why: "matches nothing, because rights name the hub's API without its domain", Meant: []string{rest}}
+}
+
 // CheckStreams returns the slip in an item of a list of streams, or nil.
 func CheckStreams(typed string) *Slip {
 	items := splitAll(strings.NewReplacer(";", ",", "|", ",").Replace(typed))
