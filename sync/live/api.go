@@ -107,6 +107,9 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
 	if r.inherited { // the peer refuses the old subject, if the alias has ended meanwhile
 		f.Subject = []byte(cmp.Or(c.l.aliasOf(f.Subject), string(f.Subject)))
 	}
+	if r.ack && asksForMore(f.Data) || f.Channel == channelAPI && hasPrefix(f.Subject, opPull) {
+		f.Data = c.l.withReplyGrowth(f.Data)
+	}
 	switch {
 	case r.ack:
 		tag, rest, _ := splitTag(f.Subject)
@@ -134,6 +137,20 @@ func (c *codec) decodeReply(tag, x []byte) []byte {
 	}
 	c.reply = append(append(append(c.reply, tag...), '.'), x...)
 	return c.reply
+}
+
+// withReplyGrowth returns the body of a pull request with the number of bytes that decodeReply adds to
+// each delivery. Otherwise a client that counts bytes would end its fetch early, and discard the rest.
+func (l *Link) withReplyGrowth(body []byte) []byte {
+	before, after, _ := bytes.Cut(body, []byte("{"))
+	if !bytes.Contains(after, []byte(`"max_bytes"`)) {
+		return body
+	}
+	growth := len(l.replyPrefix)
+	if prefix := l.domainPrefixes().ack; prefix != "" {
+		growth = len(prefix) - len(ackPrefix)
+	}
+	return fmt.Appendf(nil, `%s{"reply_growth":%d,%s`, before, growth+tagLength+len("."), after)
 }
 
 // confineStalled returns hdr with the link's reply prefix added to the subject in

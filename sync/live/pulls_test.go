@@ -181,3 +181,22 @@ func TestPushConsumerOfAReplacedDevice(t *testing.T) {
 		r.must(must(sub.NextMsg(time.Second)).AckSync())
 	})
 }
+
+// A consumer counts the bytes of a pull as its client does, although the link makes reply subjects longer.
+func TestPullsCountBytesLikeTheirClients(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		hub, shop := r.client(r.single().broker), r.client(r.opened("s1").broker)
+		for domain, ends := range map[string][2]client{"s1": {shop, hub}, "hub": {hub, shop}} {
+			near, far := ends[0], ends[1]
+			must(near.fill("J", jetstream.LimitsPolicy, 100, 5).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+			sub := must(far.SubscribeSync(far.NewInbox()))
+			r.must(far.PublishRequest("$JS."+domain+".API.CONSUMER.MSG.NEXT.J.C", sub.Subject, []byte(`{"batch":100,"max_bytes":1000}`)))
+			left, m := 1000, must(sub.NextMsg(time.Second))
+			for ; len(m.Data) > 0; m = must(sub.NextMsg(time.Second)) {
+				left -= m.Size()
+			}
+			equal(t, "the bytes left at "+domain, m.Header.Get("Nats-Pending-Bytes"), fmt.Sprint(left))
+		}
+	})
+}

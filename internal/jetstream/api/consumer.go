@@ -382,6 +382,9 @@ type NextRequest struct {
 	NoWait    bool          `json:"no_wait,omitempty"`
 	Heartbeat time.Duration `json:"idle_heartbeat,omitempty"`
 	PriorityGroup
+	// ReplyGrowth is the number of bytes that a link adds to the reply subject of each delivery. The
+	// client counts them against MaxBytes, so the consumer must do so too.
+	ReplyGrowth uint16 `json:"reply_growth,omitempty"`
 }
 
 // NakOptions is the optional body of a negative acknowledgement.

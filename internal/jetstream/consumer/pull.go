@@ -19,6 +19,7 @@ type request struct {
 	n        int   // messages still wanted
 	sent     int   // messages sent
 	bytes    int   // bytes still wanted; 0: no limit
+	growth   int   // see [api.NextRequest.ReplyGrowth]
 	noWait   bool  // end the request when no messages are left
 	expires  int64 // Unix ns; 0: never
 	hb       int64 // heartbeat interval, ns; 0: none
@@ -260,7 +261,7 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 	}
 	w := m.wait.alloc()
 	*w = request{
-		reply: reply, n: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait, hb: span(r.Heartbeat),
+		reply: reply, n: r.Batch, bytes: r.MaxBytes, growth: int(r.ReplyGrowth), noWait: r.NoWait, hb: span(r.Heartbeat),
 		group: r.PriorityGroup, grouped: formal,
 	}
 	if r.Expires != 0 {
@@ -385,7 +386,7 @@ func (m *Machine) pick(now int64, size int) *request {
 			}
 			continue
 		}
-		if r.bytes > 0 && size > r.bytes {
+		if r.bytes > 0 && size+r.growth > r.bytes {
 			m.status(r.reply, "409 Message Size Exceeds MaxBytes", r.n, r.bytes)
 			if pinned {
 				m.unpin()
@@ -426,7 +427,7 @@ func (m *Machine) pick(now int64, size int) *request {
 func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	m.wait.account(r, -1)
 	if r.bytes > 0 {
-		if r.bytes -= size; r.bytes == 0 {
+		if r.bytes -= size + r.growth; r.bytes == 0 {
 			r.n = 1 // max_bytes is reached, so this message is the last
 		}
 	}
