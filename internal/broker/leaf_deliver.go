@@ -37,6 +37,9 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
+	// Unstorable tells [LeafBatch.Publish] at an edge that no stream may take the hub's message.
+	Unstorable bool
+
 	// route, if set, replaces the retaining and routing of a leaf's message that has passed the checks.
 	route func(*Publisher, *message) (delivered bool)
 
@@ -111,13 +114,15 @@ type leafRouting struct {
 	// The following fields, up to and including the field held, describe the message across all
 	// accounts that it enters through imports. Read them from the publisher that Publisher.first
 	// returns.
-	from     *Leaf        // the leaf that published the message
-	echo     bool         // the message may be sent back to the leaf that published it, and to uplinks
-	noStream bool         // no stream may take the message
-	stored   bool         // a stream took the message
-	exported bool         // a stream that is exported to the hub took the message
-	claimed  bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
-	held     []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
+	from       *Leaf        // the leaf that published the message
+	echo       bool         // the message may be sent back to the leaf that published it, and to uplinks
+	noStream   bool         // no stream may take the message
+	unstorable bool         // see LeafMsg.Unstorable
+	declined   bool         // a stream would have taken the unstorable message
+	stored     bool         // a stream took the message
+	exported   bool         // a stream that is exported to the hub took the message
+	claimed    bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
+	held       []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
 	limited  bool     // only the queue groups listed in the field groups get the message
@@ -321,6 +326,11 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.traits.toHub
 	if !fromHub && p.acc.srv.uplinks.Load() == 0 {
 		return true
+	}
+	if fromHub && p.leaves.unstorable {
+		p.leaves.declined = true
+		m.Decline()
+		return false
 	}
 	goesUp := exported(m)
 	if fromHub && goesUp {

@@ -21,12 +21,13 @@ const (
 	DeniedReply                     // the reply subject is reserved
 	Malformed                       // a subject is invalid or longer than max_control_line
 	TooLarge                        // the message exceeds max_payload
+	NotStored                       // a stream has the subject, and the message is [LeafMsg.Unstorable]; subscribers have got it
 )
 
 func (v Verdict) String() string {
 	return [...]string{
 		"delivered", "no receiver", "dropped by a mapping", "the permissions forbid the subject",
-		"the reply subject is reserved", "invalid subject", "larger than max_payload",
+		"the reply subject is reserved", "invalid subject", "larger than max_payload", "no stream may store it",
 	}[v]
 }
 
@@ -126,6 +127,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	// one prefix each time. So a response that still has such a prefix may go back to the leaf that
 	// sent it.
 	r.echo = m.Answer && isLinkReply(msg.to)
+	r.unstorable, r.declined = m.Unstorable, false
 	var delivered bool
 	if m.route != nil {
 		checked := msg // so that other messages stay on the stack
@@ -136,6 +138,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		delivered = p.route(e, &msg)
 	}
 	r.from, r.noStream, r.limited, r.groups = nil, false, false, nil
+	if r.declined {
+		return NotStored
+	}
 	if !delivered {
 		return NoReceiver
 	}

@@ -5,12 +5,9 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
@@ -202,126 +199,6 @@ func (l *Link) refusesUse(subj string) string {
 		return fmt.Sprintf("the hub does not permit this edge to publish to %.256q", subj)
 	}
 	return ""
-}
-
-// refusesEffects checks the side effects of a message whose subject the peer may publish to: an
-// acknowledgement can also pull messages, a rollup header can purge a stream, and the headers of schedules
-// and conditions name further subjects. It returns the reason to refuse the message, or "".
-func (l *Link) refusesEffects(m *broker.LeafMsg) string {
-	if m.Answer && hasPrefix(m.Subject, "$JS.") {
-		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
-			return l.refusesUse(apiPrefix + opPull + consumer)
-		}
-		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
-			op := opSnapshot
-			if hasPrefix(m.Subject, restorePrefix) {
-				op = opRestore
-			}
-			return l.refusesUse(apiPrefix + op + string(subject.Token(m.Subject, 3)))
-		}
-	}
-	if m.Answer || len(m.Header) == 0 {
-		return ""
-	}
-	if target := m.Target(); broker.RollsUpPattern(target, m.Header) && !l.mayRollUp(string(target)) {
-		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", target)
-	}
-	if l.id == nil {
-		return ""
-	}
-	if refused := cmp.Or(l.refusesScheduling(m.Header), l.refusesConditions(m.Header)); refused != "" {
-		return refused
-	}
-	purges := false
-	for line := range bytes.SplitSeq(m.Header, []byte("\r\n")) { // a stream reads every line, also the first and those after a blank one
-		value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:"))
-		purges = purges || ok && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
-	}
-	if !purges {
-		return ""
-	}
-	stream := "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
-	if hasPrefix(m.Subject, "$KV.") {
-		stream = "KV_" + string(subject.Token(m.Subject, 1))
-	}
-	return l.refusesUse(apiPrefix + "STREAM.PURGE." + stream)
-}
-
-// mayRollUp reports whether the peer may publish to every subject of a pattern that has crossed the
-// link as one subject.
-func (l *Link) mayRollUp(pattern string) bool {
-	if l.id != nil {
-		return l.id.Rights().MayPublishAll(pattern)
-	}
-	s := l.Settings()
-	return s.Manage || slices.ContainsFunc(s.Live, func(e plan.Live) bool { return !e.IsUp() && subject.Subset(pattern, e.Subject()) })
-}
-
-// refusesScheduling checks the subjects in an edge's headers on which a stream with schedules would
-// store a message, read one, or cancel a schedule. It returns the reason to refuse the message, or "".
-// It finds each header in the same way as the stream.
-func (l *Link) refusesScheduling(hdr []byte) string {
-	if !bytes.Contains(hdr, []byte("Nats-Schedule")) {
-		return ""
-	}
-	if source, _ := wire.HeaderValue(hdr, "Nats-Schedule-Source"); len(source) > 0 && !l.id.Rights().MayReceive(string(source), "") {
-		return fmt.Sprintf("the hub does not permit this edge to subscribe to %.256q", source)
-	}
-	if target, _ := wire.HeaderValue(hdr, "Nats-Schedule-Target"); len(target) > 0 {
-		if refused := l.refusesUse(string(target)); refused != "" {
-			return refused
-		}
-	}
-	cancels, refused := false, ""
-	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
-		if value, ok := bytes.CutPrefix(line, []byte("Nats-Schedule-Next:")); ok {
-			cancels = cancels || string(bytes.TrimSpace(value)) == "purge"
-		} else if value, ok := bytes.CutPrefix(line, []byte("Nats-Scheduler:")); ok && refused == "" {
-			refused = l.refusesUse(string(bytes.TrimSpace(value)))
-		}
-	}
-	if !cancels {
-		return ""
-	}
-	return refused
-}
-
-// refusesConditions checks the subjects that an edge's headers name as a condition of a publish. The
-// stream's refusal would reveal their last sequence or their number of messages. It returns the reason
-// to refuse the message, or "".
-func (l *Link) refusesConditions(hdr []byte) string {
-	if !bytes.Contains(hdr, []byte("Nats-Expected-")) {
-		return ""
-	}
-	var stream string
-	var patterns []string
-	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
-		name, value, found := bytes.Cut(line, []byte(":"))
-		switch value = bytes.TrimSpace(value); {
-		case !found:
-		case string(name) == "Nats-Expected-Stream" && stream == "":
-			stream = cmp.Or(string(value), "*") // a stream reads only the first, also if it is empty
-		case string(name) == "Nats-Expected-Last-Subject-Sequence-Subject":
-			patterns = append(patterns, string(value))
-		case string(name) == api.HeaderExpectedMsgs:
-			_, subj, _ := bytes.Cut(value, []byte(" "))
-			patterns = append(patterns, string(subj))
-		}
-	}
-	for _, p := range patterns {
-		if p != "" && !mayExpect(l.id.Rights(), stream, p) {
-			return "a header expects something of subjects that the hub does not permit this edge to use: permit them there, or name a stream that the edge may read in Nats-Expected-Stream"
-		}
-	}
-	return ""
-}
-
-// mayExpect reports whether the edge may learn of the messages within pattern. stream is the only
-// stream that would answer, or "".
-func mayExpect(r *plan.Rights, stream, pattern string) bool {
-	reads := func(im plan.Import) bool { return im.Bound() != ">" && subject.Subset(pattern, im.Bound()) }
-	return subject.Valid(pattern) &&
-		(r.MayPublishAll(pattern) || r.MaySubscribe(pattern, "") || r.MayRead(stream, pattern) || slices.ContainsFunc(r.Read, reads))
 }
 
 // refuseRequest answers the peer's request to the API with the reason for its refusal. Otherwise

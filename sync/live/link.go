@@ -8,6 +8,7 @@
 //	losses.go         what an ended connection has lost
 //	stop.go           the end of a program
 //	route.go          the checks of each message, on its way out and in
+//	effects.go        those of headers and answers that affect other subjects
 //	match.go          what those checks know in advance
 //	lane.go           queuing and writing messages, with pack.go for bursts
 //	receive.go        reading and publishing them

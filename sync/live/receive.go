@@ -1,6 +1,7 @@
 package live
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -114,8 +115,7 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 			t.receive(1, 0)
 			l.answerWrite(m.Reply, refused)
 		default:
-			t.drop(refused, time.Now())
-			t.loseArrived(f)
+			c.drop(t, f, m, refused)
 		}
 		return
 	}
@@ -141,7 +141,16 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 		s.published++
 		s.unwanted++
 	default:
-		t.drop("the broker refused a message: "+v.String(), time.Now())
-		t.loseArrived(f)
+		c.drop(t, f, m, cmp.Or(c.badHeader, "the broker refused a message: "+v.String()))
+	}
+}
+
+// drop counts a refused message. If its headers are the reason, it was meant for a stream, and its
+// publisher gets the reason in place of the acknowledgement.
+func (c *codec) drop(t *tally, f *frame.Message, m *broker.LeafMsg, reason string) {
+	t.drop(reason, time.Now())
+	t.loseArrived(f)
+	if reason == c.badHeader && f.Request && hasPrefix(m.Reply, c.l.replyPrefix) {
+		c.l.refuseRequest(nil, m.Reply, reason)
 	}
 }

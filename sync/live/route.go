@@ -133,6 +133,7 @@ type codec struct {
 	l                     *Link
 	tags                  Tagger
 	subject, shown, reply []byte // buffers for the current message
+	badHeader             string // why no stream may obey the headers of the message that was decoded last, or ""
 
 	table *table
 	last  *entry // the entry of table that the previous message has named; may be nil
@@ -179,8 +180,14 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 	} else {
 		refused = refusedNoEntry
 	}
+	c.badHeader = ""
 	if refused == "" {
-		refused = l.refusesEffects(m)
+		refused, c.badHeader = l.refusesAnswer(m), l.refusesHeaders(m, f.Shown)
+	}
+	if l.id == nil && f.Channel >= FirstEntry { // only streams obey headers, and the header may be meant for one at the hub
+		m.Unstorable = c.badHeader != ""
+	} else if refused == "" {
+		refused = c.badHeader
 	}
 	if len(f.Shown) > 0 && refused == "" {
 		// A consumer's delivery is routed by one subject and shows another to its subscribers. They

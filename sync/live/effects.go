@@ -1,0 +1,165 @@
+package live
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petiole/internal/access/guard"
+	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
+)
+
+// This file checks what a message from the peer does beyond its own subject. Both ends use the same
+// checks, each with the rights of its peer.
+
+// peerRights returns what the peer may do at this end. A hub without `manage` may write the subjects that
+// the edge's entries bring down, and read those of all entries.
+func (l *Link) peerRights() *plan.Rights {
+	if l.id != nil {
+		return l.id.Rights()
+	}
+	s, r := l.Settings(), new(plan.Rights)
+	if s.Manage {
+		r.Publish.Allow, r.Subscribe.Allow = []string{">"}, []string{">"}
+	}
+	for _, e := range s.Live {
+		if r.Subscribe.Live = append(r.Subscribe.Live, e.Subject()); !e.IsUp() {
+			r.Publish.Live = append(r.Publish.Live, e.Subject())
+		}
+	}
+	return r
+}
+
+// lacksRight returns the reason to refuse a header that needs a right which the peer lacks.
+func (l *Link) lacksRight(header, verb string, subj []byte) string {
+	if l.id == nil {
+		return fmt.Sprintf("%s needs the right to %s %.256q, which neither a live entry nor `manage` gives the hub; headers name subjects as the edge sees them", header, verb, subj)
+	}
+	return fmt.Sprintf("%s needs the right to %s %.256q, and the hub does not permit this edge that; headers name subjects as the hub sees them", header, verb, subj)
+}
+
+// refusesAnswer returns the reason to refuse an answer that pulls messages, or continues a backup or a
+// restore. It returns "" if the peer has the right to that, and for any other message.
+func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
+	if m.Answer && hasPrefix(m.Subject, "$JS.") {
+		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
+			return l.refusesUse(apiPrefix + opPull + consumer)
+		}
+		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
+			op := opSnapshot
+			if hasPrefix(m.Subject, restorePrefix) {
+				op = opRestore
+			}
+			return l.refusesUse(apiPrefix + op + string(subject.Token(m.Subject, 3)))
+		}
+	}
+	return ""
+}
+
+// refusesHeaders checks a message whose subject the peer may publish to. A rollup header can purge a stream,
+// and the headers of schedules and conditions name further subjects. It returns the reason to refuse the
+// message, or "". shown is the subject of a consumer's stored message, or empty.
+func (l *Link) refusesHeaders(m *broker.LeafMsg, shown []byte) string {
+	if m.Answer || len(m.Header) == 0 {
+		return ""
+	}
+	if broker.RollsUpPattern(m.Subject, m.Header) && !l.peerRights().MayPublishAll(string(m.Subject)) {
+		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", m.Subject)
+	}
+	if refused := cmp.Or(l.refusesScheduling(m.Header), l.refusesConditions(m.Header)); refused != "" {
+		return refused
+	}
+	if l.id == nil && len(shown) > 0 && !bytes.Equal(shown, m.Subject) { // the broker lets no delivery purge a stream
+		return ""
+	}
+	purges := false
+	for line := range bytes.SplitSeq(m.Header, []byte("\r\n")) { // a stream reads every line, also the first and those after a blank one
+		value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:"))
+		purges = purges || ok && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
+	}
+	if !purges {
+		return ""
+	}
+	stream := "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
+	if hasPrefix(m.Subject, "$KV.") {
+		stream = "KV_" + string(subject.Token(m.Subject, 1))
+	}
+	if refused := l.refusesUse(apiPrefix + "STREAM.PURGE." + stream); refused != "" {
+		return "Nats-Rollup: all purges a stream, and " + refused
+	}
+	return ""
+}
+
+// refusesScheduling checks the subjects in the peer's headers on which a stream with schedules would
+// store a message, read one, or cancel a schedule. It returns the reason to refuse the message, or "".
+// It finds each header in the same way as the stream.
+func (l *Link) refusesScheduling(hdr []byte) string {
+	if !bytes.Contains(hdr, []byte("Nats-Schedule")) {
+		return ""
+	}
+	r := l.peerRights()
+	if source, _ := wire.HeaderValue(hdr, "Nats-Schedule-Source"); len(source) > 0 && !r.MayReceive(string(source), "") {
+		return l.lacksRight("Nats-Schedule-Source", "subscribe to", source)
+	}
+	if target, _ := wire.HeaderValue(hdr, "Nats-Schedule-Target"); len(target) > 0 && !r.MayPublish(string(target)) {
+		return l.lacksRight("Nats-Schedule-Target", "publish to", target)
+	}
+	cancels, refused := false, ""
+	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
+		if value, ok := bytes.CutPrefix(line, []byte("Nats-Schedule-Next:")); ok {
+			cancels = cancels || string(bytes.TrimSpace(value)) == "purge"
+		} else if value, ok := bytes.CutPrefix(line, []byte("Nats-Scheduler:")); ok && refused == "" && !r.MayPublish(string(bytes.TrimSpace(value))) {
+			refused = l.lacksRight("Nats-Scheduler", "publish to", bytes.TrimSpace(value))
+		}
+	}
+	if !cancels {
+		return ""
+	}
+	return refused
+}
+
+// refusesConditions checks the subjects that the peer's headers name as a condition of a publish. The
+// stream's refusal would reveal their last sequence or their number of messages. It returns the reason
+// to refuse the message, or "".
+func (l *Link) refusesConditions(hdr []byte) string {
+	if !bytes.Contains(hdr, []byte("Nats-Expected-")) {
+		return ""
+	}
+	var stream string
+	var patterns []string
+	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
+		name, value, found := bytes.Cut(line, []byte(":"))
+		switch value = bytes.TrimSpace(value); {
+		case !found:
+		case string(name) == "Nats-Expected-Stream" && stream == "":
+			stream = cmp.Or(string(value), "*") // a stream reads only the first, also if it is empty
+		case string(name) == "Nats-Expected-Last-Subject-Sequence-Subject":
+			patterns = append(patterns, string(value))
+		case string(name) == api.HeaderExpectedMsgs:
+			_, subj, _ := bytes.Cut(value, []byte(" "))
+			patterns = append(patterns, string(subj))
+		}
+	}
+	for _, p := range patterns {
+		if p != "" && !mayExpect(l.peerRights(), stream, p) {
+			if l.id == nil {
+				return l.lacksRight("a condition", "use", []byte(p))
+			}
+			return "a header expects something of subjects that the hub does not permit this edge to use: name them as the hub sees them, permit them there, or name a stream that the edge may read in Nats-Expected-Stream"
+		}
+	}
+	return ""
+}
+
+// mayExpect reports whether the peer may learn of the messages within pattern. stream is the only
+// stream that would answer, or "".
+func mayExpect(r *plan.Rights, stream, pattern string) bool {
+	reads := func(im plan.Import) bool { return im.Bound() != ">" && subject.Subset(pattern, im.Bound()) }
+	return subject.Valid(pattern) &&
+		(r.MayPublishAll(pattern) || r.MaySubscribe(pattern, "") || r.MayRead(stream, pattern) || slices.ContainsFunc(r.Read, reads))
+}

@@ -1,0 +1,51 @@
+package live
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/fleet/plan"
+)
+
+// Headers give the peer no subject beyond its entries, at either end. The publisher gets the reason.
+func TestHeadersStayWithinTheEntries(t *testing.T) {
+	const stored = `"seq":`
+	cases := []struct {
+		want   string
+		header []string
+	}{
+		{"Nats-Schedule-Source needs", []string{"Nats-Schedule", "@every 1h", "Nats-Schedule-Target", "open.b", "Nats-Schedule-Source", "hr.pay"}},
+		{"Nats-Schedule-Target needs", []string{"Nats-Schedule", "@every 1h", "Nats-Schedule-Target", "hr.bonus"}},
+		{"Nats-Scheduler needs", []string{"Nats-Schedule-Next", "purge", "Nats-Scheduler", "hr.job"}},
+		{"sees them", []string{"Nats-Expected-Last-Subject-Sequence", "9", "Nats-Expected-Last-Subject-Sequence-Subject", "hr.pay"}},
+		{"purges a stream", []string{"Nats-Rollup", "all"}},
+		{stored, []string{"Nats-Schedule", "@every 1h", "Nats-Schedule-Target", "open.b"}},
+		{stored, []string{"Nats-Rollup", "sub"}},
+	}
+	for _, entry := range []plan.Live{{Down: "open.>"}, {Up: "open.>"}} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.rights.Store(permit("open.>", "open.>"))
+			node, e := r.single(), r.edge("s1", entry)
+			from, to := r.client(node.broker), r.client(e.broker)
+			if entry.IsUp() {
+				from, to = to, from
+			}
+			s := must(to.js("").CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"hr.>", "open.a", "open.b"}, AllowRollup: true, AllowMsgSchedules: true}))
+			must(to.js("").Publish(ctx, "hr.pay", nil))
+			to.serve("open.door", "", "subscriber")
+			settle()
+			for _, c := range cases {
+				contains(t, entry.String(), from.ask("open.a", "", c.header...), c.want)
+			}
+			equal(t, "stored", count(s), 2)
+			equal(t, "dropped", e.live.Status().Dropped+node.live.Totals().Dropped, 5)
+			if !entry.IsUp() {
+				equal(t, "without a stream", from.ask("open.door", "", "Nats-Rollup", "all"), "subscriber open.door")
+				e.live.Set(&plan.Settings{Live: []plan.Live{entry}, Manage: true})
+				settle()
+				contains(t, "with manage", from.ask("open.a", "", "Nats-Rollup", "all"), stored)
+			}
+		})
+	}
+}
