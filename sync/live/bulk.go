@@ -54,6 +54,9 @@ func (l *Link) congested(to []byte) <-chan struct{} {
 	if r.Refused != "" || r.entry == nil && r.Urgency != carrier.UrgencyBulk {
 		return nil
 	}
+	if back := l.whileSilent(); back != nil {
+		return back
+	}
 	if changed := l.s.Window().Stopped(r.Urgency); changed != nil {
 		return changed
 	}
@@ -61,6 +64,17 @@ func (l *Link) congested(to []byte) <-chan struct{} {
 		return parked
 	}
 	return l.backlog(r.Urgency)
+}
+
+// whileSilent returns nil if the peer answers. Otherwise it returns a channel that is closed when that may
+// have changed.
+func (l *Link) whileSilent() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.away.Load() {
+		return nil
+	}
+	return l.progress.wait()
 }
 
 // backlog returns nil if the lane's queue is short. Otherwise it returns a channel that is closed

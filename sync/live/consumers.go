@@ -50,6 +50,19 @@ func (c *entryConsumers) lookup(to []byte) (found, revoked bool) {
 	return len(c.by[string(to)]) > 0, len(c.revoked[string(to)]) > 0
 }
 
+// bridges reports whether the deliver subject to keeps its subscriber while the peer is silent. Without one,
+// an ephemeral consumer would be deleted. A durable one just waits, also if it has other receivers. So does
+// the consumer of a broadcast, which pauses for no single edge.
+func (l *Link) bridges(e *entry, to []byte) bool {
+	c := &e.consumers
+	if l.gone() || e.Broadcast != "" || !c.any.Load() {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.by[string(to)], func(p broker.PushConsumer) bool { return !p.Durable })
+}
+
 // withoutListener returns a subscription to the same messages as in, whose subject is literal. The result has a
 // wildcard, so no push consumer delivers for it.
 func withoutListener(in broker.Interest) broker.Interest {

@@ -331,7 +331,8 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 // while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
-	if l.Away() || l.id != nil && e.graceEnds.IsZero() && !l.id.Rights().MaySubscribe(subj, item.Queue) {
+	away := l.Away() && (item.Queue != "" || !l.bridges(e, []byte(subj))) // a group may have members elsewhere
+	if away || l.id != nil && e.graceEnds.IsZero() && !l.id.Rights().MaySubscribe(subj, item.Queue) {
 		if sub != nil {
 			sub.Close()
 		}

@@ -222,7 +222,11 @@ func (l *Link) Leaf() *broker.Leaf { return l.leaf.Load() }
 
 // Away reports whether the peer has stopped answering, has left for a newer connection, or takes no more
 // messages because one end stops.
-func (l *Link) Away() bool { return l.away.Load() || l.claims.superseded.Load() || l.stopping.Load() }
+func (l *Link) Away() bool { return l.away.Load() || l.gone() }
+
+// gone reports whether the peer is away for good. One that is only silent may return on this connection,
+// so its consumers pause, and keep their subscribers.
+func (l *Link) gone() bool { return l.claims.superseded.Load() || l.stopping.Load() }
 
 // open registers the link with the broker's account, and subscribes to replies to the peer's
 // requests. The caller holds l.work, and has set the keys and limits. The link takes over the leaf of

@@ -32,7 +32,7 @@ const pullStem = 6
 
 // pulls holds a link's state for the peer's pulls. The mutex Link.work guards it.
 type pulls struct {
-	// served maps the peer's announcements to their subscriptions, which are nil while the peer is away
+	// served maps the peer's announcements to their subscriptions, which are nil while the peer is gone
 	// or may not pull. The subject of a key is TAG.PATTERN, and its queue is STREAM.CONSUMER.
 	served map[broker.Interest]*broker.LeafSubscription
 	hubAPI bool // the edge had the setting hub_api at the last refresh
@@ -115,17 +115,17 @@ func (l *Link) changePulls(c frame.Interest) {
 }
 
 // subscribePulls subscribes to the reply subjects of the pulls that item stands for. It unsubscribes
-// instead if the peer may not pull from the consumer, or is away.
+// instead if the peer may not pull from the consumer, or is gone.
 func (l *Link) subscribePulls(item broker.Interest) {
 	sub := l.pulls.served[item]
 	switch {
 	case l.refusesUse(apiPrefix+opPull+item.Queue) != "":
 		l.endPulls(item)
 		sub = nil
-	case l.Away() && sub != nil: // the queued deliveries stay, because the line may return
+	case l.gone() && sub != nil: // the queued deliveries may still leave
 		sub.Close()
 		sub = nil
-	case !l.Away() && sub == nil:
+	case !l.gone() && sub == nil:
 		sub, _ = l.Leaf().Subscribe(l.pullReplies(item), "") // fails only if the link has ended
 	}
 	l.pulls.served[item] = sub
@@ -140,7 +140,7 @@ func (l *Link) endPulls(item broker.Interest) {
 	if sub != nil {
 		sub.Close()
 	}
-	if sub != nil || l.Away() {
+	if sub != nil || l.gone() {
 		l.discardDeliveries(l.pullReplies(item))
 	}
 	delete(l.pulls.served, item)

@@ -200,3 +200,33 @@ func TestPullsCountBytesLikeTheirClients(t *testing.T) {
 		}
 	})
 }
+
+// Pulls and ephemeral consumers pause while the line is cut, and go on afterwards.
+func TestConsumersOutlastACut(t *testing.T) {
+	for domain, prefix := range map[string]string{"s1": "s1.alarm.", "hub": "s1.cmd."} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.rights.Store(permit("{name}.> $JS.API.>", "{name}.>"))
+			node, e := r.single(), r.opened("s1", plan.Live{Up: "s1.alarm.>"}, plan.Live{Down: "s1.cmd.>"})
+			near, far := r.client(node.broker), r.client(e.broker)
+			if domain == "s1" {
+				near, far = far, near
+			}
+			near.jobs("J")
+			pulled := far.waitForJobs(domain, "J", "_INBOX.pull")
+			pushed, fed := must(far.SubscribeSync("_INBOX.push")), must(far.SubscribeSync(prefix+"feed"))
+			far.ask("$JS."+domain+".API.CONSUMER.CREATE.J", `{"stream_name":"J","config":{"deliver_subject":"_INBOX.push"}}`)
+			near.ask("$JS.API.CONSUMER.CREATE.J", `{"stream_name":"J","config":{"deliver_subject":"`+fed.Subject+`"}}`)
+			settle()
+			r.net.SetBlackhole(true)
+			const jobs = 18
+			for range jobs {
+				near.pending("J", pulled)
+			}
+			near.expect(fed.Subject, noResponders)
+			equal(t, "the pull pauses", must(near.js("").Consumer(ctx, "J", "C")).CachedInfo().NumPending > 0, true)
+			r.net.SetBlackhole(false)
+			time.Sleep(10 * time.Second)
+			equal(t, "jobs from "+domain, fmt.Sprint(near.pending("J", pulled), near.pending("J", pushed), near.pending("J", fed)), fmt.Sprint(jobs+1, jobs+2, jobs+3))
+		})
+	}
+}

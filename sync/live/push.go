@@ -285,7 +285,7 @@ func (l *Link) subscribeListeners() {
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
-// unsubscribes instead while the peer is away, or may not use the consumer. A hub also unsubscribes while the
+// unsubscribes instead while the peer is gone, or may not use the consumer. A hub also unsubscribes while the
 // subject has no marker, as when the consumer changes its leader: it cannot check the right then.
 func (l *Link) subscribeListener(item broker.Interest) {
 	var wanted []string
@@ -297,7 +297,7 @@ func (l *Link) subscribeListener(item broker.Interest) {
 		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !l.mayConsume(c) })
 	})
 	l.mu.Unlock()
-	paused := func(to string) bool { return l.Away() || l.id != nil && !l.account.Listens(broker.MarkerOf(to), "") }
+	paused := func(to string) bool { return l.gone() || l.id != nil && !l.account.Listens(broker.MarkerOf(to), "") }
 	subs := l.pushes.listeners[item]
 	for to, sub := range subs {
 		permitted := slices.Contains(wanted, to)

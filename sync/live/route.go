@@ -88,7 +88,7 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
 		}
 		delivery, revoked := e.consumers.lookup(to)
 		r.Channel, r.Strip, r.Urgency, r.tally, r.entry = e.channel, len(e.prefix), e.urgencyFor(to, delivery), e.tally, e
-		if l.Away() {
+		if l.Away() && (len(m.To) == 0 || !l.bridges(e, to)) {
 			r.Refused = refusedAway
 		} else if revoked && len(m.To) > 0 {
 			r.Refused = refusedRevoked
