@@ -326,3 +326,33 @@ func TestPullOutlivesOneSubscription(t *testing.T) {
 		equal(t, "jobs", hub.pending("J", second), 1)
 	})
 }
+
+// An edit through a domain leaves a push consumer with the end that has created it. Creating it again moves it.
+func TestEditKeepsTheOwner(t *testing.T) {
+	entries := []plan.Live{{Up: "s1.alarm.>"}, {Down: "s1.cmd.>"}}
+	for domain, feed := range map[string]string{"s1": "s1.alarm.feed", "hub": "s1.cmd.feed"} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.rights.Store(permit("{name}.> $JS.API.>", "{name}.>"))
+			node, e := r.single(), r.opened("s1", entries...)
+			near, far := r.client(node.broker), r.client(e.broker)
+			if domain == "s1" {
+				near, far = far, near
+			}
+			near.jobs("J")
+			own, fed, moved := must(near.SubscribeSync("_INBOX.own")), must(far.SubscribeSync(feed)), must(far.SubscribeSync("_INBOX.moved"))
+			for name, to := range map[string]string{"OWN": own.Subject, "FEED": feed, "MOVED": moved.Subject} {
+				near.push("", name, to)
+				config := must(far.js(domain).PushConsumer(ctx, "J", name)).CachedInfo().Config
+				if name != "MOVED" {
+					config.Description = "edited"
+				}
+				must(far.js(domain).CreateOrUpdatePushConsumer(ctx, "J", config))
+			}
+			settle()
+			equal(t, "jobs at the new owner", near.pending("J", moved), 1)
+			e.live.Set(&plan.Settings{Live: entries})
+			settle()
+			equal(t, "jobs without the editor's right", fmt.Sprint(near.pending("J", own), near.pending("J", fed)), "2 3")
+		})
+	}
+}

@@ -1,6 +1,10 @@
 package requests
 
 import (
+	"slices"
+
+	"petiole/internal/access/guard"
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 )
@@ -31,6 +35,9 @@ func (c *ConsumerChange) Resolve() (same bool, err error) {
 	if refused := consumer.Defaults(cfg, c.Stream, c.Limits, c.Pedantic); refused != nil {
 		return false, refused
 	}
+	if old != nil && cfg.Metadata[broker.OriginKey] != "" {
+		c.keepOwner()
+	}
 	if old != nil && old.Equal(cfg) {
 		return true, nil
 	}
@@ -54,4 +61,26 @@ func (c *ConsumerChange) Resolve() (same bool, err error) {
 		return false, refused
 	}
 	return false, nil
+}
+
+// keepOwner leaves a push consumer with the end that has created it, if a request from the other end of a
+// link edits it. The link has taken the inbox in the request for the sender's, and has recorded the sender
+// as the origin. A request that only repeats the creation does move the consumer to its sender.
+func (c *ConsumerChange) keepOwner() {
+	cfg, old := &c.Config, c.Old
+	if guard.MadeByLink(cfg.DeliverSubject) && guard.Inner(cfg.DeliverSubject) == old.DeliverSubject {
+		unmoved := cfg.Clone()
+		unmoved.DeliverSubject = old.DeliverSubject
+		if c.Action != api.ActionUpdate && old.Equal(unmoved) {
+			return
+		}
+		cfg.DeliverSubject = old.DeliverSubject
+	}
+	if cfg.DeliverSubject != old.DeliverSubject || !slices.Equal(cfg.Filters(), old.Filters()) {
+		return // the sender has chosen what is delivered, or where
+	}
+	delete(cfg.Metadata, broker.OriginKey)
+	if origin := old.Metadata[broker.OriginKey]; origin != "" {
+		cfg.Metadata[broker.OriginKey] = origin
+	}
 }
