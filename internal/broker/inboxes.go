@@ -6,13 +6,20 @@ import (
 	"petiole/internal/subject"
 )
 
-// pullPrefix begins the subject of a JetStream pull request, which needs special care when it
+// pullPrefix follows "$JS." or "$JS.DOMAIN." in a pull request's subject. A pull needs special care when it
 // crosses an import in a cluster. A consumer delivers only while the request's reply subject has a
 // subscriber, but other nodes cannot see the client's inbox subscription in the importing account.
 // So each such inbox gets its own subject token in the reply subjects of the exporting account,
 // where this node subscribes to that token. It unsubscribes when the client unsubscribes from the
 // inbox, and other nodes can see that.
-const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
+const pullPrefix = "API.CONSUMER.MSG.NEXT."
+
+// isPull reports whether subj is that of a pull request, with or without a domain.
+func isPull(subj []byte) bool {
+	rest, ok := bytes.CutPrefix(subj, []byte("$JS."))
+	_, afterDomain, _ := bytes.Cut(rest, []byte("."))
+	return ok && (bytes.HasPrefix(rest, []byte(pullPrefix)) || bytes.HasPrefix(afterDomain, []byte(pullPrefix)))
+}
 
 // inboxName is the subject token that stands for a client's inbox subscription in the reply
 // subjects of one exporting account. See pullPrefix.
@@ -27,7 +34,7 @@ type inboxName struct {
 // subj. It returns nil for other requests, outside a cluster, and if the subscription is ambiguous.
 func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 	root := p.root
-	if root.client == nil || !p.acc.Clustered() || !bytes.HasPrefix(subj, []byte(pullPrefix)) {
+	if root.client == nil || !p.acc.Clustered() || !isPull(subj) {
 		return nil
 	}
 	var r subject.Result[destination]
