@@ -356,3 +356,19 @@ func TestEditKeepsTheOwner(t *testing.T) {
 		})
 	}
 }
+
+// The client's end reports a consumer whose tag was made with another key, until it is deleted.
+func TestStaleTagIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		node, e := r.single(), r.opened("s1")
+		for here, peer := range map[*Link]client{e.live.Link(): r.client(node.broker), node.live.Link("", "s1"): r.client(e.broker)} {
+			peer.jobs("J")
+			peer.push("", "OLD", here.peerPrefix+(&Link{key: []byte("another key")}).tagInbox("_INBOX.till"))
+			contains(t, "the status", here.status().Stopped, `"_INBOX.till" is stopped`)
+			r.must(peer.js("").DeleteConsumer(ctx, "J", "OLD"))
+			settle()
+			equal(t, "after the deletion", here.status().Stopped, "")
+		}
+	})
+}

@@ -42,6 +42,8 @@ type pushes struct {
 	watches   map[string]*pushWatch // one watch for each of the peer's push consumers, by tagged deliver subject ("TAG.X")
 	offers    map[string]offer      // at an edge, the inherited consumers that the hub has announced, by inbox
 
+	stale map[string]struct{} // the peer's consumers whose tag this end has not made, like the keys of watches
+
 	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
 	// yet. The link's mu guards it.
 	changes map[pushItem]frame.InterestOp
@@ -224,11 +226,19 @@ func (l *Link) changeConsumer(c frame.Interest) {
 		return
 	}
 	tag, x, ok := splitTag([]byte(c.Subject))
-	if tags := (Tagger{key: l.key}); c.Op != frame.InterestAdd || !ok || !wrappable(string(x)) || !tags.Check(tag, x) {
+	delete(p.stale, c.Subject)
+	if c.Op != frame.InterestAdd || !ok || !wrappable(string(x)) {
 		return
 	}
-	if len(p.watches) >= maxPushes {
+	if len(p.watches)+len(p.stale) >= maxPushes {
 		l.tally.drop(dropPushes, time.Now())
+		return
+	}
+	if tags := (Tagger{key: l.key}); !tags.Check(tag, x) {
+		if p.stale == nil {
+			p.stale = map[string]struct{}{}
+		}
+		p.stale[c.Subject] = struct{}{}
 		return
 	}
 	w := &pushWatch{users: 1, queues: map[string]struct{}{}}

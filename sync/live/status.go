@@ -32,8 +32,9 @@ type Status struct {
 	Other    Counters      `json:"other"` // the messages that belong to no configured live subject, such as replies
 	Entries  []EntryStatus `json:"entries,omitempty"`
 
-	// Stopped names a push consumer for the other end's inboxes that lacks its right, or says that a
-	// consumer's message does not fit into the monthly budget. It includes the remedy.
+	// Stopped names a push consumer for the other end's inboxes that lacks its right, or one for this end's
+	// inboxes whose tag is stale, or says that a consumer's message does not fit into the monthly budget.
+	// It includes the remedy.
 	Stopped string `json:"stopped_consumer,omitempty"`
 
 	// Upgrade says what the link cannot do because the other end is older, and what to upgrade.
@@ -85,6 +86,7 @@ func (l *Link) status() Status {
 	if l.pushes.stopped {
 		st.Stopped = l.stoppedText(l.stoppedForInboxes())
 	}
+	st.Stopped = cmp.Or(st.Stopped, l.staleText())
 	showParked := !l.stopsBulk() // otherwise the budget's own status explains the parked messages
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -3,6 +3,7 @@ package live
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -109,4 +110,19 @@ func (l *Link) stoppedText(consumers []broker.PushConsumer) string {
 	default:
 		return fmt.Sprintf("%s (and %d more)", list[0].Reason, len(list)-1)
 	}
+}
+
+// staleText describes the peer's push consumers whose tag is no longer valid at this end, or returns "". The
+// link cannot renew a tag, because the peer could then name any inbox. The caller holds l.work.
+func (l *Link) staleText() string {
+	stale := slices.Collect(maps.Keys(l.pushes.stale))
+	if len(stale) == 0 {
+		return ""
+	}
+	_, x, _ := splitTag([]byte(slices.Min(stale)))
+	text := fmt.Sprintf("the %s's push consumer with the deliver subject %q is stopped: it was created before a change of hardware, account or hub; delete it, and create it again", l.peerName(), x)
+	if len(stale) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(stale)-1)
+	}
+	return display.Readable(text)
 }
