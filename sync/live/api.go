@@ -45,6 +45,7 @@ const (
 	refusedBudget    = "the link's monthly budget is used up; raise `monthly`, or wait for the next month"
 	refusedConsumer  = "the link's monthly budget stops the deliveries of consumers; raise `monthly`, or wait for the next month"
 	refusedManage    = "the edge does not serve its JetStream to the hub; set `link { manage: true }`"
+	refusedNameless  = "the hub has refused the edge's domain; the status says why"
 )
 
 // routeToDomain decides how to send an API request or an acknowledgement that is addressed to the
@@ -195,6 +196,8 @@ func (l *Link) refusesUse(subj string) string {
 	switch {
 	case l.id == nil && !l.Settings().Manage:
 		return refusedManage
+	case l.id == nil && !l.managed():
+		return refusedNameless
 	case l.id != nil && !l.id.Rights().MayPublish(subj):
 		return fmt.Sprintf("the hub does not permit this edge to publish to %.256q", subj)
 	}

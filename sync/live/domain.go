@@ -36,6 +36,7 @@ type domainNotice struct {
 	HubAPI bool `json:"hub_api,omitempty"` // from the edge: the edge's clients want to use the hub's JetStream API
 	Writes bool `json:"writes,omitempty"`  // from the edge: it has imports, whose writes go to the hub
 
+	Planned     bool `json:"planned,omitempty"`      // from an edge with Manage: only its plan sets that
 	NoJetStream bool `json:"no_jetstream,omitempty"` // from an edge with Manage: the link's account has no JetStream
 
 	// Publish is the edge's right to publish. The hub sends it if the edge has set Writes, so that
@@ -97,6 +98,7 @@ func (l *Link) onDomainNotice(data []byte) {
 	if l.id == nil && n.Refused != "" && n.Refused != l.domains.heard.Refused {
 		l.log.Warn("the hub's clients cannot reach this edge's JetStream", "reason", n.Refused)
 	}
+	l.nameless.Store(n.Refused != "")
 	l.domains.heard, l.domains.told = n, l.domains.told || l.id != nil
 	l.refresh()
 	if len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
@@ -115,7 +117,7 @@ func (l *Link) applyDomains() {
 	if l.id == nil {
 		s := l.Settings()
 		if s.Manage || s.HubAPI {
-			n = domainNotice{Domain: d.own, Manage: s.Manage, HubAPI: s.HubAPI}
+			n = domainNotice{Domain: d.own, Manage: s.Manage, Planned: s.PlannedManage, HubAPI: s.HubAPI}
 		}
 		n.NoJetStream = s.Manage && d.serves != nil && !d.serves(l.account.Name())
 		n.Writes = len(s.Imports) > 0
@@ -138,7 +140,7 @@ func (l *Link) applyDomains() {
 		if n.Name, n.Refused = l.nameEdge(); n.Name != "" {
 			names = []string{n.Name}
 			open = apiPrefixes(names)
-		} else if n.Refused == "" && l.id.Invited() && l.domainPrefixes().ack != "" {
+		} else if l.id.Invited() && l.domainPrefixes().ack != "" && (n.Refused == "" || l.manageWithdrawn()) {
 			names = []string{l.id.Token()} // manage has ended, but deliveries may be under way or unacknowledged
 		}
 	}
@@ -234,6 +236,8 @@ func (l *Link) nameEdge() (name, refused string) {
 	case !d.heard.Manage:
 		l.claim(&l.claims.domain, names.Domain, "")
 		return "", ""
+	case l.manageWithdrawn():
+		refused, remedy = "needs `manage`", applyPlan
 	case !validDomain(name):
 		refused = "is reserved, or has characters other than letters, digits, - and _"
 	case name == hubDomain, name == d.own:
@@ -252,7 +256,7 @@ func (l *Link) nameEdge() (name, refused string) {
 	case l.hub.o.Invited(id.Account, id.Token()):
 		refused, remedy = "is not given to an edge with the name of an invited edge", "give the edge another server_name"
 	case !id.Rights().MaySubscribe(apiPrefixOf(name)+">", ""):
-		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), l.remedy()
+		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), l.loginRemedy()
 	default:
 		wanted = name
 	}
@@ -265,6 +269,14 @@ func (l *Link) nameEdge() (name, refused string) {
 	}
 	return "", fmt.Sprintf("the domain %.64q %s; %s", name, refused, remedy)
 }
+
+// manageWithdrawn reports whether the edge has `manage` from a plan that the hub has replaced. The caller
+// holds l.work.
+func (l *Link) manageWithdrawn() bool { return l.domains.heard.Planned && !l.id.Rights().Manage }
+
+// managed reports whether the hub's clients may use an edge's JetStream. That ends with the setting, and
+// with the edge's domain at the hub.
+func (l *Link) managed() bool { return l.Settings().Manage && !l.nameless.Load() }
 
 // verdict returns the hub's latest notice about the edge's domain name. The caller holds l.work.
 func (l *Link) verdict() *domainNotice {

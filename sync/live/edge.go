@@ -245,7 +245,7 @@ func (e *Edge) offer(l *Link) {
 		if !offered[live] {
 			en := l.newEntry(l.last+1, live, tallies[live])
 			en.accepted = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(live, old) })
-			edits = append(edits, notice{Channel: en.channel, Entry: &live})
+			edits = append(edits, notice{Channel: en.channel, Entry: &live, Planned: slices.Contains(settings.PlannedLive, live)})
 		}
 	}
 	for i, n := range edits {

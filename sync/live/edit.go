@@ -17,11 +17,12 @@ import (
 //   - The sender keeps the old entry's subscriptions until it knows those of the new one. The current
 //     entries decide about each message, so that passes nothing else.
 //   - The receiver gives a message on an old channel to the entry that has its subject now.
-//   - The hub changes an edge's rights before the edge has the plan. It keeps a narrowed entry for a
-//     while, because it checks the rights for each message too. It also accepts a successor that a later
+//   - The hub changes an edge's rights before the edge has the plan. It keeps a narrowed entry until
+//     then, because it checks the rights for each message too. It also accepts a successor that a later
 //     plan has narrowed already. Meanwhile the edge learns only of subscriptions that the plan overlaps.
 
-// editGrace is how long a hub keeps an entry that the edge's plan has narrowed.
+// editGrace is how long a hub keeps an entry that the plan has narrowed, unless the edge says that it
+// comes from a plan. An older edge does not say that.
 const editGrace = 10 * time.Second
 
 // allEntries returns the removed entries that the link remembers, and the current ones.
@@ -96,8 +97,14 @@ func (l *Link) inGrace(e *entry) bool {
 	if e.IsUp() {
 		planned = l.id.Rights().Publish.Live
 	}
+	if !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
+		return false
+	}
+	if e.planned { // the next plan may wait for the edge's owner
+		return true
+	}
 	handedOver := l.inherits != nil && !l.resumed // the previous connection carried the entry
-	if e.refused != "" || !e.accepted && !e.successor && !handedOver || !subject.AnyOverlap([]string{e.HubSubject()}, planned) {
+	if e.refused != "" || !e.accepted && !e.successor && !handedOver {
 		return false
 	}
 	if e.graceEnds.IsZero() {

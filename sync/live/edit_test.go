@@ -204,3 +204,35 @@ func TestLastDropsOfAConnection(t *testing.T) {
 		equal(t, "on the second", dropped(), 3)
 	})
 }
+
+// While a narrower plan waits at the edge, what both plans have goes on, and the rest ends at once.
+func TestPlanThatWaits(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		old := &plan.Plan{Manage: true, Live: []plan.Live{{Up: "alarm.>"}, {Down: "cmd.>"}, {Down: "news.>"}}}
+		next := &plan.Plan{Live: []plan.Live{{Up: "alarm.fire.>"}, {Down: "cmd.open.>"}}}
+		domain := permit("", "")
+		r.rights.Store(old.Rights(*domain))
+		node, e := r.single(), r.edge("s1")
+		e.live.Set(plan.Merge(&plan.Local{}, old))
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		hub.serve("alarm.>", "", "hub")
+		shop.serve("cmd.>", "", "shop")
+		settle()
+		contains(t, "before", hub.ask("$JS.s1.API.INFO", ""), "account_info")
+		r.rights.Store(next.Rights(*domain))
+		node.link.Review()
+		for range 2 {
+			time.Sleep(2 * editGrace)
+			shop.expect("alarm.fire.1", "hub alarm.fire.1")
+			shop.expect("alarm.door", noAnswer)
+			hub.expect("cmd.open.1", "shop cmd.open.1")
+			hub.expect("cmd.close", noResponders)
+			hub.expect("$JS.s1.API.INFO", noResponders)
+			contains(t, "the domain", e.live.Status().DomainRefused, "edge plan accept")
+			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
+		}
+		e.live.Set(plan.Merge(&plan.Local{Manage: new(true)}, next))
+		time.Sleep(editGrace)
+		contains(t, "with the owner's manage", hub.ask("$JS.s1.API.INFO", ""), "account_info")
+	})
+}

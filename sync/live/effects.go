@@ -23,11 +23,11 @@ func (l *Link) peerRights() *plan.Rights {
 	if l.id != nil {
 		return l.id.Rights()
 	}
-	s, r := l.Settings(), new(plan.Rights)
-	if s.Manage {
+	r := new(plan.Rights)
+	if l.managed() {
 		r.Publish.Allow, r.Subscribe.Allow = []string{">"}, []string{">"}
 	}
-	for _, e := range s.Live {
+	for _, e := range l.Settings().Live {
 		if r.Subscribe.Live = append(r.Subscribe.Live, e.Subject()); !e.IsUp() {
 			r.Publish.Live = append(r.Publish.Live, e.Subject())
 		}

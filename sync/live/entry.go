@@ -61,8 +61,10 @@ type entry struct {
 	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
 	peerOverflows bool
 	peerKnown     bool      // the peer has announced its subscriptions
+	planned       bool      // at a hub, the edge has the entry from a plan
+	narrowed      bool      // at a hub, the entry works although the edge's rights cover only a part of it
 	successor     bool      // at a hub, the entry has replaced one that carried messages
-	graceEnds     time.Time // at a hub, when an entry that the plan has replaced stops; zero for other entries
+	graceEnds     time.Time // at a hub, when a narrowed entry stops, unless it is planned
 }
 
 func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
@@ -167,7 +169,7 @@ func (l *Link) stop(e *entry) {
 // this end receives. It does nothing if that is already set up.
 func (l *Link) watch(e *entry) {
 	var within []string
-	if !e.graceEnds.IsZero() {
+	if e.narrowed {
 		within = l.id.Rights().Publish.Live
 	}
 	l.mu.Lock()
@@ -332,7 +334,7 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.prefix+item.Subject
 	away := l.Away() && (item.Queue != "" || !l.bridges(e, []byte(subj))) // a group may have members elsewhere
-	if away || l.id != nil && e.graceEnds.IsZero() && !l.id.Rights().MaySubscribe(subj, item.Queue) {
+	if away || l.id != nil && !e.narrowed && !l.id.Rights().MaySubscribe(subj, item.Queue) {
 		if sub != nil {
 			sub.Close()
 		}

@@ -164,7 +164,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 	case !l.started:
 		return frame.Errorf(frame.CodeProtocol, "a live entry came before the start")
 	}
-	edit := notice{Channel: n.Channel, Entry: n.Entry}
+	edit := notice{Channel: n.Channel, Entry: n.Entry, Planned: n.Planned}
 	if n.Entry != nil {
 		if n.Channel <= l.last {
 			return frame.Errorf(frame.CodeProtocol, "live entry %d comes after %d", n.Channel, l.last)
@@ -196,6 +196,7 @@ func (l *Link) applyEdits() {
 			l.notify(notice{Channel: n.Channel, Refused: err.Error()})
 		} else {
 			e := l.newEntry(n.Channel, *n.Entry, l.tallyOf(*n.Entry))
+			e.planned = n.Planned
 			e.successor = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(e.Live, old) })
 		}
 	}
@@ -279,10 +280,12 @@ func (l *Link) judge() {
 	nameRefused := l.judgeName()
 	for _, e := range l.entries {
 		refused := e.broken
-		if err := l.id.Rights().CheckLive(e.Live); err == nil {
+		err := l.id.Rights().CheckLive(e.Live)
+		e.narrowed = err != nil && l.inGrace(e)
+		if err == nil {
 			e.graceEnds = time.Time{}
-		} else if !l.inGrace(e) {
-			refused = err.Error() + "; " + l.remedy()
+		} else if !e.narrowed {
+			refused = err.Error() + "; " + l.remedy(e)
 		}
 		if nameRefused != "" && l.byName(e) {
 			refused = nameRefused
@@ -297,15 +300,30 @@ func (l *Link) judge() {
 	}
 }
 
-// remedy returns advice on how to give the edge a right.
-func (l *Link) remedy() string {
+const applyPlan = "the hub's plan has withdrawn that, and the edge has not applied it: see `edge plan`, and `edge plan accept` if it waits"
+
+// remedy returns advice for an entry that the edge's rights do not cover.
+func (l *Link) remedy(e *entry) string {
 	switch {
-	case l.id.Invited():
-		return fmt.Sprintf("add the entry at the hub with `hub edges set '%s'`", l.id.Name)
-	case l.id.Grant() != nil:
-		return "permit it in the user's JWT, and set `edges { jwt_rights: true }` at the hub"
+	case !l.id.Invited():
+		return l.loginRemedy()
+	case e.planned:
+		return applyPlan
+	case e.IsUp():
+		return fmt.Sprintf("permit it with `hub edges set '%s' --publish '%s'`", l.id.Name, e.HubSubject())
 	}
-	return "add it to the permissions of this user in the hub's `edges { users }`"
+	return fmt.Sprintf("permit it with `hub edges set '%s' --subscribe '%s'`", l.id.Name, e.HubSubject())
+}
+
+// loginRemedy returns advice on how to give a right to an edge that was not invited.
+func (l *Link) loginRemedy() string {
+	switch {
+	case l.id.Grant() == nil:
+		return "add it to the permissions of this user in the hub's `edges { users }`"
+	case l.id.Rights().IsZero():
+		return "set `edges { jwt_rights: true }` at the hub, so that the permissions in the user's JWT apply"
+	}
+	return "permit it in the user's JWT, and run `edge reload` after replacing the edge's credentials"
 }
 
 // NodeLost tells the edges that use the hub's JetStream that another node has gone. Their mirrors

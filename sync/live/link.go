@@ -69,6 +69,7 @@ type notice struct {
 	More    bool       `json:"more,omitempty"`    // from the edge: the next notice belongs to the same edit
 	Channel uint64     `json:"channel,omitempty"` // the number that identifies the live subject; it is never reused on a connection
 	Entry   *plan.Live `json:"entry,omitempty"`   // from the edge: the live subject to add; nil withdraws the one with this Channel
+	Planned bool       `json:"planned,omitempty"` // with Entry: it comes from the edge's plan
 	Refused string     `json:"refused,omitempty"` // from the hub: why it refuses the live subject; empty if it accepts it
 }
 
@@ -107,6 +108,7 @@ type Link struct {
 	active   atomic.Pointer[table]
 	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
+	nameless atomic.Bool // at an edge, the hub has refused it a domain
 	stopping atomic.Bool // this end or the peer is about to stop
 	hasAll   atomic.Bool // the peer sends no more, and all its messages have arrived
 	unsure   atomic.Bool // at a hub, the edge's last connection may have lost messages that this node cannot count

@@ -81,6 +81,7 @@ func TestDeliveriesEndWithTheirRight(t *testing.T) {
 		settings plan.Settings
 	}{
 		"manage":  {"s1", permit("$JS.API.>", ""), plan.Settings{HubAPI: true}},
+		"domain":  {"s1", &plan.Rights{}, plan.Settings{Manage: true}},
 		"hub_api": {"hub", permit("$JS.API.>", ""), plan.Settings{Manage: true}},
 		"right":   {"hub", permit("$JS.API.CONSUMER.*.OTHER.>", ""), plan.Settings{Manage: true, HubAPI: true}},
 		"deny":    {"hub", denied, plan.Settings{Manage: true, HubAPI: true}},

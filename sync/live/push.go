@@ -72,7 +72,7 @@ type pushWatch struct {
 // l.work.
 func (l *Link) servesPushes() bool {
 	if l.id == nil {
-		return l.Settings().Manage
+		return l.managed()
 	}
 	return l.domains.heard.HubAPI && len(l.id.Rights().Publish.Allow) > 0
 }
@@ -81,7 +81,7 @@ func (l *Link) servesPushes() bool {
 // An older version has not recorded the request, so any that can create the consumer will do.
 func (l *Link) mayConsume(c broker.PushConsumer) bool {
 	if l.id == nil {
-		return l.Settings().Manage
+		return l.managed()
 	}
 	if origin := strings.SplitN(c.Origin, ".", 3); len(origin) == 3 {
 		return l.refusesUse(apiPrefix+origin[2]) == ""

@@ -83,6 +83,8 @@ func (l *Link) explainStopped(consumers []broker.PushConsumer) (list []StoppedCo
 	for _, c := range consumers {
 		var why string
 		switch {
+		case l.id == nil && l.Settings().Manage:
+			why = refusedNameless
 		case l.id == nil && c.Origin == "" && !guard.MadeByLink(c.To):
 			why = "an earlier release may have created it for the hub, and `manage` is off; delete it, and create it again at the edge if it is yours"
 		case l.id == nil:

@@ -61,6 +61,9 @@ type Settings struct {
 	Budget         Budget    // the lower of the edge's and the plan's value, for each limit
 	OwnMonthly     bool      // the monthly budget is the edge's value
 	Refused        []Refusal // the parts of the plan that are not applied
+	// PlannedLive and PlannedManage are the parts of Live and Manage that only the plan sets.
+	PlannedLive   []Live
+	PlannedManage bool
 	// Unrestricted means that the edge applies any live entry of a plan, without asking.
 	Unrestricted bool
 	// PlanUnknown means that the hub's plan cannot be read. An import that is not listed may be part of it.
@@ -95,7 +98,7 @@ func Merge(own *Local, p *Plan) *Settings {
 			continue
 		}
 		if !slices.Contains(own.Live, l) && permitted(l.String(), own.denies(l.Subject(), Overlaps)) && permitted(l.String(), conflict(l, own.Live)) {
-			s.Live = append(s.Live, l)
+			s.Live, s.PlannedLive = append(s.Live, l), append(s.PlannedLive, l)
 		}
 	}
 	for _, i := range p.Imports {
@@ -122,6 +125,7 @@ func Merge(own *Local, p *Plan) *Settings {
 	if s.Manage && own.Manage == nil && len(own.Deny) > 0 {
 		s.Manage = permitted("manage", "the edge has `link { deny }`, and manage would open all its streams")
 	}
+	s.PlannedManage = s.Manage && own.Manage == nil
 	return s
 }
 

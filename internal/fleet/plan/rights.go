@@ -19,6 +19,8 @@ type Rights struct {
 	// It is set for an edge that logs in with a JWT, because a JWT has no other way to name
 	// streams.
 	ReadByPublish bool `json:"-"`
+	// Manage is set if the edge's plan has it. An edge whose own file has it needs no such right.
+	Manage bool `json:"-"`
 }
 
 // Permission permits the subjects that match Allow or Live, and do not match Deny. Unlike a NATS
@@ -34,6 +36,7 @@ type Permission struct {
 // Rights returns the rights that an edge needs to carry out the plan, together with those in extra.
 func (p *Plan) Rights(extra Rights) *Rights {
 	r := extra
+	r.Manage = p.Manage
 	r.Publish.Live, r.Subscribe.Live = slices.Clip(r.Publish.Live), slices.Clip(r.Subscribe.Live)
 	for _, l := range p.Live {
 		if l.IsUp() {
@@ -48,7 +51,7 @@ func (p *Plan) Rights(extra Rights) *Rights {
 
 // IsZero reports whether the rights are empty, and so permit nothing.
 func (r Rights) IsZero() bool {
-	return len(r.Publish.Allow)+len(r.Publish.Live)+len(r.Subscribe.Allow)+len(r.Subscribe.Live)+len(r.Read) == 0
+	return len(r.Publish.Allow)+len(r.Publish.Live)+len(r.Subscribe.Allow)+len(r.Subscribe.Live)+len(r.Read) == 0 && !r.Manage
 }
 
 // MayPublish reports whether the edge may publish a message on subj.
@@ -150,7 +153,7 @@ func (r *Rights) For(name string) *Rights {
 		}
 		return out
 	}
-	out := &Rights{Publish: r.Publish, Subscribe: r.Subscribe, ReadByPublish: r.ReadByPublish}
+	out := &Rights{Publish: r.Publish, Subscribe: r.Subscribe, ReadByPublish: r.ReadByPublish, Manage: r.Manage}
 	for _, p := range []*Permission{&out.Publish, &out.Subscribe} {
 		p.Allow, p.Deny = expand(p.Allow), expand(p.Deny, ">")
 	}
