@@ -5,7 +5,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject/transform"
 )
 
 // Headers give the peer no subject beyond its entries, at either end. The publisher gets the reason.
@@ -48,4 +50,29 @@ func TestHeadersStayWithinTheEntries(t *testing.T) {
 			}
 		})
 	}
+}
+
+// An edge's right for a queue group gives its other subscribers nothing.
+func TestRightOfOneGroup(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(&plan.Rights{Subscribe: plan.Permission{Allow: []string{"jobs.> workers"}}})
+		hub, shop := r.client(r.hub(1).broker), r.client(r.edge("s1", plan.Live{Down: "jobs.>"}).broker)
+		plain, worker := shop.listen("jobs.>", ""), shop.listen("jobs.>", "workers")
+		settle()
+		hub.publish("jobs.1")
+		equal(t, "the worker", worker(), "jobs.1")
+		equal(t, "the plain subscriber", plain(), "")
+	})
+}
+
+// A mapping at the hub leads an edge to no subject that is denied to it.
+func TestMappingKeepsDenials(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(&plan.Rights{Publish: plan.Permission{Allow: []string{"old.>"}, Deny: []string{"new.admin"}}})
+		node := r.hubOf(r.newBroker(broker.Options{Mappings: []transform.Mapping{{Source: "old.>", Destinations: []transform.Destination{{Subject: "new.>", Weight: 100}}}}}))
+		got := r.client(node.broker).listen("new.>", "")
+		r.client(r.edge("s1", plan.Live{Up: "old.>"}).broker).publish("old.admin", "old.sale")
+		equal(t, "at the hub", got(), "new.sale")
+		equal(t, "dropped", node.live.Totals().Dropped, 1)
+	})
 }

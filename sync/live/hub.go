@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
@@ -277,6 +278,12 @@ func (l *Link) judge() {
 	if l.Leaf() == nil {
 		return
 	}
+	// The broker checks a subject after the account's mappings, so those lead to no denied one.
+	var denied *broker.Permissions
+	if deny := l.id.Rights().Publish.Deny; len(deny) > 0 {
+		denied = &broker.Permissions{Publish: guard.Permission{Deny: deny}}
+	}
+	l.Leaf().SetPermissions(denied)
 	nameRefused := l.judgeName()
 	for _, e := range l.entries {
 		refused := e.broken

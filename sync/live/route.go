@@ -151,7 +151,7 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 	if len(m.To) > 0 {
 		f.Shown = m.Subject
 	}
-	if m.GroupsOnly {
+	if id := c.l.id; m.GroupsOnly || len(m.Groups) > 0 && id != nil && q.route.entry != nil && !q.route.entry.mayReceive(id.Rights(), m.Target(), nil) {
 		f.Groups = append(slices.Clip(f.Groups), noOthers)
 	}
 	if len(m.Reply) > 0 {
