@@ -100,6 +100,9 @@ func (l *Leaf) AwaitInterest() {
 
 // send also makes p wait after its batch if the queue of the leaf node is nearly full.
 func (n *LeafNode) send(p *Publisher, l *Leaf, m *LeafMsg) {
+	if r := p.first().leaves; r != nil && r.claimed && guard.Classify(p.to) == guard.API {
+		return // a write to an imported bucket is for the link's hub, whatever the domain of this server
+	}
 	l.o.Send(m)
 	if n.Crowded != nil && p.root.waits() {
 		if short := n.Crowded(); short != nil {

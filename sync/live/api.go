@@ -45,6 +45,7 @@ const (
 	refusedBudget    = "the link's monthly budget is used up; raise `monthly`, or wait for the next month"
 	refusedConsumer  = "the link's monthly budget stops the deliveries of consumers; raise `monthly`, or wait for the next month"
 	refusedManage    = "the edge does not serve its JetStream to the hub; set `link { manage: true }`"
+	refusedShared    = "a remote in `leafnodes` has the hub's JetStream domain, and gets its requests; give the hub another `jetstream { domain }` and use that, or remove the remote"
 	refusedNameless  = "the hub has refused the edge's domain; the status says why"
 )
 
@@ -72,6 +73,8 @@ func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
 		r.Refused = refusedAway
 	case ok && !r.ack && l.id != nil && !l.id.Invited() && !l.id.Rights().MayReceive(string(to), ""):
 		r.Refused = refusedReceive
+	case ok && !r.ack && l.id == nil && l.yieldsToRemote(string(to[:r.Strip]), to):
+		r.Refused = refusedShared
 	}
 	return r, ok
 }

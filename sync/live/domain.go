@@ -167,6 +167,21 @@ func apiPrefixes(names []string) (prefixes []string) {
 // imported reports whether the account imports a service below the API prefix of that domain.
 func (l *Link) imported(name string) bool { return l.account.Asks(apiPrefixOf(name) + ">") }
 
+// yieldsToRemote reports whether an edge leaves the request to, which has that API prefix, to a nats-server
+// with the same domain. Otherwise both would carry it out. A write to an import always goes to the hub.
+func (l *Link) yieldsToRemote(prefix string, to []byte) bool {
+	return l.account.LeafNodeServes(prefix) && !slices.ContainsFunc(bucketWrites(l.Settings()), func(p string) bool { return hasPrefix(to, p) })
+}
+
+// whyNoHubAPI returns why an edge's clients reach the hub's JetStream under no name despite `hub_api`, or "".
+func (l *Link) whyNoHubAPI() string {
+	open := l.domainPrefixes().api
+	if l.id != nil || !l.Settings().HubAPI || len(open) == 0 || slices.ContainsFunc(open, func(prefix string) bool { return !l.account.LeafNodeServes(prefix) }) {
+		return ""
+	}
+	return refusedShared
+}
+
 // subscribeDomains subscribes in the local broker to the acknowledgements for the peer's consumers,
 // and to the API prefixes in open. While the peer does not answer, it drops the API subscriptions,
 // so that requests get "no responders".

@@ -401,3 +401,25 @@ func (c client) ask(subject, body string, header ...string) string {
 	}
 	return strings.TrimSpace(answer.Header.Get("Description") + " " + string(answer.Data))
 }
+
+// A request goes to one server, also if a remote of the edge has the hub's domain.
+func TestRemoteWithTheHubsDomain(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.> $KV.>", ""))
+		hub, e := r.client(r.single().broker), r.opened("s1")
+		e.live.Set(&plan.Settings{HubAPI: true, Imports: []plan.Import{{Stream: "KV_B"}}})
+		shop, kept := r.client(e.broker), hub.fill("S", jetstream.LimitsPolicy, 1, 1)
+		must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
+		requests := make(chan string, 2)
+		remote := e.broker.Account().NewLeaf(broker.LeafOptions{Kind: &broker.LeafNode{}, Send: func(m *broker.LeafMsg) { requests <- string(m.Subject) }})
+		must(remote.Subscribe("$JS.hub.API.>", ""))
+		settle()
+		contains(t, "a write to an import", shop.ask("$JS.hub.API.$KV.B.k", "1"), `"seq":1`)
+		shop.ask("$JS.hub.API.STREAM.DELETE.S", "")
+		equal(t, "at the remote", <-requests, "$JS.hub.API.STREAM.DELETE.S")
+		equal(t, "at the hub", count(kept), 1)
+		equal(t, "the status", e.live.Status().HubAPIRefused, refusedShared)
+		remote.Close()
+		equal(t, "without the remote", e.live.Status().HubAPIRefused, "")
+	})
+}

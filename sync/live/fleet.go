@@ -50,8 +50,8 @@ func (st Status) fleet() (list []fleet.Live) {
 		l.Refused, l.Stopped, l.Waiting = cmp.Or(e.Refused, st.Reason), e.Stopped, uint64(e.Backlog)
 		list = append(list, l)
 	}
-	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast || st.Stopped != "" {
-		other.Stopped = st.Stopped
+	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast || st.Stopped+st.HubAPIRefused != "" {
+		other.Stopped = cmp.Or(st.Stopped, st.HubAPIRefused)
 		list = append(list, other)
 	}
 	return list

@@ -44,6 +44,8 @@ type Status struct {
 	// says why the edge has no such name although its setting `manage` is on.
 	Domain        string `json:"domain,omitempty"`
 	DomainRefused string `json:"domain_refused,omitempty"`
+	// HubAPIRefused says why an edge's clients do not reach the hub's JetStream although `hub_api` is on.
+	HubAPIRefused string `json:"hub_api_refused,omitempty"`
 }
 
 // EntryStatus describes one configured live subject.
@@ -71,7 +73,7 @@ func (l *Link) peerName() string {
 func (l *Link) status() Status {
 	l.work.Lock()
 	defer l.work.Unlock()
-	st := Status{State: StateUp, Domain: l.verdict().Name, DomainRefused: l.verdict().Refused}
+	st := Status{State: StateUp, Domain: l.verdict().Name, DomainRefused: l.verdict().Refused, HubAPIRefused: l.whyNoHubAPI()}
 	switch {
 	case !l.started:
 		st.State = StateOff
