@@ -45,7 +45,8 @@ const (
 	kindCompare = 5 // from the edge: 8 bytes for each bucket of the values that it sends
 )
 
-// digestAgain is a bucket of kindScanned that asks for another digest. An older edge ignores it.
+// digestAgain is a bucket of kindScanned that asks for another digest, or for another comparison of an
+// entry that goes up. An older edge ignores it.
 const digestAgain = maxBuckets
 
 // The modes of an offer.
@@ -85,7 +86,8 @@ type retainedSync struct {
 	missed  *knownTopics // see missedScope
 	wake    chan struct{}
 	answers chan []byte
-	rescan  atomic.Bool // see [Hub.rescanRetained]
+	rescan  atomic.Bool                 // see [Hub.rescanRetained]
+	rights  atomic.Pointer[plan.Rights] // at a hub, those of the edge at the last step
 	flushes chan chan struct{}
 	flushed chan struct{}   // is closed after the current step; belongs to run
 	out     *window.Lane    // belongs to run
@@ -146,7 +148,12 @@ func (r *retainedSync) service() session.Service {
 			default: // no request waits for it
 			}
 		}},
-		Start:  func() { r.l.s.Go(r.run) },
+		Start: func() {
+			if id := r.l.id; id != nil {
+				r.rights.Store(id.Rights())
+			}
+			r.l.s.Go(r.run)
+		},
 		Closed: func() { r.save(true) },
 	}
 }

@@ -62,7 +62,7 @@ func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) e
 		case kind == kindValues:
 			answers = r.onValues(c, f, &req)
 		case kind == kindScanned && r.known != nil:
-			r.onScanned(c, f, &req)
+			r.onScanned(c, r.flow(channel), &req)
 		default:
 			req.Fail()
 		}
@@ -326,6 +326,9 @@ func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) 
 		f.resend = true
 		r.mu.Unlock()
 		r.wakeUp()
+		return
+	}
+	if f.outbound {
 		return
 	}
 	var values []retainedValue

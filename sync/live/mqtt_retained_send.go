@@ -41,11 +41,11 @@ type change struct {
 
 // step does what is due, and returns when to look again. The zero time means never.
 func (r *retainedSync) step() (next time.Time, err error) {
-	rescan := r.rescan.Swap(false)
+	rescan, widened := r.rescan.Swap(false), r.rightsWidened()
 	r.retry = nil
 	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
 		f := r.flows[channel]
-		f.rescan = f.rescan || rescan
+		f.rescan = f.rescan || rescan && f.outbound || widened
 		var later time.Time
 		if !f.isPaused() {
 			later, err = r.stepFlow(f)
@@ -66,9 +66,24 @@ func (r *retainedSync) step() (next time.Time, err error) {
 	return next, nil
 }
 
+// rightsWidened reports whether the edge has gained a right at this hub since the last call. Retained
+// messages that were held back may cross then, so the ends compare again.
+func (r *retainedSync) rightsWidened() bool {
+	if r.l.id == nil {
+		return false
+	}
+	now := r.l.id.Rights()
+	before := r.rights.Swap(now)
+	lacks := func(list, other []string) bool {
+		return slices.ContainsFunc(other, func(item string) bool { return !slices.Contains(list, item) })
+	}
+	return before != now && (lacks(now.Publish.Deny, before.Publish.Deny) || lacks(now.Subscribe.Deny, before.Subscribe.Deny) ||
+		lacks(before.Subscribe.Allow, now.Subscribe.Allow))
+}
+
 // stepFlow is step for one entry.
 func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
-	if f.rescan && f.scanned {
+	if f.rescan && (f.scanned || !f.outbound) {
 		if err := r.send(f, binary.AppendUvarint(beginRequest(kindScanned, f), digestAgain)); err != nil {
 			return next, err
 		}

@@ -154,6 +154,12 @@ func TestRetainedMessagesObeyRightsAndReachStreamsOnce(t *testing.T) {
 		r.outage(e, func() {})
 		r.equal("after a repair", r.state(hub.broker, "up/+"), "up/open=1")
 		r.equal("messages in the stream after it", admin.stored("UP"), 1)
+		retain(r.dial(hub.broker, packet.V5, mqtttest.Connect{}), "down/secret=1")
+		r.equal("while it is denied", r.state(e.broker, "down/secret"), "")
+		r.rights.Store(permit("up.>", "down.>"))
+		hub.link.Review()
+		settle()
+		r.equal("with wider rights", r.state(hub.broker, "up/secret")+" "+r.state(e.broker, "down/secret"), "up/secret=1 down/secret=1")
 	})
 }
 
