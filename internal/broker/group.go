@@ -88,7 +88,7 @@ func (p *Publisher) skipsGroup(name string) bool {
 		return p.skipsStreams()
 	}
 	r := p.leaves
-	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && first.from.traits.knowsImportedGroups {
+	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && (!p.src.renamed || first.from.traits.knowsRenamedGroups) {
 		r = first
 	}
 	return r != nil && r.limited && !slices.Contains(r.groups, name) && !isStandIn(name)

@@ -80,6 +80,7 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	dryRun := p.src.trace != nil && p.src.trace.dryRun != nil
 	if !x.Service {
 		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, receipt: p.src.receipt, hideInTrace: !x.traces && !dryRun}
+		src.groupsOnly, src.renamed = p.src.groupsOnly, x.renames()
 		hdr := p.hdr
 		if widens {
 			hdr = withLiteralRollup(hdr)
@@ -132,6 +133,15 @@ func (x *importRoute) deliver(p *Publisher) bool {
 		m.end(&latencyMetric{Status: 503, Error: "Service Unavailable"})
 	}
 	return delivered
+}
+
+// renames reports whether the importing account knows the subjects by other names.
+func (x *importRoute) renames() bool { return x.To != "" && x.To != x.subject }
+
+// hasGroups reports whether d is a stream import whose queue groups a link knows.
+func hasGroups(d destination) bool {
+	x, ok := d.(*importRoute)
+	return ok && !x.Service && !x.renames()
 }
 
 // mapSubject returns the subject in the other account for subj, which must match the route.

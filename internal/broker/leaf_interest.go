@@ -35,6 +35,7 @@ type Interest struct {
 //
 // Clients, handlers, other leaves, nodes and clusters count. Streams, mappings and imported services
 // are interest without a group. A stream import counts while the importing account has a receiver.
+// It has that receiver's queue group, unless it renames subjects.
 // A subject is reported as it was subscribed to, so it may be wider than filter. A filter that
 // begins with a wildcard skips subjects that begin with "$" or "_".
 //
@@ -90,7 +91,7 @@ type interestWatches struct {
 	// Guarded by Server.interestMu.
 	index   subject.Index[*interestTable]
 	tables  map[filterKey]*interestTable
-	derived map[Interest]int // reference counts of the subjects that have interest because of a mapping or a stream import
+	derived map[receiverInterest]int // reference counts of the subjects that have interest because of a mapping or a stream import
 
 	deriveMu sync.Mutex
 	set      *accountSettings // the account settings whose mappings are counted in the field derived
@@ -158,6 +159,7 @@ type receiverInterest struct {
 	Interest
 	leaf     *Leaf // the leaf that subscribed, if any
 	indirect bool  // the interest comes from a mapping or an import, not from a subscription
+	renamed  bool  // that import renames subjects, so the interest may be wider than its subscribers'
 }
 
 // interestOf returns the subject and queue group that the receiver d listens to. ok is false if d
@@ -197,7 +199,7 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	if t.imported && in.indirect || !t.imported && !t.counted && guard.Internal(in.Subject) && beginsWithWildcard(t.filter) {
 		return
 	}
-	if in.indirect && !t.counted { // only leaf nodes learn the queue groups of importing accounts
+	if in.renamed && !t.counted { // a link would send a group's message to an edge whose members do not want it
 		in.Queue = ""
 	}
 	if !t.access {
@@ -272,7 +274,7 @@ func (a *Account) announce(p subject.Place[destination], x *access, delta int) {
 func (a *Account) ensureInterestWatches() *interestWatches {
 	if a.interestWatches.Load() == nil {
 		a.interestWatches.CompareAndSwap(nil, &interestWatches{
-			tables: map[filterKey]*interestTable{}, derived: map[Interest]int{}, imports: map[*importRoute]*importWatch{},
+			tables: map[filterKey]*interestTable{}, derived: map[receiverInterest]int{}, imports: map[*importRoute]*importWatch{},
 		})
 	}
 	return a.interestWatches.Load()
@@ -311,7 +313,7 @@ func (ws *interestWatches) newTable(key filterKey, present []destination) *inter
 	}
 	for in, n := range ws.derived {
 		if subject.Overlaps(in.Subject, key.filter) {
-			t.add(receiverInterest{Interest: in, indirect: true}, n)
+			t.add(in, n)
 		}
 	}
 	ws.tables[key] = t
@@ -367,12 +369,13 @@ func (t *interestTable) dropIfUnused() {
 
 // derive adjusts the reference count of a subject that has interest because of a mapping or a
 // stream import. The caller holds Server.interestMu.
-func (ws *interestWatches) derive(in Interest, delta int) {
+func (ws *interestWatches) derive(in receiverInterest, delta int) {
+	in.indirect = true
 	ws.derived[in] += delta
 	if ws.derived[in] == 0 {
 		delete(ws.derived, in)
 	}
-	ws.add(receiverInterest{Interest: in, indirect: true}, delta)
+	ws.add(in, delta)
 }
 
 // importWatch watches the subscriptions of an account that imports a stream, and reports them as
@@ -388,15 +391,15 @@ type importWatch struct {
 // Instead, all subjects of the import count as having a subscriber.
 func (w *importWatch) changed(in Interest, present bool) {
 	x, subj, delta := w.route, w.route.subject, -1
-	if x.To != "" && x.To != subj {
+	if x.renames() {
 		in.Access = ""
-	} else if subject.Subset(in.Subject, subj) {
-		subj = in.Subject
+	} else {
+		subj = guard.Intersect(in.Subject, subj)
 	}
 	if present {
 		delta = 1
 	}
-	w.into.derive(Interest{subj, in.Queue, in.Standby, in.Access}, delta)
+	w.into.derive(receiverInterest{Interest: Interest{subj, in.Queue, in.Standby, in.Access}, renamed: x.renames()}, delta)
 }
 
 // deriveInterest updates the account's interest watches after its mappings or import routes have
@@ -424,11 +427,11 @@ func (a *Account) deriveInterest() {
 	defer mu.Unlock()
 	if set := a.set.Load(); set != ws.set {
 		for _, subj := range set.maps.Sources() {
-			ws.derive(Interest{Subject: subj}, 1)
+			ws.derive(receiverInterest{Interest: Interest{Subject: subj}}, 1)
 		}
 		if ws.set != nil {
 			for _, subj := range ws.set.maps.Sources() {
-				ws.derive(Interest{Subject: subj}, -1)
+				ws.derive(receiverInterest{Interest: Interest{Subject: subj}}, -1)
 			}
 		}
 		ws.set = set

@@ -50,7 +50,7 @@ func TestWatchSources(t *testing.T) {
 	l := addLeaf(t, a, LeafOptions{}, "own")
 	_, early := counter(t, app, "cmd.open", "q")
 	v := l.watch(">")
-	same(t, "at first", v.String(), "ask, cmd.open, old")
+	same(t, "at first", v.String(), "ask, cmd.open q, old")
 
 	_, renamed := counter(t, app, "hq.today", "")
 	_, wide := counter(t, app, "*.x", "")
@@ -59,8 +59,8 @@ func TestWatchSources(t *testing.T) {
 	addLeaf(t, a, LeafOptions{}, "own", "work q")
 	_, err := a.SubscribePeerTerm(&route{}, "led", AnyLeader+"S", 1, "")
 	check(t, err)
-	same(t, "with all", v.String(), "ask, cmd.>, cmd.open, led, news.>, old, own, stored.>, work q")
-	same(t, "a later watch", l.watch("*.*").String(), "cmd.>, cmd.open, news.>, stored.>")
+	same(t, "with all", v.String(), "ask, cmd.open q, cmd.x, led, news.>, old, own, stored.>, work q")
+	same(t, "a later watch", l.watch("*.*").String(), "cmd.open q, cmd.x, news.>, stored.>")
 	same(t, "inboxes by name", l.watch("_INBOX.x").String(), "_INBOX.x")
 
 	early.Close()
@@ -148,4 +148,19 @@ func TestWatchModel(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A link chooses among the queue groups of an importing account, unless the import renames subjects.
+func TestLinkChoosesImportedGroups(t *testing.T) {
+	s := run(t, linkedAccounts())
+	app, l := s.Account().Named("APP"), addLeaf(t, s.Account().Named("LINK"), LeafOptions{})
+	worker, _ := counter(t, app, "cmd.>", "q")
+	plain, _ := counter(t, app, "cmd.>", "")
+	renamed, _ := counter(t, app, "hq.>", "q")
+	same(t, "the interest", l.watch("*.*").String(), "cmd.>, cmd.> q, news.>")
+	for _, subj := range []string{"cmd.a", "news.a"} {
+		l.send(subj, LeafMsg{})
+		l.send(subj, LeafMsg{Groups: []string{"q"}, GroupsOnly: true})
+	}
+	same(t, "messages", []int{worker(), plain(), renamed()}, []int{1, 1, 1})
 }

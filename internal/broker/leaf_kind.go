@@ -24,20 +24,20 @@ type LeafKind interface {
 type leafTraits struct {
 	receiver ReceiverKind // the kind in the results of [Account.Explain]
 
-	toHub               bool // the other end is this edge's hub, to which exports go too
-	hasClientID         bool // NewLeaf keeps a client ID that is set
-	usesLinkTerm        bool // other nodes learn its plain subscriptions with [LinkTerm]
-	pausesAllConsumers  bool // its backlog pauses a consumer even if the consumer has other receivers
-	knowsImportedGroups bool // it chooses among the queue groups of importing accounts too
-	marksAnswers        bool // a stream's answer from it is never a [LeafMsg.Request]
-	usesMQTTCopies      bool // it makes and takes the copies of leaf_mqtt.go
+	toHub              bool // the other end is this edge's hub, to which exports go too
+	hasClientID        bool // NewLeaf keeps a client ID that is set
+	usesLinkTerm       bool // other nodes learn its plain subscriptions with [LinkTerm]
+	pausesAllConsumers bool // its backlog pauses a consumer even if the consumer has other receivers
+	knowsRenamedGroups bool // it chooses among the queue groups of an importing account even if the import renames subjects
+	marksAnswers       bool // a stream's answer from it is never a [LeafMsg.Request]
+	usesMQTTCopies     bool // it makes and takes the copies of leaf_mqtt.go
 }
 
 var (
 	downlinkTraits = leafTraits{receiver: KindLeaf, usesLinkTerm: true, marksAnswers: true}
 	uplinkTraits   = leafTraits{receiver: KindLeaf, usesLinkTerm: true, marksAnswers: true, toHub: true}
 	leafNodeTraits = leafTraits{
-		receiver: KindLeafNode, hasClientID: true, pausesAllConsumers: true, knowsImportedGroups: true, usesMQTTCopies: true,
+		receiver: KindLeafNode, hasClientID: true, pausesAllConsumers: true, knowsRenamedGroups: true, usesMQTTCopies: true,
 	}
 )
 

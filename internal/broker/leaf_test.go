@@ -219,7 +219,8 @@ func TestLeafVerdicts(t *testing.T) {
 		want Verdict
 	}{
 		{"old", LeafMsg{}, Delivered},
-		{"cmd.open", LeafMsg{}, Delivered},
+		{"cmd.open", LeafMsg{}, NoReceiver},
+		{"cmd.open", LeafMsg{Groups: []string{"q"}}, Delivered},
 		{"ask", LeafMsg{Reply: []byte("_PR_.ID.TAG.inbox"), Request: true}, Delivered},
 		{"ask", LeafMsg{}, NoReceiver},
 		{"y", LeafMsg{}, DeniedSubject},

@@ -157,11 +157,10 @@ func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered 
 	}
 	p.begin(m)
 	p.several = len(e.Plain)+len(e.Queues) > 1
-	plain := e.Plain
-	if m.src.groupsOnly {
-		plain = nil
-	}
-	for _, d := range plain {
+	for _, d := range e.Plain {
+		if m.src.groupsOnly && !hasGroups(d) {
+			continue
+		}
 		if d.deliver(p) {
 			delivered = true
 		}

@@ -24,6 +24,7 @@ type source struct {
 	sole       bool  // this server is the request's only receiver; see Forwarded.Sole
 	foreign    bool  // see Forwarded.MarkForeign
 	groupsOnly bool  // see LeafMsg.GroupsOnly
+	renamed    bool  // the stream import that has brought the message renames subjects
 	will       bool  // the server publishes a client's will, which is a write of that client
 	retained   bool  // the will has passed Account.RetainWill
 	hops       uint8 // how often handlers have forwarded the message; see Msg.Hops

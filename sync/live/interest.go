@@ -232,16 +232,5 @@ func intersect(a, b string) (common string, ok bool) {
 	case subject.Subset(b, a):
 		return b, true
 	}
-	x, y := strings.Split(a, "."), strings.Split(b, ".")
-	for i := range x {
-		switch {
-		case x[i] == ">":
-			return strings.Join(append(x[:i], y[i:]...), "."), true
-		case y[i] == ">":
-			return strings.Join(x, "."), true
-		case x[i] == "*":
-			x[i] = y[i]
-		}
-	}
-	return strings.Join(x, "."), true
+	return guard.Intersect(a, b), true
 }

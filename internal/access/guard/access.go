@@ -50,7 +50,7 @@ func intersections(entries, filters []string, queue string) (list []string) {
 	for _, entry := range entries {
 		for _, f := range filters {
 			if pattern, _, ok := split(entry, queue); ok && subject.Overlaps(pattern, f) {
-				list = append(list, intersect(pattern, f))
+				list = append(list, Intersect(pattern, f))
 			}
 		}
 	}
@@ -58,8 +58,8 @@ func intersections(entries, filters []string, queue string) (list []string) {
 	return slices.Compact(list)
 }
 
-// intersect returns the pattern of the subjects that two overlapping patterns both match.
-func intersect(a, b string) string {
+// Intersect returns the pattern of the subjects that two overlapping patterns both match.
+func Intersect(a, b string) string {
 	x, y := strings.Split(a, "."), strings.Split(b, ".")
 	for i := range min(len(x), len(y)) {
 		switch {
