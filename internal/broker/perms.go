@@ -43,8 +43,8 @@ func (p *perms) mayPublish(subj []byte) bool {
 		return true
 	}
 	// With a response permission and an empty allow list, only responses are permitted.
-	return (len(p.pub.Allow) > 0 || p.responses == nil) && p.pub.Permits(subj, "") && p.pub.PermitsOriginal(subj, "") &&
-		(p.topics == nil || p.topics.MayPublish(subj))
+	return (len(p.pub.Allow) > 0 || p.responses == nil) && (p.pub.Permits(subj, "") || p.pub.PermitsLinkAck(subj)) &&
+		p.pub.PermitsOriginal(subj, "") && (p.topics == nil || p.topics.MayPublish(subj))
 }
 
 // withoutTopics returns the permissions to publish, without those of an access control list. p may be nil.

@@ -52,3 +52,11 @@ func LongAcks(filter string) (long string, ok bool) {
 	}
 	return AckPrefix + "*.*." + strings.Join(tokens, "."), true
 }
+
+// PermitsLinkAck reports whether subj acknowledges a delivery that has crossed a link, and p allows its short
+// form. The link has put a domain and its tag into the subject, which no permission could foresee.
+func (p Permission) PermitsLinkAck(subj []byte) bool {
+	var room [256]byte
+	short, isLong := appendShortAck(room[:0], subj)
+	return isLong && len(subject.Token(subj, 3)) == LinkTagLen && p.Permits(short, "") && !Matches(p.Deny, subj, "")
+}

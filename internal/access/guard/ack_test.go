@@ -41,3 +41,17 @@ func TestDenialsOfTopicsForbidRestoringRetainedMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestPermitsLinkAck(t *testing.T) {
+	p := Permission{Allow: []string{"$JS.ACK.S.C.>"}, Deny: []string{"$JS.ACK.far.>"}}
+	for subj, want := range map[string]bool{
+		"$JS.ACK.hub.3tagtagtagta.S.C.1.2.3.4.5": true,
+		"$JS.ACK.hub.3tagtagtagta.S.D.1.2.3.4.5": false,
+		"$JS.ACK.far.3tagtagtagta.S.C.1.2.3.4.5": false,
+		"$JS.ACK.hub.acchash8.S.C.1.2.3.4.5":     false,
+	} {
+		if got := p.PermitsLinkAck([]byte(subj)); got != want {
+			t.Errorf("%s: permitted is %v", subj, got)
+		}
+	}
+}
