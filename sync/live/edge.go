@@ -232,7 +232,9 @@ func (e *Edge) offer(l *Link) {
 	var replaced []plan.Live // the removed entries that carried messages
 	offered := map[plan.Live]bool{}
 	for _, en := range l.entries {
-		if offered[en.Live] = en.tally == tallies[en.Live]; offered[en.Live] {
+		again := en.broken == brokenOverfull && l.hasRoom() // the hub announces its subscriptions only for a new channel
+		offered[en.Live] = en.tally == tallies[en.Live] && !again
+		if offered[en.Live] {
 			continue
 		}
 		if en.isActive() {

@@ -30,8 +30,8 @@ func (l *Link) allEntries() []*entry {
 	return slices.AppendSeq(slices.Clone(l.removed), maps.Values(l.entries))
 }
 
-// remove deletes an entry from the link. The caller holds l.work.
-func (l *Link) remove(e *entry) {
+// linger keeps an entry's subscriptions until the peer has announced their successors. The caller holds l.work.
+func (l *Link) linger(e *entry) {
 	if len(l.lingering) < maxLinkInterest {
 		for item, sub := range e.peer {
 			if sub != nil {
@@ -39,6 +39,11 @@ func (l *Link) remove(e *entry) {
 			}
 		}
 	}
+}
+
+// remove deletes an entry from the link. The caller holds l.work.
+func (l *Link) remove(e *entry) {
+	l.linger(e)
 	l.stop(e)
 	delete(l.entries, e.channel)
 	e.accepted = false

@@ -55,7 +55,7 @@ type entry struct {
 	// The mutex Link.work guards these fields.
 	accepted      bool
 	refused       string // why the hub has refused the entry; empty if it has not
-	broken        string // why the entry was switched off, such as a limit that the peer has exceeded; it stays off until the connection ends
+	broken        string // why the entry was switched off, such as a limit that the peer has exceeded; unless that is brokenOverfull, it stays off until the connection ends
 	unwatch       func()
 	pins          map[string]func()                            // ends the watch for each subject that the peer has asked about
 	peer          map[broker.Interest]*broker.LeafSubscription // maps each of the peer's subscriptions to its counterpart in the local broker, which is nil while the peer does not answer or may not subscribe
@@ -289,6 +289,10 @@ func (l *Link) onInterest(content []byte) error {
 			}
 		}
 	}
+	if l.overfull && l.hasRoom() {
+		l.overfull = false
+		l.refresh()
+	}
 	l.claimConnection()
 	if l.advance(version); version == 0 { // more frames of this version follow
 		return nil
@@ -301,6 +305,11 @@ func (l *Link) onInterest(content []byte) error {
 	return nil
 }
 
+const brokenOverfull = "the clients at the other end have more than 32,768 subscriptions under the link's entries; the entry returns when half have ended, or use fewer entries, with wildcards"
+
+// hasRoom reports whether the entries that are off for brokenOverfull may return. The caller holds l.work.
+func (l *Link) hasRoom() bool { return l.peerItems <= maxLinkInterest/2 }
+
 // changePeer applies one change of the peer's subscriptions under the live subject e. If the change
 // is invalid or exceeds a limit, it returns the reason to switch e off.
 func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
@@ -308,6 +317,7 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	_, known := e.peer[item]
 	switch {
 	case c.Op == frame.InterestReset, c.Op == frame.InterestOverflow:
+		l.linger(e)
 		l.forgetPeer(e)
 		e.peerKnown, e.peerOverflows = true, c.Op == frame.InterestOverflow
 	case c.Op == frame.InterestRemove:
@@ -317,8 +327,11 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 		return "the other end has announced a subscription that the entry does not cover"
 	case c.Access != "" && guard.ParseAccess(c.Access) == nil:
 		return "the other end has announced a subscription with invalid permissions"
-	case len(e.peer) >= maxPeerInterest, l.peerItems >= maxLinkInterest:
-		return "the other end has too many subscriptions under the link's entries; use fewer entries, with wildcards"
+	case len(e.peer) >= maxPeerInterest:
+		return "the other end has announced too many subscriptions for one entry"
+	case l.peerItems >= maxLinkInterest:
+		l.overfull = true
+		return brokenOverfull
 	default:
 		if e.peer == nil {
 			e.peer = map[broker.Interest]*broker.LeafSubscription{}

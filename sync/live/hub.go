@@ -286,6 +286,9 @@ func (l *Link) judge() {
 	l.Leaf().SetPermissions(denied)
 	nameRefused := l.judgeName()
 	for _, e := range l.entries {
+		if e.broken == brokenOverfull && l.hasRoom() {
+			e.broken = ""
+		}
 		refused := e.broken
 		err := l.id.Rights().CheckLive(e.Live)
 		e.narrowed = err != nil && l.inGrace(e)

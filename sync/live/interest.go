@@ -15,7 +15,7 @@ import (
 // subject.
 const (
 	maxSubjects = 256  // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
-	maxGroups   = 256  // queue groups under one entry; beyond that the entry is refused
+	maxGroups   = 256  // queue groups under one entry; further ones get nothing
 	maxMembers  = 2048 // pairs of subject and queue group under one entry; beyond that each group is announced with the entry's pattern
 	maxInterest = 512  // limit in bytes on the length of one subscription's subject and queue group together
 
@@ -153,6 +153,20 @@ func (a *announcer) hasInterest() bool { return a != nil && len(a.sent) > 0 }
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
 
+// fitting returns the members of at most maxGroups queue groups. It prefers the groups that the peer knows,
+// so that a newcomer displaces none.
+func (a *announcer) fitting(members map[broker.Interest]int) map[broker.Interest]int {
+	groups, fit := map[string]bool{}, map[broker.Interest]int{}
+	for _, onlyKnown := range []bool{true, false} {
+		for item, n := range members {
+			if _, known := a.sent[item]; (known || !onlyKnown) && (groups[item.Queue] || len(groups) < maxGroups) {
+				groups[item.Queue], fit[item] = true, n
+			}
+		}
+	}
+	return fit
+}
+
 // succeed copies from old, the announcer that a replaces, what the peer has already been told. a
 // then sends only the differences. old may be nil.
 func (a *announcer) succeed(old *announcer) {
@@ -171,6 +185,13 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	emit := func(op frame.InterestOp, item broker.Interest) {
 		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby, Access: item.Access})
 	}
+	members := a.members.items
+	if a.members.over() {
+		members = a.groups.items
+	}
+	if a.overflows() {
+		members = a.fitting(members)
+	}
 	if a.sent == nil || a.overflow != a.overflows() {
 		a.sent, a.overflow, a.crowded = map[broker.Interest]struct{}{}, a.overflows(), false
 		if a.overflow {
@@ -179,9 +200,6 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 			emit(frame.InterestReset, broker.Interest{})
 		}
 	}
-	if a.overflow {
-		return dst
-	}
 	if crowded := a.tellsCrowded && (a.plain.over() || a.members.over()); crowded != a.crowded {
 		a.crowded = crowded
 		dst = append(dst, frame.Interest{Op: interestOp(crowded), Channel: channelCrowded, Subject: channelName(a.channel)})
@@ -189,10 +207,6 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	plain := a.plain.items
 	if a.plain.over() {
 		plain = map[broker.Interest]int{{Subject: a.pattern}: 1}
-	}
-	members := a.members.items
-	if a.members.over() {
-		members = a.groups.items
 	}
 	standby := a.standby.items
 	if a.standby.over() {

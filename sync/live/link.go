@@ -136,6 +136,7 @@ type Link struct {
 	tallies            tallies                    // nil at an edge
 	last               uint64                     // the highest channel number given to a live subject so far
 	peerItems          int                        // number of subscriptions that the peer has announced, under all entries
+	overfull           bool                       // an entry is off because peerItems has reached its limit
 	domains            domains
 	pushes             pushes
 	pulls              pulls

@@ -182,7 +182,7 @@ func TestChanges(t *testing.T) {
 }
 
 // With too many subscribed subjects, a live subject's whole pattern is announced instead. With too
-// many queue groups, it stops carrying messages.
+// many queue groups, the latest get nothing.
 func TestManySubscriptions(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
@@ -220,7 +220,12 @@ func TestManySubscriptions(t *testing.T) {
 		}
 		equal(t, "groups over the limit", resize(maxGroups+1, "").Refused, tooManyGroups)
 		equal(t, "at the edge", e.live.Status().Entries[1].Refused, tooManyGroups)
-		hub.expect("s1.cmd.0", noResponders)
+		hub.expect("s1.cmd.0", "shop cmd.0")
+		hub.expect("s1.cmd.256", noResponders)
+		plain := shop.serve("cmd.plain", "", "shop")
+		settle()
+		hub.expect("s1.cmd.plain", "shop cmd.plain")
+		r.must(plain.Unsubscribe())
 		equal(t, "groups at the limit", resize(maxGroups, "").Refused, "")
 		hub.expect("s1.cmd.255", "shop cmd.255")
 		resize(0, "")
@@ -460,5 +465,45 @@ func TestIdleLink(t *testing.T) {
 	}
 	if packets[0] == 0 || packets[1] > packets[0]+2 { // one measured period may happen to include one more keep-alive exchange than the other
 		t.Errorf("%d packets without live subjects, %d with them", packets[0], packets[1])
+	}
+}
+
+// Entries that are off for the link's limit on subscriptions return when those have ended.
+func TestEntriesReturnBelowTheLimit(t *testing.T) {
+	for _, up := range []bool{true, false} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.rights.Store(permit(">", ">"))
+			entries := make([]plan.Live, maxLinkInterest/maxSubjects+2)
+			for i := range entries {
+				if pattern := fmt.Sprint("a", i, ".>"); up {
+					entries[i].Up = pattern
+				} else {
+					entries[i].Down = pattern
+				}
+			}
+			node, e := r.hub(1), r.edge("s1", entries...)
+			from, to := r.client(node.broker), e.broker
+			if up {
+				from, to = r.client(e.broker), node.broker
+			}
+			off := func() (n int) {
+				time.Sleep(5 * time.Second)
+				for _, st := range e.live.Status().Entries {
+					n += min(len(st.Refused), 1)
+				}
+				return n
+			}
+			got, crowd := r.client(to).listen("*.keep", ""), r.client(to)
+			for i := range maxSubjects - 1 {
+				crowd.listen(fmt.Sprint("*.s", i), "")
+			}
+			equal(t, "entries are off", off() > 0, true)
+			crowd.Close()
+			equal(t, "entries off afterwards", off(), 0)
+			for i := range entries {
+				from.publish(fmt.Sprint("a", i, ".keep"))
+			}
+			equal(t, "messages", len(strings.Fields(got())), len(entries))
+		})
 	}
 }

@@ -58,7 +58,7 @@ type EntryStatus struct {
 	Counters
 }
 
-const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes; split the entry, or use fewer groups"
+const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes, so some groups get nothing; split the entry, or use fewer groups"
 
 const olderPeer = "the %s is older: pulls outlive their clients, a change of entries or of the connection may lose messages, and such losses are not counted%s; upgrade it"
 
