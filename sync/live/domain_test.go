@@ -423,3 +423,12 @@ func TestRemoteWithTheHubsDomain(t *testing.T) {
 		equal(t, "without the remote", e.live.Status().HubAPIRefused, "")
 	})
 }
+
+// A response that exceeds the client's max_payload becomes an error.
+func TestLargeResponse(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		hub := r.client(r.single().broker)
+		r.client(r.opened("s1").broker).fill("S", jetstream.LimitsPolicy, 1, 900<<10)
+		contains(t, "the response", hub.ask("$JS.s1.API.STREAM.MSG.GET.S", `{"seq":1}`), dropTooLarge)
+	})
+}

@@ -272,6 +272,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		account := cmp.Or(l.Settings().Account, accounts.Global)
 		l.key = deriveKey(e.seed, "", account)
 		l.peerLimit.Store(int64(n.MaxPayload))
+		l.limitOfJWT.Store(int64(n.LimitOfJWT))
 		p := e.swapPast(nil)
 		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
 		o := broker.LeafOptions{Name: "hub", Kind: broker.Uplink{}, Client: broker.ClientInfo{Name: "hub", Headers: true}}

@@ -267,7 +267,11 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	if moved && l.inherits == nil && h.o.Nodes != nil {
 		h.o.Nodes.SkipEarlier(l.Leaf())
 	}
-	l.notify(notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier, Holds: l.inherits != nil})
+	start := notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier, Holds: l.inherits != nil}
+	if g := id.Grant(); g != nil && g.Payload != 0 {
+		start.LimitOfJWT = max(g.Payload, 1)
+	}
+	l.notify(start)
 	l.refresh()
 	return nil
 }

@@ -76,6 +76,10 @@ func (l *Link) send(m *broker.LeafMsg) {
 	if r.Channel == channelAPI && r.Refused == "" && len(m.Reply) > 0 && l.refuseOverBudget(m, &r) {
 		return
 	}
+	if r.Channel == ChannelAnswer && len(m.To) == 0 && hasPrefix(m.Data, responseStart) && exceeds(m, true, int(l.peerLimit.Load())) {
+		_, data := refusal(nil, "the response cannot cross the link: "+l.tooLarge()) // otherwise the client would only time out
+		m = &broker.LeafMsg{Subject: m.Subject, Data: data}
+	}
 	l.trackPull(m, &r)
 	l.enqueue(m, r)
 }
@@ -155,7 +159,10 @@ func (l *Link) startWriter(ln *lane, now time.Time) {
 
 // tooLarge returns the reason to drop a message that exceeds the peer's max_payload.
 func (l *Link) tooLarge() string {
-	if l.s.Has(frame.FeatureLiveChanges) {
+	switch {
+	case l.limitOfJWT.Load() == l.peerLimit.Load():
+		return "a message exceeds the payload limit of the edge's user JWT, or of its account at the hub; raise it there"
+	case l.s.Has(frame.FeatureLiveChanges):
 		return dropTooLarge
 	}
 	return dropTooLarge + ", and restart that end"

@@ -57,14 +57,15 @@ const topic = "live"
 // each configured live subject (entry). The hub answers with its own start notice, and accepts or
 // refuses each entry. Later changes take the same form.
 type notice struct {
-	MaxPayload int       `json:"max_payload,omitempty"` // set in a start notice: the sender's limit for header and data, in bytes
-	Waiting    string    `json:"waiting,omitempty"`     // why the hub cannot start yet
-	Limit      int       `json:"limit,omitempty"`       // the sender's max_payload after a change
-	Connection uint64    `json:"connection,omitempty"`  // in the edge's start notice: a random number for this connection
-	Earlier    *arrivals `json:"earlier,omitempty"`     // in a start notice: what the sender got on its last connection
-	HeldAt     string    `json:"held_at,omitempty"`     // in the edge's start notice: the node that holds its messages
-	Holds      bool      `json:"holds,omitempty"`       // in the hub's start notice: it waits for the notice to resume
-	Resume     *uint64   `json:"resume,omitempty"`      // the version of the sender's subscriptions with which held messages may leave
+	MaxPayload int       `json:"max_payload,omitempty"`  // set in a start notice: the sender's limit for header and data, in bytes
+	LimitOfJWT int       `json:"limit_of_jwt,omitempty"` // in the hub's start notice: the payload limit of the edge's JWT or account, if any
+	Waiting    string    `json:"waiting,omitempty"`      // why the hub cannot start yet
+	Limit      int       `json:"limit,omitempty"`        // the sender's max_payload after a change
+	Connection uint64    `json:"connection,omitempty"`   // in the edge's start notice: a random number for this connection
+	Earlier    *arrivals `json:"earlier,omitempty"`      // in a start notice: what the sender got on its last connection
+	HeldAt     string    `json:"held_at,omitempty"`      // in the edge's start notice: the node that holds its messages
+	Holds      bool      `json:"holds,omitempty"`        // in the hub's start notice: it waits for the notice to resume
+	Resume     *uint64   `json:"resume,omitempty"`       // the version of the sender's subscriptions with which held messages may leave
 
 	More    bool       `json:"more,omitempty"`    // from the edge: the next notice belongs to the same edit
 	Channel uint64     `json:"channel,omitempty"` // the number that identifies the live subject; it is never reused on a connection
@@ -100,6 +101,7 @@ type Link struct {
 	account        *broker.Account
 
 	maxPayload, peerLimit atomic.Int64         // max_payload of this end and of the peer, in bytes
+	limitOfJWT            atomic.Int64         // at an edge; see notice.LimitOfJWT
 	frameLimit            atomic.Int64         // for the peer's frames; it never falls, because larger ones may be on the way
 	sent                  atomic.Uint64        // the messages that were written to this connection
 	crowdedLane           atomic.Pointer[lane] // the lane for which publishers may have to wait, or nil
