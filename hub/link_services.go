@@ -3,11 +3,13 @@ package hub
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/fleet/names"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/feed"
 	"petiole/sync/live"
@@ -28,6 +30,18 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 		Revoked: func(key string) bool {
 			name, _ := invited.Revoked(key)
 			return name != ""
+		},
+		RightsOf: func(match func(key string) bool) *plan.Rights {
+			for _, d := range invited.List() {
+				switch {
+				case !match(d.Key) && !slices.ContainsFunc(d.Former, match):
+				case d.Revoked.IsZero():
+					return d.Plan.Rights(d.Extra)
+				default:
+					return new(plan.Rights)
+				}
+			}
+			return nil
 		},
 	}
 	member := clusterNode(n)

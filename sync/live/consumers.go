@@ -20,10 +20,11 @@ import (
 //
 //   - Their deliveries take the bulk lane, so that no command waits behind them.
 //   - One that the peer has created stops with the peer's right to that request, on whichever node it runs.
+//     So does one that another invited edge has created.
 //   - They need a subscription to their exact subject. If the peer announces only the whole entry, the
 //     sending end asks it about each deliver subject.
 
-const refusedRevoked = "the other end has created the consumer, and may no longer do that"
+const refusedRevoked = "the creator of the consumer has lost its right to it"
 
 // entryConsumers holds the push consumers that deliver through an outbound entry.
 type entryConsumers struct {
@@ -96,9 +97,14 @@ func (l *Link) applyConsumers(e *entry) {
 	l.ask(e, ask[:min(len(ask), maxSubjects)])
 }
 
-// judgeConsumer records whether the peer has lost its right to a consumer. The caller holds c.mu.
+// judgeConsumer records whether a consumer has lost its right. The caller holds c.mu.
 func (l *Link) judgeConsumer(c *entryConsumers, p broker.PushConsumer, present bool) {
-	revoked := present && l.madeByPeer(p) && (!c.served || !l.mayConsume(p))
+	var revoked bool
+	if l.madeByPeer(p) {
+		revoked = present && (!c.served || !l.mayConsume(p))
+	} else {
+		revoked = present && l.outlivesCreator(p)
+	}
 	if revoked || c.revoked != nil {
 		c.revoked = setMember(c.revoked, p.To, p, revoked)
 	}
@@ -130,6 +136,17 @@ func (l *Link) watchEntryConsumers(e *entry) {
 func (l *Link) madeByPeer(p broker.PushConsumer) bool {
 	made := func(prefix string) bool { return strings.HasPrefix(p.Origin, prefix) }
 	return made(l.replyPrefix) || slices.ContainsFunc(l.formerPrefixes, made) || l.edge != nil && l.edge.o.Unrecorded.has(p)
+}
+
+// outlivesCreator reports whether another invited edge has created the consumer at this hub, and may no
+// longer make that request or publish to the deliver subject.
+func (l *Link) outlivesCreator(p broker.PushConsumer) bool {
+	origin := strings.SplitN(p.Origin, ".", 3)
+	if l.hub == nil || l.hub.o.RightsOf == nil || len(origin) < 3 {
+		return false
+	}
+	r := l.hub.o.RightsOf(func(key string) bool { return key != "" && replyID(key) == origin[1] })
+	return r != nil && (!r.MayPublish(apiPrefix+origin[2]) || !r.MayPublish(p.To))
 }
 
 // ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.

@@ -372,3 +372,26 @@ func TestStaleTagIsReported(t *testing.T) {
 		}
 	})
 }
+
+// A consumer that one edge has made for another edge's entry stops with its creator's rights.
+func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("{name}.> s2.cmd.feed $JS.API.>", "{name}.> news.>"))
+		node := r.single()
+		var creator atomic.Pointer[plan.Rights]
+		node.live.o.RightsOf = func(func(string) bool) *plan.Rights { return creator.Load() }
+		hub, fed := r.client(node.broker), must(r.client(r.shop("s2").broker).SubscribeSync("cmd.feed"))
+		hub.jobs("J")
+		r.client(r.opened("s1").broker).push("hub", "P", "s2.cmd.feed")
+		for i, rights := range []*plan.Rights{permit("$JS.API.>", ""), permit("s2.cmd.feed", ""), {}} {
+			creator.Store(permit("s2.cmd.feed $JS.API.>", ""))
+			node.link.Review()
+			equal(t, "with the rights", hub.pending("J", fed), 2*i+1)
+			creator.Store(rights)
+			node.link.Review()
+			settle()
+			equal(t, "without them", hub.pending("J", fed), 2*i+1)
+			contains(t, "the status", node.live.Link("", "s2").status().Entries[1].Stopped, "another edge has created it")
+		}
+	})
+}

@@ -56,6 +56,9 @@ type HubOptions struct {
 	Meta Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
 	Revoked func(key string) bool
+	// RightsOf returns the rights of the invited edge that has or had a device key for which match is true.
+	// A revoked edge has empty ones. It returns nil if there is no such edge, must not block, and may be nil.
+	RightsOf func(match func(key string) bool) *plan.Rights
 
 	without uint64 // feature bits that this end does not offer, like an older version
 }

@@ -89,6 +89,8 @@ func (l *Link) explainStopped(consumers []broker.PushConsumer) (list []StoppedCo
 			why = "an earlier release may have created it for the hub, and `manage` is off; delete it, and create it again at the edge if it is yours"
 		case l.id == nil:
 			why = "the hub has created it, and `manage` is off; delete it, or switch `manage` on"
+		case c.Origin != "" && !guard.MadeByLink(c.To) && !l.madeByPeer(c):
+			why = "another edge has created it, and is revoked or has lost the right to it; delete it, or grant the right"
 		case !l.mayConsume(c):
 			why = "the edge has created it, and has lost the right to that request; delete it, or grant the right"
 		case l.mayYetAsk():
