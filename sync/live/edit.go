@@ -131,3 +131,16 @@ func (l *Link) setLimit(n int) (changed bool) {
 	l.frameLimit.Store(max(l.frameLimit.Load(), int64(n+maxEnvelope)))
 	return l.maxPayload.Swap(int64(n)) != int64(n)
 }
+
+// appendPlanned appends the parts of a subscription that the planned patterns have, unless the list has them.
+func appendPlanned(list []broker.Interest, item broker.Interest, planned []string) []broker.Interest {
+	for _, pattern := range planned {
+		common, overlaps := intersect(item.Subject, pattern)
+		part := item
+		part.Subject = common
+		if overlaps && !slices.Contains(list, part) {
+			list = append(list, part)
+		}
+	}
+	return list
+}

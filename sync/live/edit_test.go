@@ -229,6 +229,10 @@ func TestPlanThatWaits(t *testing.T) {
 			hub.expect("cmd.close", noResponders)
 			hub.expect("$JS.s1.API.INFO", noResponders)
 			contains(t, "the domain", e.live.Status().DomainRefused, "edge plan accept")
+			l := node.live.Link("", "s1")
+			l.work.Lock()
+			contains(t, "what counts while the edge is absent", fmt.Sprint(interestOf(l)), "{cmd.open.> ")
+			l.work.Unlock()
 			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
 		}
 		e.live.Set(plan.Merge(&plan.Local{Manage: new(true)}, next))

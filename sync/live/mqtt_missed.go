@@ -109,6 +109,8 @@ func interestOf(l *Link) savedInterest {
 			item = e.local(item)
 			if l.id == nil || l.id.Rights().MaySubscribe(item.Subject, item.Queue) {
 				in.Items = append(in.Items, item)
+			} else if e.narrowed {
+				in.Items = appendPlanned(in.Items, item, l.id.Rights().Subscribe.Live)
 			}
 		}
 		slices.SortFunc(in.Items, func(a, b broker.Interest) int {
