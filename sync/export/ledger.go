@@ -72,6 +72,11 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		}
 		if hub.Others != nil {
 			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
+			for _, former := range x.all.records {
+				if former.precedes(r) {
+					former.reconcile(nil, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
+				}
+			}
 		}
 		if r.Rest.Lost[fleet.EdgeRestored].Unknown && isCopy(l.src) {
 			r.doubtUnknown(hub.Others, now)

@@ -44,7 +44,7 @@ type Ledgers struct {
 	mu      sync.Mutex
 	backup  backup
 	records []*record // the records of the configured exports, then those of exports removed from the configuration
-	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages, or recent losses or refusals
+	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages or recent losses or refusals, or that the hub may yet lose
 }
 
 // OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
@@ -68,7 +68,8 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	ls.Changed()
 	ls.Update(now)
 	for _, r := range ls.records {
-		if row := (&Ledger{all: ls, record: r, first: true}); r.retired && row.view().Relevant(now) {
+		row := &Ledger{all: ls, record: r, first: true}
+		if v := row.view(); r.retired && v.Relevant(now) || v.Counts.Stored > 0 && slices.ContainsFunc(ls.records, r.precedes) {
 			ls.rows = append(ls.rows, row)
 		}
 	}

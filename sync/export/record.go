@@ -7,11 +7,13 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 
@@ -187,6 +189,14 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 			l.reconcile(0, cause, restored, now)
 		}
 	}
+}
+
+// precedes reports whether the configured export next fills r's stream at the hub, since a rule has
+// begun or ended. r makes no offers any more, so only the responses to next can show that the hub has
+// lost r's messages.
+func (r *record) precedes(next *record) bool {
+	results := func(r *record) bool { return strings.HasPrefix(r.Stream, plan.ReducedPrefix) }
+	return r.retired && !next.retired && r.To == next.To && r.Account == next.Account && (results(r) || results(next))
 }
 
 // lateReport is how old a loss must be at its first report for its day of attention to begin again.

@@ -1,6 +1,11 @@
 package summaries
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+
+	"petiole/internal/fleet"
+)
 
 func TestBackupIsReducedByItsOwnRule(t *testing.T) {
 	for last, next := range map[string]string{"1000/1": bySubject("every=1h stats=sum,max"), "1000": raw} {
@@ -103,4 +108,40 @@ func TestRestoredHubGetsTheResultsAgain(t *testing.T) {
 		p.start()
 		p.expect("3/2")
 	})
+}
+
+func TestHubLosesWhatItGotBeforeARuleBeganOrEnded(t *testing.T) {
+	for _, c := range []struct{ before, after, first, second string }{
+		{raw, bySubject(hourly), "1", "2/1"},
+		{bySubject(hourly), raw, "1/1", "2"},
+	} {
+		run(t, c.before, func(p *plant) {
+			backup := must(p.hub.Backup())
+			deliver := func(value int, export string, want ...string) {
+				p.publish(value)
+				if export != raw {
+					p.finish(1)
+				}
+				p.expect(want...)
+			}
+			deliver(1, c.before, c.first)
+			p.export(c.after)
+			deliver(2, c.after, c.first, c.second)
+			if l, _ := p.ledger("OUT"); l.Lost.Total().Msgs > 0 {
+				p.T.Errorf("the edit has lost %+v", l.Lost)
+			}
+			p.edge.Stop()
+			p.hub.Stop()
+			p.hub.Restore(backup)
+			p.hub.Start()
+			p.start()
+			p.Await("the loss", func() error {
+				l, _ := p.ledger("OUT")
+				if lost := l.Lost[fleet.HubRestored].Msgs + l.Lost[fleet.HubDeleted].Msgs; lost == 0 || lost+uint64(len(p.stored())) != 2 {
+					return fmt.Errorf("the hub has %d of 2, and the ledgers say %+v", len(p.stored()), l)
+				}
+				return nil
+			})
+		})
+	}
 }
