@@ -16,12 +16,13 @@ const ReadingsInterval = 5 * time.Minute
 // Readings counts what an export's rule has made of the readings. It is part of the ledger whose
 // destination is [plan.RawRow]. In that ledger, Stored counts the reduced readings:
 //
-//	reduced = summarised + in open windows + sent + unchanged + unreadable
+//	reduced = summarised + in open windows + sent + unchanged + skipped + unreadable
 type Readings struct {
 	Summarised uint64 `json:"summarised_msgs,omitempty"` // in windows that have closed
 	Open       uint64 `json:"open_msgs,omitempty"`       // in windows that are still open
 	Sent       uint64 `json:"sent_msgs,omitempty"`       // passed on as changes
 	Unchanged  uint64 `json:"unchanged_msgs,omitempty"`
+	Skipped    uint64 `json:"skipped_msgs,omitempty"` // reduced by a former rule, or only an order to the server
 	Unreadable Count  `json:"unreadable,omitzero"`
 
 	// Late readings and Partial summaries stand beside the sum.
@@ -44,12 +45,12 @@ type Unreadable struct {
 
 // Reduced returns how many readings the rule has handled.
 func (r *Readings) Reduced() uint64 {
-	return r.Summarised + r.Open + r.Sent + r.Unchanged + r.Unreadable.Msgs
+	return r.Summarised + r.Open + r.Sent + r.Unchanged + r.Skipped + r.Unreadable.Msgs
 }
 
 // Counters returns the counts other than Unreadable, always in the same order.
-func (r *Readings) Counters() [7]*uint64 {
-	return [...]*uint64{&r.Summarised, &r.Open, &r.Sent, &r.Unchanged, &r.Late, &r.Partial, &r.Untracked}
+func (r *Readings) Counters() [8]*uint64 {
+	return [...]*uint64{&r.Summarised, &r.Open, &r.Sent, &r.Unchanged, &r.Skipped, &r.Late, &r.Partial, &r.Untracked}
 }
 
 // add adds all counts but Unreadable, which is one of the [Ledger.Alarms].
@@ -89,6 +90,7 @@ func (r *Readings) Outcomes() []Outcome {
 		{"open", "in open windows", Count{Msgs: r.Open}},
 		{"sent", "sent", Count{Msgs: r.Sent}},
 		{"unchanged", "unchanged", Count{Msgs: r.Unchanged}},
+		{"skipped", "skipped", Count{Msgs: r.Skipped}},
 		{"unreadable", "unreadable", r.Unreadable},
 	}
 }

@@ -181,7 +181,7 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 	if err != nil {
 		return err
 	}
-	return errors.Join(store.endReduction(r.Ledger, r.totals()), r.passResults(heirOf, store))
+	return errors.Join(store.endReduction(r.Ledger, r.totals(), &r.progress), r.passResults(heirOf, store))
 }
 
 // resultsHold returns the hold of the export that sends a derived stream.

@@ -257,7 +257,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	l.src, l.Only, l.Taken, l.seen, l.looked = src, t.Hold.Subjects, t.Taken, t, l.Through
 	l.unmarked, l.UnmarkedAt = t.Unmarked.Keys, t.Unmarked.At
 	if l.Ended {
-		l.Ended = false
+		l.Ended, l.Done = false, 0
 		l.recover(t.Pending, fleet.Unexported)
 		l.rebase(t.Pending)
 		return l
@@ -362,6 +362,9 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	}
 	l.lose(fleet.Unexported, passed+old.beyond(others, src, after), now)
 	if !stays {
+		if l.Only != nil && !subject.AnyOverlap(src.Config().Subjects, l.Only) { // it may take them again under a rule
+			l.Done = min(l.Through, t.State.Last)
+		}
 		l.handOver()
 		return
 	}

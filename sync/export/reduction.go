@@ -74,6 +74,18 @@ type position struct {
 	UID     string `json:"uid"`
 	Through uint64 `json:"through"`
 	Msgs    uint64 `json:"msgs"` // the number of reduced readings
+	// Done lists the readings after Through that former exports have dealt with. The rule skips them.
+	Done []span `json:"done,omitempty"`
+}
+
+// span selects a stream's messages on some subjects, up to a sequence.
+type span struct {
+	Only    []string `json:"only,omitempty"` // nil: all subjects
+	Through uint64   `json:"through"`
+}
+
+func (s span) has(m *storage.Message) bool {
+	return m.Seq <= s.Through && (s.Only == nil || within(m.Subject, s.Only))
 }
 
 func (p *progress) position(uid string) (position, bool) {

@@ -25,7 +25,7 @@ func (r *Reduction) finishBackup(streams []*jetstream.Stream) error {
 				continue
 			}
 			p, _ := r.position(uidOf(raw))
-			r.putFirst(position{UID: uidOf(raw), Through: max(p.Through, h.Through), Msgs: p.Msgs})
+			r.putFirst(position{UID: uidOf(raw), Through: max(p.Through, h.Through), Msgs: p.Msgs, Done: p.Done})
 			for end := r.BackupEnds[uidOf(raw)]; r.Positions[0].Through < end; {
 				r.reader = reader{src: raw, filter: subjectFilter{only: h.Subjects}}
 				if _, err := r.reduceThrough(end); err != nil {

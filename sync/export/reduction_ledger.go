@@ -30,7 +30,7 @@ func (r *Reduction) totals() reducerTotals {
 		c = r.core.Counts()
 	}
 	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: fleet.Count{Msgs: c.Unreadable},
 	}}
 	t.Readings.LastUnreadable.Seq, t.Readings.LastUnreadable.Reason = c.LastUnreadable.Seq, c.LastUnreadable.Reason
@@ -43,7 +43,7 @@ func (r *Reduction) totals() reducerTotals {
 func (t *reducerTotals) counts() reduce.Counts {
 	c := &t.Readings
 	return reduce.Counts{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: c.Unreadable.Msgs, LastUnreadable: reduce.Unreadable{Seq: c.LastUnreadable.Seq, Time: t.UnreadableAt, Reason: c.LastUnreadable.Reason},
 	}
 }
@@ -116,6 +116,20 @@ func (x *Ledger) position(src Source) position {
 	p := position{UID: uidOf(src)}
 	x.with(func(l *streamLedger) { p.Through, p.Msgs = l.Through, l.Counts.Stored })
 	return p
+}
+
+// doneBefore returns the messages of src after the sequence after that former rules have reduced, or
+// that the export has sent before it had a rule.
+func (x *Ledger) doneBefore(src Source, after uint64) (list []span) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	for _, r := range x.all.records {
+		related := plan.IsRawRow(r.To) || plan.RawRow(r.To) == x.record.To
+		if l := r.find(src); related && r != x.record && l != nil && l.Ended && l.Done > after {
+			list = append(list, span{l.Only, l.Done})
+		}
+	}
+	return list
 }
 
 func (x *Ledger) noteReduction(t reducerTotals) {
@@ -205,15 +219,19 @@ func (s *ledgerStore) lastRestore() (id uint32) {
 	return id
 }
 
-// endReduction stores the last totals of a rule, unless the ledger has them. The ledgers must
-// not be open.
-func (s *ledgerStore) endReduction(key string, t reducerTotals) error {
+// endReduction stores the last totals and positions of a rule, unless the ledger has them. The ledgers
+// must not be open.
+func (s *ledgerStore) endReduction(key string, t reducerTotals, last *progress) error {
 	var r record
 	if b, err := s.get(recordPrefix+key, &r); b == nil || r.Reducer.Step == 0 && r.Reducer.Readings.Reduced() >= t.Readings.Reduced() {
 		return err
 	}
 	t.Step = 0
 	r.Reducer.update(t)
+	for _, l := range r.Streams {
+		p, _ := last.position(l.UID)
+		l.Done = max(l.Done, p.Through)
+	}
 	r.Puts++
 	b, _ := json.Marshal(&r) // strings and numbers always encode
 	return s.states.Put(recordPrefix+key, b)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -54,6 +55,7 @@ func (r *Reduction) Follow(src Source, only []string) error {
 			return err
 		}
 		skip = max(skip, sent, r.beforeBackup(src))
+		p.Done = r.ledger.doneBefore(src, max(skip, p.Through))
 	}
 	skips := skip > p.Through
 	p.Through = min(max(p.Through, skip), src.DurableState().Last)
@@ -170,7 +172,11 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 				stopped = true
 				return false
 			}
-			r.core.Add(reduce.Reading{Stream: r.src.UID(), Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
+			if r.skips(&m) {
+				r.core.Skip()
+			} else {
+				r.core.Add(reduce.Reading{Stream: r.src.UID(), Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
+			}
 			p.Msgs++
 			r.msgs, r.bytes = r.msgs+1, r.bytes+m.Size()
 		}
@@ -198,12 +204,19 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 	if err == nil && !stopped {
 		p.Through = last
 	}
+	p.Done = slices.DeleteFunc(p.Done, func(s span) bool { return s.Through <= p.Through })
 	r.passed += p.Through - before.Through
 	r.changed = r.changed || len(damaged) > 0 || r.filter.only == nil && seen < p.Through-before.Through
 	if err != nil {
 		err = fmt.Errorf("read stream from %d: %w", p.Through+1, err)
 	}
 	return &Batch{Msgs: p.Msgs - before.Msgs, Damaged: damaged}, err
+}
+
+// skips reports whether m must not count as a reading. A rule of changes passes the server's own
+// messages on, as any export does.
+func (r *Reduction) skips(m *storage.Message) bool {
+	return slices.ContainsFunc(r.Positions[0].Done, func(s span) bool { return s.has(m) }) || !r.core.Rule().Changes && stream.IsControl(m.Header, m.Data)
 }
 
 // Horizon returns a recent time before which every reading is durable. The caller passes it to

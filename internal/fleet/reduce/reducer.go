@@ -39,9 +39,9 @@ type Result struct {
 	Seq          uint64 // the reading, or the first one of the window
 }
 
-// Counts says what became of the readings. Each is in exactly one of the first five.
+// Counts says what became of the readings. Each is in exactly one of the first six.
 type Counts struct {
-	Summarised, Open, Sent, Unchanged, Unreadable uint64
+	Summarised, Open, Sent, Unchanged, Skipped, Unreadable uint64
 
 	Late           uint64 // readings that arrived outside their window's time
 	Partial        uint64 // summaries that closed early
@@ -50,7 +50,9 @@ type Counts struct {
 }
 
 // Reduced returns the number of readings taken.
-func (c Counts) Reduced() uint64 { return c.Summarised + c.Open + c.Sent + c.Unchanged + c.Unreadable }
+func (c Counts) Reduced() uint64 {
+	return c.Summarised + c.Open + c.Sent + c.Unchanged + c.Skipped + c.Unreadable
+}
 
 // Unreadable describes a reading that a rule could not use.
 type Unreadable struct {
@@ -153,6 +155,12 @@ func (r *Reducer) Add(m Reading) {
 		r.counts.Unreadable++
 		r.counts.LastUnreadable = Unreadable{m.Seq, m.Arrival, reason}
 	}
+}
+
+// Skip counts a message that is not this rule's to reduce.
+func (r *Reducer) Skip() {
+	r.counts.Skipped++
+	r.dirty = true
 }
 
 // NextDue returns when the next window closes, if one is open.

@@ -155,13 +155,13 @@ type head struct {
 // layout lists the fields in their stored order.
 func (h *head) layout() ([]*uint64, []*int64, []*string) {
 	c, u := &h.counts, &h.counts.LastUnreadable
-	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Unreadable, &c.Late, &c.Partial, &c.Untracked, &u.Seq, &h.serial, &h.entries, &h.matched},
+	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Skipped, &c.Unreadable, &c.Late, &c.Partial, &c.Untracked, &u.Seq, &h.serial, &h.entries, &h.matched},
 		[]*int64{&u.Time, &h.lastStamp, &h.lastArrival, &h.restored},
 		[]*string{&u.Reason, &h.ruleText}
 }
 
 func (h *head) maxEncoded() int {
-	return 19*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
+	return 20*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
 }
 
 func (h *head) encode() []byte {

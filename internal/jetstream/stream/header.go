@@ -209,6 +209,14 @@ func isMarker(block []byte) bool {
 	return ok && string(op) == "PURGE"
 }
 
+// IsControl reports whether a message is one of the server's delete markers, or defines a schedule.
+func IsControl(block, data []byte) bool {
+	_, marks := wire.HeaderValue(block, headerMarker)
+	_, schedules := wire.HeaderValue(block, HeaderSchedule)
+	_, targets := wire.HeaderValue(block, headerScheduleTarget)
+	return marks && len(data) == 0 || schedules && targets
+}
+
 // rollsUp reports whether a header block requests a subject rollup.
 func rollsUp(block []byte) bool {
 	if !bytes.Contains(block, []byte(HeaderRollup)) {

@@ -274,3 +274,63 @@ func TestRuleRefusesACopy(t *testing.T) {
 		p.expect()
 	})
 }
+
+func TestHeirSkipsWhatWasReduced(t *testing.T) {
+	rule := func(source, to string) string { return fmt.Sprintf(`{%s, to: %s, reduce: %q}`, source, to, hourly) }
+	for _, c := range []struct {
+		before, after string
+		want          []string
+	}{
+		{"stream: APP", "stream: APP", []string{"1/1 partial", "10/1 partial", "100/1"}},
+		{`subjects: "plant.m1.>"`, `subjects: "plant.>"`, []string{"1/1 partial", "10/1", "100/1"}},
+	} {
+		for _, powerCut := range []bool{false, true} {
+			run(t, rule(c.before, "FORMER"), func(p *plant) {
+				p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+				p.publish(1)
+				p.publishOn("plant.m2.temp", 10)
+				time.Sleep(time.Minute)
+				if powerCut {
+					p.edge.PowerCut()
+					p.configure(rule(c.after, "OUT"))
+					p.start()
+				} else {
+					p.export(rule(c.after, "OUT"))
+				}
+				p.publish(100)
+				p.finish(3)
+				p.expect(c.want...)
+			})
+		}
+	}
+}
+
+func TestReturningStreamIsNotReducedAgain(t *testing.T) {
+	run(t, raw, func(p *plant) {
+		app := nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}}
+		p.addStream(app)
+		p.publish(1)
+		p.expect("1")
+		must(p.js.UpdateStream(&nats.StreamConfig{Name: "APP", Subjects: []string{"other"}}))
+		p.publish(10)
+		p.expect("1", "10")
+		p.export(bySubject(hourly))
+		must(p.js.UpdateStream(&app))
+		p.publish(100)
+		p.finish(2)
+		p.expect("1", "10", "100/1")
+	})
+}
+
+func TestDeleteMarkerIsNoReading(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, MaxAge: time.Minute, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Hour})
+		p.publish(1)
+		p.await(counts{reduced: 1, open: 1})
+		p.advance(2 * time.Minute)
+		time.Sleep(2 * time.Minute)
+		if l := p.await(counts{reduced: 2, open: 1}); l.Readings.Skipped != 1 {
+			p.T.Errorf("the readings are %+v", l.Readings)
+		}
+	})
+}

@@ -32,7 +32,7 @@ function losses({ ledger, lost_msgs: lost }) {
 
 const paused = entry => entry.paused ? html('div.soft', `Paused: ${entry.paused}`) : '';
 
-const outcomes = { summarised_msgs: 'summarised', open_msgs: 'in open windows', sent_msgs: 'sent', unchanged_msgs: 'unchanged', late_msgs: 'came late' };
+const outcomes = { summarised_msgs: 'summarised', open_msgs: 'in open windows', sent_msgs: 'sent', unchanged_msgs: 'unchanged', skipped_msgs: 'skipped', late_msgs: 'came late' };
 
 // reduced says what a rule has made of its readings.
 function reduced({ stored_msgs: done, acknowledged_msgs: all, readings = {} }) {

@@ -111,7 +111,7 @@ var definitions = []definition{
 	{"export_refused_messages_total", "edge stream to", "Publishes that the edge could not take."},
 	{"export_surplus_messages", "edge stream to", "Messages that the hub has stored beyond those that the edge has taken."},
 	{"export_stale_keys_total", "edge stream to", "Keys that the edge has removed without a delete marker, at most; the hub keeps them."},
-	{"export_readings", "edge stream to outcome", "Readings that a rule has reduced: summarised, open, sent, unchanged or unreadable."},
+	{"export_readings", "edge stream to outcome", "Readings that a rule has reduced: summarised, open, sent, unchanged, skipped or unreadable."},
 	{"export_late_readings_total", "edge stream to", "Readings that arrived outside the time of their window."},
 	{"export_partial_summaries_total", "edge stream to", "Summaries of windows that closed early."},
 	{"export_failing", "edge stream to", "1 if an error blocks the export."},
