@@ -47,6 +47,8 @@ const backupKey = "backup"
 type backup struct {
 	Restore  uint32            `json:"restore"`
 	Backlogs []restoredBacklog `json:"backlogs,omitempty"`
+	// Ends has the last sequences of all streams with messages, by UID. Any of them may get a rule.
+	Ends map[string]uint64 `json:"ends,omitempty"`
 }
 
 type restoredBacklog struct {
@@ -60,7 +62,7 @@ type restoredBacklog struct {
 // noteBackup stores the backup at the first start after a restore, before clients connect.
 func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 	var had backup
-	b := backup{Restore: s.lastRestore()}
+	b := backup{Restore: s.lastRestore(), Ends: map[string]uint64{}}
 	if _, err := s.get(backupKey, &had); err != nil || had.Restore == b.Restore {
 		return err
 	}
@@ -71,6 +73,9 @@ func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 		}
 	}
 	for _, st := range e.Streams() {
+		if st.State().Msgs > 0 {
+			b.Ends[uidOf(st)] = st.Opened()
+		}
 		for _, h := range st.Holds() {
 			if h.Through < st.Opened() && !plan.IsRawRow(h.To) {
 				spec := Spec{Account: shortAccount(st.Account()), Subjects: h.Subjects, To: h.To}
@@ -80,6 +85,19 @@ func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 	}
 	encoded, _ := json.Marshal(&b) // strings and numbers always encode
 	return s.states.Put(backupKey, encoded)
+}
+
+// enterBackup makes the windows close where the backup of a newly followed stream ends. The backup may
+// be older than the rule, whose summaries of these windows the hub has nevertheless.
+func (r *Reduction) enterBackup(p position) {
+	end := r.ledger.all.backup.Ends[p.UID] // never changes once the ledgers are open
+	if end <= p.Through {
+		return
+	}
+	if r.BackupEnds == nil {
+		r.BackupEnds = map[string]uint64{}
+	}
+	r.BackupEnds[p.UID] = end
 }
 
 // AskForBacklogs gets the hub's positions of the backlogs that a rule has taken over from a backup.

@@ -59,6 +59,9 @@ func (r *Reduction) Follow(src Source, only []string) error {
 	}
 	skips := skip > p.Through
 	p.Through = min(max(p.Through, skip), src.DurableState().Last)
+	if !known {
+		r.enterBackup(p)
+	}
 	r.putFirst(p)
 	r.committed = p.Through
 	r.ledger.resumeReduction(r.Positions, skips)

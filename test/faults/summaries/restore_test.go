@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/internal/fleet"
 )
 
@@ -64,11 +66,11 @@ func TestRuleSkipsOnlyProvenReadings(t *testing.T) {
 		more        []any
 		sent        []string
 		reduced     int
-		summary     string
+		summaries   []string
 	}{
-		"the same batch": {false, nil, []string{"1", "2"}, 1, "100/1"},
-		"a longer batch": {false, []any{3}, []string{"1", "2", "3"}, 3, "103/3"},
-		"another backup": {true, []any{10, 20}, []string{"10", "20"}, 3, "103/3"},
+		"the same batch": {false, nil, []string{"1", "2"}, 1, []string{"100/1"}},
+		"a longer batch": {false, []any{3}, []string{"1", "2", "3"}, 3, []string{"3/2 partial", "100/1"}},
+		"another backup": {true, []any{10, 20}, []string{"10", "20"}, 3, []string{"3/2 partial", "100/1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, raw, func(p *plant) {
@@ -90,7 +92,7 @@ func TestRuleSkipsOnlyProvenReadings(t *testing.T) {
 				p.start()
 				p.publish(100)
 				p.finish(c.reduced)
-				p.expect(append(c.sent, c.summary)...)
+				p.expect(append(c.sent, c.summaries...)...)
 			})
 		})
 	}
@@ -144,4 +146,26 @@ func TestHubLosesWhatItGotBeforeARuleBeganOrEnded(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNoNewReadingJoinsAWindowOfABackupWithoutTheRule(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		p.publish(1)
+		backup := must(p.edge.Backup())
+		p.export(bySubject(hourly))
+		p.publish(2, 3)
+		p.finish(3)
+		p.edge.Stop()
+		p.clock.Store(morning.UnixNano())
+		p.edge.Restore(backup)
+		p.configure("")
+		p.start()
+		p.publish(100)
+		p.edge.Stop()
+		p.configure(bySubject(hourly))
+		p.start()
+		p.finish(2)
+		p.expect("6/3", "1/1 partial", "100/1")
+	})
 }
