@@ -335,6 +335,8 @@ type Uplink struct {
 	Name string
 	// NameToken is what the hub puts for {name}; empty if it has chosen nothing, or the name itself.
 	NameToken string
+	// JoinID tells one join from another; empty if an older release has joined.
+	JoinID string
 	// Linger is how long the edge waits to collect more messages into a batch.
 	Linger time.Duration
 	// Digest is a hash of the files' contents, by which a reload detects changes.

@@ -38,7 +38,7 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	if len(d.problems) > 0 {
 		return nil, nil, (&Error{Problems: d.problems}).sorted()
 	}
-	c.Uplink.Name, c.Uplink.NameToken = edge, invite.NameToken(text)
+	c.Uplink.Name, c.Uplink.NameToken, c.Uplink.JoinID = edge, invite.NameToken(text), invite.JoinID(text)
 	return c.Uplink, c.Exports, nil
 }
 

@@ -91,6 +91,9 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	}
 	for i := range exports {
 		exports[i].Prefix = config.ExpandPrefix(exports[i].Prefix, u.nameAtHub(id))
+		if exports[i].Reduce != "" { // other hardware may have sent values between two joins
+			exports[i].Audience = config.ExpandPrefix(exports[i].Audience, u.nameAtHub(id)) + " " + c.Uplink.JoinID
+		}
 	}
 	lc := link.EdgeConfig{
 		URLs:    c.Uplink.URLs,

@@ -25,6 +25,8 @@ type Rule struct {
 	Readings Spec          // the half that ends at the reducer
 	Results  SubjectExport // the half that sends the derived stream
 	Text     string
+	// Audience changes when the hub's readers may no longer have the values that the rule has sent.
+	Audience string
 }
 
 // Deriver is implemented by Sources that have derived streams.

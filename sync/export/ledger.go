@@ -62,6 +62,9 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		if t.Stopped {
 			return
 		}
+		if d.Action == Renew && (r.Restore.ID == 0 || l.Agreed.Sent != 0) { // MarkRestored clears Agreed
+			l.Renewals++
+		}
 		cause := r.causeAtHub(hub, known)
 		l.resume(hub, known, cause, d, &t, now)
 		if d.Relisted {

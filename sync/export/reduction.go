@@ -49,7 +49,9 @@ type Reduction struct {
 	changed bool             // the progress must be stored, even if the core has not changed
 	refused *command.Reduced // the record that waits for room
 
-	forgotAt uint64 // the derived stream's last sequence when forgetLost last acted
+	audience string    // as configured
+	forgotAt uint64    // the derived stream's last sequence when forgetLost last acted
+	retried  time.Time // when forgetLost last acted on rejected results
 }
 
 // progress is the stored state of a Reduction, except for that of its core.
@@ -65,8 +67,9 @@ type progress struct {
 	BackupEnds map[string]uint64 `json:"backup_ends,omitzero"`
 	Ended      bool              `json:"ended,omitempty"` // the rule was removed, and all windows are closed
 	Sent       uint64            `json:"sent,omitempty"`  // how far the hub had the results at the last edit since then
-	// LostResults is how many results were lost when the rule last had no values.
-	LostResults uint64 `json:"lost_results,omitempty"`
+	// Doubts and Audience are those of the time when the rule last had no values.
+	Doubts   doubts `json:"doubts,omitzero"`
+	Audience string `json:"audience,omitempty"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -137,7 +140,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	if err != nil {
 		return nil, err
 	}
-	r.ledger, r.small = ledger, small
+	r.ledger, r.small, r.audience = ledger, small, conf.Audience
 	known, restore := ledger.reduction(wanted.Changes)
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {
@@ -157,8 +160,8 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 		ledger.all.log.Error("the state of an export's rule is damaged; the readings of its open windows are in no summary; check the disk",
 			"stream", label(derived), "readings", r.stored.Open)
 	}
-	r.Ledger, r.Restore = conf.key(), restore
-	r.LostResults, _, _ = ledger.results()
+	r.Ledger, r.Restore, r.Audience = conf.key(), restore, conf.Audience
+	r.Doubts, _, _ = ledger.results()
 	r.core, r.reset, r.changed = reduce.Resume(wanted, r.stored), true, true
 	return r, nil
 }

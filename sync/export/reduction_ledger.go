@@ -93,22 +93,32 @@ func (x *Ledger) reduction(changes bool) (t reducerTotals, restore uint32) {
 	return t, x.record.Restore.ID
 }
 
-// results describes the other half of the rule's export: how many results are lost, and the hub's
-// position if it is getting them. Rejected results do not count, since the hub would reject them again.
-func (x *Ledger) results() (lost, through uint64, sending bool) {
+// doubts counts the events after which the hub's last value of a subject may not be the last one that a
+// rule of changes has sent.
+type doubts struct {
+	Lost     uint64 `json:"lost,omitempty"` // results, other than rejected ones
+	Rejected uint64 `json:"rejected,omitempty"`
+	Renewals uint64 `json:"renewals,omitempty"` // as in balance
+}
+
+// results describes the other half of the rule's export, with the hub's position if it is getting them.
+func (x *Ledger) results() (d doubts, through uint64, sending bool) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
 	to, _ := plan.CutRawRow(x.record.To)
 	r := x.all.record(&Spec{Account: x.record.Account, Stream: plan.ReducedStream(to), To: to})
 	for _, l := range r.Streams {
+		d.Renewals += l.Renewals
 		if l.sending {
 			through, sending = l.Through, true
 		}
 	}
 	for _, l := range r.counts() {
-		lost += l.Lost.Total().Msgs - l.Lost[fleet.Rejected].Msgs
+		d.Lost += l.Lost.Total().Msgs - l.Lost[fleet.Rejected].Msgs
+		d.Rejected += l.Lost[fleet.Rejected].Msgs
 	}
-	return lost + r.HubDamage.Msgs, through, sending
+	d.Lost += r.HubDamage.Msgs
+	return d, through, sending
 }
 
 // position returns how far the current stream src is reduced, according to the ledger.

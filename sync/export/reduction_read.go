@@ -19,6 +19,9 @@ const (
 	maxUncommitted = 8 << 20
 	// worthReleasing is how many bytes of readings justify a record by the room that they take.
 	worthReleasing = 32 << 10
+	// retryRejected is the least time between two repetitions of all values for rejected changes. The
+	// hub may reject them again, and the rule would then send every reading.
+	retryRejected = 10 * time.Minute
 )
 
 // reader is the part of a [Reduction] that reads a stream. Its position is the first one of the
@@ -117,27 +120,33 @@ func (r *Reduction) Read() (done bool, err error) {
 func (r *Reduction) applyEdit() bool {
 	if r.wanted != nil && r.closeEarly() {
 		r.core.SetRule(r.wanted)
-		r.LostResults, _, _ = r.ledger.results()
+		r.Doubts, _, _ = r.ledger.results()
 		r.wanted, r.changed = nil, true
 	}
 	return r.wanted == nil
 }
 
-// forgetLost makes a rule of changes forget its last values after a loss of results, because the hub
-// may lack any of them. It waits for a hub, and then acts once for each backlog. Otherwise the repeated
-// values would push more results out of a full edge. It reports false if the record became full first.
+// forgetLost makes a rule of changes forget its last values if the hub may lack any of them. After a
+// loss it waits for a hub, and then acts once for each backlog. Otherwise the repeated values would push
+// more results out of a full edge. It reports false if the record became full first.
 func (r *Reduction) forgetLost() bool {
 	if !r.core.Rule().Changes {
 		return true
 	}
-	lost, through, sending := r.ledger.results()
-	if lost == r.LostResults || !sending || through < r.forgotAt {
+	d, through, sending := r.ledger.results()
+	if time.Since(r.retried) < retryRejected {
+		d.Rejected = r.Doubts.Rejected
+	}
+	if r.Audience == r.audience && (d == r.Doubts || !sending || through < r.forgotAt) {
 		return true
 	}
 	if !r.closeEarly() {
 		return false
 	}
-	r.LostResults, r.forgotAt, r.changed = lost, r.derived.State().Last, true
+	if d.Rejected != r.Doubts.Rejected {
+		r.retried = time.Now()
+	}
+	r.Doubts, r.Audience, r.forgotAt, r.changed = d, r.audience, r.derived.State().Last, true
 	return true
 }
 

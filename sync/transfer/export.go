@@ -32,8 +32,9 @@ type Export struct {
 	Expect   plan.Expect // only reported
 	// Reduce is the rule of an export that ends at the edge's reducer. Results marks the export of that
 	// reducer's derived stream. See [Export.Split].
-	Reduce  string
-	Results bool
+	Reduce   string
+	Results  bool
+	Audience string // see export.Rule
 }
 
 // String returns the export's configured subjects or stream.

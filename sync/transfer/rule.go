@@ -19,7 +19,7 @@ func (x Export) Split(rule string) (results, readings Export) {
 	results = x.OfResults()
 	readings = Export{
 		Account: x.Account, Stream: x.Stream, Subjects: x.Subjects, To: plan.RawRow(results.To),
-		Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull, Expect: x.Expect, Reduce: rule,
+		Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull, Expect: x.Expect, Reduce: rule, Audience: x.Prefix,
 	}
 	return results, readings
 }
@@ -38,6 +38,7 @@ func (x *Export) rule() *export.Rule {
 		Readings: export.Spec{Account: x.Account, Stream: x.Stream, To: x.To},
 		Results:  export.SubjectExport{Account: x.Account, To: to, Keep: x.Keep, OnFull: x.OnFull, Results: true},
 		Text:     x.Reduce,
+		Audience: x.Audience,
 	}
 }
 

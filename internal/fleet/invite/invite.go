@@ -1,6 +1,7 @@
 package invite
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,12 +55,23 @@ func (w *Welcome) Config(t *Token) []byte {
 	if w.NameToken != "" && w.NameToken != w.Name && w.NameToken == plan.Token(w.NameToken) {
 		b.WriteString(tokenLine + w.NameToken + "\n")
 	}
+	fmt.Fprintf(&b, "%s%.4x\n", joinLine, sha256.Sum256([]byte(t.Secret.String())))
 	fmt.Fprintf(&b, "name: %s\nhub: {\n  urls: %s\n  tls: { pinned: %s }\n}\n", Literal(w.Name), Literal(t.URLs), Literal(t.Pins))
 	return []byte(b.String() + ExportsConfig(w.Exports))
 }
 
 // tokenLine precedes the name's token. It is a comment, because older releases refuse unknown keys.
 const tokenLine = "# Keep this line: {name} is "
+
+// joinLine precedes a short hash of the used secret. It is a comment for the same reason.
+const joinLine = "# Keep this line: the join is "
+
+// JoinID returns what tells the join that has written text from others, or "".
+func JoinID(text []byte) string {
+	_, rest, _ := strings.Cut(string(text), "\n"+joinLine)
+	id, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(id)
+}
 
 // NameToken returns the token that [Welcome.Config] has written to text, or "".
 func NameToken(text []byte) string {

@@ -91,3 +91,45 @@ func TestRuleGivesWayOnASmallEdge(t *testing.T) {
 		})
 	}
 }
+
+func TestValueIsRepeatedIfTheHubMayHaveAnother(t *testing.T) {
+	for name, c := range map[string]struct {
+		event func(*plant)
+		want  []string
+	}{
+		"a copy of the store": {func(p *plant) {
+			p.edge.Stop()
+			image := p.edge.Snapshot()
+			p.start()
+			p.publish("open")
+			p.expect("shut", "open")
+			p.edge.Stop()
+			p.edge.ReplaceDisk(image)
+			p.start()
+		}, []string{"shut", "open", "shut"}},
+		"a new prefix": {func(p *plant) {
+			p.export(`{subjects: "plant.>", to: OUT, prefix: new, reduce: changes}`)
+		}, []string{"shut", "shut"}},
+		"a new join": {func(p *plant) {
+			p.Must("join", p.edge.Join(must(p.hub.Replace("plant"))))
+		}, []string{"shut", "shut"}},
+		"a rejection": {func(p *plant) {
+			office := must(p.Connect(p.hub).JetStream())
+			cfg := must(office.StreamInfo("OUT")).Config
+			cfg.MaxMsgSize = 4
+			must(office.UpdateStream(&cfg))
+			p.publishOn("plant.m2.temp", "too long")
+		}, []string{"shut", "shut"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, bySubject("changes"), func(p *plant) {
+				p.publish("shut")
+				p.expect("shut")
+				c.event(p)
+				time.Sleep(time.Minute)
+				p.publish("shut", "shut", "ajar")
+				p.expect(append(c.want, "ajar")...)
+			})
+		})
+	}
+}
