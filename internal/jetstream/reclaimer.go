@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
@@ -63,7 +64,7 @@ func (rc *reclaimer) hasVictims() bool {
 type victimKind int
 
 const (
-	spareReadings victimKind = iota // reduced readings that a rule keeps by default
+	spareReadings victimKind = iota // reduced readings, which are many and serve no restored hub
 	spareResults                    // delivered results that a rule keeps by default
 	delivered                       // other messages that the hub already has
 	hiddenImport
@@ -76,7 +77,9 @@ func (k victimKind) isImport() bool { return k > delivered && k < unsent }
 
 // spareKind returns the kind of the messages that s has only for a keep duration.
 func spareKind(s *Stream) victimKind {
-	configured := func(h command.Hold) bool { return h.Rules.Keep() > 0 && h.Rules&command.HoldYields == 0 }
+	configured := func(h command.Hold) bool {
+		return h.Rules.Keep() > 0 && h.Rules&command.HoldYields == 0 && !plan.IsRawRow(h.To)
+	}
 	switch {
 	case slices.ContainsFunc(s.Holds(), configured):
 		return delivered

@@ -71,11 +71,11 @@ func TestLostChangeIsRepeated(t *testing.T) {
 
 // The edge has room for less than a second of readings.
 func TestRuleGivesWayOnASmallEdge(t *testing.T) {
-	for _, rule := range []string{hourly, "changes"} {
+	for _, rule := range []string{bySubject(hourly), bySubject("changes"), `{subjects: "plant.>", to: OUT, keep: "7d", reduce: "` + hourly + `"}`} {
 		run(t, "", func(p *plant) {
 			p.edge.Stop()
 			p.limits = "max_file_store: 1MB"
-			p.configure(`{subjects: "sale.>", to: SALES, keep: "30d"},` + bySubject(rule))
+			p.configure(`{subjects: "sale.>", to: SALES, keep: "30d"},` + rule)
 			p.start()
 			p.publishOn("sale.a", 1, 2)
 			p.expectIn("SALES", "1", "2")
