@@ -77,6 +77,12 @@ func HasOrigins(src Source) bool {
 	return ok && len(st.SharedConfig().Origins()) > 0
 }
 
+// InMemory reports whether src is a memory stream.
+func InMemory(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && st.SharedConfig().Storage == api.MemoryStorage
+}
+
 // DerivedFor returns the sorted names of the derived streams whose results go to the hub's stream to.
 // Its own may be offline.
 func DerivedFor(e *jetstream.Engine, account, to string) (names []string) {

@@ -133,3 +133,16 @@ func TestValueIsRepeatedIfTheHubMayHaveAnother(t *testing.T) {
 		})
 	}
 }
+
+func TestReadingsInMemoryAreReducedSoon(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, Storage: nats.MemoryStorage})
+		time.Sleep(time.Minute)
+		p.publish(1, 2)
+		time.Sleep(time.Second)
+		p.edge.Kill()
+		p.start()
+		p.finish(2)
+		p.expect("3/2")
+	})
+}
