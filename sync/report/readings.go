@@ -19,11 +19,13 @@ func readingsChange(r0, r *document) int {
 	progress := a.Stored != b.Stored || a.Superseded != b.Superseded || a.Readings != b.Readings || !r0.Status.LastMessage.Equal(r.Status.LastMessage)
 	// If the edge dies, the hub counts the open readings as lost. So it must learn of their summaries.
 	closed := a.Readings.Open > 0 && b.Readings.Summarised != a.Readings.Summarised
+	// And it must know whether any are open, or their loss would fail no check.
+	opened := b.Readings.Open > 0 && a.Readings.Open == 0 && r.at.Sub(r0.at) >= maxRuleDelay
 	switch was, is := a.Readings.Unreadable, b.Readings.Unreadable; {
 	case r0.Status.Reduce != r.Status.Reduce, doubled(a.Stored, b.Stored),
 		doubled(was.Msgs, is.Msgs), is.Recent(r.at) && !was.Recent(r.at),
 		a.Readings.Unmatched != b.Readings.Unmatched, closed && (b.Readings.Open == 0 || r.at.Sub(r0.at) >= maxRuleDelay),
-		progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
+		opened, progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
 		return urgent
 	}
 	rest := *r.Status

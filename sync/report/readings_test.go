@@ -70,3 +70,13 @@ func TestClosedWindowsAreReported(t *testing.T) {
 		}
 	}
 }
+
+func TestOpenedWindowsAreReported(t *testing.T) {
+	now := time.Now()
+	before := readingsRow(now, fleet.Ledger{Readings: fleet.Readings{Summarised: 100}})
+	for after, want := range map[time.Duration]int{time.Second: unchanged, maxRuleDelay: urgent} {
+		if got := readingsRow(now.Add(after), fleet.Ledger{Readings: fleet.Readings{Summarised: 100, Open: 1}}).changeSince(before); got != want {
+			t.Errorf("after %v: urgency %d", after, got)
+		}
+	}
+}
