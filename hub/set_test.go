@@ -30,6 +30,7 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 		"offline":         {&fleet.Edge{}, "not linked"},
 		"no report":       {linked(), "has not reported"},
 		"backlog":         {linked(fleet.Export{To: "TEMPS", Waiting: 3}), "3 of its messages"},
+		"consent":         {&fleet.Edge{Online: true, Exports: []fleet.Export{{To: "TEMPS"}}, Plan: &plan.Status{Asks: true}}, "its owner accepts"},
 		"another backlog": {linked(fleet.Export{To: "TEMPS"}, fleet.Export{To: "SALES", Waiting: 3}), ""},
 	} {
 		err := checkRules(with("changes"), with("every=1h"), c.report)

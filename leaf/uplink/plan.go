@@ -65,6 +65,7 @@ func (u *Uplink) planService(c *config.Config) func(*session.Session) {
 			u.node.Log.Warn(planWarning, "warning", st.Warning)
 		}
 	})
+	k.service.SetRules(c.Plan.RuleStates(c.PlanRefusals()))
 	u.reviewPlan()
 	return func(s *session.Session) {
 		k.service.Attach(s, func(data []byte) {
@@ -79,7 +80,7 @@ func appliedStatus(c *config.Config) plan.Status {
 	if c.Plan == nil {
 		return plan.Status{State: plan.Pending}
 	}
-	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals(), Warning: c.PlanWarning()}
+	return plan.Status{ID: c.Plan.Hash(), State: plan.Applied, Refused: c.PlanRefusals(), Warning: c.PlanWarning(), Asks: c.Link.Plan != plan.Accept}
 }
 
 // reviewPlan runs settlePlan in the background. Call it when the hub has sent a new plan or the
@@ -149,6 +150,8 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 			u.node.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
 	}
+	st.Asks = c.Link.Plan != plan.Accept
+	k.service.SetRules(c.Plan.RuleStates(c.PlanRefusals()))
 	if k.service.SetStatus(st) {
 		u.logPlan(st)
 	}

@@ -9,6 +9,7 @@ package plans
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -30,11 +31,19 @@ const (
 	maxText     = 300 // bytes of each text
 )
 
+// response is the edge's notice. Its rules are those of the plan that the edge runs, which may be older
+// than the one that the status names.
+type response struct {
+	plan.Status
+	Rules map[string]plan.RuleState `json:"rules,omitempty"`
+}
+
 // Edge is the edge's end of the exchange of plans. It outlives connections, and is safe for
 // concurrent use.
 type Edge struct {
 	mu      sync.Mutex
 	status  plan.Status
+	rules   map[string]plan.RuleState
 	session *session.Session // nil unless the edge is connected to a hub that supports plans
 }
 
@@ -82,9 +91,19 @@ func (e *Edge) SetStatus(st plan.Status) (changed bool) {
 	return changed
 }
 
+// SetRules sets the [plan.Plan.RuleStates] of the plan that the edge runs, and sends a change to the hub.
+func (e *Edge) SetRules(rules map[string]plan.RuleState) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !maps.Equal(rules, e.rules) {
+		e.rules = rules
+		e.send()
+	}
+}
+
 func (e *Edge) send() {
 	if e.session != nil {
-		data, _ := json.Marshal(bounded(e.status)) // cannot fail: only strings
+		data, _ := json.Marshal(response{bounded(e.status), e.rules}) // strings and numbers always encode
 		e.session.Notify(topic, data)
 	}
 }
@@ -111,7 +130,8 @@ type Hub struct {
 
 	mu     sync.Mutex
 	status *plan.Status // the edge's latest response to a plan; nil until the edge has sent one
-	sent   string       // the hash of the last plan sent on this connection
+	rules  map[string]plan.RuleState
+	sent   string // the hash of the last plan sent on this connection
 }
 
 // Attach registers the service with the session of an invited edge. Other edges have no plan.
@@ -124,13 +144,12 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 }
 
 func (h *Hub) onStatus(data []byte) {
-	var st plan.Status
-	if json.Unmarshal(data, &st) != nil {
+	var r response
+	if json.Unmarshal(data, &r) != nil {
 		return // ignore an unreadable status: it may come from a later version of the edge
 	}
-	st = bounded(st)
 	h.mu.Lock()
-	h.status = &st
+	h.status, h.rules = new(bounded(r.Status)), r.Rules
 	h.mu.Unlock()
 	h.offer()
 }
@@ -170,8 +189,14 @@ func (h *Hub) Status() *plan.Status {
 	}
 }
 
-// Applied reports whether the edge has applied its current plan.
-func (h *Hub) Applied() bool {
+// RuleState returns what the edge has done with the rule of an export in its current plan.
+func (h *Hub) RuleState(x plan.Export) plan.RuleState {
 	st := h.Status()
-	return st != nil && st.State == plan.Applied && st.ID == h.id.Grant().Plan.Hash()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	state, listed := h.rules[x.RuleID()]
+	if !listed && st != nil && st.State == plan.Applied && st.ID == h.id.Grant().Plan.Hash() {
+		return plan.RuleApplied
+	}
+	return state
 }

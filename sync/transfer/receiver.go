@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
@@ -62,8 +63,8 @@ type ReceiverOptions struct {
 	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
 	Watchdog    bool          // the edge leaves an isolated node by itself, if another is better
 	Log         *slog.Logger
-	// PlanApplied reports whether the edge has applied its current plan. It is needed if that has a rule.
-	PlanApplied func() bool
+	// RuleState says what the edge has done with a rule of its plan. It is needed if that has one.
+	RuleState func(plan.Export) plan.RuleState
 	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.
 	Refuse func(peer, kind, msg string, args ...any)
 }

@@ -12,7 +12,8 @@ import (
 
 // The hub refuses the readings that a rule in an edge's plan covers. An edge offers them while it
 // runs its previous plan: the new one has not arrived, waits for consent, or is too new. The edge
-// keeps what is refused, and reduces it later.
+// keeps what is refused, and reduces it later. A rule that the edge's own configuration has overruled
+// guards nothing, because the edge would never apply it.
 
 // planned returns the exports in the edge's plan.
 func (c *Receiver) planned() []plan.Export {
@@ -29,39 +30,42 @@ func (c *Receiver) checkOffer(o *frame.Offer) *frame.Error {
 		if x.Reduce == "" || offersResults(o) {
 			continue
 		}
-		if x.To == o.To || !c.s.Has(frame.FeatureRules) && !c.id.MayWrite(o.To) {
-			return c.refuseReadings(x)
+		if x.To == o.To && c.opts.RuleState(x) != plan.RuleOverruled || !c.s.Has(frame.FeatureRules) && !c.id.MayWrite(o.To) {
+			return c.refuseReadings(x, o)
 		}
 	}
 	return nil
 }
 
 // checkBatch refuses a rule's readings that the previous plan sends to another stream, or as changes.
-// After the edge has applied its plan, an export to another stream is its owner's choice.
+// After the edge has applied the rule, an export to another stream is its owner's choice.
 func (c *Receiver) checkBatch(o *frame.Offer, b *frame.Batch) *frame.Error {
 	for _, x := range c.planned() {
-		if x.Reduce != "" && hasReadings(x, o, b) && !c.opts.PlanApplied() {
-			return c.refuseReadings(x)
+		if x.Reduce != "" && c.hasReadings(x, o, b) && c.opts.RuleState(x) == plan.RuleMissing {
+			return c.refuseReadings(x, o)
 		}
 	}
 	return nil
 }
 
 // hasReadings reports whether the batch may have a reading that the rule of x withholds.
-func hasReadings(x plan.Export, o *frame.Offer, b *frame.Batch) bool {
+func (c *Receiver) hasReadings(x plan.Export, o *frame.Offer, b *frame.Batch) bool {
 	selected := func(m frame.Msg) bool { return len(x.Subjects) > 0 && subject.Matches(x.Subjects[0], m.Subject) }
 	if !offersResults(o) {
 		return x.Stream == o.Stream || slices.ContainsFunc(b.Msgs, selected)
 	}
+	ownRule := slices.ContainsFunc(c.planned(), func(y plan.Export) bool { return y.To == o.To && y.Reduce != "" })
 	return plan.Summarises(x.Reduce) && slices.ContainsFunc(b.Msgs, func(m frame.Msg) bool {
-		return isChange(m) && (x.To == o.To || x.Stream != "" || selected(m))
+		return isChange(m) && (x.To == o.To || x.Stream != "" && !ownRule || selected(m))
 	})
 }
 
 // onlySummaries reports whether the plan has summaries for a stream. Once the edge has applied it,
 // the hub rejects the changes of an earlier rule. To refuse them would block the summaries behind them.
 func (c *Receiver) onlySummaries(to string) bool {
-	return slices.ContainsFunc(c.planned(), func(x plan.Export) bool { return x.To == to && plan.Summarises(x.Reduce) })
+	return slices.ContainsFunc(c.planned(), func(x plan.Export) bool {
+		return x.To == to && plan.Summarises(x.Reduce) && c.opts.RuleState(x) != plan.RuleOverruled
+	})
 }
 
 // offersResults also holds for the last results of a rule that had another stream at the hub.
@@ -69,10 +73,12 @@ func offersResults(o *frame.Offer) bool { return strings.HasPrefix(o.Stream, pla
 
 func isChange(result frame.Msg) bool { return !reduce.IsSummary(result.Header) }
 
-func (c *Receiver) refuseReadings(x plan.Export) *frame.Error {
+func (c *Receiver) refuseReadings(x plan.Export, o *frame.Offer) *frame.Error {
 	remedy := "they wait until the edge applies that export; `edge plan` shows why it has not"
 	if !c.s.Has(frame.FeatureRules) {
 		remedy = "upgrade the edge, which keeps them until then"
+	} else if offersResults(o) && x.To == o.To {
+		remedy = "unsent changes count as lost once the edge applies it; `edge plan` shows why it has not"
 	}
 	return frame.Errorf(frame.CodeDenied, "the plan's export %q has a rule, so the hub takes no readings: %s", x, remedy)
 }

@@ -156,6 +156,44 @@ func TestNoChangeReachesTheHubOnceSummariesAreSet(t *testing.T) {
 	})
 }
 
+// awaitStored waits until a stream of the hub has so many messages.
+func (p *guardedPlant) awaitStored(stream string, want uint64) {
+	p.T.Helper()
+	p.Await("the messages", func() error {
+		info, err := p.office.StreamInfo(stream)
+		if err == nil && info.State.Msgs != want {
+			err = fmt.Errorf("%s has %d, want %d", stream, info.State.Msgs, want)
+		}
+		return err
+	})
+}
+
+func TestOverruledRuleGuardsNothing(t *testing.T) {
+	for _, own := range []string{"", ", reduce: changes"} {
+		runGuardedPlant(t, `exports: [{ subjects: "plant.>", to: TEMPS`+own+` }]`, devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+			p.measure(1, "20", 5*time.Second)
+			p.Must("set the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s")}))
+			p.await("the refusal", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Plan != nil && len(e.Plan.Refused) == 1 })
+			p.measure(1, "21", 0)
+			p.awaitStored("TEMPS", 2)
+		})
+	}
+}
+
+func TestPendingPlanStopsNoRuleThatRuns(t *testing.T) {
+	rights := plantExport("TEMPS", "changes")
+	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", Reduce: "every=1h"})
+	runGuardedPlant(t, "link { plan: ask }", rights, func(p *guardedPlant) {
+		p.measure(1, "20", 5*time.Second)
+		p.Must("edit the plan", p.hub.Set("plant", devices.Edit{HubAPI: new(true)}))
+		p.await("the wait", func(e fleet.Edge, _ fleet.Ledger) bool {
+			return e.Plan != nil && e.Plan.State == plan.Pending && e.Plan.Asks
+		})
+		p.measure(1, "21", 0)
+		p.awaitStored("TEMPS", 2)
+	})
+}
+
 func TestFieldThatIsNeverFound(t *testing.T) {
 	runGuardedPlant(t, "", plantExport("TEMPS", "changes fields=temp,alarm"), func(p *guardedPlant) {
 		p.measure(3, `{"temp":1}`, time.Second)

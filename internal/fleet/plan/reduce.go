@@ -171,3 +171,35 @@ func (p *Plan) validateRules() error {
 	}
 	return nil
 }
+
+// RuleState says what an edge has done with one rule of its plan.
+type RuleState int
+
+// The states of a rule.
+const (
+	RuleMissing   RuleState = iota // the edge still runs a plan without it
+	RuleApplied                    // the edge reduces by it, or by another rule of its kind
+	RuleOverruled                  // the edge's own configuration has refused it
+)
+
+// RuleID identifies an export together with the kind of its rule.
+func (x Export) RuleID() string { return HashOf(fmt.Append(nil, x.String(), Summarises(x.Reduce))) }
+
+// RuleStates returns the state of each rule, by [Export.RuleID], at an edge that runs the plan except
+// for the refused parts. p may be nil.
+func (p *Plan) RuleStates(refused []Refusal) map[string]RuleState {
+	if p == nil {
+		return nil
+	}
+	states := map[string]RuleState{}
+	for _, x := range p.Exports {
+		switch {
+		case x.Reduce == "":
+		case slices.ContainsFunc(refused, func(r Refusal) bool { return r.Entry == "export "+x.String() }):
+			states[x.RuleID()] = RuleOverruled
+		default:
+			states[x.RuleID()] = RuleApplied
+		}
+	}
+	return states
+}

@@ -25,6 +25,7 @@ type Status struct {
 	Reason  string    `json:"reason,omitempty"` // why the edge has not applied the plan; empty if the plan has not reached the edge yet
 	Refused []Refusal `json:"refused,omitempty"`
 	Warning string    `json:"warning,omitempty"` // why an applied plan will carry nothing, and the remedy
+	Asks    bool      `json:"asks,omitempty"`    // the next plan will wait for the consent of the edge's owner
 }
 
 // HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.
