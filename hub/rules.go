@@ -44,12 +44,15 @@ func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
 	return nil
 }
 
-// endedRule returns an export of before whose rule does not go on in next. Changes do not
-// continue summaries, because they are readings.
+// endedRule returns an export of before whose rule does not go on in next, under any target. Changes
+// do not continue summaries, because they are readings.
 func endedRule(before, next *plan.Plan) (plan.Export, bool) {
 	for _, x := range before.Exports {
 		unreduced := func(y plan.Export) bool { return plan.Reveals(x.Reduce, y.Reduce) && y.Conflicts(x) }
-		if plan.Reveals(x.Reduce, next.RuleFor(x.To)) || slices.ContainsFunc(next.Exports, unreduced) {
+		moved := func(y plan.Export) bool {
+			return y.Reduce != "" && plan.Summarises(y.Reduce) == plan.Summarises(x.Reduce) && y.Stream == x.Stream && slices.Equal(y.Subjects, x.Subjects)
+		}
+		if plan.Reveals(x.Reduce, next.RuleFor(x.To)) && !slices.ContainsFunc(next.Exports, moved) || slices.ContainsFunc(next.Exports, unreduced) {
 			return x, true
 		}
 	}

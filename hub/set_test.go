@@ -44,3 +44,16 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 		}
 	}
 }
+
+func TestRuleMovesToAnotherTarget(t *testing.T) {
+	with := func(pattern, to, rule string) *plan.Plan {
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{pattern}, To: to, Reduce: rule}}}
+	}
+	for next, ends := range map[*plan.Plan]bool{
+		with("a.>", "B", "every=1m"): false, with("a.>", "B", "changes"): true, with("a.>", "B", ""): true, with("a.b.>", "B", "every=1h"): true,
+	} {
+		if _, got := endedRule(with("a.>", "A", "every=1h"), next); got != ends {
+			t.Errorf("%+v ends the rule: %v", next.Exports, got)
+		}
+	}
+}
