@@ -215,6 +215,16 @@ func TestUnreadableReadingsHaveAReason(t *testing.T) {
 	}
 }
 
+func TestKeyText(t *testing.T) {
+	for value, want := range map[string]string{
+		`"UK\u0000\u0000"`: "UK", `"a\u0000b"`: "a␀b", "\"M\xfcller ä\"": "Müller ä", `7.0`: "7", `1e30`: "1e30", `"007"`: "007",
+	} {
+		if got := string(keyText([]byte(value))); got != want {
+			t.Errorf("%q gives %q, want %q", value, got, want)
+		}
+	}
+}
+
 func TestEachByteOfARegisterCounts(t *testing.T) {
 	for _, text := range []string{"changes", "changes fields=v"} {
 		d := newDriver(t, text)

@@ -1,7 +1,9 @@
 package reduce
 
 import (
+	"bytes"
 	"encoding/binary"
+	"unicode/utf8"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -170,12 +172,39 @@ func (r *Reducer) windowKey(buf []byte, start int64, subj string, by []byte) (ke
 	case by[0] == 't' || by[0] == 'f':
 		key[10], text = byBool, by
 	default: // 7 and "7" are one group
-		key[10], text = byText, unquote(by)
+		key[10], text = byText, keyText(by)
 	}
 	if len(key)-keyHeader+len(text) > maxGroup {
 		return key, longGroup
 	}
 	return append(key, text...), ""
+}
+
+// keyText returns the text of a JSON string or number, in a form that any database stores. It reads
+// bytes that are not UTF-8 as Latin-1, which keeps them apart.
+func keyText(value []byte) []byte {
+	if value[0] != '"' {
+		if n, ok := decimal.Parse(value); ok { // 7.0 is 7
+			return n.Sum().Format(nil)
+		}
+		return value
+	}
+	if !utf8.Valid(value) {
+		var valid []byte
+		for len(value) > 0 {
+			c, size := utf8.DecodeRune(value)
+			if size == 1 {
+				c = rune(value[0])
+			}
+			valid, value = utf8.AppendRune(valid, c), value[size:]
+		}
+		value = valid
+	}
+	text := bytes.TrimRight(unquote(value), "\x00")
+	if bytes.IndexByte(text, 0) >= 0 { // PostgreSQL refuses NUL
+		text = bytes.ReplaceAll(text, []byte{0}, []byte("\u2400"))
+	}
+	return text
 }
 
 // group is a window's key, taken apart.
