@@ -168,7 +168,7 @@ func (r *Reducer) NextDue() (int64, bool) {
 	if r.rule.Changes || len(r.table.queue) == 0 {
 		return 0, false
 	}
-	return r.table.queue[0].due, true
+	return r.table.first().due, true
 }
 
 // CloseDue closes one window if one is due, and reports whether it did. If the clock has gone far
@@ -177,9 +177,9 @@ func (r *Reducer) CloseDue(now int64) bool {
 	due, open := r.NextDue()
 	switch {
 	case open && due <= now:
-		r.closeWindow(due, false)
+		r.closeWindow(r.table.first(), due, false)
 	case open && r.table.lastDue > now+int64(r.calendar.longest()+2*r.rule.Wait+time.Minute):
-		r.closeWindow(now, true)
+		r.closeWindow(r.table.first(), now, true)
 	default:
 		return false
 	}
@@ -193,18 +193,23 @@ func (r *Reducer) CloseEarly() bool {
 	case len(r.table.queue) == 0:
 		return false
 	case r.rule.Changes:
-		r.table.pop()
+		r.table.remove(r.table.first())
 		r.dirty = true
 	default:
-		r.closeWindow(r.lastArrival, true)
+		r.closeWindow(r.table.first(), r.lastArrival, true)
 	}
 	return true
 }
 
-// insert adds e under r.key. If the table is full, another entry gives way.
+// insert adds e under r.key. If the table is full, another entry gives way. Among windows of one
+// period that is mostly the newest, for the reason of admitEvery.
 func (r *Reducer) insert(e *entry) {
-	if len(r.table.queue) >= r.maxKeys {
+	switch {
+	case len(r.table.queue) < r.maxKeys:
+	case r.rule.Changes || r.table.first().end < e.end || r.counts.Partial%admitEvery == 0:
 		r.CloseEarly()
+	default:
+		r.closeWindow(r.table.newest, r.lastArrival, true)
 	}
 	r.serial++
 	e.key, e.id, e.order = string(r.key), r.serial, r.serial

@@ -215,6 +215,17 @@ func TestUnreadableReadingsHaveAReason(t *testing.T) {
 	}
 }
 
+func TestOneSubjectTooManyCostsFewSummaries(t *testing.T) {
+	d := newDriver(t, "every=1d")
+	d.maxKeys = 1000
+	for i := range 5 * 1001 {
+		d.add(0, fmt.Sprint("s", i%1001), "1")
+	}
+	if n := d.Counts().Partial; n > 15 {
+		t.Errorf("five rounds give %d partial summaries", n)
+	}
+}
+
 func TestKeyText(t *testing.T) {
 	for value, want := range map[string]string{
 		`"UK\u0000\u0000"`: "UK", `"a\u0000b"`: "a␀b", "\"M\xfcller ä\"": "Müller ä", `7.0`: "7", `1e30`: "1e30", `"007"`: "007",

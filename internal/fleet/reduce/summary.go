@@ -10,9 +10,9 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
-// closeWindow sends the summary of the window that is due first.
-func (r *Reducer) closeWindow(now int64, partial bool) {
-	e := r.table.pop()
+// closeWindow sends the summary of an open window.
+func (r *Reducer) closeWindow(e *entry, now int64, partial bool) {
+	r.table.remove(e)
 	r.unpack(e)
 	g, _ := parseKey(e.key) // Load has checked it
 	r.counts.Open -= e.count

@@ -22,26 +22,41 @@ type entry struct {
 type table struct {
 	byKey   map[string]*entry
 	queue   queue
-	lastDue int64 // the greatest due in the queue
+	lastDue int64  // the greatest due in the queue
+	newest  *entry // the one with the greatest id; a full table still has it
 
 	changed      []*entry
 	changedBytes int // an upper bound
 }
 
 func (t *table) push(e *entry) {
-	if len(t.queue) == 0 || e.due > t.lastDue {
-		t.lastDue = e.due
+	t.lastDue = max(t.lastDue, e.due)
+	if t.newest == nil || e.id > t.newest.id {
+		t.newest = e
 	}
 	t.byKey[e.key] = e
 	heap.Push(&t.queue, e)
 }
 
-func (t *table) pop() *entry {
-	e := heap.Pop(&t.queue).(*entry)
+func (t *table) first() *entry { return t.queue[0] }
+
+func (t *table) remove(e *entry) {
+	heap.Remove(&t.queue, e.index)
+	if e.due == t.lastDue {
+		t.findLastDue(e.due)
+	}
 	delete(t.byKey, e.key)
 	e.removed = true
 	t.touch(e)
-	return e
+}
+
+// findLastDue sets lastDue, which is at most limit. The search mostly ends at once, because the windows
+// of one period share their due.
+func (t *table) findLastDue(limit int64) {
+	t.lastDue = 0
+	for i := len(t.queue) - 1; i >= 0 && t.lastDue < limit; i-- {
+		t.lastDue = max(t.lastDue, t.queue[i].due)
+	}
 }
 
 func (t *table) reorder(e *entry, order uint64) {
