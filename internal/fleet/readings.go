@@ -31,7 +31,7 @@ type Readings struct {
 	// Untracked counts the part of Sent that was not compared, because the rule has too many subjects.
 	Untracked uint64 `json:"untracked_msgs,omitempty"`
 
-	// Unmatched lists the rule's fields that it has never found, in quotes.
+	// Unmatched lists the rule's fields that it has never found, or lately without a number, in quotes.
 	Unmatched string `json:"unmatched_fields,omitempty"`
 
 	LastUnreadable Unreadable `json:"last_unreadable,omitzero"`
@@ -135,7 +135,7 @@ func (x *Export) unmatchedAdvice(r *Readings) string {
 	if r.Unmatched == "" || x.Retired {
 		return ""
 	}
-	return fmt.Sprintf("Check the rule for %s, and the publishers of %s: no reading has had a usable value in %s.", x.Target(), x.Label(), r.Unmatched)
+	return fmt.Sprintf("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), r.Unmatched)
 }
 
 // ruleLossAdvice returns the advice for a loss that means something else with a rule, or "".

@@ -86,6 +86,7 @@ func (r *Reducer) send(m *Reading) {
 // JSON object is compared whole, so that a device's "ERR" gets through.
 func (r *Reducer) takeSamples(samples []sample, payload []byte) (found bool) {
 	p, isObject := r.picker.pick(trim(payload))
+	r.match(anySlot, true)
 	if r.rule.Fields == nil || !isObject {
 		samples[0] = r.sampleOfWhole(payload)
 		return true

@@ -42,6 +42,7 @@ const (
 	timeSlot = rule.MaxFields + iota
 	bySlot
 	slots
+	anySlot = slots // matches each reading that a rule of changes has searched for fields
 )
 
 // picked has the JSON text of each field that a rule names, or nil for a missing one.
@@ -58,12 +59,18 @@ func (r *Reducer) match(slot int, found bool) {
 	}
 }
 
-// Unmatched lists, in quotes, the fields that the rule has never found, although it has found others.
-// A field of a summary must have held a number. Such a field is probably mistyped.
+// noteSpoilt records that a summarised reading had something other than a number in a field.
+func (r *Reducer) noteSpoilt(slot int) {
+	r.spoilt |= 1 << slot
+	r.spoiltAt = r.lastArrival
+}
+
+// Unmatched lists, in quotes, the fields that the rule has never found, and that are probably mistyped.
+// A field of a summary must have held a number, and nothing else within the last day of readings.
 func (r *Reducer) Unmatched() string {
 	var names []string
 	for _, t := range r.picker {
-		if r.matched != 0 && r.matched&(1<<t.slot) == 0 && t.slot != timeSlot {
+		if r.matched != 0 && (r.matched&^r.spoilt)&(1<<t.slot) == 0 && t.slot != timeSlot {
 			names = append(names, strconv.Quote(t.path.Name()))
 		}
 	}

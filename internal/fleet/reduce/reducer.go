@@ -116,7 +116,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	for r.CloseEarly() {
 	}
 	r.rule, r.ruleText, r.dirty = next, next.String(), true
-	r.matched = 0
+	r.matched, r.spoilt = 0, 0
 	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, zone: next.Zone}
 }
 
@@ -145,6 +145,9 @@ func (r *Reducer) Add(m Reading) {
 	for r.CloseDue(m.Arrival) {
 	}
 	r.lastStamp, r.lastArrival, r.dirty = m.Time, m.Arrival, true
+	if since := m.Arrival - r.spoiltAt; max(since, -since) >= int64(rule.Day) {
+		r.spoilt = 0
+	}
 	var reason string
 	if r.rule.Changes {
 		reason = r.sendIfChanged(&m)

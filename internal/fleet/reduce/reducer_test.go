@@ -254,6 +254,10 @@ func TestUnmatchedFields(t *testing.T) {
 		{"changes fields=a,b", ``, ``},
 		{"changes fields=a,b", `{"a":1,"B":1}`, `"b"`},
 		{"changes fields=a,b", `{"a":1} {"b":null}`, ``},
+		{"changes fields=a", `[{"a":1}]`, `"a"`},
+		{"changes fields=a", `{"A":1}`, `"a"`},
+		{"changes", `1`, ``},
+		{"every=1h fields=a,b", `{"a":1,"b":1} {"a":1,"b":"12,50"} {"a":null,"b":1}`, `"b"`},
 		{"every=1h fields=a,b by=k", `{"a":1,"b":"12,50"}`, `"k", "b"`},
 		{"every=1h fields=a,b by=k time=t", `{"a":1,"t":1e9} {"b":1,"k":null,"t":1e9}`, ``},
 	} {
@@ -268,6 +272,15 @@ func TestUnmatchedFields(t *testing.T) {
 		if got := d.Unmatched(); got != c.want {
 			t.Errorf("%s on %s: %s, want %s", c.rule, c.readings, got, c.want)
 		}
+	}
+}
+
+func TestSpoiltFieldIsNamedForADay(t *testing.T) {
+	d := newDriver(t, "every=1h fields=a,b")
+	d.add(0, "s", `{"a":1,"b":"ERR"}`)
+	d.add(rule.Day, "s", `{"a":1,"b":1}`)
+	if got := d.Unmatched(); got != "" {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -150,18 +150,20 @@ type head struct {
 	entries                uint64 // at the time of the batch
 	restored               int64  // see [Reducer.MarkRestored]
 	matched                uint64 // a bit for each slot; see [Reducer.Unmatched]
+	spoilt                 uint64 // likewise; see [Reducer.noteSpoilt]
+	spoiltAt               int64
 }
 
 // layout lists the fields in their stored order.
 func (h *head) layout() ([]*uint64, []*int64, []*string) {
 	c, u := &h.counts, &h.counts.LastUnreadable
-	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Skipped, &c.Unreadable, &c.Late, &c.Partial, &c.Untracked, &u.Seq, &h.serial, &h.entries, &h.matched},
-		[]*int64{&u.Time, &h.lastStamp, &h.lastArrival, &h.restored},
+	return []*uint64{&c.Summarised, &c.Open, &c.Sent, &c.Unchanged, &c.Skipped, &c.Unreadable, &c.Late, &c.Partial, &c.Untracked, &u.Seq, &h.serial, &h.entries, &h.matched, &h.spoilt},
+		[]*int64{&u.Time, &h.lastStamp, &h.lastArrival, &h.restored, &h.spoiltAt},
 		[]*string{&u.Reason, &h.ruleText}
 }
 
 func (h *head) maxEncoded() int {
-	return 20*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
+	return 22*maxVarint + len(h.ruleText) + len(h.counts.LastUnreadable.Reason)
 }
 
 func (h *head) encode() []byte {

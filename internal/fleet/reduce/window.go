@@ -56,6 +56,7 @@ type observation struct {
 	by       []byte // as JSON
 	numbers  [rule.MaxFields]decimal.Number
 	isNumber [rule.MaxFields]bool
+	isSpoilt [rule.MaxFields]bool // the field has another value than a number or null
 }
 
 // width returns the number of values that the rule takes from a reading.
@@ -97,6 +98,8 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 		r.match(i, o.isNumber[i])
 		if o.isNumber[i] {
 			e.fields[i].add(o.numbers[i], o.time-start)
+		} else if o.isSpoilt[i] {
+			r.noteSpoilt(i)
 		}
 	}
 	r.table.touch(e)
@@ -120,6 +123,7 @@ func (r *Reducer) observe(m *Reading) (o observation, reason string) {
 	o.by = p[bySlot]
 	for i := range r.rule.Fields {
 		o.numbers[i], o.isNumber[i] = number(p[i])
+		o.isSpoilt[i] = !o.isNumber[i] && !isNull(p[i])
 	}
 	switch {
 	case !p.hasFields():

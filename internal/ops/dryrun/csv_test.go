@@ -78,7 +78,7 @@ func TestOddFilesAreNamed(t *testing.T) {
 		{rule: "every=1h", data: plain, want: "--value COLUMN"},
 		{rule: "every=1h fields=v", data: plain, want: "--time COLUMN"},
 		{rule: "every=1h fields=v", options: CSV{Time: "t"}, data: "t,v\n2024-01-03,1\n2024-01-02,1\n2024-01-01,1\n", want: "oldest first"},
-		{rule: "every=1h fields=a.b,c time=t", data: "t,a.b,c\n2024-01-03,1,\n", want: `no reading has a usable value in "c"`},
+		{rule: "every=1h fields=a.b,c time=t", data: "t,a.b,c\n2024-01-03,1,\n", want: `readings lack a usable value in "c"`},
 		{rule: hourlySum + " zone=Asia/Tokyo", data: plain, want: `T14:00:00+09:00","seq":1,"count":2,"fields"`},
 		{rule: "changes", options: CSV{Subject: "p.{id}", Value: "v"}, data: "id,v\na,1\nb c,1\na,1\n", want: "[{p.a 1} {p.b_c 1}]"},
 	} {

@@ -136,7 +136,7 @@ func (r *Run) Finish() *Report {
 	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Unreadable, c.Late, c.Partial}
 	r.report.SHA256 = hex.EncodeToString(r.digest.Sum(nil))
 	if fields := r.reducer.Unmatched(); fields != "" {
-		r.note("no reading has a usable value in %s", fields)
+		r.note("readings lack a usable value in %s", fields)
 	}
 	if c.Untracked > 0 {
 		r.note("there are more than %d subjects, so %d readings were sent without a comparison; divide them among several rules", reduce.MaxKeys, c.Untracked)
