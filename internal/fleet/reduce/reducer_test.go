@@ -132,11 +132,18 @@ var scripts = []struct {
 		"late readings open their window again", "every=1h fields=v time=t stats=first,last", `
 		30m t {"v":1,"t":"2026-01-01 00:30:00"}
 		60m59s t {"v":2,"t":"2026-01-01T01:10:00+01:00"}
-		> t {"start":"00:00","end":"01:00","seq":1,"count":2,"fields":{"v":{"count":2,"first":2,"last":1}}}
+		> t {"start":"00:00","end":"01:00","seq":1,"count":2,"fields":{"v":{"count":2,"first":2,"first_at":"00:10","last":1,"last_at":"00:30"}}}
 		61m t {"v":3,"t":1767225600}
 		2h t {"v":4,"t":1767225600000}
-		> t {"start":"00:00","end":"01:00","seq":3,"count":2,"late":2,"fields":{"v":{"count":2,"first":3,"last":4}}}`,
+		> t {"start":"00:00","end":"01:00","seq":3,"count":2,"late":2,"fields":{"v":{"count":2,"first":3,"first_at":"00:00","last":4,"last_at":"00:00"}}}`,
 		Counts{Summarised: 4, Late: 2},
+	},
+	{
+		"a window waits for a slow clock", "every=1h fields=v time=t stats=sum", `
+		5m t {"v":1,"t":"2026-01-01 00:00:00"}
+		64m t {"v":2,"t":"2026-01-01 00:59:00"}
+		> t {"start":"00:00","end":"01:00","seq":1,"count":2,"late":1,"fields":{"v":{"count":2,"sum":3}}}`,
+		Counts{Summarised: 2, Late: 1},
 	},
 	{
 		"groups, and one too many", "every=1h fields=v,w by=k tokens=3,1 stats=sum", `

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -53,13 +54,20 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 		}
 		if a := &w.fields[i]; a.count > 0 {
 			b = append(AppendString(b, name), ':')
-			b = append(a.appendStats(b, r.rule.Stats), ',')
+			b = append(a.appendStats(b, r.rule, g.start), ',')
 		}
 	}
 	return append(bytes.TrimSuffix(b, []byte(",")), "}}"...)
 }
 
-func (a *aggregate) appendStats(b []byte, stats rule.Stats) []byte {
+func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64) []byte {
+	stats := r.Stats
+	// With a time field, late readings can put any summary of a window first or last.
+	when := func(stat rule.Stats, label string, at int64) {
+		if stats&stat != 0 && r.Time != nil {
+			b = append(time.Unix(0, start+at).In(r.Zone).AppendFormat(append(b, label...), time.RFC3339Nano), '"')
+		}
+	}
 	exact := func(stat rule.Stats, label string, value decimal.Sum) {
 		if stats&stat != 0 {
 			b = value.Format(append(b, label...))
@@ -73,7 +81,9 @@ func (a *aggregate) appendStats(b []byte, stats rule.Stats) []byte {
 	}
 	exact(rule.Sum, `,"sum":`, a.sum)
 	exact(rule.First, `,"first":`, a.first.Sum())
+	when(rule.First, `,"first_at":"`, a.firstAt)
 	exact(rule.Last, `,"last":`, a.last.Sum())
+	when(rule.Last, `,"last_at":"`, a.lastAt)
 	return append(b, '}')
 }
 

@@ -78,7 +78,7 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 	e := r.table.byKey[string(r.key)]
 	if e == nil {
 		e = &entry{due: end + wait, window: window{end: end, summary: r.identify(m), seq: m.Seq, fields: make([]aggregate, r.width())}}
-		if late {
+		if late || m.Arrival-o.time > wait {
 			// The window stays open for its remaining length, so a device's wrong clock gives whole
 			// windows. The time is set once, so a stopped clock cannot keep it open.
 			e.due += m.Arrival - o.time
