@@ -36,7 +36,7 @@ func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	}
 	// The store keeps the block, so build it on the stack and allocate its exact size.
 	var own, block [384]byte
-	header := wire.WithoutHeaders(own[:0], m.Header, isOrigin) // a publisher must not forge these
+	header := wire.WithoutHeaders(own[:0], m.Header, IsOriginHeader) // a publisher must not forge these
 	var seq, at [len(time.RFC3339Nano)]byte
 	out.Header = bytes.Clone(wire.WithHeader(block[:0], header,
 		HeaderEdge, k.Edge, HeaderStream, k.Stream, HeaderSequence, string(strconv.AppendUint(seq[:0], m.Seq, 10)),
@@ -44,7 +44,8 @@ func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	return out
 }
 
-func isOrigin(key []byte) bool {
+// IsOriginHeader reports whether key names a header that [Annotation.Apply] adds.
+func IsOriginHeader(key []byte) bool {
 	switch string(key) {
 	case HeaderEdge, HeaderStream, HeaderSequence, HeaderTime:
 		return true

@@ -167,15 +167,21 @@ func (cs *Copies) prepare(p *prepared, c *command.Copy, in *command.CopyMsg) boo
 }
 
 // takes reports whether a copied message has a valid subject and is within the size limits. The
-// header Nats-Stream-Source does not count towards the size. Otherwise a stream could reject a
-// message that the origin stream has accepted under the same limit.
+// header Nats-Stream-Source and a hub's origin headers do not count towards the size. Otherwise a
+// stream could reject a message that the origin stream has accepted under the same limit.
 func (cs *Copies) takes(msg *storage.Message) bool {
 	if len(msg.Subject) > storage.MaxSubject || !subject.ValidPublished(msg.Subject) {
 		return false
 	}
 	most := int(cs.cfg.MaxMsgSize)
-	return most < 0 || len(msg.Header)+len(msg.Data) <= most ||
-		len(wire.WithoutHeader(nil, msg.Header, HeaderStreamSource))+len(msg.Data) <= most
+	if most < 0 || len(msg.Header)+len(msg.Data) <= most {
+		return true
+	}
+	header := wire.WithoutHeader(nil, msg.Header, HeaderStreamSource)
+	if cs.rules >= RulesFourth {
+		header = wire.WithoutHeaders(nil, header, command.IsOriginHeader)
+	}
+	return len(header)+len(msg.Data) <= most
 }
 
 // readHeaders parses the headers of a copied message, and keeps those that the stream's settings

@@ -205,3 +205,19 @@ func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 		t.Errorf("%d messages are left out, %v; want the one that is too large itself", r.LeftOut, r.Err)
 	}
 }
+
+func TestCopiedAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
+	for rules, leftOut := range map[Rules]uint64{RulesThird: 2, RulesFourth: 1} {
+		src := &api.StreamSource{Name: "O"}
+		m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize, c.Sources = 10, []*api.StreamSource{src} })
+		m.SetRules(rules)
+		k := command.Annotation{Edge: "till", Stream: "S"}
+		added := k.Apply(&command.IngestMsg{}).Header
+		c := command.Copy{Key: src.Key(), To: command.CopyPosition{Through: 2}, Msgs: []command.CopyMsg{
+			{Seq: 1, Subject: "s", Header: added, Data: make([]byte, 10)}, {Seq: 2, Subject: "s", Header: added, Data: make([]byte, 11)},
+		}}
+		if r := apply(t, m, c.AppendTo(nil)); r.Err != nil || r.LeftOut != leftOut {
+			t.Errorf("rules %d leave out %d messages, %v; want %d", rules, r.LeftOut, r.Err, leftOut)
+		}
+	}
+}
