@@ -17,6 +17,9 @@ import (
 	"petiole/hub/sink"
 )
 
+// failedTransaction is the status of a connection that needs a ROLLBACK.
+const failedTransaction = 'E'
+
 // Commit implements [sink.Destination].
 func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err error) {
 	defer t.finish(&err)
@@ -29,13 +32,16 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if large && t.draining {
 		statement = commitNewRows
 	}
-	p, err = t.commit(ctx, statement, b)
+	err = t.reconnecting(ctx, func() (err error) {
+		p, err = t.commit(ctx, statement, b) // the token keeps a second attempt from storing b twice
+		return err
+	})
 	if statement == commitNewRows && hasState(err, uniqueViolation) {
 		p, err = t.commit(ctx, commitBatch, b)
 	}
 	// The first search finds the payloads that belong in raw, and the second a row that fails even so.
 	for search := 0; search < 2 && len(b.Rows) > 0 && blamesRow(err); search++ {
-		if err := t.findRefused(ctx, b.Rows); err != nil {
+		if err := t.findRefused(ctx, b.Rows, err); err != nil {
 			return p, err
 		}
 		p, err = t.commit(ctx, commitBatch, b)
@@ -93,45 +99,85 @@ func (t *Table) commit(ctx context.Context, statement string, b *sink.Batch) (si
 		p.Token, p.Account, p.Stream, strconv.FormatUint(p.Sequence, 10), p.Time.UTC().Format(time.RFC3339Nano),
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
+	var newest []byte // NULL
+	if t.newest.NewestTime != "" {
+		newest = []byte(t.newest.NewestTime)
+	}
+	params = append(params, newest)
 	formats := make([]int16, len(params))
 	for i := range arrays {
 		formats[i] = binaryFormat
 	}
-	found, err := decode(t.conn.ExecParams(ctx, t.expand(statement), params, nil, formats, nil), &p.Counts)
+	result, err := t.readCommitted(ctx, t.expand(statement), params, formats)
+	if err != nil && len(b.Rows) > 0 {
+		err = withoutData(err)
+	}
 	if err != nil {
 		return sink.Position{}, err
 	}
-	if !found {
-		return sink.Position{}, sink.ErrConflict
+	var stored struct {
+		sink.Counts
+		newestRow
 	}
+	if found, err := decode(result, &stored); !found {
+		return sink.Position{}, cmp.Or(err, sink.ErrConflict)
+	}
+	p.Counts, t.newest = sink.Counts{Written: stored.Written, Raw: stored.Raw, Repeated: stored.Repeated, Missed: p.Missed}, stored.newestRow
 	return p, nil
 }
 
+// readCommitted runs a statement in a transaction of its own. At a stricter level of isolation, sinks
+// that share the table of positions would fail each other. The statements travel together, so no lock
+// waits for this node.
+func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16) (*pgconn.Result, error) {
+	var batch pgconn.Batch
+	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
+	batch.ExecParams(sql, params, nil, formats, nil)
+	batch.ExecParams("COMMIT", nil, nil, nil, nil)
+	results, err := t.conn.ExecBatch(ctx, &batch).ReadAll()
+	switch {
+	case err != nil && t.conn.TxStatus() == failedTransaction:
+		_ = t.conn.Exec(ctx, "ROLLBACK").Close() // if it fails, so does the next statement
+		return nil, err
+	case err != nil:
+		return nil, err
+	case len(results) != 3:
+		return nil, errors.New("the server's answer is incomplete; see the database's log")
+	}
+	return results[1], nil
+}
+
 // findRefused marks the rows whose data the server refuses. It fails at a row that raw would not help,
-// or has not helped.
-func (t *Table) findRefused(ctx context.Context, rows []sink.Row) error {
+// or has not helped. cause is why the commit has failed.
+func (t *Table) findRefused(ctx context.Context, rows []sink.Row, cause error) error {
 	failures, err := t.try(ctx, rows)
 	if err != nil {
-		return err
+		return withoutData(err)
 	}
 	raw := maps.Clone(t.refused) // two rows may have one ID
 	for _, f := range failures {
-		r, err := &rows[f.Row], &pgconn.PgError{Severity: "ERROR", Code: f.Code, Message: f.Message}
+		r, err := &rows[f.Row], cause
+		if !hasState(cause, f.Code) {
+			err = &pgconn.PgError{Severity: "ERROR", Code: f.Code, Message: hiddenText}
+		}
 		switch {
+		case blamesValue(err) && r.JSON && !raw[r.ID]:
+			t.refused[r.ID], t.refusal = true, err
+		case !hasState(cause, f.Code) && len(t.refused) > len(raw):
+			return nil // the next commit fails at this row, with the server's own error
 		case !blamesRow(err):
 			return err
-		case !blamesValue(err) || !r.JSON || raw[r.ID]:
+		default:
 			return fmt.Errorf("the table refuses message %d: %w", r.Seq, err)
 		}
-		t.refused[r.ID], t.refusal = true, err
 	}
 	return nil
 }
 
 // failure is an element of the result of [tryRows].
 type failure struct {
-	Row           uint // its index
-	Code, Message string
+	Row  uint // its index
+	Code string
 }
 
 // try inserts rows one by one, and rolls back, so the batch stays one commit. The statements travel

@@ -49,6 +49,9 @@ var errFile = errors.New("a file that the URL needs is unusable")
 // fileCause matches pgconn's errors about certificates, keys and service files. They have no type.
 var fileCause = lazyregexp.New(`^failed to (read service|configure TLS \((unable|failed) to)`)
 
+// wrongFormat matches those of them that concern a readable file.
+var wrongFormat = lazyregexp.New(`to (parse|decode|decrypt|load cert|add CA)`)
+
 // checkEnvironment refuses the variables that stand for unsupported parameters. pgconn ignores them.
 func checkEnvironment() error {
 	for _, key := range unsupported {

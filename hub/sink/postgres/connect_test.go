@@ -68,6 +68,10 @@ func testLogins(f fixture) {
 	noCA := good + "?sslrootcert=" + s.Dir + "/none&sslmode="
 	must(f, f.login(noCA+"disable"))
 	wantError(f, f.login(noCA+"disable&sslmode=require"), "CA file", "put it back") // New has accepted it
+	notPEM, err := s.WriteFile("der", []byte{0x30})
+	must(f, err)
+	wantError(f, f.login(good+"?sslcert="+notPEM+"&sslkey="+notPEM), "openssl pkey")
+	wantError(f, f.login(good+"?require_auth=password"), "change the URL's require_auth")
 	for name, value := range map[string]string{"PGREQUIRESSL": "1", "PGGSSENCMODE": "require", "PGREQUIREPEER": "x", "PGSSLMINPROTOCOLVERSION": "TLSv1.3"} {
 		f.Setenv(name, value)
 		wantError(f, f.login(good), name)

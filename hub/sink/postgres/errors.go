@@ -17,15 +17,18 @@ import (
 
 // Classes and codes of SQLSTATE.
 const (
+	connectionException = "08"
 	unsupportedFeature  = "0A000"
 	dataException       = "22"
 	constraintViolation = "23"
 	uniqueViolation     = "23505"
+	invalidTransaction  = "25"
 	readOnly            = "25006"
 	transactionTimeout  = "25P04"
 	loginRefused        = "28000"
 	wrongPassword       = "28P01"
 	unknownDatabase     = "3D000"
+	rolledBack          = "40"
 	missingRight        = "42501"
 	syntaxError         = "42601"
 	invalidName         = "42602"
@@ -34,21 +37,40 @@ const (
 	unknownObject       = "42704"
 	unknownTable        = "42P01"
 	noUniqueIndex       = "42P10"
+	lackOfResources     = "53"
 	diskFull            = "53100"
+	outOfMemory         = "53200"
 	tooManyConnections  = "53300"
 	limitExceeded       = "54"
+	lockNotAvailable    = "55P03"
+	intervention        = "57"
 	queryCanceled       = "57014"
 	raisedByTrigger     = "P0"
 	internalError       = "XX000"
 )
 
-// maxCause bounds the characters of a server's error, which may quote a payload.
+// maxCause bounds the characters of a server's error.
 const maxCause = 400
 
 // hasState reports whether the server sent err, with a code that begins with prefix.
 func hasState(err error, prefix string) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && strings.HasPrefix(e.Code, prefix)
+}
+
+// hiddenText replaces the text of an error that may quote a message. Viewers and logs see a sink's errors.
+const hiddenText = "its text may quote a message, so only the database's log has it"
+
+// withoutData hides the text of a server's error about rows, unless it is of a kind that quotes only
+// names. A function can raise any code with any text, and its errors have a context.
+func withoutData(err error) error {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || e.Where == "" && slices.ContainsFunc([]string{
+		connectionException, constraintViolation, invalidTransaction, rolledBack, missingRight, noUniqueIndex, lackOfResources, lockNotAvailable, intervention,
+	}, func(code string) bool { return hasState(e, code) }) {
+		return err
+	}
+	return &pgconn.PgError{Severity: e.Severity, Code: e.Code, Routine: e.Routine, Message: hiddenText}
 }
 
 // blamesValue reports whether a row might succeed with its payload in raw. Types such as ltree and
@@ -138,6 +160,8 @@ func (t *Table) remedy(err error) string {
 	user := quoteName(t.user)
 	_, unreachable := errors.AsType[net.Error](err)
 	switch {
+	case errors.Is(err, errFile) && wrongFormat().MatchString(err.Error()):
+		return "certificates and keys must be in PEM, and `openssl pkey -in OLD -out NEW` converts and decrypts a key"
 	case errors.Is(err, errFile):
 		return "put it back, and let the hub's user read it"
 	case hasState(err, wrongPassword):
@@ -169,6 +193,10 @@ func (t *Table) remedy(err error) string {
 		return "make room on the database's disk"
 	case hasState(err, tooManyConnections):
 		return "raise the limit: each sink needs a connection from each node"
+	case hasState(err, outOfMemory):
+		return "if the table has many partitions, raise the server's max_locks_per_transaction; otherwise give it more memory"
+	case raisedIn(err, "ExecFindPartition"):
+		return t.expand("add the partition, or one for all such rows: CREATE TABLE other_times PARTITION OF {table} DEFAULT")
 	case blamesRow(err) && !connecting:
 		return "change the table's constraint, trigger or partitions, or delete that message from the stream"
 	case hasState(err, "") && timedOut(err):
@@ -179,7 +207,9 @@ func (t *Table) remedy(err error) string {
 		return "name the server's CA with sslrootcert, and the host as its certificate does"
 	case timedOut(err) && !connecting:
 		return "the database does not answer; check that it runs, and look for locks in pg_stat_activity"
-	case !unreachable && strings.Contains(err.Error(), "refused TLS"):
+	case strings.Contains(err.Error(), "require_auth"):
+		return "let pg_hba.conf demand that method, or change the URL's require_auth"
+	case !unreachable && strings.HasSuffix(err.Error(), "refused TLS connection"): // no later attempt got further
 		return "set ssl = on at the server, or change the URL's sslmode"
 	case connecting || unreachable || errors.Is(err, io.ErrUnexpectedEOF):
 		return "check that PostgreSQL runs at the URL's host and port"

@@ -29,15 +29,17 @@ const lockCreation = `SELECT pg_advisory_xact_lock(x'706574696f6c65'::bigint)`
 const (
 	addPosition    = `INSERT INTO {positions} (name, token) VALUES ($1, $2) ON CONFLICT (name) DO NOTHING`
 	deletePosition = `DELETE FROM {positions} WHERE name = $1`
-	readPosition   = `SELECT to_json(q) FROM (SELECT p.*, ` + intact + ` AS intact FROM {positions} p WHERE name = $1) q`
+	readPosition   = `SELECT to_json(p) FROM {positions} p WHERE name = $1`
+	findRow        = `SELECT 'true'::json FROM {table} WHERE time = $1 AND id = $2`
 )
 
 // readLastSeq returns the highest sequence among the latest rows, or null. It needs no scan of the table.
 const readLastSeq = `SELECT coalesce(to_json(max(seq)), 'null') FROM (SELECT seq FROM {table} ORDER BY time DESC LIMIT 5000) r WHERE seq > 0`
 
 // intact is true if the table still has the newest row that the position p covers. Each commit checks
-// it, because the table may be restored between two commits.
-const intact = `(p.newest_id IS NULL OR EXISTS (SELECT FROM {table} r WHERE r.time = p.newest_time AND r.id = p.newest_id))`
+// it, because the table may be restored between two commits. The row's time is the parameter $21: a join
+// would make the server plan and lock every partition.
+const intact = `(p.newest_id IS NULL OR EXISTS (SELECT FROM {table} r WHERE r.time = $21 AND r.id = p.newest_id))`
 
 // passPruned gives the position of table $1 with the token $2 another newest row, if its own was deleted
 // for its age. An edge that was away delivers old rows last. The oldest remaining row must be younger,
@@ -46,7 +48,7 @@ const passPruned = `
 UPDATE {positions} p SET (newest_time, newest_id) = (SELECT time, id FROM {table} ORDER BY time DESC LIMIT 1)
 FROM (SELECT time, age(xmin) AS age FROM {table} ORDER BY time LIMIT 1) oldest
 WHERE p.name = $1 AND p.token = $2 AND oldest.time > p.newest_time AND oldest.age >= age(p.xmin)
-RETURNING 'true'::json`
+RETURNING to_json(p)`
 
 // insertRows takes an array for each column. In a select list unnest streams; in FROM it would copy.
 const insertRows = `
@@ -59,10 +61,10 @@ const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 // commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
 // the events $12 and the new position $14 to $20. $13 says that an event reports the missing newest row.
 // If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
-// It returns the new counts, or nothing.
+// It returns the new counts and the newest row, or nothing.
 const commitBatch = `
 WITH locked AS (
-	SELECT CASE WHEN NOT $13 THEN newest_time END AS time, CASE WHEN NOT $13 THEN newest_id END AS id
+	SELECT CASE WHEN NOT $13 THEN newest_id END AS id
 	FROM {positions} p WHERE name = $10 AND token = $11 AND ($13 OR ` + intact + `) FOR UPDATE
 ), inserted AS (` + insertRows + `
 	WHERE EXISTS (SELECT FROM locked)` + skipRepeats + `
@@ -80,12 +82,12 @@ UPDATE {positions} p SET
 	newest_id = coalesce(newest.id, known.id)
 FROM locked
 	LEFT JOIN LATERAL (
-		SELECT r.time, r.id FROM {table} r WHERE (r.time, r.id) IN ((locked.time, locked.id), ($1[cardinality($2)], $2[cardinality($2)]))
+		SELECT r.time, r.id FROM {table} r WHERE (r.time, r.id) IN (($21, locked.id), ($1[cardinality($2)], $2[cardinality($2)]))
 		ORDER BY r.stored DESC, r.seq DESC LIMIT 1) known ON true,
 	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time FROM inserted) added
 	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time LIMIT 1) newest ON true
 WHERE p.name = $10
-RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated)`
+RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated, 'newest_time', p.newest_time, 'newest_id', p.newest_id)`
 
 // commitNewRows is like commitBatch, but fails at a repeat. It takes the server a quarter less time.
 var commitNewRows = strings.Replace(commitBatch, skipRepeats, "", 1)
@@ -117,7 +119,7 @@ BEGIN
 		BEGIN
 			EXECUTE r.statement USING r.time, r.id, r.edge, r.subject, r.data, r.raw, r.headers, r.seq, r.stored;
 		EXCEPTION WHEN OTHERS OR assert_failure THEN
-			failures := array_append(failures, json_build_object('row', i, 'code', SQLSTATE, 'message', left(SQLERRM, 400)));
+			failures := array_append(failures, json_build_object('row', i, 'code', SQLSTATE));
 		END;
 		i := i + 1;
 	END LOOP;

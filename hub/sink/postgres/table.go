@@ -41,6 +41,7 @@ type Table struct {
 	conn     *pgconn.PgConn // nil before the first call, and after an error
 	user     string         // of the last login
 	schema   string         // as the server resolved it
+	newest   newestRow      // of the position that Open or Commit last returned
 	arrays   arrays
 	draining bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the IDs of the rows whose data the server refuses, during one call of Commit.
@@ -49,6 +50,13 @@ type Table struct {
 
 	maxRows int // of a batch
 	streak  int // commits with rows since maxRows changed
+}
+
+// newestRow is the key of the last row that a position covers, as the server prints it. It is empty
+// if there is none.
+type newestRow struct {
+	NewestTime string `json:"newest_time"`
+	NewestID   string `json:"newest_id"`
 }
 
 var _ sink.Destination = (*Table)(nil)
@@ -84,34 +92,44 @@ func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event,
 	}
 	var stored struct {
 		sink.Position
-		Intact bool
+		newestRow
 	}
 	if _, err := t.query(ctx, &stored, t.expand(readPosition), t.options.Table); err != nil {
 		return p, nil, err
 	}
+	t.newest = stored.newestRow
 	if stored.Stream == "" {
 		events, err = t.findRefill(ctx)
-	} else if !stored.Intact {
+	} else if t.newest.NewestID != "" {
 		events, err = t.findMissing(ctx, &stored.Position)
 	}
 	return stored.Position, events, err
 }
 
-// findMissing returns an event for a position whose newest row is gone, unless only old rows were deleted.
+// findMissing returns an event if the position's newest row is gone, unless only old rows were deleted.
 func (t *Table) findMissing(ctx context.Context, p *sink.Position) ([]sink.Event, error) {
-	pruned, err := t.query(ctx, new(bool), t.expand(passPruned), t.options.Table, p.Token)
-	if pruned || err != nil && !hasState(err, unknownColumn) && !hasState(err, unsupportedFeature) { // a view has no xmin
+	intact, err := t.query(ctx, new(bool), t.expand(findRow), t.newest.NewestTime, t.newest.NewestID)
+	if intact || err != nil {
+		return nil, err
+	}
+	pruned, err := t.query(ctx, &t.newest, t.expand(passPruned), t.options.Table, p.Token)
+	// A view has no xmin, and a table may have too many partitions to lock.
+	if pruned || err != nil && !hasState(err, unknownColumn) && !hasState(err, unsupportedFeature) && !hasState(err, outOfMemory) {
 		return nil, err
 	}
 	text := fmt.Sprintf("the newest row is missing: the table was restored alone, or rows were deleted; "+
-		"to refill it from the stream, run DELETE FROM %s WHERE name = %s", t.qualify(positionsTable), quoteLiteral(t.options.Table))
+		"a table with partitions needs a DEFAULT partition for old rows; to refill it from the stream, run DELETE FROM %s WHERE name = %s", t.qualify(positionsTable), quoteLiteral(t.options.Table))
 	return []sink.Event{{Kind: sink.Missing, Last: p.Sequence, Text: text}}, nil
 }
 
 // findRefill returns an event if a table without a position has rows.
 func (t *Table) findRefill(ctx context.Context) ([]sink.Event, error) {
 	var last uint64
-	if _, err := t.query(ctx, &last, t.expand(readLastSeq)); err != nil || last == 0 {
+	_, err := t.query(ctx, &last, t.expand(readLastSeq))
+	if hasState(err, outOfMemory) { // too many partitions to lock; the event is no reason to stop
+		return nil, nil
+	}
+	if err != nil || last == 0 {
 		return nil, err
 	}
 	const text = "the table had rows but no position, so the sink refills it from the stream: rows that you had deleted may be back"
@@ -121,7 +139,11 @@ func (t *Table) findRefill(ctx context.Context) ([]sink.Event, error) {
 // Peek implements [sink.Destination].
 func (t *Table) Peek(ctx context.Context) (p sink.Position, err error) {
 	defer t.finish(&err)
-	tables, err := t.inspect(ctx)
+	var tables map[string]columnTypes
+	err = t.reconnecting(ctx, func() (err error) {
+		tables, err = t.inspect(ctx)
+		return err
+	})
 	if err != nil || tables[t.options.Table] == nil || tables[positionsTable] == nil {
 		return p, err
 	}
@@ -149,13 +171,27 @@ func (t *Table) finish(err *error) {
 	}
 }
 
-// query runs a statement that returns at most one JSON value, and decodes that into result.
-func (t *Table) query(ctx context.Context, result any, sql string, args ...string) (found bool, _ error) {
-	return decode(t.conn.ExecParams(ctx, sql, textParams(args...), nil, nil, nil), result)
+// reconnecting calls do again on a new connection if the old one turns out to be closed. Servers,
+// poolers and firewalls close idle connections.
+func (t *Table) reconnecting(ctx context.Context, do func() error) error {
+	conn := t.conn
+	err := do()
+	if err == nil || conn == nil || !conn.IsClosed() || ctx.Err() != nil {
+		return err
+	}
+	t.Close()
+	if err := t.connect(ctx); err != nil {
+		return err
+	}
+	return do()
 }
 
-func decode(reader *pgconn.ResultReader, result any) (found bool, _ error) {
-	r := reader.Read()
+// query runs a statement that returns at most one JSON value, and decodes that into result.
+func (t *Table) query(ctx context.Context, result any, sql string, args ...string) (found bool, _ error) {
+	return decode(t.conn.ExecParams(ctx, sql, textParams(args...), nil, nil, nil).Read(), result)
+}
+
+func decode(r *pgconn.Result, result any) (found bool, _ error) {
 	if r.Err != nil || len(r.Rows) == 0 || len(r.Rows[0]) == 0 {
 		return false, r.Err
 	}

@@ -35,6 +35,9 @@ func TestServer(t *testing.T) {
 		{"triggers", testTriggers},
 		{"constraints", testConstraints},
 		{"shapes", testShapes},
+		{"partitions", testPartitions},
+		{"quotes", testQuotes},
+		{"sessions", testSessions},
 		{"rights", testRights},
 		{"hang", testHang},
 		{"jsonb", testJSONB},
@@ -368,9 +371,61 @@ func testShapes(f fixture) {
 		must(f, w.openAndWrite(row(1, "1")))
 	}
 	w := f.writer(Options{Table: "parted"})
-	wantError(f, w.openAndWrite(row(1, "1")), "message 1", "no partition")
+	wantError(f, w.openAndWrite(row(1, "1")), "message 1", "no partition", "DEFAULT")
 	f.sql("CREATE TABLE rest PARTITION OF parted DEFAULT", "")
 	must(f, w.openAndWrite(row(1, "1")))
+}
+
+// Another session holds a lock on an old partition.
+func testPartitions(f fixture) {
+	f.sql("SET ROLE petiole; CREATE TABLE days"+rowsShape.definition()+"PARTITION BY RANGE (time);"+
+		"CREATE TABLE days_old PARTITION OF days FOR VALUES FROM (MINVALUE) TO ('2010-01-01');"+
+		"CREATE TABLE days_new PARTITION OF days FOR VALUES FROM ('2010-01-01') TO (MAXVALUE)", "")
+	w, other := f.writer(Options{URL: f.server.URL("shop") + "?lock_timeout=1s", Table: "days"}), f.writer(Options{Table: "days"})
+	must(f, w.openAndWrite())
+	must(f, other.connect(f.Context()))
+	must(f, other.conn.Exec(f.Context(), "BEGIN; LOCK days_old").Close())
+	must(f, w.write(row(1, "1")))
+	must(f, w.openAndWrite(row(2, "2")))
+	must(f, w.write(row(2, "2")))
+	must(f, w.write())
+	_, err := w.Peek(w.ctx)
+	must(f, err)
+}
+
+// Viewers see errors and events, but may not read messages.
+func testQuotes(f fixture) {
+	const card = "4111 1111"
+	for i, change := range []string{
+		"ALTER TABLE %s ADD card bigint GENERATED ALWAYS AS ((data->>'card')::bigint) STORED",
+		"ALTER TABLE %s ADD CHECK ((data->>'card')::regclass IS NULL)",
+		"CREATE TRIGGER t BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION quote('P0001')",
+		"CREATE TRIGGER t BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION quote('23514')",
+		"CREATE TRIGGER t BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION quote('42501')",
+	} {
+		w := f.writer(Options{Table: fmt.Sprint("quotes", i)})
+		must(f, w.open())
+		f.sql("CREATE OR REPLACE FUNCTION quote() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE '%', new.data USING ERRCODE = tg_argv[0]; END $$;"+
+			fmt.Sprintf(change, w.options.Table), "")
+		err := w.write(row(1, `{"card":"`+card+`"}`))
+		if said := fmt.Sprint(err, w.position.State.Latest); strings.Contains(said, card) || !strings.Contains(said, "SQLSTATE") {
+			f.Errorf("after %s: %s", change, said)
+		}
+	}
+}
+
+// The server defaults to serializable, and ends the idle connection.
+func testSessions(f fixture) {
+	w := f.writer(Options{URL: f.server.URL("shop") + "?default_transaction_isolation=serializable&application_name=idle", Table: "sessions"})
+	must(f, w.open())
+	f.sql("ALTER TABLE sessions ADD level text DEFAULT current_setting('transaction_isolation')", "")
+	const end = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = 'idle'"
+	f.sql(end, "t")
+	must(f, w.write(row(1, "1")))
+	f.sql(end, "t")
+	_, err := w.Peek(w.ctx)
+	must(f, err)
+	f.sql("SELECT level FROM sessions", "read committed")
 }
 
 func testRights(f fixture) {
