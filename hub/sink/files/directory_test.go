@@ -273,7 +273,7 @@ func TestRefusals(t *testing.T) {
 			d.Lose(d.Names(headSuffix)[0])
 			d.Lose(d.Names(positionSuffix)[0])
 		},
-		"such as 2010-12-02/0000000003": func(d *simfs.FS) { d.SetContents("/out/2010-12-02/0000000003-3-3.jsonl.gz", nil) },
+		"0000000003-3-3.jsonl.gz, and a refill would double their rows; move the files with numbers above 2 away": func(d *simfs.FS) { d.SetContents("/out/2010-12-02/0000000003-3-3.jsonl.gz", nil) },
 	} {
 		disk := newDisk(t, 1)
 		w := newWriter(t, disk)

@@ -184,5 +184,9 @@ func (d *Directory) checkNoLaterFiles(head record) error {
 	case now.Token != head.Token:
 		return sink.ErrConflict
 	}
-	return fmt.Errorf("the directory has files but no position for them, such as %s, and a refill would double their rows; %s", newest.name(), startOver)
+	remedy := startOver
+	if head.Stream != "" {
+		remedy = fmt.Sprintf("move the files with numbers above %d away, and the sink writes their rows again if the stream has them; or %s", head.File.Number, startOver)
+	}
+	return fmt.Errorf("the directory has files but no position for them, such as %s, and a refill would double their rows; %s", newest.name(), remedy)
 }
