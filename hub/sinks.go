@@ -15,6 +15,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
 )
 
 // sinks runs the sinks of a node's configuration. The node's lock orders its changes.
@@ -103,6 +104,7 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
+		Config: func(account, name string) *api.StreamConfig { return streamConfig(n, account, name) },
 	}
 	if member := clusterNode(n); member != nil {
 		o.Cluster = member.Cluster

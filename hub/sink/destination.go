@@ -103,7 +103,7 @@ const (
 	// Gap means that Count messages between First and Last left the stream before the sink read them.
 	Gap EventKind = "gap"
 	// PossibleGap is like Gap, but the destination may have the messages, or edges may send them again.
-	// They do not count as missed.
+	// They do not count as missed. First and Last are zero if the sequences are unknown.
 	PossibleGap EventKind = "possible_gap"
 	// Refill means that the sink writes messages again, because the position is gone or has gone back.
 	// If Open reports it, the destination has a row with the sequence Last.

@@ -22,6 +22,7 @@ type Memo struct {
 	Committed time.Time `json:"committed,omitzero"` // the time of the newest position
 	Rows      uint64    `json:"rows"`               // how many rows that position counted
 	Sequence  uint64    `json:"sequence"`           // its sequence, if it belongs to this stream
+	Abandoned uint64    `json:"abandoned,omitzero"` // see [State.Abandoned]
 }
 
 // deleted describes the first of some deleted streams, and counts the messages of the later ones.
@@ -57,7 +58,7 @@ func (m *Memo) seePosition(p *Position) {
 	if !p.exists() || p.Time.Before(m.Committed) {
 		return
 	}
-	m.Committed, m.Rows, m.Before = p.Time, p.rows(), holes{}
+	m.Committed, m.Rows, m.Abandoned, m.Before = p.Time, p.rows(), p.State.Abandoned, holes{}
 	if p.State.Identity == m.Identity {
 		m.Deleted, m.Sequence = deleted{}, p.Sequence
 	}
@@ -65,5 +66,6 @@ func (m *Memo) seePosition(p *Position) {
 
 // outdates reports whether m differs from old in more than its running counts.
 func (m *Memo) outdates(old *Memo) bool {
-	return !m.Since.Equal(old.Since) || m.Identity != old.Identity || m.Unused != old.Unused || m.Committed.IsZero() != old.Committed.IsZero()
+	return !m.Since.Equal(old.Since) || m.Identity != old.Identity || m.Unused != old.Unused || m.Abandoned != old.Abandoned ||
+		m.Committed.IsZero() != old.Committed.IsZero()
 }

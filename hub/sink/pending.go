@@ -1,6 +1,8 @@
 package sink
 
 import (
+	"time"
+
 	"petiole/internal/jetstream/api"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
@@ -49,6 +51,36 @@ func (p *pending) skipTo(seq uint64) {
 
 func (p *pending) full(l Limits) bool {
 	return p.recopy != nil || p.bytes >= l.Bytes || l.Rows > 0 && len(p.rows) >= l.Rows
+}
+
+// patience returns how long the first row may wait for more. It is less than every if the stream's
+// limits come near, because a kill would lose the rows that only the writer has.
+func (p *pending) patience(every time.Duration, cfg *api.StreamConfig, st storage.State) time.Duration {
+	n := len(p.rows)
+	half := func(used int, limit int64) bool { return limit > 0 && int64(used) >= limit/2 }
+	switch {
+	case n > 0 && (st.First > p.rows[0].Seq || st.Msgs < uint64(n)), half(n, cfg.MaxMsgs), half(p.bytes, cfg.MaxBytes):
+		every = min(every, minPatience)
+	case cfg.MaxAge > 0:
+		every = min(every, max(cfg.MaxAge/2, minPatience))
+	}
+	return max(every, linger)
+}
+
+// unwritten is a batch that a writer has read but not committed. Its successor continues with it,
+// because the stream may no longer have the messages.
+type unwritten struct {
+	pending
+	after    uint64 // the sequence that precedes the batch
+	identity string // of the stream
+	epochs   []byte // in which the batch was read
+}
+
+// follows reports whether u is the next batch for a position in the history h.
+func (u *unwritten) follows(p *Position, h *history, l Limits) bool {
+	shared, _ := branch{u.epochs, u.through}.shared(h)
+	return u.identity == h.identity && shared == u.through && u.after == p.Sequence && u.passed == p.State.Passed &&
+		(l.Rows == 0 || len(u.rows) <= l.Rows)
 }
 
 // isControl reports whether m is a delete marker or a schedule. Each firing is a message of its own.

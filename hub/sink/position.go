@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -27,6 +28,10 @@ type State struct {
 	Passed uint64 `json:"passed,omitzero"`
 	// Former is how far the sink had come before its destination was replaced or restored.
 	Former uint64 `json:"former,omitzero"`
+	// Abandoned counts the sequences over which the sink has gone back. Only the destination has their rows.
+	Abandoned uint64 `json:"abandoned,omitzero"`
+	// Ousted is the epoch of the last position that the sink has taken over from another history.
+	Ousted uint64 `json:"ousted,omitzero"`
 	// Sources shows when a source copies messages again.
 	Sources sourceMarks `json:"sources,omitempty"`
 
@@ -87,7 +92,11 @@ func (p *Position) checkStream(account, stream string) error {
 	if !p.exists() || p.Account == text([]byte(account)) && p.Stream == text([]byte(stream)) {
 		return nil
 	}
-	return fmt.Errorf("it has the position of another stream, %s: give each stream a table or a directory of its own", accounts.Label(p.Account, p.Stream))
+	other := p.Stream
+	if p.Account != text([]byte(account)) {
+		other += " of account " + cmp.Or(p.Account, accounts.Global)
+	}
+	return fmt.Errorf("it has the position of another stream, %s: give each stream a table or a directory of its own", other)
 }
 
 // checkSink returns an error if a sink of another name keeps committing. A renamed sink's last commit
@@ -105,10 +114,20 @@ type claim struct {
 	time  time.Time
 }
 
-// overwritten reports whether another hub has committed p since the claim. A position from before
-// the claim may also have an unknown epoch, if both the hub and the database were restored.
+// overwritten reports whether this hub must give way to another, which has committed p since the claim.
+// A position from before the claim may also have an unknown epoch, if both the hub and the database
+// were restored.
+//
+// A running hub never gives way to a restored copy of itself. The copy knows all epochs of its original,
+// so only [State.Ousted] shows it that the original has taken the position back.
 func (c claim) overwritten(p *Position, h *history) bool {
-	return p.exists() && h.has(c.epoch) && !h.has(p.epoch()) && !p.Time.Before(c.time)
+	if !p.exists() || !h.has(c.epoch) || p.Time.Before(c.time) {
+		return false
+	}
+	if h.has(p.epoch()) {
+		return h.has(p.State.Ousted)
+	}
+	return !slices.Contains(p.epochs(), h.epochs[len(h.epochs)-1])
 }
 
 // resume returns the batch that moves p onto the stream's history. It has no rows.
@@ -118,38 +137,58 @@ func resume(p Position, h *history, now time.Time) *Batch {
 	last := max(p.State.Last, p.Sequence)
 	shared, related := branch{p.State.Epochs, last}.shared(h)
 	gone := h.memo.Deleted
-	var unwritten gap
+	var unread gap
 	cause := "the stream was deleted"
 	switch {
 	case !p.exists():
 		*next = Position{Token: p.Token, Account: text([]byte(h.account)), Stream: text([]byte(h.stream)), State: State{Before: h.memo.Before}}
-		unwritten = gone.after(0)
+		unread = gone.after(0)
 	case p.State.Identity != h.identity:
 		if gone.Identity != p.State.Identity {
 			gone = deleted{}
 		}
 		gone.Last = max(gone.Last, last)
-		unwritten = gone.after(p.Sequence)
+		unread = gone.after(p.Sequence)
 		b.rewind(0, "the stream was recreated, or is that of another hub", now)
 	case shared < last:
 		cause = "the stream was restored"
-		unwritten.add(max(shared, p.Sequence)+1, last)
+		unread.add(max(shared, p.Sequence)+1, last)
 		if shared < p.Sequence {
 			b.rewind(shared, cause, now)
 		}
 	}
-	b.addPossibleGap(unwritten, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
+	b.addPossibleGap(unread, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
 	if !related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
 		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
 	}
 	if p.Time.Before(h.memo.Committed) {
 		next.State.Former = h.memo.Sequence
+		b.addAbandoned(h.memo.Abandoned, now)
+	}
+	if !h.has(p.epoch()) {
+		next.State.Ousted = p.epoch()
+	} else if h.has(p.State.Ousted) {
+		next.State.Ousted = 0
 	}
 	written, _ := p.State.Left.shared(h) // a history may come back, as after a trial of a backup
 	next.Sequence = max(next.Sequence, written)
 	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
 	next.State.Sink = text([]byte(h.memo.Name))
 	return b
+}
+
+// addAbandoned reports the rows that a restored destination has lost, and that the stream cannot refill.
+// known is [State.Abandoned] of the newest position that this node has seen.
+func (b *Batch) addAbandoned(known uint64, now time.Time) {
+	state := &b.Position.State
+	if known <= state.Abandoned {
+		return
+	}
+	n := known - state.Abandoned
+	state.Abandoned = known
+	b.Report(Event{Time: now, Kind: PossibleGap, Count: n, Text: fmt.Sprintf(
+		"a possible gap: the destination was restored or replaced, and had up to %s rows whose messages the stream lost when it was restored or recreated; "+
+			"unless edges have sent them again, look for them in a later backup, or in the former table or directory", fleet.Number(n))})
 }
 
 // after returns the messages of the deleted streams that follow a sequence of the first.
@@ -162,7 +201,7 @@ func (d deleted) after(written uint64) (g gap) {
 }
 
 // canRepeat names the messages whose ID changes when they come again.
-const canRepeat = "messages that were stored without origin headers, or under another prefix or edge's name, can repeat"
+const canRepeat = "messages that were stored without origin headers, or under another prefix, subject transform or edge's name, can repeat, and so can those of counters"
 
 // rewind moves the position back to the last sequence that it shares with the stream.
 func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
@@ -170,7 +209,8 @@ func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
 	b.Report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
 		"%s, so the sink went back from sequence %d to %d; its rows stay, and it skips what edges send again, but %s", cause, p.Sequence, shared, canRepeat)})
 	p.State.Former = min(p.State.Former, shared)
-	p.State.Sources = nil // the sources have gone back with the stream
+	p.State.Abandoned += p.Sequence - shared
+	p.State.Sources = p.State.Sources.rewound()
 	p.State.Left = branch{p.State.Epochs, p.Sequence}
 	p.Sequence, p.State.Before, p.State.Passed = shared, holes{}, min(p.State.Passed, shared)
 }
@@ -190,25 +230,43 @@ func (g *gap) add(first, last uint64) {
 	g.count += last - first + 1
 }
 
-// covers reports whether the holes explain all of g.
-func (h holes) covers(g gap) bool { return g.last <= h.Through && g.count <= h.Count }
+// split returns the part of g that the holes explain, and the rest.
+func (h holes) split(g gap) (old, rest gap) {
+	if h.Count == 0 || g.count == 0 || g.first > h.Through {
+		return gap{}, g
+	}
+	last := min(g.last, h.Through)
+	span := last - g.first + 1
+	old = gap{g.first, last, min(h.Count, g.count, span)}
+	rest = gap{g.first, g.last, g.count - old.count}
+	if old.count == span {
+		rest.first = last + 1
+	}
+	return old, rest
+}
 
-// addGap counts and records a gap. One that is older than the sink fails no check.
-func (b *Batch) addGap(g gap, cause string, now time.Time) {
-	e := Event{Time: now, Kind: Gap, First: g.first, Last: g.last, Count: g.count}
-	what := fmt.Sprintf("a gap: %s of the messages %d to %d left the stream", fleet.Number(g.count), g.first, g.last)
-	b.Position.Missed += g.count
-	if before := &b.Position.State.Before; before.covers(g) {
-		before.Count -= g.count
-		e.Text = what + " before the sink first started"
-		b.Events = append(b.Events, e)
-		return
+// event describes g. cause continues its sentence.
+func (g gap) event(cause string, now time.Time) Event {
+	return Event{Time: now, Kind: Gap, First: g.first, Last: g.last, Count: g.count, Text: fmt.Sprintf(
+		"a gap: %s of the messages %d to %d left the stream%s", fleet.Number(g.count), g.first, g.last, cause)}
+}
+
+// addGap counts and records a gap. The part that is older than the sink fails no check.
+func (b *Batch) addGap(g gap, remedy string, now time.Time) {
+	p := &b.Position
+	p.Missed += g.count
+	old, rest := p.State.Before.split(g)
+	if old.count > 0 {
+		p.State.Before.Count -= old.count
+		b.Events = append(b.Events, old.event(" before the sink first started", now))
 	}
-	e.Text = what + " before the sink could write them: " + cause
-	if g.last <= b.Position.State.Former {
-		e.Text = what + ", and the destination was replaced or restored after the sink had passed them: look for their rows in the former table or directory"
+	switch {
+	case rest.count == 0:
+	case rest.last <= p.State.Former:
+		b.Report(rest.event(", and the destination was replaced or restored after the sink had passed them: look for their rows in the former table or directory", now))
+	default:
+		b.Report(rest.event(" before the sink could write them: "+remedy, now))
 	}
-	b.Report(e)
 }
 
 // addPossibleGap records g, unless it is empty.

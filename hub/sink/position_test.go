@@ -3,6 +3,7 @@ package sink
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -86,17 +87,21 @@ func TestTwoSinksAtOneDestination(t *testing.T) {
 func TestOverwritten(t *testing.T) {
 	h := &history{epochs: epochs{{ID: 1}, {ID: 2}}}
 	own, foreign := positionAt(1, 1, h.epochs), positionAt(1, 1, epochs{{ID: 1}, {ID: 9}})
+	copied, takenBack := positionAt(1, 1, epochs{{ID: 1}, {ID: 2}, {ID: 9}}), resume(own, &history{stream: "S", epochs: epochs{{ID: 1}}}, noon).Position
 	for name, x := range map[string]struct {
 		claim claim
 		pos   Position
 		want  bool
 	}{
-		"a second hub":        {claim{2, noon}, foreign, true},
-		"another node":        {claim{1, noon}, own, false},
-		"no commit yet":       {claim{}, foreign, false},
-		"a recreated stream":  {claim{9, noon}, foreign, false},
-		"a restored database": {claim{2, noon.Add(time.Hour)}, foreign, false},
-		"a deleted position":  {claim{2, noon}, Position{}, false},
+		"a second hub":                {claim{2, noon}, foreign, true},
+		"a restored copy":             {claim{2, noon}, copied, false},
+		"the original":                {claim{2, noon}, takenBack, true},
+		"the original, once replaced": {claim{2, noon}, resume(takenBack, h, noon).Position, false},
+		"another node":                {claim{1, noon}, own, false},
+		"no commit yet":               {claim{}, foreign, false},
+		"a recreated stream":          {claim{9, noon}, foreign, false},
+		"a restored database":         {claim{2, noon.Add(time.Hour)}, foreign, false},
+		"a deleted position":          {claim{2, noon}, Position{}, false},
 	} {
 		if got := x.claim.overwritten(&x.pos, h); got != x.want {
 			t.Errorf("%s: %v", name, got)
@@ -114,6 +119,54 @@ func TestOnlyGapsOlderThanTheSinkPassTheCheck(t *testing.T) {
 	}
 	if b.Position.Missed != 13 || len(b.Events) != 3 {
 		t.Errorf("batch %+v", b)
+	}
+}
+
+func TestFirstGapBlamesOnlyWhatLeftLater(t *testing.T) {
+	b := &Batch{Position: Position{State: State{Before: holes{Through: 1000, Count: 900}}}}
+	b.addGap(gap{1, 905, 905}, "", noon)
+	if list := b.Position.recent(noon); len(list) != 1 || list[0].Count != 5 || b.Events[0].Count != 900 || b.Position.Missed != 905 {
+		t.Errorf("batch %+v", b)
+	}
+}
+
+// The destination goes back to sequence 10, after the sink has written 30 and left their history.
+func TestRestoredDestinationReportsWhatTheStreamCannotRefill(t *testing.T) {
+	first := epochs{{ID: 1}}
+	for _, h := range []*history{
+		{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 20}}, last: 25},
+		{identity: "y", epochs: epochs{{ID: 3}}, last: 5},
+	} {
+		want := map[string]uint64{"x": 10, "y": 20}[h.identity]
+		newest := resume(positionAt(30, 30, first), h, noon).Position
+		newest.Time = noon.Add(time.Hour)
+		h.memo.seePosition(&newest)
+		b := resume(positionAt(10, 10, first), h, noon)
+		if !slices.ContainsFunc(b.Events, func(e Event) bool { return e.Kind == PossibleGap && e.Count == want }) {
+			t.Errorf("stream %s: the events %+v lack a possible gap of %d", h.identity, b.Events, want)
+		}
+		if again := resume(b.Position, h, noon); len(again.Events) > 0 {
+			t.Errorf("stream %s: the next start reports %+v", h.identity, again.Events)
+		}
+	}
+}
+
+func TestUnwrittenBatchFollowsOnlyItsPosition(t *testing.T) {
+	u := unwritten{pending{through: 8, rows: make([]Row, 3)}, 5, "x", command.AppendEpochs(nil, epochs{{ID: 1}})}
+	for name, x := range map[string]struct {
+		sequence, fork uint64
+		rows           int
+		want           bool
+	}{
+		"a failed commit":   {5, 8, 3, true},
+		"a lost reply":      {8, 8, 3, false},
+		"a restored stream": {5, 7, 3, false},
+		"a halved batch":    {5, 8, 2, false},
+	} {
+		h := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: x.fork}}, last: 20}
+		if got := u.follows(&Position{Sequence: x.sequence}, h, Limits{Rows: x.rows}); got != x.want {
+			t.Errorf("%s: %v", name, got)
+		}
 	}
 }
 

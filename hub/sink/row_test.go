@@ -67,8 +67,10 @@ func TestInheritedOriginHeadersMakeNoRepeat(t *testing.T) {
 	if a, b := with(8, "Nats-Scheduler", "plan"), with(9, "Nats-Scheduler", "plan"); a.ID == b.ID || a.Edge != "" || !a.Time.Equal(a.Stored) {
 		t.Errorf("two firings are %+v and %+v", a, b)
 	}
-	if with(8, "Attempt", "2").ID == with(9, "Attempt", "3").ID {
-		t.Error("two attempts of a client have one ID")
+	for _, key := range []string{"Attempt", "Nats-Msg-Id"} {
+		if with(8, key, "2").ID == with(9, key, "3").ID {
+			t.Errorf("two messages of a client differ in %s, and have one ID", key)
+		}
 	}
 	if with(8, "Nats-Stream-Source", "SALES 7 > > pos.1").ID != NewRow(sale).ID {
 		t.Error("a copy has another ID")

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage/vfs"
 )
@@ -53,8 +54,10 @@ type Options struct {
 
 	Engine  *jetstream.Engine
 	Cluster Cluster
-	Now     func() time.Time
-	Log     *slog.Logger
+	// Config returns the configuration of a stream on any node, or nil. Only a sink on a mirror calls it.
+	Config func(account, stream string) *api.StreamConfig
+	Now    func() time.Time
+	Log    *slog.Logger
 }
 
 // Sink writes a stream while this node leads it, and otherwise watches the position.
@@ -75,6 +78,7 @@ type Sink struct {
 
 	// Only the goroutine of run uses these.
 	claim          claim
+	unwritten      *unwritten // what the last writer has left, or nil
 	retry, timeout time.Duration
 	gapLogged      time.Time // a stream with tight limits has a gap in each batch
 }
@@ -156,7 +160,7 @@ func (s *Sink) sample() time.Duration {
 	if !ok {
 		return s.progress.setReplica(nil)
 	}
-	r := &replica{State: st.DurableState(), identity: st.Identity(), leading: st.Leading(), created: st.Created(), config: st.SharedConfig()}
+	r := &replica{State: st.State(), identity: st.Identity(), leading: st.Leading(), created: st.Created(), config: st.SharedConfig()}
 	if r.config.Mirror != nil {
 		r.skipped = st.Unused()
 	}
@@ -193,11 +197,13 @@ func (s *Sink) run(ctx context.Context) {
 			}
 			s.retry = min(max(2*s.retry, minRetry), maxRetry)
 			pause = s.retry
-		} else if err := s.watch(ctx); err != nil {
-			s.report(err)
-			pause = maxRetry
 		} else {
-			s.report(nil)
+			s.unwritten = nil
+			err := s.watch(ctx)
+			s.report(err)
+			if err != nil {
+				pause = maxRetry
+			}
 		}
 		select {
 		case <-time.After(pause):
@@ -251,7 +257,8 @@ func (s *Sink) watch(ctx context.Context) error {
 	const remedy = "see its status, give all nodes the same `sinks`, and let them share any directory"
 	switch {
 	case !exists:
-		return fmt.Errorf("there is no stream %s: create it, let an edge export to it, or correct `stream` and `account`", accounts.Label(s.o.Account, s.o.Stream))
+		return fmt.Errorf("there is no stream %s here: create it, let an edge export to it, or correct `stream` and `account`; "+
+			"if another cluster has it, move the sink there", accounts.Label(s.o.Account, s.o.Stream))
 	case leader == "":
 		return fmt.Errorf("stream %s is out of service or has no leader: the status says why", s.o.Stream)
 	case !pos.exists():

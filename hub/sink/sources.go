@@ -9,24 +9,52 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	feeds "petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
 )
 
 // maxSources bounds a position, because the hub's clients can forge the header of a source.
 const maxSources = 4096
 
-// sourceMarks has the last sequence that the sink has read from the origin of each source. The keys
-// are "NAME FILTERS DESTINATIONS", as in the header Nats-Stream-Source.
+// sourceMarks says how far the sink has read the origin of each source. The keys are
+// "NAME FILTERS DESTINATIONS", as in the header Nats-Stream-Source.
 //
 // A source copies messages again if its origin is restored or recreated, or its filter changes. The
-// sink's own stream has no new epoch then, so only these sequences show it.
-type sourceMarks map[string]uint64
+// sink's own stream has no new epoch then, so only these marks show it.
+type sourceMarks map[string]sourceMark
 
-// recopy says that a source has gone back between two sequences of its origin.
+type sourceMark struct {
+	Seq     uint64        `json:"seq,omitzero"`     // the origin's sequence of the last message
+	Current bool          `json:"current,omitzero"` // the sink has not gone back since it read that message
+	Origin  originHistory `json:"origin,omitzero"`
+}
+
+// originHistory names the history of an origin that a source follows. It is zero if unknown.
+type originHistory struct {
+	Identity string `json:"identity"`
+	Restore  uint64 `json:"restore,omitzero"` // the ID of its latest restore
+	Shared   uint64 `json:"shared,omitzero"`  // its last sequence at that restore
+}
+
+// historyOf takes what a stream has recorded for its source src.
+func historyOf(src *api.StreamSource, identity string, branch []command.Epoch) originHistory {
+	h := originHistory{Identity: identity}
+	for _, e := range branch[min(1, len(branch)):] { // the first entry is no restore
+		if src.External != nil || e.ID&feeds.StoreRestore == 0 { // a whole store goes back together with its sources
+			h.Restore, h.Shared = e.ID, e.Last
+		}
+	}
+	return h
+}
+
+// recopy says that a source has gone back from a sequence of its origin.
 type recopy struct {
-	name, key string
-	from, to  uint64
+	key  string
+	from uint64
+	to   sourceMark
 }
 
 // recopy records that the source's messages may come again, and lowers its mark.
@@ -34,9 +62,10 @@ func (b *Batch) recopy(r *recopy, now time.Time) {
 	p := &b.Position
 	p.State.Sources = p.State.Sources.clone()
 	p.State.Sources[r.key] = r.to
+	name, _, _ := strings.Cut(r.key, " ")
 	b.Report(Event{Time: now, Kind: Recopy, First: 1, Last: p.Sequence, Text: fmt.Sprintf(
-		"source %s went back from sequence %d to %d, because it was edited or its stream was restored or recreated; "+
-			"the sink skips repeats from edges, but %s", r.name, r.from, r.to, canRepeat)})
+		"source %s went back from sequence %d to %d, because it was added or edited, or its stream was restored or recreated; "+
+			"the sink skips repeats from edges, but %s", name, r.from, r.to.Seq, canRepeat)})
 }
 
 // clone never returns nil.
@@ -46,32 +75,71 @@ func (marks sourceMarks) clone() sourceMarks {
 	return c
 }
 
+// rewound returns the marks for a stream that has gone back together with its sources. The sequences
+// stay, because they still show that an edited source repeats messages.
+func (marks sourceMarks) rewound() sourceMarks {
+	c := make(sourceMarks, len(marks))
+	for key, mark := range marks {
+		c[key] = sourceMark{Seq: mark.Seq}
+	}
+	return c
+}
+
+// follow records the history of a source's origin, unless that has changed. Sequences alone cannot show
+// a change: other subjects may refill the origin before a filtered source copies its next message.
+func (marks sourceMarks) follow(key string, h originHistory) *recopy {
+	mark := marks[key]
+	switch was := mark.Origin; {
+	case h.Identity == "":
+		return nil
+	case was.Identity != "" && was.Identity != h.Identity:
+		return &recopy{key, mark.Seq, sourceMark{Current: true, Origin: h}}
+	case was.Identity != "" && was.Restore != h.Restore && h.Restore != 0:
+		return &recopy{key, mark.Seq, sourceMark{min(mark.Seq, h.Shared), true, h}}
+	}
+	mark.Origin = h
+	marks[key] = mark
+	return nil
+}
+
 // advance records a message of a stream with these sources, unless its source has gone back.
 func (marks sourceMarks) advance(header []byte, sources []*api.StreamSource) *recopy {
 	name, key, seq := parseSource(header)
 	mark, known := marks[key]
-	if !known {
+	if !mark.Current {
 		named := func(s *api.StreamSource) bool { return strings.HasPrefix(sourceKey(s), name+" ") }
-		if seq == 0 || len(marks) >= maxSources || !slices.ContainsFunc(sources, named) {
+		if !known && (seq == 0 || len(marks) >= maxSources || !slices.ContainsFunc(sources, named)) {
 			return nil
 		}
-		mark = marks.former(name, sources)
+		mark.Seq = marks.byOthers(key, sources)
 	}
-	if seq <= mark {
-		return &recopy{name, key, mark, seq - 1}
+	if seq <= mark.Seq {
+		return &recopy{key, mark.Seq, sourceMark{seq - 1, true, mark.Origin}}
 	}
-	marks[key] = seq
+	marks[key] = sourceMark{seq, true, mark.Origin}
 	return nil
 }
 
-// former returns how far an origin was read through sources that the stream no longer has.
-func (marks sourceMarks) former(name string, sources []*api.StreamSource) (last uint64) {
-	for key, seq := range marks {
-		if strings.HasPrefix(key, name+" ") && !slices.ContainsFunc(sources, func(s *api.StreamSource) bool { return sourceKey(s) == key }) {
-			last = max(last, seq)
+// byOthers returns how far a source's origin was read through other sources: those that the stream no
+// longer has, and those whose filters overlap with its own.
+func (marks sourceMarks) byOthers(key string, sources []*api.StreamSource) (last uint64) {
+	name, filters := splitKey(key)
+	for other, mark := range marks {
+		otherName, otherFilters := splitKey(other)
+		if other == key || otherName != name {
+			continue
+		}
+		if subject.AnyOverlap(filters, otherFilters) || !slices.ContainsFunc(sources, func(s *api.StreamSource) bool { return sourceKey(s) == other }) {
+			last = max(last, mark.Seq)
 		}
 	}
 	return last
+}
+
+func splitKey(key string) (name string, filters []string) {
+	name, rest, _ := strings.Cut(key, " ")
+	list, _, _ := strings.Cut(rest, " ")
+	return name, strings.Split(list, "\f")
 }
 
 func sourceKey(s *api.StreamSource) string {

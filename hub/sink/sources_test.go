@@ -9,20 +9,26 @@ import (
 )
 
 func TestSourceMarks(t *testing.T) {
-	sources := []*api.StreamSource{{Name: "A", FilterSubject: "x"}, {Name: "A", FilterSubject: "y"}, {Name: "B"}}
+	sources := []*api.StreamSource{{Name: "A", FilterSubject: "x"}, {Name: "A", FilterSubject: "y"}, {Name: "B"}, {Name: "D", FilterSubject: "d.x"}, {Name: "D", FilterSubject: "d.*"}}
 	for name, c := range map[string]struct {
-		values []string // of the header Nats-Stream-Source
+		values []string // of the header Nats-Stream-Source; at "" the sink goes back
 		want   []int    // the indexes of those that follow an event
 	}{
 		"two filters of one origin": {[]string{"A 5 x > x", "A 2 y > y", "B 1 > > z", "A 6 x > x"}, nil},
 		"a restored origin":         {[]string{"B 5 > > z", "B 5 > > z", "B 6 > > z", "B 1 > > z", "B 2 > > z"}, []int{1, 3}},
 		"an edited filter":          {[]string{"B 5 z > z", "B 1 > > z", "B 2 > > z"}, []int{1}},
 		"an edit that goes on":      {[]string{"B 5 z > z", "B 6 > > z"}, nil},
+		"overlapping filters":       {[]string{"D 5 d.x > z", "D 1 d.* > z", "D 2 d.* > z"}, []int{1}},
+		"a restored hub":            {[]string{"B 5 > > z", "", "B 3 > > z"}, nil},
+		"an edit after that":        {[]string{"B 5 z > z", "", "B 1 > > z"}, []int{2}},
 		"no source of the stream":   {[]string{"C 5 > > z", "C 1 > > z", "B 5 > > z", "B 0 > > z", "B x > > z", "B"}, nil},
 	} {
 		b := Batch{Position: Position{State: State{Sources: sourceMarks{}}}}
 		var got []int
 		for i, value := range c.values {
+			if value == "" {
+				b.rewind(0, "", noon)
+			}
 			header := wire.AppendHeader(nil, "Nats-Stream-Source", value)
 			if r := b.Position.State.Sources.advance(header, sources); r != nil {
 				got = append(got, i)

@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 )
@@ -21,6 +22,8 @@ const (
 	heartbeat = 30 * time.Second
 	// linger is the least time for which a row waits for others. It spares a database a commit for each.
 	linger = 50 * time.Millisecond
+	// minPatience is the least time between two files that tight limits of the stream cause.
+	minPatience = time.Second
 )
 
 var (
@@ -44,6 +47,22 @@ func CheckStream(cfg *api.StreamConfig) error {
 		return fmt.Errorf("stream %s keeps only the last message of each subject, so a sink would miss others: raise its max_msgs_per_subject", cfg.Name)
 	case m != nil && filters(m):
 		return fmt.Errorf("stream %s is a mirror with a filter, which skips sequences: give the sink a stream with a filtered source", cfg.Name)
+	}
+	return nil
+}
+
+// checkOrigins refuses a mirror whose origin is, or mirrors, a mirror with a filter. It skips the same sequences.
+func (s *Sink) checkOrigins(cfg *api.StreamConfig) error {
+	seen := map[string]bool{}
+	for cfg != nil && cfg.Mirror != nil && !seen[cfg.Name] {
+		seen[cfg.Name] = true
+		if filters(cfg.Mirror) {
+			return fmt.Errorf("stream %s mirrors %s, a mirror with a filter, which skips sequences: give the sink a stream with a source", s.o.Stream, cfg.Name)
+		}
+		if cfg.Mirror.External != nil {
+			break
+		}
+		cfg = s.o.Config(s.account, cfg.Mirror.Name)
 	}
 	return nil
 }
@@ -74,7 +93,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	if s.displaced.Load() {
 		return errSecondHub
 	}
-	if err := CheckStream(st.SharedConfig()); err != nil {
+	if err := cmp.Or(CheckStream(st.SharedConfig()), s.checkOrigins(st.SharedConfig())); err != nil {
 		return err
 	}
 	if s.o.Cluster != nil {
@@ -82,7 +101,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 			return fmt.Errorf("the cluster is not ready for sinks: %w", err)
 		}
 	}
-	_, _ = st.Epochs() // they must begin even if the destination is down; history handles the error
+	epochs, _ := st.Epochs() // they must begin even if the destination is down; history handles the error
 	w := &writer{Sink: s, stream: st, limits: s.o.Destination.Limits(), changed: lifecycle.NewSignal()}
 	depose := func() {
 		w.deposed.Store(true)
@@ -90,12 +109,28 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	}
 	defer st.WatchRole(depose)()
 	defer st.OnDelete(depose)()
-	defer st.Watch(w.changed.Wake)()
+	defer st.WatchApplied(w.changed.Wake)()
+	if s.unwritten == nil && s.progress.remembered().Committed.IsZero() {
+		// A full stream drops messages while the sink first connects.
+		_ = w.read(&w.pending) // the first step reads again, and handles the error
+		w.leave(command.AppendEpochs(nil, epochs))
+	}
 	err := w.open(ctx)
+	if err != nil {
+		return err
+	}
 	for err == nil {
 		err = w.step(ctx)
 	}
+	w.leave(w.position.State.Epochs)
 	return err
+}
+
+// leave keeps the pending batch for [writer.open].
+func (w *writer) leave(epochs []byte) {
+	if w.pending.through > w.position.Sequence {
+		w.unwritten = &unwritten{w.pending, w.position.Sequence, w.stream.Identity(), epochs}
+	}
 }
 
 func (w *writer) ended() bool { return w.stopped() || !w.leads() }
@@ -147,6 +182,10 @@ func (w *writer) open(ctx context.Context) error {
 	if hasKind(b.Events, Restore) {
 		return errEnded // the next writer opens the destination again; see [Repeats]
 	}
+	if u := w.unwritten; u != nil && u.follows(&w.position, h, w.limits) {
+		w.pending = u.pending
+	}
+	w.unwritten = nil
 	return nil
 }
 
@@ -187,7 +226,7 @@ func (w *writer) step(ctx context.Context) error {
 	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
 	if w.pending.through > w.position.Sequence {
-		due := max(w.limits.Every, linger) - w.sample()
+		due := w.pending.patience(w.limits.Every, w.stream.SharedConfig(), w.stream.State()) - w.sample()
 		if due <= 0 || w.pending.full(w.limits) || w.hasNewGap() {
 			return w.flush(ctx)
 		}
@@ -218,15 +257,17 @@ func (w *writer) announceRecopy(ctx context.Context) error {
 
 // hasNewGap reports whether the check would pass although the writer has found a gap.
 func (w *writer) hasNewGap() bool {
-	return !w.position.State.Before.covers(w.pending.gap) && !hasKind(w.position.recent(w.o.Now()), Gap)
+	_, rest := w.position.State.Before.split(w.pending.gap)
+	return rest.count > 0 && !hasKind(w.position.recent(w.o.Now()), Gap)
 }
 
-// read adds durable messages to p until it is full. After an error it has added none.
+// read adds messages to p until it is full. After an error it has added none. It does not wait for
+// the log's next sync, because limits may remove the messages first.
 func (w *writer) read(p *pending) error {
 	if w.ended() {
 		return errEnded
 	}
-	next, last := *p, w.stream.DurableState().Last
+	next, last := *p, w.stream.State().Last
 	cfg := w.stream.SharedConfig()
 	if err := CheckStream(cfg); err != nil || last <= next.through || next.full(w.limits) {
 		return err
@@ -234,13 +275,23 @@ func (w *writer) read(p *pending) error {
 	if len(cfg.Sources) > 0 {
 		next.sources = p.sources.clone()
 	}
+	for _, src := range cfg.Sources {
+		h := historyOf(src, w.stream.CopyPosition(src).Origin, w.stream.OriginEpochs(src))
+		p.recopy = next.sources.follow(sourceKey(src), h)
+		if p.recopy != nil {
+			return nil
+		}
+	}
 	from := next.through + 1
 	if from == 1 {
 		w.sample()
 		next.through = min(w.progress.remembered().Unused, last)
 	}
-	err := w.stream.View(func(storage.Store, sync.Locker) error {
-		return w.stream.Range(from, func(m storage.Message) bool {
+	err := w.stream.View(func(store storage.Store, _ sync.Locker) error {
+		return store.Range(from, func(m storage.Message) bool {
+			if m.Seq > last {
+				return false
+			}
 			next.add(&m, cfg)
 			return !next.full(w.limits)
 		})
@@ -288,18 +339,25 @@ func (w *writer) flush(ctx context.Context) error {
 }
 
 func (w *writer) commit(ctx context.Context, b *Batch) error {
+	if b.Position.Sequence > w.position.Sequence || len(b.Events) > 0 {
+		// A power cut must not take back what the destination has. A deleted stream cannot sync.
+		if err := w.stream.AwaitDurable(); err != nil && w.leads() {
+			return fmt.Errorf("sync stream %s: %w", w.o.Stream, err)
+		}
+	}
 	b.Position.Time = w.o.Now().UTC()
 	if last := w.stream.DurableState().Last; w.leads() { // a sequence of the next epoch would look like a restore
 		b.Position.State.Last = last
 	}
+	var stored Position
 	err := w.call(ctx, func(ctx context.Context) (err error) {
-		w.position, err = w.o.Destination.Commit(ctx, b)
+		stored, err = w.o.Destination.Commit(ctx, b)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	w.committed = w.o.Now()
+	w.position, w.committed = stored, w.o.Now()
 	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
 		if e.Kind == Gap {

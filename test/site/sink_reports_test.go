@@ -3,6 +3,7 @@ package site_test
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -212,4 +213,114 @@ func TestSinkSkipsWhatASourceCopiesAgain(t *testing.T) {
 			wantCheck(s, hub, "source SHOPS went back from sequence 2 to 0")
 		})
 	}
+}
+
+// Other subjects refill the origin first, so the sequences that the source copies never fall.
+func TestSinkNoticesTheNewHistoryOfAFilteredSource(t *testing.T) {
+	for _, restored := range []bool{false, true} {
+		site.Run(t, 1, func(s *site.Site) {
+			a := newArchive(s)
+			hub := s.Hubs(a.settings("1s"), "hub")[0]
+			js, err := s.Connect(hub).JetStream()
+			s.Must("open the office", err)
+			o := office{js, s}
+			shops := nats.StreamConfig{Name: "SHOPS", Subjects: []string{"office", "pos"}}
+			o.add(shops)
+			o.add(nats.StreamConfig{Name: "SALES", Sources: []*nats.StreamSource{{Name: "SHOPS", FilterSubject: "pos"}}})
+			sell := func(seq string) {
+				header := nats.Header{"Petiole-Edge": {"shop"}, "Petiole-Sequence": {seq}, "Petiole-Time": {"2000-01-01T00:00:00Z"}}
+				_, err := o.PublishMsg(&nats.Msg{Subject: "pos", Header: header, Data: []byte(seq)})
+				s.Must("sell", err)
+			}
+			sell("1")
+			restore := backUpStream(s, s.Connect(hub), "SHOPS")
+			sell("2")
+			a.await("the first sales", map[string]int{"shop1": 1, "shop2": 1})
+			s.Must("delete", o.DeleteStream("SHOPS"))
+			if restored {
+				restore(s.Connect(hub))
+			} else {
+				o.add(shops)
+			}
+			o.publish(5, "0")
+			sell("2")
+			sell("3")
+			a.await("each sale once", map[string]int{"shop1": 1, "shop2": 1, "shop3": 1})
+			wantCheck(s, hub, "source SHOPS went back")
+		})
+	}
+}
+
+// Each stream holds a message for much less time than the log's sync or the sink's file takes.
+func TestSinkWritesBeforeTheStreamForgets(t *testing.T) {
+	for name, x := range map[string]struct {
+		cfg   nats.StreamConfig
+		purge bool
+		wait  time.Duration
+	}{
+		"max_age":   {cfg: nats.StreamConfig{MaxAge: 30 * time.Second, Duplicates: time.Second}, wait: 29 * time.Second},
+		"max_msgs":  {cfg: nats.StreamConfig{MaxMsgs: 6}, wait: 2 * time.Second},
+		"max_bytes": {cfg: nats.StreamConfig{MaxBytes: 1000}, wait: 2 * time.Second},
+		"a purge":   {purge: true, wait: 2 * time.Second},
+	} {
+		site.Run(t, 1, func(s *site.Site) {
+			a, hub := newArchive(s), s.Hubs("", "hub")[0]
+			hub.Stop()
+			hub.Configure(a.settings("1h"), `sync_interval: "2m"`)
+			hub.Start()
+			o := openOffice(s, hub, 1)
+			x.cfg.Name, x.cfg.Subjects = "SALES", []string{"office"}
+			_, err := o.UpdateStream(&x.cfg)
+			s.Must("set the limit", err)
+			time.Sleep(time.Second)
+			o.publish(3, "1")
+			if k := hub.Node().Sinks()[0]; k.Waiting != 3 {
+				t.Errorf("%s: %s", name, k.Summary)
+			}
+			time.Sleep(time.Millisecond)
+			if x.purge {
+				s.Must("purge", o.PurgeStream("SALES"))
+			}
+			time.Sleep(x.wait)
+			if n := len(a.rows()); n != 3 {
+				t.Errorf("%s: %d rows after %v", name, n, x.wait)
+			}
+			hub.Kill()
+			hub.Start()
+			time.Sleep(time.Minute)
+			wantCheck(s, hub, "")
+		})
+	}
+}
+
+func TestSinkKeepsItsBatchThroughErrors(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("10s"), "hub")[0]
+		o := openOffice(s, hub, 1)
+		o.publish(1, "1")
+		a.await("the first row", map[string]int{"1": 1})
+		away := filepath.Join(t.TempDir(), "away")
+		s.Must("unmount", os.Rename(a.dir, away))
+		o.publish(3, "2")
+		time.Sleep(time.Minute)
+		s.Must("purge", o.PurgeStream("SALES"))
+		s.Must("mount", os.Rename(away, a.dir))
+		a.await("the rows that only the sink had", map[string]int{"1": 1, "2": 3})
+		wantCheck(s, hub, "")
+	})
+}
+
+func TestSinkRefusesAMirrorOfAFilteredMirror(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
+		js, err := s.Connect(hub).JetStream()
+		s.Must("open the office", err)
+		o := office{js, s}
+		o.add(nats.StreamConfig{Name: "ALL", Subjects: []string{"a", "b"}})
+		o.add(nats.StreamConfig{Name: "SOME", Mirror: &nats.StreamSource{Name: "ALL", FilterSubject: "a"}})
+		o.add(nats.StreamConfig{Name: "SALES", Mirror: &nats.StreamSource{Name: "SOME"}})
+		time.Sleep(70 * time.Second)
+		wantCheck(s, hub, "mirrors SOME, a mirror with a filter")
+	})
 }

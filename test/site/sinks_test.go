@@ -258,7 +258,6 @@ func TestSinkNamesItsGaps(t *testing.T) {
 		awaitSink(s, hub, "the gap", func(k *fleet.Sink) bool { return k.Missed == 7 })
 
 		o.publish(5, "4") // the sink holds these for its next file, which the stop writes
-		s.Must("purge", o.PurgeStream("SALES"))
 		time.Sleep(10 * time.Minute)
 		awaitSink(s, hub, "the wait", func(k *fleet.Sink) bool { return k.Waiting == 5 && k.Lag >= 600 && !k.Overdue })
 		hub.Stop()
@@ -335,8 +334,30 @@ func TestSecondHubStopsASinkUntilAReload(t *testing.T) {
 	})
 }
 
+// A trial of a backup runs beside its original, with the same sinks.
+func TestRestoredCopyOfARunningHubStopsItsSink(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		o := openOffice(s, hub, 1)
+		o.publish(2, "1")
+		a.await("the first rows", map[string]int{"1": 2})
+		trial := s.Hubs(a.settings("1s"), "trial")[0]
+		restore := backUpStream(s, s.Connect(hub), "SALES")
+		o.publish(3, "2")
+		a.await("the rows after the backup", map[string]int{"1": 2, "2": 3})
+		restore(s.Connect(trial))
+		for i := range 3 {
+			time.Sleep(time.Minute)
+			o.publish(1, "3")
+			a.await("the original's rows", map[string]int{"1": 2, "2": 3, "3": i + 1})
+		}
+		wantCheck(s, trial, "another hub writes there")
+	})
+}
+
 // backUpStream does what `nats stream backup` does. It returns the function that restores the stream.
-func backUpStream(s *site.Site, nc *nats.Conn) (restore func()) {
+func backUpStream(s *site.Site, nc *nats.Conn, name string) (restore func(*nats.Conn)) {
 	request := func(subject string, body []byte) (reply map[string]json.RawMessage) {
 		m, err := nc.Request(subject, body, site.Patience)
 		s.Must(subject, err)
@@ -347,7 +368,7 @@ func backUpStream(s *site.Site, nc *nats.Conn) (restore func()) {
 	}
 	sub, err := nc.SubscribeSync("chunks")
 	s.Must("subscribe", err)
-	about := request("$JS.API.STREAM.SNAPSHOT.SALES", []byte(`{"deliver_subject":"chunks"}`))
+	about := request("$JS.API.STREAM.SNAPSHOT."+name, []byte(`{"deliver_subject":"chunks"}`))
 	var chunks [][]byte
 	for more := true; more; {
 		m, err := sub.NextMsg(site.Patience)
@@ -355,8 +376,9 @@ func backUpStream(s *site.Site, nc *nats.Conn) (restore func()) {
 		_ = m.Respond(nil) // not every chunk wants an answer
 		chunks, more = append(chunks, m.Data), len(m.Data) > 0
 	}
-	return func() {
-		to := request("$JS.API.STREAM.RESTORE.SALES", fmt.Appendf(nil, `{"config":%s,"state":%s}`, about["config"], about["state"]))
+	return func(into *nats.Conn) {
+		nc = into
+		to := request("$JS.API.STREAM.RESTORE."+name, fmt.Appendf(nil, `{"config":%s,"state":%s}`, about["config"], about["state"]))
 		for _, chunk := range chunks {
 			request(strings.Trim(string(to["deliver_subject"]), `"`), chunk)
 		}
@@ -372,14 +394,14 @@ func TestSinkNoticesARestoredStream(t *testing.T) {
 			o := openOffice(s, hubs[0], len(hubs))
 			o.publish(2, "1")
 			a.await("the first rows", map[string]int{"1": 2})
-			restore := backUpStream(s, s.Connect(hubs[0]))
+			restore := backUpStream(s, s.Connect(hubs[0]), "SALES")
 			o.publish(3, "2")
 			a.await("the rows after the backup", map[string]int{"1": 2, "2": 3})
 			for _, m := range hubs {
 				reconfigure(s, m, "")
 			}
 			s.Must("delete", o.DeleteStream("SALES"))
-			restore()
+			restore(s.Connect(hubs[0]))
 			o.publish(4, "3")
 			for _, m := range hubs {
 				reconfigure(s, m, a.settings("1s"))

@@ -198,6 +198,7 @@ func loseMessages(w *world) {
 	w.arrive()
 	w.says(w.node(), "too many connections", table)
 	w.says(w.node(), "no directory", files)
+	w.restart(w.node().More) // the sinks forget the batches that they have read
 	kept := w.sell(100)
 	w.arrive()
 	w.configure(w.hub, jetstream.StreamConfig{Name: stream, MaxMsgs: int64(len(kept))})
