@@ -104,6 +104,7 @@ type Builder struct {
 	time    int64
 	content []byte
 	chainer Chainer
+	plain   uint // the large batches in a row that were not compressed
 
 	brief  bool
 	before batchEnd // end of the previous batch
@@ -183,6 +184,13 @@ func (b *Builder) Counts() (msgs, gaps, missing uint64, bytes int64) {
 	return b.msgs, b.gaps, b.missing, b.raw
 }
 
+// Encrypted or compressed messages do not shrink, and trying takes a tenth of an edge's time. After
+// tryEvery large batches in a row that did not shrink, only one in tryEvery is tried.
+const (
+	largeBatch = MaxPayload / 2 // bytes
+	tryEvery   = 8
+)
+
 // AppendFrames appends the batch as frames, ready to be written.
 func (b *Builder) AppendFrames(dst []byte, compress bool) []byte {
 	if dst, ok := b.appendBrief(dst); ok {
@@ -190,7 +198,16 @@ func (b *Builder) AppendFrames(dst []byte, compress bool) []byte {
 	}
 	b.content = appendBatchHead(b.content[:0], &b.head, b.count)
 	b.content = append(b.content, b.records...)
-	return Append(dst, TypeBatch, b.content, compress)
+	if len(b.content) < largeBatch {
+		return Append(dst, TypeBatch, b.content, compress)
+	}
+	at := len(dst)
+	dst = Append(dst, TypeBatch, b.content, compress && (b.plain < tryEvery || b.plain%tryEvery == 0))
+	b.plain++
+	if len(dst)-at < len(b.content) {
+		b.plain = 0
+	}
+	return dst
 }
 
 func appendBatchHead(c []byte, h *Batch, count uint64) []byte {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"math/rand/v2"
 	"reflect"
 	"strings"
 	"testing"
@@ -15,6 +16,31 @@ import (
 
 	_ "petiole/internal/testkit/seeded"
 )
+
+// A builder pauses compression only after many large batches that did not shrink, and soon resumes it.
+func TestBuilderPausesCompression(t *testing.T) {
+	noise, zeros := make([]byte, largeBatch), make([]byte, largeBatch)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
+	for _, c := range []struct{ noisy, missed int }{{1, 0}, {tryEvery, 0}, {tryEvery + 1, tryEvery - 1}, {100*tryEvery - 1, 1}} {
+		var b Builder
+		shrinks := func(data []byte) bool {
+			b.Reset(1, 1, 1, 1, Chain{})
+			b.Msg(1, "s", nil, data)
+			return len(b.AppendFrames(nil, true)) < len(data)
+		}
+		for range c.noisy {
+			shrinks(noise)
+		}
+		if !shrinks(zeros[:largeBatch/2]) {
+			t.Errorf("after %d batches of noise, a small batch is not compressed", c.noisy)
+		}
+		for i := range 3 * tryEvery {
+			if got := shrinks(zeros); got != (i >= c.missed) {
+				t.Errorf("after %d batches of noise, batch %d is compressed: %v", c.noisy, i, got)
+			}
+		}
+	}
+}
 
 // genBatch draws a batch and its builder.
 func genBatch(t *rapid.T) (*Batch, *Builder) {
