@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"math"
+	"math/bits"
 	"unsafe"
 
 	"petiole/storage"
@@ -104,14 +105,25 @@ func (s sealer) record(seq uint64, c []byte) uint32 {
 	return crc32.Update(crcUint64(uint32(s), seq), castagnoli, c)
 }
 
-// crcUint64 is like crc32.Update with v as eight big-endian bytes, but needs no buffer.
+// crcUint64 is like crc32.Update with v as eight big-endian bytes, but needs no buffer. It uses
+// slicing-by-8, in which no lookup waits for another.
 func crcUint64(crc uint32, v uint64) uint32 {
-	crc = ^crc
-	for shift := 56; shift >= 0; shift -= 8 {
-		crc = castagnoli[byte(crc)^byte(v>>shift)] ^ crc>>8
-	}
-	return ^crc
+	v ^= uint64(bits.ReverseBytes32(^crc)) << 32
+	t := &crcSlices
+	return ^(t[0][byte(v)] ^ t[1][byte(v>>8)] ^ t[2][byte(v>>16)] ^ t[3][byte(v>>24)] ^
+		t[4][byte(v>>32)] ^ t[5][byte(v>>40)] ^ t[6][byte(v>>48)] ^ t[7][byte(v>>56)])
 }
+
+// crcSlices[n] is the CRC table for a byte that n more bytes follow.
+var crcSlices = func() (t [8]crc32.Table) {
+	t[0] = *castagnoli
+	for n := 1; n < len(t); n++ {
+		for b, crc := range &t[n-1] {
+			t[n][b] = castagnoli[byte(crc)] ^ crc>>8
+		}
+	}
+	return t
+}()
 
 // decodeRecord parses and verifies the record at the start of v, in a chunk with the given base,
 // and returns its length. The message's header, data and subject alias v, which must not change
