@@ -84,7 +84,7 @@ type writer struct {
 func (ds *diskStore) newWriter(f memtable.Frozen, compress func() bool) *writer {
 	w := &writer{ds: ds, f: f, st: f.State(), cur: f.Cursor()}
 	w.b = chunkBuilder{seal: ds.msgs, max: ds.chunkBytes()}
-	w.m, w.more = w.cur.Next()
+	w.more = w.cur.Next(&w.m)
 	w.compress = w.more && compress != nil && compress()
 	return w
 }
@@ -181,7 +181,7 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 			w.b.reset(base)
 		}
 		w.b.add(&w.m)
-		w.m, w.more = w.cur.Next()
+		w.more = w.cur.Next(&w.m)
 	}
 	if w.b.n > 0 {
 		return put()
@@ -224,7 +224,7 @@ func (w *writer) fillUp(tx *bbolt.Tx, ck chunk) error {
 	had := w.b.n
 	for w.more && w.b.fits(w.m.Seq, recordSize(&w.m)) {
 		w.b.add(&w.m)
-		w.m, w.more = w.cur.Next()
+		w.more = w.cur.Next(&w.m)
 	}
 	if w.b.n == had {
 		return nil

@@ -29,7 +29,7 @@ func (w *writer) addCompressed(b *bbolt.Bucket) error {
 		if err := p.add(&w.m); err != nil {
 			return err
 		}
-		w.m, w.more = w.cur.Next()
+		w.more = w.cur.Next(&w.m)
 	}
 	return p.flush()
 }

@@ -126,14 +126,15 @@ var crcSlices = func() (t [8]crc32.Table) {
 }()
 
 // decodeRecord parses and verifies the record at the start of v, in a chunk with the given base,
-// and returns its length. The message's header, data and subject alias v, which must not change
-// afterwards. For a damaged record, all fields of the message are unreliable, including Seq.
-func decodeRecord(s sealer, base uint64, v []byte) (m storage.Message, size int, err error) {
-	size, err = parseRecord(&m, base, v)
+// and returns its length. It fills in m, which must be empty. The message's header, data and subject
+// alias v, which must not change afterwards. For a damaged record, all fields of the message are
+// unreliable, including Seq.
+func decodeRecord(m *storage.Message, s sealer, base uint64, v []byte) (size int, err error) {
+	size, err = parseRecord(m, base, v)
 	if err == nil && binary.LittleEndian.Uint32(v) != s.record(m.Seq, v[6:size]) {
 		err = errChecksum
 	}
-	return m, size, err
+	return size, err
 }
 
 // parseRecord is like decodeRecord, but does not verify the checksum.
@@ -369,13 +370,9 @@ func (c *chunk) find(seq uint64) (int, bool) {
 
 // message decodes entry i. The message aliases the chunk. An error means that the message is
 // damaged.
-func (c *chunk) message(s sealer, i int) (storage.Message, error) {
-	rec := c.record(i)
-	m, size, err := decodeRecord(s, c.base, rec)
-	if err == nil && (size != len(rec) || m.Seq != c.seq(i)) {
-		err = errLayout
-	}
-	m.Seq = c.seq(i)
+func (c *chunk) message(s sealer, i int) (m storage.Message, err error) {
+	r := c.raw(i)
+	err = r.decode(&m, s)
 	return m, err
 }
 

@@ -238,15 +238,16 @@ func FuzzChunk(f *testing.F) {
 		}
 		rec := bytes.Clone(v)
 		if len(rec) >= recordFixed {
-			if _, size, err := decodeRecord(chunkSeal, 1, rec); err != nil && size > 0 {
+			if size, err := decodeRecord(new(storage.Message), chunkSeal, 1, rec); err != nil && size > 0 {
 				seq := 1 + uint64(binary.LittleEndian.Uint16(rec[4:]))
 				binary.LittleEndian.PutUint32(rec, chunkSeal.record(seq, rec[6:size]))
-				m, size, err := decodeRecord(chunkSeal, 1, rec)
+				var m, again storage.Message
+				size, err := decodeRecord(&m, chunkSeal, 1, rec)
 				if err != nil {
 					t.Fatal(err)
 				}
 				check(m, rec[:size])
-				again, _, err := decodeRecord(chunkSeal, 1, appendRecord(nil, chunkSeal, 1, &m))
+				_, err = decodeRecord(&again, chunkSeal, 1, appendRecord(nil, chunkSeal, 1, &m))
 				if err != nil || !sameMessage(again, m) {
 					t.Fatalf("%+v became %+v, %v", m, again, err)
 				}

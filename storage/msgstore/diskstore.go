@@ -168,10 +168,21 @@ type rawRecord struct {
 // whole reports whether the length fields in the record agree with the record's size in the chunk's
 // table. The table has its own checksum, so lengths that agree with it are correct even if the rest
 // of the record is damaged.
-func (r rawRecord) whole() bool {
+func (r *rawRecord) whole() bool {
 	var m storage.Message
 	size, err := parseRecord(&m, r.base, r.rec)
 	return err == nil && size == len(r.rec)
+}
+
+// decode verifies the record and fills in m, which must be empty. The message aliases the record. If
+// the record is damaged, m has the right sequence, and whichever other fields can be parsed.
+func (r *rawRecord) decode(m *storage.Message, s sealer) error {
+	size, err := decodeRecord(m, s, r.base, r.rec)
+	if err == nil && (size != len(r.rec) || m.Seq != r.seq) {
+		err = errLayout
+	}
+	m.Seq = r.seq
+	return err
 }
 
 // rawRecords holds undecoded message records. They point into bbolt's memory map until copyOut is
@@ -326,15 +337,16 @@ func (ds *diskStore) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, o
 	return to, nil
 }
 
-func (ds *diskStore) decode(r rawRecord) (storage.Message, error) {
-	m, size, err := decodeRecord(ds.msgs, r.base, r.rec)
-	if err == nil && (size != len(r.rec) || m.Seq != r.seq) {
-		err = errLayout
+// decode appends the records' messages to dst. It stops at a damaged record, and returns its error.
+func (ds *diskStore) decode(dst []storage.Message, rs []rawRecord) ([]storage.Message, error) {
+	had := len(dst)
+	dst = append(dst, make([]storage.Message, len(rs))...)
+	for i := range rs {
+		if err := rs[i].decode(&dst[had+i], ds.msgs); err != nil {
+			return slices.Delete(dst, had+i, len(dst)), ds.corrupt(rs[i].seq, err)
+		}
 	}
-	if m.Seq = r.seq; err != nil {
-		return m, ds.corrupt(r.seq, err)
-	}
-	return m, nil
+	return dst, nil
 }
 
 // Run implements memtable.DiskStore.
@@ -345,21 +357,15 @@ func (ds *diskStore) Run(from, to uint64, max, maxBytes int, dst []storage.Messa
 	if err != nil {
 		return dst, 0, fmt.Errorf("read %s: %w", ds.path, err)
 	}
-	if dst == nil {
-		dst = make([]storage.Message, 0, len(out.rs))
+	msgs, err := ds.decode(dst, out.rs)
+	switch intact := len(msgs) - len(dst); {
+	case err == nil:
+		return msgs, through, nil
+	case intact == 0:
+		return msgs, 0, err
+	default:
+		return msgs, out.rs[intact].seq - 1, nil
 	}
-	for i, r := range out.rs {
-		m, err := ds.decode(r)
-		switch {
-		case err == nil:
-			dst = append(dst, m)
-		case i == 0:
-			return dst, 0, err
-		default:
-			return dst, r.seq - 1, nil
-		}
-	}
-	return dst, through, nil
 }
 
 // Fetch implements memtable.DiskStore.
@@ -404,16 +410,9 @@ func (ds *diskStore) Fetch(seqs []uint64, maxBytes int) ([]storage.Message, erro
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", ds.path, err)
 	}
-	msgs := make([]storage.Message, 0, len(out.rs))
-	for _, r := range out.rs {
-		m, err := ds.decode(r)
-		if err != nil {
-			if len(msgs) == 0 {
-				return nil, err
-			}
-			break
-		}
-		msgs = append(msgs, m)
+	msgs, err := ds.decode(nil, out.rs)
+	if len(msgs) == 0 {
+		return nil, err
 	}
 	return msgs, nil
 }
@@ -432,7 +431,11 @@ func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]mem
 	had := len(dst)
 	subjects := 0
 	for _, r := range out.rs {
-		m, err := ds.decode(r) // a damaged record still yields whichever fields can be parsed
+		var m storage.Message
+		err := r.decode(&m, ds.msgs)
+		if err != nil {
+			err = ds.corrupt(r.seq, err)
+		}
 		size := m.Size()
 		if err != nil && !r.whole() {
 			size = 0

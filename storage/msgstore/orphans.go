@@ -50,7 +50,8 @@ func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64
 		end = chunkHeader + chunkEntry + 1 // a chunk this large holds a single message, whose record has a fixed position
 	}
 	for at := chunkHeader + chunkEntry; at < end; at++ {
-		m, size, err := decodeRecord(seal, 0, v[at:])
+		var m storage.Message
+		size, err := decodeRecord(&m, seal, 0, v[at:])
 		if !errors.Is(err, errChecksum) {
 			continue // the bytes at this offset do not parse as a record
 		}
@@ -60,7 +61,7 @@ func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64
 				if *left -= size; *left < 0 {
 					return 0, false
 				}
-				if _, _, err := decodeRecord(seal, seq-delta, v[at:at+size]); err == nil {
+				if _, err := decodeRecord(new(storage.Message), seal, seq-delta, v[at:at+size]); err == nil {
 					return seq - delta, true
 				}
 			}

@@ -195,13 +195,9 @@ func (sh *sender) readEnd(tx *bbolt.Tx, spans []memtable.Span) error {
 // limits.
 func (sh *sender) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
-	msgs := make([]storage.Message, 0, len(sh.records.rs))
-	for _, r := range sh.records.rs {
-		m, err := sh.ds.decode(r)
-		if err != nil {
-			return err
-		}
-		msgs = append(msgs, m)
+	msgs, err := sh.ds.decode(nil, sh.records.rs)
+	if err != nil {
+		return err
 	}
 	sh.shipped += uint64(len(msgs))
 	if n := sort.Search(len(msgs), func(i int) bool { return msgs[i].Seq > sh.base }); n > 0 {

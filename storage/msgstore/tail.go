@@ -121,7 +121,7 @@ func (w *writer) addLarge(b *bbolt.Bucket, size int) error {
 		return err
 	}
 	next := w.m.Seq + 1
-	w.m, w.more = w.cur.Next()
+	w.more = w.cur.Next(&w.m)
 	if len(v) < tailBytes {
 		return nil
 	}

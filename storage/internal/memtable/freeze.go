@@ -85,8 +85,8 @@ type Cursor struct {
 // Cursor returns a cursor positioned before the first message to add.
 func (f Frozen) Cursor() Cursor { return Cursor{s: f.s} }
 
-// Next returns the next message; false if there is none.
-func (c *Cursor) Next() (m storage.Message, ok bool) {
+// Next sets m to the next message, and reports whether there is one.
+func (c *Cursor) Next(m *storage.Message) bool {
 	for ; c.i < len(c.s.chunks); c.i, c.j = c.i+1, 0 {
 		r := c.s.chunks[c.i]
 		if r.c == nil {
@@ -96,11 +96,13 @@ func (c *Cursor) Next() (m storage.Message, ok bool) {
 			j := c.j
 			c.j++
 			if sl := &r.c.slots[j]; sl.subj != nil {
-				return sl.message(r.seq(j)), true
+				m.Seq, m.Time, m.Subject, m.Header, m.Data = r.seq(j), sl.time, sl.subj.name, sl.header, sl.data
+				return true
 			}
 		}
 	}
-	return m, false
+	*m = storage.Message{}
+	return false
 }
 
 // Added returns the sequences to add, grouped by subject. The i-th subject that Subjects reports

@@ -215,10 +215,10 @@ func (t *Table) Append(m storage.Message) (uint64, error) {
 	if len(m.Subject) == 0 || len(m.Subject) > storage.MaxSubject {
 		return 0, fmt.Errorf("store message: the subject has %d bytes, but must have 1 to %d", len(m.Subject), storage.MaxSubject)
 	}
-	return t.append(m)
+	return t.append(&m)
 }
 
-func (t *Table) append(m storage.Message) (uint64, error) {
+func (t *Table) append(m *storage.Message) (uint64, error) {
 	s, err := t.lookup(m.Subject)
 	if err != nil {
 		return 0, err

@@ -435,16 +435,17 @@ func (t *Table) lastOf(s *subj, upto, floor uint64) (uint64, error) {
 	return 0, nil
 }
 
-var rangeBuffers = sync.Pool{New: func() any { return new([rangeChunk]storage.Message) }}
+var rangeBuffers = sync.Pool{New: func() any { return new([]storage.Message) }}
 
 // Range calls fn for messages in order; see storage.Store.
 func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
-	first := rangeBuffers.Get().(*[rangeChunk]storage.Message)
+	pooled := rangeBuffers.Get().(*[]storage.Message)
+	buf, used := *pooled, 0
 	defer func() {
-		clear(first[:])
-		rangeBuffers.Put(first)
+		clear(buf[:used]) // the pool must keep no message alive
+		*pooled = buf
+		rangeBuffers.Put(pooled)
 	}()
-	buf := first[:0]
 	// Most callers stop early, so reads from the disk store start small and double.
 	for n := rangeChunk; ; n = min(2*n, rangeMax) {
 		t.mu.RLock()
@@ -469,6 +470,7 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 		t.mu.RUnlock()
 		switch {
 		case len(buf) > 0:
+			used = max(used, len(buf))
 		case !ok:
 			return nil
 		case e >= end:
@@ -476,7 +478,9 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 		default:
 			var through uint64
 			var err error
-			if buf, through, err = t.disk.Run(e, end-1, n, rangeBytes, buf); err != nil {
+			buf, through, err = t.disk.Run(e, end-1, n, rangeBytes, buf)
+			used = max(used, len(buf))
+			if err != nil {
 				t.mu.RLock()
 				still := t.exists(e)
 				t.mu.RUnlock()
@@ -486,16 +490,17 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 				seq = e + 1
 				continue
 			}
-			if buf, seq, err = t.keepExisting(buf, e, min(through, end-1)); err != nil {
+			kept, next, err := t.keepExisting(buf, e, min(through, end-1))
+			if err != nil {
 				return err
 			}
+			buf, seq = kept, next
 		}
 		for i := range buf {
 			if !fn(buf[i]) {
 				return nil
 			}
 		}
-		clear(buf)
 	}
 }
 
