@@ -100,9 +100,7 @@ type export struct {
 // Ingest implements transfer.Target. It ignores its context argument, and uses the context that was
 // passed to Sink.Open.
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
-	in := command.NewIngest()
-	defer in.Release()
-	x.fill(in, b)
+	in := x.commandOf(b)
 	x.onlySummaries = b.OnlySummaries
 	if x.firstRewritten(in.Msgs) >= 0 {
 		return x.writeRewritten(*in, done)
@@ -123,11 +121,11 @@ func sizeOf(in *command.Ingest) int64 {
 	return size
 }
 
-// fill builds the command that stores a batch.
-func (x *export) fill(in *command.Ingest, b *frame.Batch) {
-	*in = command.Ingest{
+// commandOf returns the command that stores a batch. The two share their list of messages.
+func (x *export) commandOf(b *frame.Batch) *command.Ingest {
+	in := &command.Ingest{
 		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
-		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Annotation: x.annotation,
+		PrevChain: b.Prev, Chain: b.Chain, Msgs: b.Msgs, Annotation: x.annotation,
 	}
 	for _, g := range b.Gaps {
 		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})
@@ -140,6 +138,6 @@ func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 			x.log.Warn("the clock of an edge is ahead of the hub's: its messages get the hub's time; set the clocks",
 				"edge", x.req.Edge, "name", x.req.Name, "stream", x.req.label(), "message_time", time.Unix(0, m.Time).UTC())
 		}
-		in.Msgs = append(in.Msgs, command.IngestMsg{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
 	}
+	return in
 }

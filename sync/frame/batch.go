@@ -300,20 +300,17 @@ func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (m
 			chain = d.chainer.Gap(chain, g)
 			b.Gaps = append(b.Gaps, g)
 		case kind == recordMsg:
-			m := Msg{Seq: seq + 1}
 			time += in.Int()
-			m.Time = time
 			if s := readBytes(in); len(s) > 0 {
 				subject = d.subject(s)
 			}
-			m.Subject = subject
-			m.Header, m.Data = readBytes(in), readBytes(in)
+			header, data := readBytes(in), readBytes(in)
 			if in.Failed() || subject == "" || seq == through {
 				return 0, fmt.Errorf("message in batch: %w", ErrMalformed)
 			}
 			seq++
-			chain = d.chainer.Msg(chain, seq, m.Subject, m.Header, m.Data)
-			b.Msgs = append(b.Msgs, m)
+			chain = d.chainer.Msg(chain, seq, subject, header, data)
+			b.Msgs = append(b.Msgs, Msg{seq, time, subject, header, data})
 		default:
 			return 0, fmt.Errorf("record kind %d in batch: %w", kind, ErrMalformed)
 		}

@@ -37,7 +37,7 @@ type Target interface {
 	//
 	// If Ingest returns nil, the target calls done exactly once, in batch order, after the batch is
 	// durably applied or has failed. done does not block. The batch and the memory that it aliases
-	// are valid only until Ingest returns.
+	// are valid only until Ingest returns, and Ingest may change its messages.
 	Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error
 	// Close ends the export's use of the target. The target still calls done for batches in flight.
 	Close()

@@ -105,14 +105,8 @@ type Gap struct {
 	Reason      uint8
 }
 
-// IngestMsg is one exported message.
-type IngestMsg struct {
-	Seq     uint64 // sequence in the edge's stream
-	Time    int64  // when the edge stored the message, Unix nanoseconds
-	Subject string
-	Header  []byte // aliases the record after Decode
-	Data    []byte // aliases the record after Decode
-}
+// IngestMsg is one exported message. After Decode, its header and data alias the record.
+type IngestMsg = frame.Msg
 
 // Position records how far the hub has stored an edge's stream.
 type Position struct {

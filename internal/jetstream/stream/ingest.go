@@ -72,9 +72,10 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			next.History = append(next.History, pos.History[max(0, len(pos.History)-command.HistorySize+1):]...)
 		}
 	}
+	annotates := c.Annotation != command.Annotation{}
 	for i := range c.Msgs {
 		msg := &c.Msgs[i]
-		if c.Annotation != (command.Annotation{}) {
+		if annotates {
 			msg = new(c.Annotation.Apply(msg))
 		}
 		stored, err := m.ingestMsg(c, msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
@@ -128,7 +129,9 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 // size as the edge sent it, so that the subject prefix and headers that the hub adds never make a
 // message too large.
 func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
-	p := prepared{msg: storage.Message{Time: max(c.Arrival.Timestamp(in.Time), m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
+	var p prepared // a literal would be built elsewhere, and then copied
+	p.msg.Time = max(c.Arrival.Timestamp(in.Time), m.lastTime)
+	p.msg.Subject, p.msg.Header, p.msg.Data = in.Subject, in.Header, in.Data
 	if !m.firstRules() {
 		if m.cfg.MaxMsgSize >= 0 && sent > int(m.cfg.MaxMsgSize) {
 			return false, nil
