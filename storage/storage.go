@@ -169,6 +169,9 @@ type Store interface {
 	// Range calls fn for the messages from seq on, in order, until fn returns false or no message
 	// is left. It reads ahead, so it is the fastest way to read many messages.
 	Range(seq uint64, fn func(Message) bool) error
+	// Scan is like Range, but a message's subject, header and data are valid only until fn returns.
+	// It reuses their memory, so a long read leaves no garbage.
+	Scan(seq uint64, fn func(Message) bool) error
 	// Subject returns the summary of one literal subject.
 	Subject(subject string) (SubjectState, bool)
 	// Subjects calls fn for every subject that matches pattern (all if

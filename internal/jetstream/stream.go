@@ -195,11 +195,20 @@ func (s *Stream) Sync() error {
 // Range calls fn for each message in order, from the sequence from through DurableState().Last. It
 // stops early if fn returns false.
 func (s *Stream) Range(from uint64, fn func(storage.Message) bool) error {
+	return s.readDurable(storage.Store.Range, from, fn)
+}
+
+// Scan is like Range, but a message's subject, header and data are valid only until fn returns.
+func (s *Stream) Scan(from uint64, fn func(storage.Message) bool) error {
+	return s.readDurable(storage.Store.Scan, from, fn)
+}
+
+func (s *Stream) readDurable(read func(storage.Store, uint64, func(storage.Message) bool) error, from uint64, fn func(storage.Message) bool) error {
 	last := s.DurableState().Last
 	if from > last {
 		return nil
 	}
-	return s.replica.Store.Range(from, func(m storage.Message) bool { return m.Seq <= last && fn(m) })
+	return read(s.replica.Store, from, func(m storage.Message) bool { return m.Seq <= last && fn(m) })
 }
 
 // Lost returns the ranges of sequences that are known to be lost to damage, in ascending order. It

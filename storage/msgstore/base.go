@@ -48,7 +48,7 @@ func (b *FileBase) State() storage.State { return b.st }
 // Range calls fn for the messages from seq on. It may include deleted ones and omit damaged ones.
 func (b *FileBase) Range(seq uint64, fn func(storage.Message) bool) error {
 	for n := 4; seq <= b.st.Last; n = min(2*n, shipMessages) {
-		msgs, through, err := b.ds.Run(seq, b.st.Last, n, frameBytes, nil)
+		msgs, through, err := b.ds.Run(seq, b.st.Last, n, frameBytes, nil, nil)
 		if err != nil || through < seq {
 			return err
 		}

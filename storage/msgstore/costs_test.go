@@ -27,6 +27,25 @@ func TestRangeReadsLittleAhead(t *testing.T) {
 	}
 }
 
+// Scan reuses the messages' memory from one read to the next, and Range does not.
+func TestScanReusesMemory(t *testing.T) {
+	const size, n = 200, 20_000
+	s := openFast(t, t.TempDir())
+	fillMessages(t, s, n, size, "a")
+	checkpoint(t, s, 1)
+	var kept []storage.Message
+	noError(t, s.Range(1, func(m storage.Message) bool { kept = append(kept, m); return true }))
+	places, seen := map[*byte]bool{}, 0
+	noError(t, s.Scan(1, func(m storage.Message) bool {
+		places[&m.Data[0]] = true
+		seen++
+		return sameMessage(m, kept[m.Seq-1])
+	}))
+	if seen != n || len(places) > n/2 {
+		t.Errorf("Scan returned %d of %d messages, at %d addresses", seen, n, len(places))
+	}
+}
+
 // Subjects that change while a checkpoint is pending count towards TableBytes, and are not evicted
 // from memory. They stop counting when their messages are removed.
 func TestSubjectsDuringCheckpoint(t *testing.T) {

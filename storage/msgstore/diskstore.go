@@ -202,9 +202,12 @@ func (r *rawRecords) full(max, maxBytes, size int) bool {
 	return len(r.rs) > 0 && (len(r.rs) >= max || r.total+size > maxBytes)
 }
 
-// copyOut copies the records out of the memory map into one buffer.
-func (r *rawRecords) copyOut() {
-	buf := make([]byte, 0, r.total)
+// copyOut copies the records out of the memory map into buf, or into a new buffer if they do not fit.
+func (r *rawRecords) copyOut(buf []byte) {
+	buf = buf[:0]
+	if cap(buf) < r.total {
+		buf = make([]byte, 0, r.total)
+	}
 	for i := range r.rs {
 		n := len(buf)
 		buf = append(buf, r.rs[i].rec...)
@@ -274,12 +277,12 @@ func (ds *diskStore) prefetch(v []byte) {
 }
 
 // read copies the records of the messages in [from, to] from the file into out. It stops at max
-// records or maxBytes bytes, but copies the first record whatever its size.
-func (ds *diskStore) read(from, to uint64, max, maxBytes int, out *rawRecords) (through uint64, err error) {
+// records or maxBytes bytes, but copies the first record whatever its size. It uses buf if they fit.
+func (ds *diskStore) read(from, to uint64, max, maxBytes int, out *rawRecords, buf []byte) (through uint64, err error) {
 	err = ds.view(func(tx *bbolt.Tx) error {
 		out.rs, out.total = out.rs[:0], 0
 		if through, err = ds.collect(tx, from, to, max, maxBytes, out); err == nil {
-			out.copyOut()
+			out.copyOut(buf)
 		}
 		return err
 	})
@@ -350,10 +353,10 @@ func (ds *diskStore) decode(dst []storage.Message, rs []rawRecord) ([]storage.Me
 }
 
 // Run implements memtable.DiskStore.
-func (ds *diskStore) Run(from, to uint64, max, maxBytes int, dst []storage.Message) ([]storage.Message, uint64, error) {
+func (ds *diskStore) Run(from, to uint64, max, maxBytes int, dst []storage.Message, buf []byte) ([]storage.Message, uint64, error) {
 	out := rawRecordsPool.Get().(*rawRecords)
 	defer out.release()
-	through, err := ds.read(from, to, max, maxBytes, out)
+	through, err := ds.read(from, to, max, maxBytes, out, buf)
 	if err != nil {
 		return dst, 0, fmt.Errorf("read %s: %w", ds.path, err)
 	}
@@ -404,7 +407,7 @@ func (ds *diskStore) Fetch(seqs []uint64, maxBytes int) ([]storage.Message, erro
 				break
 			}
 		}
-		out.copyOut()
+		out.copyOut(nil)
 		return nil
 	})
 	if err != nil {
@@ -424,7 +427,7 @@ const metaBytes = 256 << 10
 func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]memtable.Meta, uint64, error) {
 	out := rawRecordsPool.Get().(*rawRecords)
 	defer out.release()
-	through, err := ds.read(from, to, max, metaBytes, out)
+	through, err := ds.read(from, to, max, metaBytes, out, nil)
 	if err != nil {
 		return dst, 0, fmt.Errorf("read %s: %w", ds.path, err)
 	}

@@ -146,7 +146,7 @@ func (sh *sender) read(tx *bbolt.Tx) error {
 		}
 		sh.records.add(ck.base, sh.next, ck.record(i))
 	}
-	sh.records.copyOut()
+	sh.records.copyOut(nil)
 	if sh.next <= st.Last {
 		return nil
 	}

@@ -285,16 +285,20 @@ func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, 
 	}
 	i, _ := n.find(seq)
 	rest := n.msgs[i:]
-	i = 0
-	if err := s.Range(seq, func(m storage.Message) bool {
-		if i >= len(rest) || !equal(m, rest[i]) {
-			t.Fatalf("Range(%d): message %d is %s", seq, i, show(m))
+	read := func(name string, each func(uint64, func(storage.Message) bool) error) {
+		i := 0
+		if err := each(seq, func(m storage.Message) bool {
+			if i >= len(rest) || !equal(m, rest[i]) {
+				t.Fatalf("%s(%d): message %d is %s", name, seq, i, show(m))
+			}
+			i++
+			return i < 5
+		}); err != nil || i != min(5, len(rest)) {
+			t.Fatalf("%s(%d): %d messages, %v", name, seq, i, err)
 		}
-		i++
-		return i < 5
-	}); err != nil || i != min(5, len(rest)) {
-		t.Fatalf("Range(%d): %d messages, %v", seq, i, err)
 	}
+	read("Range", s.Range)
+	read("Scan", s.Scan)
 }
 
 func (n *naive) checkNthLast(t tb, s storage.Store, pattern string, nth uint64) {

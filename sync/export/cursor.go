@@ -2,6 +2,7 @@ package export
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 
 	"petiole/internal/subject"
@@ -176,7 +177,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			return false
 		}
 		if c.literal && !subject.ValidLiteral(m.Subject) {
-			failed = &SubjectError{Seq: m.Seq, Subject: m.Subject}
+			failed = &SubjectError{Seq: m.Seq, Subject: strings.Clone(m.Subject)}
 			return false
 		}
 		_, _, _, have := c.b.Counts()
@@ -199,7 +200,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		}
 		return true
 	}
-	err := c.src.Range(max(c.next, c.filter.through+1), each)
+	err := c.scan(max(c.next, c.filter.through+1), each)
 	suspect := uint64(0)
 	for err != nil && failed == nil && !full {
 		seq, ok := storage.Damaged(err)
@@ -226,7 +227,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		} else {
 			suspect = seq
 		}
-		err = c.src.Range(seq, each)
+		err = c.scan(seq, each)
 	}
 	if err == nil && failed == nil && !full {
 		c.end(st.Last, st.First)
@@ -246,6 +247,14 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		return out, fmt.Errorf("read stream from %d: %w", c.next, err)
 	}
 	return out, nil
+}
+
+// scan reads the source. fn must keep no part of a message.
+func (c *Cursor) scan(from uint64, fn func(storage.Message) bool) error {
+	if s, ok := c.src.(Scanner); ok {
+		return s.Scan(from, fn)
+	}
+	return c.src.Range(from, fn)
 }
 
 // gap adds the sequences up to last to the batch as missing. first is the stream's first sequence;

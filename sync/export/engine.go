@@ -21,6 +21,7 @@ var (
 	_ Repairer = engine{}
 	_ Keeper   = engine{}
 	_ importer = engine{}
+	_ Scanner  = (*jetstream.Stream)(nil)
 )
 
 func (s engine) Stream(account, name string) (Source, bool) {

@@ -53,6 +53,12 @@ type Syncer interface {
 	Sync() error
 }
 
+// Scanner is a Source that can read without allocating memory for the messages.
+type Scanner interface {
+	// Scan is like Range, but a message's subject, header and data are valid only until fn returns.
+	Scan(from uint64, fn func(storage.Message) bool) error
+}
+
 // LossReporter is a Source that knows which messages it has lost to damage. The cursor reports that
 // cause to the hub.
 type LossReporter interface {

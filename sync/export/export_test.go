@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"unsafe"
 
 	"pgregory.net/rapid"
 
@@ -49,6 +50,20 @@ func (f *fake) Range(from uint64, fn func(storage.Message) bool) error {
 		}
 	}
 	return nil
+}
+
+// Scan overwrites each message once fn has returned.
+func (f *fake) Scan(from uint64, fn func(storage.Message) bool) error {
+	var subject []byte
+	return f.Range(from, func(m storage.Message) bool {
+		subject = append(subject[:0], m.Subject...)
+		m.Subject, m.Header, m.Data = unsafe.String(&subject[0], len(subject)), bytes.Clone(m.Header), bytes.Clone(m.Data)
+		more := fn(m)
+		clear(subject)
+		clear(m.Header)
+		clear(m.Data)
+		return more
+	})
 }
 
 func (f *fake) Watch(func()) func() { return func() {} }
@@ -504,6 +519,27 @@ func TestCursorRefusesTooLarge(t *testing.T) {
 	}
 }
 
+func TestCursorKeepsNoSubject(t *testing.T) {
+	src, want := newFake(), []string{"a", "b", "b", "a"}
+	for _, subject := range want {
+		src.add(10)
+		m := src.msgs[src.last]
+		m.Subject = subject
+		src.msgs[src.last] = m
+	}
+	bs, err := NewCursor(src, 1, &Decision{State: State{Incarnation: 1, Base: 1}, Next: 1}, false, 0).Read(nil, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, m := range decode(t, bs)[0].Msgs {
+		got = append(got, m.Subject)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("subjects %q, want %q", got, want)
+	}
+}
+
 func TestCursorRefusesWildcards(t *testing.T) {
 	src := newFake()
 	for range 3 {
@@ -517,7 +553,7 @@ func TestCursorRefusesWildcards(t *testing.T) {
 	c.SetLiteral(true)
 	bs, err := c.Read(nil, 1<<20)
 	var bad *SubjectError
-	if !errors.As(err, &bad) || bad.Seq != 2 || len(bs) != 1 || bs[0].End.Through != 1 {
+	if !errors.As(err, &bad) || bad.Seq != 2 || bad.Subject != m.Subject || len(bs) != 1 || bs[0].End.Through != 1 {
 		t.Fatalf("%d batches, %v", len(bs), err)
 	}
 	c.SetLiteral(false)

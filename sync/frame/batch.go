@@ -100,7 +100,7 @@ type Builder struct {
 	gaps    uint64
 	missing uint64
 	raw     int64
-	subject string
+	subject []byte // of the previous message
 	time    int64
 	content []byte
 	chainer Chainer
@@ -120,7 +120,7 @@ func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chai
 	}
 	b.records = b.records[:0]
 	b.count, b.msgs, b.gaps, b.missing, b.raw = 0, 0, 0, 0, 0
-	b.subject, b.time = "", 0
+	b.subject, b.time = b.subject[:0], 0
 }
 
 // Empty reports whether nothing has been added.
@@ -137,17 +137,18 @@ func (b *Builder) Msg(time int64, subject string, header, data []byte) {
 	seq := b.head.Through + 1
 	r := append(b.records, recordMsg)
 	r = binary.AppendVarint(r, time-b.time)
-	if subject == b.subject {
+	if subject == string(b.subject) {
 		r = append(r, 0)
 	} else {
 		r = binary.AppendUvarint(r, uint64(len(subject)))
 		r = append(r, subject...)
+		b.subject = append(b.subject[:0], subject...)
 	}
 	r = binary.AppendUvarint(r, uint64(len(header)))
 	r = append(r, header...)
 	r = binary.AppendUvarint(r, uint64(len(data)))
 	b.records = append(r, data...)
-	b.time, b.subject = time, subject
+	b.time = time
 	b.head.Chain = b.chainer.Msg(b.head.Chain, seq, subject, header, data)
 	b.head.Through = seq
 	b.count++

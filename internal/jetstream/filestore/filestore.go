@@ -324,6 +324,11 @@ func (f *Store) Range(seq uint64, fn func(storage.Message) bool) error {
 	return f.With(func(st Backing) error { return st.Range(seq, fn) })
 }
 
+// Scan implements storage.Store.
+func (f *Store) Scan(seq uint64, fn func(storage.Message) bool) error {
+	return f.With(func(st Backing) error { return st.Scan(seq, fn) })
+}
+
 // Subject implements storage.Store.
 func (f *Store) Subject(subject string) (s storage.SubjectState, ok bool) {
 	st, err := f.Acquire()

@@ -45,8 +45,8 @@ type DiskStore interface {
 	// Run appends to dst the stored messages in [from, to], in ascending order. It returns at least
 	// one, and stops at about max messages or maxBytes bytes. The result is complete up to the
 	// returned sequence, through. A damaged message ends the result, or is returned as the error if
-	// it is the first.
-	Run(from, to uint64, max, maxBytes int, dst []storage.Message) (msgs []storage.Message, through uint64, err error)
+	// it is the first. The messages' contents overwrite buf if they fit into its capacity.
+	Run(from, to uint64, max, maxBytes int, dst []storage.Message, buf []byte) (msgs []storage.Message, through uint64, err error)
 	// Fetch returns the stored messages among the ascending seqs, as many as fit maxBytes but at
 	// least one. A damaged message ends the result, or is returned as the error if it is the first.
 	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)

@@ -50,7 +50,7 @@ func (t *Table) Load(seq uint64) (storage.Message, error) {
 			return r.msgs[i], nil
 		}
 	}
-	msgs, _, err := t.disk.Run(seq, seq, 1, 0, nil)
+	msgs, _, err := t.disk.Run(seq, seq, 1, 0, nil, nil)
 	if err == nil && len(msgs) == 1 {
 		return msgs[0], nil
 	}
@@ -134,7 +134,7 @@ func (t *Table) load(seq, to uint64) (*run, error) {
 		c.hand = (c.hand + 1) % runsCached
 	}
 	c.mu.Unlock()
-	msgs, through, err := t.disk.Run(seq, to, n, runBytes, nil)
+	msgs, through, err := t.disk.Run(seq, to, n, runBytes, nil, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -435,16 +435,33 @@ func (t *Table) lastOf(s *subj, upto, floor uint64) (uint64, error) {
 	return 0, nil
 }
 
-var rangeBuffers = sync.Pool{New: func() any { return new([]storage.Message) }}
+var (
+	rangeBuffers = sync.Pool{New: func() any { return new([]storage.Message) }}
+	scanBuffers  = sync.Pool{New: func() any { return new([rangeBytes]byte) }}
+)
 
 // Range calls fn for messages in order; see storage.Store.
 func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
+	return t.readFrom(seq, false, fn)
+}
+
+// Scan is like Range, but reuses the messages' memory; see storage.Store.
+func (t *Table) Scan(seq uint64, fn func(storage.Message) bool) error {
+	return t.readFrom(seq, true, fn)
+}
+
+// readFrom does the work of Range and Scan. If reuse is set, all reads from the disk store share a buffer.
+func (t *Table) readFrom(seq uint64, reuse bool, fn func(storage.Message) bool) error {
+	var contents []byte
 	pooled := rangeBuffers.Get().(*[]storage.Message)
 	buf, used := *pooled, 0
 	defer func() {
 		clear(buf[:used]) // the pool must keep no message alive
 		*pooled = buf
 		rangeBuffers.Put(pooled)
+		if contents != nil {
+			scanBuffers.Put((*[rangeBytes]byte)(contents))
+		}
 	}()
 	// Most callers stop early, so reads from the disk store start small and double.
 	for n := rangeChunk; ; n = min(2*n, rangeMax) {
@@ -476,9 +493,12 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 		case e >= end:
 			return t.errMissing(e)
 		default:
+			if reuse && contents == nil {
+				contents = scanBuffers.Get().(*[rangeBytes]byte)[:]
+			}
 			var through uint64
 			var err error
-			buf, through, err = t.disk.Run(e, end-1, n, rangeBytes, buf)
+			buf, through, err = t.disk.Run(e, end-1, n, rangeBytes, buf, contents)
 			used = max(used, len(buf))
 			if err != nil {
 				t.mu.RLock()
