@@ -162,19 +162,16 @@ func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 		return "", "", AckRef{}, false
 	}
 	var tok [10]string
-	n := 0
-	for n < len(tok) {
-		t, r, more := strings.Cut(rest, ".")
-		tok[n] = t
-		n++
-		rest = r
-		if !more {
-			break
+	n, start := 0, 0
+	for i := 0; i <= len(rest) && n < len(tok); i++ { // the tokens are too short for strings.Cut to pay
+		if i == len(rest) || rest[i] == '.' {
+			tok[n], start = rest[start:i], i+1
+			n++
 		}
 	}
 	t := tok[:n]
 	switch {
-	case n == 7 && rest == "":
+	case n == 7:
 	case n >= 9:
 		t = t[2:]
 	default:

@@ -168,19 +168,19 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 // in the set, forget also advances the ack floor.
 func (m *Machine) forget(seq uint64) bool {
 	m.rdq.remove(seq)
-	if _, ok := m.pend[seq]; !ok {
-		return false
-	}
-	first := m.order.peek() == seq // nearly always true, because clients mostly acknowledge in order
-	if !first {
-		low, _ := m.lowest()
-		first = low == seq
-	}
+	had := len(m.pend)
 	delete(m.pend, seq)
-	if len(m.pend) == 0 {
+	switch len(m.pend) {
+	case had:
+		return false
+	case 0:
 		m.settle()
-	} else if first {
-		low, p := m.lowest()
+		return true
+	}
+	if m.order.peek() == seq { // nearly always true, because clients mostly acknowledge in order
+		m.order.pop()
+	}
+	if low, p := m.lowest(); low > seq {
 		m.floorD, m.floorS = p.dseq-1, low-1
 	}
 	return true

@@ -19,6 +19,7 @@ type Delivery struct {
 	held      map[string]struct{} // new consumers that must not deliver yet, because their create response has not been sent
 	run       int                 // the deliveries of the current input; see flushEarly
 	unlogged  []uint64            // messages acknowledged by consumers whose state is not logged; their removal must be proposed
+	parts     [1][]byte           // the arguments of a proposal, which would otherwise be allocated for each acknowledgement
 	tallies   tallies
 	acks      atomic.Uint32
 	paused    bool // set during a leadership transfer

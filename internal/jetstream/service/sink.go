@@ -110,13 +110,14 @@ const MaxWaiting = 1 << 20
 
 func (c *liveConsumer) backlogged() bool { return c.waitingBytes >= MaxWaiting }
 
-// record proposes a consumer's record.
+// record proposes a consumer's record. The caller holds the lock.
 func (d *Delivery) record(cmd []byte, ackReply string) error {
 	var tag any
 	if ackReply != "" {
 		tag = &proposal.Ack{Reply: ackReply}
 	}
-	err := d.env.Order.ProposeLazy(d.r.Group, tag, cmd)
+	d.parts[0] = cmd
+	err := d.env.Order.ProposeLazy(d.r.Group, tag, d.parts[:]...)
 	if err == nil && tag != nil {
 		d.env.Order.Kick()
 	}
