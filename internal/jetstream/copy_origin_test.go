@@ -627,3 +627,57 @@ func TestFeedReplacesSilentConsumerAcrossDomain(t *testing.T) {
 		create(0)
 	})
 }
+
+// An edit that gives a copy another consumer keeps the origin's backlog, and leaves no consumer behind.
+func TestEditOfACopyKeepsTheBacklog(t *testing.T) {
+	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
+		for name, cfg := range map[string]jetstream.StreamConfig{
+			"filter":           {Sources: []*jetstream.StreamSource{{Name: "O", FilterSubject: "a"}}},
+			"mirror to source": mirrorOfO(),
+		} {
+			runInBubble(t, retention.String()+" "+name, func(t *testing.T) {
+				cfg.MaxMsgs, cfg.Discard = 1, jetstream.DiscardNew
+				r := newOriginRig(t, jetstream.StreamConfig{Retention: retention}, cfg)
+				r.createCopy()
+				r.publish("a1")
+				r.publish("a2", "a3")
+				unreachable := newFakeOrigin()
+				unreachable.down = context.DeadlineExceeded
+				r.e.SetLinkFeed(unreachable)
+				r.update(func(c *jetstream.StreamConfig) { c.Mirror, c.Sources, c.MaxMsgs = nil, sourceOfO().Sources, -1 })
+				time.Sleep(time.Minute)
+				r.expectOrigin("2=a2 3=a3", 1)
+				r.e.SetLinkFeed(nil)
+				time.Sleep(time.Minute)
+				r.expect("1=a1 2=a2 3=a3")
+				r.expectOrigin("", 1)
+				r.update(func(c *jetstream.StreamConfig) { c.Sealed = true })
+				r.expectOrigin("", 0)
+			})
+		}
+	}
+}
+
+// A copy deletes its consumer when the origin returns, unless it has got that origin again.
+func TestReleaseIsRepeated(t *testing.T) {
+	for _, again := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			o := newScriptedOrigin(t, "$JS.far.API", jetstream.StreamConfig{})
+			o.accept(api.AckFlowControl, 0, 0)
+			o.deliver(1, 1, "x")
+			if err := o.api.Unsubscribe(); err != nil {
+				t.Fatal(err)
+			}
+			cfg := must(o.js.Stream(testContext(t), "C")).CachedInfo().Config
+			must(o.js.UpdateStream(testContext(t), jetstream.StreamConfig{Name: "C", Subjects: []string{"own"}}))
+			time.Sleep(time.Hour)
+			if again {
+				must(o.js.UpdateStream(testContext(t), cfg))
+			}
+			settleCopies()
+			if _, err := nextMsg(must(o.nc.SubscribeSync("$JS.far.API.CONSUMER.DELETE.>")), time.Hour); (err != nil) != again {
+				t.Fatalf("added again: %v; waiting for the deletion: %v", again, err)
+			}
+		})
+	}
+}

@@ -55,7 +55,8 @@ type Provider interface {
 	// origin that often has to wait inside Open.
 	Open(ctx context.Context, req *Request) (Feed, error)
 	// Release frees what the origin keeps for the copying stream, such as a durable consumer. It is
-	// called after Close if the copying stream was deleted or no longer has this origin.
+	// called after Close if the copying stream was deleted or no longer has this origin. It tries until it
+	// succeeds or ctx ends.
 	Release(ctx context.Context, req *Request)
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -19,9 +20,6 @@ const (
 	// doubles from minPause to maxPause, so copying resumes within a second of the origin's return.
 	minPause = 25 * time.Millisecond
 	maxPause = 800 * time.Millisecond
-	// releaseWait is the timeout for cleaning up after a mirror or source is removed, for example
-	// for deleting its durable consumer on the stream that it copied.
-	releaseWait = 10 * time.Second
 	// directLag is the lag, in messages, below which a mirror starts to answer direct gets on
 	// behalf of the mirrored stream.
 	directLag = 10
@@ -35,8 +33,10 @@ type Copier struct {
 	*term
 	intake *Intake
 	// drivers holds the newest driver of each origin stream, by [api.StreamSource.Key], until the
-	// driver's goroutine ends. The replica's lock guards the map.
-	drivers map[string]*driver
+	// driver's goroutine ends. The replica's lock guards it and the following fields.
+	drivers  map[string]*driver
+	releases []*release
+	edits    uint64 // counts the calls of configure
 }
 
 // driver copies the messages of one origin stream. It has at most one log record in flight.
@@ -52,9 +52,12 @@ type driver struct {
 	done   chan struct{} // closed when the goroutine has ended
 	// firstUID is read when the driver starts, because the catalog forgets a deleted stream.
 	firstUID [16]byte
+	since    uint64      // the value of Copier.edits when the driver started
+	answered atomic.Bool // a batch has arrived, so the origin has the driver's consumer
 
 	// Only the driver's goroutine uses the following fields.
 	pos        command.CopyPosition
+	repeatable bool            // as in the last batch
 	unsynced   bool            // applied records may not be durable yet
 	unfinished bool            // the last Copy record did not remove all the messages that it named, so another must follow
 	epochs     []command.Epoch // of the origin, when the feed was opened
@@ -70,13 +73,10 @@ type driver struct {
 	warned   bool // the current failure has been logged
 }
 
-// errRemoved is the cause with which a driver is cancelled when its stream is deleted or no longer
-// has that mirror or source.
-var errRemoved = errors.New("the copy has been removed")
-
 // configure starts and stops the goroutines that copy messages, so that one runs for the mirror or
 // each source in the stream's configuration. The caller holds the lock.
 func (c *Copier) configure() {
+	c.edits++
 	cfg := c.r.Config()
 	wanted := map[string]*api.StreamSource{}
 	for _, src := range cfg.Origins() {
@@ -84,9 +84,10 @@ func (c *Copier) configure() {
 	}
 	for key, d := range c.drivers {
 		switch src := wanted[key]; {
-		case src == nil:
-			d.cancel(errRemoved)
-		case cfg.Sealed, d.mirror != (cfg.Mirror != nil), !reflect.DeepEqual(src, d.source):
+		case d.ctx.Err() != nil:
+		case src == nil, cfg.Sealed, d.mirror != (cfg.Mirror != nil): // a mirror's consumer has another name than a source's
+			c.retire(d)
+		case !reflect.DeepEqual(src, d.source):
 			d.cancel(nil)
 		}
 	}
@@ -117,13 +118,16 @@ func (c *Copier) Suspend(src *api.StreamSource) (resume func()) {
 // start starts copying an origin. The new driver first waits until the origin's earlier driver has
 // ended, and until resumed is closed, unless that is nil. The caller holds the lock.
 func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{}) {
-	previous := c.drivers[key]
-	d := &driver{Copier: c, key: key, source: src, mirror: c.r.Config().Mirror != nil, done: make(chan struct{})}
+	d := &driver{Copier: c, key: key, source: src, mirror: c.r.Config().Mirror != nil, since: c.edits, done: make(chan struct{})}
+	awaited := c.reclaim(d)
+	if previous := c.drivers[key]; previous != nil {
+		awaited = append(awaited, previous.done)
+	}
 	d.rename, d.firstUID = newRenamer(src, d.mirror), c.r.FirstUID()
 	d.ctx, d.cancel = context.WithCancelCause(c.env.Life.Context())
 	if !c.env.Life.Go(func() {
-		if previous != nil {
-			<-previous.done
+		for _, ended := range awaited {
+			<-ended
 		}
 		if resumed != nil {
 			<-resumed
@@ -140,10 +144,17 @@ func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{
 	c.drivers[key] = d
 }
 
-// stop cancels all drivers and does not wait for them. The caller holds the lock.
+// stop cancels all drivers and releases, and does not wait for them. cause is errDeleted or nil. The
+// caller holds the lock.
 func (c *Copier) stop(cause error) {
 	for _, d := range c.drivers {
-		d.cancel(cause)
+		if cause != nil && d.ctx.Err() == nil {
+			c.retire(d)
+		}
+		d.cancel(nil)
+	}
+	for _, r := range c.releases {
+		r.abort(cause)
 	}
 }
 
@@ -179,15 +190,9 @@ func (d *driver) run() {
 	}
 }
 
-// finish cleans up when the driver's goroutine ends. If the mirror or source was removed, it also
-// deletes what the origin stream keeps for it, such as a durable consumer.
+// finish cleans up when the driver's goroutine ends.
 func (d *driver) finish() {
 	d.answerDirect(false)
-	if errors.Is(context.Cause(d.ctx), errRemoved) {
-		ctx, cancel := context.WithTimeout(d.env.Life.Context(), releaseWait)
-		d.env.Feeds.Release(ctx, d.request())
-		cancel()
-	}
 	d.r.Lock()
 	defer d.r.Unlock()
 	if d.drivers[d.key] == d {
@@ -232,6 +237,7 @@ func (d *driver) follow() error {
 		if err != nil {
 			return err
 		}
+		d.noteAnswer(b)
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
 		d.rename.apply(b.Msgs, b.To.Origin)

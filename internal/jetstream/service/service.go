@@ -162,7 +162,7 @@ func (s *Service) CloseLocked() {
 // DeleteLocked closes the service because the stream is deleted. It tells the waiting clients, and
 // deletes the consumers that the stream has on its origins.
 func (s *Service) DeleteLocked() {
-	s.Copier.stop(errRemoved)
+	s.Copier.stop(errDeleted)
 	s.RemoveLocked()
 }
 
