@@ -160,7 +160,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 		kind = "mirror"
 	}
 	for _, c := range s.Copies() {
-		about := admin.Copy{Kind: kind, Origin: escape.Line(c.Label()), Through: c.Position.Through, Lag: c.Lag, Skipped: c.Position.Skipped}
+		about := admin.Copy{Kind: kind, Origin: escape.Line(c.Label()), Through: c.Position.Through, Lag: c.Lag, Skipped: c.Position.Skipped, Missed: c.Missed}
 		if c.Error != nil {
 			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}

@@ -376,7 +376,10 @@ func liveText(l *fleet.Live, now time.Time) string {
 func copyText(c *admin.Copy) string {
 	text := fmt.Sprintf("of %s, copied through %d, %d behind", c.Origin, c.Through, c.Lag)
 	if c.Skipped > 0 {
-		text += fmt.Sprintf(", %d rejected by the stream's limits", c.Skipped)
+		text += fmt.Sprintf(", %d rejected or duplicate", c.Skipped)
+	}
+	if c.Missed > 0 {
+		text += fmt.Sprintf(", %d removed there before they were copied", c.Missed)
 	}
 	if c.Error != "" {
 		text += ", failing: " + c.Error

@@ -681,3 +681,59 @@ func TestReleaseIsRepeated(t *testing.T) {
 		})
 	}
 }
+
+// A job that a copy rejects stays in its work queue, and the copy reports that.
+func TestRejectedJobStays(t *testing.T) {
+	remove := func(r originRig) { r.request("STREAM.MSG.DELETE.O", `{"seq":2}`) }
+	for name, c := range map[string]struct {
+		cfg           jetstream.StreamConfig
+		remedy        func(originRig)
+		problem, want string
+	}{
+		"raised size": {jetstream.StreamConfig{MaxMsgSize: 3}, func(r originRig) {
+			r.update(func(c *jetstream.StreamConfig) { c.MaxMsgSize = -1 })
+		}, "delete message 2", "1=a1 2=along 3=b3"},
+		"deleted job": {jetstream.StreamConfig{MaxMsgSize: 3}, remove, "delete message 2", "1=a1 2=b3"},
+		"full subject": {jetstream.StreamConfig{MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, DiscardNewPerSubject: true}, func(r originRig) {
+			r.request("STREAM.PURGE.C", "")
+		}, "per subject", "2=along 3=b3"},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			c.cfg.Sources = sourceOfO().Sources
+			r := newOriginRig(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}, c.cfg)
+			r.createCopy()
+			r.publish("a1")
+			r.publish("along", "b3")
+			time.Sleep(time.Minute)
+			r.expectOrigin("2=along 3=b3", 1)
+			r.expectError(10077, c.problem)
+			c.remedy(r)
+			time.Sleep(2 * time.Minute)
+			r.expect(c.want)
+			r.expectOrigin("", 1)
+			r.expectError(0, "")
+		})
+	}
+}
+
+// A copy counts what its origin removes first, and what a purge of the mirror has passed.
+func TestCopyCountsWhatItMisses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{MaxMsgs: 1}, mirrorOfO())
+		r.createCopy()
+		r.publish("a1")
+		unreachable := newFakeOrigin()
+		unreachable.down = context.DeadlineExceeded
+		r.e.SetLinkFeed(unreachable)
+		settleCopies()
+		r.publish("a2", "a3", "a4")
+		r.e.SetLinkFeed(nil)
+		time.Sleep(time.Minute)
+		r.expect("1=a1 4=a4")
+		r.request("STREAM.PURGE.C", `{"seq":100}`)
+		r.publish("a5")
+		if c := r.stream().Copies()[0]; c.Missed != 2 || c.Position.Skipped != 1 {
+			t.Fatalf("%+v", c)
+		}
+	})
+}

@@ -35,6 +35,7 @@ type fakeOrigin struct {
 	identity  string
 	msgs      []command.CopyMsg
 	down      error
+	keeps     bool          // it has limits retention
 	changed   chan struct{} // closed at each change
 	confirmed atomic.Uint64
 	released  atomic.Int32
@@ -114,7 +115,7 @@ func (f *fakeFeed) read() (*origin.Batch, <-chan struct{}, error) {
 	case f.at.Through > last:
 		return nil, nil, &origin.DivergedError{Resume: command.CopyPosition{Origin: o.identity, Through: last}}
 	}
-	b := new(origin.Batch)
+	b := &origin.Batch{Repeatable: o.keeps}
 	for _, m := range o.msgs[f.at.Through:] {
 		switch {
 		case f.filters != nil && !slices.ContainsFunc(f.filters, func(p string) bool { return subject.Matches(p, m.Subject) }):
@@ -248,13 +249,14 @@ func TestSourceHeadersAndPosition(t *testing.T) {
 		cfg := sourceOfO()
 		cfg.Subjects, cfg.Duplicates, cfg.MaxMsgSize = []string{"own"}, time.Minute, 64
 		r := newCopyRig(t, cfg)
+		r.change(func() { r.keeps = true })
 		must(r.js.Publish(testContext(t), "own", []byte("mine")))
 		r.add("a one Nats-Stream-Source: P Nats-Msg-Id: i", "a again Nats-Msg-Id: i", "a "+strings.Repeat("x", 65), "b two Nats-Rollup: all")
 		r.expect("1=mine 2=one 3=two")
 		if m := must(r.stream().replica.Store.Load(2)); string(m.Header) != "NATS/1.0\r\nNats-Msg-Id: i\r\nNats-Stream-Source: O 1 > > a first\r\n\r\n" {
 			t.Fatalf("%q", m.Header)
 		}
-		if p := r.stream().Copies()[0].Position; p.Through != 4 || p.Skipped != 1 || r.confirmed.Load() != 4 {
+		if p := r.stream().Copies()[0].Position; p.Through != 4 || p.Skipped != 2 || r.confirmed.Load() != 4 {
 			t.Fatalf("%+v, confirmed %d", p, r.confirmed.Load())
 		}
 
@@ -442,6 +444,7 @@ func TestCopyAfterDamage(t *testing.T) {
 	} {
 		runInBubble(t, c.name, func(t *testing.T) {
 			r := newCopyRig(t, c.cfg)
+			r.change(func() { r.keeps = true })
 			for _, text := range []string{"a first", "a second", "a third"} {
 				r.add(text)
 			}

@@ -29,7 +29,15 @@ type Copy struct {
 	// Epochs, unless empty, replaces the list of the origin's epochs (see [Epoch]) that the copying
 	// stream has saved.
 	Epochs []Epoch
+
+	// Consumes says that the origin removes the messages that the position passes. The record then
+	// ends before a message that the stream's settings reject. It is never set for an import.
+	Consumes bool
 }
+
+// consumesMark encodes [Copy.Consumes] in the place of First, which all versions ignore unless the
+// stream is an import.
+const consumesMark = math.MaxUint64
 
 // CopyMsg is a message that a mirror, a source or an import has read from its origin stream.
 type CopyMsg struct {
@@ -82,7 +90,7 @@ type CopyPosition struct {
 
 	Stop    CopyStop
 	Step    uint64 // number of Copy records applied for this origin
-	Skipped uint64 // number of messages that the copying stream's settings rejected
+	Skipped uint64 // number of messages that the copying stream rejected, took for duplicates or had purged in advance
 }
 
 // NewestOf returns the value of [CopyPosition.Newest] for a stream that stores only the first n
@@ -144,7 +152,11 @@ func (c *Copy) AppendTo(dst []byte) []byte {
 		dst = binary.AppendVarint(appendUints(dst, m.Seq, m.Floor), c.Time-m.Time)
 		dst = appendBytes(appendBytes(appendBytes(dst, m.Subject), m.Header), m.Data)
 	}
-	dst = appendUints(dst, c.First, uint64(len(c.Drop)))
+	first := c.First
+	if c.Consumes {
+		first = consumesMark
+	}
+	dst = appendUints(dst, first, uint64(len(c.Drop)))
 	for _, s := range c.Drop {
 		dst = appendUints(dst, s.First, s.Last)
 	}
@@ -179,6 +191,9 @@ func (c *Copy) Decode(b []byte) error {
 		m.Data = r.Bytes()
 	}
 	c.First = r.Uint()
+	if c.First == consumesMark {
+		c.First, c.Consumes = 0, true
+	}
 	for n = r.Uint(); n > 0 && !r.Failed(); n-- {
 		c.Drop = append(c.Drop, storage.Span{First: r.Uint(), Last: r.Uint()})
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,10 +64,13 @@ type driver struct {
 	unfinished bool            // the last Copy record did not remove all the messages that it named, so another must follow
 	epochs     []command.Epoch // of the origin, when the feed was opened
 	fullSince  time.Time       // when an import ran out of room; zero once it has caught up
+	rejected   uint64          // the last message that awaitEdit has waited for
+	rejectedAt time.Time       // since when
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
+	missed   uint64        // see CopyStatus.Missed
 	heard    time.Time     // when the last batch arrived
 	feed     origin.Linked // nil unless such a feed is open
 	err      error         // why copying makes no progress; nil if it does
@@ -240,10 +245,12 @@ func (d *driver) follow() error {
 		d.noteAnswer(b)
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
+		missed := d.gaps(b)
 		d.rename.apply(b.Msgs, b.To.Origin)
 		if err := d.store(ctx, &b.Copy); err != nil {
 			return err
 		}
+		d.miss(missed)
 		if !b.Repeatable && d.unsynced {
 			if err := d.r.Sync(); err != nil {
 				return err
@@ -258,6 +265,36 @@ func (d *driver) follow() error {
 		}
 		d.progress(pending)
 		feed.Confirm(d.pos)
+	}
+}
+
+// gaps returns how many sequences a limits origin has removed before b could bring them. It returns 0
+// where gaps are no sign of a loss: with a filter, in a bucket, and in a local mirror, which may have a filter.
+func (d *driver) gaps(b *origin.Batch) uint64 {
+	src := d.source
+	if !b.Repeatable || d.pos.Through == 0 || b.To.Through <= d.pos.Through || len(src.Filters()) > 0 || d.r.Config().Import != nil ||
+		strings.HasPrefix(src.Name, "KV_") || strings.HasPrefix(src.Name, "OBJ_") {
+		return 0
+	}
+	passed := b.To.Through - d.pos.Through
+	if passed <= uint64(len(b.Msgs)) || src.External == nil && d.env.IsMirror(d.r.ID.Account, src.Name) {
+		return 0
+	}
+	return passed - uint64(len(b.Msgs))
+}
+
+// miss counts the result of gaps. It logs each doubling of the count.
+func (d *driver) miss(n uint64) {
+	if n == 0 {
+		return
+	}
+	d.mu.Lock()
+	d.missed += n
+	missed := d.missed
+	d.mu.Unlock()
+	if bits.Len64(missed) > bits.Len64(missed-n) {
+		d.env.Log.Warn("an origin has removed messages before they were copied; raise its limits if the copy needs them",
+			"stream", d.r.ID.String(), "origin", d.source.Name, "messages", missed)
 	}
 }
 
@@ -374,6 +411,9 @@ func (d *driver) reportFormer(bound bool) {
 type CopyStatus struct {
 	api.StreamSourceInfo
 	Position command.CopyPosition
+	// Missed counts the sequences that the origin no longer had when their turn came, since this node
+	// began to copy it.
+	Missed uint64
 }
 
 // Label returns the origin stream's name for display, with its API prefix if the stream is in
@@ -395,7 +435,8 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if st.Lag = d.lag; !d.heard.IsZero() {
+	st.Lag, st.Missed = d.lag, d.missed
+	if !d.heard.IsZero() {
 		st.Active = time.Since(d.heard)
 	}
 	if d.feed != nil && d.feed.Alive() { // an idle feed has no heartbeats of its own, so it counts as heard once a second

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -36,7 +37,12 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 			}
 			continue
 		}
+		cfg := d.r.Config()
 		err := d.proposeCopy(ctx, part)
+		if errors.Is(err, stream.ErrRejected) {
+			next := slices.IndexFunc(rest.Msgs, func(m command.CopyMsg) bool { return m.Seq > d.pos.Through })
+			return d.awaitEdit(ctx, cfg, rest.Msgs[next].Seq, err)
+		}
 		if err != nil && !errors.Is(err, stream.ErrFull) || err == nil && part == &rest && !d.unfinished {
 			return err
 		}
@@ -77,6 +83,9 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, error) {
 	}
 }
 
+// consumes reports whether the origin removes what the driver confirms.
+func (d *driver) consumes() bool { return !d.repeatable && d.r.Config().Import == nil }
+
 // admit is [Intake.admit] with an ordinary error.
 func (d *driver) admit() error {
 	if refused := d.intake.admit(); refused != nil {
@@ -97,7 +106,7 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 	defer d.r.Durable.WatchApplied(changed.Wake)()
 	for since := time.Now(); ; {
 		d.r.Lock()
-		fits := d.closed || d.r.Machine.FitsCopy(m)
+		fits := d.closed || d.r.Machine.FitsCopy(m, d.consumes())
 		d.r.Unlock()
 		if fits {
 			return ctx.Err()
@@ -114,11 +123,38 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 	}
 }
 
+// A driver whose stream rejects a message that it must not skip fetches it again after a pause, because
+// the origin may have lost it meanwhile. The pause doubles between these bounds.
+const (
+	minRejectedPause = 5 * time.Second
+	maxRejectedPause = time.Hour
+)
+
+// awaitEdit reports that the configuration cfg rejects the origin's message seq. It waits until cfg is
+// replaced or the pause is over, and returns the error with which to end the feed.
+func (d *driver) awaitEdit(ctx context.Context, cfg *api.StreamConfig, seq uint64, why error) error {
+	why = api.ErrStreamStoreFailed.With("err", fmt.Sprintf("%v, and the origin would remove it if it were skipped: update this stream, or delete message %d at the origin", why, seq))
+	d.report(why)
+	if d.rejected != seq {
+		d.rejected, d.rejectedAt = seq, time.Now()
+	}
+	changed := lifecycle.NewSignal()
+	defer d.r.Durable.WatchApplied(changed.Wake)()
+	end := time.Now().Add(min(max(time.Since(d.rejectedAt), minRejectedPause), maxRejectedPause))
+	for d.r.Config() == cfg && time.Now().Before(end) {
+		if err := sleep(ctx, min(time.Until(end), minRejectedPause), changed); err != nil { // a memory stream may not signal
+			return err
+		}
+	}
+	return why
+}
+
 // proposeCopy proposes c as one record that continues at the driver's position in the origin
 // stream. It waits until the record is applied, and then advances that position.
 func (d *driver) proposeCopy(ctx context.Context, c *command.Copy) error {
 	now := d.env.Clock.Now()
 	d.intake.ages.logClocks(now, false)
+	c.Consumes = d.consumes()
 	c.Key, c.From, c.Time, c.Steady = d.key, d.pos, now.UnixNano(), d.intake.ages.steady(now)
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)

@@ -66,10 +66,12 @@ type Env struct {
 	WakeEraser      func()
 	// StreamsChanged runs on Async after a configuration change that affects exports.
 	StreamsChanged func()
-	SweepSlice     int
-	Batches        *Batches
-	Feeds          *origin.Feeds
-	Mirrors        *Mirrors
+	// IsMirror reports whether this server has a mirror or an import of that name.
+	IsMirror   func(account, name string) bool
+	SweepSlice int
+	Batches    *Batches
+	Feeds      *origin.Feeds
+	Mirrors    *Mirrors
 	// MQTT holds nil until the engine serves MQTT sessions.
 	MQTT *atomic.Pointer[mqttsession.Options]
 	// Reclaimer frees space before a message is refused. It may be nil.

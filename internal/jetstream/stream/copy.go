@@ -23,6 +23,10 @@ const PrefixOrigin = "origin:"
 // stream's configuration.
 var ErrNoOrigin = errors.New("the stream no longer copies this origin")
 
+// ErrRejected reports that a Copy record has ended before a message that the stream's settings
+// reject; see [command.Copy.Consumes].
+var ErrRejected = errors.New("the stream's settings reject a message")
+
 // Copies holds how far the stream has copied each of its mirror or source streams, and decides what
 // it takes of their messages. A position is kept when its source is removed from the configuration,
 // so a source that is added again continues where it was.

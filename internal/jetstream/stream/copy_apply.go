@@ -28,10 +28,10 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	next := c.To
 	next.Step, next.Skipped = c.From.Step+1, c.From.Skipped
 	for i := range c.Msgs {
-		if err := m.copyMsg(c, &c.Msgs[i], r); err != nil {
+		if err := m.copyMsg(c, &c.Msgs[i], &next, r); err != nil {
 			return err
 		}
-		if r.Err != nil { // the stream is full: keep the messages before this one
+		if r.Err != nil { // the message must wait: keep the messages before this one
 			next.Through, next.Newest = c.Msgs[i].Seq-1, c.NewestOf(i, &c.From)
 			break
 		}
@@ -49,25 +49,27 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 }
 
 // copyMsg stores one message of an origin, subject to the stream's settings. It counts a rejected
-// message in r.LeftOut, and sets r.Err if the stream is full.
-func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error {
+// message in r.LeftOut and a needless one in next, and sets r.Err if the message must wait.
+func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, next *command.CopyPosition, r *Result) error {
 	mirror := m.cfg.Mirror != nil
 	if mirror && in.Seq <= m.store.State().Last { // skip the message: a purge or a repair has already moved the mirror past its sequence
+		m.countNeedless(next)
 		return nil
 	}
 	var p prepared
 	if !m.copies.prepare(&p, c, in) {
-		r.LeftOut++
+		m.reject(c, r, fmt.Errorf("%w for its size or subject", ErrRejected))
 		return nil
 	}
 	if p.h.msgID != "" {
 		if _, known := m.original(&p); known && !mirror {
+			m.countNeedless(next)
 			return nil
 		}
 	}
 	if m.cfg.AllowMsgCounter {
 		if counted, err := m.addSourced(&p.msg); !counted {
-			r.LeftOut++
+			m.reject(c, r, fmt.Errorf("%w that is no counter's", ErrRejected))
 			return err
 		}
 	}
@@ -80,7 +82,7 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error
 	case err != nil:
 		return err
 	case exceeded == maxMsgsPer:
-		r.LeftOut++
+		m.reject(c, r, fmt.Errorf("%w: %s", ErrFull, exceeded))
 		return nil
 	case exceeded != "":
 		r.Err = fmt.Errorf("%w: %s", ErrFull, exceeded)
@@ -97,11 +99,27 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, r *Result) error
 	return m.raiseFloor(p.msg.Subject, min(in.Floor, in.Seq))
 }
 
+// reject leaves a message out. If its origin would then remove it, reject ends the record instead.
+func (m *Machine) reject(c *command.Copy, r *Result, why error) {
+	if c.Consumes && m.rules >= RulesFourth {
+		r.Err = why
+	} else {
+		r.LeftOut++
+	}
+}
+
+// countNeedless counts a duplicate, or a message whose sequence a mirror has passed.
+func (m *Machine) countNeedless(next *command.CopyPosition) {
+	if m.rules >= RulesFourth {
+		next.Skipped++
+	}
+}
+
 // FitsCopy reports whether the stream would store or skip a copied message now, rather than return
-// ErrFull.
-func (m *Machine) FitsCopy(in *command.CopyMsg) bool {
+// ErrFull. consumes is [command.Copy.Consumes].
+func (m *Machine) FitsCopy(in *command.CopyMsg, consumes bool) bool {
 	p := prepared{msg: storage.Message{Subject: m.mapped(in.Subject, in.Time, 1), Header: in.Header, Data: in.Data}}
 	m.copies.readHeaders(&p)
 	exceeded, err := m.admit(p.msg.Subject, p.msg.Size(), p.h.rollup != "", nil)
-	return err != nil || exceeded == "" || exceeded == maxMsgsPer // leave any error for Apply to handle
+	return err != nil || exceeded == "" || exceeded == maxMsgsPer && !consumes // leave any error for Apply to handle
 }

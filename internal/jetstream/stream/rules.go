@@ -29,7 +29,7 @@ const (
 	// RulesFourth needs version 3 of the cluster protocol. It checks api.HeaderExpectedMsgs, and makes the largest
 	// backlog of an MQTT queue give way. That queue obeys all that session.Env.Screens names.
 	// A stream and its mirrors take the subject of a rollup as a pattern. An object store skips the chunks
-	// that an export repeats.
+	// that an export repeats. A copy obeys [command.Copy.Consumes], and counts the duplicates that it skips.
 	// The origin headers of a copied message do not count against max_msg_size.
 	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same

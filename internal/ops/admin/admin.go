@@ -244,8 +244,11 @@ type Copy struct {
 	Through uint64 `json:"through"` // the last sequence of the origin stream that has been processed
 	Lag     uint64 `json:"lag"`     // messages still to be copied, as of the last contact with the origin
 	// Skipped counts the origin's messages that were not copied because this stream's settings
-	// rejected them.
+	// rejected them, or took them for duplicates.
 	Skipped uint64 `json:"skipped,omitempty"`
+	// Missed counts the messages that the origin removed before they were copied, since the start.
+	// Copies with a filter and copies of buckets count none.
+	Missed uint64 `json:"missed,omitempty"`
 	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
 }
