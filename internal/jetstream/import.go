@@ -128,6 +128,8 @@ type Continuity struct {
 	Restored bool
 	// Former is like Shared for each history in the old import's [api.ImportState.Former].
 	Former []uint64
+	// HubLost has the sequences that the hub's stream has lost to damage.
+	HubLost []storage.Span
 }
 
 // SwapImport gives next, an import that was built under a hidden name, its real name. If an older
@@ -175,7 +177,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 	if err != nil {
 		return err
 	}
-	if err := a.moveConsumers(old, next, c.Shared); err != nil {
+	if err := a.moveConsumers(old, next, c); err != nil {
 		return err
 	}
 	if err := next.replica.Checkpoint(); err != nil { // checkpoint again, because applySwap reopens the stream from its store
@@ -188,7 +190,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		next.acc.StreamAction(api.StreamCreatedSubject, next.replica.Config().Name, api.ActionCreated)
 	}
 	if lost > 0 {
-		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, or the filter no longer selects them; publish them again at the hub",
+		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, damage took them, or the filter no longer selects them; publish them again at the hub",
 			"stream", old.replica.ID.String(), "messages", lost, "after_seq", c.Shared)
 	}
 	return nil
@@ -204,6 +206,11 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 		return 0, err
 	}
 	local := old.replica.Config().Import.Local
+	damaged, err := old.lostToDamage(c, s, readers)
+	if err != nil {
+		return 0, err
+	}
+	lost, local.Damaged = lost+damaged, false
 	local.Identity, local.GaveUp, local.Partial, local.Former = "", false, false, old.formerAfter(c, copies)
 	if back := returned(local.Former, c.Shared); c.Same {
 		local.Identity = old.Identity()
@@ -216,11 +223,8 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 		local.Lost, local.Filtered = local.Lost-min(local.Lost, was.Msgs), api.FilterLoss{}
 	}
 	local.Forks = s.forksAfter(old, c, local.Identity)
-	if now := time.Now(); lost > 0 {
-		if now.Sub(time.Unix(local.LostAt, 0)).Abs() > 24*time.Hour {
-			local.Lost = 0
-		}
-		local.Lost, local.LostAt = local.Lost+lost, now.Unix()
+	if lost > 0 {
+		local.AddLost(lost, time.Now())
 		local.Filtered = old.filterLoss(old.importFilter(), s.importFilter(), c.Shared, readers)
 	}
 	return lost, s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local = local })
@@ -239,7 +243,7 @@ func (s *Stream) pauseDelivery(paused bool) {
 // write their state to the log move too, and write it from then on. Otherwise a client such as a
 // key-value watcher would recreate its consumer after the last sequence it saw. If the hub was
 // restored from a backup, that would skip new messages.
-func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
+func (a *admin) moveConsumers(old, next *Stream, common Continuity) error {
 	var records [][]byte
 	next.replica.Lock()
 	for _, name := range next.replica.Consumers.Names() { // first delete any consumers that an interrupted swap has left in next
@@ -247,7 +251,11 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 	}
 	next.replica.Unlock()
 	if old != nil {
+		shared := common.Shared
 		back := returned(next.replica.Config().Import.Local.Former, shared)
+		if common.Same && len(back) == 0 && old.State().Last <= shared { // nothing is undone, so a consumer whose start lies ahead keeps it
+			shared = math.MaxUint64 - 1
+		}
 		var moved []*consumer.Machine
 		old.replica.Lock()
 		for _, c := range old.replica.Consumers.All() {
@@ -256,6 +264,9 @@ func (a *admin) moveConsumers(old, next *Stream, shared uint64) error {
 			}
 		}
 		old.replica.Unlock()
+		if err := next.repeatMissed(old, moved, common.Shared); err != nil {
+			return err
+		}
 		// No record reports the messages that next lacks. The logged state would wait for them, and
 		// repeat those that a later rebuild brings back.
 		if err := next.View(func(store storage.Store, _ sync.Locker) error {

@@ -182,7 +182,7 @@ func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader)
 	err = s.View(func(store storage.Store, _ sync.Locker) error {
 		return storage.RangeIntact(store, after+1, func(m storage.Message) bool {
 			stays := m.Seq <= c.Shared && subject.Matches(filter, m.Subject)
-			if !stays && (len(readers) == 0 || slices.ContainsFunc(readers, func(r importReader) bool { return r.Unfinished(m.Seq, m.Subject) })) {
+			if !stays && needed(readers, &m) {
 				n++
 			}
 			return true

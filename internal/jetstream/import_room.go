@@ -285,10 +285,13 @@ func (s *Stream) SetPartial(partial bool) error {
 	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Partial = partial })
 }
 
-// missing returns an error if the stream is an import that may have given up a message at or after
+// missing returns an error if the stream is an import that may have given up or lost a message at or after
 // the sequence from.
 func (s *Stream) missing(from uint64) error {
 	im := s.replica.Config().Import
+	if im != nil && im.Local.Damaged && from <= s.State().Last {
+		return api.ErrImportDamaged
+	}
 	if im == nil || !im.Local.GaveUp && !im.Local.Partial {
 		return nil
 	}

@@ -138,6 +138,7 @@ func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *fil
 		return
 	}
 	r.Repaired(&rep, since)
+	rp.factory.watchers.changed() // an import is rebuilt now
 	rp.repairs.Report(r.ID, cause, since, []msgstore.RepairReport{rep})
 	// Checkpoint twice: the first call may only complete an earlier checkpoint, which lacks the
 	// latest changes.

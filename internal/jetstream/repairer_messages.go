@@ -163,4 +163,5 @@ func (rp *repairer) gaveUp(s *Stream, report *api.StreamDamagedAdvisory) {
 	rp.log.Error("messages are damaged on disk and have been dropped: their sequences are gaps. Check the disk",
 		"stream", s.replica.ID.String(), "lost_messages", report.LostMsgs, "lost", report.Lost, "err", report.Reason)
 	s.acc.Announce(api.AdvisoryStreamDamaged, api.AdvisoryStreamDamagedSubject+"."+s.Name(), report)
+	s.env.watchers.changed() // an import is rebuilt now
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -48,10 +49,13 @@ func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 }
 
 // usable reports whether the local stream st can keep serving as the import im: it must be an
-// import with the same filter, and must neither have given up messages nor be marked for a rebuild.
+// import with the same filter, and must neither have given up or lost messages nor be marked for a rebuild.
 // The caller holds mu.
 func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	cfg := st.SharedConfig()
+	if cfg.Import != nil && cfg.Import.Local.Damaged {
+		return false
+	}
 	return cfg.Import != nil && !cfg.GaveUp() && cfg.Mirror.FilterSubject == im.Subject() && e.importOf(im.Stream).invalid != st.UID()
 }
 
@@ -145,8 +149,13 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	e.swapping <- struct{}{}
 	defer func() { <-e.swapping }()
 	hidden, visible := e.streams(account, im.Stream)
+	checked := true
 	for _, st := range []*jetstream.Stream{hidden, visible} {
-		if st != nil && st.SharedConfig().Import != nil && im.MaxBytes > 0 {
+		if st == nil || st.SharedConfig().Import == nil {
+			continue
+		}
+		checked = e.markDamage(st) && checked
+		if im.MaxBytes > 0 {
 			e.o.Engine.BoundImport(st, uint64(im.MaxBytes))
 		}
 	}
@@ -170,7 +179,7 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	if state.waits = err; hidden != nil && !building {
 		e.notify() // wake the visible stream's feed, which has been waiting in admit while a replacement existed
 	}
-	return err == nil
+	return err == nil && checked
 }
 
 // admit registers f as the open feed of its import, and sets the priority in the request w. If f's
@@ -275,6 +284,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 			})
 		})
 	}
+	c.HubLost = f.hubLost
 	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
 	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
 	return c, cmp.Or(err, f.local(func(is storage.Store) error {
@@ -341,7 +351,7 @@ type Status struct {
 	CurrentAt time.Time `json:"current_at,omitzero"`
 	Error     string    `json:"error,omitempty"`  // why the import makes no progress
 	Paused    string    `json:"paused,omitempty"` // the schedule or budget for which it waits
-	// Lost is the number of unprocessed messages that a rebuild or a removal has dropped within
+	// Lost is the number of unprocessed messages that a rebuild, a removal or damage has taken within
 	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
@@ -426,6 +436,8 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	if visible != nil {
 		if visible.SharedConfig().GaveUp() {
 			s.Error = incomplete(visible, s.Error)
+		} else if visible.SharedConfig().Import.Local.Damaged {
+			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
 		s.Lost = recentLoss(visible)
 	}

@@ -64,6 +64,7 @@ type edgeFeed struct {
 	origin    string
 	created   int64            // see grant.Created
 	restored  bool             // see grant.Restored
+	hubLost   []storage.Span   // see grant.Lost
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
 	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
 	batch     *changes         // the last batch, without its messages
@@ -136,7 +137,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return err
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
-	f.created, f.restored = g.Created, g.Restored
+	f.created, f.restored, f.hubLost = g.Created, g.Restored, g.lost()
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
 		return f.configure(&g.Config)
@@ -216,12 +217,13 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 				break
 			}
 			b := f.toBatch(c)
-			if err = f.markPartial(b); err == nil {
+			if err = errors.Join(f.markPartial(b), f.countHubDamage(b)); err == nil {
 				return b, nil
 			}
 		case t == typeGrant:
 			var g *grant
 			if g, _, err = decodeGrant(content, f.epochs); err == nil {
+				f.hubLost = g.lost()
 				err = f.configure(&g.Config)
 			}
 		case t == typeCheck:

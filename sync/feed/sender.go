@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,6 +95,7 @@ type sender struct {
 	query query
 
 	granted     *api.StreamConfig // the stream configuration that was last sent to the edge
+	lost        [][2]uint64       // the same for grant.Lost
 	version     uint64            // the next batch must reflect at least this version of the stream
 	count       uint64            // the number of matching messages that the edge was told when it last caught up
 	owed        bool              // a batch that reaches the stream's last sequence must be sent, even if it is empty, because the edge waits for one
@@ -208,7 +210,10 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 // grant adds the stream's current configuration to g, and sends g to the edge.
 func (s *sender) grant(g *grant) error {
 	s.granted = s.stream.SharedConfig()
-	g.Config = *s.granted
+	if s.req.Import {
+		s.lost = lostSpans(s.stream)
+	}
+	g.Config, g.Lost = *s.granted, s.lost
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
 	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
@@ -315,14 +320,15 @@ func (s *sender) receive() (answered bool, _ error) {
 // send reads the next batch, and sends it unless nothing has changed for the edge. It reports
 // whether the batch reaches the stream's last sequence.
 func (s *sender) send(ctx context.Context) (current bool, _ error) {
-	if s.stream.SharedConfig() != s.granted {
-		if err := s.grant(&grant{Origin: s.stream.Identity(), Valid: true, More: true}); err != nil {
-			return false, err
-		}
-	}
 	b, err := s.read(ctx, &s.query, s.req.Pack, s.version)
 	if err != nil {
 		return false, fmt.Errorf("reading stream %q: %w", s.req.Stream, err)
+	}
+	// Check after reading, so that the edge learns of damage before the batch that lacks the messages.
+	if s.stream.SharedConfig() != s.granted || s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost) {
+		if err := s.grant(&grant{Origin: s.stream.Identity(), Valid: true, More: true}); err != nil {
+			return false, err
+		}
 	}
 	same := b.count == s.count && b.pending == s.pending // an import without room is current although messages are pending
 	s.query.after, s.version, s.pending = b.through, b.version, b.pending

@@ -29,7 +29,7 @@ import (
 // Frame types. On the control lane, each frame begins with the feed's ID.
 const (
 	typeWant    frame.Type = 0x40 // edge → hub: requests a feed; the hub also begins the feed's lane with this type, carrying only the ID
-	typeGrant   frame.Type = 0x41 // hub → edge: describes the stream; sent again when the stream's configuration changes
+	typeGrant   frame.Type = 0x41 // hub → edge: describes the stream; sent again when the stream's configuration or damage changes
 	typeChanges frame.Type = 0x42 // hub → edge: a batch of messages
 	typeCheck   frame.Type = 0x43 // edge → hub: message counts in sequence ranges; hub → edge: its own counts or sequences in those ranges
 	typeHave    frame.Type = 0x44 // edge → hub: confirms that the oldest unconfirmed batch is stored
@@ -100,6 +100,8 @@ type grant struct {
 	// Created is in Unix nanoseconds. Restored is set after the restore of this one stream.
 	Created  int64 `json:"created,omitempty"`
 	Restored bool  `json:"restored,omitempty"`
+	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
+	Lost [][2]uint64 `json:"lost,omitempty"`
 }
 
 // decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's

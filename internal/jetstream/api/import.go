@@ -59,8 +59,10 @@ type ImportState struct {
 	GaveUp bool `json:"gave_up,omitempty"`
 	// Partial is set while the import has removed old values whose successors have not arrived.
 	Partial bool `json:"partial,omitempty"`
-	// Lost is the number of unprocessed messages that a rebuild has dropped because the hub or
-	// the filter no longer had them. LostAt is the time of that rebuild, in Unix seconds.
+	// Damaged is set once the import has lost messages to damage. A rebuild replaces it.
+	Damaged bool `json:"damaged,omitempty"`
+	// Lost is the number of unprocessed messages that the import has dropped because the hub or
+	// the filter no longer had them. LostAt is the time of the last loss, in Unix seconds.
 	Lost   uint64 `json:"lost,omitempty"`
 	LostAt int64  `json:"lost_at,omitempty"`
 	// Filtered describes the part of Lost that the last change of the filter has caused.
@@ -73,6 +75,14 @@ type ImportState struct {
 	Forks []ImportFork `json:"forks,omitempty"`
 	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
 	Chunks []string `json:"chunks,omitempty"`
+}
+
+// AddLost counts n lost messages. The count starts again after a day without a loss.
+func (s *ImportState) AddLost(n uint64, now time.Time) {
+	if now.Sub(time.Unix(s.LostAt, 0)).Abs() > 24*time.Hour {
+		s.Lost = 0
+	}
+	s.Lost, s.LostAt = s.Lost+n, now.Unix()
 }
 
 // FilterLoss describes the unprocessed messages up to the sequence Through that the filter From
@@ -230,7 +240,12 @@ const (
 	ImportGaveUp = "the import has given up messages for lack of room"
 	// ImportIncomplete says why an import cannot answer a read.
 	ImportIncomplete = ImportGaveUp + ", and needs room and the hub's stream to fetch them again: see the edge's status, or read at the hub"
+	// ImportDamaged says why a damaged import cannot answer a read.
+	ImportDamaged = "the import has lost messages to damage, and fetches them again from the hub: check the edge's disk"
 )
+
+// ErrImportDamaged is the error for a read that may concern a message which an import has lost to damage.
+var ErrImportDamaged = ErrStreamOfflineReason.With("err", ImportDamaged)
 
 // ErrImportIncomplete is the error for a read of messages that an import has given up.
 var ErrImportIncomplete = ErrStreamOfflineReason.With("err", ImportIncomplete)

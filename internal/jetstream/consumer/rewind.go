@@ -2,9 +2,11 @@ package consumer
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"petiole/internal/jetstream/api"
+	"petiole/storage"
 )
 
 // Rewound returns a copy of the consumer for use in a rebuilt stream, in which the messages
@@ -59,6 +61,32 @@ func (m *Machine) Resume(p api.ConsumerProgress, after, through uint64) {
 	if len(m.pend) == 0 {
 		m.settle()
 	}
+}
+
+// Unused reports whether the consumer has never delivered a message.
+func (m *Machine) Unused() bool { return m.dseq <= 1 }
+
+// Passed reports whether the consumer's filter and start select msg, and it has moved beyond it.
+func (m *Machine) Passed(msg *storage.Message) bool {
+	if msg.Seq >= m.backlogFrom() || !m.Wants(msg.Subject) {
+		return false
+	}
+	if m.cfg.DeliverPolicy == api.DeliverNew || m.cfg.DeliverPolicy == api.DeliverLast {
+		return msg.Time >= m.created.UnixNano()
+	}
+	return msg.Seq >= m.cfg.OptStartSeq && (m.cfg.OptStartTime == nil || msg.Time >= api.UnixNano(*m.cfg.OptStartTime))
+}
+
+// Repeating returns a consumer that also delivers seqs, which m has passed. They must ascend.
+func (m *Machine) Repeating(seqs []uint64) *Machine {
+	if len(seqs) == 0 {
+		return m
+	}
+	p := m.Progress(math.MaxInt)
+	p.Waiting = slices.Compact(slices.Sorted(slices.Values(append(p.Waiting, seqs...))))
+	c := m.Rewound(seqs[0] - 1)
+	c.Resume(p, seqs[0]-1, p.Next-1)
+	return c
 }
 
 // Filters returns the consumer's filter subjects, or nil if it wants all.

@@ -1,0 +1,131 @@
+package jetstream
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/subject"
+	"petiole/storage"
+)
+
+// Damage is not a removal. An import that loses a message is rebuilt, and its consumers get the
+// message then. A message that the hub loses leaves the import too, and counts as lost.
+
+// MarkDamage records in the import s that it has lost messages to damage, if it has. It reports
+// whether the mark is new.
+func (s *Stream) MarkDamage() (bool, error) {
+	if s.replica.Config().Import.Local.Damaged || len(s.Lost(0)) == 0 {
+		return false, nil
+	}
+	if err := s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Damaged = true }); err != nil {
+		return false, err
+	}
+	return true, nil
+}
+
+// eachIn calls fn for the intact messages in spans.
+func (s *Stream) eachIn(spans []storage.Span, fn func(*storage.Message)) error {
+	return s.View(func(store storage.Store, _ sync.Locker) error {
+		for _, span := range spans {
+			if err := storage.RangeIntact(store, span.First, func(m storage.Message) bool {
+				if m.Seq <= span.Last {
+					fn(&m)
+				}
+				return m.Seq < span.Last
+			}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// needed reports whether one of readers has not finished m. Without readers, every message is needed.
+func needed(readers []importReader, m *storage.Message) bool {
+	return len(readers) == 0 || slices.ContainsFunc(readers, func(r importReader) bool { return r.Unfinished(m.Seq, m.Subject) })
+}
+
+// CountHubDamage counts the messages in spans as lost. The hub has lost them to damage, and the
+// import s is about to remove them.
+func (e *Engine) CountHubDamage(s *Stream, spans []storage.Span) error {
+	readers, n := s.readers(Continuity{}, s.localCopies(e.streams.all())), uint64(0)
+	bucket := s.replica.Config().ImportsBucket()
+	if err := s.eachIn(spans, func(m *storage.Message) {
+		if bucket || needed(readers, m) {
+			n++
+		}
+	}); err != nil || n == 0 {
+		return err
+	}
+	s.env.log.Error("an import removes messages that the hub has lost to damage; restore the hub's stream, or publish them again",
+		"stream", s.replica.ID.String(), "messages", n)
+	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.AddLost(n, time.Now()) })
+}
+
+// lostToDamage counts the losses of a rebuild that [Stream.unprocessed] does not see: the messages of s
+// that the hub has lost, and those that next brings back after a mirror or a source has passed them. The
+// copy may have read such a message before the damage, so the count may be too high.
+func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader) (n uint64, _ error) {
+	bucket := s.replica.Config().ImportsBucket()
+	if err := s.eachIn(c.HubLost, func(m *storage.Message) {
+		counted := m.Seq > c.Shared && needed(readers, m) && (len(readers) > 0 || !bucket)
+		if c.Same && !counted && (bucket || needed(readers, m)) {
+			n++
+		}
+	}); err != nil {
+		return 0, err
+	}
+	err := next.eachIn(s.Lost(0), func(m *storage.Message) {
+		if m.Seq <= c.Shared && slices.ContainsFunc(readers, func(r importReader) bool {
+			copied, ok := r.(copyReader)
+			return ok && m.Seq <= copied.through && copyReader{filters: copied.filters}.Unfinished(m.Seq, m.Subject)
+		}) {
+			n++
+		}
+	})
+	return n, err
+}
+
+// repeatMissed makes the consumers in moved deliver the messages up to shared that the rebuilt import s
+// has, and that they have passed because old lacked them.
+//
+// After damage a consumer may so get a message twice. The older messages of a new filter go only to a
+// consumer that has delivered nothing, because any other may have had them under an earlier filter.
+func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, shared uint64) error {
+	if !slices.ContainsFunc(moved, func(m *consumer.Machine) bool { return processes(m.Config()) }) {
+		return nil
+	}
+	spans, filter := old.Lost(0), old.importFilter()
+	if !subject.Subset(s.importFilter(), filter) {
+		spans = []storage.Span{{First: 1, Last: shared}}
+	}
+	had, missed, withheld := old.Lost(0), make([][]uint64, len(moved)), 0
+	if err := s.eachIn(spans, func(msg *storage.Message) {
+		selected := subject.Matches(filter, msg.Subject)
+		if msg.Seq > shared || selected && !slices.ContainsFunc(had, func(l storage.Span) bool { return l.First <= msg.Seq && msg.Seq <= l.Last }) {
+			return
+		}
+		for i, m := range moved {
+			switch {
+			case !processes(m.Config()) || !m.Passed(msg):
+			case selected || m.Unused():
+				missed[i] = append(missed[i], msg.Seq)
+			default:
+				withheld++
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	for i := range moved {
+		moved[i] = moved[i].Repeating(missed[i])
+	}
+	if withheld > 0 {
+		s.env.log.Warn("an import's new filter selects older messages that its consumers have passed; reset a consumer that needs them",
+			"stream", old.replica.ID.String(), "deliveries", withheld)
+	}
+	return nil
+}
