@@ -3,6 +3,7 @@ package app
 import (
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -107,8 +108,9 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 	}
 	st.Sinks = n.Sinks()
 	st.NameConflicts = n.Names.Conflicts()
+	var reported []fleet.Stream
 	if r, ok := n.Fleet(); ok {
-		st.HubAdvice = r.Advice
+		st.HubAdvice, reported = r.Advice, r.Hub.Streams
 		st.Problems = append(st.Problems, strandedEdges(n.Config(), &r)...)
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
@@ -122,19 +124,21 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 		}
 	}
 	n.describePorts(&st)
-	if n.Engine != nil && st.Edges == nil { // the report on a hub's edges has its streams already
-		st.Attention = append(st.Attention, recentDamage(n.Engine)...)
+	if n.Engine != nil {
+		st.Attention = append(st.Attention, recentDamage(n.Engine, reported)...)
 	}
 	n.surveyCluster(&st)
 	return st
 }
 
-// recentDamage lists the streams that have lost messages to damage within the last day.
-func recentDamage(e *jetstream.Engine) (list []admin.Attention) {
+// recentDamage lists the streams that have lost messages to damage within the last day. It omits
+// those that the report on a hub's edges has.
+func recentDamage(e *jetstream.Engine, reported []fleet.Stream) (list []admin.Attention) {
 	for _, s := range e.Streams() {
 		var lost fleet.Count
 		lost.Add(s.Damaged())
-		if lost.Recent(time.Now()) {
+		same := func(r fleet.Stream) bool { return r.Name == s.Name() && r.Account == displayAccount(s.Account()) }
+		if lost.Recent(time.Now()) && !slices.ContainsFunc(reported, same) {
 			advice := fmt.Sprintf("Check the disk: damage has taken %s of its messages.", lost)
 			list = append(list, admin.Attention{Stream: accounts.Label(s.Account(), s.Name()), Advice: advice})
 		}
