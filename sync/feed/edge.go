@@ -127,6 +127,9 @@ func NewEdge(o EdgeOptions) *Edge {
 
 // Set applies the edge's link settings. It does not block, and calls must not overlap.
 func (e *Edge) Set(s *plan.Settings) {
+	for _, st := range e.o.Engine.Streams() {
+		s = retaining(s, st)
+	}
 	e.mu.Lock()
 	first := e.settings == nil
 	e.settings = s

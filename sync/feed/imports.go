@@ -48,6 +48,21 @@ func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
 	return s.Imports[i], true
 }
 
+// retaining returns s, or a copy that lists the import st if the edge has refused the plan's edit of it.
+func retaining(s *plan.Settings, st *jetstream.Stream) *plan.Settings {
+	cfg := st.SharedConfig()
+	if cfg.Import == nil || st.Hidden() || st.Account() != accountOf(s) {
+		return s
+	}
+	im, ok := s.Retained(cfg.Name, cfg.Mirror.FilterSubject)
+	if !ok {
+		return s
+	}
+	with := *s
+	with.Imports = append(slices.Clip(s.Imports), im)
+	return &with
+}
+
 // usable reports whether the local stream st can keep serving as the import im: it must be an
 // import with the same filter, and must neither have given up or lost messages nor be marked for a rebuild.
 // The caller holds mu.
@@ -104,7 +119,7 @@ func (e *Edge) manage() {
 func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	ok = true
 	for _, st := range e.o.Engine.Streams() {
-		if _, wanted := listed(s, st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
+		if _, wanted := listed(retaining(s, st), st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
 			continue
 		}
 		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same

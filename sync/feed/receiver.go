@@ -179,8 +179,26 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
 		return fmt.Errorf("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or give the mirror that name", f.req.Source.Name, cfg.MirroredBucket())
 	}
+	for _, subj := range cfg.Subjects {
+		if err := f.checkDeny(subj); err != nil {
+			return err
+		}
+	}
 	defer f.edge.wake.Wake() // the subjects that take writes may change
 	return f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg))
+}
+
+// checkDeny refuses subjects that the edge's owner denies. The filter of an import has been checked
+// with the plan, but the name of a bucket proves nothing about its subjects.
+func (f *edgeFeed) checkDeny(pattern string) error {
+	if !f.isImport || f.req.Source.FilterSubject != "" {
+		return nil
+	}
+	settings, _, _ := f.edge.state()
+	if reason := settings.Denies(f.req.Source.Name, pattern); reason != "" {
+		return fmt.Errorf("the edge refuses the hub's stream: %s; filter the import", reason)
+	}
+	return nil
 }
 
 // read returns the next frame on the feed's lane. The caller owns the returned content.
@@ -213,7 +231,11 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 		case err != nil:
 		case t == typeChanges:
 			var c *changes
-			if c, err = decodeChanges(content); err != nil {
+			c, err = decodeChanges(content)
+			for i := 0; err == nil && i < len(c.msgs); i++ {
+				err = f.checkDeny(c.msgs[i].Subject)
+			}
+			if err != nil {
 				break
 			}
 			b := f.toBatch(c)

@@ -68,6 +68,10 @@ type Settings struct {
 	Unrestricted bool
 	// PlanUnknown means that the hub's plan cannot be read. An import that is not listed may be part of it.
 	PlanUnknown bool
+
+	// These fields are set only if the edge has `link { deny }`.
+	denier *Local   // has only Deny and Imports
+	denied []Import // the plan's imports that it forbids
 }
 
 // Refusal names a part of a plan that the edge does not apply.
@@ -103,9 +107,16 @@ func Merge(own *Local, p *Plan) *Settings {
 	}
 	for _, i := range p.Imports {
 		name := "import " + i.String()
-		if !slices.Contains(own.Imports, i) && permitted(name, own.denies(i.Bound(), subject.Overlaps)) && permitted(name, conflict(i, own.Imports)) {
+		switch {
+		case slices.Contains(own.Imports, i):
+		case !permitted(name, own.denies(i.Bound(), subject.Overlaps)):
+			s.denied = append(s.denied, i)
+		case permitted(name, conflict(i, own.Imports)):
 			s.Imports = append(s.Imports, i)
 		}
+	}
+	if len(own.Deny) > 0 {
+		s.denier = &Local{Deny: own.Deny, Imports: own.Imports}
 	}
 	for _, x := range p.Exports {
 		if permitted("export "+x.String(), own.deniesExport(x)) {
@@ -127,6 +138,31 @@ func Merge(own *Local, p *Plan) *Settings {
 	}
 	s.PlannedManage = s.Manage && own.Manage == nil
 	return s
+}
+
+// Denies returns why the import of a stream must not carry the subjects of pattern, or "". A stream's
+// name does not bind the hub, so the edge checks the subjects that it really has.
+func (s *Settings) Denies(stream, pattern string) string {
+	if s.denier == nil || slices.ContainsFunc(s.denier.Imports, Import{Stream: stream}.Conflicts) {
+		return ""
+	}
+	return s.denier.denies(pattern, subject.Overlaps)
+}
+
+// Retained returns the entry by which an existing import continues, if the edge has refused the plan's
+// edit of it. filter is the import's [Import.Subject].
+func (s *Settings) Retained(stream, filter string) (Import, bool) {
+	named := Import{Stream: stream}.Conflicts
+	i := slices.IndexFunc(s.denied, named)
+	if i < 0 || slices.ContainsFunc(s.Imports, named) {
+		return Import{}, false
+	}
+	im := s.denied[i]
+	im.Filter = filter
+	if bucket, ok := strings.CutPrefix(stream, BucketPrefix); ok {
+		im.Filter = strings.TrimPrefix(filter, "$KV."+bucket+".")
+	}
+	return im, s.Denies(stream, im.Bound()) == ""
 }
 
 // conflict returns a text that names the edge's own entry with which the plan's entry e conflicts,

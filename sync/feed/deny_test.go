@@ -1,0 +1,57 @@
+package feed
+
+import (
+	"testing"
+	"time"
+
+	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/fleet/plan"
+)
+
+// plans sets the edge's imports through a plan, at an edge whose owner denies a subject.
+func (r *rig) plans(deny string, imports ...string) {
+	r.settings = plan.Merge(&plan.Local{Deny: []string{deny}}, &plan.Plan{Imports: parseImports(imports)})
+	r.edgeFeeds.Set(r.settings)
+}
+
+// An import continues with its filter if the edge refuses a wider one. It goes if that filter is denied too.
+func TestRefusedEditKeepsTheImport(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.plans("s.hr", "S:s.a")
+		r.connect()
+		r.await(Current, "")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		r.plans("s.hr", "S")
+		r.disconnect()
+		r.killEdge()
+		r.connect()
+		r.publish("s.hr=2", "s.a=3")
+		r.expect("S", "1=1 3=3")
+		equal(t, "delivered", len(must(r.fetch("C", 9, true))), 2)
+		r.plans("s.>", "S")
+		r.expect("S", "")
+	})
+}
+
+// A stream that is named like a bucket brings no denied subject.
+func TestDenyIgnoresTheName(t *testing.T) {
+	for _, cfg := range []natsjs.StreamConfig{
+		{Name: "KV_B", Subjects: []string{"hr"}},
+		{Name: "KV_B", Sources: []*natsjs.StreamSource{{Name: "HR"}}},
+	} {
+		simulate(t, func(t *testing.T, r *rig) {
+			if cfg.Sources != nil {
+				must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "HR", Subjects: []string{"hr"}}))
+			}
+			must(r.hub.js.CreateStream(r.ctx, cfg))
+			r.publish("hr=1")
+			time.Sleep(time.Second)
+			r.plans("hr", "KV_B")
+			r.connect()
+			r.await(Building, "link { deny }")
+		})
+	}
+}
