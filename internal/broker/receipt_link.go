@@ -2,6 +2,8 @@ package broker
 
 import (
 	"slices"
+
+	"petiole/internal/access/guard"
 )
 
 // This file carries receipts over the link, for writes to imports. The edge joins the receipt on behalf of
@@ -19,6 +21,23 @@ func (a *Account) HandleWrites(subj string, h Handler) (*Subscription, error) {
 		}
 	}}
 	return s.open()
+}
+
+// FromLeafNode reports whether m has come over a leaf-node connection.
+func (m *Msg) FromLeafNode() bool {
+	r := m.pub.parent.first().leaves
+	return r != nil && r.from != nil && r.from.traits.receiver == KindLeafNode
+}
+
+// SenderDenied reports whether the permissions of m's client have a deny entry for publishing to subj.
+// Clients write to an imported bucket under a prefix, which must not evade the entries for its keys.
+func (m *Msg) SenderDenied(subj []byte) bool {
+	c := m.pub.parent.first().client
+	if c == nil {
+		return false
+	}
+	p := c.perms.Load()
+	return p != nil && guard.Matches(p.pub.Deny, subj, "")
 }
 
 // HasReceipt reports whether the publisher waits for a [Receipt].

@@ -72,6 +72,9 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 		m.Decline()
 		return
 	}
+	if e.refusesKey(m) {
+		return
+	}
 	e.awaitHandover()
 	l, reason := e.Link(), refusedUnreachable
 	if l != nil && l.Why(string(m.Subject)) == "" {
@@ -84,6 +87,16 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 	if reason != "" {
 		e.refuseWrite(m, reason)
 	}
+}
+
+// refusesKey refuses a write to a bucket if the client's permissions deny the key's own subject, and
+// reports whether it has.
+func (e *Edge) refusesKey(m *broker.Msg) bool {
+	denied := hasPrefix(m.Subject, api.HubAPIPrefix+".") && m.SenderDenied(m.Subject[len(api.HubAPIPrefix+"."):])
+	if denied {
+		e.refuseWrite(m, "the permissions of this user deny the key's subject")
+	}
+	return denied
 }
 
 // refuseWrite tells the client that its write has not gone to the hub. A client that wants no reply
@@ -106,6 +119,9 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	settings, _ := e.current()
 	if goesUpWithPrefix(settings, m.Subject) || !m.ClaimForHub() {
 		return false
+	}
+	if e.refusesKey(m) {
+		return true
 	}
 	e.awaitHandover()
 	if m.HasReceipt() {
