@@ -73,16 +73,17 @@ type Edge struct {
 	stop   chan struct{}
 	// swapping is a lock. It keeps manage from creating or deleting an import's stream while a
 	// newly built stream replaces the one that clients see.
-	swapping chan struct{}
-	manager  sync.WaitGroup
-	cancels  []func()                            // end the registrations with the engine
-	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
-	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
-	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
-	refusals sync.Map                            // the hub's reason for each copy that it refuses, by copyKey
-	chunks   chunkWatch
-	recent   recentWrites
-	retries  *rate.Limiter // see stoppedRetry
+	swapping   chan struct{}
+	manager    sync.WaitGroup
+	cancels    []func()                            // end the registrations with the engine
+	writes     map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
+	awaited    *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
+	reserved   atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
+	refusals   sync.Map                            // the hub's reason for each copy that it refuses, by copyKey
+	chunks     chunkWatch
+	recent     recentWrites
+	leafWrites sync.Once     // logs the first write that a leaf node sends
+	retries    *rate.Limiter // see stoppedRetry
 
 	mu       sync.Mutex
 	settings *plan.Settings // nil until Set is called

@@ -24,6 +24,7 @@ type importState struct {
 	waits   error     // why the import's stream could not be created; nil if nothing failed
 	feed    *edgeFeed // the import's open feed; nil if there is none
 	equal   bool      // after the last batch, the import had the same messages as the hub's stream
+	reached bool      // the last batch reached the hub's last sequence; the import may still have messages that the hub has removed
 	equalAt time.Time // when the field equal was last true; zero if it has not been true since the link started
 	// arriving is set while a frame of the feed is arriving. On a slow line a large message takes
 	// minutes, and the import lacks it meanwhile.
@@ -251,7 +252,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	if state.equal || equal {
 		state.equalAt = time.Now()
 	}
-	state.equal = equal
+	state.equal, state.reached = equal, f.batch.current && !f.req.RemovalsOnly && !f.stream.Hidden()
 	e.mu.Unlock()
 	if !f.stream.Hidden() {
 		return nil
@@ -330,7 +331,7 @@ func (e *Edge) closed(f *edgeFeed) {
 		if state.equal {
 			state.equalAt = time.Now()
 		}
-		state.feed, state.equal, state.arriving = nil, false, false
+		state.feed, state.equal, state.reached, state.arriving = nil, false, false, false
 	}
 	if f.state.retry > 0 {
 		e.copies[keyOf(f.req)] = f.state

@@ -17,6 +17,7 @@ import (
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
@@ -792,6 +793,40 @@ func TestCurrentImportGuardsRemovals(t *testing.T) {
 				header := r.edgeFeeds.GuardRemoval([]byte("$KV.B.k"), []byte(c.removal), nil)
 				equal(t, c.name, strings.Contains(string(header), "-Sequence: 1\r\n"), c.guarded)
 			}
+		}
+	})
+}
+
+// The import of a mirrored bucket takes the writes to the original, and guards its purges. The edge
+// may purge its own write also while the import looks for removed messages.
+func TestWritesToAMirroredBucket(t *testing.T) {
+	written := make(chan string, 9)
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "ORIG"}))
+		must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "KV_B", MaxMsgsPerSubject: 1, Mirror: &natsjs.StreamSource{Name: "KV_ORIG"}}))
+		r.publish("$KV.ORIG.k=1", "$KV.ORIG.a=2", "$KV.ORIG.b=3", "$KV.ORIG.c=4")
+		r.imports("KV_B")
+		r.connect()
+		r.expect("KV_B", "1=1 2=2 3=3 4=4")
+		r.await(Current, "")
+		kv := must(r.edge.js.KeyValue(r.ctx, "B"))
+		check(kv.Purge(r.ctx, "k"))
+		equal(t, "guarded", strings.Contains(<-written, "Subject-Sequence: 1"), true)
+
+		for seq := range uint64(2) {
+			check(must(r.hub.js.Stream(r.ctx, "KV_B")).DeleteMsg(r.ctx, seq+2))
+			time.Sleep(time.Second)
+		}
+		equal(t, "state", r.edgeFeeds.Status()[0].State, Behind)
+		must(kv.PutString(r.ctx, "k", "own"))
+		<-written
+		check(kv.Purge(r.ctx, "k"))
+		equal(t, "guarded after a write", strings.Contains(<-written, "Subject-Sequence"), false)
+	}, func(r *rig) {
+		r.write = func(m *broker.Msg) bool {
+			written <- string(m.Header)
+			m.Respond(nil, []byte(`{"stream":"KV_ORIG","seq":5}`))
+			return true
 		}
 	})
 }

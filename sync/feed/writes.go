@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,12 +36,27 @@ func anyMatches[S subject.Chars](patterns []string, subj S) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return subject.Matches(pattern, subj) })
 }
 
+// viaHub is the prefix with which clients write to a bucket that is shown as a mirror of the hub's.
+const viaHub = api.HubAPIPrefix + "."
+
+// mirroredKeys returns the subjects of an import whose bucket mirrors another one at the hub, or "".
+// Clients write to that other bucket.
+func mirroredKeys(st *jetstream.Stream) string {
+	if bucket, ok := strings.CutPrefix(st.SharedConfig().Import.MirroredBucket, plan.BucketPrefix); ok && subject.Valid("$KV."+bucket+".>") {
+		return "$KV." + bucket + ".>"
+	}
+	return ""
+}
+
 // writeRoutes returns the handlers that the visible imports need.
 func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeRoute) {
 	for _, st := range streams {
 		im, ok := listed(s, st)
 		if !ok || st.Hidden() || st.SharedConfig().Import == nil {
 			continue
+		}
+		if keys := mirroredKeys(st); keys != "" {
+			routes = append(routes, writeRoute{st.Account(), viaHub + keys, keys})
 		}
 		bound := im.Bound()
 		for _, subj := range st.SharedConfig().Import.Subjects {
@@ -131,7 +147,7 @@ func (e *Edge) stale(st *jetstream.Stream) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return !e.importOf(st.Name()).equal
+	return !e.importOf(st.Name()).reached
 }
 
 // GuardRemoval returns the header for a client's write to subj; see [jetstream.Stream.GuardRemoval]. A
@@ -156,7 +172,11 @@ func (e *Edge) guardRemoval(subj, header, data []byte) []byte {
 	}
 	for _, im := range settings.Imports {
 		_, st := e.streams(accountOf(settings), im.Stream)
-		if st != nil && st.SharedConfig().Import != nil && anyMatches(st.SharedConfig().Import.Subjects, subj) && (!written || e.stale(st)) {
+		if st == nil || st.SharedConfig().Import == nil {
+			continue
+		}
+		keys := mirroredKeys(st)
+		if (anyMatches(st.SharedConfig().Import.Subjects, subj) || keys != "" && subject.Matches(keys, subj)) && (!written || e.stale(st)) {
 			return st.GuardRemoval(string(subj), header, data)
 		}
 	}
@@ -165,13 +185,30 @@ func (e *Edge) guardRemoval(subj, header, data []byte) []byte {
 
 // guarded returns m, or a copy with the header from [Edge.GuardRemoval].
 func (e *Edge) guarded(m *broker.Msg) *broker.Msg {
-	header := e.GuardRemoval(m.Subject, m.Header, m.Data)
+	header := e.GuardRemoval(bytes.TrimPrefix(m.Subject, []byte(viaHub)), m.Header, m.Data)
 	if len(header) == len(m.Header) {
 		return m
 	}
 	guarded := *m
 	guarded.Header = header
 	return &guarded
+}
+
+// takes reports whether the handler r passes m to the hub.
+func (e *Edge) takes(r writeRoute, m *broker.Msg) bool {
+	if r.subject == viaHub+r.bound {
+		return true
+	}
+	if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) {
+		return false
+	}
+	if m.FromLeafNode() { // the remote may lead to the hub, which would send each write back
+		e.leafWrites.Do(func() {
+			e.o.Log.Warn("a message from a remote in `leafnodes` has an import's subject, and is not passed to the hub, because it could circle; publish at the edge or the hub", "subject", string(m.Subject))
+		})
+		return false
+	}
+	return true
 }
 
 // routeWrites makes the broker's handlers match the imports in s. The handlers that stay miss no
@@ -192,7 +229,7 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 			continue
 		}
 		if sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
-			if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) || !e.o.Write(e.guarded(expectingChunks(m))) {
+			if !e.takes(r, m) || !e.o.Write(e.guarded(expectingChunks(m))) {
 				m.Decline()
 			}
 		}); err == nil { // decodeGrant has validated the subject

@@ -49,6 +49,8 @@ type rig struct {
 
 	mqttLost, mqttUnsure func() // if set, their callbacks
 
+	edgeUser *broker.User // if set, the user of their clients
+
 	jetStream bool   // brokers started from now on have JetStream
 	domain    string // the JetStream domain of those brokers
 	invited   string // the name of an invited edge
@@ -193,7 +195,11 @@ func (r *rig) edge(name string, entries ...plan.Live) *edgeNode {
 }
 
 func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
-	e, device := &edgeNode{broker: r.newBroker(broker.Options{ServerName: name})}, r.device
+	options := broker.Options{ServerName: name}
+	if u := r.edgeUser; u != nil {
+		options.Users, options.NoAuthUser = []broker.User{*u}, u.Name
+	}
+	e, device := &edgeNode{broker: r.newBroker(options)}, r.device
 	if device == nil {
 		device = linktest.Device(r.t)
 	}
