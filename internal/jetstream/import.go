@@ -1,10 +1,12 @@
 package jetstream
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -78,11 +80,27 @@ func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, err
 		return old, nil
 	}
 	for id, subjects := range a.streams.subjects {
-		if id.Account == account && subject.AnyOverlap(subjects, cfg.ImportedSubjects()) {
+		if id.Account == account && slices.ContainsFunc(subjects, func(own string) bool { return sharesSubjects(cfg, own) }) {
 			return nil, fmt.Errorf("this edge's stream %q has the same subjects, so the import waits: change that stream at the edge, or filter the import", id.Name)
 		}
 	}
 	return nil, nil
+}
+
+// sharesSubjects reports whether the hub's stream and the filter of the import cfg both overlap pattern.
+func sharesSubjects(cfg *api.StreamConfig, pattern string) bool {
+	filter := cmp.Or(cfg.Mirror.FilterSubject, ">")
+	return subject.Overlaps(pattern, filter) && slices.ContainsFunc(cfg.Import.Subjects, func(hubs string) bool {
+		return subject.Overlaps(hubs, pattern) && subject.Overlaps(hubs, filter)
+	})
+}
+
+// CheckImport returns why the hidden import s could not take its real name now, or nil.
+func (e *Engine) CheckImport(s *Stream) error {
+	e.admin.mu.Lock()
+	defer e.admin.mu.Unlock()
+	_, err := e.admin.predecessor(s.Account(), s.replica.Config())
+	return err
 }
 
 // SetImportConfig replaces the configuration of an imported stream, except for its [api.ImportState].

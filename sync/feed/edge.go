@@ -108,7 +108,10 @@ type copyKey struct {
 // the goroutine that fills that stream uses it.
 type copyState struct {
 	retry time.Duration // how long to wait before the feed is requested again
-	last  *edgeFeed     // the previous feed, if it failed and the hub still shows it in its status; otherwise nil
+	// askedAt is when the feed was last requested. An import that waits for a stream of the edge asks
+	// only after stoppedRetry, to learn whether the hub's subjects have changed.
+	askedAt time.Time
+	last    *edgeFeed // the previous feed, if it failed and the hub still shows it in its status; otherwise nil
 }
 
 // NewEdge returns an edge's end of the feeds. The Edge does nothing until Set is called.

@@ -384,3 +384,24 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// An import waits only for a stream that shares subjects with the hub's, and fetches nothing meanwhile.
+func TestImportBesideOwnSubjects(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.b=2")
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "LOCAL", Subjects: []string{"pos.>", "s.b"}}))
+		r.imports("S")
+		r.connect()
+		r.await(Building, "same subjects")
+		hidden, _ := r.edgeFeeds.streams(accountOf(r.settings), "S")
+		equal(t, "fetched", hidden.State().Msgs, 0)
+		time.Sleep(10 * time.Minute)
+		_, link, _ := r.edgeFeeds.state()
+		link.mu.Lock()
+		equal(t, "requests", link.lastID, 1)
+		link.mu.Unlock()
+		r.imports("S:*.a")
+		r.expect("S", "1=1")
+	})
+}

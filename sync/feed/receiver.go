@@ -99,6 +99,12 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if f.stream.Hidden() && time.Since(f.state.askedAt) < stoppedRetry { // each request brings the first batches
+		if err := e.o.Engine.CheckImport(f.stream); err != nil {
+			return err
+		}
+	}
+	f.state.askedAt = time.Now()
 	if f.state.forget(); !link.s.Has(frame.FeatureFeed) {
 		return errOldHub
 	}
@@ -185,7 +191,10 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 		}
 	}
 	defer f.edge.wake.Wake() // the subjects that take writes may change
-	return f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg))
+	if err := f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg)); err != nil || !f.stream.Hidden() {
+		return err
+	}
+	return f.edge.o.Engine.CheckImport(f.stream) // before the messages cross the line
 }
 
 // checkDeny refuses subjects that the edge's owner denies. The filter of an import has been checked
@@ -366,12 +375,16 @@ func (f *edgeFeed) overgrown() bool {
 
 // Confirm implements [origin.Feed].
 func (f *edgeFeed) Confirm(command.CopyPosition) {
-	f.state.retry = 0
 	f.link.s.Send(control(typeHave, f.id, nil))
+	var err error
 	if f.isImport {
-		if err := f.compare(); err != nil {
-			f.end(err)
-		}
+		err = f.compare()
+	}
+	if err == nil || errors.Is(err, errAgain) { // a lasting error keeps its growing pause
+		f.state.retry = 0
+	}
+	if err != nil {
+		f.end(err)
 	}
 	if f.edge.o.stored != nil {
 		f.edge.o.stored(f)
