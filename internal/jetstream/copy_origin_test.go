@@ -605,14 +605,16 @@ func TestFeedReplacesSilentConsumerAcrossDomain(t *testing.T) {
 		o := newScriptedOrigin(t, "$JS.far.API", jetstream.StreamConfig{})
 		create := func(pending uint64) {
 			t.Helper()
-			o.respond("CREATE.FAR", &api.ConsumerInfo{Config: &api.ConsumerConfig{Heartbeat: 30 * time.Second}, NumPending: pending})
+			o.respond("CREATE.FAR", &api.ConsumerInfo{Name: "N", Config: &api.ConsumerConfig{Heartbeat: 30 * time.Second}, NumPending: pending})
 		}
 		// The feed pauses for less than a second before its next request, and create waits that long.
+		var delivered uint64
 		keptFor := func(seconds int) {
 			t.Helper()
-			if m, err := nextMsg(o.api, time.Duration(seconds)*time.Second); err == nil {
-				t.Fatalf("the consumer was replaced within %d s: %s", seconds, m.Data)
+			if m, err := nextMsg(o.api, time.Duration(seconds)*time.Second-time.Millisecond); err == nil {
+				t.Fatalf("%s within %d s", m.Subject, seconds)
 			}
+			o.respond("INFO.FAR.N", &api.ConsumerInfo{Config: &api.ConsumerConfig{}, PushBound: true, Delivered: api.SequenceInfo{Consumer: delivered}})
 		}
 		for _, seconds := range []int{3, 6, 12} {
 			create(1)
@@ -624,7 +626,16 @@ func TestFeedReplacesSilentConsumerAcrossDomain(t *testing.T) {
 		keptFor(105)
 		create(0) // without pending messages, the first sign of life is a heartbeat
 		keptFor(33)
-		create(0)
+		create(1)
+		delivered = 1 // a message that is on its way may take any time
+		keptFor(6)
+		for range 20 {
+			keptFor(30)
+		}
+		o.expectError(10045, "the line is slow")
+		o.deliver(1, 1, "x")
+		settleCopies()
+		o.expect("1=x")
 	})
 }
 

@@ -214,16 +214,42 @@ func (s *session) patience() time.Duration {
 func (s *session) wait(ctx context.Context) error {
 	timer := time.NewTimer(s.patience())
 	defer timer.Stop()
-	select {
-	case <-s.arrived:
-		return nil
-	case <-timer.C:
-		return fmt.Errorf("the origin's consumer sends nothing: check that messages on %s reach this account", s.info.subject)
-	case <-s.rerouted:
-		return errRerouted
-	case <-ctx.Done():
-		return ctx.Err()
+	for began := time.Now(); ; timer.Reset(domainHeartbeat) {
+		select {
+		case <-s.arrived:
+			return nil
+		case <-timer.C:
+		case <-s.rerouted:
+			return errRerouted
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		switch underWay, err := s.underWay(ctx); {
+		case errors.Is(err, errRerouted):
+			return err
+		case len(s.arrived) > 0:
+		case !underWay:
+			return fmt.Errorf("the origin's consumer sends nothing: check that messages on %s reach this account", s.info.subject)
+		case time.Since(began) >= maxGrace:
+			s.req.Report(fmt.Errorf("the origin has sent a message that has not arrived: the line is slow, or messages on %s do not reach this account", s.info.subject))
+		}
 	}
+}
+
+// underWay asks an origin in another domain whether a delivery is on its way. A large message takes
+// minutes on a slow line, and a new consumer would send it again. If it was lost instead, the next
+// heartbeat shows the gap.
+func (s *session) underWay(ctx context.Context) (bool, error) {
+	if !s.domain {
+		return false, nil
+	}
+	s.mu.Lock()
+	received := s.last.ConsumerSeq
+	s.mu.Unlock()
+	var res api.ConsumerInfoResponse
+	_, err := s.request(ctx, s.timeout, "CONSUMER.INFO."+s.req.Source.Name+"."+s.info.Name, nil, nil, &res)
+	return err == nil && res.ConsumerInfo != nil && res.Config != nil && res.Config.DeliverSubject == s.info.Config.DeliverSubject &&
+		res.PushBound && res.Delivered.Consumer > received, err
 }
 
 // confirm is called when a batch has been stored. It answers the batch's flow control request, and
