@@ -405,3 +405,16 @@ func TestImportBesideOwnSubjects(t *testing.T) {
 		r.expect("S", "1=1")
 	})
 }
+
+// A source that has fallen back to a consumer uses the link once the hub's stream allows that.
+func TestFeedIsChosenAgain(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{Retention: natsjs.InterestPolicy})
+		r.connect()
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "C", Sources: []*natsjs.StreamSource{{Name: "S", Domain: "hub"}}}))
+		time.Sleep(10 * time.Second)
+		must(r.hub.js.UpdateStream(r.ctx, natsjs.StreamConfig{Name: "S", Subjects: []string{"s.>"}}))
+		r.publish("s.a=1")
+		r.expect("C", "1=1")
+	})
+}

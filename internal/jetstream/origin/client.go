@@ -22,7 +22,7 @@ import (
 const localPrefix = "$JS.API"
 
 var (
-	errNoResponders = errors.New("no responders: check the link to the origin, or the account's import of its API")
+	errNoResponders = errors.New("no responders: check the link to the origin and its `hub_api` or `manage`, or the account's import of its API")
 	errNoResponse   = errors.New("no response: check that the origin has a leader, and that this server may use its API")
 	errMalformed    = errors.New("the origin's response is malformed")
 	errRerouted     = errors.New("the route to the origin has changed")

@@ -35,6 +35,9 @@ const (
 	// line or a stopped budget may be the cause.
 	minGrace = 3 * time.Second
 	maxGrace = 4 * domainHeartbeat
+	// rechooseAfter is how long a feed tries to reach another domain's API before it ends. The link
+	// may serve the origin by then, because a right or the origin's retention has changed.
+	rechooseAfter = time.Minute
 )
 
 // Consumers is the [Provider] that reads an origin stream through a push consumer, with
@@ -45,7 +48,8 @@ type Consumers struct {
 }
 
 // consumerFeed reads an origin stream through a consumer. After each failure it reports the error
-// and creates a new consumer. So Next returns only [DivergedError] or the context's error.
+// and creates a new consumer. Next returns [DivergedError], the context's error, or after
+// rechooseAfter the reason why an origin in another domain cannot be reached.
 type consumerFeed struct {
 	client
 	all     *Consumers
@@ -108,7 +112,7 @@ func (c *Consumers) Release(ctx context.Context, req *Request) {
 }
 
 func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
-	for {
+	for began := time.Now(); ; {
 		b, err := f.next(ctx)
 		if err == nil {
 			f.current, b.Epochs = b, nil
@@ -122,6 +126,12 @@ func (f *consumerFeed) Next(ctx context.Context) (*Batch, error) {
 		}
 		if diverged, ok := errors.AsType[*DivergedError](err); ok {
 			return nil, diverged
+		}
+		if f.domain && f.session == nil && time.Since(began) >= rechooseAfter && (errors.Is(err, errNoResponders) || errors.Is(err, errNoResponse)) {
+			return nil, err
+		}
+		if f.session != nil {
+			began = time.Now()
 		}
 		f.fail(ctx, err)
 	}
