@@ -748,3 +748,13 @@ func TestCopyCountsWhatItMisses(t *testing.T) {
 		}
 	})
 }
+
+func TestStreamDoesNotSourceItself(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, jetstream.StreamConfig{})
+		r.request("STREAM.CREATE.C", `{"name":"C","subjects":["c"],"sources":[{"name":"C","external":{"api":""}}]}`)
+		r.expectError(10045, "detected cycle")
+		r.publish("c1")
+		r.expect("1=c1")
+	})
+}

@@ -25,6 +25,7 @@ var (
 	errNoResponders = errors.New("no responders: check the link to the origin and its `hub_api` or `manage`, or the account's import of its API")
 	errNoResponse   = errors.New("no response: check that the origin has a leader, and that this server may use its API")
 	errMalformed    = errors.New("the origin's response is malformed")
+	errCycle        = errors.New("detected cycle: `external.api` leads to this very stream; name another domain")
 	errRerouted     = errors.New("the route to the origin has changed")
 )
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 )
@@ -69,12 +70,23 @@ type consumerFeed struct {
 // Open implements [Provider]. It sends nothing: Next creates the consumer.
 func (c *Consumers) Open(_ context.Context, req *Request) (Feed, error) {
 	f := &consumerFeed{client: newClient(req), all: c, pos: req.Position, unwatch: func() {}}
+	if f.readsItself() {
+		return nil, errCycle
+	}
 	if f.domain {
 		if err := f.watchRoute(); err != nil {
 			return nil, err
 		}
 	}
 	return f, nil
+}
+
+// readsItself reports whether an external prefix leads back to the copying stream, and no transform
+// keeps a message from being copied for ever.
+func (f *consumerFeed) readsItself() bool {
+	src, cfg := f.req.Source, f.req.Config
+	renames := cfg.SubjectTransform != nil || slices.ContainsFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return t.Destination != "" })
+	return src.Name == cfg.Name && !renames && f.req.Account.Mapped(f.prefix+".INFO") == localPrefix+".INFO"
 }
 
 // watchRoute signals whenever the origin's API gains or loses subscribers. That detects a broken
