@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
+	"petiole/internal/subject"
 )
 
 // responseRouter carries an account's responses back to requesters in other accounts. Each request
@@ -249,13 +250,25 @@ func (a *Account) resolveResponse(subj string) (to *Account, reply string, ours 
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	who, at, ok := x.find(key, time.Now())
-	if who == nil && a.Clustered() { // another node created this reply subject, and routes its responses
+	if who == nil && (a.Clustered() || a.namedByLeaf(subj)) { // another server created this reply subject, and routes its responses
 		return nil, "", false
 	}
 	if !ok || !at.permitted() {
 		return nil, "", true
 	}
 	return at.acc, at.reply, true
+}
+
+// namedByLeaf reports whether a server beyond a leaf has subscribed to the first token of the reply
+// subject subj, as addNameLocked does. A wider wildcard is no such sign.
+func (a *Account) namedByLeaf(subj string) bool {
+	var r subject.Result[destination]
+	a.index.Match(subj, &r)
+	own := subj[:len(responsePrefix)+len(tableName{})] + ".*"
+	return slices.ContainsFunc(r.Plain, func(d destination) bool {
+		s, ok := d.(*LeafSubscription)
+		return ok && s.subject == own
+	})
 }
 
 // deliver publishes a response in the requester's account.
