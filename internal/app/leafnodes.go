@@ -68,6 +68,9 @@ func leafOptions(c *config.Config, via network.Network, log *slog.Logger) leafno
 		if r.WebSocket() || r.Proxy != nil {
 			remote.Dial = remoteDialer{r, via}.dial
 		}
+		if r.Proxy != nil {
+			remote.Proxy = r.Proxy.URL.String()
+		}
 		o.Remotes = append(o.Remotes, remote)
 	}
 	return o
@@ -85,6 +88,7 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 	o.OnDisconnect = func(c leafnode.Info, why error) { observe(c, why, true) }
 	host, _ := os.Hostname() // without it, the store's path is left
 	o.Identity, o.Unacknowledged = host+"\n"+c.JetStream.StoreDir, n.unacknowledged
+	o.Gateways = c.Gateway != nil
 	if o.Listener == nil {
 		return o
 	}
@@ -204,6 +208,7 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 	st.Total, st.InMsgs, st.OutMsgs, st.InBytes, st.OutBytes = s.Total, s.InMsgs, s.OutMsgs, s.InBytes, s.OutBytes
 	st.Failures = map[string]uint64{"slow": s.Slow, "stale": s.Stale, "login": s.AuthErrors, "loop": s.Loops}
 	st.Dropped, st.TooLargeFor = s.Dropped.ByCause(), n.leafs.TooLargeFor()
+	st.TooManySubsWith, st.Namesakes = n.leafs.TooManySubsWith(), n.leafs.Namesakes()
 	if n.cluster != nil {
 		for _, x := range n.cluster.Leafs().Excluded() {
 			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})

@@ -131,6 +131,7 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 				c := n.Config()
 				log.Info("lame duck: no new clients are accepted", "clients", n.Broker.Stats().Connections, "grace", c.LameDuckGrace, "duration", c.LameDuck)
 				duck = make(chan error, 1)
+				n.leafs.StopListening()
 				if m := n.monitor.Load(); m != nil {
 					m.LameDuck()
 				}

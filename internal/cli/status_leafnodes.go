@@ -19,7 +19,7 @@ func writeLeafNodes(row func(name, format string, args ...any), l *admin.LeafNod
 	}
 	for _, cause := range slices.Sorted(maps.Keys(l.Dropped)) {
 		if n := l.Dropped[cause]; n > 0 {
-			row("leaf drops", "%d messages dropped as %s; the log names subjects", n, cause)
+			row("leaf drops", "%d messages dropped as %s; the log has details", n, cause)
 		}
 	}
 	for _, x := range l.Excluded[:min(len(l.Excluded), maxLeafRows)] {

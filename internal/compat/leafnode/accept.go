@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -70,6 +71,7 @@ func (s *Server) Serve(nc net.Conn, via Via) { s.accept(nc, &via) }
 
 // accept serves a connection. via is nil for this server's own port.
 func (s *Server) accept(nc net.Conn, via *Via) {
+	revision := s.revision.Load()
 	set := s.settings.Load()
 	if set.Listener == nil || !s.begin() {
 		_ = nc.Close()
@@ -89,6 +91,9 @@ func (s *Server) accept(nc net.Conn, via *Via) {
 		defer remove()
 		err := c.accept(set, via)
 		joined = err == nil
+		if joined && s.revision.Load() != revision { // the rules changed before the connection was listed
+			go c.login.recheck()
+		}
 		return err
 	})
 	if !joined && s.ctx.Err() == nil {
@@ -134,7 +139,6 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 	if err != nil {
 		return err
 	}
-	revision := c.s.revision.Load()
 	if err := c.logIn(said, hello.Nonce); err != nil {
 		return err
 	}
@@ -149,7 +153,7 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 		answer.Import, answer.Export, c.responses.permission = p.Subscribe, p.Publish, p.Responses
 	}
 	greeting := document("INFO", answer)
-	if err := c.checkPeer(said, l); err != nil {
+	if err := c.checkPeer(l); err != nil {
 		_ = c.out.write(greeting) // nats-server heeds the error only after this INFO
 		return err
 	}
@@ -157,13 +161,7 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 	c.origins = said.Origins
 	c.rights.send, c.rights.receive = answer.Import.Denying(said.Deny), answer.Export
 	c.send(greeting) // written only if the peer joins
-	if err := c.s.join(c); err != nil {
-		return err
-	}
-	if c.s.revision.Load() != revision { // the logins changed before the connection was listed
-		go c.login.recheck()
-	}
-	return nil
+	return c.s.join(c)
 }
 
 // readConnect negotiates compression if the peer asks for it, and reads CONNECT.
@@ -221,12 +219,12 @@ func (c *conn) answerCompression(doc []byte, hello *info) error {
 }
 
 // checkPeer refuses a peer that has logged in, but does not fit.
-func (c *conn) checkPeer(said *connect, l *Listener) error {
-	if own := c.s.broker.Settings().Cluster; own != "" && own == said.Cluster {
+func (c *conn) checkPeer(l *Listener) error {
+	if own := c.s.broker.Settings().Cluster; own != "" && own == c.about.Cluster {
 		return &refusal{textSameCluster, errors.New("give one of the clusters another name")}
 	}
 	least, limited := parseVersion(l.MinVersion)
-	if v, _ := parseVersion(said.Version); limited && slices.Compare(v[:], least[:]) < 0 {
+	if v, _ := parseVersion(c.about.Version); limited && slices.Compare(v[:], least[:]) < 0 {
 		return &refusal{text: fmt.Sprintf("%s %q", textMinVersion, l.MinVersion)}
 	}
 	return nil
@@ -239,11 +237,12 @@ type login struct {
 
 	mu     sync.Mutex // held during a check
 	given  broker.Login
+	asked  bool // the peer has asked for isolation
 	expiry *time.Timer
 }
 
 func (c *conn) logIn(said *connect, nonce string) error {
-	l := &login{c: c, given: broker.Login{
+	l := &login{c: c, asked: said.Isolate, given: broker.Login{
 		User: said.User, Password: said.Pass, Token: said.Token, NKey: said.NKey, JWT: said.JWT, Signature: said.Sig, Nonce: nonce,
 		Name: c.about.Name, Version: said.Version, Protocol: said.Proto,
 		ConnType: broker.ConnEdge, ID: c.about.ID, IP: c.about.IP, Port: c.about.Port,
@@ -314,8 +313,8 @@ func (l *login) checkExpiry() {
 	}
 }
 
-// recheck ends the connection if the login is no longer valid. It also does if the account or the
-// permissions have changed, because the peer learns those only in a handshake.
+// recheck ends the connection if the login is no longer valid. It also does if the account, the
+// permissions or other terms of the handshake have changed.
 func (l *login) recheck() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -333,11 +332,41 @@ func (l *login) recheck() {
 	if adm.User != nil {
 		now = adm.User.Permissions
 	}
-	if account != c.about.Account || !reflect.DeepEqual(now, c.rights.user) {
+	if account != c.about.Account || !reflect.DeepEqual(now, c.rights.user) || !l.fits(c.s.settings.Load()) {
 		c.cancel(errReconfigured)
 		return
 	}
 	l.apply(adm)
+}
+
+// fits reports whether a handshake under set would accept the peer's version and TLS, and isolate it alike.
+func (l *login) fits(set *settings) bool {
+	c := l.c
+	if set.Listener == nil || c.checkPeer(set.Listener) != nil || c.about.Isolated != (set.Isolate || l.asked) {
+		return false
+	}
+	return c.about.WebSocket || satisfies(c.tls, set.Listener.TLS, c.about.Start)
+}
+
+// satisfies reports whether a TLS server with the configuration want would have accepted the connection
+// at the given time. have and want are nil without TLS.
+func satisfies(have *tls.ConnectionState, want *tls.Config, at time.Time) bool {
+	switch {
+	case want == nil:
+		return true
+	case have == nil, have.Version < want.MinVersion:
+		return false
+	case want.ClientAuth != tls.RequireAndVerifyClientCert:
+		return true
+	case len(have.PeerCertificates) == 0:
+		return false
+	}
+	o := x509.VerifyOptions{Roots: want.ClientCAs, Intermediates: x509.NewCertPool(), CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	for _, cert := range have.PeerCertificates[1:] {
+		o.Intermediates.AddCert(cert)
+	}
+	_, err := have.PeerCertificates[0].Verify(o)
+	return err == nil
 }
 
 // rate counts events per second.

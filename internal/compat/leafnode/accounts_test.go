@@ -56,6 +56,34 @@ func TestImportedService(t *testing.T) {
 	})
 }
 
+// Another server's import has made the reply subject, and the consumer here must know that it is alive.
+func TestInterestInTheResponsesOfAnotherServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const reply = "_R_.AAAAAAAA.BBBBBBBBBB"
+		hub := newHub(t)
+		p := hub.join("a", "")
+		p.say("LS+ >")
+		same(t, hub.acc.HasInterest(reply), false)
+		p.say("LS+ _R_.AAAAAAAA.*")
+		same(t, hub.acc.HasInterest(reply), true)
+	})
+}
+
+func TestImportedAcksAreAskedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var exporter, importer broker.AccountOptions
+		exporter.Name, exporter.Exports = "A", []accounts.Export{{Subject: "$JS.ACK.>", Service: true}}
+		importer.Name, importer.Imports = "B", []accounts.Import{{Account: "A", Subject: "$JS.ACK.>", Service: true}}
+		hub := newNode(t, broker.Options{Accounts: []broker.AccountOptions{exporter, importer}}, Options{Listener: &Listener{Account: "B"}})
+		p := hub.join("worker", `,"version":"2.15.0"`)
+		p.say("LS+ out")
+		hub.acc.Named("B").NewPublisher().Deliver("out", "a", []byte("$JS.ACK.l.H.S.C.1.2.3.4.5"), nil, nil)
+		if lines := p.lines(); !slices.Contains(lines, "LS+ $JS.ACK.l.H.>") {
+			t.Errorf("the worker's server gets %q", lines)
+		}
+	})
+}
+
 func TestImportedStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newAccountHub(t)

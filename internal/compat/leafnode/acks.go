@@ -32,7 +32,7 @@ import (
 //   - If the peer has a consumer of the same names, ours go out in the long form. That form is the
 //     exception because permissions and old mirrors expect the short one.
 //   - The peer learns of our interest in a consumer's acknowledgements with its first delivery, or
-//     when it connects while the consumer waits for some.
+//     when it connects while the consumer waits for some. prune.go withdraws that interest.
 
 const (
 	ackPrefix  = guard.AckPrefix
@@ -64,6 +64,8 @@ type acks struct {
 	// expected holds the subjects that the peer is asked for, without their wildcards. The
 	// connection's mu guards it.
 	expected map[string]*expectation
+	added    int           // expectations since they were last pruned; guarded by mu too
+	grown    chan struct{} // signals pruneAcks
 	// twins holds the twinKey of each consumer of the peer. Only the read loop changes it, under the
 	// connection's mu.
 	twins map[uint64]bool
@@ -84,7 +86,7 @@ type expectation struct {
 // newAcks returns the state for a peer. ownName names this server's cluster, or the server, and
 // stays the same over restarts.
 func newAcks(peer *Info, ownDomain, ownName string) acks {
-	a := acks{ownDomain: cmp.Or(ownDomain, "_"), expected: map[string]*expectation{}, twins: map[uint64]bool{}}
+	a := acks{ownDomain: cmp.Or(ownDomain, "_"), expected: map[string]*expectation{}, twins: map[uint64]bool{}, grown: make(chan struct{}, 1)}
 	a.own = ackPrefix + a.ownDomain + "." + hash(ownName+"\n"+ownDomain+"\n"+peer.Account, 12) + "."
 	domain := peer.Domain
 	if !subject.ValidLiteral(domain) || strings.ContainsAny(domain, ". \t\r\n@") || len(domain) > 64 {
@@ -93,8 +95,10 @@ func newAcks(peer *Info, ownDomain, ownName string) acks {
 	if domain == a.ownDomain {
 		domain += "_"
 	}
-	identity := peer.Key() // any server of a hub's cluster passes an acknowledgement on
-	if !peer.Spoke {
+	// Any server of a hub's cluster passes an acknowledgement on. The servers of a leaf cluster all get
+	// it, because the consumer's leader may change. Only a domain shows that they share their consumers.
+	identity := peer.Key()
+	if clustered := peer.Domain != "" && peer.Cluster != "" && peer.Cluster != peer.Name; !peer.Spoke && !clustered {
 		identity += "\n" + peer.Name
 	}
 	a.prefix = ackPrefix + domain + "." + hash(identity, 12) + "."
@@ -198,6 +202,17 @@ func (c *conn) appendAck(dst, ack []byte) []byte {
 	return append(dst, ack...)
 }
 
+// importedAcks returns "$JS.ACK.DOMAIN.HASH." of a long acknowledgement subject that leads into an import, or
+// nil. The peer has to be asked for those: an import of all acknowledgements is not announced.
+func (c *conn) importedAcks(reply []byte) []byte {
+	ack := withoutGateway(reply)
+	if !hasPrefix(ack, ackPrefix) || subject.NumTokens(ack) < longAckTokens || !c.account.Asks(string(ack)) {
+		return nil
+	}
+	origin, _ := cutTokens(ack, 4)
+	return origin
+}
+
 // ackHere returns the subject under which the peer's acknowledgement is published, or nil if it is
 // for the peer's own consumer.
 func (c *conn) ackHere(subj []byte) []byte {
@@ -275,11 +290,25 @@ func (c *conn) expect(prefix []byte, wildcards string) *expectation {
 			c.forgetOldest()
 		}
 		e = &expectation{filter: string(prefix) + wildcards}
-		expected[e.filter[:len(prefix)]] = e
-		c.announceExpected(e, 1)
+		c.addExpected(e.filter[:len(prefix)], e)
 	}
 	e.used = time.Now()
 	return e
+}
+
+// addExpected enters a new expectation. The caller holds mu.
+func (c *conn) addExpected(prefix string, e *expectation) {
+	a := &c.replies.acks
+	a.expected[prefix] = e
+	c.announceExpected(e, 1)
+	a.added++
+	if a.added >= max(pruneAfter, len(a.expected)/4) {
+		a.added = 0
+		select {
+		case a.grown <- struct{}{}:
+		default:
+		}
+	}
 }
 
 func (c *conn) announceExpected(e *expectation, delta int) {
@@ -298,13 +327,21 @@ func (c *conn) forgetOldest() {
 	}
 }
 
-// recentExpectations returns copies of the expectations that the peer's next connection takes over.
-func (c *conn) recentExpectations() map[string]*expectation {
+// carryKey identifies the connections that take over each other's expectations.
+func (c *conn) carryKey() string {
+	if c.about.Spoke {
+		return c.replies.acks.prefix
+	}
+	return c.replies.acks.prefix + c.about.Name
+}
+
+// expectations returns copies of the expectations that have been unused for less than idle.
+func (c *conn) expectations(idle time.Duration) map[string]*expectation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	recent := map[string]*expectation{}
 	for prefix, e := range c.replies.acks.expected {
-		if time.Since(e.used) < carryOver {
+		if time.Since(e.used) < idle {
 			recent[prefix] = new(*e)
 		}
 	}
@@ -317,7 +354,6 @@ func (c *conn) takeOver(recent map[string]*expectation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for prefix, e := range recent {
-		c.replies.acks.expected[prefix] = e
-		c.announceExpected(e, 1)
+		c.addExpected(prefix, e)
 	}
 }

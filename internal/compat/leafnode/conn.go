@@ -26,6 +26,8 @@ const (
 	minControlLine = 64 << 10
 	// lingerTime is how long a connection may take to send its last lines.
 	lingerTime = 500 * time.Millisecond
+	// drainTime is how long a stop or a reload waits for the peer to read the queued messages.
+	drainTime = 5 * time.Second
 )
 
 // conn is one connection, in either role. Its own goroutine shakes hands and then reads; a second
@@ -53,12 +55,14 @@ type conn struct {
 	peerPayload int         // the peer's max_payload; 0 if it is unknown
 	loop        string      // see Server.loopSubject
 	login       *login      // nil if this server has dialed
+	remote      *remote     // nil if the peer has dialed
 	discovered  func(urls []string)
 
 	inbound inbound
 	replies replies
 
 	busy     atomic.Bool  // the read loop is processing input, so the peer's silence is no sign
+	draining atomic.Bool  // no further message is queued; see drain
 	lastWarn atomic.Int64 // about a subscription
 	drops    [causes]dropCounter
 	counters counters
@@ -71,6 +75,8 @@ type conn struct {
 	pings     int // since the peer was last heard
 	pinged    time.Time
 	rtt       time.Duration
+	pongsDue  int
+	drained   chan struct{} // if not nil, it is closed when no PONG is due
 }
 
 // counters count the messages of one connection or of all.
@@ -78,10 +84,7 @@ type counters struct{ inMsgs, inBytes, outMsgs, outBytes atomic.Uint64 }
 
 func (s *Server) newConn(ctx context.Context, nc net.Conn) *conn {
 	set := s.broker.Settings()
-	c := &conn{s: s, sock: &socket{Conn: nc, patience: s.options().WriteDeadline}, level: CompressionOff}
-	if c.sock.patience <= 0 {
-		c.sock.patience = set.WriteDeadline
-	}
+	c := &conn{s: s, sock: &socket{Conn: nc, patience: s.writeDeadline}, level: CompressionOff}
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	c.in.from, c.out.to = c.sock, c.sock
 	c.in.limits.ControlLine = max(minControlLine, set.MaxControlLine) // no payload before the login
@@ -175,9 +178,10 @@ func (c *conn) serve() {
 		defer close(written)
 		c.cancel(c.writeLoop())
 	}()
-	var resuming sync.WaitGroup
-	defer resuming.Wait()
-	resuming.Go(c.resumeAcks)
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	helpers.Go(c.resumeAcks)
+	helpers.Go(c.pruneAcks)
 	c.ping()
 	c.s.connected(c)
 	c.cancel(c.readLoop())
@@ -228,12 +232,42 @@ func (c *conn) ping() {
 	if c.pings++; c.pinged.IsZero() {
 		c.pinged = time.Now()
 	}
+	c.enqueuePing()
+}
+
+// enqueuePing queues a PING. The caller holds mu.
+func (c *conn) enqueuePing() {
+	c.pongsDue++
 	c.enqueue([]byte("PING\r\n"))
+}
+
+// drain prepares an orderly end. It refuses further messages, and waits until the peer has processed the
+// earlier ones. A finished write would not show that, because closing a socket can discard its buffer.
+func (c *conn) drain() {
+	c.draining.Store(true)
+	c.mu.Lock()
+	if c.drained == nil {
+		c.drained = make(chan struct{})
+	}
+	drained := c.drained
+	c.enqueuePing()
+	c.mu.Unlock()
+	select {
+	case <-drained:
+	case <-c.ctx.Done():
+	case <-time.After(drainTime):
+		c.log.Warn("a leaf node has not confirmed its last messages in time, so they may be lost", "waited", drainTime)
+	}
 }
 
 func (c *conn) onPong() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.pongsDue = max(c.pongsDue-1, 0)
+	if c.pongsDue == 0 && c.drained != nil {
+		close(c.drained)
+		c.drained = nil
+	}
 	if c.pinged.IsZero() {
 		return
 	}

@@ -101,6 +101,8 @@ func (c *conn) onRefused(subj []byte, reason string) {
 		c.dropOutbound(causeReserved, subj, reason)
 	case refusedRollup:
 		c.dropOutbound(causeDenied, subj, reason)
+	case refusedDraining:
+		c.dropOutbound(causeClosed, subj, reason)
 	case refusedTooLong:
 		c.dropOutbound(causeMalformed, subj, reason)
 	}

@@ -81,10 +81,7 @@ func (c *conn) process() error {
 				c.discovered(doc.URLs)
 			}
 		case wire.OpErr:
-			err = newPeerError(ev.Arg)
-			if err == peerError(wire.ErrMaxPayload.Error()) {
-				c.onPayloadViolation()
-			}
+			err = c.onError(newPeerError(ev.Arg))
 		case wire.OpConnect:
 			err = wire.ErrProtocol
 		}
@@ -93,6 +90,21 @@ func (c *conn) process() error {
 		}
 	}
 	return c.ctx.Err()
+}
+
+// onError handles -ERR. The result closes the connection.
+func (c *conn) onError(told peerError) error {
+	switch string(told) {
+	case wire.ErrMaxSubs.Error():
+		c.s.overSubs.report(c.about.Name)
+		if c.mayWarn(&c.lastWarn) {
+			c.log.Warn("the peer of a leaf-node connection refuses further subscriptions, so they miss its messages; raise max_subscriptions there")
+		}
+		return nil
+	case wire.ErrMaxPayload.Error():
+		c.onPayloadViolation()
+	}
+	return told
 }
 
 // loadLimits applies the current limits of the server, the account and the login.
@@ -136,8 +148,13 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	default:
 		return nil
 	}
-	if c.inbound.exceeds(in) {
-		return wire.ErrMaxSubs
+	if c.inbound.exceeds(in) { // the connection stays, or one client could cut off its whole site
+		c.s.overSubs.report(c.about.Name)
+		if c.mayWarn(&c.lastWarn) {
+			c.log.Warn("subscription of a leaf node ignored", "subject", in.Subject[:min(len(in.Subject), 256)], "reason", "the leaf node has reached max_subscriptions")
+		}
+		c.send(farewell(wire.ErrMaxSubs))
+		return nil
 	}
 	return c.setMembers(in, min(ev.Weight, maxWeight))
 }

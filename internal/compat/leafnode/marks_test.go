@@ -2,7 +2,6 @@ package leafnode
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -83,8 +82,8 @@ func TestVariantsCountAsOneSubscription(t *testing.T) {
 		hub := newNode(t, broker.Options{MaxSubs: 1}, Options{Listener: &Listener{}})
 		p := hub.join("site", `,"petiole_origins":true`)
 		p.say("LS+ a _sys_/s/ 1", "LS+ a", "LS- a _sys_/s/", "LS- a", "LS+ b", "LS+ b _sys_/s/ 1")
-		same(t, slices.Contains(p.lines(), "EOF"), false)
+		same(t, hub.TooManySubsWith(), "")
 		p.say("LS+ c _sys_/s/ 1")
-		same(t, slices.Contains(p.lines(), "EOF"), true)
+		same(t, hub.TooManySubsWith(), "site")
 	})
 }

@@ -40,6 +40,8 @@ type Options struct {
 	// Unacknowledged, if set, returns "STREAM.CONSUMER" for each consumer of the account that waits for
 	// acknowledgements. It may block until ctx ends.
 	Unacknowledged func(ctx context.Context, account string) []string
+	// Gateways says that other clusters may have consumers, which Unacknowledged does not list.
+	Gateways bool
 
 	// Claim, if set, decides whether an accepted connection may serve its remote. It runs after the
 	// login, and after this server has closed an older connection of the same peer. It may block
@@ -82,7 +84,7 @@ type Listener struct {
 }
 
 // Remote is a server that this one joins as a leaf node. A reload keeps its connection unless
-// Account, URLs, the login, Hub, the denials, the isolation or Compression change.
+// Account, URLs, the login, Hub, the denials, the isolation, Compression, Proxy or what TLS trusts change.
 type Remote struct {
 	// URLs are the addresses of one server or cluster. The schemes "nats-leaf", "nats" and "tls" are
 	// dialed over TCP. A URL may hold a user and password, or a token.
@@ -108,6 +110,8 @@ type Remote struct {
 
 	DialTimeout, FirstInfoTimeout time.Duration
 
+	// Proxy names the proxy that Dial uses, if any.
+	Proxy string
 	// Dial, if set, opens the connection in place of TCP, such as through a proxy. For "ws" and "wss"
 	// it must be set. It then returns the stream inside the WebSocket, and TLS is not applied again.
 	// ctx has no deadline: Dial applies its own.

@@ -84,13 +84,14 @@ func (c *conn) announce(in broker.Interest, delta int) {
 // Reasons for which a message is not sent to the peer.
 const (
 	refusedClosed   = "the leaf-node connection has ended"
+	refusedDraining = "a stop or a reload is ending the leaf-node connection"
 	refusedDenied   = "the leaf-node connection denies the subject"
 	refusedRollup   = "the leaf-node connection denies some subjects of the rollup's pattern"
 	refusedOwnAck   = "the acknowledgement is for a consumer of this server"
 	refusedNoClient = "only the requests of clients reach the APIs of a leaf node"
 	refusedReply    = "the reply subject leads to a bucket or an API, so the request does not cross a leaf-node connection"
 	refusedTooLong  = "the subject is too long for a leaf node"
-	refusedTooLarge = "the message exceeds max_payload of the peer; raise it there"
+	refusedTooLarge = "the message exceeds max_payload that the peer had when it connected; raise it there, and restart one of the two servers"
 	refusedOversize = "with the headers that servers have added, the message exceeds max_payload; raise it here and at the peer"
 )
 
@@ -120,6 +121,8 @@ func (c *conn) refuses(m *broker.LeafMsg) string {
 		return refusedNoClient
 	case len(m.Reply) > 0 && !c.account.Answerable(m.Reply):
 		return refusedReply
+	case c.draining.Load():
+		return refusedDraining
 	}
 	return ""
 }
@@ -136,11 +139,15 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	size := len(hdr) + len(m.Data)
 	if reason := c.tooLarge(size); reason != "" { // the peer would close the connection
 		c.dropOutbound(causeTooLarge, m.Subject, reason)
-		c.reportOversize()
+		c.s.oversize.report(c.about.Name)
 		return
 	}
+	imported := c.importedAcks(m.Reply)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if imported != nil {
+		c.expect(imported, ">")
+	}
 	line := append(c.replies.line[:0], "LMSG "...)
 	if len(hdr) > 0 {
 		line[0] = 'H'

@@ -1,40 +1,14 @@
 package leafnode
 
-import (
-	"cmp"
-	"time"
-)
-
 // A nats-server closes the connection when it gets a message above its max_payload. One that dials does
 // not tell that limit. So it gets every message until it complains, and then none above this server's limit.
 
 // maxStrictPeers limits the peers whose complaint a server remembers.
 const maxStrictPeers = 4096
 
-// oversizeLifetime outlasts the pauses of a mirror or a consumer that keeps asking for a message.
-const oversizeLifetime = 5 * time.Minute
-
-// oversize records that a message was too large for a peer.
-type oversize struct {
-	peer string
-	time time.Time
-}
-
-// TooLargeFor names a peer for which a message was recently too large, or returns "".
-func (s *Server) TooLargeFor() string {
-	if o := s.oversize.Load(); o != nil && time.Since(o.time) < oversizeLifetime {
-		return o.peer
-	}
-	return ""
-}
-
-func (c *conn) reportOversize() {
-	c.s.oversize.Store(&oversize{cmp.Or(c.about.Name, "without a name"), time.Now()})
-}
-
 // onPayloadViolation remembers that the peer has refused a message for its size.
 func (c *conn) onPayloadViolation() {
-	c.reportOversize()
+	c.s.oversize.report(c.about.Name)
 	c.s.strict.Lock()
 	defer c.s.strict.Unlock()
 	if n := len(c.s.strict.ids); n == 0 || n >= maxStrictPeers {

@@ -1,6 +1,7 @@
 package leafnode
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -75,9 +76,22 @@ func (r *Remote) sameConnection(other *Remote) bool {
 		for _, u := range r.URLs {
 			urls = append(urls, u.String())
 		}
-		return []any{urls, r.Account, r.Credentials, r.NKeySeed, r.Hub, r.DenyImports, r.DenyExports, r.Isolate, r.RequestIsolation, r.Compression}
+		return []any{urls, r.Proxy, r.Account, r.Credentials, r.NKeySeed, r.Hub, r.DenyImports, r.DenyExports, r.Isolate, r.RequestIsolation, r.Compression}
 	}
-	return reflect.DeepEqual(essence(r), essence(other))
+	return reflect.DeepEqual(essence(r), essence(other)) && sameTrust(r.TLS, other.TLS)
+}
+
+// sameTrust reports whether two TLS clients accept the same servers, and log in under the same names. A
+// renewed certificate changes neither. Both may be nil.
+func sameTrust(a, b *tls.Config) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.InsecureSkipVerify == b.InsecureSkipVerify && a.ServerName == b.ServerName && a.MinVersion == b.MinVersion &&
+		slices.Equal(a.CipherSuites, b.CipherSuites) && a.RootCAs.Equal(b.RootCAs) &&
+		slices.EqualFunc(a.Certificates, b.Certificates, func(x, y tls.Certificate) bool {
+			return x.Leaf == nil || y.Leaf == nil || bytes.Equal(x.Leaf.RawSubject, y.Leaf.RawSubject)
+		})
 }
 
 // remote keeps one [Remote] connected.
@@ -235,6 +249,7 @@ func (r *remote) connect(ctx context.Context, to address) (joined bool, why erro
 		return false, why
 	}
 	c := r.s.newConn(ctx, nc)
+	c.remote = r
 	c.discovered = func(hosts []string) { r.discover(to, c.about.TLS, hosts) }
 	why = c.run(func() error {
 		err := c.solicit(config, to)
@@ -249,7 +264,7 @@ func (r *remote) connect(ctx context.Context, to address) (joined bool, why erro
 // solicit is the solicitor's handshake.
 func (c *conn) solicit(config *Remote, to address) error {
 	set, a := c.s.broker.Settings(), &c.about
-	a.Solicited, a.Spoke, a.Isolated = true, !config.Hub, config.Isolate || c.s.options().Isolate
+	a.Solicited, a.Spoke, a.Isolated = true, !config.Hub, config.Isolate
 	a.Account, a.WebSocket, a.TLS = cmp.Or(config.Account, broker.GlobalAccount), isWebSocket(to.url), to.url.Scheme == "wss"
 	if c.compression = config.Compression; a.WebSocket {
 		c.compression = Compression{Mode: CompressionOff}
@@ -276,7 +291,7 @@ func (c *conn) solicit(config *Remote, to address) error {
 	c.headers, c.peerPayload, c.origins = hello.Headers && !set.NoHeaders, hello.MaxPayload, hello.Origins
 
 	said := &connect{
-		ID: c.s.broker.ID(), Name: c.s.broker.Name(), Version: set.Version, Proto: protocolLevel, Cluster: set.Cluster, Domain: set.Domain,
+		ID: c.s.broker.ID(), Name: c.s.broker.Name(), Version: set.Version, Proto: protocolLevel, Cluster: c.clusterFor(hello), Domain: set.Domain,
 		Account: a.Account, Hub: config.Hub, Headers: c.headers, JetStream: set.JetStream, Deny: config.DenyImports,
 		Isolate: config.RequestIsolation, Compression: c.level, Origins: true,
 	}
@@ -300,6 +315,23 @@ func (c *conn) solicit(config *Remote, to address) error {
 	c.discovered(answer.URLs)
 	c.rights.send, c.rights.receive = answer.Export.Denying(config.DenyExports), answer.Import.Denying(config.DenyImports)
 	return c.s.join(c)
+}
+
+// clusterFor returns the cluster that CONNECT names. After a failover, a cluster of nats-servers may still
+// have the previous connection at another node. It sends that one's interest back, which looks like a
+// loop, unless both name the same cluster. So a single server names one for each of its accounts. It
+// does not for an account with several remotes, which may be a real loop.
+func (c *conn) clusterFor(hello *info) string {
+	remotes := 0
+	for _, r := range c.s.options().Remotes {
+		if cmp.Or(r.Account, broker.GlobalAccount) == c.about.Account {
+			remotes++
+		}
+	}
+	if own := c.s.broker.Settings().Cluster; own != "" || hello.Origins || hello.Cluster == "" || remotes != 1 {
+		return own
+	}
+	return "edge-" + hash(c.s.broker.Name()+"\n"+c.about.Account, 12)
 }
 
 // openRemote reads the acceptor's first INFO, and starts TLS before or after it.

@@ -44,8 +44,9 @@ type Server struct {
 	handshakes, handshakesVia *pending.Set // the connections before their login: on the port, and from Serve
 	tlsRate                   rate
 
-	oversize atomic.Pointer[oversize] // the latest
-	strict   struct {
+	oversize, overSubs, namesake incident
+
+	strict struct {
 		sync.Mutex
 		ids map[string]bool // the servers that have refused a message for its size
 	}
@@ -58,7 +59,7 @@ type Server struct {
 	remotes []*remote
 	members map[uint64]*member
 	past    Stats                    // the counters of the connections that have ended
-	carried map[string]*leftover     // by acks.prefix
+	carried map[string]*leftover     // by conn.carryKey
 	scans   map[string]*consumerScan // by account
 
 	refusals      map[string]bool // the addresses and reasons that were logged since refusalsSince
@@ -71,6 +72,7 @@ type member struct {
 	up      bool   // the handshake is complete
 	release func() // see Options.Claim; belongs to the connection's goroutine
 	left    chan struct{}
+	ousted  string // the ID of the server whose connection this one has replaced
 }
 
 // leftover is what an ended connection leaves for the peer's next one.
@@ -103,6 +105,7 @@ func newSettings(o Options) (set *settings, err error) {
 		if err := o.Remotes[i].check(); err != nil {
 			return nil, fmt.Errorf("leafnodes: remote %d: %w", i+1, err)
 		}
+		set.Remotes[i].Isolate = o.Remotes[i].Isolate || o.Isolate
 	}
 	return set, nil
 }
@@ -131,6 +134,10 @@ func New(b *broker.Server, o Options) (*Server, error) {
 }
 
 func (s *Server) options() *Options { return &s.settings.Load().Options }
+
+func (s *Server) writeDeadline() time.Duration {
+	return cmp.Or(max(s.options().WriteDeadline, 0), s.broker.Settings().WriteDeadline)
+}
 
 // loopSubject returns the subject that this server must not get back in the account.
 func (s *Server) loopSubject(account string) string { return s.loop + hash(account, 8) }
@@ -184,18 +191,39 @@ func (s *Server) Addr() *net.TCPAddr {
 	return addr
 }
 
-// Close ends all connections, and waits for them.
-func (s *Server) Close() {
+// StopListening closes the port for good. The connections stay.
+func (s *Server) StopListening() {
 	s.mu.Lock()
-	if s.cancel(broker.ErrServerClosed); s.port != nil {
+	defer s.mu.Unlock()
+	if s.port != nil {
 		_ = s.port.Close()
 	}
+}
+
+// Close lets the peers read their queued messages, ends all connections, and waits for them.
+func (s *Server) Close() {
+	s.StopListening()
+	s.drain(func(*conn) bool { return true })
+	s.mu.Lock()
+	s.cancel(broker.ErrServerClosed)
 	s.mu.Unlock()
+	s.StopListening() // Start may have opened the port meanwhile
 	s.running.Wait()
 }
 
+// drain drains the chosen connections at the same time.
+func (s *Server) drain(chosen func(*conn) bool) {
+	var all sync.WaitGroup
+	for _, m := range s.list(true) {
+		if chosen(m.conn) {
+			all.Go(m.drain)
+		}
+	}
+	all.Wait()
+}
+
 // Reload replaces the options, apart from Log and the port. Call it after the broker's own reload.
-// Accepted peers whose login, account or permissions have changed are disconnected in the
+// Accepted peers that would now be refused, or get other rights, are disconnected in the
 // background. After an error nothing has changed.
 func (s *Server) Reload(o Options) error {
 	set, err := newSettings(o)
@@ -228,6 +256,7 @@ func (s *Server) applyRemotes() {
 		now = append(now, old[i])
 		old = slices.Delete(old, i, i+1)
 	}
+	s.drain(func(c *conn) bool { return slices.Contains(old, c.remote) })
 	for _, r := range old {
 		if r.stop != nil {
 			r.stop(errReconfigured)
@@ -347,8 +376,8 @@ func (s *Server) join(c *conn) error {
 	}
 
 	s.mu.Lock()
-	before := s.carried[c.replies.acks.prefix]
-	delete(s.carried, c.replies.acks.prefix)
+	before := s.carried[c.carryKey()]
+	delete(s.carried, c.carryKey())
 	s.mu.Unlock()
 	if before != nil {
 		c.takeOver(before.expected)
@@ -383,7 +412,10 @@ func (s *Server) enter(m *member) (replaced []*member, err error) {
 		switch o := &other.about; {
 		case a.Solicited || o.Solicited || o.Account != a.Account:
 		case o.Name == a.Name && o.Key() == key:
-			replaced = append(replaced, other)
+			replaced, m.ousted = append(replaced, other), o.ServerID
+			if other.ousted == a.ServerID && o.ServerID != a.ServerID { // a restarted server would have a new ID
+				s.namesake.report(a.Name)
+			}
 		case other.ctx.Err() == nil:
 			others++
 		}
@@ -411,15 +443,16 @@ func (s *Server) connected(c *conn) {
 // leave counts a connection that has ended, and undoes join.
 func (s *Server) leave(c *conn, why error) {
 	c.mu.Lock()
-	c.drops[causeClosed].n.Add(uint64(c.queue.close()))
+	unsent := c.queue.close()
 	c.mu.Unlock()
-	i, recent := c.info(), c.recentExpectations()
+	c.drops[causeClosed].n.Add(uint64(unsent))
+	i, recent := c.info(), c.expectations(carryOver)
 	s.mu.Lock()
 	m := s.members[i.ID]
 	s.past.count(i, why)
 	if len(recent) > 0 {
 		maps.DeleteFunc(s.carried, func(_ string, l *leftover) bool { return time.Since(l.at) > carryOver })
-		s.carried[c.replies.acks.prefix] = &leftover{recent, time.Now()}
+		s.carried[c.carryKey()] = &leftover{recent, time.Now()}
 	}
 	delete(s.members, i.ID)
 	s.mu.Unlock()
@@ -433,6 +466,9 @@ func (s *Server) leave(c *conn, why error) {
 	}
 	if !m.up {
 		return
+	}
+	if unsent > 0 {
+		c.log.Warn("messages for a leaf node were lost with its connection", "at_least", unsent, "cause", causeNames[causeClosed])
 	}
 	level := slog.LevelWarn
 	if errors.Is(why, broker.ErrServerClosed) || errors.Is(why, errReconfigured) || errors.Is(why, io.EOF) && !i.Solicited {

@@ -120,7 +120,7 @@ func document(verb string, doc any) []byte {
 // socket is a connection whose writes fail if the peer takes nothing for the time of its patience.
 type socket struct {
 	net.Conn
-	patience time.Duration
+	patience func() time.Duration
 	peeked   []byte // input that was read to see whether the peer begins with TLS
 }
 
@@ -136,7 +136,7 @@ func (s *socket) Read(p []byte) (int, error) {
 func (s *socket) Write(p []byte) (written int, err error) {
 	_, resumes := s.Conn.(*net.TCPConn) // TLS and WebSocket cannot go on after a timeout
 	for {
-		_ = s.SetWriteDeadline(time.Now().Add(s.patience))
+		_ = s.SetWriteDeadline(time.Now().Add(s.patience()))
 		n, err := s.Conn.Write(p[written:])
 		if written += n; !errors.Is(err, os.ErrDeadlineExceeded) {
 			return written, err

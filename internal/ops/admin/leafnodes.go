@@ -19,6 +19,10 @@ type LeafNodes struct {
 	Dropped map[string]uint64 `json:"dropped"`
 	// TooLargeFor names a server for which a message was too large in the last five minutes.
 	TooLargeFor string `json:"too_large_for,omitempty"`
+	// TooManySubsWith names a server on whose connection a subscription was refused in that time.
+	TooManySubsWith string `json:"too_many_subscriptions_with,omitempty"`
+	// Namesakes is a name under which two servers have replaced each other in that time.
+	Namesakes string `json:"namesakes,omitempty"`
 	// Excluded lists the servers that cannot join, because another node serves their cluster.
 	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
 }

@@ -23,6 +23,12 @@ func (st *Status) Troubles() []Trouble {
 		if l.TooLargeFor != "" {
 			other("a message was too large for leaf node %s, which stalls a mirror or a consumer that needs it: raise max_payload at both ends", escape.Line(l.TooLargeFor))
 		}
+		if l.TooManySubsWith != "" {
+			other("subscriptions miss messages, because the leaf-node connection to %s has too many: raise max_subscriptions at the accepting server, and subscribe again", escape.Line(l.TooManySubsWith))
+		}
+		if l.Namesakes != "" {
+			other("two leaf nodes have the name %s, and keep disconnecting each other: give each a server_name of its own", escape.Line(l.Namesakes))
+		}
 		for _, x := range l.Excluded {
 			other("leaf node %s", x.Text())
 		}
