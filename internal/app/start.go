@@ -196,6 +196,9 @@ func (n *Node) openStore() error {
 		// killed just before it finished, the node is starting with an empty store.
 		n.Log.Warn("a restore or import of the store did not finish; unless it is still running, remove its leftover, and repeat it if the store is not the right one", "left", l.Path)
 	}
+	if storagetool.HasNATSStreams(cfg.JetStream.StoreDir) {
+		n.Log.Warn("store_dir has streams of nats-server, which are not served; choose another store_dir, and copy them with `storage import`", "store_dir", cfg.JetStream.StoreDir)
+	}
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
 		return Exit(ExitCannotStore, err)
 	}

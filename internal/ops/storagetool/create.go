@@ -28,21 +28,26 @@ func realPath(dir string) (string, error) {
 // createStore lets fill build a store in a temporary directory, and then moves it to dir. That must be a real
 // path, and be empty or not exist. An error leaves dir unchanged.
 func createStore(dir string, fill func(tmp string) error) error {
-	entries, err := os.ReadDir(dir)
-	own := len(entries) > 0 || ownFileSystem(dir)
-	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == vfs.LostFound })
-	switch {
-	case err == nil && len(entries) > 0:
+	entries, _ := os.ReadDir(dir) // addStore reports the error
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != vfs.LostFound }) {
 		return fmt.Errorf("%w: %s is not empty, move it away first", ErrExists, dir)
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
+	}
+	return addStore(dir, fill)
+}
+
+// addStore is createStore for a directory that may have other files than a store's, which stay.
+func addStore(dir string, fill func(tmp string) error) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	own := len(entries) > 0 || ownFileSystem(dir)
 	exists := err == nil
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
 	tmp := dir + restoringMark + random()
-	if own { // dir is a mount point, so build inside it
+	if own { // dir cannot be replaced, so build inside it
 		tmp = filepath.Join(dir, filepath.Base(tmp))
 	}
 	owner := dir // the new files will belong to the user who owns this directory
@@ -65,7 +70,7 @@ func createStore(dir string, fill func(tmp string) error) error {
 	return nil
 }
 
-// moveUp moves the contents of tmp into its parent dir, which is a mount point and cannot be
+// moveUp moves the contents of tmp into its parent dir, which cannot be
 // replaced. The files by which Open recognizes a store move last, so that all other files are in
 // place before dir looks like a store.
 func moveUp(tmp, dir string) error {

@@ -115,13 +115,21 @@ func ImportNATS(ctx context.Context, from, dir string, o ImportOptions) (*Import
 		err = fmt.Errorf("%w: the new store and that of nats-server overlap; choose another store_dir, or rename nats-server's directory first", ErrExists)
 	default:
 		if err = refill(dir, fill); errors.Is(err, ErrNoStore) {
-			err = createStore(dir, fill)
+			err = importAnew(dir, fill)
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("import into %s: %w", dir, err)
 	}
 	return report, nil
+}
+
+// importAnew is createStore, but also accepts the directory of an edge that has joined a hub and never run.
+func importAnew(dir string, fill func(tmp string) error) error {
+	if _, err := os.Stat(filepath.Join(dir, "device.nk")); err == nil {
+		return addStore(dir, fill)
+	}
+	return createStore(dir, fill)
 }
 
 // diskIsFull reports whether an import's engine has run out of disk space. It has no quotas, which

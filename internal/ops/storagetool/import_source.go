@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
@@ -48,6 +49,12 @@ func openNATSStore(dir string) (*natsStore, error) {
 		return nil, fmt.Errorf("%s has no streams of nats-server; %w: pass its store_dir", dir, ErrNotImported)
 	}
 	return s, nil
+}
+
+// HasNATSStreams reports whether dir is the store_dir of a nats-server that has streams.
+func HasNATSStreams(dir string) bool {
+	found, _ := fs.Glob(os.DirFS(dir), "jetstream/*/streams/*/meta.inf") // the pattern is valid
+	return len(found) > 0
 }
 
 // list returns the streams, and a hash of their files' names, sizes and times.
@@ -88,16 +95,24 @@ func (s *natsStore) unreadable(err error) error {
 			return changed
 		}
 	}
-	name := s.root
+	var file string // such as ACCOUNT/streams/STREAM/obs/CONSUMER/o.dat
 	if e, ok := errors.AsType[*natsformat.Error](err); ok {
-		name, err = filepath.Join(s.root, filepath.FromSlash(e.File)), e.Err
+		file, err = e.File, e.Err
 	}
+	name, parts := filepath.Join(s.root, filepath.FromSlash(file)), strings.Split(file, "/")
 	remedy := "start nats-server on a copy of the store, which repairs it and logs what is lost, then stop it and import the copy"
 	switch {
 	case errors.Is(err, natsformat.ErrEncrypted):
 		remedy = "move its streams with `nats stream backup` and `nats stream restore`"
 	case errors.Is(err, fs.ErrPermission):
 		remedy = "run the import as a user who may read that file"
+	// nats-server ignores the following files when they are damaged, and so does not repair them.
+	case len(parts) == 6 && parts[3] == "obs":
+		remedy = "move this consumer's directory out of the store, import again, and create the consumer again if it is needed"
+	case path.Base(file) == "sources.db", path.Base(file) == "sched.db":
+		remedy = "move this index out of the store, and import again"
+	case len(parts) == 4 && errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(parts[3], "meta."):
+		remedy = "nats-server does not serve this stream either; move its directory out of the store, and import again"
 	}
 	return fmt.Errorf("%q: %w; %w: %s", name, err, ErrNotImported, remedy)
 }

@@ -185,3 +185,32 @@ func TestImportRefusesWrongDirectories(t *testing.T) {
 		}
 	}
 }
+
+func TestImportAfterJoinKeepsTheKey(t *testing.T) {
+	from, _ := natsFixture(t, "2.15.2", "stopped")
+	dir := t.TempDir()
+	key := filepath.Join(dir, "device.nk")
+	must(0, os.WriteFile(key, []byte("seed"), 0o600))
+	r := must(ImportNATS(t.Context(), from, dir, ImportOptions{}))
+	if st := must(open(t, dir).Stat()); len(st.Streams) != len(r.Streams) || string(must(os.ReadFile(key))) != "seed" {
+		t.Errorf("the store has %d of %d streams, or another key", len(st.Streams), len(r.Streams))
+	}
+	if !HasNATSStreams(from) || HasNATSStreams(dir) {
+		t.Error("the two kinds of stores are not told apart")
+	}
+}
+
+func TestImportNamesWhatNATSServerDoesNotRepair(t *testing.T) {
+	s := &natsStore{root: t.TempDir()}
+	for file, want := range map[string]string{
+		"A/streams/S/meta.inf":      "move its directory",
+		"A/streams/S/obs/C/o.dat":   "move this consumer's directory",
+		"A/streams/S/sources.db":    "move this index",
+		"A/streams/S/msgs/sched.db": "move this index",
+		"A/streams/obs/msgs/1.blk":  "start nats-server",
+	} {
+		if err := s.unreadable(&natsformat.Error{File: file, Err: fs.ErrNotExist}); !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", file, err)
+		}
+	}
+}

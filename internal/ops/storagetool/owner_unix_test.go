@@ -58,3 +58,9 @@ func TestOwnerStays(t *testing.T) {
 		all("the program", dir)
 	}
 }
+
+func TestRestoreRefusesADevice(t *testing.T) {
+	if _, err := Restore(t.Context(), os.DevNull, t.TempDir(), RestoreOptions{}); !errors.Is(err, errNotRereadable) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -25,6 +25,8 @@ import (
 	"petiole/storage/vfs"
 )
 
+var errNotRereadable = errors.New("a restore reads its backup twice, which a pipe or a device does not allow; save the backup as a file first")
+
 // RestoreOptions tune Restore.
 type RestoreOptions struct {
 	// Program is the program that will use the store, "edge" or "hub". A backup of the other
@@ -73,6 +75,9 @@ func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if !fi.IsDir() && !fi.Mode().IsRegular() {
+		return nil, errNotRereadable
 	}
 	// Read the manifest first, although it is at the end of the backup, and write only the files
 	// that it lists. Otherwise a small compressed archive could unpack to any size and fill the
