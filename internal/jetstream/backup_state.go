@@ -59,6 +59,7 @@ func stateOf(s *Stream) *command.LoadedState {
 func splitState(s *command.LoadedState) iter.Seq[*command.LoadedState] {
 	parts := []*command.LoadedState{{
 		Lineage: s.Lineage, Epochs: s.Epochs, LastID: s.LastID, SchedulesFrom: s.SchedulesFrom, Damaged: s.Damaged, DamagedTime: s.DamagedTime,
+		Arrivals: s.Arrivals,
 	}}
 	for some := range slices.Chunk(s.Copies, copiesPerPart) {
 		parts = append(parts, &command.LoadedState{Copies: some})
@@ -149,7 +150,8 @@ func (s *savedState) next() (*command.LoadedState, error) {
 	s.parts, s.ids, s.copies = s.parts+1, s.ids+len(part.IDs), s.copies+len(part.Copies)
 	switch {
 	case r.Failed(), s.ids > maxBackupIDs, s.copies > maxBackupCopies, len(part.Schedules) > itemsPerPart, len(part.Consumed) > itemsPerPart,
-		first != (part.Lineage != nil), first && !plausibleLineage(part.Lineage), !first && (part.SchedulesFrom > 0 || part.Damaged > 0),
+		len(part.Arrivals) > itemsPerPart,
+		first != (part.Lineage != nil), first && !plausibleLineage(part.Lineage), !first && (part.SchedulesFrom > 0 || part.Damaged > 0 || len(part.Arrivals) > 0),
 		slices.ContainsFunc(part.Copies, func(c command.LoadedCopy) bool { return !plausibleCopy(&c) }):
 		return nil, errStateDamaged
 	}

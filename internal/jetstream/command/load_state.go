@@ -20,6 +20,15 @@ type LoadedState struct {
 	// DamagedTime is when it found the latest.
 	Damaged     uint64
 	DamagedTime int64
+	// Arrivals says when the messages were stored. Without it, their timestamps do.
+	Arrivals []LoadedArrival
+}
+
+// LoadedArrival is an entry of a stream's time index, with its times on the wall clock. See
+// stream.TimeIndexEntry.
+type LoadedArrival struct {
+	First               uint64
+	Begin, Ahead, Until int64
 }
 
 // LoadedCopy says how far a stream had copied an origin.
@@ -66,8 +75,14 @@ func (s *LoadedState) AppendTo(dst []byte) []byte {
 		dst = appendUints(appendBytes(dst, e.ID), e.Seq, uint64(e.Time))
 	}
 	dst = appendUints(appendUints(dst, uint64(len(s.Consumed))), s.Consumed...)
-	if s.Damaged > 0 {
+	if s.Damaged > 0 || len(s.Arrivals) > 0 {
 		dst = appendUints(dst, s.Damaged, uint64(s.DamagedTime))
+	}
+	if len(s.Arrivals) > 0 {
+		dst = appendUints(dst, uint64(len(s.Arrivals)))
+	}
+	for _, a := range s.Arrivals {
+		dst = appendUints(dst, a.First, uint64(a.Begin), uint64(a.Ahead), uint64(a.Until))
 	}
 	return dst
 }
@@ -104,6 +119,11 @@ func ReadLoadedState(r *varint.Reader) *LoadedState {
 	}
 	if r.Len() > 0 {
 		s.Damaged, s.DamagedTime = r.Uint(), int64(r.Uint())
+	}
+	if r.Len() > 0 {
+		for range r.Count(4) {
+			s.Arrivals = append(s.Arrivals, LoadedArrival{r.Uint(), int64(r.Uint()), int64(r.Uint()), int64(r.Uint())})
+		}
 	}
 	return s
 }

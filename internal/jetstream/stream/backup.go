@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 
 	"petiole/internal/jetstream/command"
@@ -21,7 +22,7 @@ func (m *Machine) Lineage() *command.Lineage { return cmp.Or(m.lineage, new(comm
 // Backup returns the state beside the messages and the edges' positions, without the lineage. It has
 // at most the newest maxIDs entries of the duplicate window. wall and aged are the current times.
 func (m *Machine) Backup(maxIDs int, wall, aged int64) *command.LoadedState {
-	s := &command.LoadedState{Epochs: m.copies.Epochs(""), LastID: new(m.lastID)}
+	s := &command.LoadedState{Epochs: m.copies.Epochs(""), LastID: new(m.lastID), Arrivals: m.ages.backUp(m.store.State().Last, wall, aged)}
 	for key, p := range m.copies.Positions() {
 		if key != AnyOrigin {
 			s.Copies = append(s.Copies, command.LoadedCopy{Key: key, Position: p, Epochs: m.copies.Epochs(key)})
@@ -51,6 +52,10 @@ func (m *Machine) loadState(c *command.Load) error {
 	if len(s.Epochs) > 0 {
 		m.copies.epochs.set("", s.Epochs)
 	}
+	if len(s.Arrivals) > 0 {
+		m.ages.load(s.Arrivals, last, m.ages.at(c.Time))
+		m.scheduleTTLs()
+	}
 	for _, o := range s.Copies {
 		m.copies.advance(o.Key, o.Position, o.Epochs)
 	}
@@ -77,6 +82,41 @@ func (m *Machine) loadID(c *command.Load, id string, seq uint64, stored int64) {
 		m.ids.prune(m.ids.at - int64(m.cfg.Duplicates))
 		m.ids.add(dedupID(id), seq, c.Steady-age)
 	}
+}
+
+// backUp returns the index on the wall clock, or nil if the timestamps give the same ages. last is the
+// stream's last sequence, and wall and aged are the current times.
+func (a *ages) backUp(last uint64, wall, aged int64) (list []command.LoadedArrival) {
+	ahead := aged - wall
+	if a.now == 0 || a.even() && a.ahead() == ahead {
+		return nil
+	}
+	for _, e := range a.entries {
+		saved := command.LoadedArrival{First: e.First, Begin: e.Begin - ahead, Ahead: e.Ahead - ahead}
+		if e.Until != 0 {
+			saved.Until = max(e.Until-ahead, 1)
+		}
+		list = append(list, saved)
+	}
+	return append(list, command.LoadedArrival{First: last + 1, Begin: wall, Until: math.MaxInt64}) // a bucket's backup may have later messages
+}
+
+// load replaces the index of the messages through last with a backup's. None counts as stored after
+// now, a time on the age clock.
+func (a *ages) load(list []command.LoadedArrival, last uint64, now int64) {
+	ahead := a.ahead()
+	at := func(wall int64) int64 { return max(min(wall, now-ahead)+ahead, 1) }
+	a.entries = []TimeIndexEntry{{Ahead: ahead}}
+	for _, saved := range list {
+		e := TimeIndexEntry{First: saved.First, Begin: at(saved.Begin), Ahead: saved.Ahead + ahead}
+		if saved.Until != 0 {
+			e.Until = at(saved.Until)
+		}
+		if e.First >= a.entries[len(a.entries)-1].First && e.First <= last {
+			a.push(e)
+		}
+	}
+	a.push(TimeIndexEntry{First: last + 1, Begin: now, Ahead: ahead})
 }
 
 // backUp adds the timetable to a backup. wall and aged are the current times.

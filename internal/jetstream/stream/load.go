@@ -37,8 +37,9 @@ func (m *Machine) load(c *command.Load, r *Result) error {
 }
 
 // loadMsg stores a message of a backup. Unlike a copied message, it keeps the age that its
-// timestamp shows: for max_age, for its TTL and in the duplicate window. Its rollup has already
-// happened, and it stays even if no consumer needs it, because the consumers are loaded later.
+// timestamp shows: for max_age, for its TTL and in the duplicate window. The backup's state may correct
+// that age later. Its rollup has already happened, and it stays even if no consumer needs it, because
+// the consumers are loaded later.
 func (m *Machine) loadMsg(c *command.Load, in *storage.Message, r *Result) error {
 	p := prepared{msg: *in}
 	p.msg.Time = max(in.Time, m.lastTime, 1)
