@@ -168,6 +168,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 		if c.Error != nil {
 			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}
+		about.Lost = c.Lost
 		list = append(list, about)
 	}
 	return list

@@ -139,7 +139,7 @@ func (r *request) identify(s *Stream, identity string) error {
 	}
 	defer release()
 	lineage, _ := s.lineageForCopies()
-	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, s.withStoreRestores(lineage)))
+	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, lineage))
 	if shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}

@@ -43,9 +43,10 @@ func stateOf(s *Stream) *command.LoadedState {
 	now, r := s.clock().Now(), s.replica
 	state := r.Machine.Backup(maxBackupIDs, now.UnixNano(), s.clock().Aged(now))
 	restores := r.Lineage.Restores[max(len(r.Lineage.Restores)+1-command.MaxRestores, 0):]
+	shown, own := s.withStoreRestores()
 	state.Lineage = &command.Lineage{
 		Identity: s.Identity(),
-		Restores: append(slices.Clip(restores), command.Restore{Identity: r.Lineage.ForNATS(s.ownIdentity()), UID: s.UID()}), // the restore completes the entry
+		Restores: append(slices.Clip(restores), command.Restore{Identity: shown.ForNATS(own), UID: s.UID()}), // the restore completes the entry
 	}
 	cfg := r.Config()
 	for _, src := range cfg.Origins() {

@@ -197,7 +197,7 @@ func (e *Engine) recover() error {
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
-		Limit: e.o.Limit, IsMirror: e.streams.isMirror,
+		Limit: e.o.Limit, IsMirror: e.streams.isMirror, StoreRestored: e.storeRestored,
 	}
 	return r.run()
 }
@@ -259,6 +259,9 @@ func (e *Engine) start() error {
 	for _, s := range e.streams.all() {
 		if err := s.Lead(); err != nil {
 			return err
+		}
+		if last, restored := e.storeRestored(s.replica.Group); restored && !s.Replicated() && last == s.State().Last {
+			s.detachCopies()
 		}
 	}
 	e.applier.startRepairs()

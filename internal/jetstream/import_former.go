@@ -82,7 +82,7 @@ func (s *Stream) forksAfter(old *Stream, c Continuity, identity string) (list []
 func (s *Stream) lineageForCopies() (_ *command.Lineage, own string) {
 	im, own := s.replica.Config().Import, s.ownIdentity()
 	if im == nil {
-		return s.replica.Lineage, own
+		return s.withStoreRestores()
 	}
 	l := &command.Lineage{Identity: own}
 	for _, f := range im.Local.Forks {

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -65,17 +68,56 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	return nil
 }
 
-// withStoreRestores returns l with the restores of the store that s has been through. They do not
-// count for a mirror, whose sequences are its origin's, or for a replica, which catches up.
-func (s *Stream) withStoreRestores(l *command.Lineage) *command.Lineage {
-	if s.Replicated() || s.replica.Config().Mirror != nil {
-		return l
+// storeRestored implements [service.Env.StoreRestored].
+func (e *Engine) storeRestored(g storage.GroupID) (last uint64, restored bool) {
+	if len(e.restores) == 0 {
+		return 0, false
 	}
-	all := slices.Clip(l.Restores)
-	for _, r := range s.env.restores {
-		if last, ok := r.Last[s.replica.Group]; ok && len(all) < command.MaxRestores {
-			all = append(all, command.Restore{Time: int64(r.ID), Last: last})
+	return e.restores[len(e.restores)-1].Last[g], true
+}
+
+// detachedSuffix ends a deliver subject to which no copy subscribes.
+const detachedSuffix = "_restored"
+
+// detachCopies makes the mirrors and sources of a restored stream ask for their durable consumers again.
+// Only the response tells them of the restore. Until then, nats-server would take new messages for
+// repeats, and acknowledge them.
+func (s *Stream) detachCopies() {
+	svc := s.serving()
+	if svc == nil {
+		return
+	}
+	var list []*consumer.Machine
+	s.replica.Lock()
+	for _, c := range s.replica.Consumers.All() {
+		if cfg := c.Machine.Config(); cfg.Sourcing && cfg.Durable != "" && !strings.HasSuffix(cfg.DeliverSubject, detachedSuffix) {
+			list = append(list, c.Machine.Clone())
 		}
 	}
-	return &command.Lineage{Restores: all}
+	s.replica.Unlock()
+	for _, m := range list {
+		cfg := m.Config().Clone()
+		cfg.DeliverSubject += detachedSuffix
+		if err := svc.Delivery.Put(cfg.Durable, cfg, m.Created()); err != nil {
+			s.env.log.Warn("a copy may not notice the restore of its origin; restart the copy's server before you publish",
+				"stream", s.replica.ID.String(), "consumer", cfg.Durable, "err", err)
+		}
+	}
+}
+
+// withStoreRestores returns the lineage of s with the restores of the store that s has been through, and
+// its own identity for [requests.Identify], which each of them changes. They do not count for a mirror,
+// whose sequences are its origin's, or for a replica, which catches up.
+func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
+	l, own := *s.replica.Lineage, s.ownIdentity()
+	if s.Replicated() || s.replica.Config().Mirror != nil {
+		return &l, own
+	}
+	for _, r := range s.env.restores {
+		if last, ok := r.Last[s.replica.Group]; ok && len(l.Restores) < command.MaxRestores {
+			l.Restores = append(slices.Clip(l.Restores), command.Restore{Identity: l.ForNATS(own), Time: int64(r.ID), Last: last})
+			l.Identity, own = s.Identity(), api.ShortHash(fmt.Sprint(s.ownIdentity(), r.ID))
+		}
+	}
+	return &l, own
 }

@@ -168,6 +168,9 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	if err := f.checkHistory(ctx, c, &f.pos, time.Since(began)); err != nil {
 		return err
 	}
+	if c.Config.AckPolicy != api.AckNone && f.pos.Started() {
+		f.req.ReportSkipped(f.start(c).Through - f.pos.Through)
+	}
 	f.reading = c.branch
 	f.grace = max(f.grace, min(4*time.Since(began), maxGrace)) // where requests are slow, deliveries are slow too
 	f.session, err = newSession(&f.client, &f.all.queued, c, f.start(c), !f.doubtful)

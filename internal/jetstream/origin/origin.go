@@ -36,6 +36,9 @@ type Request struct {
 	Epochs   []command.Epoch // that the copying stream has stored with Position
 	// ReportFormer says that the origin still has the consumer Former, and whether that has a subscriber.
 	ReportFormer func(bound bool)
+	// ReportSkipped says, for each new consumer, how many sequences after the position a work queue or an
+	// interest stream no longer delivers. It is called from Feed.Next.
+	ReportSkipped func(n uint64)
 	// Report sets the error that STREAM.INFO and the server's status show for this origin, until
 	// the next batch arrives. A feed calls Report if it has a problem but keeps waiting. Report may
 	// be called from any goroutine.

@@ -67,6 +67,7 @@ type driver struct {
 	rejected   uint64          // the last message that awaitEdit has waited for
 	rejectedAt time.Time       // since when
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
+	restored   bool            // see reportSkipped
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
@@ -76,6 +77,7 @@ type driver struct {
 	err      error         // why copying makes no progress; nil if it does
 	warnedAt time.Time
 	warned   bool // the current failure has been logged
+	loss     restoreLoss
 }
 
 // configure starts and stops the goroutines that copy messages, so that one runs for the mirror or
@@ -129,6 +131,7 @@ func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{
 		awaited = append(awaited, previous.done)
 	}
 	d.rename, d.firstUID = newRenamer(src, d.mirror), c.r.FirstUID()
+	d.restored = c.justRestored()
 	d.ctx, d.cancel = context.WithCancelCause(c.env.Life.Context())
 	if !c.env.Life.Go(func() {
 		for _, ended := range awaited {
@@ -222,6 +225,7 @@ func (d *driver) request() *origin.Request {
 	return &origin.Request{
 		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID, Former: d.r.Lineage.Consumer(d.key),
 		Source: d.source, Mirror: d.mirror, Position: d.pos, Epochs: d.epochs, Report: d.report, ReportFormer: d.reportFormer,
+		ReportSkipped: d.reportSkipped,
 	}
 }
 
@@ -410,6 +414,8 @@ func (d *driver) reportFormer(bound bool) {
 // CopyStatus describes the progress of a mirror or a source.
 type CopyStatus struct {
 	api.StreamSourceInfo
+	// Lost is how many messages, at most, a recent restore of this stream has lost for good.
+	Lost     uint64
 	Position command.CopyPosition
 	// Missed counts the sequences that the origin no longer had when their turn came, since this node
 	// began to copy it.
@@ -442,6 +448,7 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	if d.feed != nil && d.feed.Alive() { // an idle feed has no heartbeats of its own, so it counts as heard once a second
 		st.Active = max(st.Active, 0) % time.Second
 	}
+	st.Lost = d.loss.recent()
 	err := d.err
 	if err == nil && d.feed != nil {
 		err = d.feed.Paused()

@@ -124,6 +124,9 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 // mayBeOutdated reports whether the acknowledgement may be for a message that a restore has removed, here
 // or at an import's hub. Another message may have its sequence now.
 func (d *Delivery) mayBeOutdated(ref consumer.AckRef) bool {
+	if _, restored := d.env.StoreRestored(d.r.Group); restored && !d.r.Replicated { // the clock of new hardware may be behind, so no timestamp is above doubt
+		return true
+	}
 	restores := d.r.Lineage.Restores
 	return d.r.Config().Import != nil || len(restores) > 0 && ref.Time <= restores[len(restores)-1].Time
 }

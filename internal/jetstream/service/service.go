@@ -38,6 +38,7 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/wal"
 )
@@ -82,6 +83,9 @@ type Env struct {
 	// Exports reports whether a stream exports a subject to a hub. It is called only while the broker
 	// has an uplink.
 	Exports func(id catalog.ID, subject []byte) bool
+	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's last
+	// sequence in that backup.
+	StoreRestored func(storage.GroupID) (last uint64, restored bool)
 }
 
 // Batches counts the open atomic and fast publish batches of all streams of a node.

@@ -251,6 +251,8 @@ type Copy struct {
 	Missed uint64 `json:"missed,omitempty"`
 	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
+	// Lost is how many messages, at most, a restore of this stream has lost for good. It shows for a day.
+	Lost uint64 `json:"lost,omitempty"`
 }
 
 // Label names the stream, with its account if it has one.

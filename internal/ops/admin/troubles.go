@@ -64,6 +64,9 @@ func (st *Status) Troubles() []Trouble {
 				if c.Error != "" {
 					other("stream %s does not copy %s: %s", js.Streams[i].Label(), c.Origin, c.Error)
 				}
+				if c.Lost > 0 {
+					other("stream %s was restored, and has lost up to %d messages that %s removed once they were copied: publish them again", js.Streams[i].Label(), c.Lost, c.Origin)
+				}
 			}
 			switch s := &js.Streams[i]; s.State {
 			case "":

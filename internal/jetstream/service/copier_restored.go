@@ -1,0 +1,44 @@
+package service
+
+import "time"
+
+// A work queue or an interest stream removes what its copy has acknowledged. So a restored copy cannot get
+// again what it had copied after its backup. This file reports that loss.
+
+// lossShownFor is how long the status shows such a loss.
+const lossShownFor = 24 * time.Hour
+
+// restoreLoss is what a restored copy could not get again.
+type restoreLoss struct {
+	atMost uint64
+	found  time.Time
+}
+
+func (l restoreLoss) recent() uint64 {
+	if time.Since(l.found) >= lossShownFor {
+		return 0
+	}
+	return l.atMost
+}
+
+// justRestored reports whether the stream was restored, and has stored nothing since. The caller holds
+// the lock.
+func (c *Copier) justRestored() bool {
+	last, restores := c.r.Store.State().Last, c.r.Lineage.Restores
+	inBackup, restored := c.env.StoreRestored(c.r.Group)
+	return last > 0 && (restored && last == inBackup || len(restores) > 0 && last == restores[len(restores)-1].Last)
+}
+
+// reportSkipped implements [origin.Request.ReportSkipped]. Only the first consumer after a restore counts.
+func (d *driver) reportSkipped(n uint64) {
+	lost := d.restored && n > 0
+	d.restored = false
+	if !lost {
+		return
+	}
+	d.mu.Lock()
+	d.loss = restoreLoss{n, time.Now()}
+	d.mu.Unlock()
+	d.env.Log.Warn("a restored stream has lost what it had copied after its backup, because the origin removes copied messages; publish them again",
+		"stream", d.r.ID.String(), "origin", d.source.Name, "at_most", n, "after_sequence", d.pos.Through)
+}
