@@ -22,9 +22,9 @@ import (
 // error.
 const DefaultPatience = 5 * time.Second
 
-// hasRoom reports whether the stream and its account have space for all batches in flight.
+// hasRoom reports whether the stream, its account and the server have space for all batches in flight.
 func (t *target) hasRoom() bool {
-	if !t.stream.Room(t.accountBytes.Load()) {
+	if !t.stream.Room(t.accountBytes.Load()) || !t.stream.ServerRoom(t.sink.total.used()) {
 		return false
 	}
 	cfg := t.stream.Config()

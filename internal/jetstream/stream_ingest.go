@@ -152,5 +152,12 @@ func (s *Stream) Within(pattern string) bool {
 
 // Room reports whether the account's limits let the stream take n more bytes.
 func (s *Stream) Room(n int64) bool {
-	return s.acc.Room(s.replica.CountsAsMemory, s.replica.Config().Replicas, s.replica.Growth(int(n)))
+	replicas := s.replica.Config().Replicas
+	return s.acc.RoomAfter(s.replica.CountsAsMemory, replicas, int64(s.replica.Growth(int(n)))*int64(s.acc.Copies(replicas)))
+}
+
+// ServerRoom reports whether the server's limit lets the stream take n more bytes.
+func (s *Stream) ServerRoom(n int64) bool {
+	limit, used := s.acc.ServerBounds(s.replica.CountsAsMemory)
+	return limit <= 0 || used+n <= limit
 }

@@ -109,6 +109,9 @@ func (a *Account) ConsumerLimits(replicas int) consumer.Limits {
 	return limits
 }
 
+// ServerBounds is [Quota.Bounds] for the account's server.
+func (a *Account) ServerBounds(memory bool) (limit, used int64) { return a.quota.Bounds(memory) }
+
 // Domain returns the server's JetStream domain, or "".
 func (a *Account) Domain() string { return a.quota.Domain }
 

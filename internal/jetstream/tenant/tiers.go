@@ -87,6 +87,14 @@ func (a *Account) Room(memory bool, replicas, n int) bool {
 	return a.RoomAfter(memory, replicas, int64(n))
 }
 
+// Copies returns how often a byte in a stream with that number of replicas counts against the limits.
+func (a *Account) Copies(replicas int) int {
+	if l := a.limits.Load(); l != nil && l.Tiers[replicas] != nil {
+		return 1
+	}
+	return max(replicas, 1)
+}
+
 // RoomAfter is like Room, but n is a change in the number of bytes used, and may be negative.
 func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 	l := a.limits.Load()
@@ -103,10 +111,11 @@ func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 	payer, used := l.payer(replicas), int64(0)
 	for r := 1; r <= numTiers; r++ {
 		if l.payer(r) == payer {
-			used += a.used.of(memory, r).Load() + a.remote.of(memory, r).Load()
+			// Each replica on this node stands for all of its stream's, even while other nodes are
+			// down or report late.
+			own := a.used.of(memory, r).Load()
+			used += max(own+a.remote.of(memory, r).Load(), own*int64(r))
 		}
 	}
-	// Count at least this node's own usage. It has at most one replica of each stream, so that is a
-	// valid lower bound even while other nodes are down or report late.
-	return max(used/int64(payer), a.used.of(memory, payer).Load())+n <= limit
+	return used/int64(payer)+n <= limit
 }
