@@ -39,7 +39,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	member := clusterNode(n)
 	if member == nil {
 		return singleScope{edges.Open(edges.Options{
-			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
+			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse,
 		}), n.Engine, e.Hub, e.whyHere}, nil
 	}

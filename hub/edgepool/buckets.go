@@ -3,6 +3,8 @@ package edgepool
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 
 	"petiole/hub/edges"
 	"petiole/hub/ingest"
@@ -52,39 +54,73 @@ func (m *Member) serveBuckets() {
 // buckets. It needs no lock, because the tracker makes one call at a time.
 type buckets struct {
 	leaders
-	life    context.Context
+	l       *Listener
+	claim   string // the claim under which the buckets were read
 	fetched map[string][]edges.Record
 	exists  map[string]bool // whether each account's key-value bucket is known to exist
+	unread  []string        // the accounts whose buckets could not be read; constant
 }
 
-// fetchBuckets reads all key-value buckets of edge health from their leaders. It fails if any one
-// cannot be read, because a tracker that started without it would overwrite the histories in it.
-func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
-	o := m.o
-	b := &buckets{leaders{Options: o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
+// errUnread refuses a write to a bucket that the tracker has not read, because it would overwrite the
+// histories in it.
+var errUnread = errors.New("it had no leader, so the list lacks its offline edges")
+
+// fetchBuckets claims the tracker's role, and reads the key-value buckets of edge health from their leaders.
+func (l *Listener) fetchBuckets(ctx context.Context) (*buckets, error) {
+	o := l.m.o
+	b := &buckets{leaders: leaders{Options: o}, l: l, fetched: map[string][]edges.Record{}, exists: map[string]bool{}}
 	if b.Isolated() {
 		return nil, api.ErrClusterNotAvail
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*commitTimeout)
 	defer cancel()
-	if err := o.Cluster.Sync(ctx); err != nil {
+	err := o.Cluster.Sync(ctx)
+	if err == nil {
+		b.claim, err = l.claim(ctx)
+	}
+	if err != nil {
 		return nil, err
 	}
 	for s := range o.Cluster.State().All() {
 		if !edges.IsBucket(&s.Config) {
 			continue
 		}
-		node := b.Leader(s.Account, edges.Stream)
-		if node == "" {
-			return nil, api.ErrClusterNotAvail
+		if records, err := b.fetch(ctx, s.Account); err != nil {
+			b.unread = append(b.unread, s.Account)
+		} else {
+			b.fetched[s.Account], b.exists[s.Account] = records, true
 		}
-		records, err := call[[]edges.Record](ctx, o.Mesh, node, serviceReadBucket, s.Account)
-		if err != nil {
-			return nil, err
-		}
-		b.fetched[s.Account], b.exists[s.Account] = records, true
 	}
-	return b, nil
+	return b, ctx.Err()
+}
+
+func (b *buckets) fetch(ctx context.Context, account string) ([]edges.Record, error) {
+	node := b.Leader(account, edges.Stream)
+	if node == "" {
+		return nil, api.ErrClusterNotAvail
+	}
+	return call[[]edges.Record](ctx, b.Mesh, node, serviceReadBucket, account)
+}
+
+// canReadMore reports whether an unread bucket can be read now, or is gone.
+func (b *buckets) canReadMore(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	return slices.ContainsFunc(b.unread, func(account string) bool {
+		_, err := b.fetch(ctx, account)
+		return err == nil || b.isGone(account)
+	})
+}
+
+func (b *buckets) isGone(account string) bool {
+	return b.Cluster.State().Stream(account, edges.Stream) == nil
+}
+
+// Deleted implements [edges.Buckets].
+func (b *buckets) Deleted() bool {
+	before := len(b.exists)
+	maps.DeleteFunc(b.exists, func(account string, _ bool) bool { return b.isGone(account) })
+	return len(b.exists) < before
 }
 
 // Read returns the records that fetchBuckets has read. Later calls return nothing.
@@ -97,12 +133,15 @@ func (b *buckets) Read() (map[string][]edges.Record, error) {
 // Write stores records through the bucket's leader. If the bucket has no leader, Write does not
 // wait for one, and returns [api.ErrClusterNotAvail].
 func (b *buckets) Write(account string, records []edges.Record) error {
-	ctx, cancel := context.WithTimeout(b.life, commitTimeout)
+	ctx, cancel := context.WithTimeout(b.l.m.work.ctx, commitTimeout)
 	defer cancel()
+	if b.Isolated() || b.Cluster.Sync(ctx) != nil || !b.l.holds(b.claim) {
+		return api.ErrClusterNotAvail
+	}
 	_, exists := b.Cluster.Leader(account, edges.Stream)
 	switch {
-	case b.Isolated():
-		return api.ErrClusterNotAvail
+	case slices.Contains(b.unread, account):
+		return errUnread
 	case !exists && b.exists[account]:
 		delete(b.exists, account)
 		return api.ErrStreamNotFound

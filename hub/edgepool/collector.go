@@ -13,8 +13,9 @@ import (
 // connected is a node's response to the question which edges are connected to it.
 type connected struct {
 	Edges   []connection      `json:"edges"`
-	Refused map[string]string `json:"refused"`   // why the node refuses edges, by device key
-	Uptime  time.Duration     `json:"uptime_ns"` // how long the node has been listening for edges
+	Ended   []connection      `json:"ended,omitempty"` // the last state of links that have ended
+	Refused map[string]string `json:"refused"`         // why the node refuses edges, by device key
+	Uptime  time.Duration     `json:"uptime_ns"`       // how long the node has been listening for edges
 
 	at time.Time // when the response arrived
 }
@@ -34,7 +35,7 @@ func (l *Listener) connected() connected {
 	for _, e := range l.Hub.Status().Edges {
 		ages[edgeID{e.Account, e.EdgeID}] = now.Sub(e.Since)
 	}
-	for _, e := range l.Hub.Fleet(now) {
+	for _, e := range l.Hub.FleetAndEnded(now) {
 		e.Node = l.m.o.Mesh.Name()
 		conn := connection{Edge: e, Age: ages[edgeID{e.Account, e.ID}]}
 		for i := range e.Exports {
@@ -42,7 +43,11 @@ func (l *Listener) connected() connected {
 				conn.Inferred = append(conn.Inferred, i)
 			}
 		}
-		c.Edges = append(c.Edges, conn)
+		if e.Online {
+			c.Edges = append(c.Edges, conn)
+		} else {
+			c.Ended = append(c.Ended, conn)
+		}
 	}
 	return c
 }
@@ -60,10 +65,13 @@ type collector struct {
 }
 
 // take returns the edges that are connected to any node. A node may not have noticed yet that an
-// edge has moved to another node, so only an edge's newest connection counts.
+// edge has moved to another node, so only an edge's newest connection counts. The links that have
+// ended follow.
 func (c *collector) take(now time.Time) []fleet.Edge {
 	newest := map[edgeID]connection{}
+	var ended []connection
 	for _, node := range c.ask(now) {
+		ended = append(ended, node.Ended...)
 		for _, conn := range node.Edges {
 			conn.Age += now.Sub(node.at)
 			id := edgeID{conn.Edge.Account, conn.Edge.ID}
@@ -73,9 +81,12 @@ func (c *collector) take(now time.Time) []fleet.Edge {
 		}
 	}
 	list, seen := make([]fleet.Edge, 0, len(newest)), map[string]bool{"": true}
-	for _, conn := range newest {
+	for _, conn := range slices.Concat(slices.Collect(maps.Values(newest)), ended) {
 		e := conn.Edge
-		e.Seen, e.Exports = now, slices.Clone(e.Exports) // copy the exports, because the tracker modifies them
+		if e.Online {
+			e.Seen = now
+		}
+		e.Exports = slices.Clone(e.Exports) // copy the exports, because the tracker modifies them
 		for i := range e.Exports {
 			e.Exports[i].Inferred = slices.Contains(conn.Inferred, i)
 		}

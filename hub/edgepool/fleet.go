@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"petiole/hub/edges"
@@ -12,34 +11,15 @@ import (
 	"petiole/sync/frame"
 )
 
-// One node runs the tracker of edge health: the node that has listened for edges longest. The other
-// nodes call that node. Choosing it needs no election, because two trackers at once would only
-// write the same facts twice.
-
-// ownerCheckInterval is how often a node checks whether it is the one that should run the tracker
-// of edge health.
-const ownerCheckInterval = 2 * time.Second
-
 var errNoListener = errors.New("this node does not listen for edges")
 
-// trackerOwner records which node runs the tracker of edge health. If that is this node, it also
-// holds the tracker.
-type trackerOwner struct {
-	lock    chan struct{}
-	tracker *edges.Tracker
-	name    atomic.Pointer[string] // the name of the node that ran the tracker when this node last checked
-	hung    atomic.Pointer[timeout]
-}
-
-// timeout records a call that a node did not respond to.
-type timeout struct {
-	node string
-	at   time.Time
-}
-
 func (m *Member) serveFleet() {
-	serveListener(m, serviceSince, func(_ context.Context, l *Listener, _ any) (time.Time, error) { return l.since, nil })
+	serveListener(m, serviceSince, func(_ context.Context, l *Listener, _ any) (time.Time, error) { return l.seniority(), nil })
 	serveListener(m, serviceConnected, func(_ context.Context, l *Listener, _ any) (connected, error) { return l.connected(), nil })
+	serveListener(m, serviceSaved, func(_ context.Context, l *Listener, links []fleet.Link) (struct{}, error) {
+		l.Hub.DropEnded(links)
+		return struct{}{}, nil
+	})
 	serveListener(m, serviceReport, func(ctx context.Context, l *Listener, _ any) (fleet.Report, error) {
 		tracker, err := l.openTracker(ctx)
 		if err != nil {
@@ -80,96 +60,12 @@ func serveListener[Q, A any](m *Member, service string, fn func(context.Context,
 	})
 }
 
-// ownerName returns the name of the node that should run the tracker of edge health: among the
-// nodes that respond, the one that has listened for edges longest.
-func (l *Listener) ownerName() string {
-	name, since := l.m.o.Mesh.Name(), l.since
-	for node, t := range callAll[time.Time](l, serviceSince, nil) {
-		if t.Before(since) || t.Equal(since) && node < name {
-			name, since = node, t
-		}
-	}
-	l.owner.name.Store(&name)
-	return name
-}
-
-// callOwner calls a service on the node that runs the tracker of edge health. The call's timeout is
-// short, because `hub status` waits for it.
-func callOwner[A any](l *Listener, service string, req any) (A, error) {
-	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
-	defer cancel()
-	if name := l.owner.name.Load(); name != nil {
-		resp, err := call[A](ctx, l.m.o.Mesh, *name, service, req)
-		if ctx.Err() != nil {
-			l.owner.hung.Store(&timeout{*name, time.Now()})
-		}
-		if err == nil || ctx.Err() != nil {
-			return resp, err
-		}
-	}
-	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
-}
-
-// runTracker keeps the tracker of edge health open for as long as this node is the one that should
-// run it.
-func (l *Listener) runTracker() {
-	tick := time.NewTicker(ownerCheckInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-l.work.ctx.Done():
-			l.closeTracker((*edges.Tracker).Close)
-			return
-		case <-tick.C:
-		}
-		// Close the tracker if another node should run it. Close it also if this node is cut off
-		// from the majority, because the other nodes then choose one among themselves to run it.
-		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{Options: l.m.o}).Isolated() {
-			l.closeTracker((*edges.Tracker).Abandon)
-		} else if _, err := l.openTracker(l.work.ctx); err != nil {
-			l.m.o.Log.Debug("the edge tracker is not open yet", "error", err)
-		}
-	}
-}
-
-// openTracker returns the tracker of edge health. If the tracker is not open yet, openTracker first
-// reads its key-value buckets from their leaders.
-func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
-	k := &l.owner
-	select {
-	case k.lock <- struct{}{}:
-		defer func() { <-k.lock }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	if l.work.ctx.Err() != nil {
-		return nil, errNoListener
-	}
-	if k.tracker == nil {
-		b, err := fetchBuckets(ctx, l.m)
-		if err != nil {
-			return nil, err
-		}
-		k.tracker = edges.Open(l.trackerOptions(b))
-	}
-	return k.tracker, nil
-}
-
-func (l *Listener) closeTracker(how func(*edges.Tracker)) {
-	k := &l.owner
-	k.lock <- struct{}{}
-	defer func() { <-k.lock }()
-	if k.tracker != nil {
-		how(k.tracker)
-		k.tracker = nil
-	}
-}
-
 func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	c := &collector{l: l, nodes: map[string]connected{}}
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
+		Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
 

@@ -1,6 +1,7 @@
 package edgepool_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/edges"
+	"petiole/hub/meta"
 	"petiole/internal/fleet"
 )
 
@@ -111,4 +113,47 @@ func TestEdgesOfLostNodeAreAwaited(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A tracker that was replaced for a while does not undo its successor's work, even if its node has
+// never felt isolated.
+func TestReplacedTrackerIsFenced(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		time.Sleep(5 * time.Second)
+		closed := r.edge("closed", 2)
+		r.expectFleet("closed:true")
+		closed.Close()
+		time.Sleep(5 * time.Second)
+
+		// This is all that a frozen node finds when it wakes: another claim, and other records.
+		r.check(r.Nodes[1].Node.Cluster.Put(t.Context(), meta.Change{Key: "edges/tracker", Value: []byte("n1 elsewhere")}))
+		for _, m := range r.Nodes {
+			if st, ok := m.Engine.Stream(edges.Stream); ok && st.Leading() {
+				doc := must(json.Marshal(fleet.Edge{Name: "new", ID: "UNEW", Seen: time.Now()}))
+				r.check(edges.WriteBucket(m.Engine, st, []edges.Record{{Key: "new.UNEW", Time: time.Now(), Value: doc}}))
+			}
+		}
+		r.expectFleet("closed:false new:false")
+	})
+}
+
+// The counts of a link that ends between two polls reach the tracker.
+func TestBriefLink(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		time.Sleep(5 * time.Second)
+		e := r.edge("brief", 2)
+		e.add(100)
+		r.drain(e)
+		e.Close()
+		r.expectFleet("brief:false")
+		time.Sleep(5 * time.Second)
+		if left := r.hubs[2].Hub.FleetAndEnded(time.Now()); len(left) > 0 {
+			t.Errorf("the node still keeps %+v", left)
+		}
+		r.kill(0)
+		r.expectFleet("brief:false")
+		if x := r.hubs[1].Report().Edges[0].Exports; len(x) != 1 || x[0].Counts().Stored != 100 || x[0].Waiting != 0 {
+			t.Errorf("exports %+v", x)
+		}
+	})
 }

@@ -57,7 +57,7 @@ type Listener struct {
 // block.
 func (m *Member) Listen(o ListenerOptions) *Listener {
 	l := &Listener{ListenerOptions: o, m: m, since: time.Now(), work: newWorkers(m.o), merging: make(chan struct{}, 1)}
-	l.owner.lock = make(chan struct{}, 1)
+	l.owner.lock, l.owner.since = make(chan struct{}, 1), l.since
 	m.listener.Store(l)
 	l.work.wg.Go(func() { l.Hub.Review() }) // check the connected edges again, because the registry of invited edges may have changed since the hub started
 	l.work.follow(l.shareKeyring)

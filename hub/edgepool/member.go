@@ -4,7 +4,7 @@
 //	imports          come from their stream's leader                leaders.go, sync/feed
 //	invited edges    are values in the meta state                   devices.go, hub/devices
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
-//	the fleet        is tracked by one node, which polls the rest   fleet.go, buckets.go, hub/edges
+//	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/edges
 //	releases         are files that each node copies                releases.go, hub/rollout
 //	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
@@ -37,6 +37,7 @@ const (
 	serviceFeed        = "edges.feed"
 	serviceSince       = "edges.since"
 	serviceConnected   = "edges.connected"
+	serviceSaved       = "edges.saved"
 	serviceReport      = "edges.report"
 	serviceForget      = "edges.forget"
 	serviceStreams     = "edges.streams"

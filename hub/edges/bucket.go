@@ -32,12 +32,14 @@ type Buckets interface {
 	// Write stores records atomically and durably, and creates the bucket if necessary. It returns
 	// [api.ErrStreamNotFound] once if the bucket was deleted since the last call.
 	Write(account string, records []Record) error
+	// Deleted reports once that a bucket was deleted since it was read or written.
+	Deleted() bool
 }
 
 // localBuckets implements Buckets on the local engine.
 type localBuckets struct {
 	engine  *jetstream.Engine
-	written map[string]*jetstream.Stream // the stream of the bucket that was last written to, by account
+	written map[string]*jetstream.Stream // the stream of the bucket that was last read or written, by account
 }
 
 // Read implements Buckets.
@@ -48,9 +50,20 @@ func (l localBuckets) Read() (map[string][]Record, error) {
 		if cfg := st.Config(); IsBucket(&cfg) {
 			records, err := ReadBucket(st)
 			all[st.Account()], errs = records, append(errs, err)
+			l.written[st.Account()] = st
 		}
 	}
 	return all, errors.Join(errs...)
+}
+
+// Deleted implements Buckets.
+func (l localBuckets) Deleted() bool {
+	before := len(l.written)
+	maps.DeleteFunc(l.written, func(account string, st *jetstream.Stream) bool {
+		now, _ := l.engine.StreamOf(account, Stream)
+		return now != st
+	})
+	return len(l.written) < before
 }
 
 // Write implements Buckets.

@@ -163,8 +163,8 @@ const (
 	// keeps changing. It does not apply when the hub stops.
 	minWriteInterval = 10 * time.Second
 	// If only an edge's numbers have changed, its record is rewritten rarely: at most once per
-	// countEvery if the backlog has changed, and at most once per restEvery if only its history,
-	// free disk space or clock has.
+	// countEvery for its ledgers, and at most once per restEvery for its history, free disk space or
+	// clock. A backlog is what a replacement or a restore loses, so a change by an eighth does not wait.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
 )
@@ -176,9 +176,11 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	switch {
 	case e.wrote.IsZero():
 		return soon
+	case !is.Online && !slices.EqualFunc(is.Exports, had.Exports, sameCounts): // these may be the edge's last counts for good
+		return soon
 	case is.State == fleet.Awaited:
 		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
-	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
+	case is.Online != had.Online, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
 		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon:
@@ -186,9 +188,12 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 			return never
 		}
 		return soon
+	case !is.Online && !is.Seen.Equal(had.Seen) && since >= pause:
+		return sometime
 	case !is.Online:
 		return imports
-	case since >= countEvery && differs(waiting(had), waiting(is), 2),
+	case since >= pause && differs(waiting(had), waiting(is), 8),
+		(since >= countEvery || pause == 0) && !slices.EqualFunc(is.Exports, had.Exports, sameCounts),
 		since >= restEvery && (e.stale || differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
 		return sometime
 	}
@@ -203,6 +208,12 @@ func alike(a, b fleet.Export) bool {
 		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
 		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
 		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && slices.Equal(a.Subjects, b.Subjects)
+}
+
+// sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting
+// and lost messages.
+func sameCounts(a, b fleet.Export) bool {
+	return a.Counts().Stored == b.Counts().Stored && a.Waiting == b.Waiting && a.Lost == b.Lost
 }
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in

@@ -38,7 +38,10 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 		was := &e.exports[j]
 		reported[j], x.Replaced = true, was.Replaced
-		if x.LastMessage.IsZero() && x.Began.IsZero() { // the edge is older, or has not reported yet
+		withdrawMissing(now, was)
+		// The hub notes the time of a message for as long as an offer lasts. The edge's report may be far older.
+		unknown := x.LastMessage.IsZero() && x.Began.IsZero() // the edge is older, or has not reported yet
+		if unknown || x.Epoch == was.Epoch && was.LastMessage.After(x.LastMessage) && !was.LastMessage.After(now) {
 			x.LastMessage = was.LastMessage
 		}
 		x.Watched = time.Time{}

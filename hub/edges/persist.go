@@ -61,10 +61,11 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 		records[i] = Record{behind + c.key, now, c.value}
 	}
 	err := b.o.Buckets.Write(home, records)
+	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
+	b.noteWrite(home, now, err, passing)
 	if err == nil {
 		return nil
 	}
-	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
 	b.refused = b.refused || !passing
 	if errors.Is(err, api.ErrStreamNotFound) { // a client has deleted the key-value bucket
 		b.rewriteAll()

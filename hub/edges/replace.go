@@ -25,7 +25,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
 			l.LoseOpen(fleet.EdgeReplaced, now)
 		}
-		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l}
+		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l, Held: old.Held, Missing: old.Missing}
 		var machines []fleet.Replaced
 		for _, m := range old.Replaced {
 			machine.Ledger = without(machine.Ledger, &m.Ledger)

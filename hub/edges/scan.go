@@ -26,9 +26,13 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.measureDamage()
 	b.measureShares(now)
 	r := b.report(now)
+	b.confirmSaved()
 	b.notifyDamage(r.Edges)
 	b.notifyUse(now, r.Edges)
 	b.countImports(now)
+	if b.o.Buckets.Deleted() {
+		b.rewriteAll()
+	}
 	for account, list := range b.changes(now, &r, pause) {
 		if err := b.put(account, now, list); err != nil {
 			continue // put has logged the error, and the next scan tries again
@@ -42,6 +46,7 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	if now.Sub(b.lastHeartbeat) >= heartbeatInterval {
 		b.writeHeartbeat(now)
 	}
+	b.endOutages(now)
 }
 
 // markStored records that a change has been written to the bucket.
@@ -59,7 +64,7 @@ func (b *Tracker) markStored(now time.Time, c *change) {
 }
 
 // changes returns the writes that are due, by account. It takes the most urgent first, until the
-// rate limit is reached.
+// rate limit is reached. The last writes of a tracker, with a pause of 0, have no limit.
 func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
 	type candidate struct {
 		e    *entry
@@ -97,11 +102,14 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 		return cmp.Or(cmp.Compare(b.soon, a.soon), a.e.wrote.Compare(b.e.wrote))
 	})
 	for _, c := range due {
+		if pause > 0 && c.soon == sometime && b.budget.TokensAt(now) < writeBurst/2 { // the rest is for changes of state
+			break
+		}
 		is := *c.is
 		is.History = trim(c.e.curve.Values())
 		is.Upgrade = is.Upgrade.WithoutDetail() // the hub's clients read the bucket
 		doc, err := json.Marshal(&is)
-		if err != nil || !b.budget.AllowN(now, min(len(doc), writeBurst)) {
+		if err != nil || pause > 0 && !b.budget.AllowN(now, min(len(doc), writeBurst)) {
 			break
 		}
 		id, at := idOf(&is), key(&is)

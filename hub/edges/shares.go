@@ -12,7 +12,7 @@ import (
 
 // The positions in a hub's stream count the messages of each device. They are stored, backed up and
 // restored together with the messages. So they show whose messages damage can have taken, and what the
-// stream lacks of a replaced device, which cannot notice that any more.
+// stream lacks of a device that is replaced or offline, and so cannot notice that.
 
 // Sender names a device and a stream of the hub that it has exported to.
 type Sender struct {
@@ -78,6 +78,7 @@ func (b *Tracker) measureShares(now time.Time) {
 	b.mu.Lock()
 	for _, e := range b.edges {
 		senders = append(senders, e.replacedSenders()...)
+		senders = append(senders, e.offlineSenders()...)
 	}
 	suspects := b.soleFillers()
 	for key, e := range suspects {
@@ -99,12 +100,25 @@ func (b *Tracker) measureShares(now time.Time) {
 				e.countMissing(now, &s)
 			}
 		}
+		for _, from := range e.offlineSenders() {
+			if s, ok := shares[from]; ok {
+				e.countOwnMissing(now, &s)
+			} else if e.wasHeld(from.Stream) && b.deleted(from.Account, from.Stream) {
+				e.countOwnMissing(now, &Share{Sender: from})
+			}
+		}
 	}
 	for key, e := range suspects {
 		if sentAll(e.senders(key.Name), shares) {
 			e.setDamage(key.Name, b.damaged[key].Damaged)
 		}
 	}
+}
+
+// deleted reports whether the hub no longer has a stream, not even offline.
+func (b *Tracker) deleted(account, name string) bool {
+	offline := func(s jetstream.OfflineStream) bool { return s.Name == name }
+	return b.created(account, name).IsZero() && b.o.Engine.Serves(account) && !slices.ContainsFunc(b.o.Engine.OfflineStreams(), offline)
 }
 
 // sentAll reports whether a stream has messages of no other devices than these.
@@ -120,12 +134,13 @@ func sentAll(senders []Sender, shares map[Sender]Share) bool {
 	return own >= total
 }
 
-// countMissing counts the messages of a replaced device as lost that the hub's stream no longer has.
-// It takes that back when a restore returns them.
-func (e *entry) countMissing(now time.Time, s *Share) {
+// compare returns how many messages of each part of a device's share the stream lacks, and why. held
+// is the most that the stream has had.
+func (s *Share) compare(parts []fleet.Replaced) (held uint64, missing []uint64, cause fleet.Cause) {
 	// Two exports may count the same messages, so their sum proves nothing.
-	held := s.Msgs
-	for _, m := range e.replacedOf(s.Sender) {
+	held = s.Msgs
+	for i := range parts {
+		m := &parts[i]
 		held = max(held, m.Held)
 		if stored := m.Ledger.Stored + m.Missing; m.Held == 0 && !s.Pruned {
 			held = max(held, stored-min(stored, m.Ledger.Surplus.Msgs))
@@ -137,12 +152,28 @@ func (e *entry) countMissing(now time.Time, s *Share) {
 	} else if s.Msgs == 0 {
 		cause = fleet.HubDeleted
 	}
-	for x, m := range e.replacedOf(s.Sender) {
-		missing := m.Ledger.Stored + m.Missing
+	for i := range parts {
+		n := parts[i].Ledger.Stored + parts[i].Missing
 		if s.Msgs > 0 {
-			missing = min(missing, left)
-			left -= missing
+			n = min(n, left)
+			left -= n
 		}
+		missing = append(missing, n)
+	}
+	return held, missing, cause
+}
+
+// countMissing counts the messages of a replaced device as lost that the hub's stream no longer has.
+// It takes that back when a restore returns them.
+func (e *entry) countMissing(now time.Time, s *Share) {
+	var parts []fleet.Replaced
+	for _, m := range e.replacedOf(s.Sender) {
+		parts = append(parts, m)
+	}
+	held, lacks, cause := s.compare(parts)
+	for x, m := range e.replacedOf(s.Sender) {
+		missing := lacks[0]
+		lacks = lacks[1:]
 		if missing == m.Missing && held == m.Held {
 			continue
 		}
@@ -160,6 +191,76 @@ func (e *entry) countMissing(now time.Time, s *Share) {
 		}
 		e.wrote = time.Time{} // force a write
 	}
+}
+
+// delivering yields the listed exports that have a ledger of their own and fill a stream of the hub.
+func (e *entry) delivering() iter.Seq[*fleet.Export] {
+	return func(yield func(*fleet.Export) bool) {
+		for j := range e.exports {
+			x := &e.exports[j]
+			if x.Epoch != 0 && !x.Raw() && indexOf(e.edge.Exports, x) >= 0 && !yield(x) {
+				return
+			}
+		}
+	}
+}
+
+// offlineSenders returns the edge's own device for each stream that it fills, if it is offline. An edge
+// that is awaited still has a record that says online, and will soon count for itself.
+func (e *entry) offlineSenders() (list []Sender) {
+	if e.edge.Online || e.stored.Online || e.gone {
+		return nil
+	}
+	own := idOf(&e.edge)
+	for x := range e.delivering() {
+		if s := (Sender{own.account, x.To, own.device}); !slices.Contains(list, s) {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// wasHeld reports whether the tracker has found messages of the offline edge in a stream.
+func (e *entry) wasHeld(to string) bool {
+	return slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return x.To == to && x.Held > 0 })
+}
+
+// countOwnMissing is countMissing for the present device of an offline edge.
+func (e *entry) countOwnMissing(now time.Time, s *Share) {
+	var exports []*fleet.Export
+	var parts []fleet.Replaced
+	for x := range e.delivering() {
+		if x.To != s.Stream {
+			continue
+		}
+		l := x.Counts()
+		if x.Carried != nil {
+			l = without(l, x.Carried)
+		}
+		exports, parts = append(exports, x), append(parts, fleet.Replaced{Ledger: l, Held: x.Held, Missing: x.Missing})
+	}
+	held, missing, cause := s.compare(parts)
+	for i, x := range exports {
+		if missing[i] == x.Missing && held == x.Held {
+			continue
+		}
+		l := x.Counts()
+		recount(&l, x.Missing, missing[i], cause, now)
+		x.Held, x.Missing = held, missing[i]
+		x.SetLedger(l)
+		e.show(x)
+	}
+}
+
+// withdrawMissing undoes countOwnMissing for an edge that has returned. The edge sends those messages
+// again, or counts them itself.
+func withdrawMissing(now time.Time, x *fleet.Export) {
+	if x.Missing > 0 {
+		l := x.Counts()
+		recount(&l, x.Missing, 0, fleet.Other, now)
+		x.SetLedger(l)
+	}
+	x.Held, x.Missing = 0, 0
 }
 
 // replacedOf yields each export that has counts of a replaced device, with a copy of those.

@@ -24,8 +24,11 @@ import (
 // Options configure a Tracker.
 type Options struct {
 	Engine *jetstream.Engine
-	Links  func(now time.Time) []fleet.Edge // describes the edges that are connected
-	Hub    func() fleet.Hub                 // describes the hub itself
+	Hub    func() fleet.Hub // describes the hub itself
+	// Links describes the edges that are connected, and the last state of links that have ended. It
+	// repeats those until the tracker has passed them to Saved, which may be nil.
+	Links func(now time.Time) []fleet.Edge
+	Saved func([]fleet.Link)
 	// Refused returns the reason why the edge with this device key is being refused, or "". The
 	// function may be nil.
 	Refused func(device string) string
@@ -93,6 +96,8 @@ type Tracker struct {
 	stopped time.Time  // when the hub was last known to be running before this start
 	edges   map[id]*entry
 	damaged map[fleet.Stream]fleet.Stream // the measured streams, by streamKey
+	saved   []fleet.Link                  // the ended links of the latest poll that the tracker no longer needs
+	unsaved map[string]outage             // the buckets that take no writes, by account
 	curve   fleet.Curve                   // the history of the number of silent or lagging edges
 }
 
@@ -122,7 +127,7 @@ func Open(o Options) *Tracker {
 func newTracker(o Options, now time.Time) *Tracker {
 	b := &Tracker{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
-		failed: map[string]time.Time{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
+		failed: map[string]time.Time{}, unsaved: map[string]outage{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
@@ -202,7 +207,8 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	links := b.o.Links(now)
 	invited, replaced := b.devices()
 	b.mu.Lock()
-	b.observe(now, links)
+	b.observe(now, links, replaced)
+	r.Unsaved = b.unsavedAdvice()
 	b.inheritReplaced(now, replaced)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
@@ -220,19 +226,19 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	return r
 }
 
-// observe records the state of the connected edges, and marks all others as offline.
-func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
+// observe records the state of the links, and marks the edges without one as offline.
+func (b *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacement) {
 	online := make(map[id]bool, len(links))
 	for i := range links {
-		e := &links[i]
-		online[idOf(e)] = true
-		known := b.edges[idOf(e)]
-		if known == nil {
-			b.evictIfFull()
-			known = &entry{}
-			b.edges[idOf(e)] = known
+		if e := &links[i]; e.Online {
+			online[idOf(e)] = true
 		}
-		known.observe(now, e)
+	}
+	b.observeEnded(now, links, online, replaced)
+	for i := range links {
+		if e := &links[i]; e.Online {
+			b.entryOf(e).observe(now, e)
+		}
 	}
 	for id, e := range b.edges {
 		if e.edge.Online && !online[id] {
@@ -240,6 +246,15 @@ func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
 			e.doubtLive()
 		}
 	}
+}
+
+// entryOf returns the entry of an edge, and creates it if necessary.
+func (b *Tracker) entryOf(e *fleet.Edge) *entry {
+	if b.edges[idOf(e)] == nil {
+		b.evictIfFull()
+		b.edges[idOf(e)] = &entry{}
+	}
+	return b.edges[idOf(e)]
 }
 
 // evictIfFull drops the edge that has been offline longest, if maxEdges is reached.

@@ -18,6 +18,8 @@ type Report struct {
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
 	// Advice has a sentence for each cause that many edges share. See [Verdict.Shared].
 	Advice []string `json:"advice,omitempty"`
+	// Unsaved says why the hub cannot save this list, if so. Advice repeats it.
+	Unsaved string `json:"unsaved,omitempty"`
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
@@ -163,6 +165,13 @@ type Edge struct {
 	Verdict
 }
 
+// Link identifies one connection of an edge.
+type Link struct {
+	Account   string    `json:"account,omitempty"`
+	Edge      string    `json:"edge_id"`
+	Connected time.Time `json:"connected"`
+}
+
 // Export describes the flow of messages from an edge to one stream of the hub.
 type Export struct {
 	Stream   string   `json:"stream"`             // the stream at the edge
@@ -180,6 +189,9 @@ type Export struct {
 	// Replaced lists, for each replaced edge device, its share of the counts in Carried, oldest
 	// first.
 	Replaced []Replaced `json:"replaced,omitempty"`
+	// Held and Missing are as in [Replaced], for the present device while it is offline.
+	Held    uint64 `json:"held_at_hub_msgs,omitempty"`
+	Missing uint64 `json:"missing_at_hub_msgs,omitempty"`
 	// Key identifies the export among those of its edge, whichever local stream the export
 	// currently reads. It is empty for older edges.
 	Key string `json:"key,omitempty"`

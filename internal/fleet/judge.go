@@ -160,6 +160,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return v
 	}
 	switch {
+	case !e.Revoked.IsZero() && slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Missing > 0 }) && e.lossAdvice(r.Time) != "":
+		return Verdict{State: Revoked, Since: e.Revoked, Rank: 2, Act: true, Advice: e.lossAdvice(r.Time)} // the hub has lost what this edge had delivered
 	case !e.Revoked.IsZero() && e.Refused != "":
 		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Advice: "A revoked device still dials, and the hub refuses it. Switch it off if it is yours."}
 	case !e.Revoked.IsZero():

@@ -18,6 +18,9 @@ const (
 // must have their verdicts.
 func (r *Report) share() {
 	r.Advice = nil
+	if r.Unsaved != "" {
+		r.Advice = append(r.Advice, r.Unsaved)
+	}
 	if r.Rollout != nil && r.Rollout.Trouble != "" {
 		r.Advice = append(r.Advice, r.Rollout.Trouble)
 	}

@@ -223,12 +223,14 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 }
 
 func (h *Hub) unregister(c *edgeConn) {
+	last := c.lastState()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.edges[c.login()] != c {
 		return
 	}
 	delete(h.edges, c.login())
+	h.keepEnded(login{last.Account, last.ID}, &last)
 	h.turns.release(c.turn)
 	if h.perAccount[c.id.Account]--; h.perAccount[c.id.Account] == 0 {
 		delete(h.perAccount, c.id.Account)

@@ -209,6 +209,9 @@ func (e *Edge) Close() error {
 		return nil
 	}
 	e.sender.Drain()
+	if !e.restarting.Load() {
+		e.observer.Finish()
+	}
 	e.cancel()
 	<-e.done
 	return errors.Join(e.sender.Close(), e.closeStates())

@@ -96,7 +96,8 @@ type Hub struct {
 
 	mu           sync.Mutex
 	edges        map[login]*edgeConn
-	perAccount   map[string]int // number of edges by account
+	ended        map[login]fleet.Edge // see FleetAndEnded
+	perAccount   map[string]int       // number of edges by account
 	turns        turns
 	nodes        []byte // the URLs of the cluster's nodes, as sent to edges; nil: not known yet
 	err          string
@@ -119,7 +120,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	h := &Hub{
 		conf: c, opts: o, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), large: transfer.NewBudget(c.MaxMessage),
 		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),
-		queue: newHandshakeQueue(maxHandshakes, c.Timing.Attempt),
+		ended: map[login]fleet.Edge{}, queue: newHandshakeQueue(maxHandshakes, c.Timing.Attempt),
 	}
 	if o.CountOlder == nil {
 		h.opts.CountOlder = h.CountOlder

@@ -162,15 +162,21 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 	list := make([]fleet.Edge, len(conns))
 	for i, c := range conns {
 		e := &list[i]
-		*e = fleet.Edge{
-			Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
-			Online: true, Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
-			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules),
-		}
+		*e = c.describe(now)
+		e.Online = true
 		if h.opts.Describe != nil {
 			h.opts.Describe(c.id, e)
 		}
 		c.reports.Describe(e, c.receiver, now)
 	}
 	return list
+}
+
+// describe returns what the connection itself says about its edge.
+func (c *edgeConn) describe(now time.Time) fleet.Edge {
+	return fleet.Edge{
+		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
+		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
+		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules),
+	}
 }

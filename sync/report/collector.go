@@ -1,6 +1,7 @@
 package report
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"sync"
@@ -33,7 +34,11 @@ type Collector struct {
 
 // Attach registers the collector with a session.
 func (t *Collector) Attach(s *session.Session) {
-	s.Register(session.Service{Feature: frame.FeatureReport, Options: frame.FeatureRules, Frames: map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport}})
+	s.Register(session.Service{
+		Feature: frame.FeatureReport, Options: frame.FeatureRules,
+		Frames:   map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport},
+		Requests: map[string]session.Responder{topicFinish: func(context.Context, string, []byte) ([]byte, error) { return nil, nil }},
+	})
 }
 
 // onReport applies a report. Only a frame that cannot be decoded is an error: an unreadable
@@ -72,6 +77,7 @@ func (t *Collector) onReport(rest []byte) error {
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused, x.Reduce = display.Readable(x.Paused), display.Readable(x.Reduce)
 	x.Key, x.Carried, x.Replaced, x.Rejected, x.Charged = display.Readable(x.Key), nil, nil, 0, 0 // clear the fields that only the hub may set
+	x.Held, x.Missing = 0, 0
 	if x.Ledger != nil {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
@@ -100,7 +106,7 @@ func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 }
 
 // Describe fills in e from the edge's reports, and from c, which receives the edge's exports. The
-// caller must have set e.RTT, e.Live and e.Imports.
+// caller must have set e.Online, e.RTT, e.Live and e.Imports.
 func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,9 +138,10 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		if x.Ledger != nil {
 			l := *x.Ledger
 			l.Shift(-e.Clock.Round(time.Minute)) // round the clock offset, so that jitter does not change the time of a loss from one call to the next
-			if stored, ok := c.Stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
+			if stored, ok := c.Stored(&x); ok && r.Sending != nil && (l.Waiting == 0 || !e.Online) {
 				x.SinceReport = stored - min(stored, *r.Sending)
 				l.Stored += stored - min(l.Stored, *r.Sending)
+				l.Waiting -= min(l.Waiting, x.SinceReport) // no later report will say that these have arrived
 			}
 			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
 				continue

@@ -73,6 +73,11 @@ type Observer struct {
 	opts    Options
 	session atomic.Pointer[session.Session] // the latest session
 
+	sending sync.Mutex       // guards the next three fields
+	to      *session.Session // the session that has got the reports so far
+	rep     reporter
+	wire    frame.Reporter
+
 	mu     sync.Mutex // guards what follows
 	gauges []gauge
 	curve  fleet.Curve
@@ -95,12 +100,10 @@ func (o *Observer) Run(ctx context.Context) {
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 	var (
-		of    *session.Session // the session that gets the reports
-		rep   reporter
-		wire  frame.Reporter
-		heard uint64    // packets received
-		since time.Time // when the last packet arrived
-		busy  int       // number of consecutive observations that found newly arrived packets
+		of    *session.Session // the session whose packets are counted
+		heard uint64           // packets received
+		since time.Time        // when the last packet arrived
+		busy  int              // number of consecutive observations that found newly arrived packets
 	)
 	for {
 		select {
@@ -117,7 +120,7 @@ func (o *Observer) Run(ctx context.Context) {
 		}
 		o.opts.Sender.Reported(now)
 		if s != of {
-			of, rep, wire, heard = s, reporter{}, frame.Reporter{}, 0
+			of, heard = s, 0
 		}
 		if n := s.Arrivals(); n != heard {
 			heard, since = n, now
@@ -129,22 +132,59 @@ func (o *Observer) Run(ctx context.Context) {
 		// due replaces the ping. On a link that is busy anyway, an occasional extra packet is
 		// negligible. A link with sparse traffic is never busy and needs no pings.
 		ping := o.opts.Ping()
-		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
-		if s.Window().Postponed(window.Reports) {
-			continue
-		}
-		state := o.state(now)
-		if !s.Has(frame.FeatureRules) {
-			state = withoutReadings(state, now)
-		}
-		for _, r := range rep.next(now, state, along) {
-			if doc := r.encode(); doc != nil {
-				report := wire.Append(nil, doc)
-				s.Window().Charge(window.Reports, len(report))
-				s.Send(func(b []byte) []byte { return append(b, report...) })
-			}
+		o.send(s, func(rep *reporter) []*document {
+			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
+			return rep.next(now, o.stateFor(s, now, false), along)
+		})
+	}
+}
+
+// finishTimeout bounds the wait for the hub to confirm the last report.
+const finishTimeout = time.Second
+
+// Finish sends the exact counts before the edge stops, and waits until the hub has them. If the edge
+// never returns, they are all that the hub knows. No report follows.
+func (o *Observer) Finish() {
+	s := o.session.Swap(nil)
+	if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
+		return
+	}
+	if !o.send(s, func(rep *reporter) []*document { return rep.final(o.stateFor(s, time.Now(), true)) }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(session.Prompt(s.Context()), finishTimeout)
+	defer cancel()
+	_, _ = s.Request(ctx, topicFinish, nil) // the hub reads frames in order, so even an older hub's refusal confirms the report
+}
+
+// send sends the documents that choose returns, unless the budget postpones reports. It reports
+// whether there were any.
+func (o *Observer) send(s *session.Session, choose func(*reporter) []*document) bool {
+	if s.Window().Postponed(window.Reports) {
+		return false
+	}
+	o.sending.Lock()
+	defer o.sending.Unlock()
+	if s != o.to {
+		o.to, o.rep, o.wire = s, reporter{}, frame.Reporter{}
+	}
+	list := choose(&o.rep)
+	for _, r := range list {
+		if doc := r.encode(); doc != nil {
+			report := o.wire.Append(nil, doc)
+			s.Window().Charge(window.Reports, len(report))
+			s.Send(func(b []byte) []byte { return append(b, report...) })
 		}
 	}
+	return len(list) > 0
+}
+
+// stateFor is state in the form that the session's hub knows.
+func (o *Observer) stateFor(s *session.Session, now time.Time, exact bool) []*document {
+	if s.Has(frame.FeatureRules) {
+		return o.state(now, exact)
+	}
+	return withoutReadings(o.state(now, exact), now)
 }
 
 // updateGauges checks for each export whether it is falling behind. It reports whether messages
@@ -171,8 +211,9 @@ func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) 
 	return moved
 }
 
-// state returns up-to-date reports about the edge and about each of its exports.
-func (o *Observer) state(now time.Time) []*document {
+// state returns up-to-date reports about the edge and about each of its exports. Unless exact is
+// true, it omits the backlog of an export that keeps up.
+func (o *Observer) state(now time.Time, exact bool) []*document {
 	exports, disk := o.opts.Sender.Status(now), o.disk()
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
 	_, list[0].Zone = now.Zone()
@@ -192,7 +233,7 @@ func (o *Observer) state(now time.Time) []*document {
 	defer o.mu.Unlock()
 	for i := range exports[:min(len(exports), frame.MaxOffers)] {
 		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
-		if !o.gauges[i].behind && v.Queued == 0 { // the export keeps up: omit its backlog and rate
+		if !exact && !o.gauges[i].behind && v.Queued == 0 {
 			l := x.Counts()
 			l.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, time.Time{}, 0
 			x.SetLedger(l)

@@ -41,6 +41,9 @@ type document struct {
 	at time.Time // when the edge observed the export
 }
 
+// topicFinish is the request that follows an edge's last report. Its response is empty.
+const topicFinish = "report.finish"
+
 // Limits of a report.
 const (
 	maxErrors    = 3
@@ -187,6 +190,22 @@ func (t *reporter) next(now time.Time, state []*document, along bool) (send []*d
 	}
 	t.last, t.owed = now, time.Time{}
 	return send
+}
+
+// final returns those documents in state whose counts the hub lacks, however small the change is.
+func (t *reporter) final(state []*document) []*document {
+	return slices.DeleteFunc(state, func(r *document) bool {
+		sent := t.sent[r.Export]
+		switch {
+		case r.changeSince(sent) > unchanged:
+			return false
+		case r.Status == nil:
+			return true
+		case r.Status.Raw():
+			return r.Status.Counts() == sent.Status.Counts()
+		}
+		return r.Status.Waiting == sent.Status.Waiting
+	})
 }
 
 // encode returns the document as JSON. It drops details until the result fits a report.

@@ -36,6 +36,7 @@ type intake struct {
 	lostLog time.Time
 
 	rejected uint64 // number of messages that the hub stream did not store because of its settings
+	accepted bool   // pos is valid, also after the offer has ended
 	progress bool   // a batch was acknowledged
 }
 

@@ -82,6 +82,7 @@ type Receiver struct {
 	mu     sync.Mutex
 	offers map[uint32]*intake
 	lastID uint32
+	ended  []*intake // the latest offer of each export that has ended, oldest first; see Stored
 
 	ackMu sync.Mutex       // guards acks; the session takes this mutex while it holds a lock of its own
 	acks  []queuedPosition // acknowledgements waiting to be written, at most one for each offered export
@@ -143,8 +144,21 @@ func (c *Receiver) find(id uint32) *intake {
 
 func (c *Receiver) forget(in *intake) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.offers[in.o.ID] == nil {
+		return
+	}
 	delete(c.offers, in.o.ID)
-	c.mu.Unlock()
+	same := func(x *intake) bool {
+		return x.o.To == in.o.To && x.o.Stream == in.o.Stream && x.o.Account == in.o.Account
+	}
+	if i := slices.IndexFunc(c.ended, same); i >= 0 {
+		if c.ended[i].o.ID < in.o.ID {
+			c.ended[i] = in
+		}
+	} else {
+		c.ended = append(c.ended[max(len(c.ended)+1-frame.MaxOffers, 0):], in)
+	}
 }
 
 // offer handles an Offer frame.
@@ -218,7 +232,7 @@ func (c *Receiver) offer(content []byte) error {
 		} else {
 			a.Position, a.Known = target.Position()
 			in.mu.Lock()
-			in.target, in.pos = target, a.Position
+			in.target, in.pos, in.accepted = target, a.Position, true
 			in.mu.Unlock()
 			if e, ok := target.(CloseNotifier); ok {
 				e.OnEnd(in.ctx, in.stop)

@@ -148,9 +148,15 @@ func (in *intake) status(now time.Time) IntakeStatus {
 // Stored returns how many messages the hub has of the stream that an export is sending.
 func (c *Receiver) Stored(x *fleet.Export) (msgs uint64, ok bool) {
 	var latest uint32
-	for _, in := range c.intakes() {
+	list, over := c.intakes(), c.s.Context().Err() != nil
+	if over { // the offers have ended with the link, and their positions are the last word
+		c.mu.Lock()
+		list = append(list, c.ended...)
+		c.mu.Unlock()
+	}
+	for _, in := range list {
 		in.mu.Lock()
-		if stream, to := in.names(); in.o.ID > latest && in.target != nil && stream == x.Stream && to == x.To {
+		if stream, to := in.names(); in.o.ID > latest && (in.target != nil || over && in.accepted) && stream == x.Stream && to == x.To {
 			latest, msgs = in.o.ID, in.pos.Msgs
 		}
 		in.mu.Unlock()

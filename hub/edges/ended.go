@@ -1,0 +1,70 @@
+package edges
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// observeEnded takes the last counts of the links that have ended, and notes in b.saved which of
+// them it no longer needs. The caller holds b.mu.
+func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]bool, replaced []replacement) {
+	b.saved = nil
+	for i := range links {
+		last := &links[i]
+		if last.Online {
+			continue
+		}
+		switch known := b.edges[idOf(last)]; {
+		case online[idOf(last)]: // the next link reports anew
+		case known == nil && b.inherited(idOf(last), replaced):
+		case known == nil, !last.Connected.Before(known.edge.Connected) && !endsWith(&known.edge, last):
+			b.entryOf(last).finish(now, last)
+			continue
+		case !known.gone && endsWith(&known.edge, last) && !endsWith(&known.stored, last):
+			continue
+		}
+		b.saved = append(b.saved, fleet.Link{Account: last.Account, Edge: last.ID, Connected: last.Connected})
+	}
+}
+
+// endsWith reports whether e has the last state of a link.
+func endsWith(e, last *fleet.Edge) bool { return !e.Online && e.Seen.Equal(last.Seen) }
+
+// inherited reports whether a device's counts have passed to its replacement.
+func (b *Tracker) inherited(device id, replaced []replacement) bool {
+	lists := func(x fleet.Export) bool {
+		return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return m.ID == device.device })
+	}
+	return slices.ContainsFunc(replaced, func(r replacement) bool {
+		return r.former == device && b.edges[r.next] != nil && slices.ContainsFunc(b.edges[r.next].exports, lists)
+	})
+}
+
+// finish records the last state of a link. That lacks live entries, imports and upgrades, so the entry
+// keeps what it knows of those.
+func (e *entry) finish(now time.Time, last *fleet.Edge) {
+	if e.edge.ID == "" {
+		e.observe(now, last)
+		return
+	}
+	if len(last.Exports) > 0 { // the edge has reported on this link
+		e.mergeLedgers(now, last)
+		e.edge.Exports = last.Exports
+	}
+	if e.edge.Online {
+		e.doubtLive()
+	}
+	e.edge.Online, e.edge.Seen, e.edge.Connected, e.edge.Node = false, last.Seen, last.Connected, last.Node
+}
+
+// confirmSaved passes b.saved on.
+func (b *Tracker) confirmSaved() {
+	b.mu.Lock()
+	saved := b.saved
+	b.mu.Unlock()
+	if len(saved) > 0 && b.o.Saved != nil {
+		b.o.Saved(saved)
+	}
+}

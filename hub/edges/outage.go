@@ -1,0 +1,62 @@
+package edges
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/jetstream/api"
+)
+
+// The buckets are the only record of silent edges, and of the losses that only the hub knows. So a
+// bucket that takes no writes fails the hub's check.
+
+// outage is a series of failed writes to a bucket.
+type outage struct {
+	first, last time.Time
+	cause       error // nil until the outage has lasted long enough to be reported
+}
+
+// electionGrace is how long a bucket may lack a leader before that is reported.
+const electionGrace = 30 * time.Second
+
+// noteWrite records the outcome of a write to an account's bucket. An error is passing if an election
+// or a restart ends it.
+func (b *Tracker) noteWrite(account string, now time.Time, err error, passing bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err == nil || errors.Is(err, api.ErrStreamNotFound) { // the next write creates a deleted bucket
+		delete(b.unsaved, account)
+		return
+	}
+	o, lasts := b.unsaved[account]
+	if !lasts {
+		o.first = now
+	}
+	o.last = now
+	if age := now.Sub(o.first); age >= electionGrace || age > 0 && !passing {
+		o.cause = err
+	}
+	b.unsaved[account] = o
+}
+
+// endOutages forgets the outages of buckets for which no write is due any more.
+func (b *Tracker) endOutages(now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.unsaved, func(_ string, o outage) bool { return now.Sub(o.last) > heartbeatInterval })
+}
+
+// unsavedAdvice returns [fleet.Report.Unsaved]. The caller holds b.mu.
+func (b *Tracker) unsavedAdvice() string {
+	for _, account := range slices.Sorted(maps.Keys(b.unsaved)) {
+		if cause := b.unsaved[account].cause; cause != nil {
+			return fmt.Sprintf("Give the bucket %s room and a leader: the hub cannot save its list of edges (%v), so a restart forgets silent edges and their losses.",
+				accounts.Label(account, Bucket), cause)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,60 @@
+package link
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// The fleet's tracker polls the links, so it misses their last seconds, and all of a brief one. A hub
+// therefore keeps the last counts of each link that has ended, until the tracker has saved them.
+
+// endedTTL is how long those counts wait for a tracker. That of an older node never takes them.
+const endedTTL = time.Hour
+
+// lastState describes a connection that has been closed.
+func (c *edgeConn) lastState() fleet.Edge {
+	now := time.Now()
+	e := c.describe(now.Round(0))
+	c.reports.Describe(&e, c.receiver, now)
+	return e
+}
+
+// keepEnded keeps the last state of a link. The caller holds h.mu.
+func (h *Hub) keepEnded(of login, last *fleet.Edge) {
+	earlier, replaces := h.ended[of]
+	switch {
+	case replaces && len(last.Exports) == 0: // the link has ended before its first report
+		last.Exports = earlier.Exports
+	case !replaces && len(h.ended) >= h.conf.MaxEdges:
+		return
+	}
+	h.ended[of] = *last
+}
+
+// FleetAndEnded is [Hub.Fleet], followed by the last state of each edge's latest link that has ended.
+// Those are not online, and lack live entries and imports.
+func (h *Hub) FleetAndEnded(now time.Time) []fleet.Edge {
+	list := h.Fleet(now) // first, so that a link that ends meanwhile is not missed
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.ended, func(_ login, e fleet.Edge) bool { return now.Sub(e.Seen) > endedTTL })
+	for _, e := range h.ended {
+		e.Exports = slices.Clone(e.Exports) // the tracker changes them
+		list = append(list, e)
+	}
+	return list
+}
+
+// DropEnded forgets links that have ended.
+func (h *Hub) DropEnded(links []fleet.Link) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, l := range links {
+		if of := (login{l.Account, l.Edge}); h.ended[of].Connected.Equal(l.Connected) {
+			delete(h.ended, of)
+		}
+	}
+}
