@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub/cluster"
+	"petiole/hub/edgepool"
 	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/internal/app"
@@ -141,6 +142,16 @@ func (m *clusterMember) Peers() []fleet.Node {
 		return m.node.Edges.Peers(routes)
 	}
 	return nil
+}
+
+func (m *clusterMember) Fleet() (fleet.Report, bool) {
+	if !m.started.Load() || m.node.Mesh == nil {
+		return fleet.Report{}, false
+	}
+	r, ok := edgepool.RemoteReport(m.node.Mesh)
+	here := m.app.Hub()
+	r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
+	return r, ok
 }
 
 func (m *clusterMember) Gateways() *admin.Gateways {

@@ -89,6 +89,11 @@ func commandWithoutEdges(n *app.Node, name string, request []byte) (any, error) 
 	if name == admin.WhyCommand {
 		return whyWithoutEdges(n, request)
 	}
+	if name == EdgesCommand {
+		if r, ok := n.Fleet(); ok { // other nodes accept edges
+			return r, nil
+		}
+	}
 	return nil, app.Exit(app.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/edgepool"
 	"petiole/hub/edges"
 	"petiole/hub/meta"
 	"petiole/internal/fleet"
@@ -134,6 +135,19 @@ func TestReplacedTrackerIsFenced(t *testing.T) {
 			}
 		}
 		r.expectFleet("closed:false new:false")
+	})
+}
+
+func TestFleetAtNodeWithoutEdges(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		r.unlisten(2)
+		e := r.edge("a", 1)
+		e.add(7)
+		r.drain(e)
+		r.Await("the report", func() bool {
+			report, ok := edgepool.RemoteReport(r.Nodes[2].Node.Mesh)
+			return ok && len(report.Edges) == 1 && len(report.Hub.Streams) == 1 && report.Hub.Streams[0].Msgs == 7
+		})
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -245,6 +246,14 @@ func (m *Member) everyNode() []mesh.Peer {
 // one report waits for a hung node only once.
 func callAll[A any](l *Listener, service string, req any) map[string]A {
 	m, hung := l.m.o.Mesh, l.owner.hung.Load()
+	nodes := slices.DeleteFunc(l.m.everyNode(), func(p mesh.Peer) bool {
+		return hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < callTimeout
+	})
+	return callEach[A](m, nodes, service, req)
+}
+
+// callEach calls nodes, and returns the responses that arrive in time, by node.
+func callEach[A any](m *mesh.Mesh, nodes []mesh.Peer, service string, req any) map[string]A {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	var (
@@ -252,10 +261,7 @@ func callAll[A any](l *Listener, service string, req any) map[string]A {
 		mu        sync.Mutex
 		responses = map[string]A{}
 	)
-	for _, p := range l.m.everyNode() {
-		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < callTimeout {
-			continue
-		}
+	for _, p := range nodes {
 		wg.Go(func() {
 			if a, err := call[A](ctx, m, p.Name, service, req); err == nil {
 				mu.Lock()

@@ -38,6 +38,8 @@ type Cluster interface {
 	Replication(context.Context) *admin.Replication
 	// Peers returns the last description that each other node sent. It does not block.
 	Peers() []fleet.Node
+	// Fleet asks the nodes that accept edges about them. It returns false if none responds.
+	Fleet() (fleet.Report, bool)
 	// MQTT returns the way to MQTT sessions and retained messages. The node must have JetStream.
 	MQTT() MQTTRelay
 	// Leafs returns what the nodes share about leaf nodes. It is valid after Open.

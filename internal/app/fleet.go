@@ -8,13 +8,16 @@ import (
 )
 
 // Fleet returns the health of the edges, each with its state and advice for the operator. It
-// returns false if the node has no link that reports on edges.
-func (n *Node) Fleet() (fleet.Report, bool) {
-	link := n.link.Load()
-	if link == nil || link.Fleet == nil {
+// returns false if neither the node's link nor another node of its cluster reports on edges.
+func (n *Node) Fleet() (r fleet.Report, ok bool) {
+	if link := n.link.Load(); link != nil && link.Fleet != nil {
+		r, ok = link.Fleet(), true
+	} else if n.cluster != nil && n.Config().Edges == nil {
+		r, ok = n.cluster.Fleet()
+	}
+	if !ok {
 		return fleet.Report{}, false
 	}
-	r := link.Fleet()
 	r.Judge()
 	return r, true
 }

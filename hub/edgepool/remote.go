@@ -1,0 +1,33 @@
+package edgepool
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/hub/edges"
+	"petiole/hub/mesh"
+	"petiole/internal/fleet"
+)
+
+// RemoteReport returns the tracker's report to a node that accepts no edges, and may lack JetStream. It
+// returns false if no node tracks edges.
+func RemoteReport(m *mesh.Mesh) (fleet.Report, bool) {
+	since := callEach[time.Time](m, m.Peers(), serviceSince, nil)
+	if len(since) == 0 {
+		return fleet.Report{}, false
+	}
+	owner := slices.MinFunc(slices.Sorted(maps.Keys(since)), func(a, b string) int { return since[a].Compare(since[b]) })
+	ctx, cancel := context.WithTimeout(context.Background(), 2*callTimeout)
+	defer cancel()
+	r, err := call[fleet.Report](ctx, m, owner, serviceReport, nil)
+	if err != nil {
+		return fleet.Report{}, false
+	}
+	r.Hub.Streams = edges.Streams(r.Edges, func(streams []fleet.Stream) []fleet.Stream {
+		nodes := append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...)
+		return slices.Concat(slices.Collect(maps.Values(callEach[[]fleet.Stream](m, nodes, serviceStreams, streams)))...)
+	})
+	return r, true
+}
