@@ -67,7 +67,13 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 		return meta.Limits{}, err
 	}
 	l := limits.For(next.Replicas)
-	return meta.Limits{MaxStreams: l.MaxStreams, MaxMemory: l.MaxMemory, MaxStore: l.MaxStore, Tiered: limits.Tiers != nil}, n.checkCluster(cfg.Placement)
+	shared := meta.Limits{MaxStreams: l.MaxStreams, MaxMemory: l.MaxMemory, MaxStore: l.MaxStore, Tiered: limits.Tiers != nil}
+	if n.State().Require(tiersVersion) == nil {
+		for replicas := range limits.Tiers {
+			shared.Tiers |= 1 << replicas
+		}
+	}
+	return shared, n.checkCluster(cfg.Placement)
 }
 
 func (n *Node) checkCluster(p *api.Placement) error {

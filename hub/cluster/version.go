@@ -38,6 +38,9 @@ const compressionVersion = 4
 // RequireCompression returns an error while the nodes may go back to a version without compression.
 func (n *Node) RequireCompression() error { return n.State().Require(compressionVersion) }
 
+// tiersVersion is the version of the cluster protocol that introduced [meta.Limits.Tiers].
+const tiersVersion = 4
+
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
 type protocol struct {

@@ -272,3 +272,16 @@ func TestStoredNamesOfCommands(t *testing.T) {
 		t.Errorf("%s, %v", text, err)
 	}
 }
+
+// A stream that has grown counts against R1, unless the account has a tier for its replicas.
+func TestStreamsWithoutTier(t *testing.T) {
+	for tiers, admitted := range map[uint8]bool{1 << 1: false, 1<<1 | 1<<3: true, 0: true} {
+		d := newDriver(t, "a", "b", "c")
+		create := func(name string, replicas int) *api.Error {
+			return d.do(Command{Create: &Create{Spec: d.spec(name, replicas), Limits: Limits{MaxStreams: 1, Tiered: true, Tiers: tiers}}}).Err
+		}
+		if first, second := create("SALES", 3), create("OWN", 1); first != nil || (second == nil) != admitted {
+			t.Errorf("tiers %b: %v, then %v", tiers, first, second)
+		}
+	}
+}

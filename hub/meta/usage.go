@@ -99,19 +99,33 @@ type Limits struct {
 	// Tiered means that the limits apply separately to the streams of each replica count (R1, R3
 	// and so on). Each stream then counts once, not once per replica.
 	Tiered bool `json:",omitempty"`
+	// Tiers has the bit 1<<n set if the account has limits for n replicas. Streams without a tier of
+	// their own count against R1, once per replica. With 0, each stream has its own tier.
+	Tiers uint8 `json:",omitempty"`
 }
 
-func (l Limits) copies(cfg *api.StreamConfig) int {
-	if l.Tiered {
+// payer returns the tier against which a stream counts, or 0 if there are no tiers.
+func (l Limits) payer(cfg *api.StreamConfig) int {
+	switch {
+	case !l.Tiered:
+		return 0
+	case l.Tiers != 0 && l.Tiers&(1<<max(cfg.Replicas, 0)) == 0:
 		return 1
 	}
 	return cfg.Replicas
 }
 
-func (s *State) tierLoad(account string, replicas int) (l load) {
+func (l Limits) copies(cfg *api.StreamConfig) int {
+	if l.Tiered && l.payer(cfg) == cfg.Replicas {
+		return 1
+	}
+	return cfg.Replicas
+}
+
+func (s *State) tierLoad(account string, tier int, limits Limits) (l load) {
 	for st := range s.Streams(account) {
-		if st.Config.Replicas == replicas {
-			l = l.plus(1, &st.Config, 1)
+		if limits.payer(&st.Config) == tier {
+			l = l.plus(1, &st.Config, limits.copies(&st.Config))
 		}
 	}
 	return l
@@ -125,10 +139,10 @@ func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, 
 	}
 	before := s.accounts.get(account)
 	if limits.Tiered {
-		before = s.tierLoad(account, cfg.Replicas)
+		before = s.tierLoad(account, limits.payer(cfg), limits)
 	}
 	after := before.plus(1, cfg, limits.copies(cfg))
-	if old != nil && (!limits.Tiered || old.Config.Replicas == cfg.Replicas) {
+	if old != nil && limits.payer(&old.Config) == limits.payer(cfg) {
 		after = after.plus(-1, &old.Config, limits.copies(&old.Config))
 	} else if limits.MaxStreams > 0 && after.streams-after.mqtt > limits.MaxStreams {
 		return api.ErrMaximumStreamsLimit

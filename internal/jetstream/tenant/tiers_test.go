@@ -23,3 +23,13 @@ func TestRoomByTier(t *testing.T) {
 		}
 	}
 }
+
+// The replicas on a node that is down still count.
+func TestRoomWithoutOtherNodes(t *testing.T) {
+	a := &Account{quota: &Quota{}}
+	a.limits.Store(&Limits{MaxStore: 100})
+	a.Use(false, 3, 30)
+	if !a.Room(false, 3, 10) || a.Room(false, 3, 11) {
+		t.Error("there is not room for exactly 10 bytes")
+	}
+}
