@@ -149,3 +149,24 @@ func TestLastMessageSurvivesOffer(t *testing.T) {
 		}
 	}
 }
+
+// The row of an edge that has joined another account is closed, unless that would hide a backlog.
+func TestEdgeJoinsAnotherAccount(t *testing.T) {
+	for _, c := range []struct {
+		key     string
+		waiting uint64
+		want    fleet.State
+	}{{"U1", 5, fleet.Revoked}, {"U2", 0, fleet.Revoked}, {"U2", 5, fleet.Silent}} {
+		h := startHub(t, t.TempDir(), noon, delivered(100, c.waiting))
+		h.pass(scanInterval, scanInterval)
+		h.edges = nil
+		h.o.Devices = func() []devices.Device {
+			d := devices.Device{Key: c.key, Former: []string{"U1"}, Joined: h.now}
+			d.Account = "B"
+			return []devices.Device{d}
+		}
+		if got := h.find(t, "shop").State; got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}

@@ -206,6 +206,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
 	invited, replaced := b.devices()
+	joined := joinedByKey(invited, replaced)
 	b.mu.Lock()
 	b.observe(now, links, replaced)
 	r.Unsaved = b.unsavedAdvice()
@@ -217,6 +218,9 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revoked, invited[idOf(e)].expect
+		if _, here := invited[idOf(e)]; !here {
+			e.Revoked = leftAccount(e, joined[e.ID])
+		}
 		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
 		if !e.Online && b.o.Refused != nil {
 			e.Refused = b.o.Refused(e.ID)
@@ -276,6 +280,8 @@ func (b *Tracker) evictIfFull() {
 type standing struct {
 	revoked time.Time // zero if it is not revoked
 	expect  map[string]plan.Expect
+	id      id
+	joined  time.Time
 }
 
 // devices returns the standing of each invited edge, and which devices have replaced which.
@@ -288,12 +294,34 @@ func (b *Tracker) devices() (invited map[id]standing, replaced []replacement) {
 	invited = map[id]standing{}
 	for _, d := range b.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		invited[next] = standing{d.Revoked, d.Expect}
+		invited[next] = standing{d.Revoked, d.Expect, next, d.Joined}
 		for _, key := range d.Former {
 			replaced = append(replaced, replacement{id{next.account, key}, next})
 		}
 	}
 	return invited, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := invited[r.former]; return current })
+}
+
+// joinedByKey returns the standing of the invited edge that has each device key, or has replaced it.
+func joinedByKey(invited map[id]standing, replaced []replacement) map[string]standing {
+	byKey := make(map[string]standing, len(invited))
+	for _, r := range replaced {
+		byKey[r.former.device] = invited[r.next]
+	}
+	for at, s := range invited {
+		byKey[at.device] = s
+	}
+	return byKey
+}
+
+// leftAccount returns when an edge has joined another account, or zero. Its row here is then closed,
+// unless a backlog was left on replaced hardware: no other row would show that.
+func leftAccount(e *fleet.Edge, now standing) time.Time {
+	stranded := now.id.device != e.ID && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.Waiting > 0 })
+	if e.Online || stranded || now.id.account == idOf(e).account || e.Connected.After(now.joined) {
+		return time.Time{}
+	}
+	return now.joined
 }
 
 // key returns the key of an edge's record in the bucket. It consists of the edge's name and its
