@@ -17,6 +17,8 @@ type leaders struct {
 
 func (l leaders) Name() string { return l.Mesh.Name() }
 
+func (l leaders) Nodes() int { return len(l.Cluster.State().Nodes) }
+
 func (l leaders) Leader(account, stream string) string {
 	node, _ := l.Cluster.Leader(account, stream)
 	return node

@@ -15,6 +15,8 @@ import (
 type Cluster interface {
 	// Name returns this node's name.
 	Name() string
+	// Nodes returns the number of nodes with JetStream, running or not.
+	Nodes() int
 	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
 	Leader(account, stream string) string
 	// Locate waits until a stream has a leader, and returns that node. It returns

@@ -73,6 +73,7 @@ type Sink struct {
 	stuck   sync.Map // maps an exportKey to a shortage, for each export that has found no space in its stream
 
 	elsewhere sync.Map // maps an account and a stream to a sighting
+	warned    sync.Map // has each stream and risk that warnOfRisks has logged
 
 	ctx     context.Context // cancelling it closes the connections that relay exports between nodes
 	cancel  context.CancelFunc

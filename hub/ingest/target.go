@@ -46,6 +46,7 @@ func (t *target) start() error {
 	if err := t.check(); err != nil {
 		return err
 	}
+	t.warnOfRisks()
 	used := t.register()
 	context.AfterFunc(t.ctx, t.stream.OnDelete(func() { t.end(t.failure(api.ErrStreamNotFound)) }))
 	if t.sink.o.Cluster != nil {
