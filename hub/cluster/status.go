@@ -124,6 +124,8 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 	k, family := s.Key(), meta.FamilyOf(s.UID)
 	g := v.describe(k, family, s.Replicas, s.Config.Replicas)
 	switch first := &g.Replicas[0]; {
+	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline && v.state.Node(first.Node) == nil:
+		v.trouble(true, "stream %s is offline, because its only node %s was removed; delete the stream, and restore it if you have a backup", k, first.Node)
 	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline:
 		v.trouble(true, "stream %s is offline with its only node; start %s, or delete the stream", k, first.Node)
 	case s.Group == 0 && g.Leader != "":

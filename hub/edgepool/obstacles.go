@@ -82,5 +82,5 @@ func (m *Member) obstacle(ctx context.Context, account, stream string, reached m
 	if reached[leader] {
 		return ""
 	}
-	return fmt.Sprintf("stream %q has no leader that node %q of the hub reaches: start the nodes that hold it, or mend the network between the nodes", stream, m.o.Mesh.Name())
+	return fmt.Sprintf("stream %q has no leader that node %q of the hub reaches: `hub status` names the cause, such as a stopped node, the network or damage", stream, m.o.Mesh.Name())
 }

@@ -71,8 +71,9 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		}
 		need := stream.NeedOf(in, 0)
 		if err := t.await(ctx, need); errors.Is(err, stream.ErrFull) {
-			t.remember(shortage{need: need, seq: in.Msgs[0].Seq})
-			done(position(pos), t.failure(err))
+			short := shortage{need: need, seq: in.Msgs[0].Seq}
+			t.remember(short)
+			done(position(pos), t.failure(t.refusedFull(&short)))
 			return nil
 		} else if err != nil {
 			return err
@@ -236,6 +237,15 @@ func (t *target) refusedRoom() error {
 	return api.ErrAccountResourcesExceeded
 }
 
+// refusedFull returns the error for a message that the stream's own limits leave no space for.
+func (t *target) refusedFull(short *shortage) error {
+	if limit := t.stream.SharedConfig().MaxBytes; limit > 0 && short.need.Size > uint64(limit) {
+		return &frame.Error{Code: frame.CodeStorage, Text: fmt.Sprintf(
+			"stream %q of the hub is full with message %d alone, which needs %d bytes: raise its max_bytes, or delete that message at the edge", t.req.label(), short.seq, short.need.Size)}
+	}
+	return stream.ErrFull
+}
+
 // stillFull returns an error if the hub had no space for this export earlier and still has none. The
 // edge then learns that when it opens the export, without having to send a batch.
 func (t *target) stillFull() error {
@@ -266,7 +276,7 @@ func (t *target) lasts(short *shortage) error {
 	case short.account > 0 && !t.stream.Room(short.account):
 		return t.refusedRoom()
 	case short.account == 0 && !t.stream.Fits(short.need):
-		return stream.ErrFull
+		return t.refusedFull(short)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func failure(name string, err error) *frame.Error {
 	case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, replication.ErrNoRoom):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry
-		fe.Text = fmt.Sprintf("the hub's store or its disk is full, stream %q accepts no messages: make room on the disk, raise max_file_store, or remove messages", name)
+		fe.Text = fmt.Sprintf("the hub's store or its disk is full, stream %q accepts no messages: make room on the disk, raise max_file, or remove messages", name)
 	case errors.Is(err, api.ErrStreamOfflineReason):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry

@@ -32,7 +32,7 @@ func TestDeletedMessageEndsTheShortage(t *testing.T) {
 				must(t, err)
 			}
 			l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
-			testwait.Until(t, "the refusal", func() bool { return strings.Contains(l.Status().Exports[0].LastError, "is full") })
+			testwait.Until(t, "the refusal", func() bool { return strings.Contains(l.Status().Exports[0].LastError, "delete that message") })
 			must(t, s.DeleteMsg(ctx, c.before+1))
 			time.Sleep(c.wait)
 			if got := last(h, "PLANT"); got != c.before+1 {
