@@ -9,15 +9,17 @@ import (
 
 // observeEnded takes the last counts of the links that have ended, and notes in b.saved which of
 // them it no longer needs. The caller holds b.mu.
-func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]bool, replaced []replacement) {
+func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]*fleet.Edge, replaced []replacement) {
 	b.saved = nil
 	for i := range links {
 		last := &links[i]
 		if last.Online {
 			continue
 		}
-		switch known := b.edges[idOf(last)]; {
-		case online[idOf(last)]: // the next link reports anew
+		switch known, next := b.edges[idOf(last)], online[idOf(last)]; {
+		case next != nil && next.Connected.Equal(last.Connected): // it has ended during the poll
+			continue
+		case next != nil: // the next link reports anew
 		case known == nil && b.inherited(idOf(last), replaced):
 		case known == nil, !last.Connected.Before(known.edge.Connected) && !endsWith(&known.edge, last):
 			b.entryOf(last).finish(now, last)

@@ -232,10 +232,10 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 
 // observe records the state of the links, and marks the edges without one as offline.
 func (b *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacement) {
-	online := make(map[id]bool, len(links))
+	online := make(map[id]*fleet.Edge, len(links))
 	for i := range links {
 		if e := &links[i]; e.Online {
-			online[idOf(e)] = true
+			online[idOf(e)] = e
 		}
 	}
 	b.observeEnded(now, links, online, replaced)
@@ -245,7 +245,7 @@ func (b *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacem
 		}
 	}
 	for id, e := range b.edges {
-		if e.edge.Online && !online[id] {
+		if e.edge.Online && online[id] == nil {
 			e.edge.Online = false
 			e.doubtLive()
 		}

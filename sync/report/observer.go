@@ -133,6 +133,9 @@ func (o *Observer) Run(ctx context.Context) {
 		// negligible. A link with sparse traffic is never busy and needs no pings.
 		ping := o.opts.Ping()
 		o.send(s, func(rep *reporter) []*document {
+			if o.session.Load() != s { // Finish has begun
+				return nil
+			}
 			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
 			return rep.next(now, o.stateFor(s, now, false), along)
 		})
