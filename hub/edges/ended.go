@@ -48,6 +48,7 @@ func (b *Tracker) inherited(device id, replaced []replacement) bool {
 // keeps what it knows of those.
 func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	if e.edge.ID == "" {
+		last.Version = "" // it may be on trial, and a rollout would take it for confirmed
 		e.observe(now, last)
 		return
 	}
