@@ -180,3 +180,61 @@ func TestACLBesideMappingsAndResponses(t *testing.T) {
 		}
 	}
 }
+
+func TestMQTTLoginsObeyTheConfiguredLimits(t *testing.T) {
+	const (
+		limits = `{ publish { deny: "cmd.>" } }`
+		users  = "users: [{ user: app, password: p }]"
+	)
+	for top, keys := range map[string]string{
+		"authorization { default_permissions " + limits + ", " + users + " }":                      "",
+		"accounts { P { jetstream: enabled, default_permissions " + limits + ", " + users + " } }": ", account: P",
+		"authorization { users: [{ user: guest, password: p, permissions " + limits + " }] }":      ", no_auth_user: guest",
+	} {
+		n, _, _ := startNode(t, portsConf(t.TempDir(), "", "allow_anonymous: true"+keys)+"\n"+top)
+		for _, connType := range []string{broker.ConnMQTT, broker.ConnMQTTWS} {
+			if got := connectMQTT(t, n, connType, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "cmd/open", QoS: 1}); got != packet.NotAuthorized {
+				t.Errorf("with %s, %s answers %v", top, connType, got)
+			}
+		}
+	}
+}
+
+func TestReloadClosesMQTTClientsWhoseCertificateNoLongerCounts(t *testing.T) {
+	cert, key, roots := keyPair(t)
+	other, _, _ := keyPair(t)
+	dir := t.TempDir()
+	conf := func(ca string, verify bool) string {
+		return fmt.Sprintf(`listen: "127.0.0.1:-1", store_dir: %q
+			mqtt { listen: "127.0.0.1:-1", js_api_timeout: "1h", tls { cert_file: %q, key_file: %q, ca_file: %q, verify: %v, timeout: 3600 } }`, dir, cert, key, ca, verify)
+	}
+	n, load, _ := startNode(t, conf(cert, false))
+	reload := func(ca string) {
+		next, err := load(conf(ca, true))
+		if err == nil {
+			_, err = n.Reload(next)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dial := func(certs ...tls.Certificate) *mqtttest.Client {
+		conn, err := tls.Dial("tcp", n.Broker.ListenAddr(broker.ConnMQTT).String(), &tls.Config{RootCAs: roots, Certificates: certs})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return mqtttest.Dial(t, conn, packet.V5, mqtttest.Connect{})
+	}
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := dial()
+	reload(cert)
+	c.Disconnected(packet.NotAuthorized)
+	c = dial(pair)
+	reload(cert)
+	c.Ping()
+	reload(other)
+	c.Disconnected(packet.NotAuthorized)
+}

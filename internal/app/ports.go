@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"strings"
@@ -35,7 +36,14 @@ func addPorts(o *broker.Options, c *config.Config) {
 		}
 	}
 	if c.MQTT != nil {
-		o.MQTT, o.MQTTLogins = listenerOptions(&c.MQTT.ClientPort), (*broker.MQTTLogins)(&c.MQTT.Logins)
+		l := &c.MQTT.Logins
+		o.MQTT = listenerOptions(&c.MQTT.ClientPort)
+		if c.Auth.Callout == nil { // the timeout also limits the wait for that service
+			o.MQTT.AuthTimeout = cmp.Or(c.MQTT.AuthTimeout, c.Auth.Timeout, config.DefaultMQTTTimeout)
+		}
+		o.MQTTLogins = &broker.MQTTLogins{
+			Passwords: l.Passwords, Anonymous: l.Anonymous, CommonName: l.CommonName, Account: l.Account, ACL: l.ACL, Permissions: permissions(l.Permissions),
+		}
 		if c.MQTT.PlainPort != 0 {
 			o.MQTTPlain = &broker.ListenerOptions{Host: c.MQTT.PlainHost, Port: c.MQTT.PlainPort}
 		}

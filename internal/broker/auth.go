@@ -31,6 +31,7 @@ type auth struct {
 	// noAnonymous refuses all clients if no credentials are configured.
 	noAnonymous bool
 	mqtt        *MQTTLogins // nil unless the clients speak MQTT
+	second      *auth       // if not nil, its logins are valid too
 }
 
 func newAuth(o *Options) (*auth, error) {
@@ -182,6 +183,8 @@ func (a *auth) listed(id *identity) (*Admission, error) {
 	switch {
 	case ok:
 		return &Admission{User: u}, nil
+	case a.second != nil:
+		return a.second.listed(id)
 	case u != nil:
 		return &Admission{User: u}, ErrNotAuthorized
 	}

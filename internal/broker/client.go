@@ -98,8 +98,12 @@ type client struct {
 	seenAct  int64 // the value of the field activity at the last PING; a different value means that the client has been active since
 }
 
-// tlsState holds the IDs of a TLS version and a cipher suite.
-type tlsState struct{ version, cipher uint16 }
+// tlsState describes a finished handshake.
+type tlsState struct {
+	version, cipher uint16
+	chain           []*x509.Certificate // as the client has sent it
+	at              time.Time
+}
 
 // readBuffer holds input that has not been processed yet.
 type readBuffer struct {

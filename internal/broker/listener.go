@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -66,22 +67,6 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 	ws.tlsOptions.Timeout = wsOptions.HandshakeTimeout
 	ws.pingInterval = cmp.Or(wsOptions.PingInterval, o.PingInterval)
 
-	// MQTT over WebSocket has the TLS of WebSocket and the logins of MQTT. If MQTT needs no login,
-	// those of WebSocket apply, so that MQTT does not open a guarded port.
-	mqttWS := *ws
-	if mqtt.auth.on() {
-		logins := *mqtt.auth
-		logins.mapUsers = logins.mapUsers || ws.auth.mapUsers
-		mqttWS.auth, mqttWS.authTimeout = &logins, mqtt.authTimeout
-	}
-	if m := o.MQTTLogins; m != nil && !mqtt.auth.on() {
-		logins := *mqttWS.auth
-		logins.mqtt = &MQTTLogins{ACL: m.ACL}
-		mqttWS.auth = &logins
-	}
-	if mqtt.needsCert() && !ws.needsCert() {
-		mqttWS.auth = mqttWS.auth.withoutAnonymous()
-	}
 	plainLogins := *mqtt.auth
 	plainLogins.mapUsers = false
 	plain := listener{auth: &plainLogins, authTimeout: mqtt.authTimeout, pingInterval: mqtt.pingInterval}
@@ -93,9 +78,36 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 		ConnInProcess: {auth: a, authTimeout: o.AuthTimeout, pingInterval: o.PingInterval},
 		ConnMQTT:      mqtt,
 		ConnWebSocket: ws,
-		ConnMQTTWS:    &mqttWS,
+		ConnMQTTWS:    mqttOverWebSocket(mqtt, ws, mqttOptions, &wsOptions.ListenerOptions),
 		PortMQTTPlain: &plain,
 	}, nil
+}
+
+// mqttOverWebSocket returns the listener for /mqtt. It has the TLS of WebSocket and the logins of MQTT. A client
+// without credentials must satisfy both ports, so that neither opens the other.
+func mqttOverWebSocket(mqtt, ws *listener, mqttOwn, wsOwn *ListenerOptions) *listener {
+	l, a := *ws, *mqtt.auth
+	if a.on() {
+		l.authTimeout = mqtt.authTimeout
+	}
+	l.auth, a.mapUsers = &a, a.mapUsers || ws.auth.mapUsers
+	switch open := a.noAuth != nil || a.mqtt.Admits(""); {
+	case !a.on() && ws.auth.on():
+		a = *ws.auth
+		a.mqtt = mqtt.auth.mqtt.withoutAnonymous()
+	case !open:
+	case wsOwn.User != "" || wsOwn.Token != "":
+		a = *a.withoutAnonymous()
+		a.mqtt, a.second = a.mqtt.withoutAnonymous(), ws.auth
+	case wsOwn.NoAuthUser != "" && mqttOwn.NoAuthUser == "" && (a.noAuth == nil || !slices.Contains(a.noAuth.ConnTypes, ConnMQTTWS)):
+		a.mqtt, a.noAuth, a.guests = a.mqtt.withoutAnonymous(), ws.auth.noAuth, false
+	}
+	// A certificate names no user here, because WebSocket may trust other authorities than MQTT.
+	if mqtt.needsCert() && (!ws.needsCert() || a.mqtt != nil && a.mqtt.CommonName) {
+		a = *a.withoutAnonymous()
+		a.mqtt = a.mqtt.withoutAnonymous()
+	}
+	return &l
 }
 
 // withoutAnonymous returns the logins for a port beside one that demands a certificate. The certificate

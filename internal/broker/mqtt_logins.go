@@ -14,6 +14,8 @@ type MQTTLogins struct {
 	CommonName bool
 	// Account is the account of these users; "" is [GlobalAccount].
 	Account string
+	// Permissions, if not nil, limit these users.
+	Permissions *Permissions
 	// ACL, if not nil, limits every MQTT client, in addition to its user's permissions.
 	ACL *mosquitto.ACL
 }
@@ -22,6 +24,16 @@ type MQTTLogins struct {
 // The name of an anonymous client is empty.
 func (m *MQTTLogins) Admits(user string) bool {
 	return m != nil && (m.Passwords[user] != "" || user == "" && m.Anonymous || user != "" && m.CommonName)
+}
+
+// withoutAnonymous returns m for a port on which every client needs a login. m may be nil.
+func (m *MQTTLogins) withoutAnonymous() *MQTTLogins {
+	if m == nil {
+		return nil
+	}
+	named := *m
+	named.Anonymous = false
+	return &named
 }
 
 // admit decides the login of a client. If decided is false, the server's other logins apply. a holds those.
@@ -46,10 +58,10 @@ func (m *MQTTLogins) admit(a *auth, id *identity) (adm *Admission, decided bool,
 		}
 	case m.Anonymous && !a.on(): // no name can be verified
 		name = ""
-	case !m.Anonymous || name != "" || id.arg.Pass != "":
+	case !m.Anonymous || a.mapUsers || name != "" || id.arg.Pass != "":
 		return nil, false, nil
 	}
-	return &Admission{User: &User{Name: name, Account: m.Account}}, true, nil
+	return &Admission{User: &User{Name: name, Account: m.Account, Permissions: m.Permissions}}, true, nil
 }
 
 // restrict returns adm with the rights that the access control list gives the client.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -16,10 +17,11 @@ import (
 )
 
 var (
-	errHandshake = errors.New("TLS handshake")
-	errNotPinned = errors.New("the key of the client's certificate is not one of pinned_certs")
-	errUserGone  = errors.New("user removed from the configuration")
-	errMoved     = errors.New("user moved to another account")
+	errHandshake     = errors.New("TLS handshake")
+	errNoCertificate = errors.New("the client has no certificate")
+	errNotPinned     = errors.New("the key of the client's certificate is not one of pinned_certs")
+	errUserGone      = errors.New("user removed from the configuration")
+	errMoved         = errors.New("user moved to another account")
 )
 
 // recordHandshake is the first byte of a TLS connection: the record type of handshake messages (RFC
@@ -145,7 +147,7 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 	if certs := state.PeerCertificates; len(certs) > 0 {
 		c.cert.Store(certs[0])
 	}
-	c.tlsState.Store(&tlsState{state.Version, state.CipherSuite})
+	c.tlsState.Store(&tlsState{state.Version, state.CipherSuite, state.PeerCertificates, time.Now()})
 	if err := c.checkPin(); err != nil {
 		return err
 	}
@@ -170,6 +172,24 @@ func (c *client) checkPin() error {
 		}
 	}
 	return fmt.Errorf("%w: %w", errHandshake, errNotPinned)
+}
+
+// checkChain returns an error if the port's settings would now refuse the certificate of an MQTT client. As with
+// nats-server, other clients keep their connections.
+func (c *client) checkChain(set *settings) error {
+	ln, state := c.listener(set), c.tlsState.Load()
+	if c.foreign.Load() == nil || state == nil || !ln.needsCert() {
+		return nil
+	}
+	if len(state.chain) == 0 {
+		return errNoCertificate
+	}
+	o := x509.VerifyOptions{Roots: ln.tls.ClientCAs, Intermediates: x509.NewCertPool(), CurrentTime: state.at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	for _, cert := range state.chain[1:] {
+		o.Intermediates.AddCert(cert)
+	}
+	_, err := state.chain[0].Verify(o)
+	return err
 }
 
 // peeked is a connection that first replays bytes that were read ahead.

@@ -64,7 +64,8 @@ func (k *Conn) MaxSubscriptions() int { return k.c.maxSubs() }
 
 // Subscribe adds a subscription, on the read loop. queue names its queue group in the subject index,
 // and group is the name that permissions see. Both are empty for a plain subscription. It gets
-// nothing while the permissions forbid it; see [Conn.MaySubscribe].
+// nothing while the permissions forbid it; see [Conn.MaySubscribe]. The caller enforces
+// [Conn.MaxSubscriptions], for which subscriptions with the same owner count as one.
 func (k *Conn) Subscribe(subj, queue, group string, owner any) (*ConnSubscription, error) {
 	c := k.c
 	if err := k.MaySubscribe(subj, group); err != nil && (!errors.Is(err, ErrSubscriptionDenied) || !subject.Valid(subj)) {
@@ -76,10 +77,6 @@ func (k *Conn) Subscribe(subj, queue, group string, owner any) (*ConnSubscriptio
 	sub.acc, sub.subject, sub.queue = c.acc, subj, queue
 	sub.c, sub.foreign, sub.sid, sub.precision = c, s, strconv.AppendUint(nil, k.lastSID, 10), precisionOf(subj)
 	c.mu.Lock()
-	if most := c.maxSubs(); most != 0 && len(c.subs) >= most {
-		c.mu.Unlock()
-		return nil, wire.ErrMaxSubs
-	}
 	c.subs[string(sub.sid)] = sub
 	if len(c.subs) > 1 {
 		k.several.Store(true)

@@ -28,7 +28,7 @@ var ErrNeedsRestart = errors.New("needs a restart")
 //   - its certificate is no longer pinned.
 //
 // The other clients get their new permissions, and an error for each subscription that they lose.
-// Existing TLS connections stay as they are, and new ones use the new certificates.
+// New TLS connections use the new certificates. Existing ones stay, except as [client.checkChain] says.
 func (s *Server) Reload(opts Options) error {
 	old := s.set.Load()
 	for _, same := range []struct {
@@ -73,6 +73,11 @@ func (s *Server) Reload(opts Options) error {
 		if err := c.checkPin(); err != nil {
 			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", errNotPinned)
 			c.disconnect(err)
+			continue
+		}
+		if err := c.checkChain(set); err != nil {
+			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", err)
+			c.expel(wire.ErrAuthorization)
 			continue
 		}
 		if set.Admit == nil {
@@ -197,10 +202,18 @@ func (c *client) reauthenticate(set *settings) {
 	}
 }
 
+// numSubs counts the subscriptions as the client sees them. One MQTT filter may have two subjects.
 func (c *client) numSubs() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.subs)
+	if c.foreign.Load() == nil {
+		return len(c.subs)
+	}
+	owners := map[any]bool{}
+	for _, sub := range c.subs {
+		owners[sub.foreign.Owner] = true
+	}
+	return len(owners)
 }
 
 // same reports whether p and o grant the same permissions.

@@ -154,6 +154,9 @@ func (c *client) decodeFrames(in *readBuffer, recv func() (int, error)) func() (
 			return recv() // the read loop discards the input
 		}
 		d.MaxCompressed = maxCompressed(c.srv.set.Load().MaxPayload)
+		if c.awaiting.Load() {
+			d.MaxCompressed = min(d.MaxCompressed, maxCompressedLogin)
+		}
 		if !d.Buffered() {
 			n, err := recv()
 			if n == 0 {
@@ -172,6 +175,9 @@ func (c *client) decodeFrames(in *readBuffer, recv func() (int, error)) func() (
 		return n, err
 	}
 }
+
+// maxCompressedLogin replaces maxCompressed until a client has logged in. It has room for the largest CONNECT of MQTT.
+const maxCompressedLogin = 256 << 10
 
 // maxCompressed limits one compressed WebSocket message. A client may compress several messages
 // together. The limit is nats-server's, with room for one message of the largest size.

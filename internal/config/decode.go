@@ -52,7 +52,8 @@ type key struct {
 // decoder decodes a configuration and collects its problems, so that all of them are reported at
 // once.
 type decoder struct {
-	defaultDomains value // default_js_domain, which applies when the accounts are known
+	defaultDomains    value        // default_js_domain, which applies when the accounts are known
+	globalPermissions *Permissions // default_permissions of the users in `authorization`
 
 	program  Program
 	problems []*Problem

@@ -248,6 +248,9 @@ func (c *Config) authorization(d *decoder, v value, _ string) {
 	if defaults != nil {
 		d.warnUnusedDefaults(defaultsAt, a)
 	}
+	if slices.ContainsFunc(a.Users, func(u User) bool { return u.Account == "" }) {
+		d.globalPermissions = defaults
+	}
 	if defaults != nil && a.User != "" {
 		a.Users = []User{{Name: a.User, Password: a.Password, Permissions: defaults}}
 		a.User, a.Password = "", ""

@@ -22,6 +22,9 @@ type MQTTLogins struct {
 	CommonName bool              // use_identity_as_username
 	Account    string            // account: that of these users; empty: the global account
 	ACL        *mosquitto.ACL    // acl_file; nil without that key
+
+	// Permissions are the default_permissions of Account. They are nil with acl_file, which gives each user its own rights.
+	Permissions *Permissions
 }
 
 // admitsAny reports whether some client gets its login from l.
@@ -72,7 +75,9 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 			return
 		}
 		use(d, v, path, file)
+		empty := true
 		for n, line := range mosquitto.Lines(file) {
+			empty = false
 			if what, remedy := input.Unseen(line); what != "" {
 				v.file, v.line = path, n
 				d.warn(v, "the line "+what, remedy)
@@ -80,6 +85,9 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 				v.file, v.line = path, n
 				d.warn(v, "the line is not UTF-8, so it matches no topic and no user", "save the file as UTF-8")
 			}
+		}
+		if empty {
+			d.warn(v, path+" has no entries, so it admits nothing, and absent sessions that depend on it queue no messages", "restore the file, or remove the key")
 		}
 	}
 }
@@ -89,6 +97,17 @@ func (d *decoder) checkMosquitto(c *Config, at func(string) value) {
 	m := c.MQTT
 	l, account := &m.Logins, cmp.Or(m.Logins.Account, accounts.Global)
 	i := slices.IndexFunc(c.Accounts, func(a Account) bool { return a.Name == account })
+	if l.Anonymous && m.NoAuthUser != "" {
+		l.Anonymous = false
+		d.warn(at("mqtt.allow_anonymous"), "has no effect, because a client without a login is the no_auth_user", "keep one of them")
+	}
+	switch {
+	case l.ACL != nil:
+	case account == accounts.Global:
+		l.Permissions = d.globalPermissions
+	case i >= 0:
+		l.Permissions = c.Accounts[i].Permissions
+	}
 	switch {
 	case m.PlainPort != 0 && m.TLS == nil:
 		d.fail(at("mqtt.plain_listen"), "opens a second port beside one with TLS, and there is no `tls`", "", "add `tls` in `mqtt`, or use only `listen`")

@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// DefaultMQTTTimeout is the time that an MQTT client has for its TLS handshake, and for CONNECT. Small devices on
+// mobile lines need more than NATS clients.
+const DefaultMQTTTimeout = 10 * time.Second
+
 // MQTT configures the port for MQTT clients, and their limits. A zero limit means its default.
 type MQTT struct {
 	ClientPort
@@ -45,7 +49,7 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 		window = "a number of messages, at most 65535"
 		size   = "bytes, at least 1MB"
 	)
-	if m.decode(d, v, slices.Concat([]key{
+	if m.decode(d, v, DefaultMQTTTimeout, slices.Concat([]key{
 		{names: []string{"ack_wait", "ackwait"}, accepts: period, set: durationKey(&m.AckWait, 0)},
 		{names: []string{"max_ack_pending", "max_pending", "max_inflight"}, accepts: window, set: intKey(&m.MaxAckPending, 0, math.MaxUint16)},
 		{names: []string{"receive_maximum"}, accepts: window, set: intKey(&m.ReceiveMaximum, 1, math.MaxUint16)},

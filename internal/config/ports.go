@@ -21,7 +21,7 @@ type ClientPort struct {
 	AuthTimeout           time.Duration // 0: that of the top-level `authorization`
 }
 
-func (p *ClientPort) keys() []key {
+func (p *ClientPort) keys(tlsTimeout time.Duration) []key {
 	return []key{
 		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&p.Host, &p.Port)},
 		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&p.Host)},
@@ -31,6 +31,7 @@ func (p *ClientPort) keys() []key {
 			}
 		}},
 		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file, ... }", set: serverTLSKey(&p.TLS, func(t *TLS) []key {
+			t.Timeout = tlsTimeout
 			return append(ignored(map[string]string{"handshake_first": "connections to this port always begin with TLS"}), clientTLSKeys(t)...)
 		})},
 		{names: []string{"authorization", "authentication"}, accepts: "a block { user, password } or { token }", set: p.authorization},
@@ -58,11 +59,11 @@ func (p *ClientPort) authorization(d *decoder, v value, _ string) {
 }
 
 // decode decodes a block with the common keys and the given ones. It reports whether the block is
-// valid and opens a port.
-func (p *ClientPort) decode(d *decoder, v value, own []key) bool {
+// valid and opens a port. tlsTimeout is the default of that key.
+func (p *ClientPort) decode(d *decoder, v value, tlsTimeout time.Duration, own []key) bool {
 	p.Host = DefaultHost
 	before := len(d.problems)
-	if !d.block(v, append(p.keys(), own...)) || len(d.problems) > before {
+	if !d.block(v, append(p.keys(tlsTimeout), own...)) || len(d.problems) > before {
 		return false
 	}
 	if p.Port == 0 {

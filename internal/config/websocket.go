@@ -31,7 +31,7 @@ type WebSocket struct {
 func (c *Config) webSocket(d *decoder, v value, _ string) {
 	w := &WebSocket{}
 	const cookie = "the name of a cookie"
-	if w.decode(d, v, []key{
+	if w.decode(d, v, DefaultTLSTimeout, []key{
 		{names: []string{"no_tls"}, accepts: "true or false", set: boolKey(&w.NoTLS)},
 		{names: []string{"advertise"}, accepts: advertiseAccepted, set: nonEmpty(&w.Advertise)},
 		{names: []string{"same_origin"}, accepts: "true or false", set: boolKey(&w.SameOrigin)},
@@ -60,8 +60,14 @@ func (w *WebSocket) origins(d *decoder, v value, accepts string) {
 			d.wrong(item, accepts)
 			return
 		}
+		if strings.ContainsAny(text, "*,") {
+			d.warn(item, "matches no page, because it must be one exact origin", "list each origin by itself")
+		}
 		w.Origins = append(w.Origins, origin)
 	})
+	if list, ok := v.raw.([]any); ok && len(list) == 0 {
+		d.warn(v, "is empty, so it excludes no page", "fill it in, or remove it")
+	}
 }
 
 var headerName = lazyregexp.New(`^[\w!#$%&'*+.^|~-]+$`)

@@ -73,14 +73,18 @@ func (l *logins) find(account, name string) (user *broker.User) {
 	port, own := cmp.Or(l.MQTT, &broker.ListenerOptions{}), cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
 	global, listed := account == broker.GlobalAccount, l.listed(name)
 	portLogin := port.User != "" || port.Token != ""
-	open := !l.AuthRequired && !portLogin && own.Passwords == nil // MQTT over WebSocket then has the logins of WebSocket
+	open := !l.AuthRequired && !portLogin && own.Passwords == nil
+	var web broker.ListenerOptions // its login is valid for MQTT over WebSocket if MQTT itself needs none
+	if l.WebSocket != nil && (open || own.Anonymous || l.Guests && own.Passwords == nil) {
+		web = l.WebSocket.ListenerOptions
+	}
 	switch {
-	case name != "" && name == port.User, global && open && name != "" && l.WebSocket != nil && name == l.WebSocket.User:
+	case name != "" && name == port.User, global && name != "" && name == web.User:
 		user = &broker.User{Name: name}
-	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "":
+	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "", global && name == "" && web.Token != "":
 		user = &broker.User{}
 	case own.Admits(name) && (listed == nil || portLogin):
-		user = &broker.User{Name: name, Account: own.Account}
+		user = &broker.User{Name: name, Account: own.Account, Permissions: own.Permissions}
 	case portLogin:
 	case open, l.Guests && own.Passwords == nil && (name == "" || name == broker.Guest):
 		user = &broker.User{}
