@@ -2,6 +2,7 @@ package broker
 
 import (
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 )
@@ -52,6 +53,7 @@ type Receipt struct {
 	pending int  // the number of parts that are not settled
 	sealed  bool // routing has ended, so no further part joins
 	lacks   []Lack
+	copies  []streamCopy // see joinAs
 
 	// Most messages go to one stream. These fields save the allocations for it.
 	first Part
@@ -121,6 +123,7 @@ type Part struct {
 	r *Receipt
 	target
 	remote, sent bool
+	copy         int // see Receipt.joinAs
 }
 
 // Join adds the named stream to the message's receipt. A stream's handler calls it before it
@@ -128,7 +131,7 @@ type Part struct {
 // receipt.
 func (m *Msg) Join(stream string) (part *Part, store bool) {
 	if r := m.receipt(); r != nil {
-		return r.join(target{StreamID{m.pub.acc.name, stream}, string(m.Subject)})
+		return r.joinAs(target{StreamID{m.pub.acc.name, stream}, string(m.Subject)}, m.Subject)
 	}
 	return nil, true
 }
@@ -137,7 +140,7 @@ func (m *Msg) Join(stream string) (part *Part, store bool) {
 // stores messages in addition to the stream that has the subject.
 func (m *Msg) JoinInternal(stream string) (part *Part, store bool) {
 	if r := m.receipt(); r != nil {
-		return r.join(target{stream: StreamID{m.pub.acc.name, stream}})
+		return r.joinAs(target{stream: StreamID{m.pub.acc.name, stream}}, m.Subject)
 	}
 	return nil, true
 }
@@ -179,6 +182,35 @@ func (r *Receipt) join(t target) (part *Part, store bool) {
 	return part, true
 }
 
+// streamCopy numbers one of the subjects under which a stream gets a message.
+type streamCopy struct {
+	stream  StreamID
+	subject string // empty if another node has chosen the number
+	number  int
+}
+
+// joinAs is join for the copy that has the given subject. Imports may lead a message to one stream under several
+// subjects. Each further copy gets a producer of its own, or the stream would take it for a repeat.
+func (r *Receipt) joinAs(t target, subject []byte) (part *Part, store bool) {
+	if part, store = r.join(t); part == nil || r.Producer.Name == "" {
+		return part, store
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.copies {
+		switch {
+		case c.stream != t.stream:
+		case c.subject == "" || c.subject == string(subject):
+			part.copy = c.number
+			return part, store
+		default:
+			part.copy++
+		}
+	}
+	r.copies = append(r.copies, streamCopy{t.stream, string(subject), part.copy})
+	return part, store
+}
+
 // expect records that t lacks the message, unless it has joined.
 func (r *Receipt) expect(t target, reason string) {
 	r.mu.Lock()
@@ -216,7 +248,11 @@ func (p *Part) Producer() Producer {
 	if p == nil {
 		return Producer{}
 	}
-	return p.r.Producer
+	producer := p.r.Producer
+	if p.copy > 0 {
+		producer.Name += "\x00" + strconv.Itoa(p.copy)
+	}
+	return producer
 }
 
 // settle ends the wait for p. The caller holds p.r.mu.

@@ -226,13 +226,13 @@ func (p *Publisher) joinRemote(r *Receipt, t target, s *remoteCapture, taken []s
 		r.expect(t, reason)
 		return nil
 	}
-	part, store := r.join(t)
+	part, store := r.joinAs(t, p.subj)
 	if !store {
 		return nil
 	}
 	origin, number := peer.Track(part)
 	c := p.copyFor(peer)
-	c.parts = append(c.parts, remotePart{Stream: s.Stream, Queue: s.Queue, Origin: origin, Number: number, Taken: taken})
+	c.parts = append(c.parts, remotePart{Stream: s.Stream, Queue: s.Queue, Origin: origin, Number: number, Taken: taken, Copy: part.copy})
 	return c
 }
 

@@ -51,7 +51,7 @@ func (p *Part) Remote() Write {
 	defer r.mu.Unlock()
 	p.remote = true
 	r.patient.Add(1)
-	w := Write{Producer: r.Producer, Again: r.StreamsOnly || r.wasSent(p.target)}
+	w := Write{Producer: p.Producer(), Again: r.StreamsOnly || r.wasSent(p.target)}
 	if w.Producer.Name == "" {
 		w.Producer = r.Sender
 	}

@@ -39,16 +39,17 @@ type remotePart struct {
 	Origin string   `json:"origin"`
 	Number uint64   `json:"number"`
 	Taken  []string `json:"taken,omitempty"` // see Receipt.taken
+	Copy   int      `json:"copy,omitempty"`  // see Receipt.joinAs
 }
 
 // joinFor joins r on behalf of a stream that the peer leads. It reports whether that stream is to get
 // the current message.
 func (p *Publisher) joinFor(peer ReceiptPeer, r *Receipt, t target) bool {
-	part, store := r.join(t)
+	part, store := r.joinAs(t, p.subj)
 	if store {
 		origin, number := peer.Track(part)
 		c := p.copyFor(peer)
-		c.parts = append(c.parts, remotePart{t.stream.Name, t.subject == "", origin, number, r.taken})
+		c.parts = append(c.parts, remotePart{t.stream.Name, t.subject == "", origin, number, r.taken, part.copy})
 	}
 	return store
 }
@@ -104,6 +105,7 @@ func (n *receiptNote) open(a *Account, m *Forwarded) (r *Receipt, seal func()) {
 	r = &Receipt{relayed: true, StreamsOnly: n.StreamsOnly, Producer: Producer{string(n.Producer), seq[0], seq[1], seq[2], seq[3]}}
 	for _, part := range due {
 		r.Only = append(r.Only, Lack{Stream: StreamID{a.name, part.Stream}})
+		r.copies = append(r.copies, streamCopy{stream: StreamID{a.name, part.Stream}, number: part.Copy})
 		if part.Queue {
 			r.queue, r.taken = part.Stream, part.Taken
 		}
