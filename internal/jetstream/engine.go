@@ -10,6 +10,7 @@
 package jetstream
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -284,6 +285,9 @@ func (e *Engine) Leave() {
 		}
 	}
 }
+
+// Drain waits until the messages that the server itself has published are proposed, or ctx ends. Close would drop them.
+func (e *Engine) Drain(ctx context.Context) error { return e.async.Drain(ctx) }
 
 // Close stops serving, checkpoints every stream and releases the directory. Its error includes any
 // failure of the storage. Disconnect the clients first: their publishes get no acknowledgement.

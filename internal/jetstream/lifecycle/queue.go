@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 )
@@ -55,6 +56,21 @@ func (q *Queue) Add(bytes int, fn func()) {
 	q.tasks = append(q.tasks, task{bytes, fn})
 	q.bytes.Add(int64(bytes))
 	q.cond.Broadcast()
+}
+
+// Drain waits until the queued tasks that have a size have run, or ctx ends.
+func (q *Queue) Drain(ctx context.Context) error {
+	if q.Bytes() == 0 {
+		return nil
+	}
+	done := make(chan struct{})
+	q.Add(0, func() { close(done) })
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // Run runs tasks until Close.
