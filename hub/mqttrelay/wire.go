@@ -85,7 +85,7 @@ var (
 )
 
 // kinds lists the errors that callers tell apart. A failure names one by its index.
-var kinds = []error{errMoved, mqttsession.ErrNotOwner, mqttsession.ErrTooMany, mqttsession.ErrTakenOver, mqttsession.ErrRemoved, mqttsession.ErrNotFound}
+var kinds = []error{errMoved, mqttsession.ErrNotOwner, mqttsession.ErrTooMany, mqttsession.ErrTakenOver, mqttsession.ErrRemoved, mqttsession.ErrNotFound, mqttsession.ErrNoRoom}
 
 // failure is an error from another node.
 type failure struct {

@@ -23,6 +23,7 @@ type mqttService struct {
 	sessions mqttsession.Service
 	retained mqtt.RetainedStore
 	losses   *mqttLosses
+	loans    *mqttLoans
 	wills    chan struct{} // is closed when the stored wills may be published
 }
 
@@ -77,13 +78,14 @@ func (n *Node) startMQTT(c *config.MQTT) {
 		return
 	}
 	losses := openMQTTLosses(n.Engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
-	server := mqtt.New(n.Broker, n.mqttOptions(c, losses))
+	loans := openMQTTLoans(n.Engine.Meta(), n.Log, losses)
+	server := mqtt.New(n.Broker, n.mqttOptions(c, losses, loans))
 	var retained mqtt.RetainedStore = n.Engine
 	if n.cluster != nil {
 		retained = n.cluster.MQTT()
 	}
 	server.UseRetained(retained)
-	m := &mqttService{server: server, retained: retained, losses: losses, wills: make(chan struct{})}
+	m := &mqttService{server: server, retained: retained, losses: losses, loans: loans, wills: make(chan struct{})}
 	n.watchGrants()
 	m.sessions = n.limitMQTT(c, m)
 	n.mqtt = m
@@ -101,16 +103,16 @@ func (n *Node) Retained() mqtt.RetainedStore {
 // reloadMQTT applies changed limits.
 func (n *Node) reloadMQTT(c *config.MQTT) {
 	if n.mqtt != nil {
-		n.mqtt.server.Reload(n.mqttOptions(c, n.mqtt.losses))
+		n.mqtt.server.Reload(n.mqttOptions(c, n.mqtt.losses, n.mqtt.loans))
 		n.limitMQTT(c, n.mqtt)
 	}
 }
 
-func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses) mqtt.Options {
+func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses, loans *mqttLoans) mqtt.Options {
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Lost: losses.add, Grants: mqttGrants{n.operator}, Log: n.Log,
+		Version: "petiole version " + Version, Lost: losses.add, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle

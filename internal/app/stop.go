@@ -55,6 +55,7 @@ func (n *Node) Stop() error {
 	if err := n.Broker.Shutdown(ctx); err != nil {
 		n.Log.Warn("some clients did not read all their queued messages before the stop", "error", err)
 	}
+	n.drainMQTT()
 	if link != nil && link.Recount != nil {
 		errs = append(errs, link.Recount())
 	}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 )
 
@@ -93,6 +94,7 @@ func (c *conn) Parse(input []byte) (used, need int) {
 		}
 		if err != nil {
 			c.endRead() // the earlier packets were valid
+			c.noteOversize(p, err)
 			c.client.Fail(err)
 		}
 	}
@@ -106,6 +108,15 @@ func (c *conn) endRead() {
 	}
 	if err := c.stored.flush(); err != nil {
 		c.client.Fail(err)
+	}
+}
+
+// noteOversize shows a packet that is too large in the status. An MQTT 3 client repeats it after each reconnection, and
+// gets nothing else through.
+func (c *conn) noteOversize(p *packet.Packet, err error) {
+	if e, ok := errors.AsType[*packet.Error](err); ok && e.Reason == packet.PacketTooLarge && c.accepted {
+		c.srv.countRefused()
+		c.refusal(topic.AppendSubject(nil, p.Topic), "", err.Error())
 	}
 }
 
@@ -181,7 +192,7 @@ func (c *conn) onDisconnect(p *packet.Packet) error {
 		if c.ending.Expiry == 0 && expiry != 0 {
 			return breach(packet.ProtocolError, "DISCONNECT sets a session expiry, but that of CONNECT was 0")
 		}
-		c.ending.Expiry = expiry
+		c.ending.Expiry = chosenExpiry(expiry)
 	}
 	c.ending.DropWill = p.Reason == packet.Success
 	c.client.Wait(c.leaveSession) // before the client sees the close, or its next CONNECT would be a takeover
@@ -249,9 +260,16 @@ func (c *conn) PermissionsChanged() {
 func (c *conn) Closed(why error) {
 	c.recheckWill(why)
 	c.acks.close()
-	shared := c.outbox.close()
+	shared, own := c.outbox.close()
 	c.unsubscribeAll()
-	c.passOn(shared)
+	expelled := errors.Is(why, wire.ErrSlowConsumer) // the server ends the session, not its client
+	if expelled {
+		for range own {
+			c.srv.discarded(c.acc.Name(), "a subscriber without a persistent session was too slow; give it one, or raise max_pending")
+		}
+	}
+	c.passOn(shared, expelled)
+	c.outbox.endLoans()
 	if c.accepted {
 		c.acc.conns.Add(-1)
 	}

@@ -88,16 +88,22 @@ func intProperty(p *packet.Packet, id packet.PropertyID, absent int) int {
 
 // sessionExpiry returns the seconds for which the session outlives the connection.
 func (c *conn) sessionExpiry(p *packet.Packet) uint32 {
-	switch limit := c.opts.SessionExpiry; {
+	switch {
 	case c.version == packet.V5:
 		expiry, _ := p.Properties.Int(packet.SessionExpiry)
-		return expiry
+		return chosenExpiry(expiry)
 	case p.Connect.CleanStart:
 		return 0
-	case limit > 0:
-		return expirySeconds(limit)
 	}
-	return mqttsession.Never
+	return mqttsession.Imposed
+}
+
+// chosenExpiry returns the session's expiry for the interval that an MQTT 5 client has sent.
+func chosenExpiry(seconds uint32) uint32 {
+	if seconds == mqttsession.Imposed {
+		return mqttsession.Never
+	}
+	return seconds
 }
 
 func expirySeconds(d time.Duration) uint32 {

@@ -120,12 +120,14 @@ func (c *conn) sendLive(in *broker.Delivery, l *live, d *delivery) (ok bool) {
 	return ok && in.Send(l.head)
 }
 
-// passOn gives the shared messages that a closed connection has not acknowledged to other members. Without
-// one, the subscription has ended, unless the group has members at the server that the message came from.
-func (c *conn) passOn(list []delivery) {
+// passOn gives the shared messages that a closed connection has not acknowledged to other members. If none takes
+// one, that is a loss, unless the client itself has ended the group. expelled says that the server has closed the connection.
+func (c *conn) passOn(list []delivery, expelled bool) {
 	for i := range list {
-		if d := &list[i]; !d.expired() && !c.offerToGroup(d) && d.fromLeaf {
-			c.srv.discarded(c.acc.Name(), "the member of a shared subscription has left, and the message cannot return over the link")
+		switch d := &list[i]; {
+		case d.expired() || c.offerToGroup(d):
+		case expelled || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue):
+			c.srv.discarded(c.acc.Name(), "the member of a shared subscription has left, and no other member on this side of a link can get the message")
 		}
 	}
 }

@@ -23,12 +23,14 @@ type node struct {
 	disk *simfs.FS
 	more []broker.User // further users, from the next start or reload
 
-	guests    bool // in place of the user "guest"
-	limits    mqttsession.Limits
-	logins    *broker.MQTTLogins
-	admit     func(context.Context, *broker.Login) (*broker.Admission, error)
-	holdWills chan struct{}
-	losses    chan mqtt.Drop
+	guests     bool // in place of the user "guest"
+	limits     mqttsession.Limits
+	maxSubs    int
+	maxPending int64
+	logins     *broker.MQTTLogins
+	admit      func(context.Context, *broker.Login) (*broker.Admission, error)
+	holdWills  chan struct{}
+	losses     chan mqtt.Drop
 
 	broker *broker.Server
 	engine *jetstream.Engine
@@ -57,6 +59,7 @@ func (n *node) options() broker.Options {
 	}
 	return broker.Options{
 		NoListen: true, JetStream: true, NoAuthUser: noAuth, Guests: n.guests, MQTTLogins: n.logins, Admit: n.admit,
+		MaxSubs: n.maxSubs, MaxPending: n.maxPending,
 		Users: append([]broker.User{
 			{Name: "guest", Password: "guest", Permissions: &broker.Permissions{Publish: deny, Subscribe: deny}},
 			{Name: "admin", Password: "admin"},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 )
 
@@ -31,6 +32,7 @@ type outbox struct {
 	resend      *time.Timer // set while messages in flight may need a resend
 	changed     signal      // the window has room, or fewer messages wait
 	closed      bool
+	borrows     bool // see Options.Lent
 }
 
 // waiter is a live message that waits for the window, or behind retained messages.
@@ -43,6 +45,7 @@ type waiter struct {
 // flight is a message at QoS 1 or 2 that the client has not fully acknowledged.
 type flight struct {
 	awaits packet.Type // PUBACK, PUBREC or PUBCOMP
+	live   bool        // the message is no retained one, and the client has not confirmed it
 	// The other fields serve resends and shared subscriptions, at QoS 1.
 	msg      *message
 	queue    string // see delivery
@@ -75,6 +78,7 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 			d.message = l.keep(in)
 		}
 		o.track(&d)
+		o.noteLoan(in, &d)
 		return true
 	case in.Choosy():
 		return false
@@ -90,10 +94,41 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 	}
 	o.waiting = append(o.waiting, waiter{d, now, in.Original()})
 	o.busy.Store(true)
+	o.noteLoan(in, &d)
 	if o.bytes += d.size(); o.bytes > slowFrom && now.Sub(o.moved) < stuckAfter {
 		in.HoldBack(o)
 	}
 	return true
+}
+
+// noteLoan is called for each live message that the client takes. The caller holds o.mu.
+func (o *outbox) noteLoan(in *broker.Delivery, d *delivery) {
+	if d.queue == "" || o.borrows {
+		return
+	}
+	if _, passed := mqttsession.Passed(in.Header); passed {
+		o.setBorrows(true)
+	}
+}
+
+// setBorrows reports a change to [Options.Lent]. The caller holds o.mu.
+func (o *outbox) setBorrows(borrows bool) {
+	report, was := o.c.opts.Lent, o.borrows
+	o.borrows = borrows
+	switch {
+	case report == nil || borrows == was:
+	case borrows:
+		report(1)
+	default:
+		report(-1)
+	}
+}
+
+// endLoans is called when the closed connection has passed its shared messages on.
+func (o *outbox) endLoans() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.setBorrows(false)
 }
 
 // takes reports whether the window has room for d. The caller holds o.mu.
@@ -120,7 +155,7 @@ func (o *outbox) track(d *delivery) {
 	if d.qos == 0 {
 		return
 	}
-	f := flight{awaits: packet.Puback}
+	f := flight{awaits: packet.Puback, live: !d.fromRetained}
 	if d.qos == 2 {
 		f.awaits = packet.Pubrec
 	}
@@ -158,6 +193,7 @@ func (o *outbox) drain() {
 	if len(o.waiting) == 0 {
 		o.waiting = nil
 		o.busy.Store(o.holds > 0)
+		o.setBorrows(o.borrows && (len(o.flights) > 0 || o.closed))
 	}
 	if o.bytes <= slowFrom/2 || o.holds > 0 {
 		o.changed.raise()
@@ -291,8 +327,9 @@ func (o *outbox) Await(w broker.Wait) {
 func (o *outbox) Full() bool { return false }
 
 // close returns the messages of shared subscriptions that another member must get. The standard forbids
-// that for a message which was sent at QoS 2.
-func (o *outbox) close() (shared []delivery) {
+// that for a message which was sent at QoS 2. own counts the other live messages at QoS 1 and 2 that the
+// client has not acknowledged.
+func (o *outbox) close() (shared []delivery, own int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.resend != nil {
@@ -301,14 +338,18 @@ func (o *outbox) close() (shared []delivery) {
 	for _, id := range o.inOrder() {
 		if f := o.flights[id]; f.queue != "" && f.awaits == packet.Puback {
 			shared = append(shared, delivery{message: f.msg, queue: f.queue, fromLeaf: f.fromLeaf, waited: f.waited + time.Since(f.sent)})
+		} else if f.live {
+			own++
 		}
 	}
 	for _, w := range o.waiting {
 		if w.waited = time.Since(w.since); w.queue != "" {
 			shared = append(shared, w.delivery)
+		} else if w.qos > 0 && !w.expired() {
+			own++
 		}
 	}
 	o.closed, o.waiting, o.bytes, o.flights = true, nil, 0, nil
 	o.changed.raise()
-	return shared
+	return shared, own
 }

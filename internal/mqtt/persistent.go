@@ -12,6 +12,7 @@ import (
 //	persistent_in.go    QoS 2 from the client
 //	persistent_out.go   deliveries from the session's queue
 //	persistent_sub.go   subscriptions and their retained messages
+//	persistent_copies.go  the pace of those messages
 //
 // The session's callbacks may run under the queue's lock. So no code calls the session while it holds
 // a lock that a callback takes.

@@ -24,7 +24,12 @@ type outbound struct {
 	full    bool                    // pump has stopped because the window is full
 	overdue []uint16                // the messages that pump has to send again
 	resend  *time.Timer             // set while packets in flight may need a resend
-	changed signal                  // pump has stopped
+	changed signal                  // pump has stopped, or a copy is sent or acknowledged
+	closed  bool
+
+	// See persistent_copies.go.
+	copies map[uint16]int64 // the sizes of the retained messages in flight
+	unsent int              // pushed messages that pump has yet to send
 }
 
 type storedFlight struct {
@@ -117,7 +122,11 @@ func (o *outbound) send(d *mqttsession.Delivery, u *mqttsession.Update) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch sent := out != nil && o.c.send(out); {
+	sent := out != nil && o.c.send(out)
+	if d.Retained {
+		o.noteCopy(d, sent)
+	}
+	switch {
 	case d.Packet == 0:
 	case d.Step == mqttsession.StepRelease:
 		o.track(d.Packet, packet.Pubcomp)
@@ -143,6 +152,7 @@ func (o *outbound) decline(d *mqttsession.Delivery, u *mqttsession.Update) {
 
 // skip ends a delivery that awaits no acknowledgement. The caller holds o.mu.
 func (o *outbound) skip(d *mqttsession.Delivery, u *mqttsession.Update) {
+	o.releaseCopy(d.Packet)
 	if d.QoS == 2 && d.Dup { // the client may hold the identifier until PUBREL
 		o.track(d.Packet, packet.Pubrel)
 		u.Received = append(u.Received, d.Packet)
@@ -217,6 +227,7 @@ func (o *outbound) onAck(p *packet.Packet, u *mqttsession.Update) error {
 		o.track(p.ID, packet.Pubrel)
 		u.Received = append(u.Received, p.ID)
 	default:
+		o.releaseCopy(p.ID)
 		u.Completed = append(u.Completed, p.ID)
 		if delete(o.flights, p.ID); o.full {
 			o.wakeLocked()
@@ -298,5 +309,9 @@ func (o *outbound) close() {
 	defer o.mu.Unlock()
 	if o.resend != nil {
 		o.resend.Stop()
+	}
+	o.closed = true
+	for id := range o.copies {
+		o.releaseCopy(id)
 	}
 }

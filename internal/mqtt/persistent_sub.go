@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"errors"
 	"reflect"
 	"sync"
 
@@ -47,8 +48,7 @@ func (s *stored) resume(list []mqttsession.Subscription) (catchUp []*subscriptio
 		}
 		sub, err := s.c.subscribe(have.Filter, options, have.ID, len(have.Subjects))
 		if err != nil {
-			s.c.srv.warn("stored MQTT subscription removed", "account", s.c.acc.Name(), "mqtt_client", s.c.id, "filter", have.Filter, "reason", err)
-			t.remove(have.Filter, &u)
+			s.keepQueued(have, err, &u)
 			continue
 		}
 		if have.Retained {
@@ -71,6 +71,24 @@ func (s *stored) resume(list []mqttsession.Subscription) (catchUp []*subscriptio
 		s.c.settle()
 	}
 	return catchUp, ok
+}
+
+// keepQueued keeps a stored subscription that a lowered limit excludes from the subject index. Its removal would
+// discard acknowledged messages. The caller holds subs.mu.
+func (s *stored) keepQueued(have mqttsession.Subscription, why error, u *mqttsession.Update) {
+	c := s.c
+	if errors.Is(why, errReserved) {
+		c.srv.warn("stored MQTT subscription removed", "account", c.acc.Name(), "mqtt_client", c.id, "filter", have.Filter, "reason", why)
+		s.subs.remove(have.Filter, u)
+		return
+	}
+	c.srv.warn("stored MQTT subscription exceeds a limit, and gets only messages at QoS 1 and 2; raise the limit, or unsubscribe",
+		"account", c.acc.Name(), "mqtt_client", c.id, "filter", have.Filter, "reason", why)
+	if have.Retained { // the queue would wait for that pass
+		have.Retained, have.Place, have.LiveFrom = false, 0, 0
+		s.subs.byFilter[have.Filter], u.RetainedSent = have, append(u.RetainedSent, have.Filter)
+	}
+	s.permit(have, u)
 }
 
 // updateLater proposes a change of subscriptions, if u has one, and does not wait.
@@ -225,13 +243,7 @@ func (s *stored) sendRetained(sub *subscription) {
 				return false, nil
 			}
 		}
-		if len(push) == 0 {
-			return true, nil
-		}
-		if !s.out.awaitDrained() {
-			return false, nil
-		}
-		return true, c.session.PushRetained(sub.text, push)
+		return s.out.pushCopies(sub, push)
 	})
 	if err != nil {
 		c.Ended(err)

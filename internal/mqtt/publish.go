@@ -3,6 +3,7 @@ package mqtt
 import (
 	"bytes"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
@@ -126,6 +127,9 @@ func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 	}
 	if denied(verdict) && !isBridgeState(m.Subject) {
 		c.srv.dropped(DropDenied, c.refusal(m.Subject, "", verdict.String())...)
+	}
+	if verdict == broker.Delivered && r != nil && !r.StreamsOnly && len(r.Only) == 0 && guard.HasPrefix(m.Subject, guard.LinkPrefix) && !c.acc.HasInterest(string(m.Subject)) {
+		c.srv.discarded(c.acc.Name(), "it answers a request from beyond a link that is down")
 	}
 	if verdict == broker.Delivered && isBirth(m.Subject) && (r == nil || !r.StreamsOnly) {
 		c.publishCertificate(m)

@@ -51,6 +51,9 @@ type Options struct {
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
 	Lost func(cause Drop)
+	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a
+	// shared subscription, and with -1 when it has acknowledged or returned them all. It must not block.
+	Lent func(delta int)
 	// Grants, if set, lets the sessions of absent clients follow their JWTs and auth callouts.
 	Grants Grants
 
@@ -65,7 +68,8 @@ type Server struct {
 	opts     atomic.Pointer[Options]
 	sessions atomic.Pointer[mqttsession.Service]
 	retained atomic.Pointer[RetainedStore]
-	accounts sync.Map // *account by *broker.Account
+	accounts sync.Map     // *account by *broker.Account
+	maxQueue atomic.Int64 // max_queue_store
 	counters counters
 }
 
@@ -74,6 +78,8 @@ type account struct {
 	*broker.Account
 	conns  atomic.Int64           // accepted connections
 	status atomic.Pointer[status] // the latest values of $SYS/broker/
+
+	copyBytes atomic.Int64 // the retained messages in flight to persistent sessions
 
 	withWill sync.Map // the connections that have a will: *conn by client ID
 	unstored sync.Map // the latest held message that the retained messages lack: *wire.Event by subject
@@ -107,6 +113,7 @@ func (s *Server) Reload(o Options) {
 // SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained],
 // and after each reload of the broker.
 func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
+	s.maxQueue.Store(cmp.Or(limits.MaxStore, mqttsession.DefaultMaxStore))
 	o := mqttsession.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
 		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded,

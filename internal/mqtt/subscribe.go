@@ -73,7 +73,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 		existed := c.subs[string(text)] != nil
 		sub, err := c.subscribe(string(text), c.stored.interim(string(text), options), id, 0)
 		if err != nil {
-			if c.subs[string(text)] == nil { // it may have ended
+			if existed && c.subs[string(text)] == nil { // it has ended
 				changes = append(changes, request{text: string(text)})
 			}
 			c.srv.warn("MQTT subscription refused", "account", c.acc.Name(), "mqtt_client", c.id, "filter", string(text), "reason", err)

@@ -31,6 +31,10 @@ type (
 // Never is the expiry interval of a session that does not expire.
 const Never = command.Never
 
+// Imposed is the expiry interval of a session whose client cannot choose one. [Options.ImposedExpiry] applies to it.
+// Older versions take it for 136 years.
+const Imposed = Never - 1
+
 // Errors of a [Service] and its connections. Any other error also means that the queue is
 // unavailable.
 var (
@@ -40,6 +44,7 @@ var (
 	ErrTakenOver   = errors.New("another connection has taken over the client ID")
 	ErrRemoved     = errors.New("an operator has removed the session")
 	ErrNotFound    = errors.New("no session has that client ID")
+	ErrNoRoom      = errors.New("the disk has no room for the copy of a retained message")
 )
 
 // Service decides every CONNECT, persistent or not. It keeps client IDs unique within an account,
@@ -108,7 +113,8 @@ type Conn interface {
 	PassOn(d *Delivery) (bool, error)
 	// PushRetained puts retained messages in flight for the subscription with the given filter,
 	// whose field Retained is set. It returns when Fetch has them. The window does not apply, so the
-	// caller pushes at most MaxPush at a time, and only while its window has room.
+	// caller pushes at most MaxPush at a time, and only while its window has room. After ErrNoRoom the
+	// connection keeps its session, and Fetch may have some of the messages.
 	PushRetained(filter string, page []Retained) error
 	// Close ends the connection. It returns after the attempt to publish a will without delay. Call it
 	// after Client.Ended too.
@@ -218,7 +224,7 @@ type Options struct {
 	// connection from before the service's start never replaces a message that was retained since.
 	Retained func(account string, q RetainedQuery) (RetainedPage, error)
 
-	// ImposedExpiry is the expiry that the server gives the sessions of MQTT 3, or 0. Their clients have not
+	// ImposedExpiry is the present expiry of the sessions with [Imposed], or 0 for none. Their clients have not
 	// agreed to lose their messages by it.
 	ImposedExpiry uint32
 

@@ -59,9 +59,7 @@ func (m *Machine) dropFlight(s *Session) (size uint32) {
 	f.seq, f.loan = DroppedSeq, nil
 	m.release(seq)
 	m.touch(s)
-	if !f.retained { // the stream of retained messages still has that one
-		m.dropped(Drop{Seq: seq, Filter: f.via, Full: true})
-	}
+	m.dropped(Drop{Seq: seq, Filter: f.via, Full: true}) // also for a retained message, because its pass has moved on
 	return m.refs[seq].size
 }
 

@@ -2,6 +2,7 @@ package mqttsession
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 
@@ -35,6 +36,8 @@ type Session struct {
 	shared    []*subscription
 	retaining int // subscriptions with Retained
 	marking   int // subscriptions with options that affect single deliveries
+	// marked indexes the unshared ones of those. It is nil until Mark meets more than maxScanned subscriptions.
+	marked *subject.Index[*subscription]
 }
 
 type subscription struct {
@@ -118,9 +121,47 @@ func (s *Session) count(sub *subscription, delta int) {
 	if sub.Retained {
 		s.retaining += delta
 	}
-	if sub.ID != 0 || sub.NoLocal || sub.RetainAsPublished {
+	if sub.marks() {
 		s.marking += delta
+		s.indexMarked(sub, delta)
 	}
+}
+
+func (sub *subscription) marks() bool { return sub.ID != 0 || sub.NoLocal || sub.RetainAsPublished }
+
+// indexMarked adds a subscription to s.marked (1), or removes it (-1).
+func (s *Session) indexMarked(sub *subscription, delta int) {
+	if s.marked == nil || sub.Group != "" {
+		return
+	}
+	for _, pattern := range sub.Subjects {
+		if delta > 0 {
+			_ = s.marked.Insert(pattern, "", sub) // an invalid subject matches nothing
+		} else {
+			s.marked.Remove(pattern, "", sub)
+		}
+	}
+}
+
+// maxScanned is the number of subscriptions up to which a scan is cheaper than an index for each session.
+const maxScanned = 32
+
+// candidates returns at least the subscriptions that mark a delivery on subj.
+func (s *Session) candidates(subj string) iter.Seq[*subscription] {
+	if len(s.subs) <= maxScanned {
+		return maps.Values(s.subs)
+	}
+	if s.marked == nil {
+		s.marked = new(subject.Index[*subscription])
+		for _, sub := range s.subs {
+			if sub.marks() {
+				s.indexMarked(sub, 1)
+			}
+		}
+	}
+	var r subject.Result[*subscription]
+	s.marked.Match(subj, &r)
+	return slices.Values(r.Plain)
 }
 
 func (s *Session) setConnected(connected bool) {
@@ -224,7 +265,11 @@ func (s *Session) Mark(d *Delivery, via string) {
 		return
 	}
 	own, wanted := publishedBy(d.Header, s.ClientID), false
-	for _, sub := range s.subs {
+	subs := maps.Values(s.subs) // any of them may want the client's own message
+	if !own {
+		subs = s.candidates(d.Subject)
+	}
+	for sub := range subs {
 		if sub.Group == "" && (!own || !sub.NoLocal) && matchesAny(sub.Subjects, d.Subject) {
 			mark(sub)
 			wanted = wanted || sub.QoS > 0

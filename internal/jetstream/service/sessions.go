@@ -175,7 +175,7 @@ func (q *Sessions) List() []mqttsession.Info {
 			continue
 		}
 		info := q.m.Info(s)
-		if end, ok := sessionEnd(s); ok {
+		if end, ok := q.sessionEnd(s); ok {
 			info.ExpiresIn = time.Duration(max(end-now, 1))
 		}
 		list = append(list, info)

@@ -155,9 +155,12 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	}
 	now := q.now()
 	if s != nil {
-		end, ends := sessionEnd(s)
+		end, ends := q.sessionEnd(s)
 		old.epoch, old.will, old.willEpoch = s.Epoch, s.Will, s.Epoch
 		old.resumed = stored && !req.Clean && s.Expiry > 0 && (!ends || end > now)
+		if stored && ends && end <= now { // its timer has not run yet
+			q.countExpired(s)
+		}
 	}
 	if c != nil {
 		old.epoch, old.will, old.willEpoch = cmp.Or(c.epoch, old.epoch), c.will, 0

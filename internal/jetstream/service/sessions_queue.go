@@ -1,6 +1,7 @@
 package service
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -196,7 +197,11 @@ func (c *sessionConn) PushRetained(filter string, page []mqttsession.Retained) e
 		if refused := q.intake.admit(); refused != nil {
 			return unavailable(refused)
 		}
-		if err := q.env.Order.Propose(q.r.Group, nil, record.AppendTo(nil)); err != nil {
+		switch err := q.env.Order.Propose(q.r.Group, nil, record.AppendTo(nil)); {
+		case err == nil:
+		case errors.Is(logRefusal(err), api.ErrInsufficientResources):
+			return mqttsession.ErrNoRoom
+		default:
 			return unavailable(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -17,8 +18,20 @@ const (
 )
 
 // sessionEnd returns when a session ends, on the age clock. It reports false if no end is set.
-func sessionEnd(s *mqttsession.Session) (int64, bool) {
-	return s.ClosedAt + int64(s.Expiry)*int64(time.Second), !s.Connected && s.Expiry != mqttsession.Never
+func (q *Sessions) sessionEnd(s *mqttsession.Session) (int64, bool) {
+	expiry := s.Expiry
+	if expiry == mqttsession.Imposed {
+		expiry = cmp.Or(q.options().ImposedExpiry, mqttsession.Never)
+	}
+	return s.ClosedAt + int64(expiry)*int64(time.Second), !s.Connected && expiry != mqttsession.Never
+}
+
+// countExpired counts the messages of an expired session as losses, unless its client has chosen the expiry. Older
+// versions stored the imposed interval itself. The caller holds the lock.
+func (q *Sessions) countExpired(s *mqttsession.Session) {
+	if s.Expiry == mqttsession.Imposed || s.Expiry != 0 && s.Expiry == q.options().ImposedExpiry {
+		q.discardAll(s.Owed(), "consumer_inactive_threshold has ended its session")
+	}
 }
 
 // willDue returns when the will of a session without a connection is due, on the age clock.
@@ -75,7 +88,7 @@ func (q *Sessions) schedule(id string, pause time.Duration) {
 	if s == nil || q.closed || q.conns[id] != nil || q.env.MQTT.Load() == nil {
 		return
 	}
-	at, ok := sessionEnd(s)
+	at, ok := q.sessionEnd(s)
 	switch {
 	case s.Connected: // the record of the close has failed
 		at, pause = 0, sessionRetry
@@ -137,13 +150,11 @@ func (q *Sessions) due(id string) (*command.SessionClose, *mqttsession.Will) {
 	if s == nil || q.conns[id] != nil {
 		return nil, nil
 	}
-	switch end, ends := sessionEnd(s); {
+	switch end, ends := q.sessionEnd(s); {
 	case s.Connected:
 		return q.lost(s), nil
 	case ends && end <= q.now():
-		if s.Expiry == q.options().ImposedExpiry {
-			q.discardAll(s.Owed(), "consumer_inactive_threshold has ended its session")
-		}
+		q.countExpired(s)
 		return &command.SessionClose{Epoch: s.Epoch, DropWill: true}, s.Will
 	case s.Will != nil && (willDue(s) <= q.now() || q.start.superseded(s.Epoch)):
 		return &command.SessionClose{Epoch: s.Epoch, At: s.ClosedAt, Expiry: s.Expiry, DropWill: true}, s.Will
