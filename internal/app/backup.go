@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -36,6 +37,11 @@ func (n *Node) sendImage(w io.Writer, damaged bool) error {
 	if offline := n.Engine.OfflineStreams(); len(offline) > 0 {
 		if store.Damaged = true; !damaged {
 			return fmt.Errorf("%w: stream %q is out of service: %s; repair it, or copy the store as it is with --damaged", storagetool.ErrDamaged, offline[0].Name, offline[0].Reason)
+		}
+	}
+	if link := n.link.Load(); link != nil && link.BeforeBackup != nil {
+		if err := link.BeforeBackup(context.Background()); err != nil {
+			n.Log.Warn("a backup lacks the link's latest state, so its restore may replace newer retained messages at the hub; repeat the backup", "error", err)
 		}
 	}
 	if n.cluster != nil {

@@ -94,6 +94,8 @@ type Link struct {
 	// Flush waits until the link has sent the messages that were published so far. With it, a stop
 	// publishes the wills of connected clients before the link closes.
 	Flush func(context.Context)
+	// BeforeBackup writes the state that the link saves lazily, and that a restore needs.
+	BeforeBackup func(context.Context) error
 
 	// Probe checks whether a link could start with next, before a reload closes this one.
 	Probe func(next *config.Config) error

@@ -10,6 +10,31 @@ import (
 
 // This file lets a link keep retained messages current, and count the messages that an absent peer misses.
 
+// Headers that record where a message has come from.
+const (
+	// HeaderFromHub marks a retained message that has come from the edge's hub. Only the stored copy has it, so
+	// the origin is as durable as the value.
+	HeaderFromHub = "Nmqtt-From-Hub"
+	// HeaderUntrusted marks a message whose edge may not publish to its Response Topic. Only the reply subject, which
+	// leads back to that edge, may then be used.
+	HeaderUntrusted = "Nmqtt-Untrusted"
+)
+
+// toRetain returns a message of the leaf as the retained messages keep it.
+func (l *Leaf) toRetain(m *message) *message {
+	stored := *m
+	if l.traits.toHub {
+		stored.hdr = wire.WithHeader(nil, wire.WithoutHeader(nil, m.hdr, HeaderFromHub), HeaderFromHub, "1")
+	}
+	return &stored
+}
+
+// Published reports whether m has come from the leaf.
+func (l *Leaf) Published(m *Msg) bool {
+	r := m.pub.parent.leaves
+	return r != nil && r.from == l
+}
+
 // WatchRetained calls fn for each message on subj that asks to be retained, on any node. The watch is no
 // interest. sent says whether the leaf gets the message. fn must not block, or keep m.
 func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscription, error) {
@@ -71,9 +96,10 @@ func (b *LeafBatch) Retain(m *LeafMsg, reach Reach, done func([]Lack)) Verdict {
 	with.route = func(p *Publisher, msg *message) bool {
 		r := &Receipt{Done: done}
 		if p.acc.srv.wantsRetain(msg.hdr) && subject.ValidLiteral(msg.to) {
-			stored := *msg
+			stored := b.leaf.toRetain(msg)
 			stored.src.receipt = r
-			p.retain(&stored)
+			p.retainHere(stored)
+			p.copyRetained(msg)
 		}
 		r.seal()
 		p.leaves.noStream = reach != ReachStreams

@@ -118,7 +118,7 @@ func (p *Publisher) handleMQTT(l *Leaf, m *message) {
 		return
 	}
 	if p.acc.srv.wantsRetain(m.hdr) && subject.ValidLiteral(m.to) {
-		p.retainHere(m)
+		p.retainHere(l.toRetain(m))
 		if !l.traits.usesMQTTCopies {
 			p.copyRetained(m)
 		}

@@ -156,7 +156,7 @@ func (m *message) readHeader(header []byte) (response []byte) {
 		seen |= 1 << id
 		return seen != was
 	}
-	const qos, retain = 62, 63 // no property has these IDs
+	const untrusted, qos, retain = 61, 62, 63 // no property has these IDs
 	for key, value := range wire.Headers(header) {
 		switch string(key) {
 		case headerPub:
@@ -187,6 +187,8 @@ func (m *message) readHeader(header []byte) (response []byte) {
 			if value = unescape(value); topic.ValidName(value) && first(packet.ResponseTopic) {
 				response = value
 			}
+		case broker.HeaderUntrusted:
+			first(untrusted)
 		case headerProp:
 			name, value, _ := bytes.Cut(value, []byte("="))
 			m.addUser(unescape(name), unescape(value))
@@ -195,6 +197,9 @@ func (m *message) readHeader(header []byte) (response []byte) {
 				m.addUser(key, value)
 			}
 		}
+	}
+	if !first(untrusted) {
+		return nil
 	}
 	return response
 }

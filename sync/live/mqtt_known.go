@@ -19,7 +19,7 @@ import (
 const retainedBucket = "live-retained"
 
 // saveVersionsEvery is the least time between two writes for changed versions. An outdated version costs
-// only an offer. A new topic is saved at once, because its clearing would otherwise not cross.
+// an offer; see also [Edge.SettleRetained]. A new topic is saved at once, because its clearing would otherwise not cross.
 const saveVersionsEvery = 5 * time.Minute
 
 // saveUrgentAfter is how long saveSoon waits for further changes.
@@ -177,6 +177,17 @@ func (k *knownTopics) remove(scope, subject string) bool {
 		k.saveSoon()
 	}
 	return ok
+}
+
+// forget is remove for a change that must be saved soon.
+func (k *knownTopics) forget(scope, subject string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if _, ok := k.scopes[scope][subject]; ok {
+		delete(k.scopes[scope], subject)
+		k.touch(scope, subject, true)
+		k.saveSoon()
+	}
 }
 
 // take empties a scope, and returns its topics.

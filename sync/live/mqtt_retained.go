@@ -183,6 +183,28 @@ func (r *retainedSync) flush(ctx context.Context) {
 	}
 }
 
+// verifyNow ends the wait of the values that have crossed live.
+func (r *retainedSync) verifyNow() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range r.flows {
+		for topic, c := range f.changed {
+			c.due = time.Now()
+			f.changed[topic] = c
+		}
+	}
+}
+
+// SettleRetained records which retained values the hub has. Call it before a backup: after a restore, the others
+// pass for new ones, and replace what the hub has got since.
+func (e *Edge) SettleRetained(ctx context.Context) error {
+	if l := e.Link(); l != nil && l.mqtt.retained != nil && !l.Away() {
+		l.mqtt.retained.verifyNow()
+		l.mqtt.retained.flush(ctx)
+	}
+	return e.known.save(true)
+}
+
 // flushRetained limits the wait of flush, because exports may keep the line busy.
 const flushRetained = 2 * time.Second
 
@@ -307,15 +329,25 @@ func (r *retainedSync) each(subjects []string, fn func(m *mqttsession.RetainedMe
 	return nil
 }
 
-// hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way, and the headers
-// that are not stored.
+// isFromHub reports whether an edge's value has come down. Such a value never goes up again.
+func (r *retainedSync) isFromHub(m *mqttsession.RetainedMessage) bool {
+	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
+	return marked && r.known != nil
+}
+
+// hashOf identifies a value at both ends. It leaves out the expiry, which shrinks on the way, the marks of its
+// origin, and the headers that are not stored.
 func hashOf(m *mqttsession.Message) uint64 {
 	if len(m.Data) == 0 {
 		return cleared
 	}
 	h := sha256.New()
 	h.Write(wire.WithoutHeaders(nil, m.Header, func(key []byte) bool {
-		return string(key) == mqttsession.HeaderExpiry || bytes.HasPrefix(key, []byte("Nats-"))
+		switch string(key) {
+		case mqttsession.HeaderExpiry, broker.HeaderFromHub, broker.HeaderUntrusted:
+			return true
+		}
+		return bytes.HasPrefix(key, []byte("Nats-"))
 	}))
 	h.Write(m.Data)
 	return binary.BigEndian.Uint64(h.Sum(nil)) | 1

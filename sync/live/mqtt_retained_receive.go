@@ -248,14 +248,34 @@ func (r *retainedSync) awaitLive(f *retainedFlow, n uint64) bool {
 }
 
 // isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not
-// replace a later local one, and the hub clears only topics that came from there.
+// replace a later local one, and the hub clears only topics that have crossed.
 func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version, hash uint64) bool {
 	c, ok := r.known.get(f.scope, topic)
+	sent, waits := r.goesUp(f, topic)
 	if hash == cleared {
-		return ok
+		return ok || sent && mode == modeNew
+	}
+	if waits && mode == modeAgain { // the hub may be offering the edge's previous value
+		return false
 	}
 	crossed := c.version == version || c.version == unverified && c.hash == hash
 	return mode == modeNew || !crossed || !r.isOverridden(topic, c)
+}
+
+// goesUp reports whether a topic of the edge's flow down also has an entry up. known says that the edge has had a
+// value of its own for it, and waits that the hub has yet to get the latest change.
+func (r *retainedSync) goesUp(down *retainedFlow, topic string) (known, waits bool) {
+	r.mu.Lock()
+	var scope string
+	for _, f := range r.flows {
+		if f.outbound && f.Prefix == down.Prefix && f.covers(topic) {
+			c, changed := f.changed[topic]
+			scope, waits = f.scope, waits || changed && !c.live
+		}
+	}
+	r.mu.Unlock()
+	_, known = r.known.get(scope, topic)
+	return known, waits
 }
 
 // isOverridden reports whether a client may have changed a value that came down. No watch sees a mapped topic.

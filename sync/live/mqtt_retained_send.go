@@ -43,9 +43,8 @@ type change struct {
 func (r *retainedSync) step() (next time.Time, err error) {
 	rescan, widened := r.rescan.Swap(false), r.rightsWidened()
 	r.retry = nil
-	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
-		f := r.flows[channel]
-		f.rescan = f.rescan || rescan && f.outbound || widened
+	for _, f := range r.inOrder() {
+		f.rescan = f.rescan || rescan || widened
 		var later time.Time
 		if !f.isPaused() {
 			later, err = r.stepFlow(f)
@@ -79,6 +78,20 @@ func (r *retainedSync) rightsWidened() bool {
 	}
 	return before != now && (lacks(now.Publish.Deny, before.Publish.Deny) || lacks(now.Subscribe.Deny, before.Subscribe.Deny) ||
 		lacks(before.Subscribe.Allow, now.Subscribe.Allow))
+}
+
+// inOrder returns the flows, the outbound ones first. A topic may have an entry in each direction. The hub must
+// have the edge's changes before a digest makes it offer its own, older values.
+func (r *retainedSync) inOrder() []*retainedFlow {
+	var outbound, inbound []*retainedFlow
+	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
+		if f := r.flows[channel]; f.outbound {
+			outbound = append(outbound, f)
+		} else {
+			inbound = append(inbound, f)
+		}
+	}
+	return append(outbound, inbound...)
 }
 
 // stepFlow is step for one entry.
@@ -274,6 +287,12 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	if !ok || !r.maySend(f, topic) {
 		return
 	}
+	if r.l.Leaf().Published(m) { // it must not return
+		if r.known != nil && len(m.Data) == 0 { // or the next scan would take the clearing for the edge's own
+			r.known.forget(f.scope, topic)
+		}
+		return
+	}
 	// A value that expires before its offer must still remove the one that it has replaced.
 	c := change{due: time.Now().Add(offerAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
@@ -362,10 +381,13 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	if !r.l.awaitQueued() {
 		return context.Cause(r.l.s.Context())
 	}
-	type value struct{ hash, version uint64 }
+	type value struct {
+		hash, version uint64
+		fromHub       bool
+	}
 	have := map[string]value{}
 	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
-		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m)}
+		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m)}
 		return nil
 	}); err != nil {
 		return err
@@ -398,6 +420,10 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		}
 		if r.isOwed(f, topic, v.hash) {
 			mode = modeMissed
+		}
+		if v.fromHub {
+			settle(topic, cleared, 0)
+			continue
 		}
 		stamp := v.version
 		if r.known != nil {
@@ -500,7 +526,13 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 		return flush()
 	}
 	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqttsession.RetainedMessage) error {
-		return add(m.Subject[len(f.prefix):], versionOf(m), remainingHeader(m), m.Data)
+		topic := m.Subject[len(f.prefix):]
+		if r.isFromHub(m) { // it has come since the offer
+			delete(wanted, topic)
+			settle(topic, cleared, 0)
+			return nil
+		}
+		return add(topic, versionOf(m), remainingHeader(m), m.Data)
 	}); err != nil {
 		return err
 	}

@@ -34,6 +34,8 @@ const delay = 20 * time.Millisecond
 // rig is a hub and its edges, with real brokers and the default timeouts, on a simulated clock and
 // network.
 type rig struct {
+	mqttLosses atomic.Int64 // of the MQTT servers, not of the link
+
 	t       *testing.T
 	net     *simcarrier.Network
 	routes  *simnet.Network
@@ -120,7 +122,7 @@ func (r *rig) newBroker(o broker.Options) *broker.Server {
 		r.t.Cleanup(func() { r.must(engine.Close()) })
 		r.engine = engine
 		if r.mqtt {
-			server := mqtt.New(b, mqtt.Options{})
+			server := mqtt.New(b, mqtt.Options{Lost: func(mqtt.Drop) { r.mqttLosses.Add(1) }})
 			server.UseRetained(engine)
 			server.UseSessions(engine.ServeSessions(server.SessionOptions(mqttsession.Limits{})))
 		}

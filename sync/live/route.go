@@ -202,6 +202,7 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 	if len(m.Data) == 0 {
 		m.Header = l.confineStalled(m.Header)
 	}
+	m.Header = l.confineResponse(m.Header)
 	if len(f.Reply) == 0 {
 		return t, refused
 	}

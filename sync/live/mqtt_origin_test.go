@@ -1,0 +1,125 @@
+package live
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+)
+
+// inBothDirections runs a test on a link with an entry for t.> in each direction. Each end is the sender once.
+func inBothDirections(t *testing.T, test func(w *way)) {
+	for _, sender := range []string{"edge", "hub"} {
+		t.Run(sender, func(t *testing.T) {
+			simulate(t, func(_ *testing.T, r *rig) {
+				r.mqtt = true
+				r.rights.Store(permit("t.>", "t.>"))
+				w := &way{rig: r, to: r.single().broker}
+				w.edge = r.edge("s1", plan.Live{Down: "t.>"}, plan.Live{Up: "t.>"})
+				from := w.edge.broker
+				if sender == "hub" {
+					from, w.to = w.to, from
+				}
+				w.sender, w.local = r.dial(from, packet.V5, mqtttest.Connect{}), r.dial(w.to, packet.V5, mqtttest.Connect{})
+				test(w)
+			})
+		})
+	}
+}
+
+func TestRetainedCopyDoesNotReturn(t *testing.T) {
+	inBothDirections(t, func(w *way) {
+		for i := range 30 {
+			retain(w.sender, "t/"+strconv.Itoa(i)+"=old")
+		}
+		for i := range 30 {
+			time.Sleep(offerAfter / 10)
+			retain(w.sender, "t/"+strconv.Itoa(i)+"=")
+		}
+		time.Sleep(2 * verifyAfter)
+		w.has("afterwards", "")
+	})
+}
+
+func TestRetainedCopyDoesNotUndoChangesOfAnOutage(t *testing.T) {
+	inBothDirections(t, func(w *way) {
+		w.subscriber("t/live")
+		retain(w.sender, "t/live=1", "t/a=1", "t/b=1")
+		time.Sleep(offerAfter / 2)
+		w.outage(w.edge, func() { retain(w.sender, "t/live=", "t/a=2") })
+		w.has("after the first outage", "t/a=2 t/b=1")
+		w.outage(w.edge, func() { retain(w.sender, "t/a=3", "t/b=") })
+		w.has("after the second", "t/a=3")
+	})
+}
+
+func TestEitherEndChangesATopicWithTwoEntries(t *testing.T) {
+	inBothDirections(t, func(w *way) {
+		retain(w.sender, "t/a=1", "t/b=1")
+		w.has("at first", "t/a=1 t/b=1")
+		retain(w.local, "t/a=2", "t/b=")
+		time.Sleep(time.Minute)
+		w.outage(w.edge, func() {})
+		w.equal("at the hub", w.state(w.nodes[0].broker, "t/#"), "t/a=2")
+		w.equal("at the edge", w.state(w.edge.broker, "t/#"), "t/a=2")
+	})
+}
+
+func TestSettleRetainedRecordsLiveValues(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", ""))
+		r.dial(r.single().broker, packet.V5, mqtttest.Connect{}).Subscribe("t/#", 0)
+		e := r.edge("s1", plan.Live{Up: "t.>"})
+		retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "t/a=1")
+		r.must(e.live.SettleRetained(t.Context()))
+		l := e.live.Link()
+		c, _ := e.live.known.get(l.mqtt.retained.flow(l.table().outbound[0].channel).scope, "t.a")
+		r.equal("whether the version is known", c.version != unverified, true)
+	})
+}
+
+func TestRetainedResponseTopicNeedsTheEdgesRight(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", ""))
+		hub := r.single().broker
+		device := r.dial(r.edge("s1", plan.Live{Up: "t.>"}).broker, packet.V5, mqtttest.Connect{})
+		for response, want := range map[string]string{"t/answer": "t/answer", "other/open": ""} {
+			device.Publish(mqtttest.Message{Topic: "t/ask", Payload: "x", QoS: 1, Retain: true, Properties: mqtttest.Text(packet.ResponseTopic, response)})
+			time.Sleep(3 * offerAfter)
+			service := r.dial(hub, packet.V5, mqtttest.Connect{})
+			service.Subscribe("t/ask", 0)
+			got, _ := service.Receive().Properties.Bytes(packet.ResponseTopic)
+			r.equal("the Response Topic", string(got), want)
+			service.Disconnect()
+		}
+	})
+}
+
+func TestMessagesThatCannotCrossAreLosses(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", "t.>"))
+		hub := r.single().broker
+		e := r.edge("s1", plan.Live{Up: "t.>"})
+		member := r.dial(e.broker, packet.V5, mqtttest.Connect{})
+		member.Subscribe("$share/g/t/job", 1)
+		r.dial(hub, packet.V5, mqtttest.Connect{}).Subscribe("$share/g/t/job", 1)
+		settle()
+		device := r.dial(e.broker, packet.V5, mqtttest.Connect{})
+		device.Publish(mqtttest.Message{Topic: "t/job", QoS: 1})
+		member.Disconnect()
+		settle()
+		r.equal("losses after the member has left", r.mqttLosses.Load(), 1)
+
+		answer := mqtttest.Message{Topic: strings.ReplaceAll(e.live.Link().replyPrefix, ".", "/") + strings.Repeat("A", broker.LinkTagLen) + "/re", QoS: 1}
+		r.outage(e, func() { device.Publish(answer) })
+		r.equal("losses after an answer", r.mqttLosses.Load(), 2)
+	})
+}
