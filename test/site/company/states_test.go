@@ -230,7 +230,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 					return nil, leaked("%s retains %v", at.Name, got)
 				}
 			case want == nil && s.metFullDisk(got):
-			case want == nil && s.willMetFullDisk(got):
+			case want == nil && s.willMayBeUnstored(got):
 				lost = append(lost, loss{got, s.c.place(origin)})
 			case got == nil && s.forgotPurge(want):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
@@ -248,10 +248,12 @@ func (s *states) metFullDisk(m *message) bool {
 	})
 }
 
-// willMetFullDisk is [states.metFullDisk] for a will.
-func (s *states) willMetFullDisk(m *message) bool {
+// willMayBeUnstored is [states.metFullDisk] for a will, whose one attempt may also meet a cluster without a leader.
+func (s *states) willMayBeUnstored(m *message) bool {
 	return slices.ContainsFunc(s.wills, func(w deviceWill) bool {
-		return w.message == m && s.c.during(w.conn.ended, w.conn.ended.Add(spread), s.c.place(w.from), diskFull)
+		nodes, ended := s.c.place(w.from), w.conn.ended
+		return w.message == m && (s.c.during(ended, ended.Add(spread), nodes, diskFull) ||
+			len(nodes) > 1 && s.c.troubled(ended.Add(-recovery), ended.Add(recovery), nodes...))
 	})
 }
 
