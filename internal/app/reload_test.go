@@ -51,6 +51,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 			c.Auth.Callout = &config.Callout{}
 			c.LeafNodes = config.LeafNodes{Port: 1, TLS: &config.TLS{}}
 			c.MQTT = &config.MQTT{ClientPort: config.ClientPort{TLS: &config.TLS{}}, Logins: config.MQTTLogins{ACL: &mosquitto.ACL{}}}
+			c.MQTT.Logins.Permissions = &config.Permissions{Responses: &config.Responses{}}
 			c.WebSocket = &config.WebSocket{ClientPort: config.ClientPort{TLS: &config.TLS{}}}
 			c.Operator = &config.Operator{Resolver: &config.Resolver{}, TLS: &config.TLS{}}
 			return c
