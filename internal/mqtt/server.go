@@ -89,6 +89,7 @@ type account struct {
 // [Server.UseSessions] has been called.
 func New(b *broker.Server, opts Options) *Server {
 	s := &Server{broker: b, started: time.Now(), log: cmp.Or(opts.Log, slog.New(slog.DiscardHandler))}
+	s.maxQueue.Store(mqttsession.DefaultMaxStore)
 	s.Reload(opts)
 	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld})
 	return s
