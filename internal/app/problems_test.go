@@ -17,6 +17,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/testkit/testwait"
 )
 
 // wantTrouble checks that the list has one problem with this text, or none if the text is empty.
@@ -53,6 +54,8 @@ func TestCheckFailsWhileClientsAreRefused(t *testing.T) {
 func TestMissingStoreIsUnhealthy(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	n, _, _ := startNode(t, fmt.Sprintf("listen: \"127.0.0.1:-1\"\njetstream { store_dir: %q }\n", dir))
+	// The log fails if its directory is away while it allocates.
+	testwait.Until(t, "the log's reserve", func() bool { return n.Engine.Stats().WAL.Spares >= 2 })
 	rename := func(from, to, text string, want int) {
 		t.Helper()
 		if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
