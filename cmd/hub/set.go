@@ -78,11 +78,14 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 	return c
 }
 
-// maxShown is the number of edges whose changes `hub edges set` lists.
+// maxShown is the number of edges whose changes `hub edges set` lists. Of the others it prints only
+// the notes, each text once.
 const maxShown = 3
 
 func writeResults(out io.Writer, results []hub.SetResult) {
 	var edges, invitations int
+	var notes []string
+	noted := map[string][]string{} // the names of the unlisted edges that have each note
 	for _, r := range results {
 		if !r.Changed {
 			continue
@@ -99,7 +102,22 @@ func writeResults(out io.Writer, results []hub.SetResult) {
 			cli.WriteLines(out, "  ", slices.Concat(r.Changes, r.Notes))
 		case n == maxShown+1:
 			fmt.Fprintln(out, "...")
+			fallthrough
+		default:
+			for _, note := range r.Notes {
+				if noted[note] == nil {
+					notes = append(notes, note)
+				}
+				noted[note] = append(noted[note], r.Name)
+			}
 		}
+	}
+	for _, note := range notes {
+		names := noted[note]
+		if len(names) > 1 {
+			names[0] += fmt.Sprintf(" and %d more", len(names)-1)
+		}
+		cli.WriteLines(out, "", []string{names[0] + ": " + note})
 	}
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
 }
