@@ -204,6 +204,9 @@ func (e *Edit) add(r, given *Rights) {
 		} else if former, ok := retargeted(before, given.Exports, &named); ok {
 			x = former
 			x.Subjects = nil
+			if !takesWhole(given.Exports, former) { // these subjects may be just those that a rule must not reduce
+				x.Reduce = ""
+			}
 		}
 		replaced := func(s string) bool {
 			return slices.ContainsFunc(named.Subjects, func(n string) bool { return subject.Overlaps(n, s) })
@@ -237,6 +240,15 @@ func retargeted(before, given []plan.Export, named *plan.Export) (former plan.Ex
 		return !slices.ContainsFunc(given, func(g plan.Export) bool { return subject.AnyOverlap([]string{s}, g.Subjects) })
 	}
 	return donors[0], !slices.ContainsFunc(donors[0].Subjects, stays)
+}
+
+// takesWhole reports whether the exports take every subject of x without narrowing it.
+func takesWhole(exports []plan.Export, x plan.Export) bool {
+	return !slices.ContainsFunc(x.Subjects, func(s string) bool {
+		return !slices.ContainsFunc(exports, func(y plan.Export) bool {
+			return slices.ContainsFunc(y.Subjects, func(wider string) bool { return subject.Subset(s, wider) })
+		})
+	})
 }
 
 // dropSubjects removes from the exports the subjects for which unwanted returns true. It also removes

@@ -119,6 +119,16 @@ func TestOptionKeepsFilter(t *testing.T) {
 	}
 }
 
+func TestRuleMovesOnlyWithAllSubjects(t *testing.T) {
+	r := exports("plant.>=TEMPS")
+	r.Exports[0].Reduce = "every=1h"
+	for given, want := range map[string]string{"plant.>=OTHER": "every=1h", "plant.alarm.>=ALARMS": ""} {
+		if next, err := (&Edit{Entries: exports(given)}).Apply("shop", r); err != nil || len(next.Exports) != 1 || next.Exports[0].Reduce != want {
+			t.Errorf("%s: %v, %v", given, next.Exports, err)
+		}
+	}
+}
+
 func TestUnmatched(t *testing.T) {
 	r := exports("pos.>,stock.>=SALES")
 	r.Live, r.Extra.Read = []plan.Live{{Down: "cmd.>", Prefix: "p"}}, []plan.Import{plan.ParseImport("JOBS:jobs.>")}
