@@ -196,6 +196,8 @@ func (d *DB) ForEach(bucket, prefix string, fn func(key string, value []byte) er
 
 // Close releases the file. Later calls fail with storage.ErrClosed.
 func (d *DB) Close() error {
+	d.writing.Lock() // a link that is slow to close may still write
+	defer d.writing.Unlock()
 	if d.stuck.Load() {
 		return nil // bbolt's Close would block for ever; the file is closed when the process exits
 	}

@@ -203,14 +203,19 @@ func goodbye(program string, restarting bool) *frame.Error {
 	return &frame.Error{Code: frame.CodeShutdown, Text: "the " + program + " is shutting down"}
 }
 
+// closeWait bounds all of Close's waits for the hub. A node gives its link 2 s to close, and the states
+// must be stored within those.
+const closeWait = 1500 * time.Millisecond
+
 // Close ends the connection, stores the exports' states and returns.
 func (e *Edge) Close() error {
 	if e.cancel == nil {
 		return nil
 	}
+	deadline := time.Now().Add(closeWait)
 	e.sender.Drain()
 	if !e.restarting.Load() {
-		e.observer.Finish()
+		e.observer.Finish(deadline)
 	}
 	e.cancel()
 	<-e.done

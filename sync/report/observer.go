@@ -142,12 +142,9 @@ func (o *Observer) Run(ctx context.Context) {
 	}
 }
 
-// finishTimeout bounds the wait for the hub to confirm the last report.
-const finishTimeout = time.Second
-
-// Finish sends the exact counts before the edge stops, and waits until the hub has them. If the edge
-// never returns, they are all that the hub knows. No report follows.
-func (o *Observer) Finish() {
+// Finish sends the exact counts before the edge stops, and waits until the hub has them or the deadline
+// passes. If the edge never returns, they are all that the hub knows. No report follows.
+func (o *Observer) Finish(deadline time.Time) {
 	s := o.session.Swap(nil)
 	if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
 		return
@@ -155,7 +152,7 @@ func (o *Observer) Finish() {
 	if !o.send(s, func(rep *reporter) []*document { return rep.final(o.stateFor(s, time.Now(), true)) }) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(session.Prompt(s.Context()), finishTimeout)
+	ctx, cancel := context.WithDeadline(session.Prompt(s.Context()), deadline)
 	defer cancel()
 	_, _ = s.Request(ctx, topicFinish, nil) // the hub reads frames in order, so even an older hub's refusal confirms the report
 }

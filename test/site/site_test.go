@@ -159,3 +159,22 @@ func salesArriveOnce(s *site.Site, hubs []*site.Machine) {
 	}
 	hubs[0].Stop()
 }
+
+// An edge waits for its acknowledgements and for its last report. Both must leave it time to close its link.
+func TestStopOnADeadLine(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "hub")[0]
+		sh := openShop(s, hub, "north", carrier.QUIC)
+		sh.sell(s)
+		time.Sleep(5 * time.Second)
+		s.Must("link", sh.linked())
+		s.Cut(sh.Machine, hub)
+		sh.sell(s)
+		time.Sleep(100 * time.Millisecond)
+		began := time.Now()
+		sh.Stop()
+		if took := time.Since(began); took < time.Second || took >= 2*time.Second {
+			s.T.Errorf("the stop took %v; a link that needs 2 s is abandoned", took)
+		}
+	})
+}
