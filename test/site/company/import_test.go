@@ -61,10 +61,14 @@ func (im *imported) edit(filter string, a args) {
 		}
 		e.MaxBytes, e.Schedule, e.Priority = new(next.MaxBytes), new(next.Schedule), new(must(plan.ParsePriority(a["priority"])))
 	}
+	widens := !next.removed && filter == "" && im.planned().Filter != ""
 	im.editsMu.Lock()
 	im.edits = append(im.edits, next)
 	im.editsMu.Unlock()
 	im.c.editPlan(im.shop, e)
+	if widens { // an edit with options keeps the filter
+		im.c.editPlan(im.shop, devices.Edit{Entries: e.Entries})
+	}
 	im.editsMu.Lock()
 	defer im.editsMu.Unlock()
 	im.edits[len(im.edits)-2].replaced = time.Now()
