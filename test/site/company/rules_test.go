@@ -208,7 +208,7 @@ func (r *rules) check() error {
 			return doubled("no sensor has published reading %+v", id)
 		}
 		switch s := r.series[id.series]; {
-		case !s.passes(id.index):
+		case !s.passes(id.index) && !r.mayForget(s):
 			return leaked("the rule for %s has not withheld reading %+v", s.to, id)
 		case n > 1 && !r.mayRepeat(s, id.index):
 			return doubled("%s counts reading %+v %d times", s.to, id, n)
@@ -228,6 +228,12 @@ func (r *rules) check() error {
 func (r *rules) mayRepeat(s *series, i int) bool {
 	shop := []*machine{s.shop}
 	return s.to == "LEVEL" && r.c.ever(shop, restored) && r.c.during(s.made[i], time.Now(), shop, backedUp)
+}
+
+// mayForget reports whether a rule of changes may have sent an unchanged value, because its shop has
+// joined again (sync/export/README.md, "Rules").
+func (r *rules) mayForget(s *series) bool {
+	return s.to == "LEVEL" && !s.unreadable && r.c.ever([]*machine{s.shop}, revoked)
 }
 
 // tally is a summary in TALLY.
@@ -313,6 +319,7 @@ func (r *rules) checkExport(shop *machine, to string, counted map[readingID]int)
 			case s.unreadable:
 				o.unreadable++
 			case !s.passes(i):
+			case r.mayForget(s) && counted[readingID{s.id, i - 1}]+counted[readingID{s.id, i - 2}] > 0: // within the deadband of a repeated value
 			case to == "TALLY" && !made.After(r.purged[shop]), r.hubMayLack(shop), r.c.during(made, s.acked[i], []*machine{shop}, restored, replaced):
 				o.missing++
 			default:
