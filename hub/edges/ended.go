@@ -19,7 +19,7 @@ func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]
 		switch known, next := b.edges[idOf(last)], online[idOf(last)]; {
 		case next != nil && next.Connected.Equal(last.Connected): // it has ended during the poll
 			continue
-		case next != nil: // the next link reports anew
+		case next != nil: // the edge has reconnected, and sends a new report
 		case known == nil && b.inherited(idOf(last), replaced):
 		case known == nil, !last.Connected.Before(known.edge.Connected) && !endsWith(&known.edge, last):
 			b.entryOf(last).finish(now, last)
