@@ -155,7 +155,8 @@ func TestEdgeStaysSmall(t *testing.T) {
 	}
 	t.Logf("the edge has %d bytes", info.Size())
 	if info.Size() > limit {
-		t.Errorf("the limit is %d; -ldflags=-dumpdep shows why each symbol is linked", limit)
+		t.Errorf("the limit is %d; -ldflags=-dumpdep shows why each symbol is linked, "+
+			"and slices.SortFunc adds 25 KB for each type of struct, where sort.Slice adds none", limit)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"petiole/internal/broker"
@@ -212,7 +213,7 @@ func (n *Node) listSessions(ctx context.Context, account string) ([]admin.Sessio
 			})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b admin.Session) int { return cmp.Compare(b.Queued, a.Queued) })
+	sort.SliceStable(list, func(i, j int) bool { return list[i].Queued > list[j].Queued })
 	return list, errors.Join(errs...)
 }
 

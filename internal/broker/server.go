@@ -15,6 +15,7 @@ import (
 	"net"
 	"runtime"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -642,6 +643,6 @@ func (s *Server) Conns() []ConnInfo {
 	for _, c := range clients {
 		list = append(list, c.describe())
 	}
-	slices.SortFunc(list, func(a, b ConnInfo) int { return cmp.Compare(a.ID, b.ID) })
+	sort.Slice(list, func(i, j int) bool { return list[i].ID < list[j].ID })
 	return list
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"runtime/debug"
 	"slices"
+	"sort"
 	"sync/atomic"
 	"time"
 
@@ -88,7 +89,7 @@ func (ev *evictor) candidates() (open []candidate) {
 			open = append(open, candidate{s, f.UsedAt()})
 		}
 	}
-	slices.SortFunc(open, func(a, b candidate) int { return cmp.Compare(a.usedAt, b.usedAt) })
+	sort.Slice(open, func(i, j int) bool { return open[i].usedAt < open[j].usedAt })
 	return open
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
@@ -233,7 +234,7 @@ func (s *salvage) messages() error {
 		find()
 		s.adopt(lost)
 	}
-	slices.SortFunc(s.extents, func(a, b extent) int { return cmp.Compare(a.first, b.first) })
+	sort.Slice(s.extents, func(i, j int) bool { return s.extents[i].first < s.extents[j].first })
 	return nil
 }
 

@@ -2,11 +2,10 @@ package msgstore
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"math"
-	"slices"
+	"sort"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
@@ -295,7 +294,7 @@ func (s *salvage) deletions() error {
 
 // merge sorts spans and joins those that touch.
 func merge(spans []storage.Span) []storage.Span {
-	slices.SortFunc(spans, func(a, b storage.Span) int { return cmp.Compare(a.First, b.First) })
+	sort.Slice(spans, func(i, j int) bool { return spans[i].First < spans[j].First })
 	out := spans[:0]
 	for _, s := range spans {
 		if n := len(out); n > 0 && (s.First <= out[n-1].Last || s.First == out[n-1].Last+1) {

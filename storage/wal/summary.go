@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"sort"
 
 	"petiole/storage"
 	"petiole/storage/vfs"
@@ -148,7 +149,7 @@ func (l *Log) summary() *SegmentSummary {
 			}
 		}
 	}
-	slices.SortFunc(list, func(a, b known) int { return cmp.Compare(b.used, a.used) })
+	sort.Slice(list, func(i, j int) bool { return list[i].used > list[j].used })
 	if len(list) > summaryGroups {
 		quiet = max(quiet, list[summaryGroups].used+1)
 		list = list[:summaryGroups]
@@ -157,7 +158,7 @@ func (l *Log) summary() *SegmentSummary {
 	for i, k := range list {
 		n.Groups[i] = GroupLast{k.Group, k.Last - later[k.Group]}
 	}
-	slices.SortFunc(n.Groups, func(a, b GroupLast) int { return cmp.Compare(a.Group, b.Group) })
+	sort.Slice(n.Groups, func(i, j int) bool { return n.Groups[i].Group < n.Groups[j].Group })
 	return n
 }
 

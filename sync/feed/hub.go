@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -108,8 +109,9 @@ func (h *Hub) Status() (list []HubStatus) {
 		}
 		e.mu.Unlock()
 	}
-	slices.SortFunc(list, func(a, b HubStatus) int {
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
+	sort.Slice(list, func(i, j int) bool {
+		a, b := &list[i], &list[j]
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream)) < 0
 	})
 	return list
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -395,8 +396,9 @@ func (h *Hub) Links() (list []LinkStatus) {
 			list = append(list, LinkStatus{l.id.EdgeID, l.id.Name, l.id.Account, st})
 		}
 	}
-	slices.SortFunc(list, func(a, b LinkStatus) int {
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.EdgeID, b.EdgeID))
+	sort.Slice(list, func(i, j int) bool {
+		a, b := &list[i], &list[j]
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.EdgeID, b.EdgeID)) < 0
 	})
 	return list
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -100,7 +101,7 @@ func (l *Link) explainStopped(consumers []broker.PushConsumer) (list []StoppedCo
 		}
 		list = append(list, StoppedConsumer{c, display.Readable(fmt.Sprintf("push consumer %s of stream %s is stopped: %s", c.Name, c.Stream, why))})
 	}
-	slices.SortFunc(list, func(a, b StoppedConsumer) int { return cmp.Compare(a.Reason, b.Reason) })
+	sort.Slice(list, func(i, j int) bool { return list[i].Reason < list[j].Reason })
 	return list
 }
 

@@ -2,7 +2,7 @@ package report
 
 import (
 	"context"
-	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -321,6 +321,6 @@ func Errors(ofLink fleet.Error, exports []transfer.ExportStatus) []fleet.Error {
 			add(x.LastErrorTime, x.LastError)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b fleet.Error) int { return b.Time.Compare(a.Time) })
+	sort.SliceStable(list, func(i, j int) bool { return list[i].Time.After(list[j].Time) })
 	return list[:min(len(list), maxErrors)]
 }

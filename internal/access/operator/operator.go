@@ -10,6 +10,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -177,7 +178,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 		}
 		a.mappings = append(a.mappings, m)
 	}
-	slices.SortFunc(a.mappings, func(x, y transform.Mapping) int { return strings.Compare(x.Source, y.Source) })
+	sort.Slice(a.mappings, func(i, j int) bool { return a.mappings[i].Source < a.mappings[j].Source })
 	return a, nil
 }
 

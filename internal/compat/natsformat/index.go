@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/bits"
-	"slices"
+	"sort"
 )
 
 const (
@@ -172,7 +172,7 @@ func (x *index) readEntry() error {
 		}
 		e.deleted = append(e.deleted, p)
 	}
-	slices.SortFunc(e.deleted, func(a, b page) int { return cmp.Compare(a.first, b.first) })
+	sort.Slice(e.deleted, func(i, j int) bool { return e.deleted[i].first < e.deleted[j].first })
 	return nil
 }
 

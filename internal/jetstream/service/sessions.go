@@ -3,8 +3,7 @@ package service
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"sort"
 	"sync/atomic"
 	"time"
 
@@ -181,7 +180,7 @@ func (q *Sessions) List() []mqttsession.Info {
 		list = append(list, info)
 	}
 	q.r.Unlock()
-	slices.SortFunc(list, func(a, b mqttsession.Info) int { return strings.Compare(a.ClientID, b.ClientID) })
+	sort.Slice(list, func(i, j int) bool { return list[i].ClientID < list[j].ClientID })
 	return list
 }
 

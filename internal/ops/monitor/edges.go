@@ -2,7 +2,7 @@ package monitor
 
 import (
 	"cmp"
-	"slices"
+	"sort"
 	"time"
 
 	"petiole/internal/broker"
@@ -89,7 +89,7 @@ func (d *Documents) leafz(account string, text []byte) (any, error) {
 			})
 		}
 	}
-	slices.SortFunc(list, func(a, b leaf) int { return cmp.Compare(a.ID, b.ID) })
+	sort.Slice(list, func(i, j int) bool { return list[i].ID < list[j].ID })
 	return &struct {
 		ID    string    `json:"server_id"`
 		Now   time.Time `json:"now"`

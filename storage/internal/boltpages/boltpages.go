@@ -58,7 +58,7 @@ import (
 	"fmt"
 	"io"
 	"math/bits"
-	"slices"
+	"sort"
 )
 
 const (
@@ -163,12 +163,7 @@ func Open(r io.ReaderAt, size int64) *File {
 	if err1 == nil {
 		f.metas = append(f.metas, m1)
 	}
-	slices.SortFunc(f.metas, func(a, b Meta) int {
-		if a.Txid > b.Txid {
-			return -1
-		}
-		return 1
-	})
+	sort.Slice(f.metas, func(i, j int) bool { return f.metas[i].Txid > f.metas[j].Txid })
 	return f
 }
 
