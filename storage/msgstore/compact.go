@@ -90,12 +90,12 @@ type Waste struct {
 	Worth bool `json:"worth"`
 }
 
-// compacted records the file size and the total message size after the last compaction. Waste uses
+// compacted records the file size and [Waste.Stored] after the last compaction. Waste uses
 // them to correct its estimate of the compacted size, which could otherwise stay too low for this
 // store's data for ever.
 type compacted struct {
-	size int64
-	live int64
+	size   int64
+	stored int64
 }
 
 // Waste estimates whether Compact is worthwhile. It reads no messages.
@@ -185,8 +185,8 @@ func (w *Waste) estimate(st storage.State, last *compacted) {
 		// The pages left behind have the size of one or two messages.
 		w.After += 3 * w.Stored / int64(st.Msgs)
 	}
-	if last != nil && last.live > 0 {
-		w.After = max(w.After, int64(float64(last.size)*min(1, float64(w.Live)/float64(last.live))))
+	if last != nil && last.stored > 0 {
+		w.After = max(w.After, int64(float64(last.size)*min(1, float64(w.Stored)/float64(last.stored))))
 	}
 	w.After = min(w.After, w.File)
 	gain := w.File - w.After
@@ -272,7 +272,9 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	// Record the result, so that later estimates can use it. For the total message size, use the
 	// bytes copied if they exceed the store's current total. They can, because the copy includes
 	// messages whose removal no checkpoint had saved yet.
-	s.compacted.Store(&compacted{size: r.After, live: int64(max(c.bytes, s.State().Bytes))})
+	if now, err := s.Waste(); err == nil {
+		s.compacted.Store(&compacted{size: r.After, stored: ds.stored(max(int64(c.bytes), now.Live), now.Used)})
+	}
 	r.Copied = w.total
 	r.Duration = time.Since(begin)
 	return r, nil

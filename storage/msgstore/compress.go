@@ -101,6 +101,20 @@ type body struct {
 	fillers []int32
 }
 
+// sizeOf returns the storage.Message.Size of entry i.
+func (b *body) sizeOf(i int) uint64 { return standIn.Size() + uint64(b.fillers[i]) }
+
+// sizeWithout returns the total size of all entries but the given ones.
+func (b *body) sizeWithout(entries []int) (size uint64) {
+	for i := range b.fillers {
+		size += b.sizeOf(i)
+	}
+	for _, i := range entries {
+		size -= b.sizeOf(i)
+	}
+	return size
+}
+
 // standIn replaces a message of a damaged body.
 var standIn = storage.Message{Subject: "?"}
 

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -363,5 +364,84 @@ func TestSnapshotAsksForRoomInTheReceiversForm(t *testing.T) {
 	}
 	if size, err := new(receiver).announced([]byte{99}); size != 99 || err != nil {
 		t.Errorf("an older sender's size is %d: %v", size, err)
+	}
+}
+
+// addMixed appends random readings, which are the smaller part of the messages and most of the file,
+// between documents that compress well.
+func addMixed(t *testing.T, s *Store, n int) {
+	t.Helper()
+	random := rand.NewChaCha8([32]byte{})
+	for i := range n {
+		m := storage.Message{Subject: "status", Time: 1, Data: bytes.Repeat([]byte("ok, "), 1750)}
+		if i%9 > 0 {
+			m.Subject, m.Data = "reading", make([]byte, 600)
+			_, _ = random.Read(m.Data)
+		}
+		_, err := s.Append(m)
+		noError(t, err)
+	}
+	checkpoint(t, s, s.Applied()+1)
+}
+
+func TestReclaimingMeasuresCompressedBytes(t *testing.T) {
+	s := openCompressed(t)
+	addMixed(t, s, 900)
+	before := chunkBytes(t, s)
+	_, err := s.Purge("reading", 0, 0)
+	noError(t, err)
+	checkpoint(t, s, s.Applied()+1)
+	if after := chunkBytes(t, s); after > before/10 || s.State().Msgs != 100 {
+		t.Errorf("%d messages take %d of formerly %d bytes", s.State().Msgs, after, before)
+	}
+	checkedOnDisk(t, s)
+}
+
+func TestReclaimingOnAFullDisk(t *testing.T) {
+	s := openFast(t, t.TempDir())
+	addMixed(t, s, 9000)
+	before := chunkBytes(t, s)
+	_, err := s.Purge("reading", 0, 0)
+	noError(t, err)
+	w, err := s.Waste()
+	noError(t, err)
+	s.disk.db.MaxSize = int(w.File)
+	checkpoint(t, s, s.Applied()+1)
+	if after := chunkBytes(t, s); after > before*2/3 {
+		t.Errorf("the chunks take %d of formerly %d bytes", after, before)
+	}
+	checkedOnDisk(t, s)
+}
+
+func TestReplacingAValueUnpacksNothing(t *testing.T) {
+	s := openCompressed(t)
+	for seq := uint64(1); seq <= 4000; seq++ {
+		m := sale(seq)
+		m.Subject = fmt.Sprint("key.", seq%2000)
+		_, err := s.Append(m)
+		noError(t, err)
+	}
+	checkpoint(t, s, 1)
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the decoder is held weakly
+	s.disk.codec.decoder.store(nil)
+	want := s.State().Bytes
+	for seq := uint64(1000); seq < 2000; seq += 7 {
+		m := sale(seq)
+		m.Subject = fmt.Sprint("key.", seq)
+		want -= m.Size()
+		_, err := s.Trim(m.Subject, 0, 1)
+		noError(t, err)
+	}
+	if got, unpacked := s.State().Bytes, s.disk.codec.decoder.load() != nil; got != want || unpacked {
+		t.Errorf("%d bytes are left, want %d; a chunk was unpacked: %v", got, want, unpacked)
+	}
+}
+
+// An earlier compaction must not hide that compression has since freed most of the file.
+func TestWasteAfterCompressionIsTurnedOn(t *testing.T) {
+	w := Waste{File: 38 << 20, Used: 9 << 20, Live: 30 << 20, Stored: 9 << 20}
+	w.estimate(storage.State{Msgs: 3000}, &compacted{size: 38 << 20, stored: 30 << 20})
+	if !w.Worth {
+		t.Errorf("not worth it: %+v", w)
 	}
 }

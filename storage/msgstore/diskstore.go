@@ -459,6 +459,26 @@ func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]mem
 	return dst, through, nil
 }
 
+// Size implements memtable.DiskStore.
+func (ds *diskStore) Size(seq uint64) (size uint64) {
+	_ = ds.view(func(tx *bbolt.Tx) error { // the caller then reads the message, which reports any damage
+		k, v := seekChunk(tx.Bucket(bucketMsgs).Cursor(), seq)
+		ck, err := parseChunk(ds.msgs, k, v)
+		if err != nil {
+			return nil
+		}
+		if i, ok := ck.find(seq); ok && ck.compressed() {
+			size = ck.body.sizeOf(i)
+		} else if ok {
+			if m, err := ck.message(ds.msgs, i); err == nil {
+				size = m.Size()
+			}
+		}
+		return nil
+	})
+	return size
+}
+
 // block is a cursor over one subject's entries in the subject index. Each entry (a block of
 // postings) lists some of the subject's sequences.
 type block struct {

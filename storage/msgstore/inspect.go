@@ -28,6 +28,8 @@ type Info struct {
 	Size  int64
 	Free  int64 // bytes in free pages
 	Ahead int64 // bytes after the last page ever used
+	// Compressed says that the file has had a compressed chunk.
+	Compressed bool
 }
 
 // Inspect reads the counters and sizes of the store in dir, without changing anything.
@@ -65,6 +67,7 @@ func (ds *diskStore) inspect() (Info, error) {
 		if err := ds.identify(tx); err != nil {
 			return err
 		}
+		info.Compressed = hasCompressed(tx)
 		var err error
 		info.Applied, info.State, _, _, err = ds.readState(tx)
 		return err

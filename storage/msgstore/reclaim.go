@@ -149,6 +149,8 @@ type reclaimer struct {
 	ds   *diskStore
 	mem  arena
 	more bool // another transaction is needed to finish reclaiming
+	// limit is how many chunks the next transaction examines. It is below reclaimChunks after a lack of space.
+	limit int
 
 	puts  []entry
 	drops [][]byte
@@ -160,15 +162,24 @@ type entry struct {
 	v   []byte
 }
 
-func (s *Store) reclaimer() *reclaimer { return &reclaimer{ds: s.disk} }
+func (s *Store) reclaimer() *reclaimer { return &reclaimer{ds: s.disk, limit: reclaimChunks} }
 
 // slice reclaims as much space as one transaction allows. It commits the transaction even if there
-// is nothing to reclaim.
+// is nothing to reclaim. A transaction needs new pages for those that it changes. So on a full disk it
+// begins small, and each one makes room for the next.
 func (r *reclaimer) slice() error {
-	r.more = false
-	err := r.ds.update(r.run)
-	r.mem.reset()
-	return err
+	for {
+		r.more = false
+		err := r.ds.update(r.run)
+		r.mem.reset()
+		if err == nil {
+			r.limit = min(2*r.limit, reclaimChunks)
+		}
+		if !isNoSpace(err) || len(r.drops) <= 1 || r.limit == 1 {
+			return err
+		}
+		r.limit = max(r.limit/8, 1)
+	}
 }
 
 func (r *reclaimer) run(tx *bbolt.Tx) error {
@@ -218,7 +229,7 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 		if _, err := r.ds.chunkKey(k); err != nil {
 			return err
 		}
-		if len(r.drops) == reclaimChunks {
+		if len(r.drops) == r.limit {
 			r.more = true
 			return nil
 		}
@@ -250,7 +261,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 	seen := 0
 	var k, v []byte
 	for i, key := range keys {
-		if seen >= reclaimChunks || r.bytes >= reclaimBytes {
+		if seen >= r.limit || r.bytes >= reclaimBytes {
 			left = keys[i:]
 			break
 		}
@@ -273,19 +284,16 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 			continue // leave a damaged chunk unchanged
 		}
 		var idx []int
-		size := 0
 		for i := range ck.n {
 			ok, err := live.exists(ck.seq(i))
 			if err != nil {
 				return nil, err
 			}
 			if ok {
-				r.ds.unpack(&ck)
 				idx = append(idx, i)
-				size += chunkEntry + len(ck.record(i))
 			}
 		}
-		if 2*size >= ck.size() {
+		if !mostlyDeleted(&p.z, &ck, len(v), idx) {
 			flush()
 		} else {
 			r.drops = append(r.drops, append(r.mem.take(8), k...))
@@ -300,6 +308,28 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 	}
 	flush()
 	return left, nil
+}
+
+// mostlyDeleted reports whether the entries live need less than half of a chunk, which takes stored
+// bytes in the file. It then has unpacked them.
+func mostlyDeleted(z *compressor, ck *chunk, stored int, live []int) bool {
+	if len(live) == 0 {
+		return true
+	}
+	if ck.compressed() && 2*ck.body.sizeWithout(live) < uint64(stored) { // not even if the rest did not compress at all
+		return false
+	}
+	z.ds.unpack(ck)
+	rs, size := make([]rawRecord, len(live)), 0
+	for j, i := range live {
+		rs[j] = ck.raw(i)
+		size += chunkEntry + len(rs[j].rec)
+	}
+	if 2*size < ck.size() || !ck.compressed() {
+		return 2*size < ck.size()
+	}
+	v := z.compress(ck.base, rs) // the deleted messages may have compressed much worse than these
+	return v != nil && 2*len(v) < stored
 }
 
 func (r *reclaimer) chunkBase(seq uint64) (uint64, error) { return seq, nil }

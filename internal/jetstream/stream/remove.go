@@ -26,7 +26,7 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 			if !ok || ss.Msgs <= uint64(most) {
 				break
 			}
-			if err := m.remove(ss.First); err != nil {
+			if err := m.removeFirst(msg.Subject, ss.First); err != nil {
 				return err
 			}
 		}
@@ -129,6 +129,19 @@ func (m *Machine) remove(seq uint64) error {
 		m.obs.Purged()
 	default:
 		m.obs.Removed(seq, subject)
+	}
+	return nil
+}
+
+// removeFirst is like remove, for the first message of the subject name. It does not read the message,
+// which could mean unpacking a whole chunk.
+func (m *Machine) removeFirst(name string, seq uint64) error {
+	silent := m.holds.forget(seq) || m.obs == nil
+	if _, err := m.store.Trim(name, 0, 1); err != nil {
+		return fmt.Errorf("removing message %d: %w", seq, err)
+	}
+	if !silent {
+		m.obs.Removed(seq, name)
 	}
 	return nil
 }

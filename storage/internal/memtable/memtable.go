@@ -52,6 +52,8 @@ type DiskStore interface {
 	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)
 	// Metas is like Run, but appends only metadata, and includes damaged messages.
 	Metas(from, to uint64, max int, dst []Meta) (metas []Meta, through uint64, err error)
+	// Size returns the size of a stored message, or 0 if that is unreadable. It unpacks nothing.
+	Size(seq uint64) uint64
 	// Posts appends to dst the sequences of the messages of the subject with that ID (its
 	// postings), starting at from and in ascending order. It returns at least n if there are that
 	// many. The result is complete up to the returned sequence, through, which is End if no more
@@ -296,11 +298,19 @@ func (t *Table) Remove(seq uint64) (uint64, error) {
 	return t.remove(seq)
 }
 
-func (t *Table) remove(seq uint64) (uint64, error) {
+func (t *Table) remove(seq uint64) (uint64, error) { return t.removeOf(nil, seq) }
+
+// removeOf is like remove. s is the message's subject, or nil if the caller does not know it.
+func (t *Table) removeOf(s *subj, seq uint64) (size uint64, err error) {
 	if !t.exists(seq) {
 		return 0, storage.ErrNotFound
 	}
-	s, size, err := t.owner(seq)
+	if s != nil {
+		size = t.sizeOf(seq)
+	}
+	if size == 0 {
+		s, size, err = t.owner(seq)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("remove message %d: %w", seq, err)
 	}
@@ -549,6 +559,23 @@ func (t *Table) timeOf(seq uint64) (int64, error) {
 	return m.Time, err
 }
 
+// sizeOf returns the size of the message at seq, or 0 if that is unreadable.
+func (t *Table) sizeOf(seq uint64) uint64 {
+	if sl := t.slot(seq); sl != nil {
+		return sl.size()
+	}
+	if t.disk == nil {
+		return 0
+	}
+	if seq > max(t.first, t.frontThrough) { // meta would read this message alone
+		return t.disk.Size(seq)
+	}
+	if m, err := t.meta(seq); err == nil && m.Err == nil {
+		return m.Size
+	}
+	return 0
+}
+
 // owner returns the subject and the size of the message at seq. The subject is nil if damage makes
 // it impossible to determine.
 func (t *Table) owner(seq uint64) (*subj, uint64, error) {
@@ -670,14 +697,17 @@ func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
 			return n, err
 		}
 	}
-	if len(part) > 1 {
+	var only *subj
+	if len(part) == 1 {
+		only = part[0]
+	} else {
 		slices.Sort(seqs)
 	}
 	if uint64(len(seqs)) <= keep {
 		return n, nil
 	}
 	for _, q := range seqs[:uint64(len(seqs))-keep] {
-		if _, err := t.remove(q); err != nil {
+		if _, err := t.removeOf(only, q); err != nil {
 			return n, fmt.Errorf("purge: %w", err)
 		}
 		n++

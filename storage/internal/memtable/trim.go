@@ -48,6 +48,9 @@ func (t *Table) trimFront(upto, n uint64) (uint64, error) {
 // message's size takes far longer than removing the message. So if fewer messages remain than are
 // removed, it reads the sizes of the remaining ones instead.
 func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
+	if n == 1 {
+		return t.trimEach(s, upto, n)
+	}
 	seqs := make([]uint64, 0, min(n, s.msgs))
 	next := s.first
 	for next < upto && uint64(len(seqs)) < n {
@@ -84,7 +87,7 @@ func (t *Table) trimEach(s *subj, upto, n uint64) (uint64, error) {
 		if s.msgs == 0 || s.first >= upto {
 			return k, nil
 		}
-		if _, err := t.remove(s.first); err != nil {
+		if _, err := t.removeOf(s, s.first); err != nil {
 			return k, fmt.Errorf("trim: %w", err)
 		}
 	}
@@ -95,13 +98,11 @@ func (t *Table) trimEach(s *subj, upto, n uint64) (uint64, error) {
 // first of them. ok is false if any of them is unreadable.
 func (t *Table) sizeOfLast(s *subj, seq, n uint64) (bytes uint64, ok bool) {
 	for ; n > 0; n-- {
-		if sl := t.slot(seq); sl != nil {
-			bytes += sl.size()
-		} else if m, err := t.meta(seq); err == nil && m.Err == nil && m.Size > 0 {
-			bytes += m.Size
-		} else {
+		size := t.sizeOf(seq)
+		if size == 0 {
 			return 0, false
 		}
+		bytes += size
 		if n > 1 {
 			var err error
 			if seq, err = t.nextOf(s, seq+1); err != nil {
