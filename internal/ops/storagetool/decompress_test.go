@@ -32,6 +32,9 @@ func TestDecompress(t *testing.T) {
 	must(0, e.Close())
 
 	s := open(t, dir)
+	for _, r := range must(s.streams()) { // as after the loss of meta.db
+		must(0, s.unmarkCompressed(r.Group))
+	}
 	if done := must(s.Compact(ctx, CompactOptions{Decompress: true})); len(done) != 1 || done[0].Report == nil || done[0].Report.Messages != perStream {
 		t.Fatalf("decompressed: %+v", done)
 	}

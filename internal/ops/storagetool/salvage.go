@@ -32,7 +32,13 @@ type directory struct {
 	name  string // stream name; empty if the list of streams lacks it
 
 	replica bool // the stream is, or may be, a replica in a cluster
-	plain   bool // the stream is known to have no compressed messages
+	marked  bool // see [catalog.Compressed]
+}
+
+// plain reports whether the stream is known to have no compressed messages. A rebuilt meta.db lacks the marks.
+func (d directory) plain() bool {
+	info, err := msgstore.Inspect(d.path)
+	return !d.marked && err == nil && !info.Compressed
 }
 
 // directories returns the directories of all file streams, or of the named one. It scans the disk,
@@ -45,7 +51,7 @@ func (s *Store) directories(stream string) ([]directory, error) {
 	var out []directory
 	for _, r := range records {
 		if !r.Memory && (stream == "" || r.Name == stream) {
-			out = append(out, directory{s.path(r.Dir), r.Group, r.Name, r.Replicated, !r.Compressed})
+			out = append(out, directory{s.path(r.Dir), r.Group, r.Name, r.Replicated, r.Compressed})
 		}
 	}
 	if stream != "" {
@@ -204,7 +210,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) ([]Compacted, err
 	}
 	dirs = slices.DeleteFunc(dirs, func(d directory) bool {
 		_, err := os.Stat(filepath.Join(d.path, msgstore.FileName))
-		return errors.Is(err, fs.ErrNotExist) || o.Decompress && d.plain
+		return errors.Is(err, fs.ErrNotExist) || o.Decompress && d.plain()
 	})
 	out := []Compacted{}
 	for _, d := range dirs {

@@ -121,6 +121,7 @@ func (s *Store) Stat() (*Stat, error) {
 			info, err := msgstore.Inspect(s.path(r.Dir))
 			switch {
 			case err == nil:
+				ss.Compressed = ss.Compressed || info.Compressed
 				if err := s.statCompaction(&ss, r, info); err != nil {
 					return nil, err
 				}
