@@ -5,10 +5,12 @@ package app
 import (
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
 	"petiole/internal/ops/storagetool"
 )
 
@@ -26,5 +28,46 @@ func TestSessionsOfAnEarlierReleaseResume(t *testing.T) {
 		{"late", "jobs", ""}, {"member", "jobs", "1 2"}, {"away", "cmd/end", "1 2 gone"}, {"busy", "cmd/end", "1 2 gone"},
 	} {
 		wake(t, device(t, n, c.id, "dev", "p"), publisher, c.topic, c.want)
+	}
+}
+
+// Release 3560237 ignored the no_auth_user of WebSocket for MQTT. So its sessions are like those from before the reload.
+func TestWebSocketUserInheritsSessionsOfAnEarlierRelease(t *testing.T) {
+	const users = `
+		no_auth_user: local
+		authorization { users: [{ user: local, password: p }, { user: viewer, password: p, permissions { publish { deny: ">" } } }] }`
+	dir := t.TempDir()
+	n, load, _ := startNode(t, portsConf(dir, "", "")+users)
+	leaveSession(t, n, "page", "", "")
+	leaveSession(t, n, "valve", "", "")
+	next, err := load(portsConf(dir, "no_auth_user: viewer", "") + users)
+	if err == nil {
+		_, err = n.Reload(next)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	publisher := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{})
+	publisher.Publish(mqtttest.Message{Topic: "cmd/1", Payload: "1", QoS: 1})
+	wake(t, device(t, n, "valve", "", ""), publisher, "cmd/end", "1")
+
+	resume := mqtttest.Connect{ClientID: "valve", Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, 3600)}
+	if ack := dialMQTT(t, n, broker.ConnMQTTWS).Connect(resume); ack.Reason != packet.NotAuthorized {
+		t.Errorf("a page asks for a session that its owner has resumed, and gets %v", ack.Reason)
+	}
+	resume.ClientID = "page"
+	page := connectMQTT(t, n, broker.ConnMQTTWS, resume)
+	if got := page.Receive().Payload; got != "1" {
+		t.Errorf("the page got %q", got)
+	}
+	if got := page.Publish(mqtttest.Message{Topic: "cmd/open", QoS: 1}); got != packet.NotAuthorized {
+		t.Errorf("the page publishes, and gets %v", got)
+	}
+
+	next, err = load(portsConf(dir, "no_auth_user: viewer", "") + `
+		no_auth_user: local
+		accounts { A { jetstream: enabled, users: [{ user: local, password: p }] }, B { jetstream: enabled, users: [{ user: viewer, password: p }] } }`)
+	if err != nil || !strings.Contains(fmt.Sprint(next.Warnings), "cannot reach their sessions") {
+		t.Errorf("a user of another account causes no warning: %v", err)
 	}
 }

@@ -147,6 +147,9 @@ func (k *Conn) Login(cred Credentials, rest []byte) bool {
 // Info describes the client.
 func (k *Conn) Info() *ClientInfo { return k.c.info.Load() }
 
+// OverWebSocket reports whether the client uses the port for WebSocket.
+func (k *Conn) OverWebSocket() bool { return k.c.kind == ConnWebSocket }
+
 // Account returns the client's account. Call it only after [Conn.Login].
 func (k *Conn) Account() *Account { return k.c.acc }
 

@@ -102,10 +102,25 @@ func (d *decoder) checkPorts(c *Config, at func(string) value) {
 			d.fail(at(p.block+".no_auth_user"), "there is no user "+show(p.NoAuthUser), "a name from authorization.users or of an account", "")
 		}
 	}
+	if c.MQTT == nil || c.WebSocket == nil || c.MQTT.NoAuthUser != "" {
+		return
+	}
+	top, web := c.user(c.Auth.NoAuthUser), c.user(c.WebSocket.NoAuthUser)
+	if top != nil && web != nil && top.Account != web.Account && len(top.ConnTypes) == 0 {
+		d.warn(at("websocket.no_auth_user"), "also applies to MQTT over WebSocket, whose clients then cannot reach their sessions in the account of "+show(c.Auth.NoAuthUser),
+			"give that user `allowed_connection_types`: with MQTT_WS they stay in its account")
+	}
 }
 
-func (c *Config) hasUser(name string) bool {
-	return slices.ContainsFunc(c.Auth.Users, func(u User) bool { return u.Name == name || u.Nkey == name })
+func (c *Config) hasUser(name string) bool { return c.user(name) != nil }
+
+// user returns the user of that name or nkey, or nil.
+func (c *Config) user(name string) *User {
+	i := slices.IndexFunc(c.Auth.Users, func(u User) bool { return u.Name == name || u.Nkey == name })
+	if i < 0 || name == "" {
+		return nil
+	}
+	return &c.Auth.Users[i]
 }
 
 // needsPassword reports whether no port admits the named user without a password.

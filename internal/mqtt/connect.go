@@ -45,7 +45,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	}
 	c.awaitPredecessor()
 	state, err := c.openSession(&mqttsession.Connect{
-		ClientID: c.id, Owner: owner(c.client.Info()), Clean: fields.CleanStart,
+		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Clean: fields.CleanStart,
 		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will,
 	})
 	if err != nil {

@@ -24,6 +24,9 @@ type Grants interface {
 
 // grant returns what the client's session must keep of its login.
 func (c *conn) grant() mqttsession.Grant {
+	if former, _ := c.srv.replacedUser(); former != "" && former == owner(c.client.Info()) {
+		return byConfiguration // so that no client of WebSocket inherits the session
+	}
 	if c.opts.Grants == nil {
 		return mqttsession.Grant{}
 	}
@@ -36,6 +39,28 @@ func (c *conn) grant() mqttsession.Grant {
 
 // byConfiguration is the grant of a user whom the configuration has admitted, while JWTs or an auth callout admit others.
 var byConfiguration = mqttsession.Grant{Claims: "configuration"}
+
+// replacedUser returns the top-level no_auth_user and that of WebSocket, if the second replaces the first for MQTT
+// over WebSocket. Release 3560237 used the first there, and stored it as the owner of those clients' sessions.
+func (s *Server) replacedUser() (former, present string) {
+	l := logins{Settings: s.broker.Settings()}
+	if l.WebSocket == nil || l.WebSocket.NoAuthUser == "" || l.WebSocket.NoAuthUser == l.NoAuthUser || l.MQTT != nil && l.MQTT.NoAuthUser != "" {
+		return "", ""
+	}
+	if u := l.listed(l.NoAuthUser); u == nil || len(u.ConnTypes) > 0 { // it is still used there, or never was
+		return "", ""
+	}
+	return l.NoAuthUser, l.WebSocket.NoAuthUser
+}
+
+// formerOwner returns [mqttsession.Connect.Former].
+func (c *conn) formerOwner() string {
+	former, present := c.srv.replacedUser()
+	if !c.client.OverWebSocket() || present != owner(c.client.Info()) {
+		return ""
+	}
+	return former
+}
 
 // logins looks users up in one configuration.
 type logins struct {

@@ -63,10 +63,13 @@ type Service interface {
 type Connect struct {
 	ClientID string
 	Owner    string // the user's name or key
-	Clean    bool
-	Expiry   uint32 // seconds for which the session outlives the connection, or Never
-	Window   uint16 // the most messages that may be in flight to the client
-	Will     *Will
+	// Former, if set, is the user as whom older versions admitted this client. The client inherits that user's
+	// session, unless it has a connection or a grant.
+	Former string
+	Clean  bool
+	Expiry uint32 // seconds for which the session outlives the connection, or Never
+	Window uint16 // the most messages that may be in flight to the client
+	Will   *Will
 	// Again registers an open connection with a new leader. It takes over nothing and publishes no
 	// will. Only a connection whose session is not persistent may do this.
 	Again bool
