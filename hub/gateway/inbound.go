@@ -19,6 +19,7 @@ const interestWindow = 32 << 10
 type inbound struct {
 	link
 	inbox *peering.Inbox
+	left  bool // the other node has said that it stops
 }
 
 // admit implements [peering.Admit].
@@ -67,6 +68,9 @@ func (in *inbound) serve() {
 func (in *inbound) discard() {
 	n := in.inbox.Discard()
 	in.discarded("undelivered", n)
+	if routes := in.g.o.Mesh; routes != nil && !in.left && in.g.ctx.Err() == nil {
+		routes.ReportBreak()
+	}
 	in.g.mu.RLock()
 	defer in.g.mu.RUnlock()
 	if r := in.g.remotes[in.hello.Cluster]; r != nil {
@@ -108,6 +112,7 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 		return in.inbox.Directed(content)
 	case peering.TypeBye:
 		in.inbox.Drain()
+		in.left = true
 		return io.EOF
 	}
 	return in.onCommon(t, content)

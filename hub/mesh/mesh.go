@@ -78,6 +78,8 @@ type Options struct {
 	// MQTTInDoubt, if set, is called when the session with a node has broken. It gets the subjects, by account,
 	// of the MQTT messages at QoS 1 and 2 that were sent there since the given time. They may have wildcards.
 	MQTTInDoubt func(node string, since time.Time, subjects map[string][]string)
+	// MQTTMissed, if set, is [petiole/internal/jetstream/mqttsession.Options.RouteBroken].
+	MQTTMissed func(since time.Time)
 
 	// MaxPending is the size in bytes from which the limits of the send queue for one node are
 	// derived, see [peering.Sender]. The default is 64 MiB.
@@ -106,6 +108,8 @@ type Mesh struct {
 	up   atomic.Pointer[map[string]*node] // the nodes that are up, by name; the map is replaced under mu
 	wake chan struct{}                    // wakes the goroutine that runs the method notify
 
+	latest map[string]sessionStart // the last session in which each node was up, by name; belongs to notify
+
 	mu      sync.Mutex
 	closed  bool
 	routes  []Route
@@ -133,7 +137,7 @@ func New(o Options) *Mesh {
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
 		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
-		unrouted: map[string]time.Time{},
+		unrouted: map[string]time.Time{}, latest: map[string]sessionStart{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)
 	o.Broker.AnswerReceipts(m.answerReceipt)

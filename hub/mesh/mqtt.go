@@ -10,7 +10,8 @@ import (
 )
 
 // A route stores nothing, but MQTT has acknowledged the messages at QoS 1 and 2 that it carries. So a session
-// remembers their latest subjects, and reports them if it breaks.
+// remembers their latest subjects, and reports them if it breaks. The receiving end reports the break too, for
+// its subscribers without a persistent session.
 
 const (
 	// mqttMargin is how long before the beginning of a silence a message may still have been under way.
@@ -60,9 +61,10 @@ func (n *node) noteMQTT(m *broker.Forwarded) {
 
 // reportMQTT runs after the session has ended.
 func (n *node) reportMQTT() {
-	if why := n.cause(); why == errStopped || why == errClosed || n.m.o.MQTTInDoubt == nil {
+	if why := n.cause(); why == errStopped || why == errClosed {
 		return
 	}
+	n.m.ReportBreak()
 	since, subjects := n.m.mqttSince(), map[string][]string{}
 	n.mqtt.mu.Lock()
 	for key, at := range n.mqtt.last {
@@ -71,7 +73,30 @@ func (n *node) reportMQTT() {
 		}
 	}
 	n.mqtt.mu.Unlock()
-	if len(subjects) > 0 {
+	if len(subjects) > 0 && n.m.o.MQTTInDoubt != nil {
 		n.m.o.MQTTInDoubt(n.hello.Name, since, subjects)
+	}
+}
+
+// ReportBreak reports that a connection from another server has ended, and may have lost messages.
+func (m *Mesh) ReportBreak() {
+	if m.o.MQTTMissed != nil {
+		m.o.MQTTMissed(m.mqttSince())
+	}
+}
+
+// sessionStart identifies a session by the other node's id, and the time at which it began.
+type sessionStart struct {
+	id string
+	at time.Time
+}
+
+// reportReturn is called when a node comes up. If the same process was up in an earlier session, it has had no route
+// in between. A session that is replaced at once only shows that both nodes have dialled.
+func (m *Mesh) reportReturn(n *node) {
+	last := m.latest[n.hello.Name]
+	m.latest[n.hello.Name] = sessionStart{n.hello.ID, n.since}
+	if last.id == n.hello.ID && n.since.Sub(last.at) > m.o.Timing.Silence && m.o.MQTTMissed != nil {
+		m.o.MQTTMissed(time.Time{})
 	}
 }

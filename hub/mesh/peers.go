@@ -158,6 +158,7 @@ func (m *Mesh) report(e event) {
 		fn(e.peer, e.up)
 	}
 	if e.up {
+		m.reportReturn(n)
 		close(e.during.reported)
 		m.gossip()
 	}

@@ -125,6 +125,13 @@ func (r *Relay) Settle(ctx context.Context, account string, persistent bool) {
 	r.o.SettleGateways(ctx)
 }
 
+// RouteBroken is [mqttsession.Options.RouteBroken].
+func (r *Relay) RouteBroken(since time.Time) {
+	if s := r.serving.Load(); s != nil && s.RouteBroken != nil {
+		s.RouteBroken(since)
+	}
+}
+
 // locateQueue implements [broker.QueueLocator].
 func (r *Relay) locateQueue(account string) (name string, leader broker.ReceiptPeer) {
 	node, exists := r.o.Cluster.Leader(account, api.MQTTQueue)

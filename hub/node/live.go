@@ -23,6 +23,13 @@ func (n *Node) routeBroken(node string, since time.Time, subjects map[string][]s
 	}
 }
 
+// missedMQTT implements [mesh.Options.MQTTMissed].
+func (n *Node) missedMQTT(since time.Time) {
+	if n.MQTT != nil {
+		n.MQTT.RouteBroken(since)
+	}
+}
+
 // serveRelay answers the node that one of this node's edges has moved to.
 func (n *Node) serveRelay(ctx context.Context, _ string, request []byte) ([]byte, error) {
 	if h := n.live.Load(); h != nil {

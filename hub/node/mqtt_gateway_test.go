@@ -253,3 +253,21 @@ func TestMQTTRemoteStreamDoesNotAnswerOnResponseTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestMQTTReportsWhatABrokenGatewayMayHaveLost(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		near, far := startMQTTGateways(t)
+		panel := near.dial(0, mqtttest.Connect{ClientID: "panel"})
+		panel.Subscribe("a", 1)
+		far.dial(0, mqtttest.Connect{ClientID: "press"}).Publish(mqtttest.Message{Topic: "a", Payload: "1", QoS: 1})
+		near.receive(panel, "1")
+		far.Stop(1)
+		rest(time.Second)
+		before := near.doubts[0].Load()
+		near.net.Partition([]string{"near0"}, []string{"far0", "far2"})
+		rest(time.Minute)
+		if after := near.doubts[0].Load(); before > 0 || after == 0 {
+			t.Errorf("%d doubts after a stop, and %d after a cut", before, after)
+		}
+	})
+}

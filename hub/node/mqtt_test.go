@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +26,8 @@ type mqttCluster struct {
 	*nodetest.Cluster
 	t   *testing.T
 	net *simnet.Network
+
+	doubts [3]atomic.Int64 // the calls of mqtt.Options.Unsure, by node
 }
 
 func startMQTT(t *testing.T) *mqttCluster { return startMQTTWith(t, nil) }
@@ -42,9 +45,10 @@ func startMQTTWith(t *testing.T, configure func(int, *nodetest.Config)) *mqttClu
 func (c *mqttCluster) serve(i int) {
 	m := c.Nodes[i]
 	relay := m.Node.MQTT
-	server := mqtt.New(m.Broker, mqtt.Options{Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name), Settle: relay.Settle})
+	unsure := func() { c.doubts[i].Add(1) }
+	server := mqtt.New(m.Broker, mqtt.Options{Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name), Settle: relay.Settle, Unsure: unsure})
 	server.UseRetained(relay)
-	relay.Serve(mqttsession.Options{PublishWill: server.PublishWill}, 0, 0)
+	relay.Serve(mqttsession.Options{PublishWill: server.PublishWill, RouteBroken: server.SessionOptions(mqttsession.Limits{}).RouteBroken}, 0, 0)
 	server.UseSessions(relay)
 }
 
@@ -259,4 +263,44 @@ func TestMQTTSurvivesChangeOfLeaders(t *testing.T) {
 		c.Kill(1)
 		watcher.Closed()
 	})
+}
+
+// The subscriber is at node 0, the publisher at node 1, and node 2 leads.
+func TestMQTTReportsWhatABrokenRouteMayHaveLost(t *testing.T) {
+	cut := func(c *mqttCluster) { c.net.Partition([]string{"n0"}, []string{"n1"}) }
+	for name, tc := range map[string]struct {
+		qos            packet.Options
+		traffic        bool
+		fault          func(*mqttCluster)
+		during, healed bool // whether there is a doubt by then
+	}{
+		"a cut":                  {qos: 1, traffic: true, fault: cut, during: true, healed: true},
+		"a cut of a quiet route": {qos: 1, fault: cut, healed: true},
+		"a cut at QoS 0":         {traffic: true, fault: cut},
+		"a crash":                {qos: 1, traffic: true, fault: func(c *mqttCluster) { c.Kill(1); c.restart(1) }, during: true, healed: true},
+		"a quiet crash":          {qos: 1, fault: func(c *mqttCluster) { c.Kill(1); c.restart(1) }},
+		"a restart":              {qos: 1, traffic: true, fault: func(c *mqttCluster) { c.Stop(1); c.restart(1) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				c := startMQTT(t)
+				panel := c.dial(0, mqtttest.Connect{ClientID: "panel"})
+				panel.Subscribe("a", tc.qos)
+				rest(10 * time.Second)
+				c.lead(api.MQTTQueue, 2)
+				if tc.traffic {
+					c.dial(1, mqtttest.Connect{ClientID: "press"}).Publish(mqtttest.Message{Topic: "a", Payload: "1", QoS: 1})
+					c.receive(panel, "1")
+				}
+				tc.fault(c)
+				rest(time.Minute)
+				during := c.doubts[0].Load() > 0
+				c.net.Heal()
+				rest(time.Minute)
+				if healed := c.doubts[0].Load() > 0; during != tc.during || healed != tc.healed || c.doubts[2].Load() > 0 {
+					t.Errorf("a doubt during the fault: %v, after it: %v, at the leader: %v", during, healed, c.doubts[2].Load() > 0)
+				}
+			})
+		})
+	}
 }

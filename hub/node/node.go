@@ -76,7 +76,7 @@ func New(o Options) (*Node, error) {
 		return names
 	}
 	n := &Node{Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
-	o.Mesh.MQTTInDoubt = n.routeBroken
+	o.Mesh.MQTTInDoubt, o.Mesh.MQTTMissed = n.routeBroken, n.missedMQTT
 	n.Mesh = mesh.New(o.Mesh)
 	n.Mesh.Serve(live.RelayService, n.serveRelay)
 	n.Mesh.Watch(func(p mesh.Peer, up bool) {

@@ -113,7 +113,7 @@ func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses, loans *mqttLoans)
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Lost: losses.add, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
+		Version: "petiole version " + Version, Lost: losses.add, Unsure: losses.doubtRoute, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle

@@ -66,6 +66,9 @@ func openMQTTLosses(meta *metadb.DB, disk vfs.FS, dir string, log *slog.Logger, 
 // add counts one message. It does not block.
 func (l *mqttLosses) add(cause mqtt.Drop) { l.record(cause, 1) }
 
+// doubtRoute implements [mqtt.Options.Unsure].
+func (l *mqttLosses) doubtRoute() { l.record("route", 0) }
+
 // record counts n messages. 0 stands for an unknown number that may have been lost.
 func (l *mqttLosses) record(cause mqtt.Drop, n uint64) {
 	now := time.Now()

@@ -215,6 +215,9 @@ func (d *Delivery) Original() string {
 	return string(d.p.subj)
 }
 
+// FromPeer reports whether the message has come over a route or a gateway.
+func (d *Delivery) FromPeer() bool { return d.p.src.via.fromPeer() }
+
 // Own reports whether the receiving client has published the message.
 func (d *Delivery) Own() bool { return d.p.first().client == d.conn.c }
 

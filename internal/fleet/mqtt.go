@@ -11,7 +11,7 @@ import (
 type MQTTLoss struct {
 	Msgs  uint64    `json:"msgs"`
 	Last  time.Time `json:"last"`
-	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total, or "link"
+	Cause string    `json:"cause"` // of the last loss, as in the metric mqtt_dropped_total, "link" or "route"
 	// AtLeast says that messages were on the link when an end stopped, and may have been lost too.
 	AtLeast bool `json:"at_least,omitempty"`
 }
@@ -33,6 +33,7 @@ func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 var mqttRemedies = map[string]string{
 	"queue_full": "Remove the MQTT sessions of clients that are gone, or raise mqtt.max_queued or mqtt.max_queue_store",
 	"link":       "Export or import the live subjects whose MQTT messages must arrive",
+	"route":      "Check its routes and gateways, and give MQTT subscribers persistent sessions",
 	"discarded":  "See in its log why MQTT messages were discarded",
 	"denied":     "Check the permissions of the MQTT publishers",
 	"revoked":    "Check the permissions of the MQTT subscribers",

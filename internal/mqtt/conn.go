@@ -51,6 +51,7 @@ type conn struct {
 
 	// These fields belong to the read loop.
 	accepted bool              // CONNACK was sent
+	exposed  bool              // the connection counts in Server.exposure
 	ending   mqttsession.Close // what the session is told when the connection closes
 	packet   packet.Packet
 	draft    draft
@@ -272,6 +273,9 @@ func (c *conn) Closed(why error) {
 	c.outbox.endLoans()
 	if c.accepted {
 		c.acc.conns.Add(-1)
+	}
+	if c.exposed {
+		c.srv.exposure.conns.Add(-1)
 	}
 	if c.stored != nil {
 		c.stored.out.close()

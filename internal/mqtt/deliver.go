@@ -67,6 +67,8 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		return true // the session's queue delivers the message
 	case c.persistent: // only the queue has packet identifiers
 		d.qos = 0
+	case d.qos > 0:
+		c.srv.exposure.noteDelivery(in)
 	}
 	switch {
 	case subs[0].Queue() != "" && l.qos > 0 && c.leavesInBacklog(in, d.share):

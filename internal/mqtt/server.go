@@ -51,6 +51,8 @@ type Options struct {
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
 	Lost func(cause Drop)
+	// Unsure, if set, is called when a broken route may have lost acknowledged messages. It must not block.
+	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a
 	// shared subscription, and with -1 when it has acknowledged or returned them all. It must not block.
 	Lent func(delta int)
@@ -71,6 +73,7 @@ type Server struct {
 	accounts sync.Map     // *account by *broker.Account
 	maxQueue atomic.Int64 // max_queue_store
 	counters counters
+	exposure exposure
 }
 
 // account is what the connections of one account share.
@@ -117,7 +120,7 @@ func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
 	s.maxQueue.Store(cmp.Or(limits.MaxStore, mqttsession.DefaultMaxStore))
 	o := mqttsession.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
-		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded,
+		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded, RouteBroken: s.routeBroken,
 	}
 	if limit := s.opts.Load().SessionExpiry; limit > 0 {
 		o.ImposedExpiry = expirySeconds(limit)

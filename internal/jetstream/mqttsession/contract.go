@@ -231,6 +231,10 @@ type Options struct {
 	// agreed to lose their messages by it.
 	ImposedExpiry uint32
 
+	// RouteBroken, if set, is called when messages from another server may not have arrived. since is the time from
+	// which they were under way. It is zero if that server has gone on without a route.
+	RouteBroken func(since time.Time)
+
 	// The following functions may be nil. They run under the queue's lock, and must not block.
 
 	// Access returns a function that gives the access of a session's subscriptions by the configuration, or by
