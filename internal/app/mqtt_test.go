@@ -241,3 +241,21 @@ func TestMQTTLossSurvivesRestart(t *testing.T) {
 		t.Errorf("the loss after a restart is %+v, want 3 messages of a full queue", loss)
 	}
 }
+
+func TestAnswerThatAnImportNoLongerAwaitsIsALoss(t *testing.T) {
+	n, _, _ := startNode(t, portsConf(t.TempDir(), "", "")+`
+		accounts {
+			A { jetstream: enabled, users: [{ user: a, password: p }], exports: [{ service: "svc" }] }
+			B { jetstream: enabled, users: [{ user: b, password: p }], imports: [{ service: { account: A, subject: "svc" } }] }
+		}`)
+	service, app := device(t, n, "service", "a", "p"), device(t, n, "app", "b", "p")
+	service.Subscribe("svc", 1)
+	app.Publish(mqtttest.Message{Topic: "svc", QoS: 1, Properties: mqtttest.Text(packet.ResponseTopic, "re")})
+	to, _ := service.Receive().Properties.Bytes(packet.ResponseTopic)
+	for losses, topic := range []string{string(to), string(to), "_R_/12345678/0123456789"} { // the last is from before a restart
+		service.Publish(mqtttest.Message{Topic: topic, Payload: "answer", QoS: 1})
+		if got := n.Status().MQTT.Dropped["discarded"]; got != uint64(losses) {
+			t.Errorf("%d losses after answer %d", got, losses+1)
+		}
+	}
+}

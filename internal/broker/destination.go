@@ -28,6 +28,9 @@ type place struct {
 	access    atomic.Pointer[access] // changes only while the index is locked
 }
 
+// filter returns the subject under which the destination is registered.
+func (p *place) filter() string { return p.subject }
+
 func precisionOf(subj string) int32 { return int32(subject.Precision(subj)) }
 
 func (at *place) at() *place { return at }

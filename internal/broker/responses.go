@@ -259,6 +259,23 @@ func (a *Account) resolveResponse(subj string) (to *Account, reply string, ours 
 	return at.acc, at.reply, true
 }
 
+// LeadsNowhere reports whether subj is a reply subject that a link or an import has made, and that no longer leads
+// to its requester. A subscription that begins with a wildcard is no way there.
+func (a *Account) LeadsNowhere(subj string) bool {
+	if _, imported := keyOf(subj); !imported && !guard.MadeByLink(subj) {
+		return false
+	}
+	if to, reply, ours := a.resolveResponse(subj); ours {
+		return to == nil || to.LeadsNowhere(reply)
+	}
+	var r subject.Result[destination]
+	a.index.Match(subj, &r)
+	return !slices.ContainsFunc(r.Plain, func(d destination) bool {
+		s, ok := d.(interface{ filter() string })
+		return ok && s.filter()[0] == subj[0]
+	})
+}
+
 // namedByLeaf reports whether a server beyond a leaf has subscribed to the first token of the reply
 // subject subj, as addNameLocked does. A wider wildcard is no such sign.
 func (a *Account) namedByLeaf(subj string) bool {

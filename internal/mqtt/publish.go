@@ -3,7 +3,6 @@ package mqtt
 import (
 	"bytes"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
@@ -118,6 +117,8 @@ func reserved(m *wire.Event) broker.Verdict {
 // is Delivered. A mapping replaces m.Subject.
 func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 	verdict := reserved(m)
+	// Ask first, because an answer uses up its way back.
+	stranded := r != nil && !r.StreamsOnly && m.Subject[0] == '_' && c.acc.LeadsNowhere(string(m.Subject))
 	switch {
 	case verdict != broker.Delivered:
 	case r == nil:
@@ -128,8 +129,8 @@ func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 	if denied(verdict) && !isBridgeState(m.Subject) {
 		c.srv.dropped(DropDenied, c.refusal(m.Subject, "", verdict.String())...)
 	}
-	if verdict == broker.Delivered && r != nil && !r.StreamsOnly && len(r.Only) == 0 && guard.HasPrefix(m.Subject, guard.LinkPrefix) && !c.acc.HasInterest(string(m.Subject)) {
-		c.srv.discarded(c.acc.Name(), "it answers a request from beyond a link that is down")
+	if verdict == broker.Delivered && stranded {
+		c.srv.discarded(c.acc.Name(), "it answers a request whose link is down, or whose import no longer awaits an answer")
 	}
 	if verdict == broker.Delivered && isBirth(m.Subject) && (r == nil || !r.StreamsOnly) {
 		c.publishCertificate(m)

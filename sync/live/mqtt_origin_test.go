@@ -119,6 +119,7 @@ func TestMessagesThatCannotCrossAreLosses(t *testing.T) {
 		r.equal("losses after the member has left", r.mqttLosses.Load(), 1)
 
 		answer := mqtttest.Message{Topic: strings.ReplaceAll(e.live.Link().replyPrefix, ".", "/") + strings.Repeat("A", broker.LinkTagLen) + "/re", QoS: 1}
+		r.dial(e.broker, packet.V5, mqtttest.Connect{}).Subscribe("#", 0) // it is not the requester
 		r.outage(e, func() { device.Publish(answer) })
 		r.equal("losses after an answer", r.mqttLosses.Load(), 2)
 	})
