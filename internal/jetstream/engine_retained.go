@@ -132,11 +132,14 @@ func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page
 // retainedMessage converts a stored message. It reports false if the message has expired.
 func (s *Stream) retainedMessage(m *storage.Message) (mqttsession.RetainedMessage, bool) {
 	found := mqttsession.RetainedMessage{Place: m.Seq, Message: mqttsession.Message{Subject: m.Subject, Header: m.Header, Data: m.Data}}
+	if reply, ok := wire.HeaderValue(m.Header, mqttsession.HeaderReply); ok {
+		found.Reply, found.Header = string(reply), wire.WithoutHeader(nil, m.Header, mqttsession.HeaderReply)
+	}
 	life := stream.TTL(s.replica.Config(), m.Header)
 	if life == 0 {
 		return found, true
 	}
-	found.Header = wire.WithoutHeader(nil, m.Header, stream.HeaderTTL)
+	found.Header = wire.WithoutHeader(nil, found.Header, stream.HeaderTTL)
 	now := s.clock().Aged(s.clock().Now())
 	s.replica.Lock()
 	defer s.replica.Unlock()

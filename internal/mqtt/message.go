@@ -1,10 +1,10 @@
 package mqtt
 
 import (
-	"bytes"
 	"slices"
 	"time"
 
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 )
@@ -53,17 +53,21 @@ func (m *message) clone(data []byte) *message {
 func (m *message) size() int64 { return int64(overhead + len(m.topic) + len(m.props) + len(m.data)) }
 
 // storedMessage returns a message from a stream as the client sees it. It returns nil if the client may
-// not get it. group is the share name of the subscription, or empty. The result refers to data.
-func (c *conn) storedMessage(subject, group string, reply, header, data []byte) *message {
-	if !c.client.MayReceive(subject, group) {
+// not get it. group is the share name of the subscription, or empty. The result refers to stored.Data.
+//
+// As with a live message, allow_responses covers only a reply subject. A header may come from an export, which no
+// permission has checked. The exception is a retained message, which keeps a local reply subject only in its header.
+func (c *conn) storedMessage(stored *mqttsession.Message, group string, retained bool) *message {
+	if !c.client.MayReceive(stored.Subject, group) {
 		return nil
 	}
 	m := new(message)
-	if !m.read([]byte(subject), reply, header) {
-		c.srv.dropped(DropNoTopic, "account", c.acc.Name(), "subject", subject)
+	if !m.read([]byte(stored.Subject), []byte(stored.Reply), stored.Header) {
+		c.srv.dropped(DropNoTopic, "account", c.acc.Name(), "subject", stored.Subject)
 		return nil
 	}
-	if m.data = data; bytes.Contains(header, []byte(headerResponse)) || len(reply) > 0 {
+	m.data = stored.Data
+	if retained || stored.Reply != "" {
 		if name, ok := m.props.Bytes(packet.ResponseTopic); ok {
 			c.client.ExpectResponse(topic.AppendSubject(nil, name))
 		}

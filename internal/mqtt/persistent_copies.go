@@ -52,7 +52,7 @@ func (o *outbound) sendUncopied(sub *subscription, list []mqttsession.Retained) 
 	c.srv.warn("retained MQTT messages are sent at QoS 0, because the disk is full; make room", "account", c.acc.Name(), "mqtt_client", c.id, "filter", sub.text)
 	for i := range list {
 		r := &list[i]
-		m := c.storedMessage(r.Subject, "", nil, r.Header, r.Data)
+		m := c.storedMessage(&r.Message, "", true)
 		if m == nil {
 			continue
 		}

@@ -182,7 +182,7 @@ func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined boo
 	if d.Share == "" && !d.Retained && c.withholds(d) {
 		return nil, false
 	}
-	m := c.storedMessage(d.Subject, group, []byte(d.Reply), d.Header, d.Data)
+	m := c.storedMessage(&d.Message, group, d.Retained)
 	if m == nil {
 		return nil, false
 	}

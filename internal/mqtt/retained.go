@@ -43,7 +43,11 @@ func (s *Server) retain(m *broker.Msg) {
 	case store == nil:
 		part.Fail(broker.RetryLater, "the server is starting")
 	default:
-		(*store).Retain(m.Account().Name(), &mqttsession.Message{Subject: string(m.Subject), Header: m.Header, Data: m.Data}, part)
+		kept := mqttsession.Message{Subject: string(m.Subject), Header: m.Header, Data: m.Data}
+		if guard.MadeByLink(m.Reply) && m.RepliesToResponseTopic() { // the Response Topic is one of the other end
+			kept.Reply = string(m.Reply)
+		}
+		(*store).Retain(m.Account().Name(), &kept, part)
 	}
 }
 
@@ -148,7 +152,7 @@ func (c *conn) sendUnstored(sub *subscription) {
 		return
 	}
 	for _, held := range *list {
-		if m := c.storedMessage(string(held.Subject), "", nil, held.Header, held.Data); m != nil && !sub.ended.Load() {
+		if m := c.storedMessage(&mqttsession.Message{Subject: string(held.Subject), Header: held.Header, Data: held.Data}, "", true); m != nil && !sub.ended.Load() {
 			d := sub.retainedDelivery(m)
 			d.qos, d.retain = 0, len(held.Data) > 0
 			c.outbox.sendAhead(d)
@@ -159,7 +163,7 @@ func (c *conn) sendUnstored(sub *subscription) {
 // sendOneRetained waits until the client has room for a message, and sends it if the client may get
 // it. It reports false if the subscription or the connection has ended.
 func (c *conn) sendOneRetained(sub *subscription, stored *mqttsession.RetainedMessage) bool {
-	m := c.storedMessage(stored.Subject, "", nil, stored.Header, stored.Data)
+	m := c.storedMessage(&stored.Message, "", true)
 	if m == nil {
 		return true
 	}

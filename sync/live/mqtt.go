@@ -20,7 +20,7 @@ import (
 //	mqtt_flight.go     reports a doubt if a restart prevents that count
 //	mqtt_leader.go     reports a doubt if a cluster's sessions lose their leader
 //	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
-//	mqtt_response.go   keeps an edge from choosing where a responder publishes
+//	mqtt_response.go   leads the answers to a stored request back over the link
 //	mqtt_known.go      the lists of topics that an end remembers for that
 //	mqtt_local.go      what the receiver's own clients do to those topics
 

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/protocol/wire"
 )
 
 // inBothDirections runs a test on a link with an entry for t.> in each direction. Each end is the sender once.
@@ -84,20 +85,39 @@ func TestSettleRetainedRecordsLiveValues(t *testing.T) {
 	})
 }
 
-func TestRetainedResponseTopicNeedsTheEdgesRight(t *testing.T) {
+func TestAnswerToARetainedRequestReturns(t *testing.T) {
+	for _, live := range []bool{false, true} {
+		inBothDirections(t, func(w *way) {
+			if live {
+				w.subscriber("t/ask")
+			}
+			w.sender.Subscribe("other/open", 1)
+			w.local.Subscribe("other/open", 1)
+			w.sender.Publish(mqtttest.Message{Topic: "t/ask", Payload: "x", QoS: 1, Retain: true, Properties: mqtttest.Text(packet.ResponseTopic, "other/open")})
+			time.Sleep(3 * offerAfter)
+			w.local.Subscribe("t/ask", 0)
+			request := w.local.Receive()
+			to, _ := request.Properties.Bytes(packet.ResponseTopic)
+			_, more := request.Properties.Bytes(packet.UserProperty)
+			w.equal("whether the request has further properties", more, false)
+			w.local.Publish(mqtttest.Message{Topic: string(to), Payload: "answer", QoS: 1})
+			w.equal("the answer", w.sender.Receive().Payload, "answer")
+			w.local.Quiet(2 * verifyAfter)
+		})
+	}
+}
+
+func TestResponseTopicWithoutAWayBackNeedsTheEdgesRight(t *testing.T) {
 	simulate(t, func(_ *testing.T, r *rig) {
 		r.mqtt = true
 		r.rights.Store(permit("t.>", ""))
-		hub := r.single().broker
-		device := r.dial(r.edge("s1", plan.Live{Up: "t.>"}).broker, packet.V5, mqtttest.Connect{})
+		service := r.dial(r.single().broker, packet.V5, mqtttest.Connect{})
+		service.Subscribe("t/ask", 0)
+		e := r.edge("s1", plan.Live{Up: "t.>"})
 		for response, want := range map[string]string{"t/answer": "t/answer", "other/open": ""} {
-			device.Publish(mqtttest.Message{Topic: "t/ask", Payload: "x", QoS: 1, Retain: true, Properties: mqtttest.Text(packet.ResponseTopic, response)})
-			time.Sleep(3 * offerAfter)
-			service := r.dial(hub, packet.V5, mqtttest.Connect{})
-			service.Subscribe("t/ask", 0)
+			e.broker.Account().PublishChecked(&wire.Event{Subject: []byte("t.ask"), Header: wire.AppendHeader(nil, headerResponse, response)})
 			got, _ := service.Receive().Properties.Bytes(packet.ResponseTopic)
 			r.equal("the Response Topic", string(got), want)
-			service.Disconnect()
 		}
 	})
 }

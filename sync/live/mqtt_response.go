@@ -5,13 +5,15 @@ import (
 	"net/url"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/mqttsession"
 	mqtttopic "petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
+	"petiole/sync/carrier"
 )
 
 const headerResponse = "Nmqtt-Response"
 
-// confineResponse marks an edge's message if the edge may not publish to its Response Topic. A retained message has no
+// confineResponse marks an edge's message if the edge may not publish to its Response Topic. A stream keeps no
 // reply subject, so a responder at the hub would otherwise publish there for the edge.
 func (l *Link) confineResponse(hdr []byte) []byte {
 	if l.id == nil || !bytes.Contains(hdr, []byte(headerResponse)) {
@@ -21,10 +23,42 @@ func (l *Link) confineResponse(hdr []byte) []byte {
 		if string(key) != headerResponse {
 			continue
 		}
-		name, err := url.PathUnescape(string(value))
-		if err != nil || !mqtttopic.ValidName([]byte(name)) || !l.id.Rights().MayPublish(string(mqtttopic.AppendSubject(nil, []byte(name)))) {
+		if subj := responseSubject(value); subj == nil || !l.id.Rights().MayPublish(string(subj)) {
 			return wire.WithHeader(nil, wire.WithoutHeader(nil, hdr, broker.HeaderUntrusted), broker.HeaderUntrusted, "1")
 		}
 	}
 	return hdr
+}
+
+// responseSubject returns the subject for a value of headerResponse, or nil if that is no topic.
+func responseSubject(value []byte) []byte {
+	name, err := url.PathUnescape(string(value))
+	if err != nil || !mqtttopic.ValidName([]byte(name)) {
+		return nil
+	}
+	return mqtttopic.AppendSubject(nil, []byte(name))
+}
+
+// withWayBack returns the header with which the copy of a retained message crosses. A request gets its tagged reply
+// subject, as a live one has it in its frame.
+func (l *Link) withWayBack(m *mqttsession.RetainedMessage) []byte {
+	hdr, reply := remainingHeader(m), []byte(m.Reply)
+	if _, untrusted := wire.HeaderValue(hdr, broker.HeaderUntrusted); len(reply) == 0 && !untrusted {
+		value, _ := wire.HeaderValue(hdr, headerResponse)
+		reply = responseSubject(value)
+	}
+	if len(reply) == 0 || !l.answerable(reply) {
+		return hdr
+	}
+	tags := Tagger{key: l.key}
+	return wire.WithHeader(nil, hdr, mqttsession.HeaderReply, string(tags.Append(nil, carrier.UrgencyLive, reply))+"."+string(reply))
+}
+
+// cutWayBack undoes [Link.withWayBack].
+func cutWayBack(hdr []byte) (rest, reply []byte) {
+	reply, ok := wire.HeaderValue(hdr, mqttsession.HeaderReply)
+	if !ok {
+		return hdr, nil
+	}
+	return wire.WithoutHeader(nil, hdr, mqttsession.HeaderReply), reply
 }

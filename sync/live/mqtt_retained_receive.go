@@ -136,7 +136,8 @@ func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, da
 	if !subject.ValidLiteral(topic) {
 		return refusedNoEntry
 	}
-	_, refused = c.decode(&frame.Message{Channel: f.channel, Subject: []byte(topic), Header: header, Data: data}, m)
+	header, reply := cutWayBack(header)
+	_, refused = c.decode(&frame.Message{Channel: f.channel, Subject: []byte(topic), Reply: reply, Header: header, Data: data}, m)
 	return refused
 }
 

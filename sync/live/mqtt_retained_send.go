@@ -514,7 +514,8 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 	add := func(topic string, version uint64, header, data []byte) error {
 		index := wanted[topic]
 		delete(wanted, topic)
-		if exceeds(&broker.LeafMsg{Header: header, Data: data}, false, int(r.l.peerLimit.Load())) {
+		own, _ := cutWayBack(header)
+		if exceeds(&broker.LeafMsg{Header: own, Data: data}, false, int(r.l.peerLimit.Load())) {
 			f.tally.drop(dropTooLarge, time.Now())
 			settle(topic, version, unknownPlace)
 			return nil
@@ -532,7 +533,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 			settle(topic, cleared, 0)
 			return nil
 		}
-		return add(topic, versionOf(m), remainingHeader(m), m.Data)
+		return add(topic, versionOf(m), r.l.withWayBack(m), m.Data)
 	}); err != nil {
 		return err
 	}

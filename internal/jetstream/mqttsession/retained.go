@@ -20,6 +20,9 @@ const (
 	ReasonSuperseded = "the topic has a newer retained message"
 )
 
+// HeaderReply holds the reply subject of a retained request that has crossed a link. A query returns it as [Message.Reply].
+const HeaderReply = "Nats-Mqtt-Reply"
+
 // RetainedConfig returns the configuration of the stream that has one retained message for each
 // subject. A maxBytes of 0 means the default.
 func RetainedConfig(maxBytes int64) api.StreamConfig {

@@ -167,6 +167,9 @@ func retainedHeader(m *mqttsession.Message) (header []byte, expires bool) {
 		return nil, false
 	}
 	header = wire.WithoutHeaders(nil, m.Header, func(key []byte) bool { return bytes.HasPrefix(key, []byte("Nats-")) })
+	if m.Reply != "" {
+		header = wire.WithHeader(nil, header, mqttsession.HeaderReply, m.Reply)
+	}
 	value, _ := wire.HeaderValue(header, "Nmqtt-Expiry")
 	seconds, err := strconv.ParseUint(string(value), 10, 32)
 	if err != nil {
