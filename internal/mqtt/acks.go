@@ -87,13 +87,6 @@ func (q *ackQueue) waiting(id uint16) (data []byte, ok bool) {
 	return data, p != nil
 }
 
-// unacknowledged returns the number of messages that count towards the server's Receive Maximum.
-func (q *ackQueue) unacknowledged() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.list) + len(q.received)
-}
-
 // awaitsRelease reports whether the client has a PUBREC for the identifier, and has sent no PUBREL.
 func (q *ackQueue) awaitsRelease(id uint16) bool {
 	q.mu.Lock()

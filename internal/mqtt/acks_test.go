@@ -145,10 +145,6 @@ func TestReceiveMaximum(t *testing.T) {
 		s, c := r.stream("S", "a"), r.dial(v, mqtttest.Connect{KeepAlive: 1})
 		s.set(0, true)
 		send(c, "a", 1, 2, 3)
-		if v == packet.V5 {
-			c.Disconnected(packet.ReceiveMaximumExceeded)
-			return
-		}
 		c.Quiet(3 * time.Second) // the keep-alive does not count while reading pauses
 		s.has(t, "1 2")
 		s.sync()

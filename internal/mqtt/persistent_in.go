@@ -122,9 +122,7 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 		}
 		return nil
 	}
-	if c.acks.release(p.ID); c.version == packet.V5 && c.acks.unacknowledged()+len(in.waiting) >= c.opts.ReceiveMaximum {
-		return errQuota(c.opts.ReceiveMaximum)
-	}
+	c.acks.release(p.ID)
 	if !w.repeat { // with another hash, the client has lost its state
 		if old != nil && !old.released {
 			in.remove(old)

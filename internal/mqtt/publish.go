@@ -35,9 +35,9 @@ func (c *conn) onPublish(p *packet.Packet) error {
 	case p.QoS == 0:
 		c.route(m, nil)
 	case p.QoS == 1:
-		err = c.publishQoS1(p, m)
+		c.publishQoS1(p, m)
 	default:
-		err = c.publishQoS2(p, m)
+		c.publishQoS2(p, m)
 	}
 	c.draft.Header, c.draft.Data = nil, nil
 	return err
@@ -140,49 +140,29 @@ func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 
 func denied(v broker.Verdict) bool { return v == broker.DeniedSubject || v == broker.DeniedReply }
 
-func (c *conn) publishQoS1(p *packet.Packet, m *wire.Event) error {
+func (c *conn) publishQoS1(p *packet.Packet, m *wire.Event) {
 	// A client may repeat a message that waits for a stream. Compare the payload too: the one PUBACK
 	// must not stand for a different message.
 	if p.Dup {
 		if data, waits := c.acks.waiting(p.ID); waits && bytes.Equal(data, m.Data) {
-			return nil
+			return
 		}
 	}
-	if err := c.checkQuota(); err != nil {
-		return err
-	}
 	c.acks.publish(&publication{ack: packet.Puback, id: p.ID}, m)
-	return nil
-}
-
-// checkQuota returns an error if an MQTT 5 client may not send another message at QoS 1 or 2.
-func (c *conn) checkQuota() error {
-	if most := c.opts.ReceiveMaximum; c.version == packet.V5 && c.acks.unacknowledged() >= most {
-		return errQuota(most)
-	}
-	return nil
-}
-
-func errQuota(most int) error {
-	return breach(packet.ReceiveMaximumExceeded, "the client exceeds receive_maximum, %d unacknowledged messages", most)
 }
 
 // publishQoS2 publishes a message unless its identifier is in use. It serves sessions that end with
 // their connection, so the identifiers need to be only in memory.
-func (c *conn) publishQoS2(p *packet.Packet, m *wire.Event) error {
+func (c *conn) publishQoS2(p *packet.Packet, m *wire.Event) {
 	if _, waits := c.acks.waiting(p.ID); waits {
-		return nil
+		return
 	}
 	pub := &publication{ack: packet.Pubrec, id: p.ID}
 	if c.acks.awaitsRelease(p.ID) {
 		c.acks.acknowledge(pub)
-		return nil
-	}
-	if err := c.checkQuota(); err != nil {
-		return err
+		return
 	}
 	c.acks.publish(pub, m)
-	return nil
 }
 
 func (c *conn) onPubrel(id uint16) error {

@@ -31,7 +31,7 @@ type Options struct {
 	AckWait time.Duration
 	// MaxAckPending limits the unacknowledged deliveries to one client; at most 65535.
 	MaxAckPending int
-	// ReceiveMaximum limits the unacknowledged messages from one client; at most 65535.
+	// ReceiveMaximum is the number of one client's messages that may wait for streams before reading pauses; at most 65535.
 	ReceiveMaximum int
 	// MaxTopicAliases limits the topic aliases of one client; at most 65535. Negative allows none.
 	MaxTopicAliases int
