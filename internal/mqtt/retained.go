@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"bytes"
 	"slices"
 
 	"petiole/internal/access/guard"
@@ -16,6 +17,7 @@ import (
 //
 // A message is proposed before it is routed. A subscription enters the index before it waits for
 // earlier proposals and reads. So it gets each message live or retained, and perhaps both ways.
+// A value that already waits for the subscriber is left out, because older ones may wait before it.
 // A held message is stored long after it was routed, so a subscription from the meantime gets it from memory.
 
 // RetainedStore keeps the retained messages of all accounts. The engine is one.
@@ -67,12 +69,39 @@ func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send fun
 				"account", c.acc.Name(), "mqtt_client", c.id, "filter", sub.text, "reason", err)
 			return nil
 		}
-		if more, err := send(slices.DeleteFunc(page.Messages, hidden)); !more || err != nil {
+		list := c.outbox.withoutWaiting(sub, slices.DeleteFunc(page.Messages, hidden))
+		if more, err := send(list); !more || err != nil {
 			return err
 		}
 		q = page.Next
 	}
 	return nil
+}
+
+// withoutWaiting removes the retained messages from a page that wait for the subscription as live ones.
+func (o *outbox) withoutWaiting(sub *subscription, page []mqttsession.RetainedMessage) []mqttsession.RetainedMessage {
+	options, id := sub.terms()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.waiting) == 0 {
+		return page
+	}
+	missing := make(map[string]*mqttsession.RetainedMessage, len(page))
+	for i := range page {
+		missing[page[i].Subject] = &page[i]
+	}
+	var subj []byte
+	for i := range o.waiting {
+		w := &o.waiting[i]
+		if !w.message.retain || w.share != "" || id != 0 && !slices.Contains(w.subIDs, id) {
+			continue
+		}
+		subj = topic.AppendSubject(subj[:0], w.topic)
+		if m := missing[string(subj)]; m != nil && bytes.Equal(m.Data, w.data) && w.qos >= min(mqttsession.QoS(m.Header), options.QoS()) {
+			delete(missing, m.Subject)
+		}
+	}
+	return slices.DeleteFunc(page, func(m mqttsession.RetainedMessage) bool { return missing[m.Subject] == nil })
 }
 
 // markLive notes where the retained messages end that are older than the given subscriptions. These get

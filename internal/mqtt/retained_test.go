@@ -347,3 +347,24 @@ func TestBrokerStatusIsSentAtOnceAndWhenItChanges(t *testing.T) {
 		w.receives(all)
 	})
 }
+
+func TestRetainedValueDoesNotOvertakeOlderOnes(t *testing.T) {
+	inWorld(t, inBothSessions(func(w *world, connect connector) {
+		const topic = "t"
+		publisher := w.client()
+		publisher.Publish(kept(topic+"/still", "still", 1))
+		c := w.subscribe(connect(Int(packet.ReceiveMaximum, 1)), topic+"/+", 1)
+		w.equal("the first pass", takeAll(c), []string{"still"})
+		for _, value := range []string{"1", "2", "3"} {
+			publisher.Publish(kept(topic+"/count", value, 1))
+		}
+		c.Subscribe(topic+"/+", 1)
+		time.Sleep(time.Second)
+		var got []string
+		for range 4 {
+			got = append(got, c.Receive().Payload)
+		}
+		w.equal("the messages", got, []string{"1", "still", "2", "3"})
+		c.Quiet(time.Second)
+	}))
+}

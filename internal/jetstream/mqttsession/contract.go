@@ -117,7 +117,8 @@ type Conn interface {
 	// PushRetained puts retained messages in flight for the subscription with the given filter,
 	// whose field Retained is set. It returns when Fetch has them. The window does not apply, so the
 	// caller pushes at most MaxPush at a time, and only while its window has room. After ErrNoRoom the
-	// connection keeps its session, and Fetch may have some of the messages.
+	// connection keeps its session, and Fetch may have some of the messages. A value that waits in the
+	// subscription's backlog is left out, because it would overtake the older ones there.
 	PushRetained(filter string, page []Retained) error
 	// Close ends the connection. It returns after the attempt to publish a will without delay. Call it
 	// after Client.Ended too.

@@ -213,6 +213,18 @@ func (s *Session) Blocked() bool {
 	return len(s.waiting) > 0 || slices.ContainsFunc(s.shared, (*subscription).hasShared)
 }
 
+// Waits reports whether the subscription with that filter has yet to take a message, or any message if seq is 0.
+func (s *Session) Waits(filter string, seq uint64) bool {
+	sub := s.subs[filter]
+	if sub == nil || sub.backlog == nil || sub.Group != "" {
+		return false
+	}
+	if seq == 0 {
+		return sub.backlog.find(sub.next) < len(sub.backlog.entries)
+	}
+	return sub.next <= seq && sub.backlog.has(seq)
+}
+
 // Flight describes a packet in flight to a client.
 type Flight struct {
 	Number   uint64 // rises with each flight of the session

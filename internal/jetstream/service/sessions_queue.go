@@ -1,6 +1,7 @@
 package service
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
 )
 
 // maxDirect is the most bytes of shared QoS 0 messages that wait for one connection.
@@ -192,6 +194,9 @@ func (c *sessionConn) PushRetained(filter string, page []mqttsession.Retained) e
 	}
 	for i := range page[:min(len(page), mqttsession.MaxPush)] {
 		r := &page[i]
+		if c.isQueued(filter, r) {
+			continue
+		}
 		e := mqttsession.Envelope{QoS: r.QoS, Millis: q.millis(r.Waited), Reply: r.Reply, Epoch: c.epoch, Place: r.Place, Filter: filter}
 		record := command.Publish{Time: q.env.Clock.Now().UnixNano(), Subject: r.Subject, Header: e.Wrap(nil, r.Header), Data: r.Data}
 		if refused := q.intake.admit(); refused != nil {
@@ -208,6 +213,37 @@ func (c *sessionConn) PushRetained(filter string, page []mqttsession.Retained) e
 	result := make(chan error, 1)
 	c.Update(&mqttsession.Update{}, func(err error) { result <- err })
 	return q.await(result)
+}
+
+// maxLookBack limits the messages of one subject that isQueued reads.
+const maxLookBack = 256
+
+// isQueued reports whether a retained value waits for the subscription as a live message.
+func (c *sessionConn) isQueued(filter string, r *mqttsession.Retained) bool {
+	q := c.q
+	q.r.Lock()
+	defer q.r.Unlock()
+	s, err := c.session()
+	if err != nil || !s.Waits(filter, 0) {
+		return false
+	}
+	var last uint64
+	for range maxLookBack {
+		msg, err := q.r.Store.LoadLast(r.Subject, last)
+		if err != nil { // the copy is then sent
+			return false
+		}
+		e, _ := mqttsession.ReadEnvelope(msg.Header)
+		retain, _ := wire.HeaderValue(msg.Header, broker.HeaderRetain)
+		if string(retain) == "1" && e.QoS >= r.QoS && bytes.Equal(msg.Data, r.Data) && s.Waits(filter, msg.Seq) {
+			return true
+		}
+		last = msg.Seq - 1
+		if last == 0 {
+			break
+		}
+	}
+	return false
 }
 
 // sweep proposes the next piece of a long removal. The caller holds the lock.
