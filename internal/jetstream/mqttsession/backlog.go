@@ -193,15 +193,16 @@ func (m *Machine) push(b *backlog, seq uint64, qos byte) {
 }
 
 // enqueue gives a new message to the sessions that want it.
-func (m *Machine) enqueue(msg *storage.Message) {
+func (m *Machine) enqueue(msg *storage.Message) error {
 	e, ok := ReadEnvelope(msg.Header)
 	if !ok {
-		return
+		return nil
 	}
 	if e.Epoch != 0 {
 		m.enqueueRetained(msg.Seq, &e)
-		return
+		return nil
 	}
+	m.noteDeadline(msg, &e)
 	backlogs := m.backlogsOf(msg.Subject, &e)
 	if m.stopEcho(backlogs, e.Origin) {
 		backlogs = m.backlogsOf(msg.Subject, &e)
@@ -225,10 +226,25 @@ func (m *Machine) enqueue(msg *storage.Message) {
 		if b.group != "" {
 			m.share(b, msg.Seq)
 		}
-		for most := m.env.MaxQueued(); len(b.returned)+len(b.entries) > most; {
+	}
+	return m.limit(backlogs, e.Millis)
+}
+
+// limit enforces [Limits.MaxQueued] on the backlogs that have got a message at the given time.
+func (m *Machine) limit(backlogs []*backlog, millis uint64) error {
+	most := m.env.MaxQueued()
+	exceeds := func(b *backlog) bool { return len(b.returned)+len(b.entries) > most }
+	if len(m.deadlines) > 0 && m.env.Screens() && (m.overfull() || slices.ContainsFunc(backlogs, exceeds)) {
+		if err := m.removeExpired(millis); err != nil {
+			return err
+		}
+	}
+	for _, b := range backlogs {
+		for exceeds(b) {
 			m.dropOldest(b, false)
 		}
 	}
+	return nil
 }
 
 func (m *Machine) enqueueRetained(seq uint64, e *Envelope) {

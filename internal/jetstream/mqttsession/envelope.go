@@ -38,9 +38,18 @@ func QoS(header []byte) byte {
 
 // Expired reports whether a message has expired at the given age.
 func Expired(header []byte, age time.Duration) bool {
-	v, _ := wire.HeaderValue(header, HeaderExpiry)
+	seconds, expires := lifetime(header)
+	return expires && age/time.Second >= time.Duration(seconds)
+}
+
+// lifetime returns the seconds after which a message expires.
+func lifetime(header []byte) (seconds uint64, expires bool) {
+	v, ok := wire.HeaderValue(header, HeaderExpiry)
+	if !ok {
+		return 0, false
+	}
 	seconds, err := strconv.ParseUint(string(v), 10, 32)
-	return err == nil && age/time.Second >= max(time.Duration(seconds), 1)
+	return max(seconds, 1), err == nil
 }
 
 // Origin returns the value of [HeaderOrigin] for a client ID.

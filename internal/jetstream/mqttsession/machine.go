@@ -57,8 +57,8 @@ type Env struct {
 	// MaxBytes returns [Limits.MaxStore], or 0 while the stream itself removes its oldest messages at that
 	// limit. Its result must depend only on the log.
 	MaxBytes func() uint64
-	// Screens reports whether [Update.Permits], [Envelope.Origin] and the passed messages of a sweep apply. Its result
-	// must depend only on the log.
+	// Screens reports whether [Update.Permits], [Envelope.Origin] and the passed messages of a sweep apply, and whether
+	// expired messages give way. Its result must depend only on the log.
 	Screens func() bool
 }
 
@@ -178,7 +178,9 @@ func (m *Machine) Changed(stored uint64) error {
 		return fmt.Errorf("reading the new message %d: %w", stored, err)
 	default:
 		m.refs[stored] = ref{1, uint32(msg.Size())}
-		m.enqueue(&msg)
+		if err := m.enqueue(&msg); err != nil {
+			return err
+		}
 		m.release(stored)
 	}
 	return m.collect()

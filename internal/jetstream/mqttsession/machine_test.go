@@ -106,8 +106,13 @@ func (q *queue) connect(id string, window uint16, subs ...Subscription) uint64 {
 	return epoch
 }
 
-func (q *queue) publish(subj string, e Envelope) {
-	seq, err := q.store.Append(storage.Message{Subject: subj, Header: e.Wrap(nil, nil)})
+func (q *queue) publish(subj string, e Envelope) { q.publishWith(subj, e, nil) }
+
+// fleeting is the header of a message that expires after two seconds.
+var fleeting = []byte(headerStart + HeaderExpiry + ": 2\r\n\r\n")
+
+func (q *queue) publishWith(subj string, e Envelope, header []byte) {
+	seq, err := q.store.Append(storage.Message{Subject: subj, Header: e.Wrap(nil, header)})
 	q.check(err)
 	if st := q.store.State(); st.Msgs > uint64(q.maxMsgs) {
 		_, err = q.store.Remove(st.First)
@@ -173,7 +178,7 @@ func walk(t *testing.T, seed uint64) {
 		}
 		due[id] = slices.DeleteFunc(due[id], func(o owed) bool { return len(o.filters) == 0 })
 	}
-	for range 400 {
+	for step := range uint64(400) {
 		id := ids[r.IntN(len(ids))]
 		s, f := live.Get(id), filters[r.IntN(len(filters))]
 		switch n := r.IntN(100); {
@@ -193,7 +198,8 @@ func walk(t *testing.T, seed uint64) {
 					due[s.ClientID] = append(due[s.ClientID], o)
 				}
 			}
-			both(func(q *queue) { q.publish(subj, e) })
+			e.Millis = 300 * step
+			both(func(q *queue) { q.publishWith(subj, e, [][]byte{fleeting, nil, nil}[n%3]) })
 		case n < 43 && lossy:
 			seq, whole := live.store.State().First+r.Uint64N(6), r.IntN(3) == 0
 			both(func(q *queue) {
@@ -321,6 +327,34 @@ func TestLimitsDropTheOldestAndSaySo(t *testing.T) {
 	q.apply(&Update{Epoch: epoch, Completed: []uint16{1}})
 	q.connect("c", 9)
 	equal(t, "in flight", q.seqs("c"), []uint64{3, 4, 5, 6})
+}
+
+func TestExpiredMessagesGiveWayFirst(t *testing.T) {
+	for name, c := range map[string]struct {
+		maxQueued int
+		now       uint64
+		oldRules  bool
+		want      []uint64
+	}{
+		"at max_queued":      {maxQueued: 3, now: 3000, want: []uint64{1, 4}},
+		"at max_queue_store": {maxQueued: 9, now: 3000, want: []uint64{1, 4}},
+		"before the expiry":  {maxQueued: 3, now: 2499, want: []uint64{2, 3, 4}},
+		"under older rules":  {maxQueued: 3, now: 3000, oldRules: true, want: []uint64{2, 3, 4}},
+	} {
+		q := newQueue(t, c.maxQueued, 9)
+		q.oldRules = c.oldRules
+		q.connect("c", 0, sub(1, "a"))
+		for _, header := range [][]byte{nil, fleeting, fleeting} {
+			q.publishWith("a", Envelope{QoS: 1, Millis: 500}, header)
+		}
+		if c.maxQueued > 3 {
+			q.maxBytes = q.store.State().Bytes
+		}
+		q.restore()
+		q.publish("a", Envelope{QoS: 1, Millis: c.now})
+		q.connect("c", 9)
+		equal(t, name, []any{q.seqs("c"), len(q.drops)}, []any{c.want, len(c.want) - 2})
+	}
 }
 
 func TestLargestBacklogGivesWay(t *testing.T) {

@@ -7,10 +7,11 @@ import (
 
 // messages counts the references to the stream's messages.
 type messages struct {
-	refs    map[uint64]ref // has each stored message
-	garbage []uint64       // messages without references; some may be gone already
-	first   uint64         // the stream's first sequence
-	gone    int            // messages that the stream has removed from its front since all backlogs were trimmed
+	refs      map[uint64]ref // has each stored message
+	garbage   []uint64       // messages without references; some may be gone already
+	deadlines deadlines      // of the messages that expire
+	first     uint64         // the stream's first sequence
+	gone      int            // messages that the stream has removed from its front since all backlogs were trimmed
 }
 
 type ref struct {

@@ -77,6 +77,7 @@ func (m *Machine) rebuild() error {
 	visit := func(msg storage.Message) bool {
 		m.refs[msg.Seq] = ref{size: uint32(msg.Size())}
 		if e, ok := ReadEnvelope(msg.Header); ok && e.Epoch == 0 {
+			m.noteDeadline(&msg, &e)
 			for _, b := range m.backlogsOf(msg.Subject, &e) {
 				if msg.Seq >= max(b.floor, from[b]) {
 					m.push(b, msg.Seq, e.QoS)
