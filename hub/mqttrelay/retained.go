@@ -3,7 +3,6 @@ package mqttrelay
 import (
 	"context"
 	"errors"
-	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
@@ -18,14 +17,14 @@ func (r *Relay) Retain(account string, m *mqttsession.Message, part *broker.Part
 		ctx, cancel := context.WithTimeout(r.ctx, callWait)
 		defer cancel()
 		if err := r.create(ctx, account, api.MQTTRetained); err != nil {
-			r.notRetained(account, part, err)
+			r.notRetained(account, m, part, err)
 			return
 		}
 		node, _ = r.o.Cluster.Leader(account, api.MQTTRetained)
 	}
 	switch node {
 	case "":
-		r.notRetained(account, part, errMoved)
+		r.notRetained(account, m, part, errMoved)
 	case r.o.Mesh.Name():
 		r.retainHere(account, m, part)
 	default:
@@ -35,7 +34,7 @@ func (r *Relay) Retain(account string, m *mqttsession.Message, part *broker.Part
 
 func (r *Relay) retainHere(account string, m *mqttsession.Message, part *broker.Part) {
 	if _, err := r.local(account, api.MQTTRetained); err != nil {
-		r.notRetained(account, part, err)
+		r.notRetained(account, m, part, err)
 		return
 	}
 	r.o.Engine.Retain(account, m, part)
@@ -62,11 +61,11 @@ func (r *Relay) retainAt(l *link, account string, m *mqttsession.Message, part *
 	})
 }
 
-// notRetained fails part. Without one the message is lost, which it logs at most once a minute.
-func (r *Relay) notRetained(account string, part *broker.Part, why error) {
+// notRetained fails part. Without one it counts the message.
+func (r *Relay) notRetained(account string, m *mqttsession.Message, part *broker.Part, why error) {
 	part.Fail(broker.RetryLater, why.Error())
-	if now, last := time.Now().Unix(), r.warned.Load(); part == nil && now-last >= 60 && r.warned.CompareAndSwap(last, now) {
-		r.o.Log.Warn("MQTT messages with QoS 0 are not retained; check the cluster's status, or publish at QoS 1", "account", account, "reason", why)
+	if part == nil {
+		r.o.Engine.NotRetained(account, m.Subject, why)
 	}
 }
 

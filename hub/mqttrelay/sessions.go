@@ -59,7 +59,6 @@ type Relay struct {
 	serving  atomic.Pointer[serving] // nil until Serve
 	synced   atomic.Bool             // the meta state has caught up since the start
 	expected expectations
-	warned   atomic.Int64 // when a lost retained message was last logged, in Unix seconds
 
 	mu    sync.Mutex
 	links map[linkKey]*link

@@ -135,6 +135,9 @@ func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) mqttsession.Service {
 
 const dropQueueFull = string(mqtt.DropQueueFull)
 
+// stalledFor is how long the status shows [admin.MQTT.Stalled]. Clients pause less between their attempts.
+const stalledFor = 5 * time.Minute
+
 // mqttTotals returns the counters of MQTT, or nil if it is off. Its cost does not grow with the number
 // of sessions.
 func (n *Node) mqttTotals() *admin.MQTT {
@@ -153,6 +156,11 @@ func (n *Node) mqttTotals() *admin.MQTT {
 		last.Account = displayAccount(last.Account)
 		doc.LastRefusal = &last
 	}
+	if last := admin.MQTTRefusal(st.Stalled); time.Since(last.Time) < stalledFor {
+		last.Account = displayAccount(last.Account)
+		doc.Stalled = &last
+	}
+	doc.Dropped[string(mqtt.DropRejected)] += n.Engine.Unretained()
 	for _, queue := range n.Engine.SessionStats() {
 		doc.Sessions += queue.Sessions
 		doc.Queued += queue.Messages

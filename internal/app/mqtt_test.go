@@ -259,3 +259,28 @@ func TestAnswerThatAnImportNoLongerAwaitsIsALoss(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusShowsMessagesThatAreTooLarge(t *testing.T) {
+	n, _, _ := startNode(t, portsConf(t.TempDir(), "", "max_retained_store: 1M")+"\nmax_payload: 2M")
+	leaveSession(t, n, "away", "", "")
+	c := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{})
+	rejected := func() uint64 { return n.Status().MQTT.Dropped["rejected"] }
+	binary := mqtttest.Text(packet.CorrelationData, strings.Repeat("\xFF", 30_000))
+	if got := c.Publish(mqtttest.Message{Topic: "cmd/a", Payload: "x", QoS: 1, Retain: true, Properties: binary}); got != packet.ImplementationError || rejected() != 1 {
+		t.Errorf("a message that two streams refuse gets %v, and counts %d times", got, rejected())
+	}
+	c.Publish(mqtttest.Message{Topic: "a", Payload: strings.Repeat("x", 1_500_000), Retain: true})
+	eventually(t, "the count of a message at QoS 0 that is not retained", func() bool { return rejected() == 2 })
+
+	conn, err := n.Broker.InProcessMQTT()
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := mqtttest.Dial(t, conn, packet.V311, mqtttest.Connect{ClientID: "old"})
+	old.Send(mqtttest.Message{Topic: "a", Payload: strings.Repeat("x", 2_000_000), QoS: 1, ID: 1}.Encode(packet.V311))
+	old.Closed()
+	st := n.Status()
+	if troubles := fmt.Sprint(st.Troubles()); !strings.Contains(troubles, "MQTT client old gets nothing through") {
+		t.Errorf("the troubles are %s", troubles)
+	}
+}

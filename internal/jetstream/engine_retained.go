@@ -25,6 +25,7 @@ const retainedPageBytes = 1 << 20
 // retainedState is what the streams of retained messages of all accounts share.
 type retainedState struct {
 	maxBytes atomic.Int64
+	missed   atomic.Uint64 // see Unretained
 	warnings rate.Sometimes
 }
 
@@ -48,11 +49,7 @@ func (e *Engine) Retain(account string, m *mqttsession.Message, part *broker.Par
 		}
 	}
 	subject := m.Subject
-	lost := func(why error) {
-		e.retainedState.warnings.Do(func() {
-			e.log.Warn("an MQTT message at QoS 0 was delivered but not retained", "account", account, "subject", subject, "reason", why)
-		})
-	}
+	lost := func(why error) { e.NotRetained(account, subject, why) }
 	switch err = cmp.Or[error](err, api.ErrStreamNotFound); {
 	case svc != nil:
 		svc.Retainer.Put(m, part, lost)
@@ -62,6 +59,18 @@ func (e *Engine) Retain(account string, m *mqttsession.Message, part *broker.Par
 		lost(err)
 	}
 }
+
+// NotRetained counts and logs a message that was not retained, and whose publisher awaits no answer.
+func (e *Engine) NotRetained(account, subject string, why error) {
+	e.retainedState.missed.Add(1)
+	e.retainedState.warnings.Do(func() {
+		e.log.Warn("an MQTT message at QoS 0 was delivered but not retained; check max_retained_store and the status, or publish at QoS 1",
+			"account", account, "subject", subject, "reason", why)
+	})
+}
+
+// Unretained returns the number of calls of [Engine.NotRetained].
+func (e *Engine) Unretained() uint64 { return e.retainedState.missed.Load() }
 
 // retained returns the account's stream of retained messages and its service. Both are nil, without
 // an error, if the account has no such stream.

@@ -279,8 +279,10 @@ func (q *ackQueue) judge(p *publication) {
 		case broker.RetryLater:
 			later = append(later, l)
 		case broker.Rejected:
+			if p.dropped != DropRejected { // several streams may refuse it
+				q.c.srv.dropped(DropRejected, q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
+			}
 			p.reason, p.dropped = packet.ImplementationError, DropRejected
-			q.c.srv.dropped(DropRejected, q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
 		case broker.Unavailable:
 			if q.c.version != packet.V5 { // it has no negative acknowledgement
 				later = append(later, l)

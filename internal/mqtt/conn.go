@@ -117,7 +117,11 @@ func (c *conn) endRead() {
 func (c *conn) noteOversize(p *packet.Packet, err error) {
 	if e, ok := errors.AsType[*packet.Error](err); ok && e.Reason == packet.PacketTooLarge && c.accepted {
 		c.srv.countRefused()
-		c.refusal(topic.AppendSubject(nil, p.Topic), "", err.Error())
+		subject := topic.AppendSubject(nil, p.Topic)
+		c.refusal(subject, "", err.Error())
+		if c.version != packet.V5 {
+			c.srv.noteStalled(Refusal{Time: time.Now(), Account: c.acc.Name(), ClientID: c.id, Subject: string(subject), Reason: err.Error()})
+		}
 	}
 }
 

@@ -14,6 +14,8 @@ type Stats struct {
 	Dropped map[Drop]uint64
 	// LastRefusal is the latest case of a held or dropped publish. Its time is zero if there was none.
 	LastRefusal Refusal
+	// Stalled is the latest packet of an MQTT 3 client that exceeded max_payload. Its time is zero if there was none.
+	Stalled Refusal
 }
 
 // Refusal describes a message from a client that was held or dropped.
@@ -47,7 +49,7 @@ const DropQueueFull Drop = "queue_full"
 // dropTexts has the log line for each cause.
 var dropTexts = map[Drop]string{
 	DropDenied:    "MQTT message dropped: the client may not publish it; check the user's permissions, and avoid reserved topics such as $JS and $SYS",
-	DropRejected:  "MQTT message dropped: a stream can never store it; check the stream's limits",
+	DropRejected:  "MQTT message dropped: a stream can never store it; send less data or fewer properties, or check the stream's limits",
 	DropWill:      "a stream has not confirmed an MQTT will; check the stream's limits and state",
 	DropNoTopic:   "message not sent to MQTT subscribers: no topic maps to its subject; avoid /, + and # in the subject",
 	DropTooLarge:  "message not sent to an MQTT subscriber: it exceeds the client's Maximum Packet Size",
@@ -66,6 +68,7 @@ type counters struct {
 	refused uint64
 	dropped map[Drop]uint64
 	last    Refusal
+	stalled Refusal
 	logged  map[string]time.Time // by text
 }
 
@@ -78,7 +81,7 @@ func (s *Server) Stats() Stats {
 	n := &s.counters
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st.Held, st.Refused, st.LastRefusal = n.held, n.refused, n.last
+	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled
 	for cause := range dropTexts {
 		st.Dropped[cause] = n.dropped[cause]
 	}
@@ -134,6 +137,14 @@ func (s *Server) countRefused() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.refused++
+}
+
+// noteStalled records that an MQTT 3 client was closed for the size of a packet.
+func (s *Server) noteStalled(r Refusal) {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stalled = r
 }
 
 // countHeld records that delta more messages are held.

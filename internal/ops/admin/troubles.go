@@ -41,6 +41,9 @@ func (st *Status) Troubles() []Trouble {
 	if m := st.MQTT; m != nil && m.Held > 0 {
 		other("%s; `status` names the last refusal", m.HeldText())
 	}
+	if m := st.MQTT; m != nil && m.Stalled != nil {
+		other("MQTT client %s gets nothing through while it repeats a message that is too large: %s", escape.Line(m.Stalled.ClientID), escape.Line(m.Stalled.Reason))
+	}
 	for _, text := range st.unknownImports() {
 		other("%s", text)
 	}
