@@ -102,10 +102,10 @@ func (c *conn) withinAnnounced(p *packet.Packet, n int) bool {
 }
 
 // reserved denies a message whose topic or Response Topic would control the server, or whose topic
-// belongs to Sparkplug's certificates. For any other message it returns Delivered.
+// belongs to Sparkplug's certificates, unless it clears one. For any other message it returns Delivered.
 func reserved(m *wire.Event) broker.Verdict {
 	switch {
-	case topic.Reserved(m.Subject) && !isBridgeState(m.Subject), bytes.HasPrefix(m.Subject, []byte(certificates)):
+	case topic.Reserved(m.Subject) && !isBridgeState(m.Subject), bytes.HasPrefix(m.Subject, []byte(certificates)) && len(m.Data) > 0:
 		return broker.DeniedSubject
 	case len(m.Reply) > 0 && topic.Reserved(m.Reply):
 		return broker.DeniedReply

@@ -298,6 +298,8 @@ func TestSparkplugBirthsAreRetainedAsCertificates(t *testing.T) {
 		w.receives(early, Message{Topic: prefix + node, Payload: "birth"}, Message{Topic: prefix + device, Payload: "birth"})
 		w.receives(w.subscriber(prefix+"#", 0), kept(prefix+node, "birth", 0), kept(prefix+device, "birth", 0))
 		w.receives(w.subscriber("#", 0))
+		w.equal("the reason for a clearing", w.client().Publish(kept(prefix+node, "", 1)), packet.Success)
+		w.receives(w.subscriber(prefix+"#", 0), kept(prefix+device, "birth", 0))
 	})
 }
 
