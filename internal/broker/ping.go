@@ -37,10 +37,11 @@ func (c *client) pingTick() {
 	if c.closing.Load() || c.expire() {
 		return
 	}
-	if c.foreign.Load() != nil { // an MQTT server sends no pings; see Conn.KeepAlive
+	if c.foreign.Load() != nil { // MQTT has no pings from the server; see Conn.KeepAlive
 		c.mu.Lock()
-		c.pinger.Reset(c.srv.set.Load().PingInterval)
+		c.pinger.Reset(c.listener(c.srv.set.Load()).pingInterval)
 		c.mu.Unlock()
+		c.pingWebSocket()
 		return
 	}
 	act := c.activity.Load()

@@ -39,7 +39,7 @@ type wsConn struct {
 	compress bool
 	spare    []seg // an empty slice for the next frames; belongs to the flusher
 
-	// control holds the pongs and the close frame that follow the queue's data. They count as pending
+	// control holds the pings, pongs and close frame that follow the queue's data. They count as pending
 	// bytes. It is guarded by outbound.mu.
 	control []byte
 }
@@ -195,6 +195,17 @@ func (c *client) onWebSocketPing(data []byte) {
 			waiting = nil
 		}
 		c.setControl(websocket.AppendPong(waiting, data))
+	}
+	c.out.mu.Unlock()
+	c.flush()
+}
+
+// pingWebSocket keeps a proxy from closing an idle connection, if that is one of WebSocket. The pong proves nothing,
+// because a browser also answers for a page that hangs.
+func (c *client) pingWebSocket() {
+	c.out.mu.Lock()
+	if c.ws != nil && !c.out.closed && len(c.ws.control) == 0 {
+		c.setControl(websocket.AppendPing(nil))
 	}
 	c.out.mu.Unlock()
 	c.flush()

@@ -200,6 +200,25 @@ func TestWebSocketSlowLogin(t *testing.T) {
 }
 
 // A client that sends pings and never reads cannot make the server keep the pongs.
+// mute is a protocol that ignores its client.
+type mute struct{ Protocol }
+
+func (mute) Farewell(error, bool) []byte { return nil }
+func (mute) Closed(error)                {}
+
+func TestMQTTOverWebSocketGetsPings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := unstarted(t, Options{WebSocket: &WebSocketOptions{PingInterval: time.Second}})
+		s.ServeMQTT(MQTT{Open: func(*Conn) Protocol { return mute{} }})
+		r, began := pipeWebSocket(t, s, "/mqtt"), time.Now()
+		for range 5 { // more than ping_max, without an answer
+			r.expect("\x89\x00")
+		}
+		same(t, "the time", time.Since(began), 5*time.Second)
+		only(t, s).disconnect(errShutdown)
+	})
+}
+
 func TestWebSocketPongsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := unstarted(t, Options{WebSocket: &WebSocketOptions{}})

@@ -98,6 +98,9 @@ func AppendCompressed(dst, data []byte) []byte {
 	return append(AppendHeader(dst, len(data)), data...)
 }
 
+// AppendPing appends a ping without data.
+func AppendPing(dst []byte) []byte { return appendHeader(dst, bitFinal|opPing, 0) }
+
 // AppendPong appends the answer to a ping with the given data.
 func AppendPong(dst, data []byte) []byte {
 	return append(appendHeader(dst, bitFinal|opPong, len(data)), data...)
