@@ -82,6 +82,7 @@ func TestSettleRetainedRecordsLiveValues(t *testing.T) {
 		l := e.live.Link()
 		c, _ := e.live.known.get(l.mqtt.retained.flow(l.table().outbound[0].channel).scope, "t.a")
 		r.equal("whether the version is known", c.version != unverified, true)
+		r.outage(e, func() { r.equal("whether it fails without a link", e.live.SettleRetained(t.Context()) != nil, true) })
 	})
 }
 

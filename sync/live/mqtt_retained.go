@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -198,11 +200,21 @@ func (r *retainedSync) verifyNow() {
 // SettleRetained records which retained values the hub has. Call it before a backup: after a restore, the others
 // pass for new ones, and replace what the hub has got since.
 func (e *Edge) SettleRetained(ctx context.Context) error {
+	var away error
 	if l := e.Link(); l != nil && l.mqtt.retained != nil && !l.Away() {
 		l.mqtt.retained.verifyNow()
 		l.mqtt.retained.flush(ctx)
+	} else if e.sendsRetained() {
+		away = errors.New("the link is down")
 	}
-	return e.known.save(true)
+	return errors.Join(away, e.known.save(true))
+}
+
+// sendsRetained reports whether an entry takes retained messages to the hub.
+func (e *Edge) sendsRetained() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.o.Retained != nil && e.settings != nil && slices.ContainsFunc(e.settings.Live, func(l plan.Live) bool { return l.IsUp() && !l.NoRetain })
 }
 
 // flushRetained limits the wait of flush, because exports may keep the line busy.
