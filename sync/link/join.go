@@ -45,28 +45,34 @@ func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 // those that the new edge replaces: an invited edge with the same name, or the same device under
 // another name. An edge that was not invited loses its rights if its name now addresses the new edge.
 func (h *Hub) reviewReplaced(id *auth.Identity) {
+	isNamesake := namesakesOf(id.Name)
 	for _, c := range h.conns() {
 		replaced := c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID)
-		displaced := !c.id.Invited() && !c.id.Rights().IsZero() && h.opts.Rights != nil && h.opts.Rights(c.id) == nil
-		if replaced || displaced {
+		displaced := !c.id.Invited() && !c.id.Rights().IsZero() && h.opts.Rights != nil && h.opts.Rights(c.id) == nil // it may be named like the prefix
+		if replaced || displaced || isNamesake(c.id) {
 			h.review(c)
 		}
 	}
-	h.ReviewNamesakes(id.Name)
 }
 
 // ReviewNamesakes checks the rights of the connected edges that were not invited but use the name
 // of an invited edge. They lose the rights that come with that name.
 func (h *Hub) ReviewNamesakes(names ...string) {
+	isNamesake := namesakesOf(names...)
+	for _, c := range h.conns() {
+		if isNamesake(c.id) {
+			h.review(c)
+		}
+	}
+}
+
+// namesakesOf returns a predicate for the edges that were not invited, but use one of the names.
+func namesakesOf(names ...string) func(*auth.Identity) bool {
 	tokens := map[string]bool{}
 	for _, name := range names {
 		tokens[plan.Token(name)], tokens[plan.Spell(name)] = true, true
 	}
-	for _, c := range h.conns() {
-		if !c.id.Invited() && tokens[plan.Token(c.id.Name)] {
-			h.review(c)
-		}
-	}
+	return func(id *auth.Identity) bool { return !id.Invited() && tokens[plan.Token(id.Name)] }
 }
 
 // JoinOptions say how an edge joins a hub.
