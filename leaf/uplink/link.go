@@ -201,7 +201,7 @@ func (l *hubLink) close(ctx context.Context) error {
 		l.imports.close()
 		l.unmeter()
 		defer l.meter.Close()
-		return l.Close()
+		return l.Shutdown(ctx)
 	})
 	if err != nil {
 		return err

@@ -203,17 +203,24 @@ func goodbye(program string, restarting bool) *frame.Error {
 	return &frame.Error{Code: frame.CodeShutdown, Text: "the " + program + " is shutting down"}
 }
 
-// closeWait bounds all of Close's waits for the hub. A node gives its link 2 s to close, and the states
-// must be stored within those.
+// Close is [Edge.Shutdown] without a deadline.
+func (e *Edge) Close() error { return e.Shutdown(context.Background()) }
+
+// closeWait bounds Shutdown's waits for the hub if its context has no deadline.
 const closeWait = 1500 * time.Millisecond
 
-// Close ends the connection, stores the exports' states and returns.
-func (e *Edge) Close() error {
+// Shutdown ends the connection, stores the exports' states and returns. It waits for the hub for three
+// quarters of the time that ctx leaves, so that the rest remains for the disk.
+func (e *Edge) Shutdown(ctx context.Context) error {
 	if e.cancel == nil {
 		return nil
 	}
-	deadline := time.Now().Add(closeWait)
-	e.sender.Drain()
+	wait := closeWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = time.Until(deadline) * 3 / 4
+	}
+	deadline := time.Now().Add(wait)
+	e.sender.Drain(wait * 2 / 3) // the last report needs a round trip too
 	if !e.restarting.Load() {
 		e.observer.Finish(deadline)
 	}

@@ -169,17 +169,14 @@ func (s *Sender) Position(i int) (last, through uint64) {
 	return src.DurableState().Last, through
 }
 
-// closeWait bounds how long Close waits for acknowledgements.
-const closeWait = time.Second
-
-// Drain waits until the hub has acknowledged the batches in flight. Otherwise, if a new
+// Drain waits up to limit for the hub to acknowledge the batches in flight. Otherwise, if a new
 // configuration sent their stream to another destination, an unacknowledged batch would arrive at
 // both destinations.
-func (s *Sender) Drain() {
+func (s *Sender) Drain(limit time.Duration) {
 	if s.closing.Swap(true) {
 		return
 	}
-	timer := time.NewTimer(closeWait)
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for slices.ContainsFunc(s.exports, (*exporter).sending) {
 		select {
