@@ -228,7 +228,7 @@ func (e edgeServer) replace(i *InviteRequest, out *InviteResponse) ([]devices.In
 		return nil, err
 	}
 	request := i.request(i.Name, i.Options.Succeed(d.Rights, given))
-	for _, l := range devices.KeptCommands(&d.Rights, &request.Rights) {
+	for _, l := range i.Options.Leftovers(&d.Rights, &request.Rights) {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still gets %s; to move that to the new prefix, repeat the command with --down '%s'", i.Name, l.HubSubject(), l.Down))
 	}
 	if err := cmp.Or(e.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {

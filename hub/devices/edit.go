@@ -148,12 +148,12 @@ func (r *Rights) prefixes(selected func(plan.Live) bool) map[string]int {
 	return n
 }
 
-// Leftovers returns the "down" entries that keep the edge's prefix, although the edit has given
-// entries another one. Entries without a prefix are no sign of a rename.
+// Leftovers returns the "down" entries that keep the edge's former prefix, although the edit has given
+// the edge or some entries another one. Entries without a prefix are no sign of a rename.
 func (e *Edit) Leftovers(before, after *Rights) []plan.Live {
 	old := before.DefaultPrefix()
 	another := slices.ContainsFunc(addedLive(before.Live, after.Live), func(l plan.Live) bool { return l.Prefix != "" && l.Prefix != old })
-	if e.Prefix == nil || old == "" || !another {
+	if renamed := after.DefaultPrefix() != old || e.Prefix != nil && another; old == "" || !renamed {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool { return l.Down == "" || l.Prefix != old })
@@ -174,23 +174,15 @@ func (e *Edit) add(r, given *Rights) {
 	r.Extra.Subscribe.Allow = union(r.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow)
 	r.Extra.Read = union(r.Extra.Read, given.Extra.Read)
 	for _, l := range given.Live {
-		if k := slices.IndexFunc(r.Live, l.Conflicts); k >= 0 {
-			l.Priority, l.NoRetain = r.Live[k].Priority, r.Live[k].NoRetain
-		}
-		override(&l.Priority, e.Priority)
-		override(&l.NoRetain, e.NoRetain)
+		e.setLiveOptions(&l, first(r.Live, l.Conflicts))
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
 	for _, i := range given.Imports {
-		if k := slices.IndexFunc(r.Imports, i.Conflicts); k >= 0 {
-			i.Priority, i.Schedule, i.MaxBytes = r.Imports[k].Priority, r.Imports[k].Schedule, r.Imports[k].MaxBytes
-			if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
-				i.Filter = cmp.Or(i.Filter, r.Imports[k].Filter)
-			}
+		former := first(r.Imports, i.Conflicts)
+		if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
+			i.Filter = cmp.Or(i.Filter, former.Filter)
 		}
-		override(&i.Priority, e.Priority)
-		override(&i.Schedule, e.Schedule)
-		override(&i.MaxBytes, e.MaxBytes)
+		e.setImportOptions(&i, former)
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
 	before := r.Clone().Exports
@@ -218,13 +210,8 @@ func (e *Edit) add(r, given *Rights) {
 		if e.Prefix != nil {
 			x.Prefix = given.Prefix
 		}
-		override(&x.Origin, e.Origin)
-		override(&x.Keep, e.Keep)
-		override(&x.OnFull, e.OnFull)
-		override(&x.Outbox, e.Outbox)
+		e.setExportOptions(&x, x)
 		override(&x.Reduce, e.Reduce)
-		override(&x.Priority, e.Priority)
-		override(&x.Schedule, e.Schedule)
 		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool { return !same(*other) && replaced(s) })
 	}
 }
@@ -270,16 +257,19 @@ func Ended(before, after []plan.Export) []plan.Export {
 		if x.Stream != "" {
 			return slices.ContainsFunc(after, x.Conflicts)
 		}
-		var sent []string
-		for _, heir := range after {
-			if heir.To == x.To || !slices.ContainsFunc(before, func(y plan.Export) bool { return y.Stream == "" && y.To == heir.To }) {
-				sent = append(sent, heir.Subjects...)
-			}
-		}
-		return !slices.ContainsFunc(x.Subjects, func(s string) bool {
-			return !slices.ContainsFunc(sent, func(wider string) bool { return subject.Subset(s, wider) })
+		heirs := slices.DeleteFunc(slices.Clone(after), func(heir plan.Export) bool {
+			return heir.To != x.To && slices.ContainsFunc(before, func(y plan.Export) bool { return y.Stream == "" && y.To == heir.To })
 		})
+		return takesWhole(heirs, x)
 	})
+}
+
+// first returns the first element that matches, or the zero value.
+func first[E any](list []E, matches func(E) bool) (found E) {
+	if i := slices.IndexFunc(list, matches); i >= 0 {
+		found = list[i]
+	}
+	return found
 }
 
 // replace puts item in place of the list's elements for which the function replaces returns true.

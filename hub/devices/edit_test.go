@@ -162,8 +162,8 @@ func TestSucceed(t *testing.T) {
 		"up alarm (prefix north, priority high)":                 {given: live(plan.Live{Up: "alarm"})},
 	} {
 		next := c.options.Succeed(r, c.given)
-		if !slices.Contains(describe(next), want) || !next.Manage || len(KeptCommands(&r, &next)) != c.kept {
-			t.Errorf("%q lacks %q, or keeps %v", describe(next), want, KeptCommands(&r, &next))
+		if !slices.Contains(describe(next), want) || !next.Manage || len(c.options.Leftovers(&r, &next)) != c.kept {
+			t.Errorf("%q lacks %q, or keeps %v", describe(next), want, c.options.Leftovers(&r, &next))
 		}
 	}
 	if next := (&Edit{Manage: new(false)}).Succeed(r, Rights{}); next.Manage {

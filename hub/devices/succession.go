@@ -42,35 +42,16 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 		if k := slices.IndexFunc(r.Exports, func(y plan.Export) bool { return y.Stream == x.Stream && y.To == x.To }); k >= 0 {
 			former = r.Exports[k]
 		}
-		inherit(&x.Prefix, former.Prefix, e.Prefix)
-		inherit(&x.Origin, former.Origin, e.Origin)
-		inherit(&x.Keep, former.Keep, e.Keep)
-		inherit(&x.OnFull, former.OnFull, e.OnFull)
-		inherit(&x.Outbox, former.Outbox, e.Outbox)
-		inherit(&x.Priority, former.Priority, e.Priority)
-		inherit(&x.Schedule, former.Schedule, e.Schedule)
-	}
-	for i := range given.Live {
-		l := &given.Live[i]
-		if same := r.liveNamed(*l); len(same) > 0 {
-			inherit(&l.Priority, same[0].Priority, e.Priority)
-			inherit(&l.NoRetain, same[0].NoRetain, e.NoRetain)
+		if e.Prefix == nil {
+			x.Prefix = cmp.Or(x.Prefix, former.Prefix)
 		}
+		e.setExportOptions(x, former)
 	}
-	for i := range given.Imports {
-		im := &given.Imports[i]
-		if k := slices.IndexFunc(r.Imports, im.Conflicts); k >= 0 {
-			inherit(&im.Priority, r.Imports[k].Priority, e.Priority)
-			inherit(&im.Schedule, r.Imports[k].Schedule, e.Schedule)
-			inherit(&im.MaxBytes, r.Imports[k].MaxBytes, e.MaxBytes)
-		}
+	for i, l := range given.Live {
+		e.setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() }))
 	}
-}
-
-// inherit gives an option its former value, unless it has one or its flag was given.
-func inherit[T comparable](option *T, former T, flag *T) {
-	if flag == nil {
-		*option = cmp.Or(*option, former)
+	for i, im := range given.Imports {
+		e.setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts))
 	}
 }
 
@@ -80,13 +61,4 @@ func orElse[E any](given, inherited []E) []E {
 		return inherited
 	}
 	return given
-}
-
-// KeptCommands returns the "down" entries that keep the prefix of the rights before, although the rights
-// after have another.
-func KeptCommands(before, after *Rights) []plan.Live {
-	old := before.DefaultPrefix()
-	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool {
-		return l.Down == "" || l.Prefix != old || old == "" || after.Prefix == old
-	})
 }
