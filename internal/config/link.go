@@ -189,7 +189,7 @@ func rightsKeys(r *plan.Rights) []key {
 // than exports.
 func (c *Config) UsesLink() bool {
 	l := &c.Link
-	return len(l.Live) > 0 || len(l.Imports) > 0 || l.Manage != nil && *l.Manage || l.HubAPI != nil && *l.HubAPI
+	return len(l.Live) > 0 || len(l.Imports) > 0 || l.UsesDomains()
 }
 
 // checkEntries validates live, imports and jwt_rights against the other settings.

@@ -48,7 +48,7 @@ func strandedExports(c *config.Config) []admin.Trouble {
 			return []admin.Trouble{{Text: text}}
 		}
 	}
-	if account := cmp.Or(c.Link.Account, accounts.Global); (isSet(c.Link.Manage) || isSet(c.Link.HubAPI)) && !c.Reachable(account) {
+	if account := cmp.Or(c.Link.Account, accounts.Global); c.Link.UsesDomains() && !c.Reachable(account) {
 		text := fmt.Sprintf("manage and hub_api serve the account %s, which has no users: name the clients' account with `link { account }`", account)
 		return []admin.Trouble{{Text: text}}
 	}
@@ -161,5 +161,3 @@ func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
 		close(stopped)
 	})
 }
-
-func isSet(key *bool) bool { return key != nil && *key }

@@ -48,6 +48,11 @@ type Local struct {
 // SharesLogs reports whether the hub may read the edge's log.
 func (l *Local) SharesLogs() bool { return l.Logs != nil && *l.Logs }
 
+// UsesDomains reports whether the edge's own configuration switches manage or hub_api on.
+func (l *Local) UsesDomains() bool {
+	return l.Manage != nil && *l.Manage || l.HubAPI != nil && *l.HubAPI
+}
+
 // Settings is the result of merging an edge's own configuration with the hub's plan; the link runs
 // with it. It is immutable.
 type Settings struct {
