@@ -249,6 +249,15 @@ func (c *Config) warnOfPlan(file, key string, slip *input.Slip) {
 // file. Only such an edge accepts plans from the hub.
 func (c *Config) Joined() bool { return c.joined != nil }
 
+// Own returns the exports and the link settings of the edge's own configuration, without those that
+// come from its store.
+func (c *Config) Own() ([]Export, *plan.Local) {
+	if c.joined != nil {
+		return c.joined.exports, &c.joined.link
+	}
+	return c.Exports, &c.Link
+}
+
 // PlanUnknown reports whether the edge has joined a hub, but cannot read that hub's plan. The edge
 // then must not treat the plan's exports or imports as removed.
 func (c *Config) PlanUnknown() bool { return c.HubUnknown != "" || c.Joined() && c.Plan == nil }

@@ -50,6 +50,10 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	if c.HubUnknown != "" { // the saved hub is unreadable, so its exports are unknown too; leave all streams unchanged
 		return brokenLink{u, errors.New(c.HubUnknown), time.Now(), c.Exports}.hooks(), nil
 	}
+	if err := u.checkOwnFile(c); err != nil {
+		u.node.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", err)
+		return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
+	}
 	exports, choices := exportsOf(c)
 	named := byName(exports)
 	if u.settled != c {

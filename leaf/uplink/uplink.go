@@ -36,6 +36,7 @@ type Uplink struct {
 	unrecorded  live.Unrecorded // see findUnrecorded
 	removals    feed.Removals   // the losses of removed imports that the last link could not save
 	settled     *config.Config  // see prepareExports; the first link does not prepare the streams again
+	missingFile string          // see noteOwnFile
 }
 
 // Edge returns the program edge: a node with an uplink.
@@ -68,6 +69,7 @@ func (u *Uplink) prepare() {
 		u.findUnrecorded()
 		u.prepareUpgrades()
 	}
+	u.noteOwnFile()
 	u.prepareExports()
 }
 
@@ -95,6 +97,7 @@ func (u *Uplink) stop() {
 }
 
 func (u *Uplink) reloaded() {
+	u.noteOwnFile()
 	u.applyWithdrawal()
 	u.upgrades.review()
 	u.publishSettings()
