@@ -18,6 +18,7 @@ const admitEvery = 16
 type lastSent struct {
 	arrival int64
 	samples []sample // one for each field
+	shape   shape
 }
 
 // sample is a number, or the digest of any other value. So its size does not depend on the payload.
@@ -43,7 +44,7 @@ func digestOf(value []byte) sample {
 func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 	var buf [rule.MaxFields]sample
 	samples := buf[:r.width()]
-	found := r.takeSamples(samples, m.Data)
+	present, isObject := r.takeSamples(samples, m.Data)
 
 	r.key = append(r.key[:0], m.Subject...)
 	if len(r.key) > maxGroup {
@@ -65,14 +66,23 @@ func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 	case r.heartbeatDue(e.arrival, m.Arrival) || !slices.EqualFunc(samples, e.samples, r.alike):
 		r.serial++
 		r.table.reorder(e, r.serial)
-	case !found:
+	case isObject && present == 0:
 		return noFields // a mistyped field must not look like a steady value
 	default:
+		if isObject && present != e.shape.present { // a missing field equals null
+			r.noteShape(e, present, m.Data)
+		}
+		if e.shape.renamed != 0 {
+			r.noteSpoilt(uint64(e.shape.renamed))
+		}
 		r.counts.Unchanged++
 		return ""
 	}
 	e.arrival, e.samples = m.Arrival, append(e.samples[:0], samples...)
 	r.table.touch(e)
+	if isObject {
+		r.noteShape(e, present, m.Data)
+	}
 	r.send(m)
 	return ""
 }
@@ -82,22 +92,25 @@ func (r *Reducer) send(m *Reading) {
 	r.emit(Result{strings.Clone(m.Subject), bytes.Clone(m.Header), bytes.Clone(m.Data), m.Time, m.Seq})
 }
 
-// takeSamples fills samples, and reports whether there was anything to compare. A payload that is no
-// JSON object is compared whole, so that a device's "ERR" gets through.
-func (r *Reducer) takeSamples(samples []sample, payload []byte) (found bool) {
+// takeSamples fills samples. If it has compared fields, it returns a bit for each that is present. A payload
+// that is no JSON object is compared whole, so that a device's "ERR" gets through.
+func (r *Reducer) takeSamples(samples []sample, payload []byte) (present uint8, isObject bool) {
 	p, isObject := r.picker.pick(trim(payload))
 	r.match(anySlot, true)
 	if r.rule.Fields == nil || !isObject {
 		samples[0] = r.sampleOfWhole(payload)
-		return true
+		return 0, false
 	}
 	for i := range samples {
-		r.match(i, p[i] != nil)
+		if p[i] != nil {
+			present |= 1 << i
+		}
 		if !isNull(p[i]) {
 			samples[i] = sampleOf(p[i])
 		}
 	}
-	return p.hasFields()
+	r.matched |= uint64(present)
+	return present, true
 }
 
 // sampleOfWhole reads a payload as a number only for a deadband. Binary data may look like a number,

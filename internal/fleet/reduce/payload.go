@@ -59,14 +59,15 @@ func (r *Reducer) match(slot int, found bool) {
 	}
 }
 
-// noteSpoilt records that a summarised reading had something other than a number in a field.
-func (r *Reducer) noteSpoilt(slot int) {
-	r.spoilt |= 1 << slot
+// noteSpoilt records that the rule has passed over a value of these fields, which have a bit each: a
+// summarised reading had something other than a number there, or a withheld one had renamed it.
+func (r *Reducer) noteSpoilt(fields uint64) {
+	r.spoilt |= fields
 	r.spoiltAt = r.lastArrival
 }
 
 // Unmatched lists, in quotes, the fields that the rule has never found, and that are probably mistyped.
-// A field of a summary must have held a number, and nothing else within the last day of readings.
+// A field of a summary must have held a number. It also lists those spoilt within the last day of readings.
 func (r *Reducer) Unmatched() string {
 	var names []string
 	for _, t := range r.picker {

@@ -218,6 +218,7 @@ func (e *entry) encode(b []byte, r *rule.Rule) []byte {
 	b = binary.AppendUvarint(appendText(b, e.key), e.order)
 	if r.Changes {
 		b = binary.AppendVarint(b, e.arrival)
+		b = binary.AppendUvarint(append(b, e.shape.present, e.shape.renamed, e.shape.optional), uint64(e.shape.others))
 		for _, s := range e.samples {
 			b = s.encode(b)
 		}
@@ -235,7 +236,7 @@ func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, ok bool) {
 	in := varint.NewReader(value)
 	e = &entry{id: id, stored: true, key: in.Text(), order: in.Uint()}
 	if r.rule.Changes {
-		e.lastSent = lastSent{in.Int(), make([]sample, r.width())}
+		e.lastSent = lastSent{in.Int(), make([]sample, r.width()), shape{in.Byte(), in.Byte(), in.Byte(), uint32(in.Uint())}}
 		for i := range e.samples {
 			e.samples[i].decode(&in)
 		}

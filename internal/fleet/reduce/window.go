@@ -99,7 +99,7 @@ func (r *Reducer) addToWindow(m *Reading) (reason string) {
 		if o.isNumber[i] {
 			e.fields[i].add(o.numbers[i], o.time-start)
 		} else if o.isSpoilt[i] {
-			r.noteSpoilt(i)
+			r.noteSpoilt(1 << i)
 		}
 	}
 	r.table.touch(e)
