@@ -57,7 +57,7 @@ func fromExportedStream(from string, c live.Crossing, arrived broker.Explanation
 	}
 	for i := range arrived.Receivers {
 		switch r := &arrived.Receivers[i]; {
-		case r.Refused != "" || r.Kind != broker.KindStream && r.Leader == "":
+		case r.Refused != "" || r.Kind != broker.KindStream && r.Leader == "", plan.Summarises(x.Reduce):
 		case sure:
 			r.Refused = "the edge exports the message, so the hub stores it only through the export to " + x.Target()
 		default:

@@ -316,9 +316,10 @@ func (p *Publisher) skipsStreams() bool {
 
 // Capture reports whether the named stream may store the message. A stream's handler calls it
 // before it stores anything. A message from the hub is refused if the stream would export it,
-// because it would then go back to the hub. The callback exported reports whether the stream
-// exports m. It is called only if the server is linked to a hub.
-func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
+// because it would then go back to the hub. The callback exported reports whether an export
+// selects m, and whether it may send m itself rather than a summary. It is called only if the server is
+// linked to a hub.
+func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) bool {
 	if m.pub == nil {
 		return true
 	}
@@ -332,8 +333,8 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 		m.Decline()
 		return false
 	}
-	goesUp := exported(m)
-	if fromHub && goesUp {
+	selected, sent := exported(m)
+	if fromHub && selected {
 		m.Decline()
 		if m.trace != nil {
 			m.trace.Stream(stream, "", false, refusedFromHub+", and the stream is exported")
@@ -341,7 +342,7 @@ func (m *Msg) Capture(stream string, exported func(*Msg) bool) bool {
 		return false
 	}
 	r := p.ensureLeaves()
-	r.stored, r.exported = true, r.exported || goesUp
+	r.stored, r.exported = true, r.exported || sent
 	return true
 }
 

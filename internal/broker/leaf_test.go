@@ -96,7 +96,7 @@ func stream(t testing.TB, a *Account, name, subj string, exported bool) (count f
 	n := 0
 	_, err := a.Rehandle(nil, []string{subj}, func(m *Msg) {
 		switch {
-		case !m.Capture(name, func(*Msg) bool { return exported }):
+		case !m.Capture(name, func(*Msg) (bool, bool) { return exported, exported }):
 		case m.Trace() != nil:
 			m.Trace().Stream(name, string(m.Subject), false, "")
 		default:

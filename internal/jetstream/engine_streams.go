@@ -72,10 +72,10 @@ func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel 
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
 }
 
-// OnExport registers fn, until cancel is called. fn reports whether a stream exports a subject to a
+// OnExport registers fn, until cancel is called. fn reports how a stream exports a subject to a
 // hub. While the broker has an uplink to a hub, the engine calls fn for each published message; see
 // [broker.Msg.Capture]. fn must not block.
-func (e *Engine) OnExport(fn func(account, stream string, subject []byte) bool) (cancel func()) {
+func (e *Engine) OnExport(fn func(account, stream string, subject []byte) (selected, sent bool)) (cancel func()) {
 	e.admin.exportFilter.Store(&fn)
 	return func() { e.admin.exportFilter.CompareAndSwap(&fn, nil) }
 }

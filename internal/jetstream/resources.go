@@ -46,9 +46,9 @@ type resources struct {
 	feeds         origin.Feeds
 	mirrors       service.Mirrors
 	refusals      replica.Refusals
-	kicks         ordering.Kicks                                                    // the replicated logs that have new proposals to commit
-	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) bool] // see Engine.OnExport
-	mqtt          atomic.Pointer[mqttsession.Options]                               // see Engine.ServeSessions
+	kicks         ordering.Kicks                                                            // the replicated logs that have new proposals to commit
+	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) (bool, bool)] // see Engine.OnExport
+	mqtt          atomic.Pointer[mqttsession.Options]                                       // see Engine.ServeSessions
 	retainedState retainedState
 	hasImports    atomic.Bool // an import has been opened since the start
 
@@ -69,9 +69,12 @@ func (res *resources) kick() {
 }
 
 // isExported implements [service.Env.Exports].
-func (res *resources) isExported(id catalog.ID, subject []byte) bool {
+func (res *resources) isExported(id catalog.ID, subject []byte) (selected, sent bool) {
 	selects := res.exportFilter.Load()
-	return selects != nil && (*selects)(id.Account, id.Name, subject)
+	if selects == nil {
+		return false, false
+	}
+	return (*selects)(id.Account, id.Name, subject)
 }
 
 // fatal returns err. If err is a failed write or sync, fatal also stops the engine.

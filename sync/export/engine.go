@@ -47,7 +47,7 @@ func (s engine) Repairing(account, name string) bool {
 
 func (s engine) OnKeep(fn func(account, stream string) []Hold) func() { return s.e.OnKeep(fn) }
 
-func (s engine) OnExport(fn func(account, stream string, subject []byte) bool) func() {
+func (s engine) OnExport(fn func(account, stream string, subject []byte) (selected, sent bool)) func() {
 	return s.e.OnExport(fn)
 }
 

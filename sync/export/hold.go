@@ -45,9 +45,9 @@ type Keeper interface {
 	// OnKeep registers fn to supply a stream's holds, until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
 	// OnExport registers fn to report whether a stream exports a subject, until cancel is called.
-	// The stream then does not store messages on that subject that came from the hub. fn must not
-	// block.
-	OnExport(fn func(account, stream string, subject []byte) bool) (cancel func())
+	// The stream then does not store messages on that subject that came from the hub. sent is false if
+	// the hub gets only summaries. fn must not block.
+	OnExport(fn func(account, stream string, subject []byte) (selected, sent bool)) (cancel func())
 	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
 	// tell the streams how far the hub has their messages, so that they can free space, and return
 	// when they have applied that.

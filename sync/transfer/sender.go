@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
 	"petiole/sync/export"
@@ -109,9 +110,19 @@ func (s *Sender) Start(ctx context.Context) {
 	})
 }
 
-// selects reports whether any export sends the messages that the stream stores on the subject.
-func (s *Sender) selects(account, stream string, subj []byte) bool {
-	return slices.ContainsFunc(s.exports, func(x *exporter) bool { return x.conf.selects(account, stream, subj) })
+// selects reports whether any export takes the messages that the stream stores on the subject, and
+// whether one may send them rather than summaries.
+func (s *Sender) selects(account, stream string, subj []byte) (selected, sent bool) {
+	for _, x := range s.exports {
+		if !x.conf.selects(account, stream, subj) {
+			continue
+		}
+		if !plan.Summarises(x.conf.Reduce) {
+			return true, true
+		}
+		selected = true
+	}
+	return selected, false
 }
 
 func (x *Export) selects(account, stream string, subj []byte) bool {

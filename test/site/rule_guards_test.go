@@ -326,3 +326,19 @@ func TestAnHourWithoutResults(t *testing.T) {
 		})
 	})
 }
+
+// Summaries do not replace the live readings. A change would be stored twice.
+func TestHubStoresLiveReadingsBesideSummaries(t *testing.T) {
+	for rule, want := range map[string]uint64{"every=10s": 2, "changes": 0} {
+		rights := plantExport("TEMPS", rule)
+		rights.Live = []plan.Live{{Up: "plant.>"}}
+		runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+			_, err := p.office.AddStream(&nats.StreamConfig{Name: "LIVE", Subjects: []string{"plant.>"}})
+			p.Must("add the stream", err)
+			time.Sleep(5 * time.Second)
+			p.measure(2, "20", 0)
+			p.awaitStored("TEMPS", 1)
+			p.awaitStored("LIVE", want)
+		})
+	}
+}

@@ -109,7 +109,9 @@ func (in *Intake) onPublish(m *broker.Msg) {
 // the sender may hold a lock or be applying records.
 func mayHoldLocks(m *broker.Msg) bool { return m.Origin == broker.FromServer && !m.Relayed }
 
-func (in *Intake) exports(m *broker.Msg) bool { return in.env.Exports(in.r.ID, m.Subject) }
+func (in *Intake) exports(m *broker.Msg) (selected, sent bool) {
+	return in.env.Exports(in.r.ID, m.Subject)
+}
 
 // awaitRepublished blocks a publisher while the queue of republished messages is full. The
 // republishing code itself cannot block.

@@ -80,9 +80,8 @@ type Env struct {
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
 	// may be nil.
 	Inherits func(catalog.ID) bool
-	// Exports reports whether a stream exports a subject to a hub. It is called only while the broker
-	// has an uplink.
-	Exports func(id catalog.ID, subject []byte) bool
+	// Exports reports how a stream exports a subject to a hub; see [broker.Msg.Capture].
+	Exports func(id catalog.ID, subject []byte) (selected, sent bool)
 	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's last
 	// sequence in that backup.
 	StoreRestored func(storage.GroupID) (last uint64, restored bool)
