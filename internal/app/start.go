@@ -218,6 +218,9 @@ func (n *Node) openStore() error {
 		},
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
+		Withholds: func(account string, to []byte, stored ...[]byte) bool {
+			return n.Config().Withholds(account, to, stored...)
+		},
 
 		MaxOpenStores: stores,
 		ForceGC:       n.program.ownsProcess,

@@ -29,6 +29,14 @@ type Msg struct {
 	declined bool
 }
 
+// Target returns the subject by which the message was routed. That of a consumer's delivery differs from Subject.
+func (m *Msg) Target() []byte {
+	if m.pub == nil {
+		return m.Subject
+	}
+	return m.pub.parent.to
+}
+
 // Handler receives messages. It runs on the publishing goroutine, usually a client's read loop,
 // with no lock of the broker held. It may publish. The publisher waits while the handler runs, so
 // the handler should block only to apply backpressure. Handlers may run concurrently.

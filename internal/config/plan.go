@@ -12,9 +12,11 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
+	"petiole/internal/subject"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].
@@ -256,6 +258,18 @@ func (c *Config) Own() ([]Export, *plan.Local) {
 		return c.joined.exports, &c.joined.link
 	}
 	return c.Exports, &c.Link
+}
+
+// Withholds is [plan.Local.Withholds] for a message that a capture stream would take on the subject to.
+func (c *Config) Withholds(account string, to []byte, stored ...[]byte) bool {
+	if len(c.Link.Deny) == 0 {
+		return false
+	}
+	takes := func(e Export) bool {
+		return cmp.Or(e.Account, accounts.Global) == account && slices.ContainsFunc(e.Subjects, func(p string) bool { return subject.Matches(p, to) })
+	}
+	own, _ := c.Own()
+	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes) && c.Link.Withholds(stored...)
 }
 
 // PlanUnknown reports whether the edge has joined a hub, but cannot read that hub's plan. The edge

@@ -49,6 +49,9 @@ type Options struct {
 	// Limit, if set, keeps the store readable for an earlier program until [Engine.LiftLimit].
 	Limit *formats.Limit
 
+	// Withholds is [service.Env.Withholds]. It is an option, because consumers deliver as soon as the engine is open.
+	Withholds func(account string, to []byte, stored ...[]byte) bool
+
 	ServerName func() string
 	Version    string
 

@@ -71,6 +71,7 @@ func (u *Uplink) prepare() {
 	}
 	u.noteOwnFile()
 	u.prepareExports()
+	u.warnOfCopies(u.node.Config())
 }
 
 func (u *Uplink) command(ctx context.Context, name string, request []byte) (answer any, err error) {
@@ -101,5 +102,6 @@ func (u *Uplink) reloaded() {
 	u.applyWithdrawal()
 	u.upgrades.review()
 	u.publishSettings()
+	u.warnOfCopies(u.node.Config())
 	u.reviewPlan() // the new configuration may permit more or less of the hub's plan
 }

@@ -6,6 +6,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -33,6 +34,7 @@ const (
 	refusedForeign = "the message is for another cluster's edge of the same name"
 	refusedReceive = "the hub does not permit the edge to subscribe to the subject"
 	refusedPublish = "the hub does not permit the edge to publish to the subject"
+	refusedDenied  = "the message was stored under a subject that the edge's `link { deny }` forbids"
 	refusedReply   = "the reply subject belongs to a bucket or an API, so the other end may not answer"
 	refusedTag     = "an answer came for no request of this end"
 	refusedRaw     = "the reply subject has no tag"
@@ -94,10 +96,18 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
 			r.Refused = refusedRevoked
 		} else if l.id != nil && !e.mayReceive(l.id.Rights(), to, m.Groups) {
 			r.Refused = refusedReceive
+		} else if l.id == nil && !m.Request && l.withholds(e, m) {
+			r.Refused = refusedDenied
 		}
 		return
 	}
 	r.Refused = refusedNoEntry
+}
+
+// withholds reports whether an edge's `link { deny }` keeps a delivered or republished message from the entry.
+func (l *Link) withholds(e *entry, m *broker.LeafMsg) bool {
+	republished, _ := wire.HeaderValue(m.Header, "Nats-Subject")
+	return l.Settings().Withholds(e.Live, m.Subject, republished)
 }
 
 // mayReceive reports whether the edge may receive a message on subj for each of the queue groups.

@@ -342,3 +342,33 @@ func TestHubStoresLiveReadingsBesideSummaries(t *testing.T) {
 		})
 	}
 }
+
+// A consumer or a republish at the edge passes the readings to subjects that the plan carries.
+func TestDenyFollowsStoredReadings(t *testing.T) {
+	const settings = `link { deny: "plant.>" }, exports: [{ subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
+	rights := devices.Rights{Streams: []string{"TEMPS"}, Plan: plan.Plan{
+		Live: []plan.Live{{Up: "dash.>"}}, Exports: []plan.Export{{Subjects: []string{"dash.>"}, To: "DASH"}},
+	}}
+	runGuardedPlant(t, settings, rights, func(p *guardedPlant) {
+		_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>", "door"}, RePublish: &nats.RePublish{Source: ">", Destination: "dash.again.>"}})
+		p.Must("add the stream", err)
+		_, err = p.sensor.AddConsumer("APP", &nats.ConsumerConfig{Durable: "dash", DeliverSubject: "dash.feed", AckPolicy: nats.AckNonePolicy})
+		p.Must("add the consumer", err)
+		near, err := p.Connect(p.edge).SubscribeSync("dash.feed")
+		p.Must("subscribe at the edge", err)
+		far, err := p.Connect(p.hub).SubscribeSync("dash.>")
+		p.Must("subscribe at the hub", err)
+		time.Sleep(5 * time.Second)
+
+		p.measure(1, privateReading, 0)
+		_, err = p.sensor.Publish("door", []byte("open"))
+		p.Must("publish", err)
+		p.awaitSummarised(1)
+		p.awaitStored("DASH", 2)
+		for _, sub := range []*nats.Subscription{near, far} {
+			if n, _, _ := sub.Pending(); n != 2 { // both messages at the edge; the door twice at the hub
+				p.T.Errorf("%s has got %d messages", sub.Subject, n)
+			}
+		}
+	})
+}

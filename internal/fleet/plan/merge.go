@@ -154,6 +154,20 @@ func (s *Settings) Denies(stream, pattern string) string {
 	return s.denier.denies(pattern, subject.Overlaps)
 }
 
+// Withholds is [Local.Withholds] for a message that would cross by the live entry l.
+func (s *Settings) Withholds(l Live, stored ...[]byte) bool {
+	return s.denier != nil && s.denier.Withholds(stored...) && slices.Contains(s.PlannedLive, l)
+}
+
+// Withholds reports whether Deny keeps a stored message from the plan's entries. A consumer or a republish
+// passes such a message on under another subject, which the merge cannot foresee. stored lists the subjects
+// that the message shows; some may be empty.
+func (own *Local) Withholds(stored ...[]byte) bool {
+	return slices.ContainsFunc(stored, func(subj []byte) bool {
+		return len(subj) > 0 && own.denies(string(subj), subject.Overlaps) != ""
+	})
+}
+
 // Retained returns the entry by which an existing import continues, if the edge has refused the plan's
 // edit of it. filter is the import's [Import.Subject].
 func (s *Settings) Retained(stream, filter string) (Import, bool) {

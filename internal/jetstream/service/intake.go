@@ -13,8 +13,10 @@ import (
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/protocol/wire"
 )
 
 // Intake receives messages from clients and edges, checks them and proposes them. For a file stream
@@ -72,7 +74,7 @@ func (in *Intake) close() {
 
 // onPublish handles a message on one of the stream's subjects.
 func (in *Intake) onPublish(m *broker.Msg) {
-	if !in.acc.Enabled() {
+	if !in.acc.Enabled() || m.Origin == broker.FromServer && in.withholds(m) {
 		m.Decline()
 		return
 	}
@@ -103,6 +105,15 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		return
 	}
 	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
+}
+
+// withholds applies [Env.Withholds] to one of the server's own messages.
+func (in *Intake) withholds(m *broker.Msg) bool {
+	if isCapture := in.handover.possible.Load(); !isCapture || in.env.Withholds == nil {
+		return false
+	}
+	republished, _ := wire.HeaderValue(m.Header, requests.HeaderSubject)
+	return in.env.Withholds(in.r.ID.Account, m.Target(), m.Subject, republished)
 }
 
 // mayHoldLocks reports whether m is one of the server's own messages. Those are handled later, because
