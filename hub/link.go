@@ -125,7 +125,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	}
 	return &app.Link{
 		Describe: e.Describe, Fleet: e.Fleet, Command: e.Command, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
-		Suspend: func(*config.Config) { hub.Restarting() },
+		Suspend: func(*config.Config) { hub.Restarting() }, Orphans: liveHub.Orphans,
 	}, nil
 }
 

@@ -83,6 +83,8 @@ type Link struct {
 	Problems func() []admin.Trouble
 	// Fleet reports the health of edges. A hub reports all its edges, and an edge reports itself.
 	Fleet func() fleet.Report
+	// Orphans describes the consumers that these edges have left behind at a hub.
+	Orphans func([]fleet.Edge) []string
 	// Command takes the place of [Hooks.Command] while the link runs.
 	Command admin.Command
 	// Edges are the edges that the link accepts.

@@ -112,6 +112,11 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 	if r, ok := n.Fleet(); ok {
 		st.HubAdvice, reported = r.Advice, r.Hub.Streams
 		st.Problems = append(st.Problems, strandedEdges(n.Config(), &r)...)
+		if link != nil && link.Orphans != nil {
+			for _, text := range link.Orphans(r.Edges) {
+				st.Problems = append(st.Problems, admin.Trouble{Text: text})
+			}
+		}
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
 				st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: e.Advice, Shared: e.Shared})

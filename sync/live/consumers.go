@@ -103,7 +103,7 @@ func (l *Link) judgeConsumer(c *entryConsumers, p broker.PushConsumer, present b
 	if l.madeByPeer(p) {
 		revoked = present && (!c.served || !l.mayConsume(p))
 	} else {
-		revoked = present && l.outlivesCreator(p)
+		revoked = present && l.hub != nil && l.hub.outlivesCreator(p)
 	}
 	if revoked || c.revoked != nil {
 		c.revoked = setMember(c.revoked, p.To, p, revoked)
@@ -138,15 +138,23 @@ func (l *Link) madeByPeer(p broker.PushConsumer) bool {
 	return made(l.replyPrefix) || slices.ContainsFunc(l.formerPrefixes, made) || l.edge != nil && l.edge.o.Unrecorded.has(p)
 }
 
-// outlivesCreator reports whether another invited edge has created the consumer at this hub, and may no
-// longer make that request or publish to the deliver subject.
-func (l *Link) outlivesCreator(p broker.PushConsumer) bool {
+// outlivesCreator reports whether an invited edge has created the consumer, and may no longer make that
+// request or publish to the deliver subject.
+func (h *Hub) outlivesCreator(p broker.PushConsumer) bool {
 	origin := strings.SplitN(p.Origin, ".", 3)
-	if l.hub == nil || l.hub.o.RightsOf == nil || len(origin) < 3 {
+	if len(origin) < 3 {
 		return false
 	}
-	r := l.hub.o.RightsOf(func(key string) bool { return key != "" && replyID(key) == origin[1] })
+	r := h.rightsOf(origin[1])
 	return r != nil && (!r.MayPublish(apiPrefix+origin[2]) || !r.MayPublish(p.To))
+}
+
+// rightsOf is [HubOptions.RightsOf] for the edge with that ID in its reply subjects.
+func (h *Hub) rightsOf(id string) *plan.Rights {
+	if h.o.RightsOf == nil {
+		return nil
+	}
+	return h.o.RightsOf(func(key string) bool { return key != "" && replyID(key) == id })
 }
 
 // ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.

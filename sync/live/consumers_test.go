@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
@@ -392,6 +393,22 @@ func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
 			settle()
 			equal(t, "without them", hub.pending("J", fed), 2*i+1)
 			contains(t, "the status", node.live.Link("", "s2").status().Entries[1].Stopped, "another edge has created it")
+			contains(t, "the hub's status", fmt.Sprint(node.live.Orphans([]fleet.Edge{{}})), "consumer P of stream J still delivers")
 		}
+	})
+}
+
+func TestConsumerOfReplacedLoginIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		node := r.single()
+		r.client(node.broker).jobs("J")
+		r.client(r.opened("s1").broker).push("hub", "P", "_INBOX.till")
+		edges := []fleet.Edge{{Name: "s1", ID: node.live.Links()[0].EdgeID}, {Name: "s2", ID: "UNEW", Online: true}}
+		equal(t, "while it is only offline", len(node.live.Orphans(edges)), 0)
+		edges[1].Name = "s1"
+		contains(t, "beside its successor", fmt.Sprint(node.live.Orphans(edges)), "consumer P of stream J is stopped")
+		node.live.o.RightsOf = func(func(string) bool) *plan.Rights { return new(plan.Rights) }
+		equal(t, "if it was invited", len(node.live.Orphans(edges)), 0)
 	})
 }
