@@ -336,6 +336,8 @@ func (l *Link) remedy(e *entry) string {
 // loginRemedy returns advice on how to give a right to an edge that was not invited.
 func (l *Link) loginRemedy() string {
 	switch {
+	case l.hub.o.Invited(l.id.Account, l.id.Token()):
+		return fmt.Sprintf("the name %q belongs to an invited edge, so this one has no rights; give it another server_name", l.id.Token())
 	case l.id.Grant() == nil:
 		return "add it to the permissions of this user in the hub's `edges { users }`"
 	case l.id.Rights().IsZero():

@@ -49,3 +49,12 @@ func TestNamesakeGetsNoCommands(t *testing.T) {
 		equal(t, "once the name is free", atSecond(), "cmd.open")
 	})
 }
+
+func TestNamesakeOfAnInvitedEdgeLearnsWhy(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.invited = "s1"
+		r.rights.Store(new(plan.Rights))
+		r.hub(1)
+		contains(t, "its status", r.edge("s1", plan.Live{Up: "alarm.>"}).live.Status().Entries[0].Refused, `"s1" belongs to an invited edge`)
+	})
+}
