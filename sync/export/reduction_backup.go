@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
 	"petiole/sync/frame"
 )
@@ -88,9 +89,12 @@ func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 }
 
 // enterBackup makes the windows close where the backup of a newly followed stream ends. The backup may
-// be older than the rule, whose summaries of these windows the hub has nevertheless.
+// be older than the rule, or come from other hardware. The hub has summaries of these windows nevertheless.
 func (r *Reduction) enterBackup(p position) {
 	end := r.ledger.all.backup.Ends[p.UID] // never changes once the ledgers are open
+	if end <= p.Through {
+		end = ownBackup(r.src).Last
+	}
 	if end <= p.Through {
 		return
 	}
@@ -98,6 +102,25 @@ func (r *Reduction) enterBackup(p position) {
 		r.BackupEnds = map[string]uint64{}
 	}
 	r.BackupEnds[p.UID] = end
+}
+
+// ownBackup returns the latest restore of src from a backup of that stream alone, or zero.
+func ownBackup(src Source) command.Restore {
+	if d, ok := src.(Descendant); ok {
+		if list := d.Lineage().Restores; len(list) > 0 && list[len(list)-1].UID != [16]byte{} {
+			return list[len(list)-1]
+		}
+	}
+	return command.Restore{}
+}
+
+// identity returns the UID that goes into the IDs of the current stream's summaries. While the rule reads a
+// stream's backup, that is the UID of the original. Its summaries then repeat their IDs, and readers drop them.
+func (r *Reduction) identity() frame.UID {
+	if b := ownBackup(r.src); b.Last > 0 && r.BackupEnds[uidOf(r.src)] == b.Last {
+		return b.UID
+	}
+	return r.src.UID()
 }
 
 // AskForBacklogs gets the hub's positions of the backlogs that a rule has taken over from a backup.

@@ -173,7 +173,7 @@ func (r *Reduction) readThrough(last uint64) error {
 func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 	p := &r.Positions[0]
 	before, opened, now := *p, r.src.Opened(), r.derived.Now().UnixNano()
-	seen, stopped := uint64(0), false
+	uid, seen, stopped := r.identity(), uint64(0), false
 	each := func(m storage.Message) bool {
 		if m.Seq > last {
 			return false
@@ -187,7 +187,7 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 			if r.skips(&m) {
 				r.core.Skip()
 			} else {
-				r.core.Add(reduce.Reading{Stream: r.src.UID(), Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
+				r.core.Add(reduce.Reading{Stream: uid, Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
 			}
 			p.Msgs++
 			r.msgs, r.bytes = r.msgs+1, r.bytes+m.Size()
