@@ -2,6 +2,7 @@ package hub
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,24 +15,24 @@ import (
 // exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
 // nil if no export by subject takes them.
 func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []admin.Path {
-	var streams []string
-	rules := map[string]string{} // by stream
+	chosen := map[string]fleet.Export{} // by stream; one that works, if there is any
 	for i := range known {
 		for _, x := range known[i].Exports {
-			if known[i].Account == q.Account && !x.Retired && !slices.Contains(streams, x.Target()) && mayExport(x.Subjects, q.Subject) {
-				streams = append(streams, x.Target())
-				rules[x.Target()] = x.Reduce
+			if known[i].Account != q.Account || x.Retired || !mayExport(x.Subjects, q.Subject) {
+				continue
+			}
+			if other, ok := chosen[x.Target()]; !ok || other.Error != "" {
+				chosen[x.Target()] = x
 			}
 		}
 	}
-	if len(streams) == 0 {
+	if len(chosen) == 0 {
 		return nil
 	}
-	slices.Sort(streams)
 	path := admin.Path{From: "exported by an edge"}
-	for _, to := range streams {
-		if rules[to] != "" {
-			path.Steps = append(path.Steps, app.RuleStep(to, rules[to]))
+	for _, to := range slices.Sorted(maps.Keys(chosen)) {
+		if x := chosen[to]; x.Reduce != "" {
+			path.Steps = append(path.Steps, app.RuleStep(to, x.Reduce, q.Subject, x.Error))
 		}
 		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
 			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
@@ -187,11 +188,18 @@ func ImportStep(to string, im *fleet.Import, subj string, online bool) admin.Ste
 	return step
 }
 
-// RuleStep returns the step of an export that applies a rule to the message.
-func RuleStep(to, rule string) admin.Step {
+// RuleStep returns the step of an export that applies a rule to a message on subj. failure says why the
+// export has stopped, and may be empty.
+func RuleStep(to, text, subj, failure string) admin.Step {
+	if failure != "" {
+		return admin.Step{To: "export to " + to, Detail: failure}
+	}
+	if r, err := rule.Parse(text); err == nil && len(r.Tokens) > 0 && slices.Max(r.Tokens) > subject.NumTokens(subj) {
+		return admin.Step{To: "export to " + to, Detail: "its rule '" + text + "' cannot read it, because the subject has too few tokens"}
+	}
 	sends := "sends it to the hub only if it is a change, or a heartbeat is due"
-	if plan.Summarises(rule) {
+	if plan.Summarises(text) {
 		sends = "sends only summaries to the hub; the message stays at the edge"
 	}
-	return admin.Step{To: "export to " + to, Reached: true, Detail: "its rule '" + rule + "' " + sends}
+	return admin.Step{To: "export to " + to, Reached: true, Detail: "its rule '" + text + "' " + sends}
 }

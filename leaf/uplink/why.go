@@ -126,13 +126,23 @@ func (l *hubLink) pausedExports(x broker.Explanation) (steps []admin.Step, flows
 				steps, flows = append(steps, paused...), flows || paused == nil
 				continue
 			}
-			steps = append(steps, app.RuleStep(to, config.PlanOf(l.uplink.node.Config().Exports).RuleFor(to)))
+			steps = append(steps, app.RuleStep(to, config.PlanOf(l.uplink.node.Config().Exports).RuleFor(to), r.As, l.failureOf(&e)))
 			for _, results := range l.Selecting(r.Account, plan.ReducedStream(to), r.As) {
 				steps = append(steps, l.pauseOf(&results)...)
 			}
 		}
 	}
 	return steps, flows
+}
+
+// failureOf returns the error that blocks an export, or "".
+func (l *hubLink) failureOf(e *transfer.Export) string {
+	for _, x := range l.Status().Exports {
+		if x.To == e.To && x.Account == e.Account && x.Failing && !x.Active {
+			return x.LastError
+		}
+	}
+	return ""
 }
 
 // pauseOf returns a step if the monthly budget, its schedule or an outage holds the export back.
