@@ -409,6 +409,9 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 	wanted := func(c SubjectExport) bool {
 		return c.account() == account && subject.AnyOverlap(c.Subjects, cfg.Subjects)
 	}
+	if heir.of != "" && cfg.MaxAge != 0 { // fit would clear it
+		return plan, api.ErrStreamInvalidConfig.With("err", "a capture stream has no max_age; the export's `keep` says how long it keeps messages")
+	}
 	if heir.of != "" {
 		return plan, s.guard(account, heir)
 	}

@@ -372,3 +372,14 @@ func TestDenyFollowsStoredReadings(t *testing.T) {
 		}
 	})
 }
+
+func TestReadingsHaveNoMaxAge(t *testing.T) {
+	runGuardedPlant(t, "", plantExport("TEMPS", "changes"), func(p *guardedPlant) {
+		info, err := p.sensor.StreamInfo("RAW_TEMPS")
+		p.Must("find the readings", err)
+		info.Config.MaxAge = time.Hour
+		if _, err := p.sensor.UpdateStream(&info.Config); err == nil || !strings.Contains(err.Error(), "`keep`") {
+			p.T.Errorf("the edit gives %v", err)
+		}
+	})
+}
