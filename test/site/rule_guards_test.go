@@ -383,3 +383,32 @@ func TestReadingsHaveNoMaxAge(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoredReadingsRepeatTheirSummary(t *testing.T) {
+	runGuardedPlant(t, "", plantExport("TEMPS", "every=1h"), func(p *guardedPlant) {
+		p.measure(2, "20", 0)
+		restore := backUpStream(p.Site, p.Connect(p.edge), "RAW_TEMPS")
+		p.Must("close the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1h stats=sum")}))
+		p.awaitStored("TEMPS", 1)
+		p.edge.Stop()
+
+		spare := p.Edge("", "spare")
+		restore(p.Connect(spare))
+		token, err := p.hub.Replace("plant")
+		p.Must("replace", err)
+		p.Must("join", spare.Join(token))
+		p.sensor, err = p.Connect(spare).JetStream()
+		p.Must("connect the sensor", err)
+		p.measure(1, "21", time.Hour+time.Minute)
+		p.awaitStored("TEMPS", 3)
+		var ids []string
+		for seq := range uint64(3) {
+			m, err := p.office.GetMsg("TEMPS", seq+1)
+			p.Must("read a summary", err)
+			ids = append(ids, m.Header.Get("Summary-Id"))
+		}
+		if ids[0] != ids[1] || ids[1] == ids[2] {
+			p.T.Errorf("the IDs of the original, its repetition and the new reading are %q", ids)
+		}
+	})
+}
