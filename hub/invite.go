@@ -123,6 +123,9 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
 	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
+	if !i.Replace && len(made)+len(e.invited.List()) > 1 { // a replacement inherits these options
+		out.Warnings = append(out.Warnings, unnamedNotes(i.Exports...)...)
+	}
 	e.node.Log.Info("edges invited", "name", cmp.Or(i.Name, made[0].Name), "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
 	return out, nil
 }

@@ -111,8 +111,8 @@ func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) 
 		if u.Key != "" && endsChanges(&u.Before.Plan, x) {
 			notes = append(notes, "the hub rejects the changes that its previous rule selects until the edge applies this plan, and counts them as lost")
 		}
-		if len(all) > 1 && x.Prefix == "" && !x.Origin {
-			notes = append(notes, fmt.Sprintf("the summaries in %s will not name their edge; if several edges have these subjects, add --origin or --prefix '{name}'", x.To))
+		if len(all) > 1 {
+			notes = append(notes, unnamedNotes(x)...)
 		}
 		sends := func(summaries bool) bool {
 			return slices.ContainsFunc(all, func(t devices.Target) bool {
@@ -121,6 +121,16 @@ func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) 
 		}
 		if filled.has(u.Account, x.To) && (sends(false) || !sends(true)) {
 			notes = append(notes, fmt.Sprintf("summaries will join the messages that %s already has; if its readers expect readings, export to a new stream", x.To))
+		}
+	}
+	return notes
+}
+
+// unnamedNotes warns of the exports whose summaries do not tell one edge from another.
+func unnamedNotes(exports ...plan.Export) (notes []string) {
+	for _, x := range exports {
+		if plan.Summarises(x.Reduce) && x.Prefix == "" && !x.Origin {
+			notes = append(notes, fmt.Sprintf("the summaries in %s will not name their edge; if several edges have these subjects, add --origin or --prefix '{name}'", x.To))
 		}
 	}
 	return notes
