@@ -173,6 +173,13 @@ func (m *clusterMember) MQTT() app.MQTTRelay { return m.node.MQTT }
 
 func (m *clusterMember) Leafs() app.LeafCluster { return m.node.Leafs }
 
+func (m *clusterMember) Subjects(account, stream string) []string {
+	if s := m.node.Cluster.State().Stream(account, stream); s != nil {
+		return s.Config.Subjects
+	}
+	return nil
+}
+
 func (m *clusterMember) Meta() *api.MetaClusterInfo { return m.node.Cluster.MetaInfo() }
 
 func (m *clusterMember) Stream(account, name string) *api.ClusterInfo {

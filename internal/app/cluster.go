@@ -44,6 +44,8 @@ type Cluster interface {
 	MQTT() MQTTRelay
 	// Leafs returns what the nodes share about leaf nodes. It is valid after Open.
 	Leafs() LeafCluster
+	// Subjects returns those of a stream on any node. It does not block. The node must have JetStream.
+	Subjects(account, stream string) []string
 	// Command returns the admin command of that name, or nil.
 	Command(name string) admin.Command
 	// Log returns the log of the replicas, or nil if the node has none.

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/ops/monitor"
 	"petiole/internal/protocol/network"
 	"petiole/internal/protocol/websocket"
+	"petiole/internal/subject"
 )
 
 // This file wires the connections to nats-servers: a hub's leaf nodes, and an edge's remotes.
@@ -88,7 +89,7 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 	o.OnDisconnect = func(c leafnode.Info, why error) { observe(c, why, true) }
 	host, _ := os.Hostname() // without it, the store's path is left
 	o.Identity, o.Unacknowledged = host+"\n"+c.JetStream.StoreDir, n.unacknowledged
-	o.Gateways = c.Gateway != nil
+	o.Gateways, o.ExportTargets, o.StreamTakes = c.Gateway != nil, n.exportTargets, n.streamTakes
 	if o.Listener == nil {
 		return o
 	}
@@ -111,6 +112,32 @@ func (n *Node) unacknowledged(ctx context.Context, account string) (list []strin
 		list = append(list, n.cluster.Leafs().Unacknowledged(ctx, account)...)
 	}
 	return list
+}
+
+// exportTargets implements [leafnode.Options.ExportTargets].
+func (n *Node) exportTargets(account string, subj []byte) (list []string) {
+	for exports := n.Config().Exports; len(exports) > 0; exports = exports[1:] {
+		x := &exports[0]
+		selects := len(x.Subjects) == 0 || slices.ContainsFunc(x.Subjects, func(p string) bool { return subject.Matches(p, subj) })
+		if selects && cmp.Or(x.Account, broker.GlobalAccount) == account && (x.Stream == "" || n.streamTakes(account, x.Stream, string(subj))) {
+			list = append(list, cmp.Or(x.To, x.Stream))
+		}
+	}
+	return list
+}
+
+// streamTakes implements [leafnode.Options.StreamTakes].
+func (n *Node) streamTakes(account, stream, subj string) bool {
+	if n.Engine == nil {
+		return false
+	}
+	var subjects []string
+	if n.cluster != nil {
+		subjects = n.cluster.Subjects(account, stream)
+	} else if s, ok := n.Engine.StreamOf(account, stream); ok {
+		subjects = s.SharedConfig().Subjects
+	}
+	return slices.ContainsFunc(subjects, func(p string) bool { return subject.Matches(p, subj) })
 }
 
 // leafURLs returns the addresses at which leaf nodes reach this node.

@@ -308,24 +308,25 @@ func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
 	l.o.Send(m)
 }
 
-// skipsStreams reports whether no stream may take the current message.
+// skipsStreams reports whether no stream may take the current message. A leaf node's message skips only
+// the stream of its own account.
 func (p *Publisher) skipsStreams() bool {
 	r := p.first().leaves
-	return r != nil && r.noStream
+	return r != nil && r.noStream && (p.outer == nil || r.from.traits.receiver != KindLeafNode)
 }
 
 // Capture reports whether the named stream may store the message. A stream's handler calls it
 // before it stores anything. A message from the hub is refused if the stream would export it,
 // because it would then go back to the hub. The callback exported reports whether an export
 // selects m, and whether it may send m itself rather than a summary. It is called only if the server is
-// linked to a hub.
+// linked to a hub, or has leaf nodes.
 func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) bool {
 	if m.pub == nil {
 		return true
 	}
 	p := m.pub.parent.first()
 	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.traits.toHub
-	if !fromHub && p.acc.srv.uplinks.Load() == 0 {
+	if !fromHub && p.acc.srv.uplinks.Load() == 0 && p.acc.leafnodes.Load() == 0 {
 		return true
 	}
 	if fromHub && p.leaves.unstorable {
@@ -350,7 +351,7 @@ func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) 
 // the hub, or if another handler has claimed m. After a claim the hub's leaf gets no copy of m.
 func (m *Msg) ClaimForHub() bool {
 	r := m.pub.parent.first().ensureLeaves()
-	if r.claimed || r.from != nil && r.from.traits.toHub {
+	if r.claimed || r.from != nil && (r.from.traits.toHub || r.from.isSecondWayToHub()) {
 		return false
 	}
 	r.claimed = true

@@ -35,6 +35,15 @@ type LeafNode struct {
 	// Refused is called once for each message that [LeafOptions.Refuses] has kept from the leaf, but not
 	// in dry runs. The field may be nil.
 	Refused func(subj []byte, why string)
+	// ToHub reports whether the other end is this edge's own hub, in the account of the link. It must
+	// not block. The field may be nil.
+	ToHub func() bool
+}
+
+// isSecondWayToHub reports whether l is a leaf node whose other end is also that of this edge's link.
+func (l *Leaf) isSecondWayToHub() bool {
+	n, ok := l.o.Kind.(*LeafNode)
+	return ok && n.ToHub != nil && n.ToHub()
 }
 
 // NewID returns an ID that no client or leaf has. [Account.NewLeaf] keeps it for a [LeafNode].
@@ -100,9 +109,11 @@ func (l *Leaf) AwaitInterest() {
 
 // send also makes p wait after its batch if the queue of the leaf node is nearly full.
 func (n *LeafNode) send(p *Publisher, l *Leaf, m *LeafMsg) {
-	if r := p.first().leaves; r != nil && r.claimed && guard.Classify(p.to) == guard.API {
-		return // a write to an imported bucket is for the link's hub, whatever the domain of this server
+	r, toHub := p.first().leaves, l.isSecondWayToHub()
+	if r != nil && r.claimed && (toHub || guard.Classify(p.to) == guard.API) {
+		return // the link has the write. One to an imported bucket is for the link's hub, whatever the domain of this server
 	}
+	m.Exported = toHub && p.outer == nil && r.exported
 	l.o.Send(m)
 	if n.Crowded != nil && p.root.waits() {
 		if short := n.Crowded(); short != nil {

@@ -29,6 +29,15 @@ func (m *Msg) FromLeafNode() bool {
 	return r != nil && r.from != nil && r.from.traits.receiver == KindLeafNode
 }
 
+// GoesToHub reports whether a leaf-node connection takes m to this edge's own hub.
+func (m *Msg) GoesToHub() bool {
+	p := m.pub.parent
+	return p.acc.leafnodes.Load() > 0 && slices.ContainsFunc(m.pub.cache.Lookup(p.to).Plain, func(d destination) bool {
+		s, ok := d.(*LeafSubscription)
+		return ok && s.leaf.isSecondWayToHub() && s.refusal(p) == ""
+	})
+}
+
 // SenderDenied reports whether the permissions of m's client have a deny entry for publishing to subj.
 // Clients write to an imported bucket under a prefix, which must not evade the entries for its keys.
 func (m *Msg) SenderDenied(subj []byte) bool {

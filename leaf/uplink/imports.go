@@ -4,6 +4,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
+	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 )
 
@@ -19,7 +20,8 @@ type importsEdge struct {
 // the edge starts with neither a configuration file nor a plan from the hub.
 func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore) importsEdge {
 	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
-		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals, Log: u.node.Log,
+		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals,
+		ServerID: u.node.Broker.ID(), Log: u.node.Log,
 	})}
 }
 
@@ -27,6 +29,15 @@ func (i importsEdge) close() {
 	i.unfollow()
 	i.Close()
 	i.uplink.removals = i.Unsaved()
+}
+
+// problems names the imports whose writes circle through a remote.
+func (i importsEdge) problems() (list []admin.Trouble) {
+	for _, stream := range i.Echoing() {
+		list = append(list, admin.Trouble{Text: "a remote leads to the hub, which stores some writes to the import " + stream + " twice, so the remote's messages are not written for 10 minutes: " +
+			"remove the remote, or put the import's subjects into its deny_exports and deny_imports"})
+	}
+	return list
 }
 
 // deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no

@@ -156,7 +156,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	u.link.Store(l)
 	return &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: live.SettleRetained, Suspend: l.suspend, Finish: l.finish, Close: l.close, Recount: l.Recount,
-		Problems: func() []admin.Trouble { return strandedExports(u.node.Config()) },
+		Problems: func() []admin.Trouble { return append(strandedExports(u.node.Config()), imports.problems()...) },
 		Review:   live.Refresh, // a reload may have changed max_payload
 	}, nil
 }

@@ -58,7 +58,9 @@ type EdgeOptions struct {
 	States StateStore
 	// Unsaved is the result of [Edge.Unsaved] for the previous link of this process.
 	Unsaved Removals
-	Log     *slog.Logger
+	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
+	ServerID string
+	Log      *slog.Logger
 
 	stored func(*edgeFeed) // test hook; called after the edge has stored each batch
 }
@@ -73,17 +75,16 @@ type Edge struct {
 	stop   chan struct{}
 	// swapping is a lock. It keeps manage from creating or deleting an import's stream while a
 	// newly built stream replaces the one that clients see.
-	swapping   chan struct{}
-	manager    sync.WaitGroup
-	cancels    []func()                            // end the registrations with the engine
-	writes     map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
-	awaited    *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
-	reserved   atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
-	refusals   sync.Map                            // the hub's reason for each copy that it refuses, by copyKey
-	chunks     chunkWatch
-	recent     recentWrites
-	leafWrites sync.Once     // logs the first write that a leaf node sends
-	retries    *rate.Limiter // see stoppedRetry
+	swapping chan struct{}
+	manager  sync.WaitGroup
+	cancels  []func()                            // end the registrations with the engine
+	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
+	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
+	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
+	refusals sync.Map                            // the hub's reason for each copy that it refuses, by copyKey
+	chunks   chunkWatch
+	recent   recentWrites
+	retries  *rate.Limiter // see stoppedRetry
 
 	mu       sync.Mutex
 	settings *plan.Settings // nil until Set is called
@@ -139,6 +140,7 @@ func (e *Edge) Set(s *plan.Settings) {
 	e.settings = s
 	e.notify()
 	e.mu.Unlock()
+	e.nameServer()
 	if e.wake.Wake(); first {
 		e.cancels = append(e.cancels, e.o.Engine.WatchStreams(e.wake.Wake), func() { e.o.Engine.SetLinkFeed(nil) })
 		if e.o.Write != nil {
@@ -355,12 +357,15 @@ func (e *Edge) Attach(s *session.Session) {
 		e.notify()
 	}
 	s.Register(session.Service{
-		Feature:  frame.FeatureFeed,
-		Frames:   map[frame.Type]func([]byte) error{typeEnd: l.onEnd},
-		Notices:  map[string]func([]byte){domainTopic: e.onDomain},
-		Lanes:    map[frame.Type]session.LaneHandler{typeWant: l.onLane},
-		Welcomed: func() { setLink(true) },
-		Closed:   func() { setLink(false) },
+		Feature: frame.FeatureFeed,
+		Frames:  map[frame.Type]func([]byte) error{typeEnd: l.onEnd},
+		Notices: map[string]func([]byte){domainTopic: e.onDomain},
+		Lanes:   map[frame.Type]session.LaneHandler{typeWant: l.onLane},
+		Welcomed: func() {
+			setLink(true)
+			e.nameServer()
+		},
+		Closed: func() { setLink(false) },
 	})
 }
 

@@ -122,12 +122,16 @@ type hubSession struct {
 	s   *session.Session
 	id  *auth.Identity
 
+	announce sync.Once // see onServer
+
 	mu sync.Mutex
 	// feeds holds each feed by ID until the edge ends it. The edge ends a failed feed only just
 	// before it retries, so the failure stays visible in the hub's status until then.
 	feeds   map[uint64]*hubFeed
 	running int // number of goroutines that are running serve
 }
+
+func (e *hubSession) account() string { return cmp.Or(e.id.Account, accounts.Global) }
 
 type hubFeed struct {
 	id     uint64
@@ -149,6 +153,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 			typeCheck: func(content []byte) error { return e.onFrame(typeCheck, content) },
 			typeEnd:   func(content []byte) error { return e.onFrame(typeEnd, content) },
 		},
+		Notices: map[string]func([]byte){serverTopic: e.onServer},
 		Start: func() {
 			if domain := h.o.Engine.Domain(); domain != "" && s.Has(frame.FeatureFeed) {
 				s.Notify(domainTopic, []byte(domain))
@@ -189,7 +194,7 @@ func (e *hubSession) onWant(content []byte) error {
 		e.s.Send(control(typeEnd, id, appendFailure(nil, frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds))))
 		return nil
 	}
-	req := &request{want: *w, Account: cmp.Or(e.id.Account, accounts.Global), Pack: e.s.Has(frame.FeatureS2)}
+	req := &request{want: *w, Account: e.account(), Pack: e.s.Has(frame.FeatureS2)}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{

@@ -29,6 +29,7 @@ type importState struct {
 	// arriving is set while a frame of the feed is arriving. On a slow line a large message takes
 	// minutes, and the import lacks it meanwhile.
 	arriving bool
+	echoAt   time.Time // when a write last returned through a remote
 }
 
 // importOf returns the state of the import of a stream. The caller holds mu.

@@ -17,6 +17,7 @@ import (
 // writeRoute names a broker handler that passes publishes to the hub.
 type writeRoute struct {
 	account string
+	stream  string
 	subject string // the handler's subject
 	bound   string // the handler takes only the subjects that also match this; see [plan.Import.Bound]
 }
@@ -56,7 +57,7 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 			continue
 		}
 		if keys := mirroredKeys(st); keys != "" {
-			routes = append(routes, writeRoute{st.Account(), viaHub + keys, keys})
+			routes = append(routes, writeRoute{st.Account(), im.Stream, viaHub + keys, keys})
 		}
 		bound := im.Bound()
 		for _, subj := range st.SharedConfig().Import.Subjects {
@@ -64,7 +65,7 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 				subj = bound
 			}
 			if subject.Overlaps(subj, bound) {
-				routes = append(routes, writeRoute{st.Account(), subj, bound})
+				routes = append(routes, writeRoute{st.Account(), im.Stream, subj, bound})
 			}
 		}
 	}
@@ -194,21 +195,18 @@ func (e *Edge) guarded(m *broker.Msg) *broker.Msg {
 	return &guarded
 }
 
-// takes reports whether the handler r passes m to the hub.
-func (e *Edge) takes(r writeRoute, m *broker.Msg) bool {
-	if r.subject == viaHub+r.bound {
-		return true
+// asWrite returns what the handler r passes to the hub for m, or nil.
+func (e *Edge) asWrite(r writeRoute, m *broker.Msg) *broker.Msg {
+	switch {
+	case r.subject == viaHub+r.bound:
+	case !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject):
+		return nil
+	case !m.HasReceipt() && m.GoesToHub(): // only the link can confirm a write
+		return nil
+	case m.FromLeafNode():
+		return e.marked(r, m)
 	}
-	if !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject) {
-		return false
-	}
-	if m.FromLeafNode() { // the remote may lead to the hub, which would send each write back
-		e.leafWrites.Do(func() {
-			e.o.Log.Warn("a message from a remote in `leafnodes` has an import's subject, and is not passed to the hub, because it could circle; publish at the edge or the hub", "subject", string(m.Subject))
-		})
-		return false
-	}
-	return true
+	return m
 }
 
 // routeWrites makes the broker's handlers match the imports in s. The handlers that stay miss no
@@ -229,7 +227,7 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 			continue
 		}
 		if sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
-			if !e.takes(r, m) || !e.o.Write(e.guarded(expectingChunks(m))) {
+			if w := e.asWrite(r, m); w == nil || !e.o.Write(e.guarded(expectingChunks(w))) {
 				m.Decline()
 			}
 		}); err == nil { // decodeGrant has validated the subject

@@ -2,11 +2,13 @@ package live
 
 import (
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/protocol/wire"
 )
 
 // A user's deny entry for a key holds, although clients write the key under the hub's prefix.
@@ -24,17 +26,31 @@ func TestDeniedKeyIsNotWritten(t *testing.T) {
 	})
 }
 
-// A message from a leaf node may have come from the hub, so an import does not write it.
-func TestLeafNodeDoesNotWrite(t *testing.T) {
+// An import writes the messages of a leaf node, until one of them returns.
+func TestLeafNodeWritesUnlessItEchoes(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		e, hub, shop := r.importing("jobs.>")
+		e, hub, _ := r.importing("jobs.>")
 		r.imports(e, "JOBS")
 		remote := e.broker.Account().NewLeaf(broker.LeafOptions{Name: "remote", Kind: &broker.LeafNode{}, Send: func(*broker.LeafMsg) {}})
 		defer remote.Close()
-		batch := remote.Batch()
-		batch.Publish(&broker.LeafMsg{Subject: []byte("jobs.a"), Request: true})
-		batch.Flush()
-		shop.publish("jobs.a")
-		equal(t, "messages at the hub", hub.stored("JOBS"), 1)
+		send := func(header []byte) {
+			batch := remote.Batch()
+			batch.Publish(&broker.LeafMsg{Subject: []byte("jobs.a"), Header: header, Request: true})
+			batch.Flush()
+		}
+		send(nil)
+		send(wire.AppendHeader(nil, "Petiole-Written", "another-hub"))
+		equal(t, "messages at the hub", hub.stored("JOBS"), 2)
+		equal(t, "echoing imports", len(e.feeds.Echoing()), 0)
+
+		mark := must(must(hub.js("").Stream(ctx, "JOBS")).GetMsg(ctx, 2)).Header.Get("Petiole-Written")
+		send(wire.AppendHeader(nil, "Petiole-Written", mark))
+		send(nil)
+		equal(t, "messages after an echo", hub.stored("JOBS"), 2)
+		equal(t, "echoing imports", len(e.feeds.Echoing()), 1)
+
+		time.Sleep(10 * time.Minute)
+		send(nil)
+		equal(t, "messages after the pause", hub.stored("JOBS"), 3)
 	})
 }

@@ -45,6 +45,9 @@ const (
 	// LoopPrefix begins the subject to which each server subscribes at its leaf nodes. A server that
 	// gets its own subscription back has found a loop.
 	LoopPrefix = "$LDS."
+	// OwnHubPrefix, followed by an edge's server ID, is a subject to which that edge's hub subscribes. The
+	// edge learns from it which of its remotes is that hub.
+	OwnHubPrefix = LoopPrefix + "hub-of-"
 	// GatewayPrefix begins a reply subject that has crossed a gateway: _GR_.CLUSTER.NODE.X.
 	GatewayPrefix = "_GR_."
 	// LinkPrefix begins a reply subject that has crossed the link: _PR_.ID.TAG.X.

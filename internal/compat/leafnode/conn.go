@@ -52,6 +52,7 @@ type conn struct {
 	auto        bool        // the level of compression follows the round-trip time
 	headers     bool        // the peer understands headers
 	origins     bool        // the peer understands notRequest and markedGroup
+	toHub       atomic.Bool // see broker.LeafNode.ToHub
 	peerPayload int         // the peer's max_payload; 0 if it is unknown
 	loop        string      // see Server.loopSubject
 	login       *login      // nil if this server has dialed

@@ -132,6 +132,9 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 		return nil
 	case ev.Op == wire.OpUnsub:
 		return c.setMembers(in, 0)
+	case subj == guard.OwnHubPrefix+c.s.broker.ID():
+		c.toHub.Store(c.origins) // a nats-server in between may pass on only some subjects
+		return nil
 	case subj == c.loop:
 		return &refusal{fmt.Sprintf("%s for leafnode account=%q", textLoop, c.about.Account), errLoop}
 	case len(subj)+len(in.Queue) > c.inbound.maxLine: // a client could not subscribe to it either
@@ -228,11 +231,14 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 	}
 	state := &c.inbound
 	state.groups = state.groups[:0]
-	request := true
+	request, exported := true, false
 	for _, group := range ev.Groups {
-		if c.origins && string(group) == notRequest {
+		switch {
+		case c.origins && string(group) == notRequest:
 			request = false
-		} else {
+		case c.origins && hasPrefix(group, exportedGroup):
+			exported = exported || c.streamTakes(string(group[len(exportedGroup):]), target)
+		default:
 			state.groups = append(state.groups, string(group))
 		}
 	}
@@ -242,7 +248,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		return nil
 	}
 	m := &state.msg
-	*m = broker.LeafMsg{Subject: target, Reply: reply, Header: ev.Header, Data: ev.Data, Groups: state.groups, Request: request}
+	*m = broker.LeafMsg{Subject: target, Reply: reply, Header: ev.Header, Data: ev.Data, Groups: state.groups, Request: request, Exported: exported}
 	if len(shown) > 0 { // the consumer's owner chose the subjects of a delivery, so no handler may act on them
 		m.To, m.Subject, m.Request = target, shown, false
 	}

@@ -2,6 +2,7 @@ package leafnode
 
 import (
 	"encoding/base64"
+	"slices"
 	"strings"
 
 	"petiole/internal/access/guard"
@@ -12,6 +13,27 @@ import (
 // Origins they go into the name of the queue group: markedGroup, "s" or "c" (connected), the access in base64,
 // "/", and the real name, which may be empty.
 const markedGroup = notRequest + "/"
+
+// exportedGroup, followed by the name of a stream, marks a message that this stream of the hub also gets
+// through an export. An edge sends it only to its own hub.
+const exportedGroup = markedGroup + "x/"
+
+// withExports returns the queue groups of m, and a mark for each export that has it.
+func (c *conn) withExports(m *broker.LeafMsg) []string {
+	groups, targets := slices.Clip(m.Groups), c.s.options().ExportTargets
+	if m.Exported && targets != nil && len(m.To) == 0 {
+		for _, stream := range targets(c.about.Account, m.Subject) {
+			groups = append(groups, exportedGroup+stream)
+		}
+	}
+	return groups
+}
+
+// streamTakes reports whether the named stream is the one that would store the peer's message on subj.
+func (c *conn) streamTakes(stream string, subj []byte) bool {
+	takes := c.s.options().StreamTakes
+	return takes != nil && takes(c.about.Account, stream, c.account.Mapped(string(subj)))
+}
 
 func unmarked(in broker.Interest) broker.Interest {
 	return broker.Interest{Subject: in.Subject, Queue: in.Queue}

@@ -142,7 +142,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 		c.s.oversize.report(c.about.Name)
 		return
 	}
-	imported := c.importedAcks(m.Reply)
+	imported, groups := c.importedAcks(m.Reply), c.withExports(m)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if imported != nil {
@@ -155,7 +155,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	line = append(append(line, subj...), ' ')
 	marked := c.origins && !m.Request
 	switch {
-	case len(m.Groups) == 0 && !marked:
+	case len(groups) == 0 && !marked:
 	case len(m.Reply) == 0:
 		line = append(line, "| "...)
 	default:
@@ -167,7 +167,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 	} else if len(m.Data) == 0 && !m.Request {
 		c.expectStalled(hdr)
 	}
-	for _, group := range m.Groups {
+	for _, group := range groups {
 		line = append(append(line, group...), ' ')
 	}
 	if marked {

@@ -393,6 +393,7 @@ func (s *Server) join(c *conn) error {
 		Congested: func([]byte) <-chan struct{} { return c.queue.congested.long() },
 		Kind: &broker.LeafNode{
 			Cluster: a.Cluster, ServerID: a.ServerID, Spoke: a.Spoke, Isolated: a.Isolated, Crowded: c.queue.crowded.long, Refused: c.onRefused,
+			ToHub:  c.toHub.Load,
 			Rights: broker.Permissions{Publish: c.rights.receive, Responses: c.responses.permission},
 		},
 	})

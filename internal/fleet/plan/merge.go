@@ -71,6 +71,7 @@ type Settings struct {
 	PlannedManage bool
 	// Unrestricted means that the edge applies any live entry of a plan, without asking.
 	Unrestricted bool
+	HasRemote    bool // as in [Local]
 	// PlanUnknown means that the hub's plan cannot be read. An import that is not listed may be part of it.
 	PlanUnknown bool
 
@@ -88,7 +89,7 @@ type Refusal struct {
 // Merge combines an edge's own configuration with a valid plan from the hub, which may be nil.
 // Where the two conflict, the edge's configuration wins.
 func Merge(own *Local, p *Plan) *Settings {
-	s := &Settings{Account: own.Account, Live: slices.Clone(own.Live), Imports: slices.Clone(own.Imports)}
+	s := &Settings{Account: own.Account, Live: slices.Clone(own.Live), Imports: slices.Clone(own.Imports), HasRemote: own.HasRemote}
 	if p == nil {
 		p = &Plan{}
 	}
