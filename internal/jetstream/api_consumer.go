@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/protocol/wire"
@@ -114,7 +116,7 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	}
 	lineage, own := s.lineageForCopies()
 	identity, mismatch := requests.Identify(r.header, lineage, own, requests.CopiedThrough(cfg))
-	if err := r.identify(s, identity); err != nil {
+	if err := r.identify(s, identity, cfg.Name); err != nil {
 		return err
 	}
 	if s.replica.Config().Import != nil && mismatch == nil {
@@ -126,8 +128,8 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 }
 
 // identify adds headers to a successful response, by which a mirror or a source detects that the
-// stream was recreated or restored.
-func (r *request) identify(s *Stream, identity string) error {
+// stream was recreated or restored. name is that of its consumer.
+func (r *request) identify(s *Stream, identity, name string) error {
 	r.responseHeader = wire.AppendHeader(nil, api.HeaderStreamIdentity, identity)
 	newest, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied)
 	if !asked {
@@ -140,10 +142,34 @@ func (r *request) identify(s *Stream, identity string) error {
 	defer release()
 	lineage, _ := s.lineageForCopies()
 	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, lineage))
-	if shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored {
+	shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage)
+	if !restored {
+		shared = math.MaxUint64
+	}
+	if read, asked := wire.HeaderValue(r.header, api.HeaderEpochs); asked && s.replica.Config().Mirror == nil && !s.replica.Memory {
+		if own, err := s.Epochs(); err == nil { // a copy must be able to empty a full disk
+			r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderEpochs, origin.FormatEpochs(own))
+			forked := origin.SharedEpochs(read, own, len(s.replica.Lineage.Restores) > 0 || len(s.Lost(0)) > 0)
+			if (forked > 0 || !restored) && s.lacksCopied(name, requests.ParseNewest(newest), forked) {
+				shared = min(shared, forked)
+			}
+		}
+	}
+	if shared < math.MaxUint64 {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}
 	return nil
+}
+
+// lacksCopied reports whether a copy's newest message is from another history, which has left that of s
+// after the sequence forked. A durable consumer can outlast an epoch without a request. The message
+// itself or its acknowledgement then proves the same history. The caller has pinned the store.
+func (s *Stream) lacksCopied(name string, newest command.CopyMark, forked uint64) bool {
+	if store := s.replica.Store; newest.Seq <= forked || requests.HasCopied(store, newest) && store.SeqAtTime(newest.Time) > forked {
+		return false
+	}
+	info := s.consumerInfo(name)
+	return info == nil || info.AckFloor.Stream < newest.Seq
 }
 
 // consumerChange collects the state needed to check a request that creates or updates a consumer.
@@ -350,7 +376,7 @@ func (r *request) consumerReset() (any, error) {
 	if _, asked := wire.HeaderValue(r.header, api.HeaderStreamIdentity); asked {
 		lineage, own := s.lineageForCopies()
 		identity, _ := requests.Identify(r.header, lineage, own, math.MaxUint64) // the requester compares it
-		if err := r.identify(s, identity); err != nil {
+		if err := r.identify(s, identity, r.args[1]); err != nil {
 			return nil, err
 		}
 	}

@@ -307,6 +307,71 @@ func TestCopyOfRestoredOrigin(t *testing.T) {
 	}
 }
 
+// The origin is restored from a disk image, and its clock is behind the copied messages.
+func TestSourceOfARestoredImage(t *testing.T) {
+	for _, restarts := range []int{0, 2} {
+		bubble.Test(t, func(t *testing.T) {
+			o, r := newOriginRig(t, jetstream.StreamConfig{}, jetstream.StreamConfig{}), newCopyRig(t, sourceOfO())
+			connect := func() {
+				r.e.SetLinkFeed(&farOrigins{account: o.srv.Account()})
+				settleCopies()
+			}
+			restart := func(dir string) {
+				r.e.SetLinkFeed(nil)
+				o.end(true)
+				o.open(t, dir)
+			}
+			connect()
+			o.publish("a1")
+			r.e.SetLinkFeed(nil)
+			o.end(true)
+			image := t.TempDir()
+			must(0, os.CopyFS(image, os.DirFS(o.dir)))
+			o.open(t, o.dir)
+			for range restarts {
+				restart(o.dir)
+			}
+			connect()
+			o.publish("a2", "a3")
+			o.tweak = append(o.tweak, func(o *Options) { o.Now = func() time.Time { return time.Now().Add(-time.Hour) } })
+			restart(image)
+			o.publish("b2", "b3", "b4")
+			restart(image)
+			o.request("STREAM.MSG.DELETE.O", `{"seq":3,"no_erase":true}`)
+			connect()
+			r.expect("1=a1 2=a2 3=a3 4=b2 5=b4")
+		})
+	}
+}
+
+// nats-server does not say that a limits stream was restored. A search by time finds the new messages.
+func TestFeedSearchesByTime(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
+		create := func(delivered uint64) {
+			o.respond("CREATE.FAR", &api.ConsumerInfo{
+				Config: &api.ConsumerConfig{}, Delivered: api.SequenceInfo{Stream: delivered}, NumPending: 1, TimeStamp: time.Now(),
+			})
+		}
+		create(0)
+		o.deliverAt(1, 1, 10, "one")
+		o.deliverAt(2, 2, 20, "two")
+		o.deliverAt(3, 3, 30, "three")
+		o.deliver(9, 9, "after a gap")
+		create(3)
+		create(0) // the search is not exact
+		if at := o.consumer.OptStartTime; at == nil || at.UnixNano() != 31 {
+			t.Fatalf("the search starts at %v", at)
+		}
+		create(0)
+		o.deliverAt(1, 1, 10, "one")
+		o.deliverAt(2, 2, 40, "new")
+		create(1)
+		o.deliverAt(1, 2, 40, "new")
+		o.expect("1=one 2=two 3=three 4=new")
+	})
+}
+
 func TestOriginGetsInterestRetention(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := sourceOfO()

@@ -29,6 +29,9 @@ const (
 	// with the first sequence that has the same timestamp, and otherwise with 0. It then lists the time
 	// and the last sequence of each restore in the origin's history.
 	HeaderRestores = "Petiole-Restores"
+	// HeaderEpochs is in the same request and response. It lists the origin's last epochs: in the request,
+	// those of the previous response.
+	HeaderEpochs = "Petiole-Epochs"
 )
 
 // StreamSource names a stream to copy from, the origin of a mirror or a source.

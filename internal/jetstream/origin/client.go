@@ -143,7 +143,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	var header []byte
 	var err error
 	src := c.req.Source
-	expect := wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin, api.HeaderNewestCopied, fmt.Sprint(pos.Newest.Seq, pos.Newest.Time))
+	expect := wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin, api.HeaderNewestCopied, fmt.Sprint(pos.Newest.Seq, pos.Newest.Time),
+		api.HeaderEpochs, FormatEpochs(c.branch.epochs()))
 	if named := src.Consumer; named != nil {
 		info.subject = named.DeliverSubject
 		header, err = c.request(ctx, c.timeout, "CONSUMER.RESET."+src.Name+"."+named.Name, expect, nil, &res)
@@ -182,6 +183,9 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.shared, _ = wire.HeaderValue(header, api.HeaderSharedThrough)
 	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
 	info.branch, info.sameTimeFrom = parseBranch(restores)
+	if epochs, _ := wire.HeaderValue(header, api.HeaderEpochs); len(info.branch) > 0 {
+		info.branch = append(info.branch, parseEpochs(epochs)...)
+	}
 	return &info, nil
 }
 

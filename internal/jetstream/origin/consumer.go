@@ -168,6 +168,15 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	if err := f.checkHistory(ctx, c, &f.pos, time.Since(began)); err != nil {
 		return err
 	}
+	doubtful, err := f.firstDoubtful(ctx, c, &f.pos)
+	if doubtful > 0 { // the session checks each message that is delivered again
+		earlier := f.pos
+		earlier.Through = doubtful - 1
+		c, err = f.startConsumer(ctx, &earlier)
+	}
+	if err != nil {
+		return err
+	}
 	if c.Config.AckPolicy != api.AckNone && f.pos.Started() {
 		f.req.ReportSkipped(f.start(c).Through - f.pos.Through)
 	}

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -58,7 +59,7 @@ func (b branch) sharedWith(other branch) uint64 {
 		return shared
 	}
 	for _, e := range slices.Concat(b, other) {
-		if !slices.Contains(b, e) && e.ID&StoreRestore == 0 || !slices.Contains(other, e) {
+		if !isEpoch(e) && (!slices.Contains(b, e) && e.ID&StoreRestore == 0 || !slices.Contains(other, e)) {
 			shared = min(shared, e.Last)
 		}
 	}
@@ -113,6 +114,27 @@ func (c *client) checkHistory(ctx context.Context, info *consumerInfo, pos *comm
 		return c.restored(ctx, info, pos, s.State.LastSeq)
 	}
 	return ctx.Err()
+}
+
+// firstDoubtful asks an origin that names no branch for its first message that is newer than the one
+// copied last. It returns that sequence if pos covers it, and otherwise 0. Only a delivery can prove a
+// restore, because nats-server's search by time is not exact.
+func (c *client) firstDoubtful(ctx context.Context, info *consumerInfo, pos *command.CopyPosition) (uint64, error) {
+	if len(info.branch) > 0 || info.Config.AckPolicy != api.AckNone || info.TimeStamp.IsZero() || pos.Newest.Seq == 0 || pos.Newest.Time == command.UnknownTime {
+		return 0, nil
+	}
+	cfg := c.consumerConfig(pos) // it gets no subscriber, so the origin soon deletes it
+	cfg.Name, cfg.Sourcing = cfg.Name+"_"+rand.Text()[:8], false
+	cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = api.DeliverByStartTime, 0, new(time.Unix(0, pos.Newest.Time+1).UTC())
+	var res api.ConsumerInfoResponse
+	_, err := c.createConsumer(ctx, cfg, nil, &res)
+	if errors.Is(err, errRerouted) {
+		return 0, err
+	}
+	if err != nil || res.ConsumerInfo == nil || res.Delivered.Stream >= pos.Newest.Seq { // permissions may allow only the copy's own consumer
+		return 0, ctx.Err()
+	}
+	return res.Delivered.Stream + 1, nil
 }
 
 // restored returns the error for an origin that was restored. Its messages after the sequence

@@ -51,13 +51,21 @@ func CopiedThrough(cfg *api.ConsumerConfig) uint64 {
 	return math.MaxUint64
 }
 
+// ParseNewest reads the value of [api.HeaderNewestCopied]. It returns zero unless that identifies a message.
+func ParseNewest(value []byte) (mark command.CopyMark) {
+	if _, err := fmt.Sscan(string(value), &mark.Seq, &mark.Time); err != nil || mark.Time == command.UnknownTime {
+		return command.CopyMark{}
+	}
+	return mark
+}
+
 // Restored checks the value of [api.HeaderNewestCopied] against the stream in store. It reports
 // whether the stream has lost that message to a restore. shared is then the last sequence that is
 // neither newer than the message, nor beyond a backup from which the stream was restored since.
 func Restored(newest []byte, store storage.Store, l *command.Lineage) (shared uint64, restored bool) {
-	var seq uint64
-	var at int64
-	if _, err := fmt.Sscan(string(newest), &seq, &at); err != nil || seq == 0 || at == command.UnknownTime {
+	mark := ParseNewest(newest)
+	seq, at := mark.Seq, mark.Time
+	if seq == 0 {
 		return 0, false
 	}
 	last := store.State().Last
@@ -83,9 +91,8 @@ func HasCopied(store storage.Store, newest command.CopyMark) bool {
 
 // Restores returns the value of [api.HeaderRestores]. newest is that of [api.HeaderNewestCopied].
 func Restores(newest []byte, store storage.Store, l *command.Lineage) string {
-	var mark command.CopyMark
 	var sameTimeFrom uint64
-	if _, err := fmt.Sscan(string(newest), &mark.Seq, &mark.Time); err == nil && HasCopied(store, mark) {
+	if mark := ParseNewest(newest); HasCopied(store, mark) {
 		sameTimeFrom = store.SeqAtTime(mark.Time)
 	}
 	value := fmt.Append(nil, sameTimeFrom)
