@@ -73,6 +73,7 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 			for _, l := range s.Lost(0) {
 				st.LostMsgs += l.Len()
 			}
+			st.Problems = s.ReaderProblems()
 			js.Streams = append(js.Streams, st)
 		}
 		for _, d := range n.Engine.OfflineStreams() {

@@ -318,6 +318,9 @@ func (r *restore) loadConsumers(ctx context.Context, from natsformat.Reader) err
 }
 
 func (r *restore) loadConsumer(cfg *api.ConsumerConfig, saved *natsformat.Consumer) error {
+	if isCopysOwn(cfg) && !isDetached(cfg) { // see Stream.detachCopies
+		cfg.DeliverSubject += detachedSuffix
+	}
 	to := r.hidden.replica
 	to.Lock()
 	state := to.Consumers.FromBackup(cfg, saved, r.cfg.Mirror != nil, time.Now().UTC())

@@ -1,9 +1,12 @@
 package jetstream
 
 import (
+	"bytes"
+	"fmt"
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,5 +107,42 @@ func TestRestore_OfTheStoreReusesSequences(t *testing.T) {
 		if got, err := requests.Identify(wire.WithHeader(nil, nats, api.HeaderNewestCopied, "0 0"), lineage, own, math.MaxUint64); got != identity || err != nil {
 			t.Errorf("a source of Petiole gets %q and %v", got, err)
 		}
+	})
+}
+
+// A mirror of nats-server would acknowledge the new jobs of a restored work queue, and skip them.
+func TestRestore_RefusesAForeignCopyThatIsAhead(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
+		r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.WorkQueuePolicy}, 2, 1)
+		refused := func(start int) bool {
+			body := fmt.Sprintf(`{"stream_name":"S","config":{"name":"JS_MIRROR_x","deliver_subject":"to","deliver_policy":"by_start_sequence",`+
+				`"opt_start_seq":%d,"flow_control":true,"idle_heartbeat":1000000000,"direct":true,"sourcing":true}}`, start)
+			return bytes.Contains(must(r.nc.Request("$JS.API.CONSUMER.CREATE.S", []byte(body), time.Second)).Data, []byte(`"error"`))
+		}
+		expect := func(text string) {
+			t.Helper()
+			if got := strings.Join(must2(r.e.Stream("S")).ReaderProblems(), "\n"); !strings.Contains(got, text) || text == "" && got != "" {
+				t.Errorf("the problems are %q, want %q", got, text)
+			}
+		}
+		refused(1)
+		b := must(transfertest.Take(r.nc, "S", nil))
+		must(0, r.js.DeleteStream(ctx, "S"))
+		must(b.Restore(r.nc))
+		if !refused(4) || !refused(4) {
+			t.Error("a mirror that is ahead gets messages")
+		}
+		expect("ahead")
+		if refused(3) || refused(4) {
+			t.Error("a mirror that is not ahead is refused")
+		}
+		time.Sleep(23 * time.Hour)
+		expect("")
+		time.Sleep(time.Hour)
+		expect("away for a day")
+		must(r.nc.SubscribeSync("to"))
+		time.Sleep(time.Second)
+		expect("")
 	})
 }

@@ -79,6 +79,13 @@ func (e *Engine) storeRestored(g storage.GroupID) (last uint64, restored bool) {
 // detachedSuffix ends a deliver subject to which no copy subscribes.
 const detachedSuffix = "_restored"
 
+// isCopysOwn reports whether cfg is the durable consumer that a mirror or a source has asked for.
+func isCopysOwn(cfg *api.ConsumerConfig) bool { return cfg.Sourcing && cfg.Durable != "" }
+
+func isDetached(cfg *api.ConsumerConfig) bool {
+	return isCopysOwn(cfg) && strings.HasSuffix(cfg.DeliverSubject, detachedSuffix)
+}
+
 // detachCopies makes the mirrors and sources of a restored stream ask for their durable consumers again.
 // Only the response tells them of the restore. Until then, nats-server would take new messages for
 // repeats, and acknowledge them.
@@ -90,7 +97,7 @@ func (s *Stream) detachCopies() {
 	var list []*consumer.Machine
 	s.replica.Lock()
 	for _, c := range s.replica.Consumers.All() {
-		if cfg := c.Machine.Config(); cfg.Sourcing && cfg.Durable != "" && !strings.HasSuffix(cfg.DeliverSubject, detachedSuffix) {
+		if cfg := c.Machine.Config(); isCopysOwn(cfg) && !isDetached(cfg) {
 			list = append(list, c.Machine.Clone())
 		}
 	}

@@ -34,6 +34,8 @@ type Stream struct {
 	touched bool   // the commit that is being applied has changed the stream; only the applier uses this field
 	fence   *fence // holds back log records while the stream is converted to a replica; only the applier uses it
 	savedAt int64  // the evictor's tick at which it last checkpointed the idle stream; only the evictor uses it
+
+	refusedCopy atomic.Pointer[refusedCopy]
 }
 
 // streamEnv creates Streams and holds what they share.

@@ -51,5 +51,13 @@ func (m *Machine) instant(ns int64) *time.Time {
 	return &t
 }
 
+// Unread returns for how long a push consumer that has messages has been without a subscriber, or 0.
+func (m *Machine) Unread(now time.Time) time.Duration {
+	if !m.live || m.active || m.npc <= 0 && len(m.pend) == 0 {
+		return 0
+	}
+	return time.Duration(now.UnixNano() - m.idle)
+}
+
 // NumAckPending returns the number of delivered messages that wait for an acknowledgement.
 func (m *Machine) NumAckPending() int { return len(m.pend) }

@@ -234,6 +234,8 @@ type Stream struct {
 	CompactionPostponed string `json:"compaction_postponed,omitempty"`
 	// Copies describes the stream's mirror or sources. Only its leader reports them.
 	Copies []Copy `json:"copies,omitempty"`
+	// Problems describes the copies of this stream that do not take its messages.
+	Problems []string `json:"problems,omitempty"`
 }
 
 // Copy describes the progress of a mirror or a source: how far a stream has copied its origin

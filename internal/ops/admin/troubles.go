@@ -71,6 +71,9 @@ func (st *Status) Troubles() []Trouble {
 					other("stream %s was restored, and has lost up to %d messages that %s removed once they were copied: publish them again", js.Streams[i].Label(), c.Lost, c.Origin)
 				}
 			}
+			for _, text := range js.Streams[i].Problems {
+				other("stream %s %s", js.Streams[i].Label(), text)
+			}
 			switch s := &js.Streams[i]; s.State {
 			case "":
 			case "resting":
