@@ -174,7 +174,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 		if c.Error != nil {
 			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}
-		about.Lost = c.Lost
+		about.Lost, about.Unseen = c.Lost, c.Unseen
 		list = append(list, about)
 	}
 	return list

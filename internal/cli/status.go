@@ -381,6 +381,9 @@ func copyText(c *admin.Copy) string {
 	if c.Missed > 0 {
 		text += fmt.Sprintf(", %d removed there before they were copied", c.Missed)
 	}
+	if c.Unseen > 0 {
+		text += fmt.Sprintf(", up to %d missed", c.Unseen)
+	}
 	if c.Error != "" {
 		text += ", failing: " + c.Error
 	}

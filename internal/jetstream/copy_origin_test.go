@@ -814,6 +814,46 @@ func TestCopyCountsWhatItMisses(t *testing.T) {
 	})
 }
 
+func TestCopyCountsWhatItMayHaveMissed(t *testing.T) {
+	for name, c := range map[string]struct {
+		filter string
+		first  []string
+	}{"filter": {"a", []string{"a1"}}, "empty origin": {}} {
+		runInBubble(t, name, func(t *testing.T) {
+			r := newOriginRig(t, jetstream.StreamConfig{MaxMsgs: 2}, jetstream.StreamConfig{Sources: []*jetstream.StreamSource{{Name: "O", FilterSubject: c.filter}}})
+			r.createCopy()
+			r.publish(c.first...)
+			unreachable := newFakeOrigin()
+			unreachable.down = context.DeadlineExceeded
+			r.e.SetLinkFeed(unreachable)
+			settleCopies()
+			r.publish("a", "b", "a", "b", "a")
+			r.e.SetLinkFeed(nil)
+			time.Sleep(time.Minute)
+			r.publish("b", "a")
+			if c := r.stream().Copies()[0]; c.Missed != 0 || c.Unseen != 3 {
+				t.Fatalf("%+v", c)
+			}
+		})
+	}
+}
+
+func TestCopySkipsAMessageAboveMaxBytes(t *testing.T) {
+	for _, discard := range []jetstream.DiscardPolicy{jetstream.DiscardOld, jetstream.DiscardNew} {
+		bubble.Test(t, func(t *testing.T) {
+			cfg := mirrorOfO()
+			cfg.MaxBytes, cfg.Discard = 1000, discard
+			r := newOriginRig(t, jetstream.StreamConfig{}, cfg)
+			r.createCopy()
+			r.publish("a1", strings.Repeat("a", 1000), "a3")
+			r.expect("1=a1 3=a3")
+			if c := r.stream().Copies()[0]; c.Position.Skipped != 1 {
+				t.Fatalf("%+v", c)
+			}
+		})
+	}
+}
+
 func TestStreamDoesNotSourceItself(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newOriginRig(t, jetstream.StreamConfig{}, jetstream.StreamConfig{})

@@ -83,7 +83,8 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 			return err
 		}
 		st := store.State()
-		if c.version, c.current = command.Version(&st), c.through >= st.Last; !q.isImport {
+		c.version, c.current, c.first = command.Version(&st), c.through >= st.Last, st.First
+		if !q.isImport {
 			return nil
 		}
 		for i := range c.msgs {
@@ -91,7 +92,7 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 				c.msgs[i].Floor = min(s.First, c.msgs[i].Seq)
 			}
 		}
-		if c.first, c.bytes = st.First, st.Bytes; c.current {
+		if c.bytes = st.Bytes; c.current {
 			c.count = q.count(store)
 		}
 		return nil

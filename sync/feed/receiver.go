@@ -290,6 +290,9 @@ func (f *edgeFeed) onCheck(content []byte) error {
 // toBatch converts a batch received from the hub into the batch that the engine stores.
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	b := &origin.Batch{Pending: c.pending, Repeatable: true}
+	if f.batch == nil || !f.batch.current { // a current feed has passed all that its filter does not select
+		b.Oldest = c.first
+	}
 	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
 	if n := len(b.Msgs); n > 0 {
 		f.newest = command.CopyMark{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}

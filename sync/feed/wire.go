@@ -127,7 +127,7 @@ type changes struct {
 	version, through uint64
 	pending          uint64 // number of messages that match the filter and come after the sequence through
 	current          bool   // the batch reaches the stream's last sequence, so the edge has caught up
-	first, bytes     uint64 // the stream's first sequence and its size in bytes; set only for imports
+	first, bytes     uint64 // the stream's first sequence and for an import its size in bytes
 	count            uint64 // number of the stream's messages that match the filter; set only for imports, and only if the field current is true
 	msgs             []command.CopyMsg
 }

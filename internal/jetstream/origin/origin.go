@@ -95,6 +95,8 @@ type Batch struct {
 	command.Copy
 	// Pending is the number of messages that remain to be copied after this batch.
 	Pending uint64
+	// Oldest is the origin's first sequence, if the feed may have fallen behind it. Otherwise it is 0.
+	Oldest uint64
 	// Repeatable is set if the origin keeps the messages after Confirm, so that they could be
 	// fetched again. A server with a sync_interval then need not force a sync before it confirms
 	// the batch.

@@ -32,7 +32,7 @@ const (
 )
 
 var (
-	errGap      = errors.New("deliveries of the origin were lost on the way")
+	errGap      = errors.New("deliveries of the origin were lost on the way: if that lasts, check that max_payload is the same at both ends")
 	errOverflow = errors.New("the origin sends faster than this server stores")
 )
 
@@ -48,6 +48,7 @@ type session struct {
 	// Only the goroutine that calls the feed's methods uses these fields.
 	answered string // the flow control subject that was answered last
 	stalls   int    // how often the origin has repeated that flow control request
+	oldest   uint64 // see Batch.Oldest
 
 	mu     sync.Mutex // guards the fields below; receive may take it while the origin stream's lock is held
 	queue  []*batch
@@ -62,6 +63,9 @@ type session struct {
 // is set, the session yields an empty first batch without waiting for a delivery or a heartbeat.
 func newSession(c *client, total *atomic.Int64, info *consumerInfo, at command.CopyPosition, greet bool) (s *session, err error) {
 	s = &session{client: c, info: info, total: total, at: at, arrived: lifecycle.NewSignal()}
+	if info.Delivered.Consumer == 0 {
+		s.oldest = info.Delivered.Stream + 1
+	}
 	if s.last.Pending = info.NumPending; greet {
 		s.tail()
 	}
@@ -158,6 +162,7 @@ func (s *session) take() (*batch, error) {
 	b := s.queue[0]
 	s.queue = slices.Delete(s.queue, 0, 1)
 	b.Pending, b.Repeatable = s.last.Pending, s.info.Config.AckPolicy == api.AckNone
+	b.Oldest = s.oldest
 	for _, later := range s.queue {
 		b.Pending += uint64(len(later.Msgs))
 	}

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/bits"
 	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,10 +66,11 @@ type driver struct {
 	rejectedAt time.Time       // since when
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 	restored   bool            // see reportSkipped
+	examined   uint64          // the last sequence that Misses.Unseen has counted
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
-	missed   uint64        // see CopyStatus.Missed
+	missed   Misses
 	heard    time.Time     // when the last batch arrived
 	feed     origin.Linked // nil unless such a feed is open
 	err      error         // why copying makes no progress; nil if it does
@@ -249,12 +248,12 @@ func (d *driver) follow() error {
 		d.noteAnswer(b)
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
-		missed := d.gaps(b)
+		missed := d.misses(b)
 		d.rename.apply(b.Msgs, b.To.Origin)
 		if err := d.store(ctx, &b.Copy); err != nil {
 			return err
 		}
-		d.miss(missed)
+		d.count(missed)
 		if !b.Repeatable && d.unsynced {
 			if err := d.r.Sync(); err != nil {
 				return err
@@ -269,36 +268,6 @@ func (d *driver) follow() error {
 		}
 		d.progress(pending)
 		feed.Confirm(d.pos)
-	}
-}
-
-// gaps returns how many sequences a limits origin has removed before b could bring them. It returns 0
-// where gaps are no sign of a loss: with a filter, in a bucket, and in a local mirror, which may have a filter.
-func (d *driver) gaps(b *origin.Batch) uint64 {
-	src := d.source
-	if !b.Repeatable || d.pos.Through == 0 || b.To.Through <= d.pos.Through || len(src.Filters()) > 0 || d.r.Config().Import != nil ||
-		strings.HasPrefix(src.Name, "KV_") || strings.HasPrefix(src.Name, "OBJ_") {
-		return 0
-	}
-	passed := b.To.Through - d.pos.Through
-	if passed <= uint64(len(b.Msgs)) || src.External == nil && d.env.IsMirror(d.r.ID.Account, src.Name) {
-		return 0
-	}
-	return passed - uint64(len(b.Msgs))
-}
-
-// miss counts the result of gaps. It logs each doubling of the count.
-func (d *driver) miss(n uint64) {
-	if n == 0 {
-		return
-	}
-	d.mu.Lock()
-	d.missed += n
-	missed := d.missed
-	d.mu.Unlock()
-	if bits.Len64(missed) > bits.Len64(missed-n) {
-		d.env.Log.Warn("an origin has removed messages before they were copied; raise its limits if the copy needs them",
-			"stream", d.r.ID.String(), "origin", d.source.Name, "messages", missed)
 	}
 }
 
@@ -336,6 +305,7 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	case resume.Origin != d.pos.Origin:
 		reason = command.StopRecreated
 	}
+	d.examined = 0
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
 	if stops {
 		resume = d.pos
@@ -417,9 +387,7 @@ type CopyStatus struct {
 	// Lost is how many messages, at most, a recent restore of this stream has lost for good.
 	Lost     uint64
 	Position command.CopyPosition
-	// Missed counts the sequences that the origin no longer had when their turn came, since this node
-	// began to copy it.
-	Missed uint64
+	Misses
 }
 
 // Label returns the origin stream's name for display, with its API prefix if the stream is in
@@ -441,7 +409,7 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	st.Lag, st.Missed = d.lag, d.missed
+	st.Lag, st.Misses = d.lag, d.missed
 	if !d.heard.IsZero() {
 		st.Active = time.Since(d.heard)
 	}

@@ -177,6 +177,9 @@ func (cs *Copies) takes(msg *storage.Message) bool {
 	if len(msg.Subject) > storage.MaxSubject || !subject.ValidPublished(msg.Subject) {
 		return false
 	}
+	if most := cs.cfg.MaxBytes; cs.rules >= RulesFourth && most > 0 && msg.Size() > uint64(most) { // it would wait for ever, or push out all others
+		return false
+	}
 	most := int(cs.cfg.MaxMsgSize)
 	if most < 0 || len(msg.Header)+len(msg.Data) <= most {
 		return true

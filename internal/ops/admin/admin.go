@@ -249,8 +249,10 @@ type Copy struct {
 	// rejected them, or took them for duplicates.
 	Skipped uint64 `json:"skipped,omitempty"`
 	// Missed counts the messages that the origin removed before they were copied, since the start.
-	// Copies with a filter and copies of buckets count none.
+	// Unseen counts further ones that the copy may not have wanted, such as those outside its filter.
+	// Copies of buckets count none.
 	Missed uint64 `json:"missed,omitempty"`
+	Unseen uint64 `json:"unseen,omitempty"`
 	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
 	// Lost is how many messages, at most, a restore of this stream has lost for good. It shows for a day.

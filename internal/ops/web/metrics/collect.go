@@ -301,14 +301,19 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 // are summed, because their time series would have the same labels.
 func (s *scrape) copies(account, stream string, list []jetstream.CopyStatus) {
 	lag, failing := map[string]float64{}, map[string]float64{}
+	missed, skipped := map[string]uint64{}, map[string]uint64{}
 	for i := range list {
 		origin := list[i].Label()
+		missed[origin] += list[i].Missed
+		skipped[origin] += list[i].Position.Skipped
 		if lag[origin] += float64(list[i].Lag); list[i].Error != nil {
 			failing[origin] = 1
 		}
 	}
 	for _, origin := range slices.Sorted(maps.Keys(lag)) {
 		s.put("copy_lag_messages", lag[origin], account, stream, origin)
+		s.put("copy_missed_messages_total", float64(missed[origin]), account, stream, origin)
+		s.put("copy_skipped_messages_total", float64(skipped[origin]), account, stream, origin)
 		s.put("copy_failing", failing[origin], account, stream, origin)
 	}
 }

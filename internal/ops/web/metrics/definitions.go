@@ -62,6 +62,8 @@ var definitions = []definition{
 	{"stream_damaged_messages_total", "account stream", "Stored messages that the stream has ever lost to damage, including those that storage salvage has removed."},
 	{"stream_last_sequence", "account stream", "Sequence of the stream's last message; its rate is how fast messages come."},
 	{"copy_lag_messages", "account stream origin", "Messages that a mirror or source lacked when it last heard its origin."},
+	{"copy_missed_messages_total", "account stream origin", "Messages that the origin has removed before a mirror or source without a filter could copy them."},
+	{"copy_skipped_messages_total", "account stream origin", "Messages that a mirror or source has rejected, or taken for duplicates."},
 	{"copy_failing", "account stream origin", "1 if a mirror or source makes no progress; the status says why."},
 	{"consumer_pending_messages", "account stream consumer", "Messages that the consumer has not been sent yet."},
 	{"consumer_unacknowledged_messages", "account stream consumer", "Messages that were sent and wait for an acknowledgement."},

@@ -135,6 +135,7 @@ func TestMetrics(t *testing.T) {
 	for name, want := range map[string]float64{
 		"petiole_rollout_needs_attention": 1, "petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
+		"petiole_copy_missed_messages_total": 0, "petiole_copy_skipped_messages_total": 0,
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,
 		"petiole_mqtt_queued_messages": 5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
