@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/testkit/bubble"
 )
@@ -862,4 +863,23 @@ func TestStreamDoesNotSourceItself(t *testing.T) {
 		r.publish("c1")
 		r.expect("1=c1")
 	})
+}
+
+// A source waits when a message returns that it has copied, and that its stream exports to the origin.
+func TestSourceDetectsACycleThroughAnExport(t *testing.T) {
+	for to, want := range map[string]string{"O": "1=a1", "OTHER": "1=a1 2=a1"} {
+		runInBubble(t, to, func(t *testing.T) {
+			r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
+			r.createCopy()
+			must(r.stream().propose((&command.Hold{To: to, Rules: command.HoldLimits}).AppendTo(nil)))
+			r.publish("a1")
+			copied := must(must(r.js.Stream(testContext(t), "C")).GetMsg(testContext(t), 1))
+			must(r.js.PublishMsg(testContext(t), &nats.Msg{Subject: copied.Subject, Header: copied.Header, Data: copied.Data}))
+			time.Sleep(time.Minute)
+			r.expect(want)
+			if to == "O" {
+				r.expectError(10077, "detected cycle")
+			}
+		})
+	}
 }

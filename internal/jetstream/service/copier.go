@@ -246,6 +246,9 @@ func (d *driver) follow() error {
 			return err
 		}
 		d.noteAnswer(b)
+		if err := d.checkCycle(ctx, b); err != nil {
+			return err
+		}
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
 		missed := d.misses(b)

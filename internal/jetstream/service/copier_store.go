@@ -41,7 +41,8 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 		err := d.proposeCopy(ctx, part)
 		if errors.Is(err, stream.ErrRejected) {
 			next := slices.IndexFunc(rest.Msgs, func(m command.CopyMsg) bool { return m.Seq > d.pos.Through })
-			return d.awaitEdit(ctx, cfg, rest.Msgs[next].Seq, err)
+			seq := rest.Msgs[next].Seq
+			return d.awaitEdit(ctx, cfg, seq, fmt.Sprintf("%v, and the origin would remove it if it were skipped: update this stream, or delete message %d at the origin", err, seq))
 		}
 		if err != nil && !errors.Is(err, stream.ErrFull) || err == nil && part == &rest && !d.unfinished {
 			return err
@@ -132,8 +133,8 @@ const (
 
 // awaitEdit reports that the configuration cfg rejects the origin's message seq. It waits until cfg is
 // replaced or the pause is over, and returns the error with which to end the feed.
-func (d *driver) awaitEdit(ctx context.Context, cfg *api.StreamConfig, seq uint64, why error) error {
-	why = api.ErrStreamStoreFailed.With("err", fmt.Sprintf("%v, and the origin would remove it if it were skipped: update this stream, or delete message %d at the origin", why, seq))
+func (d *driver) awaitEdit(ctx context.Context, cfg *api.StreamConfig, seq uint64, text string) error {
+	why := api.ErrStreamStoreFailed.With("err", text)
 	d.report(why)
 	if d.rejected != seq {
 		d.rejected, d.rejectedAt = seq, time.Now()
