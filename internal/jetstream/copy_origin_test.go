@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/testkit/bubble"
@@ -882,4 +883,22 @@ func TestSourceDetectsACycleThroughAnExport(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSourceContinuesWhenItsOriginReturns(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
+		r.createCopy()
+		r.publish("a1", "a2")
+		backup := must(transfertest.Take(r.nc, "O", nil))
+		r.publish("a3")
+		r.request("STREAM.DELETE.O", "")
+		r.createOrigin(jetstream.StreamConfig{})
+		r.publish("b1")
+		r.request("STREAM.DELETE.O", "")
+		must(backup.Restore(r.nc))
+		r.publish("b3", "b4")
+		time.Sleep(time.Minute)
+		r.expect("1=a1 2=a2 3=a3 4=b1 5=b3 6=b4")
+	})
 }

@@ -67,6 +67,7 @@ type driver struct {
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 	restored   bool            // see reportSkipped
 	examined   uint64          // the last sequence that Misses.Unseen has counted
+	former     []formerOrigin  // oldest first
 
 	mu       sync.Mutex // guards the fields below
 	lag      uint64
@@ -246,6 +247,9 @@ func (d *driver) follow() error {
 			return err
 		}
 		d.noteAnswer(b)
+		if err := d.checkReturn(b); err != nil {
+			return err
+		}
 		if err := d.checkCycle(ctx, b); err != nil {
 			return err
 		}
@@ -310,6 +314,9 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	}
 	d.examined = 0
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
+	if reason == command.StopRecreated && !stops {
+		d.rememberOrigin()
+	}
 	if stops {
 		resume = d.pos
 		resume.Stop = reason
