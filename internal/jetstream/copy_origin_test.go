@@ -17,8 +17,8 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/testkit/bubble"
 )
 
@@ -866,20 +866,21 @@ func TestStreamDoesNotSourceItself(t *testing.T) {
 	})
 }
 
-// A source waits when a message returns that it has copied, and that its stream exports to the origin.
+// A source waits when a message returns that it has copied, and that its stream exports.
 func TestSourceDetectsACycleThroughAnExport(t *testing.T) {
-	for to, want := range map[string]string{"O": "1=a1", "OTHER": "1=a1 2=a1"} {
-		runInBubble(t, to, func(t *testing.T) {
-			r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
-			r.createCopy()
-			must(r.stream().propose((&command.Hold{To: to, Rules: command.HoldLimits}).AppendTo(nil)))
-			r.publish("a1")
-			copied := must(must(r.js.Stream(testContext(t), "C")).GetMsg(testContext(t), 1))
-			must(r.js.PublishMsg(testContext(t), &nats.Msg{Subject: copied.Subject, Header: copied.Header, Data: copied.Data}))
-			time.Sleep(time.Minute)
-			r.expect(want)
-			if to == "O" {
-				r.expectError(10077, "detected cycle")
+	for exported, want := range map[string]string{"C": "1=a1", "OTHER": "1=a1 2=a1"} {
+		runInBubble(t, exported, func(t *testing.T) {
+			o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
+			defer o.e.OnExport(func(_, stream string, _ []byte) bool { return stream == exported })()
+			o.accept(api.AckNone, 0, 0)
+			o.deliver(1, 1, "a1")
+			copied := must(must(o.js.Stream(testContext(t), "C")).GetMsg(testContext(t), 1))
+			header := wire.AppendHeader(nil, "Nats-Stream-Source", copied.Header.Get("Nats-Stream-Source"))
+			o.srv.Account().Publish(copied.Subject, "$JS.ACK.FAR.X.1.2.2.2.0", header, copied.Data)
+			settleCopies()
+			o.expect(want)
+			if exported == "C" {
+				o.expectError(10077, "detected cycle")
 			}
 		})
 	}
@@ -900,5 +901,31 @@ func TestSourceContinuesWhenItsOriginReturns(t *testing.T) {
 		r.publish("b3", "b4")
 		time.Sleep(time.Minute)
 		r.expect("1=a1 2=a2 3=a3 4=b1 5=b3 6=b4")
+	})
+}
+
+func TestCopyReportsAPausedConsumer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}, sourceOfO())
+		r.createCopy()
+		r.request("CONSUMER.PAUSE.O."+must2(r.e.Stream("O")).ConsumerInfos()[0].Name, `{"pause_until":"`+time.Now().Add(time.Minute).Format(time.RFC3339)+`"}`)
+		time.Sleep(10 * time.Second)
+		r.expectError(10045, "paused")
+		time.Sleep(time.Minute)
+		r.expectError(0, "")
+	})
+}
+
+func TestIdleCopyAcrossDomainLooksActive(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "$JS.far.API", jetstream.StreamConfig{})
+		o.respond("CREATE.FAR", &api.ConsumerInfo{Config: &api.ConsumerConfig{Heartbeat: 30 * time.Second}})
+		o.deliver(1, 1, "x")
+		for _, fresh := range []bool{true, false} {
+			time.Sleep(25 * time.Second)
+			if active := o.stream().Copies()[0].Active; active < time.Second != fresh {
+				t.Fatalf("last active %v ago, want fresh: %v", active, fresh)
+			}
+		}
 	})
 }

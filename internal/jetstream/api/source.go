@@ -32,6 +32,8 @@ const (
 	// HeaderEpochs is in the same request and response. It lists the origin's last epochs: in the request,
 	// those of the previous response.
 	HeaderEpochs = "Petiole-Epochs"
+	// HeaderPaused is in the heartbeats that a paused consumer sends to a mirror or a source.
+	HeaderPaused = "Petiole-Paused"
 )
 
 // StreamSource names a stream to copy from, the origin of a mirror or a source.

@@ -408,6 +408,9 @@ func (m *Machine) heartbeat(subject string) {
 	h = append(h, "\r\nNats-Last-Stream: "...)
 	h = strconv.AppendUint(h, m.sseq-1, 10)
 	h = append(h, "\r\n"...)
+	if m.paused && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
+		h = append(h, api.HeaderPaused+": true\r\n"...)
+	}
 	if m.fcID != "" {
 		h = append(h, "Nats-Consumer-Stalled: "...)
 		h = append(h, m.fcID...)

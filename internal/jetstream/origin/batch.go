@@ -22,9 +22,10 @@ const (
 // batch is a Batch of deliveries, with the details needed to acknowledge it to the origin stream.
 type batch struct {
 	Batch
-	size int
-	last consumer.AckRef // the last delivery that had been received when this batch was last extended
-	flow string          // the subject of a flow control request to answer; may be empty
+	size   int
+	last   consumer.AckRef // the last delivery that had been received when this batch was last extended
+	flow   string          // the subject of a flow control request to answer; may be empty
+	paused bool            // the consumer's last heartbeat says so
 
 	blocks []*[blockSize]byte
 	free   []byte // the unused end of the last block

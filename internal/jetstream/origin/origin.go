@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
@@ -97,6 +98,9 @@ type Batch struct {
 	Pending uint64
 	// Oldest is the origin's first sequence, if the feed may have fallen behind it. Otherwise it is 0.
 	Oldest uint64
+	// Heartbeat is the time until the next batch of an idle feed whose connection would report an outage
+	// sooner. Otherwise it is 0.
+	Heartbeat time.Duration
 	// Repeatable is set if the origin keeps the messages after Confirm, so that they could be
 	// fetched again. A server with a sync_interval then need not force a sync before it confirms
 	// the batch.

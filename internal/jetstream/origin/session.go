@@ -134,7 +134,9 @@ func (s *session) control(m *broker.Msg) error {
 		}
 		s.worked = true
 	}
-	if b := s.tail(); isFlowControl(flow) {
+	b := s.tail()
+	_, b.paused = wire.HeaderValue(m.Header, api.HeaderPaused)
+	if isFlowControl(flow) {
 		b.flow = string(flow)
 	}
 	return nil
@@ -163,14 +165,17 @@ func (s *session) take() (*batch, error) {
 	s.queue = slices.Delete(s.queue, 0, 1)
 	b.Pending, b.Repeatable = s.last.Pending, s.info.Config.AckPolicy == api.AckNone
 	b.Oldest = s.oldest
+	if s.domain {
+		b.Heartbeat = s.info.Config.Heartbeat
+	}
 	for _, later := range s.queue {
 		b.Pending += uint64(len(later.Msgs))
 	}
 	return b, nil
 }
 
-// next waits for a batch. It answers a repeated flow control request itself and returns no batch
-// for it, because any batch would clear the error that STREAM.INFO shows.
+// next waits for a batch. It returns none for a repeated flow control request or a paused
+// consumer's heartbeat, because any batch would clear the error that STREAM.INFO shows.
 func (s *session) next(ctx context.Context) (*batch, error) {
 	for {
 		b, err := s.take()
@@ -185,6 +190,9 @@ func (s *session) next(ctx context.Context) (*batch, error) {
 			if s.stalls++; s.stalls >= maxStalls {
 				s.req.Report(api.ErrSourceConsumerFlowControlStalled)
 			}
+			s.confirm(b)
+		case len(b.Msgs) == 0 && b.paused:
+			s.req.Report(fmt.Errorf("the origin's consumer %s is paused: run `nats consumer resume` there", s.info.Name))
 			s.confirm(b)
 		default:
 			return b, nil

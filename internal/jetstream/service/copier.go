@@ -69,15 +69,16 @@ type driver struct {
 	examined   uint64          // the last sequence that Misses.Unseen has counted
 	former     []formerOrigin  // oldest first
 
-	mu       sync.Mutex // guards the fields below
-	lag      uint64
-	missed   Misses
-	heard    time.Time     // when the last batch arrived
-	feed     origin.Linked // nil unless such a feed is open
-	err      error         // why copying makes no progress; nil if it does
-	warnedAt time.Time
-	warned   bool // the current failure has been logged
-	loss     restoreLoss
+	mu        sync.Mutex // guards the fields below
+	lag       uint64
+	missed    Misses
+	heard     time.Time     // when the last batch arrived
+	heartbeat time.Duration // as in that batch
+	feed      origin.Linked // nil unless such a feed is open
+	err       error         // why copying makes no progress; nil if it does
+	warnedAt  time.Time
+	warned    bool // the current failure has been logged
+	loss      restoreLoss
 }
 
 // configure starts and stops the goroutines that copy messages, so that one runs for the mirror or
@@ -423,7 +424,8 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	if !d.heard.IsZero() {
 		st.Active = time.Since(d.heard)
 	}
-	if d.feed != nil && d.feed.Alive() { // an idle feed has no heartbeats of its own, so it counts as heard once a second
+	// An idle feed over a link has few heartbeats or none, so it counts as heard once a second.
+	if d.feed != nil && d.feed.Alive() || d.err == nil && st.Active >= 0 && st.Active < d.heartbeat*5/4 {
 		st.Active = max(st.Active, 0) % time.Second
 	}
 	st.Lost = d.loss.recent()

@@ -115,4 +115,7 @@ func (r *release) awaitsSuccessor() bool {
 func (d *driver) noteAnswer(b *origin.Batch) {
 	d.repeatable = b.Repeatable
 	d.answered.Store(true)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.heartbeat = b.Heartbeat
 }
