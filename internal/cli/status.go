@@ -343,6 +343,9 @@ func ImportText(im *fleet.Import, now time.Time) string {
 	if im.Pending > 0 {
 		text += fmt.Sprintf(", %d pending for its consumers", im.Pending)
 	}
+	if im.Kept > 0 {
+		text += fmt.Sprintf(", keeps %d that the hub has lost to damage", im.Kept)
+	}
 	if reason := cmp.Or(im.Problem(), im.Paused); reason != "" {
 		text += ": " + reason
 	}

@@ -36,6 +36,8 @@ type Import struct {
 	Lost uint64 `json:"lost_msgs,omitempty"`
 	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
 	LostHeard time.Time `json:"lost_heard,omitzero"`
+	// Kept is the number of messages that the edge has, and that the hub has lost to damage.
+	Kept uint64 `json:"kept_msgs,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Damage is not a removal. An import that loses a message is rebuilt, and its consumers get the
-// message then. A message that the hub loses leaves the import too, and counts as lost.
+// message then. A message that the hub loses stays until it expires or the import is rebuilt, and then counts as lost.
 
 // MarkDamage records in the import s that it has lost messages to damage, if it has. It reports
 // whether the mark is new.

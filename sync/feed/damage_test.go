@@ -69,7 +69,7 @@ func TestDamageAtTheEdge(t *testing.T) {
 	}
 }
 
-// An import counts the unprocessed messages that it removes because the hub has lost them.
+// An import keeps a message that the hub has lost. It counts the message if that expires unprocessed.
 func TestDamageAtTheHub(t *testing.T) {
 	for seq, lost := range map[int]uint64{1: 0, 2: 1} {
 		simulate(t, func(t *testing.T, r *rig) {
@@ -79,15 +79,52 @@ func TestDamageAtTheHub(t *testing.T) {
 			damageJob(r.hub.dir, seq)
 			r.startHub(r.hub.dir)
 			time.Sleep(time.Minute)
-			if _, err := must(r.hub.js.Stream(r.ctx, "S")).GetMsg(r.ctx, uint64(seq)); err == nil {
+			stream := must(r.hub.js.Stream(r.ctx, "S"))
+			if _, err := stream.GetMsg(r.ctx, uint64(seq)); err == nil {
 				t.Fatal("the message is intact")
 			}
-			time.Sleep(time.Minute)
-			r.awaitEqual("S")
-			equal(t, "messages", r.edgeFeeds.Status()[0].Messages, 2)
-			equal(t, "lost", r.edgeFeeds.Status()[0].Lost, lost)
+			expect := func(want Status) {
+				t.Helper()
+				time.Sleep(time.Minute)
+				st := r.edgeFeeds.Status()[0]
+				equal(t, "status", Status{State: st.State, Messages: st.Messages, Kept: st.Kept, Lost: st.Lost}, want)
+			}
+			expect(Status{State: Current, Messages: 3, Kept: 1})
+			r.publish("s.1=4", "s.2=5", "s.3=6")
+			check(stream.DeleteMsg(r.ctx, 5))
+			r.stopEdge()
+			r.startEdge(r.edge.dir)
+			r.connect()
+			expect(Status{State: Current, Messages: 5, Kept: 1})
+			check(stream.Purge(r.ctx, natsjs.WithPurgeSequence(6)))
+			expect(Status{State: Current, Messages: 1, Lost: lost})
 		})
 	}
+}
+
+// A bucket keeps its keys when the hub loses the whole file, and takes their new values.
+func TestHubLosesABucket(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.publish("$KV.B.a=1", "$KV.B.b=2")
+		r.imports("KV_B")
+		r.connect()
+		r.await(Current, "")
+		r.stopHub()
+		check(filepath.WalkDir(r.hub.dir, func(path string, d os.DirEntry, err error) error {
+			if err != nil || d.Name() != "msgs.db" {
+				return err
+			}
+			return os.Remove(path)
+		}))
+		r.startHub(r.hub.dir)
+		time.Sleep(2 * time.Minute)
+		r.expect("KV_B", "1=1 2=2")
+		r.publish("$KV.B.b=3", "$KV.B.b=4")
+		r.expect("KV_B", "1=1 4=4")
+		r.await(Current, "")
+		equal(t, "kept", r.edgeFeeds.Status()[0].Kept, 1)
+	})
 }
 
 // A consumer that has had no message gets the older ones of a corrected filter, from its start.

@@ -29,6 +29,7 @@ type importState struct {
 	// arriving is set while a frame of the feed is arriving. On a slow line a large message takes
 	// minutes, and the import lacks it meanwhile.
 	arriving bool
+	kept     uint64    // see Status.Kept
 	echoAt   time.Time // when a write last returned through a remote
 }
 
@@ -371,6 +372,8 @@ type Status struct {
 	// Lost is the number of unprocessed messages that a rebuild, a removal or damage has taken within
 	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
+	// Kept is the number of messages that the import has, and that the hub has lost to damage.
+	Kept uint64 `json:"kept,omitempty"`
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 }
@@ -456,7 +459,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		} else if visible.SharedConfig().Import.Local.Damaged {
 			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
-		s.Lost = recentLoss(visible)
+		s.Lost, s.Kept = recentLoss(visible), state.kept
 	}
 	switch s.CurrentAt = state.equalAt; {
 	case state.waits != nil:

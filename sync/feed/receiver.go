@@ -318,6 +318,7 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	if c.current {
 		b.Drop, f.search.drop = f.search.drop, nil
 	}
+	f.spare(b)
 	return b
 }
 
@@ -398,7 +399,7 @@ func (f *edgeFeed) Confirm(command.CopyPosition) {
 // hub's last sequence. With fewer messages the import is damaged and is rebuilt. With more, it
 // searches for those that the hub has removed.
 func (f *edgeFeed) compare() error {
-	c, have := f.batch, f.stream.State().Msgs
+	c, have := f.batch, f.stream.State().Msgs-f.noteKept()
 	if f.overgrown() {
 		f.req.Report(errSlowLine)
 	}

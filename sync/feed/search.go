@@ -22,6 +22,12 @@ type search struct {
 	answered bool
 	drop     []storage.Span // sequences to remove from the import, because the hub's response does not list them
 	unlisted []tally        // the ranges for which the hub's response has only a count, not a list of sequences
+	kept     []storage.Span // sequences that the hub has lost to damage, and whose messages stay; ascending
+}
+
+// count returns the number of the import's messages in span that the hub should have too.
+func (s *search) count(store storage.Store, span storage.Span) uint64 {
+	return store.NumIn(storage.Filter{}, without([]storage.Span{span}, s.kept))
 }
 
 // active reports whether the search is unfinished.
@@ -40,7 +46,7 @@ func split(list []storage.Span, span storage.Span) []storage.Span {
 // messages in it. The result may be empty.
 func (s *search) ask(store storage.Store) (list []tally) {
 	for len(s.queue) > 0 && len(list) < maxRanges {
-		if n := countIn(store, storage.Filter{}, s.queue[0]); n > 0 {
+		if n := s.count(store, s.queue[0]); n > 0 {
 			list = append(list, tally{Span: s.queue[0], count: n})
 		}
 		s.queue = s.queue[1:]
@@ -66,7 +72,7 @@ func (s *search) take(store storage.Store, list []tally) error {
 			if seq <= t.Last && !store.Has(seq) {
 				return errDamaged
 			}
-			if gap := (storage.Span{First: from, Last: seq - 1}); from < seq && countIn(store, storage.Filter{}, gap) > 0 {
+			if gap := (storage.Span{First: from, Last: seq - 1}); from < seq && s.count(store, gap) > 0 {
 				s.drop = append(s.drop, gap)
 			}
 			from = seq + 1
@@ -81,9 +87,9 @@ func (s *search) take(store storage.Store, list []tally) error {
 func (s *search) advance(store storage.Store) {
 	var parts []storage.Span
 	for _, t := range s.unlisted {
-		if t.First < t.Last && countIn(store, storage.Filter{}, t.Span) > t.count {
+		if t.First < t.Last && s.count(store, t.Span) > t.count {
 			parts = split(parts, t.Span)
 		}
 	}
-	*s = search{queue: append(parts, s.queue...)}
+	*s = search{queue: append(parts, s.queue...), kept: s.kept}
 }

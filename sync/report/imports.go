@@ -23,6 +23,7 @@ type importReport struct {
 	Paused  string `json:"paused,omitempty"`
 	Lost    uint64 `json:"lost,omitempty"`
 	Removed bool   `json:"removed,omitempty"`
+	Kept    uint64 `json:"kept,omitempty"`
 }
 
 // stalled reports whether the import fails, is paused or has lost messages.
@@ -32,9 +33,9 @@ func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" |
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept}); r.stalled() {
 			stalled = append(stalled, r)
-		} else if r.Pending > 0 {
+		} else if r.Pending+r.Kept > 0 {
 			pending = append(pending, r)
 		}
 	}
@@ -66,7 +67,7 @@ func importsChange(was, is []importReport) int {
 // show.
 func acceptImports(list []importReport) (safe []importReport) {
 	for _, r := range list[:min(len(list), maxImports)] {
-		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost, r.Removed})
+		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost, r.Removed, r.Kept})
 	}
 	return safe
 }
@@ -84,6 +85,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		if r.Removed { // the hub may still list the last feed
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
+		im.Kept = r.Kept
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Current = r.Error, false
 		}
