@@ -346,6 +346,9 @@ func ImportText(im *fleet.Import, now time.Time) string {
 	if im.Kept > 0 {
 		text += fmt.Sprintf(", keeps %d that the hub has lost to damage", im.Kept)
 	}
+	if im.Withheld > 0 {
+		text += fmt.Sprintf(", its new filter has brought %d that a reader had passed", im.Withheld)
+	}
 	if reason := cmp.Or(im.Problem(), im.Paused); reason != "" {
 		text += ": " + reason
 	}

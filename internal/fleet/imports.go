@@ -38,6 +38,8 @@ type Import struct {
 	LostHeard time.Time `json:"lost_heard,omitzero"`
 	// Kept is the number of messages that the edge has, and that the hub has lost to damage.
 	Kept uint64 `json:"kept_msgs,omitempty"`
+	// Withheld is the number of older messages that the current filter has brought, and that a reader had passed.
+	Withheld uint64 `json:"withheld_msgs,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
 }

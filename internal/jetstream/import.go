@@ -228,7 +228,7 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 	if err != nil {
 		return 0, err
 	}
-	lost, local.Damaged = lost+damaged, false
+	lost, local.Damaged, local.Withheld = lost+damaged, false, 0
 	local.Identity, local.GaveUp, local.Partial, local.Former = "", false, false, old.formerAfter(c, copies)
 	if back := returned(local.Former, c.Shared); c.Same {
 		local.Identity = old.Identity()
@@ -282,7 +282,7 @@ func (a *admin) moveConsumers(old, next *Stream, common Continuity) error {
 			}
 		}
 		old.replica.Unlock()
-		if err := next.repeatMissed(old, moved, common.Shared); err != nil {
+		if err := next.repeatMissed(old, moved, old.localCopies(a.streams.all()), common.Shared); err != nil {
 			return err
 		}
 		// No record reports the messages that next lacks. The logged state would wait for them, and

@@ -81,7 +81,7 @@ func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader
 	err := next.eachIn(s.Lost(0), func(m *storage.Message) {
 		if m.Seq <= c.Shared && slices.ContainsFunc(readers, func(r importReader) bool {
 			copied, ok := r.(copyReader)
-			return ok && m.Seq <= copied.through && copyReader{filters: copied.filters}.Unfinished(m.Seq, m.Subject)
+			return ok && copied.passed(m)
 		}) {
 			n++
 		}
@@ -94,28 +94,37 @@ func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader
 //
 // After damage a consumer may so get a message twice. The older messages of a new filter go only to a
 // consumer that has delivered nothing, because any other may have had them under an earlier filter.
-func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, shared uint64) error {
-	if !slices.ContainsFunc(moved, func(m *consumer.Machine) bool { return processes(m.Config()) }) {
+// It counts those that a consumer or one of copies does not get. The caller holds consumersMu.
+func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, copies []localCopy, shared uint64) error {
+	var readers []copyReader
+	for _, c := range copies {
+		readers = append(readers, copyReader{old.copiedThrough(c), c.src.Filters()})
+	}
+	if len(readers) == 0 && !slices.ContainsFunc(moved, func(m *consumer.Machine) bool { return processes(m.Config()) }) {
 		return nil
 	}
 	spans, filter := old.Lost(0), old.importFilter()
 	if !subject.Subset(s.importFilter(), filter) {
 		spans = []storage.Span{{First: 1, Last: shared}}
 	}
-	had, missed, withheld := old.Lost(0), make([][]uint64, len(moved)), 0
+	had, missed, withheld := old.Lost(0), make([][]uint64, len(moved)), uint64(0)
 	if err := s.eachIn(spans, func(msg *storage.Message) {
 		selected := subject.Matches(filter, msg.Subject)
 		if msg.Seq > shared || selected && !slices.ContainsFunc(had, func(l storage.Span) bool { return l.First <= msg.Seq && msg.Seq <= l.Last }) {
 			return
 		}
+		passed := !selected && slices.ContainsFunc(readers, func(c copyReader) bool { return c.passed(msg) })
 		for i, m := range moved {
 			switch {
 			case !processes(m.Config()) || !m.Passed(msg):
 			case selected || m.Unused():
 				missed[i] = append(missed[i], msg.Seq)
 			default:
-				withheld++
+				passed = true
 			}
+		}
+		if passed {
+			withheld++
 		}
 	}); err != nil {
 		return err
@@ -124,8 +133,8 @@ func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, shared uin
 		moved[i] = moved[i].Repeating(missed[i])
 	}
 	if withheld > 0 {
-		s.env.log.Warn("an import's new filter selects older messages that its consumers have passed; reset a consumer that needs them",
-			"stream", old.replica.ID.String(), "deliveries", withheld)
+		s.env.log.Warn("an import's new filter selects older messages that its readers have passed; reset a consumer that needs them",
+			"stream", old.replica.ID.String(), "messages", withheld)
 	}
-	return nil
+	return s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Withheld = withheld })
 }

@@ -40,6 +40,11 @@ func (c copyReader) Unfinished(seq uint64, subj string) bool {
 	return seq > c.through && (len(c.filters) == 0 || slices.ContainsFunc(c.filters, func(f string) bool { return subject.Matches(f, subj) }))
 }
 
+// passed reports whether the copy wants m, and has moved beyond it.
+func (c copyReader) passed(m *storage.Message) bool {
+	return m.Seq <= c.through && copyReader{filters: c.filters}.Unfinished(m.Seq, m.Subject)
+}
+
 // localCopy is a mirror or a source that reads an import on the same server, in the same account.
 type localCopy struct {
 	*Stream

@@ -152,3 +152,25 @@ func TestUnusedConsumerGetsOlderMessages(t *testing.T) {
 		}
 	})
 }
+
+func TestWiderFilterCountsWhatReadersHavePassed(t *testing.T) {
+	for _, reader := range []string{"consumer", "source"} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.stream(natsjs.StreamConfig{})
+			r.publish("s.b=1", "s.b=2", "s.a=3", "s.b=4")
+			r.imports("S:s.a")
+			r.connect()
+			r.await(Current, "")
+			if reader == "source" {
+				must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "C", Sources: []*natsjs.StreamSource{{Name: "S"}}}))
+				r.expect("C", "1=3")
+			} else {
+				must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+				must(r.fetch("C", 1, true))
+			}
+			r.imports("S")
+			r.awaitEqual("S")
+			equal(t, "withheld", r.edgeFeeds.Fleet()[0].Withheld, 2)
+		})
+	}
+}

@@ -56,7 +56,8 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 	for _, st := range e.Status() {
 		im := fleet.Import{
 			Stream: st.Stream, Filter: st.Filter, Current: st.State == Current, Building: st.State == Building,
-			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept, Removed: st.State == Removed,
+			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept,
+			Withheld: st.Withheld, Removed: st.State == Removed,
 		}
 		if !im.Current {
 			im.Oldest = st.CurrentAt.Round(0)

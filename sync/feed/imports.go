@@ -373,7 +373,8 @@ type Status struct {
 	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
 	// Kept is the number of messages that the import has, and that the hub has lost to damage.
-	Kept uint64 `json:"kept,omitempty"`
+	Kept     uint64 `json:"kept,omitempty"`
+	Withheld uint64 `json:"withheld,omitempty"` // see [api.ImportState]
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 }
@@ -459,7 +460,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		} else if visible.SharedConfig().Import.Local.Damaged {
 			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
-		s.Lost, s.Kept = recentLoss(visible), state.kept
+		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
 	}
 	switch s.CurrentAt = state.equalAt; {
 	case state.waits != nil:

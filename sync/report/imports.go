@@ -16,14 +16,15 @@ const maxImports = 16
 
 // importReport is what only the edge knows about an import.
 type importReport struct {
-	Stream  string `json:"stream"`
-	Filter  string `json:"filter,omitempty"`
-	Pending uint64 `json:"pending,omitempty"`
-	Error   string `json:"error,omitempty"`
-	Paused  string `json:"paused,omitempty"`
-	Lost    uint64 `json:"lost,omitempty"`
-	Removed bool   `json:"removed,omitempty"`
-	Kept    uint64 `json:"kept,omitempty"`
+	Stream   string `json:"stream"`
+	Filter   string `json:"filter,omitempty"`
+	Pending  uint64 `json:"pending,omitempty"`
+	Error    string `json:"error,omitempty"`
+	Paused   string `json:"paused,omitempty"`
+	Lost     uint64 `json:"lost,omitempty"`
+	Removed  bool   `json:"removed,omitempty"`
+	Kept     uint64 `json:"kept,omitempty"`
+	Withheld uint64 `json:"withheld,omitempty"`
 }
 
 // stalled reports whether the import fails, is paused or has lost messages.
@@ -33,9 +34,9 @@ func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" |
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld}); r.stalled() {
 			stalled = append(stalled, r)
-		} else if r.Pending+r.Kept > 0 {
+		} else if r.Pending > 0 || r.Kept > 0 || r.Withheld > 0 {
 			pending = append(pending, r)
 		}
 	}
@@ -67,7 +68,8 @@ func importsChange(was, is []importReport) int {
 // show.
 func acceptImports(list []importReport) (safe []importReport) {
 	for _, r := range list[:min(len(list), maxImports)] {
-		safe = append(safe, importReport{display.Readable(r.Stream), display.Readable(r.Filter), r.Pending, display.Readable(r.Error), display.Readable(r.Paused), r.Lost, r.Removed, r.Kept})
+		r.Stream, r.Filter, r.Error, r.Paused = display.Readable(r.Stream), display.Readable(r.Filter), display.Readable(r.Error), display.Readable(r.Paused)
+		safe = append(safe, r)
 	}
 	return safe
 }
@@ -85,7 +87,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		if r.Removed { // the hub may still list the last feed
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
-		im.Kept = r.Kept
+		im.Kept, im.Withheld = r.Kept, r.Withheld
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Current = r.Error, false
 		}

@@ -67,6 +67,9 @@ type ImportState struct {
 	LostAt int64  `json:"lost_at,omitempty"`
 	// Filtered describes the part of Lost that the last change of the filter has caused.
 	Filtered FilterLoss `json:"filtered,omitzero"`
+	// Withheld is the number of older messages that the last rebuild has brought through a new filter, and
+	// that a reader had passed.
+	Withheld uint64 `json:"withheld,omitempty"`
 	// ReadElsewhere is set once a mirror or a source on another server has read the import.
 	ReadElsewhere bool `json:"read_elsewhere,omitempty"`
 	// Former has the histories that rebuilds have left, newest first.
