@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -234,12 +235,28 @@ func (e *Edge) onDomain(name []byte) {
 	known := e.hubAPI == prefix
 	e.hubAPI = prefix
 	e.mu.Unlock()
-	if known {
-		return
+	if !known {
+		e.reopenFor(prefix)
 	}
+}
+
+// onRights makes the mirrors and sources that may read the hub through a consumer choose again. They would
+// notice a withdrawn right only by missing heartbeats.
+func (e *Edge) onRights([]byte) {
+	e.mu.Lock()
+	settings, prefix := e.settings, e.hubAPI
+	e.mu.Unlock()
+	if settings != nil && settings.HubAPI {
+		e.reopenFor(api.HubAPIPrefix, cmp.Or(prefix, api.HubAPIPrefix))
+	}
+}
+
+// reopenFor has the engine open its feeds again if a mirror or a source has one of the API prefixes.
+func (e *Edge) reopenFor(prefixes ...string) {
 	for _, st := range e.o.Engine.Streams() {
-		for _, src := range st.SharedConfig().Origins() {
-			if src.External != nil && src.External.APIPrefix == prefix {
+		cfg := st.SharedConfig()
+		for _, src := range cfg.Origins() {
+			if cfg.Import == nil && src.External != nil && slices.Contains(prefixes, src.External.APIPrefix) {
 				e.reopen.Wake()
 			}
 		}
@@ -359,7 +376,7 @@ func (e *Edge) Attach(s *session.Session) {
 	s.Register(session.Service{
 		Feature: frame.FeatureFeed,
 		Frames:  map[frame.Type]func([]byte) error{typeEnd: l.onEnd},
-		Notices: map[string]func([]byte){domainTopic: e.onDomain},
+		Notices: map[string]func([]byte){domainTopic: e.onDomain, rightsTopic: e.onRights},
 		Lanes:   map[frame.Type]session.LaneHandler{typeWant: l.onLane},
 		Welcomed: func() {
 			setLink(true)

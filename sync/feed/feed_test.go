@@ -15,7 +15,9 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
+	"petiole/storage/memstore"
 )
 
 // next returns a watcher's next entry as "key=value@revision".
@@ -417,4 +419,60 @@ func TestFeedIsChosenAgain(t *testing.T) {
 		r.publish("s.a=1")
 		r.expect("C", "1=1")
 	})
+}
+
+func TestMirrorUsesANewRightAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.permit("OTHER")
+		r.edgeFeeds.Set(&plan.Settings{HubAPI: true})
+		r.connect()
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "C", Mirror: &natsjs.StreamSource{Name: "S", Domain: "hub"}}))
+		time.Sleep(10 * time.Second)
+		r.permit("S")
+		time.Sleep(5 * time.Second)
+		equal(t, "the mirror", listing(r.edge.messages("C")), "1=1")
+	})
+}
+
+// A backup that has all messages of a filtered mirror does not stop it.
+func TestFilteredMirrorOfARestoredHub(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.connect()
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "C", Mirror: &natsjs.StreamSource{Name: "S", FilterSubject: "s.a", Domain: "hub"}}))
+		r.expect("C", "1=1")
+		backup := r.image(r.hub.dir)
+		r.publish("s.b=2", "s.b=3")
+		r.disconnect()
+		r.connect()
+		time.Sleep(time.Minute)
+		r.restoreHub(backup)
+		r.publish("s.a=2")
+		r.expect("C", "1=1 2=2")
+	})
+}
+
+func TestCopyThatStartsAheadDoesNotFail(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "C", Mirror: &natsjs.StreamSource{Name: "S", OptStartSeq: 8, Domain: "hub"}}))
+		time.Sleep(time.Minute)
+		r.connect()
+		time.Sleep(time.Minute)
+		st, _ := r.edge.engine.Stream("C")
+		equal(t, "error", st.Copies()[0].Error, nil)
+	})
+}
+
+func TestBatchEndsWithAnAtomicOne(t *testing.T) {
+	store := memstore.New()
+	for _, id := range []string{"a", "a", "a", "b"} {
+		must(store.Append(storage.Message{Subject: "s", Header: wire.AppendHeader(nil, "Nats-Batch-Id", id)}))
+	}
+	for most, want := range map[int]uint64{1: 1, maxBatch: 3} {
+		equal(t, "last sequence", must(readChanges(store, new(sync.Mutex), &query{size: 1, most: most})).through, want)
+	}
 }

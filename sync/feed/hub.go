@@ -232,6 +232,9 @@ func (e *hubSession) onFrame(t frame.Type, content []byte) error {
 
 // review ends the feeds of streams that the edge is no longer permitted to read.
 func (e *hubSession) review() {
+	if e.s.IsReady() && e.s.Has(frame.FeatureFeed) {
+		e.s.Notify(rightsTopic, nil)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, f := range e.feeds {

@@ -1,11 +1,13 @@
 package feed
 
 import (
+	"bytes"
 	"errors"
 	"sync"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
@@ -18,6 +20,7 @@ type query struct {
 	filter       storage.Filter
 	after        uint64
 	size         int                // target size in bytes; the message that reaches it is the last one in the batch
+	most         int                // the size up to which a batch grows to include all of an atomic batch
 	isImport     bool               // the batch is for an import, so it must also carry the data from which the edge infers removals
 	removalsOnly bool               // see want.RemovalsOnly
 	matches      *jetstream.Matches // counts the messages within an import's filter; may be nil
@@ -55,11 +58,11 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 	}
 	c := &changes{through: q.after}
 	size := 0
-	full := func() bool { return size >= q.size || len(c.msgs) == batchMsgs }
+	full := func() bool { return size >= q.size || len(c.msgs) >= batchMsgs }
 	read := func() error {
 		last := store.State().Last
 		err := each(store, q.filter, c.through+1, func(m *storage.Message) bool {
-			if full() {
+			if full() && (size >= q.most || !c.continuesAtomic(m)) {
 				last = 0
 				return false
 			}
@@ -101,6 +104,13 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		c.pending = store.NumPending(q.filter, c.through+1)
 	}
 	return c, err
+}
+
+// continuesAtomic reports whether m belongs to the same atomic batch as the last message of c.
+func (c *changes) continuesAtomic(m *storage.Message) bool {
+	id, atomic := wire.HeaderValue(m.Header, "Nats-Batch-Id")
+	before, _ := wire.HeaderValue(c.msgs[len(c.msgs)-1].Header, "Nats-Batch-Id")
+	return atomic && bytes.Equal(id, before)
 }
 
 // readRemovals returns a batch that describes the hub's stream up to the edge's position.

@@ -69,6 +69,7 @@ type edgeFeed struct {
 	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
 	batch     *changes         // the last batch, without its messages
 	newest    command.CopyMark // the last message that has arrived
+	through   uint64           // the position of a filtered mirror
 	refused   bool             // the hub has ended the feed with an error
 
 	mu        sync.Mutex // guards the fields below, which a timer uses too
@@ -88,7 +89,8 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		Stream: src.Name, Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
 		Origin: pos.Origin, Through: pos.Through, Epoch: pos.Epoch, Version: pos.Version, RemovalsOnly: req.RemovalsOnly,
 	}
-	if f.newest = pos.Newest; !f.isImport {
+	f.newest, f.through = pos.Newest, pos.Through
+	if !f.isImport {
 		w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
 	}
 	if !pos.Started() {
@@ -177,6 +179,7 @@ func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	switch limits := cfg.Retention == api.LimitsPolicy; {
 	case !f.isImport && limits:
+		f.req.Report(nil) // no batch follows until the hub has reached the start sequence
 		return nil
 	case !f.isImport:
 		return origin.ErrNotServed
@@ -298,6 +301,11 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 		f.newest = command.CopyMark{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}
 	}
 	b.To = command.CopyPosition{Origin: f.origin, Through: c.through, Epoch: f.epochs[len(f.epochs)-1].ID, Version: c.version, Newest: f.newest}
+	if f.req.Mirror && !f.isImport && len(f.req.Source.Filters()) > 0 {
+		// A mirror cannot use a sequence that it has passed, and a restored hub may give it to a matching message.
+		f.through = cmp.Or(max(f.through, f.newest.Seq), c.through)
+		b.To.Through = f.through
+	}
 	if f.newEpochs {
 		b.Epochs, f.newEpochs = f.epochs, false
 	}

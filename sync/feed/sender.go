@@ -187,6 +187,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	g.More, g.Epochs = known >= 0, command.AppendEpochs(nil, epochs[known+1:])
 	s.version, s.confirmed.through = command.Version(&st), w.Through
 	s.query = query{filter: storage.Filter{Patterns: w.Filters}, after: w.Through, size: s.hub.o.minBatch, isImport: w.Import, removalsOnly: w.RemovalsOnly}
+	s.query.most = min(s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch))
 	if err := s.stream.View(func(store storage.Store, _ sync.Locker) error {
 		if !g.Valid && !w.Import && w.NewestSeq > 0 && w.NewestTime != command.UnknownTime && indexOf(epochs, w.Epoch) < 0 {
 			g.Shared = sharedByTime(store, s.stream.Lineage(), command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}, w.Origin == g.Origin)
@@ -292,7 +293,7 @@ func (s *sender) receive() (answered bool, _ error) {
 		case took > slow:
 			s.query.size = max(s.query.size/2, s.hub.o.minBatch)
 		case took < fast && !b.current:
-			s.query.size = min(s.query.size*2, s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch))
+			s.query.size = min(s.query.size*2, s.query.most)
 		}
 	}
 	if check == nil {

@@ -43,7 +43,7 @@ type source struct {
 type batchKey struct {
 	filters                      string
 	after                        uint64
-	size                         int
+	size, most                   int
 	isImport, removalsOnly, pack bool
 }
 
@@ -101,7 +101,7 @@ func (s *source) watch() <-chan struct{} {
 // read returns a batch whose messages are durable, and which reflects at least the given version of
 // the stream. Feeds with the same query share one batch.
 func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) (*batch, error) {
-	key := batchKey{strings.Join(q.filter.Patterns, " "), q.after, q.size, q.isImport, q.removalsOnly, pack}
+	key := batchKey{strings.Join(q.filter.Patterns, " "), q.after, q.size, q.most, q.isImport, q.removalsOnly, pack}
 	b, found := s.claim(key)
 	if found {
 		select {

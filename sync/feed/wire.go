@@ -40,6 +40,9 @@ const (
 // without one sends none.
 const domainTopic = "feed-domain"
 
+// rightsTopic is the topic of the empty notice in which a hub says that an edge's rights have changed.
+const rightsTopic = "feed-rights"
+
 const (
 	maxFilters = 256
 	maxRanges  = 256       // limit on the sequence ranges in one typeCheck frame

@@ -41,7 +41,7 @@ type Request struct {
 	// interest stream no longer delivers. It is called from Feed.Next.
 	ReportSkipped func(n uint64)
 	// Report sets the error that STREAM.INFO and the server's status show for this origin, until
-	// the next batch arrives. A feed calls Report if it has a problem but keeps waiting. Report may
+	// the next batch arrives; nil clears it. A feed calls Report if it has a problem but keeps waiting. Report may
 	// be called from any goroutine.
 	Report func(error)
 	// RemovalsOnly is set by an import that has no room. The feed then brings no messages, and names
