@@ -291,6 +291,11 @@ func (r *request) consumerDelete() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
+	if s, _, err := r.served(); err == nil && s.replica.Config().Import != nil {
+		if err := s.releaseReader(r.args[1]); err != nil {
+			return nil, err
+		}
+	}
 	s, svc, err := r.consumer()
 	if err != nil {
 		return nil, err

@@ -103,9 +103,17 @@ func (s *Stream) admitReader(cfg *api.ConsumerConfig, streams map[catalog.ID]*St
 			return
 		}
 	}
-	if err := s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.ReadElsewhere = true }); err != nil {
+	if err := s.changeImportLocked(func(own *api.StreamConfig) { own.Import.Local.AddReader(cfg.Name) }); err != nil {
 		s.env.log.Debug("an import has not recorded its reader yet", "stream", s.replica.ID.String(), "err", err)
 	}
+}
+
+// releaseReader forgets the mirror or source on another server that deletes the consumer of that name.
+func (s *Stream) releaseReader(name string) error {
+	if !slices.Contains(s.replica.Config().Import.Local.Readers, name) {
+		return nil
+	}
+	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.RemoveReader(name) })
 }
 
 // processes reports whether a consumer has to get each message, unlike a watcher or a browser.

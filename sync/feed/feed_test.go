@@ -476,3 +476,38 @@ func TestBatchEndsWithAnAtomicOne(t *testing.T) {
 		equal(t, "last sequence", must(readChanges(store, new(sync.Mutex), &query{size: 1, most: most})).through, want)
 	}
 }
+
+func TestCopyOfAnImportsConfigurationIsAMirror(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.importJobs()
+		cfg := must(r.edge.js.Stream(r.ctx, "S")).CachedInfo().Config
+		cfg.Name = "COPY"
+		equal(t, "the mark", must(r.edge.js.CreateStream(r.ctx, cfg)).CachedInfo().Config.Metadata[api.MetaImport], "")
+	})
+}
+
+func TestGivenUpMessagesStayPending(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.importJobs()
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 100}}})
+		r.expect("S", "")
+		equal(t, "pending", r.edgeFeeds.Fleet()[0].Pending, 3)
+	})
+}
+
+// A mirror on another server needs no message once it has deleted its consumer.
+func TestImportForgetsADeletedReader(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.importJobs()
+		must(r.fetch("C", 3, true))
+		st, _ := r.edge.engine.Stream("S")
+		for _, name := range []string{"A", "B"} {
+			must(r.edge.nc.RequestWithContext(r.ctx, "$JS.API.CONSUMER.CREATE.S",
+				[]byte(`{"stream_name":"S","config":{"name":"`+name+`","deliver_subject":"to","direct":true,"sourcing":true}}`)))
+		}
+		for i, name := range []string{"A", "B"} {
+			must(r.edge.nc.RequestWithContext(r.ctx, "$JS.API.CONSUMER.DELETE.S."+name, nil))
+			equal(t, "unprocessed", must(r.edge.engine.Unprocessed(st)), uint64(3-3*i))
+		}
+	})
+}

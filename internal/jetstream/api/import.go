@@ -70,8 +70,10 @@ type ImportState struct {
 	// Withheld is the number of older messages that the last rebuild has brought through a new filter, and
 	// that a reader had passed.
 	Withheld uint64 `json:"withheld,omitempty"`
-	// ReadElsewhere is set once a mirror or a source on another server has read the import.
-	ReadElsewhere bool `json:"read_elsewhere,omitempty"`
+	// ReadElsewhere is set once a mirror or a source on another server has read the import. Readers has
+	// the names of their consumers, and is empty if they are too many or unknown.
+	ReadElsewhere bool     `json:"read_elsewhere,omitempty"`
+	Readers       []string `json:"readers,omitempty"`
 	// Former has the histories that rebuilds have left, newest first.
 	Former []FormerImport `json:"former,omitempty"`
 	// Forks has the rebuilds that have left a history of the same identity, oldest first.
@@ -86,6 +88,28 @@ func (s *ImportState) AddLost(n uint64, now time.Time) {
 		s.Lost = 0
 	}
 	s.Lost, s.LostAt = s.Lost+n, now.Unix()
+}
+
+// maxReaders bounds [ImportState.Readers].
+const maxReaders = 16
+
+// AddReader records a mirror or a source on another server by the name of its consumer.
+func (s *ImportState) AddReader(name string) {
+	switch {
+	case slices.Contains(s.Readers, name), s.ReadElsewhere && len(s.Readers) == 0:
+	case len(s.Readers) == maxReaders:
+		s.Readers = nil
+	default:
+		s.ReadElsewhere, s.Readers = true, append(slices.Clip(s.Readers), name)
+	}
+}
+
+// RemoveReader undoes AddReader.
+func (s *ImportState) RemoveReader(name string) {
+	if i := slices.Index(s.Readers, name); i >= 0 {
+		s.Readers = slices.Delete(slices.Clone(s.Readers), i, i+1)
+		s.ReadElsewhere = len(s.Readers) > 0
+	}
 }
 
 // FilterLoss describes the unprocessed messages up to the sequence Through that the filter From

@@ -26,8 +26,12 @@ func (m *Machine) Info(now time.Time) *api.ConsumerInfo {
 	if m.paused {
 		in.Paused, in.PauseRemaining = true, m.cfg.PauseUntil.Sub(m.wall(now))
 	}
-	if st := m.env.Messages.State(); m.sseq <= st.Last && m.npc > 0 {
+	st := m.env.Messages.State()
+	if m.sseq <= st.Last && m.npc > 0 {
 		in.NumPending = min(uint64(m.npc), st.Msgs)
+	}
+	if m.sseq < st.First && m.Starved() { // only sequences are left of the messages that an import has given up, so this may be too high
+		in.NumPending += st.First - m.sseq
 	}
 	if !m.cfg.Push() {
 		if m.live {

@@ -29,6 +29,9 @@ func CreateStream(name string, body []byte, find Lookup) (*api.StreamConfig, err
 		delete(cfg.Metadata, api.MetaExport)
 	}
 	delete(cfg.Metadata, api.MetaDerived)
+	if find(name) == nil {
+		cfg.ImportToMirror()
+	}
 	if req.Pedantic {
 		if refused := CheckPedantic(cfg, find); refused != nil {
 			return nil, refused
