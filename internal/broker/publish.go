@@ -79,6 +79,7 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	if !permitted && c.maps != nil { // the note applies the topics to the mapped subject
 		permitted = c.srv.mayPublish(c.perms.Load().withoutTopics(), m.Subject)
 	}
+	permitted = permitted || c.mayWriteKey(v.entry, m.Subject)
 	switch {
 	case !permitted && (c.maps == nil && !c.mayWriteTopic(m.Subject) || !c.mayRespond(m.Subject)):
 		v.outcome = deniedSubject

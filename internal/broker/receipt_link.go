@@ -2,8 +2,10 @@ package broker
 
 import (
 	"slices"
+	"strings"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/subject"
 )
 
 // This file carries receipts over the link, for writes to imports. The edge joins the receipt on behalf of
@@ -47,6 +49,20 @@ func (m *Msg) SenderDenied(subj []byte) bool {
 	}
 	p := c.perms.Load()
 	return p != nil && guard.Matches(p.pub.Deny, subj, "")
+}
+
+// hubAPI begins the subjects on which clients write to imported buckets.
+const hubAPI = "$JS.hub.API."
+
+// mayWriteKey reports whether subj, whose receivers are e, writes a key of an imported bucket, and the client may
+// publish to that key's own subject.
+func (c *client) mayWriteKey(e *subject.Entry[destination], subj []byte) bool {
+	imported := slices.ContainsFunc(e.Plain, func(d destination) bool {
+		s, ok := d.(*Subscription)
+		return ok && strings.HasPrefix(s.subject, hubAPI+"$KV.")
+	})
+	p := c.perms.Load()
+	return imported && p != nil && p.mayPublish(subj[len(hubAPI):]) && !guard.Matches(p.pub.Deny, subj, "")
 }
 
 // HasReceipt reports whether the publisher waits for a [Receipt].

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
@@ -23,6 +24,26 @@ func TestDeniedKeyIsNotWritten(t *testing.T) {
 		shop := r.client(e.broker)
 		contains(t, "a denied key", shop.ask("$JS.hub.API.$KV.B.secret", "1"), "deny the key")
 		contains(t, "another key", shop.ask("$JS.hub.API.$KV.B.open", "1"), `"seq":1`)
+	})
+}
+
+// A user's allow entry for a key is enough, but only for an imported bucket.
+func TestAllowedKeyIsWritten(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$KV.>", ""))
+		must(r.client(r.single().broker).js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
+		r.edgeUser = &broker.User{Name: "till", Password: "a", Permissions: &broker.Permissions{
+			Publish: broker.SubjectPermission{Allow: []string{"$KV.*.a", "$KV.B.b"}, Deny: []string{"$JS.hub.API.*.*.b"}},
+		}}
+		e := r.edge("s1")
+		e.live.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B"}}, HubAPI: true})
+		settle()
+		shop := r.client(e.broker)
+		shop.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // denied reads the errors
+		contains(t, "an allowed key", shop.ask("$JS.hub.API.$KV.B.a", "1"), `"seq":1`)
+		for _, key := range []string{"B.b", "B.c", "OTHER.a"} {
+			equal(t, key+" is denied", shop.denied("$JS.hub.API.$KV."+key), true)
+		}
 	})
 }
 
