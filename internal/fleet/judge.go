@@ -214,6 +214,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if advice := cmp.Or(e.importAdvice(), e.liveAdvice(r.Time), missed); advice != "" {
 		return connected(2, "%s", advice)
 	}
+	if e.FailingCopy != "" {
+		return connected(2, "Look at its stream %s.", e.FailingCopy)
+	}
 	if p := e.Plan; p != nil && p.Reason != "" && (p.State != plan.Pending || r.Here != "") {
 		return connected(3, "Look at its new plan: %s.", strings.TrimSuffix(p.Reason, "."))
 	}

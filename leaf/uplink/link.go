@@ -131,6 +131,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Live:     live.Fleet,
 		Imports:  imports.Fleet,
 		Origins:  imports.Origins,
+		Copies:   imports.FailingCopy,
 		Budget:   meter.Fleet,
 		Urgent:   meter.Urgent,
 		Traffic:  meter.Traffic,

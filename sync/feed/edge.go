@@ -350,7 +350,8 @@ func (e *Edge) awaitLink(ctx context.Context, report func(error)) (*edgeSession,
 
 // edgeSession holds the feeds of one connection.
 type edgeSession struct {
-	s *session.Session
+	s     *session.Session
+	since time.Time
 
 	mu     sync.Mutex
 	lastID uint64
@@ -359,7 +360,7 @@ type edgeSession struct {
 
 // Attach registers the service with a new session.
 func (e *Edge) Attach(s *session.Session) {
-	l := &edgeSession{s: s}
+	l := &edgeSession{s: s, since: time.Now()}
 	setLink := func(up bool) {
 		e.mu.Lock()
 		defer e.mu.Unlock()

@@ -1,9 +1,12 @@
 package feed
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
@@ -71,6 +74,27 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		list = append(list, im)
 	}
 	return list
+}
+
+// copyGrace is how long a mirror or a source may fail while the link is up, before the hub hears of it.
+const copyGrace = time.Minute
+
+// FailingCopy describes the first mirror or source that has stopped or keeps failing, or returns "".
+func (e *Edge) FailingCopy() (first string) {
+	_, link, _ := e.state()
+	settled := link != nil && time.Since(link.since) >= copyGrace
+	for _, st := range e.o.Engine.Streams() {
+		if st.SharedConfig().Import != nil {
+			continue
+		}
+		for _, c := range st.Copies() {
+			if c.Error != nil && (c.Position.Stop != 0 || settled && c.Failing >= copyGrace) {
+				text := fmt.Sprintf("%s, which does not copy %s: %s", st.Name(), c.Label(), c.Error.Description)
+				first = min(cmp.Or(first, text), text)
+			}
+		}
+	}
+	return first
 }
 
 // pending sums the messages that a stream's durable consumers have not processed.

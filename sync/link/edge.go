@@ -56,6 +56,8 @@ type EdgeOptions struct {
 	Imports func() []fleet.Import
 	// Origins returns the hub's streams that mirrors and sources read, and whether each fails. It may be nil.
 	Origins func() map[string]bool
+	// Copies returns [fleet.Edge.FailingCopy], for reports to the hub. It may be nil.
+	Copies func() string
 	// Budget describes the link's budget, for the status and for reports. It may be nil.
 	Budget func() *fleet.Budget
 	// Urgent reports whether a live entry or an import has high priority. It may be nil.
@@ -172,7 +174,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.observer = report.NewObserver(report.Options{
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
-		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger,
+		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies,
 	})
 	return e, nil
 }

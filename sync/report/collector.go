@@ -26,6 +26,7 @@ type Collector struct {
 	imports []importReport
 	budget  *fleet.Budget
 	mqtt    *fleet.MQTTLoss
+	copies  string      // see fleet.Edge.FailingCopy
 	exports []*document // by export number minus 1; nil: not reported
 	clock   time.Time   // the edge's clock in its last report
 	zone    int
@@ -67,7 +68,7 @@ func (t *Collector) onReport(rest []byte) error {
 		t.zone = r.Zone % (24 * 60 * 60)
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		t.live, t.imports, t.budget = acceptLive(r.Live), acceptImports(r.Imports), acceptBudget(r.Budget)
-		t.mqtt = r.MQTTLoss
+		t.mqtt, t.copies = r.MQTTLoss, display.Readable(r.FailingCopy)
 		return nil
 	}
 	x := r.Status
@@ -111,7 +112,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.Clock, e.Budget = t.ahead(now, e.RTT), t.budget
-	e.Zone = t.zone
+	e.Zone, e.FailingCopy = t.zone, t.copies
 	if t.disk != nil {
 		e.Disk = *t.disk
 	}

@@ -60,6 +60,7 @@ type Options struct {
 	Disk      func() fleet.Disk      // nil: the disk is not reported
 	Live      func() []fleet.Live    // the live entries; may be nil
 	Imports   func() []fleet.Import  // may be nil
+	Copies    func() string          // see [fleet.Edge.FailingCopy]; may be nil
 	Budget    func() *fleet.Budget   // may be nil
 	MQTTLoss  func() *fleet.MQTTLoss // may be nil
 	LinkError func() fleet.Error     // the link's latest error; its text is empty if there was none
@@ -222,6 +223,9 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 	}
 	if o.opts.MQTTLoss != nil {
 		list[0].MQTTLoss = o.opts.MQTTLoss()
+	}
+	if o.opts.Copies != nil {
+		list[0].FailingCopy = bounded(o.opts.Copies())
 	}
 	if o.opts.Budget != nil {
 		list[0].Budget = o.opts.Budget()

@@ -36,7 +36,8 @@ type document struct {
 	Imports []importReport `json:"imports,omitempty"`
 	Budget  *fleet.Budget  `json:"budget,omitempty"`
 
-	MQTTLoss *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
+	MQTTLoss    *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
+	FailingCopy string          `json:"failing_copy,omitempty"`
 
 	at time.Time // when the edge observed the export
 }
@@ -87,6 +88,9 @@ func (r *document) changeSince(r0 *document) int {
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
 	entries := max(liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports), budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss))
+	if (r.FailingCopy == "") != (r0.FailingCopy == "") { // the text may contain a changing number
+		return urgent
+	}
 	switch {
 	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
 		return urgent
@@ -238,6 +242,8 @@ func (r *document) encode() []byte {
 			short.Live = r.Live[:len(r.Live)-1]
 		case len(r.Errors) > 0:
 			short.Errors = r.Errors[:len(r.Errors)-1]
+		case r.FailingCopy != "":
+			short.FailingCopy = ""
 		default:
 			return nil // only names longer than any valid stream name get here
 		}

@@ -76,6 +76,7 @@ type driver struct {
 	heartbeat time.Duration // as in that batch
 	feed      origin.Linked // nil unless such a feed is open
 	err       error         // why copying makes no progress; nil if it does
+	failedAt  time.Time     // since when
 	warnedAt  time.Time
 	warned    bool // the current failure has been logged
 	loss      restoreLoss
@@ -373,6 +374,9 @@ func (d *driver) report(err error) {
 	d.mu.Lock()
 	changed := d.err == nil || err == nil || d.err.Error() != err.Error()
 	warn := err != nil && (changed || !d.warned) && (d.warnedAt.IsZero() || time.Since(d.warnedAt) >= warnEvery)
+	if d.err == nil {
+		d.failedAt = time.Now()
+	}
 	if d.err = err; warn {
 		d.warned, d.warnedAt = true, time.Now()
 	}
@@ -399,6 +403,8 @@ type CopyStatus struct {
 	Lost     uint64
 	Position command.CopyPosition
 	Misses
+	// Failing is for how long the driver has had an error.
+	Failing time.Duration
 }
 
 // Label returns the origin stream's name for display, with its API prefix if the stream is in
@@ -430,7 +436,9 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	}
 	st.Lost = d.loss.recent()
 	err := d.err
-	if err == nil && d.feed != nil {
+	if err != nil {
+		st.Failing = time.Since(d.failedAt)
+	} else if d.feed != nil {
 		err = d.feed.Paused()
 	}
 	if err != nil {
