@@ -120,6 +120,8 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 					im.Current = false
 				} else if created.After(e.edge.Seen) { // the edge has an earlier stream of that name
 					p.Through = 0
+				} else if b.o.Engine.RestoredAt().After(e.edge.Seen) { // the edge may have changes that the backup lacks
+					im.Current = false
 				}
 			}
 			fn(e, im, p)

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -30,7 +31,8 @@ const (
 // storeRestore is one restore of the whole store.
 type storeRestore struct {
 	ID   uint64                     `json:"id"`
-	Last map[storage.GroupID]uint64 `json:"last"` // each stream's last sequence in the backup
+	Time time.Time                  `json:"time,omitzero"` // of the first start after it
+	Last map[storage.GroupID]uint64 `json:"last"`          // each stream's last sequence in the backup
 }
 
 // MarkRestored records in the meta database of an unpacked backup that the store was restored.
@@ -51,7 +53,7 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	if _, err := e.meta.Get(restoresBucket, keyRestored); err != nil {
 		return nil
 	}
-	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{rand.Uint64() | origin.StoreRestore, last})
+	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{rand.Uint64() | origin.StoreRestore, time.Now(), last})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err
 	}
@@ -74,6 +76,14 @@ func (e *Engine) storeRestored(g storage.GroupID) (last uint64, restored bool) {
 		return 0, false
 	}
 	return e.restores[len(e.restores)-1].Last[g], true
+}
+
+// RestoredAt returns when the store was last restored, or the zero time.
+func (e *Engine) RestoredAt() time.Time {
+	if len(e.restores) == 0 {
+		return time.Time{}
+	}
+	return e.restores[len(e.restores)-1].Time
 }
 
 // detachedSuffix ends a deliver subject to which no copy subscribes.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -40,5 +41,34 @@ func TestHubShowsAFailingCopy(t *testing.T) {
 		awaitAdvice(`the hub has no stream "O"`, true)
 		s.Must("delete the mirror", js.DeleteStream(ctx, "M"))
 		awaitAdvice("does not copy", false)
+	})
+}
+
+// An offline edge may have changes that a restored hub lacks.
+func TestImportIsNotCurrentAfterTheHubsRestore(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "hub")[0]
+		js, err := jetstream.New(s.Connect(hub))
+		s.Must("open JetStream", err)
+		_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "P"})
+		s.Must("create the stream", err)
+		edge := joinShop(s, hub, devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "P"}}}})
+		expect := func(current bool) {
+			time.Sleep(2 * time.Minute)
+			r, err := hub.Edges()
+			s.Must("list the edges", err)
+			if im := r.Edges[0].Import("P"); im == nil || im.Current != current {
+				s.T.Fatalf("the import is %+v, want current: %v", im, current)
+			}
+		}
+		expect(true)
+		edge.Stop()
+		expect(true)
+		backup, err := hub.Backup()
+		s.Must("back up", err)
+		hub.Stop()
+		hub.Restore(backup)
+		hub.Start()
+		expect(false)
 	})
 }
