@@ -84,6 +84,11 @@ func (e *Engine) Restore(ctx context.Context, account string, cfg *api.StreamCon
 	return r.publish()
 }
 
+var errUnfinishedRestore = &api.Error{
+	Code: api.ErrStreamNameExistRestoreFailed.Code, ErrCode: api.ErrStreamNameExistRestoreFailed.ErrCode,
+	Description: "another restore of this stream is unfinished; if its client has gone, try again in 10 seconds",
+}
+
 // begin checks a normalized configuration and creates the hidden stream. size is the expected size
 // in bytes, or 0. The caller must call discard.
 func (a *restorer) begin(acc *tenant.Account, cfg *api.StreamConfig, created time.Time, size uint64) (*restore, error) {
@@ -109,7 +114,7 @@ func (a *restorer) begin(acc *tenant.Account, cfg *api.StreamConfig, created tim
 		return nil, ErrClosed
 	}
 	if r.taken(staged.Name) {
-		return nil, api.ErrStreamNameExistRestoreFailed
+		return nil, errUnfinishedRestore
 	}
 	if _, err := r.check(); err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
@@ -52,7 +53,7 @@ func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
 	if id := r.id(r.cfg.Name).String(); b.queue {
 		r.log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.Skipped)
 	} else if b.Skipped > 0 {
-		r.log.Warn("some retained MQTT messages are invalid, and are not restored", "stream", id, "messages", b.Skipped)
+		r.log.Warn("some retained MQTT messages are invalid, and are not restored", "stream", id, "messages", b.Skipped, "first", b.FirstSkipped)
 	}
 	return nil
 }
@@ -68,6 +69,7 @@ type MQTTBackup struct {
 	// Skipped counts the messages that are left out, and Cleared those of nats-server that only
 	// say that a topic has no retained message.
 	Skipped, Cleared uint64
+	FirstSkipped     string // the subject of the first such message
 }
 
 // Stream implements [natsformat.Reader].
@@ -87,21 +89,25 @@ func (b *MQTTBackup) Next() (*natsformat.Message, error) {
 		if err != nil {
 			return nil, err
 		}
-		foreign := strings.HasPrefix(m.Subject, natsRetainedPrefix)
+		saved, foreign := m.Subject, strings.HasPrefix(m.Subject, natsRetainedPrefix)
 		if foreign {
 			m = convertRetained(m)
 		}
 		switch {
 		case b.queue || m == nil:
-			b.Skipped++
+			b.skip(saved)
 		case foreign && len(m.Data) == 0:
 			b.Cleared++
 		case !subject.ValidLiteral(m.Subject) || !guard.Retainable(m.Subject):
-			b.Skipped++
+			b.skip(saved)
 		default:
 			return m, nil
 		}
 	}
+}
+
+func (b *MQTTBackup) skip(subj string) {
+	b.Skipped, b.FirstSkipped = b.Skipped+1, cmp.Or(b.FirstSkipped, subj)
 }
 
 // convertRetained returns a retained message of nats-server as the engine stores it, or nil if it is

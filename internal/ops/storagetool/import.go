@@ -342,7 +342,7 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 	}
 	if n := retained.Skipped; n > 0 {
 		from.skipped.Messages += n
-		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %d retained messages have invalid flags or topics", id, n))
+		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %d retained messages have invalid flags or topics, the first on %.256q", id, n, retained.FirstSkipped))
 	}
 	found := from.Stream()
 	r.Streams = append(r.Streams, Imported{
