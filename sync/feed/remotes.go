@@ -71,7 +71,7 @@ func (e *Edge) marked(r writeRoute, m *broker.Msg) *broker.Msg {
 		return nil
 	}
 	marked := *m
-	marked.Header = wire.WithHeader(nil, m.Header, headerWritten, string(bytes.TrimSpace(fmt.Appendf(nil, "%s %s", written, origin))))
+	marked.Header = wire.WithHeader(nil, wire.WithoutHeader(nil, m.Header, headerWritten), headerWritten, string(bytes.TrimSpace(fmt.Appendf(nil, "%s %s", written, origin))))
 	return &marked
 }
 
