@@ -425,7 +425,7 @@ func TestBudget(t *testing.T) {
 	})
 }
 
-// An interest stream at the hub keeps no exported messages that no consumer wants.
+// An interest stream at the hub keeps no exported messages that no consumer wants. They count as lost.
 func TestExportToInterestStream(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -440,9 +440,9 @@ func TestExportToInterestStream(t *testing.T) {
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
 			t.Fatal(err)
 		}
-		startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
+		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 		publish(t, js, 1, 30)
-		testwait.Until(t, "replayed", func() bool { return last(h, "PLANT") == 30 })
+		testwait.Until(t, "acknowledged", through(l, 30))
 		st, _ := h.engine.Stream("PLANT")
 		if n := st.State().Msgs; n != 0 {
 			t.Errorf("%d messages are kept that nobody wants", n)
@@ -451,9 +451,12 @@ func TestExportToInterestStream(t *testing.T) {
 			t.Fatal(err)
 		}
 		publish(t, js, 31, 30)
-		testwait.Until(t, "replayed", func() bool { return last(h, "PLANT") == 60 })
+		testwait.Until(t, "acknowledged", through(l, 60))
 		if n := st.State().Msgs; n != 10 {
 			t.Errorf("%d messages are kept, want 10", n)
+		}
+		if x := l.Status().Exports[0]; x.Ledger.Stored != 10 || x.Lost() != 50 || st.Own() {
+			t.Errorf("the ledger is %+v; the stream has messages of its own: %v", x.Ledger, st.Own())
 		}
 	})
 }

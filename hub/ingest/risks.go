@@ -16,7 +16,7 @@ func (t *target) warnOfRisks() {
 		return !warned
 	}
 	if cfg.Retention == api.InterestPolicy && t.stream.NumConsumers() == 0 && first("interest") {
-		s.log.Warn("an edge fills a stream with interest retention and no consumer, so its messages are dropped: add the consumer", "stream", label)
+		s.log.Warn("an edge fills a stream with interest retention and no consumer, so its messages are lost: add the consumer", "stream", label)
 	}
 	if cfg.Storage == api.MemoryStorage && cfg.Replicas <= 1 && first("memory") {
 		s.log.Warn("an edge fills a memory stream, so a restart of the hub loses its messages: use a file stream, or set keep on the export", "stream", label)

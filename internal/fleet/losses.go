@@ -100,7 +100,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	case Unexported:
 		return fmt.Sprintf("Check its exports: %s had not reached %s when %s %s taken out of the export.", n, x.To, they, were)
 	case Rejected:
-		return fmt.Sprintf("Check the size limit, per-subject limit, transform and counter setting of %s at the hub: it has rejected %s.", x.To, n)
+		return fmt.Sprintf("Check the size limit, per-subject limit, transform, counter setting and interest retention of %s at the hub: it has rejected %s.", x.To, n)
 	case HubRestored:
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
 	case HubDeleted:

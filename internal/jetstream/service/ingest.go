@@ -80,7 +80,7 @@ func (in *Intake) logLeftOut(sender, name string, n uint64) {
 		return
 	}
 	in.env.Life.Go(func() { // log on another goroutine, because a slow logger must not delay Apply
-		in.env.Log.Warn("the stream's settings reject messages from an "+sender+"; see max_msg_size and discard_new_per_subject",
+		in.env.Log.Warn("the stream's settings reject messages from an "+sender+"; see max_msg_size, discard_new_per_subject and retention",
 			"stream", in.r.ID.String(), sender, name, "messages", in.leftOut.Swap(0))
 	})
 }

@@ -140,6 +140,9 @@ func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, 
 		if p.msg.Subject == "" || len(p.msg.Subject) > storage.MaxSubject {
 			return false, nil
 		}
+		if m.cfg.Retention == api.InterestPolicy && m.rules >= RulesFourth && !m.holds.wanted(m.store.State().Last+1, p.msg.Subject) {
+			return false, nil // no consumer wants it, so it must not count as stored
+		}
 		if m.rollsUp() && rollsUp(in.Header) {
 			p.h.rollup = "sub"
 		}

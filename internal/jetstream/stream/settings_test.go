@@ -174,10 +174,23 @@ func TestUnwantedMessagesChangeNothing(t *testing.T) {
 				apply(t, m, pub(1, "wanted", "1"))
 				apply(t, m, pub(2, "wanted", "2"))
 				r := send(m)
-				if r.Refused != nil || r.Err != nil || r.Seq < 3 || held(t, m) != "wanted=1 wanted=2" {
+				if r.Refused != nil || r.Err != nil || (r.Seq < 3) != (name == "edge") || held(t, m) != "wanted=1 wanted=2" {
 					t.Errorf("%+v, holds %q", r, held(t, m))
 				}
 			})
+		}
+	}
+}
+
+// The edge removes what the hub has acknowledged, so the position must show what no consumer wanted.
+func TestUnwantedExportIsRejected(t *testing.T) {
+	for rules, stored := range map[Rules]uint64{RulesThird: 2, RulesFourth: 1} {
+		m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.InterestPolicy })
+		m.SetRules(rules)
+		m.SetNeeded(func(_ uint64, subject string) bool { return subject == "wanted" })
+		r := apply(t, m, sent(m, on("other", "1"), on("wanted", "2")).AppendTo(nil))
+		if p := r.Position; p.Msgs != stored || p.Gaps != 2-stored || m.store.State().Last != stored || held(t, m) != "wanted=2" {
+			t.Errorf("rules %d: %+v, holds %q", rules, p, held(t, m))
 		}
 	}
 }
