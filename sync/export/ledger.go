@@ -49,8 +49,9 @@ func (x *Ledger) with(fn func(*streamLedger)) {
 	}
 }
 
-// Resume records the hub's response to an offer, and the resulting decision.
-func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
+// Resume records the hub's response to an offer, and the resulting decision. account is the edge's
+// account at the hub.
+func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Decision) {
 	r, now := x.record, time.Now()
 	x.all.Changed() // make Update look at the streams again, because one that the export used earlier may have just been deleted
 	x.all.Update(now)
@@ -65,6 +66,8 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 		if d.Action == Renew && (r.Restore.ID == 0 || l.Agreed.Sent != 0) { // MarkRestored clears Agreed
 			l.Renewals++
 		}
+		empty := !known && len(hub.Others) == 0
+		r.enter(account, empty)
 		cause := r.causeAtHub(hub, known)
 		l.resume(hub, known, cause, d, &t, now)
 		if d.Relisted {
@@ -77,6 +80,7 @@ func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
 			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 			for _, former := range x.all.records {
 				if former.precedes(r) {
+					former.enter(account, empty)
 					former.reconcile(nil, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 				}
 			}

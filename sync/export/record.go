@@ -31,6 +31,8 @@ type record struct {
 	HubDamage fleet.Count `json:"hub_damage,omitzero"`
 	// HubReset is [frame.Position.Damaged] in the hub's last response.
 	HubReset uint64 `json:"hub_reset,omitempty"`
+	// HubAccount is the hub's account that gave that response. It is empty in older records.
+	HubAccount string `json:"hub_account,omitempty"`
 	// Closed says that the edge wrote the record during a clean shutdown.
 	Closed bool `json:"closed,omitempty"`
 	// Unreported has a bit for each [fleet.Cause] by which the export has lost messages since the edge
@@ -86,7 +88,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, HubAccount: r.HubAccount, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -95,7 +97,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Reducer == o.Reducer && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Reducer == o.Reducer && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.HubAccount == o.HubAccount && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})
@@ -125,6 +127,22 @@ func (r *record) measureRestore() {
 		}
 	}
 	r.Restore.Taken, r.unmeasured = sum.Taken(), false
+}
+
+// enter records which of the hub's accounts has answered an offer. empty says that its stream has nothing
+// from this edge. In another account that is no loss, because the messages are in the former account's
+// stream. The count of stored messages then begins again, as it does with another target.
+func (r *record) enter(account string, empty bool) {
+	moved := empty && r.HubAccount != "" && r.HubAccount != account
+	r.HubAccount = account
+	if !moved {
+		return
+	}
+	r.Rest.Stored, r.Rest.Surplus, r.HubDamage = 0, fleet.Count{}, fleet.Count{}
+	for _, l := range r.Streams {
+		l.Acked -= min(l.Acked, l.dropSurplus(l.Counts.Stored))
+		l.Counts.Stored, l.Synced = 0, false
+	}
 }
 
 // causeAtHub returns why the hub has lost messages, if its response shows that it has.

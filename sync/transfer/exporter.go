@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 	"petiole/sync/carrier"
@@ -429,7 +431,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	x.through = d.Next - 1
 	told := x.errLogged
 	x.mu.Unlock()
-	x.ledger.Resume(&a.Position, a.Known, &d)
+	x.ledger.Resume(cmp.Or(s.Welcome().Account, accounts.Global), &a.Position, a.Known, &d)
 	x.sender.saveLedgers(time.Now())
 	if err := x.confirm(); err != nil {
 		return false, err
