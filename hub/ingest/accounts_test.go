@@ -2,7 +2,9 @@ package ingest_test
 
 import (
 	"encoding/binary"
+	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -160,6 +162,35 @@ func TestLoginMovesToAnotherAccount(t *testing.T) {
 	})
 }
 
+// What an edge has delivered stays in its former account, so it is no loss in the next.
+func TestAnotherAccountIsNoLoss(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		for i, step := range []struct {
+			account string
+			lost    uint64
+		}{{"A", 0}, {"B", 0}, {"B", 100}} {
+			if step.lost > 0 {
+				st, _ := n.engine.StreamOf(step.account, "READINGS")
+				must(t, st.Delete())
+			}
+			h := startTenantsHub(t, n, map[string]string{"plant": step.account})
+			fill(t, edge, "$G", 100)
+			e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
+			testwait.Until(t, "acknowledged", through(e, uint64(100*(i+1))))
+			if x := e.Status().Exports[0]; x.Lost() != step.lost || x.Ledger.Stored != 100 || x.Ledger.Acknowledged() != 100+step.lost {
+				t.Errorf("step %d: %+v", i, x.Ledger)
+			}
+			readings, err := connect(t, edge).Stream(t.Context(), "READINGS")
+			must(t, err)
+			must(t, readings.Purge(t.Context()))
+			must(t, e.Close())
+			h.link.Close()
+		}
+	})
+}
+
 // Removing the hub's account while an edge is sending its backlog disconnects the edge. The edge
 // reports why, keeps its messages, and resumes when the account is back.
 func TestAccountRemovedMeanwhile(t *testing.T) {
@@ -213,6 +244,29 @@ func TestAccountIsFull(t *testing.T) {
 		testwait.Until(t, "the cause in the status", func() bool {
 			return strings.Contains(e.Status().Exports[0].LastError, "raise the account's max_streams")
 		})
+	})
+}
+
+// Exports that write at the same time do not each take the account's last room.
+func TestExportsShareTheAccountsRoom(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
+		const limit = 100_000
+		n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStore: limit}})
+		h := startTenantsHub(t, n, map[string]string{"plant": "A"})
+		fill(t, edge, "$G", 5000)
+		var exports []transfer.Export
+		for i := range 20 {
+			exports = append(exports, transfer.Export{Stream: "READINGS", To: fmt.Sprint("R", i)})
+		}
+		e := startUser(t, edge, h, "plant", exports...)
+		testwait.Until(t, "all exports are refused", func() bool {
+			return !slices.ContainsFunc(e.Status().Exports, func(x transfer.ExportStatus) bool { return x.LastError == "" })
+		})
+		if used := n.engine.Usage("A").Store; used > limit {
+			t.Errorf("the account has %d bytes", used)
+		}
 	})
 }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -22,9 +24,26 @@ import (
 // error.
 const DefaultPatience = 5 * time.Second
 
+// accountLoad is what this node's exports are writing to an account's streams.
+type accountLoad struct {
+	bytes     atomic.Int64  // in flight
+	pipelined atomic.Int64  // the part of bytes that is pipelined
+	turn      chan struct{} // a lock; near the account's limit, only its holder proposes a batch
+}
+
+// accountHasRoom reports whether the account has space for all batches in flight. Each node of a
+// cluster sees only its own, so it may use only its share of the space.
+func (t *target) accountHasRoom() bool {
+	n := t.account.bytes.Load()
+	if c := t.sink.o.Cluster; c != nil {
+		n *= int64(max(c.Nodes(), 1))
+	}
+	return t.stream.Room(n)
+}
+
 // hasRoom reports whether the stream, its account and the server have space for all batches in flight.
 func (t *target) hasRoom() bool {
-	if !t.stream.Room(t.accountBytes.Load()) || !t.stream.ServerRoom(t.sink.total.used()) {
+	if !t.accountHasRoom() || !t.stream.ServerRoom(t.sink.total.used()) {
 		return false
 	}
 	cfg := t.stream.Config()
@@ -38,7 +57,12 @@ func (t *target) hasRoom() bool {
 
 // writeInParts stores a batch of size bytes in parts, as space becomes free.
 func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
-	if len(in.Msgs) > 0 && !t.stream.Room(size) {
+	release, err := t.takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if len(in.Msgs) > 0 && !t.accountTakes(size) {
 		t.remember(shortage{account: size, seq: in.Msgs[0].Seq})
 		done(frame.Position{}, t.failure(t.refusedRoom()))
 		return nil
@@ -69,6 +93,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		if err == nil {
 			continue
 		}
+		release() // other streams must not wait for this one's reader
 		need := stream.NeedOf(in, 0)
 		if err := t.await(ctx, need); errors.Is(err, stream.ErrFull) {
 			short := shortage{need: need, seq: in.Msgs[0].Seq}
@@ -79,6 +104,26 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 			return err
 		}
 	}
+}
+
+// takeTurn makes the exports of a nearly full account write one after the other, so that each sees what
+// the previous one has stored. release may be called more than once.
+func (t *target) takeTurn(ctx context.Context) (release func(), _ error) {
+	if t.accountHasRoom() {
+		return func() {}, nil
+	}
+	select {
+	case t.account.turn <- struct{}{}:
+		return sync.OnceFunc(func() { <-t.account.turn }), nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// accountTakes reports whether the account has space for size bytes after the pipelined batches.
+func (t *target) accountTakes(size int64) bool {
+	fits := func() bool { return t.stream.Room(size + t.account.pipelined.Load()) }
+	return fits() || t.stream.Commit() == nil && fits() // a batch counts twice from its application until its sync
 }
 
 // put proposes a command and waits for its outcome, or until ctx ends. It forces a sync once the

@@ -65,9 +65,7 @@ type Sink struct {
 	total *budget
 	msgs  atomic.Int64 // the number of messages that are proposed but not applied yet; the field total counts their bytes
 
-	needsOrigin atomic.Pointer[func(*jetstream.Stream) bool] // see RequireOrigin
-
-	accounts sync.Map // maps an account's name to an *atomic.Int64 that counts the account's bytes in flight
+	accounts sync.Map // maps an account's name to its *accountLoad
 
 	waiting sync.Map // for each account and edge, the one export (*target) that is waiting for space in a full stream
 	stuck   sync.Map // maps an exportKey to a shortage, for each export that has found no space in its stream

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
@@ -17,22 +16,22 @@ import (
 // target stores an export's batches on the node that leads the stream.
 type target struct {
 	opened
-	sink         *Sink
-	stream       *jetstream.Stream
-	writers      *writers // shared by all exports to the stream
-	other        string   // another edge that fills the stream, or ""; guarded by writing
-	own          *budget
-	accountBytes *atomic.Int64 // bytes in flight to the stream's account
-	writing      chan struct{} // a channel used as a lock; it is held during the method write, and forever once the export has ended
-	stopped      chan struct{} // closed once the export has ended and will propose no more commands
+	sink    *Sink
+	stream  *jetstream.Stream
+	writers *writers // shared by all exports to the stream
+	other   string   // another edge that fills the stream, or ""; guarded by writing
+	own     *budget
+	account *accountLoad
+	writing chan struct{} // a channel used as a lock; it is held during the method write, and forever once the export has ended
+	stopped chan struct{} // closed once the export has ended and will propose no more commands
 }
 
 // openTarget opens an export. The export ends when ctx ends, the stream is deleted, or this node
 // loses the leadership.
 func (s *Sink) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
-	under, _ := s.accounts.LoadOrStore(r.Account, new(atomic.Int64))
+	load, _ := s.accounts.LoadOrStore(r.Account, &accountLoad{turn: make(chan struct{}, 1)})
 	t := &target{
-		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), accountBytes: under.(*atomic.Int64),
+		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), account: load.(*accountLoad),
 		writing: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
 	if err := t.start(); err != nil {
@@ -195,14 +194,16 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 		return err
 	}
 	t.sink.msgs.Add(msgs)
-	t.accountBytes.Add(size)
+	t.account.bytes.Add(size)
 	give := func() {
-		t.accountBytes.Add(-size)
+		t.account.bytes.Add(-size)
 		t.own.give(size)
 		t.sink.total.give(size)
 		t.sink.msgs.Add(-msgs)
 	}
+	t.account.pipelined.Add(size) // before the check, so that no other export misses this batch
 	if !t.hasRoom() {
+		t.account.pipelined.Add(-size)
 		defer give()
 		return t.writeInParts(t.ctx, in, size, done)
 	}
@@ -210,6 +211,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 		done = t.untilEnd(done)
 	}
 	t.propose(in, func(p command.Position, err error) {
+		t.account.pipelined.Add(-size)
 		give()
 		if err != nil {
 			done(position(p), t.refusedBatch(err))
