@@ -6,6 +6,7 @@ package replay
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"petiole/sync/frame"
@@ -41,6 +42,27 @@ type Capped struct {
 
 // Limit returns the smaller of the inner limit and the bound.
 func (c Capped) Limit() int64 { return min(c.Limiter.Limit(), c.Bound) }
+
+// SlowStart is a Limiter for an export whose hub has run out of room. The hub drops what it cannot
+// store, so the bytes in flight begin small, and grow with those that it acknowledges.
+type SlowStart struct {
+	Limiter
+	acked atomic.Int64
+}
+
+const slowStartBytes = 2 << 10
+
+// Allowance returns the bytes that may be at risk now. It is safe for concurrent use.
+func (s *SlowStart) Allowance() int64 { return slowStartBytes + s.acked.Load()/2 }
+
+// Limit returns the smaller of the inner limit and the allowance.
+func (s *SlowStart) Limit() int64 { return min(s.Limiter.Limit(), s.Allowance()) }
+
+// Acked raises the allowance.
+func (s *SlowStart) Acked(bytes int64, after time.Duration) {
+	s.acked.Add(bytes)
+	s.Limiter.Acked(bytes, after)
+}
 
 // Item is one batch under way.
 type Item struct {

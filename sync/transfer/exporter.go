@@ -65,6 +65,7 @@ type exporter struct {
 	errTime    time.Time
 	failing    bool // the failure in err still applies: the export has not resumed, and the connection has not ended
 	refused    bool // err is a refusal by the hub
+	hubFull    bool // the hub could not store the last batch that was sent
 	copied     bool // err reports a running clone of this store; a new connection does not clear it
 	logLimiter loglimit.Limiter
 	errLogged  bool   // err has been logged, and nothing was acknowledged since

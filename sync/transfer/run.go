@@ -29,6 +29,7 @@ type run struct {
 	large  turn          // the permission to send messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	slow   *replay.SlowStart // nil unless the hub had no room in the previous attempt
 
 	// Only send uses these.
 	packer  *window.Packer
@@ -52,6 +53,10 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	limit := x.sender.opts.Limiter()
 	if w := r.s.Welcome().Window; w > 0 {
 		limit = replay.Capped{Limiter: limit, Bound: int64(min(w, 1<<40))}
+	}
+	if x.hubFull {
+		r.slow = &replay.SlowStart{Limiter: limit}
+		limit = r.slow
 	}
 	win := replay.NewWindow(d.Next-1, limit)
 	x.win, x.active, x.failing, x.copied = win, true, false, false
@@ -84,6 +89,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	wg.Wait()
 	x.mu.Lock()
 	progress = x.sent+x.gapped != sentBefore
+	x.hubFull = frame.CodeOf(context.Cause(r.ctx)) == frame.CodeStorage
 	x.mu.Unlock()
 	return progress, context.Cause(r.ctx)
 }
@@ -130,9 +136,12 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 		r.x.ledger.Reading()
 		// The hub stores only whole batches, and a cut loses the one under way. So a batch takes at
 		// most a second of the line.
-		second := r.s.Window().PerSecond()
-		c.SetMaxBatch(second)
-		bs, err := c.Read(nil, min(cmp.Or(second, chunk), chunk))
+		most := r.s.Window().PerSecond()
+		if r.slow != nil {
+			most = int(min(int64(cmp.Or(most, chunk)), r.slow.Allowance()))
+		}
+		c.SetMaxBatch(most)
+		bs, err := c.Read(nil, min(cmp.Or(most, chunk), chunk))
 		r.x.ledger.Read(bs, c.Ahead()-1)
 		if len(bs) > 0 {
 			select {

@@ -3,10 +3,13 @@ package site_test
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"petiole/hub/devices"
 	"petiole/internal/config"
@@ -37,6 +40,42 @@ func TestBytesOfAReading(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The hub's queue is full, and gets room for ten jobs now and then. The edge must not send its whole
+// window each time, because the hub drops what does not fit.
+func TestBytesToAFullStream(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		const size, rounds, jobs = 1000, 5, 10
+		hub, edge := s.Hubs("", "hub")[0], s.Edge("", "press")
+		office, err := s.Connect(hub).JetStream()
+		s.Must("connect the office", err)
+		_, err = office.AddStream(&nats.StreamConfig{Name: "JOBS", Discard: nats.DiscardNew, MaxMsgs: jobs})
+		s.Must("create the stream", err)
+		token, err := hub.Invite(edge.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"jobs"}, To: "JOBS"}}}})
+		s.Must("invite", err)
+		s.Must("join", edge.Join(token))
+		time.Sleep(10 * time.Second)
+		press, err := s.Connect(edge).JetStream()
+		s.Must("connect the press", err)
+		random, job := rand.NewChaCha8([32]byte{}), make([]byte, size)
+		for range 500 {
+			_, _ = random.Read(job)
+			_, err := press.Publish("jobs", job)
+			s.Must("publish", err)
+		}
+		time.Sleep(time.Minute)
+		before := s.Net.Bytes(edge.Name, hub.Name)
+		for range rounds {
+			s.Must("make room", office.PurgeStream("JOBS"))
+			time.Sleep(time.Minute)
+		}
+		info, err := office.StreamInfo("JOBS")
+		s.Must("describe the stream", err)
+		if got := s.Net.Bytes(edge.Name, hub.Name) - before; info.State.LastSeq != (rounds+1)*jobs || got > 3*rounds*jobs*size {
+			s.T.Errorf("%d bytes were sent, and the hub is at job %d", got, info.State.LastSeq)
+		}
+	})
 }
 
 // setLinger restarts a joined edge with that key in its hub block.
