@@ -27,9 +27,8 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 		_, err := invited.Find(edge)
 		return err != nil
 	}
-	exports := ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log})
-	exports.RequireOrigin(feedsSink(n))
-	return exports, invited, nil
+	n.Engine.RequireOrigin(feedsSink(n))
+	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
 }
 
 // openScope returns the [edgeScope] through which the hub keeps track of its edges. The hub

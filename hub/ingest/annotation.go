@@ -6,7 +6,6 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/subject"
 	"petiole/sync/auth"
@@ -29,13 +28,9 @@ func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err 
 	return k, nil
 }
 
-// RequireOrigin adds the origin headers to all exports into the streams that needs selects. The
-// stream's leader calls needs for each batch, so it must not block.
-func (s *Sink) RequireOrigin(needs func(*jetstream.Stream) bool) { s.needsOrigin.Store(&needs) }
-
 // addOrigin turns the origin headers on if the stream needs them.
 func (t *target) addOrigin(k *command.Annotation) {
-	if needs := t.sink.needsOrigin.Load(); k.Edge == "" && needs != nil && (*needs)(t.stream) {
+	if k.Edge == "" && t.sink.o.Engine.NeedsOrigin(t.req.Account, t.req.To) {
 		k.Edge, k.Stream = headerValue(cmp.Or(t.req.Name, t.req.Edge)), headerValue(t.req.From)
 	}
 }

@@ -49,6 +49,7 @@ type resources struct {
 	kicks         ordering.Kicks                                                            // the replicated logs that have new proposals to commit
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) (bool, bool)] // see Engine.OnExport
 	mqtt          atomic.Pointer[mqttsession.Options]                                       // see Engine.ServeSessions
+	needsOrigin   atomic.Pointer[func(*Stream) bool]                                        // see Engine.RequireOrigin
 	retainedState retainedState
 	hasImports    atomic.Bool // an import has been opened since the start
 

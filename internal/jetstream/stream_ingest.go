@@ -161,3 +161,17 @@ func (s *Stream) ServerRoom(n int64) bool {
 	limit, used := s.acc.ServerBounds(s.replica.CountsAsMemory)
 	return limit <= 0 || used+n <= limit
 }
+
+// RequireOrigin selects the streams whose readers identify a message by its origin headers. needs must
+// not block.
+func (e *Engine) RequireOrigin(needs func(*Stream) bool) { e.needsOrigin.Store(&needs) }
+
+// NeedsOrigin reports whether [Engine.RequireOrigin] has selected a stream.
+func (e *Engine) NeedsOrigin(account, name string) bool {
+	needs := e.needsOrigin.Load()
+	if needs == nil {
+		return false
+	}
+	s, ok := e.StreamOf(account, name)
+	return ok && (*needs)(s)
+}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -221,16 +222,18 @@ func TestSinkNoticesTheNewHistoryOfAFilteredSource(t *testing.T) {
 		site.Run(t, 1, func(s *site.Site) {
 			a := newArchive(s)
 			hub := s.Hubs(a.settings("1s"), "hub")[0]
-			js, err := s.Connect(hub).JetStream()
+			nc := s.Connect(hub)
+			js, err := nc.JetStream()
 			s.Must("open the office", err)
 			o := office{js, s}
 			shops := nats.StreamConfig{Name: "SHOPS", Subjects: []string{"office", "pos"}}
 			o.add(shops)
 			o.add(nats.StreamConfig{Name: "SALES", Sources: []*nats.StreamSource{{Name: "SHOPS", FilterSubject: "pos"}}})
-			sell := func(seq string) {
-				header := nats.Header{"Petiole-Edge": {"shop"}, "Petiole-Sequence": {seq}, "Petiole-Time": {"2000-01-01T00:00:00Z"}}
-				_, err := o.PublishMsg(&nats.Msg{Subject: "pos", Header: header, Data: []byte(seq)})
-				s.Must("sell", err)
+			sell := func(seq string) { // as a stream republishes an exported message, which keeps its origin
+				header := nats.Header{"Petiole-Edge": {"shop"}, "Petiole-Sequence": {seq}, "Petiole-Time": {"2000-01-01T00:00:00Z"}, "Nats-Stream": {"POS"}}
+				s.Must("sell", nc.PublishMsg(&nats.Msg{Subject: "pos", Header: header, Data: []byte(seq)}))
+				s.Must("flush", nc.Flush())
+				synctest.Wait()
 			}
 			sell("1")
 			restore := backUpStream(s, s.Connect(hub), "SHOPS")
@@ -322,5 +325,24 @@ func TestSinkRefusesAMirrorOfAFilteredMirror(t *testing.T) {
 		o.add(nats.StreamConfig{Name: "SALES", Mirror: &nats.StreamSource{Name: "SOME"}})
 		time.Sleep(70 * time.Second)
 		wantCheck(s, hub, "mirrors SOME, a mirror with a filter")
+	})
+}
+
+// A service splits a sale into equal lines, and passes its headers on.
+func TestSinkWritesMessagesWithCopiedOriginHeaders(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		o := openOffice(s, hub, 1)
+		for range 3 {
+			_, err := o.PublishMsg(&nats.Msg{Subject: "office", Data: []byte("1"), Header: nats.Header{
+				"Petiole-Edge": {"leeds"}, "Petiole-Sequence": {"7"}, "Petiole-Time": {"2026-03-02T10:00:00Z"}, "Nats-Stream": {"POS"},
+			}})
+			s.Must("publish", err)
+		}
+		a.await("the rows", map[string]int{"leeds1": 3})
+		if rows := a.rows(); rows[0].ID == rows[1].ID || rows[1].ID == rows[2].ID {
+			t.Errorf("the rows share an ID: %+v", rows)
+		}
 	})
 }

@@ -35,7 +35,7 @@ func (a archive) settings(every string) string {
 
 type archived struct {
 	Time, Stored time.Time
-	Edge         string
+	ID, Edge     string
 	Data         json.RawMessage
 }
 

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -84,7 +85,7 @@ func (in *Intake) onPublish(m *broker.Msg) {
 	if part, store := m.Join(in.r.ID.Name); !store {
 		return
 	} else if part != nil {
-		in.Accept(m, part, broker.WithoutRequester(m.Header))
+		in.Accept(m, part, in.storedHeader(m))
 		return
 	}
 	if len(m.Header) > 0 && m.RepliesToResponseTopic() {
@@ -104,7 +105,24 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		in.publishTraced(m, t)
 		return
 	}
-	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
+	in.Publish(m.Subject, m.Reply, in.storedHeader(m), m.Data)
+}
+
+// storedHeader returns the header with which a published message is stored.
+//
+// A client may copy the origin headers of an exported message to several of its own. A sink would take
+// those for repeats, so they lose the header that identifies the original. What a stream republishes
+// is that original, and has no reply subject.
+func (in *Intake) storedHeader(m *broker.Msg) []byte {
+	header := broker.WithoutRequester(m.Header)
+	if in.env.NeedsOrigin == nil || mayHoldLocks(m) || !bytes.Contains(header, []byte(command.HeaderSequence)) {
+		return header
+	}
+	_, republished := wire.HeaderValue(header, "Nats-Stream")
+	if republished && len(m.Reply) == 0 || !in.env.NeedsOrigin(in.r.ID.Account, in.r.ID.Name) {
+		return header
+	}
+	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == command.HeaderSequence })
 }
 
 // withholds applies [Env.Withholds] to one of the server's own messages.

@@ -22,7 +22,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 		// now, without an outcome.
 		t.Stream(in.r.ID.Name, "", false, "")
 		if !t.Only {
-			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(broker.WithoutRequester(m.Header)), m.Data)
+			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(in.storedHeader(m)), m.Data)
 		}
 		return
 	}
@@ -62,7 +62,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 
 // publishAndWait stores a message without its trace headers and returns the result.
 func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
-	header := broker.WithoutTrace(broker.WithoutRequester(m.Header))
+	header := broker.WithoutTrace(in.storedHeader(m))
 	refused := in.checkSpace(len(m.Subject) + len(header) + len(m.Data))
 	if refused == nil {
 		refused = in.admit()
