@@ -71,6 +71,11 @@ func TestBucketArrivesAsBucket(t *testing.T) {
 			if !slices.Equal(names, []string{name}) {
 				t.Errorf("buckets: %v", names)
 			}
+			for _, history := range []uint8{10, 20} {
+				if _, err := hjs.UpdateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: name, History: history}); err != nil {
+					t.Errorf("an edit of the bucket: %v", err)
+				}
+			}
 			if _, err := at.PutString(ctx, "line.speed", "3"); err == nil {
 				t.Error("a client of the hub changes what the edge has said")
 			}

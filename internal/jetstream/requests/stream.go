@@ -2,6 +2,7 @@ package requests
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"petiole/internal/jetstream/api"
@@ -67,8 +68,8 @@ func UpdateStream(name string, body []byte) (*api.StreamConfigRequest, error) {
 }
 
 // KeepMetadata returns a client's update with the server's own metadata that it omits, because those
-// keys decide how the stream works. A client cannot set or change [api.MetaExport]. old may be nil.
-// Call it before [Normalize].
+// keys decide how the stream works. A client cannot set or change [api.MetaExport]. An exported
+// bucket keeps its settings too. old may be nil. Call it before [Normalize].
 func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	if old == nil {
 		return update
@@ -86,5 +87,16 @@ func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	if len(cfg.Metadata) == 0 {
 		cfg.Metadata = nil
 	}
+	if rebuildsExportedBucket(old, &cfg) {
+		cfg.Subjects, cfg.DenyDelete, cfg.AllowMsgTTL = nil, false, cfg.AllowMsgTTL || old.AllowMsgTTL
+	}
 	return &cfg
+}
+
+// rebuildsExportedBucket reports whether a key-value client updates a bucket that only edges fill. Such
+// a client builds the whole configuration as for an ordinary bucket, which would let the hub's clients
+// overwrite the edges' keys. It always adds deny_delete, unlike an edit of the stream's subjects.
+func rebuildsExportedBucket(old, cfg *api.StreamConfig) bool {
+	exported := cfg.Metadata[api.MetaIngest] == "true" && old.Bucket() != "" && len(old.Subjects) == 0
+	return exported && cfg.DenyDelete && !old.DenyDelete && slices.Equal(cfg.Subjects, []string{old.Bucket() + ">"})
 }
