@@ -96,7 +96,9 @@ func TestEdgesOfLostNodeAreAwaited(t *testing.T) {
 					t.Helper()
 					time.Sleep(after)
 					got := map[string]fleet.State{}
-					for _, e := range r.hubs[2].Report().Edges {
+					report := r.hubs[2].Report()
+					report.Judge() // as the status does, with what has reached this node
+					for _, e := range report.Edges {
 						got[e.Name] = e.State
 					}
 					if got["orphan"] != want || got["other"] != fleet.Silent {

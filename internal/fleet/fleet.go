@@ -115,7 +115,7 @@ type Edge struct {
 	BadLogin bool `json:"bad_login,omitempty"`
 	// Orphaned is true if the hub node that the edge was connected to has stopped since the last
 	// contact. The edge needs time to reach another node.
-	Orphaned bool `json:"-"`
+	Orphaned bool `json:"orphaned,omitempty"`
 
 	// Plan says whether the edge has applied the settings that the hub gave it. It is nil for an
 	// edge that did not join by invitation.
