@@ -135,12 +135,16 @@ func (e edgeServer) whyInAccount(q admin.WhyRequest, subj string, known []fleet.
 	return links, arrivals
 }
 
-// pausedExports returns a step for each export that the edge has reported as paused. Only the edge
-// knows which of them select a message.
+// pausedExports returns a step for each export that the edge has reported as failing or paused. Only
+// the edge knows which of them select a message.
 func pausedExports(edge *fleet.Edge) (steps []admin.Step) {
 	for i := range edge.Exports {
-		if x := &edge.Exports[i]; x.Paused != "" {
-			steps = append(steps, app.PausedExportStep(cmp.Or(strings.Join(x.Subjects, " "), x.Stream), x.To, x.Paused))
+		x := &edge.Exports[i]
+		label := cmp.Or(strings.Join(x.Subjects, " "), x.Stream)
+		if x.Error != "" {
+			steps = append(steps, app.FailingExportStep(label, x.To, x.Error))
+		} else if x.Paused != "" {
+			steps = append(steps, app.PausedExportStep(label, x.To, x.Paused))
 		}
 	}
 	return steps

@@ -50,6 +50,11 @@ func PausedExportStep(label, to, reason string) admin.Step {
 	return admin.Step{To: "export to " + to, Detail: fmt.Sprintf("export %q is paused, because %s; its messages wait at the edge", label, reason)}
 }
 
+// FailingExportStep returns the step for an export that has an error.
+func FailingExportStep(label, to, reason string) admin.Step {
+	return admin.Step{To: "export to " + to, Detail: fmt.Sprintf("export %q fails: %s", label, reason)}
+}
+
 // Offered reports whether, in the dry run x, the broker would pass the message to the account's link
 // with the given name.
 func Offered(x broker.Explanation, account, name string) bool {

@@ -145,22 +145,26 @@ func (l *hubLink) failureOf(e *transfer.Export) string {
 	return ""
 }
 
-// pauseOf returns a step if the monthly budget, its schedule or an outage holds the export back.
+// pauseOf returns a step if the monthly budget, its schedule, an outage or an error holds the export back.
 func (l *hubLink) pauseOf(e *transfer.Export) []admin.Step {
 	st := l.Status()
-	tooLarge := slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
-		same := x.To == e.To && slices.Equal(x.Subjects, e.Subjects) && (len(e.Subjects) > 0 || x.Stream == e.Stream)
-		return same && x.Paused == fleet.TooLarge
-	})
+	var now transfer.ExportStatus
+	for _, x := range st.Exports {
+		if x.To == e.To && !x.Retired && slices.Equal(x.Subjects, e.Subjects) && (len(e.Subjects) > 0 || x.Stream == e.Stream) {
+			now = x
+		}
+	}
 	switch {
 	case e.Priority != plan.High && l.meter.Fleet().StopsBulk():
 		return []admin.Step{app.PausedExportStep(e.String(), e.To, fleet.Exhausted)}
 	case !e.Schedule.Open(time.Now()):
 		return []admin.Step{app.PausedExportStep(e.String(), e.To, e.Schedule.Paused())}
-	case tooLarge:
+	case now.Paused == fleet.TooLarge:
 		return []admin.Step{app.PausedExportStep(e.String(), e.To, fleet.TooLarge)}
 	case !st.Connected:
 		return []admin.Step{{To: "export to " + e.To, Detail: "the hub is not connected; the message waits at the edge"}}
+	case now.Failing && !now.Active:
+		return []admin.Step{app.FailingExportStep(e.String(), e.To, now.LastError)}
 	}
 	return nil
 }
