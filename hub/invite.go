@@ -123,6 +123,7 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
 	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
+	out.Warnings = append(out.Warnings, e.invitedTargetWarnings(ctx, made)...)
 	if !i.Replace && len(made)+len(e.invited.List()) > 1 { // a replacement inherits these options
 		out.Warnings = append(out.Warnings, unnamedNotes(i.Exports...)...)
 	}

@@ -105,6 +105,7 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 		}
 		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
 		r.Notes = append(r.Notes, ruleNotes(&u, all, filled)...)
+		r.Notes = append(r.Notes, e.targetWarnings(ctx, &u.Rights, u.Before.Exports)...)
 		results = append(results, r)
 		if u.Changed && !slices.Contains(review, u.Account) {
 			review = append(review, u.Account)

@@ -307,6 +307,9 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 			return ok
 		}
 		south.Await("south knows SALES", func() bool { return known(south, "SALES") })
+		if w := south.Nodes[0].Node.Edges.TargetWarning(t.Context(), "$G", "SALES"); !strings.Contains(w, `lives in cluster "north"`) {
+			t.Errorf("the warning for a new export is %q", w)
+		}
 		second := south.edge("second", 0)
 		second.add(1)
 		south.Await("the export waits", func() bool {
@@ -325,5 +328,17 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 		south.Await("the export leaves the name to a restore", func() bool {
 			return strings.Contains(second.Status().Exports[0].LastError, `was in cluster "north"`)
 		})
+	})
+}
+
+func TestTargetWithFewReplicasGetsAWarning(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		for replicas, warns := range map[int]bool{1: true, 3: false} {
+			name := fmt.Sprint("R", replicas)
+			must(r.js(0).CreateStream(t.Context(), jetstream.StreamConfig{Name: name, Replicas: replicas}))
+			if w := r.Nodes[0].Node.Edges.TargetWarning(t.Context(), "$G", name); strings.Contains(w, "--replicas 3") != warns {
+				t.Errorf("%s: %q", name, w)
+			}
+		}
 	})
 }
