@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
@@ -31,7 +32,7 @@ func (p *pending) add(m *storage.Message, cfg *api.StreamConfig) {
 		return
 	}
 	p.through = m.Seq
-	if isControl(m) {
+	if stream.IsControl(m.Header, m.Data) { // each firing of a schedule is a message of its own
 		p.control++
 		return
 	}
@@ -81,11 +82,6 @@ func (u *unwritten) follows(p *Position, h *history, l Limits) bool {
 	shared, _ := branch{u.epochs, u.through}.shared(h)
 	return u.identity == h.identity && shared == u.through && u.after == p.Sequence && u.passed == p.State.Passed &&
 		(l.Rows == 0 || len(u.rows) <= l.Rows)
-}
-
-// isControl reports whether m is a delete marker or a schedule. Each firing is a message of its own.
-func isControl(m *storage.Message) bool {
-	return len(m.Data) == 0 && hasHeader(m, "Nats-Marker-Reason") || hasHeader(m, "Nats-Schedule") && hasHeader(m, "Nats-Schedule-Target")
 }
 
 func hasHeader(m *storage.Message, key string) bool {
