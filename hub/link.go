@@ -93,7 +93,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 		Obstacles:  obstacles,
 		Observe:    n.ObserveEdge,
 		Respond:    n.AnswerEdge,
-		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach, logs.Attach, upgrades.Attach},
+		Services:   []func(*session.Session, *auth.Identity){liveHub.Attach, feeds.Attach, logs.Attach, upgrades.Attach, announceLink(n)},
 		Carrier:    &quic.Carrier{Network: n.Machine().Network, Log: n.Log},
 		TCP:        overTCP,
 		Software:   app.Version,

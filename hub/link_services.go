@@ -11,8 +11,10 @@ import (
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/feed"
 	"petiole/sync/live"
+	"petiole/sync/session"
 )
 
 // liveVersion is the version of the cluster protocol that live subjects (core NATS messages
@@ -75,4 +77,13 @@ func newFeeds(n *app.Node) *feed.Hub {
 		return member.Edges.Feeds
 	}
 	return feed.NewHub(feed.HubOptions{Engine: n.Engine, Log: n.Log})
+}
+
+// announceLink returns the service that tells other clusters of an edge's link.
+func announceLink(n *app.Node) func(*session.Session, *auth.Identity) {
+	return func(s *session.Session, id *auth.Identity) {
+		if member := clusterNode(n); member != nil {
+			member.AnnounceLink(s, id)
+		}
+	}
 }

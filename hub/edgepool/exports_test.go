@@ -294,6 +294,20 @@ func TestIsolationEndsForADeletedStream(t *testing.T) {
 	})
 }
 
+// An export that has run before may have filled a stream of the cluster that is down.
+func TestStreamMayLiveInUnheardCluster(t *testing.T) {
+	simulateAs(t, nodetest.Options{Name: "south", Gateways: []string{"north"}}, func(t *testing.T, south *rig) {
+		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
+		for incarnation, refused := range map[uint64]bool{1: false, frame.NextIncarnation(1, false): true} {
+			offer := &frame.Offer{Stream: "POS", To: fmt.Sprint("SALES", incarnation), Incarnation: incarnation}
+			_, err := south.Nodes[0].Node.Edges.Sink.Open(t.Context(), id, offer)
+			if refused != (err != nil) || refused && !strings.Contains(err.Error(), `may live in cluster "north"`) {
+				t.Errorf("incarnation %d: %v", incarnation, err)
+			}
+		}
+	})
+}
+
 // An edge's export does not create a stream that another cluster already has. The two clusters'
 // key-value buckets of edge health do not count as a name conflict.
 func TestEdgesOfTwoClusters(t *testing.T) {

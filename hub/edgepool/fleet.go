@@ -64,7 +64,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	c := &collector{l: l, nodes: map[string]connected{}}
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
-		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
+		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Elsewhere: l.m.o.LinkedElsewhere, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
 		Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }

@@ -32,6 +32,8 @@ func (l leaders) Elsewhere(ctx context.Context, account, stream string) (string,
 	return l.Home(ctx, account, stream)
 }
 
+func (l leaders) Unheard() string { return l.Options.Unheard() }
+
 func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error) {
 	normal, refused := requests.NormalizeClustered(&cfg)
 	if refused != nil {

@@ -70,7 +70,11 @@ type Options struct {
 	Mesh    *mesh.Mesh
 	// Home returns the other cluster that has a stream, or ""; see [ingest.Cluster.Elsewhere].
 	Home func(ctx context.Context, account, stream string) (string, error)
-	Log  *slog.Logger
+	// Unheard is [ingest.Cluster.Unheard].
+	Unheard func() string
+	// LinkedElsewhere is [edges.Options.Elsewhere].
+	LinkedElsewhere func(account, device string) bool
+	Log             *slog.Logger
 }
 
 // Member is the part of a cluster node that stores and serves data for edges. It survives reloads

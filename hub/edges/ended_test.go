@@ -170,3 +170,62 @@ func TestEdgeJoinsAnotherAccount(t *testing.T) {
 		}
 	}
 }
+
+// A refused export learns nothing from the hub, and then gets another target.
+func TestStreamOfRemovedExport(t *testing.T) {
+	for name, c := range map[string]struct {
+		accepted  bool
+		positions map[string]uint64 // nil: the stream does not exist
+		lost      uint64
+	}{
+		"deleted":            {true, nil, 100},
+		"restored":           {true, map[string]uint64{"U1": 70}, 30},
+		"intact":             {true, map[string]uint64{"U1": 100}, 0},
+		"in another cluster": {false, nil, 0},
+	} {
+		first, redirected := delivered(100, 0), delivered(10, 0)
+		first.Exports[0].Accepted = c.accepted
+		redirected.Exports[0].Key, redirected.Exports[0].To = ">OTHER", "OTHER"
+		h := startHub(t, t.TempDir(), noon)
+		if c.positions != nil {
+			h.positions(c.positions)
+		}
+		for _, e := range []fleet.Edge{first, delivered(100, 10), redirected} {
+			h.edges = []fleet.Edge{e}
+			h.pass(time.Minute, scanInterval)
+		}
+		want := func(when string, lost uint64) {
+			e, sum := h.find(t, "shop"), fleet.Ledger{}
+			for i := range e.Exports {
+				sum.Add(new(e.Exports[i].Counts()))
+			}
+			if sum.Lost.Total().Msgs != lost || sum.Waiting != 0 || e.Act != (lost > 0) {
+				t.Errorf("%s, %s: %+v, advice %q", name, when, sum, e.Advice)
+			}
+		}
+		want("at once", c.lost)
+		h.open() // without the stream
+		h.pass(time.Minute, scanInterval)
+		want("after a restart", c.lost)
+		h.pass(25*time.Hour, time.Hour)
+		want("after a day", 0)
+	}
+}
+
+// An edge that is back in its own cluster is not silent in the one that it has visited.
+func TestVisitorIsForgotten(t *testing.T) {
+	for _, c := range []struct{ accepted, elsewhere, listed bool }{{false, true, false}, {false, false, true}, {true, true, true}} {
+		e := delivered(100, 50)
+		e.Exports[0].Accepted = c.accepted
+		h := startHub(t, t.TempDir(), noon, e)
+		h.o.Elsewhere = func(_, device string) bool { return c.elsewhere && device == "U1" }
+		h.pass(time.Minute, scanInterval)
+		h.find(t, "shop")
+		h.edges = nil
+		h.pass(time.Minute, scanInterval)
+		h.open()
+		if listed := len(h.report(h.now).Edges) > 0; listed != c.listed {
+			t.Errorf("%+v: listed is %v", c, listed)
+		}
+	}
+}

@@ -203,7 +203,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 // alike reports whether two descriptions of an export are equal except for their counts. The counts
 // of lost and refused messages must be equal too.
 func alike(a, b fleet.Export) bool {
-	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
+	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch && a.Accepted == b.Accepted &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
 		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
 		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&

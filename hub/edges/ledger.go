@@ -37,7 +37,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 			j, e.exports, reported = len(e.exports), append(e.exports, fleet.Export{}), append(reported, true)
 		}
 		was := &e.exports[j]
-		reported[j], x.Replaced = true, was.Replaced
+		reported[j], x.Replaced, x.Accepted = true, was.Replaced, x.Accepted || was.Accepted
 		withdrawMissing(now, was)
 		// The hub notes the time of a message for as long as an offer lasts. The edge's report may be far older.
 		unknown := x.LastMessage.IsZero() && x.Began.IsZero() // the edge is older, or has not reported yet
@@ -71,7 +71,11 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	// hub knows of.
 	kept := e.exports[:0]
 	for j, was := range e.exports {
-		if !reported[j] && was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now) || justReplaced(now, &was)) {
+		switch {
+		case reported[j]:
+		case was.Missing > 0 && new(was.Counts()).Recent(now):
+			is.Exports = append(is.Exports, removedRow(&was))
+		case was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now) || justReplaced(now, &was)):
 			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)
@@ -83,6 +87,18 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 	}
 	e.exports = kept
+}
+
+// removedRow describes an export that the edge no longer reports, and whose messages the hub lacks.
+func removedRow(was *fleet.Export) fleet.Export {
+	x := fleet.Export{
+		Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Epoch: was.Epoch, Restore: was.Restore,
+		Carried: was.Carried, Replaced: was.Replaced, Held: was.Held, Missing: was.Missing, Retired: true,
+	}
+	l := was.Counts()
+	l.Waiting = 0 // another export has taken them over
+	x.SetLedger(l)
+	return x
 }
 
 // maxExports is the most exports that are remembered for an edge although it no longer reports

@@ -12,7 +12,7 @@ import (
 
 // The positions in a hub's stream count the messages of each device. They are stored, backed up and
 // restored together with the messages. So they show whose messages damage can have taken, and what the
-// stream lacks of a device that is replaced or offline, and so cannot notice that.
+// stream lacks of a device that is replaced or offline, or has removed its export, and so cannot notice that.
 
 // Sender names a device and a stream of the hub that it has exported to.
 type Sender struct {
@@ -79,6 +79,9 @@ func (b *Tracker) measureShares(now time.Time) {
 	for _, e := range b.edges {
 		senders = append(senders, e.replacedSenders()...)
 		senders = append(senders, e.offlineSenders()...)
+		for _, from := range e.removed() {
+			senders = append(senders, from)
+		}
 	}
 	suspects := b.soleFillers()
 	for key, e := range suspects {
@@ -105,6 +108,13 @@ func (b *Tracker) measureShares(now time.Time) {
 				e.countOwnMissing(now, &s)
 			} else if e.wasHeld(from.Stream) && b.deleted(from.Account, from.Stream) {
 				e.countOwnMissing(now, &Share{Sender: from})
+			}
+		}
+		for x, from := range e.removed() {
+			if s, ok := shares[from]; ok {
+				e.closeRemoved(now, x, &s)
+			} else if b.deleted(from.Account, from.Stream) {
+				e.closeRemoved(now, x, &Share{Sender: from})
 			}
 		}
 	}
@@ -233,23 +243,58 @@ func (e *entry) countOwnMissing(now time.Time, s *Share) {
 		if x.To != s.Stream {
 			continue
 		}
-		l := x.Counts()
-		if x.Carried != nil {
-			l = without(l, x.Carried)
-		}
-		exports, parts = append(exports, x), append(parts, fleet.Replaced{Ledger: l, Held: x.Held, Missing: x.Missing})
+		exports, parts = append(exports, x), append(parts, ownPart(x))
 	}
 	held, missing, cause := s.compare(parts)
 	for i, x := range exports {
-		if missing[i] == x.Missing && held == x.Held {
-			continue
+		if missing[i] != x.Missing || held != x.Held {
+			setMissing(now, x, held, missing[i], cause)
+			e.show(x)
 		}
-		l := x.Counts()
-		recount(&l, x.Missing, missing[i], cause, now)
-		x.Held, x.Missing = held, missing[i]
-		x.SetLedger(l)
-		e.show(x)
 	}
+}
+
+// ownPart returns an export's counts without those of replaced devices.
+func ownPart(x *fleet.Export) fleet.Replaced {
+	l := x.Counts()
+	if x.Carried != nil {
+		l = without(l, x.Carried)
+	}
+	return fleet.Replaced{Ledger: l, Held: x.Held, Missing: x.Missing}
+}
+
+func setMissing(now time.Time, x *fleet.Export, held, missing uint64, cause fleet.Cause) {
+	l := x.Counts()
+	recount(&l, x.Missing, missing, cause, now)
+	x.Held, x.Missing = held, missing
+	x.SetLedger(l)
+}
+
+// removed yields the exports that the edge no longer has, until closeRemoved has checked them. It omits
+// one whose stream another export fills, because a position does not tell their messages apart.
+func (e *entry) removed() iter.Seq2[*fleet.Export, Sender] {
+	return func(yield func(*fleet.Export, Sender) bool) {
+		own := idOf(&e.edge)
+		for j := range e.exports {
+			x := &e.exports[j]
+			fills := func(y fleet.Export) bool { return y.Target() == x.To }
+			if x.Accepted && !e.gone && !slices.ContainsFunc(e.edge.Exports, fills) && !yield(x, Sender{own.account, x.To, own.device}) {
+				return
+			}
+		}
+	}
+}
+
+// closeRemoved counts what the hub lacks of a removed export. The hub may have refused its last offers,
+// and only an accepted one tells the edge of a loss. The stream may be deleted afterwards without one.
+func (e *entry) closeRemoved(now time.Time, x *fleet.Export, s *Share) {
+	held, missing, cause := s.compare([]fleet.Replaced{ownPart(x)})
+	if missing[0] == 0 {
+		x.Accepted = false
+		return
+	}
+	setMissing(now, x, held, missing[0], cause)
+	e.show(new(removedRow(x)))
 }
 
 // withdrawMissing undoes countOwnMissing for an edge that has returned. The edge sends those messages

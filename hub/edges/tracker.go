@@ -35,6 +35,8 @@ type Options struct {
 	// Orphaned reports whether the cluster node at which an edge was last seen has stopped or
 	// restarted since. It is nil on a single hub.
 	Orphaned func(*fleet.Edge) bool
+	// Elsewhere reports whether an edge is connected to another cluster. It may be nil.
+	Elsewhere func(account, device string) bool
 	// Devices returns the invited edges. It may be nil.
 	Devices func() []devices.Device
 	// Created returns the creation time of a stream of the hub, or zero if it does not exist. If
@@ -211,6 +213,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	b.observe(now, links, replaced)
 	r.Unsaved = b.unsavedAdvice()
 	b.inheritReplaced(now, replaced)
+	b.forgetVisitors(invited)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
 	b.chargeDamage(r.Edges)

@@ -119,6 +119,19 @@ func (g *Gateway) Complete() bool {
 	return len(*g.connected.Load()) >= len(g.remotes)
 }
 
+// Unheard returns a cluster whose streams this node does not know, because that cluster has been
+// unreachable since the node started. It returns "" if there is none.
+func (g *Gateway) Unheard() (cluster string) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for _, r := range g.remotes {
+		if r.catalog == nil && g.byName(r.Name) == nil {
+			cluster = max(cluster, r.Name)
+		}
+	}
+	return cluster
+}
+
 // Locate returns the other cluster that has a stream. That cluster may be disconnected. If several
 // have the stream, it returns the first by name, so that an acknowledgement goes to the cluster
 // that delivered the message.

@@ -24,6 +24,8 @@ type Cluster interface {
 	Locate(ctx context.Context, account, stream string) (node string, err error)
 	// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "".
 	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
+	// Unheard returns another cluster whose streams this node has never learned, or "".
+	Unheard() string
 	// Create creates a stream unless one of that name exists, and reports whether it did.
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
 	// RequireArrivals returns an error until all nodes can apply a record with a [command.Arrival].
@@ -116,6 +118,10 @@ func (s *Sink) locate(ctx context.Context, r *request, from string) (string, err
 			"stream %q was in cluster %q within the last hour, and may be restored there: wait, or create it in this cluster", r.label(), found.(sighting).cluster)}
 	}
 	s.elsewhere.Delete(name)
+	if cluster := s.o.Cluster.Unheard(); cluster != "" && r.started { // the edge would take a new stream for the loss of its own
+		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"stream %q may live in cluster %q, which has not answered since this node started: wait for that cluster, or create the stream in this one", r.label(), cluster)}
+	}
 	cfg, err := s.template(r.To, from)
 	if err != nil {
 		return "", err

@@ -90,7 +90,10 @@ func New(o Options) (*Node, error) {
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}
-		if n.Edges, err = edgepool.NewMember(edgepool.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Log: o.Cluster.Log}); err != nil {
+		n.Edges, err = edgepool.NewMember(edgepool.Options{
+			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere, Log: o.Cluster.Log,
+		})
+		if err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 		n.Edges.Devices.Announce(n.Names)
@@ -120,6 +123,14 @@ func New(o Options) (*Node, error) {
 		n.Edges.Start()
 	}
 	return n, nil
+}
+
+// unheard is [gateway.Gateway.Unheard] for a node that may have no gateway.
+func (n *Node) unheard() string {
+	if n.Gateway == nil {
+		return ""
+	}
+	return n.Gateway.Unheard()
 }
 
 func (o Options) withDefaults() Options {

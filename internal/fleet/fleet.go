@@ -194,6 +194,8 @@ type Export struct {
 	// Held and Missing are as in [Replaced], for the present device while it is offline.
 	Held    uint64 `json:"held_at_hub_msgs,omitempty"`
 	Missing uint64 `json:"missing_at_hub_msgs,omitempty"`
+	// Accepted says that this hub has accepted the export, so its stream should have what counts as stored.
+	Accepted bool `json:"accepted,omitempty"`
 	// Key identifies the export among those of its edge, whichever local stream the export
 	// currently reads. It is empty for older edges.
 	Key string `json:"key,omitempty"`

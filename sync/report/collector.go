@@ -78,7 +78,7 @@ func (t *Collector) onReport(rest []byte) error {
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused, x.Reduce = display.Readable(x.Paused), display.Readable(x.Reduce)
 	x.Key, x.Carried, x.Replaced, x.Rejected, x.Charged = display.Readable(x.Key), nil, nil, 0, 0 // clear the fields that only the hub may set
-	x.Held, x.Missing = 0, 0
+	x.Held, x.Missing, x.Accepted = 0, 0, false
 	if x.Ledger != nil {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
@@ -139,7 +139,9 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		if x.Ledger != nil {
 			l := *x.Ledger
 			l.Shift(-e.Clock.Round(time.Minute)) // round the clock offset, so that jitter does not change the time of a loss from one call to the next
-			if stored, ok := c.Stored(&x); ok && r.Sending != nil && (l.Waiting == 0 || !e.Online) {
+			stored, accepted := c.Stored(&x)
+			x.Accepted = accepted
+			if accepted && r.Sending != nil && (l.Waiting == 0 || !e.Online) {
 				x.SinceReport = stored - min(stored, *r.Sending)
 				l.Stored += stored - min(l.Stored, *r.Sending)
 				l.Waiting -= min(l.Waiting, x.SinceReport) // no later report will say that these have arrived

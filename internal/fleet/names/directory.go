@@ -305,6 +305,15 @@ func (d *Directory) InvitedElsewhere(c Claim) string {
 	return ""
 }
 
+// LinkedElsewhere reports whether another cluster has a Connection claim on the name that stands for a device.
+func (d *Directory) LinkedElsewhere(account, device string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.byName[key{account, device}], func(e *entry) bool {
+		return e.Kind == Connection && !e.Offline && e.Cluster != d.cluster
+	})
+}
+
 // Elsewhere returns the invited edges and open invitations of the other clusters that are reachable.
 func (d *Directory) Elsewhere() (list []Claim) {
 	d.mu.Lock()

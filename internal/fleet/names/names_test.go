@@ -161,6 +161,21 @@ func TestNewerConnectionWinsWhateverTheClocksSay(t *testing.T) {
 	})
 }
 
+func TestLinkedElsewhere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, c := directory(t, "south"), Claim{Account: account, Name: "key", Kind: Connection, Holder: "key"}
+		d.Acquire(c, nil)
+		if d.LinkedElsewhere(account, "key") {
+			t.Error("a connection to this cluster counts")
+		}
+		c.Cluster = "north"
+		d.Apply(Source{Cluster: "north"}, &Changes{Put: map[string]Claim{"1": c}})
+		if !d.LinkedElsewhere(account, "key") {
+			t.Error("a connection to another cluster does not count")
+		}
+	})
+}
+
 func TestClaimsOutlastARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk []byte
