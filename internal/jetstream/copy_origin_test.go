@@ -871,7 +871,7 @@ func TestSourceDetectsACycleThroughAnExport(t *testing.T) {
 	for exported, want := range map[string]string{"C": "1=a1", "OTHER": "1=a1 2=a1"} {
 		runInBubble(t, exported, func(t *testing.T) {
 			o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
-			defer o.e.OnExport(func(_, stream string, _ []byte) bool { return stream == exported })()
+			defer o.e.OnExport(func(_, stream string, _ []byte) (selected, sent bool) { return stream == exported, stream == exported })()
 			o.accept(api.AckNone, 0, 0)
 			o.deliver(1, 1, "a1")
 			copied := must(must(o.js.Stream(testContext(t), "C")).GetMsg(testContext(t), 1))
