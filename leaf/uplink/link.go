@@ -61,6 +61,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	}
 	u.settled = nil
 	if c.Uplink == nil {
+		u.endLive()
 		u.deleteImports(c)
 		if err := u.joinFailure.Load(); err != nil {
 			return brokenLink{u, *err, time.Now(), c.Exports}.hooks(), nil

@@ -19,9 +19,17 @@ func (u *Uplink) newLive(device nkeys.KeyPair) (liveEdge, error) {
 	if e := u.liveService; e != nil && e.Serves(device) {
 		return liveEdge{Edge: e}, nil
 	}
+	u.endLive()
 	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: u.node.Retained(), Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
 	u.liveService = e
 	return liveEdge{Edge: e}, err
+}
+
+// endLive tells the service of the last link, if there was one, that no other follows.
+func (u *Uplink) endLive() {
+	if u.liveService != nil {
+		u.liveService.EndCounting()
+	}
 }
 
 // findUnrecorded notes which of an edge's push consumers an earlier release may have created for the hub.

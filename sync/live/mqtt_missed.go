@@ -305,7 +305,10 @@ func (a *absence) saveSoon(l *Link) {
 	})
 }
 
-// end stops the counting at an edge that closes its link.
+// EndCounting stops counting what the hub misses, until the next call of [Edge.Set]. It is for an edge that has
+// left its hub. A link that only closes must not call it: clients are still acknowledged meanwhile.
+func (e *Edge) EndCounting() { e.absence.end() }
+
 func (a *absence) end() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -313,7 +316,7 @@ func (a *absence) end() {
 	a.restored = false
 }
 
-// restore starts the counting at an edge before its first connection. Further calls do nothing until end.
+// restore starts the counting at an edge before its first connection. Further calls do nothing until [Edge.EndCounting].
 func (a *absence) restore() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

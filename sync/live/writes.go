@@ -248,7 +248,4 @@ func (l *Link) answerWrite(reply []byte, reason string) {
 }
 
 // Close removes the edge's handlers from the broker, until the next call of [Edge.Set]. It does not end a connection.
-func (e *Edge) Close() {
-	e.handleWrites(&plan.Settings{})
-	e.absence.end()
-}
+func (e *Edge) Close() { e.handleWrites(&plan.Settings{}) }
