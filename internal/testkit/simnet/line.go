@@ -38,6 +38,14 @@ func (n *Network) WireBytes(from, to string) int64 {
 	return n.linkLocked(from, to).wire
 }
 
+// Queued returns how long the bytes that one host has sent to another still occupy the line. A new rate
+// does not speed them up.
+func (n *Network) Queued(from, to string) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return max(time.Until(n.linkLocked(from, to).free), 0)
+}
+
 // transmit queues a packet of that size. It returns when its last byte will have left, and whether
 // it is then lost.
 func (l *link) transmit(size int) (left time.Time, lost bool) {

@@ -49,7 +49,7 @@ func (p *paths) poll() {
 
 func (p *paths) look() {
 	for _, m := range slices.Concat(p.c.hubs[:1], p.c.far, p.c.shops) {
-		if now := time.Now(); !p.calm(now, now, m) && !p.c.during(now.Add(-aftermath), now, p.scope(m), disturbances...) && !p.backsOff(m) && p.works(m) {
+		if now := time.Now(); !p.calm(now, now, m) && !p.c.during(now.Add(-aftermath), now, p.scope(m), disturbances...) && !p.backsOff(m) && !p.jammed(m) && p.works(m) {
 			p.sound[m] = append(p.sound[m], time.Now())
 		}
 	}
@@ -60,6 +60,14 @@ func (p *paths) look() {
 func (p *paths) backsOff(m *machine) bool {
 	return m.isShop && slices.ContainsFunc(p.c.eventsOf(lineCut), func(e *event) bool {
 		return (e.at == m && e.way == "out" || slices.Contains(p.c.hubs, e.at) && e.way == "in") && time.Since(e.until) < min(e.until.Sub(e.from), time.Minute)
+	})
+}
+
+// jammed reports whether a shop's line is still busy with what it took while it was slow. Live messages of high
+// priority pass the link's window, and can fill it for many seconds.
+func (p *paths) jammed(m *machine) bool {
+	return m.isShop && slices.ContainsFunc(p.c.hubs, func(hub *machine) bool {
+		return p.c.Net.Queued(m.Name, hub.Name)+p.c.Net.Queued(hub.Name, m.Name) > 0
 	})
 }
 
