@@ -114,6 +114,7 @@ type recopied struct {
 	// stableAfter is the time since which the origin's sequences have kept their meaning. Before its own
 	// restore, a local origin may have had messages that only look like its new ones.
 	stableAfter int64
+	imported    bool // the origin is an import
 	marks       []*mark
 	proven      uint64 // the sequence up to which the hub has the origin's messages
 }
@@ -139,6 +140,8 @@ func (s *recopied) compare(m frame.Sourced) {
 		case !k.proves || k.forked > 0 || i < 0:
 		case k.Latest[i] == m:
 			s.proven = max(s.proven, m.Seq)
+		case s.imported && s.proven == 0: // a rebuilt import may have the same messages under another identity
+			k.proves = false
 		default:
 			k.forked = m.Seq
 		}
@@ -159,6 +162,7 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 			stable = strings.HasPrefix(ext.APIPrefix, "$JS.") // otherwise it is in another account of this edge
 		} else if local, ok := localOrigin(sources, account, origin.Name); ok {
 			s.via, stable = RefetcherOf(sources, account, local)
+			s.imported = isImport(local)
 			if from, ok := local.(Descendant); ok && o.Alone {
 				if restores := from.Lineage().Restores; len(restores) > 0 {
 					s.stableAfter = restores[len(restores)-1].Time
@@ -187,6 +191,11 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		}
 	}
 	return r, len(r.sources) > 0 && r.overlap.Msgs > 0
+}
+
+func isImport(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && st.SharedConfig().Import != nil
 }
 
 // readsAbroad reports whether messages of another server or account can reach the named stream.

@@ -514,7 +514,7 @@ func (b *branch) sendsAgain(item copyItem) bool {
 }
 
 // lacksProof reports whether a restored copy may have been unable to tell that the hub has an item,
-// because its origin was away or had lost messages, a mirror's item was under way, or a later stream sent it
+// because its origin was away, rebuilt or had lost messages, a mirror's item was under way, or a later stream sent it
 // (docs/backup.md, "Restore").
 func (b *branch) lacksProof(o *origin, item copyItem) bool {
 	const wait = 30 * time.Second
@@ -524,7 +524,8 @@ func (b *branch) lacksProof(o *origin, item copyItem) bool {
 			b.copy.imported != nil && b.copy.imported.had(r.from, func(e importEdit) bool { return e.MaxBytes > 0 || e.Schedule != "" })
 		underWay := r.alone && b.copy.cfg.Mirror != nil && r.until.Sub(item.made) < time.Second
 		replaced := !r.alone && b.copy.wentBack(func(z rollback) bool { return z.alone && !z.until.Before(r.from) && !z.until.After(r.until) })
-		return !item.made.After(r.until) && (away || underWay || replaced || o.purged(item.message) || o.wentBack(func(lost rollback) bool { return !lost.until.Before(item.made) }))
+		rebuilt := b.copy.imported != nil && o == b.copy.imported.origin && o.wentBack(func(z rollback) bool { return !z.until.Before(r.from) })
+		return !item.made.After(r.until) && (away || underWay || replaced || rebuilt || o.purged(item.message) || o.wentBack(func(lost rollback) bool { return !lost.until.Before(item.made) }))
 	})
 }
 
