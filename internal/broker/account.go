@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"petiole/internal/access/accounts"
@@ -37,6 +38,7 @@ type Account struct {
 
 	membersMu sync.Mutex
 	members   map[*client]struct{} // the logged-in clients
+	refusedAt atomic.Int64         // when MaxConn last refused a client, in Unix seconds
 	revised   atomic.Uint64        // the value of Server.revisions when the account's login rules last changed
 
 	mqttCopies   atomic.Int64 // the subscriptions that want copies of MQTT messages; see leaf_mqtt.go
@@ -147,6 +149,7 @@ func (a *Account) addMember(c *client) bool {
 			}
 		}
 		if staying >= most {
+			a.refusedAt.Store(time.Now().Unix())
 			return false
 		}
 	}

@@ -32,6 +32,21 @@ func (s *Server) LimitedConns() map[string]int {
 	return counts
 }
 
+// FullAccounts returns the sorted names of the accounts that have refused a client within the last
+// hour, and are still at their connection limit.
+func (s *Server) FullAccounts() (names []string) {
+	for _, a := range s.allAccounts() {
+		if time.Since(time.Unix(a.refusedAt.Load(), 0)) > time.Hour {
+			continue
+		}
+		if allowed, limited := a.connAllowance(a.connsElsewhere()); limited && a.conns() >= allowed {
+			names = append(names, a.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // connsElsewhere returns the number of the account's clients on other servers.
 func (a *Account) connsElsewhere() int {
 	if r := a.srv.remoteConns.Load(); r != nil {

@@ -40,6 +40,9 @@ func (e *Engine) SetLimits(memory, store int64) { e.accounts.Quota.Set(memory, s
 // ExceededLimit names the server limit that currently refuses messages, or returns "".
 func (e *Engine) ExceededLimit() string { return e.accounts.Quota.Exceeded() }
 
+// FullAccounts names the accounts whose own limits currently refuse messages.
+func (e *Engine) FullAccounts() []string { return e.accounts.Full() }
+
 // PurgeAccount deletes all streams of an account, including offline ones, even if the account no
 // longer has JetStream. It calls done when all are deleted, or with the first error.
 func (e *Engine) PurgeAccount(name string, done func(error)) {

@@ -274,6 +274,7 @@ func (in *Intake) checkSpace(n int) *api.Error {
 		return api.ErrInsufficientResources
 	}
 	if replicas := in.r.Config().Replicas; !exempt && !in.acc.Room(memory, replicas, n) && !in.acc.Room(memory, replicas, in.r.Growth(n)) && !in.reclaimAccount(n) {
+		in.acc.Refuse(memory, replicas, n)
 		return api.ErrAccountResourcesExceeded
 	}
 	if in.r.Unsettled() {

@@ -35,8 +35,9 @@ type Account struct {
 	Transfers        atomic.Int32 // backups and restores in progress
 
 	quota        *Quota
-	limits       atomic.Pointer[Limits] // nil if the account has no JetStream
-	used, remote counters               // usage on this node, and on the other nodes of a cluster
+	limits       atomic.Pointer[Limits]         // nil if the account has no JetStream
+	refused      atomic.Pointer[accountRefusal] // the latest message beyond the limits
+	used, remote counters                       // usage on this node, and on the other nodes of a cluster
 
 	// Only the type Replies uses the following fields.
 	replies   *broker.Publisher

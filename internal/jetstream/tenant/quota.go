@@ -4,6 +4,7 @@ import (
 	"iter"
 	"log/slog"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -88,6 +89,36 @@ func (q *Quota) Exceeded() string {
 		return ""
 	}
 	return r.limit()
+}
+
+// accountRefusal describes a message that exceeded its account's limit.
+type accountRefusal struct {
+	refusal
+	replicas int
+}
+
+// Refuse records that a message exceeded the account's limit.
+func (a *Account) Refuse(memory bool, replicas, bytes int) {
+	a.refused.Store(&accountRefusal{refusal{memory, bytes, time.Now()}, replicas})
+}
+
+// Full returns the sorted names of the accounts whose limits are currently refusing messages.
+func (r *Registry) Full() (names []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, a := range r.accounts {
+		last := a.refused.Load()
+		if last == nil {
+			continue
+		}
+		if !a.Enabled() || a.Room(last.memory, last.replicas, last.bytes) || time.Since(last.at) > refusalTTL {
+			a.refused.CompareAndSwap(last, nil)
+			continue
+		}
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
 }
 
 // CheckStream refuses a stream if its max_bytes, added to the max_bytes of all other streams,
