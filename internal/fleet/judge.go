@@ -174,7 +174,11 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	case !e.Online && e.Refused != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here != "":
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check that the hub runs, then the network cable and the router: the hub cannot be reached. Messages are kept here until then."}
+		advice := "Check that the hub runs, then the network cable and the router: the hub cannot be reached."
+		if e.lossAdvice(r.Time) == "" && !e.Disk.Full && e.Disk.Limit == "" {
+			advice += " Messages are kept here until then."
+		}
+		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
 	case !e.Online && e.Orphaned && slices.ContainsFunc(r.Hub.Nodes, func(n Node) bool { return n.Name == e.Node && !n.Well }):
 		advice := fmt.Sprintf(hubNodeAdvice+"%s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
