@@ -58,6 +58,11 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: advice})
 		}
 	}
+	if s.o.LinkProblems != nil && (name == "" || name == report.Here) {
+		for _, text := range s.o.LinkProblems() {
+			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: text})
+		}
+	}
 	switch {
 	case !known:
 		doc.Status, code = "error", http.StatusNotFound

@@ -48,6 +48,8 @@ type Options struct {
 	// Fleet returns the health of the edges for /healthz/exports, or false if there is no link. It
 	// may be nil.
 	Fleet func() (fleet.Report, bool)
+	// LinkProblems lists what is wrong with the link's set-up, for /healthz/exports. It may be nil.
+	LinkProblems func() []string
 	// Guard returns a handler that passes requests with a valid login to full, whose response names
 	// the edges. Requests that need a login and have no credentials go to public. If Guard is nil,
 	// no login is needed.

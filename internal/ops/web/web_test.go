@@ -97,6 +97,13 @@ func TestPage(t *testing.T) {
 	}
 }
 
+func TestExportsWithoutALink(t *testing.T) {
+	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, LinkProblems: func() []string { return []string{"no edges block"} }})
+	if code, body := get(t, s.URL()+"/healthz/exports"); code != http.StatusServiceUnavailable {
+		t.Errorf("%d %s", code, body)
+	}
+}
+
 // The health of exports is checked separately from the server's health.
 func TestExports(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, Fleet: func() (fleet.Report, bool) {
