@@ -82,6 +82,21 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+func TestNewLoginExcludesClusters(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, w *world) {
+		login := func(o *gateway.Options) { o.User, o.Password = "gw", "old" }
+		a, b := w.start("a1", login), w.start("b1", login)
+		rest()
+		equal(t, len(a.Status().Inbound), 1, "before")
+		a.SetLogins("gw", "new", nil)
+		pass(3 * time.Second)
+		equal(t, len(a.Status().Inbound), 0, "with the old login")
+		b.SetLogins("gw", "new", nil)
+		pass(3 * time.Second)
+		equal(t, len(a.Status().Inbound)+len(b.Status().Inbound), 2, "with the new login")
+	})
+}
+
 // Two single hubs, which have no routes, connect through a gateway with TLS and a password.
 func TestSecuredSingleHubs(t *testing.T) {
 	web := httptest.NewTLSServer(nil) // the server is only used for its certificate

@@ -162,7 +162,7 @@ func (g *Gateway) Start() error {
 }
 
 // SetLogins replaces [Options.User], [Options.Password] and the routes of the configured remotes.
-// Existing connections stay open.
+// A new login closes the connections that other nodes have dialled.
 func (g *Gateway) SetLogins(user, password string, remotes []Remote) {
 	g.endpoint.SetLogin(user, password)
 	g.mu.Lock()

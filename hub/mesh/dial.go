@@ -47,8 +47,24 @@ func (m *Mesh) SetRoutes(routes []Route) {
 	}
 }
 
-// SetLogin replaces [Options.User] and [Options.Password]. Connected nodes stay.
-func (m *Mesh) SetLogin(user, password string) { m.endpoint.SetLogin(user, password) }
+var errNewLogin = errors.New("the cluster's login has changed, so every node must log in again")
+
+// SetLogin replaces [Options.User] and [Options.Password]. A new login ends all sessions. Discovered
+// addresses are not dialled again until an admitted node announces them.
+func (m *Mesh) SetLogin(user, password string) {
+	m.mu.Lock()
+	var ended []*node
+	if revoked := m.endpoint.SetLogin(user, password); revoked {
+		ended = sorted(m.nodes)
+	}
+	for _, n := range ended {
+		m.unrouted[n.hello.Name] = time.Now()
+	}
+	m.mu.Unlock()
+	for _, n := range ended {
+		n.end(errNewLogin)
+	}
+}
 
 // connect starts the goroutine that dials an address. If that goroutine is already running, connect
 // signals to it that the address is still in use.

@@ -107,7 +107,7 @@ func (m *Mesh) split(_ context.Context, _ string, doc []byte) ([]byte, error) {
 }
 
 // isUnrouted reports whether the node at a discovered address was recently disconnected because its
-// route was removed.
+// route was removed or the login has changed.
 func (m *Mesh) isUnrouted(addr string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -99,6 +99,27 @@ func TestNewLogin(t *testing.T) {
 	})
 }
 
+// Only the seed a is configured, so b and c must discover each other again.
+func TestNewLoginExcludesNodes(t *testing.T) {
+	for _, old := range []string{"old", ""} {
+		synctest.Test(t, func(t *testing.T) {
+			network := simnet.New()
+			seeded := func(o *Options) { o.User, o.Password, o.Routes = old, old, []Route{{Addr: "a:6222"}} }
+			a, b, c := boot(t, network, "a", seeded), boot(t, network, "b", seeded), boot(t, network, "c", seeded)
+			pass(time.Second)
+			a.seen()
+			a.SetLogin(old, old)
+			pass(time.Second)
+			equal(t, a.seen(), nil)
+			for i, want := range []string{"011", "110", "222"} {
+				[]*simNode{a, b, c}[i].SetLogin("r", "new")
+				pass(10 * time.Second)
+				equal(t, peerCounts(a, b, c), want)
+			}
+		})
+	}
+}
+
 func TestSilentConnectionsGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New()

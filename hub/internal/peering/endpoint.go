@@ -66,7 +66,15 @@ type Endpoint struct {
 	Log            *slog.Logger
 
 	ln    net.Listener
-	login *atomic.Pointer[Route] // the login that other nodes must currently present; its field Addr is unused
+	login *atomic.Pointer[login]
+}
+
+// login is what other nodes must currently present.
+type login struct {
+	User, Password string
+
+	valid  context.Context // ends when another login replaces this one
+	revoke context.CancelFunc
 }
 
 // WithDefaults returns e with its empty fields filled in.
@@ -78,14 +86,26 @@ func (e Endpoint) WithDefaults() *Endpoint {
 	if e.Log == nil {
 		e.Log = slog.New(slog.DiscardHandler)
 	}
-	e.login = new(atomic.Pointer[Route])
+	e.login = new(atomic.Pointer[login])
 	e.SetLogin(e.User, e.Password)
 	return &e
 }
 
-// SetLogin replaces the login that other nodes must present. Connected nodes stay.
-func (e *Endpoint) SetLogin(user, password string) {
-	e.login.Store(&Route{User: user, Password: password})
+// SetLogin replaces the login that other nodes must present. If the new one may exclude a node, it
+// closes all accepted connections, and reports that. Calls must not overlap.
+func (e *Endpoint) SetLogin(user, password string) (revoked bool) {
+	old, next := e.login.Load(), &login{User: user, Password: password}
+	if old != nil && (user+password == "" || user == old.User && password == old.Password) {
+		next.valid, next.revoke = old.valid, old.revoke
+		e.login.Store(next)
+		return false
+	}
+	next.valid, next.revoke = context.WithCancel(context.Background())
+	e.login.Store(next)
+	if old != nil {
+		old.revoke()
+	}
+	return old != nil
 }
 
 // Listen opens the listener. The caller must call Accept next.
@@ -161,6 +181,7 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 		}
 		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // the second result can be ignored, because this set always admits a new connection
 		wg.Go(func() {
+			defer context.AfterFunc(e.login.Load().valid, func() { _ = raw.Close() })()
 			serve := e.greet(ctx, raw, admit)
 			done()
 			serve()
