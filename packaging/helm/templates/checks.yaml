@@ -31,6 +31,17 @@
   {{- fail "a password or token in config has a variable that nothing expands: write $NAME as the whole value, or {file: /run/petiole/KEY}" }}
 {{- end }}
 
+{{- with regexFind `\$(\{[A-Za-z_]\w*\}|\([A-Za-z_]\w*\))` (include "petiole.config" .) }}
+  {{- fail (printf "config has %s, which nothing expands: write $NAME as the whole value" .) }}
+{{- end }}
+
+{{- /* YAML reads 042 as 34, and on as true. The typed text is gone by now. */}}
+{{- $texts := "pass|password|token|user|username|no_auth_user|server_name|name|prefix|domain|account|stream|bucket|to|filter|table|schema|up|down|broadcast" }}
+{{- $lists := "subjects|streams|accounts|allow|deny|publish|subscribe|server_tags|imports|read" }}
+{{- with regexFind (printf `(?i)"(%s|%s)": (\[\s*("[^"]*",\s*)*)?(true|false|-?\d)` $texts $lists) (include "petiole.config" .) }}
+  {{- fail (printf "config has a number or a boolean in %s, which YAML may have rewritten: put it in quotes, or use --set-string" (regexFind `"\w+"` .)) }}
+{{- end }}
+
 {{- /* YAML reads a key without a value as null, which the program reads as the word. An empty token asks for no login. */}}
 {{- with regexFind `(?m)^ *("[^"]*": )?null,?$|"(pass|password|token)": ""` (include "petiole.config" .) }}
   {{- fail (printf "config has an empty value (%s): fill it in, or remove it" (trimAll " ," .)) }}

@@ -106,8 +106,12 @@ func TestMistakes(t *testing.T) {
 		"hub.address=a.test:99999":               "1 to 65535",
 		"hub.address=a.test:0":                   "1 to 65535",
 
-		"config.authorization.users[0].password=null": `empty value ("password": null)`,
-		"config.mqtt.authorization.token=":            `empty value ("token": "")`,
+		"config.authorization.users[0].password=null":      `empty value ("password": null)`,
+		"config.mqtt.authorization.token=12345":            `a boolean in "token"`,
+		"config.authorization.users[0].password=true":      `a boolean in "password"`,
+		"config.server_tags={a,7}":                         `a boolean in "server_tags"`,
+		"config.sinks[0].postgres=postgres://u:$(PW)@db/x": "nothing expands",
+		"config.mqtt.authorization.token=":                 `empty value ("token": "")`,
 
 		"config.mqtt.authorization.token=${PW},env[0].name=PW": "nothing expands",
 		"config.mqtt.authorization.token=$(PW),env[0].name=PW": "nothing expands",
