@@ -321,7 +321,7 @@ func (d *decoder) accountExport(v value) (e accounts.Export, ok bool) {
 	d.block(v, []key{
 		{names: []string{"stream"}, accepts: subjectAccepts, set: subjectKey(&stream)},
 		{names: []string{"service"}, accepts: subjectAccepts, set: subjectKey(&service)},
-		{names: []string{"accounts"}, accepts: "a list of accounts", set: stringsKey(&e.Accounts, nil)},
+		{names: []string{"accounts"}, accepts: "a list of accounts", set: restricting(stringsKey(&e.Accounts, nil), "lets every account import")},
 		{names: []string{"account_token_position"}, accepts: "the number of a token * of the subject, from 1", set: intKey(&e.Position, 1, math.MaxInt32)},
 		{names: []string{"response_type", "response"}, accepts: "single, stream or chunked", set: ofService(func(d *decoder, v value, accepts string) {
 			word, _ := v.raw.(string)

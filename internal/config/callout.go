@@ -31,7 +31,7 @@ func calloutKey(to **Callout) func(*decoder, value, string) {
 			{names: []string{"account", "acc"}, accepts: "the name of the account that the service listens in", set: loginKey(&o.Account)},
 			{names: []string{"auth_users", "users"}, accepts: "a list of users, by name or nkey, that the service logs in as", set: stringsKey(&o.Users, nil)},
 			{names: []string{"xkey", "key"}, accepts: "the service's public xkey (X...)", set: publicKey(&o.XKey, nkeys.IsValidPublicCurveKey)},
-			{names: []string{"allowed_accounts"}, accepts: "a list of accounts", set: stringsKey(&o.Accounts, nil)},
+			{names: []string{"allowed_accounts"}, accepts: "a list of accounts", set: restricting(stringsKey(&o.Accounts, nil), "lets the service authenticate the users of every account")},
 		})
 		switch {
 		case len(d.problems) > before:

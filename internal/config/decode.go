@@ -75,6 +75,12 @@ func (d *decoder) warn(v value, what, remedy string) {
 	d.warnings = append(d.warnings, &Problem{File: v.file, Line: v.line, Key: secret.MaskKeys(v.key), What: what, Remedy: remedy})
 }
 
+// warnUnguarded is warn with [Problem.Unguarded].
+func (d *decoder) warnUnguarded(v value, what, remedy string) {
+	d.warn(v, what, remedy)
+	d.warnings[len(d.warnings)-1].Unguarded = true
+}
+
 // wrong reports a value of the wrong type or out of range.
 func (d *decoder) wrong(v value, accepts string) {
 	what := "bad value"
@@ -147,12 +153,12 @@ func (d *decoder) block(v value, keys []key) bool {
 		raw := m[name]
 		c := child(v, name, raw)
 		k := find(keys, name)
+		// An unknown name is not a mistake if $name is used elsewhere in the file: it then defines a
+		// variable.
+		if t, ok := raw.(token); ok && t.IsUsedVariable() && (k == nil || v.key == "" && onlyVariable(name, c.raw)) {
+			continue
+		}
 		if k == nil {
-			// An unknown name is not a mistake if $name is used elsewhere in the file: it then
-			// defines a variable.
-			if t, ok := raw.(token); ok && t.IsUsedVariable() {
-				continue
-			}
 			if restOfSecret(c.file, c.line, name) {
 				c.key = v.key
 				d.fail(c, "a password or token without quotes ends at its first comma or semicolon", "", "put it in quotes")
@@ -210,6 +216,17 @@ func (d *decoder) block(v value, keys []key) bool {
 	}
 	d.warnAddressTwice(v, seen)
 	return true
+}
+
+// ownBlocks are the top-level blocks and lists that nats-server lacks. Its files may use these names
+// for variables.
+var ownBlocks = []string{"hub", "exports", "imports", "live", "link", "edges", "sinks"}
+
+// onlyVariable reports whether a top-level variable with the name of a key is not also that key.
+func onlyVariable(name string, raw any) bool {
+	_, isText := raw.(string)
+	lower := strings.ToLower(name)
+	return slices.Contains(ownBlocks, lower) && (name != lower || isText && name == "hub")
 }
 
 // find looks a key up; nats-server's keys are case-insensitive.

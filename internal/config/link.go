@@ -203,6 +203,15 @@ func (d *decoder) checkEntries(c *Config, at func(string) value) {
 			d.fail(at("imports"), fmt.Sprintf("stream %q is both imported and exported", i.Stream), "", "keep one of them: an import cannot be exported")
 		}
 	}
+	if c.Uplink != nil { // a joined hub is added later, so this is a `hub` block
+		const noPlans = "it applies to the hub's plans, and an edge with a `hub` block gets none"
+		if len(c.Link.Deny) > 0 {
+			d.warn(at("link.deny"), "stops no message: "+noPlans, "keep these subjects out of `exports` and `live`")
+		}
+		if c.Link.Plan == plan.Ask {
+			d.warn(at("link.plan"), "has no effect: "+noPlans, "remove it")
+		}
+	}
 	if c.Edges != nil && c.Edges.JWTRights && c.Operator == nil {
 		d.warn(at("edges.jwt_rights"), "has no effect without an operator", "remove it, and use `permissions` and `read` in edges.users")
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,14 +25,39 @@ import (
 // last parameter apply overrides, such as flags, before combinations of settings are validated.
 // Every error is an *[Error] that names file, line, key, accepted values and remedy.
 func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, &Error{Problems: []*Problem{syntax(path, err)}}
+	}
+	return loadText(path, text, p, with)
+}
+
+// Reload is [Load] for the file that c came from. A pipe would be empty or wait for a writer, so its
+// first text is used again.
+func (c *Config) Reload(p Program, with ...func(*Config)) (*Config, error) {
+	if c.piped == nil {
+		return Load(c.Path, p, with...)
+	}
+	next, err := loadText(c.Path, c.piped, p, with)
+	if err == nil {
+		next.piped = c.piped
+		next.Warnings = append(next.Warnings, &Problem{File: c.Path, What: "a pipe is read only once, so a reload keeps its text", Remedy: "restart to change it"})
+	}
+	return next, err
+}
+
+func loadText(path string, text []byte, p Program, with []func(*Config)) (*Config, error) {
 	cfg := Default()
 	cfg.Path = path
-	tree, text, problem := parse(path)
+	if isPipe(path) {
+		cfg.piped = text
+	}
+	tree, problem := parse(path, text)
 	if problem != nil {
 		return nil, &Error{Problems: []*Problem{problem}}
 	}
 	d := decodeTree(tree, path, p, cfg)
-	top := d.scan(path, text, 0)
+	top := d.scan(path, text)
 	cfg.Link.Deny = input.Denied(append(d.checkRepeats(top), cfg.Link.Deny...))
 	if len(d.problems) == 0 {
 		for _, f := range with {
@@ -66,6 +92,9 @@ func topKeys(c *Config) []key {
 			intKey(&c.MaxConnections, -1, math.MaxInt32)(d, v, accepts)
 			if c.MaxConnections == 0 { // 0 admits no client, as with nats-server
 				c.MaxConnections = -1
+			}
+			if c.MaxConnections < 0 {
+				d.warn(v, "admits no client", "remove it for the default of 65536")
 			}
 		}},
 		{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client; 0 or -1 for no limit", set: func(d *decoder, v value, accepts string) {
@@ -280,7 +309,7 @@ func userKeys(u *User) []key {
 		{names: []string{"password", "pass"}, accepts: "a password or its bcrypt hash", hidden: true, set: secretKey(&u.Password)},
 		{names: []string{"nkey"}, accepts: "a public user nkey (U...)", hidden: true, set: nkeyKey(&u.Nkey)},
 		{names: []string{"permissions", "permission", "authorization"}, accepts: "a block { publish, subscribe }", set: permissionsKey(&u.Permissions)},
-		{names: []string{"allowed_connection_types", "connection_types", "clients"}, accepts: connTypesAccepted, set: connTypesKey(&u.ConnTypes)},
+		{names: []string{"allowed_connection_types", "connection_types", "clients"}, accepts: connTypesAccepted, set: restricting(connTypesKey(&u.ConnTypes), "allows every connection type")},
 	}, unsupported(map[string]string{
 		"proxy_required": "remove it",
 	})...)
@@ -471,7 +500,7 @@ func (c *Config) uplink(d *decoder, v value, _ string) {
 			d.block(v, []key{
 				{names: []string{"ca_file"}, accepts: "a PEM file", set: nonEmpty(&u.CAFile)},
 				{names: []string{"server_name"}, accepts: "the name in the hub's certificate", set: nonEmpty(&u.ServerName)},
-				{names: []string{"pinned", "pin"}, accepts: "the SHA-256 fingerprint of the hub's certificate, sha256: and 64 hex digits, or a list of them", set: pinKey(&u.Pinned)},
+				{names: []string{"pinned", "pin"}, accepts: "the SHA-256 fingerprint of the hub's certificate, sha256: and 64 hex digits, or a list of them", set: restricting(pinKey(&u.Pinned), "trusts every certificate that an authority has signed for the hub's name")},
 			})
 			sum.Write(d.readable(v, "ca_file", u.CAFile))
 		}},

@@ -1,39 +1,50 @@
 package config
 
 import (
-	"os"
-
-	"petiole/internal/input/lazyregexp"
+	"cmp"
+	"slices"
+	"strings"
 )
-
-// located matches the keys store_dir and pid_file anywhere in a file.
-var located = lazyregexp.New(`(?im)^[^#\n]*?\b(store_?dir|pid_?file)["']?[ \t]*[:=]?[ \t]*(?:"([^"\n]+)"|'([^'\n]+)'|([^"'\s,;}]+))`)
 
 // Locate extracts the store directory and the pid file from a configuration file that has mistakes,
 // so that commands can still find the running program. It returns nil if it finds neither.
 func Locate(path string, p Program) *Config {
-	if !regular(path) { // a pipe can be read only once
+	text, err := reread(path)
+	if err != nil {
 		return nil
 	}
 	c := Default()
 	c.Path = path
-	if tree, _, problem := parse(path); problem == nil {
+	if tree, problem := parse(path, text); problem == nil {
 		decodeTree(tree, path, p, c)
 	} else {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return nil
-		}
-		for _, m := range located().FindAllStringSubmatch(string(text), -1) {
-			if name := m[2] + m[3] + m[4]; m[1][0]|0x20 == 's' {
-				c.JetStream.Enabled, c.JetStream.StoreDir = true, name
-			} else {
-				c.PIDFile = name
-			}
-		}
+		d := &decoder{}
+		top := d.scan(path, text)
+		c.JetStream.StoreDir, c.PIDFile = d.lastText(top, "store_dir", "storedir"), d.lastText(top, "pid_file", "pidfile")
+		c.JetStream.Enabled = c.JetStream.StoreDir != ""
 	}
-	if !c.JetStream.Enabled && c.PIDFile == "" {
+	if !c.JetStream.Enabled && c.JetStream.StoreDir == "" && c.PIDFile == "" {
 		return nil
 	}
 	return c
+}
+
+// lastText returns the value of the last key with one of the names, or "". It searches at any depth,
+// because a brace may be missing. An unknown variable yields its reference, which is no store's path.
+func (d *decoder) lastText(block *node, names ...string) string {
+	replaced := map[string]bool{}
+	for _, n := range slices.Backward(block.items) {
+		if replaced[n.key] {
+			continue
+		}
+		replaced[n.key] = true
+		if n.text != "" && slices.Contains(names, strings.ToLower(n.key)) {
+			text, _ := d.text(n.parse(n.key))
+			return cmp.Or(text, n.text)
+		}
+		if text := d.lastText(n, names...); text != "" {
+			return text
+		}
+	}
+	return ""
 }

@@ -23,6 +23,45 @@ func (d *decoder) warnPlaceholder(v value) {
 	}
 }
 
+var (
+	bracedVariable = lazyregexp.New(`\$(?:\{[A-Za-z_]\w*\}|\([A-Za-z_]\w*\))`)
+	// bareVariable ignores a name before a dot, which is how system subjects begin.
+	bareVariable = lazyregexp.New(`\$([A-Z][A-Z0-9_]+)(?:$|[^\w.])`)
+)
+
+// systemNames follow a $ in the names of accounts, streams and MQTT topics.
+var systemNames = []string{"SYS", "JS", "KV", "MQTT"}
+
+// warnUnexpanded warns of text that a shell would expand, but the parser does not. A secret may have
+// a $ or a ~ by chance.
+func (d *decoder) warnUnexpanded(v value) {
+	text, _ := v.raw.(string)
+	bare := bareVariable().FindStringSubmatch(text)
+	switch {
+	case v.hidden && placeholder().MatchString(text): // see warnPlaceholder
+	case bracedVariable().MatchString(text), !v.hidden && bare != nil && !slices.Contains(systemNames, bare[1]):
+		d.warn(v, "has a variable that nothing replaces", "write $NAME as the whole value, without quotes or braces")
+	case !v.hidden && strings.HasPrefix(text+"/", "~/"):
+		d.warn(v, "begins with ~, which is not the home directory here", "write the full path")
+	}
+}
+
+// restricting wraps the function that decodes a list. It warns if the list is empty, which has the
+// given effect.
+func restricting(set func(*decoder, value, string), effect string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		if isEmptyList(v.raw) {
+			d.warn(v, "is empty, which "+effect, "add an entry, or remove what it should restrict")
+		}
+		set(d, v, accepts)
+	}
+}
+
+func isEmptyList(raw any) bool {
+	list, ok := unwrap(raw).([]any)
+	return ok && len(list) == 0
+}
+
 // warnCutVariable warns if the parser has taken only a part of an environment variable. It reads
 // the variable as a line of configuration, in which a comment or another key may follow the value.
 func (d *decoder) warnCutVariable(v value) {
@@ -54,7 +93,7 @@ func (d *decoder) warnEmptyLogins(c *Config, at func(string) value) {
 	warn := func(block, what string) {
 		for _, key := range []string{block + ".token", block + ".users"} {
 			if _, set := d.where[key]; set {
-				d.warn(at(key), "is empty, so "+what, "fill it in, or remove it")
+				d.warnUnguarded(at(key), "is empty, so "+what, "fill it in, or remove it")
 			}
 		}
 	}
@@ -88,8 +127,13 @@ func (d *decoder) warnEmptyPermissions(v value, p *Permissions, keys []key) {
 		case k.names[0] == "publish" && p.Responses == nil: // with allow_responses, only responses are allowed
 			s = &p.Publish
 		}
-		if s != nil && len(s.Allow)+len(s.Deny) == 0 {
-			d.warn(child(v, name, raw), "is empty, which allows every subject", `to allow none, write { deny: ">" }`)
+		const remedy = `to allow none, write { deny: ">" }`
+		switch lists, _ := unwrap(raw).(map[string]any); {
+		case s == nil:
+		case len(s.Allow)+len(s.Deny) == 0:
+			d.warn(child(v, name, raw), "is empty, which allows every subject", remedy)
+		case isEmptyList(lists["allow"]) && !slices.Contains(s.Deny, ">"):
+			d.warn(child(v, name, raw), "has an empty `allow`, which allows every subject that is not denied", remedy)
 		}
 	}
 }

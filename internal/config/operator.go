@@ -84,7 +84,7 @@ func operatorKeys(c *Config) []key {
 		{names: []string{"resolver", "account_resolver", "accounts_resolver"}, accepts: `MEMORY, URL("http://..."), or a block { type: full or cache, dir }`, set: c.resolver},
 		{names: []string{"resolver_preload"}, accepts: "a block { ACCOUNT: JWT, ... }", set: c.preload},
 		{names: []string{"resolver_pinned_accounts"}, accepts: accountKey + ", or a list of them", set: func(d *decoder, v value, accepts string) {
-			stringsKey(&c.operator().Pinned, nkeys.IsValidPublicAccountKey)(d, v, accepts)
+			restricting(stringsKey(&c.operator().Pinned, nkeys.IsValidPublicAccountKey), "admits every account")(d, v, accepts)
 		}},
 		{names: []string{"resolver_tls"}, accepts: "a block { ca_file, cert_file, key_file }", set: func(d *decoder, v value, _ string) {
 			c.operator().TLS = d.clientTLS(v)

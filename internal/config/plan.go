@@ -66,7 +66,7 @@ func ParseChoices(name string, text []byte) (c Choices, _ error) {
 	if len(d.problems) > 0 {
 		return Choices{}, (&Error{Problems: d.problems}).sorted()
 	}
-	c.Deny = append(d.checkRepeats(d.scan(name, text, 0)), c.Deny...)
+	c.Deny = append(d.checkRepeats(d.scan(name, text)), c.Deny...)
 	c.Warnings = d.warnings
 	return c, nil
 }

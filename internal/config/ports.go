@@ -198,8 +198,13 @@ const restrictGuests = "give the `no_auth_user` `permissions`, or "
 // connection of that type.
 func (c *Config) unrestricted(user, connType string) bool {
 	return user != "" && slices.ContainsFunc(c.Auth.Users, func(u User) bool {
-		return (u.Name == user || u.Nkey == user) && u.Permissions == nil && (len(u.ConnTypes) == 0 || slices.Contains(u.ConnTypes, connType))
+		return (u.Name == user || u.Nkey == user) && u.Permissions.allowAll() && (len(u.ConnTypes) == 0 || slices.Contains(u.ConnTypes, connType))
 	})
+}
+
+// allowAll reports whether p restricts nothing. p may be nil.
+func (p *Permissions) allowAll() bool {
+	return p == nil || p.Responses == nil && len(slices.Concat(p.Publish.Allow, p.Publish.Deny, p.Subscribe.Allow, p.Subscribe.Deny)) == 0
 }
 
 func openPort(port int, remedy string) string {
@@ -215,7 +220,7 @@ func (c *Config) ListenerWarnings() []string {
 	if c.Open() {
 		return append(c.Exposure(), openPort(c.Port, "add `authorization`, or listen on 127.0.0.1 only"))
 	}
-	if !c.NoListen && !loopback(c.Host) && (c.TLS == nil || !c.TLS.Verify) && c.unrestricted(c.Auth.NoAuthUser, "STANDARD") {
+	if !c.NoListen && !loopback(c.Host) && !c.needsCertificate() && c.unrestricted(c.Auth.NoAuthUser, "STANDARD") {
 		return append(c.Exposure(), openPort(c.Port, restrictGuests+"listen on 127.0.0.1 only"))
 	}
 	return c.Exposure()

@@ -15,6 +15,9 @@ type Problem struct {
 	What    string // what is wrong
 	Accepts string // the accepted values; may be empty
 	Remedy  string // what to do; may be empty
+
+	// Unguarded marks a warning that a protection is gone, probably by accident. It fails `status --check`.
+	Unguarded bool
 }
 
 // String renders the problem in one line.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
@@ -11,8 +12,8 @@ import (
 	"github.com/nats-io/nats-server/v2/conf"
 )
 
-// nats-server's parser keeps only the last value of a repeated key. So this file scans the text,
-// after the parser has accepted it.
+// nats-server's parser keeps only the last value of a repeated key. So this file scans the text.
+// The scanner accepts any text, so it also finds includes and the store in one that is unchecked or wrong.
 
 // node is a value in the text of a configuration.
 type node struct {
@@ -27,21 +28,20 @@ type node struct {
 
 // scanner reads one file.
 type scanner struct {
-	d      *decoder
-	file   string
-	text   string
-	pos    int
-	scopes []*node // the open blocks
-	depth  int     // of includes
+	d        *decoder // nil: includes are listed, and not followed
+	file     string
+	text     string
+	pos      int
+	scopes   []*node  // the open blocks
+	from     []string // the chain of files that has included this one
+	includes []included
 
 	counted, lines int // text[:counted] has that many line breaks
 }
 
-const maxIncludeDepth = 64
-
 // scan returns the top-level block of a text, with the keys of the files that it includes.
-func (d *decoder) scan(file string, text []byte, depth int) *node {
-	s := &scanner{d: d, file: file, text: strings.TrimPrefix(string(text), byteOrderMark), depth: depth}
+func (d *decoder) scan(file string, text []byte, from ...string) *node {
+	s := &scanner{d: d, file: file, text: strings.TrimPrefix(string(text), byteOrderMark), from: from}
 	top := &node{}
 	s.block(top, true)
 	return top
@@ -103,10 +103,11 @@ func (s *scanner) block(b *node, top bool) {
 		}
 		n := s.node()
 		key := s.word(" \t\r\n:=")
+		directive := strings.EqualFold(key, "include") && !strings.HasPrefix(s.text[s.pos:], ":") && !strings.HasPrefix(s.text[s.pos:], "=")
 		s.pos = len(s.text) - len(strings.TrimLeft(s.text[s.pos:], " \t\r\n:="))
 		switch {
 		case s.pos == len(s.text):
-		case strings.EqualFold(key, "include"):
+		case directive:
 			b.items = append(b.items, s.include(n)...)
 		default:
 			n.key = strings.Trim(key, `"'`)
@@ -120,15 +121,16 @@ func (s *scanner) block(b *node, top bool) {
 
 func (s *scanner) include(at *node) []*node {
 	name := strings.Trim(s.word(" \t\r\n;}"), `"'`)
-	path := includedPath(s.file, name)
-	if !regular(path) || s.depth == maxIncludeDepth {
+	s.includes = append(s.includes, included{name, at.line})
+	path, from := includedPath(s.file, name), append(slices.Clone(s.from), filepath.Clean(s.file))
+	if s.d == nil || !regular(path) || slices.Contains(from, path) {
 		return nil
 	}
 	text, err := os.ReadFile(path)
 	if err == nil && len(bytes.TrimSpace(text)) == 0 {
-		s.d.warn(value{file: at.file, line: at.line, key: "include"}, name+" is empty, as a power cut or a full disk may leave it", remedyForEmpty)
+		s.d.warnUnguarded(value{file: at.file, line: at.line, key: "include"}, name+" is empty, as a power cut or a full disk may leave it", remedyForEmpty)
 	}
-	return s.d.scan(path, text, s.depth+1).items
+	return s.d.scan(path, text, from...).items
 }
 
 func (s *scanner) value(n *node) {

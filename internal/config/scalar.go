@@ -99,7 +99,7 @@ const typographicQuotes = "“”„‟‘’‚‛«»‹›"
 const hasTypographicQuotes = "is enclosed in typographic quotes, which count as part of the value"
 
 // checkPasted warns about curly quotes around a value, and about a no-break space or the like. The
-// parser treats both as part of the value. The warning omits the value, because it may be a password.
+// parser treats both as part of the value, like a shell's variable. The warning omits the value, because it may be a password.
 func (d *decoder) checkPasted(v value) {
 	text, _ := v.raw.(string)
 	first, n := utf8.DecodeRuneInString(text)
@@ -110,6 +110,7 @@ func (d *decoder) checkPasted(v value) {
 	if what, remedy := input.Unseen(text); what != "" {
 		d.warn(v, what, remedy)
 	}
+	d.warnUnexpanded(v)
 }
 
 // variable returns how the variable's value is written, in the file or in the

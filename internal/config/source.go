@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/nats-io/nats-server/v2/conf"
 )
@@ -13,16 +12,13 @@ import (
 // byteOrderMark is what some editors put in front of a text in UTF-8.
 const byteOrderMark = "\ufeff"
 
-// parse reads the file at path and the files that it includes. It first checks for input that would
-// crash or confuse the parser.
-func parse(path string) (tree map[string]any, text []byte, _ *Problem) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, nil, syntax(path, err)
-	}
+// parse parses the text of the file at path, and the files that it includes. It first checks for
+// input that would crash or confuse the parser.
+func parse(path string, text []byte) (tree map[string]any, _ *Problem) {
 	if p := checkSource(path, text, nil); p != nil {
-		return nil, nil, p
+		return nil, p
 	}
+	var err error
 	// The parser resolves includes only when it reads the file itself.
 	switch rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); {
 	case !marked && regular(path):
@@ -30,14 +26,14 @@ func parse(path string) (tree map[string]any, text []byte, _ *Problem) {
 	case len(includes(rest)) == 0:
 		tree, err = conf.ParseWithChecks(string(rest))
 	case marked:
-		return nil, nil, bomProblem(path)
+		return nil, bomProblem(path)
 	default:
-		return nil, nil, &Problem{File: path, What: "a configuration from a pipe cannot include files", Remedy: "send their text through the pipe too"}
+		return nil, &Problem{File: path, What: "a configuration from a pipe cannot include files", Remedy: "send their text through the pipe too"}
 	}
 	if err != nil {
-		return nil, nil, syntax(path, err)
+		return nil, syntax(path, err)
 	}
-	return tree, text, nil
+	return tree, nil
 }
 
 const remedyForEmpty = "put its contents back; if it is meant to configure nothing, write a comment into it"
@@ -49,7 +45,7 @@ func bomProblem(path string) *Problem {
 func isBlank(text []byte) bool { return len(bytes.Trim(text, "\x00 \t\r\n")) == 0 }
 
 func emptyProblem(path string) *Problem {
-	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty}
+	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty, Unguarded: true}
 }
 
 // checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include
@@ -61,7 +57,7 @@ func checkSource(path string, text []byte, from []string) *Problem {
 	case isBlank(text) && regular(path) && (len(from) == 0 || bytes.IndexByte(text, 0) >= 0): // an empty include gets a warning later
 		return emptyProblem(path)
 	case isBlank(text) && isPipe(path):
-		return &Problem{File: path, What: "the pipe is empty", Remedy: "check the command that fills it; a pipe can be read only once, so a reload needs a file"}
+		return &Problem{File: path, What: "the pipe is empty", Remedy: "check the command that fills it"}
 	case len(from) > 0 && bytes.HasPrefix(text, []byte(byteOrderMark)):
 		return bomProblem(path)
 	}
@@ -114,58 +110,11 @@ type included struct {
 	line int
 }
 
-// includes lists the include directives in a text. It may return false positives, such as the word
-// "include" used as a value.
-func includes(text []byte) (list []included) {
-	s, line := string(text), 1
-	word := func() string { // the next word, or the string in quotes
-		if s[0] != '"' && s[0] != '\'' {
-			n := strings.IndexAny(s, " \t\r\n,;{}[]\"'")
-			if n < 0 {
-				n = len(s)
-			}
-			w := s[:max(n, 1)]
-			s = s[len(w):]
-			return w
-		}
-		quote := s[0]
-		for i := 1; i < len(s); i++ {
-			switch {
-			case s[i] == '\\' && quote == '"':
-				i++
-			case s[i] == quote:
-				w := s[1:i]
-				line += strings.Count(w, "\n")
-				s = s[i+1:]
-				return w
-			}
-		}
-		s = ""
-		return ""
-	}
-	for len(s) > 0 {
-		switch {
-		case s[0] == '\n':
-			line++
-			s = s[1:]
-		case s[0] == '#', strings.HasPrefix(s, "//"):
-			if i := strings.IndexByte(s, '\n'); i >= 0 {
-				s = s[i:]
-			} else {
-				s = ""
-			}
-		case s[0] == '"', s[0] == '\'':
-			word()
-		default:
-			if w := word(); !strings.EqualFold(w, "include") {
-				continue
-			}
-			if s = strings.TrimLeft(s, " \t"); s != "" && !strings.ContainsRune("\r\n#,;:={}[]", rune(s[0])) {
-				list = append(list, included{word(), line})
-			}
-		}
-	}
-	return list
+// includes lists the include directives in a text.
+func includes(text []byte) []included {
+	s := &scanner{text: string(text)}
+	s.block(&node{}, true)
+	return s.includes
 }
 
 // includeLine returns the line of the file that includes name, or 0.

@@ -47,3 +47,13 @@ func TestIncludedPipe(t *testing.T) {
 		t.Errorf("the pipe is used up: %v", err)
 	}
 }
+
+func TestReloadKeepsTheTextOfAPipe(t *testing.T) {
+	c, err := Load(namedPipe(t, "port: 4999\n"), Edge)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c, err = c.Reload(Edge); err != nil || c.Port != 4999 || len(c.Warnings) != 1 {
+		t.Errorf("got %+v, %v; want port 4999 and a warning", c, err)
+	}
+}

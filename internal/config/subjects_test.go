@@ -124,7 +124,7 @@ func FuzzRepeats(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		d := &decoder{}
-		d.checkRepeats(d.scan(filepath.Join(t.TempDir(), "x.conf"), []byte(strings.ReplaceAll(text, "..", "")), 0))
+		d.checkRepeats(d.scan(filepath.Join(t.TempDir(), "x.conf"), []byte(strings.ReplaceAll(text, "..", ""))))
 		if len(d.problems) > 0 {
 			t.Errorf("a repeat is refused: %v", d.problems)
 		}

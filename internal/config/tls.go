@@ -74,7 +74,7 @@ func clientTLSKeys(t *TLS) []key {
 		}},
 		{names: []string{"verify_and_map"}, accepts: "true or false", set: boolKey(&t.Map)},
 		{names: []string{"handshake_first", "first", "immediate"}, accepts: `true, false, auto, or how long to wait before INFO is sent in clear, such as "300ms"`, set: t.handshakeFirst},
-		{names: []string{"pinned_certs"}, accepts: "SHA-256 fingerprints of public keys, 64 hex digits each", set: func(d *decoder, v value, accepts string) {
+		{names: []string{"pinned_certs"}, accepts: "SHA-256 fingerprints of public keys, 64 hex digits each", set: restricting(func(d *decoder, v value, accepts string) {
 			d.list(v, func(item value) {
 				s, ok := item.raw.(string)
 				if !ok || !hexPin().MatchString(s) {
@@ -86,7 +86,7 @@ func clientTLSKeys(t *TLS) []key {
 				}
 				t.Pinned[strings.ToLower(s)] = true
 			})
-		}},
+		}, "admits every certificate of the authority")},
 		{names: []string{"connection_rate_limit"}, accepts: "a number of handshakes per second; 0 for no limit", set: intKey(&t.RateLimit, 0, math.MaxInt32)},
 	}, cipherKeys(t))
 }

@@ -148,6 +148,7 @@ func TestWhatPeopleType(t *testing.T) {
 		"":                                         "FILE: the file is empty",
 		"\x00\x00\x00\x00":                         "FILE: the file is empty",
 		"authorization { token: \"gr\xfcn\" }":     "FILE:1: authorization.token: holds characters that are not in UTF-8; save the file as UTF-8",
+		"log_file: a\"b\ninclude x.conf":           "FILE:2: include: the file includes itself",
 		"log_file: \"a #b\" include x.conf":        "FILE:1: include: the file includes itself",
 		"\ufeffport: 4222\ninclude more.conf":      "FILE:1: the file begins with a byte-order mark; save it as UTF-8 without one",
 		"store_dir: a\njetstream { store_dir: b }": "FILE:1: store_dir: jetstream.store_dir names another directory; keep one of them",
@@ -178,7 +179,7 @@ func TestIncludeThatIsEmpty(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := "main.conf:2: include: logins.conf is empty"; len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings[0].String(), want) {
+	if want := "main.conf:2: include: logins.conf is empty"; len(cfg.Warnings) != 1 || !cfg.Warnings[0].Unguarded || !strings.Contains(cfg.Warnings[0].String(), want) {
 		t.Errorf("got %v, want %s", cfg.Warnings, want)
 	}
 }

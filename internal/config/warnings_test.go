@@ -72,6 +72,20 @@ func TestWarnings(t *testing.T) {
 		{"jetstream: true, accounts { A { jetstream { max_file: 0 } } }", "max_file: 0 permits no new streams"},
 		{"jetstream: true, accounts { A { jetstream { max_file: -1, max_streams: 0 } } }", ""},
 		{"jetstream { max_mem: 0 }", "max_mem: 0 is no limit here"},
+		{"max_connections: -1", "max_connections: admits no client"},
+
+		{"authorization { users: [{ user: u, password: p, allowed_connection_types: [] }] }", "is empty, which allows every connection type"},
+		{"authorization { users: [{ user: u, password: p, permissions { pub { allow: [], deny: x } } }] }", "pub: has an empty `allow`"},
+		{`authorization { users: [{ user: u, password: p, permissions { pub { allow: [], deny: ">" } } }] }`, ""},
+		{"accounts { A { exports: [{ service: price, accounts: [] }] } }", "accounts: is empty, which lets every account import"},
+
+		{`server_name: "${ID}"`, "server_name: has a variable that nothing replaces"},
+		{"server_name: shop-$ID", "server_name: has a variable"},
+		{`server_tags: [a, "$ZONE"]`, "server_tags: has a variable"},
+		{`jetstream: true, sinks: [{ stream: S, postgres: "postgres://u:$(hunter)@db/x" }]`, "postgres: has a variable"},
+		{`jetstream { store_dir: "$HOME/store" }`, "store_dir: has a variable"},
+		{`jetstream { store_dir: "~/store" }`, "store_dir: begins with ~"},
+		{`authorization { users: [{ user: u, password: "~/a$BC", permissions { pub: ["$JS.API.>", "$SRV.>"] } }] }, system_account: "$SYS"`, ""},
 	} {
 		cfg, err := Load(write(t, "x.conf", c.text), Hub)
 		if err != nil {
@@ -118,5 +132,48 @@ func TestRemedyForUnknownVariable(t *testing.T) {
 	}
 	if _, err := Load(write(t, "x.conf", "authorization { token: $NO_SUCH_TOKEN }"), Edge); err == nil || strings.Contains(err.Error(), "quotes") {
 		t.Errorf("an unset variable: %v", err)
+	}
+}
+
+func TestGuardsOfPlansWithoutPlans(t *testing.T) {
+	const hub = `hub { urls: "quic://h" }, `
+	for text, want := range map[string]string{
+		hub + `link { deny: "hr.>" }`:      "link.deny: stops no message",
+		hub + "link { plan: ask }":         "link.plan: has no effect",
+		`link { deny: "hr.>", plan: ask }`: "",
+	} {
+		cfg, err := Load(write(t, "x.conf", text), Edge)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := (&Error{Problems: cfg.Warnings}).Error(); len(cfg.Warnings) != min(len(want), 1) || !strings.Contains(got, want) {
+			t.Errorf("%s: warnings %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestGuardsThatLeaveThePortOpen(t *testing.T) {
+	verified, optional, guest := Default(), Default(), Default()
+	verified.TLS = &TLS{Verify: true}
+	optional.TLS, optional.AllowNonTLS = verified.TLS, true
+	guest.Auth = Authorization{NoAuthUser: "g", Users: []User{{Name: "g", Permissions: &Permissions{}}}}
+	for c, want := range map[*Config]int{verified: 0, optional: 1, guest: 1} {
+		if got := c.ListenerWarnings(); len(got) != want {
+			t.Errorf("%+v: warnings %q, want %d", c, got, want)
+		}
+	}
+}
+
+// nats-server accepts these files.
+func TestVariablesWithNamesOfKeys(t *testing.T) {
+	for _, text := range []string{
+		`HUB = "nats-leaf://h:7422", leafnodes { remotes: [{ url: $HUB }] }`,
+		`hub = "nats-leaf://h:7422", leafnodes { remotes: [{ url: $hub }] }`,
+		"IMPORTS = [{ stream: { account: A, subject: o } }], accounts { A { exports: [{ stream: o }] }, B { imports: $IMPORTS } }",
+		"EXPORTS = [{ stream: o }], accounts { A { exports: $EXPORTS } }",
+	} {
+		if c, err := Load(write(t, "x.conf", text), Edge); err != nil || c.JetStream.Enabled {
+			t.Errorf("%s: %v, %+v", text, err, c)
+		}
 	}
 }
