@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -115,13 +116,20 @@ func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if f.Config != "" && !cfg.JetStream.Enabled && !cmd.Flags().Changed("store_dir") {
+	if f.Config != "" && !cfg.JetStream.Enabled && !cmd.Flags().Changed("store_dir") && !hasSocket(cfg) {
 		return "", app.Exit(app.ExitUnavailable, fmt.Errorf("%w: in %s JetStream is off, and without it a program answers only if it was started with --socket PATH", admin.ErrNotRunning, f.Config))
 	}
 	if cfg.JetStream.StoreDir, err = app.StoreDir(f.kind(), cfg); err != nil {
 		return "", app.Exit(app.ExitConfig, err)
 	}
 	return app.SocketPath(cfg), nil
+}
+
+// hasSocket reports whether the store that cfg names has an admin socket. The program may have started
+// before an edit of the file turned JetStream off.
+func hasSocket(cfg *config.Config) bool {
+	_, err := os.Lstat(app.SocketPath(cfg))
+	return cfg.JetStream.StoreDir != "" && err == nil
 }
 
 // Locate loads the configuration like Load, but only in order to find a running program. So it

@@ -2,11 +2,17 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/config"
 )
 
 // checkCommand returns the check command, which validates a configuration without starting
@@ -40,7 +46,7 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	if f.Test && cmd.Flags().NFlag() == 1 { // no error, because an edge checks a new release with -t and its own flags, which may be none
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: -t alone checks no file: name one with -c\n", f.kind())
 	}
-	for _, w := range cfg.Warnings {
+	for _, w := range slices.Concat(cfg.Warnings, missingDirs(cfg)) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	for _, w := range cfg.ListenerWarnings() {
@@ -52,4 +58,19 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.kind())
 	return nil
+}
+
+// missingDirs warns of directories without which a start fails. They are no mistakes, because the
+// file may be meant for another machine.
+func missingDirs(cfg *config.Config) (warnings []*config.Problem) {
+	check := func(key, dir string) {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			p := cfg.At(key)
+			p.What, p.Remedy = "there is no directory "+dir+", so a start here would fail", "create it"
+			warnings = append(warnings, p)
+		}
+	}
+	check("log_file", filepath.Dir(cfg.Log.File))
+	check("ports_file_dir", filepath.Clean(cfg.PortsDir))
+	return warnings
 }

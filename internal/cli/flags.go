@@ -44,6 +44,8 @@ type Flags struct {
 	TLSFiles config.TLS // the certificate, key and CA files, and Verify
 	version  bool
 
+	started *config.Config // the configuration with which this process serves; nil in other commands
+
 	// Remote, if set, takes the commands of [Flags.Do] in place of the admin socket.
 	Remote func(ctx context.Context, name string, request, answer any) error
 }
@@ -55,10 +57,19 @@ func (f *Flags) kind() config.Program { return f.program.Server.Program }
 // nats-server, flags override the file. Load then calls [Program.Complete].
 func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.Read(cmd)
-	if err == nil && f.program.Complete != nil {
+	if err != nil {
+		return cfg, err
+	}
+	if f.program.Complete != nil {
 		f.program.Complete(cmd, cfg)
 	}
-	return cfg, err
+	// The removal of the last export, for example, turns JetStream off without a word in the file.
+	chosen := cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")
+	if p := cfg.At("store_dir"); p.Line > 0 && !cfg.JetStream.Enabled && !chosen {
+		p.What, p.Remedy = "JetStream is off, so no stream in this directory is served or exported", "add `jetstream: true`"
+		cfg.Warnings = append(cfg.Warnings, p)
+	}
+	return cfg, nil
 }
 
 // Read is like Load, but does not call [Program.Complete].
@@ -74,7 +85,8 @@ func (f *Flags) Read(cmd *cobra.Command) (*config.Config, error) {
 		return cfg, cfg.CheckCluster()
 	}
 	var wrong error
-	cfg, err := config.Load(f.Config, f.kind(), func(c *config.Config) { wrong = f.applyFlags(cmd, c) })
+	source := cmp.Or(f.started, &config.Config{Path: f.Config})
+	cfg, err := source.Reload(f.kind(), func(c *config.Config) { wrong = f.applyFlags(cmd, c) })
 	if err := cmp.Or(wrong, err); err != nil {
 		return nil, err
 	}
@@ -190,6 +202,11 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 		return errors.New("--http_port and --https_port exclude each other: keep one of them")
 	case f.HTTPS != 0 && cfg.TLS == nil:
 		return errors.New("--https_port needs a certificate and its key: name two PEM files with --tlscert and --tlskey, or use --http_port")
+	}
+	if f.HTTP != 0 && cfg.HTTP.TLSPort != 0 {
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{
+			Key: "-m", What: "replaces the file's `https`, so the page and its passwords are not encrypted", Remedy: "leave the flag out, or use -ms", Unguarded: true,
+		})
 	}
 	cfg.HTTP.DefaultPort = 0 // -m 0 turns it off too
 	cfg.HTTP.Port, cfg.HTTP.TLSPort = f.HTTP, f.HTTPS

@@ -89,6 +89,11 @@ func TestCheckOfFlags(t *testing.T) {
 		{"", "-a 127.0.0.1 -m 4222", app.ExitConfig, "http: `listen` has port 4222 too"},
 		{`host: 127.0.0.1, mqtt { listen: "127.0.0.2:4222" }`, "", app.ExitOK, ""},
 		{`host: "127.0.0.1:4222"`, "", app.ExitConfig, "includes a port"},
+		{"store_dir: s", "-a ::1", app.ExitOK, "store_dir: JetStream is off"},
+		{"store_dir: s", "-a ::1 -js", app.ExitOK, ""},
+		{"ports_file_dir: no/such", "", app.ExitOK, "ports_file_dir: there is no directory"},
+		{"log_file: no/such/log", "", app.ExitOK, "log_file: there is no directory"},
+		{"https_port: 8222", "-m 8222", app.ExitOK, "-m: replaces the file's `https`"},
 		{`host: "::1"`, "", app.ExitOK, ""},
 		{`mqtt { listen: "0.0.0.0:1883" }`, "", app.ExitOK, "or put 127.0.0.1 into `listen` in `mqtt`"},
 	} {
@@ -105,5 +110,25 @@ func TestCheckOfFlags(t *testing.T) {
 		if got := stderr.String(); code != c.code || !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s %s: exit code %d and %q, want %d and %q", c.flags, c.file, code, got, c.code, c.want)
 		}
+	}
+}
+
+// A program that started before the file lost its last export still has its socket.
+func TestSocketAfterJetStreamIsTurnedOff(t *testing.T) {
+	dir := t.TempDir()
+	f := &Flags{Config: filepath.Join(dir, "edge.conf")}
+	if err := os.WriteFile(f.Config, []byte("store_dir: '"+dir+"'"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := Command(Program{})
+	if _, err := f.SocketPath(cmd); err == nil {
+		t.Error("there is no socket yet")
+	}
+	want := filepath.Join(dir, "admin.sock")
+	if err := os.WriteFile(want, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := f.SocketPath(cmd); got != want {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
