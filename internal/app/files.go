@@ -12,15 +12,15 @@ import (
 	"petiole/internal/ops/admin"
 )
 
-// writePID writes the pid file, unless path is empty.
-func writePID(path string) error {
+// writePID writes the pid file, unless path is empty. It only logs a failure. The directory may be gone
+// after a reboot, or the disk may be full, and neither is a reason to refuse clients.
+func (n *Node) writePID(path string) {
 	if path == "" {
-		return nil
+		return
 	}
 	if err := os.WriteFile(path, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
-		return fileError("-P", "pid_file", path, err)
+		n.Log.Warn("pid file not written", "error", fileError("-P", "pid_file", path, err))
 	}
-	return nil
 }
 
 // removePID removes the pid file if it holds this process's ID. It leaves alone the file of a

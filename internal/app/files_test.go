@@ -1,6 +1,7 @@
 package app
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -15,9 +16,7 @@ func TestRemovePID(t *testing.T) {
 		_, err := os.Lstat(path)
 		return err == nil
 	}
-	if err := writePID(path); err != nil {
-		t.Fatal(err)
-	}
+	(&Node{Log: slog.Default()}).writePID(path)
 	if removePID(path); there(path) {
 		t.Error("it is still there")
 	}
@@ -33,9 +32,7 @@ func TestRemovePID(t *testing.T) {
 	if err := os.Symlink(path, link); err != nil {
 		t.Skipf("no symbolic links: %v", err)
 	}
-	if err := writePID(link); err != nil {
-		t.Fatal(err)
-	}
+	(&Node{Log: slog.Default()}).writePID(link)
 	if removePID(link); !there(link) {
 		t.Error("a symbolic link is gone")
 	}

@@ -1,10 +1,8 @@
 package app
 
 import (
-	"crypto/tls"
 	"fmt"
 	"slices"
-	"time"
 
 	"petiole/internal/jetstream/space"
 	"petiole/internal/ops/admin"
@@ -13,9 +11,26 @@ import (
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it.
 func (n *Node) problems() []admin.Trouble {
-	list := slices.Concat(n.storeProblems(), n.portProblems())
+	return slices.Concat(n.storeProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), n.linkProblems())
+}
+
+func (n *Node) linkProblems() []admin.Trouble {
 	if link := n.link.Load(); link != nil && link.Problems != nil {
-		list = append(list, link.Problems()...)
+		return link.Problems()
+	}
+	return nil
+}
+
+// accountProblems lists the accounts whose own limits refuse messages or clients.
+func (n *Node) accountProblems() (list []admin.Trouble) {
+	if n.Engine != nil {
+		for _, name := range n.Engine.FullAccounts() {
+			text := fmt.Sprintf("messages are refused, because the streams of account %s have reached its limit: raise that, or delete or purge streams", name)
+			list = append(list, admin.Trouble{Severe: true, Text: text})
+		}
+	}
+	for _, name := range n.Broker.FullAccounts() {
+		list = append(list, admin.Trouble{Text: fmt.Sprintf("new clients of account %s are refused, because its limit is reached: raise its max_connections", name)})
 	}
 	return list
 }
@@ -51,25 +66,10 @@ func (n *Node) portProblems() (list []admin.Trouble) {
 	set := n.Broker.Settings()
 	if n.Broker.Lame() {
 		add("new clients are refused, because the program is in lame duck mode: start it again when it has stopped")
+	} else if n.Config().MaxConnections < 0 {
+		add("all clients are refused, because max_connections admits none: remove it, or raise it")
 	} else if set.MaxConn > 0 && n.Broker.Stats().Connections >= set.MaxConn {
 		add("new clients are refused, because the limit of %d is reached: raise max_connections, or the open-file limit if that is lower", set.MaxConn)
-	}
-	checkExpiry := func(block string, conf *tls.Config) {
-		if conf == nil {
-			return
-		}
-		for _, c := range resolveTLS(conf).Certificates {
-			if c.Leaf != nil && time.Now().After(c.Leaf.NotAfter) {
-				add("clients refuse the certificate of `%s`, which expired on %s: renew it, or correct this machine's clock", block, c.Leaf.NotAfter.UTC().Format(time.DateOnly))
-			}
-		}
-	}
-	checkExpiry("tls", set.TLS)
-	if set.WebSocket != nil {
-		checkExpiry("websocket { tls }", set.WebSocket.TLS)
-	}
-	if set.MQTT != nil {
-		checkExpiry("mqtt { tls }", set.MQTT.TLS)
 	}
 	return list
 }

@@ -3,12 +3,15 @@
 package app
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -36,6 +39,12 @@ func TestCheckFailsWhileClientsAreRefused(t *testing.T) {
 	wantTrouble(t, troublesOf(n), "")
 	n.currentTLS().Certificates[0].Leaf.NotAfter = time.Date(2001, 2, 3, 0, 0, 0, 0, time.UTC)
 	wantTrouble(t, troublesOf(n), "certificate of `tls`, which expired on 2001-02-03")
+	leaf := n.currentTLS().Certificates[0].Leaf
+	leaf.NotBefore, leaf.NotAfter = time.Now().Add(time.Hour), time.Now().Add(2*time.Hour)
+	wantTrouble(t, troublesOf(n), "is not valid before")
+
+	n, _, _ = startNode(t, `listen: "127.0.0.1:-1", max_connections: -1`)
+	wantTrouble(t, troublesOf(n), "all clients are refused")
 
 	n, _, _ = startNode(t, `listen: "127.0.0.1:-1", max_connections: 1`)
 	wantTrouble(t, troublesOf(n), "")
@@ -96,4 +105,114 @@ func TestStrandedEdges(t *testing.T) {
 			wantTrouble(t, strandedEdges(cfg, &c.report), c.want)
 		})
 	}
+}
+
+func TestCertificatesBetweenServers(t *testing.T) {
+	cert, _, _ := keyPair(t)
+	n, _, _ := startNode(t, `listen: "127.0.0.1:-1"`)
+	running := n.Config()
+	defer n.conf.Store(running)
+	expired := &config.TLS{Config: &tls.Config{Certificates: []tls.Certificate{{Leaf: &x509.Certificate{}}}}}
+	for block, cfg := range map[string]*config.Config{
+		"edges":     {Edges: &config.Edges{TLS: expired}},
+		"leafnodes": {LeafNodes: config.LeafNodes{TLS: expired}},
+		"cluster":   {Cluster: &config.Cluster{Listener: config.Listener{TLS: expired}}},
+		"gateway":   {Gateway: &config.Gateway{Listener: config.Listener{TLS: expired}}},
+	} {
+		n.conf.Store(cfg)
+		expired.CertFile = ""
+		wantTrouble(t, n.certificateProblems(), "`"+block+" { tls }`, which expired")
+		expired.CertFile = cert // a renewed file needs no reload
+		wantTrouble(t, n.certificateProblems(), "")
+	}
+}
+
+func TestLimitsOfAccountsAreProblems(t *testing.T) {
+	conf := func(bytes, clients int, dir string) string {
+		return fmt.Sprintf(`listen: "127.0.0.1:-1", jetstream { store_dir: %q }
+			accounts { A { users: [{ user: a, password: p }], jetstream { max_file: %d }, limits { max_connections: %d } } }`, dir, bytes, clients)
+	}
+	dir := t.TempDir()
+	n, load, _ := startNode(t, conf(2000, 1, dir))
+	raise := func(bytes, clients int) {
+		t.Helper()
+		next, err := load(conf(bytes, clients, dir))
+		if err == nil {
+			_, err = n.Reload(next)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantTrouble(t, troublesOf(n), "")
+	}
+	connect := func() (*nats.Conn, error) {
+		return nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.Timeout(testwait.Patience))
+	}
+	nc, err := connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	wantTrouble(t, troublesOf(n), "")
+	if second, err := connect(); err == nil {
+		second.Close()
+	}
+	wantTrouble(t, troublesOf(n), "new clients of account A are refused")
+	raise(2000, 2)
+
+	js, err := nc.JetStream(nats.MaxWait(testwait.Patience))
+	if err == nil {
+		_, err = js.AddStream(&nats.StreamConfig{Name: "S"})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := js.Publish("S", make([]byte, 3000)); err == nil {
+		t.Fatal("the message is stored")
+	}
+	list := troublesOf(n)
+	if wantTrouble(t, list, "streams of account A have reached its limit"); len(list) > 0 && !list[0].Severe {
+		t.Error("refused messages are not severe")
+	}
+	raise(9000, 2)
+}
+
+func TestWarningsInTheStatus(t *testing.T) {
+	n, load, _ := startNode(t, `listen: "127.0.0.1:-1", authorization { token: "" }`)
+	wantTrouble(t, troublesOf(n), "token: is empty")
+
+	running := n.Config()
+	defer n.conf.Store(running)
+	open, err := load("port: 4222")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.conf.Store(open)
+	if got := n.Status().ConfigWarnings; len(got) != 1 || !strings.Contains(got[0], "without a login") {
+		t.Errorf("the warnings are %q", got)
+	}
+	wantTrouble(t, troublesOf(n), "")
+}
+
+func TestReloadsThatLeaveNoProblem(t *testing.T) {
+	n, load, _ := startNode(t, head)
+	if err := n.reload(func() (*config.Config, error) { return load(head + "pid_file: /does/not/exist/x.pid") }); err != nil {
+		t.Error(err)
+	}
+	if err := n.reload(func() (*config.Config, error) { return nil, ErrNoFile }); err == nil {
+		t.Error("reloaded without a file")
+	}
+	wantTrouble(t, troublesOf(n), "")
+}
+
+func TestBlockedLoadIsAbandoned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, err := loadInTime(func() (*config.Config, error) {
+			<-t.Context().Done()
+			return config.Default(), nil
+		})
+		if err == nil {
+			t.Error("the load has succeeded")
+		}
+	})
 }

@@ -372,14 +372,14 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	}
 
 	// Do the steps that can fail first. Each of them is undone if a later one fails.
-	if next.PIDFile != cur.PIDFile {
-		if err := writePID(next.PIDFile); err != nil {
+	if next.PortsDir != cur.PortsDir {
+		if err := n.writePorts(next.PortsDir); err != nil {
 			return nil, err
 		}
 	}
 	undo := func() {
-		if !samePath(next.PIDFile, cur.PIDFile) {
-			removePID(next.PIDFile)
+		if !samePath(next.PortsDir, cur.PortsDir) {
+			n.removePorts(next.PortsDir)
 		}
 	}
 	if n.log != nil {
@@ -444,13 +444,16 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if link := n.link.Load(); link != nil {
 		call(link.Review)
 	}
+	if next.PIDFile != cur.PIDFile {
+		n.writePID(next.PIDFile)
+	}
 	if !samePath(next.PIDFile, cur.PIDFile) {
 		removePID(cur.PIDFile)
 	}
-	if next.PortsDir != cur.PortsDir || relink {
-		if next.PortsDir != cur.PortsDir {
-			n.removePorts(cur.PortsDir)
-		}
+	if !samePath(next.PortsDir, cur.PortsDir) {
+		n.removePorts(cur.PortsDir)
+	}
+	if relink {
 		if err := n.writePorts(next.PortsDir); err != nil {
 			n.Log.Error("ports file not written", "error", err)
 		}

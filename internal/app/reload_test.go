@@ -260,7 +260,7 @@ func TestReloadRefuses(t *testing.T) {
 	}
 	// A setting that cannot be applied also leaves everything unchanged.
 	for _, text := range []string{
-		head + "server_name: a\nmax_payload: 7\npid_file: /does/not/exist/x.pid\n",
+		head + "server_name: a\nmax_payload: 7\nports_file_dir: /does/not/exist\n",
 	} {
 		if next, err = load(text); err != nil {
 			t.Fatal(err)
@@ -390,7 +390,7 @@ func TestReloadOfTheLink(t *testing.T) {
 		{conf: "hub { url: \"quic://b\", user: u, password: p }\nmax_payload: 6", changed: "hub", events: []string{"end quic://b", "begin quic://b"}, hub: "quic://b"},
 		{conf: "hub { url: \"quic://wrong\" }\nmax_payload: 7", err: "no such hub", events: []string{"end quic://b", "refuse quic://wrong", "begin quic://b"}, hub: "quic://b"},
 		{conf: "hub { url: \"quic://c\" }\nlisten: \"127.0.0.1:4999\"", err: "listen: cannot change", hub: "quic://b"},
-		{conf: "hub { url: \"quic://c\" }\npid_file: /does/not/exist/x.pid", err: "x.pid", hub: "quic://b"},
+		{conf: "hub { url: \"quic://c\" }\nports_file_dir: /does/not/exist", err: "ports_file_dir", hub: "quic://b"},
 		{conf: "max_payload: 6", changed: "hub", events: []string{"end quic://b", "begin none"}},
 		{conf: "hub { url: \"quic://d\" }\nmax_payload: 6", unsaved: true, changed: "hub", events: []string{"begin quic://d"}, hub: "quic://d"},
 		{conf: "max_payload: 6", changed: "hub", events: []string{"begin none"}},

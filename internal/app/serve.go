@@ -285,10 +285,30 @@ func (l refusedLine) Shareable() string {
 	return "see `edge status` there"
 }
 
+// loadTimeout limits the reading of the configuration, for which signals, plans and a stop wait.
+const loadTimeout = 30 * time.Second
+
+// loadInTime calls load, and abandons it after loadTimeout.
+func loadInTime(load func() (*config.Config, error)) (*config.Config, error) {
+	var cfg *config.Config
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		cfg, err = load()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return cfg, err
+	case <-time.After(loadTimeout):
+		return nil, fmt.Errorf("the configuration and its files were not read within %v: check that none is a pipe, and that their disks answer", loadTimeout)
+	}
+}
+
 func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadResult, error) {
 	n.changing.Lock()
 	defer n.changing.Unlock()
-	next, err := load()
+	next, err := loadInTime(load)
 	if err == nil && n.hooks.CheckReload != nil {
 		err = n.hooks.CheckReload()
 	}
@@ -301,7 +321,9 @@ func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadRes
 			n.conf.Store(n.Config().WithdrawConsent(next.Consent()))
 		}
 		call(n.hooks.Reloaded)
-		n.refused.Store(&admin.Refused{Time: time.Now(), Reasons: ErrorLines(err)})
+		if !errors.Is(err, ErrNoFile) { // without a file nothing waits to be applied, and no reload could clear the problem
+			n.refused.Store(&admin.Refused{Time: time.Now(), Reasons: ErrorLines(err)})
+		}
 		for _, line := range ErrorLines(err) {
 			n.Log.Error("configuration not reloaded", "error", refusedLine(line))
 		}

@@ -146,11 +146,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	} else if err != nil {
 		return n, Exit(ExitCannotStore, err)
 	}
-	if err := writePID(cfg.PIDFile); err != nil {
-		// A missing pid file is only worth a warning. Its directory may be gone after a reboot, or
-		// the disk may be full, and neither is a reason to refuse clients.
-		log.Warn("pid file not written", "error", err)
-	}
+	n.writePID(cfg.PIDFile)
 	if err := n.writePorts(cfg.PortsDir); err != nil {
 		return n, err
 	}

@@ -52,7 +52,11 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 	}
 	for _, w := range n.Config().Warnings {
 		st.ConfigWarnings = append(st.ConfigWarnings, w.String())
+		if w.Unguarded {
+			st.Problems = append(st.Problems, admin.Trouble{Text: w.String()})
+		}
 	}
+	st.ConfigWarnings = append(st.ConfigWarnings, n.Config().ListenerWarnings()...)
 	consent := n.Config().Consent()
 	st.SharesLog, st.UpgradeKeys = consent.Logs, consent.Upgrades
 	if n.Engine != nil {
@@ -68,7 +72,7 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 				CompactionPostponed: s.CompactionPostponed(), Copies: copiesOf(s), Compressed: n.Engine.Compressed(s),
 			}
 			if !serve[s.Account()] {
-				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; enable it again, or move the stream with `%s storage move`", s.Account(), CommandName(n.program.Program))
+				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; enable it again, %s", s.Account(), n.moveRemedy())
 			}
 			for _, l := range s.Lost(0) {
 				st.LostMsgs += l.Len()
@@ -118,9 +122,16 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 				st.Problems = append(st.Problems, admin.Trouble{Text: text})
 			}
 		}
+		for _, x := range r.Refusing() {
+			text := fmt.Sprintf("messages for %s are refused: raise the limits of stream %s, or let its backlog reach the hub", x.Label(), x.Stream)
+			st.Problems = append(st.Problems, admin.Trouble{Severe: true, Text: text})
+		}
 		for i := range r.Edges {
 			if e := &r.Edges[i]; e.Act {
 				st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: e.Advice, Shared: e.Shared})
+				for _, advice := range r.FurtherLosses(e) {
+					st.Attention = append(st.Attention, admin.Attention{Edge: e.Name, Advice: advice})
+				}
 			}
 		}
 		for _, s := range r.Hub.Streams {

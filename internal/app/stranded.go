@@ -30,13 +30,22 @@ func (n *Node) warnOfStrandedStreams() (warnings []string) {
 		}
 		seen[account] = true
 		if !cfg.Reachable(account) {
-			w := fmt.Sprintf("account %s has streams, such as %q, but no users: give it a user, or see `%s storage move --help`", account, s.Name(), CommandName(n.program.Program))
+			w := fmt.Sprintf("account %s has streams, such as %q, but no users: give it a user, %s", account, s.Name(), n.moveRemedy())
 			n.Log.Warn("clients cannot reach some streams", "warning", w)
 			warnings = append(warnings, w)
 		}
 	}
 	slices.Sort(warnings)
 	return warnings
+}
+
+// moveRemedy ends the advice about streams in an account that is out of use. A node of a cluster refuses
+// `storage move`.
+func (n *Node) moveRemedy() string {
+	if n.cluster != nil {
+		return "and then back up or delete the streams that it should not keep"
+	}
+	return fmt.Sprintf("or see `%s storage move --help`", CommandName(n.program.Program))
 }
 
 // strandedEdges names, for each account of a hub, an edge whose exports cannot be read there. It also
