@@ -81,7 +81,7 @@ func (c rootCommand) backup(ctx context.Context, to string, o storagetool.Backup
 // environment returns root's variables that the edge uses, or that its configuration file names. The
 // others may hold root's secrets, such as the password of a backup job.
 func (c rootCommand) environment() []string {
-	used := regexp.MustCompile(`^(PETIOLE_.*|HOME|XDG_STATE_HOME|TZ|LANG|LC_.*|TERM|COLUMNS|NO_COLOR|SSL_CERT_.*|(?i:(https?|all|no)_proxy))$`)
+	used := regexp.MustCompile(`^(PETIOLE_(JOIN|RESTARTS)|HOME|XDG_STATE_HOME|TZ|LANG|LC_.*|TERM|COLUMNS|NO_COLOR|SSL_CERT_.*|(?i:(https?|all|no)_proxy))$`)
 	var named []string
 	if info, err := os.Stat(c.call.Config); err == nil && info.Mode().IsRegular() {
 		text, _ := os.ReadFile(c.call.Config) // the command reports the error
