@@ -28,8 +28,8 @@ type planKeeper struct {
 	once    sync.Once
 	offer   atomic.Pointer[planOffer] // nil until the hub sends a plan
 	queued  atomic.Bool               // true while a goroutine is waiting to run settlePlan
-	// narrowed is true once a plan has withdrawn something during a trial.
-	narrowed atomic.Bool
+	// changedOnTrial is true once a new plan has applied during a trial.
+	changedOnTrial atomic.Bool
 
 	retry *time.Timer // guarded by [app.Node.Reconfigure]
 }
@@ -43,11 +43,10 @@ type planOffer struct {
 const (
 	// planRetry is the delay before the edge tries again to save and apply a plan. planRetryFull is
 	// that delay on a full disk.
-	planRetry       = time.Minute
-	planRetryFull   = 5 * time.Second
-	planAwaitsTrial = "what it adds or changes waits until the edge's upgrade is confirmed"
-	planWarning     = "the hub's plan may not work as intended"
-	planUnsaved     = "the edge's disk is too full to save it, so it only withdraws rights and removes or changes imports until there is room: free some space, or delete a stream"
+	planRetry     = time.Minute
+	planRetryFull = 5 * time.Second
+	planWarning   = "the hub's plan may not work as intended"
+	planUnsaved   = "the edge's disk is too full to save it, so it only withdraws rights and removes or changes imports until there is room: free some space, or delete a stream"
 )
 
 // planService returns the function that receives the hub's plans on a link session. An edge takes
@@ -127,7 +126,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 		var p *plan.Plan
 		p, st = judgePlan(c, data, accepted)
 		if p != nil && u.upgrades.onTrial() {
-			p = k.limitToTrial(c.Plan, p, &st)
+			k.changedOnTrial.Store(true) // the plan cannot wait, because the hub has changed the edge's rights
 		}
 		if p != nil {
 			if err := u.applyPlan(p); err != nil {
@@ -156,23 +155,6 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 		u.logPlan(st)
 	}
 	return st
-}
-
-// limitToTrial returns what a trial applies of the plan next, or nil. That is only its withdrawals, because
-// the fallback might not understand the rest. If anything is left to wait, st says so.
-func (k *planKeeper) limitToTrial(accepted, next *plan.Plan, st *plan.Status) *plan.Plan {
-	var less *plan.Plan
-	if accepted != nil {
-		if p := accepted.Within(next); !p.Same(accepted) {
-			less = p
-			k.narrowed.Store(true)
-		}
-		if cmp.Or(less, accepted).Same(next) {
-			return next
-		}
-	}
-	st.State, st.Reason = plan.Pending, planAwaitsTrial
-	return less
 }
 
 // judgePlan decides whether the edge accepts an encoded plan. It returns the status to report to
@@ -268,9 +250,7 @@ func (u *Uplink) logPlan(st plan.Status) {
 	case plan.Applied:
 		u.node.Log.Info("the hub's plan is applied", "plan", st.ID)
 	case plan.Pending:
-		if st.Reason == planAwaitsTrial {
-			u.node.Log.Info("the hub's plan waits until the upgrade is confirmed", "plan", st.ID)
-		} else if st.Reason != "" {
+		if st.Reason != "" {
 			u.node.Log.Warn("the hub has a new plan: `edge plan` shows it, and `edge plan accept` applies it", "plan", st.ID)
 		}
 	default:
@@ -351,7 +331,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 		return nil, err
 	}
 	r.Latest, r.Created = st, created
-	if data := u.currentOffer(c); st.State == plan.Pending && st.Reason != planAwaitsTrial && plan.HashOf(data) == st.ID {
+	if data := u.currentOffer(c); st.State == plan.Pending && plan.HashOf(data) == st.ID {
 		if r.Waiting, err = plan.Decode(data); err == nil {
 			r.WouldRefuse = plan.Merge(&c.Link, r.Waiting).Refused
 		}

@@ -136,10 +136,10 @@ func (e upgradedEdge) Consent() (keys []string, ask bool) {
 func (e upgradedEdge) Unapplied() error {
 	next, err := e.node.NextConfig()
 	if _, mistaken := errors.AsType[*config.Error](err); mistaken { // its text may quote a new password
-		return errors.New("`edge check` finds a mistake")
+		return upgrader.ErrInvalid
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", upgrader.ErrInvalid, err)
 	}
 	cur := e.node.Config()
 	if keys := config.ChangedKeys(cur, next); len(keys) > 0 {
@@ -166,6 +166,5 @@ func (e upgradedEdge) Confirmed() {
 	if err := e.node.Engine.LiftLimit(); err != nil {
 		e.node.Log.Warn("cannot switch to this version's store formats; the next start does", "error", err)
 	}
-	e.plans.narrowed.Store(false)
-	e.reviewPlan()
+	e.plans.changedOnTrial.Store(false)
 }

@@ -17,8 +17,11 @@ import (
 // backlogAge is the age from which waiting messages are a backlog. A busy stream always has younger ones.
 const backlogAge = 5 * time.Second
 
+// noRoom begins the error of an import that the hub's stream has outgrown.
+const noRoom = "the import has no room"
+
 // Health names the parts as earlier versions did, because a trial compares them with its fallback's.
-// It omits those that the hub, the budget or a schedule holds back, because the fallback would wait too.
+// It omits those that the hub, the budget, a schedule or an import's room holds back, because the fallback would wait too.
 func (e upgradedEdge) Health() (h upgrader.Health) {
 	add := func(part string, failing, held bool) {
 		switch {
@@ -30,17 +33,17 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 	}
 	st, l := e.node.Status(), e.link.Load()
 	hubRefuses := func(text string) bool { return text != "" && l != nil && l.imports.HubRefuses(text) }
-	cutOff := l != nil && l.meter.Fleet().StopsBulk() || e.plans.narrowed.Load() // a copy of the hub's stream then names no cause
+	cutOff := l != nil && l.meter.Fleet().StopsBulk() || e.plans.changedOnTrial.Load() // a copy of the hub's stream then names no cause
 	add("storing messages", st.JetStream.Space.Full || st.JetStream.Limit != "", false)
 	for _, s := range st.JetStream.Streams {
 		add("stream "+s.Label(), s.State != "", false)
 		for _, c := range s.Copies {
 			external := strings.Contains(c.Origin, " at ") // a stream's name has no blank
-			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), c.Error != "", hubRefuses(c.Error) || external && cutOff)
+			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), c.Error != "", hubRefuses(c.Error) || strings.Contains(c.Error, noRoom) || external && cutOff)
 		}
 	}
 	for _, im := range st.Imports {
-		add("import "+im.Stream, im.Error != "", hubRefuses(im.Error) || im.Paused != "")
+		add("import "+im.Stream, im.Error != "", hubRefuses(im.Error) || im.Paused != "" || strings.Contains(im.Error, noRoom))
 	}
 	if st.LeafNodes != nil {
 		for i, r := range st.LeafNodes.Remotes {
@@ -66,24 +69,44 @@ func (e upgradedEdge) inMemory(x transfer.ExportStatus) bool {
 	return found && s.SharedConfig().Storage == api.MemoryStorage
 }
 
-// drainPoll is the interval at which Drain looks at the exports.
-const drainPoll = 100 * time.Millisecond
+// waiting returns a memory stream that has a message for the hub which is older than age, or "".
+func (e upgradedEdge) waiting(age time.Duration) string {
+	if l := e.link.Load(); l != nil {
+		for _, x := range l.Status().Exports {
+			if x.LagMsgs > 0 && (age == 0 || x.LagAge >= age) && e.inMemory(x) {
+				return x.Label()
+			}
+		}
+	}
+	return ""
+}
 
-func (e upgradedEdge) Drain(ctx context.Context) {
+// pollUntil returns when done reports true, or ctx ends.
+func pollUntil(ctx context.Context, done func() bool) {
+	for ctx.Err() == nil && !done() {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (e upgradedEdge) Flush(ctx context.Context) (backlog string) {
+	begun := time.Now()
+	pollUntil(ctx, func() bool { return e.waiting(time.Since(begun)) == "" })
+	return e.waiting(time.Since(begun))
+}
+
+// settleTime lets the last messages of disconnected clients reach their streams.
+const settleTime = 100 * time.Millisecond
+
+func (e upgradedEdge) Drain(ctx context.Context) (backlog string) {
 	l := e.link.Load()
 	if l == nil || !slices.ContainsFunc(l.Status().Exports, e.inMemory) {
-		return
+		return ""
 	}
 	e.node.DisconnectClients(ctx)
-	waits := func(x transfer.ExportStatus) bool { return x.LagMsgs > 0 && e.inMemory(x) }
-	for {
-		select {
-		case <-time.After(drainPoll):
-		case <-ctx.Done():
-			return
-		}
-		if e.node.Broker.Sockets() == 0 && !slices.ContainsFunc(l.Status().Exports, waits) {
-			return
-		}
-	}
+	time.Sleep(settleTime)
+	pollUntil(ctx, func() bool { return e.node.Broker.Sockets() == 0 && e.waiting(0) == "" })
+	return e.waiting(0)
 }

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
+	"time"
 )
 
 // maxCrashes is how often in a row a confirmed release may die at its start. Then the installed
@@ -50,6 +52,42 @@ func (s Store) CountStart(r Release, boot string) error {
 func (p *Process) ForgetStarts() {
 	if p.Obstacle(p.store.Root) == "" {
 		_ = p.store.FS.Remove(p.store.Path(startsFile)) // there may be none
+	}
+}
+
+// crashes lists when a confirmed release was found to have crashed.
+type crashes struct {
+	Version string      `json:"version"`
+	Times   []time.Time `json:"times"`
+}
+
+// maxCrashTimes bounds [crashes.Times].
+const maxCrashTimes = 100
+
+// BeginRun records that a confirmed release serves, until [Process.EndRun]. It returns how many of its
+// runs within a day had no such end. A power cut is no crash. The caller holds the store's lock.
+func (p *Process) BeginRun(now time.Time) int {
+	var past crashes
+	if p.store.readRecord(p.store.Path(crashesFile), &past) != nil || past.Version != p.version {
+		past = crashes{Version: p.version}
+	}
+	past.Times = slices.DeleteFunc(past.Times, func(t time.Time) bool { return now.Sub(t).Abs() >= 24*time.Hour })
+	var last string
+	run := p.version + " " + p.Boot()
+	if p.store.readRecord(p.store.Path(runningFile), &last) == nil && last == run {
+		past.Times = append(past.Times[max(len(past.Times)+1-maxCrashTimes, 0):], now)
+		_ = p.store.writeRecord(p.store.Path(crashesFile), past) // a full disk loses only the count
+	} else {
+		_ = p.store.writeRecord(p.store.Path(runningFile), run)
+	}
+	p.running.Store(true)
+	return len(past.Times)
+}
+
+// EndRun records an orderly end. It leaves the record of another process alone.
+func (p *Process) EndRun() {
+	if p.running.Swap(false) {
+		_ = p.store.FS.Remove(p.store.Path(runningFile)) // a full disk may have kept it from being written
 	}
 }
 

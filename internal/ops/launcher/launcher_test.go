@@ -105,3 +105,37 @@ func TestCrashingReleaseIsGivenUp(t *testing.T) {
 		}
 	}
 }
+
+func TestCrashesOfADay(t *testing.T) {
+	store := Store{FS: simfs.New(1), Root: "/store"}
+	if err := store.FS.MkdirAll(store.Path("")); err != nil {
+		t.Fatal(err)
+	}
+	for i, run := range []struct {
+		version      string
+		hour, counts int
+		orderly      bool
+	}{{"2.0.0", 0, 0, true}, {"2.0.0", 1, 0, false}, {"2.0.0", 2, 1, false}, {"2.0.0", 9, 2, true}, {"2.0.0", 27, 1, false}, {"3.0.0", 28, 0, false}} {
+		p := &Process{store: store, version: run.version}
+		if got := p.BeginRun(time.Unix(1e9, 0).Add(time.Duration(run.hour) * time.Hour)); got != run.counts {
+			t.Errorf("run %d counts %d crashes, want %d", i, got, run.counts)
+		}
+		(&Process{store: store}).EndRun() // a second start, which did not get the lock
+		if run.orderly {
+			p.EndRun()
+		}
+	}
+}
+
+func TestConfigHashSkipsComments(t *testing.T) {
+	p := &Process{config: []string{t.TempDir() + "/edge.conf"}}
+	hash := func(text string) string {
+		if err := os.WriteFile(p.config[0], []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return p.ConfigHash()
+	}
+	if first := hash("# 10:00\nport: 1\n"); first != hash(" // 10:01\nport: 1\n") || first == hash("# 10:00\n# port: 1\n") {
+		t.Error("only the settings must count")
+	}
+}

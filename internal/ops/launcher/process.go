@@ -1,6 +1,7 @@
 package launcher
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/fleet/release"
@@ -34,6 +36,7 @@ type Process struct {
 	installed string // the launcher's path
 	launched  bool
 	embedded  bool
+	running   atomic.Bool // between BeginRun and EndRun
 
 	trial *Trial // nil unless the process began as a trial
 	beats *os.File
@@ -99,13 +102,18 @@ func (p *Process) Boot() string {
 }
 
 // ConfigHash returns a text that changes with the files that configure the edge. So a launcher notices
-// a withdrawn consent, although it may be too old to understand them.
+// a withdrawn consent, although it may be too old to understand them. Lines of comments do not
+// count, because a generated file may have the time in one.
 func (p *Process) ConfigHash() string {
 	hash := sha256.New()
 	for _, path := range p.config {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
 			text, _ := os.ReadFile(path) // an unreadable file counts as empty
-			hash.Write(text)
+			for line := range bytes.Lines(text) {
+				if start := bytes.TrimSpace(line); !bytes.HasPrefix(start, []byte("#")) && !bytes.HasPrefix(start, []byte("//")) {
+					hash.Write(line)
+				}
+			}
 		}
 	}
 	return fmt.Sprintf("%x", hash.Sum(nil))

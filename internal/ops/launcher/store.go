@@ -24,6 +24,8 @@ const (
 	reasonFile  = "reason"          // why the last trial has ended, if the trial or its guard could say so
 	stderrFile  = "stderr"          // what the last trial wrote before its main function ran
 	startsFile  = "starts"          // see [starts]
+	runningFile = "running"         // see [Process.BeginRun]
+	crashesFile = "crashes"         // see [crashes]
 	versionFile = "release.version" // the highest confirmed version; it lies beside Dir, so backups have it
 
 	maxRecord = 4 << 20
@@ -105,7 +107,7 @@ func (s Store) prune(st State, unwanted func(name string) bool) error {
 		return nil
 	}
 	for _, name := range names {
-		needed := name == stateFile || st.Confirmed != nil && (name == st.Confirmed.Name() || name == startsFile)
+		needed := name == stateFile || st.Confirmed != nil && slices.Contains([]string{st.Confirmed.Name(), startsFile, runningFile, crashesFile}, name)
 		if !needed && unwanted(name) {
 			err = errors.Join(err, s.FS.Remove(s.Path(name)))
 		}

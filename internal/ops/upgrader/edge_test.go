@@ -18,7 +18,7 @@ import (
 	"petiole/test/site"
 )
 
-// Until a real edge is confirmed, it takes no stream, plan or file that its fallback might refuse.
+// Until a real edge is confirmed, it takes no stream or file that its fallback might refuse.
 func TestLimitsOfATrial(t *testing.T) {
 	site.Run(t, 1, func(at *site.Site) {
 		hub, edge := at.Hubs("", "hub")[0], at.Edge(fmt.Sprintf("link { upgrades: [%s] }", ownerKey), "shop")
@@ -44,7 +44,7 @@ func TestLimitsOfATrial(t *testing.T) {
 			limited := want == fleet.UpgradeTrying
 			st, err := edge.Status()
 			at.Must("status", err)
-			if st.Upgrade.State != want || (st.Plan.State == plan.Pending) != limited {
+			if st.Upgrade.State != want || st.Plan.State != plan.Applied {
 				at.T.Errorf("%s: %+v with plan %+v", want, st.Upgrade, st.Plan)
 			}
 			if err := edge.Reload(); (err != nil) != limited {

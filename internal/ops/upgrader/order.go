@@ -24,8 +24,12 @@ const (
 	diskRetry = time.Minute
 )
 
-// errEdited gives a turn back.
-var errEdited = errors.New("the configuration has changed")
+// errNotNow gives a turn back. The steps before the next turn report the cause.
+var errNotNow = errors.New("the edge must not restart now")
+
+// editedAtRestart is a refusal, because a script may edit the file at each start.
+const editedAtRestart = "its configuration changed during the restart, so no trial began; " +
+	"let no script change it at a start, and then reload the edge or repeat the command"
 
 // A refusal ends the work on an order. After any other error the edge waits, and tries again.
 type refusal launcher.Reason
@@ -47,6 +51,9 @@ func (u *Upgrader) follow(ctx context.Context, order upgrade.Order) bool {
 	if up.Release.Version == u.Process.Version() {
 		u.report(fleet.UpgradeDone, up, phrase(""))
 		return false
+	}
+	if err == nil && u.edited == order.ID {
+		u.edited, err = "", refusal{Phrase: editedAtRestart}
 	}
 	if err == nil {
 		err = u.persist(ctx, up, hours)
@@ -101,7 +108,7 @@ func (u *Upgrader) persist(ctx context.Context, up launcher.Upgrade, hours plan.
 		if _, refused := errors.AsType[refusal](err); refused || err == nil || ctx.Err() != nil {
 			return err
 		}
-		if errors.Is(err, errEdited) {
+		if errors.Is(err, errNotNow) {
 			continue
 		}
 		why := launcher.Because("it cannot write the release; check its disk", err)
@@ -135,6 +142,18 @@ func (u *Upgrader) check(ctx context.Context, up launcher.Upgrade) error {
 	}
 }
 
+// flush gives the turn back unless memory streams empty quickly. A young backlog may still be large.
+func (u *Upgrader) flush(ctx context.Context, up launcher.Upgrade) error {
+	limited, cancel := context.WithTimeout(ctx, flushTime)
+	defer cancel()
+	if stream := u.Edge.Flush(limited); stream != "" {
+		u.report(fleet.UpgradeWaiting, up, launcher.Reason{Phrase: losesBacklog, Detail: stream})
+		sleep(ctx, flushTime)
+		return errNotNow
+	}
+	return ctx.Err()
+}
+
 // recordGo lets the next start begin the trial. Both programs check the configuration first, because
 // its file may have changed since they read it.
 func (u *Upgrader) recordGo(ctx context.Context) error {
@@ -142,7 +161,7 @@ func (u *Upgrader) recordGo(ctx context.Context) error {
 	up := &st.Upgrade
 	up.Config = u.Process.ConfigHash() // first, so that the launcher notices any later edit
 	if u.Edge.Unapplied() != nil {
-		return errEdited
+		return errNotNow
 	}
 	if !u.Process.Launched() {
 		st.Confirmed = nil // it is damaged, and cannot be the fallback
@@ -151,6 +170,9 @@ func (u *Upgrader) recordGo(ctx context.Context) error {
 		return refusal(launcher.Because("the running program's `check` fails, so it could not start again", err))
 	}
 	if err := u.check(ctx, *up); err != nil {
+		return err
+	}
+	if err := u.flush(ctx, *up); err != nil {
 		return err
 	}
 	up.Step, up.Boot, up.Time = launcher.Go, u.Process.Boot(), u.Now()

@@ -39,6 +39,7 @@ type shop struct {
 	trial              *launcher.Trial
 	boots              int
 	crashing           bool // the launcher counts the starts of a confirmed release
+	crashes            int  // of the confirmed release, within a day
 	upgrader           *upgrader.Upgrader
 	stop               func()
 
@@ -53,6 +54,7 @@ type shop struct {
 	noGo      bool
 	unapplied error
 	drained   bool
+	burst     string // a memory stream whose backlog is young, but large
 	status    fleet.Upgrade
 	executed  []string // the releases that have run, also for a check
 	fetched   int
@@ -271,6 +273,8 @@ func (s *shop) Trial() *launcher.Trial { return s.trial }
 func (s *shop) Beat()                  {}
 func (s *shop) DismissGuard()          {}
 
+func (s *shop) BeginRun(time.Time) int { return s.crashes }
+
 func (s *shop) ConfigHash() string { return fmt.Sprint(s.Consent()) }
 
 func (s *shop) Verify(r launcher.Release) error {
@@ -297,8 +301,17 @@ func (s *shop) Check(_ context.Context, r *launcher.Release) error {
 func (s *shop) Disclose(r launcher.Reason) string    { return r.Phrase }
 func (s *shop) Alive()                               {}
 func (s *shop) WithReserve(write func() error) error { return write() }
-func (s *shop) Drain(context.Context)                { s.set(func() { s.drained = true }) }
 func (s *shop) Confirmed()                           { s.set(func() { s.confirmed = s.running }) }
+
+func (s *shop) Flush(context.Context) (backlog string) {
+	s.set(func() { backlog = s.burst })
+	return backlog
+}
+
+func (s *shop) Drain(context.Context) string {
+	s.set(func() { s.drained = true })
+	return s.Health().MemoryBacklog
+}
 
 func (s *shop) Consent() (keys []string, ask bool) {
 	s.set(func() { keys, ask = s.keys, s.ask })

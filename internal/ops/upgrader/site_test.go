@@ -205,26 +205,71 @@ func (p *pair) set(edit devices.Edit) {
 	time.Sleep(3 * time.Second)
 }
 
-func TestWithdrawalsHoldDuringATrial(t *testing.T) {
+// The hub changes an edge's rights at once, so the edge must not wait with its half of an edit.
+func TestPlansApplyDuringATrial(t *testing.T) {
 	inPair(t, func(p *pair) {
-		want := func(when string, state plan.State, manage, hubAPI bool) {
-			p.T.Helper()
-			n := p.edge.Node()
-			if s, st := n.Config().LinkSettings(), n.Status().Plan; s.Manage != manage || s.HubAPI != hubAPI || st.State != state {
-				p.T.Errorf("%s: %+v, %+v", when, s, st)
-			}
-		}
-		p.set(devices.Edit{Manage: new(true)})
+		up := devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm"}}}}
+		alarms, err := p.Connect(p.hub).SubscribeSync("*.alarm")
+		p.Must("subscribe", err)
+		p.set(devices.Edit{Manage: new(true), Entries: up, Prefix: new("north")})
 		p.order()
 		p.serveRestart()
-		p.set(devices.Edit{Manage: new(false), HubAPI: new(true)})
-		want("a withdrawal and a grant", plan.Pending, false, false)
-		p.set(devices.Edit{HubAPI: new(false)})
-		want("only a withdrawal", plan.Applied, false, false)
-		p.set(devices.Edit{HubAPI: new(true)})
+		p.set(devices.Edit{Manage: new(false), Entries: up, Prefix: new("south")})
+		p.Must("publish", p.Connect(p.edge, nats.NoReconnect()).Publish("alarm", nil))
+		if m, err := alarms.NextMsg(time.Second); err != nil || m.Subject != "south.alarm" {
+			p.T.Errorf("the hub gets %v, %v", m, err)
+		}
+		n := p.edge.Node()
+		if st := n.Status(); n.Config().LinkSettings().Manage || st.Plan.State != plan.Applied || st.Upgrade.State != fleet.UpgradeTrying {
+			p.T.Errorf("%+v, %+v", st.Plan, st.Upgrade)
+		}
 		p.want(fleet.UpgradeDone, "")
-		time.Sleep(time.Second)
-		want("after the trial", plan.Applied, false, true)
+	})
+}
+
+// publishNoise publishes n messages of 1 kB that do not compress.
+func (p *pair) publishNoise(js nats.JetStreamContext, subject string, n int) {
+	for range n {
+		data := make([]byte, 1000)
+		for i := range data {
+			data[i] = byte(p.Rand.Uint32())
+		}
+		_, err := js.Publish(subject, data)
+		p.Must("publish", err)
+	}
+}
+
+func TestFullImportFailsNoTrial(t *testing.T) {
+	inPair(t, func(p *pair) {
+		p.edge.Configure(consent+strings.Replace(streams, "JOBS", "JOBS, max_bytes: 100KB", 1), "")
+		p.Must("limit the import", p.edge.Reload())
+		p.order()
+		p.serveRestart()
+		p.publishNoise(p.office, "JOBS", 200)
+		p.want(fleet.UpgradeDone, "")
+		if st := p.edge.Node().Status(); st.Imports[0].Error == "" {
+			p.T.Errorf("the import is not full: %+v", st.Imports)
+		}
+	})
+}
+
+func TestYoungBacklogDelaysTheRestart(t *testing.T) {
+	inPair(t, func(p *pair) {
+		p.edge.Configure(strings.Replace(consent, "}", `, rate: "64kbit/s", plan: ask }`, 1)+streams, "")
+		p.Must("set the rate", p.edge.Reload())
+		till := p.till()
+		p.order()
+		p.want(fleet.UpgradeWaiting, "accept")
+		p.publishNoise(till, "M", 300)
+		p.Must("accept", p.edge.Do(uplink.AcceptUpgradeCommand, "", new(string)))
+		p.want(fleet.UpgradeWaiting, "memory stream")
+		p.publishNoise(till, "M", 1) // clients are still served
+		p.serveRestart()
+		info, err := p.office.StreamInfo("SALES")
+		p.Must("count", err)
+		if info.State.Msgs != 301 {
+			p.T.Errorf("the hub has %d of 301 messages", info.State.Msgs)
+		}
 	})
 }
 

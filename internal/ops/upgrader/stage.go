@@ -47,7 +47,11 @@ func (u *Upgrader) awaitReload(ctx context.Context, up launcher.Upgrade) error {
 		if err == nil {
 			break
 		}
-		u.report(fleet.UpgradeWaiting, up, launcher.Because("its configuration has changes that are not applied; reload or restart the edge, or undo them", err))
+		why := "its configuration has changes that are not applied; reload or restart the edge, or undo them"
+		if errors.Is(err, ErrInvalid) {
+			why = "it could not start again with its configuration; do not restart it, but mend what `edge check` finds"
+		}
+		u.report(fleet.UpgradeWaiting, up, launcher.Because(why, err))
 		sleep(ctx, 5*poll)
 	}
 	return ctx.Err()

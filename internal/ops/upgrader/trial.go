@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet"
@@ -108,6 +109,7 @@ func (u *Upgrader) confirm() error {
 		return err
 	}
 	u.Process.DismissGuard()
+	u.Process.BeginRun(u.Now())
 	u.noteVersion()
 	u.onTrial.Store(false)
 	u.Edge.Confirmed()
@@ -118,12 +120,12 @@ func (u *Upgrader) confirm() error {
 }
 
 func (u *Upgrader) giveUp(ctx context.Context, why launcher.Reason) {
-	if h := u.Edge.Health(); !h.Linked && h.MemoryBacklog != "" { // the program may be why the backlog cannot leave
+	u.Log.Warn("the trial has failed; restarting with the previous version", "reason", why.String())
+	if !u.drain(ctx, rollbackDrain) {
 		why.Phrase += ", and the rollback has dropped the backlog of a memory stream"
 	}
-	u.Log.Warn("the trial has failed; restarting with the previous version", "reason", why.String())
 	u.Store.NoteReason(why)
-	u.restart(ctx)
+	u.Edge.Restart()
 }
 
 // endTrial runs in a program that is not on trial. It has the store's lock, so a recorded trial is over.
@@ -132,12 +134,16 @@ func (u *Upgrader) endTrial() {
 	switch {
 	case up.Step == launcher.Go: // the trial has not begun, so the edge asks the hub again
 		up.Step = launcher.Staged
-	case up.Step == launcher.Tried && u.Store.Reason().Phrase == noConsent && !u.trusts(up.Key): // the release is not to blame
+		if up.Config != u.Process.ConfigHash() {
+			u.edited = up.Order
+		}
+		u.Log.Warn("the restart has begun no trial", "version", up.Release.Version, "reason", u.causeOfSkip())
+	case up.Step == launcher.Tried && strings.HasPrefix(u.Store.Reason().Phrase, noConsent) && !u.trusts(up.Key): // the release is not to blame
 		up.Step, up.Accepted = launcher.Staged, false
 	case up.Step == launcher.Tried:
 		up.Step, up.Time, up.Reason = launcher.Failed, u.Now(), u.causeOfFailure()
 		up.Reason.Detail = cmp.Or(up.Reason.Detail, u.Store.EarlyCrash())
-		u.Log.Warn("the upgrade has failed, and the previous version runs", "version", up.Release.Version, "reason", up.Reason.String())
+		u.Log.Warn("the upgrade has failed, and its release no longer runs", "version", up.Release.Version, "reason", up.Reason.String())
 	default:
 		return
 	}
@@ -156,6 +162,36 @@ func (u *Upgrader) failGivenUp() {
 		up.Step, up.Time, up.Reason = launcher.Failed, u.Now(), why
 		u.Log.Warn("the confirmed release keeps crashing, so the installed version runs", "version", up.Release.Version)
 	}
+}
+
+// maxDailyCrashes is the number of crashes within a day at which a confirmed release counts as failed.
+// Fewer may be an operator's kills.
+const maxDailyCrashes = 3
+
+// failCrashing fails the latest upgrade if its release runs, but keeps crashing. That can stop the rollout.
+func (u *Upgrader) failCrashing() {
+	if !u.Process.Launched() {
+		return
+	}
+	crashes, up := u.Process.BeginRun(u.Now()), &u.state.Upgrade
+	if crashes >= maxDailyCrashes && up.Step == launcher.Confirmed {
+		up.Step, up.Time = launcher.Failed, u.Now()
+		up.Reason = phrase(fmt.Sprintf("it was confirmed, but has crashed or was killed %d times within a day", crashes))
+		u.Log.Warn("the confirmed release keeps crashing; upgrade the edge again", "version", up.Release.Version, "crashes", crashes)
+	}
+}
+
+// causeOfSkip says why the launcher has not begun the trial after a "go".
+func (u *Upgrader) causeOfSkip() string {
+	switch up := u.state.Upgrade; {
+	case up.Config != u.Process.ConfigHash():
+		return editedAtRestart
+	case up.Boot != u.Process.Boot():
+		return "the machine has restarted"
+	case up.Fallback.Version != u.Process.Version():
+		return "another version is installed"
+	}
+	return "the start came too late, the clock has jumped, or the launcher has failed and said why on standard error"
 }
 
 func (u *Upgrader) trusts(key string) bool {

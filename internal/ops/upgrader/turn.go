@@ -12,7 +12,10 @@ import (
 	"petiole/internal/ops/launcher"
 )
 
-const awaitsOwner = "it waits for `edge upgrade accept` at the edge"
+const (
+	awaitsOwner  = "it waits for `edge upgrade accept` at the edge"
+	losesBacklog = "a restart would lose the backlog of a memory stream"
+)
 
 // awaitTurn returns when the staged release may be tried: nothing hinders it, and the hub says go.
 func (u *Upgrader) awaitTurn(ctx context.Context, hours plan.Schedule) error {
@@ -48,7 +51,7 @@ func (u *Upgrader) hindrance(hours plan.Schedule) launcher.Reason {
 		return phrase("its hours are " + string(hours))
 	}
 	if stream := u.Edge.Health().MemoryBacklog; stream != "" {
-		return launcher.Reason{Phrase: "a restart would lose the backlog of a memory stream", Detail: stream}
+		return launcher.Reason{Phrase: losesBacklog, Detail: stream}
 	}
 	return phrase("")
 }

@@ -38,6 +38,7 @@ type Process interface {
 	Trial() *launcher.Trial
 	Beat()
 	DismissGuard()
+	BeginRun(now time.Time) (crashes int)
 }
 
 // Edge is the node that is upgraded.
@@ -45,6 +46,7 @@ type Edge interface {
 	// Consent returns the owner's keys, and whether each release waits for [Upgrader.Accept].
 	Consent() (keys []string, ask bool)
 	// Unapplied returns an error if a restart would read another configuration than the one that runs.
+	// It wraps [ErrInvalid] if that cannot be loaded.
 	Unapplied() error
 	// Disclose returns what the hub may read of a reason.
 	Disclose(launcher.Reason) string
@@ -53,13 +55,19 @@ type Edge interface {
 	Alive()
 	// WithReserve makes room for a small write on a full disk.
 	WithReserve(write func() error) error
-	// Drain disconnects the clients, and waits until the hub has the messages of memory streams or ctx ends.
-	Drain(ctx context.Context)
+	// Flush waits until the hub has the present messages of memory streams. If ctx ends first, it returns
+	// the name of such a stream.
+	Flush(ctx context.Context) (backlog string)
+	// Drain is like Flush, but first disconnects the clients for good.
+	Drain(ctx context.Context) (backlog string)
 	// Restart begins a clean stop, after which the service manager starts the launcher.
 	Restart()
 	// Confirmed lifts the trial's limits.
 	Confirmed()
 }
+
+// ErrInvalid says that the edge could not start with the configuration on disk.
+var ErrInvalid = errors.New("it cannot be loaded")
 
 // Health is what an upgrade must know of the edge's status.
 type Health struct {
@@ -92,6 +100,7 @@ type Upgrader struct {
 	onTrial  atomic.Bool
 	accepts  chan acceptance
 	state    launcher.State // belongs to Run
+	edited   string         // the order whose trial an edit of the configuration has prevented; belongs to Run
 
 	mu        sync.Mutex
 	order     upgrade.Order
@@ -108,9 +117,15 @@ func New(o Options) *Upgrader {
 	u.state, _ = o.Store.Load() // the launcher has reported the error
 	u.fallback = u.state.Confirmed
 	if u.obstacle == "" && !u.OnTrial() {
-		u.dropSuperseded()
+		tried := u.state.Upgrade.Step == launcher.Tried
 		u.endTrial()
+		last := u.state.Upgrade
+		u.dropSuperseded()
+		if tried && last.Step == launcher.Failed {
+			u.state.Upgrade = last // the hub must learn of it, even if a package has replaced the release
+		}
 		u.failGivenUp()
+		u.failCrashing()
 	}
 	u.reportState()
 	return u
@@ -159,21 +174,30 @@ func (u *Upgrader) Run(ctx context.Context) {
 		u.mu.Unlock()
 		if u.follow(work, order) {
 			interrupt()
-			u.restart(ctx)
+			u.drain(ctx, upgradeDrain)
+			u.Edge.Restart()
 			return
 		}
 		<-work.Done()
 	}
 }
 
-// drainTime limits how long clients wait for the exports of memory streams. It is below stopTime.
-const drainTime = 10 * time.Second
+// Limits of the time that exports of memory streams get before a restart.
+const (
+	flushTime     = 10 * time.Second // while clients are served; after it the edge gives its turn back
+	upgradeDrain  = 2 * time.Minute  // for what has come since; the hub's "go" lasts longer
+	rollbackDrain = 10 * time.Second // below stopTime
+)
 
-func (u *Upgrader) restart(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, drainTime)
+// drain prepares a restart, and reports whether that loses no exported message.
+func (u *Upgrader) drain(ctx context.Context, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	u.Edge.Drain(ctx)
-	u.Edge.Restart()
+	backlog := u.Edge.Drain(ctx)
+	if backlog != "" {
+		u.Log.Error("the restart for an upgrade or a rollback drops the backlog of a memory stream; use a file stream to keep it", "stream", backlog)
+	}
+	return backlog == ""
 }
 
 // Order passes on the hub's order. It does not block.

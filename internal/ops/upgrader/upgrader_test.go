@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
+	"petiole/internal/ops/upgrader"
 	"petiole/storage/vfs/simfs"
 )
 
@@ -120,7 +121,6 @@ func TestStaleGo(t *testing.T) {
 	for name, event := range map[string]func(*shop){
 		"a power cut":    (*shop).powerCut,
 		"a long stop":    func(*shop) { time.Sleep(time.Hour) },
-		"other keys":     func(s *shop) { s.set(func() { s.keys = []string{ownerKey, "spare"} }) },
 		"a new package":  func(s *shop) { s.installed = "1.1.0" },
 		"a failed write": func(s *shop) { s.disk.Inject(simfs.Fault{Op: simfs.OpWrite, Err: syscall.EIO}) },
 	} {
@@ -309,4 +309,63 @@ func TestLeftovers(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestEditDuringTheRestart(t *testing.T) {
+	for name, remedy := range map[string]func(*shop){"a reload": func(s *shop) { s.upgrader.Review() }, "a new order": (*shop).send} {
+		inShop(t, name, func(s *shop) {
+			s.offer("2.0.0")
+			s.set(func() { s.keys = []string{ownerKey, "spare"} })
+			s.pass(time.Minute)
+			s.want("1.0.0", fleet.UpgradeRefused, "changed during the restart")
+			remedy(s)
+			s.pass(time.Minute)
+			s.want("2.0.0", fleet.UpgradeDone, "")
+		})
+	}
+}
+
+func TestRestartsThatMustWait(t *testing.T) {
+	for reason, cause := range map[string]func(*shop){
+		"memory stream: CLICKS": func(s *shop) { s.burst = "CLICKS" },
+		"do not restart it":     func(s *shop) { s.unapplied = upgrader.ErrInvalid },
+	} {
+		inShop(t, reason, func(s *shop) {
+			s.set(func() { cause(s) })
+			s.offer("2.0.0")
+			s.pass(time.Minute + time.Second)
+			s.want("1.0.0", fleet.UpgradeWaiting, reason)
+			s.set(func() { s.burst, s.unapplied = "", nil })
+			s.pass(time.Minute)
+			s.want("2.0.0", fleet.UpgradeDone, "")
+		})
+	}
+}
+
+func TestCrashesAreReported(t *testing.T) {
+	for _, version := range []string{"2.0.0", "2.0.1"} {
+		inShop(t, "a trial, and then package "+version, func(s *shop) {
+			s.offer("2.0.0")
+			s.start()
+			s.stop()
+			s.installed = version
+			s.start()
+			s.want(version, fleet.UpgradeFailed, "it crashed")
+			if len(s.files()) > 0 {
+				s.t.Errorf("%q stay", s.files())
+			}
+		})
+	}
+	inShop(t, "after the confirmation", func(s *shop) {
+		s.upgradeTo("2.0.0")
+		s.stop()
+		s.crashes = 2
+		s.start()
+		s.want("2.0.0", fleet.UpgradeDone, "")
+		s.stop()
+		s.crashes = 3
+		s.start()
+		s.want("2.0.0", fleet.UpgradeFailed, "3 times within a day")
+		s.upgradeTo("3.0.0")
+	})
 }
