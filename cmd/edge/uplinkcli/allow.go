@@ -15,6 +15,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/input"
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/launcher"
 	"petiole/leaf/uplink"
 	"petiole/storage/vfs"
 )
@@ -60,6 +61,7 @@ func (f *consentFlags) read(cmd *cobra.Command, c *config.Choices) error {
 // AllowCommand returns `edge allow`.
 func AllowCommand(f *cli.Flags) *cobra.Command {
 	var flags consentFlags
+	var rollback bool
 	c := &cobra.Command{
 		Use:   "allow",
 		Short: "Let the hub read this edge's log or upgrade it",
@@ -76,14 +78,15 @@ running edge reloads its configuration. A withdrawal holds even if that reload f
 			if err := flags.read(cmd, &given); err != nil {
 				return err
 			}
-			return allow(f, cmd, given)
+			return allow(f, cmd, given, rollback)
 		},
 	}
+	c.Flags().BoolVar(&rollback, "rollback", false, "withdraw a key even if its release is on trial; the edge then restarts")
 	flags.addTo(c)
 	return c
 }
 
-func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices) error {
+func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool) error {
 	cfg, err := locateJoined(f, cmd)
 	switch {
 	case err != nil:
@@ -97,6 +100,10 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices) error {
 		return err
 	case !cfg.Joined():
 		return app.Exit(app.ExitConfig, errors.New("the configuration names the hub, so set `link { logs }` there; only an invited edge takes upgrades"))
+	}
+	if !rollback && endsTrial(launcher.Store{FS: vfs.OS, Root: cfg.JetStream.StoreDir}, given) && checkStopped(cfg) != nil {
+		return app.Exit(app.ExitUsage, errors.New("nothing is saved: a release is on trial, and without its key the edge restarts with the previous version. "+
+			"That empties memory streams, also of what the hub lacks. Wait until `edge upgrade` shows the result, or add --rollback"))
 	}
 	if err := uplink.SaveConsent(app.Machine{}, cfg, given); err != nil {
 		return err
@@ -116,6 +123,12 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this is in force, but the rest of the configuration is not reloaded: %v\n", refusal)
 	}
 	return nil
+}
+
+// endsTrial reports whether the choice withdraws the key of a release that is on trial.
+func endsTrial(store launcher.Store, given config.Choices) bool {
+	st, _ := store.Load() // an unreadable state must not block a withdrawal
+	return st.Upgrade.Step == launcher.Tried && given.Upgrades != nil && !slices.Contains(given.Upgrades, st.Upgrade.Key)
 }
 
 // locateJoined loads the configuration as far as it is valid. A typo must not block a withdrawal.
