@@ -69,7 +69,7 @@ A new rollout replaces the last. Repeat the command to let failed edges try agai
 			return err
 		},
 	}
-	c.Flags().StringArrayVar(&hours, "at", nil, "restart edges only within these `hours` of their local time, such as 02:00-05:00")
+	c.Flags().StringArrayVar(&hours, "at", nil, "begin trials only within these `hours` of the edges' local time, such as 02:00-05:00")
 	c.Flags().BoolVar(&stop, "stop", false, "pause the downloads, and begin no further trial")
 	c.Flags().BoolVar(&resume, "resume", false, "continue after --stop or after failures")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON, with every edge")
@@ -113,7 +113,7 @@ func progressText(r *fleet.Rollout) string {
 	}
 	lines = append(lines, groupLines(r.Edges)...)
 	if r.Hours != "" {
-		lines = append(lines, fmt.Sprintf("Edges restart only at %s, by their local time.", r.Hours))
+		lines = append(lines, fmt.Sprintf("Trials begin only at %s, by the edges' local time. A rollback may restart an edge later.", r.Hours))
 	}
 	switch {
 	case r.State == fleet.RolloutStopped:

@@ -111,7 +111,7 @@ func (r *Rollout) Observe(e Edge, now time.Time) (c Change) {
 	case e.State == fleet.UpgradeTrying:
 	case e.State == fleet.UpgradeFailed && e.Order == t.Order:
 		t.end(fleet.UpgradeFailed, e.Reason)
-	case release.Compare(e.Running, t.To) >= 0:
+	case e.Running == t.To && (e.State == fleet.UpgradeDone || e.Program != ""): // a package says nothing about the release
 		t.end(fleet.UpgradeDone, "")
 	case t.Replaced || !r.MayGo(e):
 		t.State, t.Reason, t.Overdue, t.Deadline = fleet.UpgradeWaiting, "", false, time.Time{}

@@ -38,7 +38,7 @@ func (r *Rollout) Progress(edges []*fleet.Edge) *fleet.Rollout {
 		p.State = fleet.RolloutIncomplete
 	}
 	switch {
-	case p.State == fleet.RolloutIncomplete && p.Done == 0:
+	case p.State == fleet.RolloutIncomplete && p.Done == 0 && !r.hasSucceeded():
 		p.Trouble = fmt.Sprintf("The upgrade to %s has reached no edge, and none waits for it. "+
 			"`hub edges upgrade` shows why; remove the cause, or give it up with --stop.", p.Version)
 	case p.State == fleet.RolloutStopped:
@@ -46,6 +46,16 @@ func (r *Rollout) Progress(edges []*fleet.Edge) *fleet.Rollout {
 			"`hub edges upgrade` shows them; continue with --resume, or give it up with --stop.", p.Version)
 	}
 	return p
+}
+
+// hasSucceeded reports whether any edge has confirmed the release, even one that is gone.
+func (r *Rollout) hasSucceeded() bool {
+	for _, n := range r.tallies {
+		if n.done > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // formerFailures lists the failures that count, although their edges are not among the admitted ones.
@@ -88,7 +98,7 @@ func (r *Rollout) stateOf(e *fleet.Edge) (_ fleet.UpgradeState, reason string) {
 		return t.State, t.Reason
 	case t.State == fleet.UpgradeDone && (settled || !e.Online): // the status of an offline edge may be older than its result
 		return t.State, ""
-	case settled && release.Compare(running(e), r.Manifest.Version) > 0:
+	case settled && release.Compare(running(e), r.Manifest.Version) > 0 && !r.hasSucceeded(): // otherwise a package has overtaken the rollout
 		return fleet.UpgradeRefused, "it runs a higher version, and takes no lower one"
 	case settled && r.otherBuild(st):
 		return fleet.UpgradeRefused, "it runs another program of this version; sign a higher version"

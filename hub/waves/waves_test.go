@@ -219,3 +219,25 @@ func TestRolloutThatReachesNoEdge(t *testing.T) {
 		}
 	}
 }
+
+func TestPackageIsNoResult(t *testing.T) {
+	for _, version := range []string{"2.0.0", "2.0.1"} {
+		r := started()
+		r = r.Apply(r.Grant(edge("a1", fleet.UpgradeReady, "1"), start))
+		e := edge("a1", fleet.UpgradeIdle, "")
+		e.Running = version
+		if got := r.Observe(e, start).Trials["a1"]; got == nil || got.State != fleet.UpgradeWaiting {
+			t.Errorf("package %s: %+v", version, got)
+		}
+	}
+}
+
+func TestSuccessOutlastsItsEdge(t *testing.T) {
+	r := started()
+	r = r.Apply(r.Observe(edge("a1", fleet.UpgradeDone, "1"), start))
+	for version, want := range map[string]fleet.RolloutState{"3.0.0": fleet.RolloutDone, "1.0.0": fleet.RolloutIncomplete} {
+		if p := r.Progress([]*fleet.Edge{{Name: "a1", ID: "new", Version: version}}); p.State != want || p.Trouble != "" {
+			t.Errorf("new hardware with %s: %s, %q", version, p.Summary(), p.Trouble)
+		}
+	}
+}
