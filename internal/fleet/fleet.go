@@ -122,6 +122,8 @@ type Edge struct {
 	Plan *plan.Status `json:"plan,omitempty"`
 	// Upgrade is nil for an edge that has said nothing about upgrades from the hub.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
+	// Crashes is nil unless the edge shares its log, and that has a crash. Only a hub sets it.
+	Crashes *Crashes `json:"crashes,omitempty"`
 	// Confirmed is the highest release from the hub that the edge has confirmed. Only a hub sets it.
 	Confirmed string `json:"confirmed_version,omitempty"`
 	// KnowsRules says that the edge's version can apply the rule of an export. Only a hub sets it.

@@ -227,7 +227,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if p := e.Plan; p != nil && p.Warning != "" {
 		return connected(3, "Correct its configuration: %s.", p.Warning)
 	}
-	if advice := cmp.Or(e.Upgrade.advice(r.Time), r.quietAdvice(e)); advice != "" {
+	if advice := cmp.Or(e.Upgrade.advice(r.Time), e.crashAdvice(r.Time), r.quietAdvice(e)); advice != "" {
 		return connected(3, "%s", advice)
 	}
 	if (e.Clock - off).Abs() > maxClockSkew {

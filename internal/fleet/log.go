@@ -1,6 +1,9 @@
 package fleet
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // LogRequest asks a hub for an edge's log.
 type LogRequest struct {
@@ -27,4 +30,32 @@ type LogLine struct {
 	Text    string    `json:"text"`
 	Repeats int       `json:"repeats,omitempty"` // later lines with the same message that this one stands for
 	Missing uint64    `json:"missing,omitempty"` // lines before this one that the hub lacks
+}
+
+// Crashes sums up the crashes in the log that a hub keeps of an edge.
+type Crashes struct {
+	Version string    `json:"version"` // the one that has crashed last
+	Last    time.Time `json:"last"`    // when the hub learned of that crash
+	Count   int       `json:"count"`   // of that version, in the day before Last
+}
+
+// RecentCrashes returns the number of crashes that need attention. They do for a day, unless another
+// version runs.
+func (e *Edge) RecentCrashes(now time.Time) int {
+	if c := e.Crashes; c != nil && c.Version == e.Version && now.Sub(c.Last) < recentLoss {
+		return c.Count
+	}
+	return 0
+}
+
+func (e *Edge) crashAdvice(now time.Time) string {
+	n := e.RecentCrashes(now)
+	if n == 0 {
+		return ""
+	}
+	times := "once"
+	if n > 1 {
+		times = fmt.Sprintf("%d times", n)
+	}
+	return fmt.Sprintf("Read its log with `hub edges logs NAME --kept`: it has crashed %s within a day.", times)
 }

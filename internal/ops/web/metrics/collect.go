@@ -195,6 +195,9 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	if e.Version != "" && !e.Stranger {
 		s.put("edge_version", 1, name, e.Version)
 	}
+	if r.Here == "" && !e.Stranger {
+		s.put("edge_crashes", float64(e.RecentCrashes(r.Time)), name)
+	}
 	if e.Online && e.Carrier != "" {
 		s.put("edge_carrier", 1, name, e.Carrier)
 	}
