@@ -23,7 +23,7 @@ var harmless = []string{
 	// These choose among constants.
 	"app n.program.Program.String()", "export fleet.HubDamaged.Text()", "export fleet.Cause(c).Text()", "mqtt dropTexts[cause]",
 	"service sender", "service stopReason(reason)", "service why.remedy",
-	"app l.announcement", // nats-server's line with a listener's address, which launchers wait for
+	"app l.announcement", // nats-server's line with a listener's address, which launchers wait for; a deny list cuts the address
 	"broker dir",         // a trace, which never crosses
 }
 

@@ -73,6 +73,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	upgrades := newRollout(n, invited)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
 		upgrades.Describe(id, e)
+		logs.Describe(id, e)
 		liveHub.Describe(id, e)
 		e.Imports = feeds.Fleet(id)
 	}

@@ -38,15 +38,19 @@ func (e edgeServer) logsOf(ctx context.Context, q fleet.LogRequest) (*fleet.Log,
 	if q.Lines < 0 {
 		return nil, usage("the number of lines is negative")
 	}
-	key, began, err := e.findLog(q.Edge)
+	edges := e.scope.Report().Edges
+	found, err := e.findLog(q.Edge, edges)
 	if err != nil {
 		return nil, err
 	}
 	var log *fleet.Log
 	if q.Kept {
-		log = e.logs.Kept(ctx, key, began)
+		log = e.logs.Kept(ctx, found.key, found.began, found.earlier...)
+		for _, key := range found.namesakes {
+			log.Notes = append(log.Notes, fmt.Sprintf("another device has had this name: see `hub edges logs %s --kept`", key))
+		}
 	} else {
-		log, err = e.logs.Recent(ctx, key, cmp.Or(q.Lines, defaultRecentLines))
+		log, err = e.logs.Recent(ctx, found.key, cmp.Or(q.Lines, defaultRecentLines), monthlyOf(found.device, edges))
 		if err != nil {
 			return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("no recent lines of edge %q: %.300s; --kept shows what the hub has", q.Edge, escape.Line(err.Error())))
 		}
@@ -60,26 +64,58 @@ func (e edgeServer) logsOf(ctx context.Context, q fleet.LogRequest) (*fleet.Log,
 	return log, nil
 }
 
-// findLog finds an edge's log by its name or its device key. An invited edge has the first claim to a
-// name, and a forgotten one the last. began is zero if the log's age is unknown.
-func (e edgeServer) findLog(edge string) (_ edgelogs.Key, began time.Time, _ error) {
-	if d, ok := e.findInvited(edge); ok {
-		if len(d.Former) == 0 {
-			began = d.Joined
-		}
-		return edgelogs.Invited(d.Name), began, nil
+// foundLog locates an edge's log.
+type foundLog struct {
+	device    string // the edge's present key
+	key       edgelogs.Key
+	earlier   []edgelogs.Key // of its devices, from before they were invited
+	namesakes []string       // the keys of other devices with its name
+	began     time.Time      // zero if the log's age is unknown
+}
+
+// findLog finds an edge's log by its name or its device key. The claims to a name rank in this order:
+// an invited edge, another one among edges, a revoked one, a forgotten one.
+func (e edgeServer) findLog(edge string, edges []fleet.Edge) (f foundLog, _ error) {
+	d, invited := e.findInvited(edge)
+	own := append([]string{d.Key}, d.Former...)
+	others := func(among []fleet.Edge) []string {
+		return slices.DeleteFunc(keysOf(edge, among), func(key string) bool { return slices.Contains(own, key) })
 	}
-	keys := keysOf(edge, e.scope.Report().Edges)
+	keys := others(edges)
+	if invited && (d.Revoked.IsZero() || len(keys) == 0) {
+		f = foundLog{device: d.Key, key: edgelogs.Invited(d.Name), namesakes: others(slices.Concat(edges, e.forgotten()))}
+		for _, key := range own {
+			f.earlier = append(f.earlier, edgelogs.Device(key))
+		}
+		if len(d.Former) == 0 {
+			f.began = d.Joined
+		}
+		return f, nil
+	}
+	if invited {
+		f.namesakes = []string{d.Key}
+	}
 	if len(keys) == 0 {
-		keys = keysOf(edge, e.forgotten())
+		keys = others(e.forgotten())
 	}
 	switch len(keys) {
 	case 0:
-		return "", began, fmt.Errorf("no edge %q has linked: `hub edges` lists those that have", edge)
+		return f, fmt.Errorf("no edge %q has linked: `hub edges` lists those that have", edge)
 	case 1:
-		return edgelogs.Device(keys[0]), began, nil
+		f.device, f.key = keys[0], edgelogs.Device(keys[0])
+		return f, nil
 	}
-	return "", began, usage("%d edges have the name %q: give a device key from `hub edges show` or `hub edges history`", len(keys), edge)
+	return f, usage("%d edges have the name %q: give a device key from `hub edges show` or `hub edges history`", len(keys), edge)
+}
+
+// monthlyOf returns the monthly budget of a device, or 0.
+func monthlyOf(device string, edges []fleet.Edge) int64 {
+	for i := range edges {
+		if e := &edges[i]; e.ID == device && e.Budget != nil {
+			return int64(e.Budget.Monthly)
+		}
+	}
+	return 0
 }
 
 // findInvited finds an invited edge by its name, or by a key that it has or had.

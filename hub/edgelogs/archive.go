@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/sync/logs"
 )
@@ -72,6 +73,27 @@ func (a archive) prune(now time.Time) (kept archive) {
 	}
 	slices.Reverse(kept)
 	return kept
+}
+
+// crashes sums up the last day of the version that has crashed last. It returns nil without a crash.
+func (a archive) crashes() (c *fleet.Crashes) {
+	seen := map[int64]bool{} // the edge may have sent a line twice
+	for _, b := range slices.Backward(a) {
+		for _, l := range slices.Backward(b.Lines) {
+			if l.Level != fleet.LevelCrash || seen[l.Time.UnixMilli()] {
+				continue
+			}
+			seen[l.Time.UnixMilli()] = true
+			version := logs.CrashedVersion(l)
+			if c == nil {
+				c = &fleet.Crashes{Version: escape.Line(version), Last: fleet.Second(b.Received)}
+			}
+			if version == c.Version && c.Last.Sub(b.Received) < 24*time.Hour {
+				c.Count += 1 + max(l.Repeats, 0)
+			}
+		}
+	}
+	return c
 }
 
 // merge returns each line of the batches once, in the order of arrival, and marks the gaps. An edge's

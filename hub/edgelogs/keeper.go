@@ -32,9 +32,11 @@ func Device(id string) Key { return Key("device " + id) }
 
 // Call is a request to a node. Without Keep and Recent it asks for the kept batches.
 type Call struct {
-	Key    Key    `json:"key"`
-	Keep   *Batch `json:"keep,omitempty"`   // store this
-	Recent int    `json:"recent,omitempty"` // fetch that many lines, if the edge is linked to the node
+	Key     Key    `json:"key"`
+	Earlier []Key  `json:"earlier,omitempty"` // add the kept batches of these
+	Keep    *Batch `json:"keep,omitempty"`    // store this
+	Recent  int    `json:"recent,omitempty"`  // fetch that many lines, if the edge is linked to the node
+	Monthly int64  `json:"monthly,omitempty"` // with Recent: the edge's budget
 }
 
 // Answer is a node's response to a [Call].
@@ -115,6 +117,7 @@ func (k *Keeper) Serve(ctx context.Context, c Call) (a Answer) {
 	case c.Recent > 0:
 		if s := k.session(c.Key); s != nil {
 			a.Linked = true
+			s.noteBudget(c.Monthly)
 			a.Recent, err = fetch(ctx, s, c.Recent)
 		}
 	default:
@@ -124,6 +127,10 @@ func (k *Keeper) Serve(ctx context.Context, c Call) (a Answer) {
 		a.Since, _ = k.store.since()
 		if len(kept) > 0 && kept[0].Lost {
 			a.Since = kept[0].Received
+		}
+		for _, key := range c.Earlier {
+			more, failure := read(k.store.path(key))
+			a.Batches, err = append(a.Batches, more.prune(time.Now())...), cmp.Or(err, failure)
 		}
 		if s := k.session(c.Key); s != nil {
 			a.Linked, a.Notes = true, heldBack(ctx, s)
@@ -150,15 +157,16 @@ func (k *Keeper) keep(ctx context.Context, key Key, b Batch) error {
 }
 
 // Kept returns an edge's warnings and crashes, from the copies of all nodes. Its notes give each reason
-// why there may be more. began is when the edge's log began, or zero if that is unknown.
-func (k *Keeper) Kept(ctx context.Context, key Key, began time.Time) *fleet.Log {
+// why there may be more. began is when the edge's log began, or zero if that is unknown. earlier
+// are the keys under which its devices may have had logs before.
+func (k *Keeper) Kept(ctx context.Context, key Key, began time.Time, earlier ...Key) *fleet.Log {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	var batches []Batch
 	var notes []string
 	var since time.Time
 	linked := false
-	for a := range k.o.CallAll(ctx, Call{Key: key}) {
+	for a := range k.o.CallAll(ctx, Call{Key: key, Earlier: earlier}) {
 		batches, notes, linked = append(batches, a.Batches...), append(notes, a.Notes...), linked || a.Linked
 		if a.Error != "" {
 			notes = append(notes, fmt.Sprintf("lines may be missing, because the copy of %s cannot be read: %s", cmp.Or(a.Node, "this hub"), a.Error))
@@ -179,13 +187,13 @@ func (k *Keeper) Kept(ctx context.Context, key Key, began time.Time) *fleet.Log 
 // ErrNotLinked means that no node has a link to the edge.
 var ErrNotLinked = errors.New("it is not linked")
 
-// Recent fetches at most n of an edge's newest lines.
-func (k *Keeper) Recent(ctx context.Context, key Key, n int) (*fleet.Log, error) {
+// Recent fetches at most n of an edge's newest lines. monthly is its budget, or 0.
+func (k *Keeper) Recent(ctx context.Context, key Key, n int, monthly int64) (*fleet.Log, error) {
 	ctx, cancel := context.WithTimeout(ctx, FetchTimeout+storeTimeout)
 	defer cancel()
 	err := ErrNotLinked
 	var silent []string
-	for a := range k.o.CallAll(ctx, Call{Key: key, Recent: n}) {
+	for a := range k.o.CallAll(ctx, Call{Key: key, Recent: n, Monthly: monthly}) {
 		switch {
 		case a.Recent != nil:
 			return a.Recent, nil

@@ -94,7 +94,20 @@ func TestRecentNamesSilentNodes(t *testing.T) {
 	k := New(Options{CallAll: func(context.Context, Call) iter.Seq[Answer] {
 		return slices.Values([]Answer{{Node: "node a"}, {Node: "node b", Error: "no such service"}})
 	}})
-	if _, err := k.Recent(t.Context(), Invited("a"), 1); !strings.Contains(fmt.Sprint(err), "(node b)") {
+	if _, err := k.Recent(t.Context(), Invited("a"), 1, 0); !strings.Contains(fmt.Sprint(err), "(node b)") {
 		t.Error(err)
+	}
+}
+
+func TestCrashesOfTheLastDay(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	crash := func(age time.Duration, version string, repeats int) Batch {
+		b := fullBatch(now.Add(-age), 1, fleet.LevelCrash)
+		b.Lines[0].Text, b.Lines[0].Repeats = "the program has crashed version="+version+"\ngoroutine 1", repeats
+		return b
+	}
+	a := archive{crash(25*time.Hour, "2", 0), crash(2*time.Hour, "1", 0), crash(time.Hour, "2", 2), crash(0, "2", 0), crash(0, "2", 0), fullBatch(now, 2, "WARN")}
+	if c := a.crashes(); c.Version != "2" || c.Count != 4 || !c.Last.Equal(now) {
+		t.Errorf("%+v", c)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -43,13 +42,21 @@ const (
 var (
 	errMalformed = errors.New("the edge's lines are malformed or too long")
 	errNoBudget  = errors.New(logs.NoBudget)
-	errNoShare   = fmt.Errorf("%s; the hub asks again after %.0f minutes", logs.NoShare, quietTime.Minutes())
+	errNoShare   = fmt.Errorf("%s; the hub asks again after %.0f minutes, or with a new budget", logs.NoShare, quietTime.Minutes())
 )
 
 // edgeLink is the connection to one edge.
 type edgeLink struct {
 	*session.Session
 	refused atomic.Pointer[time.Time] // when the edge has last said [logs.NoShare]
+	monthly atomic.Int64              // its budget at the last fetch
+}
+
+// noteBudget ends the quiet time if the edge's monthly budget has changed.
+func (l *edgeLink) noteBudget(monthly int64) {
+	if l.monthly.Swap(monthly) != monthly {
+		l.refused.Store(nil)
+	}
 }
 
 // ask sends a request. Its errors are for the reader of the log.
@@ -75,12 +82,19 @@ func (l *edgeLink) ask(ctx context.Context, topic string, data []byte) ([]byte, 
 	return data, err
 }
 
+func keyOf(id *auth.Identity) Key {
+	if id.Invited() {
+		return Invited(id.Name)
+	}
+	return Device(id.EdgeID)
+}
+
+// Describe adds a linked edge's crashes to its entry in the fleet view. It does no I/O.
+func (k *Keeper) Describe(id *auth.Identity, e *fleet.Edge) { e.Crashes = k.store.crashesOf(keyOf(id)) }
+
 // Attach registers the hub's end with an edge's session. An edge can only add to its own log.
 func (k *Keeper) Attach(s *session.Session, id *auth.Identity) {
-	key := Device(id.EdgeID)
-	if id.Invited() {
-		key = Invited(id.Name)
-	}
+	key := keyOf(id)
 	pace := rate.NewLimiter(logs.MaxBatch/60.0, logs.MaxDaily) // refuses a flood before it costs each node a read
 	keep := func(ctx context.Context, _ string, data []byte) ([]byte, error) {
 		b := Batch{Received: time.Now(), Device: id.EdgeID, Bytes: len(data) + logs.BatchOverhead}
@@ -168,7 +182,7 @@ func fetch(ctx context.Context, s *edgeLink, n int) (*fleet.Log, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, FetchTimeout)
 	defer cancel()
-	page, err := fetchPage(ctx, s, 0)
+	page, err := fetchPage(ctx, s, logs.Read{Lines: n})
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +191,7 @@ func fetch(ctx context.Context, s *edgeLink, n int) (*fleet.Log, error) {
 		log.Notes = append(log.Notes, onlyNumbers)
 	}
 	for i := 1; i < maxPages && page.More && len(page.Lines) > 0 && len(log.Lines) < n; i++ {
-		page, err = fetchPage(ctx, s, log.Lines[0].Seq)
+		page, err = fetchPage(ctx, s, logs.Read{Before: log.Lines[0].Seq, Lines: n - len(log.Lines)})
 		if err != nil {
 			log.Notes = append(log.Notes, "earlier lines are missing: "+err.Error())
 			break
@@ -188,10 +202,11 @@ func fetch(ctx context.Context, s *edgeLink, n int) (*fleet.Log, error) {
 	return log, nil
 }
 
-func fetchPage(ctx context.Context, s *edgeLink, before uint64) (page logs.Page, _ error) {
+func fetchPage(ctx context.Context, s *edgeLink, q logs.Read) (page logs.Page, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, pageTimeout, errors.New("it does not answer"))
 	defer cancel()
-	data, err := s.ask(ctx, logs.TopicRead, strconv.AppendUint(nil, before, 10))
+	request, _ := json.Marshal(q) // cannot fail: only numbers
+	data, err := s.ask(ctx, logs.TopicRead, request)
 	switch {
 	case err != nil:
 		return page, err

@@ -9,8 +9,10 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/storage/vfs"
 	"petiole/sync/logs"
 )
@@ -34,6 +36,8 @@ type store struct {
 	dir  string
 	disk vfs.Disk
 	log  *slog.Logger
+
+	crashes sync.Map // *fleet.Crashes by path
 
 	turn  chan struct{}    // held to change a file; guards the fields below
 	sizes map[string]int64 // by path
@@ -120,9 +124,15 @@ func (s *store) change(ctx context.Context, path string, edit func(archive) (_ a
 		return err
 	}
 	a, changed, err := edit(a)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	if c := a.crashes(); c != nil {
+		s.crashes.Store(path, c)
+	} else {
+		s.crashes.Delete(path)
+	}
+	switch {
 	case len(a) == 0:
 		return os.RemoveAll(path)
 	case !changed && !damaged:
@@ -132,6 +142,13 @@ func (s *store) change(ctx context.Context, path string, edit func(archive) (_ a
 		return err
 	}
 	return logs.WriteFile(s.disk, path, a)
+}
+
+// crashesOf returns an edge's latest crashes, or nil. After a start, expire loads them.
+func (s *store) crashesOf(key Key) *fleet.Crashes {
+	v, _ := s.crashes.Load(s.path(key))
+	c, _ := v.(*fleet.Crashes)
+	return c
 }
 
 func (s *store) measure(path string) {

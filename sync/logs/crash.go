@@ -17,6 +17,17 @@ import (
 // maxStack leaves room in a batch for a crash's first line.
 const maxStack = MaxBatch - 2*maxLine
 
+const crashMessage = "the program has crashed"
+
+// CrashedVersion returns the version that a line of [fleet.LevelCrash] names, or "".
+func CrashedVersion(l fleet.LogLine) string {
+	rest, found := strings.CutPrefix(l.Text, crashMessage+" version=")
+	if words := strings.Fields(rest); found && len(words) > 0 {
+		return cut(words[0], 64)
+	}
+	return ""
+}
+
 // catchCrashes makes the runtime append its report to the crash file. The file's first line names the
 // version, because after a rollback another one reads it.
 func (f *files) catchCrashes(version string) error {
@@ -71,7 +82,7 @@ func parseCrash(at time.Time, version, report string) entry {
 			stack.WriteString(m[1] + m[2] + "]:\n" + calls)
 		}
 	}
-	e := newEntry(at, fleet.LevelCrash, "the program has crashed", versionAttr(version), textAttr("reason", reason))
+	e := newEntry(at, fleet.LevelCrash, crashMessage, versionAttr(version), textAttr("reason", reason))
 	e.Stack, e.Fatal = cut(strings.TrimSpace(stack.String()), maxStack), fingerprint(version, reason, firstCalls)
 	return e
 }

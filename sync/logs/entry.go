@@ -104,9 +104,15 @@ type view struct {
 	masker        masker
 }
 
+// announcement matches nats-server's lines about listeners, the only messages that hold an address.
+var announcement = lazyregexp.New(`^((?:Listening for|Starting) .*) on \S+$`)
+
 // line returns what the hub may see of an entry.
 func (v *view) line(e entry) fleet.LogLine {
 	line := e.LogLine
+	if v.strict {
+		line.Text = announcement().ReplaceAllString(line.Text, "$1")
+	}
 	for _, a := range e.masked(v.masker).Attrs {
 		if v.strict && !a.Plain {
 			continue

@@ -69,7 +69,7 @@ func TestLines(t *testing.T) {
 		true:  "m n=1 g.auth_token=[REDACTED] g.after=1s",
 	} {
 		r.SetPolicy(&Policy{Share: true, Strict: strict}) // the secret has left the configuration
-		if got := r.page(r.view.Load(), 0).Lines; len(got) != 1 || got[0].Text != want {
+		if got := r.page(r.view.Load(), Read{Lines: 9}).Lines; len(got) != 1 || got[0].Text != want {
 			t.Errorf("strict %t: %v", strict, got)
 		}
 	}
@@ -223,6 +223,9 @@ rax    0x68722e706179
 	if got := (&view{strict: true}).line(e).Text; got != want {
 		t.Error(got)
 	}
+	if got := CrashedVersion((&view{}).line(e)); got != "1.2.3" {
+		t.Error(got)
+	}
 	if got := (&view{}).line(e).Text; !strings.Contains(got, `reason="panic: hr.pay`) {
 		t.Error(got)
 	}
@@ -320,6 +323,18 @@ func TestLinesBelongToOneHub(t *testing.T) {
 			if got := waiting(r); (got != "") != c.stays || c.then.Hub.Differs(first.Hub) && len(r.recent) > 0 {
 				t.Errorf("%+v, restart %t: %q, %v", c, restart, got, r.recent)
 			}
+		}
+	}
+}
+
+func TestStrictLinesHaveNoAddress(t *testing.T) {
+	for message, want := range map[string]string{
+		"Listening for MQTT clients on mqtt://10.0.0.7:1883": "Listening for MQTT clients",
+		"Starting http monitor on [::1]:8222":                "Starting http monitor",
+		"this version is on trial":                           "this version is on trial",
+	} {
+		if got := (&view{strict: true}).line(newEntry(time.Now(), "INFO", message)).Text; got != want {
+			t.Error(got)
 		}
 	}
 }

@@ -32,8 +32,8 @@ const (
 // budget returns the link's budget, or nil.
 func (r *Recorder) Attach(s *session.Session, budget func() *fleet.Budget) {
 	read := func(_ context.Context, _ string, data []byte) ([]byte, error) {
-		var before uint64
-		if err := json.Unmarshal(data, &before); err != nil {
+		var q Read
+		if err := json.Unmarshal(data, &q); err != nil {
 			return nil, err
 		}
 		v := r.view.Load()
@@ -43,7 +43,7 @@ func (r *Recorder) Attach(s *session.Session, budget func() *fleet.Budget) {
 		case s.Window().Stopped(urgency) != nil:
 			return nil, &frame.Error{Code: frame.CodeBusy, Text: NoBudget}
 		}
-		return json.Marshal(r.page(v, before))
+		return json.Marshal(r.page(v, q))
 	}
 	state := func(context.Context, string, []byte) ([]byte, error) {
 		var st State
@@ -91,19 +91,19 @@ func (r *Recorder) unsent() uint64 {
 	return n
 }
 
-// page returns the recent lines before a number.
-func (r *Recorder) page(v *view, before uint64) Page {
+// page returns the newest of the requested lines.
+func (r *Recorder) page(v *view, q Read) Page {
 	r.mu.Lock()
 	recent := slices.Clone(r.recent)
 	r.mu.Unlock()
 	p, bytes := Page{Strict: v.strict}, BatchOverhead
 	for _, e := range slices.Backward(recent) {
-		if before != 0 && e.Seq >= before {
+		if q.Before != 0 && e.Seq >= q.Before {
 			continue
 		}
 		line := v.line(e)
 		bytes += lineCost(line)
-		if bytes > MaxBatch {
+		if bytes > MaxBatch || len(p.Lines) == q.Lines {
 			p.More = true
 			break
 		}

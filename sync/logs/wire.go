@@ -9,8 +9,7 @@ import (
 
 // The requests on the link. Their data is JSON.
 const (
-	// TopicRead goes to the edge. It has a line's number, or 0 for the end of the log. The response
-	// is the [Page] before that line.
+	// TopicRead goes to the edge. It has a [Read], and the response is a [Page].
 	TopicRead = "log.read"
 	// TopicKeep goes to the hub, with a list of [fleet.LogLine]. The response means that they are durable.
 	TopicKeep = "log.keep"
@@ -30,6 +29,12 @@ const (
 	// BatchOverhead is what a batch costs besides its lines: frames, packets and the response.
 	BatchOverhead = 256
 )
+
+// Read asks for recent lines.
+type Read struct {
+	Before uint64 `json:"before,omitempty"` // a line's number, or 0 for the end of the log
+	Lines  int    `json:"lines"`            // at most this many
+}
 
 // Page holds consecutive lines of an edge's recent log, oldest first.
 type Page struct {

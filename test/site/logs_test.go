@@ -239,6 +239,29 @@ func TestReadsKeepToTheirShare(t *testing.T) {
 	})
 }
 
+func TestFetchCostsOnlyItsLines(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		h := s.Hubs("", "hub")[0]
+		edge := joinWith(s, h, "shop", "link { logs: true, monthly: 1MB }")
+		time.Sleep(time.Minute)
+		fillLog(s, edge)
+		fetch := func(lines int) error {
+			return h.Do(hub.LogsCommand, fleet.LogRequest{Edge: "shop", Lines: lines}, &fleet.Log{})
+		}
+		for range 20 {
+			s.Must("fetch one line", fetch(1))
+		}
+		_ = fetch(1000) // it uses the share up, and may get a part
+		if fetch(1) == nil {
+			s.T.Error("the share is not used up")
+		}
+		edge.Configure("link { logs: true, monthly: 1GB }", "")
+		s.Must("raise the budget", edge.Reload())
+		time.Sleep(time.Minute)
+		s.Must("fetch with the new budget", fetch(1))
+	})
+}
+
 func TestSlowFetchNamesTheRate(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
 		h := s.Hubs("", "hub")[0]
