@@ -4,6 +4,8 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -15,7 +17,19 @@ import (
 
 // logPolicy returns what the hub may see of the log under a configuration.
 func logPolicy(c *config.Config) *logs.Policy {
-	return &logs.Policy{Hub: hubOf(c.Uplink), Share: c.Link.SharesLogs(), Strict: len(c.Link.Deny) > 0, Secrets: append(c.Secrets(), os.Getenv(JoinVariable))}
+	return &logs.Policy{Hub: hubOf(c.Uplink), Share: c.Link.SharesLogs(), Strict: len(c.Link.Deny) > 0, Secrets: secretsOf(c)}
+}
+
+// secretsOf returns the texts to mask. It omits a password that is a user's name, or a part of the
+// edge's: a reader knows what belongs there, so the mask would reveal it.
+func secretsOf(c *config.Config) []string {
+	name := c.ServerName
+	if c.Uplink != nil {
+		name += " " + c.Uplink.Name
+	}
+	return slices.DeleteFunc(append(c.Secrets(), os.Getenv(JoinVariable)), func(s string) bool {
+		return strings.Contains(name, s) || s == c.Auth.User || slices.ContainsFunc(c.Auth.Users, func(u config.User) bool { return u.Name == s })
+	})
 }
 
 // reasonForHub returns a constant phrase, with as much of the detail as the hub may see.
