@@ -29,6 +29,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	o := web.Options{
 		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
+		Private: func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
 		LinkProblems: func() (texts []string) {
 			for _, p := range n.linkProblems() {
 				texts = append(texts, p.Text)

@@ -54,6 +54,8 @@ type Options struct {
 	// the edges. Requests that need a login and have no credentials go to public. If Guard is nil,
 	// no login is needed.
 	Guard func(full, public http.Handler) http.Handler
+	// Private reports whether nats-server's documents and all metrics need Guard's login too. It may be nil.
+	Private func() bool
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
 	Program string // the program's name, which is shown in the list of endpoints
@@ -140,7 +142,7 @@ func (s *Server) handler() http.Handler {
 		}
 	}
 	for path, e := range endpoints {
-		h := count(path, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) })
+		h := count(path, s.private(func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) }))
 		mux.HandleFunc(path, h)
 		if path == "/subsz" {
 			mux.HandleFunc("/subscriptionsz", h) // an older name of /subsz
@@ -153,7 +155,7 @@ func (s *Server) handler() http.Handler {
 	}
 	mux.Handle("/healthz/exports", exports)
 	if s.o.Metrics != nil {
-		mux.Handle("/metrics", s.o.Metrics)
+		mux.Handle("/metrics", s.private(s.o.Metrics.ServeHTTP))
 	}
 	if s.o.Page != nil {
 		mux.Handle("/", s.o.Page)
@@ -175,6 +177,24 @@ func (s *Server) handler() http.Handler {
 			http.NotFound(w, r)
 		}
 	})
+}
+
+// private applies [Options.Private] to a handler.
+func (s *Server) private(open http.HandlerFunc) http.HandlerFunc {
+	if s.o.Private == nil {
+		return open
+	}
+	guarded := s.o.Guard(open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
+		http.Error(w, "this hub has admins or viewers, so its monitoring endpoints need a login: send the page's user and password", http.StatusUnauthorized)
+	}))
+	return func(w http.ResponseWriter, r *http.Request) {
+		if s.o.Private() {
+			guarded.ServeHTTP(w, r)
+		} else {
+			open(w, r)
+		}
+	}
 }
 
 // index lists the endpoints.

@@ -149,3 +149,24 @@ func TestSilentGiveWay(t *testing.T) {
 		}
 	})
 }
+
+func TestPrivateEndpoints(t *testing.T) {
+	for private, want := range map[bool]int{true: http.StatusUnauthorized, false: http.StatusServiceUnavailable} {
+		s := serve(t, Options{
+			Documents: func() (*monitor.Documents, error) { return nil, errors.New("it starts") },
+			Guard:     func(_, public http.Handler) http.Handler { return public }, Private: func() bool { return private },
+			Metrics: http.NotFoundHandler(),
+		})
+		for path := range endpoints {
+			if code, body := get(t, s.URL()+path); code != want {
+				t.Errorf("%s: %d %s, want %d", path, code, body, want)
+			}
+		}
+		if code, _ := get(t, s.URL()+"/metrics"); (code == http.StatusUnauthorized) != private {
+			t.Errorf("/metrics: %d", code)
+		}
+		if code, body := get(t, s.URL()+"/healthz"); code != http.StatusServiceUnavailable {
+			t.Errorf("a probe gets %d %s", code, body)
+		}
+	}
+}
