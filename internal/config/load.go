@@ -689,6 +689,7 @@ func (d *decoder) check(c *Config) {
 		d.fail(at("lame_duck_grace_period"), fmt.Sprintf("%v is not less than lame_duck_duration (%v)", c.LameDuckGrace, c.LameDuck), "", "shorten it")
 	}
 	d.applyHTTPDefault(c, at)
+	d.checkStaffPort(c, at)
 	d.checkHTTP(c, at)
 	if c.AllowNonTLS && c.TLS == nil {
 		d.fail(at("allow_non_tls"), "TLS is not configured", "", "add a `tls` block, or remove it")

@@ -186,6 +186,7 @@ func (c *Config) openPorts() (warnings []string) {
 	case !h.On(), loopback(cmp.Or(h.Host, c.Host)):
 	case h.Login == LoginNever:
 		warn(cmp.Or(h.Port, h.TLSPort), "remove `http_login: never`, or listen on 127.0.0.1 only")
+	case len(c.Staff()) > 0: // all endpoints then need a login
 	default: // the clients' logins do not guard the endpoints of nats-server
 		warn(cmp.Or(h.Port, h.TLSPort), "the monitoring endpoints list clients and subjects, so let them listen on 127.0.0.1 only, or keep the port off untrusted networks")
 	}

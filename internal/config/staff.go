@@ -86,12 +86,26 @@ func (c *Config) clientPassword(user string) string {
 // user, and so leave that user's rights in force.
 func (d *decoder) checkStaff(c *Config, at func(string) value) {
 	for _, s := range c.Staff() {
-		key := "edges.viewers"
-		if s.Admin {
-			key = "edges.admins"
-		}
 		if _, ok := c.FindStaff(s.User); !ok {
-			d.warn(at(key), show(s.User)+" is no user that needs a password, and so cannot log in", "write { user: NAME, password: PASSWORD }, or remove the name")
+			d.warn(at(s.key()), show(s.User)+" is no user that needs a password, and so cannot log in", "write { user: NAME, password: PASSWORD }, or remove the name")
 		}
+	}
+}
+
+func (s StaffLogin) key() string {
+	if s.Admin {
+		return "edges.admins"
+	}
+	return "edges.viewers"
+}
+
+// checkStaffPort warns if admins and viewers have no port for their commands.
+func (d *decoder) checkStaffPort(c *Config, at func(string) value) {
+	switch staff := c.Staff(); {
+	case len(staff) == 0:
+	case !c.HTTP.On():
+		d.warn(at(staff[0].key()), "admins and viewers cannot log in without an HTTP port", "add `https`, or `http` on 127.0.0.1 for a tunnel")
+	case c.HTTP.TLSPort == 0 && !loopback(cmp.Or(c.HTTP.Host, c.Host)):
+		d.warn(at(staff[0].key()), "admins and viewers cannot send commands from other machines without TLS", "use `https`, or `http` on 127.0.0.1 for a tunnel")
 	}
 }
