@@ -130,8 +130,10 @@ func TestRestore_RefusesAForeignCopyThatIsAhead(t *testing.T) {
 		b := must(transfertest.Take(r.nc, "S", nil))
 		must(0, r.js.DeleteStream(ctx, "S"))
 		must(b.Restore(r.nc))
-		if !refused(4) || !refused(4) {
-			t.Error("a mirror that is ahead gets messages")
+		for attempt := range 2 {
+			if !refused(4) {
+				t.Errorf("a mirror that is ahead gets messages at attempt %d", attempt+1)
+			}
 		}
 		expect("ahead")
 		if refused(3) || refused(4) {
