@@ -231,9 +231,9 @@ func (r *rules) mayRepeat(s *series, i int) bool {
 }
 
 // mayForget reports whether a rule of changes may have sent an unchanged value, because its shop has
-// joined again (sync/export/README.md, "Rules").
+// joined again, or a restored hub has lost results (sync/export/README.md, "Rules").
 func (r *rules) mayForget(s *series) bool {
-	return s.to == "LEVEL" && !s.unreadable && r.c.ever([]*machine{s.shop}, revoked)
+	return s.to == "LEVEL" && !s.unreadable && (r.c.ever([]*machine{s.shop}, revoked) || r.c.ever(r.c.hubs, restored))
 }
 
 // tally is a summary in TALLY.
