@@ -423,10 +423,20 @@ func (d *domains) pull(w *taker, a args, reply string, got chan string) bool {
 	return p.ended == "full" || p.ended == "408"
 }
 
+// metadata parses the reply subject of a delivery. One that an edit of manage has overtaken is wrapped: clients can
+// parse it "only if the edge has a domain" (sync/live/README.md, "Consumers across the link").
+func (d *domains) metadata(w *taker, m *nats.Msg) (*nats.MsgMetadata, error) {
+	now, unwrapped := time.Now(), &nats.Msg{Sub: m.Sub, Reply: m.Reply}
+	if i := strings.Index(m.Reply, "$JS.ACK."); i > 0 && w.queue.style == "entry" && d.c.during(now.Add(-transit), now, []*machine{w.shop}, replanned, reloaded) {
+		unwrapped.Reply = m.Reply[i:]
+	}
+	return unwrapped.Metadata()
+}
+
 // take records a delivery, and acknowledges it.
 func (d *domains) take(w *taker, m *nats.Msg, receipts string) {
 	known := d.c.identify(m.Data)
-	meta, err := m.Metadata()
+	meta, err := d.metadata(w, m)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil || known == nil || d.byID[known.id] == nil || d.byID[known.id].queue != w.queue || m.Subject != known.subject && w.queue.style != "entry" {
