@@ -192,7 +192,7 @@ func (l *liveTraffic) checkOrder() error {
 }
 
 // mayOvertake reports whether a later message may pass b: with a higher priority (docs/link.md,
-// "Priorities"), or through another node ("Live subjects").
+// "Priorities"), or through another node ("Live subjects"), such as one that has lost a member of the group.
 func (l *liveTraffic) mayOvertake(b *bulletin, a hearing) bool {
 	shops, _ := b.links(a.to.at)
 	for _, shop := range shops {
@@ -204,7 +204,10 @@ func (l *liveTraffic) mayOvertake(b *bulletin, a hearing) bool {
 			return true
 		}
 	}
-	return len(l.c.hubs) > 1 && (!l.paths.calm(b.made, a.when, b.from, a.to.at) ||
+	passedOn := a.to.group != "" && slices.ContainsFunc(l.listeners, func(x *listener) bool {
+		return sameGroup(x, a.to) && x.wants(b) && x.until.Sub(b.made).Abs() < transit
+	})
+	return len(l.c.hubs) > 1 && (passedOn || !l.paths.calm(b.made, a.when, b.from, a.to.at) ||
 		l.c.during(b.made.Add(-handover), a.when, l.c.machines(), replanned, reloaded, drained))
 }
 
