@@ -162,7 +162,7 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 			stable = strings.HasPrefix(ext.APIPrefix, "$JS.") // otherwise it is in another account of this edge
 		} else if local, ok := localOrigin(sources, account, origin.Name); ok {
 			s.via, stable = RefetcherOf(sources, account, local)
-			s.imported = isImport(local)
+			s.imported = IsImport(local)
 			if from, ok := local.(Descendant); ok && o.Alone {
 				if restores := from.Lineage().Restores; len(restores) > 0 {
 					s.stableAfter = restores[len(restores)-1].Time
@@ -191,11 +191,6 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		}
 	}
 	return r, len(r.sources) > 0 && r.overlap.Msgs > 0
-}
-
-func isImport(src Source) bool {
-	st, ok := src.(*jetstream.Stream)
-	return ok && st.SharedConfig().Import != nil
 }
 
 // readsAbroad reports whether messages of another server or account can reach the named stream.
