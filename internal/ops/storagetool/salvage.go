@@ -37,8 +37,11 @@ type directory struct {
 
 // plain reports whether the stream is known to have no compressed messages. A rebuilt meta.db lacks the marks.
 func (d directory) plain() bool {
+	if d.marked {
+		return false
+	}
 	info, err := msgstore.Inspect(d.path)
-	return !d.marked && err == nil && !info.Compressed
+	return err == nil && !info.Compressed
 }
 
 // directories returns the directories of all file streams, or of the named one. It scans the disk,
