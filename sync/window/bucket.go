@@ -55,14 +55,15 @@ func (b *bucket) wait() time.Duration {
 	return time.Duration(-b.tokens/b.rate*float64(time.Second)) + time.Millisecond
 }
 
-// piece returns how many bytes a writer may pass at a time.
+// piece returns how many bytes a writer may pass at a time. A piece leaves a debt of its size and
+// its headers, so it is half a burst, unless that would leave packets half empty.
 func (b *bucket) piece() int {
-	n := int(min(b.rate*burst, maxPiece))
-	switch {
-	case b.rate == 0:
+	if b.rate == 0 {
 		return maxPiece
-	case n > step:
-		return n / step * step // a multiple of step fills its packets
 	}
-	return max(n, minRatePiece)
+	half := int(min(b.rate*burst/2, maxPiece))
+	if half >= step {
+		return half / step * step // a multiple of step fills its packets
+	}
+	return min(max(2*half, minRatePiece), step)
 }

@@ -171,7 +171,7 @@ func TestRateWithoutWindow(t *testing.T) {
 		e.SetLimits(Limits{Rate: 8000})
 		_, l, _ := e.write(carrier.UrgencyBulk, 1<<20)
 		time.Sleep(time.Minute + 100*time.Millisecond)
-		e.expect(l, 60*8000+2000)
+		e.expect(l, 60*8000+1000) // and one piece
 		if !e.Throttled() {
 			t.Error("the writer does not wait for the rate")
 		}
