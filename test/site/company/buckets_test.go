@@ -337,7 +337,7 @@ func (b *buckets) checkOrder(im *imported, key string, before, r reading) {
 	case !im.permitted(r.value):
 		b.c.report("buckets", leaked("%s has %v", im.shop.Name, r.value))
 	case before.value == nil || before.value == r.value || r.revision > before.revision:
-	case !im.undone(im.postOf(before.value)) && !b.c.during(before.at, before.at, []*machine{im.shop}, restored):
+	case !im.undone(im.postOf(before.value)) && !im.readsOld(before.at) && !b.c.during(before.at, before.at, []*machine{im.shop}, restored):
 		b.c.report("buckets", doubled("%s has gone back from %v to %v", im.shop.Name, before.value, r.value))
 	}
 }

@@ -259,14 +259,26 @@ func (o *origin) undone(p post) bool {
 	return o.wentBack(func(r rollback) bool { return r.undoes(p.made, p.acked) || o.outlived(r, p) })
 }
 
-// outlived reports whether a node that was cut off may have taken p for the unreplicated stream that r
-// has deleted (docs/cluster.md, "Failures").
+// outlived reports whether a node may have taken p for the stream that r has deleted.
 func (o *origin) outlived(r rollback, p post) bool {
-	const rejoin = 2 * time.Second
-	return r.alone && o.cfg.Replicas <= 1 && len(o.at) > 1 && p.made.After(r.until) && slices.ContainsFunc(o.at, func(node *machine) bool {
-		// With the bounds in this order, one cut must span both.
-		return (p.from == node || p.from.isShop) && o.c.during(p.made.Add(-rejoin), r.until, []*machine{node}, lineCut)
+	return slices.ContainsFunc(o.at, func(node *machine) bool {
+		return (p.from == node || p.from.isShop) && o.lingers(r, node, p.made)
 	})
+}
+
+// readsOld reports whether a node may have served a deleted stream after t.
+func (o *origin) readsOld(t time.Time) bool {
+	return o.wentBack(func(r rollback) bool {
+		return slices.ContainsFunc(o.at, func(node *machine) bool { return o.lingers(r, node, t) })
+	})
+}
+
+// lingers reports whether node may not know at t that r has deleted the unreplicated stream
+// (docs/cluster.md, "Failures").
+func (o *origin) lingers(r rollback, node *machine, t time.Time) bool {
+	const rejoin = 2 * time.Second
+	return r.alone && o.cfg.Replicas <= 1 && len(o.at) > 1 && t.After(r.until) &&
+		o.c.during(t.Add(-rejoin), r.until, []*machine{node}, lineCut, diskSlow) // with the bounds in this order, one event must span both
 }
 
 // due returns the posts that the copies must have, given what the stream has now. A work queue need
