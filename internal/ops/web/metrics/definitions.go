@@ -1,7 +1,8 @@
 package metrics
 
-// definition describes a metric. Its name lacks the common prefix. Names that end in _total are
-// counters, and all others are gauges.
+const prefix = "petiole_"
+
+// definition describes a metric. Its name lacks the prefix.
 type definition struct{ name, labels, help string }
 
 var definitions = []definition{
