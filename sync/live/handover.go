@@ -28,7 +28,7 @@ const LeaveTime = 30 * time.Second
 // farewell is the request to leave, and the response.
 type farewell struct {
 	Sent uint64 `json:"sent"`           // the messages that the sender has written to the connection
-	Node string `json:"node,omitempty"` // from a hub in a cluster: the node that holds the edge's messages
+	Node string `json:"node,omitempty"` // from a hub: the node that holds the edge's messages
 	// Arrived is set in a second notice of a stop: the sender has got all messages of the receiver.
 	Arrived bool `json:"arrived,omitempty"`
 }
@@ -44,10 +44,7 @@ func (e *Edge) Leave(ctx context.Context) {
 	ctx, cancel := l.whilePresent(ctx)
 	defer cancel()
 	if earlier := e.hold.Load(); earlier != nil && earlier.from != l { // its messages are this connection's to send
-		select {
-		case <-earlier.done:
-		case <-ctx.Done():
-		}
+		earlier.await(ctx)
 	}
 	h := l.beginHold(func(h *hold, _ uint64) { e.hold.CompareAndSwap(h, nil) })
 	if h == nil {
@@ -108,11 +105,14 @@ func (h *Hub) onLeave(ctx context.Context, l *Link, request []byte) ([]byte, err
 	if !l.awaitWriters(ctx) || !l.until(ctx, func() bool { return l.received >= edge.Sent }) {
 		return nil, context.Cause(ctx)
 	}
-	hub := farewell{Sent: l.sent.Load()}
+	return json.Marshal(farewell{Sent: l.sent.Load(), Node: h.nodeName()})
+}
+
+func (h *Hub) nodeName() string {
 	if h.o.Nodes != nil {
-		hub.Node = h.o.Nodes.Name()
+		return h.o.Nodes.Name()
 	}
-	return json.Marshal(hub)
+	return h.o.Broker.Name()
 }
 
 // holdEnded returns the function that forgets a hold for the edge. The next connection shows its drops.

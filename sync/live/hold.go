@@ -1,6 +1,7 @@
 package live
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -174,6 +175,19 @@ func (h *hold) passTo(l *Link, account *broker.Account) bool {
 	}
 	h.next = l
 	return true
+}
+
+// await waits until the hold has ended, and reports false if ctx ends first. h may be nil.
+func (h *hold) await(ctx context.Context) bool {
+	if h == nil {
+		return true
+	}
+	select {
+	case <-h.done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // end gives the messages to the link that has taken the port, or drops them if there is none. Further

@@ -164,6 +164,9 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		p := h.takePast(deviceOf(l.id))
 		l.mqtt.earlier = n.Earlier
 		l.settleAtHub(p, n.Earlier)
+		if p == nil && n.HeldAt == h.nodeName() { // a restart has ended the hold
+			l.unsure.Store(true)
+		}
 		l.s.Go(func() error { return h.start(l, n, p.arrivals()) })
 		return nil
 	case !l.started:

@@ -273,7 +273,8 @@ func (l *Link) refresh() {
 	}
 	l.announceLimit()
 	l.applyDomains() // first, because its notice must precede the deliveries that it permits
-	if l.Away() {    // count before the subscriptions end
+	l.mqtt.withdrew.Store(l.Away())
+	if l.Away() { // count before the subscriptions end
 		l.mqtt.absence.update(l)
 	}
 	l.applyEntries()

@@ -40,6 +40,7 @@ type mqttLink struct {
 	writes   *confirmedWrites // nil at a hub
 	absence  *absence         // of the peer, across connections
 	ended    atomic.Bool      // absence knows that the connection has ended; set under Link.work
+	withdrew atomic.Bool      // the link has ended its subscriptions, so a hold gets no more messages; set under Link.work
 	mature   bool             // the connection is older than settleWithin; guarded by Link.work
 	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
 	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu

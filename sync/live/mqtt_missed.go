@@ -226,7 +226,7 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 		f := &absentFlow{live: in.Entry}
 		f.leaf = acc.NewAbsentLeaf(edge == nil, func(m *broker.Msg, retained bool) {
 			if l != nil {
-				if _, holding := l.successor(); holding {
+				if last, holding := l.successor(); holding && !last.mqtt.withdrew.Load() {
 					return
 				}
 			}

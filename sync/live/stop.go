@@ -59,8 +59,9 @@ func (l *Link) finish(ctx context.Context) {
 	}
 	ctx, cancel := l.whilePresent(ctx)
 	defer cancel()
+	inherited := l.inherits.await(ctx) // what the last connection has left is this one's to send
 	l.stopAccepting()
-	drained := l.awaitWriters(ctx)
+	drained := inherited && l.awaitWriters(ctx)
 	if !drained {
 		l.log.Warn("live messages still waited for the line at the stop; export the subjects whose messages must not be lost", "to", l.peerName())
 	}
