@@ -32,19 +32,25 @@ var (
 	login = lazyregexp.New(`(?s)^([a-z]+://)?.*:.*@`)
 	// inText matches the login of a URL within a text, unless it contains a space or a slash.
 	inText = lazyregexp.New(`\b[a-z]+://[^\s/"']*@`)
-	query  = lazyregexp.New(`(?s)^([^?]*://[^?]*\?).+`)
+	query  = lazyregexp.New(`(?s)^([^?]*(?:://|@)[^?]*\?).+`)
+	// atInQuery matches a URL whose last @ may be part of a parameter. Both of its sides may be secret.
+	atInQuery = lazyregexp.New(`(?s)(://).*\?.*=.*@.*`)
+	// parameter matches a password in the query of a URL within a text.
+	parameter = lazyregexp.New(`([?&][a-z]*password=)[^\s"&]+`)
 )
 
 // Mask hides the secrets in a value that is not itself a secret, such as the login and the query of
 // a URL.
 func Mask(value string) string {
+	value = atInQuery().ReplaceAllString(value, "${1}"+Redacted)
 	value = login().ReplaceAllString(value, "${1}"+Redacted+"@")
 	return MaskKeys(query().ReplaceAllString(value, "${1}"+Redacted))
 }
 
 // MaskKeys hides the secrets in a text that can be recognized by their form: seeds, hashes and the
-// logins of URLs.
+// logins and passwords of URLs.
 func MaskKeys(text string) string {
+	text = parameter().ReplaceAllString(text, "${1}"+Redacted)
 	text = inText().ReplaceAllStringFunc(text, func(found string) string {
 		scheme, login, _ := strings.Cut(found, "://")
 		if login == ExampleLogin {

@@ -29,6 +29,8 @@ func TestMask(t *testing.T) {
 		"quic://u:my secret\n@hub":       "quic://[REDACTED]@hub",
 		"u:secret@hub:7423":              "[REDACTED]@hub:7423",
 		"quic://hub/?password=secret":    "quic://hub/?[REDACTED]",
+		"pg://u@h/db?password=secret":    "[REDACTED]@h/db?[REDACTED]",
+		"pg://h/db?password=se@cret":     "pg://[REDACTED]",
 		"somebody@example.com":           "somebody@example.com",
 		seed:                             "[REDACTED]",
 		seed[:50]:                        "[REDACTED]",
@@ -46,6 +48,12 @@ func TestMask(t *testing.T) {
 func TestMaskKeys(t *testing.T) {
 	got := MaskKeys(`cannot use "nats://u:secret@host:4222" and tls://secret@host, ask me@example.com: see quic://host:7423`)
 	if want := `cannot use "nats://[REDACTED]@host:4222" and tls://[REDACTED]@host, ask me@example.com: see quic://host:7423`; got != want {
+		t.Error(got)
+	}
+}
+
+func TestMaskKeysHidesAPasswordParameter(t *testing.T) {
+	if got := MaskKeys(`"pg://h?sslpassword=se@cret&a=b" fails`); strings.Contains(got, "cret") || !strings.HasSuffix(got, `&a=b" fails`) {
 		t.Error(got)
 	}
 }
