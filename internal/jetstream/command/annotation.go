@@ -18,6 +18,14 @@ const (
 	HeaderTime     = "Petiole-Time"     // when the edge stored the message, RFC 3339
 )
 
+// Headers that say whether a message with [HeaderSequence] is still the exported one.
+const (
+	// HeaderCopied follows origin headers that a client has published. It may have put them on many messages.
+	HeaderCopied = "Petiole-Copied"
+	// HeaderRepublished has the subject on which a stream has republished the message.
+	HeaderRepublished = "Petiole-Republished"
+)
+
 // Annotation is the subject prefix and the headers (see [HeaderEdge]) that a hub adds to an
 // export's messages. Edge and hub compare their histories by a hash of the original messages. So
 // changing the annotation does not make the edge resend anything.

@@ -111,18 +111,26 @@ func (in *Intake) onPublish(m *broker.Msg) {
 // storedHeader returns the header with which a published message is stored.
 //
 // A client may copy the origin headers of an exported message to several of its own. A sink would take
-// those for repeats, so they lose the header that identifies the original. What a stream republishes
-// is that original, and has no reply subject.
+// those for repeats, so they get a mark. Each stream adds it, because any may come to feed a sink. What a
+// stream on another node republishes is the original.
 func (in *Intake) storedHeader(m *broker.Msg) []byte {
 	header := broker.WithoutRequester(m.Header)
-	if in.env.NeedsOrigin == nil || mayHoldLocks(m) || !bytes.Contains(header, []byte(command.HeaderSequence)) {
+	if mayHoldLocks(m) || !hasOrigin(header) {
 		return header
 	}
-	_, republished := wire.HeaderValue(header, "Nats-Stream")
-	if republished && len(m.Reply) == 0 || !in.env.NeedsOrigin(in.r.ID.Account, in.r.ID.Name) {
+	if to, _ := wire.HeaderValue(header, command.HeaderRepublished); bytes.Equal(to, m.Subject) && len(m.Reply) == 0 {
 		return header
 	}
-	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == command.HeaderSequence })
+	return withLastHeader(header, command.HeaderCopied, "true")
+}
+
+func hasOrigin(header []byte) bool {
+	return bytes.Contains(header, []byte("\n"+command.HeaderSequence+":"))
+}
+
+// withLastHeader returns a copy of header that has key once, at its end.
+func withLastHeader(header []byte, key, value string) []byte {
+	return wire.WithHeader(nil, wire.WithoutHeader(nil, header, key), key, value)
 }
 
 // withholds applies [Env.Withholds] to one of the server's own messages.

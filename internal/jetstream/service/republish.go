@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
@@ -50,5 +51,9 @@ func (p *republisher) sendOne(pub *broker.Publisher, m *stream.StoredMsg) {
 		kv = append(kv, "Nats-Msg-Size", strconv.Itoa(len(data)))
 		data = nil
 	}
-	pub.Publish(to, "", wire.WithHeader(nil, m.Header, kv...), data)
+	header := m.Header
+	if hasOrigin(header) {
+		header = withLastHeader(header, command.HeaderRepublished, to) // see [Intake.storedHeader]
+	}
+	pub.Publish(to, "", wire.WithHeader(nil, header, kv...), data)
 }

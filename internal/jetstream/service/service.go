@@ -85,8 +85,6 @@ type Env struct {
 	// Withholds reports whether a capture stream must not take a delivered or republished message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
-	// NeedsOrigin reports whether a stream's readers identify a message by its origin headers. It may be nil.
-	NeedsOrigin func(account, name string) bool
 	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's last
 	// sequence in that backup.
 	StoreRestored func(storage.GroupID) (last uint64, restored bool)
