@@ -69,7 +69,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
-		n.Engine.RequireOrigin(feedsSink(n))
+		n.Engine.RequireOrigin(feedsSink(n, nil))
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 		_, err := invited.Find(edge)
 		return err != nil
 	}
-	n.Engine.RequireOrigin(feedsSink(n))
+	n.Engine.RequireOrigin(feedsSink(n, nil))
 	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
 }
 

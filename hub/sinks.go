@@ -52,6 +52,9 @@ func (s *sinks) apply() {
 		next = append(next, e)
 	}
 	s.entries.Store(&next)
+	if s.node.Engine != nil {
+		s.node.Engine.RequireOrigin(feedsSink(s.node, next))
+	}
 }
 
 // reloaded is [app.Hooks.Reloaded], which also runs if a stopping node refuses a reload.

@@ -3,65 +3,37 @@ package hub
 import (
 	"cmp"
 	"slices"
-	"sync/atomic"
 
 	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
-	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )
 
-// sinkStreams names the streams that have a sink, or have had one: it may come back.
-type sinkStreams struct {
-	config    *config.Config // a reload replaces it
-	byAccount map[string][]string
-}
-
-func findSinkStreams(cfg *config.Config) *sinkStreams {
-	s := &sinkStreams{cfg, map[string][]string{}}
-	add := func(account, stream string) {
-		account = cmp.Or(account, accounts.Global)
-		s.byAccount[account] = append(s.byAccount[account], stream)
+// feedsSink returns the function that reports whether a stream's messages reach a sink of n, or have
+// ever done so: sinks, mirrors and sources may come back. running are the sinks whose memos still change.
+func feedsSink(n *app.Node, running []sinkEntry) func(*jetstream.Stream) bool {
+	known := sink.Memos(n.Config().JetStream.StoreDir)
+	for _, c := range n.Config().Sinks {
+		if !slices.ContainsFunc(known, func(m sink.Memo) bool { return m.Account == c.Account && m.Stream == c.Stream }) {
+			known = append(known, sink.Memo{Account: c.Account, Stream: c.Stream})
+		}
 	}
-	for _, c := range cfg.Sinks {
-		add(c.Account, c.Stream)
-	}
-	for _, m := range sink.Memos(cfg.JetStream.StoreDir) {
-		add(m.Account, m.Stream)
-	}
-	return s
-}
-
-// feedsSink returns the function that reports whether a stream's messages reach a sink of n, directly
-// or through mirrors and sources in its account. That function reads the memos once after each reload.
-func feedsSink(n *app.Node) func(*jetstream.Stream) bool {
-	var cache atomic.Pointer[sinkStreams]
 	return func(st *jetstream.Stream) bool {
-		known := cache.Load()
-		if cfg := n.Config(); known == nil || known.config != cfg {
-			known = findSinkStreams(cfg)
-			cache.Store(known)
+		inAccount := func(m sink.Memo) bool { return cmp.Or(m.Account, accounts.Global) == st.Account() }
+		fed := func(m sink.Memo) bool { return inAccount(m) && slices.Contains(m.Feeders, st.Name()) }
+		feeds := func(m sink.Memo) bool {
+			return inAccount(m) && slices.Contains(feeders(n, m.Account, m.Stream), st.Name())
 		}
-		direct := known.byAccount[st.Account()]
-		names := slices.Clip(direct)
-		for i := 0; i < len(names); i++ {
-			cfg := streamConfig(n, st.Account(), names[i])
-			if cfg == nil || i < len(direct) && sink.CheckStream(cfg) != nil {
-				continue
-			}
-			if names[i] == st.Name() {
-				return cfg.Bucket() == ""
-			}
-			for _, src := range append(slices.Clip(cfg.Sources), cfg.Mirror) {
-				if src != nil && src.External == nil && !slices.Contains(names[len(direct):], src.Name) {
-					names = append(names, src.Name)
-				}
-			}
-		}
-		return false
+		return slices.ContainsFunc(running, func(e sinkEntry) bool { return e.sink != nil && fed(e.sink.Memo()) }) ||
+			slices.ContainsFunc(known, fed) || slices.ContainsFunc(known, feeds)
 	}
+}
+
+// feeders returns the [sink.Feeders] of a stream. account is empty for the global one.
+func feeders(n *app.Node, account, stream string) []string {
+	return sink.Feeders(cmp.Or(account, accounts.Global), stream, func(account, name string) *api.StreamConfig { return streamConfig(n, account, name) })
 }
 
 // streamConfig returns the configuration of a stream on any node, or nil.

@@ -31,7 +31,7 @@ func whyWithoutEdges(n *app.Node, request []byte) ([]admin.Path, error) {
 	if q.Edge != "" {
 		return nil, usage("this hub accepts no edges, so it has none called %q", q.Edge)
 	}
-	return []admin.Path{{From: "published at the hub", Steps: append(app.Steps(x), sinksReached(n.Sinks(), x)...)}}, nil
+	return []admin.Path{{From: "published at the hub", Steps: append(app.Steps(x), sinksReached(n, x)...)}}, nil
 }
 
 // why runs [admin.WhyCommand]. For each edge, the explanation comes from the cluster node to
@@ -78,11 +78,12 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 	}
 	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // sort the unreached destinations first, so that they stay visible among the hundreds of destinations of a broadcast
 	slices.SortStableFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
-	here := admin.Path{From: "published at the hub", Steps: slices.Concat(app.Steps(rest), sinksReached(e.node.Sinks(), x), links)}
+	here := admin.Path{From: "published at the hub", Steps: slices.Concat(app.Steps(rest), sinksReached(e.node, x), links)}
 	if q.Edge != "" && len(arrivals) > 0 {
 		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0]), stoppedAtEdge(&known[0], q.Subject))
 	}
-	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, e.node.Sinks(), q)), nil
+	sinksOf := func(stream string) []admin.Step { return sinkSteps(e.node, q.Account, stream) }
+	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, sinksOf, q)), nil
 }
 
 // named returns the edges with the requested name. It prefers those of the publisher's account.

@@ -14,7 +14,7 @@ import (
 
 // exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
 // nil if no export by subject takes them.
-func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []admin.Path {
+func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, q admin.WhyRequest) []admin.Path {
 	chosen := map[string]fleet.Export{} // by stream; one that works, if there is any
 	for i := range known {
 		for _, x := range known[i].Exports {
@@ -36,7 +36,7 @@ func exportPaths(known []fleet.Edge, sinks []fleet.Sink, q admin.WhyRequest) []a
 		}
 		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
 			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})
-		path.Steps = append(path.Steps, sinkSteps(sinks, q.Account, to)...)
+		path.Steps = append(path.Steps, sinksOf(to)...)
 	}
 	return []admin.Path{path}
 }

@@ -24,7 +24,8 @@ type Destination interface {
 	Peek(ctx context.Context) (Position, error)
 	// Commit stores all of b durably, or none of it. It fails with [ErrConflict] unless the stored
 	// token is b.Position.Token. It returns the position that it stored: b.Position with a new token,
-	// and with b's rows added to the counts. After any other error, b may or may not be stored.
+	// and with b's rows added to the counts. After any other error, b may or may not be stored. It may
+	// add events to b.
 	Commit(ctx context.Context, b *Batch) (Position, error)
 	// Close releases connections and files, and does not wait for a server.
 	Close()
@@ -33,6 +34,15 @@ type Destination interface {
 // ErrConflict means that the stored position is not the one that the writer read. Another writer has
 // committed, or the destination was restored or deleted.
 var ErrConflict = errors.New("the position has changed since this node read it")
+
+// RowError means that a destination cannot store the row with the sequence Seq.
+type RowError struct {
+	Seq uint64
+	Err error
+}
+
+func (e *RowError) Error() string { return e.Err.Error() }
+func (e *RowError) Unwrap() error { return e.Err }
 
 // Limits say when a batch is complete. Its last row may exceed Bytes.
 type Limits struct {
@@ -71,7 +81,7 @@ type Position struct {
 type Counts struct {
 	Written  uint64 `json:"written"`  // rows with data
 	Raw      uint64 `json:"raw"`      // rows with raw in place of data
-	Repeated uint64 `json:"repeated"` // messages that the destination had already
+	Repeated uint64 `json:"repeated"` // messages that the destination had already, or that a trigger dropped
 	Missed   uint64 `json:"missed"`   // messages that left the stream before the sink read them
 }
 
@@ -86,6 +96,17 @@ type Row struct {
 	Headers []byte // a JSON object that jsonb accepts, or nil
 	Seq     uint64
 	Stored  time.Time // in UTC
+	Place   Place     // is not stored
+	summary bool      // a rule has made the message from several readings
+}
+
+// Place says where a message got its ID: in a stream of an edge, or, if Edge is empty, in the sink's.
+// Rows with the same ID have the same Edge, Seq and Time.
+type Place struct {
+	Edge, Stream string
+	Seq          uint64
+	Time         int64 // in Unix nanoseconds
+	sourced      bool  // a source at the edge has copied the message
 }
 
 // rowOverhead is about what the fixed fields of a row take, in memory and as text.
@@ -108,7 +129,7 @@ const (
 	// Refill means that the sink writes messages again, because the position is gone or has gone back.
 	// If Open reports it, the destination has a row with the sequence Last.
 	Refill EventKind = "refill"
-	// Refused means that Count payloads between First and Last are raw, although they are JSON.
+	// Refused means that Count rows between First and Last have another form, because a table refused them.
 	Refused EventKind = "refused"
 	// Restore means that the stream was restored or recreated. The destination's rows from sequence
 	// First to Last belong to a history that the stream has left. Their messages may come again with
@@ -119,9 +140,10 @@ const (
 	Recopy EventKind = "recopy"
 	// Missing means that the destination has lost rows that its position covers.
 	Missing EventKind = "missing"
-	// Repeats means that the destination cannot recognise all repeats after a restore. The writer calls
-	// Open after it has committed a [Restore] or a [Recopy], so that the destination can report this.
+	// Repeats means that Count rows between First and Last may have the ID of an earlier row.
 	Repeats EventKind = "repeats"
+	// Doubles means that rows around the sequence First may have the message of an earlier row, under another ID.
+	Doubles EventKind = "doubles"
 )
 
 // Event is a fact that readers of the rows should know.

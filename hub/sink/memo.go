@@ -2,16 +2,20 @@ package sink
 
 import (
 	"cmp"
+	"slices"
 	"time"
 )
 
-// Memo is what a node remembers about a sink through reloads and restarts. It never decides what is
-// written, only what is reported when the destination has no position, or an old one.
+// Memo is what a node remembers about a sink through reloads and restarts. It never decides which
+// messages are written. It improves the reports when the destination has no position, or an old one.
 type Memo struct {
 	Name    string    `json:"name"`
 	Account string    `json:"account,omitempty"`
 	Stream  string    `json:"stream"`
 	Since   time.Time `json:"since"` // the sink's first start
+	// Feeders has each stream that has been among the [Feeders], sorted. Exports into it keep their origin
+	// headers, because a mirror or a source may come back.
+	Feeders []string `json:"feeders,omitempty"`
 
 	Identity string  `json:"identity"`         // of the stream, as last seen
 	Unused   uint64  `json:"unused,omitzero"`  // it never had the sequences up to here
@@ -67,5 +71,5 @@ func (m *Memo) seePosition(p *Position) {
 // outdates reports whether m differs from old in more than its running counts.
 func (m *Memo) outdates(old *Memo) bool {
 	return !m.Since.Equal(old.Since) || m.Identity != old.Identity || m.Unused != old.Unused || m.Abandoned != old.Abandoned ||
-		m.Committed.IsZero() != old.Committed.IsZero()
+		m.Committed.IsZero() != old.Committed.IsZero() || !slices.Equal(m.Feeders, old.Feeders)
 }

@@ -1,6 +1,8 @@
 package sink
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -20,6 +22,10 @@ type pending struct {
 	bytes            int
 	gap, possibleGap gap
 	control, noEdge  uint64 // see [State]
+
+	perSubject map[string]int64 // counts the rows, if the stream removes messages by subject
+	crowded    bool             // a subject has used half of its limit, or a rollup has removed a row's message
+	ttl        time.Duration    // the shortest of the rows, or 0
 }
 
 // add appends a message of a stream with the configuration cfg, or sets p.recopy.
@@ -41,6 +47,36 @@ func (p *pending) add(m *storage.Message, cfg *api.StreamConfig) {
 		p.noEdge++
 	}
 	p.rows, p.bytes = append(p.rows, row), p.bytes+row.Size()
+	p.noteRisk(m, cfg)
+}
+
+// noteRisk records what may remove the rows' messages from the middle of the stream. m is the last of them.
+func (p *pending) noteRisk(m *storage.Message, cfg *api.StreamConfig) {
+	if ttl := stream.TTL(cfg, m.Header); ttl > 0 {
+		p.ttl = min(cmp.Or(p.ttl, ttl), ttl)
+	}
+	if cfg.MaxMsgsPer <= 0 && !cfg.AllowRollup {
+		return
+	}
+	if p.perSubject == nil {
+		p.perSubject = map[string]int64{}
+	}
+	subject := p.rows[len(p.rows)-1].Subject
+	p.perSubject[subject]++
+	n := p.perSubject[subject]
+	rollup, _ := wire.HeaderValue(m.Header, stream.HeaderRollup)
+	if cfg.MaxMsgsPer > 0 && n >= cfg.MaxMsgsPer/2 || len(rollup) > 0 && n > 1 { // patience sees a rollup of the whole stream
+		p.crowded = true
+	}
+}
+
+// drop turns the row with a sequence into a gap.
+func (p *pending) drop(seq uint64) {
+	if i := slices.IndexFunc(p.rows, func(r Row) bool { return r.Seq == seq }); i >= 0 {
+		p.bytes -= p.rows[i].Size()
+		p.rows = slices.Delete(p.rows, i, i+1)
+		p.gap.include(seq)
+	}
 }
 
 // skipTo records that the stream has no further message up to seq.
@@ -59,11 +95,13 @@ func (p *pending) full(l Limits) bool {
 func (p *pending) patience(every time.Duration, cfg *api.StreamConfig, st storage.State) time.Duration {
 	n := len(p.rows)
 	half := func(used int, limit int64) bool { return limit > 0 && int64(used) >= limit/2 }
-	switch {
-	case n > 0 && (st.First > p.rows[0].Seq || st.Msgs < uint64(n)), half(n, cfg.MaxMsgs), half(p.bytes, cfg.MaxBytes):
+	if n > 0 && (st.First > p.rows[0].Seq || st.Msgs < uint64(n)) || p.crowded || half(n, cfg.MaxMsgs) || half(p.bytes, cfg.MaxBytes) {
 		every = min(every, minPatience)
-	case cfg.MaxAge > 0:
-		every = min(every, max(cfg.MaxAge/2, minPatience))
+	}
+	for _, age := range []time.Duration{cfg.MaxAge, p.ttl} {
+		if age > 0 {
+			every = min(every, max(age/2, minPatience))
+		}
 	}
 	return max(every, linger)
 }

@@ -34,6 +34,10 @@ type State struct {
 	Ousted uint64 `json:"ousted,omitzero"`
 	// Sources shows when a source copies messages again.
 	Sources sourceMarks `json:"sources,omitempty"`
+	// Exports shows when an edge sends messages again under other IDs.
+	Exports exportMarks `json:"exports,omitempty"`
+	// Restored is when the writer's stream last came from a backup.
+	Restored time.Time `json:"restored,omitzero"`
 
 	Control uint64 `json:"control,omitzero"` // schedules and delete markers, which become no rows
 	NoEdge  uint64 `json:"no_edge,omitzero"` // exported or copied messages without origin headers
@@ -63,11 +67,21 @@ type history struct {
 	identity        string
 	epochs          []command.Epoch
 	last            uint64
+	restored        time.Time // when it, or this node's store, last came from a backup
+	replicated      bool
 	memo            Memo
 }
 
 func (h *history) has(epoch uint64) bool {
 	return slices.ContainsFunc(h.epochs, func(e command.Epoch) bool { return e.ID == epoch })
+}
+
+// restoredSince reports whether the stream has come from a backup since the sink's last commit.
+func (h *history) restoredSince(p *Position, now time.Time) bool {
+	if h.replicated && now.Sub(p.Time) <= 2*heartbeat {
+		return false // another node has kept writing, and this one has caught up with it
+	}
+	return h.restored.After(p.Time) && h.restored.After(h.memo.Committed)
 }
 
 func (p *Position) exists() bool { return p.Stream != "" }
@@ -118,8 +132,8 @@ type claim struct {
 // A position from before the claim may also have an unknown epoch, if both the hub and the database
 // were restored.
 //
-// A running hub never gives way to a restored copy of itself. The copy knows all epochs of its original,
-// so only [State.Ousted] shows it that the original has taken the position back.
+// A running hub never gives way to a restored copy of itself. The copy may know all epochs of its original.
+// Then only [State.Ousted] shows it that the original has taken the position back.
 func (c claim) overwritten(p *Position, h *history) bool {
 	if !p.exists() || !h.has(c.epoch) || p.Time.Before(c.time) {
 		return false
@@ -127,7 +141,8 @@ func (c claim) overwritten(p *Position, h *history) bool {
 	if h.has(p.epoch()) {
 		return h.has(p.State.Ousted)
 	}
-	return !slices.Contains(p.epochs(), h.epochs[len(h.epochs)-1])
+	restoredLater := p.State.Identity == h.identity && p.State.Restored.After(h.restored)
+	return !restoredLater && !slices.Contains(p.epochs(), h.epochs[len(h.epochs)-1])
 }
 
 // resume returns the batch that moves p onto the stream's history. It has no rows.
@@ -156,6 +171,9 @@ func resume(p Position, h *history, now time.Time) *Batch {
 		if shared < p.Sequence {
 			b.rewind(shared, cause, now)
 		}
+	case h.restoredSince(&p, now):
+		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup that covers the sink's last commit; " +
+			"any messages that it stored after that backup were not yet written, and are lost unless edges send them again"})
 	}
 	b.addPossibleGap(unread, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
 	if !related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
@@ -173,7 +191,7 @@ func resume(p Position, h *history, now time.Time) *Batch {
 	written, _ := p.State.Left.shared(h) // a history may come back, as after a trial of a backup
 	next.Sequence = max(next.Sequence, written)
 	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
-	next.State.Sink = text([]byte(h.memo.Name))
+	next.State.Sink, next.State.Restored = text([]byte(h.memo.Name)), h.restored
 	return b
 }
 
@@ -228,6 +246,11 @@ func (g *gap) add(first, last uint64) {
 	}
 	g.last = last
 	g.count += last - first + 1
+}
+
+// include adds one sequence, which may precede others.
+func (g *gap) include(seq uint64) {
+	*g = gap{min(cmp.Or(g.first, seq), seq), max(g.last, seq), g.count + 1}
 }
 
 // split returns the part of g that the holes explain, and the rest.

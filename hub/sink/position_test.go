@@ -10,6 +10,9 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	feeds "petiole/internal/jetstream/origin"
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
 )
 
 var noon = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -48,6 +51,67 @@ func TestResume(t *testing.T) {
 		}
 		if len(p.recent(noon.Add(23*time.Hour))) != len(batch.Events) || len(p.recent(noon.Add(24*time.Hour))) > 0 {
 			t.Errorf("%s: the events do not last for a day", name)
+		}
+	}
+}
+
+func TestRestoreThatCoversTheLastCommit(t *testing.T) {
+	for name, x := range map[string]struct {
+		restored, now time.Duration // after the last commit
+		replicated    bool
+		want          bool
+	}{
+		"a hub":              {time.Second, time.Second, false, true},
+		"an earlier restore": {-time.Second, time.Hour, false, false},
+		"a cluster":          {time.Hour, time.Hour, true, true},
+		"one replica":        {time.Second, heartbeat, true, false},
+	} {
+		h := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 5}}, last: 5, restored: noon.Add(x.restored), replicated: x.replicated}
+		if b := resume(positionAt(5, 5, h.epochs[:1]), h, noon.Add(x.now)); hasKind(b.Events, PossibleGap) != x.want {
+			t.Errorf("%s: %+v", name, b.Events)
+		}
+	}
+}
+
+// The original has been restarted since the backup.
+func TestRestoredCopyGivesWay(t *testing.T) {
+	original := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 15}
+	trial := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 9, Last: 5}}, last: 5, restored: noon}
+	taken := resume(positionAt(15, 15, original.epochs), trial, noon).Position
+	if (claim{2, noon}).overwritten(&taken, original) {
+		t.Error("the original stops")
+	}
+	if back := resume(taken, original, noon).Position; back.Sequence != 15 || !(claim{9, noon}).overwritten(&back, trial) {
+		t.Errorf("the copy goes on, or the original is at %d", back.Sequence)
+	}
+}
+
+func TestRestoreOfAnotherStoreIsANewHistory(t *testing.T) {
+	branch := epochs{{ID: 1}, {ID: 7 | feeds.StoreRestore, Last: 5}}
+	if historyOf("x", branch, true).Restore != 0 || historyOf("x", branch, false).Shared != 5 {
+		t.Error("only the restore of another store must count")
+	}
+}
+
+func TestPatienceSeesRemovalsFromTheMiddle(t *testing.T) {
+	for name, x := range map[string]struct {
+		cfg      api.StreamConfig
+		subjects string
+		header   []string
+		want     time.Duration
+	}{
+		"a crowded subject": {api.StreamConfig{MaxMsgsPer: 6}, "abaa", nil, minPatience},
+		"many subjects":     {api.StreamConfig{MaxMsgsPer: 6}, "abcab", nil, time.Hour},
+		"a TTL":             {api.StreamConfig{AllowMsgTTL: true}, "a", []string{"Nats-TTL", "20s"}, 10 * time.Second},
+		"a rollup":          {api.StreamConfig{AllowRollup: true}, "aba", []string{"Nats-Rollup", "sub"}, minPatience},
+		"harmless rollups":  {api.StreamConfig{AllowRollup: true}, "ab", []string{"Nats-Rollup", "sub"}, time.Hour},
+	} {
+		var p pending
+		for i, subject := range x.subjects {
+			p.add(&storage.Message{Seq: uint64(i + 1), Subject: string(subject), Header: wire.AppendHeader(nil, x.header...)}, &x.cfg)
+		}
+		if got := p.patience(time.Hour, &x.cfg, storage.State{First: 1, Msgs: 100}); got != x.want {
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 }

@@ -176,7 +176,7 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	if n := p.gone(s.Waiting); n > 0 && s.Error != "" { // a writer that works may hold them
 		loss = fmt.Sprintf("; %s of the waiting messages have already left the stream: raise its limits", fleet.Number(n))
 	}
-	s.Summary = summarize(s, &pos.State, lag) + loss
+	s.Summary = summarize(s, &pos.State, lag, every > 0) + loss
 	switch {
 	case s.Error != "" && (s.Overdue || now.Sub(failing) >= errorPatience):
 		s.Problems = append(s.Problems, fmt.Sprintf("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error+loss))
@@ -195,7 +195,7 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 }
 
 // summarize returns [fleet.Sink.Summary].
-func summarize(s *fleet.Sink, state *State, lag time.Duration) string {
+func summarize(s *fleet.Sink, state *State, lag time.Duration, files bool) string {
 	line := "nothing waiting"
 	if s.Committed.IsZero() {
 		line = "no position yet"
@@ -209,7 +209,11 @@ func summarize(s *fleet.Sink, state *State, lag time.Duration) string {
 	}
 	total(s.Written, "written")
 	total(s.Raw, "written raw")
-	total(s.Repeated, "skipped as repeats")
+	if files {
+		total(s.Repeated, "skipped as repeats")
+	} else {
+		total(s.Repeated, "skipped (repeats, or dropped by a trigger)")
+	}
 	total(s.Missed, "missed")
 	total(state.Control, "skipped as schedules or delete markers")
 	total(state.NoEdge, "without an edge's name")

@@ -6,39 +6,44 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
-// origin has the values of the headers that the hub adds to an exported message, in the order of
-// originKeys. A missing header is nil.
-type origin [3][]byte
+// origin has the values of the headers that the hub adds to an exported message. A missing header is nil.
+type origin struct {
+	edge, stream, sequence, time []byte
+	sourced                      bool // a source at the edge has copied the message
+}
 
-// originKeys lacks the edge's stream, whose name is empty if an older node has relayed the export.
-var originKeys = []string{command.HeaderEdge, command.HeaderSequence, command.HeaderTime}
-
-func (o *origin) edge() []byte     { return o[0] }
-func (o *origin) sequence() []byte { return o[1] }
-func (o *origin) time() []byte     { return o[2] }
+// identifies reports whether the headers name one message of an edge.
+func (o *origin) identifies() bool { return o.edge != nil && o.sequence != nil && o.time != nil }
 
 // NewRow converts a message. The row shares no memory with it.
 func NewRow(m *storage.Message) Row {
 	from, headers := splitHeaders(m.Header)
 	stored := time.Unix(0, m.Time).UTC()
 	r := Row{
-		Time: stored, ID: idOf(m, &from), Edge: text(from.edge()), Subject: text([]byte(m.Subject)),
+		Time: stored, ID: idOf(m, &from), Edge: text(from.edge), Subject: text([]byte(m.Subject)),
 		Payload: bytes.Clone(m.Data), JSON: fitsJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
+		summary: reduce.IsSummary(m.Header),
 	}
 	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
-	if t, err := time.Parse(time.RFC3339Nano, string(from.time())); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
+	if t, err := time.Parse(time.RFC3339Nano, string(from.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
 		r.Time = t.UTC()
+	}
+	r.Place = Place{Seq: m.Seq, Time: m.Time}
+	if from.identifies() {
+		seq, _ := strconv.ParseUint(string(from.sequence), 10, 64) // a forged one may count as 0
+		r.Place = Place{Edge: r.Edge, Stream: text(from.stream), Seq: seq, Time: r.Time.UnixNano(), sourced: from.sourced}
 	}
 	return r
 }
@@ -46,9 +51,10 @@ func NewRow(m *storage.Message) Row {
 // idOf returns a message's ID. Destinations store it, so the algorithm must never change.
 func idOf(m *storage.Message, from *origin) [16]byte {
 	b := make([]byte, 0, 256)
-	if from.edge() != nil && from.sequence() != nil && from.time() != nil {
+	if from.identifies() {
 		b = append(b, 'e')
-		for _, value := range from {
+		// The name of the edge's stream is left out. It is empty if an older node has relayed the export.
+		for _, value := range [][]byte{from.edge, from.sequence, from.time} {
 			b = appendField(b, value)
 		}
 		// A client that publishes a message again may keep its origin headers, and add one of its own.
@@ -83,15 +89,26 @@ func appendField(b, field []byte) []byte {
 // that occurs more than once has a list of values.
 func splitHeaders(block []byte) (from origin, own []byte) {
 	var object map[string]any
+	sourced := false
 	for key, value := range wire.Headers(block) {
-		if bytes.HasPrefix(key, []byte("Petiole-")) {
-			if i := slices.Index(originKeys, string(key)); i >= 0 {
-				from[i] = value
-			}
-			continue
+		switch string(key) { // an export adds its headers last, so each of them follows what the edge has added
+		case command.HeaderEdge:
+			from.edge, from.sourced = value, sourced
+		case command.HeaderStream:
+			from.stream = value
+		case command.HeaderSequence:
+			from.sequence = value
+		case command.HeaderTime:
+			from.time = value
+		case command.HeaderCopied:
+			from.sequence = nil
+		case stream.HeaderScheduler:
+			from = origin{} // a firing has inherited them
+		case stream.HeaderStreamSource:
+			sourced = true
 		}
-		if string(key) == stream.HeaderScheduler {
-			from = origin{} // a firing has inherited them; an export of a firing adds its own after this header
+		if bytes.HasPrefix(key, []byte("Petiole-")) {
+			continue
 		}
 		if object == nil {
 			object = map[string]any{}

@@ -72,6 +72,9 @@ func TestInheritedOriginHeadersMakeNoRepeat(t *testing.T) {
 			t.Errorf("two messages of a client differ in %s, and have one ID", key)
 		}
 	}
+	if a, b := with(8, command.HeaderCopied, "true"), with(9, command.HeaderCopied, "true"); a.ID == b.ID || a.Edge != "north" {
+		t.Errorf("two messages with copied headers are %+v and %+v", a, b)
+	}
 	if with(8, "Nats-Stream-Source", "SALES 7 > > pos.1").ID != NewRow(sale).ID {
 		t.Error("a copy has another ID")
 	}

@@ -54,7 +54,7 @@ type Options struct {
 
 	Engine  *jetstream.Engine
 	Cluster Cluster
-	// Config returns the configuration of a stream on any node, or nil. Only a sink on a mirror calls it.
+	// Config returns the configuration of a stream on any node, or nil.
 	Config func(account, stream string) *api.StreamConfig
 	Now    func() time.Time
 	Log    *slog.Logger
@@ -80,7 +80,7 @@ type Sink struct {
 	claim          claim
 	unwritten      *unwritten // what the last writer has left, or nil
 	retry, timeout time.Duration
-	gapLogged      time.Time // a stream with tight limits has a gap in each batch
+	logged         map[EventKind]time.Time // some events come with each batch
 }
 
 // Start starts a sink. It does not wait for the destination.
@@ -90,6 +90,7 @@ func Start(o Options) *Sink {
 	s := &Sink{
 		o: o, account: cmp.Or(o.Account, accounts.Global), every: o.Destination.Limits().Every, started: o.Now(), progress: progress{now: o.Now},
 		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
+		logged: map[EventKind]time.Time{},
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()
@@ -135,6 +136,9 @@ func (s *Sink) Status() fleet.Sink {
 	return st
 }
 
+// Memo returns what the node remembers about the sink. The caller must not modify it.
+func (s *Sink) Memo() Memo { return s.progress.remembered() }
+
 func (s *Sink) stopped() bool {
 	select {
 	case <-s.stopping:
@@ -174,6 +178,7 @@ func (s *Sink) poll() {
 	var led *jetstream.Stream
 	for {
 		s.sample()
+		s.progress.addFeeders(Feeders(s.account, s.o.Stream, s.o.Config))
 		if now := s.led(); now != led {
 			led = now
 			s.wake.Wake()

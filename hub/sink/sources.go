@@ -39,11 +39,12 @@ type originHistory struct {
 	Shared   uint64 `json:"shared,omitzero"`  // its last sequence at that restore
 }
 
-// historyOf takes what a stream has recorded for its source src.
-func historyOf(src *api.StreamSource, identity string, branch []command.Epoch) originHistory {
+// historyOf takes what a stream has recorded for a source. sameStore says that the origin is certain to be
+// in the stream's own store. A restore of that takes both back together.
+func historyOf(identity string, branch []command.Epoch, sameStore bool) originHistory {
 	h := originHistory{Identity: identity}
 	for _, e := range branch[min(1, len(branch)):] { // the first entry is no restore
-		if src.External != nil || e.ID&feeds.StoreRestore == 0 { // a whole store goes back together with its sources
+		if !sameStore || e.ID&feeds.StoreRestore == 0 {
 			h.Restore, h.Shared = e.ID, e.Last
 		}
 	}

@@ -179,9 +179,6 @@ func (w *writer) open(ctx context.Context) error {
 		w.claim = claim{epoch, w.position.Time}
 	}
 	w.pending = pending{through: w.position.Sequence, passed: w.position.State.Passed, sources: w.position.State.Sources}
-	if hasKind(b.Events, Restore) {
-		return errEnded // the next writer opens the destination again; see [Repeats]
-	}
 	if u := w.unwritten; u != nil && u.follows(&w.position, h, w.limits) {
 		w.pending = u.pending
 	}
@@ -212,8 +209,22 @@ func (w *writer) history() (*history, error) {
 	w.sample()
 	return &history{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
-		last: w.stream.State().Last, memo: w.progress.remembered(),
+		last: w.stream.State().Last, restored: w.restored(), replicated: w.stream.Replicated(), memo: w.progress.remembered(),
 	}, w.stream.AwaitDurable()
+}
+
+// restored returns when the stream or the store last came from a backup, or the zero time.
+func (w *writer) restored() (latest time.Time) {
+	times := []time.Time{w.o.Engine.RestoredAt()}
+	for _, r := range w.stream.Lineage().Restores {
+		times = append(times, time.Unix(0, r.Time))
+	}
+	for _, t := range times {
+		if t.After(latest) && !t.After(time.Now()) { // an import records a number there, and clocks go back
+			latest = t.UTC()
+		}
+	}
+	return latest
 }
 
 // step reads new messages, and then commits or waits.
@@ -252,7 +263,7 @@ func (w *writer) announceRecopy(ctx context.Context) error {
 	}
 	b := &Batch{Position: w.position}
 	b.recopy(r, w.o.Now().UTC())
-	return cmp.Or(w.commit(ctx, b), errEnded) // the next writer opens the destination again; see [Repeats]
+	return cmp.Or(w.commit(ctx, b), errEnded) // the next writer starts from the lowered mark
 }
 
 // hasNewGap reports whether the check would pass although the writer has found a gap.
@@ -276,7 +287,7 @@ func (w *writer) read(p *pending) error {
 		next.sources = p.sources.clone()
 	}
 	for _, src := range cfg.Sources {
-		h := historyOf(src, w.stream.CopyPosition(src).Origin, w.stream.OriginEpochs(src))
+		h := historyOf(w.stream.CopyPosition(src).Origin, w.stream.OriginEpochs(src), src.External == nil && w.o.Cluster == nil)
 		p.recopy = next.sources.follow(sourceKey(src), h)
 		if p.recopy != nil {
 			return nil
@@ -322,6 +333,7 @@ func (w *writer) flush(ctx context.Context) error {
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
 	}
+	b.noteDoubles(w.o.Now().UTC())
 	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
 	next := pending{through: w.pending.through, passed: w.pending.passed, sources: w.pending.sources}
 	var reading sync.WaitGroup
@@ -330,12 +342,27 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 	err := w.commit(ctx, b)
 	reading.Wait()
+	if refused, ok := errors.AsType[*RowError](err); ok && w.lacks(refused.Seq) {
+		w.pending.drop(refused.Seq) // deleting the message is the operator's remedy
+	}
 	if err != nil {
 		return err
 	}
 	w.pending, w.timeout, w.limits = next, minTimeout, w.o.Destination.Limits()
 	w.report(nil)
 	return nil
+}
+
+// lacks reports whether a message is certain to have left the stream.
+func (w *writer) lacks(seq uint64) bool {
+	found := false
+	err := w.stream.View(func(store storage.Store, _ sync.Locker) error {
+		return store.Range(seq, func(m storage.Message) bool {
+			found = m.Seq == seq
+			return false
+		})
+	})
+	return err == nil && !found
 }
 
 func (w *writer) commit(ctx context.Context, b *Batch) error {
@@ -360,11 +387,11 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 	w.position, w.committed = stored, w.o.Now()
 	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
-		if e.Kind == Gap {
-			if w.committed.Sub(w.gapLogged) < time.Minute {
+		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles {
+			if w.committed.Sub(w.logged[e.Kind]) < time.Minute {
 				continue
 			}
-			w.gapLogged = w.committed
+			w.logged[e.Kind] = w.committed
 		}
 		w.o.Log.Warn("a sink has recorded an event", "kind", e.Kind, "event", e.Text)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/sink"
+	"petiole/internal/jetstream/api"
 	"petiole/storage/vfs"
 	"petiole/test/site"
 )
@@ -69,7 +70,7 @@ func runScripted(t *testing.T, d *scripted, script func(*sink.Sink, office)) {
 		o.publish(300, strings.Repeat("1", 1000))
 		k := sink.Start(sink.Options{
 			Name: "SALES", Stream: "SALES", Destination: d, Label: "script", Engine: hub.Node().Engine, Now: time.Now, Log: hub.Node().Log,
-			StoreDir: t.TempDir(), Disk: vfs.OSDisk,
+			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
 		})
 		script(k, o)
 		began := time.Now()
@@ -117,6 +118,26 @@ func TestSinkFailsItsCheckIfOnlyRowsAreRefused(t *testing.T) {
 		time.Sleep(61 * time.Second)
 		wantProblem(t, k, "failing for 1 min: postgres://[REDACTED]@db refuses")
 	})
+}
+
+func TestSinkGoesOnOnceARefusedMessageIsDeleted(t *testing.T) {
+	d := &scripted{around: func(b *sink.Batch, store func()) error {
+		if slices.ContainsFunc(b.Rows, func(r sink.Row) bool { return r.Seq == 2 }) {
+			return &sink.RowError{Seq: 2, Err: errors.New("a constraint")}
+		}
+		store()
+		return nil
+	}}
+	runScripted(t, d, func(k *sink.Sink, o office) {
+		time.Sleep(61 * time.Second)
+		wantProblem(t, k, "a constraint")
+		o.s.Must("delete", o.DeleteMsg("SALES", 2))
+		time.Sleep(20 * time.Second)
+		wantProblem(t, k, "a gap: 1 of the messages 2 to 2")
+	})
+	if len(d.seqs) != 299 {
+		t.Errorf("written: %v", d.seqs)
+	}
 }
 
 func TestSlowSinkFailsItsCheck(t *testing.T) {

@@ -165,6 +165,23 @@ func TestSinkKnowsTheEdgeThroughCopiesAndPauses(t *testing.T) {
 	})
 }
 
+func TestSinkKnowsTheEdgeWhileItsMirrorIsGone(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		js, err := s.Connect(hub).JetStream()
+		s.Must("open the office", err)
+		o, mirror := office{js, s}, nats.StreamConfig{Name: "SALES", Mirror: &nats.StreamSource{Name: "SHOPS"}}
+		o.add(mirror)
+		time.Sleep(2 * time.Second)
+		s.Must("delete", o.DeleteStream("SALES"))
+		joinSeller(s, hub)("1")
+		time.Sleep(10 * time.Second)
+		o.add(mirror)
+		a.await("the sale", map[string]int{"shop1": 1})
+	})
+}
+
 // joinSeller joins an edge that exports pos to the stream SHOPS, and returns a function that sells there.
 func joinSeller(s *site.Site, hub *site.Machine) (sell func(payload string)) {
 	shop := s.AddEdge("shop")
@@ -230,7 +247,7 @@ func TestSinkNoticesTheNewHistoryOfAFilteredSource(t *testing.T) {
 			o.add(shops)
 			o.add(nats.StreamConfig{Name: "SALES", Sources: []*nats.StreamSource{{Name: "SHOPS", FilterSubject: "pos"}}})
 			sell := func(seq string) { // as a stream republishes an exported message, which keeps its origin
-				header := nats.Header{"Petiole-Edge": {"shop"}, "Petiole-Sequence": {seq}, "Petiole-Time": {"2000-01-01T00:00:00Z"}, "Nats-Stream": {"POS"}}
+				header := nats.Header{"Petiole-Edge": {"shop"}, "Petiole-Sequence": {seq}, "Petiole-Time": {"2000-01-01T00:00:00Z"}, "Petiole-Republished": {"pos"}}
 				s.Must("sell", nc.PublishMsg(&nats.Msg{Subject: "pos", Header: header, Data: []byte(seq)}))
 				s.Must("flush", nc.Flush())
 				synctest.Wait()
@@ -328,21 +345,22 @@ func TestSinkRefusesAMirrorOfAFilteredMirror(t *testing.T) {
 	})
 }
 
-// A service splits a sale into equal lines, and passes its headers on.
+// A service splits a sale into equal lines, and passes its headers on. The sink comes later.
 func TestSinkWritesMessagesWithCopiedOriginHeaders(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
-		a := newArchive(s)
-		hub := s.Hubs(a.settings("1s"), "hub")[0]
-		o := openOffice(s, hub, 1)
-		for range 3 {
-			_, err := o.PublishMsg(&nats.Msg{Subject: "office", Data: []byte("1"), Header: nats.Header{
-				"Petiole-Edge": {"leeds"}, "Petiole-Sequence": {"7"}, "Petiole-Time": {"2026-03-02T10:00:00Z"}, "Nats-Stream": {"POS"},
-			}})
+		a, hub := newArchive(s), s.Hubs("", "hub")[0]
+		o, nc := openOffice(s, hub, 1), s.Connect(hub)
+		o.add(nats.StreamConfig{Name: "LINES", Subjects: []string{"line"}, RePublish: &nats.RePublish{Source: "line", Destination: "office"}})
+		for _, subject := range []string{"office", "office", "line", "line"} {
+			m := &nats.Msg{Subject: subject, Data: []byte("1"), Header: nats.Header{
+				"Petiole-Edge": {"leeds"}, "Petiole-Sequence": {"7"}, "Petiole-Time": {"2026-03-02T10:00:00Z"},
+				"Nats-Stream": {"POS"}, "Petiole-Republished": {"pos"},
+			}}
+			s.Must("publish without a reply", nc.PublishMsg(m))
+			_, err := o.PublishMsg(m)
 			s.Must("publish", err)
 		}
-		a.await("the rows", map[string]int{"leeds1": 3})
-		if rows := a.rows(); rows[0].ID == rows[1].ID || rows[1].ID == rows[2].ID {
-			t.Errorf("the rows share an ID: %+v", rows)
-		}
+		reconfigure(s, hub, a.settings("1s"))
+		a.await("the rows", map[string]int{"leeds1": 8}) // files skip an ID that they have
 	})
 }

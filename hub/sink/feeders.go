@@ -1,0 +1,41 @@
+package sink
+
+import (
+	"slices"
+
+	"petiole/internal/jetstream/api"
+)
+
+// maxFeeders bounds a memo, because sources come and go.
+const maxFeeders = 4096
+
+// Feeders returns a stream, and those of its account that reach it through mirrors and sources. config
+// is like [Options.Config].
+func Feeders(account, stream string, config func(account, stream string) *api.StreamConfig) []string {
+	names, seen := []string{stream}, map[string]bool{stream: true}
+	for i := 0; i < len(names); i++ {
+		cfg := config(account, names[i])
+		if cfg == nil {
+			continue
+		}
+		for _, src := range append(slices.Clip(cfg.Sources), cfg.Mirror) {
+			if src != nil && src.External == nil && !seen[src.Name] {
+				names, seen[src.Name] = append(names, src.Name), true
+			}
+		}
+	}
+	return names
+}
+
+// addFeeders adds to [Memo.Feeders].
+func (p *progress) addFeeders(names []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	list := p.memo.Feeders
+	for _, name := range names {
+		if i, found := slices.BinarySearch(list, name); !found && len(list) < maxFeeders {
+			list = slices.Insert(slices.Clip(list), i, name) // in a copy, because others read the memo
+		}
+	}
+	p.memo.Feeders = list
+}
