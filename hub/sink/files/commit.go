@@ -20,12 +20,17 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 	if d.head.Token == "" || d.head.Token != b.Position.Token {
 		return p, sink.ErrConflict
 	}
-	if err := d.loadWritten(ctx); err != nil {
+	reportsMissing := slices.ContainsFunc(b.Events, func(e sink.Event) bool { return e.Kind == sink.Missing })
+	if !reportsMissing && d.findMissing() != nil {
+		return p, sink.ErrConflict // Open returns the event
+	}
+	rows, err := d.newRows(ctx, b)
+	if err != nil {
 		return p, err
 	}
-	next, rows := d.head.after(b, &d.written, d.options.Now())
-	if len(rows) > 0 && d.written.warning(next.Rewind) != nil || next.Missing == d.head.Missing && d.findMissing() != nil {
-		return p, sink.ErrConflict // Open returns the event
+	next := d.head.after(b, rows, d.options.Now())
+	if reportsMissing {
+		next.Missing = d.head.File.Number
 	}
 	if err := d.stage(ctx, &next, rows, b.Events); err != nil {
 		d.discard(next.Token)
@@ -39,8 +44,8 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 		}
 		return p, conflictIfGone(err)
 	}
-	if len(rows) > 0 && next.Rewind.LastFile == next.File.Number {
-		d.written.extend(next.Rewind, rows)
+	if !next.History.Newer.Time.Equal(d.head.History.Newer.Time) {
+		d.cache = idCache{}
 	}
 	return next.Position, d.complete(next)
 }
@@ -52,46 +57,31 @@ func conflictIfGone(err error) error {
 	return err
 }
 
-// after returns the record that follows r, and the rows of b that are no repeats.
-func (r record) after(b *sink.Batch, written *idSet, now time.Time) (_ record, rows []*sink.Row) {
+// after returns the record that follows r. rows are those of b that are no repeats.
+func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 	commits, _ := counterOf(r.Token)
+	r.History = r.History.after(&r, rows, now)
 	r.Position = b.Position
 	r.Token = newToken(commits + 1)
-	if slices.ContainsFunc(b.Events, func(e sink.Event) bool { return e.Kind == sink.Missing }) {
-		r.Missing = r.File.Number
-	}
-	held := map[[16]byte]bool{} // the new rows that may come again
-	for i := range b.Rows {
-		row := &b.Rows[i]
-		switch {
-		case written.has(row.ID), held[row.ID]:
-			r.Repeated++
-			r.Rewind.LastRepeat = max(r.Rewind.LastRepeat, row.Seq)
-			continue
-		case row.JSON:
+	r.Repeated += uint64(len(b.Rows) - len(rows))
+	for _, row := range rows {
+		if row.JSON {
 			r.Written++
-		default:
+		} else {
 			r.Raw++
-		}
-		rows = append(rows, row)
-		if row.Seq <= r.Rewind.Held && now.Before(r.Rewind.Until) {
-			held[row.ID] = true
 		}
 	}
 	if len(rows) > 0 {
 		r.File = dataFile{Date: now.UTC().Format(time.DateOnly), Number: r.File.Number + 1, First: rows[0].Seq, Last: rows[len(rows)-1].Seq}
 	}
-	if len(held) > 0 {
-		r.Rewind.LastFile = r.File.Number
+	if len(b.Events) > 0 {
+		r.Events = eventFile{r.Events.Number + 1, now.UTC()}
 	}
-	for _, e := range b.Events {
-		r.Rewind = r.Rewind.after(e, r.File.Number, b.Position.State.Last, now)
-	}
-	return r, rows
+	return r
 }
 
 // stage writes the files of a commit durably, under private names.
-func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event) (err error) {
+func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event) error {
 	base := d.private(next.Token)
 	if len(rows) > 0 {
 		if err := d.write(base+rowsSuffix, func(w io.Writer) error { return encodeRows(ctx, w, rows) }); err != nil {
@@ -99,10 +89,6 @@ func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, e
 		}
 	}
 	if len(events) > 0 {
-		next.EventFiles, err = d.freeEventNumber(next.EventFiles + 1)
-		if err != nil {
-			return err
-		}
 		if err := d.write(base+eventsSuffix, func(w io.Writer) error { return encodeEvents(w, events) }); err != nil {
 			return err
 		}
@@ -142,7 +128,7 @@ func (d *Directory) complete(head record) error {
 	if err := d.publish(head.Token+rowsSuffix, head.File.name()); err != nil {
 		return err
 	}
-	if err := d.publish(head.Token+eventsSuffix, eventFile(head.EventFiles)); err != nil {
+	if err := d.publish(head.Token+eventsSuffix, head.Events.name()); err != nil {
 		return err
 	}
 	d.head = head

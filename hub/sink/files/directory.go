@@ -1,7 +1,7 @@
 // Package files writes a sink's rows into a directory, as gzipped JSON lines:
 //
 //	DATE/NUMBER-FIRST-LAST.jsonl.gz   rows; the numbers have no holes
-//	NUMBER.event                      gaps and restores, numbered on their own
+//	NUMBER-TIME.event                 gaps and restores, numbered on their own
 //	.sink/TOKEN.head                  its name says which position holds
 //	.sink/TOKEN.pos                   a position
 //	.sink/TOKEN.part, TOKEN.note      rows and events that are not public yet
@@ -45,7 +45,7 @@ type Directory struct {
 	disk    vfs.FS
 	mode    fs.FileMode // of the directory; what the sink creates inherits it
 	head    record      // of the last Open or Commit; its files are public
-	written idSet
+	cache   idCache
 }
 
 var _ sink.Destination = (*Directory)(nil)
@@ -64,7 +64,7 @@ func (d *Directory) Limits() sink.Limits {
 }
 
 // Open implements [sink.Destination].
-func (d *Directory) Open(ctx context.Context) (p sink.Position, _ []sink.Event, err error) {
+func (d *Directory) Open(context.Context) (p sink.Position, _ []sink.Event, err error) {
 	defer explain(&err)
 	head, err := d.readHead()
 	if err == nil && head.Token == "" {
@@ -76,13 +76,13 @@ func (d *Directory) Open(ctx context.Context) (p sink.Position, _ []sink.Event, 
 	if err := d.checkNoLaterFiles(head); err != nil {
 		return p, nil, err
 	}
+	if head.Token != d.head.Token {
+		d.cache = idCache{} // the directory may be another
+	}
 	if err := d.complete(head); err != nil {
 		return p, nil, err
 	}
-	if err := d.loadWritten(ctx); err != nil {
-		return p, nil, err
-	}
-	return head.Position, append(d.findMissing(), d.written.warning(head.Rewind)...), nil
+	return head.Position, d.findMissing(), nil
 }
 
 // Peek implements [sink.Destination].
@@ -93,7 +93,7 @@ func (d *Directory) Peek(context.Context) (_ sink.Position, err error) {
 }
 
 // Close implements [sink.Destination].
-func (d *Directory) Close() { d.written = idSet{} }
+func (d *Directory) Close() { d.cache = idCache{} }
 
 // public returns the path of a name in the directory.
 func (d *Directory) public(name string) string {

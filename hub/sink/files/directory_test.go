@@ -50,6 +50,7 @@ type writer struct {
 	*Directory
 	t        *testing.T
 	now      time.Time
+	stream   string // of the edge
 	position sink.Position
 	events   []sink.Event // for the next commit
 }
@@ -75,6 +76,7 @@ func (w *writer) write(sales ...uint64) error {
 	rows := make([]sink.Row, len(sales))
 	for i, n := range sales {
 		rows[i].Payload, rows[i].JSON = fmt.Append(nil, n), true
+		rows[i].Place = sink.Place{Edge: "north", Stream: w.stream, Seq: n, Time: int64(n)}
 		binary.BigEndian.PutUint64(rows[i].ID[:], n)
 	}
 	return w.commit(rows)
@@ -291,9 +293,9 @@ func TestRestores(t *testing.T) {
 	must(t, w.write(6, 7, 5))
 	w.restore(3) // before 2, 3 and 4 have come again
 	must(t, w.write(5, 4, 3, 2))
-	w.now = w.now.Add(repeatWindow)
+	w.now = w.now.AddDate(0, 2, 0)
 	must(t, w.write(8))
-	if len(w.written.ids) > 0 {
+	if len(w.cache.ids) > 0 {
 		t.Error("the IDs stay in memory")
 	}
 	w.restore(6) // sequence 7 was sale 2, which is in an old file
@@ -351,29 +353,71 @@ func TestReportsAMissingNewestFileOnce(t *testing.T) {
 	must(t, w.write(4))
 }
 
+func TestSkipsRepeatsWithoutAnEvent(t *testing.T) {
+	disk := newDisk(t, 1)
+	w := newWriter(t, disk)
+	must(t, w.open())
+	for _, batch := range [][]uint64{{1, 3}, {1, 2, 3}, {4, 4, 5}, {5, 6}} {
+		must(t, w.write(batch...))
+	}
+	w.stream = "MIRROR"
+	must(t, w.write(1, 2))
+	must(t, w.write(6, 7))
+	wantSales(t, disk, 1, 3, 2, 4, 5, 6, 7)
+	if names := disk.Names(".event"); len(names) > 0 {
+		t.Error(names)
+	}
+}
+
+// Two sources copy a stream out of order, and old files are removed.
+func TestLateRowsNeedOnlyRecentFiles(t *testing.T) {
+	disk := newDisk(t, 1)
+	w := newWriter(t, disk)
+	must(t, w.open())
+	for _, sale := range []uint64{1, 2, 4} {
+		w.now = w.now.Add(snapshotAge)
+		must(t, w.write(sale))
+	}
+	disk.Lose(disk.Names(".gz")[0])
+	must(t, w.write(3, 2))
+	wantSales(t, disk, 2, 4, 3)
+	if events := w.position.State.Latest; events != nil {
+		t.Error(events)
+	}
+}
+
 func TestWarnsOfRepeats(t *testing.T) {
 	limit := maxIDs
 	for want, damage := range map[string]func(*simfs.FS, []string){
 		"[]":               func(d *simfs.FS, files []string) { d.Lose(files[0]); d.Lose(files[1]) }, // not needed
 		"number 3 is gone": func(d *simfs.FS, files []string) { d.Lose(files[2]) },
-		"number 5 is gone": func(d *simfs.FS, files []string) { d.Lose(files[4]) },
 		"is damaged":       func(d *simfs.FS, files []string) { d.Flip(files[2], 300) },
-		"more than 2":      func(*simfs.FS, []string) { maxIDs = 2 },
+		"only 2 rows":      func(*simfs.FS, []string) { maxIDs = 2 },
 	} {
 		disk := newDisk(t, 1)
 		w := newWriter(t, disk)
 		must(t, w.fill(5))
 		damage(disk, disk.Names(".gz"))
-		w.restore(2)
+		err := w.write(3, 4)
 		maxIDs = limit
-		if !strings.Contains(fmt.Sprint(w.events), want) {
-			t.Errorf("got the events %v, want %q", w.events, want)
+		must(t, err)
+		if events := w.position.State.Latest; !strings.Contains(fmt.Sprint(events), want) || w.position.Repeated != uint64(2-len(events)) {
+			t.Errorf("got the events %v, want %q; %+v", events, want, w.position.Counts)
 		}
-		must(t, w.write(4))
-		must(t, w.open())
-		if w.events != nil || w.position.Repeated != 1 {
-			t.Errorf("%s: %v, %+v", want, w.events, w.position.Counts)
-		}
+	}
+}
+
+func TestEventNamesDoNotReturn(t *testing.T) {
+	var names []string
+	for i := range 2 {
+		disk := newDisk(t, 1)
+		w := newWriter(t, disk)
+		w.now = morning.Add(time.Duration(i) * time.Second)
+		must(t, w.fill(1))
+		names = append(names, disk.Names(".event")...)
+	}
+	if names[0] == names[1] {
+		t.Error(names)
 	}
 }
 

@@ -37,10 +37,10 @@ const (
 type record struct {
 	Version int `json:"version"`
 	sink.Position
-	File       dataFile `json:"file,omitzero"`    // the newest
-	Missing    uint64   `json:"missing,omitzero"` // the number of the last file that an event has reported missing
-	EventFiles uint64   `json:"event_files"`
-	Rewind     rewind   `json:"rewind,omitzero"`
+	File    dataFile  `json:"file,omitzero"`    // the newest
+	Missing uint64    `json:"missing,omitzero"` // the number of the last file that an event has reported missing
+	Events  eventFile `json:"events,omitzero"`  // the newest
+	History history   `json:"history"`
 }
 
 func checksum(line []byte) string { return fmt.Sprintf("%08x\n", crc32.ChecksumIEEE(line)) }

@@ -19,7 +19,16 @@ func (f dataFile) name() string {
 	return fmt.Sprintf("%s/%010d-%d-%d.jsonl.gz", f.Date, f.Number, f.First, f.Last)
 }
 
-func eventFile(number uint64) string { return fmt.Sprintf("%010d.event", number) }
+// eventFile identifies a public file of events. The numbers start again in an emptied directory, so only
+// the time keeps a name from returning.
+type eventFile struct {
+	Number uint64    `json:"number"`
+	Time   time.Time `json:"time"`
+}
+
+func (f eventFile) name() string {
+	return fmt.Sprintf("%010d-%s.event", f.Number, f.Time.Format("20060102T150405.000Z"))
+}
 
 func isDate(name string) bool {
 	_, err := time.Parse(time.DateOnly, name)
@@ -50,13 +59,4 @@ func (d *Directory) listFiles(since string) (files []dataFile, _ error) {
 	}
 	slices.SortFunc(files, func(a, b dataFile) int { return cmp.Compare(a.Number, b.Number) })
 	return files, nil
-}
-
-// freeEventNumber returns the first unused number from n on. Events may outlast their position.
-func (d *Directory) freeEventNumber(n uint64) (uint64, error) {
-	for ; ; n++ {
-		if _, err := d.disk.Stat(d.public(eventFile(n))); err != nil {
-			return n, ignoreGone(err)
-		}
-	}
 }
