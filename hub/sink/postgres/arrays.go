@@ -27,9 +27,9 @@ const (
 // arrays holds the parameters of [insertRows]. Their memory is reused.
 type arrays struct{ time, id, edge, subject, data, raw, headers, seq, stored array }
 
-// encode returns the parameters for rows, valid until the next call. Refused rows go to raw. dataOID
+// encode returns the parameters for rows, valid until the next call. Refused rows take their form. dataOID
 // is that of jsonb, or that of text if the server must not parse the data yet.
-func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]bool, dataOID uint32) [][]byte {
+func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]form, dataOID uint32) [][]byte {
 	n := len(rows)
 	a.time.reset(timestamptzOID, n)
 	a.id.reset(uuidOID, n)
@@ -41,7 +41,7 @@ func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]bool, dataOID uint
 	a.seq.reset(bigintOID, n)
 	a.stored.reset(timestamptzOID, n)
 	for i := range rows {
-		r := &rows[i]
+		r := refused[rows[i].ID].apply(&rows[i])
 		a.time.addTime(r.Time)
 		a.id.addBytes(r.ID[:])
 		if r.Edge == "" {
@@ -51,7 +51,7 @@ func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]bool, dataOID uint
 		}
 		a.subject.addBytes([]byte(r.Subject))
 		switch {
-		case !r.JSON || refused[r.ID]:
+		case !r.JSON:
 			a.data.addNull()
 			a.raw.addBytes(r.Payload)
 		case dataOID == textOID:

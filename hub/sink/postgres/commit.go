@@ -39,8 +39,8 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if statement == commitNewRows && hasState(err, uniqueViolation) {
 		p, err = t.commit(ctx, commitBatch, b)
 	}
-	// The first search finds the payloads that belong in raw, and the second a row that fails even so.
-	for search := 0; search < 2 && len(b.Rows) > 0 && blamesRow(err); search++ {
+	// Each search moves the refused rows to their next form. The last finds a row that fails in all.
+	for search := plainForm; search <= wrappedForm && len(b.Rows) > 0 && blamesRow(err); search++ {
 		if err := t.findRefused(ctx, b.Rows, err); err != nil {
 			return p, err
 		}
@@ -71,12 +71,13 @@ func (t *Table) resize(rows int, err error) {
 func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
 	e := sink.Event{Time: b.Position.Time, Kind: sink.Refused}
 	for i := range b.Rows {
-		if r := &b.Rows[i]; t.refused[r.ID] {
+		if r := &b.Rows[i]; t.refused[r.ID] != plainForm {
 			e.First, e.Last, e.Count = cmp.Or(e.First, r.Seq), r.Seq, e.Count+1
 		}
 	}
 	if e.Count > 0 {
-		e.Text = fmt.Sprintf("%d of the messages %d to %d are in raw, because the table refused their data: %.*s; check its generated columns, indexes and triggers",
+		e.Text = fmt.Sprintf("%d of the messages %d to %d are in raw, because the table refused a value: %.*s; "+
+			"if it was not the payload, their edge, subject and headers are in the headers Petiole-*; check its generated columns, indexes and triggers",
 			e.Count, e.First, e.Last, maxCause, t.refusal)
 		b.Report(e)
 	}
@@ -147,28 +148,28 @@ func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, 
 	return results[1], nil
 }
 
-// findRefused marks the rows whose data the server refuses. It fails at a row that raw would not help,
-// or has not helped. cause is why the commit has failed.
+// findRefused gives the rows that the server refuses their next form. It fails at a row that no form
+// helps. cause is why the commit has failed.
 func (t *Table) findRefused(ctx context.Context, rows []sink.Row, cause error) error {
 	failures, err := t.try(ctx, rows)
 	if err != nil {
 		return withoutData(err)
 	}
-	raw := maps.Clone(t.refused) // two rows may have one ID
+	tried := maps.Clone(t.refused) // two rows may have one ID
 	for _, f := range failures {
 		r, err := &rows[f.Row], cause
 		if !hasState(cause, f.Code) {
 			err = &pgconn.PgError{Severity: "ERROR", Code: f.Code, Message: hiddenText}
 		}
 		switch {
-		case blamesValue(err) && r.JSON && !raw[r.ID]:
-			t.refused[r.ID], t.refusal = true, err
-		case !hasState(cause, f.Code) && len(t.refused) > len(raw):
+		case blamesValue(err) && tried[r.ID] != wrappedForm:
+			t.refused[r.ID], t.refusal = tried[r.ID].next(r), err
+		case !hasState(cause, f.Code) && !maps.Equal(t.refused, tried):
 			return nil // the next commit fails at this row, with the server's own error
 		case !blamesRow(err):
 			return err
 		default:
-			return fmt.Errorf("the table refuses message %d: %w", r.Seq, err)
+			return &sink.RowError{Seq: r.Seq, Err: fmt.Errorf("the table refuses message %d: %w", r.Seq, err)}
 		}
 	}
 	return nil

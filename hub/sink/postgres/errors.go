@@ -73,7 +73,7 @@ func withoutData(err error) error {
 	return &pgconn.PgError{Severity: e.Severity, Code: e.Code, Routine: e.Routine, Message: hiddenText}
 }
 
-// blamesValue reports whether a row might succeed with its payload in raw. Types such as ltree and
+// blamesValue reports whether a row might succeed in another [form]. Types such as ltree and
 // tsquery refuse a value with a syntax error. Those of some extensions, and huge arrays, cause an
 // internal error.
 func blamesValue(err error) bool {

@@ -48,6 +48,7 @@ var positionsShape = shape{key: "name", columns: []column{
 	{"missed", "numeric", "NOT NULL DEFAULT 0"},
 	{"newest_time", timestamptz, ""},
 	{"newest_id", "uuid", ""},
+	{"latest_time", timestamptz, ""},
 	{"token", "text", required},
 	{"state", "json", ""},
 }}

@@ -42,12 +42,15 @@ const readLastSeq = `SELECT coalesce(to_json(max(seq)), 'null') FROM (SELECT seq
 const intact = `(p.newest_id IS NULL OR EXISTS (SELECT FROM {table} r WHERE r.time = $21 AND r.id = p.newest_id))`
 
 // passPruned gives the position of table $1 with the token $2 another newest row, if its own was deleted
-// for its age. An edge that was away delivers old rows last. The oldest remaining row must be younger,
-// and must have been there at the last commit: a restore writes all rows again.
+// for its age. An edge that was away delivers old rows last. All remaining rows must be younger, and
+// must reach the latest time that the sink has written. A restore truncates, creates or renames a table,
+// so the catalog's entry for the oldest row's table must not have changed since the last commit.
 const passPruned = `
-UPDATE {positions} p SET (newest_time, newest_id) = (SELECT time, id FROM {table} ORDER BY time DESC LIMIT 1)
-FROM (SELECT time, age(xmin) AS age FROM {table} ORDER BY time LIMIT 1) oldest
-WHERE p.name = $1 AND p.token = $2 AND oldest.time > p.newest_time AND oldest.age >= age(p.xmin)
+UPDATE {positions} p SET (newest_time, newest_id) = (latest.time, latest.id)
+FROM (SELECT time, id FROM {table} ORDER BY time DESC LIMIT 1) latest,
+	(SELECT time, tableoid AS relation FROM {table} ORDER BY time LIMIT 1) oldest JOIN pg_class c ON c.oid = oldest.relation
+WHERE p.name = $1 AND p.token = $2 AND oldest.time > p.newest_time AND latest.time >= p.latest_time
+	AND age(c.xmin) NOT BETWEEN 0 AND age(p.xmin) - 1
 RETURNING to_json(p)`
 
 // insertRows takes an array for each column. In a select list unnest streams; in FROM it would copy.
@@ -61,6 +64,7 @@ const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 // commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
 // the events $12 and the new position $14 to $20. $13 says that an event reports the missing newest row.
 // If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
+// latest_time stops at the commit's time, because users delete the rows of a clock that is far ahead.
 // It returns the new counts and the newest row, or nothing.
 const commitBatch = `
 WITH locked AS (
@@ -78,13 +82,15 @@ UPDATE {positions} p SET
 	written = p.written + added.total - added.raw,
 	raw = p.raw + added.raw,
 	repeated = p.repeated + cardinality($2) - added.total,
+	latest_time = greatest(CASE WHEN NOT $13 THEN p.latest_time END, added.latest),
 	newest_time = coalesce(newest.time, known.time),
 	newest_id = coalesce(newest.id, known.id)
 FROM locked
 	LEFT JOIN LATERAL (
 		SELECT r.time, r.id FROM {table} r WHERE (r.time, r.id) IN (($21, locked.id), ($1[cardinality($2)], $2[cardinality($2)]))
 		ORDER BY r.stored DESC, r.seq DESC LIMIT 1) known ON true,
-	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time FROM inserted) added
+	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time,
+		max(least(time, $18::timestamptz)) AS latest FROM inserted) added
 	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time LIMIT 1) newest ON true
 WHERE p.name = $10
 RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated, 'newest_time', p.newest_time, 'newest_id', p.newest_id)`

@@ -44,8 +44,8 @@ type Table struct {
 	newest   newestRow      // of the position that Open or Commit last returned
 	arrays   arrays
 	draining bool // the last batch was large and had no repeats, so the next probably has none
-	// refused has the IDs of the rows whose data the server refuses, during one call of Commit.
-	refused map[[16]byte]bool
+	// refused has the form of each row that the server has refused, by ID, during one call of Commit.
+	refused map[[16]byte]form
 	refusal error // why the server refused the last of them
 
 	maxRows int // of a batch
@@ -75,7 +75,7 @@ func New(o Options) (*Table, error) {
 	if _, err := parseURL(o.URL, o.Network); err != nil && !errors.Is(err, errFile) {
 		return nil, err
 	}
-	return &Table{options: o, schema: o.Schema, maxRows: batchRows, refused: map[[16]byte]bool{}}, nil
+	return &Table{options: o, schema: o.Schema, maxRows: batchRows, refused: map[[16]byte]form{}}, nil
 }
 
 // Limits implements [sink.Destination].
@@ -113,7 +113,7 @@ func (t *Table) findMissing(ctx context.Context, p *sink.Position) ([]sink.Event
 		return nil, err
 	}
 	pruned, err := t.query(ctx, &t.newest, t.expand(passPruned), t.options.Table, p.Token)
-	// A view has no xmin, and a table may have too many partitions to lock.
+	// A view has no tableoid, and a table may have too many partitions to lock.
 	if pruned || err != nil && !hasState(err, unknownColumn) && !hasState(err, unsupportedFeature) && !hasState(err, outOfMemory) {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -31,6 +32,7 @@ func TestServer(t *testing.T) {
 		{"late rows", testLateRows},
 		{"refusals", testRefusals},
 		{"casts", testCasts},
+		{"long values", testLongValues},
 		{"refill", testRefill},
 		{"triggers", testTriggers},
 		{"constraints", testConstraints},
@@ -108,7 +110,7 @@ func (w *writer) open() (err error) {
 
 func (w *writer) write(rows ...sink.Row) error {
 	b := &sink.Batch{Rows: rows, Events: w.events, Position: w.position}
-	b.Position.Stream, b.Position.Time = "SALES", morning
+	b.Position.Stream, b.Position.Time = "SALES", morning.Add(time.Hour)
 	if len(rows) > 0 {
 		b.Position.Sequence = rows[len(rows)-1].Seq
 	}
@@ -245,7 +247,7 @@ func testDeletions(f fixture) {
 	refill(remedy)
 }
 
-// The last batch is older than all other rows. Each script leaves the same rows.
+// The last batch is older than all other rows.
 func testLateRows(f fixture) {
 	for i, c := range []struct {
 		create, script string
@@ -255,6 +257,10 @@ func testLateRows(f fixture) {
 		{"CREATE TABLE T" + rowsShape.definition() + "PARTITION BY RANGE (time); CREATE TABLE T_old PARTITION OF T DEFAULT;" +
 			"CREATE TABLE T_new PARTITION OF T FOR VALUES FROM ('2010-12-01') TO (MAXVALUE)", "DROP TABLE T_old", 0},
 		{"", "CREATE TEMP TABLE backup AS SELECT * FROM T WHERE seq < 3; TRUNCATE T; INSERT INTO T SELECT * FROM backup", 1},
+		{"", "DELETE FROM T WHERE time < '2010-12-01'; UPDATE T SET edge = 'booked'", 0},
+		{"", "DELETE FROM T WHERE seq > 1", 1},
+		{"", "CREATE TABLE T_copy (LIKE T INCLUDING ALL); INSERT INTO T_copy SELECT * FROM T WHERE seq < 3; GRANT ALL ON T_copy TO petiole;" +
+			"DROP TABLE T; ALTER TABLE T_copy RENAME TO T;", 1},
 	} {
 		name := fmt.Sprint("late", i)
 		named := strings.NewReplacer(" T_", " "+name+"_", " T ", " "+name+" ", " T;", " "+name+";")
@@ -306,6 +312,22 @@ func testCasts(f fixture) {
 	wantError(f, w.write(row(300, "1"), row(301, `{"q":"&"}`)), "message 301:", "constraint")
 }
 
+// An entry of an index has at most 2,704 bytes.
+func testLongValues(f fixture) {
+	w := f.writer(Options{Table: "long"})
+	must(f, w.open())
+	f.sql("CREATE INDEX ON long (subject); CREATE INDEX ON long (((headers->>'N')::int))", "")
+	rows := []sink.Row{row(1, "1"), row(2, "2"), row(3, "x")}
+	for len(rows[0].Subject) < 6000 {
+		rows[0].Subject += rand.Text()
+	}
+	rows[2].Headers = []byte(`{"N":"x"}`)
+	must(f, w.write(rows...))
+	f.sql("SELECT length(subject), length(headers->>'Petiole-Subject'), headers->>'Petiole-Headers' FROM long ORDER BY seq",
+		fmt.Sprintf("255|%d|\n3||\n3|3|%s", len(rows[0].Subject), rows[2].Headers))
+	f.sql("SELECT kind, count FROM petiole_sink_events WHERE name = 'long'", "refused|2")
+}
+
 func testRefill(f fixture) {
 	must(f, f.writer(Options{Table: "former"}).openAndWrite(row(1, "1"), row(2, "2")))
 	f.sql("ALTER TABLE former RENAME TO renamed", "")
@@ -354,7 +376,9 @@ func testConstraints(f fixture) {
 	f.sql("ALTER TABLE receipts ADD UNIQUE (data) DEFERRABLE INITIALLY DEFERRED", "")
 	rows := []sink.Row{row(1, "1"), row(2, "2"), row(3, "1")}
 	wantError(f, w.write(rows...), "message 3:")
-	wantError(f, w.drain(rows...), "message 3:")
+	if refused, ok := errors.AsType[*sink.RowError](w.drain(rows...)); !ok || refused.Seq != 3 {
+		f.Errorf("the error is %v", refused)
+	}
 }
 
 func testShapes(f fixture) {
