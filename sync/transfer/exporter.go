@@ -255,26 +255,34 @@ const settledAfter = time.Minute
 // session ends.
 func (x *exporter) drive(s *outbound) error {
 	var backoff time.Duration
+	var failingSince time.Time // the first of the latest attempts that have all failed early
 	x.mu.Lock()
 	x.checked = map[[16]byte]bool{}
 	x.mu.Unlock()
 	defer func() {
 		// Clear the failure when the connection ends: the next connection may not be refused.
 		x.mu.Lock()
-		x.failing, x.checked = false, nil
+		x.failing, x.checked, x.paused = false, nil, ""
 		x.mu.Unlock()
 	}()
 	for s.Context().Err() == nil {
 		changed := x.sender.streamsChanged()
-		progress, settled := false, false
+		progress, lasted := false, false
 		x.busy <- struct{}{}
 		src, err := x.load()
 		if err == nil && src != nil {
 			began := time.Now()
 			progress, err = x.offerOnce(s, src)
-			settled = progress && time.Since(began) >= settledAfter
+			lasted = time.Since(began) >= settledAfter
 		}
 		<-x.busy
+		moved := frame.CodeOf(err) == frame.CodeMoved // routine in a cluster: retry soon, log nothing, and stay paused
+		if !moved {
+			x.setPaused("")
+		}
+		if progress || lasted || err == nil {
+			failingSince = time.Time{}
+		}
 		if err == nil && src == nil {
 			select {
 			case <-s.Context().Done():
@@ -298,19 +306,21 @@ func (x *exporter) drive(s *outbound) error {
 		if progress {
 			backoff = 0
 		}
-		if settled {
+		if progress && lasted {
 			x.mu.Lock()
 			clear(x.logLimiter)
 			x.mu.Unlock()
 		}
-		if frame.CodeOf(err) == frame.CodeMoved { // a move to another node is routine in a cluster: retry soon, and log nothing
+		if moved {
 			backoff = x.sender.opts.RetryMin / 100
 		} else {
 			x.fail(err)
 			backoff = x.wait(err, backoff)
 		}
+		failed := time.Now()
+		failingSince = cmp.Or(failingSince, failed)
 		x.backOff(s.Context(), backoff, changed)
-		_ = s.Window().Await(s.Context(), carrier.BulkUrgency(x.conf.Priority)) // repeated offers would use a used-up budget; an error ends the loop
+		x.spareBudget(s, failingSince, failed)
 	}
 	return nil
 }

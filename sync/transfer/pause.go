@@ -9,6 +9,13 @@ import "errors"
 // errResumed ends an attempt when its pause is over.
 var errResumed = errors.New("the export's pause has ended")
 
+// setPaused records why a batch waits. An empty reason ends the pause.
+func (x *exporter) setPaused(reason string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.paused = reason
+}
+
 // shelve gives up the batches that were read ahead. It first waits until those that were sent are
 // acknowledged.
 func (r *run) shelve() {

@@ -275,7 +275,7 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 // await waits until the monthly budget and the export's schedule permit a batch of n bytes. It returns
 // false if this attempt to send the export ends first.
 func (r *run) await(lane *window.Lane, n int) bool {
-	for paused := ""; ; {
+	for {
 		var minute <-chan time.Time
 		reason, changed := "", r.s.Window().Stopped(r.urgency())
 		if schedule := r.x.conf.Schedule; changed != nil {
@@ -287,14 +287,9 @@ func (r *run) await(lane *window.Lane, n int) bool {
 			reason = fleet.TooLarge
 		}
 		if r.ctx.Err() != nil {
-			reason = ""
+			return false
 		}
-		if reason != paused {
-			paused = reason
-			r.x.mu.Lock()
-			r.x.paused = reason
-			r.x.mu.Unlock()
-		}
+		r.x.setPaused(reason)
 		if reason == "" {
 			if r.shelved {
 				r.cancel(errResumed)

@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
+	"petiole/sync/transfer"
 	"petiole/test/site"
 )
 
@@ -36,8 +39,10 @@ func meteredShop(s *site.Site, hub *site.Machine) *site.Machine {
 const noise = 200_000
 
 // sellNoise stores a message that does not compress.
-func sellNoise(s *site.Site, edge *site.Machine) {
-	till, data := s.Connect(edge), make([]byte, noise)
+func sellNoise(s *site.Site, edge *site.Machine) { sellNoiseOf(s, edge, noise) }
+
+func sellNoiseOf(s *site.Site, edge *site.Machine, size int) {
+	till, data := s.Connect(edge), make([]byte, size)
 	defer till.Close()
 	rand.Read(data)
 	s.Await("sell", func() error {
@@ -86,5 +91,63 @@ func TestWhyNamesATooLargeMessage(t *testing.T) {
 			}
 			return err
 		})
+	})
+}
+
+// An export that its budget has paused follows the hub's stream: it stays paused through a change of
+// leader, and notices a deletion.
+func TestPausedExportIsOffered(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "a", "b", "c")[0]
+		edge, office := meteredShop(s, hub), s.Connect(hub)
+		await := func(what string, ok func(*transfer.ExportStatus) bool) {
+			s.Await(what, func() error {
+				st, err := edge.Status()
+				if err == nil && (!st.Hub.Budget.StopsBulk() || !ok(&st.Hub.Exports[0])) {
+					err = fmt.Errorf("the budget is %v, and the export %+v", st.Hub.Budget, st.Hub.Exports[0])
+				}
+				return err
+			})
+		}
+		paused := func(x *transfer.ExportStatus) bool { return x.Active && x.Paused == fleet.Exhausted }
+		for range 50 {
+			sellNoiseOf(s, edge, noise/10)
+			time.Sleep(time.Second)
+		}
+		await("the pause", paused)
+		_, err := office.Request("$JS.API.STREAM.LEADER.STEPDOWN.SALES", nil, site.Patience)
+		s.Must("change the leader", err)
+		time.Sleep(10 * time.Second)
+		await("the pause at the new leader", paused)
+		_, err = office.Request("$JS.API.STREAM.DELETE.SALES", nil, site.Patience)
+		s.Must("delete the stream", err)
+		await("the loss", func(x *transfer.ExportStatus) bool {
+			return paused(x) && x.Ledger.Stored == 0 && x.Ledger.Lost[fleet.HubDeleted].Msgs > 0 && x.Ledger.Acknowledged() == 50
+		})
+	})
+}
+
+// A refused export on a metered line retries ever more rarely.
+func TestRefusedExportSparesTheBudget(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "hub")[0]
+		office, err := s.Connect(hub).JetStream()
+		s.Must("open the office", err)
+		_, err = office.AddStream(&nats.StreamConfig{Name: "SALES"})
+		s.Must("create the stream", err)
+		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES", Sealed: true})
+		s.Must("seal the stream", err)
+		edge := meteredShop(s, hub)
+		refusals := map[int64]bool{}
+		time.Sleep(20 * time.Minute)
+		for range 10 {
+			st, err := edge.Status()
+			s.Must("status", err)
+			refusals[st.Hub.Exports[0].LastErrorTime.Unix()] = st.Hub.Exports[0].Failing
+			time.Sleep(time.Minute)
+		}
+		if len(refusals) < 2 || len(refusals) > 4 {
+			s.T.Errorf("the refusals of ten minutes: %v", refusals)
+		}
 	})
 }

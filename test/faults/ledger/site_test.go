@@ -322,9 +322,6 @@ func (s *shop) settle() *link.EdgeStatus {
 		st = s.status()
 		return st.Connected == s.connected() && (!st.Connected || len(must(s.hub.Status()).Edges.Edges) > 0) &&
 			!slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
-				if s.pause == byBudget && x.Failing { // an export that has failed is not offered again while the budget is used up
-					return false
-				}
 				return !x.Retired && (x.Active != s.accepted() || s.flowing() && x.LagMsgs > 0)
 			})
 	}
