@@ -16,6 +16,8 @@ import (
 var (
 	// ErrNotSent means that a call has not reached the service. It is safe to retry the call.
 	ErrNotSent = errors.New("the request was not delivered")
+	// ErrNoService is the kind of ErrNotSent that a node of an older version may return.
+	ErrNoService = fmt.Errorf("%w: the node has no service", ErrNotSent)
 	// ErrUnknown means that a call got no response. The service may or may not have acted on it.
 	ErrUnknown = errors.New("the request was not answered")
 )
@@ -73,7 +75,7 @@ func (a response) result() ([]byte, error) {
 	case failed:
 		return nil, &RemoteError{string(a.body)}
 	case noService:
-		return nil, fmt.Errorf("%w: the node has no service %q", ErrNotSent, a.body)
+		return nil, fmt.Errorf("%w %q", ErrNoService, a.body)
 	}
 	return nil, fmt.Errorf("%w: %s", ErrUnknown, a.body)
 }
