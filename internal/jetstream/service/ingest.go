@@ -37,7 +37,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		r.Replica.Durable.After(func() { done(pos, err) })
 	}
 	in.awaitRepublished()
-	if refused := in.checkSpace(0); refused != nil {
+	if refused := in.checkIngestSpace(); refused != nil {
 		done(command.Position{}, refused)
 		return
 	}
@@ -63,6 +63,25 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	} else if err != nil {
 		done(command.Position{}, fmt.Errorf("stream %q: %w", in.r.ID.Name, err))
 	}
+}
+
+// edgesReserve is the size up to which a hub's list of edges passes the storage limits. It is the only
+// record of silent edges and their losses, so a full hub must not stop writing it.
+const edgesReserve = 64 << 20
+
+// checkIngestSpace is checkSpace for a batch. The list of edges gets batches only from the hub itself.
+func (in *Intake) checkIngestSpace() *api.Error {
+	if in.r.ID.Name == "KV_"+api.EdgesBucket && !in.r.CountsAsMemory && in.bytes() < edgesReserve {
+		return in.checkDisk(0)
+	}
+	return in.checkSpace(0)
+}
+
+// bytes returns the size of the stream's messages.
+func (in *Intake) bytes() uint64 {
+	in.r.Lock()
+	defer in.r.Unlock()
+	return in.r.Store.State().Bytes
 }
 
 // leftOutEvery is the minimum interval between logLeftOut's warnings for one stream.

@@ -285,6 +285,11 @@ func (in *Intake) checkSpace(n int) *api.Error {
 		in.acc.Refuse(memory, replicas, n)
 		return api.ErrAccountResourcesExceeded
 	}
+	return in.checkDisk(n)
+}
+
+// checkDisk is checkSpace without the limits of the server and the account.
+func (in *Intake) checkDisk(n int) *api.Error {
 	if in.r.Unsettled() {
 		return api.ErrInsufficientResources
 	}
