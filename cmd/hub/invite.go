@@ -98,7 +98,8 @@ func revokeCommand(f *cli.Flags) *cobra.Command {
 		Short: "Revoke an invited edge's access to the hub",
 		Long: `Revoke an invited edge's access to the hub, or withdraw its invitation if it has not
 joined yet. Its link closes at once. The edge keeps serving its clients and keeps its
-messages; "hub invite NAME" admits it again.`,
+messages; "hub invite NAME" admits it again. If it has a backlog, "hub status --check"
+fails for a day, or until "hub edges forget NAME".`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done hub.Revocation

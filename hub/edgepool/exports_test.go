@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nkeys"
 
 	"petiole/hub/edges"
 	"petiole/hub/node/nodetest"
@@ -342,6 +343,33 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 		south.Await("the export leaves the name to a restore", func() bool {
 			return strings.Contains(second.Status().Exports[0].LastError, `was in cluster "north"`)
 		})
+	})
+}
+
+// A cluster that has lost a stream asks the cluster that has one of that name for the edge's position.
+func TestStreamMovesToAnotherCluster(t *testing.T) {
+	simulateAs(t, nodetest.Options{Name: "north", Gateways: []string{"south"}}, func(t *testing.T, north *rig) {
+		south := start(t, nodetest.Options{Name: "south", Gateways: []string{"north"}, Net: north.net})
+		device := must(nkeys.CreateUser())
+		sameDevice := func(o *link.EdgeOptions) { o.Device = device }
+		deliver := func(r *rig) {
+			e := r.edge("shop", 0, sameDevice)
+			e.add(5)
+			r.drain(e)
+			time.Sleep(5 * time.Second)
+			e.Close()
+		}
+		awaitCounts := func(stored, lost uint64) {
+			north.Await(fmt.Sprint(stored, " stored and ", lost, " lost"), func() bool {
+				r := north.hubs[0].Report()
+				return len(r.Edges) == 1 && r.Edges[0].Exports[0].Counts().Stored == stored && r.Edges[0].Exports[0].Lost == lost
+			})
+		}
+		deliver(north)
+		north.check(north.Nodes[0].Node.Cluster.DeleteStream(t.Context(), "$G", "SALES"))
+		awaitCounts(0, 5)
+		deliver(south)
+		awaitCounts(5, 0)
 	})
 }
 

@@ -65,7 +65,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Elsewhere: l.m.o.LinkedElsewhere, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
-		Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
+		RemoteShares: l.m.remoteShares, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
 

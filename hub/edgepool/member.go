@@ -72,6 +72,8 @@ type Options struct {
 	Home func(ctx context.Context, account, stream string) (string, error)
 	// Unheard is [ingest.Cluster.Unheard].
 	Unheard func() string
+	// CallCluster calls a service of another cluster. It is needed if Home may return one.
+	CallCluster func(ctx context.Context, cluster, service string, req []byte) ([]byte, error)
 	// LinkedElsewhere is [edges.Options.Elsewhere].
 	LinkedElsewhere func(account, device string) bool
 	Log             *slog.Logger

@@ -59,7 +59,8 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	if e.edge.Online {
 		e.doubtLive()
 	}
-	e.edge.Online, e.edge.Seen, e.edge.Connected, e.edge.Node = false, last.Seen, last.Connected, last.Node
+	e.edge.Online, e.edge.Absent = false, false
+	e.edge.Seen, e.edge.Connected, e.edge.Node = last.Seen, last.Connected, last.Node
 }
 
 // confirmSaved passes b.saved on.

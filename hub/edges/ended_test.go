@@ -165,8 +165,8 @@ func TestEdgeJoinsAnotherAccount(t *testing.T) {
 			d.Account = "B"
 			return []devices.Device{d}
 		}
-		if got := h.find(t, "shop").State; got != c.want {
-			t.Errorf("%+v: %s", c, got)
+		if e := h.find(t, "shop"); e.State != c.want || e.Act != (c.want == fleet.Silent) {
+			t.Errorf("%+v: %+v", c, e.Verdict)
 		}
 	}
 }
@@ -228,4 +228,30 @@ func TestVisitorIsForgotten(t *testing.T) {
 			t.Errorf("%+v: listed is %v", c, listed)
 		}
 	}
+}
+
+// A restart explains the silence only of those edges that had not left before.
+func TestSilenceOutlastsRestart(t *testing.T) {
+	for silent, want := range map[time.Duration]fleet.State{2 * scanInterval: fleet.Awaited, 2 * absentAfter: fleet.Silent} {
+		h := startHub(t, t.TempDir(), noon, edge("shop", 0))
+		h.pass(scanInterval, scanInterval)
+		h.edges = nil
+		h.pass(silent, scanInterval)
+		h.flush(h.now)
+		h.open()
+		if got := h.find(t, "shop").State; got != want {
+			t.Errorf("silent for %v: %s after a restart", silent, got)
+		}
+	}
+}
+
+func TestFullHubSavesItsEdges(t *testing.T) {
+	h := startHub(t, t.TempDir(), noon, edge("first", 0))
+	h.pass(scanInterval, scanInterval)
+	h.engine.SetLimits(0, 1)
+	h.edges = []fleet.Edge{edge("shop", 0)}
+	h.pass(scanInterval, scanInterval)
+	h.edges = nil
+	h.open()
+	h.find(t, "shop")
 }

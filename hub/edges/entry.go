@@ -19,6 +19,8 @@ type entry struct {
 	damage  map[string]fleet.Count // the edge's messages that the hub has lost to damage, by the hub's stream
 	omitted map[string]time.Time   // since when the connected edge has omitted an import, by stream
 	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
+	// unoffered says since when the connected edge has had no accepted offer, by the hub's stream.
+	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.
 	reportedLost map[string]uint64
 
@@ -140,6 +142,17 @@ func (e *entry) sample(now time.Time, is *fleet.Edge) {
 	}
 }
 
+// absentAfter is how long an edge must be silent to count as absent. A node that stops ends its links a
+// moment before it leaves the cluster.
+const absentAfter = 10 * time.Second
+
+// noteAbsence sets [fleet.Edge.Absent] in the entry, and in its judged copy.
+func (e *entry) noteAbsence(now time.Time, is *fleet.Edge) {
+	if is.State == fleet.Silent && endsWith(&e.edge, is) && now.Sub(is.Seen) >= absentAfter {
+		e.edge.Absent, is.Absent = true, true
+	}
+}
+
 // impliedSample returns the backlog that an edge's history is assumed to show between two writes of
 // its record to the bucket. If the stored record shows no backlog, the edge is assumed to still
 // have none.
@@ -180,7 +193,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return soon
 	case is.State == fleet.Awaited:
 		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
-	case is.Online != had.Online, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
+	case is.Online != had.Online, is.Absent != had.Absent, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
 		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon:
@@ -210,10 +223,10 @@ func alike(a, b fleet.Export) bool {
 		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
-// sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting
-// and lost messages.
+// sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,
+// lost and held messages.
 func sameCounts(a, b fleet.Export) bool {
-	return a.Counts().Stored == b.Counts().Stored && a.Waiting == b.Waiting && a.Lost == b.Lost
+	return a.Counts().Stored == b.Counts().Stored && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
 }
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in

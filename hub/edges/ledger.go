@@ -26,6 +26,7 @@ func indexOf(list []fleet.Export, x *fleet.Export) int {
 // mergeLedgers adds the message counts that only the hub knows to those that a connected edge
 // reports for its exports, and records the result.
 func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
+	e.noteOffers(now, is.Exports)
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]
@@ -38,6 +39,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 		was := &e.exports[j]
 		reported[j], x.Replaced, x.Accepted = true, was.Replaced, x.Accepted || was.Accepted
+		counted := *was
 		withdrawMissing(now, was)
 		// The hub notes the time of a message for as long as an offer lasts. The edge's report may be far older.
 		unknown := x.LastMessage.IsZero() && x.Began.IsZero() // the edge is older, or has not reported yet
@@ -51,6 +53,9 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		switch {
 		case x.Ledger != nil:
 			carry(now, was, x)
+			if _, unoffered := e.unoffered[x.To]; unoffered {
+				keepMissing(x, &counted, was.Counts().Stored)
+			}
 		case was.Key != "" && x.Inferred: // the edge's own report has not arrived yet, so keep the last known counts
 			l := was.Counts()
 			l.Waiting = x.Waiting

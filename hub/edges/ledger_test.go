@@ -179,6 +179,7 @@ func TestLossDuringOutage(t *testing.T) {
 // replace connects replacement hardware for the edge "shop", restarts the hub, and returns the
 // message counts of the edge's export. The hub's stream has stored messages of each device.
 func (h *hub) replace(by fleet.Edge, stored uint64, former ...string) fleet.Ledger {
+	by.Exports[0].Accepted = true // so the edge counts its own losses
 	h.edges = []fleet.Edge{by}
 	for range 2 {
 		h.open()

@@ -86,6 +86,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 			continue
 		}
 		e.sample(now, is)
+		e.noteAbsence(now, is)
 		if how := e.due(now, is, pause); how > never {
 			due = append(due, candidate{e, is, how})
 		}

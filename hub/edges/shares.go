@@ -1,6 +1,7 @@
 package edges
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -12,7 +13,8 @@ import (
 
 // The positions in a hub's stream count the messages of each device. They are stored, backed up and
 // restored together with the messages. So they show whose messages damage can have taken, and what the
-// stream lacks of a device that is replaced or offline, or has removed its export, and so cannot notice that.
+// stream lacks of a device that cannot notice that. Only an accepted offer tells a device. So it notices
+// nothing if it is replaced, offline or refused, or has removed its export.
 
 // Sender names a device and a stream of the hub that it has exported to.
 type Sender struct {
@@ -30,6 +32,8 @@ type Share struct {
 	Pruned bool `json:"pruned,omitempty"`
 	// Reset is [fleet.Stream.Reset].
 	Reset uint64 `json:"reset,omitempty"`
+
+	remote bool // the stream is in another cluster, which watches over what the device has added there
 }
 
 // Shares returns the senders' shares. It omits streams that the engine does not lead.
@@ -74,14 +78,19 @@ func (e *entry) replacedSenders() (list []Sender) {
 // measureShares compares the ledgers with the streams' positions. A stream that is offline or has no
 // leader changes nothing.
 func (b *Tracker) measureShares(now time.Time) {
-	var senders []Sender
+	var senders, expected []Sender
 	b.mu.Lock()
 	for _, e := range b.edges {
-		senders = append(senders, e.replacedSenders()...)
-		senders = append(senders, e.offlineSenders()...)
+		unaware := append(e.replacedSenders(), e.unofferedSenders(now)...)
 		for _, from := range e.removed() {
-			senders = append(senders, from)
+			unaware = append(unaware, from)
 		}
+		for _, from := range unaware {
+			if e.hasFilled(from.Stream) {
+				expected = append(expected, from)
+			}
+		}
+		senders = append(senders, unaware...)
 	}
 	suspects := b.soleFillers()
 	for key, e := range suspects {
@@ -95,34 +104,51 @@ func (b *Tracker) measureShares(now time.Time) {
 	for _, s := range b.o.Shares(senders) {
 		shares[s.Sender] = s
 	}
+	gone := b.sharesOfDeleted(expected, shares)
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	for key, e := range suspects {
+		if sentAll(e.senders(key.Name), shares) {
+			e.setDamage(key.Name, b.damaged[key].Damaged)
+		}
+	}
+	for _, s := range gone {
+		s.remote = true
+		shares[s.Sender] = s
+	}
 	for _, e := range b.edges {
 		for _, from := range e.replacedSenders() {
 			if s, ok := shares[from]; ok {
 				e.countMissing(now, &s)
 			}
 		}
-		for _, from := range e.offlineSenders() {
+		for _, from := range e.unofferedSenders(now) {
 			if s, ok := shares[from]; ok {
 				e.countOwnMissing(now, &s)
-			} else if e.wasHeld(from.Stream) && b.deleted(from.Account, from.Stream) {
-				e.countOwnMissing(now, &Share{Sender: from})
 			}
 		}
 		for x, from := range e.removed() {
 			if s, ok := shares[from]; ok {
 				e.closeRemoved(now, x, &s)
-			} else if b.deleted(from.Account, from.Stream) {
-				e.closeRemoved(now, x, &Share{Sender: from})
 			}
 		}
 	}
-	for key, e := range suspects {
-		if sentAll(e.senders(key.Name), shares) {
-			e.setDamage(key.Name, b.damaged[key].Damaged)
-		}
+}
+
+// sharesOfDeleted returns the shares of those senders whose streams were deleted. They are empty, unless
+// the stream was restored in another cluster. found has the shares in the streams that have responded.
+func (b *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (list []Share) {
+	senders = slices.DeleteFunc(senders, func(from Sender) bool {
+		_, ok := found[from]
+		return ok || !b.deleted(from.Account, from.Stream)
+	})
+	if b.o.RemoteShares != nil {
+		return b.o.RemoteShares(senders)
 	}
+	for _, from := range senders {
+		list = append(list, Share{Sender: from})
+	}
+	return list
 }
 
 // deleted reports whether the hub no longer has a stream, not even offline.
@@ -148,7 +174,9 @@ func sentAll(senders []Sender, shares map[Sender]Share) bool {
 // is the most that the stream has had.
 func (s *Share) compare(parts []fleet.Replaced) (held uint64, missing []uint64, cause fleet.Cause) {
 	// Two exports may count the same messages, so their sum proves nothing.
-	held = s.Msgs
+	if !s.remote {
+		held = s.Msgs
+	}
 	for i := range parts {
 		m := &parts[i]
 		held = max(held, m.Held)
@@ -156,8 +184,8 @@ func (s *Share) compare(parts []fleet.Replaced) (held uint64, missing []uint64, 
 			held = max(held, stored-min(stored, m.Ledger.Surplus.Msgs))
 		}
 	}
-	left, cause := held-s.Msgs, fleet.HubRestored
-	if s.Reset > 0 && s.Reset >= left {
+	left, cause := held-min(held, s.Msgs), fleet.HubRestored
+	if s.Reset > 0 && s.Reset >= left && !s.remote {
 		cause = fleet.HubDamaged
 	} else if s.Msgs == 0 {
 		cause = fleet.HubDeleted
@@ -215,14 +243,22 @@ func (e *entry) delivering() iter.Seq[*fleet.Export] {
 	}
 }
 
-// offlineSenders returns the edge's own device for each stream that it fills, if it is offline. An edge
-// that is awaited still has a record that says online, and will soon count for itself.
-func (e *entry) offlineSenders() (list []Sender) {
-	if e.edge.Online || e.stored.Online || e.gone {
+// offerGrace is how long a linked edge may lack an accepted offer before the tracker counts for it. After
+// a change of leader, the edge soon counts for itself.
+const offerGrace = 10 * time.Second
+
+// unofferedSenders returns the edge's own device for each stream that it fills, if it is offline or has no
+// accepted offer for that stream. An edge that is awaited still has a record that says online, and will
+// soon count for itself.
+func (e *entry) unofferedSenders(now time.Time) (list []Sender) {
+	if e.gone || !e.edge.Online && e.stored.Online || e.edge.Online && len(e.unoffered) == 0 {
 		return nil
 	}
 	own := idOf(&e.edge)
 	for x := range e.delivering() {
+		if since, ok := e.unoffered[x.To]; e.edge.Online && (!ok || now.Sub(since) < offerGrace || !e.hasFilled(x.To)) {
+			continue
+		}
 		if s := (Sender{own.account, x.To, own.device}); !slices.Contains(list, s) {
 			list = append(list, s)
 		}
@@ -230,12 +266,37 @@ func (e *entry) offlineSenders() (list []Sender) {
 	return list
 }
 
-// wasHeld reports whether the tracker has found messages of the offline edge in a stream.
-func (e *entry) wasHeld(to string) bool {
-	return slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return x.To == to && x.Held > 0 })
+// noteOffers records since when each of a linked edge's streams has had no accepted offer. An export that
+// the edge has not reported yet may have one.
+func (e *entry) noteOffers(now time.Time, exports []fleet.Export) {
+	before := e.unoffered
+	e.unoffered = nil
+	offered := func(x *fleet.Export) bool { return x.Accepted || x.Inferred || x.Raw() }
+	for i := range exports {
+		if x := &exports[i]; !offered(x) {
+			if e.unoffered == nil {
+				e.unoffered = map[string]time.Time{}
+			}
+			e.unoffered[x.To] = cmp.Or(before[x.To], now)
+		}
+	}
+	for i := range exports {
+		if x := &exports[i]; offered(x) {
+			delete(e.unoffered, x.To)
+		}
+	}
 }
 
-// countOwnMissing is countMissing for the present device of an offline edge.
+// hasFilled reports whether the edge's stored messages went to a stream of this hub. Otherwise its ledger
+// may count those in another cluster.
+func (e *entry) hasFilled(to string) bool {
+	held := func(m fleet.Replaced) bool { return m.Held > 0 }
+	return slices.ContainsFunc(e.exports, func(x fleet.Export) bool {
+		return x.To == to && (x.Accepted || x.Held > 0 || x.Epoch != 0 && slices.ContainsFunc(x.Replaced, held) && indexOf(e.edge.Exports, &x) >= 0)
+	})
+}
+
+// countOwnMissing is countMissing for the edge's present device.
 func (e *entry) countOwnMissing(now time.Time, s *Share) {
 	var exports []*fleet.Export
 	var parts []fleet.Replaced
@@ -290,7 +351,7 @@ func (e *entry) removed() iter.Seq2[*fleet.Export, Sender] {
 func (e *entry) closeRemoved(now time.Time, x *fleet.Export, s *Share) {
 	held, missing, cause := s.compare([]fleet.Replaced{ownPart(x)})
 	if missing[0] == 0 {
-		x.Accepted = false
+		x.Accepted, x.Held = false, 0
 		return
 	}
 	setMissing(now, x, held, missing[0], cause)
@@ -308,6 +369,25 @@ func withdrawMissing(now time.Time, x *fleet.Export) {
 	x.Held, x.Missing = 0, 0
 }
 
+// keepMissing carries the result of countOwnMissing over to a new report of an export that still has no
+// accepted offer. counted is the former description, and stored its count without that result. If the
+// edge reports another count, it has had an offer accepted meanwhile, and knows better.
+func keepMissing(x, counted *fleet.Export, stored uint64) {
+	l := x.Counts()
+	if x.Epoch != counted.Epoch || l.Stored != stored {
+		return
+	}
+	x.Held, x.Missing = counted.Held, counted.Missing
+	if x.Missing > 0 {
+		before := counted.Counts()
+		l.Stored = before.Stored
+		for _, c := range hubCauses {
+			l.Lost[c] = before.Lost[c]
+		}
+		x.SetLedger(l)
+	}
+}
+
 // replacedOf yields each export that has counts of a replaced device, with a copy of those.
 func (e *entry) replacedOf(from Sender) iter.Seq2[*fleet.Export, fleet.Replaced] {
 	return func(yield func(*fleet.Export, fleet.Replaced) bool) {
@@ -321,6 +401,9 @@ func (e *entry) replacedOf(from Sender) iter.Seq2[*fleet.Export, fleet.Replaced]
 	}
 }
 
+// hubCauses are the causes for which a stream of the hub may lack messages that it had stored.
+var hubCauses = []fleet.Cause{fleet.HubDeleted, fleet.HubRestored, fleet.HubDamaged}
+
 // recount moves messages between stored and lost, when the number that the hub lacks has changed.
 func recount(l *fleet.Ledger, before, missing uint64, cause fleet.Cause, now time.Time) {
 	if missing > before {
@@ -330,7 +413,7 @@ func recount(l *fleet.Ledger, before, missing uint64, cause fleet.Cause, now tim
 	}
 	found := before - missing
 	l.Stored += found
-	for _, c := range []fleet.Cause{fleet.HubDeleted, fleet.HubRestored, fleet.HubDamaged} {
+	for _, c := range hubCauses {
 		n := min(found, l.Lost[c].Msgs)
 		found -= n
 		l.Lost[c] = above(l.Lost[c], fleet.Count{Msgs: n})

@@ -44,6 +44,9 @@ type Options struct {
 	Created func(account, stream string) time.Time
 	// Shares is [Shares] for all streams of the hub. If it is nil, the tracker asks Engine.
 	Shares func([]Sender) []Share
+	// RemoteShares is Shares for streams that this cluster lacks. A share is empty if no other cluster has
+	// the stream, and is omitted if that cluster does not respond. It is nil on a single hub.
+	RemoteShares func([]Sender) []Share
 	// Count is [Count] for all streams of the hub. If it is nil, the tracker asks Engine.
 	Count func([]Position) []Backlog
 	// Measure is [Measure] for all streams of the hub. If it is nil, the tracker asks Engine.
@@ -221,9 +224,11 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revoked, invited[idOf(e)].expect
-		if _, here := invited[idOf(e)]; !here {
+		_, here := invited[idOf(e)]
+		if !here {
 			e.Revoked = leftAccount(e, joined[e.ID])
 		}
+		e.Moved = !here && !e.Revoked.IsZero()
 		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
 		if !e.Online && b.o.Refused != nil {
 			e.Refused = b.o.Refused(e.ID)

@@ -90,8 +90,11 @@ func New(o Options) (*Node, error) {
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}
+		callCluster := func(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
+			return n.Gateway.Call(ctx, cluster, service, req)
+		}
 		n.Edges, err = edgepool.NewMember(edgepool.Options{
-			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere, Log: o.Cluster.Log,
+			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, CallCluster: callCluster, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere, Log: o.Cluster.Log,
 		})
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -111,6 +114,7 @@ func New(o Options) (*Node, error) {
 		o.Gateway.Mesh = n.Mesh
 		n.Gateway = gateway.New(*o.Gateway)
 		n.Gateway.ServeConfirmations(n.confirmCaptures)
+		edgepool.ServeShares(n.Mesh, n.Gateway.Serve)
 	}
 	n.router = router.New(router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,

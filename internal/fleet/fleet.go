@@ -105,6 +105,8 @@ type Edge struct {
 	Connected time.Time `json:"connected,omitzero"`
 	// Revoked is when the edge was revoked, or zero.
 	Revoked time.Time `json:"revoked,omitzero"`
+	// Moved is true if Revoked is when the edge joined another account. It delivers its backlog there.
+	Moved bool `json:"moved,omitempty"`
 	// Refused is the reason why a reachable hub refuses the edge, or why the edge does not trust
 	// the hub.
 	Refused string `json:"refused,omitempty"`
@@ -116,6 +118,9 @@ type Edge struct {
 	// Orphaned is true if the hub node that the edge was connected to has stopped since the last
 	// contact. The edge needs time to reach another node.
 	Orphaned bool `json:"orphaned,omitempty"`
+	// Absent is true once the hub has seen the edge silent for a while. A later restart of the hub or of a
+	// node is then not the cause.
+	Absent bool `json:"absent,omitempty"`
 
 	// Plan says whether the edge has applied the settings that the hub gave it. It is nil for an
 	// edge that did not join by invitation.
@@ -193,7 +198,7 @@ type Export struct {
 	// Replaced lists, for each replaced edge device, its share of the counts in Carried, oldest
 	// first.
 	Replaced []Replaced `json:"replaced,omitempty"`
-	// Held and Missing are as in [Replaced], for the present device while it is offline.
+	// Held and Missing are as in [Replaced], for the present device while it has no accepted offer.
 	Held    uint64 `json:"held_at_hub_msgs,omitempty"`
 	Missing uint64 `json:"missing_at_hub_msgs,omitempty"`
 	// Accepted says that this hub has accepted the export, so its stream should have what counts as stored.

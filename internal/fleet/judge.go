@@ -160,12 +160,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return v
 	}
 	switch {
-	case !e.Revoked.IsZero() && slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Missing > 0 }) && e.lossAdvice(r.Time) != "":
-		return Verdict{State: Revoked, Since: e.Revoked, Rank: 2, Act: true, Advice: e.lossAdvice(r.Time)} // the hub has lost what this edge had delivered
-	case !e.Revoked.IsZero() && e.Refused != "":
-		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Advice: "A revoked device still dials, and the hub refuses it. Switch it off if it is yours."}
 	case !e.Revoked.IsZero():
-		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7}
+		return e.judgeRevoked(r.Time)
 	case e.Stranger: // an unknown edge that was refused ranks after the known edges that need help
 		return Verdict{State: Silent, Since: e.Seen, Rank: 3, Act: !e.BadLogin, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here == "" && r.awaits(e):
@@ -259,9 +255,32 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	return Verdict{State: InStep, Rank: 6}
 }
 
+// judgeRevoked returns the verdict on a revoked edge. Its losses need attention as those of any edge. So
+// does its backlog for a day, because that will not arrive by itself.
+func (e *Edge) judgeRevoked(now time.Time) Verdict {
+	var waiting uint64
+	for i := range e.Exports {
+		waiting += e.Exports[i].Waiting
+	}
+	v := Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Advice: e.lossAdvice(now)}
+	if waiting > 0 && !e.Moved && now.Sub(e.Revoked) < recentLoss {
+		v.Advice = fmt.Sprintf("Invite it again, or keep its disk: it is revoked, and %s not reached the hub.", plural(waiting, "message has", "messages have"))
+	}
+	switch {
+	case v.Advice != "":
+		v.Rank, v.Act = 2, true
+	case e.Refused != "":
+		v.Advice = "A revoked device still dials, and the hub refuses it. Switch it off if it is yours."
+	}
+	return v
+}
+
 // awaits reports whether the edge is expected to reconnect: it was connected when the hub or its
 // hub node stopped, and has not connected since.
 func (r *Report) awaits(e *Edge) bool {
+	if e.Absent {
+		return false
+	}
 	if e.Orphaned && e.Refused == "" && r.Time.Sub(e.Seen) < reconnectGrace {
 		return true
 	}

@@ -47,6 +47,8 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "error", Online: true, Exports: failing}, Behind, "Look at the export to SALES: it is sealed."},
 		{Edge{Name: "lossy", Online: true, Exports: lossy}, Behind, "limit for pos.>: 23,104 messages"},
 		{Edge{Name: "slow", Online: true, Exports: waits(100, 2*time.Minute, 2, 2)}, Behind, "faster line"},
+		{Edge{Name: "closed", Revoked: ago(time.Minute), Exports: waits(20, time.Hour, 0, 0)}, Revoked, "it is revoked, and 20 messages have not"},
+		{Edge{Name: "stolen", Revoked: ago(time.Second), Refused: "revoked", Exports: damaged}, Revoked, "damage has taken 2 messages"},
 		{Edge{Name: "broken", Online: true, Exports: damaged}, Check, "Check its disk: damage has taken 2 messages of pos.>."},
 		{Edge{Name: "new error", Online: true, Exports: []Export{{To: "SALES", Error: "denied"}}}, Check, "SALES: denied."},
 		{Edge{Name: "no domain", Online: true, DomainRefused: "it is taken"}, Check, "JetStream domain: it is taken."},
@@ -62,6 +64,8 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "Lost", Online: true, Exports: []Export{{To: "SALES", Lost: 3, LostLast: ago(25 * time.Hour)}}}, InStep, ""},
 		{Edge{Name: "Works / 2", Online: true, Exports: waits(100, time.Second, 2, 2)}, InStep, ""},
 		{Edge{Name: "calm again", Online: true, Live: []Live{{Dropped: 1, DroppedLast: ago(time.Hour)}}}, InStep, ""},
+		{Edge{Name: "long closed", Revoked: ago(25 * time.Hour), Exports: waits(20, time.Hour, 0, 0)}, Revoked, ""},
+		{Edge{Name: "moved", Revoked: ago(2 * time.Hour), Moved: true, Exports: waits(20, time.Hour, 0, 0)}, Revoked, ""},
 		{Edge{Name: "former", Revoked: ago(time.Hour)}, Revoked, ""},
 	}
 	r := Report{Time: now, Hub: Hub{Started: ago(24 * time.Hour), Stopped: ago(25 * time.Hour)}}

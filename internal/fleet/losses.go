@@ -104,7 +104,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	case HubRestored:
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
 	case HubDeleted:
-		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it: it lacks %s.", x.To, n)
+		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
 	case HubDamaged:
 		return damageAdvice(latest.Msgs, x.To)
 	case StaleKeys:

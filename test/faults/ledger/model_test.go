@@ -226,6 +226,16 @@ func agree(hub, edge *fleet.Edge, restored, paused bool, damaged map[int]string)
 			want.Lost[fleet.HubDamaged].Msgs++
 		}
 	}
+	for _, x := range hub.Exports { // the hub counts for a refused export, which cannot know what the hub has lost
+		missing := x.Missing
+		if x.Error == "" && !x.Retired {
+			missing = 0
+		}
+		for _, c := range []fleet.Cause{fleet.HubDeleted, fleet.HubRestored, fleet.HubDamaged} {
+			n := min(missing, want.Stored, got.Lost[c].Msgs-min(got.Lost[c].Msgs, want.Lost[c].Msgs))
+			missing, want.Stored, want.Lost[c].Msgs = missing-n, want.Stored-n, want.Lost[c].Msgs+n
+		}
+	}
 	// A paused export reports its backlog only when that has changed by an eighth.
 	if paused && 8*(max(got.Waiting, want.Waiting)-min(got.Waiting, want.Waiting)) <= got.Waiting {
 		want.Waiting = got.Waiting
