@@ -41,6 +41,8 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 		return "no longer exported"
 	case e.Active && len(e.Overlaps) > 0:
 		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " covers only part of them"
+	case e.Paused != "" && !e.Failing:
+		return e.Paused
 	case e.Active && e.Advice != "":
 		return e.Advice
 	case e.Active: // the export is running, so its earlier errors are not shown
@@ -98,6 +100,8 @@ func exportList(f *cli.Flags) *cobra.Command {
 				switch {
 				case e.Retired && e.LagMsgs == 0:
 					state = "removed"
+				case e.Paused != "":
+					state = "paused"
 				case e.Active && e.Reduce != "":
 					state = "reducing"
 				case e.Active && e.LagMsgs == 0:

@@ -20,6 +20,7 @@ func TestExportNote(t *testing.T) {
 	}{
 		"at work":       {js, true, transfer.ExportStatus{Active: true, LastError: "gone"}, "-"},
 		"failing":       {js, true, transfer.ExportStatus{Failing: true, LastError: "gone"}, "gone"},
+		"paused":        {js, true, transfer.ExportStatus{Active: true, Paused: "no budget"}, "no budget"},
 		"key is lost":   {js, false, transfer.ExportStatus{Failing: true, LastError: "key"}, "key"},
 		"hub stopped":   {js, false, transfer.ExportStatus{LastError: "gone"}, "the hub is not connected, see edge status"},
 		"no stream":     {nil, true, transfer.ExportStatus{}, "no such stream here yet"},
