@@ -67,7 +67,7 @@ func fromExportedStream(from string, c live.Crossing, arrived broker.Explanation
 	p := app.ArrivalPath(from, c, arrived)
 	if sure && x.Raw() {
 		p.Steps = append(p.Steps, app.RuleStep(x.Target(), x.Reduce, c.Subject, x.Error))
-	} else if sure && x.Paused == "" {
+	} else if sure && x.Paused == "" && x.Error == "" {
 		p.Steps = append(p.Steps, admin.Step{To: "export to " + x.To, Reached: true, Detail: "carries it from the edge's stream " + x.Stream})
 	}
 	return p
