@@ -80,7 +80,7 @@ func TestClusterStatus(t *testing.T) {
 			Troubles: []admin.Trouble{{Severe: true, Text: "no leader"}},
 		},
 	}
-	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`\n"
+	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node\n"
 	var out strings.Builder
 	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `
 NODE  STREAMS  LEADS  TAGS  CONNECTION

@@ -136,7 +136,7 @@ func (st *Status) ClusterTroubles() (list []Trouble) {
 	}
 	if g := st.Gateways; g != nil {
 		for _, m := range g.Missing {
-			list = append(list, Trouble{Text: fmt.Sprintf("cluster %s is not connected (%s): check the network and `gateways`", m.Cluster, m.Reason)})
+			list = append(list, Trouble{Text: fmt.Sprintf("cluster %s is not connected (%s): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node", m.Cluster, m.Reason)})
 		}
 		list = append(list, g.Troubles...)
 	}
