@@ -28,7 +28,13 @@ type sample struct {
 	digest   [16]byte // zero for a missing field and for null
 }
 
-func sampleOf(value []byte) sample {
+// sampleOf reads a JSON string as a number only for a deadband, because it may hold a version or an ID.
+// Even then "0E17" is a hexadecimal code, unlike "1.2E+01".
+func (r *Reducer) sampleOf(value []byte) sample {
+	isCode := bytes.ContainsAny(value, "eE") && !bytes.ContainsAny(value, ".+-")
+	if value[0] == '"' && (isCode || r.rule.Deadband == decimal.Number{}) {
+		return digestOf(value)
+	}
 	if n, ok := number(value); ok {
 		return sample{isNumber: true, number: n}
 	}
@@ -69,7 +75,7 @@ func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
 	case isObject && present == 0:
 		return noFields // a mistyped field must not look like a steady value
 	default:
-		if isObject && present != e.shape.present { // a missing field equals null
+		if isObject {
 			r.noteShape(e, present, m.Data)
 		}
 		if e.shape.renamed != 0 {
@@ -106,7 +112,7 @@ func (r *Reducer) takeSamples(samples []sample, payload []byte) (present uint8, 
 			present |= 1 << i
 		}
 		if !isNull(p[i]) {
-			samples[i] = sampleOf(p[i])
+			samples[i] = r.sampleOf(p[i])
 		}
 	}
 	r.matched |= uint64(present)

@@ -101,12 +101,26 @@ var scripts = []struct {
 	{"a missing field is no steady value", "changes fields=a.v", `
 		0s t {"a":{"v":1},"n":1}
 		> t {"a":{"v":1},"n":1}
-		1s t {"a":{"v":"1.0"},"n":2}
+		1s t {"a":{"v":1.0},"n":2}
 		2s t {"n":3}
 		> t {"n":3}
 		3s t {"n":4}
 		4s t offline
 		> t offline`, Counts{Sent: 3, Unchanged: 1, Unreadable: 1}},
+	{"text is no number without a deadband", "changes fields=v", `
+		0s t {"v":"1.1"}
+		> t {"v":"1.1"}
+		1s t {"v":"1.10"}
+		> t {"v":"1.10"}
+		2s t {"v":"1.10"}`, Counts{Sent: 2, Unchanged: 1}},
+	{"a code is no number", "changes deadband=2 fields=v", `
+		0s t {"v":"0000"}
+		> t {"v":"0000"}
+		1s t {"v":"1.5E+00"}
+		2s t {"v":"0E01"}
+		> t {"v":"0E01"}
+		3s t {"v":"0E17"}
+		> t {"v":"0E17"}`, Counts{Sent: 3, Unchanged: 1}},
 	{"the subject sent longest ago is forgotten", "changes", `
 		0s a 1
 		> a 1
@@ -268,6 +282,9 @@ func TestUnmatchedFields(t *testing.T) {
 		{"changes fields=a,b", `{"a":1,"b":null} ERR {"a":1,"b":null} {"a":1,"B":1}`, `"b"`},
 		{"changes fields=a,b.c", `{"a":1,"b":{"c":0}} {"a":1,"b":{"C":1}} {"a":1,"b":{"C":0}}`, `"b.c"`},
 		{"changes fields=a,b.c", `{"a":1,"b":{"c":0,"d":0,"e":0}} {"a":1,"B":{"c":1}} {"a":1,"B":{"c":0}}`, `"b.c"`},
+		{"changes fields=a,b", `{"a":1,"b":0,"boot":1} {"a":1,"b":0} {"a":1,"B":1} {"a":1,"B":0}`, `"b"`},
+		{"changes fields=a,b", `{"a":1,"b":0,"boot":1,"t":1} {"a":1,"B":1,"t":2} {"a":1,"B":0,"t":3}`, `"b"`},
+		{"changes fields=a,b", `{"a":1,"b":0} {"a":1,"b":0,"text":0} {"a":1,"text":0} {"a":1,"text":0}`, ``},
 		{"changes fields=a,b", `{"a":1,"b":0,"text":0} {"a":1} {"a":1}`, ``},
 		{"changes fields=a,b", `{"a":1,"t":1} {"b":1,"t":2} {"b":1,"t":3}`, ``},
 		{"changes fields=a,b", `{"b":1} {"a":1,"t":1} {"a":1,"t":2} {"b":1} {"a":1,"t":3} {"a":1,"t":4}`, ``},

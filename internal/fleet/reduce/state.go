@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
 	"petiole/internal/fleet/reduce/decimal"
@@ -218,11 +219,11 @@ func (e *entry) encode(b []byte, r *rule.Rule) []byte {
 	b = binary.AppendUvarint(appendText(b, e.key), e.order)
 	if r.Changes {
 		b = binary.AppendVarint(b, e.arrival)
-		b = binary.AppendUvarint(append(b, e.shape.present, e.shape.renamed, e.shape.optional), uint64(e.shape.others))
+		b = binary.AppendUvarint(append(b, e.shape.present, e.shape.renamed, e.shape.optional), uint64(e.shape.others.count))
 		for _, s := range e.samples {
 			b = s.encode(b)
 		}
-		return b
+		return binary.AppendUvarint(b, e.shape.others.names)
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, e.end), e.due-e.end)
 	for _, n := range []uint64{e.seq, e.lastSeq, e.count, e.late} {
@@ -236,9 +237,13 @@ func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, ok bool) {
 	in := varint.NewReader(value)
 	e = &entry{id: id, stored: true, key: in.Text(), order: in.Uint()}
 	if r.rule.Changes {
-		e.lastSent = lastSent{in.Int(), make([]sample, r.width()), shape{in.Byte(), in.Byte(), in.Byte(), uint32(in.Uint())}}
+		e.lastSent = lastSent{in.Int(), make([]sample, r.width()), shape{in.Byte(), in.Byte(), in.Byte(), members{count: uint32(in.Uint())}}}
 		for i := range e.samples {
 			e.samples[i].decode(&in)
+		}
+		e.shape.others.names = math.MaxUint64 // an entry may lack them
+		if in.Len() > 0 {
+			e.shape.others.names = in.Uint()
 		}
 	} else {
 		e.end = in.Int()
