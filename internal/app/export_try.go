@@ -11,6 +11,7 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/input/spelling"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/ops/dryrun"
 	"petiole/internal/subject"
 	"petiole/storage"
@@ -36,7 +37,7 @@ func (n *Node) tryRule(ctx context.Context, request []byte) (any, error) {
 	}
 	run, last := dryrun.New(r, q.Show), s.State().Last
 	err = s.RangeApplied(1, func(m storage.Message) bool {
-		if subject.Matches(filter, m.Subject) {
+		if subject.Matches(filter, m.Subject) && (r.Changes || !stream.IsControl(m.Header, m.Data)) { // as the export does
 			run.Add(reduce.Reading{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
 		}
 		return m.Seq < last && ctx.Err() == nil

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/ops/dryrun"
 )
 
 func (p *plant) addStream(cfg nats.StreamConfig) {
@@ -331,6 +332,12 @@ func TestDeleteMarkerIsNoReading(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		if l := p.await(counts{reduced: 2, open: 1}); l.Readings.Skipped != 1 {
 			p.T.Errorf("the readings are %+v", l.Readings)
+		}
+		p.publish(2)
+		var tried dryrun.Report
+		p.Must("try the rule", p.edge.Do(dryrun.Command, dryrun.Request{Rule: hourly, Stream: "APP"}, &tried))
+		if tried.Readings.Msgs != 1 {
+			p.T.Errorf("a dry run takes %d readings", tried.Readings.Msgs)
 		}
 	})
 }
