@@ -277,8 +277,9 @@ func (s *Service) reconfigure() error {
 		return err
 	}
 	// Notify the exports of changes that concern them: they select streams by subject, and how they
-	// keep messages depends on the retention policy.
-	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || (old.SubjectTransform == nil) != (cfg.SubjectTransform == nil) {
+	// keep messages depends on the retention policy. A rule reads no copy.
+	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || (old.SubjectTransform == nil) != (cfg.SubjectTransform == nil) ||
+		(len(old.Origins()) == 0) != (len(cfg.Origins()) == 0) {
 		s.env.Async.Add(0, s.env.StreamsChanged)
 	}
 	return nil

@@ -276,6 +276,18 @@ func TestRuleRefusesACopy(t *testing.T) {
 	})
 }
 
+func TestRuleNoticesNewSources(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		app := nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}}
+		p.addStream(app)
+		p.publish(1)
+		p.await(counts{reduced: 1, open: 1})
+		app.Sources = []*nats.StreamSource{{Name: "OTHER"}}
+		must(p.js.UpdateStream(&app))
+		p.awaitFailure("OUT/raw", "is a mirror or has sources")
+	})
+}
+
 func TestHeirSkipsWhatWasReduced(t *testing.T) {
 	rule := func(source, to string) string { return fmt.Sprintf(`{%s, to: %s, reduce: %q}`, source, to, hourly) }
 	for _, c := range []struct {
