@@ -7,6 +7,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 )
 
 // This file guards the commands that add or end the rule of an export.
@@ -44,25 +45,41 @@ func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
 	return nil
 }
 
-// endedRule returns an export of before whose rule does not go on in next, under any target. Changes
-// do not continue summaries, because they are readings.
+// endedRule returns an export of before whose rule does not go on in next for all its readings, under
+// any target. Changes do not continue summaries, because they are readings.
 func endedRule(before, next *plan.Plan) (plan.Export, bool) {
 	for _, x := range before.Exports {
+		if x.Reduce == "" {
+			continue
+		}
 		unreduced := func(y plan.Export) bool { return plan.Reveals(x.Reduce, y.Reduce) && y.Conflicts(x) }
 		moved := func(y plan.Export) bool {
 			return y.Reduce != "" && plan.Summarises(y.Reduce) == plan.Summarises(x.Reduce) && y.Stream == x.Stream && slices.Equal(y.Subjects, x.Subjects)
 		}
-		if plan.Reveals(x.Reduce, next.RuleFor(x.To)) && !slices.ContainsFunc(next.Exports, moved) || slices.ContainsFunc(next.Exports, unreduced) {
+		stays := func(y plan.Export) bool { return y.To == x.To && !plan.Reveals(x.Reduce, y.Reduce) && takesAll(y, x) }
+		goesOn := slices.ContainsFunc(next.Exports, stays) || slices.ContainsFunc(next.Exports, moved)
+		if !goesOn || slices.ContainsFunc(next.Exports, unreduced) {
 			return x, true
 		}
 	}
 	return plan.Export{}, false
 }
 
+// takesAll reports whether y surely selects all readings of the rule of x.
+func takesAll(y, x plan.Export) bool {
+	if x.Stream != "" {
+		return y.Stream == x.Stream
+	}
+	return slices.ContainsFunc(y.Subjects, func(pattern string) bool { return subject.Subset(x.Subjects[0], pattern) })
+}
+
 // afterEnd says what follows if the plan next ends the rule of x.
 func afterEnd(x plan.Export, next *plan.Plan) string {
 	const leak = "readings, also those that the edge has kept, may then reach the hub"
-	if slices.ContainsFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }) {
+	if i := slices.IndexFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }); i >= 0 {
+		if y := next.Exports[i]; !plan.Reveals(x.Reduce, y.Reduce) && !takesAll(y, x) {
+			return fmt.Sprintf("%q may leave some of its readings out; a later export would send those that the edge has kept", y)
+		}
 		return leak
 	}
 	return fmt.Sprintf("%s; its open windows and unsent results go to an export that has all its subjects, or else count as lost until the edge exports to %s again", leak, x.To)
