@@ -83,6 +83,12 @@ func InMemory(src Source) bool {
 	return ok && st.SharedConfig().Storage == api.MemoryStorage
 }
 
+// Expires reports whether src has a maximum age.
+func Expires(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return ok && st.SharedConfig().MaxAge > 0
+}
+
 // DerivedFor returns the sorted names of the derived streams whose results go to the hub's stream to.
 // Its own may be offline.
 func DerivedFor(e *jetstream.Engine, account, to string) (names []string) {

@@ -31,6 +31,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	} else {
 		ls.attach(r, x.current, src, now)
 	}
+	x.current.Memory = InMemory(src)
 	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the messages that the hub has acknowledged as stored now, before the stream removes them and they look lost
 		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
 			l.catchUp(through, &t)
@@ -176,7 +177,9 @@ type View struct {
 	// Windows counts the lost readings that were in a rule's open windows when its state was damaged.
 	Windows fleet.Count
 	// Vanished is when a crash last hid how many messages were deleted with their stream.
+	// InMemory says that it was a memory stream.
 	Vanished time.Time
+	InMemory bool
 
 	backlogs []backlog
 }
@@ -236,7 +239,7 @@ func (x *Ledger) view() View {
 		}
 		v.Counts.Add(&counts)
 		if l.Vanished != 0 {
-			v.Vanished = time.Unix(l.Vanished, 0)
+			v.Vanished, v.InMemory = time.Unix(l.Vanished, 0), l.Memory
 		}
 		v.Provisional, v.LastStream = v.Provisional || x.first && l.doubtful(), l.Stream
 		if own && l.sending && !plan.IsRawRow(r.To) {

@@ -76,6 +76,8 @@ type balance struct {
 	Deleting bool `json:"deleting,omitempty"`
 	// Vanished is when such a stream, or one of readings, was found deleted after a crash, in Unix seconds.
 	Vanished int64 `json:"vanished,omitempty"`
+	// Memory says that the stream is a memory stream.
+	Memory bool `json:"memory,omitempty"`
 	// Renewals counts how often the hub has revealed that the store went back without `storage restore`.
 	Renewals uint64 `json:"renewals,omitempty"`
 	// Done is how far the export had sent or reduced the stream when it left it, or when its rule ended.

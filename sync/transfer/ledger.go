@@ -130,7 +130,11 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	if d := v.Windows; d.Unknown && d.Msgs == 0 {
 		uncounted(d.Last, "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk")
 	}
-	if !v.Counts.Lost[fleet.Deleted].Recent(now) {
+	switch {
+	case v.Counts.Lost[fleet.Deleted].Recent(now):
+	case v.InMemory:
+		uncounted(v.Vanished, "a crash has emptied the export's memory stream, so its last messages may be lost uncounted; the export goes on: use file storage")
+	default:
 		uncounted(v.Vanished, "the export's stream was deleted just before a crash, so its last messages may be lost uncounted; the export goes on: find out who deleted it")
 	}
 	var oldest time.Time

@@ -202,12 +202,12 @@ func (r *reducer) schedule() {
 }
 
 // limited reports whether the stream may refuse new messages for those that the export holds, or
-// replace those, or lose them in a crash.
+// replace those, or lose them in a crash or a long outage.
 func (x *exporter) limited() bool {
 	x.mu.Lock()
-	h, rules, src := x.held.holder, x.held.hold.Rules, x.src
+	h, protected, src := x.held.holder, x.held.hold.Rules&command.HoldLimits != 0, x.src
 	x.mu.Unlock()
-	return h != nil && (export.InMemory(src) || h.Replaces() || h.Refuses(rules&command.HoldLimits != 0))
+	return h != nil && (export.InMemory(src) || export.Expires(src) && !protected || h.Replaces() || h.Refuses(protected))
 }
 
 // commit stores a record. It waits for room until ctx ends.

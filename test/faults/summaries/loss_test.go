@@ -144,5 +144,22 @@ func TestReadingsInMemoryAreReducedSoon(t *testing.T) {
 		p.start()
 		p.finish(2)
 		p.expect("3/2")
+		p.awaitFailure("OUT/raw", "memory stream")
+	})
+}
+
+func TestOutageOutlastsMaxAge(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, MaxAge: time.Hour})
+		time.Sleep(time.Minute)
+		p.publish(1, 2)
+		time.Sleep(time.Second)
+		if l, _ := p.ledger("OUT/raw"); l.Stored != 2 { // at the start, the expiry would race the reducer
+			p.T.Errorf("%d of 2 readings are reduced", l.Stored)
+		}
+		p.edge.PowerCut()
+		p.advance(2 * time.Hour)
+		p.start()
+		p.expect("3/2")
 	})
 }
