@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -44,6 +45,8 @@ type Batch struct {
 	Missing uint64           // number of sequences in the gaps
 	Bytes   int64            // total size of the messages' subjects, headers and data
 	Damaged []uint64         // sequences that are missing because of damage
+
+	Withheld uint64 // number of messages that are left out because of [State.OnlySummaries]
 }
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
@@ -75,6 +78,7 @@ type Cursor struct {
 	lost        []uint64 // sequences in the current batch that were lost to damage
 	filter      subjectFilter
 	repeats     Repeats
+	summaries   bool  // see [State.OnlySummaries]
 	soft        int64 // current batch size limit in bytes; grows from firstBatch
 	packing     int64 // the factor by which the latest batch was compressed
 	maxBatch    int64 // see SetMaxBatch
@@ -96,7 +100,7 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
 		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch,
-		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats,
+		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats, summaries: d.State.OnlySummaries,
 	}
 }
 
@@ -135,7 +139,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	begin, seed, sent, passed := c.next, c.chain, len(out), c.filter.through
 	gaps := false
 	var damaged []uint64
-	var repeats uint64
+	var repeats, withheld uint64
 	emit := func() {
 		if c.b.Empty() {
 			return
@@ -146,6 +150,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		b.Msgs, b.Gaps, b.Missing, b.Bytes = c.b.Counts()
 		b.Damaged, damaged = append(damaged, c.lost...), nil
 		b.Repeats, repeats = repeats, 0
+		b.Withheld, withheld = withheld, 0
 		c.lost = nil
 		gaps = gaps || b.Gaps > 0
 		c.next, c.chain = b.End.Through+1, b.End.Chain
@@ -192,10 +197,14 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			c.pass(m.Seq-1, st.First)
 		}
 		c.gap(m.Seq-1, st.First)
-		if c.repeats.within(m.Seq, m.Seq) {
+		switch {
+		case c.repeats.within(m.Seq, m.Seq):
 			c.b.Gap(m.Seq, frame.GapOther)
 			repeats++
-		} else {
+		case c.summaries && !reduce.IsSummary(m.Header):
+			c.b.Gap(m.Seq, frame.GapOther)
+			withheld++
+		default:
 			c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
 		}
 		return true
@@ -305,5 +314,24 @@ func Chain(src Source, only []string) Recompute {
 			err = nil // treat a damaged message as no longer stored
 		}
 		return chain, at == through, err
+	}
+}
+
+// recompute is [Chain] for an export. The chain of a batch that may have left messages out proves nothing.
+func (s *State) recompute(src Source) Recompute {
+	re := s.Repeats.avoiding(Chain(src, s.Only))
+	if !s.OnlySummaries {
+		return re
+	}
+	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
+		changes := false
+		err := storage.RangeIntact(src, from.Through+1, func(m storage.Message) bool {
+			changes = m.Seq <= through && !reduce.IsSummary(m.Header)
+			return m.Seq < through && !changes
+		})
+		if err != nil || changes {
+			return frame.Chain{}, false, err
+		}
+		return re(from, through)
 	}
 }

@@ -115,6 +115,8 @@ type State struct {
 	RunsRecorded bool
 	// Only lists the exported subjects if the stream also has others. It is not encoded.
 	Only []string
+	// OnlySummaries makes the export withhold the changes of an earlier rule. It is not encoded.
+	OnlySummaries bool
 	// Repeats lists messages that are left out. It is stored under a key of its own.
 	Repeats Repeats
 	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then

@@ -106,7 +106,7 @@ func (x *Ledger) Read(batches []*Batch, through uint64) {
 		}
 		l.read = through
 		for _, b := range batches {
-			l.inFlight += b.Msgs + b.Repeats
+			l.inFlight += b.Msgs + b.Repeats + b.Withheld
 			l.skipped += uint64(len(b.Damaged))
 		}
 	})
@@ -132,6 +132,17 @@ func (x *Ledger) Acknowledged(through, msgs, repeats uint64, stored *uint64) {
 			l.Counts.Surplus.Add(*stored-l.Counts.Stored, time.Now())
 		}
 		l.Counts.Stored = *stored
+	})
+}
+
+// Withheld records that the hub has acknowledged the gaps of n messages; see [State.OnlySummaries]. They
+// count as rejected, as they do if the hub leaves them out.
+func (x *Ledger) Withheld(n uint64) {
+	x.with(func(l *streamLedger) {
+		if l.sending {
+			l.inFlight -= min(l.inFlight, n)
+			l.lose(fleet.Rejected, n, time.Now())
+		}
 	})
 }
 

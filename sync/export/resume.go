@@ -105,7 +105,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	if own.copied(&st, hub) {
 		return Decision{}, ErrCopied
 	}
-	a, err := own.agree(&st, have, hub, st.Repeats.avoiding(Chain(src, st.Only)))
+	a, err := own.agree(&st, have, hub, st.recompute(src))
 	if err != nil {
 		return Decision{}, err
 	}

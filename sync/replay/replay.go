@@ -75,6 +75,8 @@ type Item struct {
 	Missing uint64   // number of sequences in the gaps
 	Damaged []uint64 // sequences that are missing because of damage
 	Sent    time.Time
+
+	Withheld uint64 // messages that are left out because they must stay at the edge
 }
 
 // ErrAck says that the hub's acknowledgement matches no batch that was sent.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 	"petiole/sync/carrier"
@@ -129,6 +130,7 @@ func (x *exporter) load() (export.Source, error) {
 	if st.Only = x.only(); st.Only != nil {
 		st.MultiHub = true // other exports may share the stream, so its history of incarnations may refer to another hub stream
 	}
+	st.OnlySummaries = x.conf.Results && plan.Summarises(x.sender.ruleFor(&x.conf))
 	adopted := !st.RunsRecorded
 	if err := export.Adopt(&st, src); err != nil {
 		return nil, err

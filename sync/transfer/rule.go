@@ -52,6 +52,16 @@ func Rules(exports []Export) (rules []export.Rule) {
 	return rules
 }
 
+// ruleFor returns the rule whose results go to the same stream at the hub as x, or "".
+func (s *Sender) ruleFor(x *Export) string {
+	for _, o := range s.exports {
+		if o.conf.Account == x.Account && o.conf.To == plan.RawRow(x.To) {
+			return o.conf.Reduce
+		}
+	}
+	return ""
+}
+
 // Heirs chooses the export that sends the last results of an ended rule. That is one to the same stream
 // at the hub, or else one that takes all of the rule's readings.
 func Heirs(exports []Export) export.HeirOf {

@@ -244,7 +244,7 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 			}
 			it := replay.Item{
 				End: b.End, Wire: int64(len(frames)), Bytes: b.Bytes, Msgs: b.Msgs, Repeats: b.Repeats,
-				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged,
+				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged, Withheld: b.Withheld,
 			}
 			for {
 				r.x.mu.Lock()
@@ -341,6 +341,9 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 			x.state.Acknowledge(it.End)
 			x.sent += it.Msgs
 			repeats += it.Repeats
+			if it.Withheld > 0 {
+				x.ledger.Withheld(it.Withheld)
+			}
 			x.gaps += it.Gaps
 			x.gapped += it.Missing
 			x.damaged += uint64(len(it.Damaged))

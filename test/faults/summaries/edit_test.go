@@ -353,3 +353,29 @@ func TestDeleteMarkerIsNoReading(t *testing.T) {
 		}
 	})
 }
+
+func TestNoChangeLeavesOnceTheFileHasSummaries(t *testing.T) {
+	for _, first := range []string{"OUT", "FORMER"} {
+		run(t, strings.Replace(bySubject("changes"), "OUT", first, 1), func(p *plant) {
+			p.hub.Stop()
+			p.publish(1, 2, 3)
+			time.Sleep(time.Second)
+			p.export(bySubject(hourly))
+			p.publish(4)
+			p.advance(2 * time.Hour)
+			p.hub.Start()
+			p.expect("4/1")
+			p.edge.PowerCut() // before the acknowledgement is saved
+			p.start()
+			p.publish(5)
+			p.advance(2 * time.Hour)
+			p.expect("4/1", "5/1")
+			p.Await("the loss", func() error {
+				if l, _ := p.ledger("OUT"); l.Lost[fleet.Rejected].Msgs != 3 || l.Stored != 2 || l.Acknowledged() != 5 {
+					return fmt.Errorf("got %+v", l)
+				}
+				return nil
+			})
+		})
+	}
+}
