@@ -33,7 +33,7 @@ type Rule struct {
 type Deriver interface {
 	// Derive returns the rule's derived stream, which it creates if necessary.
 	Derive(*Rule) (*jetstream.Stream, error)
-	// DeleteEnded deletes the derived streams whose rules have ended, and in which no result waits.
+	// DeleteEnded deletes the derived streams whose rules have ended, and in which no result waits or is kept.
 	// It calls count before each deletion, so that the ledgers see the stream's last state.
 	DeleteEnded(rules []Rule, count func()) error
 }
@@ -240,9 +240,17 @@ func (r *Rule) key() string {
 	return s.key()
 }
 
+// keepsResults reports whether an heir's hold keeps results that the hub has. The default keep ends
+// with the last rule.
+func keepsResults(st *jetstream.Stream, rules []Rule) bool {
+	h, held := resultsHold(st)
+	reduces := slices.ContainsFunc(rules, func(r Rule) bool { return r.Results.account() == st.Account() && r.Results.To == h.To })
+	return held && st.State().Msgs > 0 && (reduces || h.Rules&command.HoldYields == 0)
+}
+
 func (s engine) DeleteEnded(rules []Rule, count func()) (err error) {
 	for _, st := range s.e.Streams() {
-		if targetOf(st) == "" || ruleOf(st, rules) != nil {
+		if targetOf(st) == "" || ruleOf(st, rules) != nil || keepsResults(st, rules) {
 			continue
 		}
 		r, failed := loadReduction(st)

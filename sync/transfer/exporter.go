@@ -27,6 +27,7 @@ type exporter struct {
 	sender *Sender
 	conf   Export
 	ledger *export.Ledger
+	after  []*exporter // see [Sender.orderLeftovers]
 
 	saveMu lifecycle.Lock // orders writes of the state
 	holdMu lifecycle.Lock // serializes the updates that tell the stream which unsent messages to keep

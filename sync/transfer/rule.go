@@ -9,6 +9,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
+	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
@@ -84,7 +85,50 @@ func Heirs(exports []Export) export.HeirOf {
 	}
 }
 
-// deleteEnded deletes the derived streams of former rules once the hub has their results. It returns
+// orderLeftovers makes each export wait for the last results of the rules that have ended before it
+// began. Otherwise an old change could become a subject's last message at the hub.
+func (s *Sender) orderLeftovers() {
+	ended := func(x *exporter) bool {
+		return x.conf.Results && (x.conf.Stream != plan.ReducedStream(x.conf.To) || s.ruleFor(&x.conf) == "")
+	}
+	leftovers := slices.DeleteFunc(slices.Clone(s.exports), func(x *exporter) bool { return !ended(x) })
+	slices.SortStableFunc(leftovers, func(a, b *exporter) int { return cmp.Compare(a.namedState().LastTime, b.namedState().LastTime) })
+	for _, x := range s.exports {
+		for _, o := range leftovers {
+			if o == x {
+				break
+			}
+			if o.conf.Account == x.conf.Account && o.conf.To == x.conf.To {
+				x.after = append(x.after, o)
+			}
+		}
+	}
+}
+
+// namedState returns the state of the stream that the export names, or zero if it is missing.
+func (x *exporter) namedState() storage.State {
+	if src, ok := x.sender.opts.Sources.Stream(x.conf.Account, x.conf.Stream); ok {
+		return src.DurableState()
+	}
+	return storage.State{}
+}
+
+// awaited returns an export whose results must reach the hub before x sends anything, or nil. Until
+// the hub has answered its offer, it is unknown whether the hub has lost some.
+func (x *exporter) awaited() *exporter {
+	for _, o := range x.after {
+		have := o.namedState()
+		o.mu.Lock()
+		waits := have.Msgs > 0 && (o.through < have.Last || !o.active && !o.failing)
+		o.mu.Unlock()
+		if waits {
+			return o
+		}
+	}
+	return nil
+}
+
+// deleteEnded deletes the derived streams of former rules once nothing needs their results. It returns
 // when none is being sent any more, or ctx ends.
 func (s *Sender) deleteEnded(ctx context.Context, deriver export.Deriver) {
 	rules, sent := Rules(s.opts.Exports), 0

@@ -113,7 +113,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 		c.SetLost(func() uint64 { n, _ := h.LostBy(r.x.conf.To); return n })
 	}
 	var looked <-chan struct{}
-	for {
+	for began := time.Now(); ; {
 		changed := r.x.sender.streamsChanged()
 		if changed != looked {
 			now, ok, err := r.x.find()
@@ -129,6 +129,13 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 				}
 			}
 			looked = changed
+		}
+		if r.x.awaited() != nil {
+			sleep(r.ctx, min(time.Since(began)+time.Millisecond, reduceRetry))
+			if r.ctx.Err() != nil {
+				return nil
+			}
+			continue
 		}
 		if !r.linger(src, c.Ahead()) {
 			return nil

@@ -68,6 +68,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 		s.exports = append(s.exports, &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}})
 	}
 	s.openLedgers()
+	s.orderLeftovers()
 	return s, nil
 }
 

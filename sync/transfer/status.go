@@ -88,6 +88,11 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	st.Expect, st.Reduce = x.conf.Expect, x.conf.Reduce
 	st.MsgRate, st.ByteRate = x.meter.Rate(now)
 	x.mu.Unlock()
+	if o := x.awaited(); o != nil {
+		o.mu.Lock()
+		st.Paused = o.paused
+		o.mu.Unlock()
+	}
 	if src == nil {
 		if len(st.Overlaps) > 0 {
 			st.Failing, st.LastError = true, overlap(st.Overlaps, "")

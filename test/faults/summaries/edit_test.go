@@ -243,7 +243,7 @@ func TestRuleTakesItsBacklogFromAnExportThatStays(t *testing.T) {
 
 func TestLastResultsFollowTheExport(t *testing.T) {
 	to := func(stream string) string { return strings.Replace(bySubject(hourly), "OUT", stream, 1) }
-	for name, next := range map[string]string{"with a rule": to("NEXT"), "without": `{subjects: "plant.>", to: NEXT}`} {
+	for name, next := range map[string]string{"with a rule": to(`NEXT, keep: "20s"`), "without": `{subjects: "plant.>", to: NEXT}`} {
 		t.Run(name, func(t *testing.T) {
 			run(t, bySubject(hourly), func(p *plant) {
 				p.publish(1)
@@ -259,6 +259,7 @@ func TestLastResultsFollowTheExport(t *testing.T) {
 				p.finish(4)
 				p.expect("1/1", "4/1")
 				p.export(next)
+				p.advance(time.Minute)
 				p.awaitNoDerivedStream()
 				p.expectIn("NEXT", "5/2 partial")
 			})
@@ -376,6 +377,27 @@ func TestNoChangeLeavesOnceTheFileHasSummaries(t *testing.T) {
 				}
 				return nil
 			})
+		})
+	}
+}
+
+func TestOldChangesGoFirst(t *testing.T) {
+	changes := func(to string) string { return strings.Replace(bySubject("changes"), "OUT", to, 1) }
+	for _, last := range []string{changes("OUT"), raw} {
+		run(t, changes("Z"), func(p *plant) {
+			p.hub.Stop()
+			var want []string
+			for i, next := range []string{changes("A"), last, last} {
+				for k := range 4 - i { // each fills a batch
+					want = append(want, fmt.Sprint("v", i, k, strings.Repeat(" ", 9000*(2-i))))
+					p.publish(want[len(want)-1])
+				}
+				time.Sleep(time.Second)
+				p.advance(time.Second)
+				p.export(next)
+			}
+			p.hub.Start()
+			p.expect(want...)
 		})
 	}
 }

@@ -2,7 +2,9 @@ package summaries
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -110,6 +112,23 @@ func TestRestoredHubGetsTheResultsAgain(t *testing.T) {
 		p.start()
 		p.expect("3/2")
 	})
+}
+
+func TestKeepOutlastsAnEdit(t *testing.T) {
+	for _, next := range []string{strings.Replace(bySubject(hourly), "OUT", "NEXT", 1), `{subjects: "plant.>", to: OUT, keep: "30d"}`} {
+		run(t, bySubject(hourly), func(p *plant) {
+			backup := must(p.hub.Backup())
+			p.publish(1, 2)
+			p.finish(2)
+			p.export(next)
+			time.Sleep(time.Minute)
+			p.hub.Stop()
+			p.hub.Restore(backup)
+			p.export(bySubject(hourly))
+			p.hub.Start()
+			p.expect("3/2")
+		})
+	}
 }
 
 func TestHubLosesWhatItGotBeforeARuleBeganOrEnded(t *testing.T) {
