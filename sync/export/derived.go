@@ -163,13 +163,23 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 		}
 	}
 	ends := !r.Ended && r.Step > 0 && (rule == nil || r.core != nil && r.Ledger != rule.key())
-	if ends && r.core != nil && r.BackupEnds != nil {
+	givesUp := func(p position) bool {
+		return ends || r.Ended || p.Only != nil && rule != nil && !slices.Equal(p.Only, rule.Readings.Subjects)
+	}
+	switch {
+	case ends && r.core != nil && r.BackupEnds != nil:
 		err = r.finishBackup(streams)
-	} else if restored {
+	case restored:
 		err = r.write(context.Background(), r.take(), service.IntoReserve)
+	case r.core == nil || r.BackupEnds != nil || r.core.Rule().Changes:
+	case ends || r.core.Rule().String() != rule.Text || slices.ContainsFunc(r.Positions, givesUp):
+		err = r.redoLostRecord(streams)
 	}
 	if err != nil {
 		return err
+	}
+	if err := store.remember(slices.DeleteFunc(slices.Clone(r.Positions), func(p position) bool { return !givesUp(p) })); err != nil {
+		store.log.Warn("the readings that a rule has reduced are not recorded; another rule may reduce them again; free some space and reload", "stream", label(st), "err", err)
 	}
 	for _, raw := range streams { // a crash may have left a hold behind, and an heir would then send reduced readings
 		h, held := holdFor(raw, row)

@@ -43,6 +43,7 @@ type Ledgers struct {
 
 	mu      sync.Mutex
 	backup  backup
+	history ruleHistory
 	records []*record // the records of the configured exports, then those of exports removed from the configuration
 	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages or recent losses or refusals, or that the hub may yet lose
 }
@@ -63,6 +64,7 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 		ls.record(&s)
 	}
 	_, _ = ls.store.get(backupKey, &ls.backup) // get logs the error
+	_, _ = ls.store.get(historyKey, &ls.history)
 	inheritLatest(ls.records)
 	now := time.Now()
 	ls.Changed()

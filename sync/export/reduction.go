@@ -77,6 +77,8 @@ type position struct {
 	UID     string `json:"uid"`
 	Through uint64 `json:"through"`
 	Msgs    uint64 `json:"msgs"` // the number of reduced readings
+	// Only lists the subjects of the readings, if the stream may have others.
+	Only []string `json:"only,omitempty"`
 	// Done lists the readings after Through that former exports have dealt with. The rule skips them.
 	Done []span `json:"done,omitempty"`
 }
@@ -90,6 +92,8 @@ type span struct {
 func (s span) has(m *storage.Message) bool {
 	return m.Seq <= s.Through && (s.Only == nil || within(m.Subject, s.Only))
 }
+
+func (s span) equal(o span) bool { return s.Through == o.Through && slices.Equal(s.Only, o.Only) }
 
 func (p *progress) position(uid string) (position, bool) {
 	if i := slices.IndexFunc(p.Positions, func(p position) bool { return p.UID == uid }); i >= 0 {
@@ -285,10 +289,15 @@ func (r *Reduction) end() error {
 			return err
 		}
 	}
+	r.Ended, r.reset = true, true
+	return r.writeNow()
+}
+
+// writeNow stores a record that cannot wait for room.
+func (r *Reduction) writeNow() error {
 	may := service.IntoReserve
 	if r.core != nil && r.core.Size() > smallRecord {
 		may = service.OverLimits
 	}
-	r.Ended, r.reset = true, true
 	return r.write(context.Background(), r.take(), may)
 }

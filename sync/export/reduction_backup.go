@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"iter"
 	"slices"
 
 	"petiole/internal/fleet/plan"
@@ -17,28 +18,66 @@ import (
 // A backup has readings that the edge dealt with afterwards, under the configuration of that time. This
 // file keeps a later configuration from sending them again in another form.
 
-// finishBackup reduces the backup's readings by a rule that is about to end. The ledgers are not open.
-func (r *Reduction) finishBackup(streams []*jetstream.Stream) error {
-	for _, older := range []bool{true, false} {
-		for _, raw := range streams {
-			h, held := holdFor(raw, plan.RawRow(targetOf(r.derived)))
-			if !held || closed(raw) != older {
-				continue
-			}
-			p, _ := r.position(uidOf(raw))
-			r.putFirst(position{UID: uidOf(raw), Through: max(p.Through, h.Through), Msgs: p.Msgs, Done: p.Done})
-			for end := r.BackupEnds[uidOf(raw)]; r.Positions[0].Through < end; {
-				r.reader = reader{src: raw, filter: subjectFilter{only: h.Subjects}}
-				if _, err := r.reduceThrough(end); err != nil {
-					return err
-				}
-				if err := r.write(context.Background(), r.take(), service.OverLimits); err != nil {
-					return err
+// heldStreams yields the streams that hold the rule's readings, those with older readings first.
+func (r *Reduction) heldStreams(streams []*jetstream.Stream) iter.Seq2[*jetstream.Stream, Hold] {
+	return func(yield func(*jetstream.Stream, Hold) bool) {
+		for _, older := range []bool{true, false} {
+			for _, raw := range streams {
+				if h, held := holdFor(raw, plan.RawRow(targetOf(r.derived))); held && closed(raw) == older && !yield(raw, h) {
+					return
 				}
 			}
 		}
 	}
+}
+
+// followHold is [Reduction.Follow] while the ledgers are not open.
+func (r *Reduction) followHold(raw *jetstream.Stream, h Hold) {
+	p, _ := r.position(uidOf(raw))
+	p.UID, p.Through, p.Only = uidOf(raw), max(p.Through, h.Through), h.Subjects
+	r.putFirst(p)
+	r.reader = reader{src: raw, filter: subjectFilter{only: h.Subjects}}
+}
+
+// finishBackup reduces the backup's readings by a rule that is about to end.
+func (r *Reduction) finishBackup(streams []*jetstream.Stream) error {
+	for raw, h := range r.heldStreams(streams) {
+		r.followHold(raw, h)
+		for end := r.BackupEnds[uidOf(raw)]; r.Positions[0].Through < end; r.bytes = 0 {
+			if _, err := r.reduceThrough(end); err != nil {
+				return err
+			}
+			if err := r.write(context.Background(), r.take(), service.OverLimits); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
+}
+
+// redoLostRecord writes the record that a crash has kept from a rule which is about to change. A backup
+// would give those readings to this rule too. A longer backlog is left to the next rule.
+func (r *Reduction) redoLostRecord(streams []*jetstream.Stream) error {
+	read := false
+	for raw, h := range r.heldStreams(streams) {
+		if _, known := r.position(uidOf(raw)); !known { // Follow decides where the rule begins
+			continue
+		}
+		r.followHold(raw, h)
+		for r.Positions[0].Through < min(raw.Opened(), raw.DurableState().Last) && !r.Full() {
+			read = true
+			if _, err := r.reduceThrough(raw.Opened()); err != nil {
+				return err
+			}
+		}
+		if r.Full() {
+			break
+		}
+	}
+	if !read {
+		return nil
+	}
+	return r.writeNow()
 }
 
 // backupKey is the key of a [backup] in the StateStore.

@@ -128,14 +128,14 @@ func (x *Ledger) position(src Source) position {
 	return p
 }
 
-// doneBefore returns the messages of src after the sequence after that former rules have reduced, or
-// that the export has sent before it had a rule.
-func (x *Ledger) doneBefore(src Source, after uint64) (list []span) {
+// doneBefore returns the messages of src that former rules have reduced, or that the export has sent
+// before it had a rule.
+func (x *Ledger) doneBefore(src Source) []span {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
+	list := x.all.history.of(src)
 	for _, r := range x.all.records {
-		related := plan.IsRawRow(r.To) || plan.RawRow(r.To) == x.record.To
-		if l := r.find(src); related && r != x.record && l != nil && l.Ended && l.Done > after {
+		if l := r.find(src); plan.RawRow(r.To) == x.record.To && l != nil && l.Ended {
 			list = append(list, span{l.Only, l.Done})
 		}
 	}
@@ -239,8 +239,9 @@ func (s *ledgerStore) endReduction(key string, t reducerTotals, last *progress) 
 	t.Step = 0
 	r.Reducer.update(t)
 	for _, l := range r.Streams {
-		p, _ := last.position(l.UID)
-		l.Done = max(l.Done, p.Through)
+		if p, _ := last.position(l.UID); !l.Ended && p.Through > l.Through { // by the hold alone, missing readings would count as reduced
+			l.Through, l.Counts.Stored = p.Through, p.Msgs
+		}
 	}
 	r.Puts++
 	b, _ := json.Marshal(&r) // strings and numbers always encode

@@ -58,13 +58,19 @@ func (r *Reduction) Follow(src Source, only []string) error {
 			return err
 		}
 		skip = max(skip, sent, r.beforeBackup(src))
-		p.Done = r.ledger.doneBefore(src, max(skip, p.Through))
 	}
 	skips := skip > p.Through
 	p.Through = min(max(p.Through, skip), src.DurableState().Last)
 	if !known {
 		r.enterBackup(p)
 	}
+	for _, done := range r.ledger.doneBefore(src) { // also in a known stream, because the rule may have gained subjects
+		if done.Through > p.Through && !slices.ContainsFunc(p.Done, done.equal) {
+			p.Done = append(p.Done, done)
+		}
+	}
+	r.changed = r.changed || !known || !slices.Equal(p.Only, only)
+	p.Only = only
 	r.putFirst(p)
 	r.committed = p.Through
 	r.ledger.resumeReduction(r.Positions, skips)

@@ -80,7 +80,7 @@ type balance struct {
 	Memory bool `json:"memory,omitempty"`
 	// Renewals counts how often the hub has revealed that the store went back without `storage restore`.
 	Renewals uint64 `json:"renewals,omitempty"`
-	// Done is how far the export had sent or reduced the stream when it left it, or when its rule ended.
+	// Done is how far the export had sent the stream when it left it.
 	Done uint64 `json:"done,omitempty"`
 	// Ended says that the export no longer uses the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`

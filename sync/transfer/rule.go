@@ -36,7 +36,7 @@ func (x Export) OfResults() Export {
 func (x *Export) rule() *export.Rule {
 	to, _ := plan.CutRawRow(x.To)
 	return &export.Rule{
-		Readings: export.Spec{Account: x.Account, Stream: x.Stream, To: x.To},
+		Readings: export.Spec{Account: x.Account, Stream: x.Stream, Subjects: x.Subjects, To: x.To},
 		Results:  export.SubjectExport{Account: x.Account, To: to, Keep: x.Keep, OnFull: x.OnFull, Results: true},
 		Text:     x.Reduce,
 		Audience: x.Audience,

@@ -401,3 +401,29 @@ func TestOldChangesGoFirst(t *testing.T) {
 		})
 	}
 }
+
+func TestRulesAreMergedAndSplit(t *testing.T) {
+	rule := func(subjects, to string) string {
+		return fmt.Sprintf(`{subjects: %q, to: %s, reduce: %q}`, subjects, to, hourly)
+	}
+	split := rule("plant.m1.>", "OUT") + "," + rule("plant.m2.>", "OTHER")
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		p.export(split)
+		p.publish(1)
+		p.finish(1)
+		p.publishOn("plant.m2.temp", 10) // after the first rule's position
+		p.advance(2 * time.Hour)
+		p.expectIn("OTHER", "10/1")
+		p.export(bySubject(hourly))
+		p.publishOn("plant.m2.temp", 100)
+		p.advance(2 * time.Hour)
+		p.expect("1/1", "100/1")
+		p.export(rule("plant.m1.>", "OUT"))
+		time.Sleep(time.Minute)
+		p.export(rule("plant.m1.>", "OUT") + "," + rule("plant.m2.>", "THIRD"))
+		p.publishOn("plant.m2.temp", 1000)
+		p.advance(2 * time.Hour)
+		p.expectIn("THIRD", "1000/1")
+	})
+}

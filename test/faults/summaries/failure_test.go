@@ -57,34 +57,49 @@ func TestNoSaleCountsTwiceAfterARestore(t *testing.T) {
 	})
 }
 
+// backUpStream returns a function that replaces the stream by its backup.
+func (p *plant) backUpStream(name string) (restore func()) {
+	sub := must(p.client.SubscribeSync("backup"))
+	var backup struct {
+		Config json.RawMessage `json:"config"`
+	}
+	request := func(subject string, body []byte) []byte {
+		return must(p.client.Request(subject, body, time.Minute)).Data
+	}
+	p.Must("back up", json.Unmarshal(request("$JS.API.STREAM.SNAPSHOT."+name, []byte(`{"deliver_subject":"backup"}`)), &backup))
+	var archive []byte
+	for m := must(sub.NextMsg(time.Minute)); len(m.Data) > 0; m = must(sub.NextMsg(time.Minute)) {
+		archive = append(archive, m.Data...)
+	}
+	return func() {
+		var upload struct {
+			To string `json:"deliver_subject"`
+		}
+		p.Must("delete", p.js.DeleteStream(name))
+		p.Must("restore", json.Unmarshal(request("$JS.API.STREAM.RESTORE."+name, must(json.Marshal(backup))), &upload))
+		request(upload.To, archive)
+		request(upload.To, nil)
+	}
+}
+
 func TestRestoredStreamIsNotReducedAgain(t *testing.T) {
 	run(t, `{stream: APP, to: OUT, reduce: "`+hourly+`"}`, func(p *plant) {
 		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
 		p.publish(1, 10)
-		sub := must(p.client.SubscribeSync("backup"))
-		var backup struct {
-			Config json.RawMessage `json:"config"`
-		}
-		var restore struct {
-			To string `json:"deliver_subject"`
-		}
-		request := func(subject string, body []byte) []byte {
-			return must(p.client.Request(subject, body, time.Minute)).Data
-		}
-		p.Must("back up", json.Unmarshal(request("$JS.API.STREAM.SNAPSHOT.APP", []byte(`{"deliver_subject":"backup"}`)), &backup))
-		var archive []byte
-		for m := must(sub.NextMsg(time.Minute)); len(m.Data) > 0; m = must(sub.NextMsg(time.Minute)) {
-			archive = append(archive, m.Data...)
-		}
+		restore := p.backUpStream("APP")
 		p.publish(100)
 		p.await(counts{reduced: 3, open: 3})
-		p.Must("delete", p.js.DeleteStream("APP"))
-		p.Must("restore", json.Unmarshal(request("$JS.API.STREAM.RESTORE.APP", must(json.Marshal(backup))), &restore))
-		request(restore.To, archive)
-		request(restore.To, nil)
+		restore()
 		p.publish(1000)
 		p.finish(4)
 		p.expect("1111/4")
+
+		p.export(`{stream: APP, to: NEXT, reduce: "` + hourly + `"}`)
+		restore()
+		p.publish(10000)
+		time.Sleep(time.Minute)
+		p.advance(2 * time.Hour)
+		p.expectIn("NEXT", "10000/1")
 	})
 }
 

@@ -33,6 +33,23 @@ func TestBackupIsReducedByItsOwnRule(t *testing.T) {
 	}
 }
 
+func TestRuleIsEditedAfterAPowerCut(t *testing.T) {
+	for _, next := range []string{bySubject("every=30m stats=sum"), raw} {
+		run(t, bySubject(hourly), func(p *plant) {
+			p.publish(1)
+			p.await(counts{reduced: 1, open: 1})
+			p.publish(10, 100) // in no record yet; a backup would give them to this rule
+			p.edge.PowerCut()
+			p.configure(next)
+			p.start()
+			p.expect("111/3 partial")
+			if next != raw {
+				p.await(counts{reduced: 3})
+			}
+		})
+	}
+}
+
 func TestBackupIsOlderThanTheRule(t *testing.T) {
 	for _, first := range []string{raw, bySubject(hourly)} { // a plan's rule arrives after the start
 		run(t, raw, func(p *plant) {
