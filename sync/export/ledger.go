@@ -187,6 +187,8 @@ type View struct {
 	LastMessage, Began time.Time
 	// Windows counts the lost readings that were in a rule's open windows when its state was damaged.
 	Windows fleet.Count
+	// Mixed is when the edge last found that new readings had joined the windows of an old copy of its store.
+	Mixed time.Time
 	// Vanished is when a crash last hid how many messages were deleted with their stream.
 	// InMemory says that it was a memory stream.
 	Vanished time.Time
@@ -265,6 +267,9 @@ func (x *Ledger) view() View {
 	if x.first {
 		r.Reducer.addTo(&v.Counts)
 		v.Windows = r.Reducer.Damaged
+		if r.Reducer.Mixed != 0 {
+			v.Mixed = time.Unix(r.Reducer.Mixed, 0)
+		}
 		v.KnownDamage = r.HubDamage.Msgs
 		v.Charged = v.Counts.ChargeDamage(r.HubDamage)
 	}

@@ -49,6 +49,7 @@ type Reduction struct {
 	changed bool             // the progress must be stored, even if the core has not changed
 	refused *command.Reduced // the record that waits for room
 
+	opened   time.Time
 	audience string    // as configured
 	forgotAt uint64    // the derived stream's last sequence when forgetLost last acted
 	retried  time.Time // when forgetLost last acted on rejected results
@@ -70,6 +71,10 @@ type progress struct {
 	// Doubts and Audience are those of the time when the rule last had no values.
 	Doubts   doubts `json:"doubts,omitzero"`
 	Audience string `json:"audience,omitempty"`
+	// Unchecked says that readings have joined the windows of an earlier run, and no hub has answered
+	// since. Mixed is when such a store last proved to be an old copy, in Unix seconds.
+	Unchecked bool  `json:"unchecked,omitempty"`
+	Mixed     int64 `json:"mixed,omitempty"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -144,7 +149,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	if err != nil {
 		return nil, err
 	}
-	r.ledger, r.small, r.audience = ledger, small, conf.Audience
+	r.ledger, r.small, r.audience, r.opened = ledger, small, conf.Audience, time.Now()
 	known, restore := ledger.reduction(wanted.Changes)
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {

@@ -20,6 +20,7 @@ type reducerTotals struct {
 	Step     uint64         `json:"step,omitempty"` // 0 once the rule has ended
 	Readings fleet.Readings `json:"readings,omitzero"`
 	Damaged  fleet.Count    `json:"damaged,omitzero"` // as in progress
+	Mixed    int64          `json:"mixed,omitempty"`  // likewise
 	// UnreadableAt is the arrival of the last unreadable reading, in Unix nanoseconds.
 	UnreadableAt int64 `json:"unreadable_at,omitempty"`
 }
@@ -29,7 +30,7 @@ func (r *Reduction) totals() reducerTotals {
 	if r.core != nil {
 		c = r.core.Counts()
 	}
-	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
+	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, Mixed: r.Mixed, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
 		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: fleet.Count{Msgs: c.Unreadable},
 	}}

@@ -100,11 +100,13 @@ func (r *Reduction) beforeBackup(src Source) (through uint64) {
 }
 
 // Read reduces some of the durable readings, and reports whether it has reached the stream's end.
-func (r *Reduction) Read() (done bool, err error) {
+// mayWait permits [ErrAwaitsHub].
+func (r *Reduction) Read(mayWait bool) (done bool, err error) {
 	if r.src == nil {
 		return r.LeaveBackup() && r.applyEdit(), nil
 	}
 	last, p := r.src.DurableState().Last, &r.Positions[0]
+	checked := r.core.Rule().Changes || r.noticeImage()
 	if r.BackupEnds != nil { // the backup's readings belong to the backup's rule
 		if end := min(r.BackupEnds[p.UID], last); p.Through < end {
 			return false, r.readThrough(end)
@@ -116,8 +118,12 @@ func (r *Reduction) Read() (done bool, err error) {
 	if !r.LeaveBackup() || !r.applyEdit() || !r.forgetLost() {
 		return false, nil
 	}
-	if p.Through < last {
+	switch {
+	case p.Through >= last:
+	case checked:
 		err = r.readThrough(last)
+	default:
+		err = r.readUnchecked(last, mayWait)
 	}
 	return p.Through >= last, err
 }

@@ -447,6 +447,9 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	x.mu.Unlock()
 	x.ledger.Resume(cmp.Or(s.Welcome().Account, accounts.Global), &a.Position, a.Known, &d)
 	x.sender.saveLedgers(time.Now())
+	if reducer := x.sender.reducerFor(&x.conf); reducer != nil { // the answer may show that the store went back
+		reducer.wake.Wake()
+	}
 	if err := x.confirm(); err != nil {
 		return false, err
 	}

@@ -108,9 +108,12 @@ func (r *reducer) step(ctx context.Context) (idle bool, err error) {
 	if err := r.locate(ctx); err != nil {
 		return false, err
 	}
-	done, err := r.Read()
+	done, err := r.Read(ctx.Err() == nil && !r.x.pressed.Load() && !r.x.limited())
 	r.atEnd = done
 	switch {
+	case errors.Is(err, export.ErrAwaitsHub):
+		sleep(ctx, resultDelay)
+		return false, nil
 	case err != nil && r.outdated():
 		return false, nil
 	case err != nil || !done:

@@ -53,12 +53,20 @@ func Rules(exports []Export) (rules []export.Rule) {
 	return rules
 }
 
-// ruleFor returns the rule whose results go to the same stream at the hub as x, or "".
-func (s *Sender) ruleFor(x *Export) string {
+// reducerFor returns the export of readings whose results go to the same stream at the hub as x, or nil.
+func (s *Sender) reducerFor(x *Export) *exporter {
 	for _, o := range s.exports {
 		if o.conf.Account == x.Account && o.conf.To == plan.RawRow(x.To) {
-			return o.conf.Reduce
+			return o
 		}
+	}
+	return nil
+}
+
+// ruleFor returns the rule of [Sender.reducerFor], or "".
+func (s *Sender) ruleFor(x *Export) string {
+	if o := s.reducerFor(x); o != nil {
+		return o.conf.Reduce
 	}
 	return ""
 }

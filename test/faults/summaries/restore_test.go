@@ -205,3 +205,36 @@ func TestNoNewReadingJoinsAWindowOfABackupWithoutTheRule(t *testing.T) {
 		p.expect("6/3", "1/1 partial", "100/1")
 	})
 }
+
+// Each reading is a power of ten.
+func TestImageOfTheStoreIsPutBack(t *testing.T) {
+	for _, late := range []bool{false, true} {
+		run(t, bySubject(hourly), func(p *plant) {
+			p.publish(1)
+			p.edge.Stop()
+			image := p.edge.Snapshot()
+			p.start()
+			p.publish(10)
+			p.finish(2)
+			p.edge.Stop()
+			p.hub.Stop()
+			p.clock.Store(morning.Add(time.Minute).UnixNano())
+			p.edge.ReplaceDisk(image)
+			p.start()
+			p.publish(100)
+			if late {
+				p.await(counts{reduced: 2, open: 2})
+				p.hub.Start()
+				p.awaitFailure("OUT/raw", "an old copy of the store")
+				return
+			}
+			time.Sleep(5 * time.Second)
+			p.hub.Start()
+			p.finish(2)
+			p.expect("11/2", "1/1 partial", "100/1")
+			if _, failure := p.ledger("OUT/raw"); failure != "" {
+				p.T.Error(failure)
+			}
+		})
+	}
+}
