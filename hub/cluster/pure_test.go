@@ -184,8 +184,8 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 func TestCommandsAndRulesHaveVersions(t *testing.T) {
 	for i := range 255 {
 		k := command.Kind(i + 1)
-		// The commands of the catalog, of a restore and of an edge's rule occur only in the local log.
-		local := k >= command.KindStreamCreate && k < command.ConsumerKinds || k == command.KindLoad || k == command.KindReduced
+		// The commands of the catalog and of an edge's rule occur only in the local log.
+		local := k >= command.KindStreamCreate && k < command.ConsumerKinds || k == command.KindReduced
 		exists := !local && !errors.Is(command.Unknown(k, ""), storage.ErrFormat)
 		if v := commandVersion([]byte{byte(k)}); exists != (v <= meta.Version) {
 			t.Errorf("kind %d: exists is %t, and it needs version %d", k, exists, v)

@@ -50,11 +50,19 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	}
 	c := &meta.Recover{Spec: s.spec, Node: n.o.Name}
 	c.Group, _ = n.local.logsAt(meta.FamilyOf(c.UID))
+	n.markRecovering(k, c.UID)
 	if _, err := n.propose(ctx, meta.Command{Recover: c}); err != nil {
 		return err
 	}
 	n.log.Warn("a stream continues from this node's copy, as an operator has asked", "stream", k.String())
 	return n.awaitService(ctx, k)
+}
+
+// markRecovering precedes a recovery that may give up acknowledged messages. A full disk must not prevent that.
+func (n *Node) markRecovering(k meta.Key, uid [16]byte) {
+	if err := n.o.Engine.MarkRecovering(uid); err != nil {
+		n.log.Warn("a recovery cannot be recorded; create the stream's mirrors and sources on nats-server again, and compare it with its own origins", "stream", k.String(), "err", err)
+	}
 }
 
 // awaitsSnapshot reports whether a replica still waits for its first snapshot.

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream/api"
 )
@@ -100,6 +102,48 @@ func TestRestoreCluster(t *testing.T) {
 		r.must(r.node(1).Recover(r.ctx, global, "A"))
 		r.converged("A", 3, 1)
 		r.healthy()
+	})
+}
+
+// A source of nats-server notices that sequences are used again only by the stream's identity.
+func TestRecoveryChangesTheIdentityOnAllNodes(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		identity := func(node int) (got string) {
+			nc := r.Connect(node)
+			defer nc.Close()
+			ask := &nats.Msg{
+				Subject: "$JS.API.CONSUMER.CREATE.A", Header: nats.Header{api.HeaderStreamIdentity: {""}},
+				Data: []byte(`{"stream_name":"A","config":{"name":"JS_SRC_x","deliver_subject":"to","ack_policy":"none","direct":true,"sourcing":true}}`),
+			}
+			r.eventually(func() error {
+				res, err := nc.RequestMsg(ask, time.Second)
+				if err != nil {
+					return err
+				}
+				if got = res.Header.Get(api.HeaderStreamIdentity); got == "" {
+					return fmt.Errorf("no identity in %s", res.Data)
+				}
+				return nil
+			})
+			return got
+		}
+		before := identity(2)
+		r.Kill(0)
+		r.Kill(1)
+		r.troubled(2, "no meta leader", "`hub recover` on n2")
+		r.must(r.node(2).RecoverMeta(r.ctx))
+		r.must(r.node(2).Recover(r.ctx, global, "A"))
+		recovered := identity(2)
+		r.Restart(0)
+		r.Restart(1)
+		r.converged("A", 3, 1)
+		r.healthy()
+		r.Kill(2)
+		if later := identity(0); recovered == before || later != recovered {
+			r.must(fmt.Errorf("the identity is %s, after the recovery %s, and at another node %s", before, recovered, later))
+		}
 	})
 }
 

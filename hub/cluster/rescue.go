@@ -17,7 +17,7 @@ func (r *reconciler) recoverSurvivor(s *observation) error {
 	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
 	}
-	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
+	return r.recoverAlone(s, false, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
 }
 
 // soleSurvivor reports whether the replica with status st is undamaged and part of every majority,
@@ -65,17 +65,20 @@ func (r *reconciler) othersAreEmpty(s *observation) bool {
 
 // recoverRestored recovers a stream whose only replica has come from a backup, or has no log.
 func (r *reconciler) recoverRestored(s *observation) error {
-	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream continues from it, and may lack later messages")
+	return r.recoverAlone(s, true, "the only replica of a stream was restored or has lost its log; the stream continues from it, and may lack later messages")
 }
 
 // recoverAlone founds a new group on this node's copy, unless the stream's replicas have changed in
-// the meta state meanwhile.
-func (r *reconciler) recoverAlone(s *observation, warning string) error {
+// the meta state meanwhile. behind says that the copy may lack acknowledged messages.
+func (r *reconciler) recoverAlone(s *observation, behind bool, warning string) error {
 	if err := r.n.catchUp(r.n.ctx); err != nil {
 		return err
 	}
 	if now := r.n.State().Stream(s.key.Account, s.key.Name); now == nil || now.MembersRev != s.stream.MembersRev {
 		return nil
+	}
+	if behind {
+		r.n.markRecovering(s.key, s.stream.UID)
 	}
 	err := r.report(meta.Command{Recover: &meta.Recover{Spec: s.stream.Spec, Node: s.me.Name, Group: s.log}})
 	if err == nil {

@@ -41,6 +41,9 @@ func (n *Node) RequireCompression() error { return n.State().Require(compression
 // tiersVersion is the version of the cluster protocol that introduced [meta.Limits.Tiers].
 const tiersVersion = 4
 
+// recoveryVersion is the version of the cluster protocol that introduced [command.Recovery].
+const recoveryVersion = 4
+
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
 type protocol struct {
@@ -64,6 +67,8 @@ func commandVersion(head []byte) int {
 		return scheduleVersion
 	case k == command.KindArrived:
 		return arrivalVersion
+	case k == command.KindLoad:
+		return recoveryVersion
 	default:
 		return meta.Version + 1
 	}

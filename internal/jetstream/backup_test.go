@@ -191,6 +191,40 @@ func TestBackup_KeepsInterestWithoutConsumers(t *testing.T) {
 	})
 }
 
+// purgingWriter calls purge when the backup has written its first messages.
+type purgingWriter struct {
+	strings.Builder
+	purge func()
+}
+
+func (w *purgingWriter) Write(b []byte) (int, error) {
+	if w.Len() > 1<<10 && w.purge != nil {
+		w.purge()
+		w.purge = nil
+	}
+	return w.Builder.Write(b)
+}
+
+func TestBackup_KeyThatIsPurgedMeanwhileStaysPurged(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const keys = 48
+		r := newBackupRig(t, t.TempDir())
+		r.fill(jetstream.StreamConfig{Name: "S", AllowRollup: true}, keys, 100<<10)
+		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), true))
+		w := &purgingWriter{purge: func() {
+			for _, key := range []int{0, keys - 1} {
+				must(r.js.PublishMsg(t.Context(), &nats.Msg{Subject: fmt.Sprint("S.", key), Header: nats.Header{"Nats-Rollup": {"sub"}}}))
+			}
+		}}
+		must(0, b.writeTo(w))
+		to := newBackupRig(t, t.TempDir())
+		must((&transfertest.Backup{Config: b.s.Config(), Data: []byte(w.String())}).Restore(to.nc))
+		if got := to.messages("S"); len(got) != keys || got[0].Seq != 2 || got[keys-1].Seq != keys+2 {
+			t.Errorf("restored %d messages from %d on, want %d from 2 on", len(got), got[0].Seq, keys)
+		}
+	})
+}
+
 func TestBackup_WhileTheStreamChanges(t *testing.T) {
 	const keys, size = 48, 100 << 10 // several batches, and more than the compressor holds
 	start := func(t *testing.T) *backupRig {

@@ -261,7 +261,7 @@ func (e *Engine) start() error {
 		if err := s.Lead(); err != nil {
 			return err
 		}
-		if last, restored := e.storeRestored(s.replica.Group); restored && !s.Replicated() && last == s.State().Last {
+		if e.justRestored(s) {
 			s.detachCopies()
 		}
 	}

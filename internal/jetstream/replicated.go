@@ -140,6 +140,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	env.Order, env.Term, env.Leading = order, term, broker.NewBarrier(order.Confirm)
 	env.Clock = g.time.Lead(lastReading(s.replica))
 	r.member.clock.Store(env.Clock)
+	r.recordRecovery(s, order)
 	return s.startLocked(&env)
 }
 

@@ -205,6 +205,10 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 		r.log.Warn("restored schedules will not fire, because the stream would refuse their targets: publish them again",
 			"stream", r.id(r.cfg.Name).String(), "schedules", r.disarmed)
 	}
+	if n := loader.Redated(); n > 0 {
+		r.log.Warn("restored messages were older than an earlier one, and have its time now; check the clock of the former server",
+			"stream", r.id(r.cfg.Name).String(), "messages", n)
+	}
 	saved := from.Stream()
 	if r.cfg.Name != "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
 		err := decodePositions(saved.Extra(natsformat.ExtraExports), func(x command.LoadedExport) error { return loader.AddExport(ctx, x) })
@@ -218,6 +222,9 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 	if err := r.loadState(ctx, loader, &saved); err != nil {
 		return err
 	}
+	if err := r.noteSteps(ctx, loader); err != nil {
+		return err
+	}
 	r.hidden.Suspend()
 	if err := r.order.Commit(); err != nil {
 		return err
@@ -229,7 +236,7 @@ func (r *restore) load(ctx context.Context, from natsformat.Reader) error {
 }
 
 func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from natsformat.Reader) error {
-	copied := from.Stream().State.CopiedThrough
+	began := from.Stream().State
 	for {
 		m, err := from.Next()
 		if err == io.EOF { //nolint:errorlint // an error that wraps io.EOF means that the input is cut short
@@ -238,8 +245,11 @@ func (r *restore) loadMessages(ctx context.Context, loader *service.Loader, from
 		if err == nil {
 			err = requests.CheckRestoredMessage(m)
 		}
+		if err == nil && m.Sequence > began.LastSeq {
+			err = loader.RollUp(ctx, m.Subject, m.Header)
+		}
 		if err == nil {
-			err = r.loadMessage(ctx, loader, m, copied)
+			err = r.loadMessage(ctx, loader, m, began.CopiedThrough)
 		}
 		if err == nil {
 			err = r.account(m)

@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/testkit/bubble"
@@ -63,6 +65,42 @@ func TestRestore_CopyOfAWorkQueueReportsItsLoss(t *testing.T) {
 			}
 		})
 	}
+}
+
+// absentOrigins keeps each mirror and source waiting.
+type absentOrigins struct{ origin.Provider }
+
+func (absentOrigins) Open(ctx context.Context, _ *origin.Request) (origin.Feed, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// What a restored stream stores while an origin is away, even across a restart, must not hide that source's loss.
+func TestRestore_EachSourceReportsItsLoss(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, dir := t.Context(), t.TempDir()
+		r := newBackupRig(t, dir)
+		r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.WorkQueuePolicy}, 0, 1)
+		must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "C", Subjects: []string{"own"}, Sources: []*jetstream.StreamSource{{Name: "S"}}}))
+		time.Sleep(5 * time.Second)
+		b := must(transfertest.Take(r.nc, "C", nil)) // it is empty
+		for range 2 {
+			must(r.js.Publish(ctx, "S.lost", nil))
+		}
+		time.Sleep(5 * time.Second)
+		must(0, r.js.DeleteStream(ctx, "C"))
+		time.Sleep(5 * time.Second)
+		r.e.feeds.SetLink(absentOrigins{})
+		must(b.Restore(r.nc))
+		must(r.js.Publish(ctx, "own", nil))
+		r.nc.Close()
+		r.stop()
+		r = newBackupRig(t, dir)
+		time.Sleep(5 * time.Second)
+		if n := must2(r.e.Stream("C")).Copies()[0].Lost; n != 2 {
+			t.Errorf("%d messages count as lost, want 2", n)
+		}
+	})
 }
 
 // After the restore of a store, a worker and a source of nats-server still know the former message 2.

@@ -43,6 +43,7 @@ func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *n
 		if l := part.Lineage; l != nil {
 			newest := &l.Restores[len(l.Restores)-1]
 			newest.Last, newest.Time = now.Last, now.Time
+			l.Recoveries, l.Steps = nil, nil
 			l.Consumers = r.formerConsumers(l.Consumers, saved)
 			if saved.name != r.cfg.Name || saved.account != r.acc.Name() {
 				for i := range l.Restores {
@@ -57,6 +58,19 @@ func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *n
 			return err
 		}
 	}
+}
+
+// noteSteps completes the lineage of a restored copy, once the hidden stream has all its positions.
+func (r *restore) noteSteps(ctx context.Context, loader *service.Loader) error {
+	to := r.hidden.replica
+	to.Lock()
+	l := *to.Machine.Lineage()
+	l.Steps = to.Machine.Copies().Steps()
+	to.Unlock()
+	if len(l.Restores) == 0 || len(l.Steps) == 0 {
+		return nil
+	}
+	return loader.AddState(ctx, &command.LoadedState{Lineage: &l})
 }
 
 // formerConsumers decides what becomes of the consumers through which the stream in a backup read its

@@ -11,7 +11,6 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -33,6 +32,8 @@ type storeRestore struct {
 	ID   uint64                     `json:"id"`
 	Time time.Time                  `json:"time,omitzero"` // of the first start after it
 	Last map[storage.GroupID]uint64 `json:"last"`          // each stream's last sequence in the backup
+	// Steps is like [command.Lineage.Steps], for each stream that has origins.
+	Steps map[storage.GroupID]map[string]uint64 `json:"steps,omitempty"`
 }
 
 // MarkRestored records in the meta database of an unpacked backup that the store was restored.
@@ -53,7 +54,7 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	if _, err := e.meta.Get(restoresBucket, keyRestored); err != nil {
 		return nil
 	}
-	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{rand.Uint64() | origin.StoreRestore, time.Now(), last})
+	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{rand.Uint64() | origin.StoreRestore, time.Now(), last, e.copySteps()})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err
 	}
@@ -70,12 +71,30 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	return nil
 }
 
-// storeRestored implements [service.Env.StoreRestored].
-func (e *Engine) storeRestored(g storage.GroupID) (last uint64, restored bool) {
-	if len(e.restores) == 0 {
-		return 0, false
+// copySteps returns the value of storeRestore.Steps.
+func (e *Engine) copySteps() map[storage.GroupID]map[string]uint64 {
+	all := map[storage.GroupID]map[string]uint64{}
+	for _, s := range e.streams.all() {
+		s.replica.Lock()
+		if steps := s.replica.Machine.Copies().Steps(); len(steps) > 0 && !s.Replicated() {
+			all[s.replica.Group] = steps
+		}
+		s.replica.Unlock()
 	}
-	return e.restores[len(e.restores)-1].Last[g], true
+	return all
+}
+
+// storeRestored implements [service.Env.StoreRestored].
+func (e *Engine) storeRestored(g storage.GroupID) (steps map[string]uint64, restored bool) {
+	if len(e.restores) == 0 {
+		return nil, false
+	}
+	return e.restores[len(e.restores)-1].Steps[g], true
+}
+
+// justRestored reports whether the store was restored, and the unreplicated stream s has stored nothing since.
+func (e *Engine) justRestored(s *Stream) bool {
+	return len(e.restores) > 0 && !s.Replicated() && e.restores[len(e.restores)-1].Last[s.replica.Group] == s.State().Last
 }
 
 // RestoredAt returns when the store was last restored, or the zero time.
@@ -104,35 +123,52 @@ func (s *Stream) detachCopies() {
 	if svc == nil {
 		return
 	}
-	var list []*consumer.Machine
 	s.replica.Lock()
-	for _, c := range s.replica.Consumers.All() {
-		if cfg := c.Machine.Config(); isCopysOwn(cfg) && !isDetached(cfg) {
-			list = append(list, c.Machine.Clone())
-		}
-	}
+	list := s.detachedCopiesLocked()
 	s.replica.Unlock()
-	for _, m := range list {
-		cfg := m.Config().Clone()
-		cfg.DeliverSubject += detachedSuffix
-		if err := svc.Delivery.Put(cfg.Durable, cfg, m.Created()); err != nil {
+	for _, c := range list {
+		if err := svc.Delivery.Put(c.cfg.Durable, c.cfg, c.created); err != nil {
 			s.env.log.Warn("a copy may not notice the restore of its origin; restart the copy's server before you publish",
-				"stream", s.replica.ID.String(), "consumer", cfg.Durable, "err", err)
+				"stream", s.replica.ID.String(), "consumer", c.cfg.Durable, "err", err)
 		}
 	}
 }
 
-// withStoreRestores returns the lineage of s with the restores of the store that s has been through, and
-// its own identity for [requests.Identify], which each of them changes. They do not count for a mirror,
-// whose sequences are its origin's, or for a replica, which catches up.
+// detachedCopiesLocked returns the configurations that detach the consumers of copies, and when each
+// consumer was created.
+func (s *Stream) detachedCopiesLocked() (list []detachedCopy) {
+	for _, c := range s.replica.Consumers.All() {
+		if cfg := c.Machine.Config(); isCopysOwn(cfg) && !isDetached(cfg) {
+			cfg = cfg.Clone()
+			cfg.DeliverSubject += detachedSuffix
+			list = append(list, detachedCopy{cfg, c.Machine.Created()})
+		}
+	}
+	return list
+}
+
+type detachedCopy struct {
+	cfg     *api.ConsumerConfig
+	created time.Time
+}
+
+// withStoreRestores returns the lineage of s with the restores of the store and the recoveries that s has
+// been through, and its own identity for [requests.Identify], which each of them changes. They do not count
+// for a mirror, whose sequences are its origin's.
 func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
-	l, own := *s.replica.Lineage, s.ownIdentity()
-	if s.Replicated() || s.replica.Config().Mirror != nil {
+	l, own := *s.replica.LatestLineage(), s.ownIdentity()
+	if s.replica.Config().Mirror != nil {
 		return &l, own
 	}
+	var list []command.Recovery
 	for _, r := range s.env.restores {
-		if last, ok := r.Last[s.replica.Group]; ok && len(l.Restores) < command.MaxRestores {
-			l.Restores = append(slices.Clip(l.Restores), command.Restore{Identity: l.ForNATS(own), Time: int64(r.ID), Last: last})
+		if last, ok := r.Last[s.replica.Group]; ok && !s.Replicated() { // a restored replica catches up, or is recovered
+			list = append(list, command.Recovery{ID: r.ID, Last: last})
+		}
+	}
+	for _, r := range append(list, l.Recoveries...) {
+		if len(l.Restores) < command.MaxRestores {
+			l.Restores = append(slices.Clip(l.Restores), command.Restore{Identity: l.ForNATS(own), Time: int64(r.ID), Last: r.Last})
 			l.Identity, own = s.Identity(), api.ShortHash(fmt.Sprint(s.ownIdentity(), r.ID))
 		}
 	}

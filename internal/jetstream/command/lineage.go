@@ -1,6 +1,7 @@
 package command
 
 import (
+	"maps"
 	"slices"
 
 	"petiole/internal/varint"
@@ -18,6 +19,16 @@ type Lineage struct {
 	Restores []Restore // oldest first
 	// Consumers has the consumers through which the earlier stream read its origins.
 	Consumers []FormerConsumer
+	// Recoveries lists when a cluster has continued the stream from one replica, oldest first.
+	Recoveries []Recovery
+	// Steps has each origin's [CopyPosition.Step] at the latest restore or recovery, by its key.
+	Steps map[string]uint64
+}
+
+// Recovery is a moment from which a stream has used sequences again, and has kept its UID.
+type Recovery struct {
+	ID   uint64
+	Last uint64 // the last sequence that the stream still had
 }
 
 // Restore is a moment from which a stream has used sequences again.
@@ -83,10 +94,21 @@ func (l *Lineage) AppendTo(dst []byte) []byte {
 	for _, c := range l.Consumers {
 		dst = appendUints(appendBytes(appendBytes(dst, c.Key), c.Name), uint64(c.Fate))
 	}
+	if len(l.Recoveries)+len(l.Steps) == 0 {
+		return dst
+	}
+	dst = appendUints(dst, uint64(len(l.Recoveries)))
+	for _, r := range l.Recoveries {
+		dst = appendUints(dst, r.ID, r.Last)
+	}
+	dst = appendUints(dst, uint64(len(l.Steps)))
+	for _, key := range slices.Sorted(maps.Keys(l.Steps)) {
+		dst = appendUints(appendBytes(dst, key), l.Steps[key])
+	}
 	return dst
 }
 
-// ReadLineage reads what [Lineage.AppendTo] wrote.
+// ReadLineage reads what [Lineage.AppendTo] wrote. Nothing may follow that in r.
 func ReadLineage(r *varint.Reader) *Lineage {
 	l := &Lineage{Identity: r.Text()}
 	for range r.Count(3) {
@@ -96,6 +118,17 @@ func ReadLineage(r *varint.Reader) *Lineage {
 	}
 	for range r.Count(32) {
 		l.Consumers = append(l.Consumers, FormerConsumer{r.Text(), r.Text(), Fate(min(r.Uint(), uint64(Keep)))})
+	}
+	if r.Len() == 0 {
+		return l
+	}
+	for range r.Count(2) {
+		l.Recoveries = append(l.Recoveries, Recovery{r.Uint(), r.Uint()})
+	}
+	l.Steps = map[string]uint64{}
+	for range r.Count(2) {
+		key := r.Text()
+		l.Steps[key] = r.Uint()
 	}
 	return l
 }

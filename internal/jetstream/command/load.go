@@ -7,8 +7,8 @@ import (
 	"petiole/storage"
 )
 
-// KindLoad is the kind of [Load]. It is a stream's command, and occurs only in the local log. Its
-// number leaves room for further session commands.
+// KindLoad is the kind of [Load]. It is a stream's command. A replicated log has it only to record a
+// [Recovery]. Its number leaves room for further session commands.
 const KindLoad Kind = 104
 
 // Load stores messages from a backup under their own sequences and timestamps.

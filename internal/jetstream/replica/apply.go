@@ -105,6 +105,7 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 			r.addLost(storage.Span{First: c.Seq, Last: c.Seq}, time.Unix(0, c.Time))
 		}
 	case command.KindLoad:
+		r.lineage.Store(r.Machine.Lineage())
 		var c command.Load
 		if res.Refused == nil && command.Messages(cmd) == 0 && c.Decode(cmd) == nil && c.State != nil && c.State.Damaged > 0 {
 			r.lost.Inherit(loss.Total{Msgs: min(c.State.Damaged, r.Store.State().Last), Time: min(c.State.DamagedTime, c.Time)})

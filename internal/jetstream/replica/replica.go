@@ -8,6 +8,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -65,7 +66,7 @@ type Replica struct {
 	ID      catalog.ID
 	Group   storage.GroupID
 	UID     [16]byte
-	Lineage *command.Lineage // as when the replica was opened; not nil
+	Lineage *command.Lineage // as when the replica was opened; not nil; see also LatestLineage
 	Created time.Time
 	Store   storage.Store
 	Memory  bool // the stream's records bypass the log
@@ -81,6 +82,7 @@ type Replica struct {
 	Repair    repair.Online
 	cfg       atomic.Pointer[api.StreamConfig] // copy of the machine's configuration
 	unsettled atomic.Bool                      // the log lost records, and no Skip record covers them yet
+	lineage   atomic.Pointer[command.Lineage]  // set if it has changed since the replica was opened
 	postponed atomic.Pointer[string]           // why compaction has to wait
 
 	fileMu sync.Mutex // serializes checkpoints, closing and removal of the file; taken before mu
@@ -285,3 +287,9 @@ func (u *usage) set(bytes uint64) {
 	u.report(u.replicas, int64(bytes)-int64(u.bytes))
 	u.bytes = bytes
 }
+
+// LatestLineage returns r.Lineage with the recoveries since the replica was opened. It needs no lock.
+func (r *Replica) LatestLineage() *command.Lineage { return cmp.Or(r.lineage.Load(), r.Lineage) }
+
+// AnticipateLineage shows a lineage that the leader has proposed as the first record of its term.
+func (r *Replica) AnticipateLineage(l *command.Lineage) { r.lineage.Store(l) }

@@ -133,7 +133,7 @@ func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{
 		awaited = append(awaited, previous.done)
 	}
 	d.rename, d.firstUID = newRenamer(src, d.mirror), c.r.FirstUID()
-	d.restored = c.justRestored()
+	d.restored = c.justRestored(key)
 	d.ctx, d.cancel = context.WithCancelCause(c.env.Life.Context())
 	if !c.env.Life.Go(func() {
 		for _, ended := range awaited {

@@ -21,12 +21,12 @@ func (l restoreLoss) recent() uint64 {
 	return l.atMost
 }
 
-// justRestored reports whether the stream was restored, and has stored nothing since. The caller holds
-// the lock.
-func (c *Copier) justRestored() bool {
-	last, restores := c.r.Store.State().Last, c.r.Lineage.Restores
-	inBackup, restored := c.env.StoreRestored(c.r.Group)
-	return last > 0 && (restored && last == inBackup || len(restores) > 0 && last == restores[len(restores)-1].Last)
+// justRestored reports whether the stream was restored or recovered, and has not heard from the origin with
+// the given key since. The caller holds the lock.
+func (c *Copier) justRestored(key string) bool {
+	step := c.r.Machine.Copies().Position(key).Step
+	inBackup, _ := c.env.StoreRestored(c.r.Group)
+	return step > 0 && (step == inBackup[key] || step == c.r.LatestLineage().Steps[key])
 }
 
 // reportSkipped implements [origin.Request.ReportSkipped]. Only the first consumer after a restore counts.

@@ -124,7 +124,7 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 // mayBeOutdated reports whether the acknowledgement may be for a message that a restore has removed, here
 // or at an import's hub. Another message may have its sequence now.
 func (d *Delivery) mayBeOutdated(ref consumer.AckRef) bool {
-	if _, restored := d.env.StoreRestored(d.r.Group); restored && !d.r.Replicated { // the clock of new hardware may be behind, so no timestamp is above doubt
+	if _, restored := d.env.StoreRestored(d.r.Group); restored && !d.r.Replicated || len(d.r.LatestLineage().Recoveries) > 0 { // the clock of new hardware may be behind, so no timestamp is above doubt
 		return true
 	}
 	restores := d.r.Lineage.Restores

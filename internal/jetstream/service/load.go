@@ -30,8 +30,10 @@ const (
 // deleted. A Loader is not safe for concurrent use.
 type Loader struct {
 	in      *Intake
-	cfg     *api.StreamConfig          // the configuration in the backup
-	last    uint64                     // sequence of the last message
+	cfg     *api.StreamConfig // the configuration in the backup
+	last    uint64            // sequence of the last message
+	newest  int64             // the highest timestamp so far
+	redated uint64
 	sources map[string][]*loadedSource // the configured sources, by the first field of Nats-Stream-Source
 
 	body    []byte // the messages of the next record
@@ -68,7 +70,10 @@ func (l *Loader) Add(ctx context.Context, m *storage.Message) error {
 	if len(l.sources) > 0 {
 		l.noteSource(m)
 	}
-	l.last, l.msgs = m.Seq, l.msgs+1
+	if m.Time < l.newest {
+		l.redated++
+	}
+	l.last, l.newest, l.msgs = m.Seq, max(l.newest, m.Time), l.msgs+1
 	if len(m.Header)+len(m.Data) < loadBytes {
 		l.body = command.AppendLoaded(l.body, m)
 		if l.msgs < loadMsgs && len(l.body) < loadBytes {
@@ -84,6 +89,24 @@ func (l *Loader) Add(ctx context.Context, m *storage.Message) error {
 		return err
 	}
 	return l.await(ctx, 0)
+}
+
+// Redated returns how many messages have got a later time, because a stream's timestamps never decrease.
+func (l *Loader) Redated() uint64 { return l.redated }
+
+// RollUp removes the messages that a rollup of one subject has replaced. Call it before Add for a message
+// that was stored during the backup, which may have both.
+func (l *Loader) RollUp(ctx context.Context, subj string, header []byte) error {
+	if kind, _ := wire.HeaderValue(header, stream.HeaderRollup); string(kind) != "sub" || !l.cfg.AllowRollup || storage.HasWildcard(subj) {
+		return nil
+	}
+	if err := l.propose(ctx, &command.Load{}, nil); err != nil {
+		return err
+	}
+	if err := l.in.env.Order.Propose(l.in.r.Group, nil, (&command.Purge{Subject: subj}).AppendTo(nil)); err != nil {
+		return logRefusal(err)
+	}
+	return nil
 }
 
 // noteSource takes a source's position from the header of a message. Filters and destinations may

@@ -85,9 +85,9 @@ type Env struct {
 	// Withholds reports whether a capture stream must not take a delivered or republished message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
-	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's last
-	// sequence in that backup.
-	StoreRestored func(storage.GroupID) (last uint64, restored bool)
+	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's
+	// [command.Lineage.Steps] in that backup.
+	StoreRestored func(storage.GroupID) (steps map[string]uint64, restored bool)
 }
 
 // Batches counts the open atomic and fast publish batches of all streams of a node.

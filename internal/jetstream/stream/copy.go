@@ -103,6 +103,17 @@ func (cs *Copies) Positions() iter.Seq2[string, command.CopyPosition] {
 	return maps.All(cs.positions)
 }
 
+// Steps returns each origin's [command.CopyPosition.Step], by its key.
+func (cs *Copies) Steps() map[string]uint64 {
+	steps := map[string]uint64{}
+	for key, p := range cs.positions {
+		if key != AnyOrigin {
+			steps[key] = p.Step
+		}
+	}
+	return steps
+}
+
 // RestorePosition restores the position of a mirror or source from a backup, as
 // [Machine.RestorePosition] does for an export.
 func (cs *Copies) RestorePosition(key string, p command.CopyPosition) bool {

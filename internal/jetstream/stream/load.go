@@ -38,7 +38,7 @@ func (m *Machine) load(c *command.Load, r *Result) error {
 
 // loadMsg stores a message of a backup. Unlike a copied message, it keeps the age that its
 // timestamp shows: for max_age, for its TTL and in the duplicate window. The backup's state may correct
-// that age later. Its rollup has already happened, and it stays even if no consumer needs it, because
+// that age later. It rolls nothing up, and it stays even if no consumer needs it, because
 // the consumers are loaded later.
 func (m *Machine) loadMsg(c *command.Load, in *storage.Message, r *Result) error {
 	p := prepared{msg: *in}
