@@ -75,7 +75,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 			return fmt.Sprintf("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
 		}
 		if l.Stale.Recent(now) {
-			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too.", x.To, plural(l.Stale.Msgs, "key", "keys"))
+			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, plural(l.Stale.Msgs, "key", "keys"))
 		}
 		if l.Readings.Unreadable.Recent(now) {
 			return x.unreadableAdvice(&l.Readings)

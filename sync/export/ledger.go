@@ -76,6 +76,7 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 		}
 		if d.Action == Renew { // the edge went back to an older state; how many unsent messages it lost cannot be known
 			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
+			r.countDiverged(l, hub, d, now)
 		}
 		if hub.Others != nil {
 			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
@@ -120,6 +121,7 @@ func (x *Ledger) Acknowledged(through, msgs, repeats uint64, stored *uint64) {
 		if !l.sending {
 			return
 		}
+		after := l.Through
 		l.Through, l.inFlight = through, l.inFlight-min(l.inFlight, msgs+repeats)
 		l.leftOut(repeats)
 		l.Counts.Stored += msgs
@@ -128,6 +130,7 @@ func (x *Ledger) Acknowledged(through, msgs, repeats uint64, stored *uint64) {
 		}
 		if *stored < l.Counts.Stored {
 			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
+			l.Holes.add(after, through, l.Counts.Stored-*stored)
 		} else {
 			l.Counts.Surplus.Add(*stored-l.Counts.Stored, time.Now())
 		}

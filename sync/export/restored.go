@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/varint"
 	"petiole/sync/frame"
 )
 
@@ -18,17 +19,18 @@ type Descendant interface {
 
 // SkipRestored moves the beginning of an export past the messages that the hub has from the stream
 // that was backed up. Call it before [Resume] if the hub has no position of this export. others are
-// the hub's positions of the edge's other streams.
+// the hub's positions of the edge's other streams, and holes is [Ledger.Holes].
 //
 // A restored stream has a UID and a position of its own, so that one backup may be restored in many
 // places. Only the store that has exported the former stream knows that the hub's position stands for
 // the messages in the backup. SkipRestored returns what else the hub has from the former streams.
-func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream) (o Overlap) {
+func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (o Overlap) {
 	restored, ok := src.(Descendant)
 	if !ok {
 		return o
 	}
-	shared, origin := uint64(math.MaxUint64), uint64(0)
+	var passed []stretch
+	shared, known := uint64(math.MaxUint64), false
 	for _, r := range slices.Backward(restored.Lineage().Restores) {
 		shared = min(shared, r.Last)
 		former, ok := formerState(states, r.UID, to)
@@ -39,22 +41,90 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 		if former.Regressions > 0 { // the hub may have other messages under these sequences
 			continue
 		}
-		origin = max(origin, 1)
+		known = true
 		if i := slices.IndexFunc(others, func(o frame.OtherStream) bool { return o.UID == r.UID }); i >= 0 {
-			origin = max(origin, min(others[i].Through, shared)+1)
+			passed = append(passed, stretch{1, min(others[i].Through, shared), holes(r.UID)})
 		}
 	}
-	if origin > 0 { // this may move it back: the hub may have lost the former stream's messages since
-		st.Origin = origin
+	var siblings []stretch
+	if known { // this may move it back: the hub may have lost the former stream's messages since
+		if !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
+			siblings = siblingStretches(restored.Lineage(), states, to, others, holes)
+		}
+		st.Origin = firstLacking(src, st.Only, append(passed, siblings...))
+	}
+	for _, s := range siblings {
+		o.Resent = max(o.Resent, s.mayHave(st.Origin))
+		o.Msgs = max(o.Msgs, o.Resent)
 	}
 	for _, other := range others {
 		if slices.ContainsFunc(restored.Lineage().Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
 			through := cmp.Or(other.Through, other.Msgs) // an older hub does not name its position
 			o.Msgs += min(other.Msgs, through-min(through, max(st.Origin, 1)-1))
-			o.Resent = max(o.Resent, min(through, shared)-min(through, shared, max(st.Origin, 1)-1))
+			o.Resent = max(o.Resent, stretch{1, min(through, shared), holes(other.UID)}.mayHave(st.Origin))
 		}
 	}
 	return o
+}
+
+// stretch is a range of sequences that another stream's export has passed, and that mean the same in the
+// restored stream.
+type stretch struct {
+	first, last uint64
+	holes       Holes
+}
+
+// mayHave returns how many messages of s the hub may have from the sequence next on.
+func (s stretch) mayHave(next uint64) uint64 {
+	first := max(s.first, next)
+	if first > s.last {
+		return 0
+	}
+	n := s.last - first + 1
+	return n - min(n, s.holes.atLeast(first, s.last))
+}
+
+// firstLacking returns the first sequence of src that none of the exports has surely brought to the hub.
+func firstLacking(src Source, only []string, passed []stretch) uint64 {
+	next := uint64(1)
+	for range passed { // one stretch may fill the hole of another
+		for _, s := range passed {
+			if s.first <= next && next <= s.last {
+				next = s.holes.firstIn(src, only, next, s.last)
+			}
+		}
+	}
+	return next
+}
+
+// lineageKey names the record of a restored stream's former streams.
+func lineageKey(uid frame.UID, to string) string { return "lineage/" + Key(uid, to) }
+
+// siblingStretches returns what this store has exported from other restores of the same history.
+func siblingStretches(own *command.Lineage, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (list []stretch) {
+	for _, other := range others {
+		b, err := states.Get(lineageKey(other.UID, to))
+		if err != nil || b == nil || slices.ContainsFunc(own.Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
+			continue
+		}
+		in := varint.NewReader(b)
+		theirs := command.ReadLineage(&in)
+		if sent, ok := formerState(states, other.UID, to); ok && !in.Failed() && sent.Regressions == 0 {
+			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, sharedByForks(own.Restores, theirs.Restores)), holes(other.UID)})
+		}
+	}
+	return list
+}
+
+// sharedByForks returns the last sequence that two restored streams have from their latest common former
+// stream, or 0.
+func sharedByForks(a, b []command.Restore) uint64 {
+	for i, fork := range slices.Backward(a) {
+		if k := slices.IndexFunc(b, func(r command.Restore) bool { return r.UID == fork.UID }); k >= 0 && fork.UID != [16]byte{} {
+			return slices.MinFunc(slices.Concat(a[i:], b[k:]), func(x, y command.Restore) int { return cmp.Compare(x.Last, y.Last) }).Last
+		}
+	}
+	return 0
 }
 
 // rootKey names the record of the earliest former stream of a restored one.
@@ -74,6 +144,11 @@ func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to str
 		o.Siblings = append(o.Siblings, other.UID)
 		if isMirror(src) { // the marks count those of sources
 			o.Msgs += min(other.Msgs, other.Through-min(other.Through, max(next, 1)-1))
+		}
+	}
+	if restored, ok := src.(Descendant); ok && !isCopy(src) {
+		if err := putChanged(states, lineageKey(src.UID(), to), restored.Lineage().AppendTo(nil)); err != nil {
+			return err
 		}
 	}
 	return putChanged(states, rootKey(src.UID(), to), o.Former[len(o.Former)-1][:])

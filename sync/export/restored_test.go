@@ -2,8 +2,11 @@ package export
 
 import (
 	"testing"
+	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream/command"
+	"petiole/storage"
 	"petiole/sync/frame"
 )
 
@@ -43,8 +46,94 @@ func TestSkipRestored(t *testing.T) {
 			s.Incarnation, s.Base, s.Origin = 1, 1, 1
 			states.values[Key(s.UID, "HUB")] = s.Encode()
 		}
-		if SkipRestored(&st, src, states, "HUB", c.hub); st.Origin != c.want {
+		if SkipRestored(&st, src, states, "HUB", c.hub, func(frame.UID) Holes { return Holes{} }); st.Origin != c.want {
 			t.Errorf("%s: the export begins at %d, want %d", name, st.Origin, c.want)
+		}
+	}
+}
+
+// heldSource has the messages first through last.
+type heldSource struct {
+	restoredSource
+	uid         frame.UID
+	first, last uint64
+}
+
+func (s *heldSource) UID() [16]byte { return s.uid }
+
+func (s *heldSource) Range(from uint64, fn func(storage.Message) bool) error {
+	for seq := max(from, s.first); seq <= s.last && fn(storage.Message{Seq: seq}); {
+		seq++
+	}
+	return nil
+}
+
+func (s formerStates) Put(key string, value []byte) error {
+	s.values[key] = value
+	return nil
+}
+
+// The backup has the messages 6 to 10 of the stream root.
+func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
+	root, sibling := frame.UID{1}, frame.UID{2}
+	restore := func(uid frame.UID, last uint64) *heldSource {
+		return &heldSource{restoredSource{lineage: command.Lineage{Restores: []command.Restore{{UID: root, Last: last}}}}, uid, 6, last}
+	}
+	for name, c := range map[string]struct {
+		through      uint64 // the hub's position of root
+		lost         hole
+		sent         uint64 // the end of an earlier restore's backup; the hub has all of that stream
+		next, resent uint64
+	}{
+		"nothing lost":               {through: 11, next: 11},
+		"lost before the backup":     {through: 11, lost: hole{2, 4, 3}, next: 11},
+		"lost and passed":            {through: 11, lost: hole{6, 10, 5}, next: 6},
+		"some lost":                  {through: 11, lost: hole{7, 8, 2}, next: 7, resent: 2},
+		"restored twice":             {through: 5, sent: 10, next: 11},
+		"lost, and restored twice":   {through: 11, lost: hole{6, 10, 5}, sent: 10, next: 11},
+		"an older backup came first": {through: 5, sent: 8, next: 9},
+	} {
+		states, hub := formerStates{values: map[string][]byte{}}, []frame.OtherStream{{UID: root, Through: c.through, Msgs: c.through - c.lost.Msgs}}
+		holes := func(uid frame.UID) Holes { return map[frame.UID]Holes{root: {c.lost}}[uid] }
+		begin := func(src *heldSource) (State, Overlap) {
+			st := State{UID: src.uid, Incarnation: 1, Base: 1}
+			o := SkipRestored(&st, src, states, "HUB", hub, holes)
+			if err := FindSiblings(&o, src, st.Origin, states, "HUB", hub); err != nil {
+				t.Fatal(err)
+			}
+			states.values[Key(st.UID, "HUB")] = st.Encode()
+			return st, o
+		}
+		states.values[Key(root, "HUB")] = (&State{UID: root, Incarnation: 1, Base: 1, Origin: 1}).Encode()
+		if c.sent > 0 {
+			begin(restore(sibling, c.sent))
+			hub = append(hub, frame.OtherStream{UID: sibling, Through: 12, Msgs: 7})
+		}
+		if st, o := begin(restore(frame.UID{3}, 10)); st.Origin != c.next || o.Resent != c.resent {
+			t.Errorf("%s: the export begins at %d and repeats %d, want %d and %d", name, st.Origin, o.Resent, c.next, c.resent)
+		}
+	}
+}
+
+func TestLedgerKnowsWhereItsLossesWere(t *testing.T) {
+	tally := Tally{Taken: 11, Pending: 1, State: storage.State{First: 11, Last: 11, Msgs: 1}}
+	stored := func(n uint64) streamLedger {
+		return streamLedger{looked: n, balance: balance{Through: n, Taken: 10, Acked: 10, Synced: true, Counts: fleet.Ledger{Stored: n}}}
+	}
+	purged, restored := stored(5), stored(10)
+	purged.compare(&tally, hints{}, time.Now())
+	restored.resume(&frame.Position{Through: 5, Msgs: 5}, true, fleet.HubRestored, &Decision{Action: Continue, Next: 6}, &tally, time.Now())
+	if want := (Holes{1: {6, 10, 5}}); purged.Holes != want || restored.Holes != want {
+		t.Errorf("a purge leaves %v, and the hub's restore %v, want %v", purged.Holes, restored.Holes, want)
+	}
+}
+
+func TestRestoredBucketLeavesStaleKeys(t *testing.T) {
+	for to, want := range map[string]uint64{"KV_B": 3, "ARCHIVE": 0} {
+		r := record{Spec: Spec{To: to}}
+		r.countDiverged(&streamLedger{Stream: "KV_B"}, &frame.Position{Through: 5, Msgs: 5}, &Decision{Action: Renew, Next: 3}, time.Now())
+		if r.Rest.Stale.Msgs != want {
+			t.Errorf("%s has %d stale keys, want %d", to, r.Rest.Stale.Msgs, want)
 		}
 	}
 }

@@ -3,6 +3,8 @@ package export
 import (
 	"strings"
 	"time"
+
+	"petiole/sync/frame"
 )
 
 // An export carries messages, so the hub does not see a key go that leaves no delete marker. The
@@ -35,4 +37,12 @@ func (r *record) countDeleted(l *streamLedger, now time.Time) {
 		n = min(n, l.seen.State.Msgs+l.Taken-min(l.Taken, l.seen.Taken))
 	}
 	r.Rest.Stale.Add(n, now)
+}
+
+// countDiverged counts the keys that the hub has changed after the state to which the edge has gone back.
+// A copy gets those changes again.
+func (r *record) countDiverged(l *streamLedger, hub *frame.Position, d *Decision, now time.Time) {
+	if r.keepsKeys(l) && !isCopy(l.src) {
+		r.Rest.Stale.Add(min(hub.Through-min(hub.Through, d.Next-1), hub.Msgs), now)
+	}
 }

@@ -62,6 +62,8 @@ type balance struct {
 	Doubt fleet.Ledger `json:"doubt,omitzero"`
 	// Removals says where in the stream the earliest losses in Doubt were.
 	Removals removals `json:"removals,omitzero"`
+	// Holes says where in the stream the lost messages were.
+	Holes Holes `json:"holes,omitzero"`
 	// Repeats is how many messages of the export's [Repeats] have been passed. They count as superseded.
 	Repeats uint64 `json:"repeats,omitempty"`
 	// Doubled is how many messages the hub may store twice after the latest restore, and DoubledAfter
@@ -171,7 +173,7 @@ func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
 // compare counts the messages missing from the stream, by their likely cause. The sum is exact. If
 // two causes occur between two comparisons, the split between them may not be.
 func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
-	wentBack := l.take(t.Taken)
+	wentBack, lost := l.take(t.Taken), l.Counts.Lost.Total().Msgs
 	left := uint64(max(l.missing(t.Pending), 0))
 	share := func(most uint64) uint64 {
 		n := min(left, most)
@@ -219,6 +221,7 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	default:
 		removed(fleet.Deleted, left, t.State.Last)
 	}
+	l.Holes.add(after, lastRemoved(&t.State), l.Counts.Lost.Total().Msgs-lost)
 	if l.skipped = 0; !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
 		l.DeletedAt, l.KeysAt = max(l.DeletedAt, t.DeletedAt), max(l.KeysAt, t.KeysAt)
@@ -274,12 +277,20 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause
 	unheard := d.State.Repeats.count(d.Next - 1) // the acknowledgements of some repeats may be lost
 	unheard -= min(unheard, l.Repeats)
 	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
+	had := l.Through
 	response := incarnations{Hub: hub.Incarnation, Sent: d.State.Incarnation}
 	l.take(t.Taken)
 	l.dropSurplus(l.Counts.Stored - min(l.Counts.Stored, hub.Msgs))
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
 	l.leftOut(min(unheard, uint64(max(l.missing(t.Pending), 0))))
 	l.Repeats = d.State.Repeats.count(d.Next - 1)
+	if n := l.missing(t.Pending); n > 0 && l.Synced && d.Action != Renew {
+		if back && hub.Through < had {
+			l.Holes.add(hub.Through, min(had, lastRemoved(&t.State)), uint64(n))
+		} else { // nothing says which messages the hub lacks
+			l.Holes.add(0, hub.Through, uint64(n))
+		}
+	}
 	switch n := l.missing(t.Pending); {
 	case !l.Synced: // this is the first response of a hub, so a difference may predate the ledger and is not counted
 	case n > 0 && back:

@@ -61,7 +61,7 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 		return func() uint64 { return through - min(through, src.DurableState().Last) }
 	}
 	if !a.Known {
-		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others)
+		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others, x.ledger.Holes)
 		if err := export.FindSiblings(&o, src, st.Origin, x.sender.opts.States, x.conf.To, hub.Others); err != nil {
 			return d, o, err
 		}
