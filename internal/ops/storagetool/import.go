@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/compat/natsformat"
@@ -333,6 +334,10 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 	}
 	if from.Uncertain() {
 		r.note("stream %s was not stopped cleanly: messages that a limit or a purge had removed may be back", id)
+	}
+	if from.redated > 0 {
+		r.note("stream %s: a clock was set back, and times never decrease here: %d messages get the later time of an earlier one, and no new message is dated before %s",
+			id, from.redated, time.Unix(0, from.newest).UTC().Format(time.RFC3339))
 	}
 	for _, why := range from.reasons {
 		r.Skipped = append(r.Skipped, fmt.Sprintf("stream %s: %v", id, why))

@@ -18,6 +18,8 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/protocol/wire"
 )
 
 // natsStore is the directory "jetstream" of a nats-server.
@@ -104,6 +106,8 @@ func (s *natsStore) unreadable(err error) error {
 	switch {
 	case errors.Is(err, natsformat.ErrEncrypted):
 		remedy = "move its streams with `nats stream backup` and `nats stream restore`"
+	case errors.Is(err, errTornBatch):
+		remedy = "start nats-server, which completes the batch, stop it with SIGTERM, and import again"
 	case errors.Is(err, fs.ErrPermission):
 		remedy = "run the import as a user who may read that file"
 	// nats-server ignores the following files when they are damaged, and so does not repair them.
@@ -166,15 +170,20 @@ func (s *natsStore) config(at natsformat.Location) (*api.StreamConfig, error) {
 // It leaves out the messages and the consumers that the engine would refuse.
 type natsStream struct {
 	*natsformat.StreamReader
-	store  *natsStore
-	dir    string
-	config *api.StreamConfig
-	failed error // the reader's error
+	store   *natsStore
+	dir     string
+	config  *api.StreamConfig
+	batches string // the directory of the staged batches, in store.files
+	failed  error  // the reader's error
 
 	consumers int             // the number that are to be imported, with the skipped ones
 	skipped   Counts          // Last is unused
 	reasons   []error         // of the first maxReasons skipped messages, and of all skipped consumers
 	left      map[string]bool // the names of the consumers that are left out
+
+	newest  int64  // the highest timestamp so far
+	redated uint64 // the messages that are older than an earlier one
+	inBatch uint64 // the latest message's sequence, if that is part of an atomic batch and not its last
 
 	report     func(ImportProgress)
 	progress   ImportProgress
@@ -188,7 +197,7 @@ func (s *natsStore) open(at natsformat.Location) (*natsStream, error) {
 	if err != nil {
 		return nil, s.unreadable(err)
 	}
-	n := &natsStream{StreamReader: r, store: s, dir: filepath.Join(s.root, filepath.FromSlash(at.Dir)), left: map[string]bool{}}
+	n := &natsStream{StreamReader: r, store: s, dir: filepath.Join(s.root, filepath.FromSlash(at.Dir)), batches: path.Join(at.Dir, "batches"), left: map[string]bool{}}
 	if n.config, err = s.config(at); err != nil {
 		r.Close()
 		return nil, err
@@ -229,18 +238,23 @@ func (n *natsStream) Consumers(detail natsformat.Detail) iter.Seq2[*natsformat.C
 func (n *natsStream) Next() (*natsformat.Message, error) {
 	for {
 		m, err := n.StreamReader.Next()
+		if errors.Is(err, io.EOF) && n.tornBatch() {
+			err = &natsformat.Error{File: n.batches, Err: errTornBatch}
+		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {
 				n.failed = err
 			}
 			return nil, err
 		}
+		n.noteBatch(m)
 		n.progress.Messages++
 		n.unreported += m.Size()
 		if n.unreported >= 1<<20 {
 			n.reportProgress()
 		}
 		if err = requests.CheckRestoredMessage(m); err == nil {
+			n.noteTime(m)
 			return m, nil
 		}
 		n.skipped.Messages++
@@ -248,6 +262,33 @@ func (n *natsStream) Next() (*natsformat.Message, error) {
 			n.reasons = append(n.reasons, err)
 		}
 	}
+}
+
+func (n *natsStream) noteTime(m *natsformat.Message) {
+	if m.Time < n.newest {
+		n.redated++
+	}
+	n.newest = max(n.newest, m.Time)
+}
+
+func (n *natsStream) noteBatch(m *natsformat.Message) {
+	_, batched := wire.HeaderValue(m.Header, stream.HeaderBatchID)
+	n.inBatch = 0
+	if _, commits := wire.HeaderValue(m.Header, "Nats-Batch-Commit"); batched && !commits {
+		n.inBatch = m.Sequence
+	}
+}
+
+var errTornBatch = errors.New("nats-server was killed while it stored an atomic batch")
+
+// tornBatch reports whether the stream ends within an atomic batch. nats-server keeps a batch in a
+// directory of its own until it has stored all of it, and completes it at its next start.
+func (n *natsStream) tornBatch() bool {
+	if n.inBatch == 0 || n.inBatch != n.Stream().State.LastSeq {
+		return false
+	}
+	staged, _ := fs.ReadDir(n.store.files, n.batches) // without them, nats-server could not complete it either
+	return len(staged) > 0
 }
 
 func (n *natsStream) reportProgress() {
