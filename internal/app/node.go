@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/ops/storagetool"
 	"petiole/internal/ops/web"
 )
 
@@ -37,6 +38,7 @@ type Node struct {
 	link       atomic.Pointer[Link] // nil if no link is configured, and while the link restarts
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
+	leftovers  []storagetool.Leftover                         // found at the start
 	webError   string                                         // why the listener of http_default is off
 	docs       atomic.Pointer[monitor.Documents]              // builds the monitoring documents (varz etc.) for HTTP; nil during recovery
 	cluster    Cluster                                        // nil for a single server

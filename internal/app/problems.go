@@ -2,6 +2,7 @@ package app
 
 import (
 	"fmt"
+	"os"
 	"slices"
 
 	"petiole/internal/jetstream/space"
@@ -11,7 +12,7 @@ import (
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it.
 func (n *Node) problems() []admin.Trouble {
-	return slices.Concat(n.storeProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), n.linkProblems())
+	return slices.Concat(n.storeProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), n.linkProblems())
 }
 
 func (n *Node) linkProblems() []admin.Trouble {
@@ -56,6 +57,16 @@ func (n *Node) storeProblems() []admin.Trouble {
 		return []admin.Trouble{{Text: fmt.Sprintf("the disk has only %d KiB free, so messages will soon be refused: make room", s.Free>>10)}}
 	}
 	return nil
+}
+
+// leftoverProblems lists what an unfinished restore or import had left at the start, until it is removed.
+func (n *Node) leftoverProblems() (list []admin.Trouble) {
+	for _, l := range n.leftovers {
+		if _, err := os.Lstat(l.Path); err == nil {
+			list = append(list, admin.Trouble{Text: "a restore or import of the store did not finish: repeat it if streams are missing, and remove " + l.Path})
+		}
+	}
+	return list
 }
 
 // portProblems lists the reasons why new clients cannot connect.

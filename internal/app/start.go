@@ -187,7 +187,8 @@ func (n *Node) serveAdmin() (err error) {
 func (n *Node) openStore() error {
 	cfg := n.Config()
 	clients, stores := divideFiles(openFiles())
-	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
+	n.leftovers = storagetool.Leftovers(cfg.JetStream.StoreDir)
+	for _, l := range n.leftovers {
 		// Warn about the files that an interrupted restore has left behind. If that restore was
 		// killed just before it finished, the node is starting with an empty store.
 		n.Log.Warn("a restore or import of the store did not finish; unless it is still running, remove its leftover, and repeat it if the store is not the right one", "left", l.Path)
