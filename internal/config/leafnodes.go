@@ -188,6 +188,7 @@ func (d *decoder) checkLeafNodes(c *Config, at func(string) value) {
 		return
 	}
 	d.checkRemotes(c, at("leafnodes.remotes"))
+	d.warnAccountsOverRemote(c, at("leafnodes.remotes"))
 	if l.Port == 0 {
 		return
 	}
@@ -236,4 +237,15 @@ func (c *Config) LeafsOverWebSocket() bool {
 	}
 	verifies := func(t *TLS) bool { return t != nil && t.Verify }
 	return c.leafNeedsLogin() || w.User+w.Token == "" && (!verifies(l.TLS) || verifies(w.TLS))
+}
+
+// warnAccountsOverRemote warns of a remote through which nats-server would fetch account JWTs.
+func (d *decoder) warnAccountsOverRemote(c *Config, v value) {
+	if c.Operator == nil || c.Operator.Resolver == nil || c.Operator.Resolver.Dir == "" {
+		return
+	}
+	if slices.ContainsFunc(c.LeafNodes.Remotes, func(r LeafRemote) bool { return r.Account == c.SystemAccount }) {
+		d.warn(v, "an edge fetches no account JWTs over a remote, so only users of the accounts that it has can log in",
+			"push the accounts while it is connected, list them in resolver_preload, or link it to a hub")
+	}
 }

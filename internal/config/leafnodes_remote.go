@@ -148,6 +148,10 @@ func (r *LeafRemote) urls(d *decoder, v value, accepts string) {
 			d.wrong(item, accepts)
 			return
 		}
+		if _, rest, _ := strings.Cut(text, "://"); strings.Contains(rest[strings.IndexAny(rest+"/", "/?#"):], "@") { // logs would show a password as the path
+			d.fail(item, "has an @ after the host", "", "write /, ? and # in a password as %2F, %3F and %23, and several URLs as a list")
+			return
+		}
 		if u.Scheme != "tls" && !isWebSocket(u) { // nats-server ignores all other schemes
 			u.Scheme = "nats-leaf"
 		}
