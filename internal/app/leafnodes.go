@@ -12,6 +12,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/protocol/network"
@@ -89,7 +90,7 @@ func (n *Node) leafOptions(c *config.Config) leafnode.Options {
 	o.OnDisconnect = func(c leafnode.Info, why error) { observe(c, why, true) }
 	host, _ := os.Hostname() // without it, the store's path is left
 	o.Identity, o.Unacknowledged = host+"\n"+c.JetStream.StoreDir, n.unacknowledged
-	o.Gateways, o.ExportTargets, o.StreamTakes = c.Gateway != nil, n.exportTargets, n.streamTakes
+	o.Gateways, o.ExportTargets, o.CopyTargets, o.StreamTakes = c.Gateway != nil, n.exportTargets, n.copyTargets, n.streamTakes
 	if o.Listener == nil {
 		return o
 	}
@@ -124,6 +125,33 @@ func (n *Node) exportTargets(account string, subj []byte) (list []string) {
 		}
 	}
 	return list
+}
+
+// copyTargets implements [leafnode.Options.CopyTargets].
+func (n *Node) copyTargets(account string, subj []byte) (list []string) {
+	const maxDepth = 4 // ends a cycle of sources
+	for exports := n.Config().Exports; len(exports) > 0 && n.Engine != nil; exports = exports[1:] {
+		x := &exports[0]
+		selects := len(x.Subjects) == 0 || slices.ContainsFunc(x.Subjects, func(p string) bool { return subject.Matches(p, subj) })
+		if selects && cmp.Or(x.Account, broker.GlobalAccount) == account && n.streamCopies(account, x.Stream, subj, maxDepth) {
+			list = append(list, cmp.Or(x.To, x.Stream))
+		}
+	}
+	return list
+}
+
+// streamCopies reports whether a stream copies the messages on subj from another stream of its account.
+func (n *Node) streamCopies(account, stream string, subj []byte, depth int) bool {
+	s, ok := n.Engine.StreamOf(account, stream)
+	if !ok || depth == 0 {
+		return false
+	}
+	matches := func(filter string) bool { return filter == "" || subject.Matches(filter, subj) }
+	return slices.ContainsFunc(s.SharedConfig().Origins(), func(src *api.StreamSource) bool {
+		transformed := len(src.SubjectTransforms) == 0 || slices.ContainsFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return matches(t.Source) })
+		return src.External == nil && matches(src.FilterSubject) && transformed &&
+			(n.streamTakes(account, src.Name, string(subj)) || n.streamCopies(account, src.Name, subj, depth-1))
+	})
 }
 
 // streamTakes implements [leafnode.Options.StreamTakes].
@@ -236,6 +264,7 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 	st.Failures = map[string]uint64{"slow": s.Slow, "stale": s.Stale, "login": s.AuthErrors, "loop": s.Loops}
 	st.Dropped, st.TooLargeFor = s.Dropped.ByCause(), n.leafs.TooLargeFor()
 	st.TooManySubsWith, st.Namesakes = n.leafs.TooManySubsWith(), n.leafs.Namesakes()
+	st.LostFor, st.StoresTwice = n.leafs.LostFor(), n.leafs.StoresTwice()
 	if n.cluster != nil {
 		for _, x := range n.cluster.Leafs().Excluded() {
 			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})

@@ -113,7 +113,7 @@ func (n *LeafNode) send(p *Publisher, l *Leaf, m *LeafMsg) {
 	if r != nil && r.claimed && (toHub || guard.Classify(p.to) == guard.API) {
 		return // the link has the write. One to an imported bucket is for the link's hub, whatever the domain of this server
 	}
-	m.Exported = toHub && p.outer == nil && r.exported
+	m.Exported = r != nil && p.outer == nil && r.exported
 	l.o.Send(m)
 	if n.Crowded != nil && p.root.waits() {
 		if short := n.Crowded(); short != nil {

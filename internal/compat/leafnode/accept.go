@@ -255,7 +255,11 @@ func (c *conn) logIn(said *connect, nonce string) error {
 	}
 	adm, account, err := l.decide(c.ctx)
 	if err != nil {
-		return &refusal{wire.ErrAuthorization.Error(), fmt.Errorf("user %q: %w", secret.Mask(cmp.Or(said.NKey, said.User)), err)}
+		name := secret.Mask(cmp.Or(said.NKey, said.User))
+		if said.User != "" && said.Pass == "" { // a URL with a token has it in the user's place
+			name = secret.Redacted
+		}
+		return &refusal{wire.ErrAuthorization.Error(), fmt.Errorf("user %q: %w", name, err)}
 	}
 	if c.login, c.about.Account = l, account; adm.User != nil {
 		c.about.User, c.rights.user = cmp.Or(adm.User.Name, adm.User.NKey), adm.User.Permissions

@@ -48,15 +48,17 @@ type conn struct {
 	account     *broker.Account
 	rights      rights
 	domain      domainClaims
-	compression Compression // as configured
-	auto        bool        // the level of compression follows the round-trip time
-	headers     bool        // the peer understands headers
-	origins     bool        // the peer understands notRequest and markedGroup
-	toHub       atomic.Bool // see broker.LeafNode.ToHub
-	peerPayload int         // the peer's max_payload; 0 if it is unknown
-	loop        string      // see Server.loopSubject
-	login       *login      // nil if this server has dialed
-	remote      *remote     // nil if the peer has dialed
+	compression Compression  // as configured
+	auto        bool         // the level of compression follows the round-trip time
+	headers     bool         // the peer understands headers
+	origins     bool         // the peer understands notRequest and markedGroup
+	toHub       atomic.Bool  // see broker.LeafNode.ToHub
+	reachesHub  atomic.Bool  // the peer is this edge's hub, or has a way to it
+	lastSample  atomic.Int64 // see sampleExport
+	peerPayload int          // the peer's max_payload; 0 if it is unknown
+	loop        string       // see Server.loopSubject
+	login       *login       // nil if this server has dialed
+	remote      *remote      // nil if the peer has dialed
 	discovered  func(urls []string)
 
 	inbound inbound

@@ -20,6 +20,7 @@ type domainClaims struct {
 	mu        sync.RWMutex
 	directory *names.Directory
 	claim     names.Claim // without the name
+	own       string      // the peer's domain
 	held      map[string]*heldDomain
 }
 
@@ -47,7 +48,7 @@ func (d *domainClaims) begin(directory *names.Directory, peer *Info) {
 		return
 	}
 	d.mu.Lock()
-	d.directory, d.held = directory, map[string]*heldDomain{}
+	d.directory, d.own, d.held = directory, peer.Domain, map[string]*heldDomain{}
 	d.claim = names.Claim{Account: peer.Account, Kind: names.LeafNode, Use: names.Domain, Holder: peer.Key(), Label: peer.Name}
 	d.mu.Unlock()
 	d.count(peer.Domain, 1)
@@ -70,7 +71,7 @@ func (d *domainClaims) count(domain string, change int) {
 			return
 		}
 		c := d.claim
-		c.Name = domain
+		c.Name, c.Subscribed = domain, domain != d.own
 		h = &heldDomain{Lease: d.directory.Acquire(c, nil)}
 		d.held[domain] = h
 	}

@@ -1,6 +1,7 @@
 package leafnode
 
 import (
+	"strings"
 	"testing"
 
 	"petiole/internal/broker"
@@ -24,6 +25,7 @@ func TestDomainOfAnInvitedEdge(t *testing.T) {
 		known.SetInvited([]names.Claim{{Account: hub.acc.Name(), Name: "s1", Label: "s1", Kind: names.Invited, Use: names.Domain, Holder: "key"}})
 		same(t, crossing(), 1)
 		same(t, len(known.Conflicts()), 1)
+		same(t, strings.Contains(known.Conflicts()[0], "remove its remote"), true)
 		known.SetInvited(nil)
 		same(t, crossing(), 2)
 	})
@@ -42,6 +44,7 @@ func TestDomainBehindALeafNode(t *testing.T) {
 		same(t, len(p.messages())/2, 1)
 		p.say("LS- $JS.s1.API.INFO")
 		same(t, len(known.Conflicts()), 1)
+		same(t, strings.Contains(known.Conflicts()[0], "end the subscription below $JS.s1.API"), true)
 		p.say("LS- $JS.s1.API.STREAM.>")
 		same(t, len(known.Conflicts()), 0)
 	})

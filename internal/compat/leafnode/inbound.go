@@ -133,6 +133,7 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	case ev.Op == wire.OpUnsub:
 		return c.setMembers(in, 0)
 	case subj == guard.OwnHubPrefix+c.s.broker.ID():
+		c.reachesHub.Store(true)
 		c.toHub.Store(c.origins) // a nats-server in between may pass on only some subjects
 		return nil
 	case subj == c.loop:
@@ -229,6 +230,10 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		c.dropInbound(causeDenied, ev.Subject, refusedDenied)
 		return err
 	}
+	if hasPrefix(plain, guard.OwnHubPrefix) && !c.about.Solicited {
+		c.onSample(ev.Data)
+		return nil
+	}
 	state := &c.inbound
 	state.groups = state.groups[:0]
 	request, exported := true, false
@@ -238,6 +243,8 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 			request = false
 		case c.origins && hasPrefix(group, exportedGroup):
 			exported = exported || c.streamTakes(string(group[len(exportedGroup):]), target)
+		case c.origins && hasPrefix(group, escapedGroup):
+			state.groups = append(state.groups, string(group[len(escapedGroup):]))
 		default:
 			state.groups = append(state.groups, string(group))
 		}

@@ -9,7 +9,7 @@ import (
 // incidentLifetime outlasts the pauses of a peer, a mirror or a consumer that keeps trying.
 const incidentLifetime = 5 * time.Minute
 
-// incident remembers the latest peer that has had one kind of problem.
+// incident remembers the latest peer or stream that has had one kind of problem.
 type incident struct {
 	mu   sync.Mutex
 	peer string
@@ -41,3 +41,6 @@ func (s *Server) TooManySubsWith() string { return s.overSubs.recent() }
 
 // Namesakes returns a name under which two servers have recently replaced each other, or "".
 func (s *Server) Namesakes() string { return s.namesake.recent() }
+
+// LostFor names a peer whose connection has recently ended with messages that it had not got, or returns "".
+func (s *Server) LostFor() string { return s.unsent.recent() }

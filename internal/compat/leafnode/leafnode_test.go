@@ -500,7 +500,7 @@ func TestSlowPeer(t *testing.T) {
 			same(t, hub.acc.NewPublisher().Congested("a"), messages == 30)
 			time.Sleep(broker.DefaultWriteDeadline)
 			same(t, []any{hub.Stats().Slow, len(hub.Conns())}, "[1 0]")
-			if st := hub.Stats(); st.OutMsgs < 30 || st.Dropped[causeClosed] != st.OutMsgs {
+			if st := hub.Stats(); st.OutMsgs < 30 || st.Dropped[causeClosed] != st.OutMsgs || hub.LostFor() == "" {
 				t.Errorf("%d of %d unread messages count as dropped", st.Dropped[causeClosed], st.OutMsgs)
 			}
 		})

@@ -50,7 +50,7 @@ func TestStopCountsWhatItRefuses(t *testing.T) {
 		hub.join("silent", "").say("LS+ a")
 		time.AfterFunc(time.Second, func() { hub.publish("a", "", "late") })
 		hub.Close()
-		same(t, []any{time.Since(began), hub.Stats().Dropped}, []any{drainTime, Drops{causeClosed: 1}})
+		same(t, []any{time.Since(began), hub.Stats().Dropped, hub.LostFor() != ""}, []any{drainTime, Drops{causeClosed: 1}, true})
 	})
 }
 

@@ -18,10 +18,23 @@ const markedGroup = notRequest + "/"
 // through an export. An edge sends it only to its own hub.
 const exportedGroup = markedGroup + "x/"
 
-// withExports returns the queue groups of m, and a mark for each export that has it.
+// escapedGroup precedes the name of a message's queue group if a client has chosen one that looks like a mark.
+const escapedGroup = markedGroup + "c/"
+
+func looksMarked(group string) bool { return strings.HasPrefix(group, markedGroup) }
+
+// withExports returns the queue groups of m as the peer reads them, and a mark for each export that has it.
 func (c *conn) withExports(m *broker.LeafMsg) []string {
 	groups, targets := slices.Clip(m.Groups), c.s.options().ExportTargets
-	if m.Exported && targets != nil && len(m.To) == 0 {
+	if c.origins && slices.ContainsFunc(groups, looksMarked) {
+		groups = slices.Clone(groups)
+		for i, group := range groups {
+			if looksMarked(group) {
+				groups[i] = escapedGroup + group
+			}
+		}
+	}
+	if m.Exported && c.toHub.Load() && targets != nil && len(m.To) == 0 {
 		for _, stream := range targets(c.about.Account, m.Subject) {
 			groups = append(groups, exportedGroup+stream)
 		}
@@ -49,7 +62,7 @@ func (c *conn) forPeer(in broker.Interest) broker.Interest {
 
 // groupOnWire returns the queue group that LS+ and LS- name, or "".
 func (c *conn) groupOnWire(in broker.Interest) string {
-	if !c.origins || in == unmarked(in) && !strings.HasPrefix(in.Queue, markedGroup) {
+	if !c.origins || in == unmarked(in) && !looksMarked(in.Queue) {
 		return in.Queue
 	}
 	kind := "c"

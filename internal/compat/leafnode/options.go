@@ -41,8 +41,10 @@ type Options struct {
 	// acknowledgements. It may block until ctx ends.
 	Unacknowledged func(ctx context.Context, account string) []string
 	// ExportTargets, if set, returns the hub's streams to which an edge exports a message that it has
-	// stored. StreamTakes, if set, reports whether a stream has a subject. Neither may block.
+	// stored. CopyTargets is set with it, and returns those to which it exports a copy of the message.
+	// StreamTakes, if set, reports whether a stream has a subject. None may block.
 	ExportTargets func(account string, subject []byte) []string
+	CopyTargets   func(account string, subject []byte) []string
 	StreamTakes   func(account, stream, subject string) bool
 	// Gateways says that other clusters may have consumers, which Unacknowledged does not list.
 	Gateways bool

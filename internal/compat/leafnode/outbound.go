@@ -142,6 +142,7 @@ func (c *conn) forward(m *broker.LeafMsg) {
 		c.s.oversize.report(c.about.Name)
 		return
 	}
+	c.sampleExport(m)
 	imported, groups := c.importedAcks(m.Reply), c.withExports(m)
 	c.mu.Lock()
 	defer c.mu.Unlock()

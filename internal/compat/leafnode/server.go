@@ -44,7 +44,7 @@ type Server struct {
 	handshakes, handshakesVia *pending.Set // the connections before their login: on the port, and from Serve
 	tlsRate                   rate
 
-	oversize, overSubs, namesake incident
+	oversize, overSubs, namesake, unsent, doubled incident
 
 	strict struct {
 		sync.Mutex
@@ -469,6 +469,7 @@ func (s *Server) leave(c *conn, why error) {
 		return
 	}
 	if unsent > 0 {
+		s.unsent.report(i.Name)
 		c.log.Warn("messages for a leaf node were lost with its connection", "at_least", unsent, "cause", causeNames[causeClosed])
 	}
 	level := slog.LevelWarn

@@ -59,6 +59,8 @@ type Claim struct {
 	// above that of all earlier ones. Until is when an Invitation expires, or when a claim went offline.
 	Since int64 `json:"since,omitempty"`
 	Until int64 `json:"until,omitempty"`
+	// Subscribed is set if a leaf node shows the domain only by a subscription.
+	Subscribed bool `json:"subscribed,omitempty"`
 	// Offline is set when the holder's connection has ended, or its node or cluster is unreachable.
 	Offline bool `json:"offline,omitempty"`
 }
@@ -135,6 +137,14 @@ func conflict(winner, loser *Claim, cluster string) string {
 	if loser.Kind == Invited {
 		return fmt.Sprintf("clusters %q and %q have each invited an edge as %q in account %q, and each cluster's commands stay with its own: revoke one, and invite it under another name",
 			winner.Cluster, loser.Cluster, loser.Name, loser.Account)
+	}
+	if loser.Kind == LeafNode {
+		remedy := "if both are one server, remove its remote; otherwise give the leaf node another `jetstream { domain }`"
+		if loser.Subscribed {
+			remedy = fmt.Sprintf("end the subscription below $JS.%s.API at that leaf node, or give the server behind it another `jetstream { domain }`", loser.Name)
+		}
+		return fmt.Sprintf("%s gets no requests for the domain %q in account %q, which belongs to %s: %s",
+			loser.Describe(cluster), loser.Name, loser.Account, winner.Describe(cluster), remedy)
 	}
 	what, remedy := "commands for", "server_name"
 	if loser.Use&Domain != 0 {

@@ -23,6 +23,10 @@ type LeafNodes struct {
 	TooManySubsWith string `json:"too_many_subscriptions_with,omitempty"`
 	// Namesakes is a name under which two servers have replaced each other in that time.
 	Namesakes string `json:"namesakes,omitempty"`
+	// LostFor names a server whose connection has ended with unsent messages in that time.
+	LostFor string `json:"lost_for,omitempty"`
+	// StoresTwice names a stream that has got a message through an export and a leaf node in that time.
+	StoresTwice string `json:"stores_twice,omitempty"`
 	// Excluded lists the servers that cannot join, because another node serves their cluster.
 	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
 }

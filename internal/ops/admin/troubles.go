@@ -29,6 +29,12 @@ func (st *Status) Troubles() []Trouble {
 		if l.Namesakes != "" {
 			other("two leaf nodes have the name %s, and keep disconnecting each other: give each a server_name of its own", escape.Line(l.Namesakes))
 		}
+		if l.LostFor != "" {
+			other("messages were lost with the leaf-node connection to %s: check that server and the network, and copy with a stream what must arrive", escape.Line(l.LostFor))
+		}
+		if l.StoresTwice != "" {
+			other("stream %s stores messages twice, from an edge's export and from its remote: put their subjects into the remote's deny_exports; the log names one", escape.Line(l.StoresTwice))
+		}
 		for _, x := range l.Excluded {
 			other("leaf node %s", x.Text())
 		}
