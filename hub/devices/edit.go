@@ -193,7 +193,7 @@ func (e *Edit) add(r, given *Rights) {
 		x := plan.Export{Stream: named.Stream, Prefix: given.Prefix}
 		if i := slices.IndexFunc(r.Exports, same); i >= 0 {
 			x = r.Exports[i]
-		} else if former, ok := retargeted(before, given.Exports, &named); ok {
+		} else if former, ok := retargeted(before, &named, given.Prefix); ok {
 			x = former
 			x.Subjects = nil
 			if !takesWhole(given.Exports, former) { // these subjects may be just those that a rule must not reduce
@@ -216,17 +216,19 @@ func (e *Edit) add(r, given *Rights) {
 	}
 }
 
-// retargeted returns the export that named continues under another target: the only one whose
-// subjects it takes, provided that the given exports take all of them.
-func retargeted(before, given []plan.Export, named *plan.Export) (former plan.Export, ok bool) {
-	donors := slices.DeleteFunc(slices.Clone(before), func(x plan.Export) bool { return !subject.AnyOverlap(x.Subjects, named.Subjects) })
-	if len(donors) != 1 {
-		return former, false
+// retargeted returns the export from which named takes subjects to another target. If there are several, the
+// result has only the options on which they agree, and no rule.
+func retargeted(before []plan.Export, named *plan.Export, prefix string) (former plan.Export, ok bool) {
+	for _, x := range before {
+		switch {
+		case !subject.AnyOverlap(x.Subjects, named.Subjects):
+		case ok:
+			former = commonOptions(former, x, prefix)
+		default:
+			former, ok = x, true
+		}
 	}
-	stays := func(s string) bool {
-		return !slices.ContainsFunc(given, func(g plan.Export) bool { return subject.AnyOverlap([]string{s}, g.Subjects) })
-	}
-	return donors[0], !slices.ContainsFunc(donors[0].Subjects, stays)
+	return former, ok
 }
 
 // takesWhole reports whether the exports take every subject of x without narrowing it.

@@ -58,7 +58,7 @@ func TestEdit(t *testing.T) {
 			edit: Edit{Entries: exports("pos.1=SALES")}, removed: sales, added: "export stock.>,pos.1=SALES (prefix p, keep 7d)", ended: 1,
 		},
 		"a subject moves": {
-			edit: Edit{Entries: exports("stock.>=STOCK")}, removed: sales, added: "export pos.>=SALES (prefix p, keep 7d)|export stock.>=STOCK (prefix p)|write STOCK",
+			edit: Edit{Entries: exports("stock.>=STOCK")}, removed: sales, added: "export pos.>=SALES (prefix p, keep 7d)|export stock.>=STOCK (prefix p, keep 7d)|write STOCK",
 		},
 		"all subjects move": {
 			edit: Edit{Entries: exports("pos.>,stock.>=NEW")}, removed: sales + "|write SALES", added: "export pos.>,stock.>=NEW (prefix p, keep 7d)|write NEW",
@@ -125,6 +125,19 @@ func TestRuleMovesOnlyWithAllSubjects(t *testing.T) {
 	for given, want := range map[string]string{"plant.>=OTHER": "every=1h", "plant.alarm.>=ALARMS": ""} {
 		if next, err := (&Edit{Entries: exports(given)}).Apply("shop", r); err != nil || len(next.Exports) != 1 || next.Exports[0].Reduce != want {
 			t.Errorf("%s: %v, %v", given, next.Exports, err)
+		}
+	}
+}
+
+// Subjects that go to another stream keep the options on which their exports agree.
+func TestRetargetKeepsOptions(t *testing.T) {
+	r := exports("logs.>,trace.>=LOGS", "debug.>=DEBUG")
+	r.SetSchedule("22:00-06:00")
+	r.Exports[0].Priority = plan.Low
+	for given, want := range map[string]plan.Priority{"logs.>=NEW": plan.Low, "logs.>,debug.>=NEW": plan.Normal} {
+		next, err := (&Edit{Entries: exports(given)}).Apply("shop", r)
+		if x := first(next.Exports, func(x plan.Export) bool { return x.To == "NEW" }); err != nil || x.Priority != want || x.Schedule != "22:00-06:00" {
+			t.Errorf("%s: %#v, %v", given, x, err)
 		}
 	}
 }

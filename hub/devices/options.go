@@ -18,6 +18,25 @@ func (e *Edit) setExportOptions(x *plan.Export, former plan.Export) {
 	setOption(&x.Schedule, e.Schedule, former.Schedule)
 }
 
+// commonOptions returns an export with the options that a and b share. It has the given prefix if theirs differ.
+func commonOptions(a, b plan.Export, prefix string) plan.Export {
+	if a.Prefix == b.Prefix {
+		prefix = a.Prefix
+	}
+	return plan.Export{
+		Prefix: prefix, Origin: common(a.Origin, b.Origin), Keep: common(a.Keep, b.Keep), OnFull: common(a.OnFull, b.OnFull),
+		Outbox: common(a.Outbox, b.Outbox), Priority: common(a.Priority, b.Priority), Schedule: common(a.Schedule, b.Schedule),
+	}
+}
+
+// common returns the value of a and b, or zero if they differ.
+func common[T comparable](a, b T) (shared T) {
+	if a == b {
+		return a
+	}
+	return shared
+}
+
 func (e *Edit) setLiveOptions(l *plan.Live, former plan.Live) {
 	setOption(&l.Priority, e.Priority, former.Priority)
 	setOption(&l.NoRetain, e.NoRetain, former.NoRetain)
