@@ -119,3 +119,29 @@ func TestAnswered(t *testing.T) {
 		}
 	}
 }
+
+// Packets of another sender to the edge's port do not use its budget.
+func TestStrayPacketsAreNotCounted(t *testing.T) {
+	var socks [3]*net.UDPConn
+	for i := range socks {
+		var err error
+		if socks[i], err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err != nil {
+			t.Fatal(err)
+		}
+		defer socks[i].Close()
+	}
+	edge, hub, total := socks[0], socks[1], 0
+	c := &Carrier{Count: func(_, received int) { total += received }}
+	sock := c.watch(edge, hub.LocalAddr().(*net.UDPAddr).AddrPort(), &carrier.Options{})
+	for _, from := range socks[1:] {
+		if _, err := from.WriteTo(make([]byte, 100), edge.LocalAddr()); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := sock.ReadFrom(make([]byte, 200)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if total != 128 {
+		t.Errorf("%d bytes are counted, want 128", total)
+	}
+}

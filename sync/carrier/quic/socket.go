@@ -48,7 +48,7 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 // watch returns a socket that counts its traffic, and that applies o.Sparing and o.Answered.
 // Simulated sockets ignore o.Answered.
 func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Options) net.PacketConn {
-	w := &watcher{count: c.Count, header: 20 + 8, sparing: o.Sparing}
+	w := &watcher{count: c.Count, header: 20 + 8, sparing: o.Sparing, port: int(peer.Port())}
 	if networkOf(peer) == "udp6" {
 		w.header = 40 + 8
 	}
@@ -70,6 +70,7 @@ type watcher struct {
 	header  int                      // bytes of a datagram's IP and UDP headers
 	first   *firstPacket             // may be nil
 	sparing bool                     // see withholds
+	port    int                      // the peer's; 0 for a listener
 
 	sent, answered atomic.Bool // a packet has left, which only withholds records; a packet has arrived
 }
@@ -113,7 +114,14 @@ func (w *watcher) wrote(n int, control []byte) {
 	}
 }
 
-// read counts n bytes in the given number of datagrams, of which first is the first. It fails if the
+// isStray reports whether a datagram is not the peer's. It looks only at the port, because a hub with several
+// addresses may answer from another.
+func (w *watcher) isStray(from net.Addr) bool {
+	a, ok := from.(*net.UDPAddr)
+	return ok && w.port != 0 && a.Port != w.port
+}
+
+// read counts n bytes in the given number of the peer's datagrams, of which first is the first. It fails if the
 // dial has been given up.
 func (w *watcher) read(first []byte, n, datagrams int) error {
 	if w.count != nil {
@@ -135,7 +143,7 @@ type watchedSocket struct {
 // ReadFrom implements [net.PacketConn].
 func (s *watchedSocket) ReadFrom(p []byte) (int, net.Addr, error) {
 	n, addr, err := s.PacketConn.ReadFrom(p)
-	if err == nil {
+	if err == nil && !s.isStray(addr) {
 		err = s.read(p[:n], n, 1)
 	}
 	return n, addr, err
@@ -177,11 +185,17 @@ func (s *watchedUDP) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	if err != nil {
 		return n, err
 	}
-	size := 0
-	for i := range ms[:n] {
-		size += ms[i].N
+	var first []byte
+	size, datagrams := 0, 0
+	for i := n - 1; i >= 0; i-- {
+		if m := &ms[i]; !s.plain.isStray(m.Addr) {
+			first, size, datagrams = m.Buffers[0][:m.N], size+m.N, datagrams+1
+		}
 	}
-	if err := s.plain.read(ms[0].Buffers[0][:ms[0].N], size, n); err != nil {
+	if datagrams == 0 {
+		return n, nil
+	}
+	if err := s.plain.read(first, size, datagrams); err != nil {
 		return 0, err
 	}
 	return n, nil
