@@ -22,17 +22,17 @@ var limitSegments = func(_, _ string, raw syscall.RawConn) error {
 	})
 }
 
-// repeats returns the payload and the number of the packets that the system has sent again.
-func repeats(sock net.Conn) (bytes, packets uint64) {
+// systemCounts returns what the system has counted for a socket, or zero.
+func systemCounts(sock net.Conn) (c counts) {
 	withDescriptor(sock, func(fd int) {
 		if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			packets = uint64(info.Total_retrans)
-			if bytes = info.Bytes_retrans; info.Bytes_sent == 0 { // Linux counts bytes since 4.19
-				bytes = packets * uint64(info.Snd_mss)
+			c = counts{out: info.Segs_out, in: info.Segs_in, repeats: info.Total_retrans, repeatedBytes: info.Bytes_retrans}
+			if info.Bytes_sent == 0 { // Linux counts bytes since 4.19
+				c.repeatedBytes = uint64(c.repeats) * uint64(info.Snd_mss)
 			}
 		}
 	})
-	return bytes, packets
+	return c
 }
 
 // bareAcks returns the number of packets without data that the system has sent.

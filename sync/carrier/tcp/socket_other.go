@@ -16,5 +16,5 @@ func limitUnsent(net.Conn) {}
 // bareAcks returns 0: only Linux is asked for packets without data.
 func bareAcks(net.Conn) uint64 { return 0 }
 
-// repeats returns nothing: only Linux is asked for repeated packets.
-func repeats(net.Conn) (bytes, packets uint64) { return 0, 0 }
+// systemCounts returns zero: only Linux is asked for its counts.
+func systemCounts(net.Conn) counts { return counts{} }

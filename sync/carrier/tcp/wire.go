@@ -102,23 +102,33 @@ func openingCost(took time.Duration, err error) (sent, received int) {
 	return sent, header4
 }
 
-// metered reports an estimate of a socket's traffic. It assumes that every second packet is
-// acknowledged by one without data. It adds the packets that the system has repeated, if that tells them.
+// counts are the system's counters for a socket. Those of packets wrap around.
+type counts struct {
+	out, in       uint32 // packets, including repeated ones and those without data
+	repeats       uint32 // the packets that were sent again
+	repeatedBytes uint64 // their payload
+}
+
+// metered reports a socket's traffic. Unless the system counts its packets, it assumes that they are full, and
+// that every second one is acknowledged by one without data.
 type metered struct {
 	net.Conn
 	count   func(sent, received int)
 	header  int
-	packet  int // the payload of a full packet
+	packet  int  // the payload of a full packet
+	exact   bool // the system counts the packets
 	closed  sync.Once
 	partial int // bytes read of a packet whose rest may still wait; only Read uses it
 
 	mu       sync.Mutex
-	asked    time.Time     // when the system was last asked for repeated packets
-	repeated atomic.Uint64 // their bytes so far, with headers
+	asked    time.Time     // when the system was last asked
+	last     counts        // its answer
+	repeated atomic.Uint64 // the bytes of repeated packets so far, with headers
 }
 
 func newMetered(sock net.Conn, count func(sent, received int), packet int) *metered {
-	return &metered{Conn: sock, count: count, header: headerSize(sock), packet: packet}
+	opening := systemCounts(sock)
+	return &metered{Conn: sock, count: count, header: headerSize(sock), packet: packet, exact: opening.in > 0, last: opening}
 }
 
 // packetSize returns the payload of a socket's full packets.
@@ -137,27 +147,33 @@ func headerSize(sock net.Conn) int {
 	return header4
 }
 
-// cost returns the traffic of n bytes in their own direction, and in the other.
+// cost returns the traffic of n bytes in their own direction, and in the other, without what report adds.
 func (m *metered) cost(n int) (along, back int) {
+	if m.exact {
+		return n, 0
+	}
 	packets := (n + m.packet - 1) / m.packet
 	return n + packets*m.header, packets * m.header / 2
 }
 
-// askEvery is the least time between two questions for repeated packets, because each is a system call.
+// askEvery is the least time between two questions for the system's counts, because each is a system call.
 const askEvery = 20 * time.Millisecond
 
-// newRepeats returns the bytes that the system has repeated since it was last asked, if that is at least
-// pause ago.
-func (m *metered) newRepeats(pause time.Duration) int {
+// report counts bytes. If the system was last asked at least pause ago, it adds the headers and repetitions since then.
+func (m *metered) report(sent, received int, pause time.Duration) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	if time.Since(m.asked) < pause {
-		return 0
+	if m.exact && time.Since(m.asked) >= pause {
+		m.asked = time.Now()
+		if now := systemCounts(m.Conn); now != (counts{}) { // zero: the socket is closed
+			repeated := max(now.repeatedBytes, m.last.repeatedBytes) - m.last.repeatedBytes
+			sent += int(now.out-m.last.out)*m.header + int(repeated)
+			received += int(now.in-m.last.in) * m.header
+			m.repeated.Add(repeated + uint64(now.repeats-m.last.repeats)*uint64(m.header))
+			m.last = now
+		}
 	}
-	m.asked = time.Now()
-	bytes, packets := repeats(m.Conn)
-	total := max(bytes+packets*uint64(m.header), m.repeated.Load())
-	return int(total - m.repeated.Swap(total))
+	m.mu.Unlock()
+	m.count(sent, received)
 }
 
 func (m *metered) Read(p []byte) (int, error) {
@@ -168,18 +184,18 @@ func (m *metered) Read(p []byte) (int, error) {
 		m.partial = whole % m.packet
 	}
 	received, sent := m.cost(whole - m.partial)
-	m.count(sent+m.newRepeats(askEvery), received-(whole-m.partial)+n)
+	m.report(sent, received-(whole-m.partial)+n, askEvery)
 	return n, err
 }
 
 func (m *metered) Write(p []byte) (int, error) {
 	n, err := m.Conn.Write(p)
 	sent, received := m.cost(n)
-	m.count(sent+m.newRepeats(askEvery), received)
+	m.report(sent, received, askEvery)
 	return n, err
 }
 
 func (m *metered) Close() error {
-	m.closed.Do(func() { m.count(2*m.header+m.newRepeats(0), m.header) })
+	m.closed.Do(func() { m.report(2*m.header, m.header, 0) })
 	return m.Conn.Close()
 }
