@@ -31,13 +31,14 @@ type pace struct {
 
 	fallback time.Duration // during the trial of a longer interval, the one before it
 	proven   bool          // the connection has survived the interval since the last sign
+	held     time.Time     // when it has last survived the interval
 	struck   time.Time     // a sign that has changed nothing yet
 }
 
 // survived records that a connection was idle for the interval without harm. Once a day that begins the
 // trial of a longer one, up to most.
 func (p *pace) survived(now time.Time, most time.Duration) {
-	p.proven, p.struck, p.fallback = true, time.Time{}, 0
+	p.proven, p.held, p.struck, p.fallback = true, now, time.Time{}, 0
 	if p.Interval > 0 && now.Sub(p.Changed).Abs() >= trialEvery {
 		p.fallback, p.Interval, p.Changed, p.proven = p.Interval, p.Interval*5/3, now, false
 		if p.Interval >= most {
@@ -260,8 +261,14 @@ func (e *Edge) noteLoss(s *uplink) {
 	if !s.silent && !broke || pause < t.minKeepAlive() || !s.IsReady() || e.conf.KeepAlive > 0 {
 		return
 	}
-	k.lost, k.lostAt, k.shorter = s.d, time.Now(), min(pause, interval)*3/5
-	if broke && pause < interval*9/10 { // the path has closed the connection when its time was up
+	k.mu.Lock()
+	held := k.paces[name].held
+	k.mu.Unlock()
+	if s.silent && pause < interval*3/4 && time.Since(held) < strikeLife { // the path keeps longer pauses, so the line was cut
+		return
+	}
+	k.lost, k.lostAt, k.shorter = s.d, time.Now(), interval*3/5 // one step at a time, because a short cut looks the same
+	if broke && pause < interval*9/10 {                         // the path has closed the connection when its time was up
 		k.shorter = pause * 4 / 5
 	}
 	k.shorter = max(k.shorter.Round(t.Idle/session.WatchTicks), t.minKeepAlive())

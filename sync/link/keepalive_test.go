@@ -84,6 +84,29 @@ func TestNATForgetsBetweenMessages(t *testing.T) {
 	})
 }
 
+// A cut that ends just after the session looks like a forgetful path. Two cost one step at most, and
+// none on a path that has just kept a whole interval.
+func TestCutsKeepTheInterval(t *testing.T) {
+	for idle, want := range map[time.Duration]time.Duration{0: 33 * time.Second, 2 * time.Minute: 55 * time.Second} {
+		simulateSite(t, 40*time.Millisecond, func(s *site) {
+			e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.TCP })
+			time.Sleep(idle)
+			s.stream.AddN(1, 10)
+			for range 2 {
+				time.Sleep(8 * time.Second)
+				s.line.Partition([]string{"edge"}, []string{"hub"})
+				s.stream.AddN(1, 10)
+				time.Sleep(11500 * time.Millisecond)
+				s.line.Heal()
+				time.Sleep(3 * time.Second)
+			}
+			if st := e.Status(); st.KeepAlive != want || st.Connects != 3 {
+				t.Errorf("after %v: a ping each %v on connection %d, want each %v on the third", idle, st.KeepAlive, st.Connects, want)
+			}
+		})
+	}
+}
+
 // A tick may see the bytes of the hub's validation before QUIC has counted its packet.
 func TestValidationDuringATick(t *testing.T) {
 	var w arrivalWatch
