@@ -69,6 +69,7 @@ type exporter struct {
 	refused    bool // err is a refusal by the hub
 	hubFull    bool // the hub could not store the last batch that was sent
 	copied     bool // err reports a running clone of this store; a new connection does not clear it
+	cuts       cuts
 	logLimiter loglimit.Limiter
 	errLogged  bool   // err has been logged, and nothing was acknowledged since
 	paused     string // the schedule or budget for which a batch waits
@@ -268,6 +269,7 @@ func (x *exporter) drive(s *outbound) error {
 		x.failing, x.checked, x.paused = false, nil, ""
 		x.mu.Unlock()
 	}()
+	x.pauseAfterCuts(s.Context())
 	for s.Context().Err() == nil {
 		changed := x.sender.streamsChanged()
 		progress, lasted := false, false

@@ -33,6 +33,7 @@ type run struct {
 
 	// Only send uses these.
 	packer  *window.Packer
+	cut     bool // the attempt has ended in the middle of a large batch
 	shelved bool // a pause has outdated the batches that were read ahead
 }
 
@@ -89,6 +90,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	wg.Wait()
 	x.mu.Lock()
 	progress = x.sent+x.gapped != sentBefore
+	x.cuts.note(progress, r.cut && r.s.Context().Err() != nil, x.sender.opts.RetryMax)
 	x.hubFull = frame.CodeOf(context.Cause(r.ctx)) == frame.CodeStorage
 	x.mu.Unlock()
 	return progress, context.Cause(r.ctx)
@@ -271,7 +273,8 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 				}
 			}
 			r.s.Wrote()
-			if _, err := stream.Write(frames); err != nil {
+			if n, err := stream.Write(frames); err != nil {
+				r.cut = n >= minCutBytes && frame.Continued(frames)
 				return fmt.Errorf("write export stream: %w", err)
 			}
 			b.Release()
