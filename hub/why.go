@@ -80,7 +80,7 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 	slices.SortStableFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
 	here := admin.Path{From: "published at the hub", Steps: slices.Concat(app.Steps(rest), sinksReached(e.node, x), links)}
 	if q.Edge != "" && len(arrivals) > 0 {
-		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0]), stoppedAtEdge(&known[0], q.Subject))
+		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0], q.Subject), stoppedAtEdge(&known[0], q.Subject))
 	}
 	sinksOf := func(stream string) []admin.Step { return sinkSteps(e.node, q.Account, stream) }
 	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, sinksOf, q)), nil
@@ -136,11 +136,14 @@ func (e edgeServer) whyInAccount(q admin.WhyRequest, subj string, known []fleet.
 	return links, arrivals
 }
 
-// pausedExports returns a step for each export that the edge has reported as failing or paused. Only
-// the edge knows which of them select a message.
-func pausedExports(edge *fleet.Edge) (steps []admin.Step) {
+// pausedExports returns a step for each export that the edge has reported as failing or paused, and
+// that may select a message on subj.
+func pausedExports(edge *fleet.Edge, subj string) (steps []admin.Step) {
 	for i := range edge.Exports {
 		x := &edge.Exports[i]
+		if len(x.Subjects) > 0 && !mayExport(x.Subjects, subj) { // only the edge knows the subjects of an exported stream
+			continue
+		}
 		label := cmp.Or(strings.Join(x.Subjects, " "), x.Stream)
 		if x.Error != "" {
 			steps = append(steps, app.FailingExportStep(label, x.To, x.Error))

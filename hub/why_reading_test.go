@@ -21,7 +21,7 @@ func TestWhySaysHowToReadExports(t *testing.T) {
 }
 
 func TestWhyNamesAFailingExport(t *testing.T) {
-	steps := pausedExports(&fleet.Edge{Exports: []fleet.Export{{Stream: "POS", To: "SALES", Error: "it is sealed"}, {Stream: "LOG", To: "LOGS"}}})
+	steps := pausedExports(&fleet.Edge{Exports: []fleet.Export{{Stream: "POS", To: "SALES", Error: "it is sealed"}, {Stream: "LOG", To: "LOGS"}}}, "x")
 	if len(steps) != 1 || steps[0].Reached || !strings.Contains(steps[0].Detail, "it is sealed") {
 		t.Errorf("%+v", steps)
 	}
