@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"petiole/internal/fleet/plan"
 )
@@ -33,5 +34,13 @@ func TestBudgetAdvice(t *testing.T) {
 		if got := e.budgetAdvice(); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestLossDoesNotHideTheBudget(t *testing.T) {
+	r := Report{Time: time.Now()}
+	e := &Edge{Online: true, Budget: &Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}
+	if got := r.judge(e, false, 0).Advice; !strings.HasPrefix(got, "Raise its monthly budget") || !strings.HasSuffix(got, e.MQTTLoss.Advice(r.Time)) {
+		t.Errorf("the advice is %q", got)
 	}
 }

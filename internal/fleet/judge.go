@@ -196,10 +196,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 			return connected(2, "Look at the export to %s: %s.", x.To, strings.TrimSuffix(x.Error, "."))
 		}
 	}
-	if advice := e.lossAdvice(r.Time); advice != "" {
-		return connected(2, "%s", advice)
-	}
-	if advice := e.budgetAdvice(); advice != "" {
+	if advice := strings.TrimSpace(e.budgetAdvice() + " " + e.lossAdvice(r.Time)); advice != "" { // the budget may cause the loss, and defeat its remedy
 		return connected(2, "%s", advice)
 	}
 	if i := slices.IndexFunc(behind, func(x *Export) bool { return x.Raw() && x.Leaves <= x.Comes }); i >= 0 {

@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -54,7 +55,7 @@ func (st *Status) Troubles() []Trouble {
 		other("%s", text)
 	}
 	if m := st.MQTT; m != nil && m.Loss != nil {
-		if advice := m.Loss.Advice(m.Loss.Last); !slices.ContainsFunc(st.Attention, func(a Attention) bool { return a.Advice == advice }) {
+		if advice := m.Loss.Advice(m.Loss.Last); !slices.ContainsFunc(st.Attention, func(a Attention) bool { return strings.HasSuffix(a.Advice, advice) }) {
 			other("mqtt: %s", advice)
 		}
 	}
