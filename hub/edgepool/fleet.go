@@ -34,6 +34,13 @@ func (m *Member) serveFleet() {
 		}
 		return tracker.Forget(name), nil
 	})
+	serveListener(m, serviceMostUsed, func(ctx context.Context, l *Listener, h edges.Hardware) (fleet.Use, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return fleet.Use{}, err
+		}
+		return tracker.MostUsed(h), nil
+	})
 	serveListener(m, serviceDamage, func(_ context.Context, l *Listener, n fleet.DamageNotice) (bool, error) {
 		return l.Hub.NotifyDamage(n), nil
 	})
@@ -150,6 +157,12 @@ func blameIsolation(r *fleet.Report) {
 		}
 	}
 	r.Judge()
+}
+
+// MostUsed is [edges.Tracker.MostUsed] for the cluster.
+func (l *Listener) MostUsed(h edges.Hardware) fleet.Use {
+	most, _ := callOwner[fleet.Use](l, serviceMostUsed, h) // after an error the tracker's notice corrects the count later
+	return most
 }
 
 // Forget is [edges.Tracker.Forget] for the cluster.

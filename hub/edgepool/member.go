@@ -46,6 +46,7 @@ const (
 	serviceBacklogs    = "edges.backlogs"
 	serviceDamage      = "edges.damage"
 	serviceUse         = "edges.use"
+	serviceMostUsed    = "edges.most-used"
 	serviceNode        = "edges.node"
 	serviceOlder       = "edges.older"
 	serviceMove        = "edges.move"

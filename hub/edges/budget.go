@@ -1,12 +1,14 @@
 package edges
 
 import (
+	"cmp"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 )
 
-// An edge counts its monthly budget itself, so a restore from a backup lowers the count. The hub
+// An edge counts its monthly budget itself, so a restore from a backup or new hardware lowers the count. The hub
 // remembers the highest count of the month, and returns it to an edge that reports less.
 
 // rememberUse sets is.MostUsed.
@@ -19,6 +21,32 @@ func rememberUse(now time.Time, had, is *fleet.Edge) {
 	if b.Month != is.MostUsed.Month || b.Used > is.MostUsed.Used {
 		is.MostUsed = fleet.Use{Month: b.Month, Used: b.Used}
 	}
+}
+
+// higherUse returns the count of the later month, or else the higher one.
+func higherUse(a, b fleet.Use) fleet.Use {
+	if cmp.Or(cmp.Compare(a.Month, b.Month), cmp.Compare(a.Used, b.Used)) < 0 {
+		return b
+	}
+	return a
+}
+
+// Hardware names an edge's device and those that it has replaced.
+type Hardware struct {
+	Account string   `json:"account,omitempty"`
+	Keys    []string `json:"keys"`
+}
+
+// MostUsed returns the highest count that any of the devices has reported in the latest month.
+func (b *Tracker) MostUsed(h Hardware) (most fleet.Use) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, key := range h.Keys {
+		if e := b.edges[id{cmp.Or(h.Account, accounts.Global), key}]; e != nil {
+			most = higherUse(most, e.edge.MostUsed)
+		}
+	}
+	return most
 }
 
 // forgotUse reports whether a connected edge counts less for this month than it has reported before.

@@ -57,6 +57,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		e.show(x)
 	}
 	rememberLosses(now, &former.edge, &e.edge)
+	e.edge.MostUsed = higherUse(e.edge.MostUsed, former.edge.MostUsed)
 	for to, damaged := range former.damage {
 		if damaged.Msgs > e.damage[to].Msgs {
 			e.setDamage(to, damaged)

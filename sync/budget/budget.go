@@ -31,12 +31,17 @@ const (
 	retryPause = time.Minute // after the count could not be saved
 )
 
-// Serve registers the hub's end with a session. It answers requests for the time.
-func Serve(s *session.Session) { s.Register(session.Service{Requests: hubRequests}) }
-
-var hubRequests = map[string]session.Responder{clockTopic: func(context.Context, string, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixMilli())), nil
-}}
+// Serve registers the hub's end with a session. It answers requests for the time. If the request has data, the
+// answer ends with the result of mostUsed, the highest count that the edge has reported.
+func Serve(s *session.Session, mostUsed func(context.Context) fleet.Use) {
+	s.Register(session.Service{Requests: map[string]session.Responder{clockTopic: func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+		var use []byte
+		if len(request) > 0 {
+			use, _ = json.Marshal(mostUsed(ctx)) // cannot fail: a string and a number
+		}
+		return append(binary.BigEndian.AppendUint64(nil, uint64(time.Now().UnixMilli())), use...), nil
+	}}})
+}
 
 // Meter is the edge's end. It outlives connections, and is safe for concurrent use.
 type Meter struct {
@@ -68,7 +73,7 @@ func New(store export.StateStore, log *slog.Logger) *Meter {
 	if err == nil && data != nil {
 		var r record
 		if err = json.Unmarshal(data, &r); err == nil {
-			m.month = month{name: r.Month, used: max(r.Used, 0), saved: r}
+			m.month = month{name: r.Month, used: max(r.Used, 0), base: max(r.Used, 0), saved: r}
 		}
 	}
 	if err != nil {
@@ -177,8 +182,12 @@ func (m *Meter) askTime() {
 		return
 	}
 	m.asked = true
+	var request []byte
+	if m.heard.IsZero() { // later the hub's count includes this meter's
+		request = []byte{1}
+	}
 	go func() {
-		answer, _ := s.Request(s.Context(), clockTopic, nil)
+		answer, _ := s.Request(s.Context(), clockTopic, request)
 		if s.Context().Err() != nil {
 			return
 		}
@@ -187,6 +196,12 @@ func (m *Meter) askTime() {
 		m.heard = time.Now()
 		if m.hubTime = m.heard; len(answer) >= 8 { // an older hub refuses the request, so the edge's clock has to do
 			m.hubTime = time.UnixMilli(int64(binary.BigEndian.Uint64(answer)))
+		}
+		var most fleet.Use
+		if len(answer) > 8 && json.Unmarshal(answer[8:], &most) == nil {
+			m.month.enter(m.hubTime.UTC())
+			m.month.rebase(most)
+			m.apply()
 		}
 		m.wake.Wake()
 	}()

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/linktest"
 )
@@ -87,5 +88,19 @@ func TestMonths(t *testing.T) {
 			t.Errorf("on %s the count is %d, want %d", step.at, m.used, step.want)
 		}
 		m.used++
+	}
+}
+
+// The traffic since the start comes on top of a count that the store has forgotten.
+func TestRebase(t *testing.T) {
+	for most, want := range map[fleet.Use]int64{
+		{Month: "2026-12", Used: 900}: 930,
+		{Month: "2026-12", Used: 120}: 130, // the hub has it from this run
+		{Month: "2026-11", Used: 900}: 130,
+	} {
+		m := month{name: "2026-12", base: 100, used: 130}
+		if m.rebase(most); m.used != want {
+			t.Errorf("after %+v the count is %d, want %d", most, m.used, want)
+		}
 	}
 }

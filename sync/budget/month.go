@@ -23,6 +23,7 @@ type record struct {
 type month struct {
 	name  string // such as "2026-12"; empty until the hub's time is known
 	used  int64
+	base  int64 // the part of used that was read from the store
 	saved record
 }
 
@@ -30,7 +31,7 @@ type month struct {
 func (m *month) enter(now time.Time) {
 	name := now.Format(fleet.MonthLayout)
 	if m.name != "" && m.name != name {
-		m.used = 0
+		m.used, m.base = 0, 0
 	}
 	m.name = name
 }
@@ -39,6 +40,14 @@ func (m *month) enter(now time.Time) {
 func (m *month) recall(u fleet.Use) {
 	if u.Month == m.name {
 		m.used = max(m.used, int64(u.Used))
+	}
+}
+
+// rebase replaces the stored count by the hub's, if that is higher than all of this month's count. The store
+// is then a backup or new, so the bytes that were counted since it was read come on top.
+func (m *month) rebase(u fleet.Use) {
+	if u.Month == m.name && int64(u.Used) > m.used {
+		m.used, m.base = int64(u.Used)+m.used-m.base, int64(u.Used)
 	}
 }
 

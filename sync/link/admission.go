@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
 	"petiole/sync/carrier"
@@ -135,7 +136,7 @@ func (c *edgeConn) attachServices() {
 		Watchdog: h.opts.Obstacles != nil && c.hello.Features&frame.FeatureObstacles != 0,
 	})
 	c.reports.Attach(c.Session)
-	budget.Serve(c.Session)
+	budget.Serve(c.Session, func(ctx context.Context) fleet.Use { return h.opts.MostUsed(ctx, c.id) })
 	c.plan.Attach(c.Session, c.id)
 	for _, attach := range h.opts.Services {
 		attach(c.Session, c.id)

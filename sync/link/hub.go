@@ -49,6 +49,9 @@ type HubOptions struct {
 	Describe func(*auth.Identity, *fleet.Edge)
 	// Limits returns an account's limits (nil: no limits). [Hub.Review] calls it again.
 	Limits func(ctx context.Context, account string) Limits
+	// MostUsed returns the highest count of the monthly budget that an edge, or the hardware that it has
+	// replaced, has reported. It may block, and may be nil.
+	MostUsed func(context.Context, *auth.Identity) fleet.Use
 	// CountOlder returns the sum of [Hub.CountOlder] over all nodes of the cluster. It is nil for a
 	// single hub.
 	CountOlder func(Seniority) int
@@ -124,6 +127,9 @@ func NewHub(o HubOptions) (*Hub, error) {
 	}
 	if o.CountOlder == nil {
 		h.opts.CountOlder = h.CountOlder
+	}
+	if o.MostUsed == nil {
+		h.opts.MostUsed = func(context.Context, *auth.Identity) fleet.Use { return fleet.Use{} }
 	}
 	if o.Carrier == nil {
 		h.opts.Carrier = &quic.Carrier{Log: h.log}
