@@ -2,6 +2,7 @@ package broker
 
 import (
 	"slices"
+	"strings"
 
 	"petiole/internal/subject"
 )
@@ -40,7 +41,7 @@ func (p *Publisher) Congested(to string) bool {
 		defer q.release()
 		return q.Congested(reply)
 	}
-	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamRoutes(to), func(x *importRoute) bool {
+	return p.acc.isPaused(to) || p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamRoutes(to), func(x *importRoute) bool {
 		return x.congested(p, to)
 	})
 }
@@ -123,7 +124,8 @@ func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*cli
 next:
 	for i := range e.Queues {
 		name, members := e.Queues[i].Name, e.Queues[i].Members
-		if precision(members) < best || name[:1] == leafGroup && findGroup(e, "", name[1:]) != nil {
+		if precision(members) < best || name[:1] == leafGroup && findGroup(e, "", name[1:]) != nil ||
+			strings.HasPrefix(name, spareGroup) && hasGroup(e, bareGroup(name)) {
 			continue
 		}
 		var c *client

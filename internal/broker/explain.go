@@ -91,6 +91,9 @@ func (p *Publisher) explain(d destination, say bool) bool {
 			r.Name = secret.Mask(info.User)
 		}
 	case *LeafSubscription:
+		if p.skipSlow && d.backlog(p.to) != nil { // its group prefers another member
+			return false
+		}
 		at, r.Kind, r.Name, r.Refused = &d.place, d.leaf.traits.receiver, d.leaf.o.Name, d.refusal(p)
 	case *PeerSubscription:
 		at, r.Kind = &d.place, KindNode

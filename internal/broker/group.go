@@ -15,6 +15,9 @@ import (
 // client of this cluster does. No client can use such a name.
 const leafGroup = "\n"
 
+// spareGroup is like leafGroup, for the members of [Leaf.SubscribeSpare]. It begins with leafGroup.
+const spareGroup = leafGroup + leafGroup
+
 // QueueName removes internal prefixes from the queue group in an [InterestChange], and returns the
 // name that clients use. It returns "" for the groups of [Account.SubscribeLeader] and
 // [Leaf.SubscribeStandIn].
@@ -25,8 +28,11 @@ func QueueName(group string) string {
 	return group
 }
 
-// bareGroup returns a group's name without leafGroup or remoteGroup.
+// bareGroup returns a group's name without spareGroup, leafGroup or remoteGroup.
 func bareGroup(group string) string {
+	if name, spare := strings.CutPrefix(group, spareGroup); spare {
+		return name
+	}
 	if group != "" && (group[:1] == leafGroup || group[:1] == remoteGroup) {
 		return group[1:]
 	}
@@ -56,6 +62,9 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	case remoteGroup:
 		return !hasGroup(e, g.Name[1:]) && p.endGroup(p.deliverRemote(e, g.Name[1:]))
 	case leafGroup:
+		if name, spare := strings.CutPrefix(g.Name, spareGroup); spare {
+			return !hasGroup(e, name) && findGroup(e, remoteGroup, name) == nil && p.endGroup(p.deliverMember(g))
+		}
 		return findGroup(e, "", g.Name[1:]) == nil && p.endGroup(p.deliverBeyondClients(e, to, g.Name[1:]))
 	}
 	if isStandby(g.Members[0]) && p.deliverPastStandby(e, g) {
@@ -74,10 +83,14 @@ func (p *Publisher) deliverPastStandby(e *subject.Entry[destination], g *subject
 }
 
 // deliverBeyondClients gives the message to a member of the named group at a leaf, or else in another
-// cluster.
+// cluster, or else to a spare.
 func (p *Publisher) deliverBeyondClients(e *subject.Entry[destination], to []byte, name string) bool {
 	g := findGroup(e, leafGroup, name)
-	return g != nil && (p.deliverMember(g) || p.deliverAgain(e, to, g.Name)) || p.deliverRemote(e, name)
+	if g != nil && (p.deliverMember(g) || p.deliverAgain(e, to, g.Name)) || p.deliverRemote(e, name) {
+		return true
+	}
+	g = findGroup(e, spareGroup, name)
+	return g != nil && p.deliverMember(g)
 }
 
 // skipsGroup reports whether the named queue group must not get the message, because the leaf that

@@ -157,13 +157,26 @@ func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
 // [HandlerSet.Handle]: it takes only publications at QoS 1 and 2, is no listener or responder, and comes last
 // in its queue group.
 func (l *Leaf) SubscribeInterest(in Interest) (*LeafSubscription, error) {
+	return l.subscribeMember(leafGroup, in)
+}
+
+// SubscribeSpare is [Leaf.SubscribeInterest] for a member that gets a message only if its queue group has no
+// other member on any node. A leaf that must drop its messages can so count those that are lost.
+func (l *Leaf) SubscribeSpare(in Interest) (*LeafSubscription, error) {
+	return l.subscribeMember(spareGroup, in)
+}
+
+// IsSpare reports whether [Leaf.SubscribeSpare] has made the subscription.
+func (s *LeafSubscription) IsSpare() bool { return strings.HasPrefix(s.queue, spareGroup) }
+
+func (l *Leaf) subscribeMember(prefix string, in Interest) (*LeafSubscription, error) {
 	var group string
 	var term uint64
 	if in.Queue == systemGroup || strings.ContainsAny(in.Queue, " \t\r\n") {
 		return nil, fmt.Errorf("subscribe a leaf to %q: %w %q", in.Subject, errQueueName, in.Queue)
 	}
 	if in.Queue != "" {
-		group = leafGroup + in.Queue
+		group = prefix + in.Queue
 	}
 	if in.Standby {
 		term = setStandbyTerm

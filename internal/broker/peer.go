@@ -370,6 +370,8 @@ func (m *Forwarded) isFor(e *subject.Entry[destination], group string) bool {
 	switch {
 	case slices.Contains(m.Groups, group):
 		return true
+	case strings.HasPrefix(group, spareGroup):
+		return slices.Contains(m.Groups, bareGroup(group)) && !hasGroup(e, bareGroup(group))
 	case group[:1] == leafGroup:
 		return slices.Contains(m.Groups, group[1:]) && findGroup(e, "", group[1:]) == nil
 	}

@@ -32,7 +32,7 @@ func (a *Account) exact(subject, queue string) int {
 	n := a.index.Exact(subject, queue) - a.exactSets(subject, queue)
 	switch {
 	case queue != "":
-		n += a.index.Exact(subject, leafGroup+queue) + a.index.Exact(subject, remoteGroup+queue)
+		n += a.index.Exact(subject, leafGroup+queue) + a.index.Exact(subject, spareGroup+queue) + a.index.Exact(subject, remoteGroup+queue)
 	case a.Clustered() && a.hasLeader(subject):
 		n++
 	}

@@ -45,6 +45,23 @@ func MarkerOf(to string) string {
 	return guard.MarkerPrefix + "TO." + to // without that token, "API.x" would name a domain's API
 }
 
+// pauseMarker returns the marker for the reply subjects that have the same "_PR_.ID." as subj.
+func pauseMarker(subj string) string { return guard.MarkerPrefix + "PAUSED." + subject.Token(subj, 1) }
+
+// PauseLinkReplies makes the subjects below "_PR_.ID." [Publisher.Congested] on all nodes, until resume is
+// called. Otherwise a consumer on another node pauses only after it has sent many bytes.
+func (a *Account) PauseLinkReplies(prefix string) (resume func()) {
+	marker, err := a.Handle(pauseMarker(prefix), (*Msg).Decline)
+	if err != nil { // an invalid subject has no consumers
+		return func() {}
+	}
+	return marker.Close
+}
+
+func (a *Account) isPaused(to string) bool {
+	return isLinkReply(bytesOf(to)) && a.Clustered() && a.Listens(pauseMarker(to), "")
+}
+
 // PushConsumer identifies a push consumer by what the request to create it names.
 type PushConsumer struct {
 	To           string // the deliver subject
