@@ -66,10 +66,14 @@ func (s *uplink) returnToQUIC() error {
 		if !s.Has(frame.FeatureLiveChanges) {
 			s.drain()
 		}
-		s.Leave(e.conf.Timing.Idle / 2)
-		e.log.Info("QUIC works; the link changes from TCP", "url", t.url)
-		s.handOver(d)
-		return errToQUIC
+		redial := func() *dialed {
+			d, _ := e.dialAt(ctx, t, addr, dialing{}) // after an error the next knock tries again
+			return d
+		}
+		if s.leaveFor(d, redial) {
+			e.log.Info("QUIC works; the link changes from TCP", "url", t.url)
+			return errToQUIC
+		}
 	}
 	return nil
 }

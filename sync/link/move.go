@@ -66,16 +66,20 @@ func (s *uplink) move(urls []string) error {
 		return nil
 	case <-time.After(rand.N(s.e.conf.Timing.Reconnect/2 + 1)): // jitter: the hub asks many edges to move at once
 	}
-	found, stop := s.e.dialAny(s.Context(), targets, s.e.conf.Timing.Reconnect)
-	defer stop()
-	select {
-	case <-s.Context().Done():
-	case <-time.After(s.e.conf.Timing.Attempt):
-		s.e.log.Info("the hub asked this edge to move to a node that it does not reach; it stays", "urls", display.Printable(strings.Join(urls, " ")))
-	case d := <-found:
-		s.e.log.Info("moving to another node, as the hub asked", "url", d.t.url)
-		s.Leave(s.e.conf.Timing.Idle / 2)
-		s.handOver(d)
+	dial := func() *dialed {
+		found, stop := s.e.dialAny(s.Context(), targets, s.e.conf.Timing.Reconnect)
+		defer stop()
+		select {
+		case <-s.Context().Done():
+		case <-time.After(s.e.conf.Timing.Attempt):
+			s.e.log.Info("the hub asked this edge to move to a node that it does not reach; it stays", "urls", display.Printable(strings.Join(urls, " ")))
+		case d := <-found:
+			s.e.log.Info("moving to another node, as the hub asked", "url", d.t.url)
+			return d
+		}
+		return nil
+	}
+	if d := dial(); d != nil && s.leaveFor(d, dial) {
 		return errMoving
 	}
 	return nil

@@ -168,6 +168,27 @@ func (s *uplink) clustered() bool {
 	return s.e.clustered
 }
 
+// leaveFor makes d the next connection without a loss, or reports false. A hub does not wait long for a
+// hello. So if large messages need more time, leaveFor closes d, and calls redial after them.
+func (s *uplink) leaveFor(d *dialed, redial func() *dialed) bool {
+	idle := s.e.conf.Timing.Idle
+	stale := time.AfterFunc(idle/5+s.Conn().Stats().RTT, d.discard)
+	drained, resume := s.Drain()
+	if !stale.Stop() {
+		d = nil
+		if drained {
+			d = redial()
+		}
+	}
+	if d == nil {
+		resume()
+		return false
+	}
+	s.Leave(idle / 2)
+	s.handOver(d)
+	return true
+}
+
 // handOver makes d the connection that replaces this one. If there already is a replacement, it
 // closes d.
 func (s *uplink) handOver(d *dialed) {

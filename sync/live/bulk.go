@@ -57,7 +57,13 @@ func (l *Link) congested(to []byte) <-chan struct{} {
 	if back := l.whileSilent(); back != nil {
 		return back
 	}
-	if changed := l.s.Window().Stopped(r.Urgency); changed != nil {
+	charged := r.Urgency
+	if charged == carrier.UrgencyLive {
+		if delivery, _ := r.entry.consumers.lookup(to); delivery { // a broadcast's deliveries only borrow the live lane
+			charged = carrier.UrgencyBulk
+		}
+	}
+	if changed := l.s.Window().Stopped(charged); changed != nil {
 		return changed
 	}
 	if parked := l.whileParked(to); parked != nil && r.Urgency == carrier.UrgencyBulk {

@@ -180,7 +180,8 @@ func (e *Edge) Attach(s *session.Session) {
 	settings, _ := e.current()
 	l.settings.Store(settings)
 	service := l.service(func(n *notice) error { return e.onNotice(l, n) })
-	service.Waiting, service.Leaving = l.overdue, e.Leave
+	service.Waiting, service.Draining, service.Leaving = l.overdue, e.Drain, e.Leave
+	service.Requests[restartTopic] = e.onRestart
 	service.Welcomed = func() {
 		e.setLink(l)
 		l.Refresh()
@@ -275,6 +276,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.limitOfJWT.Store(int64(n.LimitOfJWT))
 		p := e.swapPast(nil)
 		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
+		l.refuseObjects(p.brokenObjects(n.Earlier))
 		o := broker.LeafOptions{Name: "hub", Kind: broker.Uplink{}, Client: broker.ClientInfo{Name: "hub", Headers: true}}
 		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id, e.hold.Load()); err != nil {
 			return err

@@ -294,6 +294,7 @@ func (l *Link) onInterest(content []byte) error {
 		l.refresh()
 	}
 	l.claimConnection()
+	l.applyPauses()                       // before the pulls that wait for this version
 	if l.advance(version); version == 0 { // more frames of this version follow
 		return nil
 	}
@@ -355,14 +356,19 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 		return
 	}
 	_, revoked := e.consumers.lookup([]byte(subj))
-	if sub != nil && revoked == (sub.Interest().Subject != subj) {
+	spare := l.isSpare(e, item)
+	if sub != nil && revoked == (sub.Interest().Subject != subj) && spare == sub.IsSpare() {
 		return
 	}
 	in := e.local(item)
 	if revoked {
 		in = withoutListener(in)
 	}
-	e.peer[item], _ = l.Leaf().SubscribeInterest(in) // ignore the error: a queue group with a reserved name simply gets no messages
+	subscribe := l.Leaf().SubscribeInterest
+	if spare {
+		subscribe = l.Leaf().SubscribeSpare
+	}
+	e.peer[item], _ = subscribe(in) // ignore the error: a queue group with a reserved name simply gets no messages
 	if sub != nil {
 		sub.Retire()
 	}

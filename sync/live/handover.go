@@ -3,13 +3,16 @@ package live
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"petiole/sync/frame"
+	"petiole/sync/session"
 )
 
-// A planned change of the connection loses no message:
+// A planned change of the connection loses no message. After a drain (drain.go) it has three steps:
 //
 //  1. The edge asks to leave. Both ends stop writing, and put further messages into a hold. Each says
 //     how many messages it has sent, and waits until it has all of the other's.
@@ -20,7 +23,10 @@ import (
 //
 // A further change waits until step 3 is over.
 
-const leaveTopic = "live.leave"
+const (
+	leaveTopic   = "live.leave"
+	restartTopic = "live.restart" // the hub's request that the edge begins with step 1
+)
 
 // LeaveTime is the longest time that an edge may spend in [Edge.Leave].
 const LeaveTime = 30 * time.Second
@@ -54,6 +60,46 @@ func (e *Edge) Leave(ctx context.Context) {
 	if l.awaitWriters(ctx) {
 		l.sayFarewell(ctx, leaveTopic)
 	}
+}
+
+// Suspend prepares a restart of the edge's link, which must follow. It drains the connection, and leaves.
+func (e *Edge) Suspend(ctx context.Context) {
+	draining, cancel := context.WithTimeout(ctx, session.DrainTime)
+	defer cancel()
+	patience := LeaveTime
+	if drained, _ := e.Drain(draining); !drained { // high priority must not wait for that message
+		patience = holdTime / 2
+	}
+	leaving, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	e.Leave(leaving)
+}
+
+// Suspend prepares a restart of the node's listener, which must follow. The edges leave, so their messages
+// wait for the next connections. Older edges stop as for [Hub.Finish]. Suspend returns at the latest when ctx ends.
+func (h *Hub) Suspend(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, l := range h.all() {
+		if l.Leaf() == nil || l.Away() {
+			continue
+		}
+		wg.Go(func() {
+			ctx, cancel := l.whilePresent(ctx)
+			defer cancel()
+			l.wrote()
+			_, err := l.s.Request(ctx, restartTopic, nil)
+			if _, refused := errors.AsType[*frame.Error](err); refused {
+				l.finish(ctx)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// onRestart answers a hub that is about to restart its listener.
+func (e *Edge) onRestart(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	e.Leave(ctx)
+	return nil, nil
 }
 
 // whilePresent returns a context that also ends with the session, and when the peer stops answering.

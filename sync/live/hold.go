@@ -231,6 +231,7 @@ func (h *hold) take(next *Link) (batch []queued) {
 		}
 	}
 	if len(batch) == 0 && next != nil {
+		next.refuseObjects(h.queue.lost)
 		h.port.link.Store(next)
 		h.port.hold.Store(nil)
 	}

@@ -130,6 +130,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
+	service.Requests[drainTopic], service.Notices[drainTopic] = l.onDrain, l.endDrain
 	service.Requests[leaveTopic] = func(ctx context.Context, _ string, request []byte) ([]byte, error) {
 		return h.onLeave(ctx, l, request)
 	}
@@ -167,6 +168,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		if p == nil && n.HeldAt == h.nodeName() { // a restart has ended the hold
 			l.unsure.Store(true)
 		}
+		l.refuseObjects(p.brokenObjects(n.Earlier))
 		l.s.Go(func() error { return h.start(l, n, p.arrivals()) })
 		return nil
 	case !l.started:

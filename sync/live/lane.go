@@ -49,6 +49,7 @@ type lane struct {
 	taken   time.Time // when the first message of the writer's last batch was queued
 
 	takenUnder *table // the link's table when the writer took its batch; nil between batches
+	takenBytes int    // the size of that batch; 0 between batches
 	follows    precedence
 
 	pauseAt               int    // consumers pause while the queue holds more bytes than this
@@ -255,7 +256,7 @@ func (w *writer) take() (version uint64, busy bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for ln.takenUnder = nil; len(ln.follows.entries) > 0; {
+	for ln.takenUnder, ln.takenBytes = nil, 0; len(ln.follows.entries) > 0; {
 		preceding := ln.follows
 		ln.follows = precedence{}
 		l.progress.wake()
@@ -266,11 +267,21 @@ func (w *writer) take() (version uint64, busy bool) {
 	now := time.Now()
 	ln.effort.observe(ln.short, line, limits)
 	ln.pace(now)
-	if w.batch = w.batch[:0]; !l.closed {
-		w.batch = ln.take(w.batch, ln.effort.batchSize(), now)
+	w.batch = w.batch[:0]
+	ln.expire(now)
+	limit := l.batchLimit(ln)
+	open := limit > 0 && !l.closed
+	if open {
+		w.batch = ln.take(w.batch, limit, now)
+	}
+	for i := range w.batch {
+		ln.takenBytes += w.batch[i].size()
+		if ln.urgency == objectUrgency {
+			l.unfinished.follow(w.batch[i].msg)
+		}
 	}
 	ln.resume()
-	ln.writing = len(w.batch) > 0 || bulk && !l.closed && l.parked.wantsRetry(true)
+	ln.writing = len(w.batch) > 0 || bulk && open && l.parked.wantsRetry(true)
 	if !ln.writing {
 		ln.overloaded = false
 		ln.idle.wake()

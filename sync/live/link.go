@@ -4,7 +4,7 @@
 //	edge.go, hub.go   the edge names its entries, and the hub accepts or refuses each
 //	entry.go          an accepted entry's subscriptions and watch in the broker
 //	edit.go           changes of entries and limits on an open link, with reorder.go for priorities
-//	handover.go       a planned change of the connection, with hold.go and relay.go
+//	handover.go       a planned change of the connection, with drain.go, hold.go and relay.go
 //	losses.go         what an ended connection has lost
 //	stop.go           the end of a program
 //	route.go          the checks of each message, on its way out and in
@@ -22,7 +22,7 @@
 //	deliver.go        the deliver subjects in requests and responses
 //	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries
-//	budget.go         the monthly budget, with parked.go for the deliveries that wait for it
+//	budget.go         the monthly budget, with parked.go for the deliveries that wait for it, and pauses.go for other nodes
 //	objects.go        the lane of the objects that clients put
 //	await.go          an edge's waits for the link as it starts and stops
 //	writes.go         clients' writes to imports
@@ -142,6 +142,7 @@ type Link struct {
 	domains            domains
 	pushes             pushes
 	pulls              pulls
+	pauses             map[string]func() // ends the pause of each prefix of reply subjects; see pauses.go
 	claims             claims
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
@@ -151,6 +152,8 @@ type Link struct {
 	lanes      [carrier.UrgencyBulkLow + 1]*lane
 	reading    [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
 	parked     parking
+	drainAbove int         // during a drain, the size from which a batch is large; otherwise 0
+	unfinished lostObjects // the objects of which chunks were sent, and no description yet
 	announcers map[uint64]*announcer
 	version    uint64 // counts the changes of this end's subscriptions
 	announced  uint64 // the value of version when changes were last sent to the peer
@@ -193,7 +196,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 		}},
 		Pending: l.appendInterest,
-		Prompt:  []string{topic, domainTopic, leaveTopic, stopTopic, retainedTopic, writtenTopic},
+		Prompt:  []string{topic, domainTopic, drainTopic, leaveTopic, restartTopic, stopTopic, retainedTopic, writtenTopic},
 	}
 }
 
@@ -251,6 +254,9 @@ func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID st
 	l.leaf.Store(leaf)
 	l.advance(0)
 	context.AfterFunc(l.s.Context(), l.beginAbsence)
+	if account.Clustered() { // see pauses.go
+		l.s.Window().OnStops(l.Refresh)
+	}
 	return err
 }
 
@@ -280,6 +286,7 @@ func (l *Link) refresh() {
 	l.applyEntries()
 	l.peerChanged()
 	l.applyPulls()
+	l.applyPauses()
 }
 
 // refreshSoon calls Refresh on another goroutine. The caller holds mu.
@@ -311,6 +318,7 @@ func (l *Link) close() *past {
 		leaf.Close()
 	}
 	l.claims.disconnect()
+	l.applyPauses()
 	l.work.Unlock()
 	l.mu.Lock()
 	l.closed = true
@@ -323,6 +331,9 @@ func (l *Link) close() *past {
 	l.eachLane(func(ln *lane) {
 		ln.trim(0, dropClosed, time.Now())
 		ln.resume()
+		if p != nil && ln.urgency == objectUrgency {
+			p.objects.lost = slices.Clone(ln.lost)
+		}
 	})
 	return p
 }

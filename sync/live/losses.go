@@ -49,6 +49,7 @@ type past struct {
 	heldAt  string              // see farewell.Node
 	pulls   []broker.Interest   // at an edge, the keys of pulls.served
 	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
+	objects pastObjects
 
 	// These fields are set only at a hub.
 	tallies   tallies
@@ -112,7 +113,7 @@ func (l *Link) remember() *past {
 	p := &past{
 		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
 		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(),
-		tallies: l.tallies, described: l.described.Load(),
+		tallies: l.tallies, described: l.described.Load(), objects: pastObjects{unfinished: l.unfinished, sent: l.sent.Load()},
 	}
 	if l.id == nil {
 		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
@@ -137,7 +138,7 @@ func (l *Link) remember() *past {
 		p.inbound = append(p.inbound, l.tally)
 	}
 	if p.heldAt = l.heldAt; l.drained {
-		p.other.sent, p.entries, p.inbound = 0, nil, nil
+		p.other.sent, p.entries, p.inbound, p.objects.unfinished = 0, nil, nil, nil
 	}
 	p.got.Whole = l.id == nil && len(p.inbound) == 0
 	p.doubt(1)

@@ -3,7 +3,9 @@ package live
 import (
 	"bytes"
 	"slices"
+	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 )
@@ -23,7 +25,7 @@ const (
 	dropObjectsFull    = "more than 64 MiB of objects were waiting for the line; put smaller ones, or import the object store"
 	dropObjectsStopped = "the link's monthly budget is nearly used up, which stops objects of any priority; raise `monthly`"
 	dropObjectNoRoom   = "the object is larger than the rest of the link's monthly budget; raise `monthly`"
-	dropObjectLost     = "an earlier chunk of the object was dropped; put at most 64 MiB at a time, in chunks within max_payload"
+	dropObjectLost     = "an earlier chunk of the object was dropped or lost; put it again, and at most 64 MiB at a time, in chunks within max_payload"
 )
 
 // lostObjects holds the IDs of the latest objects of which a chunk was dropped. The rest of such an
@@ -40,8 +42,21 @@ func chunkID(subj []byte) string {
 
 // add records that a message on subj was dropped.
 func (o *lostObjects) add(subj []byte) {
-	if id := chunkID(subj); id != "" && !slices.Contains(*o, id) {
+	o.addID(chunkID(subj))
+}
+
+func (o *lostObjects) addID(id string) {
+	if id != "" && !slices.Contains(*o, id) {
 		*o = append((*o)[max(len(*o)+1-maxLostObjects, 0):], id)
+	}
+}
+
+// follow adds the object of a chunk, and removes that of a description.
+func (o *lostObjects) follow(m *broker.LeafMsg) {
+	if id := chunkID(m.Target()); id != "" {
+		o.addID(id)
+	} else {
+		*o = slices.DeleteFunc(*o, func(id string) bool { return describes(m.Data, id) })
 	}
 }
 
@@ -53,5 +68,34 @@ func (o lostObjects) has(subj, data []byte) bool {
 	if id := chunkID(subj); id != "" {
 		return slices.Contains(o, id)
 	}
-	return slices.ContainsFunc(o, func(id string) bool { return bytes.Contains(data, []byte(`"nuid":"`+id+`"`)) })
+	return slices.ContainsFunc(o, func(id string) bool { return describes(data, id) })
+}
+
+func describes(data []byte, id string) bool { return bytes.Contains(data, []byte(`"nuid":"`+id+`"`)) }
+
+// pastObjects holds the objects that a connection has left incomplete.
+type pastObjects struct {
+	lost       lostObjects // a chunk was dropped
+	unfinished lostObjects // a chunk is lost, unless all messages have arrived
+	sent       uint64      // the number of those messages
+}
+
+// brokenObjects returns the objects that may lack a chunk. got is the peer's count. p and got may be nil.
+func (p *past) brokenObjects(got *arrivals) lostObjects {
+	switch {
+	case p == nil:
+		return nil
+	case got != nil && got.Connection == p.got.Connection && got.All >= p.objects.sent:
+		return p.objects.lost
+	}
+	return slices.Concat(p.objects.lost, p.objects.unfinished)
+}
+
+// refuseObjects makes the link drop the rest of these objects.
+func (l *Link) refuseObjects(ids lostObjects) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, id := range ids {
+		l.lane(objectUrgency, time.Now()).lost.addID(id)
+	}
 }

@@ -1,8 +1,10 @@
 package live
 
 import (
+	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/subject"
@@ -11,24 +13,51 @@ import (
 
 // A delivery for which the monthly budget has no room is parked. So are the later messages for its
 // subject, which keeps their order, and its consumer pauses. The bulk lane goes on with the others.
+//
+// Each pull may have another subject. So a pull consumer pauses for all of the peer's pulls, and even if the
+// parked delivery's client leaves. Otherwise every pull would use up a delivery of the same message.
 
 // parkedLane is the index of the parked messages in Link.lanes. That lane has no writer.
 const parkedLane = carrier.UrgencyBulkLow
 
 const (
 	stoppedParked = "a consumer waits, because its next message is larger than the rest of the link's monthly budget; raise `monthly`"
-	dropParked    = "a consumer's message was larger than the rest of the link's monthly budget, and its client has stopped waiting; raise `monthly`"
+	dropParked    = "a consumer's message has waited for the link's monthly budget, and its client has stopped waiting; raise `monthly`"
 )
 
 // parking is the state of a link's parked messages. Link.mu guards it.
 type parking struct {
-	needs   map[string]int  // for each parked subject, the size of the batch that the gate has refused
+	needs   map[string]int  // for each parked subject and pull consumer, the size of the batch that the gate has refused
 	claimed bool            // the gate knows the smallest need; it forgets that with the lane's next batch
 	retry   <-chan struct{} // the gate's last signal, for which a goroutine waits
 	due     bool            // that signal has come
 }
 
 func (p *parking) has(to []byte) bool { return p.needs[string(to)] > 0 }
+
+// pulled returns the keys of pull consumers. Each is the prefix of its reply subjects, and so ends with a dot.
+func (p *parking) pulled() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for key := range p.needs {
+			if isPullKey(key) && !yield(key) {
+				return
+			}
+		}
+	}
+}
+
+func isPullKey(key string) bool { return strings.HasSuffix(key, ".") }
+
+// pullKey returns the key of the consumer that a pull's reply subject belongs to, which is empty for another subject.
+func (l *Link) pullKey(to []byte) []byte {
+	if hasPrefix(to, l.replyPrefix) {
+		return nil
+	}
+	return to[:l.answerPrefix(to)]
+}
+
+// isStatus reports whether a consumer's message is none of its stream's.
+func isStatus(m *queued) bool { return len(m.msg.Data) == 0 && hasPrefix(m.msg.Header, "NATS/1.0 ") }
 
 // wantsRetry reports whether the writer must ask the gate again. At a hub that takes a round trip, so a
 // busy writer asks only after the gate's signal.
@@ -62,6 +91,10 @@ func (l *Link) park(m queued, need int, now time.Time) {
 		l.parked.needs = map[string]int{}
 	}
 	l.parked.needs[string(m.msg.Target())] = need
+	if key := l.pullKey(m.msg.Target()); len(key) > 0 && !isStatus(&m) && !l.parked.has(key) {
+		l.parked.needs[string(key)] = need
+		l.refreshSoon()
+	}
 }
 
 // parkFollowers parks the messages of a batch whose subjects are parked, and returns the others. The caller
@@ -103,6 +136,9 @@ func (l *Link) retryParked(ln *lane) {
 			return
 		}
 		delete(p.needs, to)
+		if isPullKey(to) {
+			l.refreshSoon()
+		}
 		parked := l.lanes[parkedLane]
 		ln.pushFront(parked.extract(func(m *queued) bool { return string(m.msg.Target()) == to }))
 		parked.consumers.wake()
@@ -134,7 +170,7 @@ func (l *Link) restartAfter(retry <-chan struct{}, ln *lane) {
 func (l *Link) whileParked(to []byte) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.parked.has(to) {
+	if !l.parked.has(to) && !l.parked.has(l.pullKey(to)) {
 		return nil
 	}
 	return l.lanes[parkedLane].consumers.wait()
@@ -142,7 +178,6 @@ func (l *Link) whileParked(to []byte) <-chan struct{} {
 
 // discardParked is [Link.discardDeliveries] for the parked messages.
 func (l *Link) discardParked(to string) {
-	stopped := l.stopsBulk()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ln := l.lanes[parkedLane]
@@ -150,13 +185,13 @@ func (l *Link) discardParked(to string) {
 		return
 	}
 	for _, m := range ln.extract(func(m *queued) bool { return subject.Matches(to, m.msg.Target()) }) {
-		if stopped {
+		if isStatus(&m) {
 			m.route.tally.unwanted()
 		} else { // nothing else shows why the client got no message
 			ln.drop(m, dropParked, time.Now())
 		}
 	}
-	maps.DeleteFunc(l.parked.needs, func(s string, _ int) bool { return subject.Matches(to, s) })
+	maps.DeleteFunc(l.parked.needs, func(s string, _ int) bool { return !isPullKey(s) && subject.Matches(to, s) })
 	ln.consumers.wake()
 }
 
@@ -164,6 +199,9 @@ func (l *Link) discardParked(to string) {
 // caller holds mu.
 func (l *Link) whyParked(t *tally) string {
 	if ln := l.lanes[parkedLane]; ln != nil && slices.ContainsFunc(ln.items, func(m queued) bool { return m.route.tally == t }) {
+		return stoppedParked
+	}
+	if t == l.tally && len(slices.Collect(l.parked.pulled())) > 0 {
 		return stoppedParked
 	}
 	return ""

@@ -65,6 +65,7 @@ type relayResponse struct {
 	Messages      []*broker.LeafMsg     `json:"messages,omitempty"`
 	Unsure        bool                  `json:"unsure,omitempty"`  // as in the request, including this step
 	Dropped       []drops               `json:"dropped,omitempty"` // in the last response; see past.unreported
+	Objects       lostObjects           `json:"objects,omitempty"` // in the last response; see past.brokenObjects
 }
 
 var errNoHold = errors.New("this node holds nothing for the edge")
@@ -119,7 +120,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	if len(resp.Messages) == 0 {
 		held.end()
 		p := h.takePast(d)
-		resp.Dropped = p.unreported()
+		resp.Dropped, resp.Objects = p.unreported(), p.brokenObjects(req.Earlier)
 		p.settle(req.Earlier, func(pastFlow, uint64, bool) {})
 	}
 	return json.Marshal(resp)
@@ -197,6 +198,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 		if err != nil || len(page.Messages) == 0 {
 			l.work.Lock()
 			l.takeOver(page.Dropped...)
+			l.refuseObjects(page.Objects)
 			l.work.Unlock()
 			break
 		}

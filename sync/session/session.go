@@ -75,6 +75,8 @@ type Service struct {
 	Pending func(dst []byte) []byte
 	// Waiting reports whether the service waits for a frame from the peer; see [Session.Watch].
 	Waiting func() bool
+	// Draining implements [Session.Drain]. At most one service has it.
+	Draining func(ctx context.Context) (drained bool, resume func())
 	// Leaving is called at an edge before it ends the connection for another one; see [Session.Leave].
 	Leaving func(ctx context.Context)
 	// Review is called at a hub when the edge's rights may have changed, and once after Start.

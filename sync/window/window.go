@@ -40,6 +40,7 @@ type Conn struct {
 	retries   uint64        // rises when a refused reservation has come to fit
 	edge      bool          // this end sets the limits
 	changed   chan struct{} // closed when limits change; nil if no caller waits for that
+	onStops   func()        // see OnStops
 	wanted    bool          // this edge wants the window
 	agreed    bool          // the hub has [frame.FeatureWindow]; set only at an edge
 	carried   bool          // a lane of high priority has passed the gate
@@ -99,9 +100,19 @@ func (c *Conn) setLimits(l Limits) {
 			c.upkeep[i].debt = 0
 		}
 	}
+	if l.Stopped != c.limits.Stopped && c.onStops != nil {
+		go c.onStops()
+	}
 	c.limits = l
 	c.scheduler.bucket.setRate(time.Now(), c.Stats().WireSent(), l.Rate)
 	c.wake()
+}
+
+// OnStops makes each change of [Limits.Stopped] call fn, on a goroutine of its own.
+func (c *Conn) OnStops(fn func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.onStops = fn
 }
 
 // Limits returns the current limits. At a hub they are those that the edge has announced.
