@@ -27,10 +27,10 @@ func Program(o Options) app.Program {
 
 func (o Options) hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
-	sinks := &sinks{node: n}
+	sinks, kept := &sinks{node: n}, new(keptForRestart)
 	return app.Hooks{
 		Cluster:   newClusterMember(n.Config()),
-		StartLink: func() (*app.Link, error) { return o.startLink(n) },
+		StartLink: func() (*app.Link, error) { return o.startLink(n, kept) },
 		Command: func(_ context.Context, name string, request []byte) (any, error) {
 			return commandWithoutEdges(n, name, request)
 		},

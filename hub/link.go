@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"time"
 
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
@@ -38,10 +39,21 @@ type edgeServer struct {
 	scope   edgeScope
 	unwatch func()
 	untune  func()
+	kept    *keptForRestart
 }
 
+// keptForRestart holds what passes from a listener to the next one in a reload, so that live messages wait
+// for the edges' next connections. It is zero at other times.
+type keptForRestart struct {
+	live    *live.Hub
+	invited *devices.Registry // live uses it
+}
+
+// suspendTime is how long a reload waits for the live messages that are under way.
+const suspendTime = 5 * time.Second
+
 // startLink listens for edges.
-func (o Options) startLink(n *app.Node) (*app.Link, error) {
+func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	c := n.Config()
 	if c.Edges == nil {
 		return closedLink(n), nil
@@ -55,12 +67,9 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	if c.Operator != nil {
 		credentials = edgeLogin(n.Broker)
 	}
-	sink, invited, err := openStores(n)
+	sink, invited, err := openStores(n, kept.invited)
 	if err != nil {
 		return nil, app.Exit(app.ExitStorage, err)
-	}
-	if !lc.Clustered {
-		invited.Announce(n.Names)
 	}
 	var countOlder func(link.Seniority) int
 	var obstacles func(context.Context, string, []string) link.Obstacles
@@ -68,7 +77,10 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
 	}
 	logs := newLogKeeper(n)
-	liveHub := newLive(n, invited)
+	liveHub := kept.live
+	if liveHub == nil {
+		liveHub = newLive(n, invited)
+	}
 	feeds := newFeeds(n)
 	upgrades := newRollout(n, invited)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
@@ -81,6 +93,16 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	if !c.Edges.NoTCP {
 		overTCP = &tcp.Carrier{Network: n.Machine().Network}
 	}
+	var scope edgeScope
+	tracking := make(chan struct{}) // closed when scope is set
+	mostUsed := func(ctx context.Context, id *auth.Identity) fleet.Use {
+		select {
+		case <-tracking:
+			return scope.MostUsed(edges.Hardware{Account: id.Account, Keys: append(invited.Replaced(id.EdgeID), id.EdgeID)})
+		case <-ctx.Done():
+			return fleet.Use{}
+		}
+	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
 		Sink:       edges.Guard(sink),
@@ -90,6 +112,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 		Admit:      admitEdge(n),
 		Describe:   describe,
 		Limits:     n.EdgeLimits,
+		MostUsed:   mostUsed,
 		CountOlder: countOlder,
 		Obstacles:  obstacles,
 		Observe:    n.ObserveEdge,
@@ -112,11 +135,13 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
-	e := edgeServer{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds, logs: logs, rollout: upgrades, untune: func() {}}
+	e := edgeServer{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds, logs: logs, rollout: upgrades, untune: func() {}, kept: kept}
 	if e.scope, err = e.openScope(); err != nil {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
 	}
+	scope, *kept = e.scope, keptForRestart{}
+	close(tracking)
 	upgrades.Start()
 	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
 	logs.Start()
@@ -126,7 +151,7 @@ func (o Options) startLink(n *app.Node) (*app.Link, error) {
 	}
 	return &app.Link{
 		Describe: e.Describe, Fleet: e.Fleet, Command: e.Command, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
-		Suspend: func(*config.Config) { hub.Restarting() }, Orphans: liveHub.Orphans,
+		Suspend: e.suspend, Orphans: liveHub.Orphans,
 	}, nil
 }
 
@@ -168,17 +193,35 @@ func (e edgeServer) MoveAway(ctx context.Context) {
 	}
 }
 
+// suspend is [app.Link.Suspend].
+func (e edgeServer) suspend(ctx context.Context, next *config.Config) {
+	e.Restarting()
+	ctx, cancel := context.WithTimeout(ctx, suspendTime)
+	defer cancel()
+	if next.Edges == nil {
+		e.live.Finish(ctx)
+		return
+	}
+	*e.kept = keptForRestart{e.live, e.invited}
+	e.live.Suspend(ctx)
+}
+
 // Close is [app.Link.Close].
 func (e edgeServer) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()
 	e.node.Names.OnInvited(nil)
+	final := e.kept.live == nil
 	return app.CloseWithin(ctx, "link to the edges", func() error {
 		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
-		defer e.invited.Close()
+		if final {
+			defer e.invited.Close()
+		}
 		defer e.rollout.Close()
 		defer e.logs.Close()
-		defer e.live.Save()
+		if final {
+			defer e.live.Save()
+		}
 		return e.Hub.Close()
 	})
 }

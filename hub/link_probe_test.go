@@ -26,7 +26,7 @@ func TestReloadToATakenPort(t *testing.T) {
 	p := Program(Options{})
 	p.Hooks = func(n *app.Node) app.Hooks {
 		return app.Hooks{StartLink: func() (*app.Link, error) {
-			l, err := Options{}.startLink(n)
+			l, err := Options{}.startLink(n, new(keptForRestart))
 			if l != nil {
 				links = append(links, l.Edges.(edgeServer))
 			}

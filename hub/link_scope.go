@@ -15,13 +15,17 @@ import (
 )
 
 // openStores returns the sink for exported messages and the registry of invited edges.
-func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
+// It opens the registry unless invited is one.
+func openStores(n *app.Node, invited *devices.Registry) (*ingest.Sink, *devices.Registry, error) {
 	if member := clusterNode(n); member != nil {
 		return member.Edges.Sink, member.Edges.Devices, nil
 	}
-	invited, err := devices.Open(devices.Meta(n.Engine.Meta(), n.Log))
-	if err != nil {
-		return nil, nil, err
+	if invited == nil {
+		var err error
+		if invited, err = devices.Open(devices.Meta(n.Engine.Meta(), n.Log)); err != nil {
+			return nil, nil, err
+		}
+		invited.Announce(n.Names)
 	}
 	revoked := func(edge string) bool {
 		_, err := invited.Find(edge)
@@ -58,6 +62,7 @@ type edgeScope interface {
 	Sync(context.Context) error
 	URLs() []string
 	Report() fleet.Report
+	MostUsed(edges.Hardware) fleet.Use
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
 	Forget(name string) (int, error)

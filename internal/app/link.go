@@ -77,7 +77,7 @@ func (n *Node) awaitLink() (link *Link, ok bool) {
 // of the node ends the wait.
 func (n *Node) closeForRestart(link *Link, next *config.Config) error {
 	if link.Suspend != nil {
-		link.Suspend(next)
+		link.Suspend(n.relinking, next)
 	}
 	warning := time.AfterFunc(slowRelink, func() {
 		n.Log.Warn("the link restarts, and still waits for its last writes; check the disk")

@@ -104,8 +104,8 @@ type Link struct {
 	// Review applies a reload to the connected peers.
 	Review func()
 
-	// Suspend runs before Close if the link restarts with next.
-	Suspend func(next *config.Config)
+	// Suspend runs before Close if the link restarts with next. ctx ends if the node stops.
+	Suspend func(ctx context.Context, next *config.Config)
 	// Finish runs before Close if the node stops. It sends the queued live messages.
 	Finish func(context.Context)
 	// Close closes the link. It is called once. Unless its context ends first, the link has ended even

@@ -22,7 +22,6 @@ import (
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/export"
 	"petiole/sync/link"
-	"petiole/sync/live"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
 )
@@ -184,12 +183,10 @@ func (l *hubLink) describe(st *admin.Status) {
 }
 
 // suspend prepares a restart of the link. Live messages wait meanwhile, if next leads to the same hub.
-func (l *hubLink) suspend(next *config.Config) {
+func (l *hubLink) suspend(ctx context.Context, next *config.Config) {
 	l.Restarting()
 	if cur := l.uplink.node.Config(); reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
-		ctx, cancel := context.WithTimeout(context.Background(), live.LeaveTime)
-		defer cancel()
-		l.live.Leave(ctx)
+		l.live.Suspend(ctx)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"petiole/test/site"
 )
 
-// A restore does not give an edge its month back: the hub remembers the count.
+// Neither a restore nor new hardware gives an edge its month back: the hub remembers the count.
 func TestRestoreKeepsTheMonth(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
@@ -71,6 +71,20 @@ func restoreKeepsTheMonth(s *site.Site, hubs []*site.Machine) {
 	s.Await("the edge has its count again", func() error {
 		st, err := edge.Status()
 		if err == nil && st.Hub.Budget.Used < noise {
+			err = fmt.Errorf("the budget is %v", st.Hub.Budget)
+		}
+		return err
+	})
+
+	token, err := hub.Replace("shop")
+	s.Must("replace", err)
+	edge.Stop()
+	edge = s.Edge("link { monthly: 1MB }", "spare")
+	s.Must("join", edge.Join(token))
+	sellNoise(s, edge)
+	s.Await("new hardware adds to the count", func() error {
+		st, err := edge.Status()
+		if err == nil && st.Hub.Budget.Used < 2*noise {
 			err = fmt.Errorf("the budget is %v", st.Hub.Budget)
 		}
 		return err
