@@ -47,6 +47,11 @@ func (m *MQTT) mosquittoKeys() []key {
 			if e != nil {
 				v.file, v.line = path, e.Line
 				d.fail(v, e.What, "", e.Remedy)
+				return
+			}
+			for _, e := range l.ACL.Slips {
+				v.file, v.line = path, e.Line
+				d.warn(v, e.What, e.Remedy)
 			}
 		})},
 		{names: []string{"allow_anonymous"}, accepts: "true or false", set: func(d *decoder, v value, accepts string) {

@@ -15,6 +15,8 @@ import (
 type ACL struct {
 	users    map[string]*grants // the lines "topic"; "" has those of anonymous clients
 	patterns []pattern
+	// Slips lists the denials that probably match less than their author meant.
+	Slips []*LineError
 }
 
 type access uint8
@@ -34,7 +36,18 @@ type pattern struct {
 }
 
 // grants holds the subjects of some lines.
-type grants struct{ read, write, deny entries }
+type grants struct {
+	read, write, deny entries
+	replies           []string // those of read that name the first level of replySubjects
+}
+
+// replySubjects are where NATS clients get their replies, which include the contents of streams and buckets. They do
+// not exist under mosquitto, so a line that begins with a wildcard does not permit reading them.
+var replySubjects = []string{"_INBOX.>", guard.ResponsePrefix + ">"}
+
+func isReply[T topic.Chars](subject T) bool {
+	return len(subject) > 0 && subject[0] == '_' && (guard.HasPrefix(subject, "_INBOX.") || guard.HasPrefix(subject, guard.ResponsePrefix))
+}
 
 // entries is a list of subjects. A filter that begins with a wildcard matches no topic that begins with
 // "$", so the filters that do begin with it are kept apart.
@@ -58,6 +71,9 @@ func (e *entries) match(subject []byte) bool {
 func (g *grants) add(a access, f topic.Filter) {
 	if a&read != 0 {
 		g.read.add(f)
+		if isReply(f.Subject) {
+			g.replies = append(g.replies, f.Subject)
+		}
 	}
 	if a&write != 0 {
 		g.write.add(f)
@@ -87,6 +103,9 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 				return nil, &LineError{n, fmt.Sprintf("%.40q is no kind of access", word), "write read, write, readwrite or deny before the topic"}
 			}
 		}
+		if what, remedy := slipIn(keyword, rest); a == deny && what != "" {
+			acl.Slips = append(acl.Slips, &LineError{n, what, remedy})
+		}
 		f, err := topic.ParsePattern(rest)
 		switch {
 		case err != nil:
@@ -101,6 +120,20 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 		}
 	}
 	return acl, nil
+}
+
+// slipIn describes a filter that is valid, but seems to be written in another syntax. It returns "" for any other.
+func slipIn(keyword, filter string) (what, remedy string) {
+	tokens := strings.FieldsFunc(filter, func(r rune) bool { return r == '/' || r == '.' })
+	switch {
+	case slices.Contains(tokens, "*") || slices.Contains(tokens, ">"):
+		return "* and > are no wildcards in a topic, so the line denies only a topic with that character", "write + or #, and / between levels"
+	case keyword == "topic" && (strings.Contains(filter, "%u") || strings.Contains(filter, "%c")):
+		return "%u and %c are not replaced in a line that begins with topic", "begin it with pattern"
+	case strings.ContainsAny(filter[:1], `"'`):
+		return "the quotes are part of the topic", "remove them"
+	}
+	return "", ""
 }
 
 // cutWord also cuts at a no-break space, which would otherwise make a topic of "deny TOPIC".
@@ -161,6 +194,7 @@ func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Righ
 		text, ok := fill(p.filter)
 		f, err := topic.ParsePattern(text)
 		switch {
+		case ok && err == nil && p.access != deny && isReply(f.Subject) && !isReply(strings.Replace(p.filter, "/", ".", 1)): // a name must not lead to replies
 		case ok && err == nil && (!named || !strings.ContainsAny(user, "+#/")):
 			r.patterns.add(p.access, f)
 		case p.access == deny:
@@ -177,6 +211,9 @@ func (r *Rights) MayPublish(subject []byte) bool {
 
 // MayReceive reports whether the client may get a message on subject.
 func (r *Rights) MayReceive(subject []byte) bool {
+	if isReply(subject) {
+		return r.permits(subject, &entries{plain: r.own.replies}, &entries{plain: r.patterns.replies})
+	}
 	return r.permits(subject, &r.own.read, &r.patterns.read)
 }
 
@@ -188,12 +225,16 @@ func (r *Rights) Readable(f topic.Filter) (list []guard.Permission) {
 		}
 		return e.plain
 	}
-	if own := of(r.own.read); len(own) > 0 {
-		list = append(list, guard.Permission{Allow: own, Deny: of(r.own.deny)})
+	add := func(g *grants, denied []string) {
+		if allowed := of(g.read); len(allowed) > 0 {
+			list = append(list, guard.Permission{Allow: allowed, Deny: slices.Concat(denied, replySubjects)})
+		}
+		if len(g.replies) > 0 {
+			list = append(list, guard.Permission{Allow: g.replies, Deny: denied})
+		}
 	}
-	if patterns := of(r.patterns.read); len(patterns) > 0 {
-		list = append(list, guard.Permission{Allow: patterns, Deny: slices.Concat(of(r.own.deny), of(r.patterns.deny))})
-	}
+	add(&r.own, of(r.own.deny))
+	add(&r.patterns, slices.Concat(of(r.own.deny), of(r.patterns.deny)))
 	return list
 }
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/mqtt/topic"
 )
 
@@ -125,5 +126,39 @@ func TestShareIsOneLevel(t *testing.T) {
 	r, own := acl.For("bob", "$share"), []byte("$share.data.1")
 	if !r.MayPublish(own) || !acl.MayPublishAs("bob", own) || r.MayPublish([]byte("$share.data.key")) {
 		t.Error("the client ID is not one literal level")
+	}
+}
+
+func TestRepliesNeedALineOfTheirOwn(t *testing.T) {
+	acl, _ := ParseACL([]byte("pattern %c/#\nuser all\ntopic #\nuser app\ntopic #\ntopic _INBOX/app/#"))
+	for _, c := range []struct {
+		user, id, subject string
+		want              bool
+	}{
+		{"all", "a", "_INBOX.x", false},
+		{"all", "a", "_R_.x", false},
+		{"all", "a", "_other", true},
+		{"other", "_INBOX", "_INBOX.x", false},
+		{"app", "a", "_INBOX.x", false},
+		{"app", "a", "_INBOX.app.1", true},
+	} {
+		r, stored := acl.For(c.user, c.id), false
+		for _, p := range r.Readable(topic.Filter{Subject: ">"}) {
+			stored = stored || guard.Matches(p.Allow, c.subject, "") && !guard.Matches(p.Deny, c.subject, "")
+		}
+		if live := r.MayReceive([]byte(c.subject)); live != c.want || stored != c.want {
+			t.Errorf("%+v: live %v, stored %v", c, live, stored)
+		}
+	}
+}
+
+func TestSlipsInDenials(t *testing.T) {
+	for line, want := range map[string]int{
+		"topic deny hr.>": 1, "topic deny hr/*": 1, "topic deny %u/secret": 1, `topic deny "hr/pay"`: 1,
+		"topic deny v1.2/#": 0, "pattern deny %u/secret": 0, "topic read a/*": 0,
+	} {
+		if acl, err := ParseACL([]byte(line)); err != nil || len(acl.Slips) != want {
+			t.Errorf("%s: %+v, %v", line, acl, err)
+		}
 	}
 }
