@@ -25,7 +25,8 @@ var ErrNeedsRestart = errors.New("needs a restart")
 //   - its credentials are no longer valid ("Authorization Violation");
 //   - it is among the arbitrary clients beyond a lowered MaxConn of the server or its account;
 //   - it has more subscriptions than it may now have;
-//   - its certificate is no longer pinned.
+//   - its certificate is no longer pinned;
+//   - its web page's origin is no longer allowed, which nats-server cannot reload.
 //
 // The other clients get their new permissions, and an error for each subscription that they lose.
 // New TLS connections use the new certificates. Existing ones stay, except as [client.checkChain] says.
@@ -77,6 +78,11 @@ func (s *Server) Reload(opts Options) error {
 		}
 		if err := c.checkChain(set); err != nil {
 			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", err)
+			c.expel(wire.ErrAuthorization)
+			continue
+		}
+		if reason := c.checkOrigin(set); reason != "" {
+			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", reason)
 			c.expel(wire.ErrAuthorization)
 			continue
 		}

@@ -36,6 +36,7 @@ type WebSocketOptions struct {
 type wsConn struct {
 	in       websocket.Decoder // belongs to the read loop
 	cookies  connectArg        // the credentials from cookies
+	page     websocket.Page
 	compress bool
 	spare    []seg // an empty slice for the next frames; belongs to the flusher
 
@@ -104,7 +105,7 @@ func (c *client) upgrade(set *settings) (*websocket.Handshake, error) {
 
 // startWebSocket begins the client's protocol after the upgrade.
 func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket.Handshake) error {
-	ws := &wsConn{compress: h.Compression}
+	ws := &wsConn{compress: h.Compression, page: h.Page}
 	ws.in = websocket.Decoder{Compression: h.Compression, Unmasked: h.Unmasked, BinaryOnly: h.MQTT, Ping: c.onWebSocketPing}
 	for _, cookie := range h.Cookies {
 		switch cookie.Name {
@@ -127,6 +128,9 @@ func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket
 	if c.closing.Load() { // the connection is closing, and its read deadline may have been cleared above
 		return errShutdown
 	}
+	if c.checkOrigin(c.srv.set.Load()) != "" { // a reload during the handshake has not seen the page
+		return wire.ErrAuthorization
+	}
 	if h.MQTT {
 		c.speakMQTT()
 		c.authMu.Lock() // a reload sets c.awaiting under this lock too
@@ -137,6 +141,17 @@ func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket
 	c.text(c.srv.infoLine(c, set, c.tls.Load(), infoOnAccept), false)
 	c.flush()
 	return nil
+}
+
+// checkOrigin returns why the page of a WebSocket client may no longer be connected, or "".
+func (c *client) checkOrigin(set *settings) string {
+	c.out.mu.Lock()
+	ws := c.ws
+	c.out.mu.Unlock()
+	if ws == nil {
+		return ""
+	}
+	return set.WebSocket.Upgrade.CheckOrigin(ws.page)
 }
 
 // addCookies fills in the credentials that arg lacks.

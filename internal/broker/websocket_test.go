@@ -246,3 +246,19 @@ func TestSilentWebSocketsAreNoClients(t *testing.T) {
 		t.Errorf("a third client gets %v, and the server has %d", err, s.Stats().Connections)
 	}
 }
+
+func TestReloadClosesPagesOfAWithdrawnOrigin(t *testing.T) {
+	allow := func(origins ...websocket.Origin) Options {
+		return Options{WebSocket: webSocketPort(WebSocketOptions{Upgrade: websocket.Options{Origins: origins}})}
+	}
+	s := run(t, allow("http://old:80", "http://new:80"))
+	var pages []*nats.Conn
+	for _, origin := range []string{"http://old", "http://new"} {
+		nc, err := dialWebSocket(t, s, nats.WebSocketConnectionHeaders(http.Header{"Origin": {origin}}))
+		check(t, err)
+		pages = append(pages, nc)
+	}
+	check(t, s.Reload(allow("http://new:80")))
+	until(t, "the old page is closed", pages[0].IsClosed)
+	check(t, pages[1].Flush())
+}

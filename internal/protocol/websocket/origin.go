@@ -23,24 +23,33 @@ func ParseOrigin(s string) (Origin, bool) {
 	return Origin(u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), port))), ok
 }
 
-// checkOrigin returns why the page that sent req may not connect, or "". A request without an origin
-// passes: browsers always send one, and other clients could send any.
-func (o *Options) checkOrigin(req *http.Request, secure bool) string {
-	said := cmp.Or(req.Header.Get("Origin"), req.Header.Get("Sec-Websocket-Origin"))
-	if said == "" {
-		return ""
-	}
+// Page describes the web page that has opened a connection.
+type Page struct {
+	origin   string // as the client has sent it; may be empty
+	listener string // the URL under which it has reached the server
+}
+
+func pageOf(req *http.Request, secure bool) Page {
 	scheme := "http://"
 	if secure {
 		scheme = "https://"
 	}
-	page, ok := ParseOrigin(said)
-	own, _ := ParseOrigin(scheme + req.Host)
+	return Page{cmp.Or(req.Header.Get("Origin"), req.Header.Get("Sec-Websocket-Origin")), scheme + req.Host}
+}
+
+// CheckOrigin returns why a page may not connect, or "". A client without an origin passes: browsers
+// always send one, and other clients could send any.
+func (o *Options) CheckOrigin(p Page) string {
+	if p.origin == "" {
+		return ""
+	}
+	page, ok := ParseOrigin(p.origin)
+	own, _ := ParseOrigin(p.listener)
 	switch {
 	case o.SameOrigin && (!ok || page != own):
-		return fmt.Sprintf("the origin %.100q is not that of the listener, which same_origin requires", said)
+		return fmt.Sprintf("the origin %.100q is not that of the listener, which same_origin requires", p.origin)
 	case len(o.Origins) > 0 && (!ok || !slices.Contains(o.Origins, page)):
-		return fmt.Sprintf("the origin %.100q is not one of allowed_origins", said)
+		return fmt.Sprintf("the origin %.100q is not one of allowed_origins", p.origin)
 	}
 	return ""
 }

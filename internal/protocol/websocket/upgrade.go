@@ -33,6 +33,7 @@ type Handshake struct {
 	// ForwardedFor is the first address in X-Forwarded-For, or empty. Any client can set that header.
 	ForwardedFor string
 	Cookies      []*http.Cookie
+	Page         Page
 }
 
 // RefusedError says why [Upgrade] has answered with an HTTP error.
@@ -75,6 +76,7 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 		return nil, refused
 	}
 	h, response := o.accept(req)
+	h.Page = pageOf(req, secure)
 	_, err = io.WriteString(conn, response)
 	return h, err
 }
@@ -114,7 +116,7 @@ func (o *Options) check(req *http.Request, secure bool) *RefusedError {
 	case isLeaf(req) && !o.Leaf:
 		return &RefusedError{http.StatusNotFound, "the client is a leaf node; a hub serves it with `leafnodes { port, authorization }`"}
 	}
-	if reason := o.checkOrigin(req, secure); reason != "" {
+	if reason := o.CheckOrigin(pageOf(req, secure)); reason != "" {
 		return &RefusedError{http.StatusForbidden, reason}
 	}
 	return nil
