@@ -105,6 +105,7 @@ type Gateway struct {
 	running  bool
 	remotes  map[string]*remote
 	inbound  map[*inbound]struct{}
+	returns  mesh.Returns      // of the nodes that have dialled
 	siblings map[string]string // gateway addresses of this cluster's other nodes, by name
 	catalog  catalog           // this cluster's streams; nil before the first call of SetCatalog
 }

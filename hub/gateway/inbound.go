@@ -84,6 +84,9 @@ func (g *Gateway) register(in *inbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inbound[in] = struct{}{}
+	if routes := g.o.Mesh; routes != nil {
+		routes.ReportReturn(&g.returns, in.hello.Cluster+" "+in.hello.Name, in.hello.ID)
+	}
 	if g.catalog != nil {
 		in.out.SendJSON(peering.TypeCatalog, diff(nil, g.catalog))
 	}

@@ -108,7 +108,7 @@ type Mesh struct {
 	up   atomic.Pointer[map[string]*node] // the nodes that are up, by name; the map is replaced under mu
 	wake chan struct{}                    // wakes the goroutine that runs the method notify
 
-	latest map[string]sessionStart // the last session in which each node was up, by name; belongs to notify
+	returns Returns // belongs to notify
 
 	mu      sync.Mutex
 	closed  bool
@@ -137,7 +137,7 @@ func New(o Options) *Mesh {
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
 		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
-		unrouted: map[string]time.Time{}, latest: map[string]sessionStart{},
+		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)
 	o.Broker.AnswerReceipts(m.answerReceipt)

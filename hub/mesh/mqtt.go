@@ -91,12 +91,18 @@ type sessionStart struct {
 	at time.Time
 }
 
-// reportReturn is called when a node comes up. If the same process was up in an earlier session, it has had no route
-// in between. A session that is replaced at once only shows that both nodes have dialled.
-func (m *Mesh) reportReturn(n *node) {
-	last := m.latest[n.hello.Name]
-	m.latest[n.hello.Name] = sessionStart{n.hello.ID, n.since}
-	if last.id == n.hello.ID && n.since.Sub(last.at) > m.o.Timing.Silence && m.o.MQTTMissed != nil {
+// Returns has the latest session with each node. The zero value is empty.
+type Returns struct{ latest map[string]sessionStart }
+
+// ReportReturn is called when a node comes up. If the same process was up in an earlier session, it has had no
+// connection in between. A session that is replaced at once only shows that both nodes have dialled. The caller guards r.
+func (m *Mesh) ReportReturn(r *Returns, node, id string) {
+	if r.latest == nil {
+		r.latest = map[string]sessionStart{}
+	}
+	last := r.latest[node]
+	r.latest[node] = sessionStart{id, time.Now()}
+	if last.id == id && time.Since(last.at) > m.o.Timing.Silence && m.o.MQTTMissed != nil {
 		m.o.MQTTMissed(time.Time{})
 	}
 }

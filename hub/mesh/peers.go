@@ -158,7 +158,7 @@ func (m *Mesh) report(e event) {
 		fn(e.peer, e.up)
 	}
 	if e.up {
-		m.reportReturn(n)
+		m.ReportReturn(&m.returns, n.hello.Name, n.hello.ID)
 		close(e.during.reported)
 		m.gossip()
 	}
