@@ -75,6 +75,14 @@ func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
 	if !isForeign(header, queue) {
 		return header
 	}
+	return WithoutOrigin(header)
+}
+
+// WithoutOrigin removes [HeaderOrigin].
+func WithoutOrigin(header []byte) []byte {
+	if !bytes.Contains(header, []byte(HeaderOrigin)) {
+		return header
+	}
 	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == HeaderOrigin })
 }
 

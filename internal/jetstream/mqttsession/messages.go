@@ -40,6 +40,16 @@ func (m *Machine) release(seq uint64) {
 	}
 }
 
+// Awaited returns the number of messages for which a session waits.
+func (m *Machine) Awaited() (n int) {
+	for _, r := range m.refs {
+		if r.n > 0 {
+			n++
+		}
+	}
+	return n
+}
+
 // Sweeping reports whether messages remain that no session needs, or that exceed the queue's limit. Each
 // record removes some.
 func (m *Machine) Sweeping() bool { return len(m.garbage) > 0 || m.overfull() }

@@ -91,6 +91,11 @@ func (in *Intake) onPublish(m *broker.Msg) {
 	if len(m.Header) > 0 && m.RepliesToResponseTopic() {
 		m = m.WithoutReply()
 	}
+	if part := in.watchRefusal(m); part != nil {
+		m.NoteWrite()
+		in.Accept(m, part, in.storedHeader(m))
+		return
+	}
 	if mayHoldLocks(m) {
 		c := cloneMsg(m)
 		in.env.Async.Add(msgSize(m), func() {

@@ -1,12 +1,14 @@
 package service
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"slices"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
 )
@@ -25,6 +27,23 @@ func (in *Intake) Accept(m *broker.Msg, part *broker.Part, header []byte) {
 	in.env.Async.Add(msgSize(m), func() {
 		in.Store(part, subj, header, data)
 		in.env.Order.Kick()
+	})
+}
+
+// watchRefusal returns a part that counts the refusal of an MQTT message at QoS 1 or 2 which has no receipt. The other
+// end of a link has acknowledged it. It returns nil for other messages, and for those with orders for the stream.
+func (in *Intake) watchRefusal(m *broker.Msg) *broker.Part {
+	if len(m.Header) == 0 || len(m.Reply) > 0 || mqttsession.QoS(m.Header) == 0 || bytes.Contains(broker.WithoutRequester(m.Header), []byte("\nNats-")) {
+		return nil
+	}
+	o := in.env.MQTT.Load()
+	if o == nil || o.Discarded == nil {
+		return nil
+	}
+	return broker.NewPart(broker.Producer{}, func(lacks []broker.Lack) {
+		if len(lacks) > 0 {
+			o.Discarded(in.acc.Name(), "the stream "+in.r.ID.Name+" has not stored it: "+lacks[0].Reason)
+		}
 	})
 }
 

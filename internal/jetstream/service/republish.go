@@ -55,5 +55,8 @@ func (p *republisher) sendOne(pub *broker.Publisher, m *stream.StoredMsg) {
 	if hasOrigin(header) {
 		header = withLastHeader(header, command.HeaderRepublished, to) // see [Intake.storedHeader]
 	}
+	if _, retained := wire.HeaderValue(header, broker.HeaderRetain); retained { // this server does not retain the copy, so no other must
+		header = wire.WithoutHeader(nil, header, broker.HeaderRetain)
+	}
 	pub.Publish(to, "", wire.WithHeader(nil, header, kv...), data)
 }

@@ -25,7 +25,8 @@ const maxLazy = 1 << 20
 // retained message at each connection or in each cycle, so it writes only what changes the stream.
 type Retainer struct {
 	in *Intake
-	// Fence is the sequence up to which a stored message is written again if it is repeated.
+	// Fence is the sequence up to which a stored message is written again if it is repeated. A link's
+	// peer that is away learns of a repeat only by its new sequence. So a start and the end of a link raise it.
 	Fence atomic.Uint64
 
 	// turn is held while a message with [mqttsession.HeaderReplaces] is checked and proposed. A message that is

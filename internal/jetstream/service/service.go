@@ -144,6 +144,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s.Sessions = startSessions(t, s.Intake)
 	if s.cfg.IsMQTTRetained() {
 		s.Retainer = &Retainer{in: s.Intake, pending: map[string]int{}}
+		s.Retainer.Fence.Store(r.Store.State().Last)
 	}
 	if r.ErasuresLocked().Len() > 0 {
 		env.WakeEraser()
@@ -171,6 +172,9 @@ func (s *Service) CloseLocked() {
 // deletes the consumers that the stream has on its origins.
 func (s *Service) DeleteLocked() {
 	s.Copier.stop(errDeleted)
+	if s.Sessions != nil && !s.closed {
+		s.Sessions.countDeleted()
+	}
 	s.RemoveLocked()
 }
 

@@ -60,6 +60,13 @@ func (q *Sessions) discard(reason string) {
 	}
 }
 
+// countDeleted counts the messages that the deletion of the queue discards. The caller holds the lock.
+func (q *Sessions) countDeleted() {
+	for range q.m.Awaited() {
+		q.discard("its queue was deleted")
+	}
+}
+
 // countRefusal counts a message that the queue has not stored, and that no publisher will repeat.
 func (q *Sessions) countRefusal(lacks []broker.Lack) {
 	if len(lacks) > 0 {

@@ -82,6 +82,10 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	part, store := m.JoinInternal(api.MQTTQueue)
+	header, data := broker.WithoutRequester(m.Header), m.Data
+	if part == nil { // a session's own messages have a receipt, so a stream or a responder has copied the header
+		header = mqttsession.WithoutOrigin(header)
+	}
 	if store && part == nil && qos > 0 { // it has come over a link, or its publisher does not wait for another reason
 		part = broker.NewPart(broker.Producer{}, q.countRefusal)
 	}
@@ -90,11 +94,10 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 		return
 	}
 	e := mqttsession.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
-	e.Screened, e.Origin = q.screened.Load(), mqttsession.LocalOrigin(m.Header, q.r.UID)
+	e.Screened, e.Origin = q.screened.Load(), mqttsession.LocalOrigin(header, q.r.UID)
 	if len(groups) > 0 && qos > 0 && wasReturned(m.Header) {
 		q.passing.returnedAt.Store(q.now())
 	}
-	header, data := broker.WithoutRequester(m.Header), m.Data
 	if mayHoldLocks(m) {
 		subject, header, data, e.Groups = slices.Clone(subject), slices.Clone(header), slices.Clone(data), slices.Clone(groups)
 		q.env.Async.Add(msgSize(m), func() {
