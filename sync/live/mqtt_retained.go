@@ -57,6 +57,10 @@ const (
 	modeNew    = 1
 	modeMissed = 2 // subscribers and streams have missed the value, so they get it even if it equals the last one
 	modeStore  = 3 // the receiver could not store the value; subscribers get it again only when that succeeds
+	// modeExpiring is modeNew for a value with a Message Expiry, which its hash leaves out. An older end takes it for modeNew.
+	modeExpiring = 4
+	// modeRenew is never sent. The receiver has the value, and stores it again for its expiry.
+	modeRenew = 5
 )
 
 // An answer has one of these bytes for each item of the request. A hub appends the place of each topic.
@@ -233,6 +237,7 @@ const retryRetained = 10 * time.Second
 func (r *retainedSync) run() error {
 	ctx := r.l.s.Context()
 	defer r.setFlows(&noEntries)
+	defer r.noteRepeats()
 	if h := r.l.hub; h != nil {
 		h.fetchOwed(r.l)
 	}
@@ -267,6 +272,20 @@ func (r *retainedSync) run() error {
 		if r.save(false); !next.IsZero() {
 			retry = time.After(time.Until(next))
 		}
+	}
+}
+
+// noteRepeats gives the next repeat of each value a new version, because the link has ended. The peer may have
+// cleared or replaced the value, and must then get it again.
+func (r *retainedSync) noteRepeats() {
+	if !slices.ContainsFunc(r.inOrder(), func(f *retainedFlow) bool { return f.outbound }) {
+		return
+	}
+	fence := func() { _, _ = r.store.ReadRetained(r.l.account.Name(), mqttsession.RetainedQuery{Fence: true}) } // a stream that starts does the same
+	if h := r.l.hub; h == nil {
+		fence()
+	} else if !h.stopped.Load() {
+		go fence() // it may wait for another node
 	}
 }
 
@@ -363,6 +382,11 @@ func hashOf(m *mqttsession.Message) uint64 {
 	}))
 	h.Write(m.Data)
 	return binary.BigEndian.Uint64(h.Sum(nil)) | 1
+}
+
+func expires(m *mqttsession.Message) bool {
+	_, ok := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
+	return ok
 }
 
 // versionOf identifies one publication of a value at its sender.

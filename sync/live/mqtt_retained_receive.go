@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"maps"
 	"slices"
 	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
@@ -142,13 +144,16 @@ func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, da
 }
 
 // storedValue describes this end's value of a topic. It is zero if there is none.
-type storedValue struct{ hash, place uint64 }
+type storedValue struct {
+	hash, place uint64
+	expires     bool
+}
 
 // stored returns the values of the given subjects, of which it skips the empty ones.
 func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
 	have := map[string]storedValue{}
 	err := r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqttsession.RetainedMessage) error {
-		have[m.Subject] = storedValue{hashOf(&m.Message), m.Place}
+		have[m.Subject] = storedValue{hashOf(&m.Message), m.Place, expires(&m.Message)}
 		return nil
 	})
 	return have, err
@@ -221,10 +226,16 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 	}
 	for i, topic := range topics {
 		answers[i] = answerDone
+		expiring := modes[i] == modeExpiring
+		if expiring {
+			modes[i] = modeNew
+		}
 		switch ours := have[local[i]]; {
 		case local[i] == "":
 		case modes[i] == modeMissed:
 			answers[i] = answerWant
+		case ours.hash == hashes[i] && (expiring || ours.expires && modes[i] == modeNew || r.hasOtherVersion(f, topic, stamps[i], hashes[i])):
+			answers[i], modes[i] = answerWant, modeRenew
 		case ours.hash == hashes[i]:
 			r.received(f, topic, stamps[i], hashes[i])
 		case r.known == nil:
@@ -246,6 +257,15 @@ func (r *retainedSync) awaitLive(f *retainedFlow, n uint64) bool {
 	ctx, cancel := context.WithTimeout(r.l.s.Context(), retryRetained)
 	defer cancel()
 	return r.l.until(ctx, func() bool { return f.crossed.Load() >= n })
+}
+
+// hasOtherVersion reports whether an edge has an earlier publication of an offered value, whose expiry may differ.
+func (r *retainedSync) hasOtherVersion(f *retainedFlow, topic string, version, hash uint64) bool {
+	if r.known == nil || hash == cleared {
+		return false
+	}
+	c, _ := r.known.get(f.scope, topic)
+	return c.hash == hash && c.version != unverified && c.version != version
 }
 
 // isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not
@@ -290,8 +310,29 @@ func (r *retainedSync) received(f *retainedFlow, topic string, version, hash uin
 	case r.known == nil:
 	case hash == cleared:
 		r.known.remove(f.scope, topic)
+		r.askOtherEntries(f, topic)
 	default:
 		r.known.verify(f.scope, topic, version, hash)
+	}
+}
+
+// askOtherEntries makes the hub offer a topic again that has also come down under another prefix. The clearing
+// under the prefix of f has removed that value too.
+func (r *retainedSync) askOtherEntries(f *retainedFlow, topic string) {
+	r.mu.Lock()
+	flows := slices.Collect(maps.Values(r.flows))
+	r.mu.Unlock()
+	for _, other := range flows {
+		if other.outbound || other.scope == f.scope || !other.covers(topic) {
+			continue
+		}
+		if c, ok := r.known.get(other.scope, topic); ok && c.hash != cleared {
+			r.known.set(other.scope, topic, crossing{hash: c.hash})
+			r.mu.Lock()
+			other.resend = true
+			r.mu.Unlock()
+			r.wakeUp()
+		}
 	}
 }
 
@@ -305,7 +346,7 @@ type retainedValue struct {
 
 func (v *retainedValue) reach() broker.Reach {
 	switch v.mode {
-	case modeStore:
+	case modeStore, modeRenew:
 		return broker.ReachNone
 	case modeMissed:
 		return broker.ReachStreams
@@ -446,9 +487,14 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	return r.appendPlaces(answers, local, hashes, have)
 }
 
-// onLive is called before a live message of an entry is published as decoded. r may be nil.
+// onLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.
 func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
 	if r == nil || m.Channel < FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
+		return
+	}
+	// No update would follow such a value. A clearing passes, because the topic may have an older copy.
+	if e := r.l.table().inbound[m.Channel]; e != nil && e.NoRetain && len(decoded.Data) > 0 {
+		decoded.Header = wire.WithoutHeader(nil, decoded.Header, broker.HeaderRetain)
 		return
 	}
 	topic := string(m.Subject)

@@ -382,12 +382,12 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		return context.Cause(r.l.s.Context())
 	}
 	type value struct {
-		hash, version uint64
-		fromHub       bool
+		hash, version    uint64
+		fromHub, expires bool
 	}
 	have := map[string]value{}
 	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
-		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m)}
+		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m), expires(&m.Message)}
 		return nil
 	}); err != nil {
 		return err
@@ -420,6 +420,8 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 		}
 		if r.isOwed(f, topic, v.hash) {
 			mode = modeMissed
+		} else if mode == modeNew && v.expires {
+			mode = modeExpiring
 		}
 		if v.fromHub {
 			settle(topic, cleared, 0)
