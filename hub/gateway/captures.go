@@ -160,6 +160,12 @@ func (c *captures) ReceiptPeer() (peer broker.ReceiptPeer, reason string) {
 	}
 }
 
+// Connected implements [broker.Cluster].
+func (c *captures) Connected() bool {
+	o := c.g.byName(c.cluster)
+	return o != nil && !o.Gone()
+}
+
 // set records that the cluster has announced or withdrawn a capture.
 func (c *captures) set(k capture, announced bool) {
 	if c == nil || !subject.Valid(k.Subject) {

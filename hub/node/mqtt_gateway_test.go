@@ -271,3 +271,30 @@ func TestMQTTReportsWhatABrokenGatewayMayHaveLost(t *testing.T) {
 		}
 	})
 }
+
+func TestMQTTReportsWhatAQuietCutHasLost(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		near, far := startMQTTGateways(t)
+		near.dial(0, mqtttest.Connect{ClientID: "panel"}).Subscribe("a", 1)
+		far.dial(0, mqtttest.Connect{ClientID: "office", Resume: true}).Subscribe("b", 1)
+		leaf := near.Nodes[0].Broker.Account().NewLeaf(broker.LeafOptions{Send: func(*broker.LeafMsg) {}})
+		defer leaf.Close()
+		publish := func(subjects ...string) {
+			b := leaf.Batch()
+			defer b.Flush()
+			for _, subject := range subjects {
+				b.Publish(&broker.LeafMsg{Subject: []byte(subject), Header: wire.AppendHeader(nil, "Nmqtt-Pub", "1")})
+			}
+		}
+		rest(15 * time.Second)
+		publish("b")
+		near.net.Partition([]string{"near0"}, []string{"far0", "far1", "far2"})
+		rest(30 * time.Second)
+		publish("b", "unwanted")
+		near.net.Heal()
+		rest(15 * time.Second)
+		if lost, doubts := near.losses[0].Load(), near.doubts[0].Load(); lost != 1 || doubts == 0 {
+			t.Errorf("%d losses and %d doubts, want one loss and a doubt", lost, doubts)
+		}
+	})
+}

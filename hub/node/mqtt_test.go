@@ -28,6 +28,7 @@ type mqttCluster struct {
 	net *simnet.Network
 
 	doubts [3]atomic.Int64 // the calls of mqtt.Options.Unsure, by node
+	losses [3]atomic.Int64 // likewise for mqtt.Options.Lost
 }
 
 func startMQTT(t *testing.T) *mqttCluster { return startMQTTWith(t, nil) }
@@ -46,7 +47,8 @@ func (c *mqttCluster) serve(i int) {
 	m := c.Nodes[i]
 	relay := m.Node.MQTT
 	unsure := func() { c.doubts[i].Add(1) }
-	server := mqtt.New(m.Broker, mqtt.Options{Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name), Settle: relay.Settle, Unsure: unsure})
+	lost := func(mqtt.Drop) { c.losses[i].Add(1) }
+	server := mqtt.New(m.Broker, mqtt.Options{Log: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name), Settle: relay.Settle, Unsure: unsure, Lost: lost})
 	server.UseRetained(relay)
 	relay.Serve(mqttsession.Options{PublishWill: server.PublishWill, RouteBroken: server.SessionOptions(mqttsession.Limits{}).RouteBroken}, 0, 0)
 	server.UseSessions(relay)

@@ -49,6 +49,15 @@ func (n *Node) releaseWills() {
 	}()
 }
 
+// stopAcknowledging is called at a stop, before the link and the leaf nodes close.
+func (n *Node) stopAcknowledging() {
+	if n.mqtt != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
+		defer cancel()
+		n.mqtt.server.StopAccepting(ctx)
+	}
+}
+
 // sendWills publishes the wills of the connected clients at a stop, before link closes.
 func (n *Node) sendWills(link *Link) {
 	if link.Flush != nil && n.mqtt != nil {

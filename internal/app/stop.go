@@ -30,6 +30,7 @@ func (n *Node) Stop() error {
 	call(n.hooks.Stop)
 	link := n.link.Swap(nil)
 	n.changing.Unlock()
+	n.stopAcknowledging()
 	if link != nil {
 		err := n.stopLink(link)
 		if errors.Is(err, context.DeadlineExceeded) {

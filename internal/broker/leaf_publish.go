@@ -117,6 +117,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 
 	if m.route == nil && len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
 		p.handleMQTT(l, &msg)
+		if t == nil {
+			p.noteUnreachable(&msg, m.Exported)
+		}
 	}
 
 	r := p.ensureLeaves()

@@ -23,6 +23,9 @@ type MQTT struct {
 	// Withheld, if set, reports a message at QoS 1 or 2 that a leaf has sent for a shared subscription, and
 	// that no member here may read. It must not block.
 	Withheld func(acc *Account, subject []byte)
+	// Unreachable, if set, reports a leaf's message at QoS 1 or 2 that a stream or a session of another cluster
+	// misses. It must not block.
+	Unreachable func(acc *Account, reason string)
 }
 
 // ServeMQTT makes m serve the MQTT connections. Call it before [Server.Start].

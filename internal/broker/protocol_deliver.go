@@ -248,8 +248,8 @@ func (d *Delivery) HoldBack(b Backlog) {
 }
 
 // Send queues head and the message's data for the receiving client, and reports whether it did. The
-// publisher flushes the queue.
-func (d *Delivery) Send(head []byte) bool {
+// publisher flushes the queue. [Options.NoStall] skips no message that is promised: the client is disconnected instead.
+func (d *Delivery) Send(head []byte, promised bool) bool {
 	p, c := d.p, d.conn.c
 	size := len(d.Data)
 	share := size >= shareFrom && (p.several || size >= maxTail/2)
@@ -259,7 +259,7 @@ func (d *Delivery) Send(head []byte) bool {
 	}
 	o, set := &c.out, c.srv.set.Load()
 	o.mu.Lock()
-	if set.NoStall && p.client != nil && o.pending > set.MaxPending/4*3 || !c.admits(len(head)+size) {
+	if set.NoStall && !promised && p.client != nil && o.pending > set.MaxPending/4*3 || !c.admits(len(head)+size) {
 		o.mu.Unlock()
 		return false
 	}

@@ -227,6 +227,22 @@ func (r *Receipt) absent(t target) bool {
 		!slices.ContainsFunc(r.lacks, func(l Lack) bool { return t.same(target{l.Stream, l.subject}) })
 }
 
+// Unclaimed returns the streams in Only that no longer capture the message, and whose subject no other stream has
+// taken over. Call it only in Done.
+func (r *Receipt) Unclaimed() (list []Lack) {
+	for _, l := range r.Only {
+		t := target{l.Stream, l.subject}
+		if t.subject == "" || t.stream.Name == "" || t.stream.Name == unknownStream || t.stream.Name == HubStream {
+			continue // an internal stream, or a stand-in
+		}
+		if !slices.ContainsFunc(r.parts, func(p *Part) bool { return p.stream.Name != "" && p.same(t) }) &&
+			!slices.ContainsFunc(r.lacks, func(o Lack) bool { return t.same(target{o.Stream, o.subject}) }) {
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
 // seal ends the routing of the message.
 func (r *Receipt) seal() {
 	r.mu.Lock()

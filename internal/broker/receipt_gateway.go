@@ -18,6 +18,7 @@ import (
 // Cluster is another cluster, connected or not.
 type Cluster interface {
 	Name() string
+	Connected() bool
 	// ReceiptPeer returns the gateway to the cluster, or else the reason why no part can be sent.
 	ReceiptPeer() (peer ReceiptPeer, reason string)
 }
@@ -113,6 +114,29 @@ func (p *Publisher) askClusters(e *subject.Entry[destination], m *message) {
 	case stream != nil || reason != "":
 		r.assigned = append(r.assigned, StreamID{p.acc.name, AnyLeader})
 		r.expect(anyStream, cmp.Or(reason, reasonSkipped))
+	}
+}
+
+// noteUnreachable reports a leaf's message at QoS 1 or 2 that a disconnected cluster would store. The message has no
+// receipt, so its publisher cannot repeat it. exported says that no stream is to get it.
+func (p *Publisher) noteUnreachable(m *message, exported bool) {
+	mqtt := p.acc.srv.mqtt.Load()
+	if p.acc.srv.unknownClusters.Load() == nil || mqtt == nil || mqtt.Unreachable == nil || !hasQoS(m.hdr) || readsStream(m) {
+		return
+	}
+	stream, captures, storedHere := p.acc.remoteCaptures(m.to)
+	groups := assignGroups(p.cache.Lookup(m.to), captures)
+	if stream != nil && !storedHere && !exported {
+		captures = append(captures, stream)
+	}
+	for _, c := range captures {
+		if c.Guessed || c.Group != "" && groups[c.Group] != c.cluster.Name() {
+			continue
+		}
+		if !c.cluster.Connected() {
+			mqtt.Unreachable(p.acc, "cluster "+c.cluster.Name()+" is not connected")
+			return
+		}
 	}
 }
 

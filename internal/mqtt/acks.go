@@ -20,7 +20,8 @@ type publication struct {
 	id       uint16
 	producer broker.Producer // set for QoS 2 in a persistent session
 	number   uint64          // counts the connection's messages; set under ackQueue.mu
-	repeat   bool            // subscribers have had the message, so only streams get it
+	progress *progress       // of a message with a producer
+	repeat   bool            // subscribers have had the message, so only streams get it; set under ackQueue.mu
 
 	// Guarded by ackQueue.mu.
 	msg       *wire.Event     // a copy for later attempts, with the mapped subject; nil while it is routed
@@ -30,6 +31,7 @@ type publication struct {
 	receipt   *broker.Receipt // of that attempt
 	began     time.Time       // when that attempt was routed; zero until then
 	lacks     []broker.Lack   // the outcome of the last attempt; the message is held if one remains
+	unclaimed time.Time       // since when no stream has the subject of the held message; see awaitSuccessor
 	routed    bool            // the read loop has finished the first attempt
 	held      bool            // the message is counted as held
 	unknown   bool            // the outcome is unknown, so the message is never acknowledged
@@ -121,11 +123,16 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 		return
 	}
 	defer q.leave()
+	if !q.c.srv.gate.enter() {
+		return
+	}
+	defer q.c.srv.gate.leave()
 	q.mu.Lock()
 	if q.stopped {
 		q.mu.Unlock()
 		return
 	}
+	p.repeat = p.producer.Name != "" && !p.progress.claim()
 	q.push(p)
 	r := q.attempt(p, q.blocked)
 	q.mu.Unlock()
@@ -212,6 +219,12 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 		Done: func(lacks []broker.Lack) {
 			q.mu.Lock()
 			defer q.mu.Unlock()
+			if p.open {
+				lacks = q.awaitSuccessor(p, lacks)
+			}
+			if p.progress != nil && len(lacks) == 0 && !p.reason.Failed() && len(p.receipt.Unclaimed()) == 0 {
+				p.progress.stored.Store(true) // also after the connection's end
+			}
 			if p.open {
 				q.endAttempt(p)
 				if p.lacks = lacks; p.routed {

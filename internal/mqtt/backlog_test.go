@@ -242,3 +242,60 @@ func TestUnacknowledgedMessageFromLeafReachesMemberOrIsALoss(t *testing.T) {
 		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropDiscarded})
 	})
 }
+
+func request(w *world, subject, body string) {
+	p := w.node.broker.Account().NewPublisherFor(&broker.ClientInfo{ID: 1})
+	p.Publish("$JS.API."+subject, "reply", nil, []byte(body))
+	p.Flush()
+	time.Sleep(time.Second)
+}
+
+func TestDeletionOfTheQueueIsALoss(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.subscribe(w.dial(lasting("p"), false), "j", 1).Disconnect()
+		jobs(w, 2, 1, 0)
+		request(w, "STREAM.DELETE."+api.MQTTQueue, "")
+		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropDiscarded, mqtt.DropDiscarded})
+	})
+}
+
+func TestRefusalBehindALinkIsALoss(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.client()
+		request(w, "STREAM.CREATE.S", `{"name":"S","subjects":["s"],"max_msgs":1,"discard":"new"}`)
+		leaf := w.node.broker.Account().NewLeaf(broker.LeafOptions{Send: func(*broker.LeafMsg) {}})
+		defer leaf.Close()
+		b := leaf.Batch()
+		for _, qos := range []string{"1", "2", "0"} {
+			b.Publish(&broker.LeafMsg{Subject: []byte("s"), Header: wire.AppendHeader(nil, "Nmqtt-Pub", qos)})
+		}
+		b.Flush()
+		time.Sleep(time.Second)
+		w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropDiscarded})
+	})
+}
+
+func TestRepublishedCopyIsNeitherOwnNorRetained(t *testing.T) {
+	inWorld(t, func(w *world) {
+		c := w.subscribe(w.dial(lasting("c"), false), "#", 1|mqtttest.NoLocal|mqtttest.RetainAsPublished)
+		request(w, "STREAM.CREATE.S", `{"name":"S","subjects":["in"],"republish":{"src":"in","dest":"out"}}`)
+		takeAll(c)
+		c.Publish(mqtttest.Message{Topic: "in", Payload: "1", QoS: 1, Retain: true})
+		m := c.Receive()
+		w.equal("topic and flag", []any{m.Topic, m.Retain}, []any{"out", false})
+	})
+}
+
+func TestRepeatAtQoS2ReachesNoSecondMember(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.subscribe(w.dial(lasting("away"), false), "$share/g/j", 2).Disconnect()
+		clean := w.subscriber("$share/g/j", 2)
+		for _, present := range []bool{false, true} {
+			c := w.dial(lasting("press"), present)
+			c.Send(mqtttest.Message{Topic: "j", Payload: "job", QoS: 2, ID: 1, Dup: present}.Encode(w.v))
+			c.Answer(packet.Pubrec, 1)
+			drop(c)
+		}
+		w.equal("the jobs", append(takeLater(clean), takeAll(w.dial(lasting("away"), true))...), []string{"job"})
+	})
+}

@@ -50,14 +50,15 @@ type conn struct {
 	spoken  atomic.Uint32 // the field version for Farewell, which may run at any time
 
 	// These fields belong to the read loop.
-	accepted bool              // CONNACK was sent
-	exposed  bool              // the connection counts in Server.exposure
-	ending   mqttsession.Close // what the session is told when the connection closes
-	packet   packet.Packet
-	draft    draft
-	aliases  map[uint16][]byte
-	origin   string                   // the value of headerFrom in the client's messages, or empty
-	subs     map[string]*subscription // by filter
+	accepted    bool              // CONNACK was sent
+	exposed     bool              // the connection counts in Server.exposure
+	ending      mqttsession.Close // what the session is told when the connection closes
+	packet      packet.Packet
+	draft       draft
+	aliases     map[uint16][]byte
+	origin      string                   // the value of headerFrom in the client's messages, or empty
+	subs        map[string]*subscription // by filter
+	filterBytes int                      // the length of those filters
 
 	acks    ackQueue // messages from the client
 	catchUp catchUp
@@ -95,7 +96,7 @@ func (c *conn) Parse(input []byte) (used, need int) {
 		}
 		if err != nil {
 			c.endRead() // the earlier packets were valid
-			c.noteOversize(p, err)
+			c.noteExcess(p, err)
 			c.client.Fail(err)
 		}
 	}
@@ -112,10 +113,14 @@ func (c *conn) endRead() {
 	}
 }
 
-// noteOversize shows a packet that is too large in the status. An MQTT 3 client repeats it after each reconnection, and
+// noteExcess shows a packet that exceeds a limit in the status. An MQTT 3 client repeats it after each reconnection, and
 // gets nothing else through.
-func (c *conn) noteOversize(p *packet.Packet, err error) {
-	if e, ok := errors.AsType[*packet.Error](err); ok && e.Reason == packet.PacketTooLarge && c.accepted {
+func (c *conn) noteExcess(p *packet.Packet, err error) {
+	e, ok := errors.AsType[*packet.Error](err)
+	if !ok || !c.accepted {
+		return
+	}
+	if e.Reason == packet.PacketTooLarge || p.QoS > 0 && (e.Reason == packet.TopicNameInvalid || e.Reason == packet.QoSNotSupported) {
 		c.srv.countRefused()
 		subject := topic.AppendSubject(nil, p.Topic)
 		c.refusal(subject, "", err.Error())
@@ -181,6 +186,9 @@ var pingresp = packet.AppendPingresp(nil)
 // none, so that only helps a client that discards messages.
 func (c *conn) resends() bool { return c.opts.AckWait > 0 && c.version != packet.V5 }
 
+// window returns the most messages that may be in flight to the client.
+func (c *conn) window() int { return min(c.outbox.window, c.srv.opts.Load().MaxAckPending) }
+
 // breach returns an error that closes the connection with the given reason code.
 func breach(reason packet.Reason, format string, args ...any) error {
 	return &packet.Error{Reason: reason, Text: fmt.Sprintf(format, args...)}
@@ -200,6 +208,7 @@ func (c *conn) onDisconnect(p *packet.Packet) error {
 		c.ending.Expiry = chosenExpiry(expiry)
 	}
 	c.ending.DropWill = p.Reason == packet.Success
+	c.keepOwedPasses()
 	c.client.Wait(c.leaveSession) // before the client sees the close, or its next CONNECT would be a takeover
 	c.client.Close(io.EOF)
 	return nil
@@ -264,6 +273,7 @@ func (c *conn) PermissionsChanged() {
 // Closed implements [broker.Protocol].
 func (c *conn) Closed(why error) {
 	c.recheckWill(why)
+	c.keepOwedPasses()
 	c.acks.close()
 	shared, own := c.outbox.close()
 	c.unsubscribeAll()
@@ -282,6 +292,7 @@ func (c *conn) Closed(why error) {
 		c.srv.exposure.conns.Add(-1)
 	}
 	if c.stored != nil {
+		c.stored.closeInbound()
 		c.stored.out.close()
 		c.stored.surrender(why)
 	}

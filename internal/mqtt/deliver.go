@@ -119,7 +119,7 @@ func (o *outbox) farBehind() bool {
 // sendLive queues d, which stands for the message in. It reports false if the client does not get it.
 func (c *conn) sendLive(in *broker.Delivery, l *live, d *delivery) (ok bool) {
 	l.head, ok = c.appendHead(l.head[:0], d, len(in.Data))
-	return ok && in.Send(l.head)
+	return ok && in.Send(l.head, d.qos > 0)
 }
 
 // passOn gives the shared messages that a closed connection has not acknowledged to other members. If none takes

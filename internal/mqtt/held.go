@@ -41,6 +41,26 @@ func (q *ackQueue) updateHeld(p *publication) {
 	}
 }
 
+// successorWait is how long a message stays held after its stream has given up the subject. The subjects of streams
+// cannot overlap, so a move to another stream always leaves a gap.
+const successorWait = time.Minute
+
+// awaitSuccessor completes the outcome of an attempt with the streams that have given up the subject of p. If
+// no other takes it in time, the message is a loss. The caller holds q.mu.
+func (q *ackQueue) awaitSuccessor(p *publication, lacks []broker.Lack) []broker.Lack {
+	unclaimed := p.receipt.Unclaimed()
+	switch {
+	case len(unclaimed) == 0:
+		p.unclaimed = time.Time{}
+	case p.unclaimed.IsZero():
+		p.unclaimed = time.Now()
+	case time.Since(p.unclaimed) >= successorWait:
+		q.c.srv.discarded(q.c.acc.Name(), "it was held for the stream "+unclaimed[0].Stream.Name+", and no stream has its subject any more")
+		return lacks
+	}
+	return append(lacks, unclaimed...)
+}
+
 // withStreams returns the union of a list and the streams in lacks. It does not modify the list.
 func withStreams(list []broker.StreamID, lacks []broker.Lack) []broker.StreamID {
 	for _, l := range lacks {

@@ -142,3 +142,18 @@ func TestIdentifiersOfManySubscriptions(t *testing.T) {
 		}
 	})
 }
+
+func TestFiltersOfASessionAreBounded(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.node.limits.MaxStore = 1 << 20
+		w.node.reload()
+		c := w.dial(lasting("c"), false)
+		var filters []mqtttest.Filter
+		for i := range 66 {
+			filters = append(filters, mqtttest.Filter{Filter: strconv.Itoa(i) + strings.Repeat("x", 4000)})
+		}
+		w.equal("the last results", c.SubscribeAll(nil, filters...)[64:], []packet.Reason{packet.Success, packet.QuotaExceeded})
+		c.Unsubscribe(filters[0].Filter)
+		w.subscribe(c, filters[65].Filter, 0)
+	})
+}

@@ -17,7 +17,7 @@ import (
 // persistent session has its own messages in flight, so only QoS 0 passes its outbox.
 type outbox struct {
 	c      *conn
-	window int         // the most messages in flight
+	window int         // as agreed at CONNECT; see conn.window
 	busy   atomic.Bool // live messages must wait
 
 	mu          sync.Mutex
@@ -133,7 +133,7 @@ func (o *outbox) endLoans() {
 
 // takes reports whether the window has room for d. The caller holds o.mu.
 func (o *outbox) takes(d *delivery) bool {
-	return d.qos == 0 || len(o.flights) < o.window && o.flightBytes <= o.c.client.MaxPending()/2
+	return d.qos == 0 || len(o.flights) < o.c.window() && o.flightBytes <= o.c.client.MaxPending()/2
 }
 
 // assignID gives d a packet identifier that is not in flight, if it needs one. The caller holds o.mu.

@@ -9,9 +9,10 @@ import (
 
 // stored drives the persistent session of a connection.
 //
-//	persistent_in.go    QoS 2 from the client
-//	persistent_out.go   deliveries from the session's queue
-//	persistent_sub.go   subscriptions and their retained messages
+//	persistent_in.go      QoS 2 from the client
+//	persistent_repeat.go  what a node remembers about those messages
+//	persistent_out.go     deliveries from the session's queue
+//	persistent_sub.go     subscriptions and their retained messages
 //	persistent_copies.go  the pace of those messages
 //
 // The session's callbacks may run under the queue's lock. So no code calls the session while it holds
@@ -25,14 +26,14 @@ type stored struct {
 	// read loop.
 	batch mqttsession.Update
 
-	in   inbound
+	in   *inbound
 	out  outbound
 	subs storedSubscriptions
 }
 
 func newStored(c *conn, state *mqttsession.State) *stored {
-	s := &stored{c: c, home: mqttsession.Home(state.Queue), grant: c.grant()}
-	s.in.restore(string(state.Queue[:])+c.id, state)
+	s := &stored{c: c, home: mqttsession.Home(state.Queue), grant: c.grant(), in: newInbound(c.id, state)}
+	c.acc.inbounds.inherit(c.id, s.in)
 	s.out.c = c
 	return s
 }
@@ -58,7 +59,7 @@ func (s *stored) flush() error {
 	switch {
 	case len(u.Opened) > 0:
 		if !s.c.await(s.c.propose(&u, s.answer(&u))) {
-			s.abandonWaiting()
+			s.in.waiting = nil // see closeInbound
 		}
 	case len(u.Opened)+len(u.Received)+len(u.Released) > 0:
 		s.c.propose(&u, s.answer(&u))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/fnv"
 	"sync"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
@@ -22,6 +23,7 @@ const maxOpenFor = 1<<16 - 1
 type inbound struct {
 	producer     string
 	epoch, count uint64
+	expiry       *time.Timer // guarded by inbounds.mu
 
 	// These fields belong to the read loop.
 	waiting   []waitingPublish // the messages of the current read, in order
@@ -35,6 +37,7 @@ type inbound struct {
 // openEntry is an identifier that the client has used.
 type openEntry struct {
 	mqttsession.Inbound
+	progress *progress
 	waiting  bool // it is in inbound.waiting; belongs to the read loop
 	released bool // its release is proposed, or about to be; belongs to the read loop
 	gone     bool // guarded by inbound.mu
@@ -44,14 +47,14 @@ type openEntry struct {
 type waitingPublish struct {
 	packet packet.Packet
 	entry  *openEntry
-	repeat bool
 }
 
-func (in *inbound) restore(producer string, state *mqttsession.State) {
-	in.producer, in.epoch = producer, state.Epoch
+func newInbound(clientID string, state *mqttsession.State) *inbound {
+	in := &inbound{producer: string(state.Queue[:]) + clientID, epoch: state.Epoch}
 	for _, open := range state.Open {
 		in.add(&openEntry{Inbound: open})
 	}
+	return in
 }
 
 func (in *inbound) get(id uint16) *openEntry {
@@ -113,9 +116,14 @@ func hashPublish(p *packet.Packet) uint64 {
 
 // publishQoS2 takes a message, which flush publishes.
 func (s *stored) publishQoS2(p *packet.Packet) error {
-	c, in, hash := s.c, &s.in, hashPublish(p)
+	c, in, hash := s.c, s.in, hashPublish(p)
+	_, err := c.compose(p) // a message beyond a limit must open no identifier
+	c.draft.Header, c.draft.Data = nil, nil
+	if err != nil {
+		return err
+	}
 	old := in.get(p.ID)
-	w := waitingPublish{packet: *p, entry: old, repeat: old != nil && !old.released && old.Hash == hash}
+	w := waitingPublish{packet: *p, entry: old}
 	if _, unanswered := c.acks.waiting(p.ID); unanswered {
 		if old != nil && old.Hash != hash {
 			return breach(packet.ProtocolError, "the client reuses packet identifier %d before it has PUBREC", p.ID)
@@ -123,12 +131,12 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 		return nil
 	}
 	c.acks.release(p.ID)
-	if !w.repeat { // with another hash, the client has lost its state
+	if old == nil || old.released || old.Hash != hash { // with another hash, the client has lost its state
 		if old != nil && !old.released {
 			in.remove(old)
 		}
 		in.count++
-		w.entry = &openEntry{Inbound: mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash}}
+		w.entry = &openEntry{Inbound: mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash}, progress: new(progress)}
 		s.batch.Opened = append(s.batch.Opened, w.entry.Inbound)
 		if overdue := in.add(w.entry); overdue != nil && !overdue.released {
 			s.batch.Released = append(s.batch.Released, overdue.Packet)
@@ -154,23 +162,14 @@ func (s *stored) publishWaiting() error {
 		if err != nil {
 			return err
 		}
-		c.acks.publish(&publication{ack: packet.Pubrec, id: w.packet.ID, producer: s.in.producerOf(w.entry), repeat: w.repeat}, m)
-	}
-	return nil
-}
-
-// abandonWaiting releases the new messages of the current read, because the connection closes before it has routed them.
-// Their record may still become durable. The client's resends would then pass for repeats, which reach no link.
-func (s *stored) abandonWaiting() {
-	var u mqttsession.Update
-	for _, w := range s.in.waiting {
-		if !w.repeat {
-			s.in.remove(w.entry)
-			u.Released = append(u.Released, w.entry.Packet)
+		p := &publication{ack: packet.Pubrec, id: w.packet.ID, producer: s.in.producerOf(w.entry), progress: w.entry.progress}
+		if p.progress.isStored() { // another attempt might choose another member of a group, or another mapping
+			c.acks.acknowledge(p)
+		} else {
+			c.acks.publish(p, m)
 		}
 	}
-	s.in.waiting = nil
-	s.c.propose(&u, nil)
+	return nil
 }
 
 // onPubrel releases an identifier. PUBCOMP waits for the record. Otherwise the client could reuse the

@@ -57,7 +57,7 @@ func (o *outbound) pump() {
 	c := o.c
 	for c.client.AwaitRoom() {
 		o.mu.Lock()
-		room, overdue := c.outbox.window-len(o.flights), o.overdue
+		room, overdue := c.window()-len(o.flights), o.overdue
 		o.again, o.overdue = false, nil
 		o.mu.Unlock()
 		err := o.sendAgain(overdue)
@@ -81,7 +81,7 @@ func (o *outbound) pump() {
 func (o *outbound) rest(room int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.again || room <= 0 && len(o.flights) < o.c.outbox.window {
+	if o.again || room <= 0 && len(o.flights) < o.c.window() {
 		return false
 	}
 	o.pumping, o.full = false, room <= 0

@@ -268,6 +268,21 @@ func (s *stored) hasRetained(sub *subscription) (found bool) {
 	return found
 }
 
+// beginPass records that a subscription waits for another pass, and calls then, which may be nil, when that is durable.
+func (s *stored) beginPass(sub *subscription, then func()) {
+	t := &s.subs
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	have, ok := t.byFilter[sub.text]
+	if !ok || sub.ended.Load() {
+		return
+	}
+	t.retaining[sub]++
+	have.Retained = true
+	t.byFilter[sub.text] = have
+	s.c.propose(&mqttsession.Update{Subscribed: []mqttsession.Subscription{have}}, then)
+}
+
 // endPass lets the queued messages follow once a subscription has all its retained ones.
 func (s *stored) endPass(sub *subscription) {
 	t := &s.subs

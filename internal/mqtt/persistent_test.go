@@ -3,7 +3,9 @@ package mqtt
 import (
 	"context"
 	"reflect"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,7 +106,7 @@ func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		heard := r.listen("a")
-		c, s := r.resume(packet.V5, mqtttest.Connect{}, []mqttsession.Inbound{opened(1, 8, 5, "repeat"), opened(2, 8, 6, "forgotten")})
+		c, s := r.resume(packet.V5, mqtttest.Connect{}, []mqttsession.Inbound{opened(1, 8, 5, "repeat"), opened(2, 8, 6, "forgotten"), opened(5, 8, 7, "again")})
 
 		c.Send(exactlyOnce(1, "repeat"), exactlyOnce(2, "new"), exactlyOnce(3, "new"))
 		c.Quiet(time.Second)
@@ -118,15 +120,16 @@ func TestQoS2FromClientWaitsForItsRecords(t *testing.T) {
 
 		c.Send(mqtttest.Ack(packet.Pubrel, 1, 0))
 		c.Quiet(time.Second)
-		c.Send(exactlyOnce(2, "new"))
-		equal(t, "sequence and floor before the release is durable", <-sequences, [4]uint64{9, 1, 8, 5})
+		c.Send(exactlyOnce(2, "new"), exactlyOnce(5, "again")) // the stream is known to have the first
+		equal(t, "sequence and floor before the release is durable", <-sequences, [4]uint64{8, 7, 8, 5})
 		c.Answer(packet.Pubrec, 2)
+		c.Answer(packet.Pubrec, 5)
 		s.commit(nil, mqttsession.Update{Released: []uint16{1}})
 		c.Answer(packet.Pubcomp, 1)
 
 		c.Send(exactlyOnce(1, "repeat"))
 		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(1, 9, 3, "repeat")}})
-		equal(t, "sequence and floor of a reused identifier", <-sequences, [4]uint64{9, 3, 9, 1})
+		equal(t, "sequence and floor of a reused identifier", <-sequences, [4]uint64{9, 3, 8, 7})
 		c.Answer(packet.Pubrec, 1)
 
 		c.Send(exactlyOnce(4, "late"))
@@ -143,6 +146,59 @@ func TestQoS2ThatWasNeverRoutedIsNoRepeat(t *testing.T) {
 		time.Sleep(time.Minute) // the disk stalls
 		s.commit(nil, mqttsession.Update{Opened: []mqttsession.Inbound{opened(2, 9, 1, "new")}}, mqttsession.Update{Released: []uint16{2}})
 	})
+}
+
+func TestQoS2IsRoutedOnceAcrossTakeovers(t *testing.T) {
+	var doubts atomic.Int32
+	cluster := Options{Settle: func(context.Context, string, bool) {}, Unsure: func() { doubts.Add(1) }}
+	inRig(t, broker.Options{}, cluster, func(t *testing.T, r *rig) {
+		heard := r.listen("a")
+		epoch := uint64(9)
+		resume := func(open ...mqttsession.Inbound) (*mqtttest.Client, *slowSession) {
+			epoch++
+			s := &slowSession{t: t, state: mqttsession.State{Present: true, Persistent: true, Epoch: epoch, Open: open}}
+			r.UseSessions(s)
+			return r.dial(packet.V5, mqtttest.Connect{Resume: true}), s
+		}
+		takeOver := func(c *mqtttest.Client, s *slowSession, id uint16) mqttsession.Inbound {
+			in := opened(id, epoch, 1, "sale")
+			c.Send(exactlyOnce(id, "sale"))
+			s.commit(mqttsession.ErrTakenOver, mqttsession.Update{Opened: []mqttsession.Inbound{in}})
+			c.Disconnected(packet.SessionTakenOver)
+			s.commit(mqttsession.ErrTakenOver, mqttsession.Update{Released: []uint16{id}})
+			return in
+		}
+		c, s := resume()
+		in := takeOver(c, s, 1)
+		for _, want := range []int{1, 0} {
+			c, s = resume(in)
+			c.Send(exactlyOnce(1, "sale"))
+			c.Answer(packet.Pubrec, 1)
+			equal(t, "messages that a subscriber gets", len(heard()), want)
+		}
+		time.Sleep(time.Minute)
+		equal(t, "doubts after takeovers on this node", doubts.Load(), 0)
+		takeOver(c, s, 2)
+		time.Sleep(time.Minute)
+		equal(t, "doubts after a takeover on another node", doubts.Load(), 1)
+	})
+}
+
+func TestMessageBeyondALimitOpensNoIdentifier(t *testing.T) {
+	for name, m := range map[string]mqtttest.Message{
+		"max_payload":         {Topic: "a", Payload: strings.Repeat("x", 1200)},
+		"max_control_line":    {Topic: strings.Repeat("x", 4500)},
+		"reject_qos2_publish": {Topic: "a"},
+	} {
+		inRig(t, broker.Options{MaxPayload: 1000}, Options{RejectQoS2: name == "reject_qos2_publish"}, func(t *testing.T, r *rig) {
+			c, s := r.resume(packet.V311, mqtttest.Connect{}, nil)
+			m.QoS, m.ID = 2, 1
+			c.Send(m.Encode(packet.V311))
+			c.Closed()
+			s.commit(nil)
+			equal(t, "the status names "+name, strings.Contains(r.Stats().Stalled.Reason, name), true)
+		})
+	}
 }
 
 func TestNegativePubrecWaitsForItsRelease(t *testing.T) {

@@ -3,6 +3,7 @@ package mqtt
 import (
 	"bytes"
 	"slices"
+	"time"
 
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
@@ -55,7 +56,7 @@ func (s *Server) retain(m *broker.Msg) {
 
 // eachRetainedPage passes the subscription's retained messages after a place to send, at most n at a
 // time. It reads a page only when send has finished the previous one. It stops when the subscription
-// ends or send does not want more, and returns only the error of send.
+// ends or send does not want more, and returns only the error of send. After a failed read it plans another pass.
 func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send func([]mqttsession.RetainedMessage) (more bool, _ error)) error {
 	store := c.srv.retained.Load()
 	hidden := func(m mqttsession.RetainedMessage) bool { // older versions retained replies over a link
@@ -64,9 +65,12 @@ func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send fun
 	for q := (&mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}); store != nil && q != nil && !sub.ended.Load(); {
 		page, err := (*store).ReadRetained(c.acc.Name(), *q)
 		if err != nil {
-			// Closing the connection would keep live messages from the client too, perhaps for long.
-			c.srv.warn("an MQTT subscriber has not got all retained messages; it must subscribe again",
+			// Waiting, or closing the connection, would keep live messages from the client too, perhaps for long.
+			c.srv.warn("an MQTT subscriber has not got all retained messages yet; they follow when their stream is available",
 				"account", c.acc.Name(), "mqtt_client", c.id, "filter", sub.text, "reason", err)
+			if !sub.owed.Swap(true) {
+				c.retryPass(sub)
+			}
 			return nil
 		}
 		list := c.outbox.withoutWaiting(sub, slices.DeleteFunc(page.Messages, hidden))
@@ -76,6 +80,43 @@ func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send fun
 		q = page.Next
 	}
 	return nil
+}
+
+// retryPassEvery is the pause between two attempts to read retained messages for a subscription.
+const retryPassEvery = 5 * time.Second
+
+// retryPass makes another pass over the retained messages that a subscription is owed, once they can be read.
+func (c *conn) retryPass(sub *subscription) {
+	time.AfterFunc(retryPassEvery, func() {
+		if sub.ended.Load() {
+			return
+		}
+		if _, err := (*c.srv.retained.Load()).ReadRetained(c.acc.Name(), mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), Max: 1}); err != nil {
+			c.retryPass(sub)
+			return
+		}
+		pass := func() {
+			sub.owed.Store(false)
+			c.catchUp.add(c, []*subscription{sub})
+		}
+		if c.stored == nil {
+			pass()
+		} else {
+			c.stored.beginPass(sub, func() { go pass() }) // the callback may run under the queue's lock
+		}
+	})
+}
+
+// keepOwedPasses leaves the passes that wait in retryPass to the next connection of a persistent session.
+func (c *conn) keepOwedPasses() {
+	if c.stored == nil || c.left.Load() {
+		return
+	}
+	for _, sub := range c.subs {
+		if sub.owed.Load() {
+			c.stored.beginPass(sub, nil)
+		}
+	}
 }
 
 // withoutWaiting removes the retained messages from a page that wait for the subscription as live ones.

@@ -370,3 +370,24 @@ func TestRetainedValueDoesNotOvertakeOlderOnes(t *testing.T) {
 		c.Quiet(time.Second)
 	}))
 }
+
+type leaderlessStore struct{ mqtt.RetainedStore }
+
+func (leaderlessStore) ReadRetained(string, mqttsession.RetainedQuery) (mqttsession.RetainedPage, error) {
+	return mqttsession.RetainedPage{}, mqttsession.ErrUnavailable
+}
+
+func TestFailedPassIsRepeated(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.publish(kept("cmd", "close", 1))
+		w.node.server.UseRetained(leaderlessStore{w.node.engine})
+		clean, persistent := w.subscriber("cmd", 1), w.subscribe(w.dial(lasting("stays"), false), "cmd", 1)
+		w.subscribe(w.dial(lasting("sleeps"), false), "cmd", 1).Disconnect()
+		time.Sleep(time.Minute)
+		w.node.server.UseRetained(w.node.engine)
+		time.Sleep(time.Minute)
+		for _, c := range []*Client{clean, persistent, w.dial(lasting("sleeps"), true)} {
+			w.receives(c, kept("cmd", "close", 1))
+		}
+	})
+}

@@ -39,11 +39,20 @@ func (s *Server) routeBroken(since time.Time) {
 		last := s.exposure.relayed.Load()
 		doubt = last != nil && last.After(since)
 	}
-	if !doubt {
-		return
+	if doubt {
+		s.doubt("acknowledged MQTT messages may have been lost: a route or a gateway broke, and subscribers here have no persistent session; give them one")
 	}
-	s.warn("acknowledged MQTT messages may have been lost: a route or a gateway broke, and subscribers here have no persistent session; give them one")
+}
+
+// doubt reports losses that no server can count.
+func (s *Server) doubt(text string, args ...any) {
+	s.warn(text, args...)
 	if report := s.opts.Load().Unsure; report != nil {
 		report()
 	}
+}
+
+// unreachable implements [broker.MQTT.Unreachable].
+func (s *Server) unreachable(acc *broker.Account, reason string) {
+	s.discarded(acc.Name(), "it came over a link for a stream or a session of another cluster, and "+reason)
 }

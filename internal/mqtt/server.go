@@ -51,7 +51,7 @@ type Options struct {
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
 	Lost func(cause Drop)
-	// Unsure, if set, is called when a broken route may have lost acknowledged messages. It must not block.
+	// Unsure, if set, is called when a cluster may have lost acknowledged messages. It must not block.
 	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a
 	// shared subscription, and with -1 when it has acknowledged or returned them all. It must not block.
@@ -74,6 +74,7 @@ type Server struct {
 	maxQueue atomic.Int64 // max_queue_store
 	counters counters
 	exposure exposure
+	gate     gate
 }
 
 // account is what the connections of one account share.
@@ -84,6 +85,7 @@ type account struct {
 
 	copyBytes atomic.Int64 // the retained messages in flight to persistent sessions
 
+	inbounds inbounds
 	withWill sync.Map // the connections that have a will: *conn by client ID
 	unstored sync.Map // the latest held message that the retained messages lack: *wire.Event by subject
 }
@@ -93,8 +95,9 @@ type account struct {
 func New(b *broker.Server, opts Options) *Server {
 	s := &Server{broker: b, started: time.Now(), log: cmp.Or(opts.Log, slog.New(slog.DiscardHandler))}
 	s.maxQueue.Store(mqttsession.DefaultMaxStore)
+	s.gate.idle = make(chan struct{}, 1)
 	s.Reload(opts)
-	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld})
+	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld, Unreachable: s.unreachable})
 	return s
 }
 
@@ -102,8 +105,8 @@ func New(b *broker.Server, opts Options) *Server {
 // [Server.PublishWill].
 func (s *Server) UseSessions(service mqttsession.Service) { s.sessions.Store(&service) }
 
-// Reload replaces the options. A connection keeps those that it began with, because CONNACK has told
-// its client some of them.
+// Reload replaces the options. RejectQoS2, DowngradeQoS2 and a lower MaxAckPending apply to open connections.
+// These keep the others, because CONNACK has told their clients some of them.
 func (s *Server) Reload(o Options) {
 	const most = 1<<16 - 1
 	o.MaxAckPending = min(cmp.Or(o.MaxAckPending, DefaultMaxAckPending), most)

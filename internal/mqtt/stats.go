@@ -14,7 +14,7 @@ type Stats struct {
 	Dropped map[Drop]uint64
 	// LastRefusal is the latest case of a held or dropped publish. Its time is zero if there was none.
 	LastRefusal Refusal
-	// Stalled is the latest packet of an MQTT 3 client that exceeded max_payload. Its time is zero if there was none.
+	// Stalled is the latest packet of an MQTT 3 client that exceeded a limit. Its time is zero if there was none.
 	Stalled Refusal
 }
 
@@ -139,7 +139,7 @@ func (s *Server) countRefused() {
 	n.refused++
 }
 
-// noteStalled records that an MQTT 3 client was closed for the size of a packet.
+// noteStalled records that an MQTT 3 client was closed for a packet that exceeds a limit.
 func (s *Server) noteStalled(r Refusal) {
 	n := &s.counters
 	n.mu.Lock()

@@ -21,6 +21,7 @@ type subscription struct {
 	// no message is missed.
 	packed atomic.Uint64
 	ended  atomic.Bool
+	owed   atomic.Bool // see conn.retryPass
 	// liveFrom is the place of the first retained message that a subscription of a session that is
 	// not persistent gets as a live one. It is 0 if that is unknown.
 	liveFrom atomic.Uint64
@@ -43,6 +44,7 @@ func (s *subscription) close() {
 	for _, place := range s.places {
 		place.Close()
 	}
+	s.places = nil
 }
 
 // checkFilters returns an error if a filter in a SUBSCRIBE or UNSUBSCRIBE is malformed.
@@ -67,7 +69,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 	defer c.outbox.release()
 	for text, options := range p.Filters() {
 		options = c.bridgeOptions(text, options)
-		if options.QoS() == 2 && c.opts.DowngradeQoS2 {
+		if options.QoS() == 2 && c.srv.opts.Load().DowngradeQoS2 {
 			options-- // the QoS is in the lowest bits
 		}
 		existed := c.subs[string(text)] != nil
@@ -109,13 +111,18 @@ func (c *conn) settle() {
 }
 
 var (
-	errReserved   = errors.New("the topic is reserved for the server")
-	errLongFilter = errors.New("the filter is longer than max_control_line")
+	errReserved    = errors.New("the topic is reserved for the server")
+	errLongFilter  = errors.New("the filter is longer than max_control_line")
+	errManyFilters = errors.New("the session's filters exceed a 64th of max_queue_store; use wildcards, or raise it")
 )
+
+// maxFilterBytes limits the filters of a persistent session. They outlive the connection, take many times their size
+// in memory, and are saved whole at each change.
+func (s *Server) maxFilterBytes() int { return int(min(max(s.maxQueue.Load()/64, 256<<10), 1<<30)) }
 
 func subackReason(err error) packet.Reason {
 	switch {
-	case errors.Is(err, wire.ErrMaxSubs):
+	case errors.Is(err, wire.ErrMaxSubs), errors.Is(err, errManyFilters):
 		return packet.QuotaExceeded
 	case errors.Is(err, errReserved), errors.Is(err, broker.ErrSubscriptionDenied):
 		return packet.NotAuthorized
@@ -142,6 +149,9 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 		if most := c.client.MaxSubscriptions(); most != 0 && len(c.subs) >= most {
 			return nil, wire.ErrMaxSubs
 		}
+		if c.accepted && c.persistent && c.filterBytes+len(text) > c.srv.maxFilterBytes() {
+			return nil, errManyFilters
+		}
 		sub = &subscription{text: text, filter: f}
 	}
 	sub.setTerms(options, id)
@@ -149,15 +159,18 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 	if !topic.BrokerStatus(f.Subject) && (f.Share == "" || !c.persistent) {
 		if err := c.enterIndex(sub); err != nil {
 			sub.close()
-			delete(c.subs, text)
+			c.unsubscribe(text)
 			return nil, err
 		}
 	}
 	if c.subs == nil {
 		c.subs = make(map[string]*subscription)
 	}
-	if c.subs[text] == nil && topic.BrokerStatus(f.Subject) {
-		c.refreshStatus(sub, nil)
+	if c.subs[text] == nil {
+		c.filterBytes += len(text)
+		if topic.BrokerStatus(f.Subject) {
+			c.refreshStatus(sub, nil)
+		}
 	}
 	c.subs[text] = sub
 	return sub, nil
@@ -222,6 +235,7 @@ func (c *conn) unsubscribe(text string) bool {
 	if sub != nil {
 		sub.close()
 		delete(c.subs, text)
+		c.filterBytes -= len(text)
 	}
 	return sub != nil
 }

@@ -45,7 +45,7 @@ type MQTT struct {
 	// Loss counts those that were acknowledged, also before the start. It is absent after a day without one.
 	Loss        *fleet.MQTTLoss `json:"loss,omitempty"`
 	LastRefusal *MQTTRefusal    `json:"last_refusal,omitempty"`
-	// Stalled is the latest message of an MQTT 3 client that exceeded max_payload. It is absent five minutes later.
+	// Stalled is the latest message of an MQTT 3 client that exceeded a limit. It is absent five minutes later.
 	Stalled *MQTTRefusal `json:"stalled,omitempty"`
 	Longest []Session    `json:"longest_queues,omitempty"` // the longest first
 	// Cluster is absent on a single node, and while the leader of a queue does not answer.

@@ -49,7 +49,7 @@ func (st *Status) Troubles() []Trouble {
 		other("%s; `status` names the last refusal", m.HeldText())
 	}
 	if m := st.MQTT; m != nil && m.Stalled != nil {
-		other("MQTT client %s gets nothing through while it repeats a message that is too large: %s", escape.Line(m.Stalled.ClientID), escape.Line(m.Stalled.Reason))
+		other("MQTT client %s gets nothing through while it repeats a message that the server refuses: %s", escape.Line(m.Stalled.ClientID), escape.Line(m.Stalled.Reason))
 	}
 	for _, text := range st.unknownImports() {
 		other("%s", text)
