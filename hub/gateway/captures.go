@@ -64,14 +64,16 @@ type captures struct {
 
 	mu        sync.Mutex
 	expected  map[capture]*broker.Expectation
-	withdrawn map[capture]uint64 // for each withdrawn capture, the round in which that happened
-	round     uint64             // counts the requests for a confirmation
+	withdrawn map[capture]uint64             // for each withdrawn capture, the round in which that happened
+	standIns  map[capture]*broker.AbsentLeaf // see standIn
+	round     uint64                         // counts the requests for a confirmation
 }
 
 // addRemote adds another cluster. The caller holds g.mu.
 func (g *Gateway) addRemote(r *remote) {
 	if g.remotes[r.Name] = r; g.o.Receipts {
 		r.captures = &captures{g: g, cluster: r.Name, expected: map[capture]*broker.Expectation{}, withdrawn: map[capture]uint64{}}
+		r.captures.standIns = map[capture]*broker.AbsentLeaf{}
 		g.expectUnknown()
 	}
 }
@@ -81,8 +83,9 @@ func (g *Gateway) removeRemote(r *remote) {
 	if delete(g.remotes, r.Name); r.captures != nil {
 		r.captures.mu.Lock()
 		defer r.captures.mu.Unlock()
-		for _, x := range r.captures.expected {
+		for k, x := range r.captures.expected {
 			x.Set(nil)
+			r.captures.endStandIn(k)
 		}
 		g.expectUnknown()
 	}
@@ -178,8 +181,28 @@ func (c *captures) set(k capture, announced bool) {
 	}
 	if announced {
 		delete(c.withdrawn, k)
+		c.endStandIn(k)
 	} else {
 		c.withdrawn[k] = c.round
+		c.standIn(k)
+	}
+}
+
+// standIn subscribes in place of a queue's withdrawn filter. Edges then go on sending its messages, and the broker
+// counts those that the cluster misses. A group gets none, because that would take its messages from members in
+// a third cluster. The caller holds c.mu.
+func (c *captures) standIn(k capture) {
+	if !k.Queue || k.Guessed || k.Group != "" || c.standIns[k] != nil {
+		return
+	}
+	c.standIns[k] = c.g.o.Broker.Account().Named(k.account).NewAbsentLeaf(false, func(*broker.Msg, bool) {})
+	c.standIns[k].Subscribe(broker.Interest{Subject: k.Subject})
+}
+
+func (c *captures) endStandIn(k capture) {
+	if s := c.standIns[k]; s != nil {
+		s.Close()
+		delete(c.standIns, k)
 	}
 }
 
@@ -234,6 +257,7 @@ func (c *captures) apply(answer *Confirmation, round uint64, first bool) {
 	for k, at := range c.withdrawn {
 		if at <= round && !answer.NoJetStream && (!k.Queue || !slices.Contains(answer.Leaderless, k.account)) {
 			c.expected[k].Set(nil)
+			c.endStandIn(k)
 			delete(c.expected, k)
 			delete(c.withdrawn, k)
 		}
