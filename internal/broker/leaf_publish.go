@@ -118,7 +118,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	if m.route == nil && len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
 		p.handleMQTT(l, &msg)
 		if t == nil {
-			p.noteUnreachable(&msg, m.Exported)
+			p.noteUnreachable(&msg, m)
 		}
 	}
 

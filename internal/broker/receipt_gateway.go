@@ -118,19 +118,20 @@ func (p *Publisher) askClusters(e *subject.Entry[destination], m *message) {
 }
 
 // noteUnreachable reports a leaf's message at QoS 1 or 2 that a disconnected cluster would store. The message has no
-// receipt, so its publisher cannot repeat it. exported says that no stream is to get it.
-func (p *Publisher) noteUnreachable(m *message, exported bool) {
+// receipt, so its publisher cannot repeat it. sent is the message as the leaf has sent it.
+func (p *Publisher) noteUnreachable(m *message, sent *LeafMsg) {
 	mqtt := p.acc.srv.mqtt.Load()
 	if p.acc.srv.unknownClusters.Load() == nil || mqtt == nil || mqtt.Unreachable == nil || !hasQoS(m.hdr) || readsStream(m) {
 		return
 	}
 	stream, captures, storedHere := p.acc.remoteCaptures(m.to)
 	groups := assignGroups(p.cache.Lookup(m.to), captures)
-	if stream != nil && !storedHere && !exported {
+	if stream != nil && !storedHere && !sent.Exported {
 		captures = append(captures, stream)
 	}
 	for _, c := range captures {
-		if c.Guessed || c.Group != "" && groups[c.Group] != c.cluster.Name() {
+		chosen := groups[c.Group] == c.cluster.Name() && (sent.AllGroups || slices.Contains(sent.Groups, c.Group))
+		if c.Guessed || c.Group != "" && !chosen {
 			continue
 		}
 		if !c.cluster.Connected() {

@@ -112,8 +112,9 @@ func (s *stored) closeInbound() {
 		}
 		time.AfterFunc(2*opts.Timeout, func() { // by then the successor has its session
 			if acc.inbounds.isLatest(id, in) {
-				srv.doubt("acknowledged MQTT messages may have reached only streams and this cluster's sessions: their client moved to another node while it published at QoS 2",
+				srv.warn("acknowledged MQTT messages may have reached only streams and this cluster's sessions: their client moved to another node while it published at QoS 2",
 					"account", acc.Name(), "mqtt_client", id)
+				srv.doubt()
 			}
 		})
 	})

@@ -40,13 +40,13 @@ func (s *Server) routeBroken(since time.Time) {
 		doubt = last != nil && last.After(since)
 	}
 	if doubt {
-		s.doubt("acknowledged MQTT messages may have been lost: a route or a gateway broke, and subscribers here have no persistent session; give them one")
+		s.warn("acknowledged MQTT messages may have been lost: a route or a gateway broke, and subscribers here have no persistent session; give them one")
+		s.doubt()
 	}
 }
 
 // doubt reports losses that no server can count.
-func (s *Server) doubt(text string, args ...any) {
-	s.warn(text, args...)
+func (s *Server) doubt() {
 	if report := s.opts.Load().Unsure; report != nil {
 		report()
 	}
