@@ -143,6 +143,7 @@ type LeafSubscription struct {
 	weight     weight
 	retired    atomic.Bool // see Retire
 	term       uint64      // for SubscribeLeader: the subscription with the highest term gets the message
+	only       string      // for Overhear: the one subject that the subscription takes
 	prev, next *LeafSubscription
 }
 
@@ -157,19 +158,30 @@ func (l *Leaf) Subscribe(subj, queue string) (*LeafSubscription, error) {
 // [HandlerSet.Handle]: it takes only publications at QoS 1 and 2, is no listener or responder, and comes last
 // in its queue group.
 func (l *Leaf) SubscribeInterest(in Interest) (*LeafSubscription, error) {
-	return l.subscribeMember(leafGroup, in)
+	return l.subscribeInterest(leafGroup, in, "")
 }
 
 // SubscribeSpare is [Leaf.SubscribeInterest] for a member that gets a message only if its queue group has no
 // other member on any node. A leaf that must drop its messages can so count those that are lost.
 func (l *Leaf) SubscribeSpare(in Interest) (*LeafSubscription, error) {
-	return l.subscribeMember(spareGroup, in)
+	return l.subscribeInterest(spareGroup, in, "")
 }
 
 // IsSpare reports whether [Leaf.SubscribeSpare] has made the subscription.
 func (s *LeafSubscription) IsSpare() bool { return strings.HasPrefix(s.queue, spareGroup) }
 
-func (l *Leaf) subscribeMember(prefix string, in Interest) (*LeafSubscription, error) {
+// Overhear is [Leaf.SubscribeInterest] for a literal subject, but starts no push consumer. All nodes see a
+// subscription with a wildcard, whose access permits only that subject.
+func (l *Leaf) Overhear(in Interest) (*LeafSubscription, error) {
+	only, access := in.Subject, guard.Access{{Allow: []string{in.Subject}}}
+	if !guard.Accessible(guard.ParseAccess(in.Access), only) {
+		access = guard.NoAccess
+	}
+	in.Subject, in.Access = only[:strings.LastIndexByte(only, '.')+1]+"*", access.ShortKey()
+	return l.subscribeInterest(leafGroup, in, only)
+}
+
+func (l *Leaf) subscribeInterest(prefix string, in Interest, only string) (*LeafSubscription, error) {
 	var group string
 	var term uint64
 	if in.Queue == systemGroup || strings.ContainsAny(in.Queue, " \t\r\n") {
@@ -181,7 +193,7 @@ func (l *Leaf) subscribeMember(prefix string, in Interest) (*LeafSubscription, e
 	if in.Standby {
 		term = setStandbyTerm
 	}
-	return l.subscribe(in.Subject, group, term, guard.ParseAccess(in.Access))
+	return l.subscribe(in.Subject, group, only, term, guard.ParseAccess(in.Access))
 }
 
 func (s *LeafSubscription) isStandby() bool {
@@ -191,11 +203,11 @@ func (s *LeafSubscription) isStandby() bool {
 // SubscribeLeader is [Account.SubscribeLeader] for a leaf. The highest term wins even on a single
 // server, so a leaf's new connection takes over from an old one that is still open.
 func (l *Leaf) SubscribeLeader(subj, key string, term uint64) (*LeafSubscription, error) {
-	return l.subscribe(subj, AnyLeader+key, term, nil)
+	return l.subscribe(subj, AnyLeader+key, "", term, nil)
 }
 
-func (l *Leaf) subscribe(subj, group string, term uint64, access guard.Access) (*LeafSubscription, error) {
-	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group, precision: precisionOf(subj)}, leaf: l, term: term}
+func (l *Leaf) subscribe(subj, group, only string, term uint64, access guard.Access) (*LeafSubscription, error) {
+	s := &LeafSubscription{place: place{acc: l.acc, subject: subj, queue: group, precision: precisionOf(subj)}, leaf: l, term: term, only: only}
 	s.access.Store(newAccess(access))
 	var err error
 	switch {

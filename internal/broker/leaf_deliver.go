@@ -23,7 +23,7 @@ type LeafMsg struct {
 	// Handlers that act for a client take only such messages; see [Requests].
 	Request bool
 	// Exported is set if the message was stored at the edge by a stream that is exported to the
-	// hub. No stream at the hub then stores it, because the hub will get it through that export.
+	// hub. No stream of the link's account then stores it, because that gets it through the export.
 	Exported bool
 	// Foreign is set if the message is marked with [Forwarded.MarkForeign].
 	Foreign bool
@@ -37,8 +37,11 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
-	// Unstorable tells [LeafBatch.Publish] at an edge that no stream may take the hub's message.
+	// Unstorable tells [LeafBatch.Publish] that no stream may take the message.
 	Unstorable bool
+	// Denies reports whether [LeafBatch.Publish] must refuse the subject to which a mapping has moved
+	// the message. It may be nil.
+	Denies func(mapped []byte) bool `json:"-"` // nodes exchange kept messages as JSON
 
 	// route, if set, replaces the retaining and routing of a leaf's message that has passed the checks.
 	route func(*Publisher, *message) (delivered bool)
@@ -117,9 +120,10 @@ type leafRouting struct {
 	from       *Leaf        // the leaf that published the message
 	echo       bool         // the message may be sent back to the leaf that published it, and to uplinks
 	noStream   bool         // no stream may take the message
+	viaExport  bool         // the streams of the leaf's account get the message through an export
 	unstorable bool         // see LeafMsg.Unstorable
 	declined   bool         // a stream would have taken the unstorable message
-	stored     bool         // a stream took the message
+	answered   bool         // a stream took the message, and answers its publisher
 	exported   bool         // a stream that is exported to the hub took the message
 	claimed    bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
 	held       []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
@@ -177,6 +181,7 @@ const (
 	refusedFromHub = "the message came from the hub"
 	refusedNoRight = "the permissions of the link forbid the subject"
 	refusedAccess  = "the permissions of the subscribers at the other end forbid the subject"
+	refusedOther   = "the subscribers at the other end want another subject"
 	refusedStandby = "only MQTT sessions that are away subscribe, and they keep only publications at QoS 1 and 2"
 )
 
@@ -194,6 +199,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 	switch {
 	case s.closed.Load() && (!s.retired.Load() || l.closed.Load()):
 		return refusedEnded
+	case s.only != "" && s.only != text(p.to):
+		return refusedOther
 	case s.isStandby() && !p.setTakes(s.term, false):
 		return refusedStandby
 	case s.excludes(p):
@@ -279,7 +286,7 @@ func (p *Publisher) sendToLeaves() {
 	clear(r.refusers)
 	r.refusers = r.refusers[:0]
 	r.copies, r.held, r.msg, r.kept = r.copies[:0], r.held[:0], LeafMsg{}, nil
-	r.stored, r.exported, r.claimed = false, false, false
+	r.answered, r.exported, r.claimed = false, false, false
 }
 
 // hasPlain reports whether the lookup result has a plain subscription of the leaf, or its stand-in. In a
@@ -295,32 +302,39 @@ func (l *Leaf) hasPlain(e *subject.Entry[destination]) bool {
 	})
 }
 
-// sendUp sends a message to the hub. If a local stream has stored the message, it is sent without
-// its reply subject, so that its publisher gets only that stream's acknowledgement.
+// sendUp sends a message to the hub. If a local stream acknowledges the message, it is sent without
+// its reply subject, so that its publisher gets only that acknowledgement.
 func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
 	if r.claimed {
 		return
 	}
 	m.Exported = r.exported
-	if r.stored {
+	if r.answered {
 		m.Reply = nil
 	}
 	l.o.Send(m)
 }
 
-// skipsStreams reports whether no stream may take the current message. A leaf node's message skips only
-// the stream of its own account.
+// skipsStreams reports whether a stream that has the current message's subject must not take it. It
+// notes the refusal of an unstorable message.
 func (p *Publisher) skipsStreams() bool {
-	r := p.first().leaves
-	return r != nil && r.noStream && (p.outer == nil || r.from.traits.receiver != KindLeafNode)
+	switch r := p.first().leaves; {
+	case r == nil:
+		return false
+	case r.noStream, r.viaExport && p.acc == r.from.acc:
+		return true
+	default:
+		r.declined = r.declined || r.unstorable
+		return r.unstorable
+	}
 }
 
 // Capture reports whether the named stream may store the message. A stream's handler calls it
 // before it stores anything. A message from the hub is refused if the stream would export it,
 // because it would then go back to the hub. The callback exported reports whether an export
 // selects m, and whether it may send m itself rather than a summary. It is called only if the server is
-// linked to a hub, or has leaf nodes.
-func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) bool {
+// linked to a hub, or has leaf nodes. acks says whether the stream answers on the reply subject.
+func (m *Msg) Capture(stream string, acks bool, exported func(*Msg) (selected, sent bool)) bool {
 	if m.pub == nil {
 		return true
 	}
@@ -328,11 +342,6 @@ func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) 
 	fromHub := p.leaves != nil && p.leaves.from != nil && p.leaves.from.traits.toHub
 	if !fromHub && p.acc.srv.uplinks.Load() == 0 && p.acc.leafnodes.Load() == 0 {
 		return true
-	}
-	if fromHub && p.leaves.unstorable {
-		p.leaves.declined = true
-		m.Decline()
-		return false
 	}
 	selected, sent := exported(m)
 	if fromHub && selected {
@@ -343,7 +352,8 @@ func (m *Msg) Capture(stream string, exported func(*Msg) (selected, sent bool)) 
 		return false
 	}
 	r := p.ensureLeaves()
-	r.stored, r.exported = true, r.exported || sent
+	r.exported = r.exported || sent
+	r.answered = r.answered || acks && m.pub.parent.src.via != viaStreamImport // a stream import has no way back
 	return true
 }
 

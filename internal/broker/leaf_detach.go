@@ -31,7 +31,7 @@ func isStandIn(group string) bool { return strings.HasPrefix(group, standInGroup
 // SubscribeStandIn is a plain subscription, except that only one of the cluster's leaves with the same
 // key gets each message. A subscription can so move to another node without a gap or a duplicate.
 func (l *Leaf) SubscribeStandIn(subj, key string) (*LeafSubscription, error) {
-	return l.subscribe(subj, leafGroup+standInGroup+key, 0, nil)
+	return l.subscribe(subj, leafGroup+standInGroup+key, "", 0, nil)
 }
 
 // LeafInterest holds the arguments with which a leaf has subscribed.

@@ -96,6 +96,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 			return DroppedByMapping
 		}
 		if !bytes.Equal(to, m.Subject) { // the leaf chose its queue groups for the unmapped subject, so deliver to all groups
+			if m.Denies != nil && m.Denies(to) {
+				return DeniedSubject
+			}
 			msg.to, msg.subj, allGroups = to, to, true
 		}
 	}
@@ -124,7 +127,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 
 	r := p.ensureLeaves()
 	msg.src.groupsOnly = m.GroupsOnly
-	r.from, r.noStream, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
+	r.from, r.viaExport, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
 	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses
 	// one prefix each time. So a response that still has such a prefix may go back to the leaf that
@@ -140,7 +143,8 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	} else {
 		delivered = p.route(e, &msg)
 	}
-	r.from, r.noStream, r.limited, r.groups = nil, false, false, nil
+	r.from, r.limited, r.groups = nil, false, nil
+	r.noStream, r.viaExport, r.unstorable = false, false, false
 	if r.declined {
 		return NotStored
 	}

@@ -68,7 +68,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 			switch {
 			case string(m.Subject) == callout.Subject: // ignore auth callout requests, which no stream stores; see [broker.Account.Rehandle]
 				m.Decline()
-			case !m.Capture(d.Record.Name, func(m *broker.Msg) (bool, bool) { return a.isExported(d.ID(), m.Subject) }):
+			case !m.Capture(d.Record.Name, true, func(m *broker.Msg) (bool, bool) { return a.isExported(d.ID(), m.Subject) }):
 			default:
 				if part, store := m.Join(d.Record.Name); part != nil {
 					proposal.RetryLater(part, d.Refusal())

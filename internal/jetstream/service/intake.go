@@ -79,7 +79,7 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		m.Decline()
 		return
 	}
-	if !m.Capture(in.r.ID.Name, in.exports) {
+	if !m.Capture(in.r.ID.Name, !in.r.Config().NoAck, in.exports) {
 		return
 	}
 	if part, store := m.Join(in.r.ID.Name); !store {
