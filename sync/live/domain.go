@@ -262,6 +262,10 @@ func (l *Link) nameEdge() (name, refused string) {
 	case id.Invited() && l.hub.o.SharesToken(id.Account, id.Name):
 		refused = "would also belong to another invited edge"
 	case id.Invited():
+		if !id.Rights().Manage {
+			wanted = name
+		}
+		l.claim(&l.claims.domain, names.Domain, wanted) // only a namesake in another cluster can win, and each keeps its cluster's requests
 		return name, ""
 	case l.hub.o.Invited(id.Account, name): // the claim cannot win; it shows the conflict
 		wanted, refused = name, "belongs to an invited edge"

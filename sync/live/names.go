@@ -18,7 +18,8 @@ type claims struct {
 	connection *names.Lease
 	superseded atomic.Bool // the edge has a newer connection, at any node or cluster
 
-	// An edge that was not invited claims the names that it uses. The registry claims for the others.
+	// An edge that was not invited claims the names that it uses. The registry claims for the others,
+	// except for a domain that their own file switches on.
 	commands, domain nameLease
 }
 
@@ -57,7 +58,11 @@ func (l *Link) claim(n *nameLease, use names.Use, name string) (rival string) {
 		}
 		*n = nameLease{name: name}
 		if name != "" {
-			n.lease = l.acquire(names.Login, use, name)
+			kind := names.Login
+			if l.id.Invited() {
+				kind = names.Invited
+			}
+			n.lease = l.acquire(kind, use, name)
 		}
 	}
 	if n.lease == nil {

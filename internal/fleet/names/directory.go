@@ -232,7 +232,7 @@ func (d *Directory) Acquire(c Claim, changed func()) *Lease {
 			case e.Holder != c.Holder || e.Kind != c.Kind:
 			case c.Kind == Connection: // the clock of the previous node may be ahead
 				c.Since = max(c.Since, e.Since+1)
-			case e.Use == c.Use:
+			case e.Use == c.Use, c.Kind == Invited: // an invited edge has its rank from its join
 				c.Since = min(c.Since, e.Since)
 			}
 		}

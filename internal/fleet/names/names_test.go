@@ -239,6 +239,25 @@ func TestTwoClustersInviteOneName(t *testing.T) {
 }
 
 // A reader that has missed forgotten deletions gets all claims again.
+// An invited edge whose own file has manage claims its domain on its connection, with the rank of its join.
+func TestInvitedEdgeClaimsItsDomainLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		north, south := directory(t, "north"), directory(t, "south")
+		north.SetInvited([]Claim{invited("n", Commands, 1)})
+		south.SetInvited([]Claim{invited("s", Commands, 2)})
+		follow(t, north, south, Source{Cluster: "south"})
+		c := login("leaf", Domain)
+		c.Kind = LeafNode
+		leaf := north.Acquire(c, nil)
+		expect(t, leaf, "")
+		edge := north.Acquire(invited("n", Domain, 0), nil)
+		expect(t, edge, "")
+		expect(t, leaf, "n")
+		edge.Disconnect()
+		expect(t, leaf, "")
+	})
+}
+
 func TestDeletionsAreBounded(t *testing.T) {
 	d, reader, src := directory(t, ""), directory(t, ""), Source{Node: "a"}
 	gone := d.Acquire(login("gone", Domain), nil)
