@@ -370,10 +370,10 @@ func liveText(l *fleet.Live, now time.Time) string {
 	} else if l.AtLeast {
 		text += ", at least 0 dropped (a connection may have lost some)"
 	}
-	if l.Refused != "" {
+	if l.Refused != "" && l.Refused != fleet.TooManyGroups {
 		text += ", off: " + l.Refused
-	} else if l.Stopped != "" {
-		text += "; " + l.Stopped
+	} else if l.Problem() != "" {
+		text += "; " + l.Problem()
 	}
 	return text
 }

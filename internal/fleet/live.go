@@ -11,6 +11,9 @@ import (
 // shorter than recentLoss, because such messages are not stored and have no delivery guarantee.
 const recentDrop = 15 * time.Minute
 
+// TooManyGroups is the one value of [Live.Refused] with which an entry still carries messages.
+const TooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes, so some groups get nothing; split the entry, or use fewer groups"
+
 // Live describes a live entry of an edge: a subject whose messages cross the link without being
 // stored. The edge's own counts start from zero when it restarts. A Live without direction and
 // subject counts the messages that belong to no entry: replies, and messages for JetStream domains.

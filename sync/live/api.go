@@ -33,6 +33,7 @@ const (
 	opPull      = "CONSUMER.MSG.NEXT."
 	opSnapshot  = "STREAM.SNAPSHOT."
 	opRestore   = "STREAM.RESTORE."
+	opPurge     = "STREAM.PURGE."
 	opDirectGet = "DIRECT.GET."
 
 	// headerStalled is the header in which a consumer's heartbeat repeats the reply subject of a

@@ -48,7 +48,7 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 func (l *Link) congested(to []byte) <-chan struct{} {
 	var r Route
 	l.routeBySubject(&broker.LeafMsg{To: to}, &r)
-	if r.Refused == refusedRevoked { // the consumer keeps its messages, and asks again
+	if r.Refused == refusedRevoked || l.restarts.stalls(to, time.Now()) { // the consumer keeps its messages, and asks again
 		return l.s.Context().Done()
 	}
 	if r.Refused != "" || r.entry == nil && r.Urgency != carrier.UrgencyBulk {

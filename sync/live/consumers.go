@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
@@ -62,17 +61,6 @@ func (l *Link) bridges(e *entry, to []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.ContainsFunc(c.by[string(to)], func(p broker.PushConsumer) bool { return !p.Durable })
-}
-
-// withoutListener returns a subscription to the same messages as in, whose subject is literal. The result has a
-// wildcard, so no push consumer delivers for it.
-func withoutListener(in broker.Interest) broker.Interest {
-	access := guard.Access{{Allow: []string{in.Subject}}}
-	if !guard.Accessible(guard.ParseAccess(in.Access), in.Subject) {
-		access = guard.NoAccess
-	}
-	in.Subject, in.Access = in.Subject[:strings.LastIndexByte(in.Subject, '.')+1]+"*", access.ShortKey()
-	return in
 }
 
 // applyConsumers applies the current rights to the consumers of an outbound entry. The caller holds l.work.

@@ -10,8 +10,10 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
+	"petiole/sync/frame"
 )
 
 // This file checks what a message from the peer does beyond its own subject. Both ends use the same
@@ -61,38 +63,108 @@ func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
 	return ""
 }
 
+// confineHeaders keeps the headers of the peer's message from doing more than the peer may. It returns the
+// reason to drop the message, or "". Only streams obey headers, and these may be meant for one at the
+// peer. So subscribers get the message wherever that is safe.
+func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused string) {
+	l, onEntry := c.l, f.Channel >= FirstEntry
+	if l.id != nil && !m.Answer {
+		m.Header = withoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
+	}
+	c.badHeader = l.refusesHeaders(m)
+	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
+	switch {
+	case c.badHeader == "":
+	case m.Answer, onEntry && l.id == nil:
+		m.Unstorable = true
+	case onEntry && (isStored || len(f.Reply) == 0):
+		// A hub's subscribers include edges and leaf nodes, whose streams would obey the headers.
+		m.Header, m.Unstorable = withoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), !isStored
+		return l.refusesHeaders(m)
+	default:
+		return c.badHeader
+	}
+	return ""
+}
+
+// withoutHeaders returns hdr without the lines that begin with one of the prefixes. It keeps the first line.
+// Some clients ignore case and blanks in keys, or end lines at a bare CR, so this function does too.
+func withoutHeaders(hdr []byte, prefixes ...string) []byte {
+	named := func(line []byte) bool {
+		for part := range bytes.SplitSeq(line, []byte("\r")) {
+			part = bytes.TrimSpace(part)
+			for _, p := range prefixes {
+				if len(part) >= len(p) && bytes.EqualFold(part[:len(p)], []byte(p)) {
+					return true
+				}
+			}
+		}
+		return false
+	}
+	var kept []byte // nil until a line is left out
+	at := 0
+	for line := range bytes.Lines(hdr) {
+		switch drop := at > 0 && named(line); {
+		case drop && kept == nil:
+			kept = bytes.Clone(hdr[:at])
+		case !drop && kept != nil:
+			kept = append(kept, line...)
+		}
+		at += len(line)
+	}
+	if kept == nil {
+		return hdr
+	}
+	return kept
+}
+
 // refusesHeaders checks a message whose subject the peer may publish to. A rollup header can purge a stream,
 // and the headers of schedules and conditions name further subjects. It returns the reason to refuse the
-// message, or "". shown is the subject of a consumer's stored message, or empty.
-func (l *Link) refusesHeaders(m *broker.LeafMsg, shown []byte) string {
-	if m.Answer || len(m.Header) == 0 {
-		return ""
-	}
-	if broker.RollsUpPattern(m.Subject, m.Header) && !l.peerRights().MayPublishAll(string(m.Subject)) {
-		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", m.Subject)
-	}
+// message, or "".
+func (l *Link) refusesHeaders(m *broker.LeafMsg) string {
 	if refused := cmp.Or(l.refusesScheduling(m.Header), l.refusesConditions(m.Header)); refused != "" {
 		return refused
 	}
-	if l.id == nil && len(shown) > 0 && !bytes.Equal(shown, m.Subject) { // the broker lets no delivery purge a stream
+	if !bytes.Contains(m.Header, []byte("Nats-Rollup")) {
 		return ""
 	}
-	purges := false
-	for line := range bytes.SplitSeq(m.Header, []byte("\r\n")) { // a stream reads every line, also the first and those after a blank one
-		value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:"))
-		purges = purges || ok && bytes.EqualFold(bytes.TrimSpace(value), []byte("all"))
+	if to := m.Target(); broker.RollsUpPattern(to, m.Header) && !l.peerRights().MayPublishAll(string(to)) {
+		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", to)
 	}
-	if !purges {
+	if !bytes.Equal(m.Target(), m.Subject) { // a stream stores a delivery under the subject that it shows
+		if rollsUp(m.Header, "sub") && !l.peerRights().MayPublish(string(m.Subject)) {
+			return l.lacksRight("Nats-Rollup", "publish to", m.Subject)
+		}
+		if l.id == nil { // the broker lets no delivery purge a stream
+			return ""
+		}
+	}
+	if !rollsUp(m.Header, "all") {
 		return ""
 	}
-	stream := "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
-	if hasPrefix(m.Subject, "$KV.") {
-		stream = "KV_" + string(subject.Token(m.Subject, 1))
+	purge := apiPrefix + opPurge + "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
+	if hasPrefix(m.Target(), "$KV.") {
+		purge = apiPrefix + opPurge + "KV_" + string(subject.Token(m.Target(), 1))
 	}
-	if refused := l.refusesUse(apiPrefix + "STREAM.PURGE." + stream); refused != "" {
+	refused := l.refusesUse(purge)
+	if refused == "" && l.id != nil && !l.id.Rights().MayPublishAll(purge) {
+		refused = "the hub denies this edge the purge of some streams"
+	}
+	if refused != "" {
 		return "Nats-Rollup: all purges a stream, and " + refused
 	}
 	return ""
+}
+
+// rollsUp reports whether hdr asks for that kind of rollup. Like a stream it reads every line, also the
+// first and those after a blank one.
+func rollsUp(hdr []byte, kind string) bool {
+	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
+		if value, ok := bytes.CutPrefix(line, []byte("Nats-Rollup:")); ok && bytes.EqualFold(bytes.TrimSpace(value), []byte(kind)) {
+			return true
+		}
+	}
+	return false
 }
 
 // refusesScheduling checks the subjects in the peer's headers on which a stream with schedules would

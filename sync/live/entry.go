@@ -356,19 +356,19 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 		return
 	}
 	_, revoked := e.consumers.lookup([]byte(subj))
-	spare := l.isSpare(e, item)
-	if sub != nil && revoked == (sub.Interest().Subject != subj) && spare == sub.IsSpare() {
+	noListener := revoked || overhears(item)
+	spare := !noListener && l.isSpare(e, item)
+	if sub != nil && noListener == (sub.Interest().Subject != subj) && spare == sub.IsSpare() {
 		return
 	}
-	in := e.local(item)
-	if revoked {
-		in = withoutListener(in)
-	}
 	subscribe := l.Leaf().SubscribeInterest
+	if noListener {
+		subscribe = l.Leaf().Overhear
+	}
 	if spare {
 		subscribe = l.Leaf().SubscribeSpare
 	}
-	e.peer[item], _ = subscribe(in) // ignore the error: a queue group with a reserved name simply gets no messages
+	e.peer[item], _ = subscribe(e.local(item)) // ignore the error: a queue group with a reserved name simply gets no messages
 	if sub != nil {
 		sub.Retire()
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
@@ -66,7 +67,7 @@ func (e *entry) whyNotOffered(subj string) string {
 	switch {
 	case e == nil:
 	case e.peerOverflows:
-		return tooManyGroups
+		return fleet.TooManyGroups
 	default:
 		for item := range e.peer {
 			if item.Queue != "" && subject.Matches(e.prefix+item.Subject, subj) {

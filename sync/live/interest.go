@@ -101,6 +101,10 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	if in.Access != "" && a.tellsStandby { // the peer learns nothing about subjects outside the entry
 		item.Access = guard.ParseAccess(in.Access).Within(common).Renamed(func(p string) string { return strings.TrimPrefix(p, a.prefix) }).ShortKey()
 	}
+	// The intersection must not turn a wildcard into a listener, which would start a push consumer.
+	if a.tellsStandby && item.Access == "" && !item.Standby && subject.HasWildcard(in.Subject) && !subject.HasWildcard(common) {
+		item.Access = guard.Access{{Allow: []string{item.Subject}}}.ShortKey()
+	}
 	delta := -1
 	if present {
 		delta = 1
@@ -118,6 +122,12 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 	}
 	a.dirty = a.dirty || changed
 	return changed
+}
+
+// overhears reports whether an announced subscription is literal, but stands for one with a wildcard. Its
+// access says so: that of a real literal subscription is empty, or permits nothing.
+func overhears(item broker.Interest) bool {
+	return item.Access != "" && !item.Standby && !subject.HasWildcard(item.Subject)
 }
 
 // pin records that a subscription which the peer has asked about has begun or ended.

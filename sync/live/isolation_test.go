@@ -110,7 +110,7 @@ func TestShopsAreIsolated(t *testing.T) {
 		contains(t, "a purge by header", thief.ask("$JS.hub.API.$KV.s1.a", "", "Nats-Rollup", "all"), "STREAM.PURGE.KV_s1")
 		for _, block := range []string{"NATS/1.0\r\n\r\nNats-Rollup: all\r\n\r\n", "Nats-Rollup: all\r\n\r\n"} {
 			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte(block)}
-			contains(t, "a purge in a malformed header block", node.live.Link("", "s1").refusesHeaders(put, nil), "STREAM.PURGE.KV_s1")
+			contains(t, "a purge in a malformed header block", node.live.Link("", "s1").refusesHeaders(put), "STREAM.PURGE.KV_s1")
 		}
 		for _, c := range []struct {
 			lines     string
@@ -131,11 +131,11 @@ func TestShopsAreIsolated(t *testing.T) {
 			{"\r\nNats-Scheduler: $KV.s2.b\r\nNats-Schedule-Next: purge", false},
 		} {
 			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte("NATS/1.0\r\n" + c.lines + "\r\n\r\n")}
-			equal(t, "permitted: "+c.lines, node.live.Link("", "s1").refusesHeaders(put, nil) == "", c.permitted)
+			equal(t, "permitted: "+c.lines, node.live.Link("", "s1").refusesHeaders(put) == "", c.permitted)
 		}
 		for pattern, permitted := range map[string]bool{"$KV.s1.*": true, "$KV.*.a": false} {
 			put := &broker.LeafMsg{Subject: []byte(pattern), Header: []byte("NATS/1.0\r\nNats-Rollup: sub\r\n\r\n")}
-			equal(t, "permitted: a rollup of "+pattern, node.live.Link("", "s1").refusesHeaders(put, nil) == "", permitted)
+			equal(t, "permitted: a rollup of "+pattern, node.live.Link("", "s1").refusesHeaders(put) == "", permitted)
 		}
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 

@@ -77,6 +77,13 @@ func (l *Link) send(m *broker.LeafMsg) {
 	if r.Channel == channelAPI && r.Refused == "" && len(m.Reply) > 0 && l.refuseOverBudget(m, &r) {
 		return
 	}
+	if r.Channel == channelAPI && r.Refused == "" && l.purgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
+		r.Refused = refusedHalfObject
+		if len(m.Reply) > 0 {
+			_, data := refusal(nil, r.Refused)
+			l.Leaf().Account().PublishBytes(m.Reply, nil, nil, data)
+		}
+	}
 	if r.Channel == ChannelAnswer && len(m.To) == 0 && hasPrefix(m.Data, responseStart) && exceeds(m, true, int(l.peerLimit.Load())) {
 		_, data := refusal(nil, "the response cannot cross the link: "+l.tooLarge()) // otherwise the client would only time out
 		m = &broker.LeafMsg{Subject: m.Subject, Data: data}
@@ -90,6 +97,9 @@ func (l *Link) send(m *broker.LeafMsg) {
 func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 	now := time.Now()
 	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, int(l.peerLimit.Load())) {
+		r.Refused = l.tooLarge()
+		l.restarts.noteTooLarge(m, now)
+	} else if r.Refused == "" && len(m.To) > 0 && l.restarts.stalls(m.To, now) { // a consumer on another node pauses late
 		r.Refused = l.tooLarge()
 	}
 	if r.Refused == "" {

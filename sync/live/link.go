@@ -22,6 +22,7 @@
 //	deliver.go        the deliver subjects in requests and responses
 //	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries
+//	restarts.go       the consumers that begin again at a message which is too large
 //	budget.go         the monthly budget, with parked.go for the deliveries that wait for it, and pauses.go for other nodes
 //	objects.go        the lane of the objects that clients put
 //	await.go          an edge's waits for the link as it starts and stops
@@ -115,7 +116,8 @@ type Link struct {
 	hasAll   atomic.Bool // the peer sends no more, and all its messages have arrived
 	unsure   atomic.Bool // at a hub, the edge's last connection may have lost messages that this node cannot count
 
-	mqtt mqttLink
+	mqtt     mqttLink
+	restarts restarts
 
 	described    atomic.Pointer[Status]          // at a hub, what the fleet view has last got; may be nil
 	held         atomic.Pointer[hold]            // set when the link has begun to leave

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -218,8 +219,8 @@ func TestManySubscriptions(t *testing.T) {
 		for i := range maxGroups + 1 {
 			resize(i+1, fmt.Sprint("q", i))
 		}
-		equal(t, "groups over the limit", resize(maxGroups+1, "").Refused, tooManyGroups)
-		equal(t, "at the edge", e.live.Status().Entries[1].Refused, tooManyGroups)
+		equal(t, "groups over the limit", resize(maxGroups+1, "").Refused, fleet.TooManyGroups)
+		equal(t, "at the edge", e.live.Status().Entries[1].Refused, fleet.TooManyGroups)
 		hub.expect("s1.cmd.0", "shop cmd.0")
 		hub.expect("s1.cmd.256", noResponders)
 		plain := shop.serve("cmd.plain", "", "shop")

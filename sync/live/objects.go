@@ -2,10 +2,12 @@ package live
 
 import (
 	"bytes"
+	"encoding/json"
 	"slices"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 )
@@ -98,4 +100,21 @@ func (l *Link) refuseObjects(ids lostObjects) {
 	for _, id := range ids {
 		l.lane(objectUrgency, time.Now()).lost.addID(id)
 	}
+}
+
+const refusedHalfObject = "no live entry carries the store's subjects, so an object was put or removed at the client's own end, and the other end keeps its chunks; add an entry for $O.BUCKET.> without a prefix"
+
+// purgesUncarriedObject reports whether the API request op would purge an object's chunks at the peer,
+// although the client's publishes to that store do not go there. A client ends a put or a removal with
+// such a purge. It would leave the peer with a description that has no chunks.
+func (l *Link) purgesUncarriedObject(op, body []byte) bool {
+	var req struct{ Filter string }
+	if !hasPrefix(op, opPurge+"OBJ_") || json.Unmarshal(body, &req) != nil || chunkID([]byte(req.Filter)) == "" {
+		return false
+	}
+	if l.id == nil && slices.ContainsFunc(l.Settings().Imports, plan.Import{Stream: string(op[len(opPurge):])}.Conflicts) {
+		return false
+	}
+	e := l.routeOf(req.Filter).entry
+	return e == nil || e.Prefix != ""
 }

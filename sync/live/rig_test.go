@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/subject/transform"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
@@ -52,6 +53,7 @@ type rig struct {
 	mqttLost, mqttUnsure func() // if set, their callbacks
 
 	edgeUser *broker.User // if set, the user of their clients
+	mappings []transform.Mapping
 
 	jetStream bool   // brokers started from now on have JetStream
 	domain    string // the JetStream domain of those brokers
@@ -197,7 +199,7 @@ func (r *rig) edge(name string, entries ...plan.Live) *edgeNode {
 }
 
 func (r *rig) startEdge(name string, entries ...plan.Live) *edgeNode {
-	options := broker.Options{ServerName: name}
+	options := broker.Options{ServerName: name, Mappings: r.mappings}
 	if u := r.edgeUser; u != nil {
 		options.Users, options.NoAuthUser = []broker.User{*u}, u.Name
 	}

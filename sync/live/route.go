@@ -147,9 +147,17 @@ type codec struct {
 
 	table *table
 	last  *entry // the entry of table that the previous message has named; may be nil
+
+	denies func(subj []byte) bool // at an edge, whether `link { deny }` keeps a subject from that entry
 }
 
-func (l *Link) newCodec() *codec { return &codec{l: l, tags: Tagger{key: l.key}} }
+func (l *Link) newCodec() *codec {
+	c := &codec{l: l, tags: Tagger{key: l.key}}
+	if l.id == nil {
+		c.denies = func(subj []byte) bool { return l.Settings().Withholds(c.last.Live, subj) }
+	}
+	return c
+}
 
 // encode fills f with the wire form of the queued message. f is valid until the next call.
 func (c *codec) encode(q *queued, f *frame.Message) {
@@ -190,14 +198,8 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 	} else {
 		refused = refusedNoEntry
 	}
-	c.badHeader = ""
 	if refused == "" {
-		refused, c.badHeader = l.refusesAnswer(m), l.refusesHeaders(m, f.Shown)
-	}
-	if l.id == nil && f.Channel >= FirstEntry { // only streams obey headers, and the header may be meant for one at the hub
-		m.Unstorable = c.badHeader != ""
-	} else if refused == "" {
-		refused = c.badHeader
+		refused = l.refusesAnswer(m)
 	}
 	if len(f.Shown) > 0 && refused == "" {
 		// A consumer's delivery is routed by one subject and shows another to its subscribers. They
@@ -208,6 +210,10 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 		if l.id == nil || m.Answer && answerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
 			m.To, m.Subject, m.Request = m.Subject, c.shown, false
 		}
+	}
+	c.badHeader = ""
+	if refused == "" && len(m.Header) > 0 {
+		refused = c.confineHeaders(f, m)
 	}
 	if len(m.Data) == 0 {
 		m.Header = l.confineStalled(m.Header)
@@ -241,6 +247,10 @@ func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refu
 	if id := c.l.id; id != nil && !e.mayPublish(id.Rights(), m.Subject) {
 		return refusedPublish
 	}
+	if c.denies != nil && len(f.Shown) > 0 && c.denies(f.Shown) {
+		return refusedDenied
+	}
+	m.Denies = c.denies
 	return ""
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
@@ -57,8 +58,6 @@ type EntryStatus struct {
 	Backlog  int    `json:"backlog"`                    // messages queued for sending at this end
 	Counters
 }
-
-const tooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes, so some groups get nothing; split the entry, or use fewer groups"
 
 const olderPeer = "the %s is older: pulls outlive their clients, a change of entries or of the connection may lose messages, and such losses are not counted%s; upgrade it"
 
@@ -118,10 +117,10 @@ func (l *Link) status() Status {
 		if a := l.announcers[id]; a != nil {
 			es.Interest = len(a.sent)
 			if a.overflows() {
-				es.Refused = tooManyGroups
+				es.Refused = fleet.TooManyGroups
 			}
 		} else if e.peerOverflows {
-			es.Refused = tooManyGroups
+			es.Refused = fleet.TooManyGroups
 		}
 		st.Entries = append(st.Entries, es)
 	}
