@@ -38,6 +38,7 @@ type edgeServer struct {
 	rollout *rollout.Driver
 	scope   edgeScope
 	unwatch func()
+	ungate  func()
 	untune  func()
 	kept    *keptForRestart
 }
@@ -146,6 +147,7 @@ func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error)
 	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
 	logs.Start()
 	e.unwatch = watchLogins(n.Broker, hub)
+	e.ungate = stopOrphans(liveHub, invited)
 	if o.TuneGC != nil {
 		e.untune = o.TuneGC(hub.Links, hub.Crowded)
 	}
@@ -209,6 +211,7 @@ func (e edgeServer) suspend(ctx context.Context, next *config.Config) {
 // Close is [app.Link.Close].
 func (e edgeServer) Close(ctx context.Context) error {
 	e.unwatch()
+	e.ungate()
 	e.untune()
 	e.node.Names.OnInvited(nil)
 	final := e.kept.live == nil

@@ -2,8 +2,10 @@ package hub
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
@@ -61,6 +63,26 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 	h := live.NewHub(o)
 	member.SetLive(h)
 	return h
+}
+
+// stopOrphans keeps the push consumers of invited edges within their creators' rights, until stop is called.
+func stopOrphans(h *live.Hub, invited *devices.Registry) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			changed := invited.Changed()
+			h.StopOrphans()
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // invitedToken returns the function that reports whether a token stands for an invited edge of an account,

@@ -71,6 +71,9 @@ func (b *Registry) Rollout() (*waves.Rollout, <-chan struct{}) {
 	return s.rollout, s.superseded
 }
 
+// Changed returns a channel that the registry's next change closes.
+func (b *Registry) Changed() <-chan struct{} { return b.state.Load().superseded }
+
 // SyncRollout catches up with the cluster, and reports whether that has succeeded.
 func (b *Registry) SyncRollout() bool { return b.catchUp() }
 

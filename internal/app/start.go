@@ -199,6 +199,9 @@ func (n *Node) openStore() error {
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
 		return Exit(ExitCannotStore, err)
 	}
+	if cfg.Uplink != nil || cfg.HubUnknown != "" { // consumers deliver as soon as the engine is open, and the uplink judges them later
+		n.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return c.MadeByHub() })
+	}
 	limits := cfg.JetStream.Limits
 	engine, err := jetstream.Open(jetstream.Options{
 		Account:      n.Broker.Account(),

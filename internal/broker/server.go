@@ -91,6 +91,8 @@ type Server struct {
 
 	remoteConns atomic.Pointer[RemoteConns]
 
+	consumerGate consumerGate
+
 	leafSlots  leafSlots
 	uplinks    atomic.Int32 // number of open leaves of the kind Uplink
 	interestMu sync.Mutex   // guards the interest watches of all accounts; see leaf_interest.go

@@ -81,7 +81,7 @@ const OriginKey = "_nats.link"
 // then check the peer's rights. The marker's queue group describes the consumer. Call it before
 // [Account.WatchListeners].
 func (a *Account) ShowPushConsumer(c PushConsumer) (cancel func()) {
-	if !isLinkReply(bytesOf(c.To)) && slices.ContainsFunc(guard.NeverLive, func(p string) bool { return strings.HasPrefix(c.To, p) }) {
+	if !isLinkReply(bytesOf(c.To)) && isNeverLive(c.To) {
 		return func() {}
 	}
 	kind, rest := strconv.FormatBool(c.Durable), c.Filter
@@ -94,6 +94,10 @@ func (a *Account) ShowPushConsumer(c PushConsumer) (cancel func()) {
 		return func() {}
 	}
 	return marker.Close
+}
+
+func isNeverLive(subj string) bool {
+	return slices.ContainsFunc(guard.NeverLive, func(p string) bool { return strings.HasPrefix(subj, p) })
 }
 
 // ParsePushConsumer returns the consumer that [Account.ShowPushConsumer] has made the marker for.

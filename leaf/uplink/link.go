@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"syscall"
 	"time"
 
@@ -55,7 +56,11 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	}
 	exports, choices := exportsOf(c)
 	named := byName(exports)
+	for i := range choices {
+		choices[i].Denier = u.denierOf(&choices[i])
+	}
 	if u.settled != c {
+		u.stopConsumers(c) // before a new capture stream listens
 		u.settleExports(c)
 	}
 	u.settled = nil
@@ -157,8 +162,10 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	u.link.Store(l)
 	return &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: live.SettleRetained, Suspend: l.suspend, Finish: l.finish, Close: l.close, Recount: l.Recount,
-		Problems: func() []admin.Trouble { return append(strandedExports(u.node.Config()), imports.problems()...) },
-		Review:   live.Refresh, // a reload may have changed max_payload
+		Problems: func() []admin.Trouble {
+			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), imports.problems())
+		},
+		Review: live.Refresh, // a reload may have changed max_payload
 	}, nil
 }
 

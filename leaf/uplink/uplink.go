@@ -71,6 +71,7 @@ func (u *Uplink) prepare() {
 	}
 	u.noteOwnFile()
 	u.prepareExports()
+	u.stopConsumers(u.node.Config())
 	u.warnOfCopies(u.node.Config())
 }
 

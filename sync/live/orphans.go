@@ -12,8 +12,14 @@ import (
 	"petiole/sync/internal/display"
 )
 
-// A push consumer at the hub outlives the edge that has created it. This file reports those that no
-// link is responsible for.
+// A push consumer at the hub outlives the edge that has created it. This file stops and reports those
+// that no link is responsible for.
+
+// StopOrphans stops this node's push consumers whose creator has lost its right. Call it whenever the
+// rights of invited edges have changed.
+func (h *Hub) StopOrphans() {
+	h.o.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return h.outlivesCreator(c) })
+}
 
 // Orphans describes the push consumers whose creator has lost its right, or has given way to other hardware
 // without an invitation. edges lists those that the hub knows.
@@ -39,7 +45,7 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	for account := range inUse {
 		for _, c := range consumers(account, ">") {
 			if h.outlivesCreator(c) {
-				report(c, fmt.Sprintf("still delivers to the hub's clients on %q, but the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
+				report(c, fmt.Sprintf("is stopped: it delivers on %q, but the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
 			}
 		}
 	}

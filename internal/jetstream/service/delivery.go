@@ -167,11 +167,11 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 		return
 	}
 	c.watched = to
-	listens := func() bool { return d.acc.Listens(to.subject, to.group) }
+	listens := func() bool { return d.acc.Listens(to.subject, to.group) && !d.acc.Stops(to.of) }
 	hide := d.acc.ShowPushConsumer(to.of)
 	// The callback may run under any stream's lock, including this one's, so it must leave the work
 	// to a queue.
-	unwatch := d.acc.WatchListeners(to.subject, to.group, func(bool) {
+	changed := func() {
 		d.env.Interest.Add(0, func() {
 			d.withConsumer(c, func(now time.Time) {
 				if c.watched == to {
@@ -179,8 +179,11 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 				}
 			})
 		})
-	})
+	}
+	unwatch := d.acc.WatchListeners(to.subject, to.group, func(bool) { changed() })
+	ungate := d.acc.WatchStops(to.of, changed)
 	c.cancel = func() {
+		ungate()
 		unwatch()
 		hide()
 	}

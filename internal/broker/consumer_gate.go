@@ -1,0 +1,67 @@
+package broker
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/access/guard"
+)
+
+// A link stops a push consumer that its peer has created by not subscribing for it. That does not stop
+// one that delivers to a client or a stream of the consumer's own end. So each node also asks a gate
+// before such a consumer delivers.
+
+type consumerGate struct {
+	stops atomic.Pointer[func(account string, c PushConsumer) bool]
+
+	mu       sync.Mutex
+	watchers map[*func()]struct{}
+}
+
+// StopConsumers sets the function that decides which push consumers keep their messages. It is asked
+// only about those that were created over a link, and do not deliver to an inbox. It runs under a
+// stream's lock, and must not block. Call StopConsumers again when its answers may have changed.
+func (s *Server) StopConsumers(stops func(account string, c PushConsumer) bool) {
+	g := &s.consumerGate
+	g.stops.Store(&stops)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for changed := range g.watchers {
+		(*changed)()
+	}
+}
+
+// Stops reports whether the consumer must not deliver; see [Server.StopConsumers].
+func (a *Account) Stops(c PushConsumer) bool {
+	stops := a.srv.consumerGate.stops.Load()
+	return stops != nil && c.isGated() && (*stops)(a.name, c)
+}
+
+// WatchStops calls changed whenever the result of [Account.Stops] may have changed. changed must not block.
+func (a *Account) WatchStops(c PushConsumer, changed func()) (cancel func()) {
+	if !c.isGated() {
+		return func() {}
+	}
+	g := &a.srv.consumerGate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.watchers == nil {
+		g.watchers = map[*func()]struct{}{}
+	}
+	g.watchers[&changed] = struct{}{}
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.watchers, &changed)
+	}
+}
+
+func (c PushConsumer) isGated() bool {
+	return c.Origin != "" && !isLinkReply(bytesOf(c.To)) && !isNeverLive(c.To)
+}
+
+// MadeByHub reports whether an edge's hub has created the consumer.
+func (c PushConsumer) MadeByHub() bool {
+	return strings.HasPrefix(c.Origin, guard.LinkPrefix+guard.LinkHubID+".")
+}
