@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/access/operator/optest"
+	"petiole/internal/access/resolver"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
@@ -111,4 +112,55 @@ func TestAccountsReachEdges(t *testing.T) {
 	if _, err := login(edge, al); err == nil {
 		t.Error("al is in without the hub, though he was revoked")
 	}
+}
+
+// An edge drops the account of its own link when that is deleted, although the deletion ends the link.
+// It also learns of a revocation that a reload of the hub applies.
+func TestEdgeFollowsTheAccountOfItsLink(t *testing.T) {
+	op := optest.NewOperator(t)
+	sys := op.Account("SYS")
+	shop := op.Account("SHOP", func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 })
+	al, bea := shop.User("al"), shop.User("bea")
+	dir := t.TempDir()
+	head := fmt.Sprintf("operator: %s\nsystem_account: %s\n", op.JWT, sys.Key)
+	hubConf := func(preload string) string {
+		return head + fmt.Sprintf(`jetstream { store_dir: %q }
+			resolver { type: full, dir: %q, allow_delete: true, hard_delete: true }
+			resolver_preload { %s: %s%s }
+			edges { listen: "127.0.0.1:-1", users: [{ user: till, password: p, account: %s, streams: S }] }
+			`, filepath.Join(dir, "hub"), filepath.Join(dir, "hub-jwt"), sys.Key, sys.JWT, preload, shop.Key)
+	}
+	hub, _ := begin(t, Program(Options{}), hubConf(", "+shop.Key+": "+shop.JWT))
+	reload := func(preload string) {
+		path := hub.Config().Path
+		must(t, os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\n"+hubConf(preload)), 0o600))
+		next, err := config.Load(path, config.Hub)
+		must(t, err)
+		_, err = hub.Reload(next)
+		must(t, err)
+	}
+	at := hub.Status().Edges
+	edge, _ := begin(t, uplink.Edge(), head+fmt.Sprintf(`jetstream { store_dir: %q }
+		resolver { type: cache, dir: %q }
+		resolver_preload { %s: %s, %s: %s }
+		hub { urls: "quic://%s", user: till, password: p, tls { pinned: %q } }
+		`, filepath.Join(dir, "edge"), filepath.Join(dir, "edge-jwt"), sys.Key, sys.JWT, shop.Key, shop.JWT, at.Addr, at.Fingerprint))
+	login := func(u *optest.User) *nats.Conn {
+		nc, err := nats.Connect(edge.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(testwait.Patience))
+		must(t, err)
+		t.Cleanup(nc.Close)
+		return nc
+	}
+	als, beas := login(al), login(bea)
+	testwait.Until(t, "the link", func() bool { return edge.Status().Hub.Connected })
+
+	shop.Edit(func(c *jwt.AccountClaims) { c.Revoke(al.Key) })
+	reload(", " + shop.Key + ": " + shop.JWT)
+	testwait.Until(t, "al to leave the edge", als.IsClosed)
+
+	hubDir, err := resolver.OpenDir(filepath.Join(dir, "hub-jwt"), resolver.DirOptions{Deletion: resolver.NoteDeleted})
+	must(t, err)
+	must(t, hubDir.Delete(shop.Key))
+	reload("") // makes the hub read the account again
+	testwait.Until(t, "bea to leave the edge", beas.IsClosed)
 }

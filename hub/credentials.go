@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/access/operator"
 	"petiole/internal/access/resolver"
 	"petiole/internal/app"
 	"petiole/internal/broker"
@@ -19,11 +20,12 @@ import (
 
 // edgeLogin returns the function that authenticates edges that present a user JWT. The broker
 // checks their credentials as it checks a client's.
-func edgeLogin(b *broker.Server) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
+func edgeLogin(n *app.Node) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
 	return func(ctx context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
-		adm, err := b.Admit(ctx, &broker.Login{
-			JWT: p.JWT, Nonce: p.Nonce, Signature: p.Signature, ConnType: broker.ConnEdge, IP: host,
+		before, _ := p.Decision.(*broker.Admission)
+		adm, err := n.Broker.Admit(ctx, &broker.Login{
+			JWT: p.JWT, Nonce: p.Nonce, Signature: p.Signature, ConnType: broker.ConnEdge, IP: host, Admitted: before,
 		})
 		if errors.Is(err, broker.ErrNoAdmit) {
 			return nil, auth.ErrNoOperator
@@ -32,7 +34,11 @@ func edgeLogin(b *broker.Server) func(context.Context, *auth.JWTLogin) (*auth.Gr
 			err = broker.ErrNotAuthorized
 		}
 		if err != nil {
-			return nil, refusal(err)
+			_, account, _ := operator.ReadUser(p.JWT) // an invalid JWT has no account
+			return nil, namingDeletion(n, account, refusal(err))
+		}
+		if adm.Source != nil { // an auth callout has decided, and is asked once for each connection
+			p.Decision = adm
 		}
 		return grant(adm), nil
 	}
@@ -66,6 +72,15 @@ func refusal(err error) error {
 	return fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeAuth, Text: text}, err)
 }
 
+// namingDeletion returns a refusal, which wraps a new [frame.Error]. If the edge's account is deleted, it
+// adds that to the text, so that the edge drops its copy.
+func namingDeletion(n *app.Node, account string, refusal error) error {
+	if fe, ok := errors.AsType[*frame.Error](refusal); ok && n.AccountDeleted(account) {
+		fe.Text = resolver.DeletedRefusal(account, fe.Text)
+	}
+	return refusal
+}
+
 // createSubject is the prefix of the API subject that creates a stream. A user who may create a
 // stream may also export to it.
 const createSubject = "$JS.API.STREAM.CREATE."
@@ -90,8 +105,8 @@ func admitEdge(n *app.Node) func(*auth.Identity) error {
 	return func(id *auth.Identity) error {
 		account := cmp.Or(id.Account, accounts.Global)
 		if err := n.CheckAccount(id.Account); err != nil {
-			return fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
-				"account %q of the hub has expired, is not valid yet or is missing; its JWT has to be pushed there, and this edge keeps its messages until then", account)}, err)
+			return namingDeletion(n, id.Account, fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+				"account %q of the hub has expired, is not valid yet or is missing; its JWT has to be pushed there, and this edge keeps its messages until then", account)}, err))
 		}
 		if n.Engine.Serves(account) {
 			return nil

@@ -66,7 +66,7 @@ func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error)
 	lc.Clustered = clusterNode(n) != nil
 	var credentials func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
 	if c.Operator != nil {
-		credentials = edgeLogin(n.Broker)
+		credentials = edgeLogin(n)
 	}
 	sink, invited, err := openStores(n, kept.invited)
 	if err != nil {

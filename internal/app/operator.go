@@ -73,7 +73,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 		how := resolver.Never
 		switch {
 		case r.HardDelete:
-			how = resolver.Erase
+			how = resolver.NoteDeleted
 		case r.AllowDelete:
 			how = resolver.KeepDeleted
 		}
@@ -155,6 +155,11 @@ func (n *Node) CheckAccount(key string) error {
 	return a.Current(time.Now())
 }
 
+// AccountDeleted reports whether the resolver knows that the operator has deleted the account.
+func (n *Node) AccountDeleted(key string) bool {
+	return n.operator != nil && resolver.IsDeleted(n.operator.resolver, key)
+}
+
 // EdgeLimits returns an account's limits on the number of edges and the size of their messages.
 func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
 	if n.operator == nil || account == "" {
@@ -168,9 +173,9 @@ func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
 	return link.Limits{Edges: edges, Payload: payload}
 }
 
-// refresh updates an account from its current JWT.
+// refresh updates an account from its current JWT, and tells the edges.
 func (n *Node) refresh(key string) {
-	if err := n.operator.Update(key); err != nil {
+	if err := n.operator.claims.Operator.Update(key); err != nil {
 		n.Log.Error("account not changed", "account", key, "err", err)
 	}
 }

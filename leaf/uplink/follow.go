@@ -32,6 +32,14 @@ func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byt
 	}
 }
 
+// handleRefusal returns [link.EdgeOptions.Refused]. It returns nil if c is nil.
+func handleRefusal(c *resolver.Cache) func(text string) {
+	if c == nil {
+		return nil
+	}
+	return c.Refused
+}
+
 // followHub keeps the account cache c in sync with the edge's hub until stop is called. c may be
 // nil.
 func followHub(c *resolver.Cache, e *link.Edge) (stop func()) {

@@ -132,6 +132,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		States:   states,
 		Software: app.Version,
 		Respond:  handleAccountUpdates(cache),
+		Refused:  handleRefusal(cache),
 		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, u.logService(meter.Fleet), u.planService(c), u.upgrades.attach(c, meter.Fleet)},
 		Live:     live.Fleet,
 		Imports:  imports.Fleet,

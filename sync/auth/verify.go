@@ -46,6 +46,9 @@ type JWTLogin struct {
 	Nonce     string // the signed bytes
 	Signature string // Key's signature of Nonce, in base64
 	Addr      string // the edge's address
+
+	// Decision belongs to the function that authorizes the login, and lasts from one call to the next.
+	Decision any
 }
 
 // Devices is a hub's registry of invited edges.

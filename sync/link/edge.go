@@ -44,6 +44,8 @@ type EdgeOptions struct {
 	Limiter func() replay.Limiter
 	// Respond handles the hub's requests and notices that no service has registered. It may be nil.
 	Respond session.Responder
+	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
+	Refused func(text string)
 	// Services register further services with each session.
 	Services []func(*session.Session)
 	// Disk returns the state of the streams' disk, for reports to the hub (nil: not reported).
@@ -80,6 +82,7 @@ type Edge struct {
 	states   export.StateStore
 	software string
 	respond  session.Responder
+	refused  func(text string)
 	services []func(*session.Session)
 	live     func() []fleet.Live
 	imports  func() []fleet.Import
@@ -131,7 +134,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
+		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
 		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, urgent: o.Urgent, checks: newChecks(&c.Timing), network: network.Or(o.Network),
@@ -352,6 +355,9 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 	}
 	if code == frame.CodeSuperseded {
 		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, auth.DeviceFile)
+	}
+	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {
+		e.refused(fe.Text)
 	}
 	if code == frame.CodeAuth && fe.Text == auth.OldHub {
 		err = fmt.Errorf("%w%s", err, auth.OldHubRemedy)

@@ -223,3 +223,29 @@ func TestCacheHasLimits(t *testing.T) {
 		}
 	})
 }
+
+// An edge learns of a hard deletion also from the refusal of its link.
+func TestCacheDropsAHardDeletedAccount(t *testing.T) {
+	hubDir, key := openDir(t, t.TempDir(), DirOptions{Deletion: NoteDeleted}), newKey(t)
+	save(t, hubDir, token(Token{Subject: key}), true)
+	if err := hubDir.Delete(key); err != nil {
+		t.Fatal(err)
+	}
+	if got := string(Answer(t.Context(), hubDir, []byte(key+"\n"), quiet)); got != key+" deleted\n" {
+		t.Errorf("the hub answers %q", got)
+	}
+	changed := ""
+	c, err := OpenCache(t.TempDir(), CacheOptions{Changed: func(key string) { changed += key }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	save(t, c.Dir, token(Token{Subject: key}), true)
+	c.Refused("account " + key + " of the hub is missing")
+	if changed != "" {
+		t.Error("the edge has dropped an account that the hub has only lost")
+	}
+	c.Refused(DeletedRefusal(key, "it has no link"))
+	if _, err := c.Dir.Fetch(t.Context(), key); changed != key || !errors.Is(err, ErrUnknown) {
+		t.Errorf("%q has changed; the cache says %v", changed, err)
+	}
+}

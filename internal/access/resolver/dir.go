@@ -20,10 +20,11 @@ import (
 )
 
 // File names in a Dir follow nats-server: ACCOUNT.jwt, and ACCOUNT.jwt.deleted for a deleted
-// account. ACCOUNT.jwt.new is a temporary file.
+// account. ACCOUNT.jwt.new is a temporary file, and the empty ACCOUNT.jwt.erased is that of [NoteDeleted].
 const (
 	suffix        = ".jwt"
 	suffixDeleted = ".deleted"
+	suffixErased  = ".erased"
 	suffixNew     = ".new"
 )
 
@@ -42,6 +43,7 @@ const (
 	Never       Deletion = iota // accounts may not be deleted
 	KeepDeleted                 // the account's file is renamed and not removed, so that it can be restored
 	Erase
+	NoteDeleted // like Erase, but an empty file stays, by which edges learn of the deletion
 )
 
 // DirOptions configure a Dir.
@@ -82,7 +84,7 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 	for _, name := range names {
 		key, ok := strings.CutSuffix(name, suffix)
 		switch {
-		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew):
+		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew), strings.HasSuffix(name, suffix+suffixErased+suffixNew):
 			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // remove a temporary file that a crash left behind
 				return nil, err
 			}
@@ -237,6 +239,13 @@ func (d *Dir) remove(name string) (err error) {
 		err = d.o.FS.Rename(name, name+suffixDeleted)
 	case Erase:
 		err = d.o.FS.Remove(name)
+	case NoteDeleted:
+		if _, err = d.o.FS.Stat(name); err == nil {
+			err = d.write(name+suffixErased, "")
+		}
+		if err == nil {
+			err = d.o.FS.Remove(name)
+		}
 	default:
 		return ErrNoDelete
 	}
@@ -258,7 +267,10 @@ func (d *Dir) Deleted(key string) bool {
 	if _, err := d.o.FS.Stat(name); err == nil {
 		return false
 	}
-	_, err = d.o.FS.Stat(name + suffixDeleted)
+	if _, err := d.o.FS.Stat(name + suffixDeleted); err == nil {
+		return true
+	}
+	_, err = d.o.FS.Stat(name + suffixErased)
 	return err == nil
 }
 

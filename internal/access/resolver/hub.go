@@ -48,7 +48,6 @@ func fingerprint(jwt string) string {
 // Answer builds the hub's response to an edge's request for account JWTs, from the hub's resolver.
 // It omits accounts that it cannot read, so the edge keeps its cached JWTs for them.
 func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logger) []byte {
-	bin, remembers := from.(interface{ Deleted(key string) bool })
 	var b bytes.Buffer
 	for line := range strings.Lines(string(question)) {
 		key, has, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -58,7 +57,7 @@ func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logge
 		}
 		jwt, err := from.Fetch(ctx, key)
 		switch {
-		case errors.Is(err, ErrUnknown) && remembers && bin.Deleted(key):
+		case errors.Is(err, ErrUnknown) && IsDeleted(from, key):
 			jwt = saidDeleted
 		case errors.Is(err, ErrUnknown):
 			jwt = saidUnknown
@@ -71,4 +70,31 @@ func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logge
 		fmt.Fprintf(&b, "%s %s\n", key, jwt)
 	}
 	return b.Bytes()
+}
+
+// IsDeleted reports whether the resolver remembers that the account was deleted.
+func IsDeleted(from Resolver, key string) bool {
+	bin, remembers := from.(interface{ Deleted(key string) bool })
+	return remembers && bin.Deleted(key)
+}
+
+// An edge whose own account is deleted has no link on which to ask. So the hub's refusal begins with
+// the news. It is text, because the close of a connection carries nothing else.
+const deletedStart, deletedEnd = "account ", " is deleted at the hub: "
+
+// DeletedRefusal returns the text with which a hub refuses an edge of a deleted account.
+func DeletedRefusal(key, reason string) string { return deletedStart + key + deletedEnd + reason }
+
+// Refused removes the account that the hub's refusal of the link names as deleted, if there is one.
+func (c *Cache) Refused(text string) {
+	head, _, found := strings.Cut(text, deletedEnd)
+	key, named := strings.CutPrefix(head, deletedStart)
+	if !found || !named {
+		return
+	}
+	if changed, err := c.take(key, saidDeleted); err != nil {
+		c.o.Log.Error("cannot store the hub's update of an account", "account", key, "err", err)
+	} else if changed {
+		c.o.Changed(key)
+	}
 }
