@@ -97,7 +97,7 @@ func TestCopiedSchedulesNeverFire(t *testing.T) {
 				s := must2(r.e.Stream(name))
 				s.replica.Lock()
 				var due []uint64
-				for _, f := range s.replica.Machine.Schedules().Firings(time.Now().Add(2*time.Hour).UnixNano(), 1<<62) {
+				for _, f := range s.replica.Machine.Schedules().Firings(time.Now().Add(2*time.Hour).UnixNano(), 1<<62, nil) {
 					due = append(due, f.Schedule)
 				}
 				s.replica.Unlock()

@@ -111,5 +111,14 @@ func (s *Scheduler) due() []stream.Firing {
 		return nil
 	}
 	now := s.env.Clock.Now()
-	return s.r.Machine.Schedules().Firings(now.UnixNano(), s.env.Clock.Aged(now))
+	return s.r.Machine.Schedules().Firings(now.UnixNano(), s.env.Clock.Aged(now), s.withholds)
+}
+
+// withholds applies [Env.Withholds] to a schedule that copies the last message of source to target.
+func (s *Scheduler) withholds(source, target string) bool {
+	if s.env.Withholds == nil || !s.env.Withholds(s.r.ID.Account, []byte(target), []byte(source)) {
+		return false
+	}
+	s.env.Log.Warn("a schedule waits, because it would export a subject that `link { deny }` forbids; purge the schedule", "stream", s.r.ID.String(), "source", source, "target", target)
+	return true
 }

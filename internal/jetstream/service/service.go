@@ -82,7 +82,7 @@ type Env struct {
 	Inherits func(catalog.ID) bool
 	// Exports reports how a stream exports a subject to a hub; see [broker.Msg.Capture].
 	Exports func(id catalog.ID, subject []byte) (selected, sent bool)
-	// Withholds reports whether a capture stream must not take a delivered or republished message on the
+	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
 	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's

@@ -46,7 +46,7 @@ func (b *board) expect(after time.Duration, want uint64) {
 		if wall, aged := b.Schedules().NextFiring(); wall > b.wall && aged > b.aged {
 			break
 		}
-		list := b.Schedules().Firings(b.wall, b.aged)
+		list := b.Schedules().Firings(b.wall, b.aged, nil)
 		if len(list) > maxFirings || rounds > 100 {
 			b.t.Fatalf("round %d has %d firings", rounds, len(list))
 		}

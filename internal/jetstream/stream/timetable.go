@@ -41,7 +41,7 @@ const (
 	// maxSetBack is how far the wall clock may be set back while calendar schedules wait for it, so
 	// that they do not fire twice for one time. Beyond that, their due times come from a wrong clock.
 	maxSetBack = 24 * time.Hour
-	// unreadableDelay is how long a schedule waits if its message or its time zone cannot be read.
+	// unreadableDelay is how long a schedule waits if it is withheld, or its message or time zone is unreadable.
 	unreadableDelay = time.Minute
 )
 
@@ -320,8 +320,9 @@ type Firing struct {
 }
 
 // Firings returns the records for the next few schedules that are due. wall and aged are the current
-// times. The schedules stay due until the records are applied.
-func (ss *Schedules) Firings(wall, aged int64) (list []Firing) {
+// times. The schedules stay due until the records are applied. One that copies a message waits while
+// withholds, which may be nil, reports true.
+func (ss *Schedules) Firings(wall, aged int64, withholds func(source, target string) bool) (list []Firing) {
 	t, now, size := &ss.timetable, [2]int64{wall, aged}, 0
 	var taken []appointment
 	for n := 0; n < maxFirings && size < maxFiringBytes; n++ {
@@ -334,7 +335,7 @@ func (ss *Schedules) Firings(wall, aged int64) (list []Firing) {
 			clock = byAge
 		}
 		a := t.queues[clock].list[0]
-		if f, ok := ss.plan(a, now); ok {
+		if f, ok := ss.plan(a, now, withholds); ok {
 			list, size, taken = append(list, f), size+f.Size, append(taken, *a)
 			t.set(a, [2]int64{never, never}) // uncovers the next entry
 		}
@@ -347,7 +348,7 @@ func (ss *Schedules) Firings(wall, aged int64) (list []Firing) {
 
 // plan returns the record for an appointment that is due. If the schedule is not to fire now, plan
 // moves or removes the appointment.
-func (ss *Schedules) plan(a *appointment, now [2]int64) (f Firing, ok bool) {
+func (ss *Schedules) plan(a *appointment, now [2]int64, withholds func(source, target string) bool) (f Firing, ok bool) {
 	t, wall := &ss.timetable, now[byWall]
 	if !ss.mayFire(a.seq) {
 		t.remove(a)
@@ -359,7 +360,7 @@ func (ss *Schedules) plan(a *appointment, now [2]int64) (f Firing, ok bool) {
 	}
 	var p prepared
 	s, err := ss.compose(&p, a.seq, "")
-	if _, known := s.location(); err != nil || !known {
+	if _, known := s.location(); err != nil || !known || s.source != "" && withholds != nil && withholds(s.source, p.msg.Subject) {
 		t.set(a, [2]int64{never, now[byAge] + int64(unreadableDelay)})
 		return f, false
 	}
