@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/conf"
@@ -225,6 +226,7 @@ func (c *Config) SetJoined(h *JoinedHub) {
 		for _, i := range h.Plan.Imports {
 			c.warnOfPlan(h.File, "imports", FilterSlip(i))
 		}
+		c.warnOfDenials(h)
 	}
 	var permitted []Export
 	for i, e := range h.Exports {
@@ -247,6 +249,29 @@ func (c *Config) warnOfPlan(file, key string, slip *input.Slip) {
 	}
 }
 
+// warnOfDenials adds a warning for each item of `link { deny }` that names what the hub sees, and so
+// probably denies nothing.
+func (c *Config) warnOfDenials(h *JoinedHub) {
+	var prefixes []string
+	for _, x := range h.Plan.Exports {
+		prefixes = append(prefixes, x.Prefix+".")
+	}
+	for _, l := range h.Plan.Live {
+		prefixes = append(prefixes, l.Prefix+".")
+	}
+	for _, d := range c.Link.Deny {
+		what, meant := "", ""
+		if i := slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(d, p) }); i >= 0 {
+			what, meant = "begins with the prefix that only the hub sees", d[len(prefixes[i]):]
+		} else if bucket, ok := strings.CutPrefix(d, plan.BucketPrefix); ok && !strings.Contains(d, ".") {
+			what, meant = "is a subject, not a bucket", "$KV."+bucket+".>"
+		}
+		if what != "" && !slices.Contains(c.Link.Deny, meant) {
+			c.Warnings = append(c.Warnings, &Problem{File: h.File, Key: "link.deny", What: fmt.Sprintf("%q %s", d, what), Remedy: fmt.Sprintf("deny %q", meant)})
+		}
+	}
+}
+
 // Joined reports whether the edge got its hub from `edge join`, and not from its configuration
 // file. Only such an edge accepts plans from the hub.
 func (c *Config) Joined() bool { return c.joined != nil }
@@ -262,6 +287,11 @@ func (c *Config) Own() ([]Export, *plan.Local) {
 
 // Withholds is [plan.Local.Withholds] for a message that a capture stream would take on the subject to.
 func (c *Config) Withholds(account string, to []byte, stored ...[]byte) bool {
+	return c.DenyLimits(account, to) && c.Link.Withholds(stored...)
+}
+
+// DenyLimits reports whether the edge has `link { deny }`, and only the hub's plan exports the subject to.
+func (c *Config) DenyLimits(account string, to []byte) bool {
 	if len(c.Link.Deny) == 0 {
 		return false
 	}
@@ -269,7 +299,7 @@ func (c *Config) Withholds(account string, to []byte, stored ...[]byte) bool {
 		return cmp.Or(e.Account, accounts.Global) == account && slices.ContainsFunc(e.Subjects, func(p string) bool { return subject.Matches(p, to) })
 	}
 	own, _ := c.Own()
-	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes) && c.Link.Withholds(stored...)
+	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes)
 }
 
 // PlanUnknown reports whether the edge has joined a hub, but cannot read that hub's plan. The edge

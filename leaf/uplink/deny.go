@@ -5,6 +5,8 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/sync/export"
 )
 
 // warnOfCopies logs the streams through which a denied message could reach the plan's entries under another
@@ -21,5 +23,15 @@ func (u *Uplink) warnOfCopies(c *config.Config) {
 	}
 	if len(names) > 0 {
 		u.node.Log.Warn("these streams copy, rename or republish messages, and `link { deny }` cannot follow every such path; review them, above all if the hub has had `manage`", "streams", names)
+	}
+}
+
+// denierOf returns [export.SubjectExport.Denier] for x.
+func (u *Uplink) denierOf(x *export.SubjectExport) func() *plan.Local {
+	return func() *plan.Local {
+		if c := u.node.Config(); c.DenyLimits(cmp.Or(x.Account, accounts.Global), []byte(x.Subjects[0])) {
+			return &c.Link
+		}
+		return nil
 	}
 }

@@ -37,6 +37,8 @@ type SubjectExport struct {
 	// case the hub has lost messages. It is called for streams that the edge once created for this
 	// export, and that still store messages already sent to the hub. It may be nil.
 	Unchecked func(uid [16]byte) bool
+	// Denier returns the owner's current `link { deny }`, or nil if that does not limit the export. It may be nil.
+	Denier func() *plan.Local
 }
 
 // Location says which stream holds the messages of a subject export.
@@ -202,10 +204,33 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 			err = s.former(c, parts, unchecked, &found)
 		}
 		if err == nil {
-			err = s.checkSeparated(c, found.Stream)
+			err = cmp.Or(s.checkSeparated(c, found.Stream), s.checkDenied(c, &found))
 		}
 	})
 	return found, err
+}
+
+// checkDenied returns an error if c would send a denied message. A capture stream is sent whole, and a
+// former stream with its former subjects, so both may have more than c names today. Delivered messages
+// count too, because a hub can fetch them again.
+func (s locator) checkDenied(c *SubjectExport, found *Location) error {
+	st, ok := s.e.StreamOf(c.account(), found.Stream)
+	if !ok || c.Denier == nil || found.Only != nil && !found.Draining {
+		return nil
+	}
+	own, denied := c.Denier(), ""
+	if own == nil {
+		return nil
+	}
+	st.PendingSubjects(0, func(subj string) {
+		if denied == "" && (found.Only == nil || within(subj, found.Only)) && own.Withholds([]byte(subj)) {
+			denied = strings.Clone(subj)
+		}
+	})
+	if denied == "" {
+		return nil
+	}
+	return fmt.Errorf("stream %s has messages on %.256q, which `link { deny }` forbids, so all its messages wait: purge the denied subjects from it", found.Stream, denied)
 }
 
 // former looks for a stream that the export used earlier and whose messages the hub may still lack.
