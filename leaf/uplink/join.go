@@ -112,7 +112,11 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	}
 	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken}).Config(t)
 	own.Deny = config.ExpandDenials(own.Deny, w.Name, w.NameToken)
-	if err := s.disk.WriteFile(file, withPlan(string(head), plan.Merge(&own, p).Exports)); err != nil {
+	choices, _, err := s.readChoices()
+	if err != nil {
+		return err
+	}
+	if err := s.disk.WriteFile(file, withPlan(string(head), choices, plan.Merge(&own, p).Exports)); err != nil {
 		return err
 	}
 	return s.writePlan(p)

@@ -31,7 +31,9 @@ type planKeeper struct {
 	// changedOnTrial is true once a new plan has applied during a trial.
 	changedOnTrial atomic.Bool
 
-	retry *time.Timer // guarded by [app.Node.Reconfigure]
+	// These fields are guarded by [app.Node.Reconfigure].
+	retry *time.Timer
+	shown string // the hash of the waiting plan in the last [PlanReport]
 }
 
 // planOffer is the latest plan that a hub has sent.
@@ -172,7 +174,7 @@ func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan
 			return p, st
 		}
 	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
-		st.State, st.Reason = plan.Refused, fmt.Sprintf("it is older than the edge's plan of %s, as after a restore of the hub; "+
+		st.State, st.Reason = plan.Refused, fmt.Sprintf(plan.ReasonOlder+" of %s, as after a restore of the hub; "+
 			"repeat the lost changes with `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
 		st.State, st.Reason = plan.Pending, "it waits for `edge plan accept` at the edge"
@@ -251,7 +253,7 @@ func (u *Uplink) logPlan(st plan.Status) {
 		u.node.Log.Info("the hub's plan is applied", "plan", st.ID)
 	case plan.Pending:
 		if st.Reason != "" {
-			u.node.Log.Warn("the hub has a new plan: `edge plan` shows it, and `edge plan accept` applies it", "plan", st.ID)
+			u.node.Log.Warn("the hub has a new plan: `edge plan` shows it, and `edge plan accept ID` applies it", "plan", st.ID)
 		}
 	default:
 		u.node.Log.Warn("the hub's plan is refused; the previous one stays", "plan", st.ID, "reason", st.Reason)
@@ -290,6 +292,7 @@ type PlanReport struct {
 	// of it that the edge's `link` settings forbid.
 	Waiting     *plan.Plan     `json:"waiting,omitempty"`
 	WouldRefuse []plan.Refusal `json:"would_refuse,omitempty"`
+	Shown       string         `json:"shown,omitempty"`   // the hash of the plan that was waiting in the previous report
 	Created     string         `json:"created,omitempty"` // the path of link.conf, if the command has created it
 }
 
@@ -335,6 +338,10 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 		if r.Waiting, err = plan.Decode(data); err == nil {
 			r.WouldRefuse = plan.Merge(&c.Link, r.Waiting).Refused
 		}
+	}
+	r.Shown, u.plans.shown = u.plans.shown, ""
+	if r.Waiting != nil {
+		u.plans.shown = st.ID
 	}
 	return r, err
 }

@@ -27,6 +27,10 @@ import (
 // hub, it rewrites joined.conf without this line, so the previous hub's plan is no longer used.
 const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
 
+// needsChoices is the line in joined.conf that says that link.conf denies subjects. plan.conf has the refused
+// entries too, so they would start if link.conf were lost.
+const needsChoices = "# link.conf denies subjects, so the edge has no link without that file.\n"
+
 // planHead is the comment that precedes the JSON in plan.conf. The plan comes from the hub and is
 // untrusted. So that file is never given to the configuration parser, which would follow includes
 // and expand variables.
@@ -103,7 +107,11 @@ func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 	file := s.path(config.LinkFile)
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return c, false, nil
+		joined, _ := os.ReadFile(s.path(config.JoinedFile)) // read reports a failure
+		if !bytes.Contains(joined, []byte(strings.TrimSpace(needsChoices))) {
+			return c, false, nil
+		}
+		return c, true, &planFileError{File: file, What: "the file is missing, and it has denied subjects to the hub", Remedy: "restore it, or write `link { deny: [...] }` into a new one"}
 	}
 	if err == nil {
 		c, err = config.ParseChoices(file, text)
@@ -135,11 +143,15 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	if err != nil {
 		return err
 	}
-	head, _, _ := strings.Cut(strings.Replace(string(old), followsPlan, "", 1), "\nexports: [\n")
-	text := withPlan(head, exports)
+	choices, _, err := s.readChoices()
+	if err != nil {
+		return err
+	}
+	head, _, _ := strings.Cut(strings.NewReplacer(followsPlan, "", needsChoices, "").Replace(string(old)), "\nexports: [\n")
+	text := withPlan(head, choices, exports)
 	if same, _, err := config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) { // the file was edited by hand, so rebuild it from scratch
 		w := invite.Welcome{Name: up.Name, NameToken: up.NameToken}
-		text = withPlan(string(w.Config(&invite.Token{URLs: up.URLs, Pins: strings.Fields(up.Pinned)})), exports)
+		text = withPlan(string(w.Config(&invite.Token{URLs: up.URLs, Pins: strings.Fields(up.Pinned)})), choices, exports)
 		if same, _, err = config.Joined(file, text); err != nil || !reflect.DeepEqual(same, up) {
 			return cmp.Or(err, fmt.Errorf("%s was edited; move `exports` to its end, or remove them", file))
 		}
@@ -150,13 +162,17 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	return s.disk.WriteFile(file, text)
 }
 
-// withPlan returns the contents of joined.conf: head, the followsPlan line, and a copy of the
+// withPlan returns the contents of joined.conf: head, the two comment lines, and a copy of the
 // plan's exports. Their rules stay in the copy: a release without rules then refuses the file and has
 // no link, where it would otherwise send the readings.
-func withPlan(head string, exports []plan.Export) []byte {
+func withPlan(head string, choices config.Choices, exports []plan.Export) []byte {
+	head = strings.TrimRight(head, "\n") + "\n"
+	if len(choices.Deny) > 0 {
+		head += needsChoices
+	}
 	exports = slices.Clone(exports)
 	for i := range exports {
 		exports[i].Outbox, exports[i].Priority, exports[i].Schedule = false, plan.Normal, "" // omit these keys, because releases without plans refuse them
 	}
-	return []byte(strings.TrimRight(head, "\n") + "\n" + followsPlan + invite.ExportsConfig(exports))
+	return []byte(head + followsPlan + invite.ExportsConfig(exports))
 }

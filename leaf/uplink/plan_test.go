@@ -254,3 +254,37 @@ func TestPlanIsTakenBack(t *testing.T) {
 		t.Errorf("%+v; runs %q, and after a restart %q", st, before, e.running())
 	}
 }
+
+// An edge whose link.conf has denied subjects has no link without that file.
+func TestLostChoices(t *testing.T) {
+	for _, deny := range [][]string{{"hr.>"}, nil} {
+		e := newPlannedEdge(t, "", false)
+		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept, Deny: deny}))
+		e.restart()
+		e.send(planAt(2021, `,"live":[{"up":"hr.>"}]`))
+		e.check(os.Remove(e.store.path(config.LinkFile)))
+		if c := e.restart(); strings.Contains(c.HubUnknown, config.LinkFile) != (deny != nil) || (c.Uplink == nil) != (deny != nil) {
+			t.Errorf("after the denial of %q it runs %q, and says %q", deny, e.running(), c.HubUnknown)
+		}
+	}
+}
+
+func TestReportNamesThePlanShownBefore(t *testing.T) {
+	e := newPlannedEdge(t, "", true)
+	shown := ""
+	for year := 2021; year < 2024; year++ {
+		st := e.send(planAt(year, `,"manage":true`))
+		if r, err := e.planCommand(PlanCommand, nil); err != nil || r.Shown != shown {
+			t.Errorf("%+v, %v; want %q", r, err, shown)
+		}
+		shown = st.ID
+	}
+}
+
+func TestDenialsThatDenyNothing(t *testing.T) {
+	e := newPlannedEdge(t, `link { deny: ["shop.hr.>", "KV_HR", "hr.x"] }`, false)
+	e.send(planAt(2021, `,"live":[{"up":"a","prefix":"shop"}]`))
+	if got := fmt.Sprint(e.restart().Warnings); !strings.Contains(got, `deny "hr.>"`) || !strings.Contains(got, `deny "$KV.HR.>"`) {
+		t.Errorf("the warnings are %s", got)
+	}
+}

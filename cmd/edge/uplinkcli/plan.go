@@ -59,8 +59,8 @@ func acceptCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept [ID]",
 		Short: "Show and apply the plan that waits for this edge's owner",
-		Long: `Show and apply the plan that waits for this edge's owner. The edge has to run. With the
-ID that "edge plan" prints, the command fails if the hub has changed the plan since.`,
+		Long: `Show and apply the plan that waits for this edge's owner. The edge has to run. The
+command fails if the plan is not the one with the ID, or without an ID the one last shown.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			return app.Exit(app.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
 		},
@@ -73,6 +73,10 @@ ID that "edge plan" prints, the command fails if the hub has changed the plan si
 			if before.Waiting == nil && len(args) == 0 {
 				fmt.Fprintln(out, "no plan waits")
 				return nil
+			}
+			if len(args) == 0 && before.Shown != "" && before.Shown != before.Latest.ID {
+				writeChanges(out, &before)
+				return fmt.Errorf("the hub has changed the plan since it was last shown; to apply this one, run `%s %s`", cmd.CommandPath(), before.Latest.ID)
 			}
 			id := append(args, before.Latest.ID)[0]
 			if err := f.Do(cmd, uplink.AcceptPlanCommand, id, &after); err != nil {

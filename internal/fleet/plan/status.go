@@ -28,6 +28,15 @@ type Status struct {
 	Asks    bool      `json:"asks,omitempty"`    // the next plan will wait for the consent of the edge's owner
 }
 
+// ReasonOlder begins the reason for which an edge refuses the plan of a restored hub. Released edges
+// send this text too.
+const ReasonOlder = "it is older than the edge's plan"
+
+// HasNewer reports whether the edge has refused the plan, because it runs a newer one. s may be nil.
+func (s *Status) HasNewer() bool {
+	return s != nil && s.State == Refused && strings.HasPrefix(s.Reason, ReasonOlder)
+}
+
 // HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.
 func HashOf(encoded []byte) string {
 	sum := sha256.Sum256(encoded)
