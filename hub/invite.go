@@ -123,6 +123,7 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
 	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
+	out.Warnings = append(out.Warnings, e.planWarnings(made)...)
 	out.Warnings = append(out.Warnings, e.invitedTargetWarnings(ctx, made)...)
 	if !i.Replace && len(made)+len(e.invited.List()) > 1 { // a replacement inherits these options
 		out.Warnings = append(out.Warnings, unnamedNotes(i.Exports...)...)
@@ -148,6 +149,38 @@ func (e edgeServer) accountWarnings(made []devices.Invited) (warnings []string) 
 	return warnings
 }
 
+// planWarnings says what new invitations change for the edges that have joined before, and names
+// doubled prefixes once.
+func (e edgeServer) planWarnings(made []devices.Invited) (warnings []string) {
+	open := map[string]devices.Rights{}
+	for _, i := range e.invited.Unused() {
+		open[i.Name] = i.Rights
+	}
+	for k, m := range made {
+		next, listed := open[m.Name]
+		d, unknown := e.invited.Device(m.Name)
+		if k == 0 {
+			warnings = append(warnings, next.DoubledPrefixes(&d.Rights)...)
+		}
+		if listed && unknown == nil {
+			warnings = append(warnings, changeWarnings(m.Name, &d.Rights, &next)...)
+		}
+	}
+	return warnings
+}
+
+// changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
+// know its backlog at that time, so an export that ends is no error.
+func changeWarnings(name string, before, next *devices.Rights) (warnings []string) {
+	for _, line := range next.GrantsFrom(before) {
+		warnings = append(warnings, fmt.Sprintf("%q changes: %s", name, line))
+	}
+	for _, x := range devices.Ended(before.Exports, next.Exports) {
+		warnings = append(warnings, fmt.Sprintf("the export %q of %q ends or loses subjects; if the same store joins, the hub may never get the messages that wait there: to keep them, repeat the command with that export", x, name))
+	}
+	return warnings
+}
+
 // account returns the invitation's account as the registry stores it.
 func (i *InviteRequest) account() string {
 	if i.Account == accounts.Global {
@@ -164,7 +197,7 @@ func beginWith(urls []string, first string) []string {
 }
 
 // request returns the request that makes the device registry invite a new edge. An edge that was
-// revoked gets its former rights back, unless the invitation specifies others.
+// revoked gets its former rights back, unless the invitation specifies others; see [devices.Edit.Readmit].
 func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, error) {
 	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
 	if d, unknown := e.invited.Device(name); unknown == nil && r.Empty() {
@@ -173,6 +206,7 @@ func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, err
 		r.Account = account
 		i.Options.SetSwitches(&r)
 	} else if unknown == nil && err == nil && !d.Revoked.IsZero() {
+		r = i.Options.Readmit(d.Rights, r)
 		err = checkReinvited(&d, &r.Plan)
 	}
 	return i.request(name, r), err

@@ -42,6 +42,9 @@ type SetResult struct {
 	Notes      []string `json:"notes,omitempty"`
 }
 
+const noteBehind = "the edge has a newer plan, as after a restore of the hub, and keeps it until this one is the same; " +
+	"compare with `edge plan` there and repeat the other lost changes, or send this plan with --force, which ends all that it lacks"
+
 // set changes the plan and the rights of all edges and invitations that match the request. If one
 // change fails, it changes none.
 func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, error) {
@@ -58,8 +61,11 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 	}
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
 	tokens := e.newTokenChooser(adds, false, "", nil)
+	behind := func(t devices.Target) bool {
+		return t.Key != "" && reports[t.Key] != nil && reports[t.Key].Plan.HasNewer()
+	}
 	done, err := e.invited.Update(devices.Update{
-		By: admin.CallerOf(ctx), Pattern: req.Pattern, Renew: req.Force,
+		By: admin.CallerOf(ctx), Pattern: req.Pattern, Renew: req.Force, Behind: behind,
 		UniqueToken:   !req.Edit.Remove && mentions(req.Edit, "{name}"),
 		SpelledPrefix: req.Edit.Prefix != nil && !mentions(*req.Edit.Prefix, "{name}"),
 		Edit: func(t devices.Target) (devices.Rights, error) {
@@ -103,6 +109,10 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 		for _, name := range req.Edit.Unmatched(cmp.Or(r.NameToken, u.Name), u.Before) {
 			r.Notes = append(r.Notes, fmt.Sprintf("not removed, because it has no such entry: %s", name))
 		}
+		if behind(u.Target) && !req.Force {
+			r.Notes = append(r.Notes, noteBehind)
+		}
+		r.Notes = append(r.Notes, u.DoubledPrefixes(&u.Before)...)
 		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
 		r.Notes = append(r.Notes, ruleNotes(&u, all, filled)...)
 		r.Notes = append(r.Notes, e.targetWarnings(ctx, &u.Rights, u.Before.Exports)...)

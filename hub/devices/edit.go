@@ -70,14 +70,10 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	} else {
 		e.add(&next, &given)
 	}
-	// When the last export to a stream is removed, the right to write that stream is removed too.
-	// Otherwise the edge could go on writing there, without the subject prefix that the hub
-	// enforces for an export.
-	for _, x := range r.Exports {
-		if !slices.ContainsFunc(next.Exports, func(y plan.Export) bool { return y.To == x.To }) && (e.Remove || !slices.Contains(given.Streams, x.To)) {
-			drop(&next.Streams, equals(x.To))
-		}
+	if e.Remove {
+		given.Streams = nil
 	}
+	next.dropEndedTargets(r.Exports, given.Streams)
 	next.PermitExports()
 	if !next.Same(&r.Plan) {
 		next.Prefix = cmp.Or(r.DefaultPrefix(), given.Prefix)
@@ -86,13 +82,30 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	return next, next.Validate()
 }
 
-// lendPrefixes gives each of the entries the prefix that it has in r. A new entry gets the edge's, and so
-// does one that r has with several.
+// dropEndedTargets removes the right to write a stream with the last export to it, unless kept names the
+// stream. Otherwise the edge could go on writing there, without the prefix that the hub enforces for an export.
+func (r *Rights) dropEndedTargets(before []plan.Export, kept []string) {
+	for _, x := range before {
+		if !slices.ContainsFunc(r.Exports, func(y plan.Export) bool { return y.To == x.To }) && !slices.Contains(kept, x.To) {
+			drop(&r.Streams, equals(x.To))
+		}
+	}
+}
+
+// lendPrefixes gives each of the entries the prefix that it has in r, or else that of the entries which it
+// narrows or widens. A new entry gets the edge's, and so does one for which r has several.
 func (r *Rights) lendPrefixes(entries []plan.Live) {
 	SetPrefix(entries, r.DefaultPrefix())
 	for i, named := range entries {
-		if same := r.liveNamed(named); len(same) == 1 {
-			entries[i].Prefix = same[0].Prefix
+		former := r.liveNamed(named)
+		if len(former) == 0 {
+			former = slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool {
+				named.Prefix = l.Prefix
+				return l.Direction() != named.Direction() || !l.Conflicts(named)
+			})
+		}
+		if len(former) > 0 && !slices.ContainsFunc(former, func(l plan.Live) bool { return l.Prefix != former[0].Prefix }) {
+			entries[i].Prefix = former[0].Prefix
 		}
 	}
 }
@@ -178,27 +191,20 @@ func (e *Edit) add(r, given *Rights) {
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
 	for _, i := range given.Imports {
-		former := first(r.Imports, i.Conflicts)
-		if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
-			i.Filter = cmp.Or(i.Filter, former.Filter)
-		}
-		e.setImportOptions(&i, former)
+		e.setImportOptions(&i, first(r.Imports, i.Conflicts))
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
 	before := r.Clone().Exports
 	for _, named := range given.Exports {
 		// If the export exists already, it keeps the options that the edit does not set, and those
 		// of its subjects that do not overlap the new ones.
-		same := func(x plan.Export) bool { return x.Stream == named.Stream && (x.Stream != "" || x.To == named.To) }
+		same := sameExport(named)
 		x := plan.Export{Stream: named.Stream, Prefix: given.Prefix}
 		if i := slices.IndexFunc(r.Exports, same); i >= 0 {
 			x = r.Exports[i]
-		} else if former, ok := retargeted(before, &named, given.Prefix); ok {
+		} else if former, ok := retargeted(before, given.Exports, &named, given.Prefix); ok {
 			x = former
 			x.Subjects = nil
-			if !takesWhole(given.Exports, former) { // these subjects may be just those that a rule must not reduce
-				x.Reduce = ""
-			}
 		}
 		replaced := func(s string) bool {
 			return slices.ContainsFunc(named.Subjects, func(n string) bool { return subject.Overlaps(n, s) })
@@ -216,9 +222,14 @@ func (e *Edit) add(r, given *Rights) {
 	}
 }
 
+// sameExport matches the export that named edits: that of the same stream, or of subjects to the same target.
+func sameExport(named plan.Export) func(plan.Export) bool {
+	return func(x plan.Export) bool { return x.Stream == named.Stream && (x.Stream != "" || x.To == named.To) }
+}
+
 // retargeted returns the export from which named takes subjects to another target. If there are several, the
 // result has only the options on which they agree, and no rule.
-func retargeted(before []plan.Export, named *plan.Export, prefix string) (former plan.Export, ok bool) {
+func retargeted(before, given []plan.Export, named *plan.Export, prefix string) (former plan.Export, ok bool) {
 	for _, x := range before {
 		switch {
 		case !subject.AnyOverlap(x.Subjects, named.Subjects):
@@ -227,6 +238,9 @@ func retargeted(before []plan.Export, named *plan.Export, prefix string) (former
 		default:
 			former, ok = x, true
 		}
+	}
+	if !takesWhole(given, former) { // these subjects may be just those that a rule must not reduce
+		former.Reduce = ""
 	}
 	return former, ok
 }

@@ -172,6 +172,8 @@ func TestSucceed(t *testing.T) {
 		"export log.>=LOGS (prefix p)":                           {given: exports("log.>=LOGS")},
 		"export pos.>=SALES (prefix p, keep 7d)":                 {given: exports("pos.>=SALES"), options: Edit{Origin: new(false)}},
 		"export pos.>=SALES (prefix q, origin, keep 7d)":         {given: renamed, kept: 1},
+		"export pos.>=NEW (prefix p, origin, keep 7d)":           {given: exports("pos.>=NEW")},
+		"up * (prefix north, priority high)":                     {given: live(plan.Live{Up: "*"})},
 		"up alarm (prefix north, priority high)":                 {given: live(plan.Live{Up: "alarm"})},
 	} {
 		next := c.options.Succeed(r, c.given)
@@ -181,6 +183,39 @@ func TestSucceed(t *testing.T) {
 	}
 	if next := (&Edit{Manage: new(false)}).Succeed(r, Rights{}); next.Manage {
 		t.Error("--manage=false has no effect")
+	}
+}
+
+func TestSuccessorGetsNoMoreThanAnEdit(t *testing.T) {
+	r, given := exports("pos.>=SALES"), exports("pos.>=NEW")
+	r.Streams, r.Imports, given.Imports = []string{"SALES"}, imports("JOBS:jobs.7.>").Imports, imports("JOBS").Imports
+	next := (&Edit{MaxBytes: new(plan.Volume)}).Succeed(r, given)
+	if got, want := describe(next), []string{"export pos.>=NEW", "import JOBS:jobs.7.>", "write NEW"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestReadmit(t *testing.T) {
+	r, given := exports("pos.>=SALES"), exports("pos.>=SALES")
+	r.Account, r.Manage, r.Exports[0].Prefix, r.Exports[0].Origin = "B", true, "p", true
+	given.Live = []plan.Live{{Up: "p.alarm"}}
+	next := new(Edit).Readmit(r, given)
+	if got, want := next.grants(), []string{"account B", "export pos.>=SALES (prefix p, origin)", "up p.alarm (prefix p)"}; !slices.Equal(got, want) {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if got := next.DoubledPrefixes(&r); len(got) != 1 || len(next.DoubledPrefixes(&next)) > 0 {
+		t.Errorf("the warnings are %q", got)
+	}
+}
+
+func TestOverlappingEntryKeepsItsPrefix(t *testing.T) {
+	r := live(plan.Live{Up: "alarm.a.>", Prefix: "north"}, plan.Live{Down: "cmd.>"})
+	r.Prefix = "p"
+	for _, given := range [][]plan.Live{{{Up: "alarm.a.fire"}, {Down: "cmd.open"}}, {{Up: "alarm.>"}, {Down: ">"}}} {
+		next, err := (&Edit{Entries: live(given...)}).Apply("shop", r)
+		if given[0].Prefix = "north"; err != nil || !slices.Equal(next.Live, given) {
+			t.Errorf("%q, %v", describe(next), err)
+		}
 	}
 }
 

@@ -111,6 +111,11 @@ func (r *Rights) ChangesFrom(before *Rights) []string {
 	return plan.Changes(slices.Concat(before.Plan.Lines(), before.Lines()), slices.Concat(r.Plan.Lines(), r.Lines()))
 }
 
+// GrantsFrom is [Rights.ChangesFrom] with the account.
+func (r *Rights) GrantsFrom(before *Rights) []string {
+	return plan.Changes(before.grants(), r.grants())
+}
+
 // describe lists all that an invitation grants, and what it ends: earlier invitations, and the rights
 // that only they or the replaced device have.
 func (s *state) describe(r *Request, now time.Time) (lines []string) {

@@ -43,6 +43,9 @@ func (e *Edit) setLiveOptions(l *plan.Live, former plan.Live) {
 }
 
 func (e *Edit) setImportOptions(im *plan.Import, former plan.Import) {
+	if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
+		im.Filter = cmp.Or(im.Filter, former.Filter)
+	}
 	setOption(&im.Priority, e.Priority, former.Priority)
 	setOption(&im.Schedule, e.Schedule, former.Schedule)
 	setOption(&im.MaxBytes, e.MaxBytes, former.MaxBytes)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
@@ -149,4 +150,27 @@ func (r *Rights) SetExpect(e *plan.Expect, streams []string) {
 	if len(all) > 0 {
 		r.Expect = all
 	}
+}
+
+// DoubledPrefixes returns a warning for each subject that begins with its entry's prefix, unless before has it too.
+func (r *Rights) DoubledPrefixes(before *Rights) []string {
+	known := before.doubledPrefixes()
+	return slices.DeleteFunc(r.doubledPrefixes(), func(w string) bool { return slices.Contains(known, w) })
+}
+
+func (r *Rights) doubledPrefixes() (warnings []string) {
+	check := func(prefix, subj string) {
+		if rest, ok := strings.CutPrefix(subj, prefix+"."); ok {
+			warnings = append(warnings, fmt.Sprintf("%s is %s.%s at the hub, because the hub adds the prefix; you may mean %s", subj, prefix, subj, rest))
+		}
+	}
+	for _, l := range r.Live {
+		check(l.Prefix, l.Subject())
+	}
+	for _, x := range r.Exports {
+		for _, s := range x.Subjects {
+			check(x.Prefix, s)
+		}
+	}
+	return warnings
 }

@@ -11,17 +11,12 @@ import (
 // given replaces all of its kind. An entry that the edge already has keeps the options that are not given.
 // The options of e say which zero values were given.
 func (e *Edit) Succeed(r, given Rights) Rights {
-	given.Plan = *given.Clone()
+	given = e.Readmit(r, given)
 	next := r
-	next.Token, next.Account, next.Prefix = given.Token, cmp.Or(given.Account, r.Account), given.Prefix
-	if e.Prefix == nil && given.Prefix == "" {
-		next.Prefix = r.DefaultPrefix()
-		r.lendPrefixes(given.Live)
-	}
+	next.Token, next.Account, next.Prefix = given.Token, given.Account, given.Prefix
 	next.Manage, next.HubAPI = r.Manage || given.Manage, r.HubAPI || given.HubAPI
 	next.Budget = plan.Budget{Rate: cmp.Or(given.Budget.Rate, r.Budget.Rate), Monthly: cmp.Or(given.Budget.Monthly, r.Budget.Monthly)}
 	e.SetSwitches(&next)
-	e.inheritOptions(&given, &r)
 
 	next.Streams, next.Exports, next.Imports = orElse(given.Streams, r.Streams), orElse(given.Exports, r.Exports), orElse(given.Imports, r.Imports)
 	next.Live = append(slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool {
@@ -30,17 +25,33 @@ func (e *Edit) Succeed(r, given Rights) Rights {
 	next.Extra.Publish.Allow = orElse(given.Extra.Publish.Allow, r.Extra.Publish.Allow)
 	next.Extra.Subscribe.Allow = orElse(given.Extra.Subscribe.Allow, r.Extra.Subscribe.Allow)
 	next.Extra.Read = orElse(given.Extra.Read, r.Extra.Read)
+	next.dropEndedTargets(r.Exports, given.Streams)
 	next.PermitExports()
 	next.InheritExpect(r.Exports, r.Expect)
 	return next
+}
+
+// Readmit returns the rights of a revoked edge with the rights r that is invited again. It gets only the
+// given entries, but keeps its account, its prefixes and the options that are not given.
+func (e *Edit) Readmit(r, given Rights) Rights {
+	given.Plan = *given.Clone()
+	given.Account = cmp.Or(given.Account, r.Account)
+	if e.Prefix == nil && given.Prefix == "" {
+		given.Prefix = r.DefaultPrefix()
+		r.lendPrefixes(given.Live)
+	}
+	e.inheritOptions(&given, &r)
+	return given
 }
 
 // inheritOptions completes the given entries with the options that they have in r.
 func (e *Edit) inheritOptions(given, r *Rights) {
 	for i := range given.Exports {
 		x, former := &given.Exports[i], plan.Export{Prefix: r.DefaultPrefix()}
-		if k := slices.IndexFunc(r.Exports, func(y plan.Export) bool { return y.Stream == x.Stream && y.To == x.To }); k >= 0 {
+		if k := slices.IndexFunc(r.Exports, sameExport(*x)); k >= 0 {
 			former = r.Exports[k]
+		} else if moved, ok := retargeted(r.Exports, given.Exports, x, former.Prefix); ok {
+			former = moved
 		}
 		if e.Prefix == nil {
 			x.Prefix = cmp.Or(x.Prefix, former.Prefix)
@@ -48,7 +59,7 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 		e.setExportOptions(x, former)
 	}
 	for i, l := range given.Live {
-		e.setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() }))
+		e.setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
 	}
 	for i, im := range given.Imports {
 		e.setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts))

@@ -26,6 +26,9 @@ type Update struct {
 	// plans are unchanged. That makes an edge accept its plan from a hub that was restored from a
 	// backup.
 	Renew bool
+	// Behind reports whether an edge runs a newer plan than the registry's, as after a restore of the hub.
+	// Without Renew its plan keeps its time, so that the edge goes on refusing it. Behind may be nil.
+	Behind func(Target) bool
 	// UniqueToken makes the update fail if the placeholder {name} would expand to the same subject
 	// token for two edges of one account, as in [Request].
 	UniqueToken bool
@@ -84,7 +87,7 @@ func (b *Registry) Update(u Update) (done []Updated, err error) {
 				return nil, fmt.Errorf("edge %q: %w", t.Name, err)
 			}
 			d := s.devices[t.Name]
-			if u.Renew || !next.Same(&t.Plan) {
+			if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
 				if t.Key != "" && next.Changed.Before(d.Joined) { // make the time of the change later than the time of the join, because Device.Outdated compares the two
 					next.Changed = d.Joined.UTC().Truncate(time.Millisecond)
 				}
