@@ -25,8 +25,6 @@ import (
 // of them. A client sends such a purge when its put times out, although the put may yet succeed.
 const headerKeepDescribed = "Petiole-Keep-Described"
 
-var errOtherHistory = api.ErrStreamOfflineReason.With("err", "the hub's stream was restored or recreated, and the import does not show that yet; try again later")
-
 var errNotSeen = api.ErrStreamOfflineReason.With("err", "the import is behind the hub and has not seen that message; try again later, or delete it at the hub")
 
 // ImportWriter passes a client's write to an import on to the hub, or refuses it. It reports false
@@ -68,6 +66,25 @@ func (s *Stream) GuardRemoval(subj string, header, data []byte) []byte {
 		return header
 	}
 	return wire.WithHeader(nil, header, key, fmt.Sprint(last))
+}
+
+// ExpectHistory returns the header for a client's publish through the import s. If the publish expects a
+// sequence, the header makes the hub refuse it unless that sequence means the same there.
+func (s *Stream) ExpectHistory(header []byte) []byte {
+	expects := func(key string) bool {
+		seq, _ := wire.HeaderValue(header, key)
+		return len(seq) > 0 && string(seq) != "0"
+	}
+	if !expects(stream.HeaderExpectedLastSeq) && !expects(stream.HeaderExpectedSubjSeq) {
+		return header
+	}
+	cfg := s.replica.Config()
+	pos := s.CopyPosition(cfg.Mirror)
+	history := fmt.Sprint(pos.Newest.Seq, pos.Newest.Time)
+	if cfg.Import.MirroredBucket == "" { // otherwise the write goes to the original, which shares only the messages
+		history += " " + pos.Origin
+	}
+	return wire.WithHeader(nil, header, api.HeaderExpectedHistory, history)
 }
 
 func deletesObject(subj string, description []byte) bool {
@@ -166,7 +183,7 @@ func (r *request) checkHistory(s *Stream) error {
 	defer release()
 	_, recreated := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), math.MaxUint64)
 	if _, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored || recreated != nil {
-		return errOtherHistory
+		return api.ErrOtherHistory
 	}
 	return nil
 }

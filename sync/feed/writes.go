@@ -151,37 +151,46 @@ func (e *Edge) stale(st *jetstream.Stream) bool {
 	return !e.importOf(st.Name()).reached
 }
 
-// GuardRemoval returns the header for a client's write to subj; see [jetstream.Stream.GuardRemoval]. A
-// current import may still lack what this edge has just written, and its clients may remove that.
+// GuardRemoval returns the header for a client's write to subj; see [jetstream.Stream.GuardRemoval] and
+// [jetstream.Stream.ExpectHistory]. A current import may still lack what this edge has just written, and its clients
+// may remove that.
 func (e *Edge) GuardRemoval(subj, header, data []byte) []byte {
-	guarded := e.guardRemoval(subj, header, data)
+	st := e.writtenImport(subj, header)
+	guarded := header
+	if rollup, ok := wire.HeaderValue(header, "Nats-Rollup"); ok && st != nil {
+		if !e.recent.has(subj, strings.EqualFold(string(rollup), "all")) || e.stale(st) {
+			guarded = st.GuardRemoval(string(subj), header, data)
+		}
+	}
 	if len(guarded) == len(header) { // a refused removal must not let its repetition pass
 		e.recent.add(subj)
 	}
-	return guarded
-}
-
-func (e *Edge) guardRemoval(subj, header, data []byte) []byte {
-	rollup, ok := wire.HeaderValue(header, "Nats-Rollup")
-	if !ok {
+	if st == nil {
 		return header
 	}
-	written := e.recent.has(subj, strings.EqualFold(string(rollup), "all"))
+	return st.ExpectHistory(guarded)
+}
+
+// writtenImport returns the import through which a client writes to subj. It returns nil if there is
+// none, or if the write's header needs no guard.
+func (e *Edge) writtenImport(subj, header []byte) *jetstream.Stream {
+	if !bytes.Contains(header, []byte("Nats-")) {
+		return nil
+	}
 	settings, _, _ := e.state()
 	if settings == nil {
-		return header
+		return nil
 	}
 	for _, im := range settings.Imports {
 		_, st := e.streams(accountOf(settings), im.Stream)
 		if st == nil || st.SharedConfig().Import == nil {
 			continue
 		}
-		keys := mirroredKeys(st)
-		if (anyMatches(st.SharedConfig().Import.Subjects, subj) || keys != "" && subject.Matches(keys, subj)) && (!written || e.stale(st)) {
-			return st.GuardRemoval(string(subj), header, data)
+		if keys := mirroredKeys(st); anyMatches(st.SharedConfig().Import.Subjects, subj) || keys != "" && subject.Matches(keys, subj) {
+			return st
 		}
 	}
-	return header
+	return nil
 }
 
 // guarded returns m, or a copy with the header from [Edge.GuardRemoval].

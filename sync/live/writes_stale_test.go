@@ -54,6 +54,20 @@ func TestKeyPurgeThroughAStaleImport(t *testing.T) {
 		contains(t, "the same on the plain subject", string(must(shop.RequestMsg(plain, time.Second)).Data), "wrong last sequence")
 		equal(t, "its value", string(must(kv.Get(ctx, "changed")).Value()), "new")
 		r.must(local.Purge(ctx, "same"))
+
+		// A script fills a new bucket, whose keys get the same revisions.
+		r.must(hub.js("").DeleteKeyValue(ctx, "C"))
+		kv = must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "C"}))
+		must(kv.PutString(ctx, "changed", "other"))
+		must(kv.PutString(ctx, "same", "other"))
+		contains(t, "a purge in another history", fmt.Sprint(local.Purge(ctx, "changed")), "restored or recreated")
+		_, err := local.Update(ctx, "same", nil, 2)
+		contains(t, "an update", fmt.Sprint(err), "restored or recreated")
+		must(local.Create(ctx, "unseen", nil))
+		r.imports(e, "KV_C")
+		must(local.Update(ctx, "same", nil, 2))
+		stored := must(must(hub.js("").Stream(ctx, "KV_C")).GetLastMsgForSubject(ctx, "$KV.C.same"))
+		equal(t, "the stored condition", stored.Header.Get("Nats-Expected-History"), "")
 	})
 }
 

@@ -282,3 +282,10 @@ var ErrImport = ErrStreamOfflineReason.With("err", "it is an import, which only 
 
 // ErrFilteredImport is the error for a client that removes messages through an import with a filter.
 var ErrFilteredImport = ErrStreamOfflineReason.With("err", "it is an import with a filter, and the request could remove messages that this edge does not see: send it to the hub")
+
+// HeaderExpectedHistory makes a publish depend on the stream's history. An edge adds it to a write that expects a
+// sequence. Its value is that of [HeaderNewestCopied], followed by the stream's identity if the edge knows it.
+const HeaderExpectedHistory = "Nats-Expected-History"
+
+// ErrOtherHistory is the error for a write or a removal that a client has based on an outdated import.
+var ErrOtherHistory = ErrStreamOfflineReason.With("err", "the hub's stream was restored or recreated, and the import does not show that yet; try again later")

@@ -187,6 +187,11 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 
 func (in *Intake) publish(subj, reply, header, data []byte) {
 	cfg := in.r.Config()
+	header, refused := in.checkHistory(header)
+	if refused != nil {
+		in.refuse(reply, refused)
+		return
+	}
 	if batch.IsFast(reply) {
 		in.publishFast(cfg, subj, reply, header, data)
 		return
@@ -197,7 +202,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
 		return
 	}
-	refused := stream.CheckZone(cfg, header)
+	refused = stream.CheckZone(cfg, header)
 	if refused != nil {
 		in.refuse(reply, refused)
 		return

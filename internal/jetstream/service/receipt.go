@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"slices"
 
@@ -59,7 +60,8 @@ func (in *Intake) Store(part *broker.Part, subj, header, data []byte) {
 
 func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	producer := ProducerOf(part)
-	if refused := stream.CheckZone(in.r.Config(), header); refused != nil && !in.hasProduced(&producer) { // an earlier leader may have known the zone
+	header, outdated := in.checkHistory(header)
+	if refused := cmp.Or(outdated, stream.CheckZone(in.r.Config(), header)); refused != nil && !in.hasProduced(&producer) { // an earlier leader may have known the zone
 		proposal.Settle(part, refused)
 		return
 	}
