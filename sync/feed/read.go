@@ -57,13 +57,16 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		return readRemovals(store, lock, q), nil
 	}
 	c := &changes{through: q.after}
-	size := 0
+	size, cut := 0, false
 	full := func() bool { return size >= q.size || len(c.msgs) >= batchMsgs }
 	read := func() error {
+		if cut {
+			return nil
+		}
 		last := store.State().Last
 		err := each(store, q.filter, c.through+1, func(m *storage.Message) bool {
 			if full() && (size >= q.most || !c.continuesAtomic(m)) {
-				last = 0
+				last, cut = 0, c.cutAtomic(m)
 				return false
 			}
 			c.msgs = append(c.msgs, command.CopyMsg{Seq: m.Seq, Floor: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
@@ -111,6 +114,21 @@ func (c *changes) continuesAtomic(m *storage.Message) bool {
 	id, atomic := wire.HeaderValue(m.Header, "Nats-Batch-Id")
 	before, _ := wire.HeaderValue(c.msgs[len(c.msgs)-1].Header, "Nats-Batch-Id")
 	return atomic && bytes.Equal(id, before)
+}
+
+// cutAtomic leaves the atomic batch that m continues to the next batch, unless c has nothing else. It
+// reports whether it has.
+func (c *changes) cutAtomic(m *storage.Message) bool {
+	rest := changes{msgs: c.msgs}
+	for len(rest.msgs) > 0 && rest.continuesAtomic(m) {
+		rest.msgs = rest.msgs[:len(rest.msgs)-1]
+	}
+	n := len(rest.msgs)
+	if n == 0 || n == len(c.msgs) {
+		return false
+	}
+	c.msgs, c.through = rest.msgs, c.msgs[n].Seq-1
+	return true
 }
 
 // readRemovals returns a batch that describes the hub's stream up to the edge's position.
