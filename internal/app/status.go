@@ -185,7 +185,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 		if c.Error != nil {
 			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}
-		about.Lost, about.Unseen = c.Lost, c.Unseen
+		about.Lost, about.Unseen, about.RecentlyMissed = c.Lost, c.Unseen, c.Recent
 		list = append(list, about)
 	}
 	return list

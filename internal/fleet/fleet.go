@@ -159,7 +159,7 @@ type Edge struct {
 	DomainRefused string `json:"domain_refused,omitempty"`
 
 	MQTTLoss *MQTTLoss `json:"mqtt_loss,omitempty"` // nil if there was none in the last day
-	// FailingCopy describes one of the edge's mirrors and sources that has stopped or keeps failing. Only a hub sets it.
+	// FailingCopy describes one of the edge's mirrors and sources that has stopped, keeps failing or has missed messages. Only a hub sets it.
 	FailingCopy string `json:"failing_copy,omitempty"`
 
 	Disk Disk `json:"disk"`

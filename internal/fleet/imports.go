@@ -120,3 +120,8 @@ func (e *Edge) slowestImport(now time.Time) (slowest *Import) {
 	}
 	return slowest
 }
+
+// CopyMisses says what a mirror or a source has missed of its origin. The text follows the stream's name.
+func CopyMisses(n uint64, origin string) string {
+	return fmt.Sprintf("has missed %s that %s removed first: raise the limits there if the copy needs all", plural(n, "message", "messages"), origin)
+}

@@ -145,6 +145,9 @@ func (r *request) identify(s *Stream, identity, name string) error {
 	defer release()
 	lineage, _ := s.lineageForCopies()
 	r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderRestores, requests.Restores(newest, s.replica.Store, lineage))
+	if gaps := s.replica.Config().Gaps(); gaps != "" {
+		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderGaps, string(gaps))
+	}
 	shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage)
 	if !restored {
 		shared = math.MaxUint64

@@ -810,10 +810,38 @@ func TestCopyCountsWhatItMisses(t *testing.T) {
 		r.expect("1=a1 4=a4")
 		r.request("STREAM.PURGE.C", `{"seq":100}`)
 		r.publish("a5")
-		if c := r.stream().Copies()[0]; c.Missed != 2 || c.Position.Skipped != 1 {
-			t.Fatalf("%+v", c)
+		for _, kill := range []bool{true, false} {
+			r.end(kill)
+			r.open(t, r.dir)
+			if c := r.stream().Copies()[0]; c.Missed != 2 || c.Recent != 2 || c.Position.Skipped != 1 {
+				t.Fatalf("%+v", c)
+			}
 		}
 	})
+}
+
+// A filtered copy counts what its origin removes while the consumer waits.
+func TestConnectedCopyCountsWhatItMisses(t *testing.T) {
+	for _, retention := range []jetstream.RetentionPolicy{jetstream.LimitsPolicy, jetstream.WorkQueuePolicy} {
+		runInBubble(t, retention.String(), func(t *testing.T) {
+			r := newOriginRig(t, jetstream.StreamConfig{MaxMsgs: 2, Retention: retention, AllowAtomicPublish: true},
+				jetstream.StreamConfig{Sources: []*jetstream.StreamSource{{Name: "O", FilterSubject: "a"}}})
+			r.createCopy()
+			r.publish("a1")
+			time.Sleep(5 * time.Second)
+			for i, subj := range []string{"a", "b", "a", "a", "a"} { // one record, so that nothing is delivered in between
+				m := &nats.Msg{Subject: subj, Header: nats.Header{"Nats-Batch-Id": {"1"}, "Nats-Batch-Sequence": {fmt.Sprint(i + 1)}}}
+				if i == 4 {
+					m.Header.Set("Nats-Batch-Commit", "1")
+				}
+				must(r.nc.RequestMsg(m, time.Second))
+			}
+			time.Sleep(5 * time.Second)
+			if c := r.stream().Copies()[0]; c.Unseen != 2 || c.Recent != 0 || r.stream().State().Msgs != 3 {
+				t.Fatalf("%+v, with %q", c, listing(r.stream()))
+			}
+		})
+	}
 }
 
 func TestCopyCountsWhatItMayHaveMissed(t *testing.T) {

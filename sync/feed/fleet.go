@@ -79,9 +79,11 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 // copyGrace is how long a mirror or a source may fail while the link is up, before the hub hears of it.
 const copyGrace = time.Minute
 
-// FailingCopy describes the first mirror or source that has stopped or keeps failing, or returns "".
+// FailingCopy describes the first mirror or source that has stopped or keeps failing, or else one that has
+// recently missed messages. It returns "" if there is none.
 func (e *Edge) FailingCopy() (first string) {
 	_, link, _ := e.state()
+	missed := ""
 	settled := link != nil && time.Since(link.since) >= copyGrace
 	for _, st := range e.o.Engine.Streams() {
 		if st.SharedConfig().Import != nil {
@@ -92,9 +94,13 @@ func (e *Edge) FailingCopy() (first string) {
 				text := fmt.Sprintf("%s, which does not copy %s: %s", st.Name(), c.Label(), c.Error.Description)
 				first = min(cmp.Or(first, text), text)
 			}
+			if c.Recent > 0 {
+				text := st.Name() + ", which " + fleet.CopyMisses(c.Recent, c.Label())
+				missed = min(cmp.Or(missed, text), text)
+			}
 		}
 	}
-	return first
+	return cmp.Or(first, missed)
 }
 
 // pending sums the messages that a stream's durable consumers have not processed.

@@ -91,6 +91,9 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		st := store.State()
 		c.version, c.current, c.first = command.Version(&st), c.through >= st.Last, st.First
 		if !q.isImport {
+			if len(q.filter.Patterns) > 0 && st.First > q.after {
+				c.count = st.First - q.after - 1
+			}
 			return nil
 		}
 		for i := range c.msgs {

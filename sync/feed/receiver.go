@@ -64,6 +64,7 @@ type edgeFeed struct {
 	origin    string
 	created   int64            // see grant.Created
 	restored  bool             // see grant.Restored
+	gaps      api.Gaps         // see grant.Gaps
 	hubLost   []storage.Span   // see grant.Lost
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
 	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
@@ -145,7 +146,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return err
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
-	f.created, f.restored, f.hubLost = g.Created, g.Restored, g.lost()
+	f.created, f.restored, f.hubLost, f.gaps = g.Created, g.Restored, g.lost(), g.Gaps
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
 		return f.configure(&g.Config)
@@ -257,7 +258,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 		case t == typeGrant:
 			var g *grant
 			if g, _, err = decodeGrant(content, f.epochs); err == nil {
-				f.hubLost = g.lost()
+				f.hubLost, f.gaps = g.lost(), g.Gaps
 				err = f.configure(&g.Config)
 			}
 		case t == typeCheck:
@@ -292,9 +293,12 @@ func (f *edgeFeed) onCheck(content []byte) error {
 
 // toBatch converts a batch received from the hub into the batch that the engine stores.
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
-	b := &origin.Batch{Pending: c.pending, Repeatable: true}
+	b := &origin.Batch{Pending: c.pending, Repeatable: true, Gaps: f.gaps}
 	if f.batch == nil || !f.batch.current { // a current feed has passed all that its filter does not select
 		b.Oldest = c.first
+	}
+	if !f.isImport && c.count > 0 && c.count < c.first {
+		b.Oldest, b.Passed = c.first, c.first-1-c.count
 	}
 	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
 	if n := len(b.Msgs); n > 0 {

@@ -214,7 +214,7 @@ func (s *sender) grant(g *grant) error {
 	if s.req.Import {
 		s.lost = lostSpans(s.stream)
 	}
-	g.Config, g.Lost = *s.granted, s.lost
+	g.Config, g.Lost, g.Gaps = *s.granted, s.lost, s.granted.Gaps()
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
 	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
@@ -332,6 +332,9 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 		}
 	}
 	same := b.count == s.count && b.pending == s.pending // an import without room is current although messages are pending
+	if !s.req.Import {
+		same = b.count == 0 && b.pending == s.pending
+	}
 	s.query.after, s.version, s.pending = b.through, b.version, b.pending
 	if b.current && b.msgs == 0 && same && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
 		return true, nil

@@ -101,8 +101,9 @@ type grant struct {
 	Shared uint64 `json:"shared,omitempty"`
 	// Created and Restored tell an import whether a stream of another identity comes from a backup.
 	// Created is in Unix nanoseconds. Restored is set after the restore of this one stream.
-	Created  int64 `json:"created,omitempty"`
-	Restored bool  `json:"restored,omitempty"`
+	Created  int64    `json:"created,omitempty"`
+	Restored bool     `json:"restored,omitempty"`
+	Gaps     api.Gaps `json:"gaps,omitempty"`
 	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
 	Lost [][2]uint64 `json:"lost,omitempty"`
 }
@@ -131,8 +132,10 @@ type changes struct {
 	pending          uint64 // number of messages that match the filter and come after the sequence through
 	current          bool   // the batch reaches the stream's last sequence, so the edge has caught up
 	first, bytes     uint64 // the stream's first sequence and for an import its size in bytes
-	count            uint64 // number of the stream's messages that match the filter; set only for imports, and only if the field current is true
-	msgs             []command.CopyMsg
+	// count is for an import the number of the stream's messages that match the filter, if current is set. For a
+	// filtered mirror or source it is the number of sequences below first that the hub had not examined.
+	count uint64
+	msgs  []command.CopyMsg
 }
 
 func (c *changes) append(dst []byte) []byte {

@@ -34,7 +34,32 @@ const (
 	HeaderEpochs = "Petiole-Epochs"
 	// HeaderPaused is in the heartbeats that a paused consumer sends to a mirror or a source.
 	HeaderPaused = "Petiole-Paused"
+	// HeaderRemoved is in the heartbeats and flow control requests of such a consumer. It counts the messages that
+	// the origin has removed before their delivery, since the previous such header.
+	HeaderRemoved = "Petiole-Removed"
+	// HeaderGaps is in the response to HeaderNewestCopied, and has the origin's [Gaps].
+	HeaderGaps = "Petiole-Gaps"
 )
+
+// Gaps says why a stream lacks sequences by design. It is empty if the stream has no such reason.
+type Gaps string
+
+// The reasons for gaps.
+const (
+	GapsSkipped  Gaps = "skipped"  // a mirror never had them
+	GapsReplaced Gaps = "replaced" // newer messages replace older ones, or messages have lifetimes of their own
+)
+
+// Gaps tells mirrors and sources how to count the sequences that the stream lacks.
+func (c *StreamConfig) Gaps() Gaps {
+	switch {
+	case c.Mirror != nil:
+		return GapsSkipped
+	case c.MaxMsgsPer > 0, c.AllowRollup, c.AllowMsgTTL:
+		return GapsReplaced
+	}
+	return ""
+}
 
 // StreamSource names a stream to copy from, the origin of a mirror or a source.
 type StreamSource struct {

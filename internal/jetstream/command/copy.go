@@ -33,11 +33,52 @@ type Copy struct {
 	// Consumes says that the origin removes the messages that the position passes. The record then
 	// ends before a message that the stream's settings reject. It is never set for an import.
 	Consumes bool
+
+	// Misses, unless zero, replaces the counts that the copying stream has saved for the origin. It is never
+	// set for an import.
+	Misses Misses
+}
+
+// Misses counts the messages that an origin has removed before they were copied.
+type Misses struct {
+	Missed uint64
+	// Unseen counts further ones that the copy may not have wanted, such as those outside its filter.
+	Unseen uint64
+	// Examined is the last sequence that a filtered copy has counted. Its position may be lower.
+	Examined uint64
+	// Recent is the part of Missed since the last day without a miss. MissedAt is the time of the last
+	// miss, in Unix seconds.
+	Recent   uint64
+	MissedAt uint64
+}
+
+func (m *Misses) fields() []*uint64 {
+	return []*uint64{&m.Missed, &m.Unseen, &m.Examined, &m.Recent, &m.MissedAt}
+}
+
+// AppendTo appends the binary form of the counts to dst.
+func (m *Misses) AppendTo(dst []byte) []byte {
+	for _, n := range m.fields() {
+		dst = binary.AppendUvarint(dst, *n)
+	}
+	return dst
+}
+
+// ReadMisses reads what [Misses.AppendTo] wrote.
+func ReadMisses(r *varint.Reader) (m Misses) {
+	for _, n := range m.fields() {
+		*n = r.Uint()
+	}
+	return m
 }
 
 // consumesMark encodes [Copy.Consumes] in the place of First, which all versions ignore unless the
 // stream is an import.
 const consumesMark = math.MaxUint64
+
+// missesMark begins the spans that encode [Copy.Misses] in the place of Drop, which all versions ignore in
+// the same way. Each of them has one count in its field Last.
+const missesMark = math.MaxUint64
 
 // CopyMsg is a message that a mirror, a source or an import has read from its origin stream.
 type CopyMsg struct {
@@ -156,8 +197,15 @@ func (c *Copy) AppendTo(dst []byte) []byte {
 	if c.Consumes {
 		first = consumesMark
 	}
-	dst = appendUints(dst, first, uint64(len(c.Drop)))
-	for _, s := range c.Drop {
+	drop := c.Drop
+	if c.Misses != (Misses{}) {
+		drop = nil
+		for _, n := range c.Misses.fields() {
+			drop = append(drop, storage.Span{First: missesMark, Last: *n})
+		}
+	}
+	dst = appendUints(dst, first, uint64(len(drop)))
+	for _, s := range drop {
 		dst = appendUints(dst, s.First, s.Last)
 	}
 	return AppendEpochs(dst, c.Epochs)
@@ -196,6 +244,12 @@ func (c *Copy) Decode(b []byte) error {
 	}
 	for n = r.Uint(); n > 0 && !r.Failed(); n-- {
 		c.Drop = append(c.Drop, storage.Span{First: r.Uint(), Last: r.Uint()})
+	}
+	if fields := c.Misses.fields(); len(c.Drop) >= len(fields) && c.Drop[0].First == missesMark {
+		for i, n := range fields {
+			*n = c.Drop[i].Last
+		}
+		c.Drop = nil
 	}
 	if c.Epochs = ReadEpochs(&r); r.Failed() {
 		return malformed(KindCopy)

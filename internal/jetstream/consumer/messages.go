@@ -49,6 +49,7 @@ func (m *Machine) MsgRemoved(seq uint64, subject string) {
 		m.dirty = true
 	} else if m.live && seq >= m.sseq && (m.skip.len() == 0 || seq >= m.resume) && m.Wants(subject) {
 		m.npc--
+		m.removed++
 	}
 	if p, ok := m.pend[seq]; ok {
 		m.lost(seq, p)
@@ -81,11 +82,15 @@ func (m *Machine) MsgsPurged() {
 // RangeRemoving tells the machine that messages in span are about to be removed. If name is not
 // empty, they all have that subject. RangeRemoved must follow. Together the two calls act like
 // MsgsPurged, but count the undelivered messages again only within span.
-func (m *Machine) RangeRemoving(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
+func (m *Machine) RangeRemoving(name string, span storage.Span) {
+	n := m.backlogIn(name, span)
+	m.npc, m.removed = m.npc-n, m.removed+n
+}
 
 // RangeRemoved completes the removal that RangeRemoving announced.
 func (m *Machine) RangeRemoved(name string, span storage.Span) {
-	m.npc += m.backlogIn(name, span)
+	n := m.backlogIn(name, span)
+	m.npc, m.removed = m.npc+n, m.removed-n
 	m.purged(span)
 }
 
@@ -123,7 +128,9 @@ func (m *Machine) purged(span storage.Span) {
 // its end.
 func (m *Machine) Recount() {
 	if m.live {
+		before := m.npc
 		m.recount()
+		m.removed += max(before-m.npc, 0)
 	}
 }
 

@@ -411,6 +411,7 @@ func (m *Machine) heartbeat(subject string) {
 	if m.paused && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
 		h = append(h, api.HeaderPaused+": true\r\n"...)
 	}
+	h = m.appendRemoved(h)
 	if m.fcID != "" {
 		h = append(h, "Nats-Consumer-Stalled: "...)
 		h = append(h, m.fcID...)
@@ -431,7 +432,18 @@ func (m *Machine) askFlow() {
 	}
 	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(id, 36)
 	m.fcSize = m.out
-	m.env.Sink.Status(m.cfg.DeliverSubject, m.fcID, []byte("NATS/1.0 100 FlowControl Request\r\n\r\n"))
+	h := m.appendRemoved([]byte("NATS/1.0 100 FlowControl Request\r\n"))
+	m.env.Sink.Status(m.cfg.DeliverSubject, m.fcID, append(h, "\r\n"...))
+}
+
+// appendRemoved appends the line of [api.HeaderRemoved] if a mirror or a source has missed messages.
+func (m *Machine) appendRemoved(h []byte) []byte {
+	if m.removed <= 0 || !m.cfg.ForCopy() && m.cfg.AckPolicy != api.AckFlowControl {
+		return h
+	}
+	h = strconv.AppendInt(append(h, api.HeaderRemoved+": "...), m.removed, 10)
+	m.removed = 0
+	return append(h, "\r\n"...)
 }
 
 // FlowReply processes a flow control response sent to $JS.FC.<stream>.<consumer>.*. It means that

@@ -122,6 +122,7 @@ type consumerInfo struct {
 	identity  string // the identity of the origin stream
 	shared    []byte // the value of api.HeaderSharedThrough; empty unless the origin has found that it was restored
 	branch    branch // empty if the origin names none
+	gaps      api.Gaps
 	selection uint64 // see command.CopyPosition.Selection
 	// sameTimeFrom is the origin's first sequence with the timestamp of the last message that was
 	// copied, or 0 if the origin lacks that message.
@@ -181,6 +182,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 		info.selection = selectionOf(info.Config)
 	}
 	info.shared, _ = wire.HeaderValue(header, api.HeaderSharedThrough)
+	gaps, _ := wire.HeaderValue(header, api.HeaderGaps)
+	info.gaps = api.Gaps(gaps)
 	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
 	info.branch, info.sameTimeFrom = parseBranch(restores)
 	if epochs, _ := wire.HeaderValue(header, api.HeaderEpochs); len(info.branch) > 0 {

@@ -98,6 +98,11 @@ type Batch struct {
 	Pending uint64
 	// Oldest is the origin's first sequence, if the feed may have fallen behind it. Otherwise it is 0.
 	Oldest uint64
+	// Passed is a sequence up to which a filtered feed had brought all before this batch, or 0.
+	Passed uint64
+	// Removed is the number of selected messages that the origin's consumer has lost since the last batch.
+	Removed uint64
+	Gaps    api.Gaps // of the origin
 	// Heartbeat is the time until the next batch of an idle feed whose connection would report an outage
 	// sooner. Otherwise it is 0.
 	Heartbeat time.Duration

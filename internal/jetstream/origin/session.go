@@ -50,13 +50,14 @@ type session struct {
 	stalls   int    // how often the origin has repeated that flow control request
 	oldest   uint64 // see Batch.Oldest
 
-	mu     sync.Mutex // guards the fields below; receive may take it while the origin stream's lock is held
-	queue  []*batch
-	queued int // bytes in the queue and in the batch that awaits its confirmation
-	at     command.CopyPosition
-	last   consumer.AckRef // the last delivery
-	worked bool            // set once a new message or a heartbeat has arrived without a gap, which shows that the consumer works
-	err    error
+	mu      sync.Mutex // guards the fields below; receive may take it while the origin stream's lock is held
+	queue   []*batch
+	queued  int // bytes in the queue and in the batch that awaits its confirmation
+	at      command.CopyPosition
+	last    consumer.AckRef // the last delivery
+	removed uint64          // see Batch.Removed
+	worked  bool            // set once a new message or a heartbeat has arrived without a gap, which shows that the consumer works
+	err     error
 }
 
 // newSession subscribes to a consumer's deliveries, which continue from the position at. If greet
@@ -122,6 +123,10 @@ func (s *session) control(m *broker.Msg) error {
 	if code, _ := wire.HeaderStatus(m.Header); code != 100 {
 		return nil
 	}
+	if value, ok := wire.HeaderValue(m.Header, api.HeaderRemoved); ok {
+		n, _ := strconv.ParseUint(string(value), 10, 63) // a malformed value counts nothing
+		s.removed += n
+	}
 	flow := m.Reply
 	if len(flow) == 0 {
 		sent, _ := wire.HeaderValue(m.Header, api.HeaderLastConsumer)
@@ -164,7 +169,7 @@ func (s *session) take() (*batch, error) {
 	b := s.queue[0]
 	s.queue = slices.Delete(s.queue, 0, 1)
 	b.Pending, b.Repeatable = s.last.Pending, s.info.Config.AckPolicy == api.AckNone
-	b.Oldest = s.oldest
+	b.Oldest, b.Gaps = s.oldest, s.info.gaps
 	if s.domain {
 		b.Heartbeat = s.info.Config.Heartbeat
 	}
@@ -195,6 +200,9 @@ func (s *session) next(ctx context.Context) (*batch, error) {
 			s.req.Report(fmt.Errorf("the origin's consumer %s is paused: run `nats consumer resume` there", s.info.Name))
 			s.confirm(b)
 		default:
+			s.mu.Lock()
+			b.Removed, s.removed = s.removed, 0
+			s.mu.Unlock()
 			return b, nil
 		}
 	}

@@ -66,12 +66,11 @@ type driver struct {
 	rejectedAt time.Time       // since when
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 	restored   bool            // see reportSkipped
-	examined   uint64          // the last sequence that Misses.Unseen has counted
+	filling    bool            // the driver has begun the copy, and has not caught up yet
 	former     []formerOrigin  // oldest first
 
 	mu        sync.Mutex // guards the fields below
 	lag       uint64
-	missed    Misses
 	heard     time.Time     // when the last batch arrived
 	heartbeat time.Duration // as in that batch
 	feed      origin.Linked // nil unless such a feed is open
@@ -182,6 +181,7 @@ func (d *driver) run() {
 			return
 		}
 		d.unsynced = true // the previous driver may have written the position without syncing it
+		d.filling = d.filling || !d.pos.Started()
 		step := d.pos.Step
 		err := d.follow()
 		if full, ok := errors.AsType[*noRoomError](err); ok {
@@ -257,12 +257,11 @@ func (d *driver) follow() error {
 		}
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
-		missed := d.misses(b)
+		b.Misses = d.misses(b)
 		d.rename.apply(b.Msgs, b.To.Origin)
 		if err := d.store(ctx, &b.Copy); err != nil {
 			return err
 		}
-		d.count(missed)
 		if !b.Repeatable && d.unsynced {
 			if err := d.r.Sync(); err != nil {
 				return err
@@ -273,7 +272,7 @@ func (d *driver) follow() error {
 			d.answerDirect(d.mirror)
 		}
 		if pending == 0 {
-			d.fullSince = time.Time{}
+			d.fullSince, d.filling = time.Time{}, false
 		}
 		d.progress(pending)
 		feed.Confirm(d.pos)
@@ -314,7 +313,8 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	case resume.Origin != d.pos.Origin:
 		reason = command.StopRecreated
 	}
-	d.examined = 0
+	misses := d.savedMisses()
+	misses.Examined, d.filling = 0, true
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
 	if reason == command.StopRecreated && !stops {
 		d.rememberOrigin()
@@ -323,7 +323,7 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 		resume = d.pos
 		resume.Stop = reason
 	}
-	if err := d.store(d.ctx, &command.Copy{To: resume, Epochs: diverged.Epochs}); err != nil {
+	if err := d.store(d.ctx, &command.Copy{To: resume, Epochs: diverged.Epochs, Misses: misses}); err != nil {
 		return err
 	}
 	if !stops && read > 0 {
@@ -400,9 +400,9 @@ func (d *driver) reportFormer(bound bool) {
 type CopyStatus struct {
 	api.StreamSourceInfo
 	// Lost is how many messages, at most, a recent restore of this stream has lost for good.
-	Lost     uint64
-	Position command.CopyPosition
-	Misses
+	Lost           uint64
+	Position       command.CopyPosition
+	command.Misses // Recent is 0 after a day without a miss
 	// Failing is for how long the driver has had an error.
 	Failing time.Duration
 }
@@ -420,13 +420,15 @@ func (c *CopyStatus) Label() string {
 func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	key := src.Key()
 	st := IdleStatus(src, c.r.Machine.Copies().Position(key))
+	st.Misses = c.r.Machine.Copies().Misses(key)
+	st.Recent = recentMisses(st.Misses)
 	d := c.drivers[key]
 	if d == nil || d.ctx.Err() != nil {
 		return st
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	st.Lag, st.Misses = d.lag, d.missed
+	st.Lag = d.lag
 	if !d.heard.IsZero() {
 		st.Active = time.Since(d.heard)
 	}

@@ -22,7 +22,7 @@ import (
 // again.
 func (d *driver) store(ctx context.Context, b *command.Copy) error {
 	b.To.Step, b.To.Skipped = d.pos.Step, d.pos.Skipped
-	if b.To == d.pos && len(b.Msgs) == 0 && b.First == 0 && len(b.Drop) == 0 && len(b.Epochs) == 0 {
+	if b.To == d.pos && len(b.Msgs) == 0 && b.First == 0 && len(b.Drop) == 0 && len(b.Epochs) == 0 && b.Misses == (command.Misses{}) {
 		return nil
 	}
 	for rest := *b; ; {
@@ -77,7 +77,7 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, error) {
 		case n == len(b.Msgs):
 			return b, d.admit()
 		default: // omit First and Drop here: these removals describe the origin after the whole batch, so only the last part has them
-			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs}
+			part := &command.Copy{To: b.To, Msgs: b.Msgs[:n], Epochs: b.Epochs, Misses: b.Misses}
 			part.To.Through, part.To.Newest = b.Msgs[n-1].Seq, b.NewestOf(n, &d.pos)
 			return part, d.admit()
 		}

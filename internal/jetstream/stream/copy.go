@@ -35,6 +35,7 @@ type Copies struct {
 	ingested map[string]*command.Position // the machine's positions of edges' exports; read only
 
 	epochs     epochs
+	misses     misses
 	positions  map[string]command.CopyPosition
 	dirty      map[string]struct{}
 	configured map[string]bool // the configured mirror or sources, by api.StreamSource.Key
@@ -73,7 +74,7 @@ func (cs *Copies) restore(key string, value []byte) error {
 }
 
 func (cs *Copies) changes(kvs []storage.KV) []storage.KV {
-	kvs = cs.epochs.changes(kvs)
+	kvs = cs.misses.changes(cs.epochs.changes(kvs))
 	for key := range cs.dirty {
 		p := cs.positions[key]
 		kvs = append(kvs, storage.KV{Key: PrefixOrigin + key, Value: p.AppendTo(nil)})
@@ -86,11 +87,13 @@ func (cs *Copies) touch() {
 		cs.dirty[key] = struct{}{}
 	}
 	cs.epochs.touch()
+	cs.misses.dirty = true
 }
 
 func (cs *Copies) saved() {
 	clear(cs.dirty)
 	clear(cs.epochs.dirty)
+	cs.misses.dirty = false
 }
 
 // Position returns how far the stream has copied the mirror or source with the given

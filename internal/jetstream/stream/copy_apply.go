@@ -38,6 +38,9 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	}
 	next.Skipped += r.LeftOut
 	m.copies.advance(c.Key, next, c.Epochs)
+	if c.Misses != (command.Misses{}) {
+		m.copies.misses.set(c.Key, c.Misses)
+	}
 	r.Copied = &next
 	if m.cfg.Mirror == nil {
 		return nil

@@ -223,6 +223,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			if m.copies.restore(key, value) != nil {
 				m.unreadable = append(m.unreadable, key)
 			}
+		case strings.HasPrefix(key, PrefixMisses):
+			if !m.copies.misses.restore(key, value) {
+				m.unreadable = append(m.unreadable, key)
+			}
 		case strings.HasPrefix(key, PrefixEpochs):
 			if !m.copies.epochs.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)

@@ -248,11 +248,13 @@ type Copy struct {
 	// Skipped counts the origin's messages that were not copied because this stream's settings
 	// rejected them, or took them for duplicates.
 	Skipped uint64 `json:"skipped,omitempty"`
-	// Missed counts the messages that the origin removed before they were copied, since the start.
+	// Missed counts the messages that the origin removed before they were copied.
 	// Unseen counts further ones that the copy may not have wanted, such as those outside its filter.
 	// Copies of buckets count none.
 	Missed uint64 `json:"missed,omitempty"`
 	Unseen uint64 `json:"unseen,omitempty"`
+	// RecentlyMissed is the part of Missed that counts as a trouble. It shows until a day has passed without a miss.
+	RecentlyMissed uint64 `json:"recently_missed,omitempty"`
 	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
 	// Lost is how many messages, at most, a restore of this stream has lost for good. It shows for a day.

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/escape"
+	"petiole/internal/fleet"
 )
 
 // Troubles returns all problems, severe ones first. It is the one list behind `status`, `status
@@ -73,6 +74,9 @@ func (st *Status) Troubles() []Trouble {
 			for _, c := range js.Streams[i].Copies {
 				if c.Error != "" {
 					other("stream %s does not copy %s: %s", js.Streams[i].Label(), c.Origin, c.Error)
+				}
+				if c.RecentlyMissed > 0 {
+					other("stream %s %s", js.Streams[i].Label(), fleet.CopyMisses(c.RecentlyMissed, c.Origin))
 				}
 				if c.Lost > 0 {
 					other("stream %s was restored, and has lost up to %d messages that %s removed once they were copied: publish them again", js.Streams[i].Label(), c.Lost, c.Origin)
