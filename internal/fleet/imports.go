@@ -32,7 +32,7 @@ type Import struct {
 	Error   string `json:"error,omitempty"`  // why the import makes no progress
 	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
-	// the hub's stream was restored or recreated without them, or the import was filtered or removed.
+	// the hub's stream has removed them by its limits, was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
 	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
 	LostHeard time.Time `json:"lost_heard,omitzero"`
@@ -40,6 +40,9 @@ type Import struct {
 	Kept uint64 `json:"kept_msgs,omitempty"`
 	// Withheld is the number of older messages that the current filter has brought, and that a reader had passed.
 	Withheld uint64 `json:"withheld_msgs,omitempty"`
+	// Repeats is the number of processed messages that a restore has removed within the last day, and that the
+	// hub's stream may get again from its sources or from exports.
+	Repeats uint64 `json:"repeats_msgs,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
 }
@@ -77,13 +80,16 @@ func (i *Import) State() string {
 
 // Problem says why the import needs an operator, or returns "".
 func (i *Import) Problem() string {
+	if i.Error == "" && i.Lost == 0 && i.Repeats > 0 {
+		return fmt.Sprintf("the hub's stream was restored, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
+	}
 	if i.Error != "" || i.Lost == 0 {
 		return i.Error
 	}
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
 	}
-	return fmt.Sprintf("the hub's stream was restored, recreated or damaged, or the import was filtered, removed or damaged, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
+	return fmt.Sprintf("the hub's stream has reached its limits or was restored, recreated or damaged, or the import was filtered, removed or damaged, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
 }
 
 // Import returns the edge's import of a stream, or nil.
@@ -101,7 +107,7 @@ func (e *Edge) Import(stream string) *Import {
 func (e *Edge) importAdvice() string {
 	i := slices.IndexFunc(e.Imports, func(im Import) bool { return im.Error != "" })
 	if i < 0 {
-		i = slices.IndexFunc(e.Imports, func(im Import) bool { return im.Lost > 0 })
+		i = slices.IndexFunc(e.Imports, func(im Import) bool { return im.Problem() != "" })
 	}
 	if i < 0 {
 		return ""

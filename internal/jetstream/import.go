@@ -144,6 +144,8 @@ type Continuity struct {
 	// Restored says that only a restore can have taken messages from the hub's stream. It is set with
 	// Same, and if a backup has replaced another stream of that name.
 	Restored bool
+	// Refills says that the hub's stream has sources or takes exports, which may bring back what a restore has removed.
+	Refills bool
 	// Former is like Shared for each history in the old import's [api.ImportState.Former].
 	Former []uint64
 	// HubLost has the sequences that the hub's stream has lost to damage.
@@ -239,6 +241,15 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 		local.Filtered = api.FilterLoss{}
 	} else if was.Msgs > 0 && s.filterLoss(was.From, was.To, was.Through, readers) == was { // all are back, and no reader has passed one
 		local.Lost, local.Filtered = local.Lost-min(local.Lost, was.Msgs), api.FilterLoss{}
+	}
+	if c.Refills && c.Restored && !old.replica.Config().ImportsKeys() {
+		repeats, err := old.processedAfter(c.Shared, readers)
+		if err != nil {
+			return 0, err
+		}
+		if repeats > 0 {
+			local.Repeats, local.RepeatsAt = repeats, time.Now().Unix()
+		}
 	}
 	local.Forks = s.forksAfter(old, c, local.Identity)
 	if lost > 0 {

@@ -98,7 +98,7 @@ func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader
 func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, copies []localCopy, shared uint64) error {
 	var readers []copyReader
 	for _, c := range copies {
-		readers = append(readers, copyReader{old.copiedThrough(c), c.src.Filters()})
+		readers = append(readers, copyReader{through: old.copiedThrough(c), filters: c.src.Filters()})
 	}
 	if len(readers) == 0 && !slices.ContainsFunc(moved, func(m *consumer.Machine) bool { return processes(m.Config()) }) {
 		return nil

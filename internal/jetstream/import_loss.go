@@ -3,12 +3,16 @@ package jetstream
 import (
 	"cmp"
 	"fmt"
+	"math"
+	"math/bits"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
@@ -28,8 +32,9 @@ type importReader interface {
 // copyReader is a mirror or a source. Its consumer may be far ahead of what it has
 // stored, so only its stored position counts.
 type copyReader struct {
-	through uint64
-	filters []string
+	through   uint64
+	filters   []string
+	elsewhere bool // it is on another server, so through is only a guess
 }
 
 func (c copyReader) Finished() uint64 { return c.through }
@@ -144,11 +149,11 @@ func (s *Stream) readers(c Continuity, copies []localCopy) (list []importReader)
 	}
 	s.replica.Unlock()
 	if cfg := s.replica.Config(); cfg.Import.Local.ReadElsewhere && !cfg.ImportsBucket() && (c.Restored || !connected) {
-		list = append(list, copyReader{through: c.Shared})
+		list = append(list, copyReader{through: c.Shared, elsewhere: true})
 	}
 	for _, other := range copies {
 		if other.CopyPosition(other.src).Stop == 0 {
-			list = append(list, copyReader{max(s.copiedThrough(other), max(other.src.OptStartSeq, 1)-1), other.src.Filters()})
+			list = append(list, copyReader{through: max(s.copiedThrough(other), max(other.src.OptStartSeq, 1)-1), filters: other.src.Filters()})
 		}
 	}
 	return list
@@ -244,4 +249,58 @@ func (s *Stream) filterLoss(from, to string, through uint64, readers []importRea
 		return api.FilterLoss{}
 	}
 	return loss
+}
+
+// CountExpired counts the messages in spans that a consumer, or a mirror or source on this server, has not finished.
+// The limits of the hub's stream have removed them, and the import s is about to follow. unseen is the number
+// of further messages that have not reached s at all.
+func (e *Engine) CountExpired(s *Stream, spans []storage.Span, unseen uint64) error {
+	if len(spans) == 0 && unseen == 0 {
+		return nil
+	}
+	readers := slices.DeleteFunc(s.readers(Continuity{}, s.localCopies(e.streams.all())), func(r importReader) bool {
+		switch r := r.(type) {
+		case *consumer.Machine:
+			return !processes(r.Config())
+		case copyReader:
+			return r.elsewhere
+		}
+		return false
+	})
+	n, done := uint64(0), uint64(math.MaxUint64)
+	for _, r := range readers {
+		done = min(done, r.Finished())
+		if len(r.Filters()) == 0 {
+			n = unseen
+		}
+	}
+	spans = slices.DeleteFunc(spans, func(span storage.Span) bool { return span.Last <= done })
+	if err := s.eachIn(spans, func(m *storage.Message) {
+		if needed(readers, m) {
+			n++
+		}
+	}); err != nil || n == 0 {
+		return err
+	}
+	return s.changeImport(func(cfg *api.StreamConfig) {
+		local := &cfg.Import.Local
+		local.AddLost(n, time.Now())
+		if bits.Len64(local.Lost) > bits.Len64(local.Lost-n) {
+			s.env.log.Error("the limits of the hub's stream have removed messages that an import's readers had not processed; raise the limits, and publish the messages again",
+				"stream", s.replica.ID.String(), "messages", local.Lost)
+		}
+	})
+}
+
+// processedAfter counts the messages after the sequence shared that a consumer of the import s has finished.
+func (s *Stream) processedAfter(shared uint64, readers []importReader) (n uint64, err error) {
+	err = s.eachIn([]storage.Span{{First: shared + 1, Last: math.MaxUint64}}, func(m *storage.Message) {
+		if slices.ContainsFunc(readers, func(r importReader) bool {
+			c, ok := r.(*consumer.Machine)
+			return ok && processes(c.Config()) && c.Passed(m) && !c.Unfinished(m.Seq, m.Subject)
+		}) {
+			n++
+		}
+	})
+	return n, err
 }

@@ -60,7 +60,7 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		im := fleet.Import{
 			Stream: st.Stream, Filter: st.Filter, Current: st.State == Current, Building: st.State == Building,
 			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept,
-			Withheld: st.Withheld, Removed: st.State == Removed,
+			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed,
 		}
 		if !im.Current {
 			im.Oldest = st.CurrentAt.Round(0)

@@ -29,7 +29,8 @@ type importState struct {
 	// arriving is set while a frame of the feed is arriving. On a slow line a large message takes
 	// minutes, and the import lacks it meanwhile.
 	arriving bool
-	kept     uint64    // see Status.Kept
+	kept     uint64 // see Status.Kept
+	expired  expiredMark
 	echoAt   time.Time // when a write last returned through a remote
 }
 
@@ -302,7 +303,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 			})
 		})
 	}
-	c.HubLost = f.hubLost
+	c.HubLost, c.Refills = f.hubLost, f.refills
 	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
 	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
 	return c, cmp.Or(err, f.local(func(is storage.Store) error {
@@ -369,12 +370,13 @@ type Status struct {
 	CurrentAt time.Time `json:"current_at,omitzero"`
 	Error     string    `json:"error,omitempty"`  // why the import makes no progress
 	Paused    string    `json:"paused,omitempty"` // the schedule or budget for which it waits
-	// Lost is the number of unprocessed messages that a rebuild, a removal or damage has taken within
+	// Lost is the number of unprocessed messages that a rebuild, a removal, damage or the hub's limits have taken within
 	// the last day.
 	Lost uint64 `json:"lost,omitempty"`
 	// Kept is the number of messages that the import has, and that the hub has lost to damage.
 	Kept     uint64 `json:"kept,omitempty"`
 	Withheld uint64 `json:"withheld,omitempty"` // see [api.ImportState]
+	Repeats  uint64 `json:"repeats,omitempty"`  // see [api.ImportState]; shown for a day
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 }
@@ -461,6 +463,9 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
 		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
+		if local := visible.SharedConfig().Import.Local; time.Since(time.Unix(local.RepeatsAt, 0)).Abs() < lossShown {
+			s.Repeats = local.Repeats
+		}
 	}
 	switch s.CurrentAt = state.equalAt; {
 	case state.waits != nil:

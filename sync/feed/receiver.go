@@ -64,6 +64,7 @@ type edgeFeed struct {
 	origin    string
 	created   int64            // see grant.Created
 	restored  bool             // see grant.Restored
+	refills   bool             // see grant.Refills
 	gaps      api.Gaps         // see grant.Gaps
 	hubLost   []storage.Span   // see grant.Lost
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
@@ -146,7 +147,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return err
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
-	f.created, f.restored, f.hubLost, f.gaps = g.Created, g.Restored, g.lost(), g.Gaps
+	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
 		return f.configure(&g.Config)
@@ -252,7 +253,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 				break
 			}
 			b := f.toBatch(c)
-			if err = errors.Join(f.markPartial(b), f.countHubDamage(b)); err == nil {
+			if err = errors.Join(f.markPartial(b), f.countHubDamage(b), f.countExpired(b)); err == nil {
 				return b, nil
 			}
 		case t == typeGrant:

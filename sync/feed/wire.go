@@ -103,6 +103,7 @@ type grant struct {
 	// Created is in Unix nanoseconds. Restored is set after the restore of this one stream.
 	Created  int64    `json:"created,omitempty"`
 	Restored bool     `json:"restored,omitempty"`
+	Refills  bool     `json:"refills,omitempty"` // see [jetstream.Continuity]
 	Gaps     api.Gaps `json:"gaps,omitempty"`
 	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
 	Lost [][2]uint64 `json:"lost,omitempty"`

@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"math/bits"
 	"slices"
 
 	"petiole/internal/fleet"
@@ -25,16 +26,19 @@ type importReport struct {
 	Removed  bool   `json:"removed,omitempty"`
 	Kept     uint64 `json:"kept,omitempty"`
 	Withheld uint64 `json:"withheld,omitempty"`
+	Repeats  uint64 `json:"repeats,omitempty"`
 }
 
-// stalled reports whether the import fails, is paused or has lost messages.
-func (r *importReport) stalled() bool { return r.Error != "" || r.Paused != "" || r.Lost > 0 }
+// stalled reports whether the import fails, is paused, or has lost or may repeat messages.
+func (r *importReport) stalled() bool {
+	return r.Error != "" || r.Paused != "" || r.Lost > 0 || r.Repeats > 0
+}
 
 // reportImports returns the imports that need a report, the stalled ones first.
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats}); r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 || r.Kept > 0 || r.Withheld > 0 {
 			pending = append(pending, r)
@@ -45,12 +49,12 @@ func reportImports(all []fleet.Import) []importReport {
 }
 
 // importsChange returns how urgently a change of the imports must be reported. It is urgent that an
-// import begins or ceases to stall. An error's text is not, because it may contain a changing number.
+// import begins or ceases to stall, or doubles its loss. An error's text is not, because it may contain a changing number.
 func importsChange(was, is []importReport) int {
 	stalled := func(list []importReport) (streams []string) {
 		for _, r := range list {
 			if r.stalled() {
-				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", r.Lost, r.Removed))
+				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", bits.Len64(r.Lost), r.Removed, r.Repeats))
 			}
 		}
 		return streams
@@ -87,7 +91,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		if r.Removed { // the hub may still list the last feed
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
-		im.Kept, im.Withheld = r.Kept, r.Withheld
+		im.Kept, im.Withheld, im.Repeats = r.Kept, r.Withheld, r.Repeats
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Current = r.Error, false
 		}

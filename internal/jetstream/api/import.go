@@ -65,6 +65,10 @@ type ImportState struct {
 	// the filter no longer had them. LostAt is the time of the last loss, in Unix seconds.
 	Lost   uint64 `json:"lost,omitempty"`
 	LostAt int64  `json:"lost_at,omitempty"`
+	// Repeats is the number of processed messages that the last restore has removed from a hub's stream which may get
+	// them again. RepeatsAt is the time of the rebuild, in Unix seconds.
+	Repeats   uint64 `json:"repeats,omitempty"`
+	RepeatsAt int64  `json:"repeats_at,omitempty"`
 	// Filtered describes the part of Lost that the last change of the filter has caused.
 	Filtered FilterLoss `json:"filtered,omitzero"`
 	// Withheld is the number of older messages that the last rebuild has brought through a new filter, and
