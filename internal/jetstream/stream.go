@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,7 @@ type Stream struct {
 	member *membership // the connection to the stream's Raft group; nil for an unreplicated stream
 
 	consumersMu commitLock // serializes requests that change consumers
+	linkReaders sync.Map   // its keys are pointers to the arguments of AddReader
 
 	// dormant is set for a stream from a backup that must not start to serve by itself. In a cluster,
 	// another stream may have its name or subjects. See also Options.RestoreOnly.

@@ -95,6 +95,13 @@ func (s *Stream) describeCopies(info *api.StreamInfo) {
 	slices.SortStableFunc(info.Sources, func(a, b *api.StreamSourceInfo) int { return cmp.Compare(a.Name, b.Name) })
 }
 
+// AddReader makes a copy that reads s without a consumer count for keepForCopies, until remove is called. describe
+// returns the consumer that the copy would ask for now.
+func (s *Stream) AddReader(describe func() *api.ConsumerConfig) (remove func()) {
+	s.linkReaders.Store(&describe, nil)
+	return func() { s.linkReaders.Delete(&describe) }
+}
+
 // keepForCopies prepares a limits stream for cfg, which has interest retention. It replaces the
 // consumer of each connected mirror or source with a durable one, so that the stream keeps the
 // messages that they have not stored yet. The caller holds consumersMu.
@@ -107,6 +114,11 @@ func (s *Stream) keepForCopies(svc *service.Service, cfg *api.StreamConfig) erro
 		}
 	}
 	s.replica.Unlock()
+	for describe := range s.linkReaders.Range {
+		have := (*describe.(*func() *api.ConsumerConfig))()
+		requests.AdaptToOrigin(have, nil, s.replica.Config())
+		direct = append(direct, have)
+	}
 	for _, have := range direct {
 		next := requests.DurableSuccessor(have, cfg)
 		if next == nil {

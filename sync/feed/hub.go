@@ -15,6 +15,8 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/requests"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -194,6 +196,9 @@ func (e *hubSession) onWant(content []byte) error {
 		e.s.Send(control(typeEnd, id, appendFailure(nil, frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds))))
 		return nil
 	}
+	if !e.mayConsume(w) {
+		w.Consumer = ""
+	}
 	req := &request{want: *w, Account: e.account(), Pack: e.s.Has(frame.FeatureS2)}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
@@ -213,6 +218,15 @@ func (e *hubSession) onWant(content []byte) error {
 		return nil
 	})
 	return nil
+}
+
+// mayConsume reports whether the edge may create the consumer that w names.
+func (e *hubSession) mayConsume(w *want) bool {
+	create := "$JS.API.CONSUMER.CREATE." + w.Stream
+	if len(w.Filters) == 1 {
+		create += "." + w.Consumer + "." + w.Filters[0]
+	}
+	return origin.IsConsumerName(w.Consumer) && requests.ValidName(w.Consumer) && e.id.Rights().MayPublish(create)
 }
 
 func (e *hubSession) onFrame(t frame.Type, content []byte) error {

@@ -94,6 +94,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	f.newest, f.through = pos.Newest, pos.Through
 	if !f.isImport {
 		w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
+		if settings, _, _ := e.state(); settings.HubAPI {
+			w.Consumer = req.ConsumerName()
+		}
 	}
 	if !pos.Started() {
 		w.StartSeq, w.StartTime = src.OptStartSeq, src.OptStartTime

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/origin"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -102,6 +104,7 @@ type sender struct {
 	unconfirmed []sent
 	pending     uint64 // number of matching messages after the last batch read
 	confirmed   progress
+	stored      atomic.Uint64 // the edge needs no message up to this sequence
 }
 
 // sent describes a batch that the edge has yet to confirm.
@@ -205,6 +208,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	}); err != nil {
 		return false, err
 	}
+	s.stored.Store(s.query.after)
 	err = s.grant(g)
 	return g.Valid && s.granted.Retention == api.LimitsPolicy, err
 }
@@ -235,6 +239,9 @@ func (s *sender) run(ctx context.Context) error {
 	if s.req.Import && len(s.req.Filters) == 1 {
 		s.query.matches = s.stream.CountMatches(s.req.Filters[0])
 		defer s.query.matches.Release()
+	}
+	if name := s.req.Consumer; name != "" {
+		defer s.stream.AddReader(func() *api.ConsumerConfig { return origin.LinkConsumer(name, s.req.Filters, s.stored.Load()) })()
 	}
 	var turnOver <-chan struct{}
 	endTurn := func() {}
@@ -290,6 +297,7 @@ func (s *sender) receive() (answered bool, _ error) {
 	haves, check := s.in.take()
 	for _, b := range s.unconfirmed[:min(haves, len(s.unconfirmed))] {
 		s.unconfirmed, s.confirmed = s.unconfirmed[1:], progress{through: b.through, current: b.current}
+		s.stored.Store(b.through)
 		switch took := time.Since(b.at); {
 		case took > slow:
 			s.query.size = max(s.query.size/2, s.hub.o.minBatch)

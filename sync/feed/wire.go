@@ -57,6 +57,9 @@ type want struct {
 	Import   bool          `json:"import,omitempty"`   // true for an import, which also removes the messages that the hub removes; false for a mirror or source
 	Building bool          `json:"building,omitempty"` // the edge's stream is being filled from the start
 	Priority plan.Priority `json:"priority,omitempty"`
+	// Consumer names the consumer that a mirror or a source will use if the stream gets interest retention. Only
+	// an edge with hub_api sets it.
+	Consumer string `json:"consumer,omitempty"`
 	// RemovalsOnly asks for batches without messages, which treat Through as the stream's end.
 	RemovalsOnly bool `json:"removals_only,omitempty"`
 

@@ -217,6 +217,25 @@ func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, he
 	return c.request(ctx, c.timeout, op, header, body, res)
 }
 
+// LinkConsumer returns the consumer that an edge's mirror or source would ask its hub for, to continue after the
+// sequence through. It has no subscriber.
+func LinkConsumer(name string, filters []string, through uint64) *api.ConsumerConfig {
+	cfg := &api.ConsumerConfig{
+		Name: name, DeliverSubject: "$JS.S." + rand.Text()[:12], DeliverPolicy: api.DeliverByStartSequence, OptStartSeq: through + 1,
+		AckPolicy: api.AckNone, FlowControl: true, Heartbeat: domainHeartbeat, Direct: true, Sourcing: true,
+	}
+	setFilters(cfg, filters)
+	return cfg
+}
+
+func setFilters(cfg *api.ConsumerConfig, filters []string) {
+	if len(filters) == 1 {
+		cfg.FilterSubject = filters[0]
+	} else {
+		cfg.FilterSubjects = filters
+	}
+}
+
 func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	src, deliver, kind, metadata := c.req.Source, "$JS", ".S.", "_nats.src."
 	if c.req.Mirror {
@@ -236,11 +255,7 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	if c.domain { // the origin is in another domain, so our subscription to the deliveries may take long to reach its server
 		cfg.Heartbeat, cfg.InactiveThreshold = domainHeartbeat, domainHeartbeat
 	}
-	if filters := src.Filters(); len(filters) == 1 {
-		cfg.FilterSubject = filters[0]
-	} else {
-		cfg.FilterSubjects = filters
-	}
+	setFilters(cfg, src.Filters())
 	switch {
 	case pos.Started():
 		cfg.DeliverPolicy, cfg.OptStartSeq = api.DeliverByStartSequence, pos.Through+1
