@@ -104,10 +104,17 @@ func (e *Engine) CheckImport(s *Stream) error {
 }
 
 // SetImportConfig replaces the configuration of an imported stream, except for its [api.ImportState].
-// cfg must not change the origin stream or the subject filter.
-func (s *Stream) SetImportConfig(cfg *api.StreamConfig) error {
+// cfg must not change the origin stream or the subject filter. If approved is set, the import keeps its first
+// subjects in [api.ImportState.Approved].
+func (s *Stream) SetImportConfig(cfg *api.StreamConfig, approved bool) error {
 	return s.changeImport(func(own *api.StreamConfig) {
 		cfg.Import.Local = own.Import.Local
+		switch local := &cfg.Import.Local; {
+		case !approved:
+			local.Approved = nil
+		case local.Approved == nil && !s.Hidden():
+			local.Approved = append([]string{}, own.Import.Subjects...)
+		}
 		*own = *cfg
 	})
 }

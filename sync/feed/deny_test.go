@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -54,4 +55,31 @@ func TestDenyIgnoresTheName(t *testing.T) {
 			r.await(Building, "link { deny }")
 		})
 	}
+}
+
+// The hub cannot widen the writes of an import that the owner has approved.
+func TestApprovedImportKeepsItsWrites(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		cfg := r.stream(natsjs.StreamConfig{}).CachedInfo().Config
+		r.settings = plan.Merge(&plan.Local{Plan: plan.Ask}, &plan.Plan{Imports: parseImports([]string{"S"})})
+		r.edgeFeeds.Set(r.settings)
+		r.connect()
+		r.await(Current, "")
+		cfg.Subjects = []string{"s.>", "hr.>"}
+		expect := func(want string) {
+			time.Sleep(time.Minute)
+			var subjects []string
+			for _, route := range writeRoutes(r.settings, r.edge.engine.Streams()) {
+				subjects = append(subjects, route.subject)
+			}
+			equal(t, "subjects that take writes", strings.Join(subjects, " "), want)
+		}
+		must(r.hub.js.UpdateStream(r.ctx, cfg))
+		expect("s.>")
+		check(r.hub.js.DeleteStream(r.ctx, "S"))
+		must(r.hub.js.CreateStream(r.ctx, cfg))
+		expect("s.>")
+		r.imports("S")
+		expect("s.> hr.>")
+	})
 }

@@ -199,7 +199,9 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 		}
 	}
 	defer f.edge.wake.Wake() // the subjects that take writes may change
-	if err := f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg)); err != nil || !f.stream.Hidden() {
+	settings, _, _ := f.edge.state()
+	im, _ := listed(settings, f.stream)
+	if err := f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg), needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
 		return err
 	}
 	return f.edge.o.Engine.CheckImport(f.stream) // before the messages cross the line

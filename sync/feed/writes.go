@@ -49,6 +49,20 @@ func mirroredKeys(st *jetstream.Stream) string {
 	return ""
 }
 
+// needsApproval reports whether the hub could widen the writes of im without the owner's approval, by adding subjects
+// to its stream.
+func needsApproval(s *plan.Settings, im plan.Import) bool {
+	return im.Bound() == ">" && slices.Contains(s.Approved, im.Stream)
+}
+
+// writeBounds returns the patterns within which the import im, whose stream is st, takes writes.
+func writeBounds(s *plan.Settings, im plan.Import, st *jetstream.Stream) []string {
+	if approved := st.SharedConfig().Import.Local.Approved; approved != nil && needsApproval(s, im) {
+		return approved
+	}
+	return []string{im.Bound()}
+}
+
 // writeRoutes returns the handlers that the visible imports need.
 func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeRoute) {
 	for _, st := range streams {
@@ -59,13 +73,14 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 		if keys := mirroredKeys(st); keys != "" {
 			routes = append(routes, writeRoute{st.Account(), im.Stream, viaHub + keys, keys})
 		}
-		bound := im.Bound()
-		for _, subj := range st.SharedConfig().Import.Subjects {
-			if subject.Subset(bound, subj) {
-				subj = bound
-			}
-			if subject.Overlaps(subj, bound) {
-				routes = append(routes, writeRoute{st.Account(), im.Stream, subj, bound})
+		for _, bound := range writeBounds(s, im, st) {
+			for _, subj := range st.SharedConfig().Import.Subjects {
+				if subject.Subset(bound, subj) {
+					subj = bound
+				}
+				if subject.Overlaps(subj, bound) {
+					routes = append(routes, writeRoute{st.Account(), im.Stream, subj, bound})
+				}
 			}
 		}
 	}
@@ -115,6 +130,8 @@ func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
 		return "its filter does not select " + subj
 	case !anyMatches(st.SharedConfig().Import.Subjects, subj):
 		return "the hub's stream takes no publishes to this subject"
+	case !anyMatches(writeBounds(settings, im, st), subj):
+		return "the hub has added the subject since the owner accepted the import; name the import in the edge's own `imports` to permit it"
 	case !plan.Writable([]byte(subj)):
 		return "the subject is reserved"
 	case anyMatches(ownSubjects(settings, e.o.Engine.Streams()), subj):

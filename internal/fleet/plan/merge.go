@@ -69,6 +69,8 @@ type Settings struct {
 	// PlannedLive and PlannedManage are the parts of Live and Manage that only the plan sets.
 	PlannedLive   []Live
 	PlannedManage bool
+	// Approved names the plan's imports if the edge's owner approves each plan.
+	Approved []string
 	// Unrestricted means that the edge applies any live entry of a plan, without asking.
 	Unrestricted bool
 	HasRemote    bool // as in [Local]
@@ -119,6 +121,9 @@ func Merge(own *Local, p *Plan) *Settings {
 			s.denied = append(s.denied, i)
 		case permitted(name, conflict(i, own.Imports)):
 			s.Imports = append(s.Imports, i)
+			if own.Plan != Accept {
+				s.Approved = append(s.Approved, i.Stream)
+			}
 		}
 	}
 	if len(own.Deny) > 0 {

@@ -82,6 +82,9 @@ type ImportState struct {
 	Former []FormerImport `json:"former,omitempty"`
 	// Forks has the rebuilds that have left a history of the same identity, oldest first.
 	Forks []ImportFork `json:"forks,omitempty"`
+	// Approved has the subjects that the hub's stream had when the edge's owner approved its import. Only they take
+	// writes. It is nil if the import needs no approval, or if its filter or its name bounds the subjects.
+	Approved []string `json:"approved,omitzero"`
 	// Chunks has the subjects of the chunks that recent puts of objects may have left behind.
 	Chunks []string `json:"chunks,omitempty"`
 }
