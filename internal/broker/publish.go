@@ -74,6 +74,10 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 		}
 		m.Subject = to
 	}
+	if c.evadesKeyDeny(m.Subject) {
+		v.outcome = deniedSubject
+		return v
+	}
 	v.entry = c.pub.cache.Lookup(m.Subject)
 	permitted := v.entry.Note&notePermitted != 0
 	if !permitted && c.maps != nil { // the note applies the topics to the mapped subject

@@ -57,12 +57,31 @@ const hubAPI = "$JS.hub.API."
 // mayWriteKey reports whether subj, whose receivers are e, writes a key of an imported bucket, and the client may
 // publish to that key's own subject.
 func (c *client) mayWriteKey(e *subject.Entry[destination], subj []byte) bool {
-	imported := slices.ContainsFunc(e.Plain, func(d destination) bool {
+	p := c.perms.Load()
+	return writesImportedKey(e) && p != nil && p.mayPublish(subj[len(hubAPI):]) && !guard.Matches(p.pub.Deny, subj, "")
+}
+
+func writesImportedKey(e *subject.Entry[destination]) bool {
+	return slices.ContainsFunc(e.Plain, func(d destination) bool {
 		s, ok := d.(*Subscription)
 		return ok && strings.HasPrefix(s.subject, hubAPI+"$KV.")
 	})
+}
+
+// evadesKeyDeny reports whether subj writes a denied key of an imported bucket under another domain name, which may
+// be the hub's. The import's own handler does not see such a write.
+func (c *client) evadesKeyDeny(subj []byte) bool {
+	if !guard.HasPrefix(subj, "$JS.") || guard.HasPrefix(subj, hubAPI) {
+		return false
+	}
 	p := c.perms.Load()
-	return imported && p != nil && p.mayPublish(subj[len(hubAPI):]) && !guard.Matches(p.pub.Deny, subj, "")
+	if p == nil || !subject.Matches("$JS.*.API.$KV.>", subj) {
+		return false
+	}
+	key := subj[len("$JS..API.")+len(subject.Token(subj, 1)):]
+	viaHub := append([]byte(hubAPI), key...)
+	return (guard.Matches(p.pub.Deny, key, "") || guard.Matches(p.pub.Deny, viaHub, "")) &&
+		writesImportedKey(c.pub.cache.Lookup(viaHub))
 }
 
 // HasReceipt reports whether the publisher waits for a [Receipt].

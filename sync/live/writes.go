@@ -1,6 +1,7 @@
 package live
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -89,10 +90,17 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 	}
 }
 
-// refusesKey refuses a write to a bucket if the client's permissions deny the key's own subject, and
-// reports whether it has.
+// refusesKey refuses a write to a bucket if the client's permissions deny the key's own subject, or that subject
+// below the hub's prefix. It reports whether it has.
 func (e *Edge) refusesKey(m *broker.Msg) bool {
-	denied := hasPrefix(m.Subject, api.HubAPIPrefix+".") && m.SenderDenied(m.Subject[len(api.HubAPIPrefix+"."):])
+	other, prefixed := bytes.CutPrefix(m.Subject, []byte(api.HubAPIPrefix+"."))
+	if !prefixed && !hasPrefix(m.Subject, "$KV.") {
+		return false
+	}
+	if !prefixed {
+		other = append([]byte(api.HubAPIPrefix+"."), m.Subject...)
+	}
+	denied := m.SenderDenied(other)
 	if denied {
 		e.refuseWrite(m, "the permissions of this user deny the key's subject")
 	}

@@ -17,12 +17,17 @@ func TestDeniedKeyIsNotWritten(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("$KV.B.>", ""))
 		must(r.client(r.single().broker).js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
-		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Publish: broker.SubjectPermission{Deny: []string{"$KV.B.secret"}}}}
+		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Publish: broker.SubjectPermission{Deny: []string{"$KV.B.secret", "$JS.hub.API.$KV.B.pin"}}}}
 		e := r.edge("s1")
 		e.live.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B"}}})
 		settle()
 		shop := r.client(e.broker)
 		contains(t, "a denied key", shop.ask("$JS.hub.API.$KV.B.secret", "1"), "deny the key")
+		contains(t, "a key that is denied below the prefix", shop.ask("$KV.B.pin", "1"), "deny the key")
+		shop.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // denied reads the errors
+		for key, want := range map[string]bool{"B.secret": true, "B.pin": true, "B.open": false} {
+			equal(t, key+" is denied under the hub's domain", shop.denied("$JS.hq.API.$KV."+key), want)
+		}
 		contains(t, "another key", shop.ask("$JS.hub.API.$KV.B.open", "1"), `"seq":1`)
 	})
 }
