@@ -3,9 +3,11 @@ package uplink
 import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
+	"petiole/sync/transfer"
 )
 
 // importsEdge is the edge's service for imports, which are local copies of the hub's streams.
@@ -18,10 +20,16 @@ type importsEdge struct {
 // newImports returns the service that maintains the edge's imports (its copies of the hub's
 // streams). The service normally deletes imports that are no longer configured. It keeps them if
 // the edge starts with neither a configuration file nor a plan from the hub.
-func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore) importsEdge {
+func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore, exports []transfer.Export) importsEdge {
+	var sent []feed.Export
+	for _, x := range exports {
+		if !plan.Summarises(x.Reduce) {
+			sent = append(sent, feed.Export{Account: x.Account, Stream: x.Stream, To: x.To, Prefix: x.Prefix})
+		}
+	}
 	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
 		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals,
-		ServerID: u.node.Broker.ID(), Log: u.node.Log,
+		Exports: sent, ServerID: u.node.Broker.ID(), Log: u.node.Log,
 	})}
 }
 

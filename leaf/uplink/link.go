@@ -121,7 +121,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	imports := u.newImports(c, live.Write, states)
+	imports := u.newImports(c, live.Write, states, exports)
 	live.GuardBuckets(imports.GuardRemoval)
 	meter := budget.New(states, u.node.Log)
 	via := u.node.Machine().Network

@@ -59,6 +59,8 @@ type EdgeOptions struct {
 	States StateStore
 	// Unsaved is the result of [Edge.Unsaved] for the previous link of this process.
 	Unsaved Removals
+	// Exports are the link's exports; see [Edge.Circles].
+	Exports []Export
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
 	ServerID string
 	Log      *slog.Logger

@@ -181,6 +181,14 @@ func (f *Feeds) MaxBytes(stream string) int64 {
 	return 0
 }
 
+// Circles reports whether the link exports the mirror cfg to the stream that it copies.
+func (f *Feeds) Circles(account string, cfg *api.StreamConfig) bool {
+	link, ok := f.currentLink().(interface {
+		Circles(string, *api.StreamConfig) bool
+	})
+	return ok && link.Circles(account, cfg)
+}
+
 // Open implements [Provider].
 func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 	if link := f.currentLink(); link != nil {

@@ -1,46 +1,80 @@
 package service
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
 )
 
-// A stream may be exported to the hub's stream that it sources, directly or through an import. Whether a
-// message then circles depends on the hub's settings too. So the driver waits until one proves it.
+// Exports and external sources can form a circle that no server sees as a whole. So a source waits until a
+// message proves one. Each source replaces Nats-Stream-Source, which so shows only a circle with one source.
+// For longer ones, a source that copies a copy adds its mark to [stream.HeaderCopiedBy].
+//
+// A mirror must not change messages. It asks the link whether its export leads back to its origin.
 
-const textCycle = "detected cycle: this stream is exported to its own source, and a message has come back: filter the source, or remove it or the export"
+const (
+	textCycle       = "detected cycle: a message that this source has copied has come back through an export or another source: filter one of them, or remove it"
+	textMirrorCycle = "detected cycle: this mirror is exported to its own origin: remove the export, or give it another target or a prefix outside the mirror's filter"
+	// maxMarks bounds the marks of a message. The oldest go first.
+	maxMarks = 16
+)
 
-// checkCycle ends the feed if b has a message that the source has copied before, and would export again.
+// checkCycle ends the feed if b has a message that would circle. Otherwise it marks the messages that may.
 func (d *driver) checkCycle(ctx context.Context, b *origin.Batch) error {
-	i := slices.IndexFunc(b.Msgs, func(m command.CopyMsg) bool {
-		if !d.rename.hasCopied(&m, b.To.Origin) {
-			return false
+	cfg := d.r.Config()
+	if d.mirror {
+		if len(b.Msgs) > 0 && cfg.Import == nil && d.env.Feeds.Circles(d.r.ID.Account, cfg) {
+			return d.awaitEdit(ctx, cfg, b.Msgs[0].Seq, textMirrorCycle)
 		}
-		_, sent := d.env.Exports(d.r.ID, []byte(m.Subject))
-		return sent
-	})
-	if i < 0 {
 		return nil
 	}
-	return d.awaitEdit(ctx, d.r.Config(), b.Msgs[i].Seq, textCycle)
+	var mark string
+	for i := range b.Msgs {
+		m := &b.Msgs[i]
+		value, sourced := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
+		if !sourced {
+			continue
+		}
+		if mark == "" {
+			mark = api.ShortHash(string(d.firstUID[:]) + d.key + b.To.Origin)
+		}
+		_, exported := d.env.Exports(d.r.ID, []byte(m.Subject))
+		returned := d.rename.wrote(string(value), m, b.To.Origin)
+		marks, _ := wire.HeaderValue(m.Header, stream.HeaderCopiedBy)
+		rounds := bytes.Count(marks, []byte(mark))
+		if _, hasID := wire.HeaderValue(m.Header, stream.HeaderMsgID); hasID && cfg.Duplicates > 0 {
+			rounds-- // the duplicate window gets one chance to end the circle
+		} else if returned && exported {
+			rounds++
+		}
+		if rounds > 0 {
+			return d.awaitEdit(ctx, cfg, m.Seq, textCycle)
+		}
+		if returned || exported || d.source.External != nil {
+			m.Header = withMark(m.Header, marks, mark)
+		}
+	}
+	return nil
 }
 
-// hasCopied reports whether m shows that a source with the same selection has copied it from the origin with
-// this identity, under the same subject or a shorter one. A message with an ID does not count, because
-// the duplicate window ends its circle.
-func (r *renamer) hasCopied(m *command.CopyMsg, identity string) bool {
-	value, sourced := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
-	if !sourced || r.name == "" {
-		return false
-	}
-	_, hasID := wire.HeaderValue(m.Header, "Nats-Msg-Id")
-	_, rest, selected := strings.Cut(string(value), r.selection)
+// withMark returns header with mark after its earlier marks.
+func withMark(header, marks []byte, mark string) []byte {
+	list := strings.Fields(string(marks))
+	list = append(slices.Delete(list, 0, max(len(list)+1-maxMarks, 0)), mark)
+	return wire.WithHeader(nil, wire.WithoutHeader(nil, header, stream.HeaderCopiedBy), stream.HeaderCopiedBy, strings.Join(list, " "))
+}
+
+// wrote reports whether value, the Nats-Stream-Source of m, shows that a source with the same selection has copied m
+// from the origin with this identity, under the same subject or a shorter one.
+func (r *renamer) wrote(value string, m *command.CopyMsg, identity string) bool {
+	_, rest, selected := strings.Cut(value, r.selection)
 	subj, from, _ := strings.Cut(rest, " ")
-	return !hasID && selected && from == identity && (m.Subject == subj || strings.HasSuffix(m.Subject, "."+subj))
+	return selected && from == identity && (m.Subject == subj || strings.HasSuffix(m.Subject, "."+subj))
 }

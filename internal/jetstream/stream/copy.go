@@ -185,7 +185,7 @@ func (cs *Copies) prepare(p *prepared, c *command.Copy, in *command.CopyMsg) boo
 }
 
 // takes reports whether a copied message has a valid subject and is within the size limits. The
-// header Nats-Stream-Source and a hub's origin headers do not count towards the size. Otherwise a
+// headers of sources and a hub's origin headers do not count towards the size. Otherwise a
 // stream could reject a message that the origin stream has accepted under the same limit.
 func (cs *Copies) takes(msg *storage.Message) bool {
 	if len(msg.Subject) > storage.MaxSubject || !subject.ValidPublished(msg.Subject) {
@@ -200,7 +200,7 @@ func (cs *Copies) takes(msg *storage.Message) bool {
 	}
 	header := wire.WithoutHeader(nil, msg.Header, HeaderStreamSource)
 	if cs.rules >= RulesFourth {
-		header = wire.WithoutHeaders(nil, header, command.IsOriginHeader)
+		header = wire.WithoutHeaders(nil, header, func(key []byte) bool { return command.IsOriginHeader(key) || string(key) == HeaderCopiedBy })
 	}
 	return len(header)+len(msg.Data) <= most
 }

@@ -28,6 +28,10 @@ const (
 	HeaderScheduler       = "Nats-Scheduler"
 	HeaderStreamSource    = "Nats-Stream-Source"
 
+	// HeaderCopiedBy lists the sources that have copied a copy, so that each notices a cycle. A hub would
+	// remove a header that begins with "Petiole-".
+	HeaderCopiedBy = "Nats-Copied-By"
+
 	headerMarker = "Nats-Marker-Reason"
 	headerKVOp   = "KV-Operation"
 )
