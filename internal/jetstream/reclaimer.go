@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/fleet/plan"
@@ -27,7 +28,8 @@ import (
 type reclaimer struct {
 	*maintenance
 	admin    *admin
-	pressure callbacks // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
+	pressure callbacks   // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
+	overrun  atomic.Bool // a goroutine of Overrun has yet to begin
 
 	mu commitLock // lets only one publisher at a time reclaim space; guards the fields below
 	// credit is the number of bytes that may be published before free disk space is checked again.
@@ -102,9 +104,9 @@ type victim struct {
 // the room is for a new stream or consumer.
 func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica) bool) (list []victim) {
 	// No unsent message is evicted for a mirror or a source, because its origin may still have what does
-	// not fit. An import gives way only if that origin has the edge's own messages.
+	// not fit. An import gives way only if that origin has the edge's own messages, or removes what is copied.
 	onlyCopies := to != nil && to.Config().IsCopy() && len(to.Config().Subjects) == 0
-	own := !onlyCopies || rc.hasOriginals(to.ID.Account, to.Config(), map[string]bool{})
+	own := !onlyCopies || rc.consumes(to) || rc.hasOriginals(to.ID.Account, to.Config(), map[string]bool{})
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
 		if svc == nil || s.Replicated() || !selected(s.replica) {
@@ -122,6 +124,16 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 	}
 	slices.SortFunc(list, compareVictims)
 	return list
+}
+
+// consumes reports whether r copies a work queue or an interest stream, and so becomes the only holder of its messages.
+func (rc *reclaimer) consumes(r *replica.Replica) bool {
+	if s := rc.streams.get(r.ID); s != nil {
+		if svc := s.serving(); svc != nil {
+			return svc.Copier.Consumes()
+		}
+	}
+	return false
 }
 
 // hasOriginals reports whether messages that clients of this server have published can reach the
@@ -168,9 +180,34 @@ const (
 
 // Quota implements [service.Reclaimer].
 func (rc *reclaimer) Quota(to *replica.Replica, account string, n int, fits func(freed int64) bool) bool {
-	if !rc.hasVictims() {
-		return false
+	return rc.hasVictims() && rc.evictUntil(to, account, n, unsent, fits)
+}
+
+// Overrun implements [service.Reclaimer].
+func (rc *reclaimer) Overrun(r *replica.Replica) {
+	if !rc.hasImports.Load() {
+		return
 	}
+	acc := rc.accounts.Get(r.ID.Account)
+	inServer := func(freed int64) bool {
+		limit, used := rc.accounts.Quota.Bounds(false)
+		return limit <= 0 || used-freed <= limit
+	}
+	inAccount := func(freed int64) bool { return acc.RoomAfter(false, 1, -freed) }
+	if inServer(0) && inAccount(0) || rc.overrun.Swap(true) {
+		return
+	}
+	rc.life.Go(func() {
+		rc.mu.Lock() // wait for the eviction under way, so that few goroutines queue
+		rc.overrun.Store(false)
+		rc.mu.Unlock()
+		rc.evictUntil(r, "", 0, importedBucket, inServer)
+		rc.evictUntil(r, r.ID.Account, 0, importedBucket, inAccount)
+	})
+}
+
+// evictUntil is like Quota, and evicts from no kind after last.
+func (rc *reclaimer) evictUntil(to *replica.Replica, account string, n int, last victimKind, fits func(freed int64) bool) bool {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	if !fits(0) {
@@ -180,6 +217,7 @@ func (rc *reclaimer) Quota(to *replica.Replica, account string, n int, fits func
 		list := rc.victims(to, func(r *replica.Replica) bool {
 			return r.CountsAsMemory == to.CountsAsMemory && (account == "" || r.ID.Account == account)
 		})
+		list = slices.DeleteFunc(list, func(v victim) bool { return v.kind > last })
 		var most int64
 		for i := range list {
 			most += int64(list[i].State().Bytes)

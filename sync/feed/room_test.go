@@ -206,6 +206,45 @@ func TestImportLeavesRoom(t *testing.T) {
 	}
 }
 
+// An import gives way to a burst that passes the limit at once, and to a source of a work queue.
+func TestImportYieldsToBurstsAndQueues(t *testing.T) {
+	for name, store := range map[string]func(*rig){
+		"burst": func(r *rig) {
+			r.sell(0)
+			for range 20 {
+				check(r.edge.nc.Publish("own", make([]byte, 1000)))
+			}
+		},
+		"work queue": func(r *rig) {
+			r.permit("S", "JOBS")
+			must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "JOBS", Subjects: []string{"job.*"}}))
+			r.fill("job.%d", 1, 20)
+			must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{
+				Name: "Q", Sources: []*natsjs.StreamSource{{Name: "JOBS", Domain: "hub"}}, Retention: natsjs.WorkQueuePolicy, Storage: natsjs.MemoryStorage,
+			}))
+			must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "OWN", Sources: []*natsjs.StreamSource{{Name: "Q"}}}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, r *rig) {
+				const limit = 40_000
+				r.stream(natsjs.StreamConfig{})
+				r.fill("s.%d", 1, 30)
+				r.edge.engine.SetLimits(limit, limit)
+				r.imports("S")
+				r.connect()
+				r.await(Current, "")
+				store(r)
+				time.Sleep(time.Minute)
+				equal(t, "own messages", len(r.edge.messages("OWN")), 20)
+				if used := must(r.edge.js.AccountInfo(r.ctx)).Store; used > limit {
+					t.Errorf("the edge stores %d bytes", used)
+				}
+			})
+		})
+	}
+}
+
 // On a full disk an import gives up its file, and returns when there is room.
 func TestImportYieldsTheDisk(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

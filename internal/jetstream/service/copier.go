@@ -51,13 +51,13 @@ type driver struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when the goroutine has ended
 	// firstUID is read when the driver starts, because the catalog forgets a deleted stream.
-	firstUID [16]byte
-	since    uint64      // the value of Copier.edits when the driver started
-	answered atomic.Bool // a batch has arrived, so the origin has the driver's consumer
+	firstUID   [16]byte
+	since      uint64      // the value of Copier.edits when the driver started
+	repeatable atomic.Bool // as in the last batch
+	answered   atomic.Bool // a batch has arrived, so the origin has the driver's consumer
 
 	// Only the driver's goroutine uses the following fields.
 	pos        command.CopyPosition
-	repeatable bool            // as in the last batch
 	unsynced   bool            // applied records may not be durable yet
 	unfinished bool            // the last Copy record did not remove all the messages that it named, so another must follow
 	epochs     []command.Epoch // of the origin, when the feed was opened

@@ -95,7 +95,7 @@ func (r *release) try(ctx context.Context) bool {
 
 // durable reports whether the origin may have a durable consumer for the driver, which has ended.
 func (r *release) durable() bool {
-	return r.pos.Started() && r.pos.Epoch == 0 && !r.repeatable && r.source.Consumer == nil
+	return r.pos.Started() && r.pos.Epoch == 0 && !r.repeatable.Load() && r.source.Consumer == nil
 }
 
 // awaitsSuccessor reports whether the edit, or a later one, has added an origin of the same name that
@@ -113,7 +113,7 @@ func (r *release) awaitsSuccessor() bool {
 
 // noteAnswer records what a batch shows about the origin.
 func (d *driver) noteAnswer(b *origin.Batch) {
-	d.repeatable = b.Repeatable
+	d.repeatable.Store(b.Repeatable)
 	d.answered.Store(true)
 	d.mu.Lock()
 	defer d.mu.Unlock()

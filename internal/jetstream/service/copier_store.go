@@ -85,7 +85,19 @@ func (d *driver) fitting(b *command.Copy) (*command.Copy, error) {
 }
 
 // consumes reports whether the origin removes what the driver confirms.
-func (d *driver) consumes() bool { return !d.repeatable && d.r.Config().Import == nil }
+func (d *driver) consumes() bool { return !d.repeatable.Load() && d.r.Config().Import == nil }
+
+// Consumes reports whether one of the origins removes what the stream has copied.
+func (c *Copier) Consumes() bool {
+	c.r.Lock()
+	defer c.r.Unlock()
+	for _, d := range c.drivers {
+		if d.answered.Load() && d.consumes() {
+			return true
+		}
+	}
+	return false
+}
 
 // admit is [Intake.admit] with an ordinary error.
 func (d *driver) admit() error {

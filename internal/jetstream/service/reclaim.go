@@ -15,6 +15,9 @@ type Reclaimer interface {
 	// all accounts if account is empty. The callback fits reports whether the message would fit if
 	// the given number of bytes were freed.
 	Quota(r *replica.Replica, account string, n int, fits func(freed int64) bool) bool
+	// Overrun makes imports give way if the file stream r has exceeded a limit. A burst can, because the limits do not
+	// count messages that are still in the log. Overrun does not wait, and the caller may hold r's lock.
+	Overrun(r *replica.Replica)
 	// Disk frees disk space for n more bytes in a stream's file.
 	Disk(r *replica.Replica, n int) bool
 	// Copies frees disk space for n more bytes of r by evicting only copies from other streams. It does

@@ -292,7 +292,11 @@ func (s *Service) reconfigure() error {
 // SettleLocked starts the follow-up work, such as deliveries, after a batch of records has been
 // applied.
 func (s *Service) SettleLocked() {
-	s.Delivery.settle(s.r.MeasureLocked())
+	st := s.r.MeasureLocked()
+	if cfg := s.r.Config(); st.Last > s.Delivery.pumped.Last && s.env.Reclaimer != nil && !s.r.CountsAsMemory && !cfg.IsMQTT() && cfg.Import == nil {
+		s.env.Reclaimer.Overrun(s.r)
+	}
+	s.Delivery.settle(st)
 	s.Expiry.schedule()
 	s.Sweeper.start()
 	s.Scheduler.start()
