@@ -80,6 +80,9 @@ func (a *admin) predecessor(account string, cfg *api.StreamConfig) (*Stream, err
 		return old, nil
 	}
 	for id, subjects := range a.streams.subjects {
+		if s := a.streams.get(id); s != nil && s.replica.Config().Metadata[api.MetaExport] != "" {
+			continue // an export's stream may come before or after the import
+		}
 		if id.Account == account && slices.ContainsFunc(subjects, func(own string) bool { return sharesSubjects(cfg, own) }) {
 			return nil, fmt.Errorf("this edge's stream %q has the same subjects, so the import waits: change that stream at the edge, or filter the import", id.Name)
 		}

@@ -192,8 +192,8 @@ func (e *hubSession) onWant(content []byte) error {
 			return f.req.Import && f.req.Stream == w.Stream && f.status.Error != ""
 		})
 	}
-	if len(e.feeds) >= maxFeeds || e.running >= 2*maxFeeds {
-		e.s.Send(control(typeEnd, id, appendFailure(nil, frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds))))
+	if e.running >= 2*maxFeeds || len(e.feeds) >= maxFeeds && !e.freeSlot(w) {
+		e.s.Send(control(typeEnd, id, appendFailure(nil, errTooMany)))
 		return nil
 	}
 	if !e.mayConsume(w) {
@@ -218,6 +218,31 @@ func (e *hubSession) onWant(content []byte) error {
 		return nil
 	})
 	return nil
+}
+
+var errTooMany = frame.Errorf(frame.CodeBusy, "an edge may copy at most %d streams of its hub", maxFeeds)
+
+// freeSlot makes room for w, and reports whether it has. It forgets a failed mirror or source. For an import it
+// otherwise ends the newest one. The caller holds mu.
+func (e *hubSession) freeSlot(w *want) bool {
+	var newest *hubFeed
+	for id, f := range e.feeds {
+		switch {
+		case f.req.Import:
+		case f.status.Error != "":
+			delete(e.feeds, id)
+			return true
+		case newest == nil || id > newest.id:
+			newest = f
+		}
+	}
+	if !w.Import || newest == nil {
+		return false
+	}
+	delete(e.feeds, newest.id)
+	newest.end(errTooMany)
+	e.s.Send(control(typeEnd, newest.id, appendFailure(nil, errTooMany)))
+	return true
 }
 
 // mayConsume reports whether the edge may create the consumer that w names.
@@ -270,6 +295,9 @@ func (e *hubSession) authorize(f *hubFeed) {
 				remedy = fmt.Sprintf("permit it there with `hub edges set '%s'` and `--import` or `--read`", e.id.Name)
 			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
+			}
+			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, plan.Import{Stream: f.req.Stream}.Conflicts) {
+				remedy = "the hub permits another filter now; if the edge has refused or not accepted that plan, see `edge plan`, or " + remedy
 			}
 			f.end(frame.Errorf(frame.CodeDenied, "this edge may not read %s of the hub's stream %q: %s", cmp.Or(filter, "all"), f.req.Stream, remedy))
 		}

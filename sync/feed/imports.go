@@ -245,7 +245,7 @@ func (e *Edge) rebuild(f *edgeFeed, why string) error {
 
 // stored records that f's import has stored a batch. If the import's stream is still hidden, stored
 // makes it visible to clients once it has caught up with the hub, so that clients never see a
-// bucket with missing keys. A stream that is no bucket and replaces no earlier stream becomes
+// bucket with missing keys. A stream that has no keys and replaces no earlier stream becomes
 // visible after its first batch.
 func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	cfg := f.stream.SharedConfig()
@@ -285,7 +285,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 func (e *Edge) usefulEarly(hidden, old *jetstream.Stream, through uint64) bool {
 	cfg := hidden.SharedConfig()
 	if old == nil {
-		return !cfg.ImportsBucket() && through >= e.o.Engine.AwaitedThrough(hidden)
+		return !cfg.ImportsKeys() && through >= e.o.Engine.AwaitedThrough(hidden)
 	}
 	return old.SharedConfig().GaveUp() && !cfg.ImportsKeys() && through >= old.State().Last
 }

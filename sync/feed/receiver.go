@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -191,7 +192,8 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	case !limits:
 		return fmt.Errorf("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
 	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
-		return fmt.Errorf("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or give the mirror that name", f.req.Source.Name, cfg.MirroredBucket())
+		return fmt.Errorf("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or a bucket made with `nats kv add NAME --source %s`",
+			f.req.Source.Name, cfg.MirroredBucket(), strings.TrimPrefix(cfg.MirroredBucket(), plan.BucketPrefix))
 	}
 	for _, subj := range cfg.Subjects {
 		if err := f.checkDeny(subj); err != nil {
