@@ -15,13 +15,10 @@ import (
 // A user's deny entry for a key holds, although clients write the key under the hub's prefix.
 func TestDeniedKeyIsNotWritten(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.rights.Store(permit("$KV.B.>", ""))
-		must(r.client(r.single().broker).js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
 		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Publish: broker.SubjectPermission{Deny: []string{"$KV.B.secret", "$JS.hub.API.$KV.B.pin"}}}}
-		e := r.edge("s1")
-		e.live.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B"}}})
-		settle()
-		shop := r.client(e.broker)
+		e, hub, shop := r.importing("$KV.B.>", plan.Import{Stream: "KV_B"})
+		must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
+		r.imports(e, "KV_B")
 		contains(t, "a denied key", shop.ask("$JS.hub.API.$KV.B.secret", "1"), "deny the key")
 		contains(t, "a key that is denied below the prefix", shop.ask("$KV.B.pin", "1"), "deny the key")
 		shop.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // denied reads the errors
