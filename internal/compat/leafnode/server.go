@@ -446,7 +446,7 @@ func (s *Server) leave(c *conn, why error) {
 	c.mu.Lock()
 	unsent := c.queue.close()
 	c.mu.Unlock()
-	c.drops[causeClosed].n.Add(uint64(unsent))
+	lost := c.drops[causeClosed].n.Add(uint64(unsent)) // with those that came during a drain
 	i, recent := c.info(), c.expectations(carryOver)
 	s.mu.Lock()
 	m := s.members[i.ID]
@@ -468,9 +468,9 @@ func (s *Server) leave(c *conn, why error) {
 	if !m.up {
 		return
 	}
-	if unsent > 0 {
+	if lost > 0 {
 		s.unsent.report(i.Name)
-		c.log.Warn("messages for a leaf node were lost with its connection", "at_least", unsent, "cause", causeNames[causeClosed])
+		c.log.Warn("messages for a leaf node were lost with its connection", "at_least", lost, "cause", causeNames[causeClosed])
 	}
 	level := slog.LevelWarn
 	if errors.Is(why, broker.ErrServerClosed) || errors.Is(why, errReconfigured) || errors.Is(why, io.EOF) && !i.Solicited {
