@@ -26,11 +26,8 @@ func TestStopHoldsWritesToImports(t *testing.T) {
 	var device *mqtttest.Client
 	published := false
 	publish := func() {
-		if reason := device.Publish(mqtttest.Message{Topic: "other", QoS: 1}); reason != packet.Success {
-			t.Errorf("a message outside the import got %v", reason)
-		}
 		device.Send(mqtttest.Message{Topic: "jobs/done", QoS: 1, ID: device.NewID()}.Encode(packet.V311))
-		device.Ping() // the edge has routed the message
+		device.Ping() // the edge has read the message
 		published = true
 	}
 	program := app.Program{Program: config.Edge, Hooks: func(n *app.Node) app.Hooks {
@@ -60,6 +57,9 @@ imports: [{ stream: JOBS, filter: "jobs.>" }]
 		t.Fatal(err)
 	}
 	device = mqtttest.Dial(t, conn, packet.V311, mqtttest.Connect{})
+	if reason := device.Publish(mqtttest.Message{Topic: "other", QoS: 1}); reason != packet.Success {
+		t.Errorf("a message before the stop got %v", reason)
+	}
 	stop()
 	if unread := device.Closed(); !published || len(unread) > 0 {
 		t.Errorf("the write was sent: %t; it was answered with %+v", published, unread)
