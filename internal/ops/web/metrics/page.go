@@ -71,10 +71,10 @@ func (p page) write(to io.Writer) (err error) {
 				err = fmt.Errorf("%s has the labels %q twice", name, s.labels)
 				continue
 			}
-			w.Write(f.appendSeries(w.AvailableBuffer(), name, s))
+			_, _ = w.Write(f.appendSeries(w.AvailableBuffer(), name, s))
 		}
 	}
-	_ = w.Flush() // fails only if the scraper has gone
+	_ = w.Flush() // writes fail only if the scraper has gone
 	return err
 }
 
