@@ -92,13 +92,16 @@ type position struct {
 type span struct {
 	Only    []string `json:"only,omitempty"` // nil: all subjects
 	Through uint64   `json:"through"`
+	Except  []string `json:"except,omitempty"` // subjects that it leaves out
 }
 
 func (s span) has(m *storage.Message) bool {
-	return m.Seq <= s.Through && (s.Only == nil || within(m.Subject, s.Only))
+	return m.Seq <= s.Through && (s.Only == nil || within(m.Subject, s.Only)) && (s.Except == nil || !within(m.Subject, s.Except))
 }
 
-func (s span) equal(o span) bool { return s.Through == o.Through && slices.Equal(s.Only, o.Only) }
+func (s span) equal(o span) bool {
+	return s.Through == o.Through && slices.Equal(s.Only, o.Only) && slices.Equal(s.Except, o.Except)
+}
 
 func (p *progress) position(uid string) (position, bool) {
 	if i := slices.IndexFunc(p.Positions, func(p position) bool { return p.UID == uid }); i >= 0 {

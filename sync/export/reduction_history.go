@@ -30,7 +30,7 @@ func (h ruleHistory) add(p position) (ruleHistory, bool) {
 	if i := slices.IndexFunc(h, same); p.Through == 0 || i >= 0 && h[i].Through >= p.Through {
 		return h, false
 	}
-	h = append(slices.DeleteFunc(h, same), reducedSpan{p.UID, span{p.Only, p.Through}})
+	h = append(slices.DeleteFunc(h, same), reducedSpan{p.UID, span{Only: p.Only, Through: p.Through}})
 	return h[max(0, len(h)-maxHistory):], true
 }
 
@@ -39,7 +39,7 @@ func (h ruleHistory) of(src Source) (list []span) {
 	collect := func(uid string, shared uint64) {
 		for _, s := range h {
 			if s.UID == uid {
-				list = append(list, span{s.Only, min(s.Through, shared)})
+				list = append(list, span{Only: s.Only, Through: min(s.Through, shared)})
 			}
 		}
 	}

@@ -137,7 +137,7 @@ func (x *Ledger) doneBefore(src Source) []span {
 	list := x.all.history.of(src)
 	for _, r := range x.all.records {
 		if l := r.find(src); plan.RawRow(r.To) == x.record.To && l != nil && l.Ended {
-			list = append(list, span{l.Only, l.Done})
+			list = append(list, span{Only: l.Only, Through: l.Done})
 		}
 	}
 	return list

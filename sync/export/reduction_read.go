@@ -64,10 +64,8 @@ func (r *Reduction) Follow(src Source, only []string) error {
 	if !known {
 		r.enterBackup(p)
 	}
-	for _, done := range r.ledger.doneBefore(src) { // also in a known stream, because the rule may have gained subjects
-		if done.Through > p.Through && !slices.ContainsFunc(p.Done, done.equal) {
-			p.Done = append(p.Done, done)
-		}
+	if !known || p.Only != nil && !slices.Equal(p.Only, only) {
+		p.takeOver(r.ledger.doneBefore(src), known)
 	}
 	r.changed = r.changed || !known || !slices.Equal(p.Only, only)
 	p.Only = only
@@ -75,6 +73,19 @@ func (r *Reduction) Follow(src Source, only []string) error {
 	r.committed = p.Through
 	r.ledger.resumeReduction(r.Positions, skips)
 	return nil
+}
+
+// takeOver makes a rule skip what others have dealt with. If it has read the stream before, that holds only for
+// the subjects that it gains: another rule may have read the same ones beside it.
+func (p *position) takeOver(done []span, known bool) {
+	for _, s := range done {
+		if known {
+			s.Except = p.Only
+		}
+		if s.Through > p.Through && !slices.ContainsFunc(p.Done, s.equal) {
+			p.Done = append(p.Done, s)
+		}
+	}
 }
 
 // putFirst makes p the position of the current stream.

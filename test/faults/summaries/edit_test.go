@@ -427,3 +427,26 @@ func TestRulesAreMergedAndSplit(t *testing.T) {
 		p.expectIn("THIRD", "1000/1")
 	})
 }
+
+// A rule that is behind skips nothing when another one of the same readings ends.
+func TestOtherRuleEnds(t *testing.T) {
+	for _, next := range []string{"plant.m1.>", "plant.>"} {
+		sums := func(subjects string) string {
+			return fmt.Sprintf(`{subjects: %q, to: OUT, reduce: %q}`, subjects, hourly)
+		}
+		run(t, "", func(p *plant) {
+			p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+			p.export(sums("plant.m1.>") + `, {stream: APP, to: LATEST, reduce: changes}`)
+			p.publish(1)
+			time.Sleep(time.Minute)
+			p.publish(10, 100)
+			time.Sleep(time.Second) // only the changes are in a record
+			p.edge.PowerCut()
+			p.configure(sums(next))
+			p.start()
+			p.publish(1000)
+			p.finish(4)
+			p.expect("1111/4")
+		})
+	}
+}
