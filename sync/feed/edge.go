@@ -44,7 +44,14 @@ const (
 // fills the import, mirror or source) then opens a new feed.
 var errAgain = fmt.Errorf("the feed has ended: %w", context.Canceled)
 
-var errOldHub = errors.New("the hub cannot serve imports yet: upgrade it")
+var errOldHub = unsuitable("the hub cannot serve imports yet: upgrade it")
+
+// unsuitableError is a fault of the hub or its stream that the edge finds. It counts as the hub's refusal.
+type unsuitableError struct{ error }
+
+func unsuitable(format string, args ...any) error {
+	return unsuitableError{fmt.Errorf(format, args...)}
+}
 
 // EdgeOptions configure an [Edge].
 type EdgeOptions struct {

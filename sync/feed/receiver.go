@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -190,9 +189,9 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 	case !f.isImport:
 		return origin.ErrNotServed
 	case !limits:
-		return fmt.Errorf("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
+		return unsuitable("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
 	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
-		return fmt.Errorf("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or a bucket made with `nats kv add NAME --source %s`",
+		return unsuitable("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or a bucket made with `nats kv add NAME --source %s`",
 			f.req.Source.Name, cfg.MirroredBucket(), strings.TrimPrefix(cfg.MirroredBucket(), plan.BucketPrefix))
 	}
 	for _, subj := range cfg.Subjects {
@@ -217,7 +216,7 @@ func (f *edgeFeed) checkDeny(pattern string) error {
 	}
 	settings, _, _ := f.edge.state()
 	if reason := settings.Denies(f.req.Source.Name, pattern); reason != "" {
-		return fmt.Errorf("the edge refuses the hub's stream: %s; filter the import", reason)
+		return unsuitable("the edge refuses the hub's stream: %s; filter the import", reason)
 	}
 	return nil
 }
@@ -501,7 +500,7 @@ func (f *edgeFeed) fail(ctx context.Context, err error) {
 		}
 		f.state.retry, f.refused = min(max(2*f.state.retry, minRetry), most), code != frame.CodeNone
 		f.edge.follow(f.req, f.refused && code != frame.CodeDenied)
-		if code.Refusal() {
+		if code.Refusal() || errors.As(err, new(unsuitableError)) {
 			f.edge.refusals.Store(keyOf(f.req), plain(err).Error())
 		}
 	}
