@@ -15,11 +15,19 @@ func (n *Node) Command(ctx context.Context, name string, request []byte) (any, e
 	}
 	answer, err := n.runCommand(ctx, name, request)
 	if err != nil {
-		n.Log.Info("a command was refused", "command", name, "error", err)
+		n.Log.Info("a command was refused", "command", name, "error", privateError{err})
 		return nil, &admin.CommandError{Text: err.Error(), Exit: ExitCode(err)}
 	}
 	return answer, nil
 }
+
+// privateError may quote a request or a refused file, and so a password that no mask knows.
+type privateError struct{ error }
+
+func (e privateError) Unwrap() error { return e.error }
+
+// Shareable returns what an edge's hub may see.
+func (privateError) Shareable() string { return "see the log there" }
 
 func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any, error) {
 	if name == admin.SessionsCommand || name == admin.RemoveSessionCommand {

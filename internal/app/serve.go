@@ -327,7 +327,7 @@ func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadRes
 		for _, line := range ErrorLines(err) {
 			n.Log.Error("configuration not reloaded", "error", refusedLine(line))
 		}
-		return nil, err
+		return nil, privateError{err}
 	}
 	n.refused.Store(nil)
 	logWarnings(n.Log, next)
