@@ -28,6 +28,9 @@ const (
 	UpgradeFailed   UpgradeState = "failed"   // the trial has failed
 )
 
+// RollbackWaits is the reason of a failed trial that goes on serving.
+const RollbackWaits = "its trial has failed, but the previous version could not start"
+
 // Upgrade is what an edge says about upgrades from the hub.
 type Upgrade struct {
 	State    UpgradeState `json:"state"`
@@ -56,6 +59,8 @@ func (u *Upgrade) advice(now time.Time) string {
 	case u == nil:
 	case u.Missing != "":
 		return fmt.Sprintf("Upgrade it again, or install the package of %s: that release is missing, damaged or cannot start, so %s runs.", u.Missing, u.Running)
+	case withoutDetail(u.Reason) == RollbackWaits:
+		return "Do not restart it, but mend what `edge upgrade` shows there: " + RollbackWaits + "."
 	case u.State == UpgradeFailed && now.Sub(u.Failed).Abs() < 24*time.Hour:
 		return fmt.Sprintf("Tell the hub's operator that the upgrade to %s has failed: %s.", u.Version, withoutDetail(u.Reason))
 	}

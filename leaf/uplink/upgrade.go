@@ -141,6 +141,9 @@ func (e upgradedEdge) Unapplied() error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", upgrader.ErrInvalid, err)
 	}
+	if err := e.node.ProbeStart(next); err != nil {
+		return fmt.Errorf("%w: %w", upgrader.ErrNoStart, err)
+	}
 	cur := e.node.Config()
 	if keys := config.ChangedKeys(cur, next); len(keys) > 0 {
 		return errors.New(strings.Join(keys, ", "))

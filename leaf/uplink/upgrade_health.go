@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -21,13 +22,15 @@ const backlogAge = 5 * time.Second
 const noRoom = "the import has no room"
 
 // Health names the parts as earlier versions did, because a trial compares them with its fallback's.
-// It omits those that the hub, the budget, a schedule or an import's room holds back, because the fallback would wait too.
+// Those that the hub, the budget, a schedule or an import's room holds back are no faults, because the fallback would wait too.
 func (e upgradedEdge) Health() (h upgrader.Health) {
 	add := func(part string, failing, held bool) {
 		switch {
 		case !failing:
 			h.Working = append(h.Working, part)
-		case !held:
+		case held:
+			h.Held = append(h.Held, part)
+		default:
 			h.Faults = append(h.Faults, part)
 		}
 	}
@@ -35,6 +38,17 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 	hubRefuses := func(text string) bool { return text != "" && l != nil && l.imports.HubRefuses(text) }
 	cutOff := l != nil && l.meter.Fleet().StopsBulk() || e.plans.changedOnTrial.Load() // a copy of the hub's stream then names no cause
 	add("storing messages", st.JetStream.Space.Full || st.JetStream.Limit != "", false)
+	d := st.JetStream.Damage
+	h.Damaged = d.Repairs+d.LostMsgs+d.Consumers+d.LostRecords+d.Positions > 0 // a quarantined stream is a fault of its own
+	for _, name := range slices.Sorted(maps.Keys(st.Listen)) {
+		add("listener "+name, false, false)
+	}
+	if st.HTTPError != "" { // another program has the port of http_default
+		add("listener http", true, true)
+	}
+	for _, entry := range e.node.Config().LinkSettings().Live {
+		add("live "+entry.String(), false, false)
+	}
 	for _, s := range st.JetStream.Streams {
 		add("stream "+s.Label(), s.State != "", false)
 		for _, c := range s.Copies {
@@ -56,7 +70,7 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 	h.Linked = st.Hub.Connected
 	for _, x := range st.Hub.Exports {
 		stuck := x.Failing || h.Linked && !x.Active && x.LagMsgs > 0 && x.Paused == ""
-		add("export "+x.Label()+" to "+x.To, stuck, x.HubRefuses)
+		add("export "+x.Label()+" to "+x.To, stuck || x.Retired, x.HubRefuses || x.Retired) // a retired one may end at any time
 		if e.inMemory(x) && x.LagMsgs > 0 && (x.LagAge > backlogAge || x.Paused != "" || x.Failing) {
 			h.MemoryBacklog = x.Label()
 		}

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -89,7 +90,7 @@ func (p *Process) Trial() *Trial { return p.trial }
 // Beat shows the guard that the trial is alive. If the guard is gone, the trial keeps its own deadline.
 func (p *Process) Beat() { _, _ = p.beats.Write([]byte{0}) }
 
-// DismissGuard ends the guard of a confirmed trial.
+// DismissGuard ends the trial's guard.
 func (p *Process) DismissGuard() {
 	_ = p.beats.Close()
 	go func() { _, _ = p.guard.Wait() }()
@@ -126,6 +127,17 @@ func (p *Process) Verify(r Release) error {
 		return err
 	}
 	return program.file.Close()
+}
+
+// CopyProgram writes the running program to w. That works even if its file is deleted or replaced.
+func (p *Process) CopyProgram(w io.Writer) error {
+	f, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = io.Copy(w, f)
+	return err
 }
 
 // Check lets a release check this server's configuration and flags. nil means the installed program.

@@ -163,6 +163,9 @@ func (u *Upgrader) recordGo(ctx context.Context) error {
 	if u.Edge.Unapplied() != nil {
 		return errNotNow
 	}
+	if err := u.restoreRunning(); err != nil {
+		return err
+	}
 	if !u.Process.Launched() {
 		st.Confirmed = nil // it is damaged, and cannot be the fallback
 	}

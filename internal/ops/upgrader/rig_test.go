@@ -54,6 +54,8 @@ type shop struct {
 	noGo      bool
 	unapplied error
 	drained   bool
+	guarded   bool
+	program   []byte // of the running release
 	burst     string // a memory stream whose backlog is young, but large
 	status    fleet.Upgrade
 	executed  []string // the releases that have run, also for a check
@@ -143,6 +145,13 @@ func (s *shop) launch() {
 				}
 			}
 			s.running, s.executed = r.Version, append(s.executed, r.Version)
+			f, err := s.store.FS.Open(s.store.Path(r.Name()), false)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			s.program, _ = io.ReadAll(io.NewSectionReader(f, 0, release.MaxProgram))
+			s.guarded = trial > 0
 			if trial > 0 {
 				s.trial = &launcher.Trial{Deadline: time.Now().Add(release.TrialLimit(trial))}
 			}
@@ -271,7 +280,7 @@ func (s *shop) Obstacle(string) string { return "" }
 func (s *shop) Boot() string           { return fmt.Sprint(s.boots) }
 func (s *shop) Trial() *launcher.Trial { return s.trial }
 func (s *shop) Beat()                  {}
-func (s *shop) DismissGuard()          {}
+func (s *shop) DismissGuard()          { s.set(func() { s.guarded = false }) }
 
 func (s *shop) BeginRun(time.Time) int { return s.crashes }
 
@@ -286,7 +295,17 @@ func (s *shop) Verify(r launcher.Release) error {
 	return r.Program.CheckUnpacked(io.NewSectionReader(f, 0, release.MaxProgram+1))
 }
 
+func (s *shop) CopyProgram(w io.Writer) error {
+	_, err := w.Write(s.program)
+	return err
+}
+
 func (s *shop) Check(_ context.Context, r *launcher.Release) error {
+	if r != nil {
+		if err := s.Verify(*r); err != nil {
+			return err
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r == nil {

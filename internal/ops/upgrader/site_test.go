@@ -319,3 +319,37 @@ func TestRestoreIsADowngrade(t *testing.T) {
 		p.wantTrouble(p.hub, "install the package of 2.0.0")
 	})
 }
+
+func TestUnsuitableStreamFailsNoTrial(t *testing.T) {
+	inPair(t, func(p *pair) {
+		p.order()
+		p.serveRestart()
+		p.Must("delete", p.office.DeleteStream("JOBS"))
+		p.addStream(p.hub, nats.StreamConfig{Name: "JOBS", Retention: nats.InterestPolicy})
+		p.want(fleet.UpgradeDone, "")
+		if st := p.edge.Node().Status(); !strings.Contains(st.Imports[0].Error, "interest") {
+			p.T.Errorf("the import works: %+v", st.Imports)
+		}
+	})
+}
+
+// The release overlooks the exports, and the owner's typo delays the rollback.
+func TestReleaseWithoutAnExport(t *testing.T) {
+	inPair(t, func(p *pair) {
+		p.till()
+		time.Sleep(5 * time.Second)
+		p.order()
+		<-p.edge.Node().Restarting()
+		p.edge.Configure(consent+"imports: [{ stream: JOBS }]", "")
+		p.relaunch()
+		p.edge.Configure(consent+"typo {", "")
+		p.shop.set(func() { p.shop.checks = map[string]error{"1.0.0": errors.New("typo")} })
+		time.Sleep(time.Minute)
+		p.wantTrouble(p.edge, fleet.RollbackWaits)
+		p.wantTrouble(p.hub, fleet.RollbackWaits)
+		p.edge.Configure(consent+streams, "")
+		p.shop.set(func() { p.shop.checks = nil })
+		p.serveRestart()
+		p.want(fleet.UpgradeFailed, "a part is missing")
+	})
+}

@@ -50,6 +50,8 @@ func (u *Upgrader) awaitReload(ctx context.Context, up launcher.Upgrade) error {
 		why := "its configuration has changes that are not applied; reload or restart the edge, or undo them"
 		if errors.Is(err, ErrInvalid) {
 			why = "it could not start again with its configuration; do not restart it, but mend what `edge check` finds"
+		} else if errors.Is(err, ErrNoStart) {
+			why = "it could not start again; do not restart it, but mend what `edge upgrade` shows there"
 		}
 		u.report(fleet.UpgradeWaiting, up, launcher.Because(why, err))
 		sleep(ctx, 5*poll)
@@ -88,6 +90,20 @@ func (u *Upgrader) download(ctx context.Context, up launcher.Upgrade) error {
 		}
 		return err
 	})
+}
+
+// restoreRunning writes the running release to the store again if its file is missing or damaged. A
+// trial needs it as its fallback.
+func (u *Upgrader) restoreRunning() error {
+	r := u.state.Confirmed
+	if r == nil || !u.Process.Launched() || u.Process.Verify(*r) == nil {
+		return nil
+	}
+	u.Log.Warn("the file of the running release is missing or damaged; writing it again", "version", r.Version)
+	if err := u.checkRoom(r.Program.UnpackedSize); err != nil {
+		return err
+	}
+	return u.Store.Replace(u.Store.Path(r.Name()), func(f vfs.File) error { return u.Process.CopyProgram(&syncingWriter{file: f}) })
 }
 
 // checkRoom lets a release take at most half of the free space. Messages need the rest.

@@ -3,6 +3,7 @@ package upgrader
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,11 +27,19 @@ func (u *Upgrader) CheckReload(ctx context.Context) error {
 	if !u.OnTrial() {
 		return nil
 	}
-	if err := u.Process.Check(ctx, u.fallback); err != nil {
+	if err := u.Process.Check(ctx, u.fallbackRelease()); err != nil {
 		return fmt.Errorf("this version is on trial, and its fallback %s could not start with this configuration; undo the change now, and repeat it after the upgrade: %w",
 			u.Process.Trial().Fallback.Version, err)
 	}
 	return nil
+}
+
+// fallbackRelease returns what a rollback would run. nil is the installed program.
+func (u *Upgrader) fallbackRelease() *launcher.Release {
+	if u.fallback == nil || u.Process.Verify(*u.fallback) != nil {
+		return nil
+	}
+	return u.fallback
 }
 
 // runTrial reports whether the program was confirmed. Otherwise the edge stops.
@@ -39,26 +48,32 @@ func (u *Upgrader) runTrial(ctx context.Context) bool {
 	defer cancel()
 	go u.beat(ctx)
 	up := u.state.Upgrade
+	absent := without(up.Fallback.Working, u.Edge.Health().parts()) // a part that goes later was removed by a client or a plan
 	u.Log.Info("this version is on trial", "version", up.Release.Version, "fallback", up.Fallback.Version, "trial", up.Trial)
 	var linked time.Duration // it adds up, so that a shop with a bad line can upgrade too
 	for sleep(ctx, poll) {
-		if !u.trusts(up.Key) {
-			u.giveUp(ctx, phrase(noConsent))
-			return false
-		}
 		health := u.Edge.Health()
 		if health.Linked {
 			linked += poll
 		}
-		why := objection(up, health, linked)
-		if why.Phrase == "" {
+		if len(absent) > 0 {
+			lacking := without(up.Fallback.Working, health.parts())
+			absent = without(absent, without(absent, lacking)) // keeps those that are still lacking
+		}
+		why, final := objection(up, health, linked, absent), time.Until(u.Process.Trial().Deadline) <= stopTime
+		switch {
+		case !u.trusts(up.Key):
+			why, final = phrase(noConsent), true
+		case health.Damaged: // more time could only add to it
+			why, final = phrase("damage was found in its store during the trial"), true
+		case why.Phrase == "":
 			err := u.confirm()
 			if err == nil {
 				return true
 			}
 			why = launcher.Because("it could not save its confirmation", err)
 		}
-		if time.Until(u.Process.Trial().Deadline) <= stopTime {
+		if final {
 			u.giveUp(ctx, why)
 			return false
 		}
@@ -77,27 +92,40 @@ func (u *Upgrader) beat(ctx context.Context) {
 	}
 }
 
-// objection says why a trial cannot be confirmed now.
-func objection(up launcher.Upgrade, h Health, linked time.Duration) launcher.Reason {
+// objection says why a trial cannot be confirmed now. absent are the fallback's parts that it has never had.
+func objection(up launcher.Upgrade, h Health, linked time.Duration, absent []string) launcher.Reason {
 	switch {
 	case linked == 0:
 		return phrase("it did not link")
 	case linked < up.Trial || !h.Linked:
 		return phrase("it did not stay linked")
+	case len(absent) > 0:
+		return launcher.Reason{Phrase: "a part is missing that worked before", Detail: absent[0]}
 	}
-	fewer := map[string]int{} // parts may share a name
-	for _, part := range up.Fallback.Working {
-		fewer[part]++
-	}
-	for _, part := range h.Working {
-		fewer[part]--
-	}
+	fewer := without(up.Fallback.Working, h.Working)
 	for _, part := range h.Faults {
-		if fewer[part] > 0 {
+		if slices.Contains(fewer, part) {
 			return launcher.Reason{Phrase: "a part failed that worked before", Detail: part}
 		}
 	}
 	return phrase("")
+}
+
+func (h Health) parts() []string { return slices.Concat(h.Working, h.Faults, h.Held) }
+
+// without returns the parts that others lacks. Parts may share a name, so each of others cancels one.
+func without(parts, others []string) (rest []string) {
+	n := map[string]int{}
+	for _, part := range others {
+		n[part]++
+	}
+	for _, part := range parts {
+		n[part]--
+		if n[part] < 0 {
+			rest = append(rest, part)
+		}
+	}
+	return rest
 }
 
 // confirm ends the trial. Its limits last until no start can run the fallback any more.
@@ -120,12 +148,44 @@ func (u *Upgrader) confirm() error {
 }
 
 func (u *Upgrader) giveUp(ctx context.Context, why launcher.Reason) {
+	if !u.awaitRollback(ctx, why) {
+		return
+	}
 	u.Log.Warn("the trial has failed; restarting with the previous version", "reason", why.String())
 	if !u.drain(ctx, rollbackDrain) {
 		why.Phrase += ", and the rollback has dropped the backlog of a memory stream"
 	}
 	u.Store.NoteReason(why)
 	u.Edge.Restart()
+}
+
+// awaitRollback keeps a failed trial serving while its fallback could not start. It reports false if
+// the edge stops meanwhile.
+func (u *Upgrader) awaitRollback(ctx context.Context, why launcher.Reason) bool {
+	obstacle := u.rollbackObstacle(ctx)
+	if obstacle.Phrase != "" && ctx.Err() == nil {
+		u.Process.DismissGuard() // its kill would end the service too
+		u.Log.Error("the trial has failed, but the previous version could not start; this one serves until that is mended", "reason", why.String(), "obstacle", obstacle.String())
+	}
+	for obstacle.Phrase != "" && ctx.Err() == nil {
+		u.report(fleet.UpgradeTrying, u.state.Upgrade, obstacle)
+		if sleep(ctx, 10*poll) {
+			obstacle = u.rollbackObstacle(ctx)
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// rollbackObstacle says why the fallback could not start now.
+func (u *Upgrader) rollbackObstacle(ctx context.Context) launcher.Reason {
+	switch err := u.Edge.Unapplied(); {
+	case err == nil: // the fallback has checked the configuration that runs
+	case errors.Is(err, ErrNoStart):
+		return launcher.Because(fleet.RollbackWaits, err)
+	case u.Process.Check(ctx, u.fallbackRelease()) != nil: // its text may quote a new password
+		return launcher.Reason{Phrase: fleet.RollbackWaits, Detail: "the previous version's `check` fails; undo the last edit of the configuration"}
+	}
+	return phrase("")
 }
 
 // endTrial runs in a program that is not on trial. It has the store's lock, so a recorded trial is over.

@@ -6,6 +6,7 @@ package upgrader
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -35,6 +36,7 @@ type Process interface {
 	ConfigHash() string
 	Verify(launcher.Release) error
 	Check(context.Context, *launcher.Release) error
+	CopyProgram(io.Writer) error
 	Trial() *launcher.Trial
 	Beat()
 	DismissGuard()
@@ -46,7 +48,7 @@ type Edge interface {
 	// Consent returns the owner's keys, and whether each release waits for [Upgrader.Accept].
 	Consent() (keys []string, ask bool)
 	// Unapplied returns an error if a restart would read another configuration than the one that runs.
-	// It wraps [ErrInvalid] if that cannot be loaded.
+	// It wraps [ErrInvalid] if that cannot be loaded, and [ErrNoStart] if a start would fail for another cause.
 	Unapplied() error
 	// Disclose returns what the hub may read of a reason.
 	Disclose(launcher.Reason) string
@@ -69,13 +71,17 @@ type Edge interface {
 // ErrInvalid says that the edge could not start with the configuration on disk.
 var ErrInvalid = errors.New("it cannot be loaded")
 
+// ErrNoStart says that a start would fail, although `check` passes.
+var ErrNoStart = errors.New("a start would fail")
+
 // Health is what an upgrade must know of the edge's status.
 type Health struct {
 	Linked        bool
 	MemoryBacklog string // a memory stream whose backlog a restart would lose
-	// Working and Faults name parts, such as "import PRICES". A part that the hub or the budget holds
-	// back is in neither.
-	Working, Faults []string
+	Damaged       bool   // this process has found damage in the store
+	// Each part, such as "import PRICES", is in one of these lists. Held parts wait for the hub, the
+	// budget or the like.
+	Working, Faults, Held []string
 }
 
 // Options are the surroundings of an Upgrader. All are required.

@@ -142,7 +142,12 @@ func TestFailedTrials(t *testing.T) {
 		"did not stay linked":     func(s *shop) { s.pass(time.Second); s.set(func() { s.health.Linked = false }) },
 		"worked before: export B": func(s *shop) { s.setParts("export A", "export A,export B") },
 		"worked before: export A": func(s *shop) { s.setParts("export B", "export A,export A") },
-		"dropped the backlog":     func(s *shop) { s.set(func() { s.health.Linked, s.health.MemoryBacklog = false, "M" }) },
+		"damage was found": func(s *shop) {
+			s.set(func() { s.health.Damaged = true })
+			s.pass(2 * time.Second)
+			s.want("2.0.0", fleet.UpgradeFailed, "")
+		},
+		"dropped the backlog": func(s *shop) { s.set(func() { s.health.Linked, s.health.MemoryBacklog = false, "M" }) },
 		"it crashed: panic: boom at a/b.go:7": func(s *shop) {
 			s.disk.SetContents(s.store.Path("stderr"), []byte("panic: boom\n\ngoroutine 1 [running]:\na.init(0x5ec2e7)\n\ta/b.go:7 +0x25\n"))
 			s.start()
@@ -328,6 +333,7 @@ func TestEditDuringTheRestart(t *testing.T) {
 func TestRestartsThatMustWait(t *testing.T) {
 	for reason, cause := range map[string]func(*shop){
 		"memory stream: CLICKS": func(s *shop) { s.burst = "CLICKS" },
+		"a start would fail":    func(s *shop) { s.unapplied = upgrader.ErrNoStart },
 		"do not restart it":     func(s *shop) { s.unapplied = upgrader.ErrInvalid },
 	} {
 		inShop(t, reason, func(s *shop) {
@@ -367,5 +373,62 @@ func TestCrashesAreReported(t *testing.T) {
 		s.start()
 		s.want("2.0.0", fleet.UpgradeFailed, "3 times within a day")
 		s.upgradeTo("3.0.0")
+	})
+}
+
+func TestMissingParts(t *testing.T) {
+	for name, c := range map[string]struct{ atStart, later, missing string }{
+		"never there":         {"export A,export A", "export A,export A", "listener mqtt"},
+		"one of two is there": {"export A,listener mqtt", "export A,listener mqtt", "export A"},
+		"late":                {"export A", "export A,export A,listener mqtt", ""},
+		"removed by a plan":   {"export A,export A,listener mqtt", "listener mqtt", ""},
+	} {
+		inShop(t, name, func(s *shop) {
+			s.setParts("export A,export A,listener mqtt", "")
+			s.offer("2.0.0")
+			s.setParts(c.atStart, "")
+			s.start()
+			s.setParts(c.later, "")
+			s.pass(release.TrialLimit(trialLength))
+			if c.missing == "" {
+				s.want("2.0.0", fleet.UpgradeDone, "")
+			} else {
+				s.want("1.0.0", fleet.UpgradeFailed, "missing that worked before: "+c.missing)
+			}
+		})
+	}
+}
+
+func TestRollbackWaitsForItsFallback(t *testing.T) {
+	for _, cause := range []error{upgrader.ErrInvalid, upgrader.ErrNoStart} {
+		inShop(t, cause.Error(), func(s *shop) {
+			s.offer("2.0.0")
+			s.start()
+			s.set(func() {
+				s.health.Linked, s.unapplied = false, cause
+				if errors.Is(cause, upgrader.ErrInvalid) {
+					s.checks = map[string]error{"1.0.0": errors.New("hunter2")}
+				}
+			})
+			s.pass(2 * release.TrialLimit(trialLength))
+			s.want("2.0.0", fleet.UpgradeTrying, fleet.RollbackWaits)
+			if st := s.upgrader.Status(); s.guarded || strings.Contains(st.Reason, "hunter2") {
+				s.t.Errorf("guarded: %v; %+v", s.guarded, st)
+			}
+			s.set(func() { s.unapplied, s.checks = nil, nil })
+			s.pass(time.Minute)
+			s.want("1.0.0", fleet.UpgradeFailed, "did not link")
+		})
+	}
+}
+
+func TestLostProgramIsStillTheFallback(t *testing.T) {
+	inShop(t, "deleted while it runs", func(s *shop) {
+		s.upgradeTo("2.0.0")
+		s.must(s.store.FS.Remove(s.store.Path(s.files()[0])))
+		s.offer("3.0.0")
+		s.start()
+		s.start()
+		s.want("2.0.0", fleet.UpgradeFailed, "it crashed")
 	})
 }
