@@ -45,7 +45,7 @@ func (e edgeServer) logsOf(ctx context.Context, q fleet.LogRequest) (*fleet.Log,
 	}
 	var log *fleet.Log
 	if q.Kept {
-		log = e.logs.Kept(ctx, found.key, found.began, found.earlier...)
+		log = e.logs.Kept(ctx, found.key, found.device, found.began, found.earlier...)
 		for _, key := range found.namesakes {
 			log.Notes = append(log.Notes, fmt.Sprintf("another device has had this name: see `hub edges logs %s --kept`", key))
 		}

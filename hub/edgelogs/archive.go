@@ -75,6 +75,21 @@ func (a archive) prune(now time.Time) (kept archive) {
 	return kept
 }
 
+// from returns the batches that a device has sent.
+func (a archive) from(device string) archive {
+	return slices.DeleteFunc(slices.Clone(a), func(b Batch) bool { return b.Device != device })
+}
+
+// devices returns the senders of the batches.
+func (a archive) devices() (list []string) {
+	for _, b := range a {
+		if b.Device != "" && !slices.Contains(list, b.Device) {
+			list = append(list, b.Device)
+		}
+	}
+	return list
+}
+
 // crashes sums up the last day of the version that has crashed last. It returns nil without a crash.
 func (a archive) crashes() (c *fleet.Crashes) {
 	seen := map[int64]bool{} // the edge may have sent a line twice

@@ -34,6 +34,7 @@ func Device(id string) Key { return Key("device " + id) }
 type Call struct {
 	Key     Key    `json:"key"`
 	Earlier []Key  `json:"earlier,omitempty"` // add the kept batches of these
+	Device  string `json:"device,omitempty"`  // add what this device has sent under other names
 	Keep    *Batch `json:"keep,omitempty"`    // store this
 	Recent  int    `json:"recent,omitempty"`  // fetch that many lines, if the edge is linked to the node
 	Monthly int64  `json:"monthly,omitempty"` // with Recent: the edge's budget
@@ -79,6 +80,7 @@ const storeTimeout = 5 * time.Second
 func New(o Options) *Keeper {
 	k := &Keeper{o: o, sessions: map[Key]*edgeLink{}, refusals: rate.Sometimes{Interval: time.Hour}}
 	k.store = store{dir: filepath.Join(o.Store, Dir), disk: o.Disk, log: o.Log, turn: make(chan struct{}, 1), sizes: map[string]int64{}}
+	k.store.senders.files = map[string]map[string]*fleet.Crashes{}
 	if o.CallAll == nil {
 		k.o.CallAll = func(ctx context.Context, c Call) iter.Seq[Answer] { return slices.Values([]Answer{k.Serve(ctx, c)}) }
 	}
@@ -132,6 +134,12 @@ func (k *Keeper) Serve(ctx context.Context, c Call) (a Answer) {
 			more, failure := read(k.store.path(key))
 			a.Batches, err = append(a.Batches, more.prune(time.Now())...), cmp.Or(err, failure)
 		}
+		for _, path := range k.store.senders.paths(c.Device) {
+			if path != k.store.path(c.Key) {
+				more, failure := read(path)
+				a.Batches, err = append(a.Batches, more.prune(time.Now()).from(c.Device)...), cmp.Or(err, failure)
+			}
+		}
 		if s := k.session(c.Key); s != nil {
 			a.Linked, a.Notes = true, heldBack(ctx, s)
 		}
@@ -157,16 +165,16 @@ func (k *Keeper) keep(ctx context.Context, key Key, b Batch) error {
 }
 
 // Kept returns an edge's warnings and crashes, from the copies of all nodes. Its notes give each reason
-// why there may be more. began is when the edge's log began, or zero if that is unknown. earlier
-// are the keys under which its devices may have had logs before.
-func (k *Keeper) Kept(ctx context.Context, key Key, began time.Time, earlier ...Key) *fleet.Log {
+// why there may be more. began is when the edge's log began, or zero if that is unknown. device
+// is its present key, and earlier are the keys under which its devices may have had logs before.
+func (k *Keeper) Kept(ctx context.Context, key Key, device string, began time.Time, earlier ...Key) *fleet.Log {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	var batches []Batch
 	var notes []string
 	var since time.Time
 	linked := false
-	for a := range k.o.CallAll(ctx, Call{Key: key, Earlier: earlier}) {
+	for a := range k.o.CallAll(ctx, Call{Key: key, Earlier: earlier, Device: device}) {
 		batches, notes, linked = append(batches, a.Batches...), append(notes, a.Notes...), linked || a.Linked
 		if a.Error != "" {
 			notes = append(notes, fmt.Sprintf("lines may be missing, because the copy of %s cannot be read: %s", cmp.Or(a.Node, "this hub"), a.Error))
@@ -175,7 +183,7 @@ func (k *Keeper) Kept(ctx context.Context, key Key, began time.Time, earlier ...
 		}
 	}
 	if since.After(began) && time.Since(since) < maxAge {
-		notes = append(notes, "any lines from before "+since.UTC().Format(time.RFC3339)+" are missing: the hub's copy began then, as after a new disk, a restore or damage")
+		notes = append(notes, "any lines from before "+since.UTC().Format(time.RFC3339)+" are missing: the hub's copy began then, at its first start or after a new disk, a restore or damage")
 	}
 	if !linked {
 		notes = append(notes, notAsked)

@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/storage/vfs"
+	"petiole/sync/auth"
 	"petiole/sync/logs"
 )
 
@@ -68,7 +69,7 @@ func TestDamageAndExpiry(t *testing.T) {
 		began := time.Now()
 		check := func(began time.Time, lines int, missing bool) {
 			t.Helper()
-			if log := k.Kept(t.Context(), key, began); len(log.Lines) != lines || strings.Contains(fmt.Sprint(log.Notes), "missing") != missing {
+			if log := k.Kept(t.Context(), key, "", began); len(log.Lines) != lines || strings.Contains(fmt.Sprint(log.Notes), "missing") != missing {
 				t.Errorf("%+v", log)
 			}
 		}
@@ -109,5 +110,27 @@ func TestCrashesOfTheLastDay(t *testing.T) {
 	a := archive{crash(25*time.Hour, "2", 0), crash(2*time.Hour, "1", 0), crash(time.Hour, "2", 2), crash(0, "2", 0), crash(0, "2", 0), fullBatch(now, 2, "WARN")}
 	if c := a.crashes(); c.Version != "2" || c.Count != 4 || !c.Last.Equal(now) {
 		t.Errorf("%+v", c)
+	}
+}
+
+func TestCrashesFollowTheDevice(t *testing.T) {
+	k := New(Options{Store: t.TempDir(), Disk: vfs.OSDisk, Log: slog.New(slog.DiscardHandler)})
+	crash, warning := fullBatch(time.Now(), 1, fleet.LevelCrash), fullBatch(time.Now(), 7, "WARN")
+	crash.Device, warning.Device = "moved", "spare"
+	crash.Lines[0].Text = "the program has ended with an error version=2 error=x"
+	for _, b := range []Batch{crash, warning} {
+		if err := k.keep(t.Context(), Invited("store"), b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for device, want := range map[string]int{"moved": 1, "spare": 0} {
+		e := fleet.Edge{Version: "2"}
+		k.Describe(&auth.Identity{EdgeID: device}, &e)
+		if got := e.RecentCrashes(time.Now()); got != want {
+			t.Errorf("%s has %d crashes", device, got)
+		}
+	}
+	if l := k.Kept(t.Context(), Invited("berlin"), "moved", time.Now()).Lines; len(l) != 1 || l[0].Level != fleet.LevelCrash {
+		t.Errorf("under its new name: %+v", l)
 	}
 }

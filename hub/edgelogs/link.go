@@ -90,7 +90,9 @@ func keyOf(id *auth.Identity) Key {
 }
 
 // Describe adds a linked edge's crashes to its entry in the fleet view. It does no I/O.
-func (k *Keeper) Describe(id *auth.Identity, e *fleet.Edge) { e.Crashes = k.store.crashesOf(keyOf(id)) }
+func (k *Keeper) Describe(id *auth.Identity, e *fleet.Edge) {
+	e.Crashes = k.store.senders.crashes(id.EdgeID)
+}
 
 // Attach registers the hub's end with an edge's session. An edge can only add to its own log.
 func (k *Keeper) Attach(s *session.Session, id *auth.Identity) {

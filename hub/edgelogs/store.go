@@ -9,10 +9,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/storage/vfs"
 	"petiole/sync/logs"
 )
@@ -37,7 +35,7 @@ type store struct {
 	disk vfs.Disk
 	log  *slog.Logger
 
-	crashes sync.Map // *fleet.Crashes by path
+	senders senders
 
 	turn  chan struct{}    // held to change a file; guards the fields below
 	sizes map[string]int64 // by path
@@ -123,15 +121,12 @@ func (s *store) change(ctx context.Context, path string, edit func(archive) (_ a
 	} else if err != nil {
 		return err
 	}
+	before := a.devices()
 	a, changed, err := edit(a)
 	if err != nil {
 		return err
 	}
-	if c := a.crashes(); c != nil {
-		s.crashes.Store(path, c)
-	} else {
-		s.crashes.Delete(path)
-	}
+	s.senders.update(path, before, a)
 	switch {
 	case len(a) == 0:
 		return os.RemoveAll(path)
@@ -142,13 +137,6 @@ func (s *store) change(ctx context.Context, path string, edit func(archive) (_ a
 		return err
 	}
 	return logs.WriteFile(s.disk, path, a)
-}
-
-// crashesOf returns an edge's latest crashes, or nil. After a start, expire loads them.
-func (s *store) crashesOf(key Key) *fleet.Crashes {
-	v, _ := s.crashes.Load(s.path(key))
-	c, _ := v.(*fleet.Crashes)
-	return c
 }
 
 func (s *store) measure(path string) {

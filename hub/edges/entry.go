@@ -85,6 +85,9 @@ func (e *entry) loss(x *fleet.Export) *loss {
 
 // observe records the current state of a connected edge.
 func (e *entry) observe(now time.Time, is *fleet.Edge) {
+	if e.gone { // it starts afresh, as it would after the deletion of its record
+		*e = entry{stored: e.stored, key: e.key}
+	}
 	for i := range is.Exports {
 		x := &is.Exports[i]
 		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // the age of the oldest waiting message is unknown, so keep the value from the edge's last report
@@ -98,10 +101,11 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.mergeImports(now, is)
 	rememberLosses(now, &e.edge, is)
 	rememberRelease(&e.edge, is)
+	rememberCrashes(now, &e.edge, is)
 	rememberUse(now, &e.edge, is)
 	e.mergeLive(is)
 	e.noteLive(now, is)
-	e.edge, e.gone = *is, false
+	e.edge = *is
 }
 
 // accumulateLosses changes an export's loss counts, which the edge counts from its last start, into
@@ -194,7 +198,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case is.State == fleet.Awaited:
 		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
 	case is.Online != had.Online, is.Absent != had.Absent, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
-		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()),
+		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()), had.Crashes.Later(is.Crashes) != had.Crashes,
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon:
 		if since < pause {

@@ -79,3 +79,10 @@ func rememberRelease(had, is *fleet.Edge) {
 		is.Upgrade = &u
 	}
 }
+
+// rememberCrashes keeps recent crashes, because the edge's present node may have missed their report.
+func rememberCrashes(now time.Time, had, is *fleet.Edge) {
+	if had.RecentCrashes(now) > 0 {
+		is.Crashes = is.Crashes.Later(had.Crashes)
+	}
+}

@@ -434,3 +434,27 @@ func heap() int64 {
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }
+
+// A crash stays when the edge moves to a node that has missed it, and when the hub restarts. Forgetting
+// ends it at once.
+func TestCrashesAreRemembered(t *testing.T) {
+	h := startHub(t, t.TempDir(), noon, edge("shop", 0))
+	h.pass(20*time.Second, scanInterval)
+	h.edges[0].Crashes = &fleet.Crashes{Version: h.edges[0].Version, Last: h.now, Count: 1}
+	h.pass(20*time.Second, scanInterval)
+	h.edges = []fleet.Edge{edge("shop", 0)}
+	h.open()
+	h.pass(20*time.Second, scanInterval)
+	if e := h.find(t, "shop"); e.RecentCrashes(h.now) != 1 {
+		t.Errorf("at another node: %+v", e.Crashes)
+	}
+	h.edges = nil
+	h.pass(20*time.Second, scanInterval)
+	h.Forget("shop")
+	h.edges = []fleet.Edge{edge("shop", 0)}
+	h.pass(20*time.Second, scanInterval)
+	h.open()
+	if e := h.find(t, "shop"); e.Crashes != nil {
+		t.Errorf("after forget: %+v", e.Crashes)
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/storage"
+	"petiole/storage/vfs"
 )
 
 // Exit codes follow sysexits.h where it has a matching code. They are documented in
@@ -65,6 +66,10 @@ func ExitCode(err error) int {
 	}
 	return ExitFailure
 }
+
+// IsCrash reports whether an error that ends the program counts as a crash. The program's storage code
+// or the disk has then failed, and no setting or lack of room is the cause.
+func IsCrash(err error) bool { return ExitCode(err) == ExitStorage && !vfs.IsNoSpace(err) }
 
 // StoreError explains why the store directory dir could not be opened.
 func StoreError(dir string, err error) error {

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -39,6 +40,14 @@ type Crashes struct {
 	Count   int       `json:"count"`   // of that version, in the day before Last
 }
 
+// Later returns the sum that is more up to date. Either may be nil.
+func (c *Crashes) Later(other *Crashes) *Crashes {
+	if c == nil || other != nil && cmp.Or(other.Last.Compare(c.Last), cmp.Compare(other.Count, c.Count)) > 0 {
+		return other
+	}
+	return c
+}
+
 // RecentCrashes returns the number of crashes that need attention. They do for a day, unless another
 // version runs.
 func (e *Edge) RecentCrashes(now time.Time) int {
@@ -53,9 +62,5 @@ func (e *Edge) crashAdvice(now time.Time) string {
 	if n == 0 {
 		return ""
 	}
-	times := "once"
-	if n > 1 {
-		times = fmt.Sprintf("%d times", n)
-	}
-	return fmt.Sprintf("Read its log with `hub edges logs NAME --kept`: it has crashed %s within a day.", times)
+	return fmt.Sprintf("Read its log with `hub edges logs NAME --kept`: it has reported %s within a day.", plural(uint64(n), "crash", "crashes"))
 }

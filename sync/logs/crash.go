@@ -17,11 +17,14 @@ import (
 // maxStack leaves room in a batch for a crash's first line.
 const maxStack = MaxBatch - 2*maxLine
 
-const crashMessage = "the program has crashed"
+const (
+	crashMessage = "the program has crashed"
+	endMessage   = "the program has ended with an error"
+)
 
 // CrashedVersion returns the version that a line of [fleet.LevelCrash] names, or "".
 func CrashedVersion(l fleet.LogLine) string {
-	rest, found := strings.CutPrefix(l.Text, crashMessage+" version=")
+	_, rest, found := strings.Cut(l.Text, " version=")
 	if words := strings.Fields(rest); found && len(words) > 0 {
 		return cut(words[0], 64)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"petiole/internal/fleet"
 	"petiole/storage/vfs"
 )
 
@@ -31,6 +32,8 @@ type Options struct {
 	Version string
 	// CatchCrashes takes over the crash output of the whole process.
 	CatchCrashes bool
+	// IsCrash reports whether an error that ends the program counts as a crash. It may be nil.
+	IsCrash func(error) bool
 }
 
 // Recorder holds an edge's recent log lines, and the warnings that wait for the hub. It outlasts the
@@ -230,7 +233,10 @@ func (r *Recorder) Close(cause error) {
 		return
 	}
 	if cause != nil {
-		e := newEntry(time.Now(), slog.LevelError.String(), "the program has ended with an error", versionAttr(r.o.Version), textAttr("error", cause.Error()))
+		e := newEntry(time.Now(), slog.LevelError.String(), endMessage, versionAttr(r.o.Version), textAttr("error", cause.Error()))
+		if r.o.IsCrash != nil && r.o.IsCrash(cause) {
+			e.Level = fleet.LevelCrash
+		}
 		e.Fatal = fingerprint(r.o.Version, cause.Error(), "")
 		r.add(e, true)
 		r.awaitFatal()

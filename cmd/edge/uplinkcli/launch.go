@@ -64,8 +64,11 @@ func staysInstalled(call cli.Invocation) bool {
 
 // served records why a trial has ended, and explains a start that fails for want of a release.
 func served(self *launcher.Process, store launcher.Store, err error) error {
-	self.EndRun()
-	if self.Launched() || err != nil { // if the installed program fails too, the release gets new tries
+	crashed := self.Launched() && app.IsCrash(err)
+	if !crashed {
+		self.EndRun()
+	}
+	if !crashed && (self.Launched() || err != nil) { // if the installed program fails too, the release gets new tries
 		self.ForgetStarts()
 	}
 	if self.Trial() != nil {

@@ -92,7 +92,7 @@ var definitions = []definition{
 	{"edge_needs_attention", "edge", "1 if an operator has to act; the page and the status say how."},
 	{"edge_last_seen_timestamp_seconds", "edge", "Time of the last contact with the edge."},
 	{"edge_version", "edge version", "1 for the version that the edge ran at its last contact."},
-	{"edge_crashes", "edge", "Crashes of the running version within a day; only a hub has this series, and only a shared log counts."},
+	{"edge_crashes", "edge", "Crashes of the running version reported within a day; only a hub has this series, and only a shared log counts."},
 	{"edge_carrier", "edge carrier", "1 for the carrier that the link uses: quic or tcp."},
 	{"edge_round_trip_seconds", "edge", "Round trip between edge and hub."},
 	{"edge_clock_offset_seconds", "edge", "How far the edge's clock is ahead of the hub's."},
