@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"petiole/internal/app"
@@ -47,23 +48,65 @@ func (u *Uplink) applyWithdrawal() {
 	}
 }
 
+// pinsFile lists the certificates that the hub has had since the edge has joined it, the newest first.
+// The link has them too, but in a database that `edge join` cannot open beside a running edge.
+const pinsFile = "hub.pins"
+
+// maxPins bounds the learned pins in [pinsFile].
+const maxPins = 64
+
 // hubOf identifies the hub of an uplink, which may be nil.
-func hubOf(up *config.Uplink) logs.Hub {
+func (s joinedStore) hubOf(up *config.Uplink) logs.Hub {
 	switch {
 	case up == nil:
 		return nil
-	case up.Pinned != "":
-		return strings.Fields(up.Pinned)
+	case up.Pinned == "":
+		return up.URLs
 	}
-	return up.URLs
+	configured := logs.Hub(strings.Fields(up.Pinned))
+	text, _ := os.ReadFile(s.path(pinsFile)) // there is none before the first rotation
+	learned := logs.Hub(strings.Fields(string(text)))
+	if configured.Differs(learned) { // they are an earlier hub's
+		return configured
+	}
+	return append(learned, notIn(learned, configured)...)
 }
 
-// leavesHub reports whether the edge has joined a hub that is not known to be the token's.
-func (s joinedStore) leavesHub(t *invite.Token) bool {
+func notIn(known, pins []string) []string {
+	return slices.DeleteFunc(slices.Clone(pins), func(pin string) bool { return slices.Contains(known, pin) })
+}
+
+// notePins records the certificates that the hub announces, so that its consent outlasts a rotation.
+func (u *Uplink) notePins(up *config.Uplink, pins []string) {
+	c := u.node.Config()
+	if !c.Link.SharesLogs() && len(c.Link.Upgrades) == 0 {
+		return
+	}
+	store := storeOf(c, u.node.Machine().Disk)
+	known := store.hubOf(up)
+	fresh := notIn(known, pins)
+	if len(fresh) == 0 {
+		return
+	}
+	all := slices.Concat(fresh, known[:min(len(known), maxPins)])
+	all = append(all, notIn(all, strings.Fields(up.Pinned))...)
+	if err := store.disk.WriteFile(store.path(pinsFile), []byte(strings.Join(all, "\n")+"\n")); err != nil {
+		u.node.Log.Warn("cannot record the hub's new certificate; if the edge joins it again, repeat --logs and --upgrades", "error", err)
+	}
+}
+
+// LeavesHub reports whether the edge has joined a hub that is not known to be the token's. Joining then
+// ends the saved consent.
+func LeavesHub(cfg *config.Config, t *invite.Token) bool {
+	s := storeOf(cfg, nil)
 	text, err := os.ReadFile(s.path(config.JoinedFile))
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
 	up, _, err := config.Joined(config.JoinedFile, text)
-	return err != nil || hubOf(up).Differs(hubOf(&config.Uplink{URLs: t.URLs, Pinned: strings.Join(t.Pins, " ")}))
+	invited := logs.Hub(t.Pins)
+	if len(invited) == 0 {
+		invited = t.URLs
+	}
+	return err != nil || s.hubOf(up).Differs(invited)
 }

@@ -75,7 +75,7 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 	if err != nil {
 		return nil, fmt.Errorf("this edge cannot parse the configuration from the hub: update the edge, and join again with the same token (%w)", err)
 	}
-	if choices.HasConsent() && store.leavesHub(t) { // consent is given to one hub
+	if choices.HasConsent() && LeavesHub(cfg, t) { // consent is given to one hub
 		choices.Logs, choices.Upgrades, chosen = nil, nil, false
 	}
 	if !chosen || given.Plan != "" || len(given.Deny) > 0 || given.Proxy != "" || given.HasConsent() {

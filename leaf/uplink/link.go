@@ -133,6 +133,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Software: app.Version,
 		Respond:  handleAccountUpdates(cache),
 		Refused:  handleRefusal(cache),
+		Pins:     func(pins []string) { u.notePins(c.Uplink, pins) },
 		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, u.logService(meter.Fleet), u.planService(c), u.upgrades.attach(c, meter.Fleet)},
 		Live:     live.Fleet,
 		Imports:  imports.Fleet,

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -17,19 +18,48 @@ import (
 
 // logPolicy returns what the hub may see of the log under a configuration.
 func logPolicy(c *config.Config) *logs.Policy {
-	return &logs.Policy{Hub: hubOf(c.Uplink), Share: c.Link.SharesLogs(), Strict: len(c.Link.Deny) > 0, Secrets: secretsOf(c)}
+	return &logs.Policy{Share: c.Link.SharesLogs(), Strict: len(c.Link.Deny) > 0, Secrets: secretsOf(c)}
 }
 
-// secretsOf returns the texts to mask. It omits a password that is a user's name, or a part of the
-// edge's: a reader knows what belongs there, so the mask would reveal it.
+// commonWords occur in the log of any edge.
+const commonWords = "petiole edge hub nats mqtt mqtts ws wss tls tcp quic http https jetstream leafnodes always link stream streams"
+
+// secretsOf returns the texts to mask. It omits a password that the log has as a word of its own, or
+// as a part of the edge's name: a reader knows what belongs there, so the mask would reveal it.
 func secretsOf(c *config.Config) []string {
 	name := c.ServerName
 	if c.Uplink != nil {
 		name += " " + c.Uplink.Name
 	}
+	known := knownWords(c)
 	return slices.DeleteFunc(append(c.Secrets(), os.Getenv(JoinVariable)), func(s string) bool {
-		return strings.Contains(name, s) || s == c.Auth.User || slices.ContainsFunc(c.Auth.Users, func(u config.User) bool { return u.Name == s })
+		return strings.Contains(name, s) || slices.Contains(known, s)
 	})
+}
+
+// knownWords returns the names that the log has from the configuration, and their words.
+func knownWords(c *config.Config) []string {
+	users := []string{c.Auth.User}
+	for _, u := range slices.Concat(c.Auth.Users, c.LeafNodes.Users) {
+		users = append(users, u.Name)
+	}
+	names := []string{commonWords, c.Host, c.Path, c.JetStream.StoreDir}
+	for i := range c.Accounts {
+		names = append(names, c.Accounts[i].Name)
+	}
+	for i := range c.Exports {
+		x := &c.Exports[i]
+		names = append(append(names, x.Stream, x.To), x.Subjects...)
+	}
+	link := c.LinkSettings()
+	for _, im := range link.Imports {
+		names = append(names, im.Stream)
+	}
+	for _, entry := range link.Live {
+		names = append(names, entry.Subject())
+	}
+	words := strings.FieldsFunc(strings.Join(names, " "), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	return slices.Concat(users, names, words)
 }
 
 // reasonForHub returns a constant phrase, with as much of the detail as the hub may see.
@@ -39,7 +69,7 @@ func reasonForHub(c *config.Config, phrase, detail string) string {
 
 // newRecorder returns what records the log of n for the hub. It opens nothing.
 func newRecorder(n *app.Node) *logs.Recorder {
-	o := logs.Options{Disk: n.Machine().Disk, Version: app.Version, CatchCrashes: n.OwnsProcess()}
+	o := logs.Options{Disk: n.Machine().Disk, Version: app.Version, CatchCrashes: n.OwnsProcess(), IsCrash: app.IsCrash}
 	if js := n.Config().JetStream; js.Enabled {
 		o.Store = js.StoreDir
 	}
@@ -59,7 +89,10 @@ func (u *Uplink) recordLog() slog.Handler {
 
 // applyLogPolicy follows the node's configuration. It runs under the node's lock for changes.
 func (u *Uplink) applyLogPolicy() {
-	if err := u.logs.SetPolicy(logPolicy(u.node.Config())); err != nil && !errors.Is(err, vfs.ErrLocked) { // the store reports a second start
+	c := u.node.Config()
+	p := logPolicy(c)
+	p.Hub = storeOf(c, nil).hubOf(c.Uplink)
+	if err := u.logs.SetPolicy(p); err != nil && !errors.Is(err, vfs.ErrLocked) { // the store reports a second start
 		u.node.Log.Warn("warnings and crashes cannot be saved for the hub; remove the cause, and reload", "error", err)
 	}
 }

@@ -114,6 +114,17 @@ func (t *Trust) pins() []pin {
 	return t.learned.trusted(t.configured)
 }
 
+// Fingerprints returns the pins that the edge accepts now.
+func (t *Trust) Fingerprints() []string { return fingerprints(t.pins()) }
+
+func fingerprints(pins []pin) []string {
+	names := make([]string, len(pins))
+	for i, p := range pins {
+		names[i] = p.String()
+	}
+	return names
+}
+
 // Learn stores the certificate fingerprints that a trusted hub has announced. They replace those
 // that the same hub announced before.
 func (t *Trust) Learn(data []byte) error {
@@ -156,12 +167,8 @@ func checkPins(pins []pin, url string, cs tls.ConnectionState) error {
 	if slices.Contains(pins, sha256.Sum256(leaf.Raw)) {
 		return nil
 	}
-	names := make([]string, len(pins))
-	for i, p := range pins {
-		names[i] = p.String()
-	}
 	return &CertError{
-		URL: url, Expected: strings.Join(names, " or "), Actual: Fingerprint(leaf.Raw),
+		URL: url, Expected: strings.Join(fingerprints(pins), " or "), Actual: Fingerprint(leaf.Raw),
 		Remedy: "if the hub's certificate was renewed on purpose, put its fingerprint (the hub logs it at start) into pinned, or get a new invitation with `hub edges replace` and join again; if not, another server answers at this address",
 	}
 }

@@ -46,6 +46,8 @@ type EdgeOptions struct {
 	Respond session.Responder
 	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
 	Refused func(text string)
+	// Pins gets the fingerprints of the hub's certificates whenever the hub announces them. It may be nil.
+	Pins func([]string)
 	// Services register further services with each session.
 	Services []func(*session.Session)
 	// Disk returns the state of the streams' disk, for reports to the hub (nil: not reported).
@@ -83,6 +85,7 @@ type Edge struct {
 	software string
 	respond  session.Responder
 	refused  func(text string)
+	pins     func([]string)
 	services []func(*session.Session)
 	live     func() []fleet.Live
 	imports  func() []fleet.Import
@@ -134,7 +137,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
+		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, pins: o.Pins, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
 		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, urgent: o.Urgent, checks: newChecks(&c.Timing), network: network.Or(o.Network),

@@ -157,6 +157,9 @@ func (e *Edge) learnCertificates(pins []byte) {
 	if err := e.trust.Learn(pins); err != nil {
 		e.log.Debug("the hub's certificates are not stored", "error", err)
 	}
+	if e.pins != nil {
+		e.pins(e.trust.Fingerprints())
+	}
 }
 
 // clustered reports whether the hub has other nodes. Until the hub's welcome frame has arrived, it

@@ -15,8 +15,10 @@ import (
 	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/sync/auth"
 	"petiole/sync/logs"
 	"petiole/test/site"
 )
@@ -80,6 +82,10 @@ func TestLogsKeepSecrets(t *testing.T) {
 			edge.Configure(`authorization { timeout: "PLANTED-4" }`, "")
 			if edge.Reload() == nil {
 				s.T.Error("an invalid file is accepted")
+			}
+			edge.Configure(`authorization { "PLANTED-5" }`, "")
+			if err := edge.Do(app.ReloadCommand, nil, &app.ReloadResult{}); !strings.Contains(fmt.Sprint(err), "PLANTED-5") {
+				s.T.Errorf("the command's caller gets %v", err)
 			}
 		}
 		time.Sleep(2 * time.Minute)
@@ -300,6 +306,17 @@ func TestEndsOfConsent(t *testing.T) {
 		token, err := h.Replace("shop")
 		s.Must("join again", errors.Join(err, edge.Join(token)))
 		check("joining the same hub", true)
+		for range 2 {
+			h.Stop()
+			for _, name := range []string{auth.HubCertFile, auth.HubKeyFile} {
+				s.Must("rotate the certificate", h.Disk.Remove(filepath.Join(h.Disk.Dir, name)))
+			}
+			h.Start()
+			time.Sleep(time.Minute)
+		}
+		token, err = h.Replace("shop")
+		s.Must("join again", errors.Join(err, edge.Join(token)))
+		check("two rotations", true)
 		token, err = other.Invite("shop", devices.Rights{Streams: []string{"S"}})
 		s.Must("join another hub", errors.Join(err, edge.Join(token)))
 		check("joining another hub", false)

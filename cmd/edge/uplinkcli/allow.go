@@ -22,13 +22,15 @@ import (
 
 // consentFlags are the flags that `edge join` and `edge allow` share.
 type consentFlags struct {
-	logs bool
-	keys []string
+	logs     bool
+	keys     []string
+	rollback bool
 }
 
 func (f *consentFlags) addTo(c *cobra.Command) {
 	c.Flags().BoolVar(&f.logs, "logs", false, "let the hub read this edge's log, and keep its warnings and crashes")
 	c.Flags().Var((*input.ListFlag)(&f.keys), "upgrades", "let the hub install releases that one of these public `keys` has signed")
+	c.Flags().BoolVar(&f.rollback, "rollback", false, "withdraw a key even if its release is on trial; the edge then restarts")
 }
 
 // read copies the flags that were given to c.
@@ -61,7 +63,6 @@ func (f *consentFlags) read(cmd *cobra.Command, c *config.Choices) error {
 // AllowCommand returns `edge allow`.
 func AllowCommand(f *cli.Flags) *cobra.Command {
 	var flags consentFlags
-	var rollback bool
 	c := &cobra.Command{
 		Use:   "allow",
 		Short: "Let the hub read this edge's log or upgrade it",
@@ -78,10 +79,9 @@ running edge reloads its configuration. A withdrawal holds even if that reload f
 			if err := flags.read(cmd, &given); err != nil {
 				return err
 			}
-			return allow(f, cmd, given, rollback)
+			return allow(f, cmd, given, flags.rollback)
 		},
 	}
-	c.Flags().BoolVar(&rollback, "rollback", false, "withdraw a key even if its release is on trial; the edge then restarts")
 	flags.addTo(c)
 	return c
 }
@@ -101,9 +101,8 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool
 	case !cfg.Joined():
 		return app.Exit(app.ExitConfig, errors.New("the configuration names the hub, so set `link { logs }` there; only an invited edge takes upgrades"))
 	}
-	if !rollback && endsTrial(launcher.Store{FS: vfs.OS, Root: cfg.JetStream.StoreDir}, given) && checkStopped(cfg) != nil {
-		return app.Exit(app.ExitUsage, errors.New("nothing is saved: a release is on trial, and without its key the edge restarts with the previous version. "+
-			"That empties memory streams, also of what the hub lacks. Wait until `edge upgrade` shows the result, or add --rollback"))
+	if err := guardTrial(cfg, given); err != nil && !rollback {
+		return err
 	}
 	if err := uplink.SaveConsent(app.Machine{}, cfg, given); err != nil {
 		return err
@@ -123,6 +122,15 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this is in force, but the rest of the configuration is not reloaded: %v\n", refusal)
 	}
 	return nil
+}
+
+// guardTrial returns an error if the choice would restart a running edge.
+func guardTrial(cfg *config.Config, given config.Choices) error {
+	if !endsTrial(launcher.Store{FS: vfs.OS, Root: cfg.JetStream.StoreDir}, given) || checkStopped(cfg) == nil {
+		return nil
+	}
+	return app.Exit(app.ExitUsage, errors.New("nothing is saved: a release is on trial, and without its key the edge restarts with the previous version. "+
+		"That empties memory streams, also of what the hub lacks. Wait until `edge upgrade` shows the result, or add --rollback"))
 }
 
 // endsTrial reports whether the choice withdraws the key of a release that is on trial.

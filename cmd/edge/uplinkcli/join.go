@@ -88,7 +88,7 @@ last two later. Where UDP is blocked, the command uses TCP.`,
 			if err != nil {
 				return err
 			}
-			return join(f, cmd, t, choices, patience)
+			return join(f, cmd, t, choices, patience, consent.rollback)
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
@@ -128,7 +128,7 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 }
 
 // join makes an edge join the hub that issued the token t. The flags identify the edge.
-func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration) error {
+func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choices, patience time.Duration, rollback bool) error {
 	cfg, err := f.Read(cmd)
 	if err != nil {
 		return err
@@ -149,6 +149,9 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	before := *cfg
 	before.JetStream.Enabled = true
 	uplink.AddJoinedHub(&before)
+	if err := guardTrial(cfg, keysAfterJoin(cfg, t, choices)); err != nil && !rollback {
+		return err
+	}
 	if before.Uplink != nil {
 		warnOfRejoin(cmd, before.Uplink.Name)
 	}
@@ -189,6 +192,18 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: only the exports are applied: %v\n", tooNew)
 	}
 	return err
+}
+
+// keysAfterJoin returns the choice of release keys that a join amounts to. cfg has only the edge's own
+// file, which takes precedence.
+func keysAfterJoin(cfg *config.Config, t *invite.Token, given config.Choices) config.Choices {
+	switch {
+	case cfg.Link.Upgrades != nil:
+		return config.Choices{}
+	case given.Upgrades == nil && uplink.LeavesHub(cfg, t):
+		return config.Choices{Upgrades: []string{}}
+	}
+	return given
 }
 
 // usesAmbientProxy reports whether HTTPS_PROXY applies to one of a hub's URLs.

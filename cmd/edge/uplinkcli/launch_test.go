@@ -1,11 +1,14 @@
 package uplinkcli
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/release"
 	"petiole/internal/ops/launcher"
 	"petiole/storage/vfs/simfs"
@@ -40,6 +43,31 @@ func TestEndsTrial(t *testing.T) {
 		err := store.Save(launcher.State{Upgrade: launcher.Upgrade{Step: c.step, Key: "old", Release: launcher.Release{Version: "2.0.0", Program: program}}})
 		if got := endsTrial(store, config.Choices{Upgrades: c.keys}); err != nil || got != c.ends {
 			t.Errorf("%+v: %v, %v", c, got, err)
+		}
+	}
+}
+
+func TestJoiningAnotherHubWithdrawsTheKeys(t *testing.T) {
+	cfg := &config.Config{JetStream: config.JetStream{StoreDir: t.TempDir()}}
+	token := func(digit string) *invite.Token {
+		return &invite.Token{URLs: []string{"quic://hub:7422"}, Pins: []string{"sha256:" + strings.Repeat(digit, 64)}}
+	}
+	joined := (&invite.Welcome{Name: "shop"}).Config(token("a"))
+	if err := os.WriteFile(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile), joined, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		hub              string
+		own, given, want []string
+	}{
+		{hub: "a"},
+		{hub: "a", given: []string{"new"}, want: []string{"new"}},
+		{hub: "b", want: []string{}},
+		{hub: "b", own: []string{"old"}},
+	} {
+		cfg.Link.Upgrades = c.own
+		if got := keysAfterJoin(cfg, token(c.hub), config.Choices{Upgrades: c.given}).Upgrades; !slices.Equal(got, c.want) || (got == nil) != (c.want == nil) {
+			t.Errorf("%+v: %#v", c, got)
 		}
 	}
 }
