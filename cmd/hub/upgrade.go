@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -117,7 +118,11 @@ func progressText(r *fleet.Rollout) string {
 	}
 	switch {
 	case r.State == fleet.RolloutStopped:
-		lines = append(lines, "Continue with --resume, or give it up with --stop. Repeat the whole command to retry failed edges.")
+		advice := "Continue with --resume, or give it up with --stop."
+		if slices.ContainsFunc(r.Edges, func(e fleet.RolloutEdge) bool { return e.State == fleet.UpgradeFailed && e.Running != r.Version }) {
+			advice += " Repeat the whole command to retry failed edges."
+		}
+		lines = append(lines, advice)
 	case r.State == fleet.RolloutPaused:
 		lines = append(lines, "Continue with --resume.")
 	case r.Trouble != "":
@@ -128,8 +133,11 @@ func progressText(r *fleet.Rollout) string {
 
 func failureText(r *fleet.Rollout, e fleet.RolloutEdge) string {
 	outcome := "is back at " + e.Running
-	if e.Running == "" || e.Running == r.Version {
+	switch e.Running {
+	case "":
 		outcome = "has failed"
+	case r.Version:
+		outcome = "has failed, and runs " + e.Running + " until you send a higher version"
 	}
 	return fmt.Sprintf("%s %s: %s. See `hub edges logs %s --kept`.", e.Name, outcome, strings.TrimSuffix(e.Reason, "."), shellWord(e.Name))
 }

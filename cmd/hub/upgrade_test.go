@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"petiole/internal/fleet"
@@ -28,6 +29,10 @@ func TestProgressText(t *testing.T) {
 		"Continue with --resume, or give it up with --stop. Repeat the whole command to retry failed edges.\n"
 	if got := progressText(r); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+	r.Edges = []fleet.RolloutEdge{{Name: "kiosk", State: fleet.UpgradeFailed, Running: "0.5.0"}}
+	if got := progressText(r); strings.Contains(got, "retry") || !strings.Contains(got, "higher version") {
+		t.Errorf("after the confirmation:\n%s", got)
 	}
 }
 

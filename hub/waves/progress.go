@@ -39,7 +39,7 @@ func (r *Rollout) Progress(edges []*fleet.Edge) *fleet.Rollout {
 	}
 	switch {
 	case p.State == fleet.RolloutIncomplete && p.Done == 0 && !r.hasSucceeded():
-		p.Trouble = fmt.Sprintf("The upgrade to %s has reached no edge, and none waits for it. "+
+		p.Trouble = fmt.Sprintf("The upgrade to %s has succeeded at no edge, and none waits for it. "+
 			"`hub edges upgrade` shows why; remove the cause, or give it up with --stop.", p.Version)
 	case p.State == fleet.RolloutStopped:
 		p.Trouble = fmt.Sprintf("The upgrade to %s has stopped, because too many trials have failed. "+
