@@ -46,3 +46,22 @@
 {{- with regexFind `(?m)^ *("[^"]*": )?null,?$|"(pass|password|token)": ""` (include "petiole.config" .) }}
   {{- fail (printf "config has an empty value (%s): fill it in, or remove it" (trimAll " ," .)) }}
 {{- end }}
+
+{{- /* YAML rewrites keys too: the account NO becomes false, and 042 becomes 34. */}}
+{{- range keys (.Values.config.accounts | default dict) }}
+  {{- if regexMatch `^(true|false|-?(0|[1-9]\d*)([.e][\d.e+-]+)?)$` . }}
+    {{- fail (printf "config has the account %s, a number or a boolean that YAML may have rewritten: put the name in quotes, and give a plain number a letter" .) }}
+  {{- end }}
+{{- end }}
+
+{{- /* An unknown variable would be a subject, so a `deny` would deny nothing. */}}
+{{- with regexFind `(?i)"(subjects|allow|deny|publish|subscribe|filter|up|down|broadcast)": (\[\s*("[^"]*",\s*|\$\w+,\s*)*)?"\$[A-Za-z_]\w*"` (include "petiole.config" .) }}
+  {{- fail (printf "config has the subject %s, but env lacks that variable: add it" (regexFind `"\$\w+"$` .)) }}
+{{- end }}
+
+{{- /* An empty list removes the chart's user. Without another login, the program would admit every client. */}}
+{{- with .Values.config.authorization }}
+  {{- if and (hasKey . "users") (not .users) (not (regexMatch `"(user|username|nkey|token|operator)":` (include "petiole.config" $))) }}
+    {{- fail "config.authorization.users is empty, so any client could connect without a login: add a user, or remove the key" }}
+  {{- end }}
+{{- end }}

@@ -90,6 +90,29 @@ func TestConfiguration(t *testing.T) {
 	}
 }
 
+// YAML and empty lists need a file of values.
+func TestMistakesInFiles(t *testing.T) {
+	const users = "{users: [{user: u, password: p}]}"
+	for config, want := range map[string]string{
+		"authorization: {users: []}":           "users is empty",
+		"link: {deny: [a, $hr]}":               `"$hr", but env lacks`,
+		"accounts: {NO: " + users + "}":        "the account false",
+		"accounts: {042: " + users + "}":       "the account 34",
+		`accounts: {"042": ` + users + "}":     "",
+		`link: {deny: ["$KV.hr.>"]}`:           "",
+		"authorization: {users: [], token: t}": "",
+
+		"authorization: {users: []}, accounts: {A: " + users + "}": "",
+	} {
+		file := t.TempDir() + "/values.yaml"
+		must(t, os.WriteFile(file, []byte("config: {"+config+"}"), 0o600))
+		_, err := helm(t, "template", "edge", chart, edgeValues, "--values="+file)
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: want %q, got %v", config, want, err)
+		}
+	}
+}
+
 func TestMistakes(t *testing.T) {
 	for set, want := range map[string]string{
 		"image.repository=":                      "set image.repository",
