@@ -91,9 +91,21 @@ func TestNewLoginExcludesClusters(t *testing.T) {
 		a.SetLogins("gw", "new", nil)
 		pass(3 * time.Second)
 		equal(t, len(a.Status().Inbound), 0, "with the old login")
+		equal(t, len(a.Status().Outbound), 0, "to the discovered cluster")
 		b.SetLogins("gw", "new", nil)
 		pass(3 * time.Second)
 		equal(t, len(a.Status().Inbound)+len(b.Status().Inbound), 2, "with the new login")
+	})
+}
+
+// A discovered cluster without a login of its own would accept any call.
+func TestFirstLoginExcludesOpenClusters(t *testing.T) {
+	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+		a := w.nodes["a1"]
+		equal(t, len(a.Status().Outbound), 1, "before")
+		a.SetLogins("gw", "new", nil)
+		pass(time.Minute)
+		equal(t, len(a.Status().Inbound)+len(a.Status().Outbound), 0, "without the login")
 	})
 }
 

@@ -163,9 +163,13 @@ func (g *Gateway) Start() error {
 }
 
 // SetLogins replaces [Options.User], [Options.Password] and the routes of the configured remotes.
-// A new login closes the connections that other nodes have dialled.
+// A new login closes the connections that other nodes have dialled, and those to discovered clusters.
+// These are not dialled again until an admitted node announces them.
 func (g *Gateway) SetLogins(user, password string, remotes []Remote) {
-	g.endpoint.SetLogin(user, password)
+	revoked := g.endpoint.SetLogin(user, password)
+	if revoked {
+		g.dropDiscovered()
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, next := range remotes {

@@ -61,6 +61,22 @@ func (g *Gateway) keepConnected(r *remote) {
 	}
 }
 
+// dropDiscovered disconnects from the clusters that are not configured, and forgets their addresses.
+func (g *Gateway) dropDiscovered() {
+	g.mu.Lock()
+	for _, r := range g.remotes {
+		if !r.configured {
+			r.addrs, r.size = nil, 0
+		}
+	}
+	g.mu.Unlock()
+	for _, o := range *g.connected.Load() {
+		if !o.remote.configured {
+			o.end(errors.New("the gateway's login has changed, so every discovered cluster must log in again"))
+		}
+	}
+}
+
 // findBetter looks for a node of the remote cluster that is connected to more of that cluster's
 // nodes than the node at the other end of o is. If it finds one, it closes o and returns the new
 // connection. It dials only while the current node is missing some of its cluster's nodes. It
