@@ -151,6 +151,10 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 		refuse(w, err)
 		return
 	}
+	if s.o.Private != nil && s.o.Private() { // a foreign page must not profit from the browser's login, or from its place on this machine
+		writeJSON(w, http.StatusOK, body)
+		return
+	}
 	writePublicJSON(w, http.StatusOK, body)
 }
 

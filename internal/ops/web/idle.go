@@ -8,64 +8,73 @@ import (
 	"time"
 )
 
-// silentGrace is the time that a new connection gets to send its request. After that it may be
-// closed to make room if the server is at its connection limit.
-const silentGrace = 100 * time.Millisecond
+// At its connection limit, the server may close a connection that has had this much time.
+const (
+	silentGrace = 100 * time.Millisecond // to send its request
+	busyGrace   = time.Second            // to send the request's body, and to read the response
+)
 
-// idleConns tracks the connections that are waiting for a request. Browsers and exporters keep idle
-// connections open, and some clients never send a request. At the connection limit, the
-// longest-waiting one is closed, so that a health probe always gets through.
+// idleConns makes room for new connections, so that a health probe always gets through. Browsers and
+// exporters keep idle connections open, and some clients never send or finish a request. At the connection
+// limit, it closes the longest-idle connection, or else the one whose grace period has ended first.
 type idleConns struct {
 	limit int // maximum number of connections
 
 	mu    sync.Mutex
-	open  map[net.Conn]bool
-	idle  []idleConn // the longest-waiting first
+	open  []idleConn // in the order of their last changes of state
 	retry *time.Timer
 }
 
 type idleConn struct {
 	conn net.Conn
-	keep time.Time // the connection is not closed before this time
+	keep time.Time // the connection is not closed before this time; zero if it is idle
 }
 
-func newIdleConns(most int) *idleConns { return &idleConns{limit: most, open: make(map[net.Conn]bool)} }
+func newIdleConns(most int) *idleConns { return &idleConns{limit: most} }
 
 // track is the [http.Server.ConnState] callback.
 func (i *idleConns) track(c net.Conn, state http.ConnState) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.idle = slices.DeleteFunc(i.idle, func(other idleConn) bool { return other.conn == c })
+	known := i.remove(c)
+	if !known && state != http.StateNew { // makeRoom has closed it
+		return
+	}
 	switch state {
 	case http.StateNew:
-		i.open[c] = true
-		i.idle = append(i.idle, idleConn{c, time.Now().Add(silentGrace)})
-	case http.StateIdle:
-		i.idle = append(i.idle, idleConn{conn: c})
-	case http.StateClosed, http.StateHijacked:
-		delete(i.open, c)
+		i.open = append(i.open, idleConn{c, time.Now().Add(silentGrace)})
 	case http.StateActive:
+		i.open = append(i.open, idleConn{c, time.Now().Add(busyGrace)})
+	case http.StateIdle:
+		i.open = append(i.open, idleConn{conn: c})
+	case http.StateClosed, http.StateHijacked:
 	}
 	i.makeRoom()
 }
 
-// makeRoom closes a waiting connection if the server is full. The caller holds the lock.
+func (i *idleConns) remove(c net.Conn) (known bool) {
+	before := len(i.open)
+	i.open = slices.DeleteFunc(i.open, func(other idleConn) bool { return other.conn == c })
+	return len(i.open) < before
+}
+
+// makeRoom closes a connection if the server is full. The caller holds the lock.
 func (i *idleConns) makeRoom() {
-	if len(i.open) < i.limit || len(i.idle) == 0 {
+	if i.retry != nil {
+		i.retry.Stop()
+	}
+	if len(i.open) < i.limit {
 		return
 	}
-	now := time.Now()
-	if n := slices.IndexFunc(i.idle, func(c idleConn) bool { return !now.Before(c.keep) }); n >= 0 {
-		conn := i.idle[n].conn
-		i.idle = slices.Delete(i.idle, n, n+1)
-		delete(i.open, conn)
-		go conn.Close() // closing a TLS connection may block
-	} else if i.retry == nil {
-		i.retry = time.AfterFunc(i.idle[0].keep.Sub(now), func() {
+	first := slices.MinFunc(i.open, func(a, b idleConn) int { return a.keep.Compare(b.keep) })
+	if wait := time.Until(first.keep); wait > 0 {
+		i.retry = time.AfterFunc(wait, func() {
 			i.mu.Lock()
 			defer i.mu.Unlock()
-			i.retry = nil
 			i.makeRoom()
 		})
+		return
 	}
+	i.remove(first.conn)
+	go first.conn.Close() // closing a TLS connection may block
 }

@@ -30,7 +30,7 @@ const (
 	idleTimeout   = time.Minute
 	maxHeader     = 16 << 10
 	// maxConns limits concurrent connections, to leave file descriptors for other uses. Further
-	// connections wait until an idle one is closed.
+	// connections wait until [idleConns] has closed one.
 	maxConns = 128
 )
 

@@ -170,3 +170,20 @@ func TestPrivateEndpoints(t *testing.T) {
 		}
 	}
 }
+
+// Requests that never finish do not keep a probe out.
+func TestStalledRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conns, began := newIdleConns(2), time.Now()
+		var peers []net.Conn
+		for range 2 {
+			c, peer := net.Pipe()
+			conns.track(c, http.StateNew)
+			conns.track(c, http.StateActive)
+			peers = append(peers, peer)
+		}
+		if _, err := peers[0].Read(make([]byte, 1)); err == nil || time.Since(began) != busyGrace {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
+}
