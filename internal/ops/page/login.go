@@ -55,7 +55,7 @@ func headerCredentials(r *http.Request) *Credentials {
 // Visitor is an authenticated viewer of the page.
 type Visitor struct {
 	Name string
-	// Recheck reports whether the visitor is still authorized. It is called about once a minute.
+	// Recheck reports whether the visitor is still authorized. It is called about once a minute, and after a reload.
 	Recheck func(context.Context) bool
 	// Role returns the visitor's role under the current configuration. It is nil unless the visitor has
 	// logged in as one of a hub's admins or viewers.

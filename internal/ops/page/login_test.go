@@ -202,3 +202,16 @@ func TestNonce(t *testing.T) {
 		try(n, http.StatusForbidden)
 	})
 }
+
+func TestReloadEndsSessions(t *testing.T) {
+	g, reloads := &gate{}, uint64(0)
+	h := page.New(page.Options{Login: g, Reloads: func() uint64 { return reloads }, Report: func() (fleet.Report, bool) { return fleet.Report{}, true }})
+	ada := in(t, h)
+	for _, want := range []int{http.StatusOK, http.StatusUnauthorized} {
+		reloads++
+		if w := ask(h, "GET", "/fleet.json", "", ada); w.Code != want {
+			t.Errorf("%d, want %d", w.Code, want)
+		}
+		g.closed = true
+	}
+}

@@ -32,6 +32,8 @@ type Options struct {
 	Unready func() error
 	// Login decides who may view the page. Nil admits everyone.
 	Login Login
+	// Reloads counts the changes of the configuration. After each, sessions are rechecked. It may be nil.
+	Reloads func() uint64
 	// Public lets everyone view the page. Login then serves only Commands and the logs of edges.
 	Public bool
 	// Commands is nil unless the server is a hub. It needs Login.
@@ -67,7 +69,10 @@ func New(o Options) *Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	h := &Handler{Options: o, changes: newChangeTracker(o.Report), sessions: newSessions(o.Login, o.Log)}
+	if o.Reloads == nil {
+		o.Reloads = func() uint64 { return 0 }
+	}
+	h := &Handler{Options: o, changes: newChangeTracker(o.Report), sessions: newSessions(o.Login, o.Reloads, o.Log)}
 	mux := http.NewServeMux()
 	version := sha256.New()
 	entries, _ := files.ReadDir("files") // reading embedded files cannot fail

@@ -33,6 +33,7 @@ const (
 // sessions handles logins and holds the open sessions.
 type sessions struct {
 	authorizer Login
+	reloads    func() uint64
 	log        *slog.Logger
 	key        [32]byte // signs nonces
 	limiter    loginLimiter
@@ -50,11 +51,12 @@ type session struct {
 
 	mu       sync.Mutex // held while the credentials are rechecked
 	reviewed time.Time
+	reloads  uint64 // see [Options.Reloads]; the count before the last check
 	ended    bool
 }
 
-func newSessions(rule Login, log *slog.Logger) *sessions {
-	s := &sessions{authorizer: rule, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
+func newSessions(rule Login, reloads func() uint64, log *slog.Logger) *sessions {
+	s := &sessions{authorizer: rule, reloads: reloads, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
 	s.proxies.shares = proxyShares
 	_, _ = rand.Read(s.key[:]) // rand.Read never fails
 	return s
@@ -83,8 +85,9 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "a login is a JSON document with user and password, or token: "+err.Error())
 		return
 	}
+	reloads := s.reloads()
 	if v := s.authenticate(w, r, &c); v != nil {
-		http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
+		http.SetCookie(w, cookie(r, s.begin(v, reloads, time.Now()), 0))
 		writeJSON(w, http.StatusOK, map[string]string{"user": v.Name})
 	}
 }
@@ -153,7 +156,7 @@ func (s *sessions) admit(ctx context.Context, c *Credentials, forwarded string) 
 }
 
 // begin opens a session and returns the value for its cookie.
-func (s *sessions) begin(v *Visitor, now time.Time) string {
+func (s *sessions) begin(v *Visitor, reloads uint64, now time.Time) string {
 	value := rand.Text()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +171,7 @@ func (s *sessions) begin(v *Visitor, now time.Time) string {
 	if len(s.open) >= maxSessions {
 		delete(s.open, oldest)
 	}
-	s.open[sha256.Sum256([]byte(value))] = &session{visitor: v, used: now, reviewed: now}
+	s.open[sha256.Sum256([]byte(value))] = &session{visitor: v, used: now, reviewed: now, reloads: reloads}
 	return value
 }
 
@@ -178,7 +181,7 @@ func (s *sessions) visitor(r *http.Request) *Visitor {
 		id := sha256.Sum256([]byte(c.Value))
 		if o := s.find(id, time.Now()); o == nil {
 			continue
-		} else if o.stillValid(r.Context(), time.Now()) {
+		} else if o.stillValid(r.Context(), s.reloads(), time.Now()) {
 			return o.visitor
 		}
 		s.end(id)
@@ -208,12 +211,12 @@ func (s *sessions) end(id [32]byte) {
 
 // stillValid reports whether the session's user is still authorized. The user may have been removed
 // since the login.
-func (o *session) stillValid(ctx context.Context, now time.Time) bool {
+func (o *session) stillValid(ctx context.Context, reloads uint64, now time.Time) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.ended && now.Sub(o.reviewed) > reviewTime {
+	if !o.ended && (reloads > o.reloads || now.Sub(o.reviewed) > reviewTime) {
 		o.ended = !o.visitor.Recheck(context.WithoutCancel(ctx)) // a cancelled request must not end the session
-		o.reviewed = now
+		o.reviewed, o.reloads = now, reloads
 	}
 	return !o.ended
 }
