@@ -54,6 +54,11 @@ type Permission struct {
 
 var mqttCopies = []string{MQTTQueuePrefix + ">", MQTTRetainedPrefix + ">"}
 
+// AllowsAll reports whether p permits every subject.
+func (p Permission) AllowsAll() bool {
+	return len(p.Deny) == 0 && (len(p.Allow) == 0 || slices.Contains(p.Allow, ">"))
+}
+
 // IsZero reports whether p has no entries.
 func (p Permission) IsZero() bool { return len(p.Allow)+len(p.Deny) == 0 }
 

@@ -204,6 +204,14 @@ func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Righ
 	return r
 }
 
+// AllowAll reports whether the client may read and write every topic that "#" matches.
+func (r *Rights) AllowAll() bool {
+	all := func(own, patterns entries) bool {
+		return slices.Contains(own.plain, ">") || slices.Contains(patterns.plain, ">")
+	}
+	return len(r.own.deny.plain)+len(r.patterns.deny.plain) == 0 && all(r.own.read, r.patterns.read) && all(r.own.write, r.patterns.write)
+}
+
 // MayPublish reports whether the client may publish to subject.
 func (r *Rights) MayPublish(subject []byte) bool {
 	return r.permits(subject, &r.own.write, &r.patterns.write)
