@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"petiole/internal/config"
@@ -46,12 +47,18 @@ func (l *logFile) reopen() error {
 }
 
 func (l *logFile) openLocked(path string) error {
-	const flag = os.O_CREATE | os.O_APPEND | os.O_WRONLY
+	flag := os.O_CREATE | os.O_APPEND | os.O_WRONLY
+	if l.f != nil { // only a start may wait for the reader of a pipe; later, every log line would wait too
+		flag |= syscall.O_NONBLOCK
+	}
 	f, err := os.OpenFile(path, flag|os.O_EXCL, 0o640)
 	if err == nil {
 		_ = vfs.Inherit(f) // give the file its directory's owner; best effort, as some file systems have no owners
 	} else {
 		f, err = os.OpenFile(path, flag, 0o640)
+	}
+	if errors.Is(err, syscall.ENXIO) {
+		return fmt.Errorf("open log file: no program reads %s; start the pipe's reader first", path)
 	}
 	if err != nil {
 		return fmt.Errorf("open log file: %w", err)

@@ -44,6 +44,23 @@ func TestNoRotationOfPipes(t *testing.T) {
 	}
 }
 
+// A reload must not wait for the reader of a pipe.
+func TestPipeWithoutReader(t *testing.T) {
+	dir := t.TempDir()
+	pipe := filepath.Join(dir, "pipe")
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	l, err := openLog(config.Logging{File: filepath.Join(dir, "log")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.f.Close()
+	if err := l.set(config.Logging{File: pipe}); err == nil || !strings.Contains(err.Error(), "no program reads") {
+		t.Error(err)
+	}
+}
+
 // A log file gets the owner of its directory, even if root starts the program. Otherwise the
 // service could not open the file at its next start.
 func TestLogBelongsToService(t *testing.T) {

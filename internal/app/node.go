@@ -51,6 +51,7 @@ type Node struct {
 	tls      atomic.Pointer[tls.Config]    // TLS configuration for clients; nil without TLS
 	changing chanMutex                     // held by Start, a reload and Reconfigure
 	refused  atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
+	reloads  atomic.Uint64                 // counts the applied reloads
 
 	relinking     context.Context // ends when Stop no longer waits for a restart of the link
 	abandonRelink context.CancelFunc

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -60,11 +59,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 			return nil
 		}
 	case config.ResolverURL:
-		var conf *tls.Config
-		if o.TLS != nil {
-			conf = o.TLS.Config
-		}
-		u, err := resolver.NewURL(n.Machine().Network, r.URL, r.Timeout, conf)
+		u, err := resolver.NewURL(n.Machine().Network, r.URL, r.Timeout, resolverTLS(o.TLS, n.Log))
 		if err != nil {
 			return Exit(ExitConfig, fmt.Errorf("resolver: %w", err))
 		}

@@ -28,7 +28,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 		rename = prefixCommands
 	}
 	return page.New(page.Options{
-		Unready: n.unready, Login: login, Public: public, Local: local, Commands: commands, Rename: rename, Log: n.Log,
+		Unready: n.unready, Login: login, Reloads: n.reloads.Load, Public: public, Local: local, Commands: commands, Rename: rename, Log: n.Log,
 		Report: func() (fleet.Report, bool) {
 			r, linked := n.Fleet()
 			if !linked {

@@ -50,6 +50,29 @@ func addPorts(o *broker.Options, c *config.Config) {
 	}
 }
 
+// ListenerWarnings returns a warning for each port that anyone on the network may use.
+func ListenerWarnings(c *config.Config) []string {
+	if c.Operator != nil { // every client needs a JWT
+		return c.ListenerWarnings(config.Openings{})
+	}
+	open, _ := broker.Strangers(new(brokerOptions(c))) // Check and Start report wrong options
+	why := func(port string) config.Opening {
+		switch u, ok := open[port]; {
+		case !ok:
+			return config.Closed
+		case u == nil || u.Name == broker.Guest:
+			return config.NoLogins
+		case u.Name+u.NKey == "":
+			return config.ByAnonymous
+		}
+		return config.ByNoAuthUser
+	}
+	return c.ListenerWarnings(config.Openings{
+		NATS: why(broker.ConnStandard), WebSocket: why(broker.ConnWebSocket),
+		MQTT: why(broker.ConnMQTT), MQTTOverWebSocket: why(broker.ConnMQTTWS), PlainMQTT: why(broker.PortMQTTPlain),
+	})
+}
+
 // renewCertificates makes all ports for clients follow changes of their certificate files.
 func renewCertificates(o *broker.Options, c *config.Config, log *slog.Logger) {
 	o.TLS = renewingTLS(c.TLS, log)

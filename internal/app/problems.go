@@ -12,14 +12,19 @@ import (
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it.
 func (n *Node) problems() []admin.Trouble {
-	return slices.Concat(n.storeProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), n.linkProblems())
+	return slices.Concat(n.storeProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), renewalProblems(n.Config()), n.linkProblems())
 }
 
-func (n *Node) linkProblems() []admin.Trouble {
-	if link := n.link.Load(); link != nil && link.Problems != nil {
-		return link.Problems()
+func (n *Node) linkProblems() (list []admin.Trouble) {
+	for _, w := range n.Config().Warnings {
+		if w.NoLink {
+			list = append(list, admin.Trouble{Text: w.String()})
+		}
 	}
-	return nil
+	if link := n.link.Load(); link != nil && link.Problems != nil {
+		list = append(list, link.Problems()...)
+	}
+	return list
 }
 
 // accountProblems lists the accounts whose own limits refuse messages or clients.

@@ -78,6 +78,43 @@ func (n *Node) certificateProblems() (list []admin.Trouble) {
 	return list
 }
 
+// renewalProblems lists the TLS files that have become unusable. The previous certificates stay in use,
+// which hides that until the next start.
+func renewalProblems(cfg *config.Config) (list []admin.Trouble) {
+	check := func(block string, t *config.TLS) {
+		if err := t.CheckFiles(); err != nil {
+			list = append(list, admin.Trouble{Text: fmt.Sprintf("the next start would fail, so correct the files of `%s`: %v", block, err)})
+		}
+	}
+	check("tls", cfg.TLS)
+	if cfg.WebSocket != nil {
+		check("websocket { tls }", cfg.WebSocket.TLS)
+	}
+	if cfg.MQTT != nil {
+		check("mqtt { tls }", cfg.MQTT.TLS)
+	}
+	check("leafnodes { tls }", cfg.LeafNodes.TLS)
+	for i := range cfg.LeafNodes.Remotes {
+		check("leafnodes { remotes }", cfg.LeafNodes.Remotes[i].TLS)
+	}
+	if cfg.Operator != nil {
+		check("resolver_tls", cfg.Operator.TLS)
+	}
+	if cfg.Edges != nil {
+		check("edges { tls }", cfg.Edges.TLS)
+	}
+	if cfg.Cluster != nil {
+		check("cluster { tls }", cfg.Cluster.TLS)
+	}
+	if g := cfg.Gateway; g != nil {
+		check("gateway { tls }", g.TLS)
+		for i := range g.Remotes {
+			check("gateway { gateways }", g.Remotes[i].TLS)
+		}
+	}
+	return list
+}
+
 // readCertificate returns the first certificate of a PEM file. If it finds none, it returns loaded.
 func readCertificate(path string, loaded *x509.Certificate) *x509.Certificate {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {

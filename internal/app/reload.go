@@ -207,12 +207,14 @@ var settings = []setting{
 			return nil
 		}
 		o := *c.Operator
-		if o.Preload = nil; o.TLS != nil {
-			t := *o.TLS
-			t.Config = nil
-			o.TLS = &t
-		}
+		o.Preload, o.TLS = nil, nil
 		return [2]any{o, c.SystemAccount}
+	}},
+	{"resolver_tls", restarts, func(c *config.Config) any {
+		if c.Operator == nil || c.Operator.TLS == nil {
+			return nil
+		}
+		return comparableTLS(c.Operator.TLS)
 	}},
 	{"resolver_preload", applied, func(c *config.Config) any {
 		if c.Operator == nil {
@@ -259,7 +261,7 @@ var otherKeys = map[string][]string{
 	"leafnodes.listen":    {"leafnodes", "leafnodes.host", "leafnodes.port"},
 	"jetstream.store_dir": {"store_dir"},
 	"operator": {
-		"trusted_keys", "system_account", "default_sentinel", "resolver", "resolver.", "resolver_pinned_accounts", "resolver_tls", "resolver_tls.",
+		"trusted_keys", "system_account", "default_sentinel", "resolver", "resolver.", "resolver_pinned_accounts",
 	},
 }
 
@@ -333,6 +335,9 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	}
 	if next.PlanUnknown() && cur.Plan != nil { // the hub's plan is unreadable, so refuse the reload; without the plan, the imports in it would be deleted
 		return nil, Exit(ExitConfig, errors.New("cannot read "+config.PlanFile+" in the store: restart the edge, and the hub sends the plan again"))
+	}
+	if err := next.Includes().CheckEmptied(cur.Includes().Filled); err != nil && cur.Uplink != nil { // the reload could delete imports, or lift a `deny`
+		return nil, err
 	}
 	var refused []*config.Problem
 	relink, written := false, config.ChangedKeys(cur, next)
@@ -434,6 +439,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 		n.Log.Error("accounts not changed", "err", err)
 	}
 	n.conf.Store(next)
+	n.reloads.Add(1)
 	n.tls.Store(opts.TLS)
 	n.needAccounts(next)
 	n.reloadLeafs(leafs)

@@ -64,3 +64,31 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 	}
 	return conf
 }
+
+// resolverTLS returns the TLS configuration for an account server. New connections present the current
+// certificate. t may be nil.
+func resolverTLS(t *config.TLS, log *slog.Logger) *tls.Config {
+	if t == nil {
+		return nil
+	}
+	if t.CertFile == "" {
+		return t.Config
+	}
+	f, err := certs.Load(t.CertFile, t.KeyFile, func(err error) {
+		if err != nil {
+			log.Error("cannot reload the certificate for the account server", "error", err)
+		}
+	})
+	if err != nil { // the files are probably being replaced
+		log.Warn("a change of the certificate for the account server needs a restart", "error", err)
+		return t.Config
+	}
+	conf := t.Config.Clone()
+	conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if c := f.Get(); request.SupportsCertificate(c) == nil {
+			return c, nil
+		}
+		return &tls.Certificate{}, nil // none, as crypto/tls would choose
+	}
+	return conf
+}

@@ -74,7 +74,7 @@ func logWarnings(log *slog.Logger, cfg *config.Config) {
 	for _, w := range cfg.Warnings {
 		log.Warn("configuration warning", "at", w.String())
 	}
-	for _, w := range cfg.ListenerWarnings() {
+	for _, w := range ListenerWarnings(cfg) {
 		log.Warn("a port is exposed", "warning", w)
 	}
 }
@@ -224,7 +224,13 @@ const ReloadCommand = "reload"
 
 // ReloadRequest is the optional request of [ReloadCommand].
 type ReloadRequest struct {
-	File string `json:"file,omitempty"` // the absolute path of the file that the caller wants applied
+	File    string `json:"file,omitempty"`    // the absolute path of the file that the caller wants applied
+	Program string `json:"program,omitempty"` // the program that the caller means: edge or hub
+}
+
+// OtherProgram is the error of a command that has reached an edge in place of a hub, or the reverse.
+func OtherProgram(running, meant string) error {
+	return fmt.Errorf("the running program is the %s, and not the %s: point to the %[2]s with -c, -sd or --socket", running, meant)
 }
 
 // checkFile returns an error unless the program reads its configuration from the requested file.
@@ -255,6 +261,9 @@ func (n *Node) reloadCommand(request []byte) (any, error) {
 		if err := json.Unmarshal(request, &r); err != nil {
 			return nil, Exit(ExitUsage, err)
 		}
+	}
+	if own := n.program.Program.String(); r.Program != "" && r.Program != own {
+		return nil, Exit(ExitUnavailable, OtherProgram(own, r.Program))
 	}
 	if err := r.checkFile(FullPath(n.Config().Path)); err != nil {
 		return nil, Exit(ExitConfig, err)
@@ -336,7 +345,7 @@ func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadRes
 	for _, w := range next.Warnings {
 		result.Warnings = append(result.Warnings, w.String())
 	}
-	result.Warnings = append(result.Warnings, next.ListenerWarnings()...)
+	result.Warnings = append(result.Warnings, ListenerWarnings(next)...)
 	result.Warnings = append(result.Warnings, n.warnOfStrandedStreams()...)
 	result.Warnings = append(result.Warnings, n.warnOfProblems()...)
 	return result, nil

@@ -52,11 +52,11 @@ func (n *Node) status(mqtt *admin.MQTT) admin.Status {
 	}
 	for _, w := range n.Config().Warnings {
 		st.ConfigWarnings = append(st.ConfigWarnings, w.String())
-		if w.Unguarded {
+		if w.Serious {
 			st.Problems = append(st.Problems, admin.Trouble{Text: w.String()})
 		}
 	}
-	st.ConfigWarnings = append(st.ConfigWarnings, n.Config().ListenerWarnings()...)
+	st.ConfigWarnings = append(st.ConfigWarnings, ListenerWarnings(n.Config())...)
 	consent := n.Config().Consent()
 	st.SharesLog, st.UpgradeKeys = consent.Logs, consent.Upgrades
 	if n.Engine != nil {

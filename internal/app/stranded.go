@@ -31,12 +31,38 @@ func (n *Node) warnOfStrandedStreams() (warnings []string) {
 		seen[account] = true
 		if !cfg.Reachable(account) {
 			w := fmt.Sprintf("account %s has streams, such as %q, but no users: give it a user, %s", account, s.Name(), n.moveRemedy())
+			if other := n.namesake(account); other != "" {
+				w = fmt.Sprintf("account %s has no users, and its stream %q cannot move, because the link's account has one of that name: "+
+					"to send its backlog, export its subjects again in account %[1]s, and then delete it", account, other)
+			}
 			n.Log.Warn("clients cannot reach some streams", "warning", w)
 			warnings = append(warnings, w)
 		}
 	}
 	slices.Sort(warnings)
 	return warnings
+}
+
+// namesake returns an exported stream of the account whose name is taken in the account of the edge's link,
+// or "". A change of `link { account }` leaves such capture streams behind.
+func (n *Node) namesake(account string) string {
+	linked := cmp.Or(n.Config().Link.Account, accounts.Global)
+	if n.Config().Uplink == nil || account == linked {
+		return ""
+	}
+	taken := map[string]bool{}
+	streams := n.Engine.Streams()
+	for _, s := range streams {
+		if s.Account() == linked {
+			taken[s.Name()] = true
+		}
+	}
+	for _, s := range streams {
+		if s.Account() == account && taken[s.Name()] && len(s.Holds()) > 0 {
+			return s.Name()
+		}
+	}
+	return ""
 }
 
 // moveRemedy ends the advice about streams in an account that is out of use. A node of a cluster refuses

@@ -49,7 +49,7 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	for _, w := range slices.Concat(cfg.Warnings, missingDirs(cfg)) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
-	for _, w := range cfg.ListenerWarnings() {
+	for _, w := range app.ListenerWarnings(cfg) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {

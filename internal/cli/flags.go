@@ -44,10 +44,26 @@ type Flags struct {
 	TLSFiles config.TLS // the certificate, key and CA files, and Verify
 	version  bool
 
+	replaced string // the file of an earlier -c, which the last one replaces
+
 	started *config.Config // the configuration with which this process serves; nil in other commands
 
 	// Remote, if set, takes the commands of [Flags.Do] in place of the admin socket.
 	Remote func(ctx context.Context, name string, request, answer any) error
+}
+
+// configFlag is the value of -c. It notices a second one.
+type configFlag struct{ *Flags }
+
+func (f configFlag) String() string { return f.Config }
+func (configFlag) Type() string     { return "string" }
+
+func (f configFlag) Set(path string) error {
+	if f.Config != "" && app.FullPath(f.Config) != app.FullPath(path) {
+		f.replaced = f.Config
+	}
+	f.Config = path
+	return nil
 }
 
 // kind returns which program the flags belong to.
@@ -96,6 +112,11 @@ func (f *Flags) Read(cmd *cobra.Command) (*config.Config, error) {
 // applyFlags overrides cfg with the flags that were given.
 func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	given := cmd.Flags().Changed
+	if f.replaced != "" {
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{
+			Key: "-c", What: "only the last one counts, so " + f.replaced + " and its logins are not read", Remedy: "give one file that has an `include` of the other",
+		})
+	}
 	if given("store_dir") {
 		if f.StoreDir == "" {
 			return app.Exit(app.ExitUsage, errors.New("-sd needs a directory"))
@@ -106,6 +127,11 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 		cfg.AdminSocket = f.Socket
 	}
 	if given("addr") {
+		if f.Addr == "" && cfg.Host != config.DefaultHost { // probably an unset shell variable
+			cfg.Warnings = append(cfg.Warnings, &config.Problem{
+				Key: "-a", What: "is empty, so the program listens on all addresses instead of " + cfg.Host, Remedy: "leave the flag out, or name an address",
+			})
+		}
 		cfg.Host = f.Addr
 	}
 	if given("port") {
@@ -162,6 +188,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 		if err := config.LoadTLS(&t); err != nil {
 			return app.Exit(app.ExitUsage, fmt.Errorf("--tls: %w", err))
 		}
+		warnOfReplacedTLS(cfg, &t)
 		cfg.TLS = &t
 	}
 	if given("http_port") || given("https_port") {
@@ -190,6 +217,26 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
 
+// warnOfReplacedTLS warns if the flags' TLS, t, checks less of a client's certificate than that of the file.
+func warnOfReplacedTLS(cfg *config.Config, t *config.TLS) {
+	var lost string
+	switch file := cfg.TLS; {
+	case file == nil:
+		return
+	case file.Map:
+		lost = "verify_and_map"
+	case file.Verify && !t.Verify:
+		lost = "verify"
+	case len(file.Pinned) > 0:
+		lost = "pinned_certs"
+	default:
+		return
+	}
+	cfg.Warnings = append(cfg.Warnings, &config.Problem{
+		Key: "--tlscert", What: "replaces the file's whole `tls` block, so its `" + lost + "` does not apply", Remedy: "leave the flags out, and name the certificate in that block", Serious: true,
+	})
+}
+
 // listenHTTP applies -m and -ms to cfg.
 func (f *Flags) listenHTTP(cfg *config.Config) error {
 	for name, port := range map[string]int{"http_port": f.HTTP, "https_port": f.HTTPS} {
@@ -205,7 +252,7 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 	}
 	if f.HTTP != 0 && cfg.HTTP.TLSPort != 0 {
 		cfg.Warnings = append(cfg.Warnings, &config.Problem{
-			Key: "-m", What: "replaces the file's `https`, so the page and its passwords are not encrypted", Remedy: "leave the flag out, or use -ms", Unguarded: true,
+			Key: "-m", What: "replaces the file's `https`, so the page and its passwords are not encrypted", Remedy: "leave the flag out, or use -ms", Serious: true,
 		})
 	}
 	cfg.HTTP.DefaultPort = 0 // -m 0 turns it off too

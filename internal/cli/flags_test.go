@@ -132,3 +132,31 @@ func TestSocketAfterJetStreamIsTurnedOff(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestFlagsThatLiftGuards(t *testing.T) {
+	dir := t.TempDir()
+	a, b := filepath.Join(dir, "a.conf"), filepath.Join(dir, "b.conf")
+	for _, path := range []string{a, b} {
+		if err := os.WriteFile(path, []byte("host: 127.0.0.1"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for want, flags := range map[string][]string{
+		"edge: -c: only the last one counts": {"-c", b},
+		"edge: -a: is empty":                 {"-a", ""},
+		"configuration of edge is valid":     {"-c", a},
+	} {
+		var out bytes.Buffer
+		code := Run(Program{Server: app.Program{Program: config.Edge}}, append([]string{"-t", "-c", a}, flags...), &out, &out)
+		if code != app.ExitOK || !strings.HasPrefix(out.String(), want) {
+			t.Errorf("%q: exit code %d\n%s", flags, code, &out)
+		}
+	}
+	for flags, want := range map[*config.TLS]int{{}: 1, {Verify: true}: 0} {
+		cfg := &config.Config{TLS: &config.TLS{Verify: true}}
+		warnOfReplacedTLS(cfg, flags)
+		if len(cfg.Warnings) != want {
+			t.Errorf("--tlsverify=%t: %v", flags.Verify, cfg.Warnings)
+		}
+	}
+}

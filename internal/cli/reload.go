@@ -26,7 +26,7 @@ the configuration, and 78 if it has refused it and keeps the previous one.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), reloadTimeout)
 			defer cancel()
-			var request app.ReloadRequest
+			request := app.ReloadRequest{Program: f.kind().String()}
 			if cmd.Flags().Changed("config") {
 				request.File = app.FullPath(f.Config)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
@@ -36,6 +37,9 @@ other problems, such as a silent edge.`,
 			st, err := f.Ask(cmd)
 			if err != nil {
 				return err
+			}
+			if check && st.Program != f.kind().String() {
+				return app.Exit(app.ExitUnavailable, app.OtherProgram(st.Program, f.kind().String()))
 			}
 			if check {
 				return checkStatus(cmd.OutOrStdout(), &st, asJSON)

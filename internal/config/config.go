@@ -126,6 +126,7 @@ type Config struct {
 	where  map[string]position // position of every key that is set, by its canonical path
 	joined *joinedState        // nil unless SetJoined was called
 
+	includes      Includes
 	piped         []byte // the text, if Path is a pipe
 	replacedStore string // the store_dir of a replaced jetstream block, if nothing else names a directory
 }
@@ -155,15 +156,6 @@ func (c *Config) At(key string) *Problem {
 	}
 	return p
 }
-
-// Open reports whether any client on the network can connect without a login.
-func (c *Config) Open() bool {
-	local := c.NoListen || loopback(c.Host)
-	return !local && !c.needsLogin() && !c.needsCertificate()
-}
-
-// needsCertificate reports whether every client of the NATS port must present a certificate.
-func (c *Config) needsCertificate() bool { return c.TLS != nil && c.TLS.Verify && !c.AllowNonTLS }
 
 func (c *Config) needsLogin() bool {
 	return c.Operator != nil || c.Auth.User != "" || c.Auth.Token != "" || len(c.Auth.Users) > 0 && !c.Auth.Guests

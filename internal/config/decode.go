@@ -60,6 +60,7 @@ type decoder struct {
 	warnings []*Problem
 	where    map[string]position
 	vars     map[string]string // the values of variables, as written
+	includes Includes
 
 	keepCommas bool // a comma never separates subjects
 }
@@ -75,10 +76,10 @@ func (d *decoder) warn(v value, what, remedy string) {
 	d.warnings = append(d.warnings, &Problem{File: v.file, Line: v.line, Key: secret.MaskKeys(v.key), What: what, Remedy: remedy})
 }
 
-// warnUnguarded is warn with [Problem.Unguarded].
-func (d *decoder) warnUnguarded(v value, what, remedy string) {
+// warnSerious is warn with [Problem.Serious].
+func (d *decoder) warnSerious(v value, what, remedy string) {
 	d.warn(v, what, remedy)
-	d.warnings[len(d.warnings)-1].Unguarded = true
+	d.warnings[len(d.warnings)-1].Serious = true
 }
 
 // wrong reports a value of the wrong type or out of range.
@@ -413,8 +414,8 @@ func durationKey(to *time.Duration, lo time.Duration) func(*decoder, value, stri
 	}
 }
 
-// ownDurationKey is durationKey for a key that nats-server lacks. A number of seconds is no
-// convention there, so it gets a warning.
+// ownDurationKey is durationKey for a key where a number of seconds is no convention, or where a wrong
+// unit loses messages. Such a number gets a warning.
 func ownDurationKey(to *time.Duration, lo time.Duration) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		durationKey(to, lo)(d, v, accepts)

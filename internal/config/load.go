@@ -70,7 +70,7 @@ func loadText(path string, text []byte, p Program, with []func(*Config)) (*Confi
 	if len(d.problems) > 0 {
 		return nil, (&Error{Problems: d.problems}).sorted()
 	}
-	cfg.where = d.where
+	cfg.where, cfg.includes = d.where, d.includes
 	if len(d.warnings) > 0 {
 		cfg.Warnings = append((&Error{Problems: d.warnings}).sorted().Problems, cfg.Warnings...)
 	}
@@ -426,7 +426,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 					js.SyncInterval = 0
 					return
 				}
-				durationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
+				ownDurationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
 			}},
 			{names: []string{"compress_exports"}, accepts: "true or false", set: boolKey(&js.CompressExports)},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
@@ -585,7 +585,7 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 		{names: []string{"admins"}, accepts: acceptsStaff, hidden: true, set: e.staffKey(true)},
 		{names: []string{"viewers"}, accepts: acceptsStaff, hidden: true, set: e.staffKey(false)},
 		{names: []string{"jwt_rights"}, accepts: "true or false", set: boolKey(&e.JWTRights)},
-		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file }", set: serverTLSKey(&e.TLS, tlsKeys)},
+		{names: []string{"tls"}, accepts: "a block { cert_file, key_file }", set: serverTLSKey(&e.TLS, edgesTLSKeys)},
 		{names: []string{"users"}, accepts: "a list of { user, password, account, streams } or { nkey, account, streams }", set: func(d *decoder, v value, _ string) {
 			d.list(v, func(item value) {
 				var u EdgeUser

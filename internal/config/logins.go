@@ -93,7 +93,7 @@ func (d *decoder) warnEmptyLogins(c *Config, at func(string) value) {
 	warn := func(block, what string) {
 		for _, key := range []string{block + ".token", block + ".users"} {
 			if _, set := d.where[key]; set {
-				d.warnUnguarded(at(key), "is empty, so "+what, "fill it in, or remove it")
+				d.warnSerious(at(key), "is empty, so "+what, "fill it in, or remove it")
 			}
 		}
 	}

@@ -91,8 +91,11 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 				d.warn(v, "the line is not UTF-8, so it matches no topic and no user", "save the file as UTF-8")
 			}
 		}
-		if empty {
-			d.warn(v, path+" has no entries, so it admits nothing, and absent sessions that depend on it queue no messages", "restore the file, or remove the key")
+		what := path + " has no entries, so it admits nothing, and absent sessions that depend on it queue no messages"
+		if isBlank(file) {
+			d.warnSerious(v, what, "restore the file, or remove the key; if it is meant to be empty, write a comment into it")
+		} else if empty {
+			d.warn(v, what, "restore the file, or remove the key")
 		}
 	}
 }
@@ -135,12 +138,4 @@ func (d *decoder) checkMosquitto(c *Config, at func(string) value) {
 			d.fail(at("mqtt.password_file"), "the user "+show(user)+" is also defined in the configuration", "", "keep one of them")
 		}
 	}
-}
-
-// open reports whether a client without any login can use an MQTT port. certified says that the port
-// demands a certificate.
-func (m *MQTT) open(c *Config, certified bool) bool {
-	l := &m.Logins
-	guarded := c.needsLogin() || m.User != "" || m.Token != "" || l.Passwords != nil || m.TLS != nil && m.TLS.Verify
-	return !certified && (l.Anonymous && l.ACL == nil || !guarded)
 }

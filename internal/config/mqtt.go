@@ -60,7 +60,7 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 		}},
 		{names: []string{"max_keepalive"}, accepts: `a duration of at least "1s"`, set: ownDurationKey(&m.MaxKeepAlive, time.Second)},
 		{names: []string{"js_api_timeout", "api_timeout"}, accepts: period, set: durationKey(&m.Timeout, 0)},
-		{names: []string{"consumer_inactive_threshold", "consumer_auto_cleanup"}, accepts: period, set: durationKey(&m.SessionExpiry, 0)},
+		{names: []string{"consumer_inactive_threshold", "consumer_auto_cleanup"}, accepts: period, set: ownDurationKey(&m.SessionExpiry, 0)},
 		{names: []string{"reject_qos2_publish"}, accepts: "true or false", set: boolKey(&m.RejectQoS2)},
 		{names: []string{"downgrade_qos2_subscribe"}, accepts: "true or false", set: boolKey(&m.DowngradeQoS2)},
 		{names: []string{"max_sessions"}, accepts: "a number of sessions, at least 1", set: intKey(&m.MaxSessions, 1, math.MaxInt32)},

@@ -131,7 +131,7 @@ func (d *decoder) operatorClaims(v value, accepts string) *jwt.OperatorClaims {
 
 // clientTLS decodes the TLS settings for an outgoing connection.
 func (d *decoder) clientTLS(v value) *TLS {
-	t := &TLS{Config: &tls.Config{MinVersion: tls.VersionTLS12}}
+	t := &TLS{dials: true, Config: &tls.Config{MinVersion: tls.VersionTLS12}}
 	before := len(d.problems)
 	d.block(v, []key{
 		{names: []string{"ca_file"}, accepts: "a PEM file", set: nonEmpty(&t.CAFile)},
@@ -157,7 +157,7 @@ func (d *decoder) clientTLS(v value) *TLS {
 			return nil
 		}
 	}
-	t.Digest = sha256.Sum256(slices.Concat(cert, key, ca))
+	t.Digest = sha256.Sum256(ca) // a renewed certificate needs no reload
 	return t
 }
 

@@ -51,7 +51,7 @@ func TestOperator(t *testing.T) {
 		right       func(*Config) bool
 	}{
 		{text: "operator: " + op + mem, right: func(c *Config) bool {
-			return c.Operator.Claims[0].Subject == key && c.Operator.Resolver.Kind == ResolverMemory && !c.Open()
+			return c.Operator.Claims[0].Subject == key && c.Operator.Resolver.Kind == ResolverMemory && c.needsLogin()
 		}},
 		{text: fmt.Sprintf("operators: [ %q, %s ] %s", file, named, mem), right: func(c *Config) bool { return len(c.Operator.Claims) == 2 && c.SystemAccount == sys }},
 		{text: "trusted: [ " + key + " ]" + mem, right: func(c *Config) bool { return c.Operator.TrustedKeys[0] == key }},

@@ -25,7 +25,8 @@ func (c *Config) PlanWarning() string {
 	if i := slices.IndexFunc(c.Auth.Users, func(u User) bool { return u.Account != c.SystemAccount }); i >= 0 {
 		example = cmp.Or(c.Auth.Users[i].Account, accounts.Global)
 	}
-	return fmt.Sprintf("the hub's plan runs in the account %s, which has no users, so it carries nothing; add `link { account: %s }` to the edge's configuration", account, example)
+	return fmt.Sprintf("the hub's plan runs in the account %s, which has no users, so it carries nothing; add `link { account: %s }` to the edge's configuration; "+
+		"to keep a backlog and the imports, first stop the edge and run `edge storage move '%[1]s' %[2]s`", account, example)
 }
 
 // Reachable reports whether a client may be in the account, or exchange messages with it.

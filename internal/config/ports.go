@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
+
+	"petiole/internal/access/guard"
 )
 
 // ClientPort holds what the blocks `websocket` and `mqtt` have in common: a port for clients with TLS
@@ -156,25 +157,10 @@ func (c *Config) connTypes() []string {
 	return types
 }
 
-// openPorts returns a warning for each port to which any client on the network can connect without a
-// login.
+// openPorts returns a warning for the ports of leaf nodes and of monitoring, if anyone on the network can
+// use them. For the ports of clients, see [Config.ListenerWarnings].
 func (c *Config) openPorts() (warnings []string) {
 	warn := func(port int, remedy string) { warnings = append(warnings, openPort(port, remedy)) }
-	for _, p := range c.clientPorts() {
-		certified := p.TLS != nil && p.TLS.Verify
-		open := !c.needsLogin() && p.User == "" && p.Token == "" && !certified
-		if p.block == "mqtt" {
-			open = c.MQTT.open(c, certified)
-		}
-		if open && !loopback(p.Host) {
-			warn(p.Port, "add `authorization`, or "+c.loopbackIn(p.block))
-		} else if !certified && !loopback(p.Host) && c.unrestricted(cmp.Or(p.NoAuthUser, c.Auth.NoAuthUser), strings.ToUpper(p.block)) {
-			warn(p.Port, restrictGuests+c.loopbackIn(p.block))
-		}
-	}
-	if m := c.MQTT; m != nil && m.PlainPort != 0 && !loopback(m.PlainHost) && m.open(c, false) {
-		warn(m.PlainPort, "add `password_file`, or put 127.0.0.1 into `plain_listen`")
-	}
 	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && (l.TLS == nil || !l.TLS.Verify) {
 		if !c.leafNeedsLogin() {
 			warn(l.Port, "add `authorization`, or "+c.loopbackIn("leafnodes"))
@@ -205,7 +191,7 @@ func (c *Config) unrestricted(user, connType string) bool {
 
 // allowAll reports whether p restricts nothing. p may be nil.
 func (p *Permissions) allowAll() bool {
-	return p == nil || p.Responses == nil && len(slices.Concat(p.Publish.Allow, p.Publish.Deny, p.Subscribe.Allow, p.Subscribe.Deny)) == 0
+	return p == nil || guard.Permission(p.Publish).AllowsAll() && guard.Permission(p.Subscribe).AllowsAll() && (p.Responses == nil || len(p.Publish.Allow) > 0)
 }
 
 func openPort(port int, remedy string) string {
@@ -216,13 +202,43 @@ func openPort(port int, remedy string) string {
 	return fmt.Sprintf("anyone who reaches %s of this machine may connect without a login: %s", name, remedy)
 }
 
-// ListenerWarnings is [Config.Exposure] with the port for NATS clients.
-func (c *Config) ListenerWarnings() []string {
-	if c.Open() {
-		return append(c.Exposure(), openPort(c.Port, "add `authorization`, or listen on 127.0.0.1 only"))
+// Opening says why a port admits a client without a login to all subjects.
+type Opening int
+
+// The reasons.
+const (
+	Closed       Opening = iota
+	NoLogins             // the port checks no login
+	ByNoAuthUser         // no_auth_user has no limits
+	ByAnonymous          // allow_anonymous has no limits
+)
+
+// Openings has the broker's verdict on each port for clients.
+type Openings struct{ NATS, WebSocket, MQTTOverWebSocket, MQTT, PlainMQTT Opening }
+
+// ListenerWarnings is [Config.Exposure] with the open ports for clients that the network can reach.
+func (c *Config) ListenerWarnings(open Openings) []string {
+	warnings := c.Exposure()
+	warn := func(why Opening, host string, port int, toLoopback string) {
+		if why == Closed || loopback(host) {
+			return
+		}
+		remedy := map[Opening]string{NoLogins: "add `authorization`, or ", ByNoAuthUser: restrictGuests, ByAnonymous: "limit `allow_anonymous` with `acl_file`, or "}
+		warnings = append(warnings, openPort(port, remedy[why]+toLoopback))
 	}
-	if !c.NoListen && !loopback(c.Host) && !c.needsCertificate() && c.unrestricted(c.Auth.NoAuthUser, "STANDARD") {
-		return append(c.Exposure(), openPort(c.Port, restrictGuests+"listen on 127.0.0.1 only"))
+	if w := c.WebSocket; w != nil && open.WebSocket != Closed {
+		warn(open.WebSocket, w.Host, w.Port, c.loopbackIn("websocket"))
+	} else if w != nil && c.MQTT != nil {
+		warn(open.MQTTOverWebSocket, w.Host, w.Port, c.loopbackIn("websocket")+", which serves MQTT too")
 	}
-	return c.Exposure()
+	if m := c.MQTT; m != nil {
+		warn(open.MQTT, m.Host, m.Port, c.loopbackIn("mqtt"))
+		if m.PlainPort != 0 {
+			warn(open.PlainMQTT, m.PlainHost, m.PlainPort, "put 127.0.0.1 into `plain_listen`")
+		}
+	}
+	if !c.NoListen {
+		warn(open.NATS, c.Host, c.Port, "listen on 127.0.0.1 only")
+	}
+	return warnings
 }

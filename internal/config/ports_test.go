@@ -56,7 +56,6 @@ func TestPortMistakes(t *testing.T) {
 	for text, want := range map[string]string{
 		"websocket { port: 80 }":                    "websocket requires TLS configuration",
 		"websocket { no_tls: true }":                "has no effect without a port",
-		ws + "}":                                    "anyone who reaches port 80",
 		ws + "origin: app.example }":                `bad value "app.example"`,
 		ws + `origin: "ftp://app.example" }`:        "bad value",
 		ws + "headers { Sec-WebSocket-Accept: x }}": "the handshake needs this header",
@@ -68,7 +67,6 @@ func TestPortMistakes(t *testing.T) {
 
 		"http: 8222, authorization { token: t }":   "anyone who reaches port 8222",
 		"http: 8222":                               "anyone who reaches port 8222",
-		"mqtt { port: 1883 }":                      "anyone who reaches port 1883",
 		"mqtt { port: 1883 }, jetstream: false":    "JetStream, which is off",
 		"mqtt { port: 1883, stream_replicas: 3 }":  "has no effect",
 		"mqtt { port: 1883, max_inflight: 65536 }": "at most 65535",

@@ -16,8 +16,10 @@ type Problem struct {
 	Accepts string // the accepted values; may be empty
 	Remedy  string // what to do; may be empty
 
-	// Unguarded marks a warning that a protection is gone, probably by accident. It fails `status --check`.
-	Unguarded bool
+	// Serious marks a warning that a protection or a login is gone, probably by accident. It fails `status --check`.
+	Serious bool
+	// NoLink marks a warning that the edge cannot link to its hub. It fails `status --check` and /healthz/exports.
+	NoLink bool
 }
 
 // String renders the problem in one line.

@@ -127,8 +127,10 @@ func (s *scanner) include(at *node) []*node {
 		return nil
 	}
 	text, err := os.ReadFile(path)
-	if err == nil && len(bytes.TrimSpace(text)) == 0 {
-		s.d.warnUnguarded(value{file: at.file, line: at.line, key: "include"}, name+" is empty, as a power cut or a full disk may leave it", remedyForEmpty)
+	empty := err == nil && len(bytes.TrimSpace(text)) == 0
+	s.d.includes.add(path, empty)
+	if empty {
+		s.d.warnSerious(value{file: at.file, line: at.line, key: "include"}, name+" is empty, as a power cut or a full disk may leave it", remedyForEmpty)
 	}
 	return s.d.scan(path, text, from...).items
 }

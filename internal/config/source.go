@@ -45,7 +45,7 @@ func bomProblem(path string) *Problem {
 func isBlank(text []byte) bool { return len(bytes.Trim(text, "\x00 \t\r\n")) == 0 }
 
 func emptyProblem(path string) *Problem {
-	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty, Unguarded: true}
+	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty, Serious: true}
 }
 
 // checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include

@@ -148,36 +148,3 @@ func TestPlaceholdersTakeTheHubsToken(t *testing.T) {
 		}
 	}
 }
-
-func TestOpenByNoAuthUser(t *testing.T) {
-	const user = "\nno_auth_user: u\nauthorization { users: [{ user: u, password: p, %s }] }"
-	for _, c := range []struct {
-		ports, limits string
-		want          int
-	}{
-		{"port: 1, mqtt { port: 2 }", "", 2},
-		{"host: 127.0.0.1, mqtt { port: 2 }", "", 1},
-		{"host: 127.0.0.1", "", 0},
-		{"port: 1, mqtt { port: 2 }", "allowed_connection_types: [MQTT]", 1},
-		{"port: 1, mqtt { port: 2 }", "permissions { publish: a }", 0},
-	} {
-		cfg, err := Load(write(t, "x.conf", c.ports+fmt.Sprintf(user, c.limits)), Edge)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := cfg.ListenerWarnings(); len(got) != c.want {
-			t.Errorf("%+v: %q", c, got)
-		}
-	}
-}
-
-func TestUnseenInMosquittosFiles(t *testing.T) {
-	acl := write(t, "acl", "# Ko\u0308ln\nuser Jo\u0308rg\ntopic a")
-	c, err := Load(write(t, "x.conf", fmt.Sprintf("mqtt { port: 1, acl_file: %q }", acl)), Edge)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0].String(), "acl:2: mqtt.acl_file: the line has the accent U+0308") {
-		t.Errorf("warnings: %v", c.Warnings)
-	}
-}

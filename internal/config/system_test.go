@@ -46,8 +46,8 @@ func TestGuests(t *testing.T) {
 		cfg, err := Load(write(t, "x.conf", text), Edge)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
-		} else if cfg.Auth.Guests != want || cfg.Open() != want {
-			t.Errorf("%s: guests %t, open %t, want %t", text, cfg.Auth.Guests, cfg.Open(), want)
+		} else if cfg.Auth.Guests != want || cfg.needsLogin() == want {
+			t.Errorf("%s: guests %t, open %t, want %t", text, cfg.Auth.Guests, !cfg.needsLogin(), want)
 		}
 	}
 }

@@ -58,6 +58,26 @@ func tlsKeys(t *TLS) []key {
 	})...)
 }
 
+// edgesTLSKeys returns the TLS keys of the listener for edges. The link uses only the certificate and its key.
+func edgesTLSKeys(t *TLS) []key {
+	keys := tlsKeys(t)
+	for i, k := range keys {
+		if k.set == nil || k.names[0] == "cert_file" || k.names[0] == "key_file" {
+			continue
+		}
+		keys[i].set = func(d *decoder, v value, accepts string) {
+			k.set(d, v, accepts)
+			switch {
+			case k.names[0] == "timeout":
+				d.warn(v, "has no effect on edges", "remove it")
+			case k.names[0] != "verify" || t.Verify:
+				d.warn(v, "has no effect: edges present no certificate, and only their logins admit them", "remove it")
+			}
+		}
+	}
+	return keys
+}
+
 // clientTLSKeys returns the TLS keys of the listener for clients.
 func clientTLSKeys(t *TLS) []key {
 	return slices.Concat(tlsKeys(t), []key{
@@ -176,6 +196,23 @@ func LoadTLS(t *TLS) error {
 	d := &decoder{}
 	if t.load(d, value{}); len(d.problems) > 0 {
 		return &Error{Problems: d.problems}
+	}
+	return nil
+}
+
+// CheckFiles returns an error if t could not be loaded from its files again, as the next start must do.
+func (t *TLS) CheckFiles() error {
+	if t == nil || t.Digest == [sha256.Size]byte{} { // it was not loaded from files
+		return nil
+	}
+	piped := func(p KeyPair) bool { return isPipe(p.CertFile) || isPipe(p.KeyFile) }
+	if isPipe(t.CAFile) || piped(KeyPair{t.CertFile, t.KeyFile}) || slices.ContainsFunc(t.Certs, piped) { // reading would wait for a writer
+		return nil
+	}
+	again, d := *t, &decoder{}
+	again.load(d, value{})
+	if len(d.problems) > 0 {
+		return errors.New(d.problems[0].What)
 	}
 	return nil
 }

@@ -179,7 +179,7 @@ func TestIncludeThatIsEmpty(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := "main.conf:2: include: logins.conf is empty"; len(cfg.Warnings) != 1 || !cfg.Warnings[0].Unguarded || !strings.Contains(cfg.Warnings[0].String(), want) {
+	if want := "main.conf:2: include: logins.conf is empty"; len(cfg.Warnings) != 1 || !cfg.Warnings[0].Serious || !strings.Contains(cfg.Warnings[0].String(), want) {
 		t.Errorf("got %v, want %s", cfg.Warnings, want)
 	}
 }

@@ -23,6 +23,8 @@ func TestWarnings(t *testing.T) {
 		{"gateway { name: g, authorization { timeout: 2 } }", "timeout: has no effect"},
 		{`cluster { routes: ["nats-router://a:6223", "route://b", "tcp://c"] }`, ""},
 		{"prof_port: 65432", "prof_port: has no effect"},
+		{"jetstream { sync_interval: 100 }", "100 has no unit, so it means 100 seconds"},
+		{"mqtt { port: 1883, consumer_inactive_threshold: 7 }", "7 has no unit"},
 
 		{`mqtt { listen: "0.0.0.0:1883", host: 127.0.0.1 }`, "mqtt.host: `listen` names another host, and that one counts"},
 		{`listen: "127.0.0.1:4222", net: 0.0.0.0`, "listen: `net` names another host"},
@@ -148,18 +150,6 @@ func TestGuardsOfPlansWithoutPlans(t *testing.T) {
 		}
 		if got := (&Error{Problems: cfg.Warnings}).Error(); len(cfg.Warnings) != min(len(want), 1) || !strings.Contains(got, want) {
 			t.Errorf("%s: warnings %q, want %q", text, got, want)
-		}
-	}
-}
-
-func TestGuardsThatLeaveThePortOpen(t *testing.T) {
-	verified, optional, guest := Default(), Default(), Default()
-	verified.TLS = &TLS{Verify: true}
-	optional.TLS, optional.AllowNonTLS = verified.TLS, true
-	guest.Auth = Authorization{NoAuthUser: "g", Users: []User{{Name: "g", Permissions: &Permissions{}}}}
-	for c, want := range map[*Config]int{verified: 0, optional: 1, guest: 1} {
-		if got := c.ListenerWarnings(); len(got) != want {
-			t.Errorf("%+v: warnings %q, want %d", c, got, want)
 		}
 	}
 }

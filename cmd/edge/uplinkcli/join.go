@@ -263,7 +263,7 @@ func AddJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 		return
 	}
 	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
-		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the edge does not connect to the hub that it has joined, because JetStream is off", Remedy: "turn it on"})
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the edge does not connect to the hub that it has joined, because JetStream is off", Remedy: "turn it on", NoLink: true})
 		return
 	}
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
