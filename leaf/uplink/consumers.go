@@ -32,7 +32,7 @@ func (u *Uplink) stopConsumers(c *config.Config) {
 	if c.LinkSettings().Manage {
 		delete(exported, cmp.Or(c.Link.Account, accounts.Global))
 	}
-	unknown := c.HubUnknown != "" // and so are the exports
+	unknown := c.HubUnknown != "" || u.checkOwnFile(c) != nil // and so are the exports
 	u.node.Broker.StopConsumers(func(account string, p broker.PushConsumer) bool {
 		return p.MadeByHub() && (unknown || subject.AnyOverlap([]string{p.To}, exported[account]))
 	})

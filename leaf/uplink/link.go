@@ -40,19 +40,35 @@ type hubLink struct {
 	finished bool   // the node stops, so no link follows this one
 }
 
-var errNoHub = errors.New("the edge has exports but no hub: run `edge join`, or add a `hub` block")
+// checkUnlinked returns an error if an edge without a hub has entries that need one.
+func checkUnlinked(c *config.Config) error {
+	var entries string
+	switch {
+	case len(c.Exports) > 0:
+		entries = "exports"
+	case len(c.Link.Imports) > 0:
+		entries = "imports"
+	case len(c.Link.Live) > 0:
+		entries = "live subjects"
+	default:
+		return nil
+	}
+	return fmt.Errorf("the edge has %s but no hub: run `edge join`, or add a `hub` block", entries)
+}
 
 // startLink is [app.Hooks.StartLink]. It connects to the hub in the background, so the node is
 // ready without a hub.
 func (u *Uplink) startLink() (*app.Link, error) {
 	u.applyLogPolicy() // a reload may have changed both the hub and the consent
 	c := u.node.Config()
+	incomplete := u.checkOwnFile(c)
+	u.awaitsFile = incomplete != nil
 	if c.HubUnknown != "" { // the saved hub is unreadable, so its exports are unknown too; leave all streams unchanged
 		return brokenLink{u, errors.New(c.HubUnknown), time.Now(), c.Exports}.hooks(), nil
 	}
-	if err := u.checkOwnFile(c); err != nil {
-		u.node.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", err)
-		return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
+	if incomplete != nil {
+		u.node.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", incomplete)
+		return brokenLink{u, incomplete, time.Now(), c.Exports}.hooks(), nil
 	}
 	exports, choices := exportsOf(c)
 	named := byName(exports)
@@ -70,8 +86,8 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		if err := u.joinFailure.Load(); err != nil {
 			return brokenLink{u, *err, time.Now(), c.Exports}.hooks(), nil
 		}
-		if len(c.Exports) > 0 {
-			return brokenLink{u, errNoHub, time.Now(), c.Exports}.hooks(), nil
+		if err := checkUnlinked(c); err != nil {
+			return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
 		}
 		return nil, nil
 	}

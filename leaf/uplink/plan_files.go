@@ -106,12 +106,15 @@ func decodePlan(data []byte) (*plan.Plan, []config.Export, error) {
 func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 	file := s.path(config.LinkFile)
 	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
+	missing := errors.Is(err, fs.ErrNotExist)
+	if missing || err == nil && len(bytes.TrimSpace(text)) == 0 {
 		joined, _ := os.ReadFile(s.path(config.JoinedFile)) // read reports a failure
-		if !bytes.Contains(joined, []byte(strings.TrimSpace(needsChoices))) {
-			return c, false, nil
+		if bytes.Contains(joined, []byte(strings.TrimSpace(needsChoices))) {
+			return c, true, &planFileError{File: file, What: "the file is missing or empty, and it has denied subjects to the hub", Remedy: "restore it, or write `link { deny: [...] }` into a new one"}
 		}
-		return c, true, &planFileError{File: file, What: "the file is missing, and it has denied subjects to the hub", Remedy: "restore it, or write `link { deny: [...] }` into a new one"}
+	}
+	if missing {
+		return c, false, nil
 	}
 	if err == nil {
 		c, err = config.ParseChoices(file, text)

@@ -36,7 +36,8 @@ type Uplink struct {
 	unrecorded  live.Unrecorded // see findUnrecorded
 	removals    feed.Removals   // the losses of removed imports that the last link could not save
 	settled     *config.Config  // see prepareExports; the first link does not prepare the streams again
-	missingFile string          // see noteOwnFile
+	files       ownFiles        // see noteOwnFile
+	awaitsFile  bool            // checkOwnFile has kept the last link from starting
 }
 
 // Edge returns the program edge: a node with an uplink.
@@ -103,6 +104,7 @@ func (u *Uplink) reloaded() {
 	u.applyWithdrawal()
 	u.upgrades.review()
 	u.publishSettings()
+	u.linkIfComplete()
 	u.warnOfCopies(u.node.Config())
 	u.reviewPlan() // the new configuration may permit more or less of the hub's plan
 }
