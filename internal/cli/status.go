@@ -38,7 +38,7 @@ other problems, such as a silent edge.`,
 			if err != nil {
 				return err
 			}
-			if check && st.Program != f.kind().String() {
+			if check && st.Program != "" && st.Program != f.kind().String() {
 				return app.Exit(app.ExitUnavailable, app.OtherProgram(st.Program, f.kind().String()))
 			}
 			if check {
