@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -33,6 +34,10 @@ var (
 	// unsupported demand a check or a peer, so they must not be ignored.
 	unsupported = []string{"hostaddr", "requirepeer", "requiressl", "sslcrl", "sslcrldir", "ssl_min_protocol_version", "ssl_max_protocol_version"}
 )
+
+// settings are the only parameters that go to the server. Any other may be a misspelt demand for TLS, and the
+// server would refuse it only after it has the password.
+var settings = []string{"application_name", "client_encoding", "options", "timezone"}
 
 // strayAt matches a URL whose password has a bare @ or /. A part of that password would become the
 // host or the database, which errors name.
@@ -88,8 +93,13 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 	if params["gssencmode"] == "require" {
 		return nil, errors.New("sinks do not support gssencmode=require; use sslmode=verify-full")
 	}
-	for _, key := range ignored {
+	for _, key := range slices.Concat(ignored, unsupported) {
 		delete(params, key)
+	}
+	for _, key := range slices.Sorted(maps.Keys(params)) {
+		if !slices.Contains(settings, key) {
+			return nil, unknownParameter(url, key)
+		}
 	}
 	params["client_encoding"] = "UTF8"
 	params["application_name"] = cmp.Or(params["application_name"], "petiole")
@@ -103,6 +113,15 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 		return n.Dial(ctx, addr)
 	}
 	return c, nil
+}
+
+// unknownParameter names the key, unless it may be a part of a password.
+func unknownParameter(url, key string) error {
+	const remedy = "use libpq's names, such as sslmode, and options=-c%20NAME%3DVALUE for a setting of the server"
+	if _, query, _ := strings.Cut(url, "?"); strings.Contains(strings.ToLower(query), "password") || strings.Contains(query, "@") {
+		return errors.New("the URL has an unknown parameter; write %26 for & in a password, " + remedy)
+	}
+	return fmt.Errorf("the URL has the unknown parameter %.80q; %s", key, remedy)
 }
 
 // parseConfig is like [pgconn.ParseConfig], but needs no CA file if the URL turns TLS off.

@@ -35,9 +35,14 @@ func TestNewRefuses(t *testing.T) {
 		{"postgres://u:" + secret + "/shop", "t", "port"},
 		{good + "?sslmode=yes", "t", "sslmode"},
 		{good + "?sslmode=", "t", "sslmode is empty"},
-		{good + "?a=b&channel_binding=&c=d", "t", "channel_binding is empty"},
+		{good + "?port=1&channel_binding=&user=d", "t", "channel_binding is empty"},
 		{good + "?sslcrl=x", "t", "sslcrl"},
 		{good + "?gssencmode=require", "t", "gssencmode"},
+		{good + "?ssl_mode=verify-full", "t", `unknown parameter "ssl_mode"`},
+		{good + "?sslMode=verify-full", "t", `unknown parameter "sslMode"`},
+		{good + "?ssl=require", "t", `unknown parameter "ssl"`},
+		{good + "?sslmode=require&channelbinding=require", "t", `unknown parameter "channelbinding"`},
+		{good + "?password=a&" + secret + "=b", "t", "%26"},
 	} {
 		_, err := New(Options{URL: c.url, Table: c.table})
 		wantError(t, err, c.want)
@@ -59,9 +64,9 @@ func testLogins(f fixture) {
 	must(f, f.login(fmt.Sprintf("postgres://petiole@/shop?host=%s/none,%[1]s&port=%d&target_session_attrs=read-write", s.Dir, s.Port)))
 	wantError(f, f.login(strings.Replace(good, "@", "x@", 1)), "password authentication failed", "PGPASSFILE")
 	wantError(f, f.login(s.URL("none")), "CREATE DATABASE")
-	wantError(f, f.login(good+"?ssl_mode=require"), "ssl_mode", "URL's parameters")
-	wantError(f, f.login(good+"?default_transaction_read_only=on"), "primary")
-	wantError(f, f.login(good+"?default_transaction_read_only=on&target_session_attrs=read-write"), "list the primary")
+	wantError(f, f.login(good+"?options=-c%20time_zone%3DUTC"), "time_zone", "URL's parameters")
+	wantError(f, f.login(good+"?options=-c%20default_transaction_read_only%3Don"), "primary")
+	wantError(f, f.login(good+"?options=-c%20default_transaction_read_only%3Don&target_session_attrs=read-write"), "list the primary")
 	f.sql("CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0", "")
 	wantError(f, f.login(s.URL("latin")), "LATIN1", "UTF8")
 

@@ -405,7 +405,7 @@ func testPartitions(f fixture) {
 	f.sql("SET ROLE petiole; CREATE TABLE days"+rowsShape.definition()+"PARTITION BY RANGE (time);"+
 		"CREATE TABLE days_old PARTITION OF days FOR VALUES FROM (MINVALUE) TO ('2010-01-01');"+
 		"CREATE TABLE days_new PARTITION OF days FOR VALUES FROM ('2010-01-01') TO (MAXVALUE)", "")
-	w, other := f.writer(Options{URL: f.server.URL("shop") + "?lock_timeout=1s", Table: "days"}), f.writer(Options{Table: "days"})
+	w, other := f.writer(Options{URL: f.server.URL("shop") + "?options=-c%20lock_timeout%3D1s", Table: "days"}), f.writer(Options{Table: "days"})
 	must(f, w.openAndWrite())
 	must(f, other.connect(f.Context()))
 	must(f, other.conn.Exec(f.Context(), "BEGIN; LOCK days_old").Close())
@@ -440,7 +440,7 @@ func testQuotes(f fixture) {
 
 // The server defaults to serializable, and ends the idle connection.
 func testSessions(f fixture) {
-	w := f.writer(Options{URL: f.server.URL("shop") + "?default_transaction_isolation=serializable&application_name=idle", Table: "sessions"})
+	w := f.writer(Options{URL: f.server.URL("shop") + "?options=-c%20default_transaction_isolation%3Dserializable&application_name=idle", Table: "sessions"})
 	must(f, w.open())
 	f.sql("ALTER TABLE sessions ADD level text DEFAULT current_setting('transaction_isolation')", "")
 	const end = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = 'idle'"
