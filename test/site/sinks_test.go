@@ -474,3 +474,43 @@ func TestSinkFollowsAnAccountsStreamThatIsScaled(t *testing.T) {
 		}
 	})
 }
+
+// The restored shop reuses sequences, and its clock is behind its newest message.
+func TestSinkKeepsEqualSalesOfARestoredShop(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub, shop := s.Hubs(a.settings("1s"), "hub")[0], s.AddEdge("shop")
+		shop.Clock = time.Hour
+		shop.Configure("", "")
+		shop.Start()
+		token, err := hub.Invite(shop.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Keep: "7d"}}}})
+		s.Must("invite", err)
+		s.Must("join", shop.Join(token))
+		sold := 0
+		sell := func(n int) {
+			till, err := s.Connect(shop).JetStream()
+			s.Must("open a till", err)
+			for range n {
+				s.Await("sell", func() error {
+					_, err := till.Publish("pos.1", []byte("1"))
+					return err
+				})
+				sold++
+				a.await("each sale", map[string]int{"shop1": sold})
+			}
+		}
+		sell(1)
+		shop.Stop()
+		shop.Clock = 0
+		shop.Start()
+		sell(1)
+		shop.Stop()
+		image := shop.Snapshot()
+		for range 2 {
+			shop.ReplaceDisk(image)
+			shop.Start()
+			sell(2)
+			shop.Stop()
+		}
+	})
+}

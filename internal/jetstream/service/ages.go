@@ -40,7 +40,9 @@ func startAges(t *term) (*ages, error) {
 	aged := c.Aged(c.Now())
 	last, _ := m.LastClock()
 	s.ahead.Store(m.Ahead())
-	s.loggedAt.Store(last)
+	if now.UnixNano() >= t.r.Store.State().LastTime { // otherwise timestamps need a reading of this run
+		s.loggedAt.Store(last)
+	}
 	if t.r.Memory {
 		return s, nil
 	}

@@ -169,13 +169,12 @@ func (cs *Copies) advance(key string, to command.CopyPosition, epochs []command.
 func (cs *Copies) prepare(p *prepared, c *command.Copy, in *command.CopyMsg) bool {
 	mirror := cs.cfg.Mirror != nil
 	*p = prepared{
-		msg: storage.Message{Time: c.Time, Subject: cs.mapped(in.Subject, in.Time, 1), Header: in.Header, Data: in.Data},
+		msg: storage.Message{Time: cs.stamp(c.Time), Subject: cs.mapped(in.Subject, in.Time, 1), Header: in.Header, Data: in.Data},
 		cmd: command.Publish{Time: c.Time, Steady: c.Steady},
 	}
 	if mirror {
-		p.msg.Time = in.Time
+		p.msg.Time = max(in.Time, cs.lastTime)
 	}
-	p.msg.Time = max(p.msg.Time, cs.lastTime)
 	if !cs.takes(&p.msg) {
 		return false
 	}

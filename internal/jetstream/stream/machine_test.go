@@ -817,3 +817,24 @@ func TestIngestPrunesPositions(t *testing.T) {
 		t.Errorf("a checkpoint sets %d positions and deletes %d", set, deleted)
 	}
 }
+
+// Two runs continue one backup, whose last message is an hour ahead of their clocks.
+func TestTimestampsWhileTheClockIsBehind(t *testing.T) {
+	const last = 4000 * sec
+	run := func(rules Rules, began int64) int64 {
+		m := newMachine(t, nil)
+		m.SetRules(rules)
+		apply(t, m, pub(last, "a", ""))
+		apply(t, m, (&command.Expire{Time: began, Aged: began}).AppendTo(nil))
+		for i := range int64(3) {
+			apply(t, m, pub(began+i*sec, "a", ""))
+		}
+		return m.store.State().LastTime - last
+	}
+	if a, b := run(RulesCurrent, 400*sec), run(RulesCurrent, 401*sec); a == b || min(a, b) < 0 || max(a, b) >= int64(time.Millisecond) {
+		t.Errorf("the runs add %d and %d ns", a, b)
+	}
+	if added := run(RulesThird, 400*sec); added != 0 {
+		t.Errorf("the replay of an older log adds %d ns", added)
+	}
+}

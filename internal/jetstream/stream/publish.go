@@ -125,7 +125,7 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 		return nil
 	}
 	p.cmd = *c
-	p.msg = storage.Message{Time: max(c.Time, m.lastTime), Subject: c.Subject, Header: c.Header, Data: c.Data}
+	p.msg = storage.Message{Time: m.stamp(c.Time), Subject: c.Subject, Header: c.Header, Data: c.Data}
 	if len(c.Header) > 0 {
 		if len(c.Header) > maxHeader {
 			r.Refused = api.ErrStreamHeaderExceedsMaximum

@@ -32,6 +32,7 @@ const (
 	// that an export repeats. A copy obeys [command.Copy.Consumes], and counts the duplicates that it skips.
 	// The origin headers of a copied message do not count against max_msg_size, and one above max_bytes is rejected.
 	// An interest stream rejects an exported message that no consumer wants.
+	// While the clock is behind, timestamps depend on its latest logged reading.
 	RulesFourth Rules = 4
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.

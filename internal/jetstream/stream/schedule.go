@@ -288,7 +288,7 @@ func (ss *Schedules) compose(p *prepared, seq uint64, next string) (schedule, er
 		added = append(added, HeaderRollup, s.rollup)
 	}
 	p.msg = storage.Message{
-		Time: max(p.cmd.Time, ss.lastTime), Subject: ss.mapped(s.target, p.cmd.Time, 1),
+		Time: ss.stamp(p.cmd.Time), Subject: ss.mapped(s.target, p.cmd.Time, 1),
 		Header: wire.WithHeader(nil, wire.WithoutHeaders(nil, content.Header, notInherited), added...),
 		Data:   bytes.Clone(content.Data),
 	}

@@ -24,6 +24,22 @@ type view struct {
 // firstRules reports whether the current record is replayed under RulesFirst.
 func (v *view) firstRules() bool { return v.rules == RulesFirst }
 
+// stampModulus is a prime, so that a clock of any resolution reaches all remainders.
+const stampModulus = 999_983
+
+// stamp returns the timestamp of a message that arrives at the wall time now.
+//
+// Timestamps never decrease, so they stand still while the clock is behind the last one. A restored copy of the
+// stream would then repeat both sequences and timestamps, by which sinks tell equal messages apart. So stamp adds
+// less than a millisecond: the result's remainder is that of the latest logged clock reading, in microseconds.
+func (v *view) stamp(now int64) int64 {
+	if v.rules < RulesFourth || v.ages.wall <= 0 || now >= v.lastTime-int64(time.Second) {
+		return max(now, v.lastTime)
+	}
+	shift := (v.ages.wall/int64(time.Microsecond)%stampModulus - v.lastTime%stampModulus + stampModulus) % stampModulus
+	return max(v.lastTime+shift, v.lastTime) // the sum may overflow
+}
+
 // mapped applies the subject transform. places is how far the message's sequence will be beyond the
 // stream's last one. That sequence and the message's time seed any random tokens in the transform,
 // so that every replay produces the same subject.
