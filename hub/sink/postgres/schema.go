@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,8 +102,8 @@ func (t *Table) inspect(ctx context.Context) (map[string]columnTypes, error) {
 		return nil, err
 	}
 	var description struct {
-		Schema string
-		Tables map[string]columnTypes
+		Schema, Other string
+		Tables        map[string]columnTypes
 	}
 	found, err := t.query(ctx, &description, describeTables, t.options.Schema, t.options.Table, positionsTable, eventsTable)
 	switch {
@@ -112,6 +113,13 @@ func (t *Table) inspect(ctx context.Context) (map[string]columnTypes, error) {
 		return nil, errors.New("the user's search_path has no schema that it may use; set the sink's schema, or GRANT USAGE on one")
 	case !found:
 		return nil, fmt.Errorf("schema %[1]s does not exist; run CREATE SCHEMA %[1]s AUTHORIZATION %[2]s", quoteName(t.options.Schema), quoteName(t.user))
+	}
+	// The search_path skips a schema that the user may no longer use. A new table would have other grants.
+	if t.options.Schema == "" && (description.Tables[t.options.Table] == nil || description.Tables[positionsTable] == nil) {
+		if former := cmp.Or(description.Other, t.schema); former != "" && former != description.Schema {
+			return nil, fmt.Errorf("the sink's table may belong in schema %[1]s, but the user's search_path leads to %[2]s; "+
+				"set the sink's schema to the right one, or GRANT USAGE ON SCHEMA %[1]s TO %[3]s", quoteName(former), quoteName(description.Schema), quoteName(t.user))
+		}
 	}
 	t.schema = description.Schema
 	return description.Tables, nil

@@ -9,9 +9,12 @@ const (
 )
 
 // describeTables finds the schema: $1, or that of the table $2, or the one in which a new table would
-// be. It returns the column types of the tables $2 to $4 there.
+// be. It returns the column types of the tables $2 to $4 there, and another schema that has both $2 and $3.
+// The catalog shows that one also to a user who may not use it.
 const describeTables = `
-SELECT json_build_object('schema', n.nspname, 'tables', (
+SELECT json_build_object('schema', n.nspname, 'other', (
+	SELECT min(s.nspname::text) FROM pg_namespace s JOIN pg_class a ON a.relnamespace = s.oid JOIN pg_class b ON b.relnamespace = s.oid
+	WHERE s.oid <> n.oid AND a.relname = $2::name AND b.relname = $3::name), 'tables', (
 	SELECT json_object_agg(c.relname, (
 		SELECT coalesce(json_object_agg(attname, format_type(atttypid, atttypmod)), '{}')
 		FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped))

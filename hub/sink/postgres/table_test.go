@@ -41,6 +41,7 @@ func TestServer(t *testing.T) {
 		{"quotes", testQuotes},
 		{"sessions", testSessions},
 		{"rights", testRights},
+		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"jsonb", testJSONB},
 		{"manual", testManual},
@@ -464,6 +465,27 @@ func testRights(f fixture) {
 	wantError(f, guest.openAndWrite(row(2, "2")), "USAGE on that sequence")
 	f.sql("ALTER TABLE theirs DROP n, ENABLE ROW LEVEL SECURITY", "")
 	wantError(f, guest.openAndWrite(row(2, "2")), "CREATE POLICY")
+}
+
+// The search_path of the user begins with a schema of its name.
+func testSchemas(f fixture) {
+	f.sql("CREATE USER moved PASSWORD '"+pgtest.Password+"' IN ROLE petiole; CREATE SCHEMA moved; GRANT ALL ON SCHEMA moved TO moved", "")
+	o := Options{URL: strings.Replace(f.server.URL("shop"), pgtest.User, "moved", 1), Table: "kept"}
+	w := f.writer(o)
+	must(f, w.openAndWrite(row(1, "1")))
+	f.sql("REVOKE ALL ON SCHEMA moved FROM moved", "")
+	err := f.writer(o).open() // as after a restart
+	wantError(f, err, `schema "moved"`)
+	_, remedy, _ := strings.Cut(fmt.Sprint(err), ", or ")
+	f.sql(remedy, "")
+	must(f, w.openAndWrite(row(2, "2")))
+	f.sql("ALTER SCHEMA moved RENAME TO away", "")
+	wantError(f, w.open(), `schema "away"`)
+	f.sql("SET client_min_messages = warning; DROP SCHEMA away CASCADE", "")
+	wantError(f, w.open(), `schema "moved"`)
+	f.sql("SELECT to_regclass('public.kept')", "")
+	o.Schema = "public"
+	must(f, f.writer(o).open())
 }
 
 func testHang(f fixture) {
