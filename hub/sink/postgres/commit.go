@@ -67,7 +67,8 @@ func (t *Table) resize(rows int, err error) {
 	}
 }
 
-// withRefusals returns b, with an event if the server has refused some of its payloads.
+// withRefusals returns b, with an event if the server has refused some of its payloads. Only the first
+// of each hour is stored. The position counts the others.
 func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
 	e := sink.Event{Time: b.Position.Time, Kind: sink.Refused}
 	for i := range b.Rows {
@@ -77,15 +78,23 @@ func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
 	}
 	if e.Count > 0 {
 		e.Text = fmt.Sprintf("%d of the messages %d to %d are in raw, because the table refused a value: %.*s; "+
-			"if it was not the payload, their edge, subject and headers are in the headers Petiole-*; check its generated columns, indexes and triggers",
+			"if it was not the payload, their edge, subject and headers are in the headers Petiole-*; check its generated columns, indexes and triggers; "+
+			"the status also counts the later ones of this hour",
 			e.Count, e.First, e.Last, maxCause, t.refusal)
+		hour := e.Time.Truncate(time.Hour)
+		again := slices.ContainsFunc(b.Position.State.Latest, func(old sink.Event) bool {
+			return old.Kind == sink.Refused && old.Time.Truncate(time.Hour).Equal(hour)
+		})
 		b.Report(e)
+		if again {
+			b.Events = b.Events[:len(b.Events)-1]
+		}
 	}
 	return &b
 }
 
-func (t *Table) commit(ctx context.Context, statement string, b *sink.Batch) (sink.Position, error) {
-	b = t.withRefusals(*b)
+func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch) (sink.Position, error) {
+	b := t.withRefusals(*batch) // a copy, because this attempt may fail
 	p := b.Position
 	p.Token = rand.Text()
 	state, err1 := json.Marshal(p.State)
@@ -124,6 +133,7 @@ func (t *Table) commit(ctx context.Context, statement string, b *sink.Batch) (si
 		return sink.Position{}, cmp.Or(err, sink.ErrConflict)
 	}
 	p.Counts, t.newest = sink.Counts{Written: stored.Written, Raw: stored.Raw, Repeated: stored.Repeated, Missed: p.Missed}, stored.newestRow
+	batch.Events = b.Events
 	return p, nil
 }
 

@@ -20,6 +20,7 @@ const (
 	connectionException = "08"
 	unsupportedFeature  = "0A000"
 	dataException       = "22"
+	sequenceExhausted   = "2200H"
 	constraintViolation = "23"
 	uniqueViolation     = "23505"
 	invalidTransaction  = "25"
@@ -66,7 +67,7 @@ const hiddenText = "its text may quote a message, so only the database's log has
 func withoutData(err error) error {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || e.Where == "" && slices.ContainsFunc([]string{
-		connectionException, constraintViolation, invalidTransaction, rolledBack, missingRight, noUniqueIndex, lackOfResources, lockNotAvailable, intervention,
+		connectionException, sequenceExhausted, constraintViolation, invalidTransaction, rolledBack, missingRight, noUniqueIndex, lackOfResources, lockNotAvailable, intervention,
 	}, func(code string) bool { return hasState(e, code) }) {
 		return err
 	}
@@ -77,7 +78,7 @@ func withoutData(err error) error {
 // tsquery refuse a value with a syntax error. Those of some extensions, and huge arrays, cause an
 // internal error.
 func blamesValue(err error) bool {
-	return slices.ContainsFunc([]string{dataException, limitExceeded, syntaxError, invalidName, nameTooLong, internalError},
+	return !hasState(err, sequenceExhausted) && slices.ContainsFunc([]string{dataException, limitExceeded, syntaxError, invalidName, nameTooLong, internalError},
 		func(code string) bool { return hasState(err, code) })
 }
 
@@ -189,6 +190,8 @@ func (t *Table) remedy(err error) string {
 		return "name the primary in the URL, or list all hosts and add target_session_attrs=read-write"
 	case connecting && strings.Contains(err.Error(), "ValidateConnect failed"):
 		return "no host matches target_session_attrs: list the primary, check that it runs, and turn default_transaction_read_only off"
+	case hasState(err, sequenceExhausted):
+		return "give that sequence and its column a larger type, with ALTER SEQUENCE and ALTER TABLE"
 	case hasState(err, diskFull):
 		return "make room on the database's disk"
 	case hasState(err, tooManyConnections):
@@ -198,7 +201,7 @@ func (t *Table) remedy(err error) string {
 	case raisedIn(err, "ExecFindPartition"):
 		return t.expand("add the partition, or one for all such rows: CREATE TABLE other_times PARTITION OF {table} DEFAULT")
 	case blamesRow(err) && !connecting:
-		return "change the table's constraint, trigger or partitions, or delete that message from the stream"
+		return "change the table's constraint, default, trigger or partitions; only if that message is wrong, delete it from the stream"
 	case hasState(err, "") && timedOut(err):
 		return "the sink tries fewer rows; if this lasts, raise the user's statement_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, ""):

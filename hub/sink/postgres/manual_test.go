@@ -25,6 +25,7 @@ func testManual(f fixture) {
 		summary(2, "b", `"count":1,"fields":{}`),
 		summary(3, "a", `"count":2,"fields":{"Total":{"count":2,"sum":3,"min":1,"max":2}}`), // from the edge's backup
 		summary(4, "c", `"count":1,"fields":{"Total":{"count":1,"sum":10,"min":10,"max":10}}`),
+		row(5, `{"Total":5,"start":"morning"}`), // from before the rule
 	))
 	script := "SET ROLE petiole; SET search_path = manual;"
 	for _, block := range regexp.MustCompile("(?s)```sql(.*?)```").FindAllSubmatch(manual, -1) {

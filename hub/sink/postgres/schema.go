@@ -139,6 +139,9 @@ func (t *Table) prepare(ctx context.Context) error {
 	for i, s := range []shape{rowsShape, positionsShape, eventsShape} {
 		if found := tables[names[i]]; found == nil {
 			add("CREATE TABLE IF NOT EXISTS " + t.qualify(names[i]) + s.definition())
+			if s.key == "" { // in a publication, it would refuse updates and deletions
+				add("ALTER TABLE " + t.qualify(names[i]) + " REPLICA IDENTITY FULL")
+			}
 		} else if err := s.check(t.qualify(names[i]), found); err != nil {
 			return err
 		}

@@ -91,6 +91,7 @@ type writer struct {
 	ctx      context.Context
 	position sink.Position
 	events   []sink.Event // for the next commit
+	stored   []sink.Event // by the last one
 }
 
 func (f fixture) writer(o Options) *writer {
@@ -117,7 +118,7 @@ func (w *writer) write(rows ...sink.Row) error {
 	}
 	p, err := w.Commit(w.ctx, b)
 	if err == nil {
-		w.position, w.events = p, nil
+		w.position, w.events, w.stored = p, nil, b.Events
 	}
 	return err
 }
@@ -291,9 +292,16 @@ func testRefusals(f fixture) {
 	must(f, w.openAndWrite(rows...))
 	f.sql("SELECT n, length(raw) FROM typed ORDER BY seq", "1|\n|9\n3|\n|400000\n50|")
 	f.sql("SELECT kind, first, last, count, text ~ 'SQLSTATE' FROM petiole_sink_events WHERE name = 'typed'", "refused|2|4|2|t")
-	if w.position.Counts != (sink.Counts{Written: 3, Raw: 2}) {
-		f.Fatal(w.position.Counts)
+	if w.position.Counts != (sink.Counts{Written: 3, Raw: 2}) || len(w.stored) != 1 {
+		f.Fatal(w.position.Counts, w.stored)
 	}
+	must(f, w.write(row(6, `{"n":"x"}`)))
+	f.sql("SELECT count(*) FROM petiole_sink_events WHERE name = 'typed'", "1")
+	if latest := w.position.State.Latest; len(latest) != 1 || latest[0].Count != 3 {
+		f.Error(latest)
+	}
+	f.sql("SET ROLE petiole; ALTER TABLE typed ADD nr smallserial; ALTER SEQUENCE typed_nr_seq RESTART 32767", "")
+	wantError(f, w.write(row(7, "7"), row(8, "8")), "typed_nr_seq", "larger type")
 }
 
 // tsquery refuses a value with a syntax error.
@@ -339,6 +347,8 @@ func testRefill(f fixture) {
 	f.sql("DELETE FROM renamed WHERE seq = 2", "")
 	must(f, w.openAndWrite())
 	f.sql("SELECT kind, last FROM petiole_sink_events WHERE name = 'renamed'", "refill|2\nmissing|1")
+	f.sql("SET client_min_messages = error; CREATE PUBLICATION everything FOR ALL TABLES;"+
+		"UPDATE petiole_sink_events SET name = 'new' WHERE name = 'renamed'; DROP PUBLICATION everything", "")
 }
 
 // drain writes rows in batches of the table's size. It returns the error of its last attempt.
