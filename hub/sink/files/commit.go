@@ -24,6 +24,9 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 	if !reportsMissing && d.findMissing() != nil {
 		return p, sink.ErrConflict // Open returns the event
 	}
+	if info, err := d.disk.Stat(d.public("")); err == nil { // otherwise the writes fail
+		d.mode = info.Mode()
+	}
 	rows, err := d.newRows(ctx, b)
 	if err != nil {
 		return p, err
@@ -60,7 +63,7 @@ func conflictIfGone(err error) error {
 // after returns the record that follows r. rows are those of b that are no repeats.
 func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 	commits, _ := counterOf(r.Token)
-	r.History = r.History.after(&r, rows, now)
+	r.History = r.History.after(&r, b, rows, now)
 	r.Position = b.Position
 	r.Token = newToken(commits + 1)
 	r.Repeated += uint64(len(b.Rows) - len(rows))

@@ -369,6 +369,37 @@ func TestSkipsRepeatsWithoutAnEvent(t *testing.T) {
 	}
 }
 
+func TestStreamsOfOneEdge(t *testing.T) {
+	type batch struct {
+		stream string
+		sales  []uint64
+	}
+	for name, batches := range map[string][]batch{
+		"a mirror replaces a filter": {{"POS", []uint64{2, 3, 5}}, {"COPY", []uint64{1}}, {"COPY", []uint64{2, 3}}, {"COPY", []uint64{4, 5}}},
+		"a mirror overtakes":         {{"POS", []uint64{1}}, {"COPY", []uint64{2, 3}}, {"POS", []uint64{2}}, {"POS", []uint64{3, 4, 5}}, {"COPY", []uint64{4, 5}}},
+	} {
+		disk := newDisk(t, 1)
+		for _, b := range batches {
+			w := newWriter(t, disk)
+			w.stream = b.stream
+			must(t, w.open())
+			must(t, w.write(b.sales...))
+		}
+		if got := slices.Sorted(slices.Values(sales(t, disk))); !slices.Equal(got, []uint64{1, 2, 3, 4, 5}) {
+			t.Errorf("%s: the files have %v", name, got)
+		}
+	}
+	w := newWriter(t, newDisk(t, 1))
+	must(t, w.open())
+	for _, b := range []batch{{"A", []uint64{1}}, {"B", []uint64{2}}, {"A", []uint64{5}}, {"B", []uint64{3}}, {"B", []uint64{4}}} {
+		w.stream = b.stream
+		must(t, w.write(b.sales...))
+	}
+	if len(w.cache.files) > 0 {
+		t.Error("an unrelated stream that lags has caused a search")
+	}
+}
+
 // Two sources copy a stream out of order, and old files are removed.
 func TestLateRowsNeedOnlyRecentFiles(t *testing.T) {
 	disk := newDisk(t, 1)
@@ -423,10 +454,11 @@ func TestEventNamesDoNotReturn(t *testing.T) {
 
 func TestRealFiles(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.Chmod(dir, 0o750))
 	w := newWriter(t, vfs.OSDisk)
 	w.options.Directory = dir + "/"
+	must(t, os.Chmod(dir, 0o700))
 	must(t, w.open())
+	must(t, os.Chmod(dir, 0o750))
 	rows := []sink.Row{
 		{Time: morning, ID: [16]byte{1}, Edge: `O"Hara`, Subject: `a.>\x00`, Payload: []byte("{\n\"id\": 1.50}"), JSON: true, Headers: []byte(`{"K":"v"}`), Stored: morning},
 		{ID: [16]byte{2}, Payload: bytes.Repeat([]byte{0xff}, 3*bufferSize)},

@@ -22,6 +22,9 @@ const (
 type mark struct {
 	Seq  uint64 `json:"s"`
 	Time int64  `json:"t"`
+	// Streams counts an edge's streams. A stream's mark has that count from when it last passed the edge's.
+	Streams uint64 `json:"n,omitzero"`
+	Overlap bool   `json:"o,omitzero"` // one stream of the edge has repeated a row of another
 }
 
 func (m mark) covers(p *sink.Place) bool { return p.Seq <= m.Seq && p.Time <= m.Time }
@@ -39,24 +42,42 @@ func keysOf(p *sink.Place) (edge, stream uint64) {
 	return edge, h.Sum64()
 }
 
-// covers reports whether the marked rows may include one from p. A new stream of an edge may be the
-// mirror or the restored copy of another, so the edge's mark counts until the stream has its own.
-func (ms marks) covers(p *sink.Place) (covered, byStream bool) {
+// covers reports whether the rows of p's stream may include one from p. With wide, all rows of its edge count.
+func (ms marks) covers(p *sink.Place, wide bool) bool {
 	edge, stream := keysOf(p)
-	if m, ok := ms[stream]; ok {
-		return m.covers(p), true
-	}
-	return ms[edge].covers(p) || ms[sharedMark].covers(p), false
+	return ms[stream].covers(p) || wide && (ms[edge].covers(p) || ms[sharedMark].covers(p))
 }
 
-func (ms marks) raise(p *sink.Place) {
+// overlap reports whether p's stream may have the messages of another, as its mirror or its restored copy, and
+// whether that has happened at this edge. A new stream puts all of its edge in doubt, each until it passes the edge's mark.
+func (ms marks) overlap(p *sink.Place) (possible, seen bool) {
 	edge, stream := keysOf(p)
-	for _, key := range []uint64{edge, stream} {
-		if _, ok := ms[key]; !ok && len(ms) >= maxMarks {
-			key = sharedMark
-		}
-		ms[key] = mark{max(ms[key].Seq, p.Seq), max(ms[key].Time, p.Time)}
+	own, known := ms[stream]
+	return !known || ms[edge].Overlap || own.Streams != ms[edge].Streams, ms[edge].Overlap
+}
+
+// raise records a row. repeat says that an earlier row has its ID.
+func (ms marks) raise(p *sink.Place, repeat bool) {
+	edge, stream := keysOf(p)
+	all := ms[edge]
+	own, known := ms[stream]
+	if !known {
+		all.Streams++
 	}
+	if !all.covers(p) {
+		own.Streams = all.Streams
+	}
+	all.Overlap = all.Overlap || repeat && !own.covers(p)
+	ms.put(edge, all, p)
+	ms.put(stream, own, p)
+}
+
+func (ms marks) put(key uint64, m mark, p *sink.Place) {
+	if _, ok := ms[key]; !ok && len(ms) >= maxMarks {
+		key, m = sharedMark, ms[sharedMark]
+	}
+	m.Seq, m.Time = max(m.Seq, p.Seq), max(m.Time, p.Time)
+	ms[key] = m
 }
 
 // snapshot has the marks of the files up to a number.
@@ -75,16 +96,20 @@ type history struct {
 	Older snapshot `json:"older,omitzero"`
 }
 
-// after returns the history of r once rows are in a further file.
-func (h history) after(r *record, rows []*sink.Row, now time.Time) history {
+// after returns the history of r once rows, those of b that are no repeats, are in a further file.
+func (h history) after(r *record, b *sink.Batch, rows []*sink.Row, now time.Time) history {
 	written := r.Written + r.Raw
 	if now.Sub(h.Newer.Time).Abs() >= snapshotAge || written-h.Newer.Rows >= snapshotRows {
 		h.Older, h.Newer = h.Newer, snapshot{h.Marks, r.File.Number, written, now.UTC()}
 	}
 	raised := make(marks, len(h.Marks))
 	maps.Copy(raised, h.Marks)
-	for _, row := range rows {
-		raised.raise(&row.Place)
+	for i := range b.Rows {
+		repeat := len(rows) == 0 || rows[0] != &b.Rows[i]
+		if !repeat {
+			rows = rows[1:]
+		}
+		raised.raise(&b.Rows[i].Place, repeat)
 	}
 	h.Marks = raised
 	return h

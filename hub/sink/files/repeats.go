@@ -45,9 +45,9 @@ func (d *Directory) newRows(ctx context.Context, b *sink.Batch) (rows []*sink.Ro
 	skip := h.Older        // no file up to this snapshot has any of them
 	for i := range b.Rows {
 		row := &b.Rows[i]
-		if covered, _ := h.Marks.covers(&row.Place); covered {
+		if wide, _ := h.Marks.overlap(&row.Place); h.Marks.covers(&row.Place, wide) {
 			found[row.ID] = d.cache.has(row.ID)
-			if old, _ := h.Older.Marks.covers(&row.Place); old && !found[row.ID] {
+			if !found[row.ID] && h.Older.Marks.covers(&row.Place, wide) {
 				skip = snapshot{}
 			}
 		}
@@ -64,7 +64,7 @@ func (d *Directory) newRows(ctx context.Context, b *sink.Batch) (rows []*sink.Ro
 		}
 		found[row.ID] = true // a batch can have a row twice
 		rows = append(rows, row)
-		if covered, byStream := h.Marks.covers(&row.Place); covered && byStream && flaw != "" {
+		if _, wide := h.Marks.overlap(&row.Place); flaw != "" && h.Marks.covers(&row.Place, wide) {
 			e.First, e.Last, e.Count = cmp.Or(e.First, row.Seq), row.Seq, e.Count+1
 		}
 	}
