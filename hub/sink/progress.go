@@ -27,6 +27,7 @@ type progress struct {
 
 	mu       sync.Mutex
 	position Position
+	read     bool      // the destination has answered since the start
 	moved    time.Time // when the position last changed, by this node's clock
 	replica  *replica  // nil if this node does not have the stream
 	memo     Memo
@@ -78,6 +79,8 @@ func (p *progress) span() (written, last uint64) {
 	switch {
 	case p.replica == nil:
 		return p.position.Sequence, p.position.State.Last
+	case !p.read:
+		return max(p.memo.Sequence, p.memo.Unused), p.replica.Last
 	case p.replica.identity != p.position.State.Identity:
 		return p.memo.Unused, p.replica.Last
 	}
@@ -118,7 +121,7 @@ func (p *progress) setPosition(pos *Position) (age time.Duration) {
 		p.moved = now
 	}
 	p.memo.seePosition(pos)
-	p.position = *pos
+	p.position, p.read = *pos, true
 	return now.Sub(p.moved)
 }
 

@@ -12,7 +12,7 @@ type Sink struct {
 	Writer      bool   `json:"writer"`      // this node leads the stream; other nodes only watch
 
 	// Committed is the time of the last commit. It is zero until this node has read a position.
-	// Sequence and the totals are unknown until then, and all messages count as waiting.
+	// Sequence and the totals are unknown until then, and Waiting counts from the last position that the node remembers.
 	Committed time.Time `json:"committed,omitzero"`
 	Sequence  uint64    `json:"sequence"`
 	Written   uint64    `json:"written"`
