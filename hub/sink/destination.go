@@ -5,6 +5,7 @@ package sink
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"time"
 )
@@ -74,6 +75,8 @@ type Position struct {
 	Time     time.Time `json:"time"`     // of the commit, by the writer's clock
 	Counts
 	State State `json:"state"`
+	// Exports grows with the fleet, and most commits leave it unchanged. A table then does not write it again.
+	Exports json.RawMessage `json:"exports,omitempty"`
 }
 
 // Counts are totals since the position was created. Each message counts in one of them, or in
@@ -106,7 +109,9 @@ type Place struct {
 	Edge, Stream string
 	Seq          uint64
 	Time         int64 // in Unix nanoseconds
-	sourced      bool  // a source at the edge has copied the message
+
+	source  string // the header Nats-Stream-Source, if a source at the edge has copied the message
+	relayed bool   // a source at the hub has copied it, perhaps out of order
 }
 
 // rowOverhead is about what the fixed fields of a row take, in memory and as text.
@@ -144,6 +149,8 @@ const (
 	Repeats EventKind = "repeats"
 	// Doubles means that rows around the sequence First may have the message of an earlier row, under another ID.
 	Doubles EventKind = "doubles"
+	// Clock means that an edge's rows from the sequence First on have a time that is ahead, and stands still.
+	Clock EventKind = "clock"
 )
 
 // Event is a fact that readers of the rows should know.

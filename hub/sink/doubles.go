@@ -1,98 +1,122 @@
 package sink
 
 import (
-	"fmt"
 	"hash/crc32"
-	"maps"
+	"slices"
 	"strings"
-	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 )
 
-// An edge can export a message a second time from another place: when a stream with sources is
-// recreated, or when a rule with "changes" begins or ends. The message then has another ID, and becomes
-// a second row. This file notices that. It does no I/O.
+// An edge can export a message a second time from another place: when a source copies it again, or when a
+// rule with "changes" begins or ends. The message then has another ID, and becomes a second row. This file
+// notices that. It does no I/O.
 
-// maxExports bounds a position.
-const maxExports = 4096
+const (
+	mayDouble   = "may double earlier ones under other ids, because "
+	oneOfEach   = ": take one row for each edge, time, subject and payload"
+	maxSubjects = 64 // for each edge; further ones share the key otherSubjects
 
-// capturePrefix begins the name of the stream behind an export by subject. That has no sources, and a
-// rule takes over only its unsent messages.
-const capturePrefix = "EXPORT_"
+	otherSubjects = 0
+)
 
-// exportMarks says how far the sink has read the streams of edges. The keys are "EDGE STREAM", and
-// "EDGE " for the changes that rules send.
-type exportMarks map[string]exportMark
+var (
+	ruleBegan = warning{Doubles, mayDouble + "a new rule sends changes among readings that were exported before" + oneOfEach}
+	ruleEnded = warning{Doubles, mayDouble + "a rule has ended, and all its readings are sent" + oneOfEach}
+	recopied  = warning{Doubles, mayDouble + "a source there was added or edited, or a stream was recreated or restored: " +
+		"take one row for each edge, and for the stream and sequence with which the header Nats-Stream-Source begins"}
+)
 
-type exportMark struct {
-	Time     int64  `json:"time"`             // the latest; see [Place]
-	Subjects uint64 `json:"subjects"`         // has the subjectBit of each row
-	Sourced  uint64 `json:"sourced,omitzero"` // the sequence of the last message that a source has copied
+// copyMark describes the last message that a source at an edge has copied.
+type copyMark struct {
+	Seq      uint64 `json:"seq"`  // in the origin
+	Time     int64  `json:"time"` // of the copy
+	Identity string `json:"identity,omitempty"`
 }
 
-func subjectBit(subject string) uint64 { return 1 << (crc32.ChecksumIEEE([]byte(subject)) % 64) }
+func isChange(stream string) bool { return strings.HasPrefix(stream, plan.ReducedPrefix) }
 
-// noteDoubles advances the marks over the rows of b, and reports those that may be doubles.
-func (b *Batch) noteDoubles(now time.Time) {
-	marks := exportMarks{}
-	maps.Copy(marks, b.Position.State.Exports)
-	e := Event{Time: now, Kind: Doubles}
-	for i := range b.Rows {
-		r := &b.Rows[i]
-		if cause := marks.advance(r); cause != "" && e.Text == "" {
-			e.First, e.Last = r.Seq, r.Seq
-			e.Text = fmt.Sprintf("rows of edge %.80s around sequence %d may double earlier ones under other ids, because %s", r.Edge, r.Seq, cause)
-		}
+// subjectKey returns a key of e.Readings. Subjects may take half of the room for marks.
+func (marks *exportMarks) subjectKey(e *edgeMarks, name string) uint32 {
+	key := max(crc32.ChecksumIEEE([]byte(name)), otherSubjects+1)
+	if _, known := e.Readings[key]; known {
+		return key
 	}
-	if len(marks) > 0 {
-		b.Position.State.Exports = marks
+	if len(e.Readings) >= maxSubjects || marks.size >= maxExportBytes/2 {
+		return otherSubjects
 	}
-	if e.Text != "" {
-		b.Report(e)
-	}
+	marks.size += markBytes
+	put(&e.Readings, key, 0)
+	return key
 }
 
-// advance records a row. It returns why the row may be a double, or "".
-func (marks exportMarks) advance(r *Row) (cause string) {
+// followRules compares readings and changes. A change has the time of its reading.
+func (e *edgeMarks) followRules(r *Row, key uint32) warning {
 	at := &r.Place
-	if at.Edge == "" || strings.HasPrefix(at.Stream, capturePrefix) || len(at.Edge)+len(at.Stream) > 512 || r.summary {
-		return ""
+	if isChange(at.Stream) {
+		mark, known := e.Streams[at.Stream]
+		// A resent change keeps its ID. Other subjects overtake a rule all the time, so only its first change counts for them.
+		if at.Time > mark.Time && at.Time <= e.Readings[key] && (key != otherSubjects || !known) {
+			return ruleBegan
+		}
+		return warning{}
 	}
-	changes := at.Edge + " "
-	key := changes + at.Stream
-	if strings.HasPrefix(at.Stream, plan.ReducedPrefix) {
-		key = changes
-	}
-	mark, known := marks[key]
-	if at.Time <= mark.Time || !known && len(marks) >= maxExports {
-		return "" // a resent message keeps its ID
-	}
-	const remedy = ": take one row for each edge, time, subject and payload"
-	switch { // a change has the time of its reading
-	case key == changes && !known && marks.mayHave(r):
-		cause = "a new rule sends changes among readings that were exported before" + remedy
-	case key != changes && at.Time == marks[changes].Time:
-		cause = "a rule has ended, and all its readings are sent" + remedy
-		delete(marks, changes)
-	case at.sourced && at.Seq <= mark.Sourced:
-		cause = "its stream " + at.Stream + " was recreated or restored, and copies its sources again: take one row for each edge and header Nats-Stream-Source"
-	}
-	mark.Time = at.Time
-	mark.Subjects |= subjectBit(r.Subject)
-	if at.sourced {
-		mark.Sourced = at.Seq
-	}
-	marks[key] = mark
-	return cause
-}
-
-// mayHave reports whether a stream of r's edge may have had r's subject, and has reached its time.
-func (marks exportMarks) mayHave(r *Row) bool {
-	for key, mark := range marks {
-		if strings.HasPrefix(key, r.Edge+" ") && r.Place.Time <= mark.Time && mark.Subjects&subjectBit(r.Subject) != 0 {
-			return true
+	put(&e.Readings, key, max(e.Readings[key], at.Time))
+	for name, mark := range e.Streams { // also for resent readings, which a restored hub may have had only as changes
+		if mark.Time == at.Time && mark.Subject == key && isChange(name) {
+			delete(e.Streams, name)
+			return ruleEnded
 		}
 	}
-	return false
+	return warning{}
+}
+
+// followSource compares a row's sequence in its origin with those that the edge has sent from there: through
+// any source, or by exporting the origin itself. Call it before the row is recorded otherwise.
+func (marks *exportMarks) followSource(e *edgeMarks, at *Place, key uint32) (w warning) {
+	from := parseCopied(at.source)
+	if isChange(at.Stream) {
+		return w
+	}
+	if from.seq == 0 {
+		if _, known := e.Streams[at.Stream]; !known && e.Readings[key] != 0 {
+			for source, mark := range e.Sources {
+				if strings.HasPrefix(source, at.Stream+" ") && at.Seq <= mark.Seq {
+					return recopied
+				}
+			}
+		}
+		return w
+	}
+	own, known := e.Sources[from.key]
+	if at.Time < own.Time || at.Time == own.Time && from.seq <= own.Seq {
+		return w // a resent message keeps its ID
+	}
+	for source, mark := range e.Sources {
+		if !mark.covers(source, &from) {
+			continue
+		}
+		if at.Time <= mark.Time && source != from.key {
+			return warning{} // resent, from a source that was edited since
+		}
+		delete(e.Sources, source) // one event is enough
+		w = recopied
+	}
+	if !known && e.Readings[key] != 0 && from.seq <= e.Streams[from.name].Seq {
+		w = recopied
+	}
+	if known || marks.reserve(from.key+from.identity) {
+		put(&e.Sources, from.key, copyMark{from.seq, at.Time, strings.Clone(from.identity)})
+	}
+	return w
+}
+
+// covers reports whether the source with that key has passed a message, and selects it.
+func (m *copyMark) covers(source string, c *copied) bool {
+	if c.seq > m.Seq || !strings.HasPrefix(source, c.name+" ") || m.Identity != c.identity && m.Identity != "" && c.identity != "" {
+		return false // a recreated origin has new messages
+	}
+	_, filters := splitKey(source)
+	return source == c.key || slices.ContainsFunc(filters, func(filter string) bool { return subject.Matches(filter, c.subject) })
 }

@@ -34,8 +34,6 @@ type State struct {
 	Ousted uint64 `json:"ousted,omitzero"`
 	// Sources shows when a source copies messages again.
 	Sources sourceMarks `json:"sources,omitempty"`
-	// Exports shows when an edge sends messages again under other IDs.
-	Exports exportMarks `json:"exports,omitempty"`
 	// Restored is when the writer's stream last came from a backup.
 	Restored time.Time `json:"restored,omitzero"`
 

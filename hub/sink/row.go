@@ -21,7 +21,7 @@ import (
 // origin has the values of the headers that the hub adds to an exported message. A missing header is nil.
 type origin struct {
 	edge, stream, sequence, time []byte
-	sourced                      bool // a source at the edge has copied the message
+	source, laterSource          []byte // Nats-Stream-Source, from before and after the export
 }
 
 // identifies reports whether the headers name one message of an edge.
@@ -43,7 +43,7 @@ func NewRow(m *storage.Message) Row {
 	r.Place = Place{Seq: m.Seq, Time: m.Time}
 	if from.identifies() {
 		seq, _ := strconv.ParseUint(string(from.sequence), 10, 64) // a forged one may count as 0
-		r.Place = Place{Edge: r.Edge, Stream: text(from.stream), Seq: seq, Time: r.Time.UnixNano(), sourced: from.sourced}
+		r.Place = Place{Edge: r.Edge, Stream: text(from.stream), Seq: seq, Time: r.Time.UnixNano(), source: text(from.source), relayed: from.laterSource != nil}
 	}
 	return r
 }
@@ -89,11 +89,10 @@ func appendField(b, field []byte) []byte {
 // that occurs more than once has a list of values.
 func splitHeaders(block []byte) (from origin, own []byte) {
 	var object map[string]any
-	sourced := false
 	for key, value := range wire.Headers(block) {
 		switch string(key) { // an export adds its headers last, so each of them follows what the edge has added
 		case command.HeaderEdge:
-			from.edge, from.sourced = value, sourced
+			from.edge, from.source, from.laterSource = value, from.laterSource, nil
 		case command.HeaderStream:
 			from.stream = value
 		case command.HeaderSequence:
@@ -105,7 +104,7 @@ func splitHeaders(block []byte) (from origin, own []byte) {
 		case stream.HeaderScheduler:
 			from = origin{} // a firing has inherited them
 		case stream.HeaderStreamSource:
-			sourced = true
+			from.laterSource = value
 		}
 		if bytes.HasPrefix(key, []byte("Petiole-")) {
 			continue

@@ -158,13 +158,32 @@ func parseSource(header []byte) (name, key string, seq uint64) {
 	if string(lastKey) != stream.HeaderStreamSource {
 		return "", "", 0
 	}
-	fields := strings.SplitN(text(value), " ", 5)
+	from := parseCopied(text(value))
+	return from.name, from.key, from.seq
+}
+
+// copied is the value of a header Nats-Stream-Source.
+type copied struct {
+	name, key string // see [sourceMarks]
+	seq       uint64 // in the origin
+	subject   string // in the origin
+	identity  string // of the origin; empty if unknown
+}
+
+// parseCopied returns the zero value for a malformed header.
+func parseCopied(value string) copied {
+	if value == "" {
+		return copied{}
+	}
+	fields := strings.SplitN(value, " ", 5)
 	if len(fields) < 5 {
-		return "", "", 0
+		return copied{}
 	}
 	seq, err := strconv.ParseUint(fields[1], 10, 64)
 	if err != nil || seq == 0 {
-		return "", "", 0
+		return copied{}
 	}
-	return fields[0], fields[0] + " " + fields[2] + " " + fields[3], seq
+	c := copied{name: fields[0], key: fields[0] + " " + fields[2] + " " + fields[3], seq: seq}
+	c.subject, c.identity, _ = strings.Cut(fields[4], " ")
+	return c
 }

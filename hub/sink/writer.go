@@ -86,6 +86,7 @@ type writer struct {
 	position  Position // as last committed
 	committed time.Time
 	pending   pending
+	exports   *exportMarks // may include a batch whose commit has failed, which ends the writer
 }
 
 // write runs a writer, and returns why it has ended.
@@ -178,12 +179,33 @@ func (w *writer) open(ctx context.Context) error {
 	if epoch := w.position.epoch(); epoch != w.claim.epoch {
 		w.claim = claim{epoch, w.position.Time}
 	}
+	w.loadExports()
 	w.pending = pending{through: w.position.Sequence, passed: w.position.State.Passed, sources: w.position.State.Sources}
 	if u := w.unwritten; u != nil && u.follows(&w.position, h, w.limits) {
 		w.pending = u.pending
 	}
 	w.unwritten = nil
 	return nil
+}
+
+// loadExports takes the marks from the position, and advances them over the rows that were committed after them.
+func (w *writer) loadExports() {
+	w.exports = decodeExports(w.position.Exports)
+	last := w.position.Sequence
+	from := max(w.exports.Through, last-min(last, maxUnsavedRows))
+	if from >= last {
+		return
+	}
+	// A message that is written already must not stop the sink. Without it, a mark is only a little behind.
+	_ = w.stream.View(func(store storage.Store, _ sync.Locker) error {
+		return store.Range(from+1, func(m storage.Message) bool {
+			if m.Seq <= last {
+				m.Data = nil                       // marks need no ID
+				w.exports.advance(new(NewRow(&m))) // their commits have reported what it finds
+			}
+			return m.Seq < last
+		})
+	})
 }
 
 // history describes the stream, once a majority has confirmed this leader. Call it after reading the
@@ -244,7 +266,9 @@ func (w *writer) step(ctx context.Context) error {
 		wait = min(wait, due)
 	}
 	if wait <= 0 {
-		return w.commit(ctx, &Batch{Position: w.position})
+		b := &Batch{Position: w.position}
+		w.exports.note(b, w.o.Now().UTC())
+		return w.commit(ctx, b)
 	}
 	w.report(nil) // not earlier: a destination may take a position, and refuse rows
 	select {
@@ -333,7 +357,7 @@ func (w *writer) flush(ctx context.Context) error {
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
 	}
-	b.noteDoubles(w.o.Now().UTC())
+	w.exports.note(b, w.o.Now().UTC())
 	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
 	next := pending{through: w.pending.through, passed: w.pending.passed, sources: w.pending.sources}
 	var reading sync.WaitGroup
@@ -387,7 +411,7 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 	w.position, w.committed = stored, w.o.Now()
 	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
-		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles {
+		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles || e.Kind == Clock {
 			if w.committed.Sub(w.logged[e.Kind]) < time.Minute {
 				continue
 			}

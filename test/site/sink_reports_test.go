@@ -364,3 +364,29 @@ func TestSinkWritesMessagesWithCopiedOriginHeaders(t *testing.T) {
 		a.await("the rows", map[string]int{"leeds1": 8}) // files skip an ID that they have
 	})
 }
+
+// The marks of the fleet are too large for each commit, and the writer ends before it saves that of the last sale.
+func TestNextWriterKnowsTheLatestRowsOfAFleet(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		a := newArchive(s)
+		hub := s.Hubs(a.settings("1s"), "hub")[0]
+		openOffice(s, hub, 1)
+		nc := s.Connect(hub)
+		send := func(shop int, stream, year string) { // as a stream republishes an exported message
+			s.Must("send", nc.PublishMsg(&nats.Msg{Subject: "office", Header: nats.Header{
+				"Petiole-Edge": {fmt.Sprint(shop)}, "Petiole-Stream": {stream}, "Petiole-Sequence": {year},
+				"Petiole-Time": {year + "-01-01T00:00:00Z"}, "Petiole-Republished": {"office"},
+			}}))
+		}
+		for shop := range 40 {
+			send(shop, "POS", "1990")
+		}
+		awaitSink(s, hub, "the fleet", func(k *fleet.Sink) bool { return k.Sequence == 40 })
+		send(0, "POS", "1991")
+		awaitSink(s, hub, "the last sale", func(k *fleet.Sink) bool { return k.Sequence == 41 })
+		reconfigure(s, hub, a.settings("2s"))
+		send(0, "REDUCED_SALES", "1991")
+		awaitSink(s, hub, "the change", func(k *fleet.Sink) bool { return k.Sequence == 42 })
+		wantCheck(s, hub, "a new rule sends changes")
+	})
+}

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -109,11 +110,14 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch)
 		p.Token, p.Account, p.Stream, strconv.FormatUint(p.Sequence, 10), p.Time.UTC().Format(time.RFC3339Nano),
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
-	var newest []byte // NULL
+	var newest, exports []byte // NULL
+	if !bytes.Equal(p.Exports, t.exports) {
+		exports = p.Exports
+	}
 	if t.newest.NewestTime != "" {
 		newest = []byte(t.newest.NewestTime)
 	}
-	params = append(params, newest)
+	params = append(params, newest, exports)
 	formats := make([]int16, len(params))
 	for i := range arrays {
 		formats[i] = binaryFormat
@@ -133,7 +137,7 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch)
 		return sink.Position{}, cmp.Or(err, sink.ErrConflict)
 	}
 	p.Counts, t.newest = sink.Counts{Written: stored.Written, Raw: stored.Raw, Repeated: stored.Repeated, Missed: p.Missed}, stored.newestRow
-	batch.Events = b.Events
+	batch.Events, t.exports = b.Events, p.Exports
 	return p, nil
 }
 

@@ -52,6 +52,7 @@ var positionsShape = shape{key: "name", columns: []column{
 	{"latest_time", timestamptz, ""},
 	{"token", "text", required},
 	{"state", "json", ""},
+	{"exports", "json", ""},
 }}
 
 var eventsShape = shape{columns: []column{

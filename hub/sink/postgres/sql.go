@@ -65,7 +65,8 @@ SELECT unnest($1::timestamptz[]), unnest($2::uuid[]), unnest($3::text[]), unnest
 const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 
 // commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
-// the events $12 and the new position $14 to $20. $13 says that an event reports the missing newest row.
+// the events $12 and the new position $14 to $20, with $22 unless that is NULL.
+// $13 says that an event reports the missing newest row.
 // If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
 // latest_time stops at the commit's time, because users delete the rows of a clock that is far ahead.
 // It returns the new counts and the newest row, or nothing.
@@ -81,7 +82,7 @@ WITH locked AS (
 	SELECT $10, e.* FROM locked, json_to_recordset($12) AS e(time timestamptz, kind text, first numeric, last numeric, count numeric, text text)
 )
 UPDATE {positions} p SET
-	token = $14, account = $15, stream = $16, sequence = $17, time = $18, missed = $19, state = $20,
+	token = $14, account = $15, stream = $16, sequence = $17, time = $18, missed = $19, state = $20, exports = coalesce($22::json, p.exports),
 	written = p.written + added.total - added.raw,
 	raw = p.raw + added.raw,
 	repeated = p.repeated + cardinality($2) - added.total,

@@ -42,6 +42,7 @@ type Table struct {
 	user     string         // of the last login
 	schema   string         // as the server resolved it
 	newest   newestRow      // of the position that Open or Commit last returned
+	exports  []byte         // of that position too
 	arrays   arrays
 	draining bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the form of each row that the server has refused, by ID, during one call of Commit.
@@ -97,7 +98,7 @@ func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event,
 	if _, err := t.query(ctx, &stored, t.expand(readPosition), t.options.Table); err != nil {
 		return p, nil, err
 	}
-	t.newest = stored.newestRow
+	t.newest, t.exports = stored.newestRow, stored.Exports
 	if stored.Stream == "" {
 		events, err = t.findRefill(ctx)
 	} else if t.newest.NewestID != "" {

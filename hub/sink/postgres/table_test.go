@@ -26,6 +26,7 @@ func TestServer(t *testing.T) {
 	}{
 		{"rows", testRows},
 		{"backlog", testBacklog},
+		{"exports", testExports},
 		{"names", testNames},
 		{"writers", testWriters},
 		{"deletions", testDeletions},
@@ -177,6 +178,29 @@ func testBacklog(f fixture) {
 		must(f, w.write(rows...))
 	}
 	f.sql("SELECT (SELECT count(*) FROM backlog), written, repeated FROM petiole_sinks WHERE name = 'backlog'", "2999|2999|1")
+}
+
+// A large value that is written again gets a new ID in the TOAST table.
+func testExports(f fixture) {
+	w := f.writer(Options{Table: "fleet"})
+	must(f, w.open())
+	var marks []string
+	for range 1000 {
+		marks = append(marks, rand.Text())
+	}
+	w.position.Exports = fmt.Appendf(nil, `"%s"`, strings.Join(marks, ""))
+	must(f, w.write(row(1, "1")))
+	toast, err := f.server.SQL("shop", "SELECT reltoastrelid::regclass FROM pg_class WHERE oid = 'petiole_sinks'::regclass")
+	must(f, err)
+	query := "SELECT max(chunk_id) FROM " + toast
+	id, err := f.server.SQL("shop", query)
+	must(f, err)
+	must(f, w.write(row(2, "2")))
+	must(f, w.openAndWrite(row(3, "3")))
+	f.sql(query, id)
+	if !strings.Contains(string(w.position.Exports), marks[999]) {
+		f.Errorf("the position has %.80s", w.position.Exports)
+	}
 }
 
 func testNames(f fixture) {

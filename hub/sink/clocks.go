@@ -1,0 +1,39 @@
+package sink
+
+import "time"
+
+// A stream's timestamps never decrease, so they stand still while the edge's clock is behind the latest of them.
+// This file notices what that does to rows. It does no I/O.
+
+const (
+	// The time stands still if it moves less than minStep while the hub's moves minPause.
+	minStep, minPause = time.Millisecond, 500 * time.Millisecond
+	farAhead          = time.Minute
+)
+
+var (
+	stuckAhead = warning{Clock, "have a time that is ahead of the hub's and stands still, because the edge's clock was once ahead, and timestamps never decrease: " +
+		"use the column stored for them; correct that clock, and recreate the edge's stream once the hub has its messages"}
+	reusedPlace = warning{PossibleGap, "repeat a sequence and a time, so a possible gap: if the edge was restored while its clock was behind, " +
+		"new messages that equal older ones were skipped as repeats; the stream has them; correct that clock, and upgrade the edge"}
+)
+
+// followClock compares a row with the previous one of its stream.
+func (m *streamMark) followClock(r *Row) warning {
+	at := &r.Place
+	switch {
+	case at.Seq <= m.Seq:
+		// An edge that resends begins at an earlier time. A source gives many messages one time.
+		if at.Time == m.Time && at.Seq > m.First && at.source == "" && !at.relayed {
+			return reusedPlace
+		}
+	case r.Time.Sub(time.Unix(0, m.Time)).Abs() >= minStep || r.Time.Sub(r.Stored) < farAhead:
+		m.stood = 0
+	case !m.stored.IsZero() && r.Stored.Sub(m.stored) >= minPause:
+		m.stood++
+		if m.stood > 1 { // a broken link may part any two messages
+			return stuckAhead
+		}
+	}
+	return warning{}
+}
