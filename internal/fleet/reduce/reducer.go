@@ -135,6 +135,8 @@ func (r *Reducer) Arrival(stamp, now int64, thisRun bool) int64 {
 		return now
 	case stamp == r.lastStamp:
 		return r.lastArrival
+	case stamp > now && r.lastArrival < r.lastStamp && time.Duration(stamp-r.lastStamp).Abs() < time.Second:
+		return r.lastArrival // timestamps that stand still gain a fraction of a millisecond now and then
 	}
 	return stamp
 }

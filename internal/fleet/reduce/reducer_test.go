@@ -345,11 +345,15 @@ func TestHeadersOfSummaries(t *testing.T) {
 
 func TestArrivalWhileTimestampsStandStill(t *testing.T) {
 	d := newDriver(t, "every=1h")
-	d.Add(Reading{Time: 900, Arrival: d.Arrival(900, 100, true)})
+	const s = int64(time.Second)
+	d.Add(Reading{Time: 900 * s, Arrival: d.Arrival(900*s, 100*s, true)})
 	d.commit()
 	d.restart()
-	got := [...]int64{d.Arrival(900, 200, false), d.Arrival(900, 200, true), d.Arrival(950, 200, false), d.Arrival(950, 999, true)}
-	if want := [...]int64{100, 200, 950, 950}; got != want {
+	got := [...]int64{
+		d.Arrival(900*s, 200*s, false), d.Arrival(900*s, 200*s, true), d.Arrival(950*s, 200*s, false), d.Arrival(950*s, 999*s, true),
+		d.Arrival(900*s+5, 200*s, false), d.Arrival(900*s+5, 999*s, true),
+	}
+	if want := [...]int64{100 * s, 200 * s, 950 * s, 950 * s, 100 * s, 900*s + 5}; got != want {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
