@@ -85,6 +85,36 @@ func TestRestoreOneNode(t *testing.T) {
 	})
 }
 
+// A subject moves to another stream after the backup of its first stream's node.
+func TestRestoreKeepsLaterEdits(t *testing.T) {
+	subjects := func(list ...string) option { return func(c *api.StreamConfig) { c.Subjects = list } }
+	for _, nodes := range []int{3, 2} {
+		run(t, nodes, nil, func(r *rig) {
+			r.create("OLD", 1, on("n1"), subjects("OLD", "NEW"))
+			restore := r.backup(1)
+			r.healthy()
+			r.must(r.update("OLD", 1, on("n1"), subjects("OLD", "more")))
+			r.create("NEW", 1, on("n0"))
+			restore()
+			r.Restart(1)
+			if nodes == 2 { // the meta group is recovered, so either configuration may be the newer one
+				r.troubled(0, "stream OLD", "has subjects of stream NEW")
+				r.must(r.update("OLD", 1, on("n1"), subjects("OLD", "more")))
+			}
+			r.eventually(func() error {
+				s, _ := r.Nodes[1].Engine.Stream("OLD")
+				if got := fmt.Sprint(s.Config().Subjects, r.entry("OLD").Config.Subjects); got != "[OLD more] [OLD more]" {
+					return fmt.Errorf("with %d nodes, the copy and the meta state have %s", nodes, got)
+				}
+				return nil
+			})
+			r.publish("NEW", 2)
+			r.converged("OLD", 1, 1)
+			r.healthy()
+		})
+	}
+}
+
 func TestRestoreCluster(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)

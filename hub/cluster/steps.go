@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"petiole/hub/group"
@@ -200,6 +201,9 @@ func (r *reconciler) adopt(s *observation) error {
 			r.edit(s.key, func(h *localCopy) { h.conflict = true })
 			return nil
 		}
+		if err == nil && s.deleted {
+			r.n.log.Warn("a backup has brought back a deleted stream; delete it again if it is not needed", "stream", s.key.String())
+		}
 		return err
 	}
 	return fmt.Errorf("it is kept but not served, because the cluster's stream %s has its name or subjects; "+
@@ -270,7 +274,8 @@ func (r *reconciler) configure(s *observation) error {
 		return nil
 	}
 	c := &meta.Configured{Key: s.key, Rev: s.stream.ConfigRev}
-	if cfg := s.stream.Config; s.stream.Pending {
+	outdated := s.hasOutdatedConfig()
+	if cfg := s.stream.Config; s.stream.Pending || outdated {
 		err := s.served.CheckConfig(&cfg)
 		if err == nil {
 			err = s.served.Configure(&cfg)
@@ -281,7 +286,35 @@ func (r *reconciler) configure(s *observation) error {
 		n.flushInterest(n.ctx)
 	}
 	c.Config = listed(s.served.Config())
+	if outdated && c.Refusal == nil {
+		n.log.Info("a restored stream has taken the configuration that the cluster lists", "stream", s.key.String())
+	}
+	if other := newOverlap(n.State(), s.stream, &c.Config); other != nil && !s.stream.Pending {
+		return fmt.Errorf("its copy has subjects of stream %s, as after a restore, so both store those messages; edit the subjects of one of them", other.Key())
+	}
 	return r.report(meta.Command{Configured: c})
+}
+
+// hasOutdatedConfig reports whether the listed configuration is newer than that of this node's
+// unreplicated stream. That holds if the node has rejoined since, as it does after a restore, unless
+// the meta state may be outdated too. MQTT's streams follow the node's own settings.
+func (s *observation) hasOutdatedConfig() bool {
+	rev := s.stream.ConfigRev
+	return s.kind == local && s.drifted && s.state.Recovered < rev && rev < s.me.Since && !s.stream.Config.IsMQTT()
+}
+
+// newOverlap returns another stream whose subjects overlap those of cfg, and not those that the meta
+// state lists for the stream. It returns nil if there is none.
+func newOverlap(state *meta.State, stream *meta.Stream, cfg *api.StreamConfig) *meta.Stream {
+	if slices.Equal(cfg.Subjects, stream.Config.Subjects) {
+		return nil
+	}
+	for other := range state.Streams(stream.Account) {
+		if theirs := other.Config.Subjects; other.Config.Name != cfg.Name && subject.AnyOverlap(theirs, cfg.Subjects) && !subject.AnyOverlap(theirs, stream.Config.Subjects) {
+			return other
+		}
+	}
+	return nil
 }
 
 func (r *reconciler) changeMembers(s *observation) error {
