@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
@@ -128,8 +129,14 @@ func convertRetained(m *natsformat.Message) *natsformat.Message {
 	if err != nil || qos > 2 {
 		return nil
 	}
+	tokens := strings.Split(strings.TrimPrefix(m.Subject, natsRetainedPrefix), ".")
+	for i, token := range tokens {
+		if token == "*" || token == ">" { // nats-server does not escape these levels
+			tokens[i] = string(topic.AppendSubject(nil, token))
+		}
+	}
 	return &natsformat.Message{
-		Sequence: m.Sequence, Time: m.Time, Subject: strings.TrimPrefix(m.Subject, natsRetainedPrefix), Data: saved.Data,
+		Sequence: m.Sequence, Time: m.Time, Subject: strings.Join(tokens, "."), Data: saved.Data,
 		Header: wire.AppendHeader(nil, mqttsession.HeaderQoS, strconv.FormatUint(qos, 10)),
 	}
 }

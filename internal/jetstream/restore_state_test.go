@@ -199,6 +199,17 @@ func TestRestore_ConsumerWithoutPositionStartsAsOfItsCreation(t *testing.T) {
 			if m := must(must(must(s.Consumer(t.Context(), cfg.Name)).Next()).Metadata()); m.Sequence.Stream != want {
 				t.Errorf("policy %v starts at %d, want %d", policy, m.Sequence.Stream, want)
 			}
+
+			// Without a time, any message may be later than the consumer.
+			cfg.Name += "-undated"
+			cfg.Durable = cfg.Name
+			must(0, errors.Join(job.loadConsumer(cfg, &natsformat.Consumer{}), job.order.Commit()))
+			c := must(s.Consumer(t.Context(), cfg.Name))
+			for _, want := range []uint64{1, 3, 4, 5} {
+				if m := must(must(c.Next()).Metadata()); m.Sequence.Stream != want {
+					t.Fatalf("without a time, policy %v delivers %d, want %d", policy, m.Sequence.Stream, want)
+				}
+			}
 		}
 	})
 }
@@ -322,6 +333,9 @@ func TestRestore_ConvertsRetainedMessages(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%q %q: got %q, want %q", c.header, c.data, got, c.want)
 		}
+	}
+	if m := convertRetained(&natsformat.Message{Subject: natsRetainedPrefix + "a*.*.>", Header: flags("1")}); m.Subject != "a*./2A./3E" {
+		t.Errorf("the topic a*/*/> has the subject %s", m.Subject)
 	}
 }
 

@@ -129,7 +129,7 @@ func (m *Machine) startAsOf(created time.Time) uint64 {
 			seq = max(seq, lastOf(p))
 		}
 		return seq
-	case created.IsZero() || !NeedsLasts(m.cfg, m.env.Stream):
+	case !NeedsLasts(m.cfg, m.env.Stream):
 		return m.start(nil)
 	}
 	var subjects []string
