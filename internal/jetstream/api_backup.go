@@ -79,7 +79,9 @@ func (r *request) streamSnapshot() (any, error) {
 		return nil, api.ErrStreamSnapshot.With("err", err)
 	}
 	r.answered = func() { r.inBackground(func() { r.sendBackup(b, to) }) }
-	return &api.SnapshotResponse{Config: &s.Info().Config, State: b.describe()}, nil
+	cfg := &s.Info().Config
+	cfg.ImportToMirror() // nats-server refuses a mirror with some settings that an import shows
+	return &api.SnapshotResponse{Config: cfg, State: b.describe()}, nil
 }
 
 func (r *request) sendBackup(b *backup, to *chunked.Sender) {

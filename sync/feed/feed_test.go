@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -483,6 +484,16 @@ func TestCopyOfAnImportsConfigurationIsAMirror(t *testing.T) {
 		cfg := must(r.edge.js.Stream(r.ctx, "S")).CachedInfo().Config
 		cfg.Name = "COPY"
 		equal(t, "the mark", must(r.edge.js.CreateStream(r.ctx, cfg)).CachedInfo().Config.Metadata[api.MetaImport], "")
+	})
+}
+
+func TestBackupOfAnImportIsAMirror(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.importJobs()
+		var got api.SnapshotResponse
+		must(0, json.Unmarshal(must(r.edge.js.Conn().Request("$JS.API.STREAM.SNAPSHOT.S", []byte(`{"deliver_subject":"to"}`), time.Minute)).Data, &got))
+		equal(t, "the mark", got.Config.Metadata[api.MetaImport], "")
+		equal(t, "the import's mark", must(r.edge.js.Stream(r.ctx, "S")).CachedInfo().Config.Metadata[api.MetaImport], "true")
 	})
 }
 
