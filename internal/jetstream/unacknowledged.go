@@ -17,7 +17,7 @@ func (s *Stream) appendUnacknowledged(list []string) []string {
 		if svc := s.activeLocked(); svc != nil {
 			m = svc.Delivery.MachineLocked(name)
 		}
-		if m.NumAckPending() > 0 {
+		if m.AcceptsAcks() {
 			list = append(list, s.Name()+"."+name)
 		}
 	}

@@ -63,5 +63,6 @@ func (m *Machine) Unread(now time.Time) time.Duration {
 	return time.Duration(now.UnixNano() - m.idle)
 }
 
-// NumAckPending returns the number of delivered messages that wait for an acknowledgement.
-func (m *Machine) NumAckPending() int { return len(m.pend) }
+// AcceptsAcks reports whether an acknowledgement could have an effect. It still has one for a message
+// that has reached max_deliver.
+func (m *Machine) AcceptsAcks() bool { return len(m.pend)+len(m.redeliv) > 0 }
