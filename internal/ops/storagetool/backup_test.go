@@ -236,6 +236,7 @@ func TestBadBackups(t *testing.T) {
 		{"a directory without a file", cut(goodDir, "store/meta.db"), ErrBadBackup},
 		{"a directory without head", cut(goodDir, "backup.json"), ErrNotBackup},
 		{"nothing", filepath.Join(t.TempDir(), "missing"), ErrNoBackup},
+		{"standard input", "-", errNotRereadable},
 	}...) {
 		parent := t.TempDir()
 		to := filepath.Join(parent, "store")

@@ -284,6 +284,7 @@ func load(ctx context.Context, source *natsStore, dir string, report *ImportRepo
 	}
 	if source.clustered() {
 		report.note("the store is that of a node of a cluster: it has only that node's replicas, which may be behind; each imported stream has one replica")
+		report.note("consumers with mem_storage are left out, because a cluster keeps them only in memory: create them again before clients publish")
 	}
 	for i, at := range source.streams {
 		s, err := source.open(at)
@@ -333,7 +334,10 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 		return fmt.Errorf("stream %s: %w", id, err)
 	}
 	if from.Uncertain() {
-		r.note("stream %s was not stopped cleanly: messages that a limit or a purge had removed may be back", id)
+		r.note("stream %s was not stopped cleanly: messages that a limit or a purge had removed may be back; if nats-server is still running, stop it and import into a new store", id)
+	}
+	if cfg.Retention == api.InterestPolicy && s.NumConsumers() == 0 && from.Stream().State.Messages > 0 {
+		r.note("interest stream %s has messages and no consumer, so it discards new messages: create its consumers again before clients publish", id)
 	}
 	if from.redated > 0 {
 		r.note("stream %s: a clock was set back, and times never decrease here: %d messages get the later time of an earlier one, and no new message is dated before %s",

@@ -3,9 +3,13 @@ package storagetool
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"petiole/internal/broker"
 	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 )
 
 func TestImportNoticesTornBatchesAndClocks(t *testing.T) {
@@ -35,5 +39,26 @@ func TestImportNoticesTornBatchesAndClocks(t *testing.T) {
 	}
 	if s.redated != 2 {
 		t.Errorf("%d messages get another time, want 2", s.redated)
+	}
+}
+
+func TestImportNamesWhatOnlyMemoryHad(t *testing.T) {
+	from, _ := natsFixture(t, "2.15.2", "killed", "NEWEST")
+	must(0, os.MkdirAll(filepath.Join(from, "jetstream", "$SYS", "_js_", "_meta_"), 0o700))
+	r := must(ImportNATS(t.Context(), from, filepath.Join(t.TempDir(), "store"), ImportOptions{}))
+
+	store := must(openNATSStore(from))
+	s := must(store.open(store.streams[0]))
+	defer s.Close()
+	s.config.Retention = api.InterestPolicy
+	b := must(broker.New(broker.Options{JetStream: true}))
+	e := must(jetstream.Open(jetstream.Options{Account: b.Account(), Dir: t.TempDir(), RestoreOnly: true}))
+	defer e.Close()
+	must(0, r.add(t.Context(), e, broker.GlobalAccount, s))
+
+	for _, want := range []string{"consumers with mem_storage are left out", "is still running", "NEWEST has messages and no consumer"} {
+		if !strings.Contains(strings.Join(r.Notes, "\n"), want) {
+			t.Errorf("no note says %q: %q", want, r.Notes)
+		}
 	}
 }

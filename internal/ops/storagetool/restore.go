@@ -70,6 +70,9 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Restor
 
 func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	fi, err := os.Stat(from)
+	if err != nil && from == "-" {
+		return nil, errNotRereadable
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w %s; check its name", ErrNoBackup, from)
 	}
