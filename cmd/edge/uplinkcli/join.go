@@ -155,6 +155,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if before.Uplink != nil {
 		warnOfRejoin(cmd, before.Uplink.Name)
 	}
+	sameHub := !uplink.LeavesHub(cfg, t)
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
 	w, err := uplink.JoinHub(ctx, app.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
@@ -185,6 +186,9 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if r, unreadable := uplink.ReportPlan(cfg); unreadable == nil {
 		writePlan(cmd.OutOrStdout(), r)
 	}
+	if sameHub && before.Plan != nil && cfg.Plan != nil {
+		warnOfEndedEntries(cmd, before.Plan, cfg.Plan)
+	}
 	if choices.HasConsent() || before.HubUnknown != "" || allowsAny(&before) || allowsAny(cfg) {
 		writeConsent(cmd.OutOrStdout(), cfg.Consent())
 	}
@@ -192,6 +196,17 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: only the exports are applied: %v\n", tooNew)
 	}
 	return err
+}
+
+// warnOfEndedEntries names what a join has removed from the plan. A restored hub does not know these
+// entries, so only the edge can name them.
+func warnOfEndedEntries(cmd *cobra.Command, before, after *plan.Plan) {
+	kept := after.Lines()
+	ended := slices.DeleteFunc(before.Lines(), func(line string) bool { return slices.Contains(kept, line) })
+	if len(ended) > 0 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "edge: the invitation ends or changes these entries of the former plan. If a restore of the hub has lost them, add them again with `hub edges set`:")
+		cli.WriteLines(cmd.ErrOrStderr(), "  ", ended)
+	}
 }
 
 // keysAfterJoin returns the choice of release keys that a join amounts to. cfg has only the edge's own
