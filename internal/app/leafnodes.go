@@ -264,7 +264,7 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 	st.Failures = map[string]uint64{"slow": s.Slow, "stale": s.Stale, "login": s.AuthErrors, "loop": s.Loops}
 	st.Dropped, st.TooLargeFor = s.Dropped.ByCause(), n.leafs.TooLargeFor()
 	st.TooManySubsWith, st.Namesakes = n.leafs.TooManySubsWith(), n.leafs.Namesakes()
-	st.LostFor, st.StoresTwice = n.leafs.LostFor(), n.leafs.StoresTwice()
+	st.LostFor, st.StoresTwice, st.SharedUpload = n.leafs.LostFor(), n.leafs.StoresTwice(), n.leafs.SharedUpload()
 	if n.cluster != nil {
 		for _, x := range n.cluster.Leafs().Excluded() {
 			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})

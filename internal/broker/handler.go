@@ -26,6 +26,7 @@ type Msg struct {
 
 	pub      *Publisher
 	trace    *Trace
+	filter   string // the subject of the handler's subscription
 	declined bool
 }
 
@@ -169,7 +170,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	p.holdForOverrun()
 	m := &p.msg
 	relayed := p.client != nil || p.src.sender != nil || p.src.via.fromPeer()
-	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.src.hops, Relayed: relayed, pub: p.nested()}
+	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.src.hops, Relayed: relayed, pub: p.nested(), filter: s.subject}
 	if s.forStream && len(p.hdr) > 0 {
 		m.Header = p.headerForStream()
 	}

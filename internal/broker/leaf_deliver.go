@@ -126,6 +126,7 @@ type leafRouting struct {
 	answered   bool         // a stream took the message, and answers its publisher
 	exported   bool         // a stream that is exported to the hub took the message
 	claimed    bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
+	upload     string       // the subject of a handler that has called Msg.NoteUpload
 	held       []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
@@ -286,7 +287,7 @@ func (p *Publisher) sendToLeaves() {
 	clear(r.refusers)
 	r.refusers = r.refusers[:0]
 	r.copies, r.held, r.msg, r.kept = r.copies[:0], r.held[:0], LeafMsg{}, nil
-	r.answered, r.exported, r.claimed = false, false, false
+	r.answered, r.exported, r.claimed, r.upload = false, false, false, ""
 }
 
 // hasPlain reports whether the lookup result has a plain subscription of the leaf, or its stand-in. In a
@@ -352,7 +353,10 @@ func (m *Msg) Capture(stream string, acks bool, exported func(*Msg) (selected, s
 		return false
 	}
 	r := p.ensureLeaves()
-	r.exported = r.exported || sent
+	if sent {
+		r.exported = true
+		m.NoteUpload()
+	}
 	r.answered = r.answered || acks && m.pub.parent.src.via != viaStreamImport // a stream import has no way back
 	return true
 }

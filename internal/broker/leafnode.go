@@ -38,6 +38,22 @@ type LeafNode struct {
 	// ToHub reports whether the other end is this edge's own hub, in the account of the link. It must
 	// not block. The field may be nil.
 	ToHub func() bool
+	// Uploaded is called for a message that crosses this connection, and that a handler of the subject
+	// filter also passes to the hub. It must not block. The field may be nil.
+	Uploaded func(filter string, subj []byte, fromPeer bool)
+}
+
+// NoteUpload records that the handler passes m to the hub, through an export or as a write to an import.
+func (m *Msg) NoteUpload() {
+	p := m.pub.parent.first()
+	r := p.ensureLeaves()
+	r.upload = m.filter
+	if r.from == nil || m.trace != nil {
+		return
+	}
+	if n, ok := r.from.o.Kind.(*LeafNode); ok && n.Uploaded != nil {
+		n.Uploaded(m.filter, m.Subject, true)
+	}
 }
 
 // isSecondWayToHub reports whether l is a leaf node whose other end is also that of this edge's link.
@@ -114,6 +130,9 @@ func (n *LeafNode) send(p *Publisher, l *Leaf, m *LeafMsg) {
 		return // the link has the write. One to an imported bucket is for the link's hub, whatever the domain of this server
 	}
 	m.Exported = r != nil && p.outer == nil && r.exported
+	if r != nil && r.upload != "" && n.Uploaded != nil {
+		n.Uploaded(r.upload, m.Subject, false)
+	}
 	l.o.Send(m)
 	if n.Crowded != nil && p.root.waits() {
 		if short := n.Crowded(); short != nil {

@@ -48,6 +48,9 @@ const (
 	// OwnHubPrefix, followed by an edge's server ID, is a subject to which that edge's hub subscribes. The
 	// edge learns from it which of its remotes is that hub.
 	OwnHubPrefix = LoopPrefix + "hub-of-"
+	// UploadPrefix, followed by the hash of a subject filter, is a subject to which an edge subscribes at its
+	// remotes if it passes those messages to its hub. Nothing is published to it.
+	UploadPrefix = LoopPrefix + "upload-"
 	// GatewayPrefix begins a reply subject that has crossed a gateway: _GR_.CLUSTER.NODE.X.
 	GatewayPrefix = "_GR_."
 	// LinkPrefix begins a reply subject that has crossed the link: _PR_.ID.TAG.X.

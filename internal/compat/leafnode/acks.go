@@ -83,6 +83,19 @@ type expectation struct {
 	relayed string // "DOMAIN.HASH." of a third server's consumer of this name, or ""
 }
 
+// lastingPeer describes the peer as it will after its restart. A server without a name goes by an ID that
+// changes at each start, so the dialed address takes its place. An accepted peer has no such address.
+func (c *conn) lastingPeer() *Info {
+	peer := c.about
+	if peer.Name == peer.ServerID && c.dialed != "" {
+		if peer.Cluster == peer.Name {
+			peer.Cluster = ""
+		}
+		peer.Name = c.dialed
+	}
+	return &peer
+}
+
 // newAcks returns the state for a peer. ownName names this server's cluster, or the server, and
 // stays the same over restarts.
 func newAcks(peer *Info, ownDomain, ownName string) acks {

@@ -59,6 +59,7 @@ type conn struct {
 	loop        string       // see Server.loopSubject
 	login       *login       // nil if this server has dialed
 	remote      *remote      // nil if the peer has dialed
+	dialed      string       // the host and port of the remote's URL
 	discovered  func(urls []string)
 
 	inbound inbound
@@ -74,6 +75,7 @@ type conn struct {
 	queue     queue
 	level     string // the mode in which this side sends
 	announced map[broker.Interest]int
+	uploads   map[string]*upload // by subject filter
 	responses responses
 	pings     int // since the peer was last heard
 	pinged    time.Time

@@ -41,3 +41,65 @@ func TestSampleRevealsDoubles(t *testing.T) {
 		same(t, hub.StoresTwice(), "")
 	})
 }
+
+// exporting makes the node export the messages on filter.
+func (n *node) exporting(filter string) {
+	_, err := n.acc.Handle(filter, func(m *broker.Msg) {
+		m.Capture("EXPORT", false, func(*broker.Msg) (bool, bool) { return true, true })
+	})
+	must(n.t, err)
+	synctest.Wait()
+}
+
+func TestOwnHubLearnsOfUnmarkedDoubles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hub := newNode(t, broker.Options{}, Options{Listener: &Listener{}, StreamTakes: takesSales})
+		edge := newNode(t, broker.Options{}, Options{
+			Remotes:       []Remote{hub.remote("")},
+			ExportTargets: func(string, []byte) []string { return []string{"SALES"} },
+			CopyTargets:   func(string, []byte) []string { return nil },
+		})
+		hub.listen("pos", "")
+		edge.exporting("pos")
+		edge.publish("pos", "", "before the link")
+		synctest.Wait()
+		edge.Kick(edge.Conns()[0].ID)
+		time.Sleep(time.Minute)
+		same(t, hub.StoresTwice(), "")
+		hub.listen("$LDS.hub-of-"+edge.broker.ID(), "")
+		same(t, hub.StoresTwice(), "SALES")
+
+		time.Sleep(incidentLifetime)
+		edge.publish("pos", "", "marked")
+		synctest.Wait()
+		same(t, hub.StoresTwice(), "")
+		hub.publish("pos", "", "at the hub")
+		synctest.Wait()
+		same(t, hub.StoresTwice(), "SALES")
+	})
+}
+
+func TestEdgesReportASharedUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		centre := newHub(t)
+		shop := func(filter string, deny ...string) *node {
+			r := centre.remote("")
+			r.DenyImports = deny
+			n := newNode(t, broker.Options{}, Options{Remotes: []Remote{r}})
+			n.exporting(filter)
+			return n
+		}
+		a, b, denying, own := shop("pos.>"), shop("pos.>"), shop("pos.>", "pos.>"), shop("own.>")
+		after := func(from *node, subj string) []string {
+			time.Sleep(uploadIdle + incidentLifetime)
+			from.publish(subj, "", "x")
+			synctest.Wait()
+			return []string{a.SharedUpload(), b.SharedUpload(), denying.SharedUpload(), own.SharedUpload()}
+		}
+		same(t, after(centre, "own.a"), []string{"", "", "", ""})
+		same(t, after(a, "pos.a"), []string{"", "pos.>", "", ""})
+		same(t, after(centre, "pos.a"), []string{"pos.>", "pos.>", "", ""})
+		a.Close()
+		same(t, after(centre, "pos.a"), []string{"", "", "", ""})
+	})
+}

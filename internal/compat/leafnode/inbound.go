@@ -133,8 +133,7 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 	case ev.Op == wire.OpUnsub:
 		return c.setMembers(in, 0)
 	case subj == guard.OwnHubPrefix+c.s.broker.ID():
-		c.reachesHub.Store(true)
-		c.toHub.Store(c.origins) // a nats-server in between may pass on only some subjects
+		c.onOwnHub()
 		return nil
 	case subj == c.loop:
 		return &refusal{fmt.Sprintf("%s for leafnode account=%q", textLoop, c.about.Account), errLoop}
@@ -143,6 +142,8 @@ func (c *conn) onInterest(ev *wire.LeafEvent) error {
 			c.log.Warn("subscription of a leaf node ignored", "subject", subj[:min(len(subj), 256)], "reason", "it exceeds max_control_line")
 		}
 		return nil
+	case hasPrefix(subj, guard.UploadPrefix):
+		defer c.checkUploads()
 	case hasPrefix(subj, guard.LoopPrefix):
 	case !subject.Valid(subj), guard.Classify(subj) == guard.GatewayReply:
 		return nil // replies.go routes the replies of gateways

@@ -101,6 +101,8 @@ type remote struct {
 	stop   context.CancelCauseFunc // nil until it runs; guarded by Server.reloading
 	done   chan struct{}
 
+	unmarked keptSamples
+
 	mu         sync.Mutex
 	status     RemoteStatus
 	discovered []address
@@ -249,7 +251,7 @@ func (r *remote) connect(ctx context.Context, to address) (joined bool, why erro
 		return false, why
 	}
 	c := r.s.newConn(ctx, nc)
-	c.remote = r
+	c.remote, c.dialed = r, to.url.Host
 	c.discovered = func(hosts []string) { r.discover(to, c.about.TLS, hosts) }
 	why = c.run(func() error {
 		err := c.solicit(config, to)

@@ -3,6 +3,8 @@ package leafnode
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -53,5 +55,26 @@ func TestConnectionsShareScans(t *testing.T) {
 		time.Sleep(45 * time.Second)
 		synctest.Wait()
 		same(t, scans.Load(), fmt.Sprint(len(resumePauses)-1))
+	})
+}
+
+func TestAckOutlastsRestartOfUnnamedHub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var current atomic.Pointer[node]
+		first := newHub(t)
+		current.Store(first)
+		r := first.remote("")
+		r.Dial = func(context.Context, *url.URL) (net.Conn, error) { return current.Load().dial(), nil }
+		edge := newNode(t, broker.Options{}, Options{Remotes: []Remote{r}})
+		jobs := edge.listen("job", "")
+		first.publish("job", "$JS.ACK.J.w.1.1.1.1.0", "")
+		ack := strings.Fields(jobs()[0])[1]
+
+		current.Store(newHub(t))
+		first.Close()
+		time.Sleep(time.Minute)
+		acks := current.Load().listen("$JS.ACK.>", "")
+		edge.publish(ack, "", "")
+		same(t, acks(), "[$JS.ACK.J.w.01.1.1.1.0]")
 	})
 }

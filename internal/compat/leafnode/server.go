@@ -44,7 +44,7 @@ type Server struct {
 	handshakes, handshakesVia *pending.Set // the connections before their login: on the port, and from Serve
 	tlsRate                   rate
 
-	oversize, overSubs, namesake, unsent, doubled incident
+	oversize, overSubs, namesake, unsent, doubled, shared incident
 
 	strict struct {
 		sync.Mutex
@@ -344,7 +344,7 @@ func (s *Server) join(c *conn) error {
 		denied = slices.Concat(guard.OwnJetStream, guard.OwnCluster)
 	}
 	c.rights.send, c.rights.receive = c.rights.send.Denying(denied), c.rights.receive.Denying(denied)
-	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(a, set.Domain, cmp.Or(set.Cluster, set.ServerName, s.options().Identity, s.broker.Name()))
+	c.replies.wrapper, c.replies.acks = newWrapper(), newAcks(c.lastingPeer(), set.Domain, cmp.Or(set.Cluster, set.ServerName, s.options().Identity, s.broker.Name()))
 	c.inbound.subs = map[broker.Interest]*broker.LeafSubscription{}
 	c.account = s.broker.Account().Named(a.Account)
 	c.loop = s.loopSubject(a.Account)
@@ -393,7 +393,7 @@ func (s *Server) join(c *conn) error {
 		Congested: func([]byte) <-chan struct{} { return c.queue.congested.long() },
 		Kind: &broker.LeafNode{
 			Cluster: a.Cluster, ServerID: a.ServerID, Spoke: a.Spoke, Isolated: a.Isolated, Crowded: c.queue.crowded.long, Refused: c.onRefused,
-			ToHub:  c.toHub.Load,
+			ToHub: c.toHub.Load, Uploaded: c.onUpload,
 			Rights: broker.Permissions{Publish: c.rights.receive, Responses: c.responses.permission},
 		},
 	})

@@ -27,6 +27,8 @@ type LeafNodes struct {
 	LostFor string `json:"lost_for,omitempty"`
 	// StoresTwice names a stream that has got a message through an export and a leaf node in that time.
 	StoresTwice string `json:"stores_twice,omitempty"`
+	// SharedUpload names the subjects of a remote's message that this edge and another have sent to the hub in that time.
+	SharedUpload string `json:"shared_upload,omitempty"`
 	// Excluded lists the servers that cannot join, because another node serves their cluster.
 	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
 }

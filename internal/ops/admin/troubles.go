@@ -35,7 +35,10 @@ func (st *Status) Troubles() []Trouble {
 			other("messages were lost with the leaf-node connection to %s: check that server and the network, and copy with a stream what must arrive", escape.Line(l.LostFor))
 		}
 		if l.StoresTwice != "" {
-			other("stream %s stores messages twice, from an edge's export and from its remote: put their subjects into the remote's deny_exports; the log names one", escape.Line(l.StoresTwice))
+			other("stream %s stores messages twice, from an edge's export and from its remote: put their subjects into the remote's deny_exports and deny_imports; the log names one", escape.Line(l.StoresTwice))
+		}
+		if l.SharedUpload != "" {
+			other("the hub gets messages on %s from several edges, because a remote brings them to each: put these subjects into deny_imports of each edge's remote", escape.Line(l.SharedUpload))
 		}
 		for _, x := range l.Excluded {
 			other("leaf node %s", x.Text())
