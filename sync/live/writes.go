@@ -152,7 +152,9 @@ func (e *Edge) Write(m *broker.Msg) bool {
 		e.lost.add(m.Subject)
 		e.mu.Unlock()
 		e.refuseWrite(m, reason)
+		return true
 	}
+	m.NoteUpload()
 	return true
 }
 

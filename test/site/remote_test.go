@@ -5,12 +5,49 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/test/site"
 )
+
+// Two edges have a remote to one server, and write to the same import. Each writes the other's messages too.
+func TestRemoteMultipliesWrites(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "a")[0]
+		s.Hubs("leafnodes { port: 7422 }", "old")
+		js, err := jetstream.New(s.Connect(hub))
+		s.Must("open JetStream", err)
+		for _, name := range []string{"jobs", "news"} {
+			_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name}})
+			s.Must("create "+name, err)
+		}
+		var edges []*site.Machine
+		for _, name := range []string{"one", "two"} {
+			edge := s.Edge(`leafnodes { remotes: [{url: "nats://old:7422"}] }`, name)
+			token, err := hub.Invite(name, devices.Rights{
+				Plan:  plan.Plan{Imports: []plan.Import{{Stream: "jobs"}, {Stream: "news"}}},
+				Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs"}}},
+			})
+			s.Must("invite", err)
+			s.Must("join", edge.Join(token))
+			edges = append(edges, edge)
+		}
+		time.Sleep(10 * time.Second)
+		till := s.Connect(edges[0], nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})) // the edges may not write news
+		for _, c := range []struct{ subject, want string }{{"news", ""}, {"jobs", "jobs"}} {
+			s.Must("publish", till.Publish(c.subject, nil))
+			time.Sleep(time.Second)
+			st, err := edges[1].Status()
+			s.Must("status", err)
+			if got := st.LeafNodes.SharedUpload; got != c.want {
+				s.T.Errorf("after a publish to %s, the other edge reports %q", c.subject, got)
+			}
+		}
+	})
+}
 
 // An edge has the link to its hub, and still a remote. Each stream gets each message once.
 func TestRemoteBesideTheLink(t *testing.T) {
