@@ -103,3 +103,17 @@ func TestEdgesReportASharedUpload(t *testing.T) {
 		same(t, after(centre, "pos.a"), []string{"", "", "", ""})
 	})
 }
+
+func TestWriteThroughADomainIsNotShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		centre := newHub(t)
+		for _, domain := range []string{"a", "b"} {
+			shop := newNode(t, broker.Options{JetStream: true, Domain: domain}, Options{Remotes: []Remote{centre.remote("")}})
+			shop.exporting("$KV.B.>")
+			got := shop.listen("$KV.B.>", "")
+			centre.publish("$JS."+domain+".API.$KV.B.key", "", "x")
+			same(t, got(), "[$KV.B.key x]")
+			same(t, shop.SharedUpload(), "")
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package leafnode
 
 import (
+	"bytes"
 	"time"
 
 	"petiole/internal/access/guard"
@@ -24,6 +25,10 @@ type upload struct {
 
 // onUpload implements [broker.LeafNode.Uploaded].
 func (c *conn) onUpload(filter string, subj []byte, fromPeer bool) {
+	// The read loop is the caller for the peer's messages. A mapped one, as through a domain, may be for this edge alone.
+	if fromPeer && !bytes.Equal(subj, c.inbound.msg.Target()) {
+		return
+	}
 	if targets := c.s.options().ExportTargets; fromPeer && targets != nil && c.toHub.Load() { // the hub's own stream may have it too
 		c.sample(subj, func() []string { return targets(c.about.Account, subj) })
 	}
