@@ -47,7 +47,9 @@ func (r *Relay) accept(_ string, conn net.Conn) {
 		s.run(conn, s.receive)
 		for _, c := range s.conns {
 			// If this node is stopping, the clients are not lost. They register with the next leader.
-			s.calls.Go(func() { c.close(mqttsession.Close{DropWill: r.ctx.Err() != nil && c.expiry == 0, Expiry: c.expiry}) })
+			s.calls.Go(func() {
+				c.close(mqttsession.Close{DropWill: r.ctx.Err() != nil && c.expiry == 0, Expiry: c.expiry, Expelled: true})
+			})
 		}
 		s.calls.Wait()
 	}

@@ -186,20 +186,23 @@ type protocolError struct{ error }
 func (e protocolError) Unwrap() []error { return []error{e.error, wire.ErrParser} }
 
 // farewell returns the protocol's last packet. The caller holds out.mu.
-func (k *Conn) farewell(why error) []byte {
+func (k *Conn) farewell(why error) []byte { return k.proto.Farewell(publicCause(why), k.accepted) }
+
+// publicCause returns the cause of a close as a [Protocol] knows it.
+func publicCause(why error) error {
 	switch {
 	case errors.Is(why, errShutdown):
-		why = ErrServerClosed
+		return ErrServerClosed
 	case errors.Is(why, errUserGone), errors.Is(why, errMoved):
-		why = wire.ErrAuthorization
+		return wire.ErrAuthorization
 	}
-	return k.proto.Farewell(why, k.accepted)
+	return why
 }
 
 // closed stops the timer of [Conn.KeepAlive], and tells the protocol that the connection has ended.
 func (k *Conn) closed(why error) {
 	k.KeepAlive(0)
-	k.proto.Closed(why)
+	k.proto.Closed(publicCause(why))
 }
 
 // KeepAlive closes the connection when the client has been silent for d; 0 sets no limit. Time in

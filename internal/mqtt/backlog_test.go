@@ -157,7 +157,7 @@ func TestGrantRevealsNoSharedMessage(t *testing.T) {
 }
 
 func TestGrantRevealsNoBacklogToCleanMember(t *testing.T) {
-	for qos := range packet.Options(2) {
+	for _, qos := range []packet.Options{1, 2} {
 		inEachLogin(t, func(w *world, set login, _ bool) {
 			set("j.secret", nil)
 			w.subscribe(w.dial(asAdmin(lasting("reader")), false), "$share/g/j/#", 1).Disconnect()
@@ -298,4 +298,37 @@ func TestRepeatAtQoS2ReachesNoSecondMember(t *testing.T) {
 		}
 		w.equal("the jobs", append(takeLater(clean), takeAll(w.dial(lasting("away"), true))...), []string{"job"})
 	})
+}
+
+// A member that leaves returns no message that it got at QoS 0 or 2.
+func TestLookAtBacklogLeavesIt(t *testing.T) {
+	for qos, lent := range map[packet.Options]int{0: 0, 2: 1} {
+		inWorld(t, func(w *world) {
+			w.subscribe(w.dial(lasting("p"), false), "$share/g/j", 2).Disconnect()
+			want := jobs(w, 20, 2, 0)
+			c := w.subscriber("$share/g/j", qos)
+			time.Sleep(3 * time.Second)
+			drop(c)
+			w.equal("what the persistent member gets", takeAll(w.dial(lasting("p"), true)), want[lent:])
+			w.equal("the losses", len(w.node.takeLosses()), lent)
+		})
+	}
+}
+
+func TestSharedFlightAtQoS2IsALossIfTheGroupGoesOn(t *testing.T) {
+	for _, member := range []mqtttest.Connect{{ClientID: "m"}, lasting("m")} {
+		for others := range 2 {
+			inWorld(t, func(w *world) {
+				c := w.subscribe(w.dial(member, false), "$share/g/j", 2)
+				jobs(w, 4, 2, 0)
+				c.Send(mqtttest.Ack(packet.Pubrec, c.Next().Message.ID, packet.Success))
+				if others > 0 {
+					w.subscriber("$share/g/j", 2)
+				}
+				drop(c)
+				time.Sleep(2 * time.Hour)
+				w.equal("the losses", len(w.node.takeLosses()), 3*others)
+			})
+		}
+	}
 }

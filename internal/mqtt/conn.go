@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -270,20 +271,25 @@ func (c *conn) PermissionsChanged() {
 	}
 }
 
+// expulsions are the causes of a close that the client has not brought about by leaving, by silence or by a bad packet.
+var expulsions = []error{
+	wire.ErrSlowConsumer, wire.ErrAuthorization, wire.ErrRevoked, wire.ErrExpired, wire.ErrAccountExpired, wire.ErrMaxConn,
+	wire.ErrMaxAccountConn, wire.ErrMaxSubs, broker.ErrServerClosed, broker.ErrKicked, mqttsession.ErrUnavailable,
+}
+
+func expels(why error) bool {
+	return slices.ContainsFunc(expulsions, func(cause error) bool { return errors.Is(why, cause) })
+}
+
 // Closed implements [broker.Protocol].
 func (c *conn) Closed(why error) {
 	c.recheckWill(why)
 	c.keepOwedPasses()
 	c.acks.close()
-	shared, own := c.outbox.close()
+	rest := c.outbox.close()
 	c.unsubscribeAll()
-	expelled := errors.Is(why, wire.ErrSlowConsumer) // the server ends the session, not its client
-	if expelled {
-		for range own {
-			c.srv.discarded(c.acc.Name(), "a subscriber without a persistent session was too slow; give it one, or raise max_pending")
-		}
-	}
-	c.passOn(shared, expelled)
+	c.ending.Expelled = expels(why)
+	c.dispose(rest, c.ending.Expelled, errors.Is(why, wire.ErrSlowConsumer))
 	c.outbox.endLoans()
 	if c.accepted {
 		c.acc.conns.Add(-1)

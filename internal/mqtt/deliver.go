@@ -71,13 +71,13 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		c.srv.exposure.noteDelivery(in)
 	}
 	switch {
-	case subs[0].Queue() != "" && l.qos > 0 && c.leavesInBacklog(in, d.share):
+	case subs[0].Queue() != "" && l.qos > 0 && c.leavesInBacklog(in, &d):
 		return false
 	case subs[0].Queue() != "" && !c.fits(&d, len(in.Data)): // refuse it before it waits, so that another member gets it
 		qos := d.qos
 		in.IfUnclaimed(func() { c.dropTooLarge(l.topic, qos > 0) })
 		return false
-	case d.qos > 0 && subs[0].Queue() != "" && in.Publication(): // passOn would publish a stored message under another subject
+	case d.qos > 0 && subs[0].Queue() != "" && in.Publication(): // dispose would publish a stored message under another subject
 		d.queue, d.fromLeaf = subs[0].Queue(), in.FromLeaf()
 		return c.offer(in, l, d)
 	case d.qos > 0 || c.outbox.busy.Load():
@@ -86,15 +86,19 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 	return c.sendLive(in, l, &d)
 }
 
-// leavesInBacklog reports whether the client refuses a shared message that the queue has passed on. The queue's leader
-// on another node cannot see how far behind the client is.
-func (c *conn) leavesInBacklog(in *broker.Delivery, share string) bool {
+// leavesInBacklog reports whether the client refuses a shared message that the queue has passed on. The message is safe
+// on disk, so the client takes few that it could not return: none at QoS 0, and at first one at QoS 2. The queue's
+// leader on another node cannot see how far behind the client is, and pauses for long after a refusal.
+func (c *conn) leavesInBacklog(in *broker.Delivery, d *delivery) bool {
 	age, passed := mqttsession.Passed(in.Header)
-	if !passed || c.client.WasDenied(in.Subject, share, age) {
+	if !passed || c.client.WasDenied(in.Subject, d.share, age) {
 		return passed
 	}
 	_, final := wire.HeaderValue(in.Header, mqttsession.HeaderFinal)
-	behind := !final && c.outbox.farBehind()
+	if final || d.qos == 0 {
+		return !final
+	}
+	behind := c.outbox.behind(d.qos == 2 && !in.FromPeer())
 	if behind {
 		in.NoteFull()
 	}
@@ -110,10 +114,12 @@ func (c *conn) offer(in *broker.Delivery, l *live, d delivery) bool {
 	return taken
 }
 
-func (o *outbox) farBehind() bool {
+// behind reports whether much waits for the client. With slowStart it also does if the client has more messages in flight
+// than it has acknowledged so far.
+func (o *outbox) behind(slowStart bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.bytes > slowFrom
+	return o.bytes > slowFrom || slowStart && int64(len(o.flights)) > o.completed
 }
 
 // sendLive queues d, which stands for the message in. It reports false if the client does not get it.
@@ -122,14 +128,30 @@ func (c *conn) sendLive(in *broker.Delivery, l *live, d *delivery) (ok bool) {
 	return ok && in.Send(l.head, d.qos > 0)
 }
 
-// passOn gives the shared messages that a closed connection has not acknowledged to other members. If none takes
-// one, that is a loss, unless the client itself has ended the group. expelled says that the server has closed the connection.
-func (c *conn) passOn(list []delivery, expelled bool) {
-	for i := range list {
-		switch d := &list[i]; {
-		case d.expired() || c.offerToGroup(d):
-		case expelled || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue):
-			c.srv.discarded(c.acc.Name(), "the member of a shared subscription has left, and no other member on this side of a link can get the message")
+// dispose gives the shared messages of a closed connection to other members, and counts the losses. A message is no loss
+// if the client itself has ended the last subscription for it. expelled says that the server has closed the connection.
+// The client then still gets what was sent, unless it is slow.
+func (c *conn) dispose(r remains, expelled, slow bool) {
+	lost, reason := 0, "the server has closed a subscriber without a persistent session; give it one"
+	if slow {
+		lost, reason = r.sent+r.unsent, "a subscriber without a persistent session was too slow; give it one, or raise max_pending"
+	} else if expelled {
+		lost = r.unsent
+	}
+	for range lost {
+		c.srv.discarded(c.acc.Name(), reason)
+	}
+	for i := range r.shared {
+		d := &r.shared[i]
+		bound := d.dup && d.qos == 2 // the standard forbids another member, because the client may have the message
+		switch {
+		case d.expired() || !bound && c.offerToGroup(d):
+		case slow || expelled && !d.dup || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue):
+			why := "the member of a shared subscription has left, and no other member on this side of a link can get the message"
+			if bound {
+				why = mqttsession.ReasonBound
+			}
+			c.srv.discarded(c.acc.Name(), why)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -156,4 +157,40 @@ func TestFiltersOfASessionAreBounded(t *testing.T) {
 		c.Unsubscribe(filters[0].Filter)
 		w.subscribe(c, filters[65].Filter, 0)
 	})
+}
+
+func TestUnsentMessagesAreALossIfTheServerEndsTheSession(t *testing.T) {
+	ends := map[string]func(*world, *mqtttest.Client){
+		"client": func(_ *world, c *mqtttest.Client) { drop(c) },
+		"stop":   func(w *world, _ *mqtttest.Client) { w.node.stop(); w.node.start() },
+		"reload": func(w *world, _ *mqtttest.Client) { w.node.more = nil; w.node.reload() },
+		"engine": func(w *world, _ *mqtttest.Client) { w.node.check(w.node.engine.Close()); w.node.stop(); w.node.start() },
+	}
+	for name, end := range ends {
+		for _, kind := range []string{"clean", "shared", "resumed"} {
+			t.Run(name+" "+kind, func(t *testing.T) {
+				inWorld(t, func(w *world) {
+					w.node.more = []broker.User{{Name: "u", Password: "p"}}
+					w.node.reload()
+					connect, filter := asUser(withWindow(1)), "a"
+					switch kind {
+					case "shared":
+						filter = "$share/g/a"
+					case "resumed":
+						w.dial(asUser(lasting("c")), false).Disconnect()
+						connect.ClientID, connect.Resume = "c", true
+					}
+					c := w.subscribe(w.dial(connect, connect.Resume), filter, 1)
+					send(w, "a", "a", "a")
+					end(w, c)
+					time.Sleep(time.Second)
+					want := []mqtt.Drop{mqtt.DropDiscarded, mqtt.DropDiscarded}
+					if name == "client" {
+						want = nil
+					}
+					w.equal("the losses", w.node.takeLosses(), want)
+				})
+			})
+		}
+	}
 }

@@ -29,6 +29,7 @@ type outbox struct {
 	flightBytes int64
 	lastID      uint16
 	sent        uint64      // the number of messages that were put in flight
+	completed   int64       // the number of flights that have ended
 	resend      *time.Timer // set while messages in flight may need a resend
 	changed     signal      // the window has room, or fewer messages wait
 	closed      bool
@@ -46,7 +47,7 @@ type waiter struct {
 type flight struct {
 	awaits packet.Type // PUBACK, PUBREC or PUBCOMP
 	live   bool        // the message is no retained one, and the client has not confirmed it
-	// The other fields serve resends and shared subscriptions, at QoS 1.
+	// The other fields serve resends and shared subscriptions, until PUBACK or PUBREC.
 	msg      *message
 	queue    string // see delivery
 	waited   time.Duration
@@ -147,7 +148,7 @@ func (o *outbox) assignID(d *delivery) {
 
 // keeps reports whether the message of d is needed after it was sent.
 func (o *outbox) keeps(d *delivery) bool {
-	return d.qos == 1 && (o.c.resends() || d.queue != "")
+	return d.qos == 1 && o.c.resends() || d.qos > 0 && d.queue != ""
 }
 
 // track records that d was sent, and may keep d.message. The caller holds o.mu.
@@ -240,6 +241,7 @@ func (o *outbox) onAck(p *packet.Packet) error {
 		o.c.sendAck(packet.Pubrel, p.ID, packet.Success)
 	} else {
 		delete(o.flights, p.ID)
+		o.completed++
 	}
 	o.drain()
 	return nil
@@ -326,30 +328,37 @@ func (o *outbox) Await(w broker.Wait) {
 // Full implements [broker.Backlog]. A client that stays behind is disconnected instead.
 func (o *outbox) Full() bool { return false }
 
-// close returns the messages of shared subscriptions that another member must get. The standard forbids
-// that for a message which was sent at QoS 2. own counts the other live messages at QoS 1 and 2 that the
-// client has not acknowledged.
-func (o *outbox) close() (shared []delivery, own int) {
+// remains is what a closed connection has not acknowledged of its live messages at QoS 1 and 2.
+type remains struct {
+	shared       []delivery // dup is set in those that were sent
+	sent, unsent int        // count the others
+}
+
+func (o *outbox) close() (r remains) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.resend != nil {
 		o.resend.Stop()
 	}
 	for _, id := range o.inOrder() {
-		if f := o.flights[id]; f.queue != "" && f.awaits == packet.Puback {
-			shared = append(shared, delivery{message: f.msg, queue: f.queue, fromLeaf: f.fromLeaf, waited: f.waited + time.Since(f.sent)})
+		if f := o.flights[id]; f.queue != "" {
+			d := delivery{message: f.msg, qos: 1, dup: true, queue: f.queue, fromLeaf: f.fromLeaf, waited: f.waited + time.Since(f.sent)}
+			if f.awaits == packet.Pubrec {
+				d.qos = 2
+			}
+			r.shared = append(r.shared, d)
 		} else if f.live {
-			own++
+			r.sent++
 		}
 	}
 	for _, w := range o.waiting {
 		if w.waited = time.Since(w.since); w.queue != "" {
-			shared = append(shared, w.delivery)
+			r.shared = append(r.shared, w.delivery)
 		} else if w.qos > 0 && !w.expired() {
-			own++
+			r.unsent++
 		}
 	}
 	o.closed, o.waiting, o.bytes, o.flights = true, nil, 0, nil
 	o.changed.raise()
-	return shared, own
+	return r
 }

@@ -132,7 +132,11 @@ const MaxPush = 256
 type Close struct {
 	DropWill bool   // the client has sent a normal DISCONNECT
 	Expiry   uint32 // Connect.Expiry, unless DISCONNECT has changed it
+	Expelled bool   // the server has closed the connection, so a session that ends with it loses its messages
 }
+
+// ReasonBound is the reason for the loss of a shared message that no other member may get.
+const ReasonBound = "the member of a shared subscription has ended while the message was in flight at QoS 2; give the members persistent sessions"
 
 // Message is a NATS message on its way to an MQTT client.
 type Message struct {

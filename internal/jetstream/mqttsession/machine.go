@@ -43,6 +43,8 @@ type Drop struct {
 	Full   bool   // the whole queue was full, and not only the subscription's backlog
 	// Removed says that no limit was the cause, but a purge or damage.
 	Removed bool
+	// Group is set if no limit was the cause, but the end of a member that had the message in flight at QoS 2.
+	Group string
 }
 
 // Env is what a machine needs from its stream.
@@ -263,6 +265,8 @@ func (m *Machine) end(s *Session) {
 				abandoned[f.loan.group] = append(abandoned[f.loan.group], f.seq)
 			}
 			returned = m.giveBack(f, returned)
+		} else if f.qos == 2 && f.loan != nil {
+			m.dropped(Drop{Seq: f.seq, Group: f.loan.group})
 		}
 		m.release(f.seq)
 	}

@@ -212,13 +212,20 @@ func (b *backlog) seqs(from uint64) (list []uint64) {
 	return list
 }
 
-// Owed returns the messages that would be lost if the session ended now. Some may be gone already.
-func (s *Session) Owed() (seqs []uint64) {
+// Unsent returns the messages that wait for the session's unshared subscriptions. Some may be gone already.
+func (s *Session) Unsent() (seqs []uint64) {
 	for _, sub := range s.subs {
 		if b := sub.backlog; b != nil && b.group == "" {
 			seqs = append(seqs, b.seqs(sub.next)...)
 		}
 	}
+	slices.Sort(seqs)
+	return slices.Compact(seqs)
+}
+
+// Owed returns the messages that would be lost if the session ended now. Some may be gone already.
+func (s *Session) Owed() []uint64 {
+	seqs := s.Unsent()
 	for _, f := range s.flights {
 		if f.loan == nil && !f.retained {
 			seqs = append(seqs, f.seq)

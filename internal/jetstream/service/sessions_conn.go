@@ -246,6 +246,9 @@ func (c *sessionConn) Close(how mqttsession.Close) {
 		q.r.Unlock()
 		return
 	}
+	if s := q.m.Get(c.id); s != nil && c.persistent && how.Expelled && how.Expiry == 0 {
+		q.discardAll(s.Unsent(), expelledReason)
+	}
 	c.unregister()
 	c.failure = mqttsession.ErrNotFound
 	record := &command.SessionClose{Epoch: c.epoch, At: q.now(), DropWill: how.DropWill}

@@ -26,6 +26,8 @@ type drops struct {
 	pending map[dropReason]*api.MQTTDropped
 	timer   *time.Timer
 	next    time.Time // no report before this time
+
+	orphaned int // see countOrphaned
 }
 
 func (d *drops) stop() {
@@ -44,6 +46,12 @@ func (q *Sessions) Dropped(d mqttsession.Drop) {
 	if d.Seq != 0 && q.expired(d.Seq) {
 		return
 	}
+	if d.Group != "" { // without another member, the subscription has ended
+		if m, ok := q.loadShared(d.Seq); ok && q.acc.HasMember(m.Subject, d.Group) {
+			q.discard(mqttsession.ReasonBound)
+		}
+		return
+	}
 	why := fullSubscription
 	if d.Full {
 		why = fullQueue
@@ -57,6 +65,16 @@ func (q *Sessions) Dropped(d mqttsession.Drop) {
 func (q *Sessions) discard(reason string) {
 	if report := q.options().Discarded; report != nil {
 		report(q.acc.Name(), reason)
+	}
+}
+
+const expelledReason = "the server has closed a connection whose session ends with it; give the client a session expiry"
+
+// countOrphaned reports the messages of the sessions that closeOrphans has ended. A start does that before the engine
+// serves MQTT. The caller holds the lock.
+func (q *Sessions) countOrphaned() {
+	for ; q.drops.orphaned > 0 && q.env.MQTT.Load() != nil; q.drops.orphaned-- {
+		q.discard(expelledReason)
 	}
 }
 
@@ -75,11 +93,19 @@ func (q *Sessions) countRefusal(lacks []broker.Lack) {
 }
 
 func (q *Sessions) discardAll(seqs []uint64, reason string) {
+	for range q.countValid(seqs) {
+		q.discard(reason)
+	}
+}
+
+// countValid counts the messages that are stored, and have not expired.
+func (q *Sessions) countValid(seqs []uint64) (n int) {
 	for _, seq := range seqs {
 		if seq != 0 && seq != mqttsession.DroppedSeq && q.r.Store.Has(seq) && !q.expired(seq) {
-			q.discard(reason)
+			n++
 		}
 	}
+	return n
 }
 
 // expired reports whether a stored message has expired, so that no session would have got it.

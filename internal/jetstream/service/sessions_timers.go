@@ -42,10 +42,14 @@ func willDue(s *mqttsession.Session) int64 {
 // closeOrphans records that the connections of an earlier service are lost. The caller holds the lock.
 func (q *Sessions) closeOrphans() {
 	for s := range q.m.All() {
+		if s.Connected && s.Expiry == 0 {
+			q.drops.orphaned += q.countValid(s.Unsent())
+		}
 		if !s.Connected || q.env.Order.ProposeLazy(q.r.Group, nil, q.lost(s).AppendTo(nil)) != nil {
 			q.schedule(s.ClientID, 0)
 		}
 	}
+	q.countOrphaned()
 	q.kick()
 }
 
@@ -72,6 +76,7 @@ func (q *Sessions) Wake() {
 	q.findRetainedStart()
 	q.r.Lock()
 	defer q.r.Unlock()
+	q.countOrphaned()
 	for s := range q.m.All() {
 		q.schedule(s.ClientID, 0)
 	}
