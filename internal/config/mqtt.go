@@ -1,9 +1,14 @@
 package config
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"time"
+
+	"petiole/internal/input/lazyregexp"
+	"petiole/internal/mqtt/topic"
+	"petiole/internal/subject/transform"
 )
 
 // DefaultMQTTTimeout is the time that an MQTT client has for its TLS handshake, and for CONNECT. Small devices on
@@ -79,10 +84,32 @@ func (d *decoder) checkMQTT(c *Config, at func(string) value) {
 		return
 	}
 	d.checkMosquitto(c, at)
+	d.warnWithoutTopic(at("mappings"), c.Mappings)
+	for i := range c.Accounts {
+		d.warnWithoutTopic(at("accounts"), c.Accounts[i].Mappings)
+	}
 	switch {
 	case !c.JetStream.Enabled:
 		d.fail(at("mqtt"), "MQTT keeps its sessions and retained messages in JetStream, which is off", "", "turn `jetstream` on")
 	case c.Cluster == nil && c.MQTT.Replicas > 1:
 		d.warn(at("mqtt.stream_replicas"), "has no effect", "a server without a cluster keeps one replica")
+	}
+}
+
+// variableParts matches the parts of a mapping's destination that the message's subject fills.
+var variableParts = lazyregexp.New(`\{\{.*?\}\}|[*>]`)
+
+// warnWithoutTopic warns of the mappings whose messages no MQTT subscriber can get.
+func (d *decoder) warnWithoutTopic(v value, list []transform.Mapping) {
+	hasTopic := func(pattern string) bool {
+		_, ok := topic.AppendName(nil, variableParts().ReplaceAllString(pattern, "x"))
+		return ok
+	}
+	for _, m := range list {
+		for _, to := range m.Destinations {
+			if hasTopic(m.Source) && !hasTopic(to.Subject) {
+				d.warn(v, fmt.Sprintf("the destination %q has no MQTT topic, so MQTT subscribers miss its messages", to.Subject), "separate its levels with dots, and avoid /, + and #")
+			}
+		}
 	}
 }

@@ -25,6 +25,9 @@ func TestWarnings(t *testing.T) {
 		{"prof_port: 65432", "prof_port: has no effect"},
 		{"jetstream { sync_interval: 100 }", "100 has no unit, so it means 100 seconds"},
 		{"mqtt { port: 1883, consumer_inactive_threshold: 7 }", "7 has no unit"},
+		{`mqtt { port: 1883 }, mappings { "dev.>": "site/a.>" }`, `"site/a.>" has no MQTT topic`},
+		{`mqtt { port: 1883 }, mappings { "dev.*.>": "v1//2.{{ wildcard(1) }}.>" }`, ""},
+		{`mappings { "dev.>": "site/a.>" }`, ""},
 
 		{`mqtt { listen: "0.0.0.0:1883", host: 127.0.0.1 }`, "mqtt.host: `listen` names another host, and that one counts"},
 		{`listen: "127.0.0.1:4222", net: 0.0.0.0`, "listen: `net` names another host"},

@@ -41,6 +41,7 @@ var mqttRemedies = map[string]string{
 	"rejected":   "Check the limits of the streams that store MQTT messages",
 	"will":       "Check the streams that store MQTT wills",
 	"too_large":  "Raise the Maximum Packet Size of the MQTT subscribers",
+	"no_topic":   "Avoid /, + and # in the mappings and prefixes that lead to MQTT subscribers",
 	"unsaved":    "Keep room on its disk, which was too full to record a loss",
 }
 

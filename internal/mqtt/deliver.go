@@ -1,6 +1,8 @@
 package mqtt
 
 import (
+	"slices"
+
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
@@ -37,12 +39,11 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		in.Memo = l
 	}
 	if in.First {
-		if l.kept, l.hasTopic = nil, l.read(in.Subject, in.Reply, in.Header); !l.hasTopic {
-			c.srv.dropped(DropNoTopic, "account", c.acc.Name(), "subject", string(in.Subject))
-		}
+		l.kept, l.hasTopic = nil, l.read(in.Subject, in.Reply, in.Header)
 	}
 	if !l.hasTopic {
-		return false
+		c.dropLiveWithoutTopic(in, subs)
+		return subs[0].Queue() != "" // no other member could get it
 	}
 
 	d, wanted := delivery{message: &l.message}, false
@@ -84,6 +85,17 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		return c.offer(in, l, d)
 	}
 	return c.sendLive(in, l, &d)
+}
+
+// dropLiveWithoutTopic counts a message whose subject has no topic, unless the session's queue gets it, and counts it later.
+func (c *conn) dropLiveWithoutTopic(in *broker.Delivery, subs []*broker.ConnSubscription) {
+	promised := headerQoS(in.Header) > 0 && in.Publication() && slices.ContainsFunc(subs, func(s *broker.ConnSubscription) bool {
+		options, _ := s.Owner.(*subscription).terms()
+		return options.QoS() > 0
+	})
+	if !promised || !c.persistent {
+		c.dropWithoutTopic(string(in.Subject), promised)
+	}
 }
 
 // leavesInBacklog reports whether the client refuses a shared message that the queue has passed on. The message is safe

@@ -194,3 +194,19 @@ func TestUnsentMessagesAreALossIfTheServerEndsTheSession(t *testing.T) {
 		}
 	}
 }
+
+func TestMessageWithoutTopicCountsOnce(t *testing.T) {
+	for _, connect := range []mqtttest.Connect{{}, lasting("c")} {
+		for _, filter := range []string{"#", "$share/g/#"} {
+			inWorld(t, func(w *world) {
+				w.subscribe(w.dial(connect, false), filter, 1)
+				w.node.mappings = mapping("a", "site/a")
+				w.node.reload()
+				w.publish(mqtttest.Message{Topic: "a", QoS: 1}, mqtttest.Message{Topic: "a"})
+				time.Sleep(time.Minute)
+				w.equal("the drops", w.node.server.Stats().Dropped[mqtt.DropNoTopic], uint64(2))
+				w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropNoTopic})
+			})
+		}
+	}
+}

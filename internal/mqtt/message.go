@@ -63,7 +63,7 @@ func (c *conn) storedMessage(stored *mqttsession.Message, group string, retained
 	}
 	m := new(message)
 	if !m.read([]byte(stored.Subject), []byte(stored.Reply), stored.Header) {
-		c.srv.dropped(DropNoTopic, "account", c.acc.Name(), "subject", stored.Subject)
+		c.dropWithoutTopic(stored.Subject, !retained && headerQoS(stored.Header) > 0)
 		return nil
 	}
 	m.data = stored.Data
@@ -128,6 +128,14 @@ func (c *conn) dropTooLarge(name []byte, lost bool) {
 		c.srv.lost(DropTooLarge)
 	}
 	c.srv.dropped(DropTooLarge, "account", c.acc.Name(), "mqtt_client", c.id, "topic", string(name))
+}
+
+// dropWithoutTopic is like dropTooLarge, for a subject to which no topic maps.
+func (c *conn) dropWithoutTopic(subject string, lost bool) {
+	if lost {
+		c.srv.lost(DropNoTopic)
+	}
+	c.srv.dropped(DropNoTopic, "account", c.acc.Name(), "subject", subject)
 }
 
 // appendHead appends the PUBLISH for d, without its payload of size bytes. It reports false, and

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/subject/transform"
 	"petiole/storage/vfs/simfs"
 )
 
@@ -27,6 +28,7 @@ type node struct {
 	limits     mqttsession.Limits
 	maxSubs    int
 	maxPending int64
+	mappings   []transform.Mapping
 	logins     *broker.MQTTLogins
 	admit      func(context.Context, *broker.Login) (*broker.Admission, error)
 	holdWills  chan struct{}
@@ -59,12 +61,16 @@ func (n *node) options() broker.Options {
 	}
 	return broker.Options{
 		NoListen: true, JetStream: true, NoAuthUser: noAuth, Guests: n.guests, MQTTLogins: n.logins, Admit: n.admit,
-		MaxSubs: n.maxSubs, MaxPending: n.maxPending,
+		MaxSubs: n.maxSubs, MaxPending: n.maxPending, Mappings: n.mappings,
 		Users: append([]broker.User{
 			{Name: "guest", Password: "guest", Permissions: &broker.Permissions{Publish: deny, Subscribe: deny}},
 			{Name: "admin", Password: "admin"},
 		}, n.more...),
 	}
+}
+
+func mapping(from, to string) []transform.Mapping {
+	return []transform.Mapping{{Source: from, Destinations: []transform.Destination{{Subject: to, Weight: 100}}}}
 }
 
 func (n *node) start() {
