@@ -3,6 +3,7 @@ package broker
 import (
 	"bytes"
 	"net/url"
+	"slices"
 
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
@@ -55,6 +56,24 @@ func (k *Conn) PublishWithReceipt(m *wire.Event, r *Receipt) Verdict {
 func (k *Conn) Check(m *wire.Event) Verdict {
 	m.HasHdr = false // a message that is published later is not traced
 	return k.c.checkPublish(m).public()
+}
+
+// Remap returns the subject to which the present mappings lead written, or "" if they drop the message. mapped is the
+// result of an earlier [Conn.Check]. It stays while a mapping may still choose it, so weights apply only once.
+func (a *Account) Remap(written, mapped string) string {
+	set := a.set.Load()
+	loaded := set.offer != nil || set.live // an operator's account is loaded on first use
+	if !loaded || slices.Contains(set.maps.Destinations(written), mapped) {
+		return mapped
+	}
+	to, ok := set.maps.Apply(nil, written)
+	switch {
+	case !ok:
+		return written
+	case len(to) == 0 || !a.srv.mayPublish(nil, to):
+		return ""
+	}
+	return string(to)
 }
 
 // public returns the exported form of the verdict.

@@ -159,9 +159,9 @@ func (l *logins) access(account string, s *mqttsession.Session) func(*mqttsessio
 	return func(sub *mqttsession.Subscription) guard.Access { return accessOf(&p, sub) }
 }
 
-// allowWill reports whether the owner of that name may publish to subject in account. written is the subject before
-// any mapping.
-func (l *logins) allowWill(account, name, written, subject string) bool {
+// allowWill reports whether the author of a will may publish to subject in account.
+func (l *logins) allowWill(account string, a willAuthor, subject string) bool {
+	name := a.user
 	user := &broker.User{Name: name}
 	if l.decides(name) {
 		user = l.find(account, name)
@@ -171,7 +171,7 @@ func (l *logins) allowWill(account, name, written, subject string) bool {
 	if user == nil {
 		return false
 	}
-	if own := l.MQTTLogins; own != nil && own.ACL != nil && !own.ACL.MayPublishAs(user.Name, []byte(written)) {
+	if own := l.MQTTLogins; own != nil && own.ACL != nil && !own.ACL.For(user.Name, a.clientID).MayPublish([]byte(cmp.Or(a.written, subject))) {
 		return false
 	}
 	return user.Permissions.MayPublish(subject)

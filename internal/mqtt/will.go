@@ -14,10 +14,20 @@ import (
 	"petiole/internal/protocol/wire"
 )
 
-// willUser begins a line that precedes the header block of a [mqttsession.Will]. The line names the user
-// whose rights decide on the will, and is not published. If an access control list has permitted a subject that
-// a mapping then changed, a tab and that subject follow.
-const willUser = "Nmqtt-User"
+// The header of a [mqttsession.Will] has two lines that are not published.
+const (
+	// willUser precedes the header block, and names the user whose rights decide on the will.
+	willUser = "Nmqtt-User"
+	// willSource has the client ID, a space, and the subject before any mapping. Older versions do not write it. It is
+	// inside the block, where they ignore it.
+	willSource = "Nmqtt-Will"
+)
+
+// willAuthor is what a will says about the CONNECT that it came from.
+type willAuthor struct {
+	user, clientID string
+	written        string // the subject before any mapping; empty if it is unknown
+}
 
 // checkWill applies mappings and permissions to the will in a CONNECT. It returns nil if the client
 // has no will, or a mapping drops it.
@@ -41,11 +51,8 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 		return nil, breach(packet.NotAuthorized, "the client may not publish its will to %q: %v", m.Subject, verdict)
 	}
 	delay, _ := w.Properties.Int(packet.WillDelay)
-	header := appendEscaped([]byte(willUser+": "), []byte(owner(c.client.Info())), '%')
-	if user := c.client.Info().Admission.User; written != string(m.Subject) && user != nil && user.Permissions != nil && user.Permissions.Topics != nil {
-		header = append(append(header, '\t'), written...)
-	}
-	header = append(append(header, "\r\n"...), m.Header...)
+	source := appendEscaped(append(appendEscaped(nil, []byte(c.id), ' '), ' '), []byte(written), ' ')
+	header := append(appendText(nil, willUser, []byte(owner(c.client.Info()))), wire.WithHeader(nil, m.Header, willSource, string(source))...)
 	c.willWritten = written
 	return &mqttsession.Will{
 		Subject: string(m.Subject), Reply: string(m.Reply), Header: header, Data: bytes.Clone(m.Data),
@@ -53,15 +60,19 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 	}, nil
 }
 
-// cutWillUser returns the user of a will, its subject before any mapping, and its header block.
-func cutWillUser(w *mqttsession.Will) (user, written string, block []byte) {
-	rest, ok := bytes.CutPrefix(w.Header, []byte(willUser+": "))
+// cutAuthor splits the header of a will into its author and the header block to publish.
+func cutAuthor(header []byte) (a willAuthor, block []byte) {
+	rest, ok := bytes.CutPrefix(header, []byte(willUser+": "))
 	if !ok {
-		return "", w.Subject, w.Header
+		return a, header
 	}
-	line, block, _ := bytes.Cut(rest, []byte("\r\n"))
-	name, subject, _ := bytes.Cut(line, []byte("\t"))
-	return string(unescape(name)), cmp.Or(string(subject), w.Subject), block
+	user, block, _ := bytes.Cut(rest, []byte("\r\n"))
+	source, ok := wire.HeaderValue(block, willSource)
+	if ok {
+		block = wire.WithoutHeader(nil, block, willSource)
+	}
+	id, written, _ := bytes.Cut(source, []byte(" "))
+	return willAuthor{string(unescape(user)), string(unescape(id)), string(unescape(written))}, block
 }
 
 // permitsWill reports whether p, which may be nil, permits a will that a mapping leads from written to subject.
@@ -81,9 +92,10 @@ func (c *conn) recheckWill(why error) {
 		return
 	}
 	user := c.client.Info().Admission.User
-	if errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked) || user != nil && !permitsWill(user.Permissions, c.willWritten, c.willSubject) {
+	subject := cmp.Or(c.acc.Remap(c.willWritten, c.willSubject), c.willSubject)
+	if errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked) || user != nil && !permitsWill(user.Permissions, c.willWritten, subject) {
 		c.ending.DropWill = true
-		c.srv.dropped(DropDenied, "account", c.acc.Name(), "mqtt_client", c.id, "subject", c.willSubject, "reason", reasonWillDenied)
+		c.srv.dropped(DropDenied, "account", c.acc.Name(), "mqtt_client", c.id, "subject", subject, "reason", reasonWillDenied)
 	}
 }
 
@@ -114,14 +126,22 @@ func (s *Server) publishLateWill(ctx context.Context, account string, w *mqttses
 	s.sendWill(ctx, account, m, acc.PublishRetainedWill)
 }
 
-// willMessage returns the message of a will, or nil if its user has lost the right.
+// willMessage returns the message of a will by the present mappings. It returns nil if they drop it, or its user has
+// lost the right.
 func (s *Server) willMessage(account string, w *mqttsession.Will) *wire.Event {
-	user, written, header := cutWillUser(w)
-	if !(&logins{Settings: s.broker.Settings()}).allowWill(account, user, written, w.Subject) {
-		s.dropped(DropDenied, "account", account, "subject", w.Subject, "reason", reasonWillDenied)
+	author, header := cutAuthor(w.Header)
+	subject := w.Subject
+	if author.written != "" {
+		subject = s.broker.Account().Named(account).Remap(author.written, subject)
+	}
+	if subject == "" {
 		return nil
 	}
-	m := &wire.Event{Subject: []byte(w.Subject), Reply: []byte(w.Reply), Header: header, Data: w.Data}
+	if !(&logins{Settings: s.broker.Settings()}).allowWill(account, author, subject) {
+		s.dropped(DropDenied, "account", account, "subject", subject, "reason", reasonWillDenied)
+		return nil
+	}
+	m := &wire.Event{Subject: []byte(subject), Reply: []byte(w.Reply), Header: header, Data: w.Data}
 	if isNodeDeath(m.Subject) {
 		m.Data = withTimestamp(m.Data, time.Now())
 	}

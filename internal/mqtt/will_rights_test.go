@@ -24,7 +24,7 @@ func TestWillsOfNamelessLogins(t *testing.T) {
 		"nkey under a list":        {broker.Settings{Options: broker.Options{Users: nkey, MQTTLogins: &broker.MQTTLogins{ACL: acl}}}, broker.GlobalAccount, "UKEY", true},
 	} {
 		c.set.AuthRequired = true
-		if got := newLogins(c.set, nil).allowWill(c.account, c.user, "will", "will"); got != c.want {
+		if got := newLogins(c.set, nil).allowWill(c.account, willAuthor{user: c.user}, "will"); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -49,7 +49,7 @@ func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
 	} {
 		l := newLogins(broker.Settings{Options: c.o, AuthRequired: len(c.o.Users) > 0}, nil)
 		access := l.access(c.account, &mqttsession.Session{Owner: "u"})(&mqttsession.Subscription{Filter: "a", Subjects: []string{"a"}})
-		if will, queues := l.allowWill(c.account, "u", "a", "a"), !access.Equal(guard.NoAccess); will != c.want || queues != c.want {
+		if will, queues := l.allowWill(c.account, willAuthor{user: "u"}, "a"), !access.Equal(guard.NoAccess); will != c.want || queues != c.want {
 			t.Errorf("a user %s: will %t, queue %t", name, will, queues)
 		}
 	}

@@ -8,8 +8,10 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/mqtt"
+	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/subject/transform"
 )
 
 // watchWills returns a client that subscribes to the topics below "will".
@@ -94,5 +96,49 @@ func TestTakeoverWaitsForDisconnect(t *testing.T) {
 			onlyWill(t, watcher, "c")
 			last.Disconnect()
 		}
+	})
+}
+
+// delayedWill connects a client whose will on the topic is due a minute after its connection.
+func delayedWill(w *world, id, topic string) *mqtttest.Client {
+	connect := lasting(id)
+	connect.Will = &mqtttest.Message{Topic: topic, Properties: mqtttest.Int(packet.WillDelay, 60)}
+	return w.dial(connect, false)
+}
+
+func TestWillFollowsThePresentMappings(t *testing.T) {
+	for _, c := range []struct {
+		before, after []transform.Mapping
+		want          []mqtttest.Message
+	}{
+		{mapping("w", "v1"), mapping("w", "v2"), []mqtttest.Message{{Topic: "v2"}}},
+		{mapping("w", "v1"), mapping("v1", "v2"), []mqtttest.Message{{Topic: "w"}}},
+		{nil, mapping("w", "v2"), []mqtttest.Message{{Topic: "v2"}}},
+		{nil, mapping("w", "denied"), nil},
+	} {
+		inWorld(t, func(w *world) {
+			w.node.mappings = c.before
+			w.node.reload()
+			drop(delayedWill(w, "dev", "w"))
+			w.node.stop()
+			w.node.mappings = c.after
+			w.node.start()
+			watcher := w.subscribe(w.dial(asAdmin(mqtttest.Connect{}), false), "#", 0)
+			time.Sleep(2 * time.Minute)
+			w.receives(watcher, c.want...)
+		})
+	}
+}
+
+func TestWillObeysPatternsWithItsClientID(t *testing.T) {
+	inWorld(t, func(w *world) {
+		drop(delayedWill(w, "dev 1%", "dev/dev 1%"))
+		drop(delayedWill(w, "dev 2", "dev/boiler"))
+		acl, _ := mosquitto.ParseACL([]byte("pattern read #\npattern write dev/%c"))
+		w.node.logins = &broker.MQTTLogins{ACL: acl}
+		w.node.reload()
+		watcher := w.subscriber("#", 0)
+		time.Sleep(2 * time.Minute)
+		w.receives(watcher, mqtttest.Message{Topic: "dev/dev 1%"})
 	})
 }

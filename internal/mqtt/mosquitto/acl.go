@@ -1,7 +1,6 @@
 package mosquitto
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -152,37 +151,7 @@ type Rights struct{ own, patterns grants }
 // A name that is not one plain level fills no pattern, so it cannot widen one. If a denial needs it, no
 // pattern permits anything.
 func (a *ACL) For(user, clientID string) *Rights {
-	return a.rights(user, func(filter string) (string, bool) {
-		if strings.Contains(filter, "%c") && strings.ContainsAny(clientID, "+#/") {
-			return "", false
-		}
-		return strings.NewReplacer("%u", user, "%c", clientID).Replace(filter), true
-	})
-}
-
-// MayPublishAs reports whether some client of the user may publish to subject.
-func (a *ACL) MayPublishAs(user string, subject []byte) bool {
-	lenient := *a
-	lenient.patterns = slices.DeleteFunc(slices.Clone(a.patterns), func(p pattern) bool { return p.access == deny && strings.Contains(p.filter, "%c") })
-	return lenient.rights(user, func(filter string) (string, bool) {
-		levels := strings.Split(filter, "/")
-		for i, level := range levels {
-			levels[i] = strings.ReplaceAll(level, "%u", user)
-			if strings.Contains(level, "%c") {
-				levels[i] = "+"
-			}
-		}
-		if strings.HasPrefix(filter, "%c") && bytes.HasPrefix(subject, []byte("$")) { // which "+" does not match
-			name, _ := topic.AppendName(nil, subject)
-			levels[0], _, _ = strings.Cut(string(name), "/")
-		}
-		return strings.Join(levels, "/"), true
-	}).MayPublish(subject)
-}
-
-// rights returns the user's rights. fill replaces the placeholders of a pattern, or reports false.
-func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Rights {
-	r := &Rights{}
+	r, fill := &Rights{}, strings.NewReplacer("%u", user, "%c", clientID)
 	if own := a.users[user]; own != nil {
 		r.own = *own
 	}
@@ -191,8 +160,8 @@ func (a *ACL) rights(user string, fill func(filter string) (string, bool)) *Righ
 		if named && user == "" {
 			continue
 		}
-		text, ok := fill(p.filter)
-		f, err := topic.ParsePattern(text)
+		ok := !strings.Contains(p.filter, "%c") || !strings.ContainsAny(clientID, "+#/")
+		f, err := topic.ParsePattern(fill.Replace(p.filter))
 		switch {
 		case ok && err == nil && p.access != deny && isReply(f.Subject) && !isReply(strings.Replace(p.filter, "/", ".", 1)): // a name must not lead to replies
 		case ok && err == nil && (!named || !strings.ContainsAny(user, "+#/")):

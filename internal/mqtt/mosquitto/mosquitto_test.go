@@ -68,12 +68,9 @@ func TestRights(t *testing.T) {
 		if r.MayPublish(subject) {
 			got += "w"
 		}
-		if got != c.want || strings.Contains(got, "w") && !acl.MayPublishAs(c.user, subject) {
+		if got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
-	}
-	if acl.MayPublishAs("bob", []byte("hr.pay")) {
-		t.Error("a will may go anywhere")
 	}
 }
 
@@ -118,13 +115,13 @@ func TestShareIsOneLevel(t *testing.T) {
 	for _, user := range []string{"", "bob", "$share"} {
 		r := acl.For(user, "$share")
 		for _, subject := range []string{"door.open", "jobs.1", "bob.1", "café.1"} {
-			if r.MayReceive([]byte(subject)) || r.MayPublish([]byte(subject)) || acl.MayPublishAs(user, []byte(subject)) {
+			if r.MayReceive([]byte(subject)) || r.MayPublish([]byte(subject)) {
 				t.Errorf("%q may use %s", user, subject)
 			}
 		}
 	}
 	r, own := acl.For("bob", "$share"), []byte("$share.data.1")
-	if !r.MayPublish(own) || !acl.MayPublishAs("bob", own) || r.MayPublish([]byte("$share.data.key")) {
+	if !r.MayPublish(own) || r.MayPublish([]byte("$share.data.key")) {
 		t.Error("the client ID is not one literal level")
 	}
 }
