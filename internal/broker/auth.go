@@ -147,7 +147,7 @@ func (id *identity) knows(secret, got string) bool {
 
 // has reports whether there is a user of that name or nkey.
 func (a *auth) has(user string) bool {
-	return user == "" || a.users[user] != nil || a.nkeys[user] != nil || a.mqtt.Admits(user)
+	return user == "" || a.users[user] != nil || a.nkeys[user] != nil || a.mqtt.Admits(user, len(a.users)+len(a.nkeys) > 0)
 }
 
 // claimed returns the user that the client claims to be, without checking any secret. It returns
@@ -230,6 +230,9 @@ func (u *User) account() string {
 func (u *User) permits(kind string) bool {
 	return len(u.ConnTypes) == 0 || slices.Contains(u.ConnTypes, kind)
 }
+
+// MayUseMQTT reports whether the user's connection types include MQTT, over TCP or WebSocket.
+func (u *User) MayUseMQTT() bool { return u.permits(ConnMQTT) || u.permits(ConnMQTTWS) }
 
 // signedBy reports whether signature, in base64, is a valid signature of the nonce by the public
 // nkey.

@@ -91,7 +91,7 @@ func mqttOverWebSocket(mqtt, ws *listener, mqttOwn, wsOwn *ListenerOptions) *lis
 		l.authTimeout = mqtt.authTimeout
 	}
 	l.auth, a.mapUsers = &a, a.mapUsers || ws.auth.mapUsers
-	switch open := a.noAuth != nil || a.mqtt.Admits(""); {
+	switch open := a.noAuth != nil || a.mqtt != nil && a.mqtt.Anonymous; {
 	case !a.on() && ws.auth.on():
 		a = *ws.auth
 		a.mqtt = mqtt.auth.mqtt.withoutAnonymous()

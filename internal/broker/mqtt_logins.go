@@ -21,9 +21,15 @@ type MQTTLogins struct {
 }
 
 // Admits reports whether m, and not the server's list of users, gives the user of that name its login.
-// The name of an anonymous client is empty.
-func (m *MQTTLogins) Admits(user string) bool {
-	return m != nil && (m.Passwords[user] != "" || user == "" && m.Anonymous || user != "" && m.CommonName)
+// The name of an anonymous client is empty. hasUsers says whether that list has any for the port.
+func (m *MQTTLogins) Admits(user string, hasUsers bool) bool {
+	return m != nil && (m.Passwords[user] != "" || user == "" && m.Anonymous || m.admitsCommonName(user, hasUsers))
+}
+
+// admitsCommonName reports whether a certificate suffices for a name that the server does not list. Beside listed
+// users it needs a list of rights, or it would escape all permissions.
+func (m *MQTTLogins) admitsCommonName(name string, hasUsers bool) bool {
+	return m.CommonName && name != "" && (m.ACL != nil || !hasUsers)
 }
 
 // withoutAnonymous returns m for a port on which every client needs a login. m may be nil.
@@ -48,8 +54,7 @@ func (m *MQTTLogins) admit(a *auth, id *identity) (adm *Admission, decided bool,
 		if u := a.users[name]; u != nil && u.permits(id.kind) {
 			return &Admission{User: u}, true, nil
 		}
-		// Without a list of rights, a name that the server does not list would escape all permissions.
-		if name == "" || a.users[name] != nil || m.ACL == nil && len(a.users)+len(a.nkeys) > 0 {
+		if a.users[name] != nil || !m.admitsCommonName(name, len(a.users)+len(a.nkeys) > 0) {
 			return nil, true, ErrNotAuthorized
 		}
 	case hash != "":

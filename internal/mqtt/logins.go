@@ -98,6 +98,7 @@ func (l *logins) find(account, name string) (user *broker.User) {
 	port, own := cmp.Or(l.MQTT, &broker.ListenerOptions{}), cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
 	global, listed := account == broker.GlobalAccount, l.listed(name)
 	portLogin := port.User != "" || port.Token != ""
+	hasUsers := port.User != "" || !portLogin && len(l.Users) > 0
 	open := !l.AuthRequired && !portLogin && own.Passwords == nil
 	var web broker.ListenerOptions // its login is valid for MQTT over WebSocket if MQTT itself needs none
 	if l.WebSocket != nil && (open || own.Anonymous || l.Guests && own.Passwords == nil) {
@@ -108,7 +109,7 @@ func (l *logins) find(account, name string) (user *broker.User) {
 		user = &broker.User{Name: name}
 	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "", global && name == "" && web.Token != "":
 		user = &broker.User{}
-	case own.Admits(name) && (listed == nil || portLogin):
+	case own.Admits(name, hasUsers) && (listed == nil || portLogin):
 		user = &broker.User{Name: name, Account: own.Account, Permissions: own.Permissions}
 	case portLogin:
 	case open, l.Guests && own.Passwords == nil && (name == "" || name == broker.Guest):
@@ -118,7 +119,7 @@ func (l *logins) find(account, name string) (user *broker.User) {
 	case own.Passwords == nil || port.NoAuthUser != "":
 		user = l.listed(cmp.Or(port.NoAuthUser, l.NoAuthUser))
 	}
-	if user != nil && cmp.Or(user.Account, broker.GlobalAccount) != account {
+	if user != nil && (cmp.Or(user.Account, broker.GlobalAccount) != account || !user.MayUseMQTT()) {
 		return nil
 	}
 	return user

@@ -32,7 +32,10 @@ func TestWillsOfNamelessLogins(t *testing.T) {
 
 func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
 	ws := &broker.WebSocketOptions{ListenerOptions: broker.ListenerOptions{User: "u", Password: "p"}}
-	listed := []broker.User{{Name: "u", Password: "p"}}
+	listed, others := []broker.User{{Name: "u", Password: "p"}}, []broker.User{{Name: "v", Password: "p"}}
+	only := func(kind string) []broker.User { return []broker.User{{Name: "u", ConnTypes: []string{kind}}} }
+	acl, _ := mosquitto.ParseACL([]byte("pattern #"))
+	certs, certsWithACL := &broker.MQTTLogins{CommonName: true}, &broker.MQTTLogins{CommonName: true, ACL: acl}
 	for name, c := range map[string]struct {
 		o       broker.Options
 		account string
@@ -44,6 +47,11 @@ func TestWillsAndQueuesFindTheSameUser(t *testing.T) {
 		"of the port":                       {broker.Options{MQTT: &ws.ListenerOptions}, broker.GlobalAccount, true},
 		"listed":                            {broker.Options{Users: listed}, broker.GlobalAccount, true},
 		"listed, but the port has a login":  {broker.Options{Users: listed, MQTT: &broker.ListenerOptions{User: "v"}}, broker.GlobalAccount, false},
+		"of a certificate":                  {broker.Options{MQTTLogins: certs}, broker.GlobalAccount, true},
+		"of a certificate, removed":         {broker.Options{Users: others, MQTTLogins: certs}, broker.GlobalAccount, false},
+		"of a certificate, under a list":    {broker.Options{Users: others, MQTTLogins: certsWithACL}, broker.GlobalAccount, true},
+		"for MQTT over WebSocket only":      {broker.Options{Users: only(broker.ConnMQTTWS)}, broker.GlobalAccount, true},
+		"for NATS only":                     {broker.Options{Users: only(broker.ConnStandard)}, broker.GlobalAccount, false},
 		"moved":                             {broker.Options{Users: listed}, "A", false},
 		"removed with all logins":           {broker.Options{}, "A", false},
 	} {
