@@ -43,8 +43,9 @@ type conn struct {
 
 	// These fields are set if the connection has a will.
 	willSubject string
-	willWritten string        // willSubject before any mapping
-	gone        chan struct{} // is closed when the session knows how the connection has ended
+	willWritten string // willSubject before any mapping
+
+	gone chan struct{} // is closed when the session knows how the connection has ended
 
 	left    atomic.Bool   // the connection has given up its session
 	resumed atomic.Bool   // the field stored is set, for goroutines that may run during CONNECT
@@ -308,7 +309,7 @@ func (c *conn) Closed(why error) {
 func (c *conn) leaveSession() {
 	if c.session != nil && !c.left.Swap(true) {
 		c.session.Close(c.ending)
-		c.withdrawWill()
+		c.releaseClientID()
 	}
 }
 

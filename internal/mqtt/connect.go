@@ -58,8 +58,9 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 		return nil
 	}
 	if will != nil {
-		c.announceWill(will)
+		c.willSubject = will.Subject
 	}
+	c.holdClientID()
 	if !state.Persistent {
 		c.accept(fields, false)
 		return nil

@@ -86,7 +86,7 @@ type account struct {
 	copyBytes atomic.Int64 // the retained messages in flight to persistent sessions
 
 	inbounds inbounds
-	withWill sync.Map // the connections that have a will: *conn by client ID
+	holders  sync.Map // the connections that have a session: *conn by client ID
 	unstored sync.Map // the latest held message that the retained messages lack: *wire.Event by subject
 }
 

@@ -1,34 +1,30 @@
 package mqtt
 
-import (
-	"time"
+import "time"
 
-	"petiole/internal/jetstream/mqttsession"
-)
+// A client may send its last packets and connect again before the server has read them. This file keeps the new
+// connection from taking over at once, which would discard those messages, and publish the will despite a DISCONNECT.
 
-// A client may send DISCONNECT and connect again before the server has read the DISCONNECT. This file
-// keeps the new connection from taking over at once, which would publish the will.
-
-// takeoverGrace is how long a CONNECT waits for an earlier connection that has a will.
+// takeoverGrace is how long a CONNECT waits for an earlier connection.
 const takeoverGrace = 250 * time.Millisecond
 
-// announceWill makes later connections with the same client ID wait for c.
-func (c *conn) announceWill(w *mqttsession.Will) {
-	c.willSubject, c.gone = w.Subject, make(chan struct{})
-	c.acc.withWill.Store(c.id, c)
+// holdClientID makes later connections with the same client ID wait for c.
+func (c *conn) holdClientID() {
+	c.gone = make(chan struct{})
+	c.acc.holders.Store(c.id, c)
 }
 
-// withdrawWill ends the wait of such connections.
-func (c *conn) withdrawWill() {
+// releaseClientID ends the wait of such connections.
+func (c *conn) releaseClientID() {
 	if c.gone != nil {
-		c.acc.withWill.CompareAndDelete(c.id, c)
+		c.acc.holders.CompareAndDelete(c.id, c)
 		close(c.gone)
 	}
 }
 
 // awaitPredecessor gives this node's earlier connection with the same client ID time to read its input.
 func (c *conn) awaitPredecessor() {
-	old, ok := c.acc.withWill.Load(c.id)
+	old, ok := c.acc.holders.Load(c.id)
 	if !ok {
 		return
 	}

@@ -194,9 +194,11 @@ func (s *Server) Leave(ctx context.Context) bool {
 	s.sessions.Store(nil)
 	var closing []*conn
 	for _, a := range s.accounts.Range {
-		for _, c := range a.(*account).withWill.Range {
-			closing = append(closing, c.(*conn))
-			go c.(*conn).client.Shutdown() // it writes to the socket
+		for _, c := range a.(*account).holders.Range {
+			if c := c.(*conn); c.willSubject != "" {
+				closing = append(closing, c)
+				go c.client.Shutdown() // it writes to the socket
+			}
 		}
 	}
 	for _, c := range closing {

@@ -142,3 +142,16 @@ func TestWillObeysPatternsWithItsClientID(t *testing.T) {
 		w.receives(watcher, mqtttest.Message{Topic: "dev/dev 1%"})
 	})
 }
+
+func TestTakeoverWaitsForMessages(t *testing.T) {
+	inWorld(t, func(w *world) {
+		watcher, connect := w.subscriber("t", 0), mqtttest.Connect{ClientID: "c"}
+		old, next := w.dial(connect, false), w.open()
+		next.Send(connect.Encode(w.v))
+		synctest.Wait() // the server reads the new CONNECT first
+		old.Send(mqtttest.Message{Topic: "t"}.Encode(w.v))
+		old.Disconnect()
+		next.Expect(packet.Connack)
+		w.receives(watcher, mqtttest.Message{Topic: "t"})
+	})
+}
