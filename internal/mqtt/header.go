@@ -88,9 +88,12 @@ func appendUser(b, name, value []byte) []byte {
 	return append(appendEscaped(b, value, '%'), "\r\n"...)
 }
 
-// plainHeader reports whether a user property survives as a header, and gives no order to a server.
+// plainHeader reports whether a user property survives as a header, and means nothing to a server or a client library.
 func plainHeader(name, value []byte) bool {
-	if len(name) == 0 || hasPrefixFold(name, headerPrefix) || hasPrefixFold(name, "Nats-") {
+	if len(name) == 0 || hasPrefixFold(name, headerPrefix) || hasPrefixFold(name, "Nats-") || hasPrefixFold(name, "Petiole-") {
+		return false
+	}
+	if string(name) == "Status" || string(name) == "KV-Operation" { // libraries would see a control message, or a deleted key
 		return false
 	}
 	for _, c := range name {

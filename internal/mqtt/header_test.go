@@ -27,6 +27,10 @@ func TestHeadersThatNATSClientsSee(t *testing.T) {
 			"Nmqtt-Pub", "1", "Nmqtt-Format", "1", "Nmqtt-Expiry", "60", "Nmqtt-Content-Type", "text/plain; charset=utf-8",
 			"Nmqtt-Response", "re/1", "Nmqtt-Correlation", "%00%25",
 			"unit", "°C", "Nmqtt-Prop", "nats-msg-id=1", "Nmqtt-Prop", "k=v%0D%0ANats-Rollup: all"))})
+
+		c.Publish(mqtttest.Message{Topic: "a", Properties: mqtttest.User("Status", "ok", "status", "ok", "KV-Operation", "DEL", "Petiole-Edge", "a")})
+		equal(t, "with reserved names", heard()[0].header, string(wire.AppendHeader(nil,
+			"Nmqtt-Prop", "Status=ok", "status", "ok", "Nmqtt-Prop", "KV-Operation=DEL", "Nmqtt-Prop", "Petiole-Edge=a")))
 	})
 }
 
