@@ -242,8 +242,17 @@ func (p *Publisher) endGroup(taken bool) bool {
 
 // HoldBack makes the publisher wait for b after its current batch of messages, if it can wait.
 func (d *Delivery) HoldBack(b Backlog) {
-	if r := d.p.root; r.waits() && !r.routesOnly && !d.p.src.noBackpressure && r.client != d.conn.c {
-		r.HoldBack(b, len(d.Subject)+len(d.Header)+len(d.Data))
+	if d.p.root.client != d.conn.c {
+		d.p.holdBackForClient(b, len(d.Subject)+len(d.Header)+len(d.Data))
+	}
+}
+
+// HoldBackForClient is [Delivery.HoldBack] for the handler of a [HandlerSet] that passes m to a client.
+func (m *Msg) HoldBackForClient(b Backlog) { m.pub.parent.holdBackForClient(b, m.Size()) }
+
+func (p *Publisher) holdBackForClient(b Backlog, size int) {
+	if r := p.root; r.waits() && !r.routesOnly && !p.src.noBackpressure {
+		r.HoldBack(b, size)
 	}
 }
 

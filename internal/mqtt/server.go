@@ -124,6 +124,7 @@ func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
 	o := mqttsession.Options{
 		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
 		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded, RouteBroken: s.routeBroken,
+		MaxPending: s.broker.Settings().MaxPending,
 	}
 	if limit := s.opts.Load().SessionExpiry; limit > 0 {
 		o.ImposedExpiry = expirySeconds(limit)

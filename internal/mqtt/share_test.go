@@ -1,6 +1,7 @@
 package mqtt_test
 
 import (
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -193,4 +194,23 @@ func TestOversizedSharedMessageIsLostOnlyIfNoMemberFits(t *testing.T) {
 		w.equal("the messages of the other member", len(takeAll(other)), 20)
 		w.equal("the drops", drops(), uint64(1))
 	})
+}
+
+func TestBurstAtQoS0WaitsForPersistentMember(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const burst = 100
+		w.node.maxPending = 3 << 20
+		w.node.reload()
+		member := w.subscribe(mqtttest.Dial(w.T, slowReader{w.node.pipe()}, w.v, lasting("m")), "$share/g/j", 0)
+		jobs(w, burst, 0, 100<<10)
+		w.equal("the messages", len(takeAll(member)), burst)
+	})
+}
+
+// slowReader pauses before each read.
+type slowReader struct{ net.Conn }
+
+func (r slowReader) Read(b []byte) (int, error) {
+	time.Sleep(100 * time.Microsecond)
+	return r.Conn.Read(b[:min(len(b), 32<<10)])
 }

@@ -236,6 +236,9 @@ type Options struct {
 	// agreed to lose their messages by it.
 	ImposedExpiry uint32
 
+	// MaxPending limits the bytes of shared QoS 0 messages that wait for one connection; 0 is the broker's default.
+	MaxPending int64
+
 	// RouteBroken, if set, is called when messages from another server may not have arrived. since is the time from
 	// which they were under way. It is zero if that server has gone on without a route.
 	RouteBroken func(since time.Time)

@@ -20,6 +20,7 @@ import (
 //	sessions_conn.go      serves one connection
 //	sessions_timers.go    starts what is due: wills, and the ends of sessions
 //	sessions_queue.go     stores the messages that sessions subscribe to
+//	sessions_direct.go    gives shared messages at QoS 0 to connected sessions
 //	sessions_feed.go      passes shared messages to members without a persistent session
 //	sessions_access.go    applies the configuration's permissions to stored subscriptions
 //	sessions_drops.go     counts and reports the messages that limits drop

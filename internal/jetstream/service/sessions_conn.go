@@ -33,9 +33,7 @@ type sessionConn struct {
 	fetched uint64      // the last flight that Fetch has returned
 	waits   bool        // the client waits for Ready
 	lazy    bool        // an update may be waiting for the next commit
-
-	direct      []mqttsession.Delivery // QoS 0 messages of shared subscriptions
-	directBytes int
+	direct  direct      // QoS 0 messages of shared subscriptions
 }
 
 // fail tells the client to close. The caller holds the lock.
@@ -159,8 +157,8 @@ func (c *sessionConn) Fetch(n int) ([]mqttsession.Delivery, error) {
 	if len(list) > 0 {
 		c.fetched = flights[len(list)-1].Number
 	}
-	list = append(list, c.direct...)
-	c.direct, c.directBytes, c.waits = nil, 0, len(list) == 0
+	list = c.direct.fetch(list)
+	c.waits = len(list) == 0
 	return list, nil
 }
 

@@ -3,7 +3,6 @@ package service
 import (
 	"bytes"
 	"errors"
-	"math"
 	"slices"
 	"time"
 
@@ -13,9 +12,6 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
 )
-
-// maxDirect is the most bytes of shared QoS 0 messages that wait for one connection.
-const maxDirect = 1 << 20
 
 type interestKey struct {
 	subject, group string
@@ -101,12 +97,12 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	if mayHoldLocks(m) {
 		subject, header, data, e.Groups = slices.Clone(subject), slices.Clone(header), slices.Clone(data), slices.Clone(groups)
 		q.env.Async.Add(msgSize(m), func() {
-			q.take(part, &e, subject, header, data)
+			q.take(part, &e, subject, header, data, nil)
 			q.env.Order.Kick()
 		})
 		return
 	}
-	q.take(part, &e, subject, header, data)
+	q.take(part, &e, subject, header, data, m)
 }
 
 // millis returns the time on the age clock at which a message of that age was published.
@@ -114,10 +110,11 @@ func (q *Sessions) millis(age time.Duration) uint64 {
 	return uint64(max((time.Duration(q.now()) - age).Milliseconds(), 0))
 }
 
-// take stores a message, or passes it on if it has QoS 0. The caller holds no lock.
-func (q *Sessions) take(part *broker.Part, e *mqttsession.Envelope, subject, header, data []byte) {
+// take stores a message, or passes it on if it has QoS 0. from is the message during its handler, and otherwise nil.
+// The caller holds no lock.
+func (q *Sessions) take(part *broker.Part, e *mqttsession.Envelope, subject, header, data []byte, from *broker.Msg) {
 	if e.QoS == 0 {
-		q.share(e.Groups, mqttsession.Message{Subject: string(subject), Reply: e.Reply, Header: slices.Clone(header), Data: slices.Clone(data)})
+		q.share(e.Groups, mqttsession.Message{Subject: string(subject), Reply: e.Reply, Header: slices.Clone(header), Data: slices.Clone(data)}, from)
 		part.Stored()
 		return
 	}
@@ -128,62 +125,6 @@ func (q *Sessions) take(part *broker.Part, e *mqttsession.Envelope, subject, hea
 		_ = q.env.Order.ProposeLazy(q.r.Group, nil, sweep.AppendTo(nil)) // if this fails, so does the message
 	}
 	q.intake.Store(part, subject, header, data)
-}
-
-// share gives a QoS 0 message to one connected member of each group. It writes no record.
-func (q *Sessions) share(groups []string, msg mqttsession.Message) {
-	q.r.Lock()
-	defer q.r.Unlock()
-	q.turn++
-	for _, group := range groups {
-		q.shareWith(group, msg, nil)
-	}
-}
-
-// shareWith gives a QoS 0 message to a connected member whose epoch is not in declined. It reports false
-// if there is none. The caller holds the lock.
-func (q *Sessions) shareWith(group string, msg mqttsession.Message, declined []uint64) bool {
-	full := ""
-	for s, filter := range q.m.Members(group, q.turn) {
-		c := q.conns[s.ClientID]
-		if c == nil || slices.Contains(declined, c.epoch) {
-			continue
-		}
-		if full = filter; c.directBytes >= maxDirect {
-			continue
-		}
-		d := mqttsession.Delivery{Message: msg, Share: filter, Declined: declined}
-		if s.Mark(&d, filter); s.WasDenied(filter, math.MaxUint64, msg.Subject) { // the connection checks only the subject, not the filter
-			d.Step = mqttsession.StepDecline
-		}
-		c.direct = append(c.direct, d)
-		c.directBytes += len(msg.Subject) + len(msg.Header) + len(msg.Data) + 128
-		c.wake()
-		return true
-	}
-	if full != "" {
-		q.dropped(slowMembers, full)
-	}
-	return full != ""
-}
-
-// PassOn implements [mqttsession.Conn].
-func (c *sessionConn) PassOn(d *mqttsession.Delivery) (bool, error) {
-	q := c.q
-	q.r.Lock()
-	s, err := c.session()
-	if err != nil {
-		q.r.Unlock()
-		return false, err
-	}
-	group := s.Group(d.Share)
-	passed := q.shareWith(group, d.Message, append(slices.Clip(d.Declined), c.epoch))
-	q.r.Unlock()
-	if passed {
-		return true, nil
-	}
-	how := broker.GroupOffer{Queue: group, Local: wasReturned(d.Header), Insist: true}
-	return q.offer(&d.Message, how, 0, true) == broker.OfferTaken, nil
 }
 
 // PushRetained implements [mqttsession.Conn].
