@@ -2,6 +2,7 @@ package mqttsession
 
 import (
 	"cmp"
+	"container/heap"
 	"slices"
 	"strings"
 
@@ -292,31 +293,33 @@ func (m *Machine) fillFrom(s *Session, shared []*subscription) {
 	m.ready(s)
 }
 
-// oldestWaiting returns the oldest message of a session's unshared subscriptions, or 0.
-func (m *Machine) oldestWaiting(s *Session) (seq uint64) {
-	s.waiting = slices.DeleteFunc(s.waiting, func(sub *subscription) bool {
-		b := sub.backlog
-		m.trimGone(b)
-		i := b.find(sub.next)
-		if sub.waiting = i < len(b.entries); sub.waiting && (seq == 0 || b.entries[i].seq < seq) {
-			seq = b.entries[i].seq
+// oldestWaiting returns the oldest message of a session's unshared subscriptions, or 0. The first of s.waiting then
+// waits for it.
+func (m *Machine) oldestWaiting(s *Session) uint64 {
+	for len(s.waiting) > 0 {
+		sub := s.waiting[0]
+		switch entries := m.waitingFor(sub); {
+		case len(entries) == 0:
+			heap.Pop(&s.waiting)
+		case entries[0].seq == sub.head:
+			return sub.head
+		default:
+			sub.head = entries[0].seq
+			heap.Fix(&s.waiting, 0)
 		}
-		return !sub.waiting
-	})
-	return seq
+	}
+	return 0
 }
 
-// take puts one copy of a message in flight, with the highest QoS of the subscriptions that wait
+// take puts one copy of the oldest message, seq, in flight, with the highest QoS of the subscriptions that wait
 // for it.
 func (m *Machine) take(s *Session, seq uint64) {
 	m.launch(s, flight{seq: seq})
 	f := &s.flights[len(s.flights)-1]
-	for _, sub := range s.waiting {
+	for m.oldestWaiting(s) == seq {
+		sub := s.waiting[0]
 		b := sub.backlog
 		i := b.find(sub.next)
-		if i == len(b.entries) || b.entries[i].seq != seq {
-			continue
-		}
 		f.qos, sub.next = max(f.qos, min(b.entries[i].qos, sub.QoS)), seq+1
 		*b.cursors(i)--
 		*b.cursors(i + 1)++
@@ -329,7 +332,7 @@ func (m *Machine) take(s *Session, seq uint64) {
 // no packet identifier is left are dropped.
 func (m *Machine) takeAll(sub *subscription) {
 	s := sub.session
-	for seq := m.oldestWaiting(s); sub.waiting; seq = m.oldestWaiting(s) {
+	for sub.waiting && len(m.waitingFor(sub)) > 0 {
 		if b := sub.backlog; len(s.flights) >= maxInFlight-MaxPush {
 			for _, e := range b.entries[b.find(sub.next):] {
 				if !s.awaits(e.seq, sub) {
@@ -338,7 +341,7 @@ func (m *Machine) takeAll(sub *subscription) {
 			}
 			return
 		}
-		m.take(s, seq)
+		m.take(s, m.oldestWaiting(s))
 	}
 }
 

@@ -536,3 +536,20 @@ func TestUnreadableSessionIsLeftOut(t *testing.T) {
 		equal(t, "sessions and unreadable entries", []int{m.Persistent(), len(unreadable)}, []int{1, 1})
 	}
 }
+
+func TestMessageDoesNotVisitAllFilters(t *testing.T) {
+	q := newQueue(t, 99, 999)
+	var subs []Subscription
+	for i := range 100 {
+		subs = append(subs, sub(1, fmt.Sprint("t", i)))
+	}
+	epoch := q.connect("c", 1, subs...)
+	for _, s := range slices.Backward(subs) {
+		q.publish(s.Filter, Envelope{QoS: 1})
+	}
+	q.Get("c").subs["t0"].backlog = nil // it has the newest message; a visit would panic
+	for seq := range uint64(90) {
+		equal(t, "in flight", q.seqs("c"), []uint64{seq + 1})
+		q.apply(&Update{Epoch: epoch, Completed: []uint16{uint16(seq + 1)}})
+	}
+}

@@ -2,6 +2,7 @@ package mqttsession
 
 import (
 	"cmp"
+	"container/heap"
 	"iter"
 	"maps"
 	"slices"
@@ -31,8 +32,8 @@ type Session struct {
 
 	// The fields below follow from the others.
 
-	origin    string          // see Origin; empty until it is needed
-	waiting   []*subscription // while connected: at least those unshared subscriptions for which messages wait
+	origin    string  // see Origin; empty until it is needed
+	waiting   waiters // while connected: at least those unshared subscriptions for which messages wait
 	shared    []*subscription
 	retaining int // subscriptions with Retained
 	marking   int // subscriptions with options that affect single deliveries
@@ -50,6 +51,8 @@ type subscription struct {
 	place   int32          // its index in backlog.members
 	noEcho  bool           // its backlog leaves out the session's own messages
 	waiting bool           // it is in Session.waiting
+	rank    int32          // its index there
+	head    uint64         // its key there: at most the sequence of its next message
 	unseen  uint64         // the connection has declined all returned messages below this sequence; only speeds up the search
 }
 
@@ -108,12 +111,11 @@ func (s *Session) remove(sub *subscription) {
 	sub.setOnline(false)
 	delete(s.subs, sub.Filter)
 	s.count(sub, -1)
-	is := func(other *subscription) bool { return other == sub }
 	if sub.waiting {
-		s.waiting = slices.DeleteFunc(s.waiting, is)
+		heap.Remove(&s.waiting, int(sub.rank))
 	}
 	if sub.Group != "" {
-		s.shared = slices.DeleteFunc(s.shared, is)
+		s.shared = slices.DeleteFunc(s.shared, func(other *subscription) bool { return other == sub })
 	}
 }
 
@@ -192,9 +194,33 @@ func (sub *subscription) setOnline(online bool) {
 
 func (sub *subscription) markWaiting() {
 	if !sub.waiting && sub.Group == "" {
-		sub.waiting = true
-		sub.session.waiting = append(sub.session.waiting, sub)
+		heap.Push(&sub.session.waiting, sub)
 	}
+}
+
+// waiters is a heap of subscriptions, so that a message costs little however many filters its session has. A
+// subscription's next message only gets newer, so its key is corrected only when it comes first.
+type waiters []*subscription
+
+func (h waiters) Len() int           { return len(h) }
+func (h waiters) Less(i, j int) bool { return h[i].head < h[j].head }
+
+func (h waiters) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].rank, h[j].rank = int32(i), int32(j)
+}
+
+func (h *waiters) Push(x any) {
+	sub := x.(*subscription)
+	sub.waiting, sub.rank, sub.head = true, int32(len(*h)), 0
+	*h = append(*h, sub)
+}
+
+func (h *waiters) Pop() any {
+	last := len(*h) - 1
+	sub := (*h)[last]
+	sub.waiting, *h = false, slices.Delete(*h, last, last+1)
+	return sub
 }
 
 // Subscriptions returns the session's subscriptions, sorted by filter.
