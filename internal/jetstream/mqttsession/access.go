@@ -1,6 +1,7 @@
 package mqttsession
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -13,7 +14,8 @@ import (
 // and a later permission does not reveal it.
 //
 // A subscription whose access changes keeps the messages that wait for it, in a backlog of its own. It shares one
-// again when it has none left at the end of a connection.
+// again when it has none left at the end of a connection. So does one that changes to QoS 0 while it has more
+// messages than packet identifiers. That backlog takes no new ones.
 //
 // The members of a group share one backlog. So a member remembers its former access for as long as the queue has
 // messages from that time.
@@ -22,7 +24,11 @@ import (
 type carried struct {
 	since uint64   // the access applies from this sequence on; 0 if nothing was carried
 	seqs  []uint64 // ascending, and below since
+	qos   byte     // the subscription's former QoS, if it has 0 now
 }
+
+// queuedQoS returns the highest QoS at which the subscription gets the messages of its backlog.
+func (sub *subscription) queuedQoS() byte { return cmp.Or(sub.QoS, sub.carried.qos) }
 
 // formerAccess is the access that a member of a group had for the messages below a sequence.
 type formerAccess struct {
@@ -57,7 +63,7 @@ func (s *Session) WasDenied(filter string, seq uint64, subj string) bool {
 // whatever their access.
 func (sub *subscription) key() string {
 	key := backlogKey(&sub.Subscription)
-	if key == "" || sub.Group != "" {
+	if key == "" && sub.carried.since == 0 || sub.Group != "" {
 		return key
 	}
 	if key += sub.Access.Key(); sub.carried.since != 0 {
@@ -119,9 +125,14 @@ func (m *Machine) move(sub *subscription, c *Subscription, noEcho bool) {
 	waiting := m.waitingFor(sub)
 	if len(waiting) > 0 {
 		next.carried.since, next.next = next.next, waiting[0].seq
+		if c.QoS == 0 {
+			next.carried.qos = sub.queuedQoS()
+		}
 	}
 	m.join(next)
-	next.backlog.caughtUp++
+	if next.backlog != nil {
+		next.backlog.caughtUp++
+	}
 	for _, e := range waiting {
 		next.carried.seqs = append(next.carried.seqs, e.seq)
 		m.push(next.backlog, e.seq, e.qos)

@@ -81,7 +81,7 @@ func (m *Machine) join(sub *subscription) (created bool) {
 	b := m.backlogs[key]
 	if created = b == nil; created {
 		b = &backlog{key: key, filter: sub.Filter, group: sub.Group}
-		if m.backlogs[key] = b; b.group == "" {
+		if m.backlogs[key] = b; b.group == "" && sub.QoS > 0 {
 			b.subjects, b.access = sub.Subjects, sub.Access
 		}
 		if sub.noEcho {
@@ -320,7 +320,7 @@ func (m *Machine) take(s *Session, seq uint64) {
 		sub := s.waiting[0]
 		b := sub.backlog
 		i := b.find(sub.next)
-		f.qos, sub.next = max(f.qos, min(b.entries[i].qos, sub.QoS)), seq+1
+		f.qos, sub.next = max(f.qos, min(b.entries[i].qos, sub.queuedQoS())), seq+1
 		*b.cursors(i)--
 		*b.cursors(i + 1)++
 		m.trimTaken(b)
@@ -328,21 +328,16 @@ func (m *Machine) take(s *Session, seq uint64) {
 }
 
 // takeAll puts the messages that wait for a subscription in flight, because its replacement does not
-// use the same backlog. It ignores the window, which the connection enforces too. Messages for which
-// no packet identifier is left are dropped.
-func (m *Machine) takeAll(sub *subscription) {
-	s := sub.session
-	for sub.waiting && len(m.waitingFor(sub)) > 0 {
-		if b := sub.backlog; len(s.flights) >= maxInFlight-MaxPush {
-			for _, e := range b.entries[b.find(sub.next):] {
-				if !s.awaits(e.seq, sub) {
-					m.dropped(Drop{Seq: e.seq, Filter: sub.Filter})
-				}
-			}
-			return
+// use the same backlog. It ignores the window, which the connection enforces too. It returns the messages for
+// which no packet identifier is left.
+func (m *Machine) takeAll(sub *subscription) (rest []entry) {
+	for s := sub.session; sub.waiting; m.take(s, m.oldestWaiting(s)) {
+		rest = m.waitingFor(sub)
+		if len(rest) == 0 || len(s.flights) >= m.maxTaken {
+			return rest
 		}
-		m.take(s, m.oldestWaiting(s))
 	}
+	return nil
 }
 
 // Info describes a session. The caller fills in ExpiresIn.

@@ -59,8 +59,8 @@ type Env struct {
 	// MaxBytes returns [Limits.MaxStore], or 0 while the stream itself removes its oldest messages at that
 	// limit. Its result must depend only on the log.
 	MaxBytes func() uint64
-	// Screens reports whether [Update.Permits], [Envelope.Origin] and the passed messages of a sweep apply, and whether
-	// expired messages give way. Its result must depend only on the log.
+	// Screens reports whether [Update.Permits], [Envelope.Origin] and the passed messages of a sweep apply, whether
+	// expired messages give way, and whether a subscription carries messages over to QoS 0. Its result must depend only on the log.
 	Screens func() bool
 }
 
@@ -78,6 +78,7 @@ type Machine struct {
 	matched    subject.Result[*backlog]
 
 	messages
+	maxTaken int // the most flights after takeAll; tests lower it
 
 	dirty       map[string]struct{} // client IDs
 	dirtyFloors map[string]struct{} // keys of backlogs
@@ -100,7 +101,7 @@ func (m *Machine) Observe(o Observer) {
 }
 
 func (m *Machine) announce(sub *subscription, delta int) {
-	if m.obs != nil && sub.backlog != nil {
+	if m.obs != nil && backlogKey(&sub.Subscription) != "" {
 		m.obs.Subscribed(&sub.Subscription, delta)
 		if sub.Group != "" && sub.session.Connected {
 			m.obs.Connected(&sub.Subscription, delta)
@@ -371,6 +372,18 @@ func (m *Machine) subscribe(s *Session, c *Subscription) {
 		m.reconsider(sub)
 		return
 	}
+	if sub != nil {
+		rest := m.takeAll(sub)
+		if len(rest) > 0 && m.env.Screens() {
+			m.move(sub, c, sub.noEcho && c.NoLocal)
+			return
+		}
+		for _, e := range rest {
+			if !s.awaits(e.seq, sub) {
+				m.dropped(Drop{Seq: e.seq, Filter: sub.Filter})
+			}
+		}
+	}
 	next := &subscription{Subscription: *c, session: s, next: m.env.Store.State().Last + 1}
 	if m.join(next) && next.Group != "" {
 		m.setFloor(next.backlog, next.next)
@@ -379,7 +392,6 @@ func (m *Machine) subscribe(s *Session, c *Subscription) {
 		b.caughtUp++
 	}
 	if sub != nil {
-		m.takeAll(sub)
 		m.leave(sub)
 	}
 	s.insert(next)

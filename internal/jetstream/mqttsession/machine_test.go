@@ -41,6 +41,7 @@ type queue struct {
 	maxQueued, maxMsgs int
 	maxBytes           uint64
 	oldRules           bool
+	tune               func(*Machine) // lowers limits; may be nil
 	interest           int
 	drops              []string
 }
@@ -87,6 +88,9 @@ func (q *queue) restore() {
 	}})
 	if q.check(err); len(unreadable) > 0 {
 		q.t.Fatalf("unreadable: %q", unreadable)
+	}
+	if q.tune != nil {
+		q.tune(m)
 	}
 	q.Machine, q.interest = m, 0
 	m.Observe(q)
@@ -160,6 +164,9 @@ func walk(t *testing.T, seed uint64) {
 		live.maxBytes, twin.maxBytes = uint64(40*maxMsgs), uint64(40*maxMsgs)
 	}
 	both := func(fn func(*queue)) { fn(live); fn(twin) }
+	if seed%3 == 0 {
+		both(func(q *queue) { q.tune = func(m *Machine) { m.maxTaken = 1 }; q.restore() })
+	}
 	apply := func(c interface{ AppendTo([]byte) []byte }) { both(func(q *queue) { q.apply(c) }) }
 	filters := []Subscription{
 		sub(1, "a.>", "a"), sub(1, "a.b"), sub(1, ">"), sub(1, "*.b"),
@@ -406,6 +413,25 @@ func TestLowerQoSKeepsQueuedMessages(t *testing.T) {
 	q.apply(&Update{Epoch: epoch, Subscribed: []Subscription{sub(0, "a")}})
 	q.publish("a", Envelope{QoS: 1})
 	equal(t, "in flight", q.seqs("c"), []uint64{1, 2, 3})
+}
+
+func TestLowerQoSKeepsMoreMessagesThanIdentifiers(t *testing.T) {
+	for old, want := range map[bool][]uint64{false: {1, 2, 3, 4}, true: {1, 2}} {
+		q := newQueue(t, 9, 9)
+		q.oldRules, q.maxTaken = old, 2
+		epoch := q.connect("c", 1, sub(2, "a"))
+		for range 4 {
+			q.publish("a", Envelope{QoS: 2})
+		}
+		q.apply(&Update{Epoch: epoch, Subscribed: []Subscription{sub(0, "a")}})
+		q.publish("a", Envelope{QoS: 2})
+		q.restore()
+		epoch = q.connect("c", 9)
+		equal(t, "in flight, and drops", []any{q.seqs("c"), len(q.drops)}, []any{want, 4 - len(want)})
+		equal(t, "the last QoS", q.flights("c")[len(want)-1].QoS, 2)
+		q.apply(&command.SessionClose{Epoch: epoch, Expiry: Never})
+		equal(t, "backlogs and interest afterwards", []int{len(q.backlogs), q.interest}, []int{0, 0})
+	}
 }
 
 func TestFullDiskStopsGrowth(t *testing.T) {

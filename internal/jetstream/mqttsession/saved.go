@@ -31,7 +31,7 @@ const sessionVersion = 1
 func Restore(env Env) (m *Machine, unreadable []storage.KV, err error) {
 	m = &Machine{
 		env: env, sessions: map[string]*Session{}, byEpoch: map[uint64]*Session{}, backlogs: map[string]*backlog{},
-		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{},
+		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{}, maxTaken: maxInFlight - MaxPush,
 	}
 	m.refs, m.first = map[uint64]ref{}, env.Store.State().First
 	saved := map[string]backlog{}
@@ -206,7 +206,7 @@ func (sub *subscription) appendAccess(b []byte) []byte {
 	for _, seq := range seqs {
 		b, last = appendUints(b, seq-last), seq
 	}
-	b = appendUints(b, bit(sub.noEcho), uint64(len(sub.former)))
+	b = appendUints(b, bit(sub.noEcho)|uint64(sub.carried.qos)<<1, uint64(len(sub.former)))
 	for _, f := range sub.former {
 		b = command.AppendAccess(appendUints(b, f.before), f.access)
 	}
@@ -220,7 +220,8 @@ func (sub *subscription) readAccess(r *varint.Reader) {
 		seq += r.Uint()
 		sub.carried.seqs = append(sub.carried.seqs, seq)
 	}
-	sub.noEcho = r.Uint() != 0
+	flags := r.Uint()
+	sub.noEcho, sub.carried.qos = flags&1 != 0, byte(flags>>1)
 	for range r.Count(2) {
 		sub.former = append(sub.former, formerAccess{r.Uint(), command.ReadAccess(r)})
 	}
