@@ -84,6 +84,9 @@ func (m *Machine) join(sub *subscription) (created bool) {
 		if m.backlogs[key] = b; b.group == "" && sub.QoS > 0 {
 			b.subjects, b.access = sub.Subjects, sub.Access
 		}
+		if len(b.access) > 0 {
+			m.screened++
+		}
 		if sub.noEcho {
 			b.skips = sub.session.ownOrigin()
 		}
@@ -128,6 +131,9 @@ func (m *Machine) leave(sub *subscription) {
 	for _, s := range b.access.Narrow(b.subjects) {
 		m.index.Remove(s, "", b)
 	}
+	if len(b.access) > 0 {
+		m.screened--
+	}
 	if delete(m.backlogs, b.key); b.floor != 0 {
 		m.dirtyFloors[b.key] = struct{}{}
 	}
@@ -139,6 +145,7 @@ func (m *Machine) pop(b *backlog) {
 	b.entries = removeAt(b.entries, 0)
 	b.bytes -= uint64(e.size)
 	*b.cursors(0) += e.cursors
+	m.countEntry(b, e.seq, -1)
 	m.release(e.seq)
 }
 
@@ -190,6 +197,7 @@ func (m *Machine) push(b *backlog, seq uint64, qos byte) {
 		b.entries = append(b.entries, entry{seq: seq, size: size, cursors: b.caughtUp, qos: qos})
 		b.caughtUp = 0
 		b.bytes += uint64(size)
+		m.countEntry(b, seq, 1)
 	}
 }
 
@@ -231,11 +239,11 @@ func (m *Machine) enqueue(msg *storage.Message) error {
 	return m.limit(backlogs, e.Millis)
 }
 
-// limit enforces [Limits.MaxQueued] on the backlogs that have got a message at the given time.
+// limit enforces [Limits.MaxQueued] and the limit on entries on the backlogs that have got a message at the given time.
 func (m *Machine) limit(backlogs []*backlog, millis uint64) error {
 	most := m.env.MaxQueued()
 	exceeds := func(b *backlog) bool { return len(b.returned)+len(b.entries) > most }
-	if len(m.deadlines) > 0 && m.env.Screens() && (m.overfull() || slices.ContainsFunc(backlogs, exceeds)) {
+	if len(m.deadlines) > 0 && m.env.Screens() && (m.overfull() || slices.ContainsFunc(backlogs, exceeds) || slices.ContainsFunc(backlogs, m.overgrown)) {
 		if err := m.removeExpired(millis); err != nil {
 			return err
 		}
@@ -244,6 +252,15 @@ func (m *Machine) limit(backlogs []*backlog, millis uint64) error {
 		for exceeds(b) {
 			m.dropOldest(b, false)
 		}
+	}
+	var overgrown []*backlog // choose all before the first drop, because replicas may list them in another order
+	for _, b := range backlogs {
+		if m.overgrown(b) {
+			overgrown = append(overgrown, b)
+		}
+	}
+	for _, b := range overgrown {
+		m.dropOldest(b, true)
 	}
 	return nil
 }

@@ -22,6 +22,22 @@ func (m *Machine) overfull() bool {
 	return most > 0 && m.env.Store.State().Bytes > most
 }
 
+const (
+	entrySize     = 24      // the bytes of an entry in memory
+	minEntryBytes = 8 << 20 // entries may take this much, however low [Limits.MaxStore] is
+)
+
+// overgrown reports whether a backlog must give way to save memory. Subscriptions with different access share no backlog,
+// so one stored message may have an entry for each session. Once those entries take as many bytes as the queue may
+// store, a backlog that has more than an equal part of them stops growing.
+func (m *Machine) overgrown(b *backlog) bool {
+	if len(b.access) == 0 || m.screenedEntries <= m.minEntries {
+		return false
+	}
+	most := max(m.env.MaxBytes()/entrySize, uint64(m.minEntries))
+	return uint64(m.screenedEntries) > most && uint64(len(b.entries)) > max(most/uint64(m.screened), 1)
+}
+
 // dropOldest drops the first message of a backlog, and returns its size. There must be one. That is no loss if
 // all its sessions still get the message through other filters.
 func (m *Machine) dropOldest(b *backlog, full bool) (size uint32) {

@@ -55,7 +55,7 @@ func (m *Machine) removeExpired(millis uint64) error {
 		if err := m.env.Remove(seq); err != nil {
 			return err
 		}
-		delete(m.refs, seq)
+		m.forget(seq)
 		removed = append(removed, seq)
 	}
 	if len(removed) == 0 {

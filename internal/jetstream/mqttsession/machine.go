@@ -74,11 +74,15 @@ type Machine struct {
 	byEpoch    map[uint64]*Session
 	persistent int
 	backlogs   map[string]*backlog
+	screened   int                     // the backlogs that have an access
 	index      subject.Index[*backlog] // the backlogs that are not shared
 	matched    subject.Result[*backlog]
 
 	messages
-	maxTaken int // the most flights after takeAll; tests lower it
+
+	// Tests lower these limits.
+	maxTaken   int // the most flights after takeAll
+	minEntries int // see overgrown
 
 	dirty       map[string]struct{} // client IDs
 	dirtyFloors map[string]struct{} // keys of backlogs
@@ -180,7 +184,7 @@ func (m *Machine) Changed(stored uint64) error {
 	case err != nil:
 		return fmt.Errorf("reading the new message %d: %w", stored, err)
 	default:
-		m.refs[stored] = ref{1, uint32(msg.Size())}
+		m.refs[stored] = ref{n: 1, size: uint32(msg.Size())}
 		if err := m.enqueue(&msg); err != nil {
 			return err
 		}

@@ -166,6 +166,8 @@ func walk(t *testing.T, seed uint64) {
 	both := func(fn func(*queue)) { fn(live); fn(twin) }
 	if seed%3 == 0 {
 		both(func(q *queue) { q.tune = func(m *Machine) { m.maxTaken = 1 }; q.restore() })
+	} else if lossy {
+		both(func(q *queue) { q.tune = func(m *Machine) { m.minEntries = 3 }; q.restore() })
 	}
 	apply := func(c interface{ AppendTo([]byte) []byte }) { both(func(q *queue) { q.apply(c) }) }
 	filters := []Subscription{
@@ -257,7 +259,8 @@ func walk(t *testing.T, seed uint64) {
 		if r.IntN(4) == 0 {
 			twin.restore()
 		}
-		if !bytes.Equal(live.Snapshot(), twin.Snapshot()) || live.store.State() != twin.store.State() || live.interest != twin.interest {
+		if !bytes.Equal(live.Snapshot(), twin.Snapshot()) || live.store.State() != twin.store.State() || live.interest != twin.interest ||
+			live.screenedEntries != twin.screenedEntries || live.screened != twin.screened {
 			t.Fatal("the restored machine differs")
 		}
 		for s := range live.All() {
@@ -432,6 +435,21 @@ func TestLowerQoSKeepsMoreMessagesThanIdentifiers(t *testing.T) {
 		q.apply(&command.SessionClose{Epoch: epoch, Expiry: Never})
 		equal(t, "backlogs and interest afterwards", []int{len(q.backlogs), q.interest}, []int{0, 0})
 	}
+}
+
+func TestEntriesOfDifferentAccessAreLimited(t *testing.T) {
+	q := newQueue(t, 99, 99)
+	q.minEntries = 12
+	q.connect("open", 0, sub(1, ">"))
+	for id, allow := range map[string][]string{"a": {"a", "news"}, "b": {"b", "news"}, "valve": {"valve"}} {
+		access := guard.AccessTo([]string{">"}, "", []guard.Permission{{Allow: allow}})
+		q.apply(&Update{Epoch: q.connect(id, 0, sub(1, ">")), Permits: []Permit{{Filter: ">", Access: access}}})
+	}
+	for _, subj := range slices.Concat([]string{"valve", "valve"}, slices.Repeat([]string{"news"}, 20)) {
+		q.publish(subj, Envelope{QoS: 1})
+	}
+	queued := func(id string) int { return q.Info(q.Get(id)).Queued }
+	equal(t, "the messages and the drops", []int{queued("open"), queued("valve"), queued("a") + queued("b"), len(q.drops)}, []int{22, 2, 10, 30})
 }
 
 func TestFullDiskStopsGrowth(t *testing.T) {

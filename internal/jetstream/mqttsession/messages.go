@@ -1,9 +1,6 @@
 package mqttsession
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
 // messages counts the references to the stream's messages.
 type messages struct {
@@ -12,11 +9,33 @@ type messages struct {
 	deadlines deadlines      // of the messages that expire
 	first     uint64         // the stream's first sequence
 	gone      int            // messages that the stream has removed from its front since all backlogs were trimmed
+
+	screenedEntries int // the sum of ref.screened
 }
 
 type ref struct {
 	n    int32 // the backlogs and flights that refer to the message
 	size uint32
+	// screened counts those backlogs that have an access.
+	screened int32
+}
+
+// forget removes the references to a message that is gone.
+func (m *Machine) forget(seq uint64) {
+	m.screenedEntries -= int(m.refs[seq].screened)
+	delete(m.refs, seq)
+}
+
+// countEntry records that a backlog has got (1) or lost (-1) the entry of a message, which may be gone already.
+func (m *Machine) countEntry(b *backlog, seq uint64, delta int) {
+	if len(b.access) == 0 {
+		return
+	}
+	if r, ok := m.refs[seq]; ok {
+		r.screened += int32(delta)
+		m.refs[seq] = r
+		m.screenedEntries += delta
+	}
 }
 
 // retain adds a reference to a stored message, and returns its size.
@@ -79,7 +98,7 @@ func (m *Machine) removeGarbage(n int) (left int, err error) {
 		if err := m.env.Remove(seq); err != nil {
 			return 0, err
 		}
-		delete(m.refs, seq)
+		m.forget(seq)
 		left--
 	}
 	if i < len(m.garbage) {
@@ -130,7 +149,8 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 		return
 	}
 	forget := func(seq uint64, r ref) {
-		if delete(m.refs, seq); r.n > 0 {
+		m.forget(seq)
+		if r.n > 0 {
 			m.dropped(Drop{Full: full, Removed: !full})
 		}
 		m.gone++
@@ -143,13 +163,15 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 		}
 	}
 	if len(m.refs) != want {
-		maps.DeleteFunc(m.refs, func(seq uint64, r ref) bool {
-			gone := !m.env.Store.Has(seq)
-			if gone && r.n > 0 {
+		for seq, r := range m.refs {
+			if m.env.Store.Has(seq) {
+				continue
+			}
+			m.forget(seq)
+			if r.n > 0 {
 				m.dropped(Drop{Removed: true})
 			}
-			return gone
-		})
+		}
 		for _, b := range m.backlogs {
 			m.prune(b)
 		}

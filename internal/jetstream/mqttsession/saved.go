@@ -31,7 +31,8 @@ const sessionVersion = 1
 func Restore(env Env) (m *Machine, unreadable []storage.KV, err error) {
 	m = &Machine{
 		env: env, sessions: map[string]*Session{}, byEpoch: map[uint64]*Session{}, backlogs: map[string]*backlog{},
-		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{}, maxTaken: maxInFlight - MaxPush,
+		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{},
+		maxTaken: maxInFlight - MaxPush, minEntries: minEntryBytes / entrySize,
 	}
 	m.refs, m.first = map[uint64]ref{}, env.Store.State().First
 	saved := map[string]backlog{}
