@@ -144,7 +144,7 @@ func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) mqttsession.Service {
 
 const dropQueueFull = string(mqtt.DropQueueFull)
 
-// stalledFor is how long the status shows [admin.MQTT.Stalled]. Clients pause less between their attempts.
+// stalledFor is how long the status shows [admin.MQTT.Stalled] and LockedOut. Clients pause less between their attempts.
 const stalledFor = 5 * time.Minute
 
 // mqttTotals returns the counters of MQTT, or nil if it is off. Its cost does not grow with the number
@@ -168,6 +168,10 @@ func (n *Node) mqttTotals() *admin.MQTT {
 	if last := admin.MQTTRefusal(st.Stalled); time.Since(last.Time) < stalledFor {
 		last.Account = displayAccount(last.Account)
 		doc.Stalled = &last
+	}
+	if last := admin.MQTTRefusal(st.LockedOut); time.Since(last.Time) < stalledFor {
+		last.Account = displayAccount(last.Account)
+		doc.LockedOut = &last
 	}
 	doc.Dropped[string(mqtt.DropRejected)] += n.Engine.Unretained()
 	for _, queue := range n.Engine.SessionStats() {

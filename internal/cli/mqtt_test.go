@@ -31,6 +31,8 @@ func TestStatusOfMQTT(t *testing.T) {
 	if troubles := st.Troubles(); len(troubles) != 1 || troubles[0].Severe {
 		t.Errorf("troubles: %+v", troubles)
 	}
+	st.MQTT.LockedOut = &admin.MQTTRefusal{ClientID: "till", Reason: "too many sessions"}
+	has("MQTT client till is refused: too many sessions")
 	st.Cluster = &admin.Cluster{}
 	has("this node leads 1 persistent session", "cannot be counted")
 	st.MQTT.Cluster = &admin.MQTTTotals{Sessions: 5, Queued: 7}

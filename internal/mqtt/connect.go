@@ -49,14 +49,10 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will,
 	})
 	if err != nil {
-		text := "MQTT client refused: it cannot get its session"
-		if errors.Is(err, mqttsession.ErrNotOwner) {
-			text += "; give the client an ID of its own, or remove the session with `mqtt sessions rm`"
-		}
-		c.srv.warn(text, "account", c.acc.Name(), "mqtt_client", c.id, "reason", err)
-		c.client.Close(err)
+		c.refuse(err)
 		return nil
 	}
+	c.srv.noteAdmitted(c.acc.Name(), c.id)
 	if will != nil {
 		c.willSubject = will.Subject
 	}
@@ -77,6 +73,24 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.catchUp.add(c, wantRetained)
 	c.stored.out.wake()
 	return nil
+}
+
+const notOwnerRemedy = "; give the client an ID of its own, or remove the session with `mqtt sessions rm`"
+
+// refuse closes the connection of a client that cannot get its session.
+func (c *conn) refuse(why error) {
+	text := "MQTT client refused: it cannot get its session"
+	r := Refusal{Time: time.Now(), Account: c.acc.Name(), ClientID: c.id, Reason: why.Error()}
+	switch {
+	case errors.Is(why, mqttsession.ErrNotOwner):
+		text += notOwnerRemedy
+		r.Reason += notOwnerRemedy
+		c.srv.noteLockedOut(r)
+	case errors.Is(why, mqttsession.ErrTooMany):
+		c.srv.noteLockedOut(r)
+	}
+	c.srv.warn(text, "account", c.acc.Name(), "mqtt_client", c.id, "reason", why)
+	c.client.Close(why)
 }
 
 // intProperty returns the value of a property, or its default. No value exceeds the largest packet.

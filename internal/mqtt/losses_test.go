@@ -210,3 +210,20 @@ func TestMessageWithoutTopicCountsOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestRecurringRefusalIsReported(t *testing.T) {
+	inWorld(t, func(w *world) {
+		lockedOut := func() string { return w.node.server.Stats().LockedOut.ClientID }
+		w.node.limits.MaxSessions = 1
+		w.node.reload()
+		w.dial(lasting("a"), false).Disconnect()
+		w.open().Connect(lasting("b"))
+		w.equal("the client after one refusal", lockedOut(), "")
+		w.open().Connect(lasting("b"))
+		w.equal("the client beyond max_sessions", lockedOut(), "b")
+		w.open().Connect(asAdmin(lasting("a")))
+		w.equal("the client of another user", lockedOut(), "a")
+		w.dial(lasting("a"), true)
+		w.equal("the client after its success", lockedOut(), "")
+	})
+}

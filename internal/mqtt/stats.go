@@ -16,9 +16,12 @@ type Stats struct {
 	LastRefusal Refusal
 	// Stalled is the latest packet of an MQTT 3 client that exceeded a limit. Its time is zero if there was none.
 	Stalled Refusal
+	// LockedOut is the latest CONNECT that could not get its session, if such refusals recur. Its time is zero if there
+	// was none, or that client has connected since.
+	LockedOut Refusal
 }
 
-// Refusal describes a message from a client that was held or dropped.
+// Refusal describes a packet from a client that was held, dropped or refused.
 type Refusal struct {
 	Time     time.Time
 	Account  string
@@ -70,6 +73,9 @@ type counters struct {
 	last    Refusal
 	stalled Refusal
 	logged  map[string]time.Time // by text
+
+	lockedOut   Refusal
+	lastLockout time.Time // also of a refusal that has not recurred
 }
 
 // Stats returns the server's counters.
@@ -82,6 +88,7 @@ func (s *Server) Stats() Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled
+	st.LockedOut = n.lockedOut
 	for cause := range dropTexts {
 		st.Dropped[cause] = n.dropped[cause]
 	}
@@ -145,6 +152,30 @@ func (s *Server) noteStalled(r Refusal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stalled = r
+}
+
+// recurWithin is the longest time between two refusals of a client that keeps trying.
+const recurWithin = 5 * time.Minute
+
+// noteLockedOut records a CONNECT that will be refused until an operator acts.
+func (s *Server) noteLockedOut(r Refusal) {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if r.Time.Sub(n.lastLockout) < recurWithin {
+		n.lockedOut = r
+	}
+	n.lastLockout = r.Time
+}
+
+// noteAdmitted ends the report of noteLockedOut for a client.
+func (s *Server) noteAdmitted(account, clientID string) {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.lockedOut.Account == account && n.lockedOut.ClientID == clientID {
+		n.lockedOut = Refusal{}
+	}
 }
 
 // countHeld records that delta more messages are held.

@@ -47,7 +47,9 @@ type MQTT struct {
 	LastRefusal *MQTTRefusal    `json:"last_refusal,omitempty"`
 	// Stalled is the latest message of an MQTT 3 client that exceeded a limit. It is absent five minutes later.
 	Stalled *MQTTRefusal `json:"stalled,omitempty"`
-	Longest []Session    `json:"longest_queues,omitempty"` // the longest first
+	// LockedOut is the latest of recurring refusals of a session. It is absent five minutes later.
+	LockedOut *MQTTRefusal `json:"locked_out,omitempty"`
+	Longest   []Session    `json:"longest_queues,omitempty"` // the longest first
 	// Cluster is absent on a single node, and while the leader of a queue does not answer.
 	Cluster *MQTTTotals `json:"cluster,omitempty"`
 }
@@ -58,7 +60,7 @@ type MQTTTotals struct {
 	Queued   uint64 `json:"queued_messages"`
 }
 
-// MQTTRefusal describes a message from an MQTT client that was held or dropped.
+// MQTTRefusal describes a packet from an MQTT client that was held, dropped or refused.
 type MQTTRefusal struct {
 	Time     time.Time `json:"time"`
 	Account  string    `json:"account,omitempty"` // absent for the global account

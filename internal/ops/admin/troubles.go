@@ -55,6 +55,9 @@ func (st *Status) Troubles() []Trouble {
 	if m := st.MQTT; m != nil && m.Stalled != nil {
 		other("MQTT client %s gets nothing through while it repeats a message that the server refuses: %s", escape.Line(m.Stalled.ClientID), escape.Line(m.Stalled.Reason))
 	}
+	if m := st.MQTT; m != nil && m.LockedOut != nil {
+		other("MQTT client %s is refused: %s", escape.Line(m.LockedOut.ClientID), escape.Line(m.LockedOut.Reason))
+	}
 	for _, text := range st.unknownImports() {
 		other("%s", text)
 	}
