@@ -14,7 +14,7 @@ import (
 type ACL struct {
 	users    map[string]*grants // the lines "topic"; "" has those of anonymous clients
 	patterns []pattern
-	// Slips lists the denials that probably match less than their author meant.
+	// Slips lists the lines that probably deny less than their author meant.
 	Slips []*LineError
 }
 
@@ -93,8 +93,13 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 		case rest == "":
 			return nil, &LineError{n, keyword + " has no value", "add one"}
 		case keyword == "user":
+			if strings.Contains(strings.ReplaceAll(rest, "\t", " "), " #") {
+				acl.Slips = append(acl.Slips, &LineError{n, "the comment is part of the user's name", "move it to a line of its own"})
+			}
 			user = rest
 			continue
+		case accesses[rest] != 0:
+			acl.Slips = append(acl.Slips, &LineError{n, fmt.Sprintf("the line has no topic after %s, so it permits the topic %q", rest, rest), "add the topic"})
 		}
 		a := read | write
 		if word, filter := cutWord(rest); filter != "" { // a filter with blanks needs the word before it
@@ -131,6 +136,10 @@ func slipIn(keyword, filter string) (what, remedy string) {
 		return "%u and %c are not replaced in a line that begins with topic", "begin it with pattern"
 	case strings.ContainsAny(filter[:1], `"'`):
 		return "the quotes are part of the topic", "remove them"
+	case strings.Contains(filter, ","):
+		return "the comma is part of the topic", "write one line for each topic"
+	case strings.HasPrefix(filter, "$share/"):
+		return "a line sees the topic without $share/GROUP/, so this one denies no shared subscription", "remove these two levels"
 	}
 	return "", ""
 }

@@ -152,6 +152,8 @@ func TestRepliesNeedALineOfTheirOwn(t *testing.T) {
 func TestSlipsInDenials(t *testing.T) {
 	for line, want := range map[string]int{
 		"topic deny hr.>": 1, "topic deny hr/*": 1, "topic deny %u/secret": 1, `topic deny "hr/pay"`: 1,
+		"topic deny": 1, "topic deny hr/pay,hr/staff": 1, "topic deny $share/g/hr/#": 1, "user bob # the boss": 1,
+		"user press#7": 0, "topic deny deny": 0,
 		"topic deny v1.2/#": 0, "pattern deny %u/secret": 0, "topic read a/*": 0,
 	} {
 		if acl, err := ParseACL([]byte(line)); err != nil || len(acl.Slips) != want {
