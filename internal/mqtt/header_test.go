@@ -34,6 +34,13 @@ func TestHeadersThatNATSClientsSee(t *testing.T) {
 	})
 }
 
+// The manual names these sizes, because they count towards max_payload.
+func TestSizeOfFlags(t *testing.T) {
+	for want, p := range map[int]packet.Packet{26: {QoS: 1}, 29: {Retain: true}, 43: {QoS: 2, Retain: true}} {
+		equal(t, "the size of the header", len(appendHeader(nil, &p, "")), want)
+	}
+}
+
 func TestPropertiesSurviveAsHeaders(t *testing.T) {
 	word := rapid.SampledFrom([]string{"a", "Nats-", "nMqtt-", "Pub", " ", "\t", "\r\n", ":", "=", "%", "%41", "+", "é", "\u00a0"})
 	text := rapid.Custom(func(t *rapid.T) (s string) {
