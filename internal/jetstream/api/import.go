@@ -221,6 +221,7 @@ func (c *StreamConfig) Shown() StreamConfig {
 // hub's stream. It leaves other configurations alone.
 func (c *StreamConfig) ImportToMirror() {
 	if c.Metadata[MetaImport] != "" && c.Mirror != nil {
+		c.Mirror = new(*c.Mirror) // the running stream may share it
 		c.Mirror.Name = cmp.Or(c.Metadata[metaImportOf], c.Mirror.Name)
 		c.AllowMsgCounter, c.AllowAtomicPublish, c.AllowBatchPublish, c.AllowMsgSchedules = false, false, false, false
 		c.SubjectDeleteMarkerTTL = 0
