@@ -98,6 +98,7 @@ func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
 		if bytes.Contains(f.Data, []byte(`"batch"`)) || bytes.Contains(f.Data, []byte(`"multi_last"`)) {
 			return carrier.UrgencyBulk
 		}
+		return urgencyDirectGet
 	}
 	return min(r.Urgency, carrier.UrgencyLive)
 }

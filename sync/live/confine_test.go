@@ -126,3 +126,30 @@ func TestRestartAtATooLargeMessage(t *testing.T) {
 		equal(t, c.ack+", later", r.stalls(to, now.Add(restartStall)), false)
 	}
 }
+
+// The hub passes an answer on to servers that cannot know its sender. Only a read of stored messages keeps
+// the headers that the sender may not use.
+func TestAnswerLosesRefusedHeaders(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("ask.>", "ask.>"))
+		hub := r.client(r.single().broker)
+		asks, answers := r.edge("s2"), r.edge("s1")
+		asks.live.Set(&plan.Settings{Manage: true, Live: []plan.Live{{Up: "ask.>"}}})
+		answers.live.Set(&plan.Settings{Manage: true, Live: []plan.Live{{Down: "ask.>"}}})
+		s1, s2 := r.client(answers.broker), r.client(asks.broker)
+		results := s2.stream(jetstream.StreamConfig{Name: "RES", Subjects: []string{"res.>"}, AllowRollup: true})
+		s2.ask("res.old", "")
+		header := nats.Header{"Nats-Rollup": {"all"}, "Nats-Schedule": {"@every 1s"}, "Nats-Schedule-Target": {"res.s3"}, "Own": {"1"}}
+		must(s1.Subscribe("ask.q", func(m *nats.Msg) { r.must(m.RespondMsg(&nats.Msg{Header: header})) }))
+		settle()
+		r.must(s2.PublishRequest("ask.q", "res.new", nil))
+		settle()
+		equal(t, "messages of the other shop", count(results), 2)
+		equal(t, "the answer's headers", fmt.Sprint(must(results.GetMsg(ctx, 2)).Header), "map[Own:[1]]")
+
+		s1.stream(jetstream.StreamConfig{Name: "OWN", Subjects: []string{"own"}, AllowRollup: true, AllowDirect: true})
+		s1.ask("own", "", "Nats-Rollup", "all")
+		got := must(hub.Request("$JS.s1.API.DIRECT.GET.OWN", []byte(`{"seq":1}`), time.Second))
+		equal(t, "a direct get", got.Header.Get("Nats-Rollup"), "all")
+	})
+}

@@ -75,11 +75,11 @@ func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused str
 	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
 	switch {
 	case c.badHeader == "":
-	case m.Answer, onEntry && l.id == nil:
+	case m.Answer && wantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
 		m.Unstorable = true
-	case onEntry && (isStored || len(f.Reply) == 0):
-		// A hub's subscribers include edges and leaf nodes, whose streams would obey the headers.
-		m.Header, m.Unstorable = withoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), !isStored
+	case m.Answer, onEntry && (isStored || len(f.Reply) == 0):
+		// A hub's subscribers and requesters include edges and leaf nodes, whose streams would obey the headers.
+		m.Header, m.Unstorable = withoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), m.Answer || !isStored
 		return l.refusesHeaders(m)
 	default:
 		return c.badHeader

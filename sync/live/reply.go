@@ -73,6 +73,16 @@ func answerUrgency(tag []byte) carrier.Urgency {
 	return carrier.UrgencyLive
 }
 
+// urgencyDirectGet marks the tag of a direct get for one message. It is no lane: all versions send the
+// answer with [carrier.UrgencyLive].
+const urgencyDirectGet carrier.Urgency = 9
+
+// wantsStored reports whether the requester has asked for stored messages, which keep their headers.
+func wantsStored(tag []byte) bool {
+	u := carrier.Urgency(tag[0] - '0')
+	return u == carrier.UrgencyBulk || u == urgencyDirectGet
+}
+
 func hasPrefix(s []byte, prefix string) bool {
 	return len(s) >= len(prefix) && string(s[:len(prefix)]) == prefix
 }
