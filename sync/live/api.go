@@ -84,6 +84,18 @@ func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
 // an acknowledgement subject that names no domain.
 func isShortAck(rest []byte) bool { return bytes.Count(rest, []byte(".")) == 6 }
 
+// noDomain stands for the domain in the long acknowledgement subjects of a server that has none.
+const noDomain = "_"
+
+// parseLongAck returns the domain and STREAM.CONSUMER if subj is an acknowledgement in the long form.
+// The consumers of leaf nodes and of other edges have such subjects.
+func parseLongAck(subj []byte) (domain, consumer string, ok bool) {
+	if !hasPrefix(subj, ackPrefix) || subject.NumTokens(subj) < 11 {
+		return "", "", false
+	}
+	return string(subject.Token(subj, 2)), fmt.Sprintf("%s.%s", subject.Token(subj, 4), subject.Token(subj, 5)), true
+}
+
 // asksForMore reports whether an acknowledgement with that payload also requests further messages,
 // like a pull request.
 func asksForMore(payload []byte) bool { return hasPrefix(bytes.TrimSpace(payload), "+NXT") }

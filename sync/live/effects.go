@@ -52,6 +52,12 @@ func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
 		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
 			return l.refusesUse(apiPrefix + opPull + consumer)
 		}
+		if domain, consumer, ok := parseLongAck(m.Subject); ok && asksForMore(m.Data) {
+			if domain == noDomain || domain == l.domains.own {
+				return l.refusesUse(apiPrefix + opPull + consumer)
+			}
+			return l.refusesUse(apiPrefixOf(domain) + opPull + consumer)
+		}
 		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
 			op := opSnapshot
 			if hasPrefix(m.Subject, restorePrefix) {

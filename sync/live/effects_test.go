@@ -3,6 +3,7 @@ package live
 import (
 	"testing"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
@@ -74,5 +75,30 @@ func TestMappingKeepsDenials(t *testing.T) {
 		r.client(r.edge("s1", plan.Live{Up: "old.>"}).broker).publish("old.admin", "old.sale")
 		equal(t, "at the hub", got(), "new.sale")
 		equal(t, "dropped", node.live.Totals().Dropped, 1)
+	})
+}
+
+// An edge that was handed one job gets no more without the right to pull, wherever the consumer runs.
+func TestNextWithALongAckNeedsTheRight(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.CONSUMER.MSG.NEXT.J.own $JS.leaf.API.CONSUMER.MSG.NEXT.J.far", "job"))
+		node := r.hub(1)
+		hub, shop := r.client(node.broker), r.client(r.edge("s1", plan.Live{Down: "job"}).broker)
+		must(shop.Subscribe("job", func(m *nats.Msg) { r.must(m.Respond(m.Data)) }))
+		acks := hub.listen("$JS.ACK.>", "")
+		settle()
+		for _, c := range []struct {
+			consumer, ack string
+			arrives       bool
+		}{
+			{"leaf.HASH.J.own", "+ACK", true},
+			{"leaf.HASH.J.own", "+NXT 5", false},
+			{"leaf.HASH.J.far", "+NXT 5", true},
+			{"_.HASH.J.own", "+NXT 5", true},
+			{"_.HASH.J.far", "+NXT 5", false},
+		} {
+			node.broker.Account().Publish("job", ackPrefix+c.consumer+".1.1.1.0.0", nil, []byte(c.ack))
+			equal(t, c.ack+" for "+c.consumer, acks() != "", c.arrives)
+		}
 	})
 }
