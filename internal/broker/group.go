@@ -70,7 +70,25 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	if isStandby(g.Members[0]) && p.deliverPastStandby(e, g) {
 		return p.endGroup(true)
 	}
-	return p.endGroup(p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name))
+	taken := p.endGroup(p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name))
+	if !taken {
+		p.noteUnserved(g)
+	}
+	return taken
+}
+
+// noteUnserved is called when no member of g has taken the message. It records whether the hub has chosen
+// the group for a client that may not read the message, and so has passed over the members elsewhere. The hub does
+// not learn permissions that are too long for [guard.Access.ShortKey].
+func (p *Publisher) noteUnserved(g *subject.Group[destination]) {
+	r := p.first().leaves
+	if r == nil || r.from == nil || !r.from.traits.toHub || !r.limited || !slices.Contains(r.groups, g.Name) || len(p.shownTo()) > 0 {
+		return
+	}
+	r.groupDenied = r.groupDenied || slices.ContainsFunc(g.Members, func(d destination) bool {
+		s, ok := d.(*clientSub)
+		return ok && s.filter.Load() && s.c.perms.Load().withholds(p, s.queue)
+	})
 }
 
 // deliverPastStandby gives the message to a connected member at a leaf, if all members of g are away.

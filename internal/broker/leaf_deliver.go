@@ -117,17 +117,19 @@ type leafRouting struct {
 	// The following fields, up to and including the field held, describe the message across all
 	// accounts that it enters through imports. Read them from the publisher that Publisher.first
 	// returns.
-	from       *Leaf        // the leaf that published the message
-	echo       bool         // the message may be sent back to the leaf that published it, and to uplinks
-	noStream   bool         // no stream may take the message
-	viaExport  bool         // the streams of the leaf's account get the message through an export
-	unstorable bool         // see LeafMsg.Unstorable
-	declined   bool         // a stream would have taken the unstorable message
-	answered   bool         // a stream took the message, and answers its publisher
-	exported   bool         // a stream that is exported to the hub took the message
-	claimed    bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
-	upload     string       // the subject of a handler that has called Msg.NoteUpload
-	held       []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
+	from        *Leaf        // the leaf that published the message
+	echo        bool         // the message may be sent back to the leaf that published it, and to uplinks
+	noStream    bool         // no stream may take the message
+	viaExport   bool         // the streams of the leaf's account get the message through an export
+	unstorable  bool         // see LeafMsg.Unstorable
+	declined    bool         // a stream would have taken the unstorable message
+	uncaptured  bool         // see Msg.ReportUncaptured
+	groupDenied bool         // see Publisher.noteUnserved
+	answered    bool         // a stream took the message, and answers its publisher
+	exported    bool         // a stream that is exported to the hub took the message
+	claimed     bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub
+	upload      string       // the subject of a handler that has called Msg.NoteUpload
+	held        []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
 	limited  bool     // only the queue groups listed in the field groups get the message
@@ -360,6 +362,10 @@ func (m *Msg) Capture(stream string, acks bool, exported func(*Msg) (selected, s
 	r.answered = r.answered || acks && m.pub.parent.src.via != viaStreamImport // a stream import has no way back
 	return true
 }
+
+// ReportUncaptured follows a refusal by [Msg.Capture] if the message may be meant for that stream. Unless
+// another receiver takes it, its verdict is then [StreamExported].
+func (m *Msg) ReportUncaptured() { m.pub.parent.first().leaves.uncaptured = true }
 
 // ClaimForHub reports whether the handler may pass m to the hub itself. It may not if m came from
 // the hub, or if another handler has claimed m. After a claim the hub's leaf gets no copy of m.

@@ -22,12 +22,15 @@ const (
 	Malformed                       // a subject is invalid or longer than max_control_line
 	TooLarge                        // the message exceeds max_payload
 	NotStored                       // a stream has the subject, and the message is [LeafMsg.Unstorable]; subscribers have got it
+	StreamExported                  // a message from the hub has found no receiver but an exported stream, which takes none
+	GroupDenied                     // the hub has chosen a queue group whose members may not read the message; other subscribers have got it
 )
 
 func (v Verdict) String() string {
 	return [...]string{
 		"delivered", "no receiver", "dropped by a mapping", "the permissions forbid the subject",
 		"the reply subject is reserved", "invalid subject", "larger than max_payload", "no stream may store it",
+		"its stream is exported", "the permissions of a queue group's members forbid the subject",
 	}[v]
 }
 
@@ -133,7 +136,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	// one prefix each time. So a response that still has such a prefix may go back to the leaf that
 	// sent it.
 	r.echo = m.Answer && isLinkReply(msg.to)
-	r.unstorable, r.declined = m.Unstorable, false
+	r.unstorable, r.declined, r.uncaptured, r.groupDenied = m.Unstorable, false, false, false
 	var delivered bool
 	if m.route != nil {
 		checked := msg // so that other messages stay on the stack
@@ -145,10 +148,14 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 	r.from, r.limited, r.groups = nil, false, nil
 	r.noStream, r.viaExport, r.unstorable = false, false, false
-	if r.declined {
+	switch live := m.route == nil && t == nil; { // not a retained value or a dry run
+	case r.declined:
 		return NotStored
-	}
-	if !delivered {
+	case live && r.groupDenied:
+		return GroupDenied
+	case live && r.uncaptured && !delivered:
+		return StreamExported
+	case !delivered:
 		return NoReceiver
 	}
 	return Delivered

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -100,5 +101,25 @@ func TestNextWithALongAckNeedsTheRight(t *testing.T) {
 			node.broker.Account().Publish("job", ackPrefix+c.consumer+".1.1.1.0.0", nil, []byte(c.ack))
 			equal(t, c.ack+" for "+c.consumer, acks() != "", c.arrives)
 		}
+	})
+}
+
+// The hub does not learn very long permissions. A job that it sends to a member who may not read it is counted.
+func TestJobForADeniedMemberIsCounted(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("", "job.>"))
+		var deny []string
+		for i := range 70 {
+			deny = append(deny, fmt.Sprint("job.m", i))
+		}
+		hub := r.client(r.hub(1).broker)
+		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Subscribe: broker.SubjectPermission{Deny: deny}}}
+		e := r.edge("s1", plan.Live{Down: "job.>"})
+		got := r.client(e.broker).listen("job.>", "w")
+		settle()
+		hub.publish("job.m1", "job.open", "job.m2")
+		equal(t, "the member", got(), "job.open")
+		equal(t, "dropped", e.live.Status().Dropped, 2)
+		equal(t, "the reason", e.live.Status().DropReason, dropGroupDenied)
 	})
 }

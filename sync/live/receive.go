@@ -11,6 +11,11 @@ import (
 	"petiole/sync/frame"
 )
 
+const (
+	dropExported    = "a message from the hub is for a stream that the edge exports, and such a stream takes none; give the hub's messages another subject and stream"
+	dropGroupDenied = "the hub has chosen a queue group whose members here may not read the subject; it learns at most 64 patterns and 1,024 bytes of a user's permissions, so shorten those or the subscription"
+)
+
 var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // read reads the messages on a lane that the peer has opened, and publishes them in the local
@@ -140,17 +145,21 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 	case broker.NoReceiver, broker.DroppedByMapping:
 		s.published++
 		s.unwanted++
+	case broker.StreamExported:
+		c.drop(t, f, m, dropExported)
+	case broker.GroupDenied:
+		c.drop(t, f, m, dropGroupDenied)
 	default:
 		c.drop(t, f, m, cmp.Or(c.badHeader, "the broker refused a message: "+v.String()))
 	}
 }
 
-// drop counts a refused message. If its headers are the reason, it was meant for a stream, and its
-// publisher gets the reason in place of the acknowledgement.
+// drop counts a refused message. If it was meant for a stream, its publisher gets the reason in place of
+// the acknowledgement.
 func (c *codec) drop(t *tally, f *frame.Message, m *broker.LeafMsg, reason string) {
 	t.drop(reason, time.Now())
 	t.loseArrived(f)
-	if reason == c.badHeader && f.Request && hasPrefix(m.Reply, c.l.replyPrefix) {
+	if (reason == c.badHeader || reason == dropExported) && f.Request && hasPrefix(m.Reply, c.l.replyPrefix) {
 		c.l.refuseRequest(nil, m.Reply, reason)
 	}
 }

@@ -145,3 +145,27 @@ func TestRepeatedChangeSendsNoRestoredPlan(t *testing.T) {
 		set(devices.Edit{Manage: new(true)}, plan.Applied)
 	})
 }
+
+// An exported stream takes no message from the hub. The publisher and the edge's owner learn of that.
+func TestCommandForAnExportedStreamIsReported(t *testing.T) {
+	rights := plantExport("TEMPS", "")
+	rights.Live = []plan.Live{{Down: "orders.>"}, {Down: "plant.cmd"}}
+	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+		_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
+		p.Must("add the stream", err)
+		request := &hub.SetRequest{Pattern: "plant"}
+		request.Edit.Entries.Exports = []plan.Export{{Subjects: []string{"orders.>"}, To: "ORD"}}
+		p.Must("set", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+		time.Sleep(3 * time.Second)
+		if _, err := p.office.Publish("orders.new", nil); !strings.Contains(fmt.Sprint(err), "a stream that the edge exports") {
+			t.Errorf("the publisher gets %v", err)
+		}
+		p.Must("publish to a capture stream", p.Connect(p.hub).Publish("plant.cmd", nil))
+		time.Sleep(time.Second)
+		st, err := p.edge.Status()
+		p.Must("status", err)
+		if st.Live.Dropped != 1 {
+			t.Errorf("%d messages are dropped", st.Live.Dropped)
+		}
+	})
+}

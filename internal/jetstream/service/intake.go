@@ -80,6 +80,9 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		return
 	}
 	if !m.Capture(in.r.ID.Name, !in.r.Config().NoAck, in.exports) {
+		if isCapture := in.handover.possible.Load(); !isCapture { // a capture stream serves only its export
+			m.ReportUncaptured()
+		}
 		return
 	}
 	if part, store := m.Join(in.r.ID.Name); !store {
