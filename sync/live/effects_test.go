@@ -64,6 +64,7 @@ func TestRightOfOneGroup(t *testing.T) {
 		hub.publish("jobs.1")
 		equal(t, "the worker", worker(), "jobs.1")
 		equal(t, "the plain subscriber", plain(), "")
+		contains(t, "a broadcast", r.edge("s2", plan.Live{Broadcast: "jobs.>"}).live.Status().Entries[0].Refused, "only a queue group")
 	})
 }
 

@@ -103,8 +103,12 @@ func (r *Rights) CheckLive(l Live) error {
 		_, group, ok := strings.Cut(item, " ")
 		return ok && r.MaySubscribe(s, strings.TrimSpace(group))
 	}
-	if !r.MaySubscribe(s, "") && !slices.ContainsFunc(r.Subscribe.Allow, forSomeGroup) {
+	switch {
+	case r.MaySubscribe(s, ""):
+	case !slices.ContainsFunc(r.Subscribe.Allow, forSomeGroup):
 		return fmt.Errorf("the hub does not permit this edge to subscribe to %q", s)
+	case l.Broadcast != "":
+		return fmt.Errorf("the hub permits this edge only a queue group on %q, and a broadcast needs the right without one", s)
 	}
 	return nil
 }
