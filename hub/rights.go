@@ -2,10 +2,13 @@ package hub
 
 import (
 	"slices"
+	"strings"
 
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 	"petiole/sync/auth"
 )
 
@@ -14,14 +17,48 @@ import (
 // placeholder {name} expands to the given subject token for some invited edge of the account.
 func edgeRights(conf func() *config.Config, invited func(account, token string) bool) func(*auth.Identity) *plan.Rights {
 	return func(id *auth.Identity) *plan.Rights {
-		r := loginRights(conf().Edges, id)
+		c := conf()
+		r := loginRights(c.Edges, id)
 		// An edge that was not invited chooses its own name. It gets no rights if an invited edge
 		// has the same name, because otherwise it could receive the commands meant for that edge.
 		if r == nil || r.IsZero() || invited(id.Account, plan.Token(id.Name)) {
 			return nil
 		}
+		return withPlainDenials(r, c.JetStream.Domain)
+	}
+}
+
+// withPlainDenials returns r with the plain form of each denial that names the hub's API by a domain, as
+// one for a leaf node does. The link removes the domain from a request before it checks the rights.
+func withPlainDenials(r *plan.Rights, domain string) *plan.Rights {
+	var plain []string
+	for _, denied := range r.Publish.Deny {
+		if strings.HasPrefix(denied, "$JS.*.API.") || strings.HasPrefix(denied, "$JS.hub.") || domain != "" && strings.HasPrefix(denied, "$JS."+domain+".") {
+			plain = append(plain, plainForms(denied)...)
+		}
+	}
+	if len(plain) == 0 {
 		return r
 	}
+	wider := *r
+	wider.Publish.Deny = slices.Concat(r.Publish.Deny, plain)
+	return &wider
+}
+
+// plainForms returns the subjects of the requests and bucket writes that a pattern below $JS.DOMAIN matches.
+func plainForms(pattern string) (forms []string) {
+	const api = "$JS.*.API.>"
+	if !subject.Overlaps(pattern, api) {
+		return nil
+	}
+	request := strings.SplitN(guard.Intersect(pattern, api), ".", 4)[3]
+	forms = append(forms, guard.APIPrefix+request)
+	for _, writes := range []string{"$KV.>", "$OBJ.>"} {
+		if subject.Overlaps(request, writes) {
+			forms = append(forms, guard.Intersect(request, writes))
+		}
+	}
+	return forms
 }
 
 func loginRights(e *config.Edges, id *auth.Identity) *plan.Rights {

@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"slices"
 	"testing"
 
 	"petiole/internal/broker"
@@ -41,6 +42,30 @@ func TestRightsOfAJWT(t *testing.T) {
 		}
 		if r.MayRead("S", "") != p.MayPublish(plan.ReadSubject("S", "")) {
 			t.Errorf("%+v: reading: %v", p, r.MayRead("S", ""))
+		}
+	}
+}
+
+// A denial that was written for a leaf node holds for an edge.
+func TestDenialWithADomain(t *testing.T) {
+	requests := []string{"$JS.API.STREAM.DELETE.S", "$JS.API.INFO", "$KV.B.k"}
+	for deny, want := range map[string][]string{
+		"$JS.corp.API.STREAM.DELETE.>": requests[:1],
+		"$JS.hub.API.STREAM.DELETE.*":  requests[:1],
+		"$JS.*.API.STREAM.>":           requests[:1],
+		"$JS.corp.API.$KV.B.>":         requests[2:],
+		"$JS.corp.>":                   requests,
+		"$JS.>":                        requests[:2],
+		"$JS.other.API.>":              nil,
+		"$JS.corp.API":                 nil,
+	} {
+		c := &config.Config{Edges: &config.Edges{Users: []config.EdgeUser{
+			{User: "shop", Rights: plan.Rights{Publish: plan.Permission{Allow: []string{">"}, Deny: []string{deny}}}},
+		}}}
+		c.JetStream.Domain = "corp"
+		r := edgeRights(func() *config.Config { return c }, func(_, _ string) bool { return false })(&auth.Identity{User: "shop", Name: "a"})
+		if got := slices.DeleteFunc(slices.Clone(requests), r.MayPublish); !slices.Equal(got, want) {
+			t.Errorf("%s denies %q", deny, got)
 		}
 	}
 }

@@ -157,7 +157,7 @@ func rightsKeys(r *plan.Rights) []key {
 			subjectsKey(&s, valid)(d, v, accepts)
 			to.Allow, to.Deny = s.Allow, s.Deny
 			if name == "publish" {
-				for _, typed := range slices.Concat(s.Allow, s.Deny) {
+				for _, typed := range s.Allow {
 					d.warnSlip(v, input.CheckHubRight(typed), "")
 				}
 			}

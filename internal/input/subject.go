@@ -222,7 +222,7 @@ func CheckPermission(typed string) *Slip {
 	return CheckSubject(subj)
 }
 
-// CheckHubRight returns the slip in a subject that an edge may or may not publish to, or nil. The hub
+// CheckHubRight returns the slip in a subject that an edge may publish to, or nil. The hub
 // removes its domain from a subject before it checks the right.
 func CheckHubRight(typed string) *Slip {
 	rest, ok := strings.CutPrefix(typed, "$JS.hub.API.")
