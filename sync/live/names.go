@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 )
@@ -92,8 +93,12 @@ func (l *Link) judgeName() (refused string) {
 	return ""
 }
 
-// byName reports whether an entry carries commands whose subjects name the edge.
-func (l *Link) byName(e *entry) bool { return e.Down != "" && l.isNamedIn([]byte(e.HubSubject())) }
+// byName reports whether an entry carries commands whose subjects name the edge: by a whole token, or
+// because the right to them is made from its name.
+func (l *Link) byName(e *entry) bool {
+	subj := e.HubSubject()
+	return e.Down != "" && (l.isNamedIn([]byte(subj)) || guard.Covers(l.id.Rights().Named, subj, ""))
+}
 
 func (l *Link) isNamedIn(subj []byte) bool {
 	name := l.id.Token()

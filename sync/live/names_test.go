@@ -32,14 +32,14 @@ func TestOlderConnectionGetsNothing(t *testing.T) {
 
 func TestNamesakeGetsNoCommands(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.rights.Store(permit(">", ">"))
+		r.rights.Store(permit(">", "> site-{name}.> no{n}.>"))
 		hub := r.client(r.hub(1).broker)
-		entries := []plan.Live{{Down: "cmd.>", Prefix: "s1"}, {Down: "ask.>", Prefix: "north"}}
+		entries := []plan.Live{{Down: "cmd.>", Prefix: "s1"}, {Down: "ask.>", Prefix: "north"}, {Down: "a", Prefix: "site-s1"}, {Down: "b", Prefix: "no1"}}
 		first, second := r.edge("s1", entries...), r.edge("s1", entries...)
 		atFirst, atSecond := r.client(first.broker).listen(">", ""), r.client(second.broker).listen(">", "")
 		settle()
-		hub.publish("s1.cmd.open", "north.ask.stock")
-		equal(t, "the earlier edge", atFirst(), "cmd.open ask.stock")
+		hub.publish("s1.cmd.open", "north.ask.stock", "site-s1.a", "no1.b")
+		equal(t, "the earlier edge", atFirst(), "cmd.open ask.stock a b")
 		equal(t, "the later edge", atSecond(), "ask.stock")
 		contains(t, "its status", second.live.Status().Entries[0].Refused, `the name "s1" belongs to the edge "s1"`)
 

@@ -21,6 +21,8 @@ type Rights struct {
 	ReadByPublish bool `json:"-"`
 	// Manage is set if the edge's plan has it. An edge whose own file has it needs no such right.
 	Manage bool `json:"-"`
+	// Named lists the subjects of Subscribe.Allow that [Rights.For] has made from the edge's name.
+	Named []string `json:"-"`
 }
 
 // Permission permits the subjects that match Allow or Live, and do not match Deny. Unlike a NATS
@@ -160,6 +162,11 @@ func (r *Rights) For(name string) *Rights {
 	out := &Rights{Publish: r.Publish, Subscribe: r.Subscribe, ReadByPublish: r.ReadByPublish, Manage: r.Manage}
 	for _, p := range []*Permission{&out.Publish, &out.Subscribe} {
 		p.Allow, p.Deny = expand(p.Allow), expand(p.Deny, ">")
+	}
+	for _, item := range r.Subscribe.Allow {
+		if s, _, _ := strings.Cut(item, " "); HasPlaceholder(s) {
+			out.Named = append(out.Named, expand([]string{s})...)
+		}
 	}
 	for _, i := range r.Read {
 		if both := expand([]string{i.Stream, i.Filter}); len(both) == 2 {
