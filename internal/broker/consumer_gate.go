@@ -20,7 +20,7 @@ type consumerGate struct {
 }
 
 // StopConsumers sets the function that decides which push consumers keep their messages. It is asked
-// only about those that were created over a link, and do not deliver to an inbox. It runs under a
+// only about those that were created over a link, and do not deliver back over it. It runs under a
 // stream's lock, and must not block. Call StopConsumers again when its answers may have changed.
 func (s *Server) StopConsumers(stops func(account string, c PushConsumer) bool) {
 	g := &s.consumerGate
@@ -58,7 +58,7 @@ func (a *Account) WatchStops(c PushConsumer, changed func()) (cancel func()) {
 }
 
 func (c PushConsumer) isGated() bool {
-	return c.Origin != "" && !isLinkReply(bytesOf(c.To)) && !isNeverLive(c.To)
+	return c.Origin != "" && !isLinkReply(bytesOf(c.To))
 }
 
 // MadeByHub reports whether an edge's hub has created the consumer.

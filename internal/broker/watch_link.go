@@ -77,11 +77,11 @@ type PushConsumer struct {
 // end that has created the consumer, followed by the request's subject without "$JS.API.".
 const OriginKey = "_nats.link"
 
-// ShowPushConsumer makes a marker for a consumer whose deliveries may cross a link. The link's node can
-// then check the peer's rights. The marker's queue group describes the consumer. Call it before
-// [Account.WatchListeners].
+// ShowPushConsumer makes a marker for a consumer that a link has created, or whose deliveries may cross
+// one. The link's node can then check the peer's rights. The marker's queue group describes the consumer.
+// Call it before [Account.WatchListeners].
 func (a *Account) ShowPushConsumer(c PushConsumer) (cancel func()) {
-	if !isLinkReply(bytesOf(c.To)) && isNeverLive(c.To) {
+	if c.Origin == "" && !isLinkReply(bytesOf(c.To)) && isNeverLive(c.To) {
 		return func() {}
 	}
 	kind, rest := strconv.FormatBool(c.Durable), c.Filter
@@ -129,4 +129,17 @@ func (a *Account) PushConsumers(pattern string) (list []PushConsumer) {
 		}
 	})
 	return list
+}
+
+// InOtherCluster reports whether the marker of a consumer has come over a gateway.
+func (a *Account) InOtherCluster(c PushConsumer) (found bool) {
+	a.index.Overlapping(MarkerOf(c.To), func(markers []destination) {
+		for _, d := range markers {
+			if s, ok := d.(*PeerSubscription); ok && s.gateway != nil {
+				marked, _ := ParsePushConsumer(Interest{Subject: s.subject, Queue: s.group})
+				found = found || marked == c
+			}
+		}
+	})
+	return found
 }

@@ -393,7 +393,7 @@ func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
 			settle()
 			equal(t, "without them", hub.pending("J", fed), 2*i+1)
 			contains(t, "the status", node.live.Link("", "s2").status().Entries[1].Stopped, "another edge has created it")
-			contains(t, "the hub's status", fmt.Sprint(node.live.Orphans([]fleet.Edge{{}})), "consumer P of stream J is stopped")
+			contains(t, "the hub's status", fmt.Sprint(node.live.Orphans(nil)), "consumer P of stream J is stopped")
 		}
 	})
 }

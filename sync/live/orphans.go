@@ -25,11 +25,9 @@ func (h *Hub) StopOrphans() {
 // without an invitation. edges lists those that the hub knows.
 func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	type name struct{ account, edge string }
-	online, inUse := map[name]bool{}, map[string]bool{}
+	online := map[name]bool{}
 	for i := range edges {
-		e := &edges[i]
-		inUse[e.Account] = true
-		if e.Online {
+		if e := &edges[i]; e.Online {
 			online[name{e.Account, e.Name}] = true
 		}
 	}
@@ -42,9 +40,13 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	report := func(c broker.PushConsumer, what string) {
 		texts = append(texts, display.Readable(fmt.Sprintf("push consumer %s of stream %s %s", c.Name, c.Stream, what)))
 	}
-	for account := range inUse {
+	for _, account := range h.o.Broker.Accounts() {
 		for _, c := range consumers(account, ">") {
-			if h.outlivesCreator(c) {
+			switch {
+			case !h.outlivesCreator(c):
+			case h.o.Broker.Account().Named(account).InOtherCluster(c): // which does not know this cluster's edges
+				report(c, fmt.Sprintf("runs in another cluster, and may still deliver on %q, although the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
+			default:
 				report(c, fmt.Sprintf("is stopped: it delivers on %q, but the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
 			}
 		}

@@ -100,16 +100,22 @@ func TestDeniedBacklogStays(t *testing.T) {
 
 // A push consumer stops with its creator's right, also if it delivers to the hub's own clients.
 func TestConsumerOfARevokedEdgeStops(t *testing.T) {
-	rights := devices.Rights{Plan: plan.Plan{HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", "feed"}}}}
+	for _, to := range []string{"feed", "_feed"} {
+		consumerOfARevokedEdgeStops(t, to)
+	}
+}
+
+func consumerOfARevokedEdgeStops(t *testing.T, to string) {
+	rights := devices.Rights{Plan: plan.Plan{HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", to}}}}
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.office.AddStream(&nats.StreamConfig{Name: "J"})
 		p.Must("add the stream", err)
 		time.Sleep(time.Second)
 		remote, err := p.Connect(p.edge).JetStream(nats.Domain("hub"))
 		p.Must("open the domain", err)
-		_, err = remote.AddConsumer("J", &nats.ConsumerConfig{Durable: "C", DeliverSubject: "feed", AckPolicy: nats.AckNonePolicy})
+		_, err = remote.AddConsumer("J", &nats.ConsumerConfig{Durable: "C", DeliverSubject: to, AckPolicy: nats.AckNonePolicy})
 		p.Must("add the consumer", err)
-		feed, err := p.Connect(p.hub).SubscribeSync("feed")
+		feed, err := p.Connect(p.hub).SubscribeSync(to)
 		p.Must("subscribe", err)
 		for _, delivers := range []bool{true, false} {
 			_, err = p.office.Publish("J", nil)
@@ -120,6 +126,7 @@ func TestConsumerOfARevokedEdgeStops(t *testing.T) {
 			p.Must("revoke", p.hub.Do(hub.RevokeCommand, "plant", &hub.Revocation{}))
 			time.Sleep(time.Second)
 		}
+		p.awaitTrouble(p.hub, "consumer C of stream J is stopped")
 	})
 }
 
