@@ -13,7 +13,8 @@ import (
 // before such a consumer delivers.
 
 type consumerGate struct {
-	stops atomic.Pointer[func(account string, c PushConsumer) bool]
+	stops         atomic.Pointer[func(account string, c PushConsumer) bool]
+	stopsSchedule atomic.Pointer[func(Schedule) bool]
 
 	mu       sync.Mutex
 	watchers map[*func()]struct{}
@@ -64,4 +65,21 @@ func (c PushConsumer) isGated() bool {
 // MadeByHub reports whether an edge's hub has created the consumer.
 func (c PushConsumer) MadeByHub() bool {
 	return strings.HasPrefix(c.Origin, guard.LinkPrefix+guard.LinkHubID+".")
+}
+
+// Schedule describes a message schedule that is due.
+type Schedule struct {
+	Stream, Subject string
+	Source, Target  string // Source is empty unless the schedule copies a message
+	Creator         string // the ID in the reply subjects of the edge that has set it, or ""
+}
+
+// StopSchedules sets the function that decides whether a schedule which an edge has set must wait. It runs
+// under a stream's lock, and must not block. The stream asks again each minute.
+func (s *Server) StopSchedules(stops func(Schedule) bool) { s.consumerGate.stopsSchedule.Store(&stops) }
+
+// StopsSchedule reports whether the schedule must not fire; see [Server.StopSchedules].
+func (a *Account) StopsSchedule(s Schedule) bool {
+	stops := a.srv.consumerGate.stopsSchedule.Load()
+	return stops != nil && s.Creator != "" && (*stops)(s)
 }

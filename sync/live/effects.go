@@ -80,6 +80,8 @@ func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused str
 	c.badHeader = l.refusesHeaders(m)
 	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
 	switch {
+	case c.badHeader == "" && l.id != nil && (!m.Answer || !wantsStored(f.Subject)):
+		return l.signSchedule(m)
 	case c.badHeader == "":
 	case m.Answer && wantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
 		m.Unstorable = true

@@ -75,6 +75,8 @@ type Hub struct {
 	flights flights
 	leaders leaderWatches
 
+	schedules scheduleGate
+
 	recording sync.Mutex  // orders the changes of the edges' records; taken before mu and absence.mu
 	recorded  sync.Map    // the time at which this run has last stored the record of each device
 	stopped   atomic.Bool // set by Save

@@ -19,6 +19,7 @@
 //	consumers.go      push consumers that deliver through an entry
 //	stopped.go        the push consumers that have lost their right
 //	unrecorded.go     those that an earlier release has created
+//	schedules.go      the message schedules that an edge has set at the hub
 //	deliver.go        the deliver subjects in requests and responses
 //	inherit.go        the push consumers of replaced devices
 //	bulk.go           the lane of its deliveries

@@ -15,14 +15,16 @@ import (
 // A push consumer at the hub outlives the edge that has created it. This file stops and reports those
 // that no link is responsible for.
 
-// StopOrphans stops this node's push consumers whose creator has lost its right. Call it whenever the
-// rights of invited edges have changed.
+// StopOrphans stops this node's push consumers and schedules whose creator has lost its right. Call it
+// whenever the rights of invited edges have changed.
 func (h *Hub) StopOrphans() {
 	h.o.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return h.outlivesCreator(c) })
+	h.schedules.forgetRights()
+	h.o.Broker.StopSchedules(h.stopsSchedule)
 }
 
-// Orphans describes the push consumers whose creator has lost its right, or has given way to other hardware
-// without an invitation. edges lists those that the hub knows.
+// Orphans describes the push consumers and schedules whose creator has lost its right, or has given way
+// to other hardware without an invitation. edges lists those that the hub knows.
 func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	type name struct{ account, edge string }
 	online := map[name]bool{}
@@ -60,6 +62,7 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 			report(c, fmt.Sprintf("is stopped: it delivers to other hardware than that which now runs as %q; delete it, and create it again", e.Name))
 		}
 	}
+	texts = append(texts, h.schedules.describe()...)
 	slices.Sort(texts)
 	return slices.Compact(texts)
 }

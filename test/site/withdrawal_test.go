@@ -176,3 +176,42 @@ func TestCommandForAnExportedStreamIsReported(t *testing.T) {
 		}
 	})
 }
+
+// A schedule at the hub reads and writes only while the edge that has set it may.
+func TestScheduleEndsWithItsRight(t *testing.T) {
+	rights := devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "jobs.plant.>"}, {Broadcast: "jobs.all"}}}}
+	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+		_, err := p.office.AddStream(&nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
+		p.Must("add the stream", err)
+		_, err = p.Connect(p.hub).Request("$JS.API.STREAM.UPDATE.JOBS", []byte(`{"name":"JOBS","subjects":["jobs.>"],"allow_msg_schedules":true,"allow_rollup_hdrs":true}`), time.Second)
+		p.Must("allow schedules", err)
+		time.Sleep(time.Second)
+		_, err = p.sensor.PublishMsg(&nats.Msg{Subject: "jobs.plant.s", Header: nats.Header{
+			"Nats-Schedule": {"@every 10s"}, "Nats-Schedule-Source": {"jobs.all"}, "Nats-Schedule-Target": {"jobs.plant.copy"}, "Nats-Schedule-Creator": {"another"},
+		}})
+		p.Must("set the schedule", err)
+		fires := func(want bool) {
+			t.Helper()
+			var last [2]uint64
+			for i, wait := range []time.Duration{time.Second, 65 * time.Second} {
+				time.Sleep(wait)
+				info, err := p.office.StreamInfo("JOBS")
+				p.Must("read the stream", err)
+				last[i] = info.State.LastSeq
+			}
+			if got := last[1] > last[0]; got != want {
+				t.Errorf("the schedule fires: %t, want %t", got, want)
+			}
+		}
+		fires(true)
+		for _, remove := range []bool{true, false} {
+			request := &hub.SetRequest{Pattern: "plant", Edit: devices.Edit{Remove: remove}}
+			request.Edit.Entries.Live = rights.Live[1:]
+			p.Must("set", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+			fires(!remove)
+		}
+		p.Must("revoke", p.hub.Do(hub.RevokeCommand, "plant", &hub.Revocation{}))
+		fires(false)
+		p.awaitTrouble(p.hub, `the schedule on "jobs.plant.s" in stream JOBS is stopped`)
+	})
+}

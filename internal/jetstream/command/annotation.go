@@ -75,3 +75,7 @@ func (k *Annotation) subject(subj string) string {
 	}
 	return k.Prefix + "." + subj
 }
+
+// HeaderScheduleCreator names the invited edge that has set a schedule at a hub. Like the other headers
+// of a schedule, it is not passed on to the firings.
+const HeaderScheduleCreator = "Nats-Schedule-Creator"

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
@@ -114,9 +115,14 @@ func (s *Scheduler) due() []stream.Firing {
 	return s.r.Machine.Schedules().Firings(now.UnixNano(), s.env.Clock.Aged(now), s.withholds)
 }
 
-// withholds applies [Env.Withholds] to a schedule that copies the last message of source to target.
-func (s *Scheduler) withholds(source, target string) bool {
-	if s.env.Withholds == nil || !s.env.Withholds(s.r.ID.Account, []byte(target), []byte(source)) {
+// withholds reports whether a schedule must wait: the edge that has set it has lost its right, or
+// [Env.Withholds] forbids the copy.
+func (s *Scheduler) withholds(d stream.Due) bool {
+	source, target := d.Source, d.Stored
+	if s.acc.StopsSchedule(broker.Schedule{Stream: s.r.ID.Name, Subject: d.Subject, Source: source, Target: d.Target, Creator: d.Creator}) {
+		return true
+	}
+	if source == "" || s.env.Withholds == nil || !s.env.Withholds(s.r.ID.Account, []byte(target), []byte(source)) {
 		return false
 	}
 	s.env.Log.Warn("a schedule waits, because it would export a subject that `link { deny }` forbids; purge the schedule", "stream", s.r.ID.String(), "source", source, "target", target)

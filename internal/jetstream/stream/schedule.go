@@ -46,6 +46,7 @@ func (m *Machine) Schedules() *Schedules { return &m.schedules }
 type schedule struct {
 	pattern                           cron.Pattern
 	target, source, ttl, rollup, zone string
+	creator                           string
 	zoned                             bool
 }
 
@@ -60,7 +61,7 @@ func parseSchedule(block []byte) (s schedule, ok bool) {
 	s = schedule{
 		target: headerText(block, headerScheduleTarget), source: headerText(block, headerScheduleSource),
 		ttl: headerText(block, headerScheduleTTL), rollup: headerText(block, headerScheduleRollup),
-		zone: string(zone), zoned: zoned,
+		zone: string(zone), zoned: zoned, creator: headerText(block, command.HeaderScheduleCreator),
 	}
 	s.pattern, ok = cron.Parse(headerText(block, HeaderSchedule))
 	return s, ok && (!zoned || s.pattern.Kind == cron.Calendar)

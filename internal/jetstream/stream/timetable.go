@@ -319,10 +319,17 @@ type Firing struct {
 	Size int // about how many bytes the record will store
 }
 
+// Due describes a schedule that is about to fire.
+type Due struct {
+	Subject, Source, Target string // as its message names them; Source may be empty
+	Stored                  string // Target after the stream's subject transform
+	Creator                 string // the value of [command.HeaderScheduleCreator]
+}
+
 // Firings returns the records for the next few schedules that are due. wall and aged are the current
-// times. The schedules stay due until the records are applied. One that copies a message waits while
+// times. The schedules stay due until the records are applied. One waits while
 // withholds, which may be nil, reports true.
-func (ss *Schedules) Firings(wall, aged int64, withholds func(source, target string) bool) (list []Firing) {
+func (ss *Schedules) Firings(wall, aged int64, withholds func(Due) bool) (list []Firing) {
 	t, now, size := &ss.timetable, [2]int64{wall, aged}, 0
 	var taken []appointment
 	for n := 0; n < maxFirings && size < maxFiringBytes; n++ {
@@ -348,7 +355,7 @@ func (ss *Schedules) Firings(wall, aged int64, withholds func(source, target str
 
 // plan returns the record for an appointment that is due. If the schedule is not to fire now, plan
 // moves or removes the appointment.
-func (ss *Schedules) plan(a *appointment, now [2]int64, withholds func(source, target string) bool) (f Firing, ok bool) {
+func (ss *Schedules) plan(a *appointment, now [2]int64, withholds func(Due) bool) (f Firing, ok bool) {
 	t, wall := &ss.timetable, now[byWall]
 	if !ss.mayFire(a.seq) {
 		t.remove(a)
@@ -360,7 +367,8 @@ func (ss *Schedules) plan(a *appointment, now [2]int64, withholds func(source, t
 	}
 	var p prepared
 	s, err := ss.compose(&p, a.seq, "")
-	if _, known := s.location(); err != nil || !known || s.source != "" && withholds != nil && withholds(s.source, p.msg.Subject) {
+	due := Due{Subject: p.h.scheduler, Source: s.source, Target: s.target, Stored: p.msg.Subject, Creator: s.creator}
+	if _, known := s.location(); err != nil || !known || withholds != nil && withholds(due) {
 		t.set(a, [2]int64{never, now[byAge] + int64(unreadableDelay)})
 		return f, false
 	}
