@@ -412,3 +412,19 @@ func TestConsumerOfReplacedLoginIsReported(t *testing.T) {
 		equal(t, "if it was invited", len(node.live.Orphans(edges)), 0)
 	})
 }
+
+// A refresh costs time for each push consumer of the link, so a new consumer must not cause one.
+func TestNewConsumerNeedsNoRefresh(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", ""))
+		node := r.single()
+		hub, shop := r.client(node.broker), r.client(r.opened("s1").broker)
+		hub.jobs("J")
+		fed, l := must(shop.SubscribeSync("_INBOX.till")), node.live.Link("", "s1")
+		settle()
+		before := l.table() // each refresh replaces it
+		shop.push("hub", "P", "_INBOX.till")
+		hub.pending("J", fed)
+		equal(t, "refreshed", l.table() != before, false)
+	})
+}

@@ -44,6 +44,9 @@ type pushes struct {
 
 	stale map[string]struct{} // the peer's consumers whose tag this end has not made, like the keys of watches
 
+	// awaitsMarker says that a new marker needs a refresh: a subscription of the peer has outlasted its
+	// marker, or any new consumer would be stopped. The link's mu guards it.
+	awaitsMarker bool
 	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
 	// yet. The link's mu guards it.
 	changes map[pushItem]frame.InterestOp
@@ -127,7 +130,7 @@ func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool))
 		l.mu.Lock()
 		if in.Queue == "" {
 			fn(s, present)
-			if present && l.id != nil { // the peer's subscription may have outlasted the previous marker
+			if present && l.id != nil && l.pushes.awaitsMarker {
 				l.refreshSoon()
 			}
 		} else if c, ok := broker.ParsePushConsumer(in); ok && l.id != nil {
@@ -289,9 +292,27 @@ func (l *Link) changeListener(c frame.Interest) {
 }
 
 func (l *Link) subscribeListeners() {
+	l.awaitMarker(!l.servesPushes())
 	for item := range l.pushes.listeners {
 		l.subscribeListener(item)
 	}
+}
+
+func (l *Link) awaitMarker(awaits bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pushes.awaitsMarker = awaits
+}
+
+// hasMarker reports whether a consumer shows itself for the deliver subject. If none does, the next marker
+// refreshes the link.
+func (l *Link) hasMarker(to string) bool {
+	marker := broker.MarkerOf(to)
+	if l.account.Listens(marker, "") {
+		return true
+	}
+	l.awaitMarker(true)
+	return l.account.Listens(marker, "") // it may have come meanwhile
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
@@ -307,7 +328,7 @@ func (l *Link) subscribeListener(item broker.Interest) {
 		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !l.mayConsume(c) })
 	})
 	l.mu.Unlock()
-	paused := func(to string) bool { return l.gone() || l.id != nil && !l.account.Listens(broker.MarkerOf(to), "") }
+	paused := func(to string) bool { return l.gone() || l.id != nil && !l.hasMarker(to) }
 	subs := l.pushes.listeners[item]
 	for to, sub := range subs {
 		permitted := slices.Contains(wanted, to)
