@@ -123,7 +123,7 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
 	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
-	out.Warnings = append(out.Warnings, e.planWarnings(made)...)
+	out.Warnings = append(out.Warnings, e.planWarnings(made, i.Prefix)...)
 	out.Warnings = append(out.Warnings, e.invitedTargetWarnings(ctx, made)...)
 	if !i.Replace && len(made)+len(e.invited.List()) > 1 { // a replacement inherits these options
 		out.Warnings = append(out.Warnings, unnamedNotes(i.Exports...)...)
@@ -150,9 +150,10 @@ func (e edgeServer) accountWarnings(made []devices.Invited) (warnings []string) 
 }
 
 // planWarnings says what new invitations change for the edges that have joined before, and names
-// doubled prefixes once.
-func (e edgeServer) planWarnings(made []devices.Invited) (warnings []string) {
-	open := map[string]devices.Rights{}
+// doubtful entries and a shared prefix once. prefix is the request's, with its placeholders.
+func (e edgeServer) planWarnings(made []devices.Invited, prefix string) (warnings []string) {
+	var shared []string
+	open, prefixes := map[string]devices.Rights{}, e.invited.PrefixUsers()
 	for _, i := range e.invited.Unused() {
 		open[i.Name] = i.Rights
 	}
@@ -160,13 +161,16 @@ func (e edgeServer) planWarnings(made []devices.Invited) (warnings []string) {
 		next, listed := open[m.Name]
 		d, unknown := e.invited.Device(m.Name)
 		if k == 0 {
-			warnings = append(warnings, next.DoubledPrefixes(&d.Rights)...)
+			warnings = append(warnings, next.Warnings(&d.Rights)...)
 		}
 		if listed && unknown == nil {
 			warnings = append(warnings, changeWarnings(m.Name, &d.Rights, &next)...)
 		}
+		if len(shared) == 0 {
+			shared = prefixes.Shared(prefix, m.Name, &next)
+		}
 	}
-	return warnings
+	return append(warnings, shared...)
 }
 
 // changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
@@ -267,7 +271,7 @@ func (e edgeServer) replace(i *InviteRequest, out *InviteResponse) ([]devices.In
 	}
 	request := i.request(i.Name, i.Options.Succeed(d.Rights, given))
 	for _, l := range i.Options.Leftovers(&d.Rights, &request.Rights) {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still gets %s; to move that to the new prefix, repeat the command with --down '%s'", i.Name, l.HubSubject(), l.Down))
+		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still has %s; to move that to the new prefix, repeat the command with --%s '%s'", i.Name, l.HubSubject(), l.Direction(), l.Subject()))
 	}
 	if err := cmp.Or(e.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err

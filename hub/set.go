@@ -100,11 +100,16 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 	var results []SetResult
 	var review []string
 	filled := &filledStreams{e.scope, map[fleet.Stream]bool{}}
+	prefixes := e.invited.PrefixUsers()
 	for _, u := range done {
 		changes := u.ChangesFrom(&u.Before)
 		r := SetResult{Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: changes, NameToken: tokens.chosen[u.Name]}
 		for _, l := range req.Edit.Leftovers(&u.Before, &u.Rights) {
-			r.Notes = append(r.Notes, fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down))
+			note := fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down)
+			if l.IsUp() {
+				note = fmt.Sprintf("it still sends %s; to move that, give --up '%s' with the new --prefix", l.HubSubject(), l.Up)
+			}
+			r.Notes = append(r.Notes, note)
 		}
 		for _, name := range req.Edit.Unmatched(cmp.Or(r.NameToken, u.Name), u.Before) {
 			r.Notes = append(r.Notes, fmt.Sprintf("not removed, because it has no such entry: %s", name))
@@ -112,7 +117,10 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 		if behind(u.Target) && !req.Force {
 			r.Notes = append(r.Notes, noteBehind)
 		}
-		r.Notes = append(r.Notes, u.DoubledPrefixes(&u.Before)...)
+		r.Notes = append(r.Notes, u.Warnings(&u.Before)...)
+		if req.Edit.Prefix != nil && !req.Edit.Remove {
+			r.Notes = append(r.Notes, prefixes.Shared(*req.Edit.Prefix, u.Name, &u.Rights)...)
+		}
 		r.Notes = append(r.Notes, abandoned(reports[u.Key], u.Plan.Imports)...)
 		r.Notes = append(r.Notes, ruleNotes(&u, all, filled)...)
 		r.Notes = append(r.Notes, e.targetWarnings(ctx, &u.Rights, u.Before.Exports)...)

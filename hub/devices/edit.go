@@ -161,15 +161,29 @@ func (r *Rights) prefixes(selected func(plan.Live) bool) map[string]int {
 	return n
 }
 
-// Leftovers returns the "down" entries that keep the edge's former prefix, although the edit has given
-// the edge or some entries another one. Entries without a prefix are no sign of a rename.
+// Leftovers returns the live entries that the edit may have missed:
+//   - "down" entries that keep the edge's former prefix, although the edge or some entries have got another one.
+//     Entries without a prefix are no sign of that.
+//   - "up" entries too, if an export has moved to another prefix.
+//   - "down" entries that stay wide, although an edit without a prefix has narrowed them under another one.
 func (e *Edit) Leftovers(before, after *Rights) []plan.Live {
-	old := before.DefaultPrefix()
-	another := slices.ContainsFunc(addedLive(before.Live, after.Live), func(l plan.Live) bool { return l.Prefix != "" && l.Prefix != old })
-	if renamed := after.DefaultPrefix() != old || e.Prefix != nil && another; old == "" || !renamed {
-		return nil
+	old, added := before.DefaultPrefix(), addedLive(before.Live, after.Live)
+	isNew := func(prefix string) bool { return prefix != "" && prefix != old }
+	moved := e.Prefix != nil && slices.ContainsFunc(after.Exports, func(x plan.Export) bool {
+		return isNew(x.Prefix) && first(before.Exports, sameExport(x)).Prefix == old
+	})
+	another := e.Prefix != nil && slices.ContainsFunc(added, func(l plan.Live) bool { return isNew(l.Prefix) })
+	renamed := moved || another || after.DefaultPrefix() != old
+	narrowed := func(wide plan.Live) bool {
+		return e.Prefix == nil && slices.ContainsFunc(added, func(l plan.Live) bool {
+			return l.Down != "" && l.Down != wide.Down && subject.Subset(l.Down, wide.Down)
+		})
 	}
-	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool { return l.Down == "" || l.Prefix != old })
+	return slices.DeleteFunc(slices.Clone(after.Live), func(l plan.Live) bool {
+		former := old != "" && l.Prefix == old
+		missed := l.IsUp() && former && moved || l.Down != "" && (former && renamed || narrowed(l))
+		return !missed
+	})
 }
 
 // SetSwitches applies the settings that belong to no entry.

@@ -203,7 +203,7 @@ func TestReadmit(t *testing.T) {
 	if got, want := next.grants(), []string{"account B", "export pos.>=SALES (prefix p, origin)", "up p.alarm (prefix p)"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := next.DoubledPrefixes(&r); len(got) != 1 || len(next.DoubledPrefixes(&next)) > 0 {
+	if got := next.Warnings(&r); len(got) != 1 || len(next.Warnings(&next)) > 0 {
 		t.Errorf("the warnings are %q", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 	"petiole/sync/auth"
 )
 
@@ -152,10 +153,21 @@ func (r *Rights) SetExpect(e *plan.Expect, streams []string) {
 	}
 }
 
-// DoubledPrefixes returns a warning for each subject that begins with its entry's prefix, unless before has it too.
-func (r *Rights) DoubledPrefixes(before *Rights) []string {
-	known := before.doubledPrefixes()
-	return slices.DeleteFunc(r.doubledPrefixes(), func(w string) bool { return slices.Contains(known, w) })
+// Warnings describes the entries that may not do what the operator means, unless before has them too.
+func (r *Rights) Warnings(before *Rights) []string {
+	known := append(before.doubledPrefixes(), before.unstoredEntries()...)
+	return slices.DeleteFunc(append(r.doubledPrefixes(), r.unstoredEntries()...), func(w string) bool { return slices.Contains(known, w) })
+}
+
+// unstoredEntries warns of each entry that brings down subjects of an export.
+func (r *Rights) unstoredEntries() (warnings []string) {
+	for _, l := range r.Live {
+		exported := func(x plan.Export) bool { return subject.AnyOverlap(x.Subjects, []string{l.Subject()}) }
+		if !l.IsUp() && slices.ContainsFunc(r.Exports, exported) {
+			warnings = append(warnings, fmt.Sprintf("%q overlaps an export, so on those subjects it reaches the edge's subscribers but no stream; to store it, use other subjects", l.String()))
+		}
+	}
+	return warnings
 }
 
 func (r *Rights) doubledPrefixes() (warnings []string) {
