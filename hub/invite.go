@@ -76,9 +76,6 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 	if i.Valid <= 0 {
 		return nil, usage("--expires %v: accepted: a duration such as 24h or 7d", i.Valid)
 	}
-	if i.Count == 0 && mentions(i.Rights, "{n}") {
-		return nil, usage("{n} needs --count: add that flag, or use {name}")
-	}
 	if err := checkPlaceholders(i.Rights, i.ExportsOnly()); err != nil {
 		return nil, err
 	}
@@ -290,7 +287,11 @@ func (i *InviteRequest) expandRights(name string) (devices.Rights, error) {
 	// For an invitation that has only exports, replace {name} with the edge's name unchanged,
 	// instead of first converting the name into a subject token. Existing installations have
 	// streams and subjects that were named this way.
-	put := strings.NewReplacer("{name}", name, "{n}", name[strings.LastIndexByte(name, '-')+1:])
+	number := name[len(strings.TrimRight(name, "0123456789")):]
+	if number == "" && mentions(i.Rights, "{n}") {
+		return devices.Rights{}, usage("{n} needs --count, or a name that ends with a number, and %q does not: use {name}", name)
+	}
+	put := strings.NewReplacer("{name}", name, "{n}", number)
 	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
 	for _, s := range i.Streams {
 		r.Streams = append(r.Streams, put.Replace(s))

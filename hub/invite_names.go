@@ -21,9 +21,10 @@ func (e edgeServer) inviteListed(ctx context.Context, i *InviteRequest) ([]devic
 	}
 	// Validate the command-line flags first, with a sample name. Otherwise a mistake in a flag
 	// would be reported as a mistake in a line of the --names file.
-	sample, err := e.request(i, "edge")
+	const sampleName = "edge1"
+	sample, err := e.request(i, sampleName)
 	if err == nil && !sample.Empty() {
-		err = e.check("edge", &sample.Rights)
+		err = e.check(sampleName, &sample.Rights)
 	}
 	if err != nil {
 		return nil, err
