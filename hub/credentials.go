@@ -111,6 +111,10 @@ func admitEdge(n *app.Node) func(*auth.Identity) error {
 		if n.Engine.Serves(account) {
 			return nil
 		}
+		if a, _ := n.Broker.Lookup(account); a == nil && n.Config().Operator == nil {
+			return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+				"the hub has no account %q; put it back into the hub's file, or revoke this edge and invite it with --account; it keeps its messages until then", account)}
+		}
 		return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
 			"account %q of the hub has no JetStream; it has to get that there, and this edge keeps its messages until then", account)}
 	}

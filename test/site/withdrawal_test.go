@@ -215,3 +215,18 @@ func TestScheduleEndsWithItsRight(t *testing.T) {
 		p.awaitTrouble(p.hub, `the schedule on "jobs.plant.s" in stream JOBS is stopped`)
 	})
 }
+
+func TestEdgeLearnsThatItsAccountIsGone(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		const account = "accounts { %s { jetstream: enabled, users: [{user: a, password: a}] } }"
+		p := &guardedPlant{Site: s, hub: s.Hubs(fmt.Sprintf(account, "SHOPS"), "hub")[0], edge: s.Edge("", "plant")}
+		rights := plantExport("TEMPS", "")
+		rights.Account = "SHOPS"
+		token, err := p.hub.Invite("plant", rights)
+		s.Must("invite", err)
+		s.Must("join", p.edge.Join(token))
+		p.hub.Configure(fmt.Sprintf(account, "RETAIL"), "")
+		s.Must("reload", p.hub.Reload())
+		p.awaitTrouble(p.edge, `the hub has no account "SHOPS"`)
+	})
+}
