@@ -398,6 +398,19 @@ func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
 	})
 }
 
+func TestConsumerOfRefusedLoginIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.> feed", ""))
+		node := r.single()
+		r.client(node.broker).jobs("J")
+		r.client(r.opened("s1").broker).push("hub", "P", "feed")
+		edges := []fleet.Edge{{Name: "s1", ID: node.live.Links()[0].EdgeID}}
+		equal(t, "while it is only offline", len(node.live.Orphans(edges)), 0)
+		edges[0].Refused = "unknown user"
+		contains(t, "without its login", fmt.Sprint(node.live.Orphans(edges)), "consumer P of stream J still delivers")
+	})
+}
+
 func TestConsumerOfReplacedLoginIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.rights.Store(permit("$JS.API.>", ""))

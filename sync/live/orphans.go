@@ -9,6 +9,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/subject"
 	"petiole/sync/internal/display"
 )
 
@@ -28,9 +29,13 @@ func (h *Hub) StopOrphans() {
 func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	type name struct{ account, edge string }
 	online := map[name]bool{}
+	refused := map[string]string{} // the names of refused edges that were not invited, by the ID in their reply subjects
 	for i := range edges {
-		if e := &edges[i]; e.Online {
+		switch e := &edges[i]; {
+		case e.Online:
 			online[name{e.Account, e.Name}] = true
+		case e.Refused != "" && !e.Stranger && e.ID != "" && h.rightsOf(replyID(e.ID)) == nil:
+			refused[replyID(e.ID)] = e.Name
 		}
 	}
 	consumers := func(account, pattern string) []broker.PushConsumer {
@@ -44,7 +49,9 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	}
 	for _, account := range h.o.Broker.Accounts() {
 		for _, c := range consumers(account, ">") {
-			switch {
+			switch creator, isRefused := refused[subject.Token(c.Origin, 1)]; {
+			case isRefused: // the hub knows the rights of a login only while it is linked
+				report(c, fmt.Sprintf("still delivers on %q, although the hub refuses the edge %q that has created it; delete it, or admit that edge", c.To, creator))
 			case !h.outlivesCreator(c):
 			case h.o.Broker.Account().Named(account).InOtherCluster(c): // which does not know this cluster's edges
 				report(c, fmt.Sprintf("runs in another cluster, and may still deliver on %q, although the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
