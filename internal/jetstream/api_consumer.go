@@ -123,6 +123,9 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 		s.admitReader(cfg, r.front.streams.all())
 	}
 	old, _ := s.consumerConfig(cfg.Name)
+	if err := requests.CheckTakeover(cfg, old, func() bool { return s.acc.Listens(old.DeliverSubject, old.DeliverGroup) }); err != nil {
+		return err
+	}
 	if _, checks := wire.HeaderValue(r.header, api.HeaderNewestCopied); !checks && mismatch == nil {
 		mismatch = s.checkForeignCopy(old, requests.CopiedThrough(cfg), lineage)
 	}

@@ -957,3 +957,43 @@ func TestIdleCopyAcrossDomainLooksActive(t *testing.T) {
 		}
 	})
 }
+
+// An edge with a clone of another edge's store does not take that edge's consumer while it is in use.
+func TestCloneLeavesTheConsumer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{Retention: jetstream.InterestPolicy}, jetstream.StreamConfig{})
+		ask := func(edge, inbox string, want *api.Error) {
+			t.Helper()
+			cfg := origin.LinkConsumer("JS_SRC_x", nil, 0)
+			cfg.DeliverSubject, cfg.Metadata = inbox, map[string]string{broker.OriginKey: "_PR_." + edge + ".CONSUMER.CREATE.O"}
+			m := must(r.nc.Request("$JS.API.CONSUMER.CREATE.O", must(json.Marshal(&api.CreateConsumerRequest{Stream: "O", Config: *cfg})), time.Second))
+			var res api.Response
+			if json.Unmarshal(m.Data, &res) != nil || (res.Error == nil) != (want == nil) || want != nil && !want.Is(res.Error) {
+				t.Fatalf("%s: %s", edge, m.Data)
+			}
+		}
+		must(r.nc.SubscribeSync("first"))
+		second := must(r.nc.SubscribeSync("second"))
+		ask("A", "first", nil)
+		ask("A", "second", nil)
+		ask("B", "third", api.ErrConsumerNameExist)
+		if err := second.Unsubscribe(); err != nil {
+			t.Fatal(err)
+		}
+		ask("B", "third", nil)
+	})
+}
+
+// A copy that the origin has refused for that reason does not delete the other edge's consumer.
+func TestRefusedCloneDeletesNoConsumer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
+		o.respond("CREATE.FAR", &api.Response{Error: api.ErrConsumerNameExist})
+		o.request("STREAM.DELETE.C", "")
+		for m, err := nextMsg(o.api, time.Minute); err == nil; m, err = nextMsg(o.api, time.Minute) {
+			if strings.Contains(m.Subject, "DELETE") {
+				t.Fatal(m.Subject)
+			}
+		}
+	})
+}

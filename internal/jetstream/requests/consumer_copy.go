@@ -8,10 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
 	"petiole/storage"
 )
 
@@ -124,6 +126,22 @@ func AdaptToOrigin(cfg, old *api.ConsumerConfig, stream *api.StreamConfig) {
 		cfg.DeliverPolicy, cfg.OptStartSeq, cfg.OptStartTime = old.DeliverPolicy, old.OptStartSeq, old.OptStartTime
 		cfg.Heartbeat = old.Heartbeat // the heartbeat cannot be updated; the requester reads the actual value from the response
 	}
+}
+
+// CheckTakeover refuses cfg, the consumer that a mirror or a source asks for, if another edge reads through
+// old. Copies of one store ask for the same name, and would each get a part of the messages. listens
+// reports whether old has a subscriber.
+func CheckTakeover(cfg, old *api.ConsumerConfig, listens func() bool) error {
+	if old == nil || !old.Sourcing || old.Durable == "" {
+		return nil
+	}
+	holder, asker := old.Metadata[broker.OriginKey], cfg.Metadata[broker.OriginKey]
+	if holder == "" || asker == "" || subject.Token(holder, 1) == subject.Token(asker, 1) || !listens() {
+		return nil
+	}
+	refused := *api.ErrConsumerNameExist
+	refused.Description += ": another edge reads through " + cfg.Name + ", because both stores come from one image; delete the copying stream at this edge, and create it again"
+	return &refused
 }
 
 // DurableSuccessor returns the configuration of the durable consumer that replaces direct, the

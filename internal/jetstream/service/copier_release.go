@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
 )
 
@@ -72,6 +73,9 @@ func (c *Copier) reclaim(d *driver) (ended []<-chan struct{}) {
 // free tries to delete the consumer until ctx ends. It reports whether no needless consumer is left.
 // It gives up when the term ends, because another leader may use the consumer again.
 func (r *release) free(ctx context.Context) bool {
+	if r.heldByOther() {
+		return true
+	}
 	for r.awaitsSuccessor() && ctx.Err() == nil {
 		_ = sleep(ctx, maxPause, nil) // the loop's condition detects a cancellation
 	}
@@ -83,6 +87,13 @@ func (r *release) free(ctx context.Context) bool {
 	}
 	cause := context.Cause(ctx)
 	return errors.Is(cause, errWantedAgain) || errors.Is(cause, errDeleted) && r.try(r.env.Life.Context())
+}
+
+// heldByOther reports whether the origin has refused the driver, because another edge uses its consumer.
+func (r *release) heldByOther() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return errors.Is(r.err, api.ErrConsumerNameExist)
 }
 
 // try makes one attempt, and reports whether it has succeeded.
