@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"encoding/json"
+	"fmt"
 	"math"
 	"strconv"
 	"time"
@@ -99,6 +100,10 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 		}
 	default: // after an update some messages may be needed by no consumer, so wait for their removal
 		svc.Sweeper.AwaitSweep()
+	}
+	if _, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied); asked { // only now does an interest stream keep all for the consumer
+		x := s.Extent()
+		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderExtent, fmt.Sprint(x.Next, x.Overflow))
 	}
 	return r.putDoc(s, name)
 }

@@ -844,15 +844,29 @@ func TestConnectedCopyCountsWhatItMisses(t *testing.T) {
 	}
 }
 
-func TestCopyCountsWhatItMayHaveMissed(t *testing.T) {
+// A miss is certain if the copy has no filter, and the origin has no other reason for the gap.
+func TestCopyTellsCertainMisses(t *testing.T) {
+	type config = jetstream.StreamConfig
 	for name, c := range map[string]struct {
-		filter string
-		first  []string
-	}{"filter": {"a", []string{"a1"}}, "empty origin": {}} {
+		origin         config
+		filter         string
+		worker         bool
+		missed, unseen uint64
+	}{
+		"filter":           {config{MaxMsgs: 2}, "a", false, 0, 3},
+		"empty origin":     {config{MaxMsgs: 2}, "", false, 3, 0},
+		"interest":         {config{MaxMsgs: 2, Retention: jetstream.InterestPolicy}, "", false, 3, 0},
+		"work queue":       {config{MaxMsgs: 2, Retention: jetstream.WorkQueuePolicy}, "", false, 3, 0},
+		"shared queue":     {config{MaxMsgs: 2, Retention: jetstream.WorkQueuePolicy}, "", true, 0, 3},
+		"lifetimes":        {config{MaxMsgs: 2, AllowMsgTTL: true}, "", false, 3, 0},
+		"replaced entries": {config{MaxMsgs: 9, MaxMsgsPerSubject: 1}, "", false, 0, 3},
+	} {
 		runInBubble(t, name, func(t *testing.T) {
-			r := newOriginRig(t, jetstream.StreamConfig{MaxMsgs: 2}, jetstream.StreamConfig{Sources: []*jetstream.StreamSource{{Name: "O", FilterSubject: c.filter}}})
+			r := newOriginRig(t, c.origin, config{Sources: []*jetstream.StreamSource{{Name: "O", FilterSubject: c.filter}}})
 			r.createCopy()
-			r.publish(c.first...)
+			if c.worker {
+				must(r.js.CreateConsumer(testContext(t), "O", jetstream.ConsumerConfig{Durable: "W"}))
+			}
 			unreachable := newFakeOrigin()
 			unreachable.down = context.DeadlineExceeded
 			r.e.SetLinkFeed(unreachable)
@@ -861,11 +875,26 @@ func TestCopyCountsWhatItMayHaveMissed(t *testing.T) {
 			r.e.SetLinkFeed(nil)
 			time.Sleep(time.Minute)
 			r.publish("b", "a")
-			if c := r.stream().Copies()[0]; c.Missed != 0 || c.Unseen != 3 {
-				t.Fatalf("%+v", c)
+			if got := r.stream().Copies()[0]; got.Missed != c.missed || got.Unseen != c.unseen {
+				t.Fatalf("%+v", got)
 			}
 		})
 	}
+}
+
+// The gaps that an interest stream had before the copy are no misses.
+func TestOlderGapsAreNoMisses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{Retention: jetstream.InterestPolicy, MaxAge: time.Hour}, sourceOfO())
+		must(r.js.CreateConsumer(testContext(t), "O", jetstream.ConsumerConfig{Durable: "W", FilterSubject: "a"}))
+		r.publish("b1", "a2", "b3", "a4", "b5")
+		r.createCopy()
+		r.publish("b6")
+		r.expect("1=a2 2=a4 3=b6")
+		if got := r.stream().Copies()[0]; got.Missed != 0 {
+			t.Fatalf("%+v", got)
+		}
+	})
 }
 
 func TestCopySkipsAMessageAboveMaxBytes(t *testing.T) {

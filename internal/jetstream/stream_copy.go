@@ -179,3 +179,18 @@ func (e *Engine) ServeFromMirror(acc *tenant.Account, t *Target, m *broker.Msg) 
 	}
 	return s != nil
 }
+
+// Extent describes s to a mirror or a source that connects.
+func (s *Stream) Extent() api.Extent {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	cfg, st := s.replica.Config(), s.replica.Store.State()
+	full := cfg.MaxMsgs > 0 && st.Msgs >= uint64(cfg.MaxMsgs) ||
+		cfg.MaxBytes > 0 && st.Msgs > 0 && st.Bytes+2*st.Bytes/st.Msgs > uint64(cfg.MaxBytes)
+	overflows := full && cfg.Discard == api.DiscardOld || cfg.MaxAge > 0 && cfg.Retention != api.LimitsPolicy
+	shared := cfg.Retention == api.WorkQueuePolicy && len(s.replica.Consumers.Names()) > 1
+	if !overflows || shared {
+		return api.Extent{Next: st.Last + 1}
+	}
+	return api.Extent{Next: st.Last + 1, Overflow: st.First}
+}

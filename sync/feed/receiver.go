@@ -66,6 +66,7 @@ type edgeFeed struct {
 	restored  bool             // see grant.Restored
 	refills   bool             // see grant.Refills
 	gaps      api.Gaps         // see grant.Gaps
+	extent    api.Extent       // see grant.Extent
 	hubLost   []storage.Span   // see grant.Lost
 	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
 	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
@@ -151,6 +152,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
 	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
+	f.extent = g.Extent
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
 		return f.configure(&g.Config)
@@ -300,7 +302,7 @@ func (f *edgeFeed) onCheck(content []byte) error {
 
 // toBatch converts a batch received from the hub into the batch that the engine stores.
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
-	b := &origin.Batch{Pending: c.pending, Repeatable: true, Gaps: f.gaps}
+	b := &origin.Batch{Pending: c.pending, Repeatable: true, Gaps: f.gaps, Extent: f.extent}
 	if f.batch == nil || !f.batch.current { // a current feed has passed all that its filter does not select
 		b.Oldest = c.first
 	}

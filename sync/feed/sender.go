@@ -187,6 +187,9 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && w.Origin == g.Origin && lostAll(w.Through, s.stream.Lost(0), &st)
 	g.Created, g.Restored = s.stream.Created().UnixNano(), len(s.stream.Lineage().Restores) > 0
 	g.Refills = w.Building && (s.stream.SharedConfig().IsCopy() || len(s.stream.Positions()) > 0)
+	if !w.Import {
+		g.Extent = s.stream.Extent()
+	}
 	known := indexOf(epochs, w.Known)
 	g.More, g.Epochs = known >= 0, command.AppendEpochs(nil, epochs[known+1:])
 	s.version, s.confirmed.through = command.Version(&st), w.Through

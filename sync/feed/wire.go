@@ -108,6 +108,8 @@ type grant struct {
 	Restored bool     `json:"restored,omitempty"`
 	Refills  bool     `json:"refills,omitempty"` // see [jetstream.Continuity]
 	Gaps     api.Gaps `json:"gaps,omitempty"`
+	// Extent is only in the first grant of a mirror or a source.
+	Extent api.Extent `json:"extent,omitzero"`
 	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
 	Lost [][2]uint64 `json:"lost,omitempty"`
 }

@@ -39,6 +39,8 @@ const (
 	HeaderRemoved = "Petiole-Removed"
 	// HeaderGaps is in the response to HeaderNewestCopied, and has the origin's [Gaps].
 	HeaderGaps = "Petiole-Gaps"
+	// HeaderExtent is in the same response, and has the two numbers of the origin's [Extent].
+	HeaderExtent = "Petiole-Extent"
 )
 
 // Gaps says why a stream lacks sequences by design. It is empty if the stream has no such reason.
@@ -47,7 +49,7 @@ type Gaps string
 // The reasons for gaps.
 const (
 	GapsSkipped  Gaps = "skipped"  // a mirror never had them
-	GapsReplaced Gaps = "replaced" // newer messages replace older ones, or messages have lifetimes of their own
+	GapsReplaced Gaps = "replaced" // newer messages replace older ones, they have lifetimes of their own, or workers take them
 )
 
 // Gaps tells mirrors and sources how to count the sequences that the stream lacks.
@@ -55,10 +57,18 @@ func (c *StreamConfig) Gaps() Gaps {
 	switch {
 	case c.Mirror != nil:
 		return GapsSkipped
-	case c.MaxMsgsPer > 0, c.AllowRollup, c.AllowMsgTTL:
+	case c.MaxMsgsPer > 0, c.AllowRollup, c.AllowMsgTTL, c.Retention == WorkQueuePolicy:
 		return GapsReplaced
 	}
 	return ""
+}
+
+// Extent describes an origin at the moment when a mirror or a source connects. It is zero for other servers.
+type Extent struct {
+	Next uint64 `json:"next,omitempty"` // the sequence of the next message
+	// Overflow is the first sequence, if the stream's limits have removed the messages below it. It is 0 if
+	// there may be another cause.
+	Overflow uint64 `json:"overflow,omitempty"`
 }
 
 // StreamSource names a stream to copy from, the origin of a mirror or a source.

@@ -123,6 +123,7 @@ type consumerInfo struct {
 	shared    []byte // the value of api.HeaderSharedThrough; empty unless the origin has found that it was restored
 	branch    branch // empty if the origin names none
 	gaps      api.Gaps
+	extent    api.Extent
 	selection uint64 // see command.CopyPosition.Selection
 	// sameTimeFrom is the origin's first sequence with the timestamp of the last message that was
 	// copied, or 0 if the origin lacks that message.
@@ -184,6 +185,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.shared, _ = wire.HeaderValue(header, api.HeaderSharedThrough)
 	gaps, _ := wire.HeaderValue(header, api.HeaderGaps)
 	info.gaps = api.Gaps(gaps)
+	extent, _ := wire.HeaderValue(header, api.HeaderExtent)
+	_, _ = fmt.Sscan(string(extent), &info.extent.Next, &info.extent.Overflow) // other servers send none
 	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
 	info.branch, info.sameTimeFrom = parseBranch(restores)
 	if epochs, _ := wire.HeaderValue(header, api.HeaderEpochs); len(info.branch) > 0 {

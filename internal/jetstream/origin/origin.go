@@ -102,7 +102,8 @@ type Batch struct {
 	Passed uint64
 	// Removed is the number of selected messages that the origin's consumer has lost since the last batch.
 	Removed uint64
-	Gaps    api.Gaps // of the origin
+	Gaps    api.Gaps   // of the origin
+	Extent  api.Extent // of the origin, when the feed last connected
 	// Heartbeat is the time until the next batch of an idle feed whose connection would report an outage
 	// sooner. Otherwise it is 0.
 	Heartbeat time.Duration

@@ -169,7 +169,7 @@ func (s *session) take() (*batch, error) {
 	b := s.queue[0]
 	s.queue = slices.Delete(s.queue, 0, 1)
 	b.Pending, b.Repeatable = s.last.Pending, s.info.Config.AckPolicy == api.AckNone
-	b.Oldest, b.Gaps = s.oldest, s.info.gaps
+	b.Oldest, b.Gaps, b.Extent = s.oldest, s.info.gaps, s.info.extent
 	if s.domain {
 		b.Heartbeat = s.info.Config.Heartbeat
 	}

@@ -67,6 +67,7 @@ type driver struct {
 	direct     bool            // the mirror is listed in Env.Mirrors, so it answers direct gets for its origin
 	restored   bool            // see reportSkipped
 	filling    bool            // the driver has begun the copy, and has not caught up yet
+	began      uint64          // the origin's next sequence when the driver first heard of this history; 0 if unknown
 	former     []formerOrigin  // oldest first
 
 	mu        sync.Mutex // guards the fields below
@@ -257,6 +258,7 @@ func (d *driver) follow() error {
 		}
 		pending := b.Pending
 		d.progress(pending + uint64(len(b.Msgs)))
+		d.began = cmp.Or(d.began, b.Extent.Next)
 		b.Misses = d.misses(b)
 		d.rename.apply(b.Msgs, b.To.Origin)
 		if err := d.store(ctx, &b.Copy); err != nil {
@@ -314,7 +316,7 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 		reason = command.StopRecreated
 	}
 	misses := d.savedMisses()
-	misses.Examined, d.filling = 0, true
+	misses.Examined, d.filling, d.began = 0, true, 0
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
 	if reason == command.StopRecreated && !stops {
 		d.rememberOrigin()

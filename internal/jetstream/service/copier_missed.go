@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"math"
 	"math/bits"
 	"slices"
 	"strings"
@@ -35,10 +36,12 @@ func (d *driver) misses(b *origin.Batch) command.Misses {
 			m.Unseen, m.Examined = m.Unseen+unseen, b.Oldest-1
 		}
 		m.Unseen += b.Removed
-	case !b.Repeatable, through == 0, d.filling, b.Gaps == api.GapsReplaced: // the gaps may be older than the copy, or intended
-		m.Unseen += gaps
 	case gaps > 0:
-		m.Missed, m.Recent, m.MissedAt = m.Missed+gaps, recentMisses(m)+gaps, uint64(time.Now().Unix())
+		certain := d.certainMisses(b)
+		m.Unseen += beyond(gaps, certain)
+		if certain > 0 {
+			m.Missed, m.Recent, m.MissedAt = m.Missed+certain, recentMisses(m)+certain, uint64(time.Now().Unix())
+		}
 	}
 	if m == had {
 		return command.Misses{}
@@ -48,6 +51,35 @@ func (d *driver) misses(b *origin.Batch) command.Misses {
 			"stream", d.r.ID.String(), "origin", src.Name, "messages", m.Missed)
 	}
 	return m
+}
+
+// certainMisses counts the gaps in b that an unfiltered copy has certainly wanted. The others may be older
+// than the copy, or intended.
+func (d *driver) certainMisses(b *origin.Batch) uint64 {
+	const never = math.MaxUint64
+	from, began := d.pos.Through+1, cmp.Or(d.began, never)
+	if d.filling {
+		from = max(from, began)
+	}
+	var plain uint64 // from this sequence on, the origin has no gaps by design
+	switch {
+	case b.Gaps == api.GapsReplaced, d.pos.Through == 0 && (d.began == 0 || d.source.OptStartTime != nil):
+		plain = never
+	case !b.Repeatable: // an interest stream has gaps from before the copy, and a restart forgets where they end
+		plain = began
+	}
+	return lacking(b, from, min(b.Extent.Overflow, plain)) + lacking(b, max(from, plain), never)
+}
+
+// lacking counts the sequences in [from, to) that b passes without a message.
+func lacking(b *origin.Batch, from, to uint64) uint64 {
+	to = min(to, b.To.Through+1)
+	if from >= to {
+		return 0
+	}
+	first, _ := slices.BinarySearchFunc(b.Msgs, from, compareSeq)
+	end, _ := slices.BinarySearchFunc(b.Msgs, to, compareSeq)
+	return beyond(to-from, uint64(end-first))
 }
 
 func compareSeq(m command.CopyMsg, seq uint64) int { return cmp.Compare(m.Seq, seq) }

@@ -32,7 +32,7 @@ func (c *Copier) justRestored(key string) bool {
 // reportSkipped implements [origin.Request.ReportSkipped]. Only the first consumer after a restore counts.
 func (d *driver) reportSkipped(n uint64) {
 	lost := d.restored && n > 0
-	d.restored = false
+	d.restored, d.filling = false, d.filling || d.restored // the gaps that follow are no fault of the origin's limits
 	if !lost {
 		return
 	}
