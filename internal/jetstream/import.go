@@ -160,6 +160,9 @@ type Continuity struct {
 	Former []uint64
 	// HubLost has the sequences that the hub's stream has lost to damage.
 	HubLost []storage.Span
+	// ExpiredBelow is the sequence below which the hub's limits have left the new import no message, or 0.
+	// Unseen is the number of those messages that have not reached the old import either.
+	ExpiredBelow, Unseen uint64
 }
 
 // SwapImport gives next, an import that was built under a hidden name, its real name. If an older
@@ -220,7 +223,7 @@ func (e *Engine) SwapImport(next *Stream, c Continuity) error {
 		next.acc.StreamAction(api.StreamCreatedSubject, next.replica.Config().Name, api.ActionCreated)
 	}
 	if lost > 0 {
-		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, damage took them, or the filter no longer selects them; publish them again at the hub",
+		a.log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, its limits or damage took them, or the filter no longer selects them; publish them again at the hub",
 			"stream", old.replica.ID.String(), "messages", lost, "after_seq", c.Shared)
 	}
 	return nil
@@ -240,7 +243,11 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 	if err != nil {
 		return 0, err
 	}
-	lost, local.Damaged, local.Withheld = lost+damaged, false, 0
+	expired, err := old.expiredMeanwhile(c, s, readers)
+	if err != nil {
+		return 0, err
+	}
+	lost, local.Damaged, local.Withheld = lost+damaged+expired, false, 0
 	local.Identity, local.GaveUp, local.Partial, local.Former = "", false, false, old.formerAfter(c, copies)
 	if back := returned(local.Former, c.Shared); c.Same {
 		local.Identity = old.Identity()

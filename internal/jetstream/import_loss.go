@@ -171,13 +171,8 @@ func (s *Stream) unprocessed(c Continuity, next *Stream, readers []importReader)
 	if next != nil {
 		filter = next.importFilter()
 	}
-	done, after, beyond := st.Last, c.Shared, c.Shared // beyond is like after for the readers that want more than filter
-	for _, r := range readers {
-		done = min(done, r.Finished())
-		if f := r.Filters(); len(f) == 0 || slices.ContainsFunc(f, func(f string) bool { return !subject.Subset(f, filter) }) {
-			beyond = min(beyond, r.Finished())
-		}
-	}
+	done, after := min(st.Last, finished(readers)), c.Shared
+	beyond := min(c.Shared, finishedBeyond(readers, filter)) // like after, for the readers that want more than filter
 	if !subject.Subset(oldFilter, filter) {
 		after = min(after, done)
 	}
@@ -258,22 +253,8 @@ func (e *Engine) CountExpired(s *Stream, spans []storage.Span, unseen uint64) er
 	if len(spans) == 0 && unseen == 0 {
 		return nil
 	}
-	readers := slices.DeleteFunc(s.readers(Continuity{}, s.localCopies(e.streams.all())), func(r importReader) bool {
-		switch r := r.(type) {
-		case *consumer.Machine:
-			return !processes(r.Config())
-		case copyReader:
-			return r.elsewhere
-		}
-		return false
-	})
-	n, done := uint64(0), uint64(math.MaxUint64)
-	for _, r := range readers {
-		done = min(done, r.Finished())
-		if len(r.Filters()) == 0 {
-			n = unseen
-		}
-	}
+	readers := certainReaders(s.readers(Continuity{}, s.localCopies(e.streams.all())))
+	n, done := s.wanted(readers, unseen), finished(readers)
 	spans = slices.DeleteFunc(spans, func(span storage.Span) bool { return span.Last <= done })
 	if err := s.eachIn(spans, func(m *storage.Message) {
 		if needed(readers, m) {
@@ -290,6 +271,70 @@ func (e *Engine) CountExpired(s *Stream, spans []storage.Span, unseen uint64) er
 				"stream", s.replica.ID.String(), "messages", local.Lost)
 		}
 	})
+}
+
+// certainReaders returns the consumers that process messages, and the mirrors and sources on this server.
+func certainReaders(all []importReader) []importReader {
+	return slices.DeleteFunc(slices.Clone(all), func(r importReader) bool {
+		switch r := r.(type) {
+		case *consumer.Machine:
+			return !processes(r.Config())
+		case copyReader:
+			return r.elsewhere
+		}
+		return false
+	})
+}
+
+// finished returns a sequence up to which none of readers needs a message.
+func finished(readers []importReader) uint64 {
+	done := uint64(math.MaxUint64)
+	for _, r := range readers {
+		done = min(done, r.Finished())
+	}
+	return done
+}
+
+// wanted returns n if one of readers may have wanted that many messages whose subjects are unknown, and otherwise 0.
+func (s *Stream) wanted(readers []importReader, n uint64) uint64 {
+	subjects := s.replica.Config().ImportedSubjects()
+	if slices.ContainsFunc(readers, func(r importReader) bool {
+		return len(r.Filters()) == 0 || len(subjects) == 0 || subject.AnyOverlap(r.Filters(), subjects)
+	}) {
+		return n
+	}
+	return 0
+}
+
+// expiredMeanwhile counts the unfinished messages of the shared history that the rebuilt import next lacks
+// because of the hub's limits. [Stream.unprocessed] takes them for present.
+func (s *Stream) expiredMeanwhile(c Continuity, next *Stream, all []importReader) (uint64, error) {
+	readers, filter := certainReaders(all), next.importFilter()
+	n, done, last := next.wanted(readers, c.Unseen), finished(readers), min(max(c.ExpiredBelow, 1)-1, c.Shared)
+	if done >= last {
+		return n, nil
+	}
+	if s.replica.Config().GaveUp() { // only sequences are left of these messages, so the count may be too high
+		givenUp := min(last, max(s.State().First, 1)-1)
+		if !subject.Subset(s.importFilter(), filter) {
+			givenUp = min(givenUp, finishedBeyond(all, filter))
+		}
+		n += givenUp - min(givenUp, done)
+	}
+	err := s.eachIn([]storage.Span{{First: done + 1, Last: last}}, func(m *storage.Message) {
+		damaged := slices.ContainsFunc(c.HubLost, func(l storage.Span) bool { return l.First <= m.Seq && m.Seq <= l.Last })
+		if !damaged && subject.Matches(filter, m.Subject) && needed(readers, m) {
+			n++
+		}
+	})
+	return n, err
+}
+
+// finishedBeyond is like finished for the readers that want more than filter.
+func finishedBeyond(readers []importReader, filter string) uint64 {
+	return finished(slices.DeleteFunc(slices.Clone(readers), func(r importReader) bool {
+		return len(r.Filters()) > 0 && !slices.ContainsFunc(r.Filters(), func(f string) bool { return !subject.Subset(f, filter) })
+	}))
 }
 
 // processedAfter counts the messages after the sequence shared that a consumer of the import s has finished.

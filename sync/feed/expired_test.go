@@ -5,6 +5,8 @@ import (
 	"time"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/fleet/plan"
 )
 
 // An import counts the unfinished messages that the hub's limits remove.
@@ -30,6 +32,66 @@ func TestExpiredMessagesAreReported(t *testing.T) {
 		r.connect()
 		equal(t, "three more, and one that has never arrived", lostAfter(), 6)
 	})
+}
+
+// Messages that expire during an outage count, whatever the consumer's filter and the kind of the hub's stream.
+func TestUnseenExpiryIsReported(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{MaxMsgs: 2})
+		for _, cfg := range []natsjs.StreamConfig{
+			{Name: "TTL", Subjects: []string{"t"}, MaxMsgs: 2, AllowMsgTTL: true},
+			{Name: "ALL", MaxMsgs: 2, Mirror: &natsjs.StreamSource{Name: "S"}},
+			{Name: "PART", MaxMsgs: 2, Mirror: &natsjs.StreamSource{Name: "S", FilterSubject: "s.b"}},
+		} {
+			must(r.hub.js.CreateStream(r.ctx, cfg))
+		}
+		names := []string{"S", "TTL", "ALL", "PART"}
+		r.permit(names...)
+		r.imports(names...)
+		r.connect()
+		time.Sleep(5 * time.Second)
+		for _, name := range names {
+			must(r.edge.js.CreateConsumer(r.ctx, name, natsjs.ConsumerConfig{Durable: "C", FilterSubjects: []string{"s.>", "t"}}))
+		}
+		r.disconnect()
+		r.publish("s.a", "s.a", "s.a", "s.a", "s.b", "t", "t", "t", "t", "t")
+		r.connect()
+		time.Sleep(5 * time.Second)
+		for i, want := range []uint64{3, 3, 3, 0} {
+			equal(t, "lost of "+names[i], r.edgeFeeds.Status()[i].Lost, want)
+		}
+	})
+}
+
+// A rebuild counts the unfinished messages that the hub's limits have removed meanwhile.
+func TestRebuildReportsExpiry(t *testing.T) {
+	for _, c := range []struct {
+		before plan.Import
+		more   int
+		lost   uint64
+	}{
+		{plan.Import{Stream: "S", Filter: "s.*"}, 0, 0},
+		{plan.Import{Stream: "S", Filter: "s.*"}, 13, 11},
+		{plan.Import{Stream: "S", MaxBytes: 5_000}, 6, 4},
+	} {
+		simulate(t, func(t *testing.T, r *rig) {
+			r.stream(natsjs.StreamConfig{MaxMsgs: 10})
+			r.fill("s.%d", 1, 10)
+			r.imports(c.before.String())
+			r.connect()
+			r.await(Current, "")
+			must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+			must(r.fetch("C", 2, true))
+			r.disconnect()
+			r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{c.before}})
+			time.Sleep(time.Second)
+			r.fill("s.%d", 1, c.more)
+			r.imports("S")
+			r.connect()
+			r.awaitEqual("S")
+			equal(t, "lost", r.edgeFeeds.Status()[0].Lost, c.lost)
+		})
+	}
 }
 
 // An import reports that a restored stream with a source may repeat processed messages.

@@ -306,12 +306,18 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 	c.HubLost, c.Refills = f.hubLost, f.refills
 	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
 	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
-	return c, cmp.Or(err, f.local(func(is storage.Store) error {
+	err = cmp.Or(err, f.local(func(is storage.Store) error {
 		for _, was := range old.SharedConfig().Import.Local.Former {
 			c.Former = append(c.Former, sharedFormer(&was, is, f.origin, f.epochs))
 		}
 		return nil
 	}))
+	if found {
+		f.noteExpired(&c, old, c.Shared)
+	} else { // the histories may be the same beyond the messages that both streams have
+		f.noteExpired(&c, old, pos.Through)
+	}
+	return c, err
 }
 
 // setArriving records that a frame of the feed f has begun to arrive, or has arrived.

@@ -49,12 +49,15 @@ type Gaps string
 // The reasons for gaps.
 const (
 	GapsSkipped  Gaps = "skipped"  // a mirror never had them
+	GapsCopied   Gaps = "copied"   // a mirror without a filter has those of its origin, if any
 	GapsReplaced Gaps = "replaced" // newer messages replace older ones, they have lifetimes of their own, or workers take them
 )
 
 // Gaps tells mirrors and sources how to count the sequences that the stream lacks.
 func (c *StreamConfig) Gaps() Gaps {
 	switch {
+	case c.Mirror != nil && len(c.Mirror.Filters()) == 0:
+		return GapsCopied
 	case c.Mirror != nil:
 		return GapsSkipped
 	case c.MaxMsgsPer > 0, c.AllowRollup, c.AllowMsgTTL, c.Retention == WorkQueuePolicy:

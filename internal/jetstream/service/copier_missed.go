@@ -29,7 +29,7 @@ func (d *driver) misses(b *origin.Batch) command.Misses {
 	switch {
 	case len(src.Filters()) > 0 && !b.Repeatable, src.Consumer != nil: // other consumers take the rest
 		m.Unseen += b.Removed
-	case len(src.Filters()) > 0, b.Gaps == api.GapsSkipped:
+	case len(src.Filters()) > 0, b.Gaps == api.GapsSkipped, b.Gaps == api.GapsCopied:
 		examined := max(m.Examined, through, b.Passed)
 		delivered, _ := slices.BinarySearchFunc(b.Msgs, b.Oldest, compareSeq)
 		if unseen := beyond(b.Oldest, examined+1+uint64(delivered)); unseen > 0 {
