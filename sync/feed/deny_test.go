@@ -16,7 +16,8 @@ func (r *rig) plans(deny string, imports ...string) {
 	r.edgeFeeds.Set(r.settings)
 }
 
-// An import continues with its filter if the edge refuses a wider one. It goes if that filter is denied too.
+// An import continues with its filter if the edge refuses a wider one. If that filter is denied too, it
+// gets nothing new, and keeps its consumers until it leaves the plan.
 func TestRefusedEditKeepsTheImport(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})
@@ -33,6 +34,15 @@ func TestRefusedEditKeepsTheImport(t *testing.T) {
 		r.expect("S", "1=1 3=3")
 		equal(t, "delivered", len(must(r.fetch("C", 9, true))), 2)
 		r.plans("s.>", "S")
+		time.Sleep(time.Second)
+		r.publish("s.a=4")
+		time.Sleep(time.Minute)
+		r.expect("S", "1=1 3=3")
+		r.await(Offline, "link { deny }")
+		r.plans("hr", "S:s.*")
+		r.expect("S", "1=1 2=2 3=3 4=4")
+		equal(t, "delivered after the pause", len(must(r.fetch("C", 9, true))), 1)
+		r.plans("s.>")
 		r.expect("S", "")
 	})
 }

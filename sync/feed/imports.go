@@ -67,6 +67,13 @@ func retaining(s *plan.Settings, st *jetstream.Stream) *plan.Settings {
 	return &with
 }
 
+// denied reports whether st is an import that the plan names, and that the edge's owner has denied since. It
+// gets no feed, but stays, so that its readers keep their positions.
+func denied(s *plan.Settings, st *jetstream.Stream) bool {
+	_, runs := listed(s, st)
+	return !runs && st.SharedConfig().Import != nil && !st.Hidden() && st.Account() == accountOf(s) && s.Refuses(st.Name())
+}
+
 // usable reports whether the local stream st can keep serving as the import im: it must be an
 // import with the same filter, and must neither have given up or lost messages nor be marked for a rebuild.
 // The caller holds mu.
@@ -124,6 +131,9 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	ok = true
 	for _, st := range e.o.Engine.Streams() {
 		if _, wanted := listed(retaining(s, st), st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
+			continue
+		}
+		if denied(s, st) {
 			continue
 		}
 		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same
@@ -398,8 +408,8 @@ func recentLoss(st *jetstream.Stream) uint64 {
 	return 0
 }
 
-// Status describes the imports, in the order of the settings, and then the removed ones that
-// have lost messages.
+// Status describes the imports, in the order of the settings, then the denied ones, and then the removed
+// ones that have lost messages.
 func (e *Edge) Status() (list []Status) {
 	settings, _, _ := e.state()
 	if settings == nil {
@@ -408,6 +418,16 @@ func (e *Edge) Status() (list []Status) {
 	for _, im := range settings.Imports {
 		list = append(list, e.statusOf(accountOf(settings), im))
 	}
+	for _, st := range e.o.Engine.Streams() {
+		if denied(settings, st) {
+			has := st.State()
+			list = append(list, Status{
+				Stream: st.Name(), State: Offline, Readable: true, Messages: has.Msgs, Bytes: has.Bytes, Through: has.Last, Lost: recentLoss(st),
+				Error: "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
+			})
+		}
+	}
+	slices.SortFunc(list[len(settings.Imports):], func(a, b Status) int { return strings.Compare(a.Stream, b.Stream) })
 	return e.withRemovals(list)
 }
 

@@ -174,6 +174,11 @@ func (own *Local) Withholds(stored ...[]byte) bool {
 	})
 }
 
+// Refuses reports whether the plan has an import of the stream that the edge's owner denies.
+func (s *Settings) Refuses(stream string) bool {
+	return slices.ContainsFunc(s.denied, Import{Stream: stream}.Conflicts)
+}
+
 // Retained returns the entry by which an existing import continues, if the edge has refused the plan's
 // edit of it. filter is the import's [Import.Subject].
 func (s *Settings) Retained(stream, filter string) (Import, bool) {
