@@ -81,7 +81,7 @@ func (i *Import) State() string {
 // Problem says why the import needs an operator, or returns "".
 func (i *Import) Problem() string {
 	if i.Error == "" && i.Lost == 0 && i.Repeats > 0 {
-		return fmt.Sprintf("the hub's stream was restored, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
+		return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
 	}
 	if i.Error != "" || i.Lost == 0 {
 		return i.Error

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"sync"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -14,6 +15,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/protocol/wire"
+	"petiole/storage"
 )
 
 // consumer checks that the consumer named by the request's arguments exists, and returns its stream
@@ -121,6 +123,9 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	}
 	lineage, own := s.lineageForCopies()
 	identity, mismatch := requests.Identify(r.header, lineage, own, requests.CopiedThrough(cfg))
+	if mismatch != nil {
+		mismatch = r.checkRefilled(s, mismatch)
+	}
 	if err := r.identify(s, identity, cfg.Name); err != nil {
 		return err
 	}
@@ -136,6 +141,25 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 	}
 	requests.AdaptToOrigin(cfg, old, s.replica.Config())
 	return mismatch
+}
+
+// checkRefilled returns nil in place of mismatch if s is a mirror that was created again, and has the requester's
+// newest message. The requester then learns the new identity from the response, and continues.
+func (r *request) checkRefilled(s *Stream, mismatch error) error {
+	value, _ := wire.HeaderValue(r.header, api.HeaderNewestCopied)
+	newest, cfg := requests.ParseNewest(value), s.replica.Config()
+	if cfg.Mirror == nil || cfg.Retention != api.LimitsPolicy {
+		return mismatch
+	}
+	if err := s.Refilling(newest); err != nil {
+		return err
+	}
+	return s.View(func(store storage.Store, _ sync.Locker) error {
+		if requests.HasCopied(store, newest) {
+			return nil
+		}
+		return mismatch
+	})
 }
 
 // identify adds headers to a successful response, by which a mirror or a source detects that the

@@ -154,7 +154,7 @@ type Continuity struct {
 	// Restored says that only a restore can have taken messages from the hub's stream. It is set with
 	// Same, and if a backup has replaced another stream of that name.
 	Restored bool
-	// Refills says that the hub's stream has sources or takes exports, which may bring back what a restore has removed.
+	// Refills says that the hub's stream has sources or takes exports, which may bring back what a restore or a recreation has removed.
 	Refills bool
 	// Former is like Shared for each history in the old import's [api.ImportState.Former].
 	Former []uint64
@@ -259,7 +259,7 @@ func (s *Stream) inherit(old *Stream, c Continuity, streams map[catalog.ID]*Stre
 	} else if was.Msgs > 0 && s.filterLoss(was.From, was.To, was.Through, readers) == was { // all are back, and no reader has passed one
 		local.Lost, local.Filtered = local.Lost-min(local.Lost, was.Msgs), api.FilterLoss{}
 	}
-	if c.Refills && c.Restored && !old.replica.Config().ImportsKeys() {
+	if c.Refills && !old.replica.Config().ImportsKeys() {
 		repeats, err := old.processedAfter(c.Shared, readers)
 		if err != nil {
 			return 0, err

@@ -194,3 +194,16 @@ func (s *Stream) Extent() api.Extent {
 	}
 	return api.Extent{Next: st.Last + 1, Overflow: st.First}
 }
+
+// Refilling returns an error if s is a mirror that is still catching up, and may yet get newest, the last
+// message that a reader has copied from an earlier stream of its name. That reader would otherwise start over.
+func (s *Stream) Refilling(newest command.CopyMark) error {
+	cfg, st := s.replica.Config(), s.State()
+	if cfg.Mirror == nil || st.Last >= newest.Seq || st.Msgs > 0 && st.LastTime > newest.Time {
+		return nil
+	}
+	if c := s.copies(cfg)[0]; cfg.Sealed || c.Position.Stop != 0 || c.Active >= 0 && c.Lag == 0 {
+		return nil
+	}
+	return api.ErrStreamOfflineReason.With("err", "the mirror "+cfg.Name+" was created again, and has not caught up with its origin: if this lasts, see its status")
+}

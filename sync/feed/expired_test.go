@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet/plan"
@@ -112,5 +113,50 @@ func TestRepeatsAreReported(t *testing.T) {
 		r.expect("S", "1=")
 		st := r.edgeFeeds.Status()[0]
 		equal(t, "repeats and losses", [2]uint64{st.Repeats, st.Lost}, [2]uint64{2, 1})
+	})
+}
+
+// The readers of a hub's mirror wait while it is filled again, and then repeat nothing.
+func TestReadersAwaitARecreatedMirror(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		// The mirror's requests reach S only while the test passes them on.
+		pass := func() *nats.Subscription {
+			return must(r.hub.nc.Subscribe("far.>", func(m *nats.Msg) {
+				check(r.hub.nc.PublishMsg(&nats.Msg{Subject: "$JS.API" + m.Subject[len("far"):], Reply: m.Reply, Header: m.Header, Data: m.Data}))
+			}))
+		}
+		mirror := natsjs.StreamConfig{Name: "M", Mirror: &natsjs.StreamSource{Name: "S", External: &natsjs.ExternalStream{APIPrefix: "far"}}}
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1", "s.a=2")
+		route := pass()
+		must(r.hub.js.CreateStream(r.ctx, mirror))
+		must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "NEAR", Sources: []*natsjs.StreamSource{{Name: "M"}}}))
+		r.permit("M")
+		r.imports("M")
+		r.sourceHub("FAR", "M", "")
+		r.connect()
+		r.expect("M", "1=1 2=2")
+		r.expect("FAR", "1=1 2=2")
+		must(r.edge.js.CreateConsumer(r.ctx, "M", natsjs.ConsumerConfig{Durable: "C"}))
+		fetch := func() (n int) {
+			for m := range must(must(r.edge.js.Consumer(r.ctx, "M", "C")).FetchNoWait(9)).Messages() {
+				check(m.DoubleAck(r.ctx))
+				n++
+			}
+			return n
+		}
+		equal(t, "delivered", fetch(), 2)
+
+		check(route.Unsubscribe())
+		check(r.hub.js.DeleteStream(r.ctx, "M"))
+		must(r.hub.js.CreateStream(r.ctx, mirror))
+		r.await(Offline, "has not caught up")
+		r.publish("s.a=3")
+		pass()
+		r.expect("M", "1=1 2=2 3=3")
+		r.expect("FAR", "1=1 2=2 3=3")
+		time.Sleep(5 * time.Second)
+		equal(t, "the hub's source", listing(r.hub.messages("NEAR")), "1=1 2=2 3=3")
+		equal(t, "delivered afterwards", fetch(), 1)
 	})
 }

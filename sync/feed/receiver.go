@@ -93,8 +93,8 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		Origin: pos.Origin, Through: pos.Through, Epoch: pos.Epoch, Version: pos.Version, RemovalsOnly: req.RemovalsOnly,
 	}
 	f.newest, f.through = pos.Newest, pos.Through
+	w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
 	if !f.isImport {
-		w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
 		if settings, _, _ := e.state(); settings.HubAPI {
 			w.Consumer = req.ConsumerName()
 		}

@@ -185,6 +185,11 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	}
 	g := &grant{Origin: s.stream.Identity(), Last: st.Last}
 	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && w.Origin == g.Origin && lostAll(w.Through, s.stream.Lost(0), &st)
+	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
+		if err := s.stream.Refilling(command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}); err != nil {
+			return false, frame.Errorf(frame.CodeTarget, "at the hub, %v", err)
+		}
+	}
 	g.Created, g.Restored = s.stream.Created().UnixNano(), len(s.stream.Lineage().Restores) > 0
 	g.Refills = w.Building && (s.stream.SharedConfig().IsCopy() || len(s.stream.Positions()) > 0)
 	if !w.Import {

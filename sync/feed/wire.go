@@ -70,7 +70,7 @@ type want struct {
 	Epoch   uint64 `json:"epoch,omitempty"`
 	Version uint64 `json:"version,omitempty"`
 	Known   uint64 `json:"known,omitempty"` // ID of the newest epoch of the stream that the edge knows; the hub sends only later ones
-	// NewestSeq and NewestTime identify the last message that a mirror or a source has copied.
+	// NewestSeq and NewestTime identify the last message that the edge has copied.
 	NewestSeq  uint64 `json:"newest_seq,omitempty"`
 	NewestTime int64  `json:"newest_time,omitempty"`
 	// If the edge has copied nothing yet (Origin is empty), the feed starts at StartSeq or

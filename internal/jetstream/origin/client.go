@@ -166,6 +166,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	}
 	identity, _ := wire.HeaderValue(header, api.HeaderStreamIdentity)
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
+	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
+	info.branch, info.sameTimeFrom = parseBranch(restores)
 	switch {
 	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
 		return nil, &DivergedError{} // the origin stream was deleted and recreated; the response to the next request will have its new identity
@@ -173,6 +175,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 		return nil, err
 	case info.ConsumerInfo == nil || info.Config == nil || !ValidIdentity(info.identity):
 		return nil, errMalformed
+	case pos.Origin != "" && info.identity != pos.Origin && info.sameTimeFrom > 0: // a new mirror has the same messages
+		return nil, &DivergedError{Resume: command.CopyPosition{Origin: info.identity, Through: pos.Newest.Seq, Newest: pos.Newest}, Epochs: info.branch}
 	case pos.Origin != "" && info.identity != pos.Origin:
 		return nil, &DivergedError{Resume: command.CopyPosition{Origin: info.identity}}
 	case src.Consumer != nil && info.Config.AckPolicy != api.AckFlowControl && c.req.Mirror:
@@ -187,8 +191,6 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.gaps = api.Gaps(gaps)
 	extent, _ := wire.HeaderValue(header, api.HeaderExtent)
 	_, _ = fmt.Sscan(string(extent), &info.extent.Next, &info.extent.Overflow) // other servers send none
-	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
-	info.branch, info.sameTimeFrom = parseBranch(restores)
 	if epochs, _ := wire.HeaderValue(header, api.HeaderEpochs); len(info.branch) > 0 {
 		info.branch = append(info.branch, parseEpochs(epochs)...)
 	}
