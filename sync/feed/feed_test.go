@@ -522,3 +522,16 @@ func TestImportForgetsADeletedReader(t *testing.T) {
 		}
 	})
 }
+
+// An import reports a filter that no subject of the hub's stream can match.
+func TestFilterOutsideTheStream(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		cfg := r.stream(natsjs.StreamConfig{}).CachedInfo().Config
+		r.imports("S:shop.>")
+		r.connect()
+		r.await(Offline, "choose one within s.>")
+		cfg.SubjectTransform = &natsjs.SubjectTransformConfig{Source: "s.>", Destination: "shop.>"}
+		must(r.hub.js.UpdateStream(r.ctx, cfg))
+		r.await(Current, "")
+	})
+}

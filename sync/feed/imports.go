@@ -488,6 +488,10 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		} else if visible.SharedConfig().Import.Local.Damaged {
 			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
+		if s.Error == "" && usable && s.Messages == 0 && state.feed != nil && state.feed.unmatched.Load() {
+			s.Error = fmt.Sprintf("the filter matches none of the stream's subjects, so nothing will arrive: choose one within %.200s",
+				strings.Join(visible.SharedConfig().Import.Subjects, ", "))
+		}
 		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
 		if local := visible.SharedConfig().Import.Local; time.Since(time.Unix(local.RepeatsAt, 0)).Abs() < lossShown {
 			s.Repeats = local.Repeats

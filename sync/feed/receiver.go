@@ -60,6 +60,7 @@ type edgeFeed struct {
 	lanes chan *frame.Reader
 
 	laneID    atomic.Pointer[uint64] // nil until the hub has opened the lane
+	unmatched atomic.Bool            // see grant.Unmatched
 	lane      *frame.Reader
 	origin    string
 	created   int64            // see grant.Created
@@ -155,7 +156,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	f.extent = g.Extent
 	switch {
 	case g.Valid || g.Config.Retention != api.LimitsPolicy:
-		return f.configure(&g.Config)
+		return f.configure(g)
 	case f.isImport:
 		return e.rebuild(f, "the hub's stream was recreated or restored")
 	}
@@ -181,9 +182,10 @@ func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 	return nil
 }
 
-// configure checks that the hub's stream, whose configuration is cfg, has limits retention. For an
-// import it also updates the local stream's configuration from cfg.
-func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
+// configure checks that the hub's stream, which g describes, has limits retention. For an
+// import it also updates the local stream's configuration from g.
+func (f *edgeFeed) configure(g *grant) error {
+	cfg := &g.Config
 	switch limits := cfg.Retention == api.LimitsPolicy; {
 	case !f.isImport && limits:
 		f.req.Report(nil) // no batch follows until the hub has reached the start sequence
@@ -201,6 +203,7 @@ func (f *edgeFeed) configure(cfg *api.StreamConfig) error {
 			return err
 		}
 	}
+	f.unmatched.Store(g.Unmatched)
 	defer f.edge.wake.Wake() // the subjects that take writes may change
 	settings, _, _ := f.edge.state()
 	im, _ := listed(settings, f.stream)
@@ -268,7 +271,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 			var g *grant
 			if g, _, err = decodeGrant(content, f.epochs); err == nil {
 				f.hubLost, f.gaps = g.lost(), g.Gaps
-				err = f.configure(&g.Config)
+				err = f.configure(g)
 			}
 		case t == typeCheck:
 			err = f.onCheck(content)

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -98,6 +99,7 @@ type sender struct {
 
 	granted     *api.StreamConfig // the stream configuration that was last sent to the edge
 	lost        [][2]uint64       // the same for grant.Lost
+	unmatched   bool              // the same for grant.Unmatched
 	version     uint64            // the next batch must reflect at least this version of the stream
 	count       uint64            // the number of matching messages that the edge was told when it last caught up
 	owed        bool              // a batch that reaches the stream's last sequence must be sent, even if it is empty, because the edge waits for one
@@ -225,8 +227,9 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 func (s *sender) grant(g *grant) error {
 	s.granted = s.stream.SharedConfig()
 	if s.req.Import {
-		s.lost = lostSpans(s.stream)
+		s.lost, s.unmatched = lostSpans(s.stream), s.filterMisses()
 	}
+	g.Unmatched = s.unmatched
 	g.Config, g.Lost, g.Gaps = *s.granted, s.lost, s.granted.Gaps()
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
@@ -235,6 +238,15 @@ func (s *sender) grant(g *grant) error {
 		g.Config.Mirror = &api.StreamSource{Name: name}
 	}
 	return s.out(frame.Append(nil, typeGrant, mustJSON(g), s.req.Pack), s.progress())
+}
+
+// filterMisses reports whether the stream gets its messages only on subjects that the feed's filters exclude.
+func (s *sender) filterMisses() bool {
+	cfg := s.granted
+	if len(s.req.Filters) == 0 || len(cfg.Subjects) == 0 || cfg.IsCopy() || cfg.SubjectTransform != nil || cfg.Metadata[api.MetaIngest] == "true" {
+		return false
+	}
+	return !subject.AnyOverlap(cfg.Subjects, s.req.Filters) && s.stream.FindSender(func(string) bool { return true }) == ""
 }
 
 func (s *sender) run(ctx context.Context) error {
@@ -343,7 +355,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 		return false, fmt.Errorf("reading stream %q: %w", s.req.Stream, err)
 	}
 	// Check after reading, so that the edge learns of damage before the batch that lacks the messages.
-	if s.stream.SharedConfig() != s.granted || s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost) {
+	if s.stream.SharedConfig() != s.granted || s.unmatched && !s.filterMisses() || s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost) {
 		if err := s.grant(&grant{Origin: s.stream.Identity(), Valid: true, More: true}); err != nil {
 			return false, err
 		}

@@ -108,6 +108,8 @@ type grant struct {
 	Restored bool     `json:"restored,omitempty"`
 	Refills  bool     `json:"refills,omitempty"` // see [jetstream.Continuity]
 	Gaps     api.Gaps `json:"gaps,omitempty"`
+	// Unmatched tells an import that no publish to the stream can match its filter.
+	Unmatched bool `json:"unmatched,omitempty"`
 	// Extent is only in the first grant of a mirror or a source.
 	Extent api.Extent `json:"extent,omitzero"`
 	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
