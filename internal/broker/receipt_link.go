@@ -48,7 +48,16 @@ func (m *Msg) SenderDenied(subj []byte) bool {
 		return false
 	}
 	p := c.perms.Load()
-	return p != nil && guard.Matches(p.pub.Deny, subj, "")
+	return p != nil && p.deniesKey(subj)
+}
+
+// deniesKey reports whether a deny entry covers a key that a write to subj can change. A rollup on a subject
+// with wildcards removes all matching keys.
+func (p *perms) deniesKey(subj []byte) bool {
+	if subject.HasWildcard(text(subj)) {
+		return guard.Overlaps(p.pub.Deny, string(subj), "")
+	}
+	return guard.Matches(p.pub.Deny, subj, "")
 }
 
 // hubAPI begins the subjects on which clients write to imported buckets.
@@ -80,8 +89,7 @@ func (c *client) evadesKeyDeny(subj []byte) bool {
 	}
 	key := subj[len("$JS..API.")+len(subject.Token(subj, 1)):]
 	viaHub := append([]byte(hubAPI), key...)
-	return (guard.Matches(p.pub.Deny, key, "") || guard.Matches(p.pub.Deny, viaHub, "")) &&
-		writesImportedKey(c.pub.cache.Lookup(viaHub))
+	return (p.deniesKey(key) || p.deniesKey(viaHub)) && writesImportedKey(c.pub.cache.Lookup(viaHub))
 }
 
 // HasReceipt reports whether the publisher waits for a [Receipt].

@@ -15,14 +15,15 @@ import (
 // A user's deny entry for a key holds, although clients write the key under the hub's prefix.
 func TestDeniedKeyIsNotWritten(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Publish: broker.SubjectPermission{Deny: []string{"$KV.B.secret", "$JS.hub.API.$KV.B.pin"}}}}
+		r.edgeUser = &broker.User{Name: "guest", Password: "a", Permissions: &broker.Permissions{Publish: broker.SubjectPermission{Deny: []string{"$KV.B.secret", "$KV.B.hr.pay", "$JS.hub.API.$KV.B.pin"}}}}
 		e, hub, shop := r.importing("$KV.B.>", plan.Import{Stream: "KV_B"})
 		must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
 		r.imports(e, "KV_B")
 		contains(t, "a denied key", shop.ask("$JS.hub.API.$KV.B.secret", "1"), "deny the key")
 		contains(t, "a key that is denied below the prefix", shop.ask("$KV.B.pin", "1"), "deny the key")
+		contains(t, "a rollup by pattern", shop.ask("$JS.hub.API.$KV.B.hr.*", "", "Nats-Rollup", "sub"), "deny the key")
 		shop.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // denied reads the errors
-		for key, want := range map[string]bool{"B.secret": true, "B.pin": true, "B.open": false} {
+		for key, want := range map[string]bool{"B.secret": true, "B.pin": true, "B.hr.>": true, "B.open": false} {
 			equal(t, key+" is denied under the hub's domain", shop.denied("$JS.hq.API.$KV."+key), want)
 		}
 		contains(t, "another key", shop.ask("$JS.hub.API.$KV.B.open", "1"), `"seq":1`)
