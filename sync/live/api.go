@@ -134,6 +134,8 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
 		f.Data = c.wrapDeliverSubject(f.Subject, f.Data, reply)
 	case f.Channel == ChannelAnswer && !f.Request && len(f.Shown) == 0 && hasPrefix(f.Data, responseStart):
 		f.Data = c.encodeResponse(f.Data)
+	case f.Channel == ChannelAnswer && !f.Request && len(f.Shown) == 0 && hasPrefix(f.Data, wrongLastID):
+		f.Data = c.l.hideLastID(f.Data)
 	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // the message may be a consumer's heartbeat: it is empty, and is neither from a client nor from a stream
 		if flow, _ := wire.HeaderValue(f.Header, headerStalled); hasPrefix(broker.InnerReply(flow), flowPrefix) {
 			tag := c.tags.Append(nil, replyUrgency(r, f), flow)

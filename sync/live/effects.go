@@ -3,6 +3,7 @@ package live
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -234,6 +235,21 @@ func (l *Link) refusesConditions(hdr []byte) string {
 		}
 	}
 	return ""
+}
+
+// wrongLastID begins a stream's refusal of Nats-Expected-Last-Msg-Id.
+const wrongLastID = `{"error":{"code":400,"err_code":10070,`
+
+// hideLastID removes the last message's ID from such a refusal, unless the edge may read the whole stream.
+// The message may be another edge's.
+func (l *Link) hideLastID(data []byte) []byte {
+	var ack api.PubAck
+	if l.id == nil || json.Unmarshal(data, &ack) != nil || ack.Error == nil || mayExpect(l.peerRights(), ack.Stream, ">") {
+		return data
+	}
+	ack.Error = api.ErrStreamWrongLastMsgID.With("id", "(hidden, because this edge may not read the whole stream)")
+	data, _ = json.Marshal(&ack) // cannot fail: only strings and numbers
+	return data
 }
 
 // mayExpect reports whether the peer may learn of the messages within pattern. stream is the only

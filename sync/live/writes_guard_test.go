@@ -78,3 +78,19 @@ func TestLeafNodeWritesUnlessItEchoes(t *testing.T) {
 		equal(t, "messages after the pause", hub.stored("JOBS"), 3)
 	})
 }
+
+// A refused condition shows the last message's ID only to an edge that may read the whole stream.
+func TestLastMsgIDIsHidden(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e, hub, shop := r.importing("jobs.s1.>")
+		r.imports(e, "JOBS:jobs.s1.>")
+		hub.ask("jobs.s2.a", "", "Nats-Msg-Id", "private")
+		contains(t, "with the right", shop.ask("jobs.s1.a", "", "Nats-Expected-Last-Msg-Id", "?"), "ID: private")
+		less := *r.rights.Load()
+		less.Read = []plan.Import{{Stream: "JOBS", Filter: "jobs.s1.>"}}
+		r.rights.Store(&less)
+		r.nodes[0].link.Review()
+		settle()
+		contains(t, "without it", shop.ask("jobs.s1.a", "", "Nats-Expected-Last-Msg-Id", "?"), "ID: (hidden")
+	})
+}
