@@ -121,7 +121,7 @@ func (rc *reclaimer) replaced(r *replica.Replica) *Stream {
 }
 
 // GiveWay implements [service.Reclaimer].
-func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error {
+func (rc *reclaimer) GiveWay(r *replica.Replica, msgs, whole uint64, next int64) error {
 	old := rc.replaced(r)
 	if old == nil || old.serving() == nil {
 		return nil
@@ -132,7 +132,8 @@ func (rc *reclaimer) GiveWay(r *replica.Replica, msgs uint64, next int64) error 
 	}
 	need := next
 	if n := has.Msgs + had.Msgs; n > 0 {
-		need = max(need, int64(min(float64(msgs)*float64(has.Bytes+had.Bytes)/float64(n), 1<<62)))
+		estimate := float64(msgs) * float64(has.Bytes+had.Bytes) / float64(n)
+		need = max(need, int64(min(estimate, float64(whole)-float64(has.Bytes), 1<<62))) // the hub's messages may have become smaller
 	}
 	rc.mu.Lock()
 	defer rc.mu.Unlock()

@@ -693,6 +693,24 @@ func TestLowerMaxBytes(t *testing.T) {
 	})
 }
 
+// A bucket that has given up keys returns once smaller values make the hub's bucket fit.
+func TestShrunkBucketReturns(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.fill("$KV.B.%d", 1, 40)
+		r.imports("KV_B")
+		r.connect()
+		r.await(Current, "")
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B", MaxBytes: 21_000}}})
+		r.await(Building, api.ImportGaveUp)
+		time.Sleep(2 * time.Minute)
+		for i := range 36 {
+			r.publish(fmt.Sprintf("$KV.B.%d=small", i+5))
+		}
+		r.awaitEqual("KV_B")
+	})
+}
+
 // An import without room follows the number of messages that it lacks, and continues after their purge.
 func TestFullImportFollowsAPurge(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

@@ -102,6 +102,7 @@ type sender struct {
 	unmatched   bool              // the same for grant.Unmatched
 	version     uint64            // the next batch must reflect at least this version of the stream
 	count       uint64            // the number of matching messages that the edge was told when it last caught up
+	size        uint64            // the stream's size in bytes, as in the last batch that was sent
 	owed        bool              // a batch that reaches the stream's last sequence must be sent, even if it is empty, because the edge waits for one
 	unconfirmed []sent
 	pending     uint64 // number of matching messages after the last batch read
@@ -361,6 +362,9 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 		}
 	}
 	same := b.count == s.count && b.pending == s.pending // an import without room is current although messages are pending
+	if s.req.RemovalsOnly && b.bytes < s.size-s.size/8 { // the stream may fit now
+		same = false
+	}
 	if !s.req.Import {
 		same = b.count == 0 && b.pending == s.pending
 	}
@@ -368,7 +372,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	if b.current && b.msgs == 0 && same && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
 		return true, nil
 	}
-	s.count, s.owed = b.count, !b.current
+	s.count, s.size, s.owed = b.count, b.bytes, !b.current
 	s.unconfirmed = append(s.unconfirmed, sent{time.Now(), b.through, b.msgs, b.current})
 	return b.current, s.out(b.frames, s.progress())
 }

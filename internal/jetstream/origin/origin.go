@@ -96,6 +96,8 @@ type Batch struct {
 	command.Copy
 	// Pending is the number of messages that remain to be copied after this batch.
 	Pending uint64
+	// Size is the size of the origin in bytes. It is set only for an import.
+	Size uint64
 	// Oldest is the origin's first sequence, if the feed may have fallen behind it. Otherwise it is 0.
 	Oldest uint64
 	// Passed is a sequence up to which a filtered feed had brought all before this batch, or 0.

@@ -72,6 +72,7 @@ type driver struct {
 
 	mu        sync.Mutex // guards the fields below
 	lag       uint64
+	size      uint64        // see origin.Batch.Size
 	heard     time.Time     // when the last batch arrived
 	heartbeat time.Duration // as in that batch
 	feed      origin.Linked // nil unless such a feed is open

@@ -128,5 +128,5 @@ func (d *driver) noteAnswer(b *origin.Batch) {
 	d.answered.Store(true)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.heartbeat = b.Heartbeat
+	d.heartbeat, d.size = b.Heartbeat, b.Size
 }

@@ -120,9 +120,9 @@ func (d *driver) makeRoom(full *noRoomError) error {
 	}
 	giveWay := func() {
 		d.mu.Lock()
-		lag := d.lag
+		lag, whole := d.lag, d.size
 		d.mu.Unlock()
-		if err := d.env.Reclaimer.GiveWay(d.r, lag, size); err != nil {
+		if err := d.env.Reclaimer.GiveWay(d.r, lag, whole, size); err != nil {
 			d.report(err)
 		}
 	}
@@ -176,7 +176,7 @@ func (d *driver) makeRoom(full *noRoomError) error {
 			}
 		}
 		d.mu.Lock()
-		d.lag = b.Pending
+		d.lag, d.size = b.Pending, b.Size
 		d.mu.Unlock()
 		feed.Confirm(d.pos)
 		if mostLag = max(mostLag, b.Pending); b.Pending <= mostLag/2 { // not after each removal: a try costs a batch on the line

@@ -28,8 +28,8 @@ type Reclaimer interface {
 	// too low.
 	ImportRoom(r *replica.Replica, want int64) (room int64, limit string)
 	// GiveWay takes room from the import that r is to replace, if that lets r store the msgs messages
-	// that it lacks. next is the size of the first one.
-	GiveWay(r *replica.Replica, msgs uint64, next int64) error
+	// that it lacks. whole is the size of the hub's stream, and next that of the first message.
+	GiveWay(r *replica.Replica, msgs, whole uint64, next int64) error
 }
 
 func (in *Intake) reclaimServer(n int) bool {
