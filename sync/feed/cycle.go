@@ -3,21 +3,27 @@ package feed
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/subject"
 )
 
 // Export says where the link sends the messages of a stream.
 type Export struct{ Account, Stream, To, Prefix string }
 
-// maxMirrorChain bounds the local mirrors that Circles follows.
-const maxMirrorChain = 8
+const (
+	// maxMirrorChain bounds the mirrors that Circles follows at each end.
+	maxMirrorChain = 8
+	// maxRounds is how often a message must pass a mirror's transforms to prove a circle.
+	maxRounds = 16
+)
 
 // Circles reports whether an export takes the messages of the mirror cfg to the hub's stream that it copies, on
-// subjects that it copies again. Local mirrors and an import may lie in between.
+// subjects that it copies again. Mirrors at both ends and an import may lie in between.
 func (e *Edge) Circles(account string, cfg *api.StreamConfig) bool {
 	return slices.ContainsFunc(e.o.Exports, func(x Export) bool {
 		return x.Stream == cfg.Name && cmp.Or(x.Account, accounts.Global) == account && e.returns(account, cfg.Mirror, x)
@@ -31,16 +37,11 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 		if src == nil {
 			return false
 		}
-		filters := src.Filters()
-		renames := slices.ContainsFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return t.Destination != "" })
-		selectsAgain := func(filter string) bool {
-			return subject.AnyOverlap([]string{annotation.Apply(&command.IngestMsg{Subject: filter}).Subject}, filters)
-		}
-		if len(filters) > 0 && (renames || !slices.ContainsFunc(filters, selectsAgain)) {
+		if !selectsAgain(src, annotation) {
 			return false
 		}
 		if src.External != nil {
-			return src.Name == cmp.Or(x.To, x.Stream) && e.isHub(e.o.Engine.BrokerAccount(account), src.External.APIPrefix)
+			return e.hubCopies(src.Name, cmp.Or(x.To, x.Stream)) && e.isHub(e.o.Engine.BrokerAccount(account), src.External.APIPrefix)
 		}
 		st, ok := e.o.Engine.StreamOf(account, src.Name)
 		if !ok {
@@ -49,4 +50,57 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 		src = st.SharedConfig().Mirror
 	}
 	return false
+}
+
+// selectsAgain reports whether src keeps selecting a message that it has copied and that an export has sent.
+func selectsAgain(src *api.StreamSource, annotation command.Annotation) bool {
+	filters := src.Filters()
+	sent := func(subj string) string { return annotation.Apply(&command.IngestMsg{Subject: subj}).Subject }
+	if !slices.ContainsFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return t.Destination != "" }) {
+		return len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool { return subject.AnyOverlap([]string{sent(f)}, filters) })
+	}
+	return len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool {
+		subj := strings.NewReplacer("*", "any", ">", "any").Replace(f) // follow one message
+		for range maxRounds {
+			i := slices.IndexFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return subject.Matches(t.Source, subj) })
+			if i < 0 {
+				return false
+			}
+			t := src.SubjectTransforms[i]
+			if mapping, err := stream.NewTransform(t.Source, t.Destination); t.Destination != "" && err == nil {
+				subj, _ = mapping.Apply(subj)
+			}
+			subj = sent(subj)
+		}
+		return true
+	})
+}
+
+// hubCopies reports whether the hub's stream name is the stream target, or a mirror of all of it.
+func (e *Edge) hubCopies(name, target string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return name == target || slices.Contains(e.mirrored[name], api.ShortHash(target))
+}
+
+// noteMirrored keeps [grant.Mirrors] of the hub's stream name.
+func (e *Edge) noteMirrored(name string, hashes []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if delete(e.mirrored, name); len(hashes) > 0 {
+		e.mirrored[name] = hashes[:min(len(hashes), maxMirrorChain)]
+	}
+}
+
+// mirrors returns the value of [grant.Mirrors]. In a cluster it ends at the first stream that this node lacks.
+func (s *sender) mirrors() (hashes []string) {
+	for src := s.granted.Mirror; src != nil && src.External == nil && src.FilterSubject == "" && len(src.SubjectTransforms) == 0 && len(hashes) < maxMirrorChain; {
+		hashes = append(hashes, api.ShortHash(src.Name))
+		st, ok := s.hub.o.Engine.StreamOf(s.req.Account, src.Name)
+		if !ok {
+			break
+		}
+		src = st.SharedConfig().Mirror
+	}
+	return hashes
 }

@@ -104,6 +104,7 @@ type Edge struct {
 	copies   map[copyKey]*copyState
 	imports  map[string]*importState
 	followed map[copyKey]followed
+	mirrored map[string][]string // see grant.Mirrors; by the name of the hub's stream
 	removals Removals
 	unsaved  bool // removals has changed since it was stored
 	failing  bool // the last attempt to store it has failed
@@ -132,6 +133,7 @@ func NewEdge(o EdgeOptions) *Edge {
 		o: o, wake: lifecycle.NewSignal(), reopen: lifecycle.NewSignal(), stop: make(chan struct{}), swapping: make(chan struct{}, 1), changed: make(chan struct{}),
 		copies: map[copyKey]*copyState{}, imports: map[string]*importState{}, writes: map[writeRoute]*broker.Subscription{},
 		chunks: chunkWatch{timers: map[string]*time.Timer{}}, followed: map[copyKey]followed{}, retries: rate.NewLimiter(rate.Every(stoppedRetry), 1),
+		mirrored: map[string][]string{},
 	}
 	if o.Write != nil {
 		e.o.Write = e.watchingPuts(o.Write)

@@ -186,6 +186,7 @@ func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 // import it also updates the local stream's configuration from g.
 func (f *edgeFeed) configure(g *grant) error {
 	cfg := &g.Config
+	f.edge.noteMirrored(f.req.Source.Name, g.Mirrors)
 	switch limits := cfg.Retention == api.LimitsPolicy; {
 	case !f.isImport && limits:
 		f.req.Report(nil) // no batch follows until the hub has reached the start sequence

@@ -230,7 +230,7 @@ func (s *sender) grant(g *grant) error {
 	if s.req.Import {
 		s.lost, s.unmatched = lostSpans(s.stream), s.filterMisses()
 	}
-	g.Unmatched = s.unmatched
+	g.Unmatched, g.Mirrors = s.unmatched, s.mirrors()
 	g.Config, g.Lost, g.Gaps = *s.granted, s.lost, s.granted.Gaps()
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.

@@ -108,6 +108,8 @@ type grant struct {
 	Restored bool     `json:"restored,omitempty"`
 	Refills  bool     `json:"refills,omitempty"` // see [jetstream.Continuity]
 	Gaps     api.Gaps `json:"gaps,omitempty"`
+	// Mirrors has the [api.ShortHash] of each stream at the hub that the stream mirrors unchanged; see [Edge.Circles].
+	Mirrors []string `json:"mirrors,omitempty"`
 	// Unmatched tells an import that no publish to the stream can match its filter.
 	Unmatched bool `json:"unmatched,omitempty"`
 	// Extent is only in the first grant of a mirror or a source.
