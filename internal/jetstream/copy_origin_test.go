@@ -943,6 +943,31 @@ func TestSourceDetectsACycleThroughAnExport(t *testing.T) {
 	}
 }
 
+// A source waits when a message returns through another source, also if it has an ID. A message that a client
+// publishes again with the same marks is no circle.
+func TestCycleOfTwoSources(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newScriptedOrigin(t, "far", jetstream.StreamConfig{})
+		o.accept(api.AckNone, 0, 0)
+		deliver := func(seq int, header ...string) {
+			o.srv.Account().Publish(o.consumer.DeliverSubject, fmt.Sprintf("$JS.ACK.FAR.X.1.%d.%[1]d.%[1]d.0", seq), wire.AppendHeader(nil, header...), fmt.Append(nil, seq))
+			settleCopies()
+		}
+		marks := func(seq uint64) string {
+			return must(must(o.js.Stream(testContext(t), "C")).GetMsg(testContext(t), seq)).Header.Get("Nats-Copied-By")
+		}
+		const source, other = "Nats-Stream-Source", "BACK 1 > > back"
+		deliver(1, source, other, "Nats-Msg-Id", "1")
+		deliver(2, "Nats-Copied-By", marks(1))
+		if marks(1) == "" || marks(2) != "" {
+			t.Fatalf("the marks are %q and %q", marks(1), marks(2))
+		}
+		deliver(3, source, other, "Nats-Copied-By", marks(1), "Nats-Msg-Id", "3")
+		o.expect("1=1 2=2")
+		o.expectError(10077, "detected cycle")
+	})
+}
+
 func TestSourceContinuesWhenItsOriginReturns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())

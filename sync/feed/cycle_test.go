@@ -1,11 +1,8 @@
 package feed
 
 import (
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/nats-io/nats.go"
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/access/accounts"
@@ -47,34 +44,5 @@ func TestMirrorCircles(t *testing.T) {
 				t.Errorf("%+v: %v", c, got)
 			}
 		}
-	})
-}
-
-// A source waits when a message returns through another source, also if it has an ID.
-func TestCycleOfTwoSources(t *testing.T) {
-	simulate(t, func(t *testing.T, r *rig) {
-		r.stream(natsjs.StreamConfig{})
-		st := r.sourceHub("COPY", "S", "")
-		r.connect()
-		// The test plays the rest of the circle: a hub's source of a stream that gets what the edge has.
-		must(r.hub.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "BACK", Subjects: []string{"back"}}))
-		cfg := must(r.hub.js.Stream(r.ctx, "S")).CachedInfo().Config
-		cfg.Sources, cfg.Duplicates = []*natsjs.StreamSource{{Name: "BACK"}}, time.Second
-		must(r.hub.js.UpdateStream(r.ctx, cfg))
-		must(r.hub.js.Publish(r.ctx, "back", []byte("1"), natsjs.WithMsgID("1")))
-		r.expect("COPY", "1=1")
-		must(r.hub.js.Publish(r.ctx, "back", []byte("2")))
-		r.expect("COPY", "1=1 2=2")
-
-		copied := must(must(r.edge.js.Stream(r.ctx, "COPY")).GetMsg(r.ctx, 1))
-		back := &nats.Msg{Subject: "back", Header: nats.Header{"Nats-Copied-By": copied.Header["Nats-Copied-By"]}}
-		must(r.hub.js.PublishMsg(r.ctx, back, natsjs.WithMsgID("3")))
-		if !eventually(func() bool {
-			err := st.Copies()[0].Error
-			return err != nil && strings.Contains(err.Description, "detected cycle")
-		}) {
-			t.Fatalf("%+v", st.Copies())
-		}
-		r.expect("COPY", "1=1 2=2")
 	})
 }

@@ -40,6 +40,9 @@ func (d *driver) checkCycle(ctx context.Context, b *origin.Batch) error {
 		m := &b.Msgs[i]
 		value, sourced := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
 		if !sourced {
+			if _, stale := wire.HeaderValue(m.Header, stream.HeaderCopiedBy); stale { // a client has published a copied message again
+				m.Header = wire.WithoutHeader(nil, m.Header, stream.HeaderCopiedBy)
+			}
 			continue
 		}
 		if mark == "" {
