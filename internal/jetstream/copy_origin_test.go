@@ -1051,3 +1051,14 @@ func TestRefusedCloneDeletesNoConsumer(t *testing.T) {
 		}
 	})
 }
+
+func TestEmptyExternalIsTheSameSource(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
+		r.createCopy()
+		r.publish("a1")
+		r.request("STREAM.UPDATE.C", `{"name":"C","sources":[{"name":"O","external":{"api":"","deliver":""}}]}`)
+		r.publish("a2")
+		r.expect("1=a1 2=a2")
+	})
+}

@@ -87,10 +87,32 @@ func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	if len(cfg.Metadata) == 0 {
 		cfg.Metadata = nil
 	}
+	cfg.Sources = slices.Clone(cfg.Sources)
+	for i, src := range cfg.Sources {
+		cfg.Sources[i] = keepLocal(old.Sources, src)
+	}
 	if rebuildsExportedBucket(old, &cfg) {
 		cfg.Subjects, cfg.DenyDelete, cfg.AllowMsgTTL = nil, false, cfg.AllowMsgTTL || old.AllowMsgTTL
 	}
 	return &cfg
+}
+
+// keepLocal returns src in the form that it has in old, if the two differ only by an empty `external`, which
+// some clients add. The source would otherwise count as a new one, and copy everything again.
+func keepLocal(old []*api.StreamSource, src *api.StreamSource) *api.StreamSource {
+	local := func(s *api.StreamSource) bool {
+		return s != nil && (s.External == nil || *s.External == api.ExternalStream{})
+	}
+	if !local(src) || slices.ContainsFunc(old, func(was *api.StreamSource) bool { return was.Key() == src.Key() }) {
+		return src
+	}
+	for _, was := range old {
+		same := *src
+		if same.External = was.External; local(was) && same.Key() == was.Key() {
+			return &same
+		}
+	}
+	return src
 }
 
 // rebuildsExportedBucket reports whether a key-value client updates a bucket that only edges fill. Such
