@@ -47,6 +47,9 @@ type Hooks struct {
 	Cluster Cluster
 	// Prepare runs when the accounts are loaded, before clients can connect.
 	Prepare func()
+	// MayBeDenied reports whether a stream may have a message under this subject that was published on one
+	// that the edge's `link { deny }` forbids.
+	MayBeDenied func(stored []byte) bool
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
 	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -219,7 +220,9 @@ func (n *Node) openStore() error {
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {
-			return n.Config().Withholds(account, to, stored...)
+			c := n.Config()
+			renamed := func(subj []byte) bool { return string(subj) != string(to) && n.hooks.MayBeDenied(subj) }
+			return c.Withholds(account, to, stored...) || n.hooks.MayBeDenied != nil && c.DenyLimits(account, to) && slices.ContainsFunc(stored, renamed)
 		},
 
 		MaxOpenStores: stores,

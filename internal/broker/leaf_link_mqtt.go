@@ -15,8 +15,8 @@ const (
 	// HeaderFromHub marks a retained message that has come from the edge's hub. Only the stored copy has it, so
 	// the origin is as durable as the value.
 	HeaderFromHub = "Nmqtt-From-Hub"
-	// HeaderUntrusted marks a message whose edge may not publish to its Response Topic. Only the reply subject, which
-	// leads back to that edge, may then be used.
+	// HeaderUntrusted marks a message from a link whose other end may not use its Response Topic. Only the reply
+	// subject, which leads back to that end, may then be used.
 	HeaderUntrusted = "Nmqtt-Untrusted"
 )
 

@@ -64,8 +64,19 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	}
 	cs.apply()
 	s.reload.Unlock()
+	s.accountsChanged()
 	a.ExpelSurplus(0)
 	return left
+}
+
+// OnAccounts sets the function that is called after each [Server.SetAccount], [Server.RemoveAccount] and
+// [Server.Reload].
+func (s *Server) OnAccounts(fn func()) { s.onAccounts.Store(&fn) }
+
+func (s *Server) accountsChanged() {
+	if fn := s.onAccounts.Load(); fn != nil {
+		(*fn)()
+	}
 }
 
 // linkImports installs the valid imports of an account that was added with SetAccount, and returns

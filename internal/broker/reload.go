@@ -65,6 +65,7 @@ func (s *Server) Reload(opts Options) error {
 	clients := s.admitted()
 	s.mu.Unlock()
 	s.reload.Unlock()
+	s.accountsChanged()
 	members := make(map[string]int)
 	for i, c := range clients {
 		if i < len(clients)-max(set.MaxConn, 0) {

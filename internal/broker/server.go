@@ -97,7 +97,8 @@ type Server struct {
 	uplinks    atomic.Int32 // number of open leaves of the kind Uplink
 	interestMu sync.Mutex   // guards the interest watches of all accounts; see leaf_interest.go
 
-	mqtt atomic.Pointer[MQTT] // see ServeMQTT
+	mqtt       atomic.Pointer[MQTT]   // see ServeMQTT
+	onAccounts atomic.Pointer[func()] // see OnAccounts
 
 	handshakes map[string]*rate                 // by the connection type of the port
 	observer   atomic.Pointer[func(*ConnEvent)] // see Observe

@@ -64,6 +64,9 @@ func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, 
 // WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
 func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
 
+// ReviewStreams calls the functions of [Engine.WatchStreams], for a change elsewhere that affects what they decide.
+func (e *Engine) ReviewStreams() { e.watchers.changed() }
+
 // OnKeep registers fn, until cancel is called. fn returns the retention holds that exports want on
 // a stream; a hold keeps messages until the hub has stored them. The engine calls fn when a stream
 // is created or updated. fn must not call the engine.

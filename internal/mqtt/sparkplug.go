@@ -3,6 +3,7 @@ package mqtt
 import (
 	"bytes"
 	"encoding/binary"
+	"iter"
 	"time"
 
 	"petiole/internal/protocol/wire"
@@ -39,6 +40,15 @@ func isBirth(subject []byte) bool {
 func isNodeDeath(subject []byte) bool {
 	kind, levels := sparkplugType(subject)
 	return levels == 1 && string(kind) == "NDEATH"
+}
+
+// CertificateSubjects yields the subjects of births, each with the destination of a subject transform that
+// describes the server's copies.
+func CertificateSubjects() iter.Seq2[string, string] {
+	return func(yield func(source, destination string) bool) {
+		_ = yield(sparkplugPrefix+"*.NBIRTH.*", certificates+sparkplugPrefix+"$1.NBIRTH.$2") &&
+			yield(sparkplugPrefix+"*.DBIRTH.*.*", certificates+sparkplugPrefix+"$1.DBIRTH.$2.$3")
+	}
 }
 
 var certificateHeader = wire.AppendHeader(nil, headerRetain, "1")

@@ -2,36 +2,207 @@ package uplink
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/mqtt"
+	"petiole/internal/subject"
+	"petiole/internal/subject/transform"
 	"petiole/sync/export"
 )
 
-// warnOfCopies logs the streams through which a denied message could reach the plan's entries under another
-// subject. The hub may have set them up while it had manage, and nothing tells them from the owner's.
-func (u *Uplink) warnOfCopies(c *config.Config) {
-	if u.node.Engine == nil || !c.Joined() || len(c.Link.Deny) == 0 || c.LinkSettings().Manage {
+// deniedCopies keeps the [plan.Copies] of `link { deny }` current.
+type deniedCopies struct {
+	current atomic.Pointer[plan.Copies]
+	queued  atomic.Bool // a goroutine is about to call updateCopies
+
+	mu     sync.Mutex // orders the updates
+	logged []plan.Alias
+}
+
+// watchCopies follows the changes of accounts and streams, as long as the node runs.
+func (u *Uplink) watchCopies() {
+	u.node.Broker.OnAccounts(u.reviewCopies)
+	u.node.Engine.WatchStreams(func() {
+		if len(u.node.Config().Link.Deny) > 0 && !u.copies.queued.Swap(true) {
+			go func() {
+				u.copies.queued.Store(false)
+				u.updateCopies()
+			}()
+		}
+	})
+	u.updateCopies()
+}
+
+// reviewCopies applies a change that is not one of streams. Running exports look again only after those.
+func (u *Uplink) reviewCopies() {
+	if u.node.Engine == nil {
 		return
 	}
-	var names []string
-	for _, st := range u.node.Engine.StreamsOf(cmp.Or(c.Link.Account, accounts.Global)) {
-		if cfg := st.SharedConfig(); cfg.Import == nil && (cfg.IsCopy() || cfg.SubjectTransform != nil || cfg.RePublish != nil) {
-			names = append(names, st.Name())
-		}
-	}
-	if len(names) > 0 {
-		u.node.Log.Warn("these streams copy, rename or republish messages, and `link { deny }` cannot follow every such path; review them, above all if the hub has had `manage`", "streams", names)
+	if u.updateCopies(); len(u.node.Config().Link.Deny) > 0 {
+		u.node.Engine.ReviewStreams()
 	}
 }
 
-// denierOf returns [export.SubjectExport.Denier] for x.
-func (u *Uplink) denierOf(x *export.SubjectExport) func() *plan.Local {
-	return func() *plan.Local {
-		if c := u.node.Config(); c.DenyLimits(cmp.Or(x.Account, accounts.Global), []byte(x.Subjects[0])) {
-			return &c.Link
+// updateCopies also logs the new aliases that the plan's live entries no longer carry.
+func (u *Uplink) updateCopies() {
+	d := &u.copies
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := u.node.Config()
+	copies := u.findCopies(c)
+	d.current.Store(copies)
+	logged := d.logged
+	if d.logged = nil; copies == nil {
+		return
+	}
+	entries := c.LinkSettings().PlannedLive
+	for _, a := range copies.Arriving() {
+		i := slices.IndexFunc(entries, func(l plan.Live) bool { return l.IsUp() && a.Overlaps(l.Subject()) })
+		if i < 0 {
+			continue
 		}
+		if d.logged = append(d.logged, a); !slices.Contains(logged, a) {
+			u.node.Log.Warn("`link { deny }` keeps some messages of a live entry from the hub; give the copies other subjects", "entry", entries[i].String(), "reason", a.String())
+		}
+	}
+}
+
+// findCopies reads the node's present accounts and streams.
+func (u *Uplink) findCopies(c *config.Config) *plan.Copies {
+	if !c.Joined() || len(c.Link.Deny) == 0 {
 		return nil
+	}
+	var steps []plan.Step
+	for _, name := range u.node.Broker.Accounts() {
+		_, o := u.node.Broker.Lookup(name)
+		if name == accounts.Global {
+			o.Mappings = u.node.Broker.Settings().Mappings
+		}
+		steps = append(append(steps, mappingSteps(name, o.Mappings)...), importSteps(name, o.Imports)...)
+		if c.MQTT == nil {
+			continue
+		}
+		for source, destination := range mqtt.CertificateSubjects() {
+			steps = append(steps, renaming(plan.Place{Account: name, Unmapped: true}, plan.Place{Account: name}, source, destination, "the copy of each Sparkplug birth"))
+		}
+	}
+	streams := u.node.Engine.Streams()
+	for _, st := range streams {
+		if st.SharedConfig().Import == nil { // its messages are the hub's
+			steps = append(steps, streamSteps(st, streams)...)
+		}
+	}
+	return plan.FindCopies(c.Link.Deny, cmp.Or(c.Link.Account, accounts.Global), steps)
+}
+
+// renaming returns the step of a subject transform. Without a valid destination the messages keep their subjects.
+func renaming(from, into plan.Place, source, destination, cause string) plan.Step {
+	s := plan.Step{From: from, Into: into, Source: cmp.Or(source, ">"), Cause: cause}
+	if t, err := transform.New(source, destination); err == nil {
+		s.Image = t.Image
+	}
+	return s
+}
+
+func mappingSteps(account string, mappings []transform.Mapping) []plan.Step {
+	from, into := plan.Place{Account: account, Unmapped: true}, plan.Place{Account: account}
+	steps := []plan.Step{{From: from, Into: into, Source: ">"}}
+	for _, m := range mappings {
+		overridden := func(pattern string) bool { // the most specific mapping applies
+			return slices.ContainsFunc(mappings, func(o transform.Mapping) bool {
+				return o.Source != m.Source && subject.Subset(pattern, o.Source) && subject.Subset(o.Source, m.Source)
+			})
+		}
+		for _, d := range m.Destinations {
+			s := renaming(from, into, m.Source, d.Subject, fmt.Sprintf("the mapping %.256q", m.Source))
+			image := s.Image
+			if image == nil {
+				continue
+			}
+			s.Image = func(pattern string) string {
+				if overridden(pattern) {
+					return ""
+				}
+				return image(pattern)
+			}
+			steps = append(steps, s)
+		}
+	}
+	return steps
+}
+
+func importSteps(account string, imports []accounts.Import) (steps []plan.Step) {
+	for _, im := range imports {
+		if r, err := im.Route(account); err == nil { // the broker skips an invalid one too
+			steps = append(steps, plan.Step{
+				From: plan.Place{Account: r.From}, Into: plan.Place{Account: r.Into, Unmapped: im.Service}, Source: r.Source, Image: r.Image,
+				Cause: fmt.Sprintf("the import of %.256q in account %s", im.Subject, account),
+			})
+		}
+	}
+	return steps
+}
+
+// streamSteps returns the ways into a stream, and its republishing.
+func streamSteps(st *jetstream.Stream, all []*jetstream.Stream) (steps []plan.Step) {
+	cfg := st.SharedConfig()
+	account, stream := plan.Place{Account: st.Account()}, plan.Place{Account: st.Account(), Stream: st.Name()}
+	intake := stream
+	if t := cfg.SubjectTransform; t != nil {
+		intake.Unmapped = true
+		steps = append(steps, renaming(intake, stream, t.Source, t.Destination, "the subject transform of stream "+st.Name()),
+			plan.Step{From: intake, Into: stream, Source: ">"})
+	}
+	for _, subj := range cfg.Subjects {
+		steps = append(steps, plan.Step{From: account, Into: intake, Source: subj, Checks: cfg.Metadata[jetstream.MetaExport] != ""})
+	}
+	for _, src := range append(slices.Clip(cfg.Sources), cfg.Mirror) {
+		if src == nil {
+			continue
+		}
+		transforms := src.SubjectTransforms
+		if len(transforms) == 0 {
+			transforms = []api.SubjectTransform{{Source: src.FilterSubject}}
+		}
+		for _, origin := range originsOf(st.Account(), src, all) {
+			for _, t := range transforms {
+				steps = append(steps, renaming(origin, intake, t.Source, t.Destination, fmt.Sprintf("the source %s of stream %s", src.Name, st.Name())))
+			}
+		}
+	}
+	if r := cfg.RePublish; r != nil {
+		s := renaming(stream, account, r.Source, r.Destination, "the republishing of stream "+st.Name())
+		s.Shows = true
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+// originsOf returns the streams of this edge that a source may read. An external one may be in any account.
+func originsOf(account string, src *api.StreamSource, all []*jetstream.Stream) (places []plan.Place) {
+	for _, st := range all {
+		if st.Name() == src.Name && (src.External != nil || st.Account() == account) {
+			places = append(places, plan.Place{Account: st.Account(), Stream: st.Name()})
+		}
+	}
+	return places
+}
+
+// denierOf returns [export.SubjectExport.Denier] for x. It does not use the last update, which may precede
+// the change that makes the export look.
+func (u *Uplink) denierOf(x *export.SubjectExport) func() (*plan.Local, *plan.Copies) {
+	return func() (*plan.Local, *plan.Copies) {
+		if c := u.node.Config(); c.DenyLimits(cmp.Or(x.Account, accounts.Global), []byte(x.Subjects[0])) {
+			return &c.Link, u.findCopies(c)
+		}
+		return nil, nil
 	}
 }

@@ -60,6 +60,7 @@ func checkUnlinked(c *config.Config) error {
 // ready without a hub.
 func (u *Uplink) startLink() (*app.Link, error) {
 	u.applyLogPolicy() // a reload may have changed both the hub and the consent
+	u.reviewCopies()
 	c := u.node.Config()
 	incomplete := u.checkOwnFile(c)
 	u.awaitsFile = incomplete != nil

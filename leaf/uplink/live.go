@@ -20,7 +20,7 @@ func (u *Uplink) newLive(device nkeys.KeyPair) (liveEdge, error) {
 		return liveEdge{Edge: e}, nil
 	}
 	u.endLive()
-	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: u.node.Retained(), Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
+	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: u.node.Retained(), Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, Copies: &u.copies.current, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
 	u.liveService = e
 	return liveEdge{Edge: e}, err
 }

@@ -41,6 +41,7 @@ func (u *Uplink) followSettings(set func(*plan.Settings)) (stop func()) {
 
 // publishSettings passes the current link settings to the callbacks registered with followSettings.
 func (u *Uplink) publishSettings() {
+	u.reviewCopies()
 	u.applyLogPolicy()
 	u.stopConsumers(u.node.Config())
 	f := &u.linkSettings

@@ -30,6 +30,7 @@ type Uplink struct {
 	plans        planKeeper
 	linkSettings settingsFeed
 	upgrades     upgrades
+	copies       deniedCopies
 
 	// Only hooks that run under the node's lock for changes use these fields.
 	liveService *live.Edge      // see newLive
@@ -53,6 +54,7 @@ func (u *Uplink) Hooks() app.Hooks {
 	return app.Hooks{
 		Log:         u.recordLog,
 		Prepare:     u.prepare,
+		MayBeDenied: func(stored []byte) bool { return u.copies.current.Load().Stored(stored) },
 		HoldWrites:  u.holdImportWrites,
 		StartLink:   u.startLink,
 		Started:     u.upgrades.start,
@@ -69,11 +71,11 @@ func (u *Uplink) prepare() {
 	if u.node.Engine != nil {
 		u.findUnrecorded()
 		u.prepareUpgrades()
+		u.watchCopies()
 	}
 	u.noteOwnFile()
 	u.prepareExports()
 	u.stopConsumers(u.node.Config())
-	u.warnOfCopies(u.node.Config())
 }
 
 func (u *Uplink) command(ctx context.Context, name string, request []byte) (answer any, err error) {
@@ -105,6 +107,5 @@ func (u *Uplink) reloaded() {
 	u.upgrades.review()
 	u.publishSettings()
 	u.linkIfComplete()
-	u.warnOfCopies(u.node.Config())
 	u.reviewPlan() // the new configuration may permit more or less of the hub's plan
 }

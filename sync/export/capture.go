@@ -37,8 +37,9 @@ type SubjectExport struct {
 	// case the hub has lost messages. It is called for streams that the edge once created for this
 	// export, and that still store messages already sent to the hub. It may be nil.
 	Unchecked func(uid [16]byte) bool
-	// Denier returns the owner's current `link { deny }`, or nil if that does not limit the export. It may be nil.
-	Denier func() *plan.Local
+	// Denier returns the owner's current `link { deny }` and its copies, or nil if that does not limit the export.
+	// It may be nil.
+	Denier func() (*plan.Local, *plan.Copies)
 }
 
 // Location says which stream holds the messages of a subject export.
@@ -212,18 +213,27 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 
 // checkDenied returns an error if c would send a denied message. A capture stream is sent whole, and a
 // former stream with its former subjects, so both may have more than c names today. Delivered messages
-// count too, because a hub can fetch them again.
+// count too, because a hub can fetch them again. A renamed message looks like any other, so the export waits
+// as long as the stream can get one.
 func (s locator) checkDenied(c *SubjectExport, found *Location) error {
 	st, ok := s.e.StreamOf(c.account(), found.Stream)
-	if !ok || c.Denier == nil || found.Only != nil && !found.Draining {
+	if !ok || c.Denier == nil {
 		return nil
 	}
-	own, denied := c.Denier(), ""
-	if own == nil {
+	own, copies := c.Denier()
+	sent := found.Only
+	if sent == nil {
+		sent = []string{">"}
+	}
+	if a, ok := copies.InStream(c.account(), found.Stream, sent); ok {
+		return fmt.Errorf("%s in stream %s, so all its messages wait: stop their publishers, purge that subject from the stream, and then give the copies other subjects; or change `link { deny }`", a, found.Stream)
+	}
+	if own == nil || found.Only != nil && !found.Draining {
 		return nil
 	}
+	denied := ""
 	st.PendingSubjects(0, func(subj string) {
-		if denied == "" && (found.Only == nil || within(subj, found.Only)) && own.Withholds([]byte(subj)) {
+		if denied == "" && within(subj, sent) && own.Withholds([]byte(subj)) {
 			denied = strings.Clone(subj)
 		}
 	})

@@ -10,6 +10,8 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
 )
 
@@ -151,5 +153,37 @@ func TestAnswerLosesRefusedHeaders(t *testing.T) {
 		s1.ask("own", "", "Nats-Rollup", "all")
 		got := must(hub.Request("$JS.s1.API.DIRECT.GET.OWN", []byte(`{"seq":1}`), time.Second))
 		equal(t, "a direct get", got.Header.Get("Nats-Rollup"), "all")
+	})
+}
+
+func TestHubAimsNoResponseAtADeniedSubject(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("ack.>", "cmd.>"))
+		hub, e := r.client(r.hub(1).broker), r.edge("s1")
+		e.live.Set(plan.Merge(&plan.Local{Deny: []string{"door.>"}}, &plan.Plan{Live: []plan.Live{{Up: "ack.>"}, {Down: "cmd.>"}}}))
+		sub := must(r.client(e.broker).SubscribeSync("cmd.>"))
+		settle()
+		for topic, want := range map[string]string{"door/2": "1", "other": "1", "ack/1": ""} {
+			r.must(hub.PublishMsg(&nats.Msg{Subject: "cmd.a", Header: nats.Header{headerResponse: {topic}}}))
+			equal(t, "the mark for "+topic, must(sub.NextMsg(time.Second)).Header.Get(broker.HeaderUntrusted), want)
+		}
+	})
+}
+
+func TestRetainedCopyOfADeniedMessageStays(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", ""))
+		hub, e := r.single(), r.edge("s1")
+		own := &plan.Local{Deny: []string{"hr.>"}}
+		e.live.Set(plan.Merge(own, &plan.Plan{Live: []plan.Live{{Up: "t.>"}}}))
+		device := r.dial(e.broker, packet.V5, mqtttest.Connect{})
+		retain(device, "t/hr/a=old")
+		r.equal("without a copy", r.state(hub.broker, "#"), "t/hr/a=old")
+		e.live.o.Copies.Store(plan.FindCopies(own.Deny, "", []plan.Step{{Source: "hr.>", Cause: "a mapping", Image: func(string) string { return "t.hr.>" }}}))
+		retain(device, "t/hr/a=new", "t/hr/b=new", "t/c=1")
+		time.Sleep(3 * offerAfter)
+		r.outage(e, func() {})
+		r.equal("with one", r.state(hub.broker, "#"), "t/c=1 t/hr/a=old")
 	})
 }

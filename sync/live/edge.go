@@ -32,6 +32,8 @@ type EdgeOptions struct {
 	Meta Meta
 	// Unrecorded is the result of [FindUnrecorded].
 	Unrecorded Unrecorded
+	// Copies says where the edge's server takes the messages that `link { deny }` forbids. It may be nil.
+	Copies *atomic.Pointer[plan.Copies]
 	// MQTTLost is called for each acknowledged MQTT message that the link drops. It must not block, and may be nil.
 	MQTTLost func()
 	// MQTTUnsure is like MQTTLost, for an unknown number of messages that may have been lost.
@@ -87,6 +89,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, fmt.Errorf("device key: %w", err)
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	o.Copies = cmp.Or(o.Copies, new(atomic.Pointer[plan.Copies]))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
 	e.known, e.total.mqttLost = newKnownTopics(o.Meta, retainedBucket, ""), o.MQTTLost
 	if err := e.known.load(); err != nil {

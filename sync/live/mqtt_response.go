@@ -3,8 +3,10 @@ package live
 import (
 	"bytes"
 	"net/url"
+	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
 	mqtttopic "petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
@@ -13,21 +15,33 @@ import (
 
 const headerResponse = "Nmqtt-Response"
 
-// confineResponse marks an edge's message if the edge may not publish to its Response Topic. A stream keeps no
-// reply subject, so a responder at the hub would otherwise publish there for the edge.
+// confineResponse marks the peer's message if the peer may not use its Response Topic. A stream keeps no
+// reply subject, so a responder at this end would otherwise publish there for the peer.
 func (l *Link) confineResponse(hdr []byte) []byte {
-	if l.id == nil || !bytes.Contains(hdr, []byte(headerResponse)) {
+	if !bytes.Contains(hdr, []byte(headerResponse)) {
 		return hdr
 	}
 	for key, value := range wire.Headers(hdr) {
 		if string(key) != headerResponse {
 			continue
 		}
-		if subj := responseSubject(value); subj == nil || !l.id.Rights().MayPublish(string(subj)) {
+		if subj := responseSubject(value); subj == nil || !l.mayAim(subj) {
 			return wire.WithHeader(nil, wire.WithoutHeader(nil, hdr, broker.HeaderUntrusted), broker.HeaderUntrusted, "1")
 		}
 	}
 	return hdr
+}
+
+// mayAim reports whether the peer may choose subj for a response. At an edge that takes a live entry, unless
+// a plan could add any entry.
+func (l *Link) mayAim(subj []byte) bool {
+	if l.id != nil {
+		return l.id.Rights().MayPublish(string(subj))
+	}
+	s, mapped := l.Settings(), []byte(l.account.Mapped(string(subj)))
+	return s.Unrestricted || slices.ContainsFunc(s.Live, func(e plan.Live) bool {
+		return plan.Matches(e.Subject(), subj) && !s.Withholds(e, mapped) && (!s.Limits(e) || !l.copies().LeadsToDenied(mapped))
+	})
 }
 
 // responseSubject returns the subject for a value of headerResponse, or nil if that is no topic.

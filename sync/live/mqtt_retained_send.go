@@ -215,7 +215,13 @@ func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64, gone m
 }
 
 func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
-	return f.covers(topic) && subject.ValidLiteral(topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.prefix+topic, ""))
+	return f.covers(topic) && subject.ValidLiteral(topic) && !r.withholds(f, topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.prefix+topic, ""))
+}
+
+// withholds reports whether an edge's value may be the copy of a message that `link { deny }` forbids.
+func (r *retainedSync) withholds(f *retainedFlow, topic string) bool {
+	c := r.l.copies()
+	return c != nil && c.Published([]byte(topic)) && r.l.Settings().Limits(f.Live)
 }
 
 func (r *retainedSync) sendDigest(f *retainedFlow) error {
@@ -415,6 +421,10 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	for _, topic := range list {
 		v, mode := have[topic], open[topic].mode
 		if v.hash == cleared && !open[topic].cleared { // it has crossed live, and has expired or was not retained here
+			settle(topic, cleared, 0)
+			continue
+		}
+		if r.withholds(f, topic) { // it has crossed or changed before the denial
 			settle(topic, cleared, 0)
 			continue
 		}

@@ -96,7 +96,7 @@ func (l *Link) settleWrite(part *broker.Part, subj []byte, refused string) {
 		part.Stored()
 	case refused == dropTooLarge, refused == refusedReply:
 		part.Fail(broker.Rejected, refused)
-	case refused == noRightTo(subj):
+	case refused == noRightTo(subj), refused == refusedCopy:
 		part.Fail(broker.Forbidden, refused)
 	default:
 		part.Fail(broker.Unavailable, refused)

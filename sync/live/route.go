@@ -35,6 +35,7 @@ const (
 	refusedReceive = "the hub does not permit the edge to subscribe to the subject"
 	refusedPublish = "the hub does not permit the edge to publish to the subject"
 	refusedDenied  = "the message was stored under a subject that the edge's `link { deny }` forbids"
+	refusedCopy    = "the edge copies messages between this subject and one that its `link { deny }` forbids"
 	refusedReply   = "the reply subject belongs to a bucket or an API, so the other end may not answer"
 	refusedTag     = "an answer came for no request of this end"
 	refusedRaw     = "the reply subject has no tag"
@@ -98,6 +99,8 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
 			r.Refused = refusedReceive
 		} else if l.id == nil && !m.Request && l.withholds(e, m) {
 			r.Refused = refusedDenied
+		} else if c := l.copies(); c != nil && (c.Published(to) || len(m.To) > 0 && c.Stored(m.Subject)) && l.Settings().Limits(e.Live) {
+			r.Refused = refusedCopy
 		}
 		return
 	}
@@ -108,6 +111,21 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
 func (l *Link) withholds(e *entry, m *broker.LeafMsg) bool {
 	republished, _ := wire.HeaderValue(m.Header, "Nats-Subject")
 	return l.Settings().Withholds(e.Live, m.Subject, republished)
+}
+
+// copies returns nil at a hub, and at an edge that renames no denied subject.
+func (l *Link) copies() *plan.Copies {
+	if l.edge == nil {
+		return nil
+	}
+	return l.edge.o.Copies.Load()
+}
+
+// leadsToDenied reports whether `link { deny }` keeps a message of the entry from an edge, whose server would
+// pass it on to a denied subject.
+func (l *Link) leadsToDenied(e *entry, subj []byte) bool {
+	c := l.copies()
+	return c != nil && c.LeadsToDenied(subj) && l.Settings().Limits(e.Live)
 }
 
 // mayReceive reports whether the edge may receive a message on subj for each of the queue groups.
@@ -154,7 +172,9 @@ type codec struct {
 func (l *Link) newCodec() *codec {
 	c := &codec{l: l, tags: Tagger{key: l.key}}
 	if l.id == nil {
-		c.denies = func(subj []byte) bool { return l.Settings().Withholds(c.last.Live, subj) }
+		c.denies = func(subj []byte) bool {
+			return l.Settings().Withholds(c.last.Live, subj) || l.leadsToDenied(c.last, subj)
+		}
 	}
 	return c
 }
@@ -249,6 +269,9 @@ func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refu
 	}
 	if c.denies != nil && len(f.Shown) > 0 && c.denies(f.Shown) {
 		return refusedDenied
+	}
+	if c.l.leadsToDenied(e, m.Subject) {
+		return refusedCopy
 	}
 	m.Denies = c.denies
 	return ""

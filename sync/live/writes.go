@@ -225,6 +225,9 @@ func (l *Link) refusesWrite(subj []byte) string {
 	if l.stopsBulk() {
 		return refusedStopped
 	}
+	if slices.ContainsFunc(l.copies().Arriving(), func(a plan.Alias) bool { return a.Overlaps(string(subj)) }) && l.Settings().LimitsWrite(subj) {
+		return refusedCopy
+	}
 	return missingRight(&plan.Rights{Publish: *right}, subj)
 }
 

@@ -104,6 +104,14 @@ func (r *Route) AppendTo(dst []byte, subj string) []byte {
 	return r.transform.AppendTo(dst, subj)
 }
 
+// Image is [transform.Transform.Image] for the route.
+func (r *Route) Image(pattern string) string {
+	if r.transform == nil {
+		return r.to
+	}
+	return r.transform.Image(pattern)
+}
+
 // Target returns the subjects that the route leads to in the other account. It may have wildcards.
 func (r *Route) Target() string { return r.to }
 

@@ -165,6 +165,16 @@ func (s *Settings) Withholds(l Live, stored ...[]byte) bool {
 	return s.denier != nil && s.denier.Withholds(stored...) && slices.Contains(s.PlannedLive, l)
 }
 
+// Limits reports whether the edge has `link { deny }`, and only the plan has the live entry l.
+func (s *Settings) Limits(l Live) bool { return s.denier != nil && slices.Contains(s.PlannedLive, l) }
+
+// LimitsWrite is like Limits, for the import that takes the writes to subj.
+func (s *Settings) LimitsWrite(subj []byte) bool {
+	return s.denier != nil && slices.ContainsFunc(s.Imports, func(i Import) bool {
+		return !slices.Contains(s.denier.Imports, i) && subject.Matches(i.Bound(), subj)
+	})
+}
+
 // Withholds reports whether Deny keeps a stored message from the plan's entries. A consumer or a republish
 // passes such a message on under another subject, which the merge cannot foresee. stored lists the subjects
 // that the message shows; some may be empty.
@@ -207,15 +217,19 @@ func conflict[E Entry[E]](e E, own []E) string {
 // denies returns the reason why Deny forbids the pattern, or "".
 func (own *Local) denies(pattern string, overlaps func(pattern, denied string) bool) string {
 	for _, d := range own.Deny {
-		readings := []string{d}
-		if IsGlob(d) {
-			readings = globReadings(d, pattern)
-		}
-		if slices.ContainsFunc(readings, func(s string) bool { return overlaps(pattern, s) }) {
+		if slices.ContainsFunc(readings(d, pattern), func(s string) bool { return overlaps(pattern, s) }) {
 			return fmt.Sprintf("it may carry %q, which the edge's `link { deny }` forbids", d)
 		}
 	}
 	return ""
+}
+
+// readings returns the subjects that stand for an item of Deny when it is compared with pattern.
+func readings(item, pattern string) []string {
+	if IsGlob(item) {
+		return globReadings(item, pattern)
+	}
+	return []string{item}
 }
 
 // deniesExport returns the reason why Deny forbids the export, or "". If Deny has any entry, it

@@ -27,6 +27,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -332,6 +333,29 @@ func (t *Transform) ApplySeeded(subj string, seed uint64) (string, bool) {
 	return string(t.appendTo(nil, subj, rand.New(rand.NewPCG(seed, 0)).IntN)), true
 }
 
+// Image returns a pattern that covers what the subjects of pattern are mapped to. pattern has to be
+// a subset of the source.
+func (t *Transform) Image(pattern string) string {
+	tokens := strings.Split(pattern, ".")
+	var image []string
+	for _, p := range t.parts {
+		switch {
+		case p.fn == literal:
+			image = append(image, p.text)
+		case p.fn == wildcard && tokens[p.tokens[0]] != ">":
+			image = append(image, tokens[p.tokens[0]])
+		case slices.Contains([]function{wildcard, partition, random, left, right}, p.fn):
+			image = append(image, "*")
+		default: // any number of tokens
+			return strings.Join(append(image, ">"), ".")
+		}
+	}
+	if t.tail >= 0 {
+		image = append(image, tokens[t.tail:]...)
+	}
+	return strings.Join(image, ".")
+}
+
 // AppendTo appends to dst what subj is mapped to. The source has to match
 // subj.
 func (t *Transform) AppendTo(dst []byte, subj string) []byte {
@@ -604,6 +628,22 @@ func (m *Map) Destinations(subj string) (all []string) {
 	if r := m.find(subj); r != nil && subject.ValidPublished(subj) {
 		for _, c := range r.choices {
 			all = append(all, string(c.t.AppendTo(nil, subj)))
+		}
+	}
+	return all
+}
+
+// Images returns patterns that cover all subjects to which a mapping moves those of pattern.
+func (m *Map) Images(pattern string) (all []string) {
+	if m == nil {
+		return nil
+	}
+	for _, r := range slices.AppendSeq(slices.Clone(m.wild), maps.Values(m.literal)) {
+		if !subject.Overlaps(r.source, pattern) {
+			continue
+		}
+		for _, c := range r.choices {
+			all = append(all, c.t.Image(r.source))
 		}
 	}
 	return all
