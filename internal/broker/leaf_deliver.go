@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
 
@@ -70,7 +71,7 @@ func (m *LeafMsg) Keep() *LeafMsg {
 	if r := m.owner; r == nil || m != &r.msg {
 		kept = m.clone()
 	} else {
-		if r.kept == nil || len(r.kept.Reply) != len(m.Reply) || r.kept.Exported != m.Exported {
+		if r.kept == nil || len(r.kept.Reply) != len(m.Reply) || len(r.kept.Header) != len(m.Header) || r.kept.Exported != m.Exported {
 			r.kept = m.clone()
 		}
 		kept = r.kept
@@ -268,9 +269,15 @@ func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
 // sendToLeaves sends the current message to each leaf that had a matching subscription, and resets
 // the leaf state for the next message.
 func (p *Publisher) sendToLeaves() {
-	r := p.leaves
+	r, forLinks := p.leaves, p.hdr
+	if p.passesRetained() { // a link keeps its other end's retained messages equal to those of this account
+		forLinks = wire.WithoutHeader(nil, p.hdr, HeaderRetain)
+	}
 	for i, c := range r.copies {
 		m := p.leafMsg()
+		if !c.leaf.traits.usesMQTTCopies {
+			m.Header = forLinks
+		}
 		m.Paced = len(m.To) > 0 && len(r.copies) == 1 && hasOneReceiver(p.cache.Lookup(m.To))
 		m.Groups, m.GroupsOnly = c.groups, !c.plain && p.acc.Clustered() && c.leaf.hasPlain(p.cache.Lookup(p.to))
 		c.leaf.o.Kind.send(p, c.leaf, m)

@@ -20,6 +20,14 @@ const (
 	HeaderUntrusted = "Nmqtt-Untrusted"
 )
 
+// elsewhereMark travels like foreignMark. It tells the other nodes of [source.retainedElsewhere].
+const elsewhereMark = "\r\r"
+
+// passesRetained reports whether the current message asks to be retained, but only passes this account and cluster.
+func (p *Publisher) passesRetained() bool {
+	return len(p.hdr) > 0 && p.src.retainedElsewhere() && p.acc.srv.wantsRetain(p.hdr) && p.isPublication()
+}
+
 // toRetain returns a message of the leaf as the retained messages keep it.
 func (l *Leaf) toRetain(m *message) *message {
 	stored := *m
@@ -35,7 +43,7 @@ func (l *Leaf) Published(m *Msg) bool {
 	return r != nil && r.from == l
 }
 
-// WatchRetained calls fn for each message on subj that asks to be retained, on any node. The watch is no
+// WatchRetained calls fn for each message on subj that is to be retained here, on any node. The watch is no
 // interest. sent says whether the leaf gets the message. fn must not block, or keep m.
 func (l *Leaf) WatchRetained(subj string, fn func(m *Msg, sent bool)) (*Subscription, error) {
 	return l.acc.NewHandlerSet(func(m *Msg) {
@@ -53,16 +61,21 @@ func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, er
 // was routed. The caller must hold no lock.
 func (a *Account) RetainedLate(m *wire.Event) {
 	p := a.pool.Get().(*Publisher)
-	e := p.cache.Lookup(m.Subject)
-	p.begin(&message{source{request: true}, m.Subject, m.Subject, nil, m.Header, m.Data})
+	p.notifyWatches(&message{source{request: true}, m.Subject, m.Subject, nil, m.Header, m.Data})
+	p.FlushRead()
+	a.pool.Put(p)
+}
+
+// notifyWatches gives m only to this node's watches of retained messages.
+func (p *Publisher) notifyWatches(m *message) {
+	e := p.cache.Lookup(m.to)
+	p.begin(m)
 	for _, d := range e.Plain {
 		if s, ok := d.(*Subscription); ok && setTerm(s) == setRetainedTerm {
 			s.deliver(p)
 		}
 	}
 	p.end()
-	p.FlushRead()
-	a.pool.Put(p)
 }
 
 // HasSubscription reports whether any node has a subscription to exactly this literal subject. Unlike
@@ -83,9 +96,10 @@ type Reach uint8
 
 // The values of Reach.
 const (
-	ReachNone Reach = iota
-	ReachSubscribers
-	ReachStreams // and subscribers
+	ReachNone        Reach = iota
+	ReachWatches           // those of this node; see [Leaf.WatchRetained]
+	ReachSubscribers       // and watches
+	ReachStreams           // and subscribers
 )
 
 // Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. done is called like
@@ -103,7 +117,10 @@ func (b *LeafBatch) Retain(m *LeafMsg, reach Reach, done func([]Lack)) Verdict {
 		}
 		r.seal()
 		p.leaves.noStream = reach != ReachStreams
-		return reach != ReachNone && p.route(p.cache.Lookup(msg.to), msg)
+		if reach == ReachWatches {
+			p.notifyWatches(msg)
+		}
+		return reach >= ReachSubscribers && p.route(p.cache.Lookup(msg.to), msg)
 	}
 	return b.Publish(&with)
 }
@@ -125,7 +142,7 @@ func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool))
 	}
 	return &AbsentLeaf{uplink: uplink, set: a.NewHandlerSet(func(m *Msg) {
 		if r := m.pub.parent.first().leaves; r == nil || !r.exported && !r.claimed {
-			missed(m, a.srv.wantsRetain(m.Header))
+			missed(m, a.srv.wantsRetain(m.Header) && !m.pub.parent.src.retainedElsewhere())
 		}
 	})}
 }

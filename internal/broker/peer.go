@@ -293,6 +293,9 @@ func (p *Publisher) forward() {
 		if p.src.foreign {
 			m.MarkForeign()
 		}
+		if p.passesRetained() {
+			m.Groups = append(m.Groups, elsewhereMark)
+		}
 		pauser, pauses := c.peer.(Pauser)
 		if (!pauses || p.admit(pauser.Paused(m.Account, WholeAccount))) && c.peer.Forward(m) {
 			p.HoldBack(c.peer, m.Size())
@@ -312,7 +315,7 @@ func (p *Publisher) Relay(m *Forwarded) { p.relay(m, viaRoute) }
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, viaGateway) }
 
 func (p *Publisher) relay(m *Forwarded, came via) {
-	src := source{via: came, sole: m.Sole, moves: m.Moves, foreign: m.Foreign()}
+	src := source{via: came, sole: m.Sole, moves: m.Moves, foreign: m.Foreign(), elsewhere: slices.Contains(m.Groups, elsewhereMark)}
 	if m.Asked {
 		src.sender, src.request = p.acc.elsewhere, true
 	}

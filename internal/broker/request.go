@@ -29,3 +29,6 @@ func (a *Account) Mapped(subj string) string {
 	}
 	return subj
 }
+
+// MappedPatterns is [transform.Map.Images] for the account's mappings.
+func (a *Account) MappedPatterns(pattern string) []string { return a.set.Load().maps.Images(pattern) }

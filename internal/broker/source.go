@@ -23,6 +23,7 @@ type source struct {
 	status     bool  // the message is a status, such as "no responders", that the server sends to the publishing client
 	sole       bool  // this server is the request's only receiver; see Forwarded.Sole
 	foreign    bool  // see Forwarded.MarkForeign
+	elsewhere  bool  // the peer has marked the message with elsewhereMark
 	groupsOnly bool  // see LeafMsg.GroupsOnly
 	renamed    bool  // the stream import that has brought the message renames subjects
 	will       bool  // the server publishes a client's will, which is a write of that client
@@ -33,6 +34,12 @@ type source struct {
 	// Its publisher then does not wait for slow subscribers here.
 	noBackpressure bool
 	hideInTrace    bool // the trace must not list the receivers in this account
+}
+
+// retainedElsewhere reports whether the message was published in another account or cluster. Only that one
+// retains it.
+func (s *source) retainedElsewhere() bool {
+	return s.elsewhere || s.via != viaPublish && s.via != viaRoute && s.via != viaRouteMoved
 }
 
 // via is the way by which a message entered its current account on this node. It limits where the

@@ -58,6 +58,7 @@ type Edge struct {
 	absence   absence
 	known     *knownTopics
 	watches   watches
+	mapped    watches // see mappedScope
 	confirmed confirmedWrites
 	flights   flights
 
@@ -133,12 +134,13 @@ func (e *Edge) Set(s *plan.Settings) {
 		e.inboxes.clear()
 	}
 	e.absence.restore()
-	e.watchKnown(s.Live)
 	e.Refresh()
 }
 
 // Refresh applies a reload of the broker's settings to an open link.
 func (e *Edge) Refresh() {
+	settings, _ := e.current()
+	e.watchKnown(settings.Live)
 	if l := e.Link(); l != nil {
 		l.Refresh()
 	}

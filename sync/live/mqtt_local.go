@@ -64,12 +64,26 @@ func (e *Edge) watchKnown(entries []plan.Live) {
 	}
 }
 
-// watchLocal keeps [crossing.overridden] current for the topics of an entry.
+// mappedScope has the cleared topics among those to which an edge's mappings move what comes down. A mapping
+// cannot be reversed, so the watch cannot mark the crossing itself. A topic's place is the time of its clearing.
+func mappedScope(account string) string { return fmt.Sprintf("mapped:%x ", account) }
+
+// watchLocal keeps [crossing.overridden] and mappedScope current for the topics of an entry.
 func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
 	if live.IsUp() || live.NoRetain || e.o.Retained == nil {
 		return
 	}
 	k, scopes := e.known, fmt.Sprintf("down:%x:", acc.Name())
+	for _, pattern := range acc.MappedPatterns(live.Subject()) {
+		scope := mappedScope(acc.Name())
+		e.mapped.ensure(acc, pattern, func(m *broker.Msg) {
+			if len(m.Data) > 0 {
+				k.forget(scope, string(m.Subject))
+			} else {
+				k.setBounded(scope, string(m.Subject), crossing{place: uint64(time.Now().Unix())}, maxClearings)
+			}
+		})
+	}
 	e.watches.ensure(acc, live.Subject(), func(m *broker.Msg) {
 		hash := hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data})
 		k.mu.Lock()
@@ -85,7 +99,7 @@ func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
 	})
 }
 
-// maxClearings limits the topics of an account in [clearings].
+// maxClearings limits the topics of an account in [clearings] and in mappedScope.
 const maxClearings = 1 << 16
 
 // clearings has the topics of upward entries that were cleared at a hub. A replaced value needs no record,
@@ -106,15 +120,18 @@ const dateAfter = saveUrgentAfter / 2
 
 func clearedScope(account string) string { return fmt.Sprintf("%x ", account) }
 
+// watch records the clearings on subject, and on what the account's mappings make of it.
 func (c *clearings) watch(acc *broker.Account, subject string) {
 	scope := clearedScope(acc.Name())
-	c.watches.ensure(acc, subject, func(m *broker.Msg) {
-		if len(m.Data) > 0 {
-			c.topics.remove(scope, string(m.Subject))
-		} else {
-			c.add(acc.Name(), string(m.Subject))
-		}
-	})
+	for _, pattern := range append(acc.MappedPatterns(subject), subject) {
+		c.watches.ensure(acc, pattern, func(m *broker.Msg) {
+			if len(m.Data) > 0 {
+				c.topics.remove(scope, string(m.Subject))
+			} else {
+				c.add(acc.Name(), string(m.Subject))
+			}
+		})
+	}
 }
 
 func (c *clearings) add(account, subject string) {

@@ -305,6 +305,7 @@ func (r *retainedSync) setFlows(t *table) {
 		} else if !e.NoRetain {
 			next[channel] = r.newFlow(e)
 		}
+		r.watchReceiver(e) // each time, because the mappings may have changed
 	}
 	r.mu.Lock()
 	old := r.flows
@@ -319,14 +320,21 @@ func (r *retainedSync) setFlows(t *table) {
 
 func (r *retainedSync) newFlow(e *entry) *retainedFlow {
 	f := &retainedFlow{entry: e, changed: map[string]change{}, unconfirmed: map[string]offeredVersion{}}
-	switch {
-	case r.known != nil:
+	if r.known != nil {
 		f.scope = scopeOf(r.l.account.Name(), r.l.s.Welcome().Account, e)
-		r.l.mqtt.absence.edge.watchLocal(r.l.account, e.Live)
-	case !e.outbound:
-		r.cleared.watch(r.l.account, f.prefix+f.Subject())
 	}
 	return f
+}
+
+// watchReceiver watches what this end's clients do to the topics that it receives.
+func (r *retainedSync) watchReceiver(e *entry) {
+	switch {
+	case e.outbound || e.NoRetain:
+	case r.known != nil:
+		r.l.mqtt.absence.edge.watchLocal(r.l.account, e.Live)
+	default:
+		r.cleared.watch(r.l.account, e.prefix+e.Subject())
+	}
 }
 
 func (r *retainedSync) flow(channel uint64) *retainedFlow {

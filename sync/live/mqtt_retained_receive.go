@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -242,7 +243,7 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 			if modes[i] != modeAgain || ours.place <= stamps[i] && (hashes[i] == cleared || !r.cleared.supersedes(r.l.account, local[i], stamps[i])) {
 				answers[i] = answerWant
 			}
-		case r.isNews(f, topic, modes[i], stamps[i], hashes[i]):
+		case r.isNews(f, topic, modes[i], stamps[i], hashes[i], ours):
 			answers[i] = answerWant
 		default:
 			r.received(f, topic, stamps[i], hashes[i])
@@ -270,7 +271,7 @@ func (r *retainedSync) hasOtherVersion(f *retainedFlow, topic string, version, h
 
 // isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not
 // replace a later local one, and the hub clears only topics that have crossed.
-func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version, hash uint64) bool {
+func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version, hash uint64, ours storedValue) bool {
 	c, ok := r.known.get(f.scope, topic)
 	sent, waits := r.goesUp(f, topic)
 	if hash == cleared {
@@ -280,7 +281,7 @@ func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version,
 		return false
 	}
 	crossed := c.version == version || c.version == unverified && c.hash == hash
-	return mode == modeNew || !crossed || !r.isOverridden(topic, c)
+	return mode == modeNew || !crossed || !r.isOverridden(topic, c, ours)
 }
 
 // goesUp reports whether a topic of the edge's flow down also has an entry up. known says that the edge has had a
@@ -299,9 +300,15 @@ func (r *retainedSync) goesUp(down *retainedFlow, topic string) (known, waits bo
 	return known, waits
 }
 
-// isOverridden reports whether a client may have changed a value that came down. No watch sees a mapped topic.
-func (r *retainedSync) isOverridden(topic string, c crossing) bool {
-	return c.overridden || r.l.account.Mapped(topic) != topic
+// isOverridden reports whether a client has changed a value that came down, or a mapping drops it. ours is
+// the edge's value after the mappings.
+func (r *retainedSync) isOverridden(topic string, c crossing, ours storedValue) bool {
+	local := r.l.account.Mapped(topic)
+	if local == topic {
+		return c.overridden
+	}
+	_, isCleared := r.known.get(mappedScope(r.l.account.Name()), local)
+	return isCleared || local == "" || ours.hash != cleared && ours.hash != c.hash
 }
 
 // received records at an edge that it has got the hub's version of a topic.
@@ -346,8 +353,10 @@ type retainedValue struct {
 
 func (v *retainedValue) reach() broker.Reach {
 	switch v.mode {
-	case modeStore, modeRenew:
+	case modeStore:
 		return broker.ReachNone
+	case modeRenew: // the links to other edges pass it on
+		return broker.ReachWatches
 	case modeMissed:
 		return broker.ReachStreams
 	}
@@ -451,6 +460,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	}
 	b.Flush()
 	var late []retainedValue
+	var renewed []string
 	for timeout := time.After(retryRetained); open > 0; open-- {
 		select {
 		case res := <-results:
@@ -461,6 +471,8 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 				if v.mode == modeStore {
 					v.mode = modeAgain
 					late = append(late, v)
+				} else if v.mode == modeRenew {
+					renewed = append(renewed, local[res.index])
 				}
 				continue
 			}
@@ -480,11 +492,36 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	if r.known != nil {
 		return answers
 	}
+	r.l.hub.shareRenewals(r.l.account.Name(), renewed)
 	have, err := r.stored(local)
 	if err != nil {
 		return answers
 	}
 	return r.appendPlaces(answers, local, hashes, have)
+}
+
+// shareRenewals tells the other nodes of the values that an edge has renewed. No message has gone there, because
+// their subscribers must not get one. A node that misses this offers the values at its edges' next digests.
+func (h *Hub) shareRenewals(account string, subjects []string) {
+	if h.o.Nodes == nil || len(subjects) == 0 {
+		return
+	}
+	data, _ := json.Marshal(relayRequest{Account: account, Renewed: subjects}) // cannot fail: only strings
+	for _, node := range h.o.Nodes.PeerNames() {
+		go func() {
+			ctx, cancel := context.WithTimeout(context.Background(), shareTimeout)
+			defer cancel()
+			_, _ = h.o.Nodes.Call(ctx, node, RelayService, data) // an older node refuses it
+		}()
+	}
+}
+
+// takeRenewals passes another node's renewals to the watches, which read the values themselves.
+func (h *Hub) takeRenewals(req *relayRequest) {
+	acc := h.o.Broker.Account().Named(req.Account)
+	for _, subj := range req.Renewed {
+		acc.RetainedLate(&wire.Event{Subject: []byte(subj), Header: clearHeader, Data: []byte("not a clearing")})
+	}
 }
 
 // onLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.

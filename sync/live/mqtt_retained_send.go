@@ -229,18 +229,22 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 		return err
 	}
 	known, versions := r.known.list(f.scope, f.covers), map[string]uint64{}
+	have, err := r.stored([]string{f.Subject()})
+	if err != nil {
+		return err
+	}
+	for _, pattern := range r.l.account.MappedPatterns(f.Subject()) {
+		mapped, err := r.stored([]string{pattern})
+		if err != nil {
+			return err
+		}
+		maps.Copy(have, mapped)
+	}
 	for topic, c := range known {
-		if versions[topic] = unverified; r.isOverridden(topic, c) {
+		versions[topic] = unverified // the value is lost
+		if ours := have[r.l.account.Mapped(topic)]; ours.hash == c.hash && c.hash != cleared || r.isOverridden(topic, c, ours) {
 			versions[topic] = c.version
 		}
-	}
-	if err := r.each([]string{f.Subject()}, func(m *mqttsession.RetainedMessage) error { // a value that is lost stays unverified
-		if c, ok := known[m.Subject]; ok && c.hash == hashOf(&m.Message) {
-			versions[m.Subject] = c.version
-		}
-		return nil
-	}); err != nil {
-		return err
 	}
 	n := bucketsFor(len(known))
 	digest := digestOf(versions, n)
@@ -251,7 +255,7 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 	version := r.l.version // the hub waits for it, and so for the notice with the entry
 	r.l.mu.Unlock()
 	r.l.announce(version)
-	err := r.send(f, append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
+	err = r.send(f, append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
 	f.scanned = err == nil
 	return err
 }

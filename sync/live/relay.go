@@ -55,6 +55,8 @@ type relayRequest struct {
 	Unsure  bool      `json:"unsure,omitempty"`  // an earlier step may have missed a message
 	Owed    bool      `json:"owed,omitempty"`    // instead of these steps; see Hub.fetchOwed
 
+	Renewed []string `json:"renewed,omitempty"` // instead of these steps; see Hub.shareRenewals
+
 	// Instead of all other fields; see Hub.share.
 	Records    []savedInterest `json:"records,omitempty"`
 	RecordsFor string          `json:"records_for,omitempty"`
@@ -79,6 +81,10 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	d := device{req.Account, req.Device}
 	if len(req.Records) > 0 || req.RecordsFor != "" {
 		h.takeRecords(&req)
+		return nil, nil
+	}
+	if len(req.Renewed) > 0 {
+		h.takeRenewals(&req)
 		return nil, nil
 	}
 	if req.Owed {
