@@ -164,10 +164,7 @@ func streamSteps(st *jetstream.Stream, all []*jetstream.Stream) (steps []plan.St
 	for _, subj := range cfg.Subjects {
 		steps = append(steps, plan.Step{From: account, Into: intake, Source: subj, Checks: cfg.Metadata[jetstream.MetaExport] != ""})
 	}
-	for _, src := range append(slices.Clip(cfg.Sources), cfg.Mirror) {
-		if src == nil {
-			continue
-		}
+	for _, src := range cfg.Origins() {
 		transforms := src.SubjectTransforms
 		if len(transforms) == 0 {
 			transforms = []api.SubjectTransform{{Source: src.FilterSubject}}

@@ -17,6 +17,7 @@ package service
 
 import (
 	"log/slog"
+	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -281,9 +282,9 @@ func (s *Service) reconfigure() error {
 		return err
 	}
 	// Notify the exports of changes that concern them: they select streams by subject, and how they
-	// keep messages depends on the retention policy. A rule reads no copy.
-	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || (old.SubjectTransform == nil) != (cfg.SubjectTransform == nil) ||
-		(len(old.Origins()) == 0) != (len(cfg.Origins()) == 0) {
+	// keep messages depends on the retention policy. A rule reads no copy, and `link { deny }` follows renamed messages.
+	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || !reflect.DeepEqual(old.SubjectTransform, cfg.SubjectTransform) ||
+		!reflect.DeepEqual(old.Origins(), cfg.Origins()) || !reflect.DeepEqual(old.RePublish, cfg.RePublish) {
 		s.env.Async.Add(0, s.env.StreamsChanged)
 	}
 	return nil
