@@ -96,6 +96,11 @@ func (n *Node) closeForRestart(link *Link, next *config.Config) error {
 // stopLink closes the link at the end of the program.
 func (n *Node) stopLink(link *Link) error {
 	n.sendWills(link)
+	if link.BeforeFinish != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout/2)
+		defer cancel()
+		link.BeforeFinish(ctx)
+	}
 	if link.Finish != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		defer cancel()

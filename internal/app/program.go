@@ -109,6 +109,8 @@ type Link struct {
 
 	// Suspend runs before Close if the link restarts with next. ctx ends if the node stops.
 	Suspend func(ctx context.Context, next *config.Config)
+	// BeforeFinish completes lazy work that a restart would leave in doubt. It takes none of the time of Finish.
+	BeforeFinish func(context.Context)
 	// Finish runs before Close if the node stops. It sends the queued live messages.
 	Finish func(context.Context)
 	// Close closes the link. It is called once. Unless its context ends first, the link has ended even

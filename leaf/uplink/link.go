@@ -180,7 +180,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	}
 	u.link.Store(l)
 	return &app.Link{
-		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: live.SettleRetained, Suspend: l.suspend, Finish: l.finish, Close: l.close, Recount: l.Recount,
+		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: live.SettleRetained, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() []admin.Trouble {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), imports.problems())
 		},

@@ -23,6 +23,7 @@ func TestMappedReceiverKeepsItsChangesAndRegainsItsLosses(t *testing.T) {
 		retain(w.sender, "t/a=1", "t/b=1", "t/c=1")
 		w.equal("at first", w.state(w.to, "#"), "m/a=1 m/b=1 m/c=1")
 		retain(w.local, "m/a=", "m/b=x")
+		w.edge.live.VerifyRetained(ctx) // mapped topics cross live
 		w.outage(w.edge, func() {})
 		w.equal("after local changes", w.state(w.to, "#"), "m/b=x m/c=1")
 		w.must(must(w.client(w.to).js("").Stream(ctx, api.MQTTRetained)).Purge(ctx))

@@ -189,16 +189,17 @@ func (r *retainedSync) flush(ctx context.Context) {
 	}
 }
 
-// verifyNow ends the wait of the values that have crossed live.
-func (r *retainedSync) verifyNow() {
+// verifyNow ends the wait of the values that have crossed live. It reports whether any topic waits.
+func (r *retainedSync) verifyNow() (waiting bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, f := range r.flows {
 		for topic, c := range f.changed {
 			c.due = time.Now()
-			f.changed[topic] = c
+			f.changed[topic], waiting = c, true
 		}
 	}
+	return waiting
 }
 
 // SettleRetained records which retained values the hub has. Call it before a backup: after a restore, the others
@@ -212,6 +213,14 @@ func (e *Edge) SettleRetained(ctx context.Context) error {
 		away = errors.New("the link is down")
 	}
 	return errors.Join(away, e.known.save(true))
+}
+
+// VerifyRetained offers the values that have crossed live. Call it before a stop: the next start would take them
+// for new ones, and undo what the hub has changed since.
+func (e *Edge) VerifyRetained(ctx context.Context) {
+	if l := e.Link(); l != nil && l.mqtt.retained != nil && !l.Away() && l.mqtt.retained.verifyNow() {
+		l.mqtt.retained.flush(ctx)
+	}
 }
 
 // sendsRetained reports whether an entry takes retained messages to the hub.
