@@ -211,38 +211,6 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	return found, err
 }
 
-// checkDenied returns an error if c would send a denied message. A capture stream is sent whole, and a
-// former stream with its former subjects, so both may have more than c names today. Delivered messages
-// count too, because a hub can fetch them again. A renamed message looks like any other, so the export waits
-// as long as the stream can get one.
-func (s locator) checkDenied(c *SubjectExport, found *Location) error {
-	st, ok := s.e.StreamOf(c.account(), found.Stream)
-	if !ok || c.Denier == nil {
-		return nil
-	}
-	own, copies := c.Denier()
-	sent := found.Only
-	if sent == nil {
-		sent = []string{">"}
-	}
-	if a, ok := copies.InStream(c.account(), found.Stream, sent); ok {
-		return fmt.Errorf("%s in stream %s, so all its messages wait: stop their publishers, purge that subject from the stream, and then give the copies other subjects; or change `link { deny }`", a, found.Stream)
-	}
-	if own == nil || found.Only != nil && !found.Draining {
-		return nil
-	}
-	denied := ""
-	st.PendingSubjects(0, func(subj string) {
-		if denied == "" && within(subj, sent) && own.Withholds([]byte(subj)) {
-			denied = strings.Clone(subj)
-		}
-	})
-	if denied == "" {
-		return nil
-	}
-	return fmt.Errorf("stream %s has messages on %.256q, which `link { deny }` forbids, so all its messages wait: purge the denied subjects from it", found.Stream, denied)
-}
-
 // former looks for a stream that the export used earlier and whose messages the hub may still lack.
 // If there is one, it overwrites found with it, so that its messages are sent first. It also
 // deletes old capture streams that are empty.

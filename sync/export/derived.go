@@ -45,7 +45,7 @@ func (s engine) Derive(r *Rule) (st *jetstream.Stream, err error) {
 	name := plan.ReducedStream(c.To)
 	st, ok := s.e.StreamOf(c.account(), name)
 	if ok {
-		return st, CheckDerived(st)
+		return st, checkDerived(st)
 	}
 	cfg := api.StreamConfig{Name: name, Description: "results for the export to " + c.To, Metadata: map[string]string{api.MetaDerived: c.To}}
 	s.e.Place(func(p jetstream.Placer) {
@@ -57,9 +57,9 @@ func (s engine) Derive(r *Rule) (st *jetstream.Stream, err error) {
 	return st, nil
 }
 
-// CheckDerived returns an error if src has only the name of a derived stream.
-func CheckDerived(src Source) error {
-	if st, ok := src.(*jetstream.Stream); ok && !st.SharedConfig().IsDerived() {
+// checkDerived returns an error if st has only the name of a derived stream.
+func checkDerived(st *jetstream.Stream) error {
+	if !st.SharedConfig().IsDerived() {
 		return fmt.Errorf("the rule needs the name %s for its results, and an application's stream has it: delete that stream, or export to another one", st.Name())
 	}
 	return nil

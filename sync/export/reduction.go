@@ -75,6 +75,8 @@ type progress struct {
 	// since. Mixed is when such a store last proved to be an old copy, in Unix seconds.
 	Unchecked bool  `json:"unchecked,omitempty"`
 	Mixed     int64 `json:"mixed,omitempty"`
+	// Regrouped lists the rules with tokens whose summaries the derived stream may have.
+	Regrouped []regrouped `json:"regrouped,omitempty"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -153,6 +155,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 		return nil, err
 	}
 	r.ledger, r.small, r.audience, r.opened = ledger, small, conf.Audience, time.Now()
+	r.noteRegrouping(conf, wanted.Tokens != nil)
 	known, restore := ledger.reduction(wanted.Changes)
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {
@@ -165,7 +168,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	}
 	damaged := wentBack || !r.Ended && (r.Step > 0 || r.Ledger != "")
 	if wentBack || r.Ended || r.Ledger != conf.key() || r.stored == (reduce.Counts{}) {
-		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged}, known.counts()
+		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged, Regrouped: r.Regrouped}, known.counts()
 	}
 	if damaged {
 		r.loseWindows()

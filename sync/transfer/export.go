@@ -88,7 +88,7 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 		return nil, false, fmt.Errorf("stream %s is a mirror or has sources, so a rule would count its readings twice after a restore: set the rule where they are published", name)
 	}
 	if x.conf.Results {
-		err = export.CheckDerived(src)
+		err = export.CheckResults(x.sender.opts.Sources, src, x.conf.To)
 	}
 	return src, ok, err
 }

@@ -412,3 +412,37 @@ func TestRestoredReadingsRepeatTheirSummary(t *testing.T) {
 		}
 	})
 }
+
+// The owner denies subjects while their results wait, and the next plan inherits the derived stream.
+func TestDenyHoldsInheritedResults(t *testing.T) {
+	for rule, next := range map[string]string{"changes": "", "every=10s": "every=10s", "every=10s tokens=1": "every=10s tokens=1"} {
+		runGuardedPlant(t, "", plantExport("TEMPS", rule), func(p *guardedPlant) {
+			time.Sleep(5 * time.Second)
+			p.hub.Stop()
+			p.measure(1, "20", 15*time.Second)
+			p.edge.Configure(`link { deny: "plant.m1" }`, "")
+			p.Must("reload", p.edge.Reload())
+			p.hub.Start()
+			p.Must("remove the export", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Remove: true}))
+			shop := devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "TEMPS"}}}}
+			p.Must("set the plan", p.hub.Set("plant", devices.Edit{Entries: shop, Reduce: &next}))
+			p.Await("the stall", func() error {
+				st, err := p.edge.Status()
+				if err == nil && !strings.Contains(fmt.Sprint(st.Troubles()), "stream REDUCED_TEMPS has") {
+					err = fmt.Errorf("the troubles are %v", st.Troubles())
+				}
+				return err
+			})
+			p.Must("purge the results", p.sensor.PurgeStream("REDUCED_TEMPS"))
+			if next != "" { // the next rule inherits the kept readings too
+				p.Must("purge the readings", p.sensor.PurgeStream("RAW_TEMPS"))
+			}
+			_, err := p.sensor.Publish("pos", []byte("1"))
+			p.Must("publish", err)
+			p.awaitStored("TEMPS", 1)
+			if m, err := p.office.GetMsg("TEMPS", 1); err != nil || m.Subject != "pos" {
+				p.T.Errorf("the hub has %+v, %v", m, err)
+			}
+		})
+	}
+}
