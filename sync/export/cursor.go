@@ -78,10 +78,11 @@ type Cursor struct {
 	lost        []uint64 // sequences in the current batch that were lost to damage
 	filter      subjectFilter
 	repeats     Repeats
-	summaries   bool  // see [State.OnlySummaries]
-	soft        int64 // current batch size limit in bytes; grows from firstBatch
-	packing     int64 // the factor by which the latest batch was compressed
-	maxBatch    int64 // see SetMaxBatch
+	reduced     Repeats // see [State.Reduced]
+	summaries   bool    // see [State.OnlySummaries]
+	soft        int64   // current batch size limit in bytes; grows from firstBatch
+	packing     int64   // the factor by which the latest batch was compressed
+	maxBatch    int64   // see SetMaxBatch
 	b           frame.Builder
 }
 
@@ -100,7 +101,7 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
 		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch,
-		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats, summaries: d.State.OnlySummaries,
+		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats, reduced: d.State.Reduced, summaries: d.State.OnlySummaries,
 	}
 }
 
@@ -198,7 +199,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		}
 		c.gap(m.Seq-1, st.First)
 		switch {
-		case c.repeats.within(m.Seq, m.Seq):
+		case c.repeats.within(m.Seq, m.Seq), c.reduced.within(m.Seq, m.Seq):
 			c.b.Gap(m.Seq, frame.GapOther)
 			repeats++
 		case c.summaries && !reduce.IsSummary(m.Header):
@@ -319,7 +320,7 @@ func Chain(src Source, only []string) Recompute {
 
 // recompute is [Chain] for an export. The chain of a batch that may have left messages out proves nothing.
 func (s *State) recompute(src Source) Recompute {
-	re := s.Repeats.avoiding(Chain(src, s.Only))
+	re := s.Reduced.avoiding(s.Repeats.avoiding(Chain(src, s.Only)))
 	if !s.OnlySummaries {
 		return re
 	}

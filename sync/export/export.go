@@ -119,6 +119,8 @@ type State struct {
 	OnlySummaries bool
 	// Repeats lists messages that are left out. It is stored under a key of its own.
 	Repeats Repeats
+	// Reduced lists the ceded ranges that a rule has read. It is stored under a key of its own too.
+	Reduced Repeats
 	// MultiHub says that the export has gone to more than one hub. One hub's acknowledgements then
 	// say nothing about another hub.
 	MultiHub bool

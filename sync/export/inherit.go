@@ -86,7 +86,7 @@ func rejoin(states StateStore, st *jetstream.Stream, to string, through uint64, 
 	if _, held := holdFor(st, to); held || !known || through < have.First || !state.cede(min(through, have.Last)) {
 		return
 	}
-	if err := states.Put(Key(st.UID(), to), state.Encode()); err != nil {
+	if err := errors.Join(noteReduced(states, st, to, state.Ceded, log), states.Put(Key(st.UID(), to), state.Encode())); err != nil {
 		log.Warn("messages that the hub has may be sent again", "stream", label(st), "to", to, "err", err)
 	}
 }

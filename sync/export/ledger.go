@@ -56,6 +56,7 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 	r, now := x.record, time.Now()
 	x.all.Changed() // make Update look at the streams again, because one that the export used earlier may have just been deleted
 	x.all.Update(now)
+	behind, ahead := x.crossedReduced(d)
 	x.with(func(l *streamLedger) {
 		if l.src == nil {
 			return
@@ -70,6 +71,8 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 		empty := !known && len(hub.Others) == 0
 		r.enter(account, empty)
 		cause := r.causeAtHub(hub, known)
+		l.Acked += behind // they wait until the cursor passes them, and then count as superseded
+		l.Counts.Superseded += ahead
 		l.resume(hub, known, cause, d, &t, now)
 		if d.Relisted {
 			r.doubt(l, hub.Incarnation, d.Doubtful, now)

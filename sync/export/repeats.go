@@ -64,8 +64,12 @@ func (r *Repeats) add(seq uint64) {
 func repeatsKey(uid frame.UID, to string) string { return "repeats/" + Key(uid, to) }
 
 // LoadRepeats returns an export's stored list. It is empty if there is none.
-func LoadRepeats(states StateStore, uid frame.UID, to string) (r Repeats, _ error) {
-	b, err := states.Get(repeatsKey(uid, to))
+func LoadRepeats(states StateStore, uid frame.UID, to string) (Repeats, error) {
+	return loadList(states, repeatsKey(uid, to))
+}
+
+func loadList(states StateStore, key string) (r Repeats, _ error) {
+	b, err := states.Get(key)
 	if err != nil || b == nil {
 		return r, err
 	}

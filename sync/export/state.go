@@ -39,7 +39,8 @@ func (s *State) Acknowledged() uint64 {
 }
 
 // Skip returns the first sequence from next on that other exports have not sent in this one's place.
-// A hub that lacks earlier messages gets all later ones too: a duplicate is better than a loss.
+// A hub that lacks earlier messages gets the later ones too, except those in s.Reduced: a duplicate is
+// better than a loss.
 func (s *State) Skip(next uint64) uint64 {
 	if s.Ceded.First <= next && next <= s.Ceded.Last {
 		return s.Ceded.Last + 1

@@ -22,7 +22,11 @@ const refetchPatience = 30 * time.Second
 func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (export.Decision, error) {
 	x := r.x
 	var err error
-	if st.Repeats, err = export.LoadRepeats(x.sender.opts.States, st.UID, x.conf.To); errors.Is(err, storage.ErrCorrupt) {
+	st.Repeats, err = export.LoadRepeats(x.sender.opts.States, st.UID, x.conf.To)
+	if err == nil {
+		st.Reduced, err = export.LoadReduced(x.sender.opts.States, st.UID, x.conf.To)
+	}
+	if errors.Is(err, storage.ErrCorrupt) {
 		x.sender.log.Error("an export's list of repeated messages is damaged; the hub may store them twice", "stream", x.conf.String(), "to", x.conf.To)
 	} else if err != nil {
 		return export.Decision{}, err

@@ -238,3 +238,36 @@ func TestImageOfTheStoreIsPutBack(t *testing.T) {
 		})
 	}
 }
+
+func TestRefetchLeavesOutReducedReadings(t *testing.T) {
+	keep := func(export string) string { return strings.Replace(export, "}", `, keep: "7d"}`, 1) }
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>", "other"}})
+		p.export(keep(raw))
+		p.publish(1)
+		p.expect("1")
+		backup := must(p.hub.Backup())
+		p.publish(2)
+		p.expect("1", "2")
+		p.export(keep(bySubject(hourly)))
+		p.publish(10)
+		p.publishOn("other", 0)
+		p.publish(20)
+		p.finish(2)
+		p.export(keep(raw))
+		p.publish(3)
+		p.expect("1", "2", "30/2", "3")
+		for range 2 {
+			p.hub.Stop()
+			p.hub.Restore(backup)
+			p.hub.Start()
+			p.expect("1", "30/2", "2", "3")
+			p.Await("a sound ledger", func() error {
+				if l, failure := p.ledger("OUT"); l.Waiting+l.Lost.Total().Msgs+l.Surplus.Msgs > 0 || failure != "" {
+					return fmt.Errorf("got %+v; %s", l, failure)
+				}
+				return nil
+			})
+		}
+	})
+}
