@@ -166,6 +166,11 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 	givesUp := func(p position) bool {
 		return ends || r.Ended || p.Only != nil && rule != nil && !slices.Equal(p.Only, rule.Readings.Subjects)
 	}
+	if !ends && !restored && r.noteStart(streams, store) {
+		if err := r.writeNow(); err != nil {
+			store.log.Debug("a rule has not recorded its start", "stream", label(st), "err", err)
+		}
+	}
 	switch {
 	case ends && r.core != nil && r.BackupEnds != nil:
 		err = r.finishBackup(streams)

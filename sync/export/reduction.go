@@ -71,7 +71,9 @@ type progress struct {
 	// Doubts and Audience are those of the time when the rule last had no values.
 	Doubts   doubts `json:"doubts,omitzero"`
 	Audience string `json:"audience,omitempty"`
-	// Unchecked says that readings have joined the windows of an earlier run, and no hub has answered
+	// Starts has the streams' last sequences at the first start since a hub's answer, by UID.
+	Starts map[string]uint64 `json:"starts,omitempty"`
+	// Unchecked says that readings have met the state of an earlier run, and no hub has answered
 	// since. Mixed is when such a store last proved to be an old copy, in Unix seconds.
 	Unchecked bool  `json:"unchecked,omitempty"`
 	Mixed     int64 `json:"mixed,omitempty"`

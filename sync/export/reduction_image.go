@@ -9,13 +9,16 @@ import (
 
 // A disk image or a copy of the store may be put back without `storage restore`. It looks like a restart
 // until the hub answers with results that the store lacks. The hub may then have fuller summaries of the
-// open windows, so no new reading may join them. A delay changes no result, so new readings wait a little
-// for that answer.
+// open windows, so no new reading may join them. It may have later changes, so none may count as unchanged.
+// A delay changes no result, so new readings wait a little for that answer.
 
 const (
 	// hubPatience and maxDelayed bound that wait, in time and in bytes of readings.
 	hubPatience = time.Minute
 	maxDelayed  = 256 << 10
+	// A stream whose limits are at least these has ample room for the delayed readings.
+	ampleBytes = 16 * maxDelayed
+	ampleMsgs  = 100_000
 )
 
 // ErrAwaitsHub says that [Reduction.Read] should be called again after a pause.
@@ -25,18 +28,51 @@ var ErrAwaitsHub = errors.New("the new readings wait for the hub's answer")
 // whether the hub has answered.
 func (r *Reduction) noticeImage() (answered bool) {
 	d, _, answered := r.ledger.results()
-	if d.Renewals > r.Doubts.Renewals {
-		if r.Unchecked {
-			r.Mixed = time.Now().Unix()
-		}
-		if r.BackupEnds == nil {
-			r.BackupEnds = map[string]uint64{uidOf(r.src): r.src.Opened()}
-		}
+	wentBack := d.Renewals > r.Doubts.Renewals
+	if wentBack && r.Unchecked {
+		r.Mixed = time.Now().Unix()
 	}
-	if d.Renewals != r.Doubts.Renewals || answered && r.Unchecked {
-		r.Doubts.Renewals, r.Unchecked, r.changed = d.Renewals, false, true
+	if (wentBack || answered) && (r.Unchecked || r.Starts != nil) {
+		r.Unchecked, r.Starts, r.changed = false, nil, true
 	}
+	if d.Renewals == r.Doubts.Renewals || r.core.Rule().Changes { // forgetLost acts for such a rule
+		return answered
+	}
+	if wentBack && r.BackupEnds == nil {
+		r.BackupEnds = map[string]uint64{uidOf(r.src): r.src.Opened()}
+	}
+	r.Doubts.Renewals, r.changed = d.Renewals, true
 	return answered
+}
+
+// remembers reports whether earlier readings decide what becomes of the next one.
+func (r *Reduction) remembers() bool {
+	c := r.core.Counts()
+	return c.Open > 0 || r.core.Rule().Changes && c.Sent > 0
+}
+
+// noteStart records where the readings of this run begin, before clients connect. After a crash they would
+// look like those of the image, although no hub has answered. It reports whether the progress has changed.
+func (r *Reduction) noteStart(streams []*jetstream.Stream, store *ledgerStore) (changed bool) {
+	var known record
+	_, _ = store.get(recordPrefix+r.Ledger, &known)                  // get logs the error
+	if r.core == nil || r.Unchecked || known.Reducer.Step > r.Step { // a further record would hide a lost one
+		return false
+	}
+	for raw := range r.heldStreams(streams) {
+		uid, opened := uidOf(raw), raw.Opened()
+		p, _ := r.position(uid)
+		switch earlier, noted := r.Starts[uid]; {
+		case noted && earlier < opened:
+			r.Unchecked, changed = true, true
+		case !noted && raw.State().Last == opened && (r.remembers() || p.Through < opened):
+			if r.Starts == nil {
+				r.Starts = map[string]uint64{}
+			}
+			r.Starts[uid], changed = opened, true
+		}
+	}
+	return changed
 }
 
 // readUnchecked reads while the hub has not answered. mayWait permits [ErrAwaitsHub].
@@ -45,10 +81,10 @@ func (r *Reduction) readUnchecked(last uint64, mayWait bool) error {
 	if through < opened {
 		return r.readThrough(min(opened, last))
 	}
-	if through == opened && opened > 0 && r.core.Counts().Open > 0 {
+	if through == opened && opened > 0 && r.remembers() {
 		have := r.src.DurableState()
 		delayed := (last - through) * (have.Bytes / max(have.Msgs, 1))
-		if mayWait && time.Since(r.opened) < hubPatience && delayed < maxDelayed && !bounded(r.src) {
+		if mayWait && time.Since(r.opened) < hubPatience && delayed < maxDelayed && !tight(r.src) {
 			return ErrAwaitsHub
 		}
 		r.Unchecked = true
@@ -56,8 +92,12 @@ func (r *Reduction) readUnchecked(last uint64, mayWait bool) error {
 	return r.readThrough(last)
 }
 
-// bounded reports whether src limits the number or the size of its messages.
-func bounded(src Source) bool {
+// tight reports whether the limits of src might remove readings that wait for the hub's answer.
+func tight(src Source) bool {
 	st, ok := src.(*jetstream.Stream)
-	return ok && (st.SharedConfig().MaxMsgs > 0 || st.SharedConfig().MaxBytes > 0)
+	if !ok {
+		return false
+	}
+	cfg := st.SharedConfig()
+	return cfg.MaxMsgs > 0 && cfg.MaxMsgs < ampleMsgs || cfg.MaxBytes > 0 && cfg.MaxBytes < ampleBytes
 }

@@ -117,7 +117,7 @@ func (r *Reduction) Read(mayWait bool) (done bool, err error) {
 		return r.LeaveBackup() && r.applyEdit(), nil
 	}
 	last, p := r.src.DurableState().Last, &r.Positions[0]
-	checked := r.core.Rule().Changes || r.noticeImage()
+	checked := r.noticeImage()
 	if r.BackupEnds != nil { // the backup's readings belong to the backup's rule
 		if end := min(r.BackupEnds[p.UID], last); p.Through < end {
 			return false, r.readThrough(end)

@@ -130,7 +130,7 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	if d := v.Windows; d.Unknown && d.Msgs == 0 {
 		uncounted(d.Last, "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk")
 	}
-	uncounted(v.Mixed, "an old copy of the store was put back and took readings without a link, so summaries with the same ID may each lack some; the rule goes on: check their totals, and use `storage restore` next time")
+	uncounted(v.Mixed, "an old copy of the store was put back and took readings before the hub answered, so summaries with the same ID may each lack some, or the hub a change; the rule goes on: check the results, and use `storage restore` next time")
 	switch {
 	case v.Counts.Lost[fleet.Deleted].Recent(now):
 	case v.InMemory:

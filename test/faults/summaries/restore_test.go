@@ -210,17 +210,7 @@ func TestNoNewReadingJoinsAWindowOfABackupWithoutTheRule(t *testing.T) {
 func TestImageOfTheStoreIsPutBack(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		run(t, bySubject(hourly), func(p *plant) {
-			p.publish(1)
-			p.edge.Stop()
-			image := p.edge.Snapshot()
-			p.start()
-			p.publish(10)
-			p.finish(2)
-			p.edge.Stop()
-			p.hub.Stop()
-			p.clock.Store(morning.Add(time.Minute).UnixNano())
-			p.edge.ReplaceDisk(image)
-			p.start()
+			p.putBackImage(1, 10)
 			p.publish(100)
 			if late {
 				p.await(counts{reduced: 2, open: 2})
@@ -270,4 +260,53 @@ func TestRefetchLeavesOutReducedReadings(t *testing.T) {
 			})
 		}
 	})
+}
+
+// putBackImage publishes first, takes an image, and lets the hub get the result of second. It then starts
+// the image while the hub is down.
+func (p *plant) putBackImage(first, second any) {
+	p.publish(first)
+	time.Sleep(time.Second) // the hub acknowledges a change
+	p.edge.Stop()
+	image := p.edge.Snapshot()
+	p.start()
+	p.publish(second)
+	p.finish(2)
+	p.edge.Stop()
+	p.hub.Stop()
+	p.clock.Store(morning.Add(time.Minute).UnixNano())
+	p.edge.ReplaceDisk(image)
+	p.start()
+}
+
+func TestImageCrashesBeforeItHasALink(t *testing.T) {
+	for _, rule := range []string{hourly, "changes"} {
+		run(t, bySubject(rule), func(p *plant) {
+			p.putBackImage(1, 10)
+			p.publish(1)
+			p.edge.PowerCut()
+			p.start()
+			p.hub.Start()
+			p.awaitFailure("OUT/raw", "an old copy of the store")
+		})
+	}
+}
+
+// A limit that is far away lets the readings wait for the hub.
+func TestReadingsOfAnImageWaitForTheHub(t *testing.T) {
+	for rule, want := range map[string][]string{hourly: {"11/2", "1/1 partial", "1/1"}, "changes": {"1", "10", "1"}} {
+		run(t, "", func(p *plant) {
+			p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, MaxBytes: 1e7})
+			p.export(bySubject(rule))
+			p.putBackImage(1, 10)
+			p.publish(1)
+			time.Sleep(5 * time.Second)
+			p.hub.Start()
+			p.finish(2)
+			p.expect(want...)
+			if _, failure := p.ledger("OUT/raw"); failure != "" {
+				p.T.Error(failure)
+			}
+		})
+	}
 }
