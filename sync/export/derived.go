@@ -202,6 +202,11 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 	switch {
 	case ends:
 		err = r.end()
+	case !r.Ended && r.core != nil:
+		if err := store.catchUpReduction(r.totals(), &r.progress); err != nil { // the reducer corrects the counts later
+			store.log.Debug("a rule's ledger is behind", "stream", label(st), "err", err)
+		}
+		return nil
 	case !r.Ended:
 		return nil
 	case r.Sent != sent: // the hold may be about to end

@@ -339,6 +339,13 @@ func (s *ledgerStore) read(spec *Spec) *record {
 	return r
 }
 
+// put stores a record durably, while the ledgers are not open.
+func (s *ledgerStore) put(r *record) error {
+	r.Puts++
+	b, _ := json.Marshal(r) // strings and numbers always encode
+	return s.states.Put(recordPrefix+r.key(), b)
+}
+
 // save writes the records that have changed, and the index. A change that is only progress is
 // written without a sync, because it can be recomputed from the stream after a power cut. If
 // closing is set, all writes are synced.
@@ -423,9 +430,7 @@ func MarkRestored(states StateStore) error {
 		for _, l := range r.Streams {
 			l.Agreed = incarnations{}
 		}
-		r.Puts++
-		b, _ := json.Marshal(r) // strings and numbers always encode
-		if err := states.Put(recordPrefix+r.key(), b); err != nil {
+		if err := s.put(r); err != nil {
 			return fmt.Errorf("mark the ledgers of exports as restored: %w", err)
 		}
 	}

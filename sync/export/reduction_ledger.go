@@ -1,7 +1,6 @@
 package export
 
 import (
-	"encoding/json"
 	"slices"
 	"time"
 
@@ -197,7 +196,7 @@ func (l *streamLedger) settleReduced(p position, t *Tally, skips bool, now time.
 	l.Through, l.Counts.Stored = max(p.Through, t.Hold.Through), p.Msgs
 	switch n := l.missing(t.Pending); {
 	case n < 0: // readings that counted as lost had been reduced before they were removed
-		left := l.recover(uint64(-n), fleet.Deleted, fleet.Dropped, fleet.Damaged)
+		left := l.recover(uint64(-n), fleet.Deleted, fleet.Dropped, fleet.Damaged, fleet.Unexported)
 		l.Counts.Superseded -= min(left, l.Counts.Superseded)
 	case n > 0 && l.Ended:
 		l.lose(fleet.Deleted, uint64(n), now)
@@ -239,12 +238,28 @@ func (s *ledgerStore) endReduction(key string, t reducerTotals, last *progress) 
 	}
 	t.Step = 0
 	r.Reducer.update(t)
+	r.advance(last)
+	return s.put(&r)
+}
+
+// catchUpReduction stores the positions and totals of a rule that goes on, if a crash has kept them from
+// the ledger. Reduced readings would otherwise look lost. The ledgers must not be open.
+func (s *ledgerStore) catchUpReduction(t reducerTotals, p *progress) error {
+	var r record
+	if b, err := s.get(recordPrefix+p.Ledger, &r); b == nil || r.Reducer.Step > t.Step || !r.advance(p) {
+		return err
+	}
+	r.Reducer.update(t)
+	return s.put(&r)
+}
+
+// advance moves the streams' ledgers to the reducer's positions, and reports whether one was behind. By the
+// hold alone, missing readings would count as reduced.
+func (r *record) advance(to *progress) (moved bool) {
 	for _, l := range r.Streams {
-		if p, _ := last.position(l.UID); !l.Ended && p.Through > l.Through { // by the hold alone, missing readings would count as reduced
-			l.Through, l.Counts.Stored = p.Through, p.Msgs
+		if p, _ := to.position(l.UID); !l.Ended && p.Through > l.Through {
+			l.Through, l.Counts.Stored, moved = p.Through, p.Msgs, true
 		}
 	}
-	r.Puts++
-	b, _ := json.Marshal(&r) // strings and numbers always encode
-	return s.states.Put(recordPrefix+key, b)
+	return moved
 }

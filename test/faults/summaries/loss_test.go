@@ -163,3 +163,21 @@ func TestOutageOutlastsMaxAge(t *testing.T) {
 		p.expect("3/2")
 	})
 }
+
+// The ledger on disk has the readings as waiting, and the stream no longer keeps them for the rule.
+func TestStreamGivesUpItsSubjectsJustBeforeAPowerCut(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		p.addStream(nats.StreamConfig{Name: "REDUCED_OUT"}) // makes the rule wait
+		p.export(bySubject(hourly))
+		p.publish(1, 2)
+		p.edge.Stop()
+		p.start()
+		must(p.js.UpdateStream(&nats.StreamConfig{Name: "APP", Subjects: []string{"other"}}))
+		p.Must("delete", p.js.DeleteStream("REDUCED_OUT"))
+		p.await(counts{reduced: 2, open: 2})
+		p.edge.PowerCut()
+		p.start()
+		p.await(counts{reduced: 2, open: 2})
+	})
+}
