@@ -23,6 +23,8 @@ type entry struct {
 	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.
 	reportedLost map[string]uint64
+	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
+	reportedOn map[string]time.Time
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket

@@ -52,6 +52,10 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 		switch {
 		case x.Ledger != nil:
+			if x.Raw() && is.Connected.After(e.reportedOn[x.Key]) {
+				countRolledBack(now, was, x)
+				e.noteReport(x, is.Connected)
+			}
 			carry(now, was, x)
 			if _, unoffered := e.unoffered[x.To]; unoffered {
 				keepMissing(x, &counted, was.Counts().Stored)
@@ -164,15 +168,53 @@ func heard(now time.Time, l, before *fleet.Ledger) {
 // notInBackup returns how many messages waited at the last report of an export, and are not in the
 // backup from which its edge has been restored since.
 func notInBackup(was *fleet.Export, restore fleet.Restore) uint64 {
+	if was.Epoch == 0 || restore.ID == 0 || restore.ID == was.Restore.ID || restore.Copies {
+		return 0
+	}
+	return unsentBeyond(was, restore.Taken)
+}
+
+// unsentBeyond returns how many messages waited at the last report of an export, and are not among its
+// first n.
+func unsentBeyond(was *fleet.Export, n uint64) uint64 {
 	reported := cmp.Or(was.Reported, was.Ledger)
-	if reported == nil || was.Epoch == 0 || restore.ID == 0 || restore.ID == was.Restore.ID || restore.Copies {
+	if reported == nil {
 		return 0
 	}
 	taken := reported.Taken()
 	if was.Carried != nil {
 		taken -= min(taken, was.Carried.Taken())
 	}
-	return min(reported.Waiting+reported.Readings.Open, taken-min(taken, restore.Taken))
+	return min(reported.Waiting+reported.Readings.Open, taken-min(taken, n))
+}
+
+// countRolledBack counts the readings that an edge has lost to an image of its store. The edge notices an
+// image only by the hub's results, and open windows have none. But reduced readings are durable, so a
+// ledger that has fewer readings in all than it had reduced has gone back. x is the first report of a connection.
+func countRolledBack(now time.Time, was, x *fleet.Export) {
+	if before := ownPart(was); was.Epoch != x.Epoch || x.Ledger.Taken() >= before.Ledger.Stored {
+		return
+	}
+	var carried fleet.Ledger
+	if was.Carried != nil {
+		carried = *was.Carried
+	}
+	var lost fleet.Ledger
+	lost.Lost[fleet.EdgeRestored].Add(unsentBeyond(was, x.Ledger.Taken()), now)
+	sum := was.Counts()
+	sum.Add(&lost)
+	carried.Add(&lost)
+	was.Carried = &carried
+	was.SetLedger(sum)
+}
+
+// noteReport records on which connection a rule's readings were last reported. An observation may be
+// older than the previous one, and must not look like an image.
+func (e *entry) noteReport(x *fleet.Export, connected time.Time) {
+	if e.reportedOn == nil {
+		e.reportedOn = map[string]time.Time{}
+	}
+	e.reportedOn[x.Key] = connected
 }
 
 // carry preserves message counts that the edge reported earlier but no longer reports, for example

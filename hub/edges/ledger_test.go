@@ -440,3 +440,30 @@ func TestRestoredBacklog(t *testing.T) {
 		}
 	}
 }
+
+// Readings in open windows have no results by which the edge could notice an image of its store.
+func TestReadingsLostToAnImage(t *testing.T) {
+	var e entry
+	for _, s := range []struct {
+		what       string
+		connection time.Duration
+		open, want uint64
+	}{
+		{"the first report", 1, 105, 0},
+		{"an observation that was overtaken", 1, 90, 0},
+		{"the next one", 1, 105, 0},
+		{"a restart", 2, 105, 0},
+		{"an image", 3, 5, 100},
+		{"a late one of the former link", 2, 105, 100},
+		{"the image again", 3, 5, 100},
+		{"its restart", 4, 6, 100},
+	} {
+		is := edge("shop", 0)
+		is.Connected, is.Exports = noon.Add(s.connection*time.Minute), []fleet.Export{{To: "SALES/raw", Key: ">SALES/raw", Epoch: 1}}
+		is.Exports[0].SetLedger(fleet.Ledger{Stored: s.open, Readings: fleet.Readings{Open: s.open}})
+		e.observe(noon, &is)
+		if l := e.edge.Exports[0].Counts(); l.Lost[fleet.EdgeRestored].Msgs != s.want || l.Acknowledged() != s.open+s.want {
+			t.Errorf("%s: %+v", s.what, l)
+		}
+	}
+}
