@@ -142,6 +142,8 @@ type Edge struct {
 	BytesReceived int64 `json:"received_bytes,omitempty"`
 
 	Exports []Export `json:"exports"`
+	// Former has the removed exports that need no attention. Only the hub's tracker gets them.
+	Former []Export `json:"former_exports,omitempty"`
 	// Expect holds the hub's expectations, by the stream that an export fills. The key "" is for the
 	// edge as a whole.
 	Expect map[string]plan.Expect `json:"expect,omitempty"`

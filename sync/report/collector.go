@@ -147,6 +147,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 				l.Waiting -= min(l.Waiting, x.SinceReport) // no later report will say that these have arrived
 			}
 			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
+				e.Former = append(e.Former, x)
 				continue
 			}
 		}
