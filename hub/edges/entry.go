@@ -23,6 +23,8 @@ type entry struct {
 	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.
 	reportedLost map[string]uint64
+	// closedAt has the edge's messages in the target of a removed export when they were compared, by the row's key.
+	closedAt map[string]uint64
 	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
 	reportedOn map[string]time.Time
 

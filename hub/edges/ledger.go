@@ -27,6 +27,8 @@ func indexOf(list []fleet.Export, x *fleet.Export) int {
 // reports for its exports, and records the result.
 func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	e.noteOffers(now, is.Exports)
+	e.reopenRemoved(now, is.Former)
+	is.Former = nil
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]

@@ -351,11 +351,36 @@ func (e *entry) removed() iter.Seq2[*fleet.Export, Sender] {
 func (e *entry) closeRemoved(now time.Time, x *fleet.Export, s *Share) {
 	held, missing, cause := s.compare([]fleet.Replaced{ownPart(x)})
 	if missing[0] == 0 {
-		x.Accepted, x.Held = false, 0
+		if e.closedAt == nil {
+			e.closedAt = map[string]uint64{}
+		}
+		x.Accepted, x.Held, e.closedAt[x.Key] = false, 0, s.Msgs
 		return
 	}
 	setMissing(now, x, held, missing[0], cause)
 	e.show(new(removedRow(x)))
+}
+
+// reopenRemoved takes the edge's last counts of its removed exports, and has closeRemoved compare them. A
+// restored hub knows only those of its backup, and its streams agree with them.
+func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
+	for i := range former {
+		j := indexOf(e.exports, &former[i])
+		if j < 0 || e.exports[j].Epoch != former[i].Epoch {
+			continue
+		}
+		x, stored := &e.exports[j], former[i].Counts().Stored
+		known := ownPart(x).Ledger.Stored + x.Missing
+		had, closed := e.closedAt[x.Key]
+		if stored <= known || !x.Accepted && (!closed || stored <= had) {
+			continue
+		}
+		withdrawMissing(now, x)
+		l := x.Counts()
+		l.Stored += stored - known
+		x.SetLedger(l)
+		x.Accepted = true
+	}
 }
 
 // withdrawMissing undoes countOwnMissing for an edge that has returned. The edge sends those messages

@@ -48,6 +48,10 @@ type Ledgers struct {
 	rows    []*Ledger // one for each configured export, then one for each removed export that has waiting messages or recent losses or refusals, or that the hub may yet lose
 }
 
+// reportFormer is how long after its last message a removed export is reported. A hub that is restored to
+// an earlier backup learns from that report what it has lost.
+const reportFormer = 30 * 24 * time.Hour
+
 // OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
 // anything is sent.
 func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Logger) *Ledgers {
@@ -71,7 +75,9 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	ls.Update(now)
 	for _, r := range ls.records {
 		row := &Ledger{all: ls, record: r, first: true}
-		if v := row.view(); r.retired && v.Relevant(now) || v.Counts.Stored > 0 && slices.ContainsFunc(ls.records, r.precedes) {
+		v := row.view()
+		former := r.retired && !plan.IsRawRow(r.To) && now.Sub(v.LastMessage) < reportFormer && v.KnownDamage == 0 // the hub would list one with damage
+		if r.retired && v.Relevant(now) || v.Counts.Stored > 0 && (former || slices.ContainsFunc(ls.records, r.precedes)) {
 			ls.rows = append(ls.rows, row)
 		}
 	}

@@ -123,6 +123,7 @@ func (r *run) verify() {
 				hub.Exports[i].DischargeDamage()
 			}
 		}
+		hub.Exports = slices.DeleteFunc(hub.Exports, func(x fleet.Export) bool { return r.checkFormer(&x, &edge) })
 		agree(hub, &edge, r.restored, r.pause != notPaused, r.hub.damaged)
 	}
 	if r.flowing() && !r.replaced {
@@ -132,6 +133,21 @@ func (r *run) verify() {
 		}
 	}
 	r.limitHubStreams()
+}
+
+// checkFormer reports whether only the hub lists x, because it lacks messages of that removed export. The
+// count of the others must then be that of its stream.
+func (r *run) checkFormer(x *fleet.Export, edge *fleet.Edge) bool {
+	if !x.Retired || x.Missing == 0 || slices.ContainsFunc(edge.Exports, func(y fleet.Export) bool { return y.Key == x.Key }) {
+		return false
+	}
+	if st, exists := r.hub.stream(x.To); exists && !r.replaced {
+		_, has := st.Ingested(edge.ID)
+		if l := x.Counts(); l.Stored > has || l.Stored+x.Missing <= has && len(r.hub.damaged) == 0 {
+			failf("the hub's stream %s has %d messages, and its ledger %s", x.To, has, describe(&l))
+		}
+	}
+	return true
 }
 
 // atEdge returns the edge as it reports itself. It counts the messages that the hub has lost to

@@ -310,3 +310,38 @@ func TestReadingsOfAnImageWaitForTheHub(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoredHubCountsWhatAFormerTargetLacks(t *testing.T) {
+	for _, export := range []string{raw, bySubject("changes")} {
+		run(t, export, func(p *plant) {
+			p.clock.Store(time.Now().UnixNano())
+			lost := func() (n uint64) {
+				for _, e := range must(p.hub.Edges()).Edges {
+					for _, x := range e.Exports {
+						n += x.Lost
+					}
+				}
+				return n
+			}
+			p.publish(1)
+			time.Sleep(time.Minute)
+			backup := must(p.hub.Backup())
+			p.publish(2, 3)
+			p.expect("1", "2", "3")
+			p.export(strings.Replace(export, "OUT", "NEXT", 1))
+			time.Sleep(time.Minute)
+			if lost() > 0 {
+				p.T.Error("the edit has lost messages")
+			}
+			p.hub.Stop()
+			p.hub.Restore(backup)
+			p.hub.Start()
+			p.Await("the loss", func() error {
+				if n := lost(); n != 2 {
+					return fmt.Errorf("the hub counts %d", n)
+				}
+				return nil
+			})
+		})
+	}
+}
