@@ -250,7 +250,7 @@ func (r *Reduction) passResults(heirOf HeirOf, store *ledgerStore) error {
 	h := heir.Hold(&Location{})
 	h.Through = r.Sent
 	rejoin(store.states, st, h.To, h.Through, store.log)
-	return st.Hold(&h)
+	return errors.Join(st.Hold(&h), r.doubtRepeated(h.To, store))
 }
 
 // key returns the key of the readings' ledger.

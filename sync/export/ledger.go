@@ -195,6 +195,8 @@ type View struct {
 	Windows fleet.Count
 	// Mixed is when the edge last found that new readings had joined the windows of an old copy of its store.
 	Mixed time.Time
+	// Repeated is when the export took over results of a backup that a former target may have too.
+	Repeated time.Time
 	// Vanished is when a crash last hid how many messages were deleted with their stream.
 	// InMemory says that it was a memory stream.
 	Vanished time.Time
@@ -275,6 +277,9 @@ func (x *Ledger) view() View {
 		v.Windows = r.Reducer.Damaged
 		if r.Reducer.Mixed != 0 {
 			v.Mixed = time.Unix(r.Reducer.Mixed, 0)
+		}
+		if r.Repeated != 0 {
+			v.Repeated = time.Unix(r.Repeated, 0)
 		}
 		v.KnownDamage = r.HubDamage.Msgs
 		v.Charged = v.Counts.ChargeDamage(r.HubDamage)

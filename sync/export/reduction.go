@@ -68,6 +68,8 @@ type progress struct {
 	BackupEnds map[string]uint64 `json:"backup_ends,omitzero"`
 	Ended      bool              `json:"ended,omitempty"` // the rule was removed, and all windows are closed
 	Sent       uint64            `json:"sent,omitempty"`  // how far the hub had the results at the last edit since then
+	// Repeated is the last result that comes from a backup or an image, so that the hub may have it already.
+	Repeated uint64 `json:"repeated,omitempty"`
 	// Doubts and Audience are those of the time when the rule last had no values.
 	Doubts   doubts `json:"doubts,omitzero"`
 	Audience string `json:"audience,omitempty"`
@@ -301,6 +303,9 @@ func (r *Reduction) end() error {
 		if err := r.write(context.Background(), r.take(), service.OverLimits); err != nil {
 			return err
 		}
+	}
+	if r.core != nil && r.BackupEnds != nil {
+		r.noteRepeated()
 	}
 	r.Ended, r.reset = true, true
 	return r.writeNow()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"time"
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
@@ -53,6 +54,22 @@ func (r *Reduction) finishBackup(streams []*jetstream.Stream) error {
 		}
 	}
 	return nil
+}
+
+// noteRepeated records that the results so far come from a backup.
+func (r *Reduction) noteRepeated() { r.Repeated = r.derived.State().Last + uint64(r.core.Results()) }
+
+// doubtRepeated tells an heir with another target that it takes over results of a backup. The former
+// target may have got them after the backup, and the edge may no longer ask it.
+func (r *Reduction) doubtRepeated(to string, store *ledgerStore) error {
+	st := r.derived
+	if to == targetOf(st) || r.Repeated <= r.Sent {
+		return nil
+	}
+	store.log.Warn("results of the restored backup go to a new target; look for duplicates in the former one", "to", to, "former", targetOf(st), "messages", r.Repeated-r.Sent)
+	heir := store.read(&Spec{Account: shortAccount(st.Account()), Stream: st.Name(), To: to})
+	heir.Repeated = time.Now().Unix()
+	return store.put(heir)
 }
 
 // redoLostRecord writes the record that a crash has kept from a rule which is about to change. A backup

@@ -178,6 +178,7 @@ func (r *Reduction) forgetLost() bool {
 // the record became full first.
 func (r *Reduction) LeaveBackup() bool {
 	if r.BackupEnds != nil && r.closeEarly() {
+		r.noteRepeated()
 		r.core.MarkRestored(r.derived.Now().UnixNano())
 		r.BackupEnds, r.changed = nil, true
 	}

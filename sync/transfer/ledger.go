@@ -131,6 +131,7 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 		uncounted(d.Last, "the rule's state was damaged, so readings may be in no result; the rule goes on: check the edge's disk")
 	}
 	uncounted(v.Mixed, "an old copy of the store was put back and took readings before the hub answered, so summaries with the same ID may each lack some, or the hub a change; the rule goes on: check the results, and use `storage restore` next time")
+	uncounted(v.Repeated, "the edge was restored from a backup with another `to`, so the backup's results may be in both streams; the export goes on: look for duplicates, and for equal summary IDs")
 	switch {
 	case v.Counts.Lost[fleet.Deleted].Recent(now):
 	case v.InMemory:

@@ -345,3 +345,24 @@ func TestRestoredHubCountsWhatAFormerTargetLacks(t *testing.T) {
 		})
 	}
 }
+
+func TestBackupIsOlderThanTheTarget(t *testing.T) {
+	next := strings.Replace(bySubject(hourly), "OUT", "NEXT", 1)
+	for _, first := range []string{bySubject(hourly), next} { // a plan arrives after the start
+		run(t, bySubject(hourly), func(p *plant) {
+			p.publish(1, 2)
+			backup := must(p.edge.Backup())
+			p.finish(2)
+			p.edge.Stop()
+			p.hub.Stop()
+			p.edge.Restore(backup)
+			p.configure(first)
+			p.start()
+			time.Sleep(time.Second)
+			p.export(next)
+			p.hub.Start()
+			p.expectIn("NEXT", "3/2 partial")
+			p.awaitFailure("NEXT", "may be in both streams")
+		})
+	}
+}
