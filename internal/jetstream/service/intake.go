@@ -285,17 +285,24 @@ func (in *Intake) admit() *api.Error {
 }
 
 // checkSpace returns an error if n more bytes exceed the server's limit, the account's limit or the
-// disk space.
-func (in *Intake) checkSpace(n int) *api.Error {
+// disk space. The status then says that the limit refuses messages.
+func (in *Intake) checkSpace(n int) *api.Error { return in.findSpace(n, true) }
+
+// findSpace is checkSpace. Unless report is set, it leaves the status alone.
+func (in *Intake) findSpace(n int, report bool) *api.Error {
 	memory := in.r.CountsAsMemory
 	limit, used := in.env.Quota.Bounds(memory)
 	exempt := in.r.Config().IsMQTT() // only its own limit and the disk bound such a stream
 	if !exempt && limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit && !in.reclaimServer(n) {
-		in.env.Quota.Refuse(memory, n)
+		if report {
+			in.env.Quota.Refuse(memory, n)
+		}
 		return api.ErrInsufficientResources
 	}
 	if replicas := in.r.Config().Replicas; !exempt && !in.acc.Room(memory, replicas, n) && !in.acc.Room(memory, replicas, in.r.Growth(n)) && !in.reclaimAccount(n) {
-		in.acc.Refuse(memory, replicas, n)
+		if report {
+			in.acc.Refuse(memory, replicas, n)
+		}
 		return api.ErrAccountResourcesExceeded
 	}
 	return in.checkDisk(n)

@@ -21,13 +21,14 @@ const (
 	IntoReserve           // it may use the log's reserve
 )
 
-// StoreReduced proposes c, and waits until it is applied. It sets c.Time.
+// StoreReduced proposes c, and waits until it is applied. It sets c.Time. A refusal fails no check: the
+// reducer tries smaller records, and reports a lasting lack of room itself.
 func (in *Intake) StoreReduced(ctx context.Context, c *command.Reduced, may Overdraft) error {
 	size := 0
 	for i := range c.Msgs {
 		size += int(c.Msgs[i].Size())
 	}
-	refused := in.checkSpace(size)                 // this evicts what can be spared, so it also precedes an overdraft
+	refused := in.findSpace(size, false)           // this evicts what can be spared, so it also precedes an overdraft
 	free := size == 0 && !in.env.Space.Full.Load() // the state counts against no limit
 	if refused != nil && (may == NoOverdraft && !free || in.r.Unsettled()) {
 		return refused

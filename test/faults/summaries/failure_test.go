@@ -232,3 +232,21 @@ func TestDamagedState(t *testing.T) {
 		})
 	}
 }
+
+// One record of these results exceeds the limit. Smaller ones pass, and no client is refused.
+func TestLargeRecordIsNoRefusal(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.edge.Stop()
+		p.limits = "max_file_store: 100KB"
+		p.configure(bySubject("every=1h by=k fields=v"))
+		p.start()
+		const n = 300
+		for i := range n {
+			p.publish(fmt.Sprintf(`{"v":1,"k":"%200d"}`, i))
+		}
+		p.finish(n)
+		if st := must(p.edge.Status()); len(st.Troubles()) > 0 {
+			p.T.Errorf("the check fails: %v", st.Troubles())
+		}
+	})
+}
