@@ -2,6 +2,7 @@ package export
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -170,13 +171,16 @@ func ownBackup(src Source) command.Restore {
 	return command.Restore{}
 }
 
-// identity returns the UID that goes into the IDs of the current stream's summaries. While the rule reads a
-// stream's backup, that is the UID of the original. Its summaries then repeat their IDs, and readers drop them.
-func (r *Reduction) identity() frame.UID {
+// identity returns what goes into the IDs of the current stream's summaries: its UID, and the target, because
+// two rules may read one stream. While the rule reads a stream's backup, the UID is that of the original. Its
+// summaries then repeat their IDs, and readers drop them.
+func (r *Reduction) identity() [16]byte {
+	uid := r.src.UID()
 	if b := ownBackup(r.src); b.Last > 0 && r.BackupEnds[uidOf(r.src)] == b.Last {
-		return b.UID
+		uid = b.UID
 	}
-	return r.src.UID()
+	digest := sha256.Sum256(append(uid[:], targetOf(r.derived)...))
+	return [16]byte(digest[:])
 }
 
 // AskForBacklogs gets the hub's positions of the backlogs that a rule has taken over from a backup.

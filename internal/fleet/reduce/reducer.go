@@ -23,7 +23,7 @@ const (
 
 // Reading is a stored message. A reducer retains none of its memory.
 type Reading struct {
-	Stream       [16]byte // its UID
+	Stream       [16]byte // identifies its stream, and the export that reads it
 	Seq          uint64
 	Time         int64 // the stream's timestamp
 	Arrival      int64 // see [Reducer.Arrival]

@@ -30,3 +30,16 @@ func TestRecreatedStreamGivesNewIDs(t *testing.T) {
 		}
 	})
 }
+
+func TestTwoRulesOnOneStreamGiveTwoIDs(t *testing.T) {
+	run(t, "", func(p *plant) {
+		p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+		p.export(bySubject(hourly) + `, {stream: APP, to: PEAKS, reduce: "every=1h stats=sum,max"}`)
+		p.publish(1)
+		p.finish(1)
+		p.expectIn("PEAKS", "1/1")
+		if id := summaryID(p.stored()[0]); id == summaryID(p.storedIn("PEAKS")[0]) {
+			p.T.Errorf("both summaries have the ID %q", id)
+		}
+	})
+}
