@@ -215,7 +215,11 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 	if err != nil {
 		return err
 	}
-	return errors.Join(store.endReduction(r.Ledger, r.totals(), &r.progress), r.passResults(heirOf, store))
+	err = store.endReduction(r.Ledger, r.totals(), &r.progress)
+	if rule != nil {
+		err = errors.Join(err, store.moveReduction(r.Ledger, rule.spec()))
+	}
+	return errors.Join(err, r.passResults(heirOf, store))
 }
 
 // resultsHold returns the hold of the export that sends a derived stream.
@@ -253,12 +257,14 @@ func (r *Reduction) passResults(heirOf HeirOf, store *ledgerStore) error {
 	return errors.Join(st.Hold(&h), r.doubtRepeated(h.To, store))
 }
 
-// key returns the key of the readings' ledger.
-func (r *Rule) key() string {
+// spec names the readings' ledger.
+func (r *Rule) spec() *Spec {
 	s := r.Readings
 	s.Account = shortAccount(s.Account)
-	return s.key()
+	return &s
 }
+
+func (r *Rule) key() string { return r.spec().key() }
 
 // keepsResults reports whether an heir's hold keeps results that the hub has. The default keep ends
 // with the last rule.

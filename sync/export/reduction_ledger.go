@@ -242,6 +242,23 @@ func (s *ledgerStore) endReduction(key string, t reducerTotals, last *progress) 
 	return s.put(&r)
 }
 
+// moveReduction continues the count of a rule's reduced readings, if `storage move` has given its streams to
+// another account. key names its former ledger. The ledgers must not be open.
+func (s *ledgerStore) moveReduction(key string, to *Spec) error {
+	var former record
+	if b, err := s.get(recordPrefix+key, &former); b == nil || former.Account == to.Account || former.Stream != to.Stream {
+		return err
+	}
+	next := s.read(to)
+	have, had := former.Reducer.Readings.Reduced(), next.Reducer.Readings.Reduced()
+	if have <= had {
+		return nil
+	}
+	next.Rest.Stored += have - had
+	next.Reducer.Readings, next.Reducer.UnreadableAt = former.Reducer.Readings, former.Reducer.UnreadableAt
+	return s.put(next)
+}
+
 // catchUpReduction stores the positions and totals of a rule that goes on, if a crash has kept them from
 // the ledger. Reduced readings would otherwise look lost. The ledgers must not be open.
 func (s *ledgerStore) catchUpReduction(t reducerTotals, p *progress) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/ops/dryrun"
@@ -449,4 +450,18 @@ func TestOtherRuleEnds(t *testing.T) {
 			p.expect("1111/4")
 		})
 	}
+}
+
+func TestLedgerFollowsAMoveToAnotherAccount(t *testing.T) {
+	run(t, bySubject(hourly), func(p *plant) {
+		p.publish(1, 2)
+		p.edge.Stop()
+		p.edge.EditStore(func(dir string) { must(catalog.MoveStreams(dir, "$G", "A", "")) })
+		p.edge.Configure(`accounts { A { jetstream: enabled, users: [{ user: u, password: p }] } }, no_auth_user: u
+			exports: [`+strings.Replace(bySubject(hourly), "{", "{account: A, ", 1)+"]", "")
+		p.start()
+		p.publish(10)
+		p.finish(3)
+		p.expect("3/2 partial", "10/1")
+	})
 }
