@@ -8,7 +8,7 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
-const year1990, year2200 = 631_152_000, 7_258_118_400 // Unix seconds
+const year1991, year2200 = 662_688_000, 7_258_118_400 // Unix seconds
 
 // calendar divides time into the periods of windows.
 type calendar struct {
@@ -69,14 +69,14 @@ func ParseTime(text []byte, zone *time.Location) (int64, bool) {
 }
 
 // unixTime takes n as seconds, milliseconds, microseconds or nanoseconds, as its size suggests. What
-// would lie before 1990 is rather an uptime, a day number or a date such as 20240131.
+// would lie before 1991 is rather an uptime, a day number, the ticks of .NET or a date such as 20240131.
 func unixTime(n decimal.Number) (int64, bool) {
 	whole, billionths, ok := n.Split()
 	perSecond := uint64(1)
 	for whole/perSecond >= 1e11 {
 		perSecond *= 1000
 	}
-	return int64(whole*(1e9/perSecond) + billionths/perSecond), ok && whole/perSecond >= year1990 && whole/perSecond < year2200
+	return int64(whole*(1e9/perSecond) + billionths/perSecond), ok && whole/perSecond >= year1991 && whole/perSecond < year2200
 }
 
 // The layouts of a time without its offset, and of an offset, by their lengths.

@@ -67,7 +67,7 @@ const (
 	noFields  = "it has none of the rule's fields"
 	noNumber  = "none of the rule's fields holds a number"
 	noTime    = "it lacks the rule's time field"
-	badTime   = "its time field holds no RFC 3339 time from 1970 to 2199, and no Unix time from 1990 on"
+	badTime   = "its time field holds no RFC 3339 time from 1970 to 2199, and no Unix time from 1991 on"
 	badKey    = "the field to group by holds an object or an array"
 	fewTokens = "its subject has fewer tokens than the rule names"
 	longGroup = "its subject and key have more than 256 bytes"

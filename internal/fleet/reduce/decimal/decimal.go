@@ -1,5 +1,5 @@
 // Package decimal has fixed-point numbers with 18 decimal places, so that sums of money are exact.
-// They have a fixed size. Parsing, comparing and adding allocate nothing.
+// They have a fixed size. Comparing and adding allocate nothing, and nor does parsing up to 64 digits.
 package decimal
 
 import (
@@ -16,7 +16,6 @@ const (
 	places    = 18
 	unit      = 1e18
 	maxDigits = 38 // 20 before the point, and places after it
-	maxText   = 64
 )
 
 // Number is a multiple of 10⁻¹⁸ whose magnitude is below 10²⁰. The zero value is 0.
@@ -27,9 +26,6 @@ var limit = Number{0x4b3b4ca85a86c47a, 0x098a224000000000}
 
 // Parse reads a number such as 12, -0.5 or +1.5e3. It rounds further places half to even.
 func Parse(text []byte) (Number, bool) {
-	if len(text) > maxText {
-		return Number{}, false
-	}
 	negative, rest := cutSign(text)
 	whole, rest := cutDigits(rest)
 	var fraction []byte
@@ -43,7 +39,7 @@ func Parse(text []byte) (Number, bool) {
 	if !ok || len(whole) == 0 {
 		return Number{}, false
 	}
-	var buf [maxText]byte
+	var buf [64]byte // more digits are rare
 	digits := bytes.TrimLeft(append(append(buf[:0], whole...), fraction...), "0")
 	n, ok := scale(digits, len(digits)-len(fraction)+exponent+places)
 	if negative {

@@ -13,7 +13,7 @@ var syntax = regexp.MustCompile(`^[+-]?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]{1,3})?$`
 
 // reference parses with math/big. It returns nil for what is no number.
 func reference(text string) *big.Rat {
-	if len(text) > maxText || !syntax.MatchString(text) {
+	if !syntax.MatchString(text) {
 		return nil
 	}
 	r, _ := new(big.Rat).SetString(text)
@@ -30,13 +30,13 @@ func reference(text string) *big.Rat {
 
 func FuzzArithmeticEqualsBig(f *testing.F) {
 	const most = "99999999999999999999.999999999999999999"
-	seeds := []string{"0", "-0.0", "+007.50", "5.5", "-2e0", "1E19", "5e-19", "15e-19", "-5.01e-19", "9e-20", "0e999", most, "-" + most}
+	seeds := []string{"0", "-0.0", "+007.50", "5.5", "-2e0", "1E19", "5e-19", "15e-19", "-5.01e-19", "9e-20", "0e999", most, "-" + most, "0.0001" + strings.Repeat("7", 70)}
 	for _, a := range seeds {
 		for _, b := range seeds {
 			f.Add(a, b)
 		}
 	}
-	for _, bad := range []string{"", "-", ".5", "5.", "1e", "1e1000", "1e20", most + "5", "NaN", "0x10", "1,5", " 1", strings.Repeat("0", 65)} {
+	for _, bad := range []string{"", "-", ".5", "5.", "1e", "1e1000", "1e20", most + "5", "NaN", "0x10", "1,5", " 1", strings.Repeat("1", 65)} {
 		f.Add(bad, "1")
 	}
 	two, _ := Parse([]byte("2"))
