@@ -64,6 +64,14 @@ func TestCrashAfterTheBudgetWasLowered(t *testing.T) {
 	}
 }
 
+// A crash under a very large budget leaves most of a smaller one.
+func TestCrashUnderARaisedBudget(t *testing.T) {
+	m := month{name: "2026-12", used: 17_000}
+	if r, _ := m.next(100_000_000_000); r.Used != m.used+1_000_000 {
+		t.Errorf("a crash raises the count to %d", r.Used)
+	}
+}
+
 func TestNothingIsSavedWithoutAMonthlyBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		states := linktest.NewStates()

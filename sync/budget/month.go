@@ -13,6 +13,9 @@ import (
 // blocks ahead of its traffic. So a crash forgets no traffic, and wastes 0.1 % of the budget at most.
 const blocks = 2000
 
+// maxAhead bounds the unused budget that the blocks are cut from. A budget may be lowered again after a crash.
+const maxAhead = 1_000_000_000
+
 // record is the saved count.
 type record struct {
 	Month string `json:"month,omitempty"`
@@ -55,7 +58,7 @@ func (m *month) rebase(u fleet.Use) {
 func (m *month) next(monthly plan.Volume) (r record, due bool) {
 	var block int64
 	if monthly > 0 {
-		block = max(int64(monthly), m.used) / blocks // high priority may use far more than the budget
+		block = max(min(int64(monthly), maxAhead), m.used) / blocks // high priority may use far more than the budget
 	}
 	r = record{m.name, m.used + 2*block}
 	tooFar := m.saved.Used > r.Used // the budget was lowered or lifted, and a crash would charge the old one's blocks
