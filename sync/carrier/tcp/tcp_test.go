@@ -307,3 +307,11 @@ func TestSmallReadsAreOnePacket(t *testing.T) {
 		t.Errorf("%d bytes, want %d", total, want)
 	}
 }
+
+func TestRepeatedSYNsAreCounted(t *testing.T) {
+	for millis, want := range map[int]int{900: 1, 1500: 2, 3500: 4, 5000: 5, 6000: 6, 8000: 7, 12_000: 8} {
+		if sent, _ := openingCost(time.Duration(millis)*time.Millisecond, context.Canceled); sent != want*syn {
+			t.Errorf("%d bytes in %d ms, want %d SYNs", sent, millis, want)
+		}
+	}
+}

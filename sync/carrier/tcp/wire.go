@@ -88,9 +88,17 @@ const (
 	smallPacket  = smallSegment - 12 // its payload beside timestamps
 )
 
+// syns returns how many SYNs Linux sends within d. Since version 6.5 it repeats one after 1, 2, 3, 4, 5, 7, 11, …
+// seconds, and its timers fire a little late. Other systems send fewer.
+func syns(d time.Duration) int {
+	const linear = 4
+	seconds := int(d / (1020 * time.Millisecond))
+	return min(seconds, linear) + bits.Len(uint(max(seconds-linear, 0)+1))
+}
+
 // openingCost estimates the traffic of a connect call that ended with err after the time took.
 func openingCost(took time.Duration, err error) (sent, received int) {
-	sent = syn * bits.Len64(uint64(took/time.Second)+1) // the system repeats a SYN after 1, 3, 7, … seconds
+	sent = syn * syns(took)
 	switch op, _ := errors.AsType[*net.OpError](err); {
 	case err == nil:
 		return sent + header4, syn
