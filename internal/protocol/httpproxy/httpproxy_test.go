@@ -2,6 +2,7 @@ package httpproxy
 
 import (
 	"bufio"
+	"context"
 	"crypto/x509"
 	"errors"
 	"io"
@@ -166,6 +167,21 @@ func TestSOCKS(t *testing.T) {
 		if e, refused := errors.AsType[*Error](err); refused != (c.want != "") || refused && (e.Lasting != c.lasting || e.General != c.general || !strings.Contains(e.Error(), c.want)) {
 			t.Errorf("%q: %v", c.want, err)
 		}
+	}
+}
+
+// A proxy that ignores the greeting has not tried to reach the hub.
+func TestSOCKSToAnHTTPProxy(t *testing.T) {
+	p, _ := Parse("socks5://proxy")
+	near, far := net.Pipe()
+	defer near.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		io.ReadFull(far, make([]byte, 3))
+		cancel()
+	}()
+	if _, err := p.Open(ctx, near, "hub:7423"); err == nil || !strings.Contains(err.Error(), "check its scheme") {
+		t.Error(err)
 	}
 }
 

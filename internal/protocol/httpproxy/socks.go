@@ -16,6 +16,18 @@ func (d dialed) Dial(_, _ string) (net.Conn, error) { return d.sock, nil }
 
 func (d dialed) DialContext(context.Context, string, string) (net.Conn, error) { return d.sock, nil }
 
+// heard notes whether a socket has received anything.
+type heard struct {
+	net.Conn
+	any bool
+}
+
+func (h *heard) Read(p []byte) (int, error) {
+	n, err := h.Conn.Read(p)
+	h.any = h.any || n > 0
+	return n, err
+}
+
 // socks is [Proxy.Tunnel] for SOCKS5.
 func (p *Proxy) socks(ctx context.Context, sock net.Conn, addr string) error {
 	var login *proxy.Auth
@@ -23,7 +35,8 @@ func (p *Proxy) socks(ctx context.Context, sock net.Conn, addr string) error {
 		password, _ := p.login.Password()
 		login = &proxy.Auth{User: p.login.Username(), Password: password}
 	}
-	d, err := proxy.SOCKS5("tcp", p.Addr, login, dialed{sock})
+	answers := &heard{Conn: sock}
+	d, err := proxy.SOCKS5("tcp", p.Addr, login, dialed{answers})
 	if err == nil {
 		_, err = d.(proxy.ContextDialer).DialContext(ctx, "tcp", addr)
 	}
@@ -32,6 +45,9 @@ func (p *Proxy) socks(ctx context.Context, sock net.Conn, addr string) error {
 	}
 	op, ok := errors.AsType[*net.OpError](err)
 	if !ok || ctx.Err() != nil || op.Timeout() {
+		if !answers.any { // an HTTP proxy waits for the end of a line
+			return p.passing("does not answer the SOCKS5 greeting; check its scheme and port")
+		}
 		return p.silent(addr)
 	}
 	// The package tells its errors apart only by their text.
