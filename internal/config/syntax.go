@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,8 +78,25 @@ func syntax(path string, err error) *Problem {
 	}
 	if line, remedy := findUnquotedAmount(path, p.Line); line > 0 {
 		p.Line, p.What, p.Remedy = line, "Parse error: "+needsQuotes, remedy
+	} else if line, _ := findLine(path, p.Line, numberAtListEnd()); line > 0 {
+		p.Line, p.What, p.Remedy = line, "Parse error: a number cannot touch the ] of a list", "put a blank between them"
 	}
 	return p
+}
+
+// numberAtListEnd matches a list that ends with a number. The parser takes the bracket for a part of the value.
+var numberAtListEnd = lazyregexp.New(`^[^#"']*\[(?:[^#"'\]]*[, \t])?\d+\]`)
+
+// findLine returns the first line of a file that matches, up to line last, and the submatches. It returns 0 if none does.
+func findLine(path string, last int, pattern *regexp.Regexp) (line int, match []string) {
+	text, _ := reread(path) // an unreadable file has no such line
+	lines := strings.Split(string(text), "\n")
+	for i, l := range lines[:min(last, len(lines))] {
+		if m := pattern.FindStringSubmatch(l); m != nil {
+			return i + 1, m
+		}
+	}
+	return 0, nil
 }
 
 // unquotedAmount matches a budget whose number ends for the parser at a point, a comma or a blank.
@@ -89,14 +107,11 @@ const needsQuotes = "a value with a point, a comma or a blank needs quotes"
 // findUnquotedAmount looks for such a value in a file, up to the line of a mistake that it may have
 // caused. It returns the value's line and the remedy, or 0.
 func findUnquotedAmount(path string, last int) (line int, remedy string) {
-	text, _ := reread(path) // an unreadable file has no such value
-	lines := strings.Split(string(text), "\n")
-	for i, l := range lines[:min(last, len(lines))] {
-		if m := unquotedAmount().FindStringSubmatch(l); m != nil {
-			return i + 1, fmt.Sprintf("write %s: %q", m[1], m[2])
-		}
+	line, m := findLine(path, last, unquotedAmount())
+	if line == 0 {
+		return 0, ""
 	}
-	return 0, ""
+	return line, fmt.Sprintf("write %s: %q", m[1], m[2])
 }
 
 // These match the parser's errors for single values, which quote the value even if it is a secret.

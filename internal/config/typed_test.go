@@ -141,6 +141,7 @@ func TestWhatPeopleType(t *testing.T) {
 		"\nlink { monthly: 1.5GB }":                `FILE:2: Parse error: a value with a point, a comma or a blank needs quotes; write monthly: "1.5GB"`,
 		"link {\nmonthly: 1,5GB\n}\n":              `FILE:2: a value with a point, a comma or a blank needs quotes; write monthly: "1,5GB"`,
 		"link { rate: 64 kbps }":                   `FILE:1: Parse error: a value with a point, a comma or a blank needs quotes; write rate: "64 kbps"`,
+		"edges {\ntcp: [443, 8443]\n}\n":           "FILE:2: Parse error: a number cannot touch the ] of a list; put a blank between them",
 		"link { monthly: 1,5GB }":                  `FILE:1: a value with a point, a comma or a blank needs quotes; write monthly: "1,5GB"`,
 		"D: 1m\nping_interval: $D":                 "FILE:2: ping_interval: 1m is read as a size",
 		string(utf16le):                            "FILE: the file is in UTF-16; save it as UTF-8",
