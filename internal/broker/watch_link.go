@@ -51,15 +51,63 @@ func pauseMarker(subj string) string { return guard.MarkerPrefix + "PAUSED." + s
 // PauseLinkReplies makes the subjects below "_PR_.ID." [Publisher.Congested] on all nodes, until resume is
 // called. Otherwise a consumer on another node pauses only after it has sent many bytes.
 func (a *Account) PauseLinkReplies(prefix string) (resume func()) {
-	marker, err := a.Handle(pauseMarker(prefix), (*Msg).Decline)
-	if err != nil { // an invalid subject has no consumers
+	return a.mark(pauseMarker(prefix), "")
+}
+
+// A marker for a paused receiver is pausedPrefix and the deliver subject, in one of two queue groups.
+const (
+	pausedPrefix = guard.MarkerPrefix + "PAUSED.TO."
+	pausedSole   = "sole"
+	pausedMember = "member"
+)
+
+// PauseReceiver is [Account.PauseLinkReplies] for one receiver of a deliver subject. If sole is true, the subject
+// is congested in all clusters. Otherwise it is so in this cluster once all its receivers are paused: another
+// cluster does not learn the size of a queue group.
+func (a *Account) PauseReceiver(to string, sole bool) (resume func()) {
+	if sole {
+		return a.mark(pausedPrefix+to, pausedSole)
+	}
+	return a.mark(pausedPrefix+to, pausedMember)
+}
+
+// mark makes a marker.
+func (a *Account) mark(subj, group string) (cancel func()) {
+	marker, err := a.HandleQueue(subj, group, (*Msg).Decline)
+	if err != nil { // an invalid subject has neither consumers nor subscribers
 		return func() {}
 	}
 	return marker.Close
 }
 
 func (a *Account) isPaused(to string) bool {
-	return isLinkReply(bytesOf(to)) && a.Clustered() && a.Listens(pauseMarker(to), "")
+	switch {
+	case !a.Clustered():
+		return false
+	case isLinkReply(bytesOf(to)):
+		return a.Listens(pauseMarker(to), "")
+	}
+	marker := pausedPrefix + to
+	members := a.index.Exact(marker, pausedMember)
+	return a.exact(marker, pausedSole) > 0 || members > 0 && members >= a.Receivers(to)
+}
+
+// Receivers counts the most specific subscriptions to a subject, with each member of a queue group. The plain
+// subscriptions of another server may count as one.
+func (a *Account) Receivers(subj string) (n int) {
+	var r subject.Result[destination]
+	a.index.Match(subj, &r)
+	all := slices.Clone(r.Plain)
+	for i := range r.Queues {
+		all = append(all, r.Queues[i].Members...)
+	}
+	best := precision(all)
+	for i, d := range all {
+		if precision(all[i:i+1]) == best {
+			n += weightOf(d)
+		}
+	}
+	return n
 }
 
 // PushConsumer identifies a push consumer by what the request to create it names.
@@ -89,11 +137,7 @@ func (a *Account) ShowPushConsumer(c PushConsumer) (cancel func()) {
 		kind, rest = "link", c.Origin
 	}
 	group := strings.TrimSuffix(fmt.Sprintf("%s.%d.%s.%s.%s", kind, c.Created, c.Stream, c.Name, rest), ".")
-	marker, err := a.HandleQueue(MarkerOf(c.To), group, (*Msg).Decline)
-	if err != nil { // an invalid subject has no subscribers
-		return func() {}
-	}
-	return marker.Close
+	return a.mark(MarkerOf(c.To), group)
 }
 
 func isNeverLive(subj string) bool {

@@ -111,7 +111,7 @@ func (l *Link) watchEntryConsumers(e *entry) {
 		c.any.Store(len(c.by) > 0)
 		rejudge := present && c.revoked != nil // a marker also ends when its consumer changes its leader
 		c.mu.Unlock()
-		if rejudge || c.crowded.Load() {
+		if rejudge || c.crowded.Load() || l.pausesOtherNodes() {
 			l.mu.Lock()
 			l.refreshSoon()
 			l.mu.Unlock()

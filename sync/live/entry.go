@@ -361,6 +361,9 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 	if sub != nil && noListener == (sub.Interest().Subject != subj) && spare == sub.IsSpare() {
 		return
 	}
+	if sub == nil {
+		l.pauseNew(e, item)
+	}
 	subscribe := l.Leaf().SubscribeInterest
 	if noListener {
 		subscribe = l.Leaf().Overhear

@@ -145,7 +145,7 @@ type Link struct {
 	domains            domains
 	pushes             pushes
 	pulls              pulls
-	pauses             map[string]func() // ends the pause of each prefix of reply subjects; see pauses.go
+	pauses             pauses
 	claims             claims
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take

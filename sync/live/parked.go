@@ -90,6 +90,9 @@ func (l *Link) park(m queued, need int, now time.Time) {
 	if l.parked.needs == nil {
 		l.parked.needs = map[string]int{}
 	}
+	if m.route.entry != nil && !l.parked.has(m.msg.Target()) { // see pauses.go
+		l.refreshSoon()
+	}
 	l.parked.needs[string(m.msg.Target())] = need
 	if key := l.pullKey(m.msg.Target()); len(key) > 0 && !isStatus(&m) && !l.parked.has(key) {
 		l.parked.needs[string(key)] = need

@@ -134,3 +134,50 @@ func TestWhyAvoidsAUsedUpMember(t *testing.T) {
 		}
 	})
 }
+
+// No consumer uses up a delivery through an entry while the budget stops all its receivers, on whichever node it runs.
+func TestEntriesWaitForTheBudget(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.cluster()
+		a, b := r.edge("a", plan.Live{Down: "news.>"}), r.edge("b", plan.Live{Down: "news.>"})
+		atA, atB, hub := r.client(a.broker), r.client(b.broker), r.client(r.nodes[0].broker)
+		var streams []jetstream.Stream
+		for i := range 3 { // the nodes lead one each
+			streams = append(streams, hub.fill(fmt.Sprint("J", i), jetstream.LimitsPolicy, 1, 10))
+		}
+		consume := func(name, group string) {
+			settle()
+			for _, s := range streams {
+				must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: name, DeliverSubject: "news." + name, DeliverGroup: group}))
+			}
+		}
+		expect := func(name, when, want string) {
+			t.Helper()
+			time.Sleep(2 * recountEvery)
+			var delivered []uint64
+			for _, s := range streams {
+				delivered = append(delivered, must(s.PushConsumer(ctx, name)).CachedInfo().Delivered.Consumer)
+			}
+			equal(t, name+", "+when, fmt.Sprint(delivered), want)
+		}
+		a.limit(atNinety, 100_000)
+		atA.listen("news.old", "")
+		consume("old", "")
+		consume("new", "")
+		atA.listen("news.new", "")
+		expect("old", "stopped", "[0 0 0]")
+		expect("new", "stopped", "[0 0 0]")
+		atB.listen("news.old", "")
+		expect("old", "with a second subscriber", "[1 1 1]")
+
+		b.limit(atNinety, 100_000)
+		atA.listen("news.group", "w")
+		atB.listen("news.group", "w")
+		consume("group", "w")
+		expect("group", "all members are stopped", "[0 0 0]")
+		b.limit(belowNinety, 1_000_000)
+		expect("group", "one member is stopped", "[1 1 1]")
+		a.limit(belowNinety, 1_000_000)
+		expect("new", "after a raise", "[1 1 1]")
+	})
+}
