@@ -147,6 +147,9 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
 // decodeReply returns the local reply subject for a message from the peer. x is the original reply
 // subject at the peer, and tag authenticates it.
 func (c *codec) decodeReply(tag, x []byte) []byte {
+	if hasPrefix(x, ackPrefix) {
+		c.l.acks.deliveries.Add(1)
+	}
 	if prefix := c.l.domainPrefixes().ack; prefix != "" && hasPrefix(x, ackPrefix) && isShortAck(x[len(ackPrefix):]) {
 		c.reply, x = append(c.reply[:0], prefix...), x[len(ackPrefix):]
 	} else {

@@ -3,6 +3,7 @@ package live
 import (
 	"cmp"
 	"encoding/json"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -74,6 +75,35 @@ func (l *Link) whyNoRoom(u carrier.Urgency) string {
 
 // stopsBulk reports whether the monthly budget stops deliveries and writes to imports.
 func (l *Link) stopsBulk() bool { return l.s.Window().Limits().Stopped.Has(carrier.UrgencyBulk) }
+
+// Limits on the acknowledgements that pass a used-up budget on one connection.
+const (
+	firstAcks       = 32 // for the deliveries of earlier connections
+	acksPerDelivery = 4  // a worker may also report progress
+	maxAcks         = 1000
+	maxAckSize      = 256 // bytes of header and data
+)
+
+// ackAllowance counts towards those limits.
+type ackAllowance struct{ deliveries, passed atomic.Int64 }
+
+// exemptAck gives an acknowledgement high priority while the budget is used up. Otherwise the consumer
+// would deliver a finished job again.
+func (l *Link) exemptAck(m *broker.LeafMsg, r *Route) {
+	if r.Refused != "" || r.Channel != ChannelAnswer || r.Urgency != carrier.UrgencyLive || len(m.Header)+len(m.Data) > maxAckSize {
+		return
+	}
+	if _, reply, _ := splitTag(m.Target()[r.Strip:]); !r.ack && !hasPrefix(reply, ackPrefix) {
+		return
+	}
+	if l.whyOverBudget(r.Urgency) == "" {
+		l.acks.passed.Store(0)
+		return
+	}
+	if passed := l.acks.passed.Add(1); passed <= min(firstAcks+acksPerDelivery*l.acks.deliveries.Load(), maxAcks) {
+		r.Urgency = carrier.UrgencyLiveHigh
+	}
+}
 
 // refuseOverBudget answers a client's request to the peer's JetStream with an error if the monthly budget
 // stops it, and reports whether it has.

@@ -125,3 +125,56 @@ func TestBudgetStopsDomains(t *testing.T) {
 		}
 	})
 }
+
+// A used-up budget delays new subscriptions. The messages that it drops for them are counted all the same.
+func TestDropsForNewSubscribersAreCounted(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.edge("a", plan.Live{Down: "news.>"}, plan.Live{Up: "a.>"})
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		e.limit(usedUp, 0)
+		for _, name := range []string{"first", "second"} {
+			shop.listen("news."+name, "")
+			hub.listen("a."+name, "")
+			settle()
+		}
+		dropped := func(name string) string {
+			hub.publish("news." + name)
+			shop.publish("a." + name)
+			settle()
+			return fmt.Sprint(node.live.Totals().Dropped, e.live.Status().Dropped)
+		}
+		equal(t, "dropped", dropped("second"), "1 1")
+		time.Sleep(15 * time.Minute)
+		equal(t, "dropped once the subscriptions are known", dropped("other"), "1 1")
+	})
+}
+
+// A job that was delivered before the budget ran out can be acknowledged, but not without end.
+func TestAcksPassAUsedUpBudget(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.rights.Store(permit("$JS.API.>", "news.>"))
+		node := r.single()
+		hub, e := r.client(node.broker), r.opened("s1")
+		plain := r.edge("s2", plan.Live{Down: "news.>"})
+
+		pulled, pushed := hub.fill("A", jetstream.WorkQueuePolicy, 1, 1), hub.fill("B", jetstream.WorkQueuePolicy, 1, 1)
+		must(pulled.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+		must(pushed.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "news.x"}))
+		first := must(r.client(e.broker).waitForJobs("hub", "A", "_INBOX.a").NextMsg(time.Second))
+		second := must(must(r.client(plain.broker).SubscribeSync("news.x")).NextMsg(time.Second))
+		e.limit(usedUp, 0)
+		plain.limit(usedUp, 0)
+		r.must(first.AckSync())
+		r.must(second.AckSync())
+		settle()
+		equal(t, "jobs left", count(pulled)+count(pushed), 0)
+
+		worker := r.client(plain.broker)
+		for range firstAcks + acksPerDelivery {
+			r.must(worker.Publish(second.Reply, []byte("+WPI")))
+		}
+		settle()
+		equal(t, "dropped beyond the allowance", plain.live.Status().Dropped, 1)
+	})
+}

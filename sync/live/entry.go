@@ -234,13 +234,21 @@ func (l *Link) appendInterest(dst []byte) []byte {
 		return dst
 	}
 	postponed := l.s.Window().Postponed(window.Interest)
-	if postponed && !needed {
-		return dst
-	}
 	// Under a used-up budget no message waits for the changes of entries without high priority.
 	onlyHigh := postponed && l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive)
 	l.mu.Lock()
-	changes := l.pushes.appendChanges(nil)
+	var changes []frame.Interest
+	for _, a := range l.announcers {
+		if onlyHigh && !a.high {
+			changes = a.appendCover(changes)
+		}
+	}
+	covers := len(changes) > 0
+	if postponed && !needed && !covers {
+		l.mu.Unlock()
+		return dst
+	}
+	changes = l.pushes.appendChanges(changes)
 	l.withheld = false
 	for _, a := range l.announcers {
 		if onlyHigh && !a.high && a.sent != nil {
@@ -252,7 +260,7 @@ func (l *Link) appendInterest(dst []byte) []byte {
 	l.announced = l.version
 	out := frame.AppendInterest(dst, l.version, changes)
 	l.mu.Unlock()
-	if !onlyHigh { // otherwise high priority would starve the other entries
+	if !onlyHigh || covers { // otherwise high priority would starve the other entries
 		l.s.Window().Charge(window.Interest, len(out)-len(dst))
 	}
 	return out

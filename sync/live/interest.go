@@ -48,6 +48,7 @@ type announcer struct {
 	overflow bool                         // the peer has been told that there are too many queue groups to announce
 	crowded  bool                         // the peer has been told that the entry's pattern stands for many subscriptions
 	dirty    bool
+	gained   bool // one of the unsent changes is a new subscription
 }
 
 // interestSet counts the local subscriptions for each subject and queue group that is announced to
@@ -120,7 +121,7 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 		changed = a.members.change(item, delta, a.maxMembers)
 		changed = a.groups.change(broker.Interest{Subject: a.pattern, Queue: item.Queue}, delta, maxGroups) || changed
 	}
-	a.dirty = a.dirty || changed
+	a.dirty, a.gained = a.dirty || changed, a.gained || changed && present
 	return changed
 }
 
@@ -185,13 +186,24 @@ func (a *announcer) succeed(old *announcer) {
 	}
 }
 
+// appendCover announces the entry's pattern in place of new subscriptions that wait for a used-up budget. The peer
+// then counts the messages that it drops for them. appendChanges withdraws the pattern.
+func (a *announcer) appendCover(dst []frame.Interest) []frame.Interest {
+	cover := broker.Interest{Subject: a.pattern}
+	if _, known := a.sent[cover]; known || !a.gained || a.sent == nil {
+		return dst
+	}
+	a.sent[cover] = struct{}{}
+	return append(dst, frame.Interest{Op: frame.InterestAdd, Channel: a.channel, Subject: a.pattern})
+}
+
 // appendChanges appends the subscription changes that the peer does not know yet, and records them
 // as sent.
 func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	if !a.dirty {
 		return dst
 	}
-	a.dirty = false
+	a.dirty, a.gained = false, false
 	emit := func(op frame.InterestOp, item broker.Interest) {
 		dst = append(dst, frame.Interest{Op: op, Channel: a.channel, Subject: item.Subject, Queue: item.Queue, Standby: item.Standby, Access: item.Access})
 	}

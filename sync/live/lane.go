@@ -71,6 +71,7 @@ func (l *Link) eachLane(fn func(*lane)) {
 func (l *Link) send(m *broker.LeafMsg) {
 	var r Route
 	l.route(m, &r)
+	l.exemptAck(m, &r)
 	if l.pack(m, &r) {
 		return
 	}

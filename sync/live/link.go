@@ -125,6 +125,8 @@ type Link struct {
 	aliases      sync.Map                        // see aliasOf
 	publishRight atomic.Pointer[plan.Permission] // at an edge with imports, what the hub lets it publish; nil until the hub has said
 
+	acks ackAllowance
+
 	// work is the mutex that serializes the link's changes to the broker. Callbacks from the broker
 	// never take it.
 	work               sync.Mutex
