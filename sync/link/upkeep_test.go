@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -84,6 +85,39 @@ func TestUpkeepIsFixed(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if _, ok := heard.Load("last"); !ok || s.hub.Fleet(time.Now())[0].Disk.Free != free.Load() {
 			t.Errorf("with a higher budget the notice has arrived: %v; the hub knows %+v", ok, s.hub.Fleet(time.Now())[0].Disk)
+		}
+	})
+}
+
+// The first report has the backlog that an edge starts with. Its last one passes a used-up budget.
+func TestBacklogInTheFirstAndLastReport(t *testing.T) {
+	simulateSite(t, 40*time.Millisecond, func(s *site) {
+		var current atomic.Pointer[session.Session]
+		s.options = func(o *EdgeOptions) { o.Services = append(o.Services, current.Store, usedUpSession) }
+		s.stream.AddN(50, 10)
+		e := s.runEdge(nil)
+		reported := func() (waiting uint64, ok bool) {
+			for _, edge := range s.hub.FleetAndEnded(time.Now()) {
+				for _, x := range edge.Exports {
+					waiting, ok = x.Waiting, !x.Inferred
+				}
+			}
+			return waiting, ok
+		}
+		testwait.Until(t, "the first report", func() bool {
+			_, ok := reported()
+			return ok
+		})
+		if waiting, _ := reported(); waiting != 50 {
+			t.Errorf("the first report says that %d of 50 messages wait", waiting)
+		}
+		current.Load().Window().Charge(window.Reports, 100_000)
+		s.stream.AddN(50, 10)
+		time.Sleep(5 * time.Second)
+		e.Close()
+		time.Sleep(time.Second)
+		if waiting, _ := reported(); waiting != 100 {
+			t.Errorf("the last report says that %d of 100 messages wait", waiting)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Reports are for display only. The hub bases no decision on them.
+// Reports are for display, and for warning an operator of a backlog. Delivery does not depend on them.
 
 // Collector holds the latest reports that an edge has sent on one connection.
 type Collector struct {

@@ -25,6 +25,7 @@ type gauge struct {
 	inRate  replay.Meter
 	outRate replay.Meter
 	behind  bool
+	young   bool      // too few observations exist to tell whether the export is behind
 	moved   bool      // the hub acknowledged something since the previous observation
 	at      time.Time // when the hub's position last advanced
 }
@@ -37,7 +38,8 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	} else if n == 0 {
 		g.inRate.Add(now, 0, 0)
 	}
-	g.behind = len(g.lasts) >= steps && through < g.lasts[len(g.lasts)-steps]
+	g.young = len(g.lasts) < steps
+	g.behind = !g.young && through < g.lasts[len(g.lasts)-steps]
 	if len(g.lasts) == 0 {
 		g.outRate.Add(now, 0, 0)
 	} else if through > g.through {
@@ -51,6 +53,9 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	}
 	g.lasts = append(g.lasts, last)
 }
+
+// keepsUp reports whether the export is known not to be behind.
+func (g *gauge) keepsUp() bool { return !g.young && !g.behind }
 
 // Options configure an [Observer].
 type Options struct {
@@ -129,6 +134,9 @@ func (o *Observer) Run(ctx context.Context) {
 		} else {
 			busy = 0
 		}
+		if s.Window().Postponed(window.Reports) {
+			continue
+		}
 		// Time minor reports so that they add little traffic. A report sent just before a ping is
 		// due replaces the ping. On a link that is busy anyway, an occasional extra packet is
 		// negligible. A link with sparse traffic is never busy and needs no pings.
@@ -144,7 +152,7 @@ func (o *Observer) Run(ctx context.Context) {
 }
 
 // Finish sends the exact counts before the edge stops, and waits until the hub has them or the deadline
-// passes. If the edge never returns, they are all that the hub knows. No report follows.
+// passes. If the edge never returns, they are all that the hub knows, so no budget postpones them. No report follows.
 func (o *Observer) Finish(deadline time.Time) {
 	s := o.session.Swap(nil)
 	if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
@@ -158,12 +166,8 @@ func (o *Observer) Finish(deadline time.Time) {
 	_, _ = s.Request(ctx, topicFinish, nil) // the hub reads frames in order, so even an older hub's refusal confirms the report
 }
 
-// send sends the documents that choose returns, unless the budget postpones reports. It reports
-// whether there were any.
+// send sends the documents that choose returns. It reports whether there were any.
 func (o *Observer) send(s *session.Session, choose func(*reporter) []*document) bool {
-	if s.Window().Postponed(window.Reports) {
-		return false
-	}
 	o.sending.Lock()
 	defer o.sending.Unlock()
 	if s != o.to {
@@ -237,7 +241,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 	defer o.mu.Unlock()
 	for i := range exports[:min(len(exports), frame.MaxOffers)] {
 		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
-		if !exact && !o.gauges[i].behind && v.Queued == 0 {
+		if !exact && o.gauges[i].keepsUp() && v.Queued == 0 {
 			l := x.Counts()
 			l.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, time.Time{}, 0
 			x.SetLedger(l)
