@@ -170,8 +170,11 @@ func backlog(e *fleet.Edge, x plan.Export) string {
 	switch {
 	case waiting > 0:
 		return fmt.Sprintf("%s of its messages still wait", fleet.Number(waiting))
-	case !reported && !refused:
+	case refused && !reported:
+	case !reported:
 		return "the edge has not reported its backlog"
+	case e.Budget.StopsLive():
+		return "the edge's monthly budget is used up and delays its reports, so its backlog is unknown"
 	}
 	return ""
 }

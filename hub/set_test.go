@@ -57,3 +57,13 @@ func TestRuleMovesToAnotherTarget(t *testing.T) {
 		}
 	}
 }
+
+// An export ends without --force only if a current report says that nothing waits.
+func TestBacklogNeedsACurrentReport(t *testing.T) {
+	for used, unknown := range map[plan.Volume]bool{99: false, 100: true} {
+		e := &fleet.Edge{Online: true, Exports: []fleet.Export{{To: "S"}}, Budget: &fleet.Budget{Budget: plan.Budget{Monthly: 100}, Used: used}}
+		if why := backlog(e, plan.Export{To: "S"}); (why != "") != unknown {
+			t.Errorf("at %d %% of the budget: %q", used, why)
+		}
+	}
+}

@@ -104,6 +104,8 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		}
 		if !e.Online {
 			fmt.Fprintln(&text, "The counts are those of its last report. What it has acknowledged since is unknown.")
+		} else if e.Budget.StopsLive() {
+			fmt.Fprintln(&text, "Its used-up budget delays its reports. More messages may wait than are shown.")
 		}
 		if view != nil {
 			writePlan(&text, view, e.Plan)
