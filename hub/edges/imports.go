@@ -97,6 +97,14 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 		}
 	}
 	e.omitted = omitted
+	for i := range is.Imports {
+		if im := &is.Imports[i]; im.Through == 0 && !im.Removed {
+			im.Watched = now.Round(0)
+			if had := e.edge.Import(im.Stream); had != nil && had.Filter == im.Filter && !had.Watched.IsZero() {
+				im.Watched = had.Watched
+			}
+		}
+	}
 	slices.SortFunc(is.Imports, byStream)
 }
 

@@ -101,3 +101,20 @@ func TestLiveCountsContinue(t *testing.T) {
 		}
 	}
 }
+
+// The hub remembers since when an import has had no message.
+func TestEmptyImportIsWatched(t *testing.T) {
+	var e entry
+	began := time.Now()
+	for i, c := range []struct {
+		through uint64
+		want    time.Time
+	}{{0, began}, {0, began}, {1, time.Time{}}} {
+		is := fleet.Edge{Imports: []fleet.Import{{Stream: "JOBS", Through: c.through}}}
+		e.mergeImports(began.Add(time.Duration(i)*time.Hour), &is)
+		e.edge = is
+		if got := is.Imports[0].Watched; !got.Equal(c.want) {
+			t.Errorf("report %d: watched since %v, want %v", i, got, c.want)
+		}
+	}
+}

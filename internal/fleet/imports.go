@@ -26,6 +26,8 @@ type Import struct {
 	// Oldest is the time of the oldest message that the edge lacks. At an edge it is the time at
 	// which the import was last current. It is zero if that time is unknown.
 	Oldest time.Time `json:"oldest,omitzero"`
+	// Watched is when the hub first saw the import, while Through is 0. It is zero at an edge.
+	Watched time.Time `json:"watched,omitzero"`
 	// Pending is the number of messages that the import's durable consumers had not processed at
 	// the edge's last report, summed over these consumers.
 	Pending uint64 `json:"pending_msgs,omitempty"`

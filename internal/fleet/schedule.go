@@ -34,7 +34,11 @@ func (r *Report) missedHours(e *Edge) (advice string, since time.Time) {
 		}
 	}
 	for i := range e.Imports {
-		if im := &e.Imports[i]; im.Lacks > 0 && im.Through > 0 { // a new import lacks old messages before its first hours
+		switch im := &e.Imports[i]; {
+		case im.Lacks == 0:
+		case im.Through == 0 && im.Watched.After(im.Oldest): // older messages have waited only since the import exists
+			check("import of", im.Stream, im.Paused, im.Watched)
+		case im.Through > 0, !im.Watched.IsZero():
 			check("import of", im.Stream, im.Paused, im.Oldest)
 		}
 	}

@@ -28,7 +28,9 @@ func TestMissedHours(t *testing.T) {
 		r := Report{Time: now, Edges: []Edge{
 			{Name: "export", Exports: []Export{{To: "S", Waiting: 1, Oldest: oldest, Paused: paused}}},
 			{Name: "import", Imports: []Import{{Stream: "S", Through: 1, Lacks: 1, Oldest: oldest, Paused: paused}}},
-			{Name: "new import", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest, Paused: paused}}},
+			{Name: "new import", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest, Watched: now, Paused: paused}}},
+			{Name: "import of old messages", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest.AddDate(0, -1, 0), Watched: oldest, Paused: paused}}},
+			{Name: "import of a first message", Imports: []Import{{Stream: "S", Lacks: 1, Oldest: oldest, Watched: oldest.AddDate(0, -1, 0), Paused: paused}}},
 		}}
 		for i := range r.Edges {
 			r.Edges[i].Online, r.Edges[i].Zone = true, c.zone*3600
