@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"petiole/hub/devices"
@@ -242,6 +243,11 @@ func linkConfig(c *config.Config, b *broker.Server) link.HubConfig {
 		TLS:    auth.ServerTLS{Dir: c.JetStream.StoreDir},
 
 		ListenTCP: c.Edges.TCPAddrs(), OtherPorts: c.OtherPorts(),
+	}
+	if c.Cluster != nil {
+		lc.Identity = strings.TrimSpace("cluster " + c.Cluster.Name)
+	} else {
+		lc.Identity = c.ServerName + ":" + strconv.Itoa(port)
 	}
 	if t := c.Edges.TLS; t != nil {
 		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile

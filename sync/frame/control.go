@@ -109,6 +109,9 @@ type Welcome struct {
 	// Account is the hub account that the edge writes to; empty: the global account. It needs
 	// FeatureAccounts.
 	Account string
+	// Identity tells the hubs of one host apart. It outlives restarts, and all nodes of a cluster share it. An older
+	// hub sends none.
+	Identity string
 }
 
 // Append appends w as a frame.
@@ -120,8 +123,11 @@ func (w *Welcome) Append(dst []byte) []byte {
 	c = appendString(c, w.Software)
 	c = binary.AppendUvarint(c, w.MaxMessage)
 	c = binary.AppendUvarint(c, w.Window)
-	if w.Account != "" {
+	if w.Account != "" || w.Identity != "" {
 		c = appendString(c, w.Account)
+	}
+	if w.Identity != "" {
+		c = appendString(c, w.Identity)
 	}
 	return Append(dst, TypeWelcome, c, false)
 }
@@ -136,6 +142,9 @@ func DecodeWelcome(content []byte) (Welcome, error) {
 	}
 	if in.Len() > 0 {
 		w.Account = in.Text()
+	}
+	if in.Len() > 0 {
+		w.Identity = in.Text()
 	}
 	if in.Failed() {
 		return Welcome{}, fmt.Errorf("welcome: %w", ErrMalformed)

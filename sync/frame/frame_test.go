@@ -300,7 +300,7 @@ func TestControlRoundTrips(t *testing.T) {
 		gh.Signed = nil
 		same(t, gh, h, err)
 
-		w := Welcome{Version: 1, Features: h.Features, HubID: genString(t, "hub"), Name: genString(t, "n"), Software: genString(t, "s"), MaxMessage: rapid.Uint64().Draw(t, "mm"), Window: 5, Account: genString(t, "wa")}
+		w := Welcome{Version: 1, Features: h.Features, HubID: genString(t, "hub"), Name: genString(t, "n"), Software: genString(t, "s"), MaxMessage: rapid.Uint64().Draw(t, "mm"), Window: 5, Account: genString(t, "wa"), Identity: genString(t, "wi")}
 		gw, err := DecodeWelcome(next(t, w.Append(nil), TypeWelcome))
 		same(t, gw, w, err)
 

@@ -317,7 +317,7 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	c.attachServices()
 	w := &frame.Welcome{
 		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & c.Features(),
-		HubID: h.conf.ID, Name: h.conf.Name, Software: h.opts.Software, MaxMessage: uint64(c.maxMessage()),
+		HubID: h.conf.ID, Name: h.conf.Name, Software: h.opts.Software, MaxMessage: uint64(c.maxMessage()), Identity: h.conf.Identity,
 	}
 	if w.Features&frame.FeatureAccounts != 0 {
 		w.Account = id.Account

@@ -97,6 +97,7 @@ type HubConfig struct {
 	OtherPorts []int // the TCP ports of the program's other listeners
 	// Name is the hub's server name, ID its identity, for display.
 	Name, ID string
+	Identity string // see [frame.Welcome.Identity]; may be empty
 	TLS      auth.ServerTLS
 	// Users and NKeys list the logins with which edges may connect. If both are empty, no edge can
 	// log in with a password or an nkey.

@@ -43,6 +43,7 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 			auth.TopicCertificates: e.learnCertificates,
 		},
 		Requests: map[string]session.Responder{session.AnyTopic: e.respond},
+		Verify:   s.checkIdentity,
 		Welcomed: s.onWelcome,
 	})
 	if carrier.Name(d.Conn) == carrier.TCP { // control frames would wait in the socket's buffer, behind all batches

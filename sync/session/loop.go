@@ -124,6 +124,13 @@ func (s *Session) onWelcome(content []byte) error {
 	case s.IsReady():
 		return frame.Errorf(frame.CodeProtocol, "the hub sent a second welcome")
 	}
+	for i := range s.services {
+		if verify := s.services[i].Verify; verify != nil {
+			if err := verify(&w); err != nil {
+				return err
+			}
+		}
+	}
 	s.welcome = w
 	close(s.ready)
 	if s.Has(frame.FeatureWindow) {

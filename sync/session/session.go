@@ -67,6 +67,8 @@ type Service struct {
 	// Start is called when the session starts. At an edge that is before the hub's welcome frame
 	// has arrived. Start may call [Session.Go].
 	Start func()
+	// Verify is called at an edge before any service learns of the welcome. An error ends the session.
+	Verify func(*frame.Welcome) error
 	// Welcomed is called at an edge after the welcome, before the next frame is handled.
 	Welcomed func()
 	// Pending is called just before each write to the control lane, and appends further frames.
