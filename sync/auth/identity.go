@@ -23,7 +23,7 @@ type Identity struct {
 	User    string   // user, or public nkey, that it authenticated as
 	Account string   // hub account that it writes to; empty: the global account
 	Streams []string // patterns of the hub streams that it may write
-	Addr    string   // remote address
+	Addr    string   // remote address at the login
 
 	invited bool   // its device key is in the hub's registry
 	welcome []byte // response for an edge that has just joined
@@ -38,6 +38,13 @@ type Identity struct {
 // Grant returns the rights that the edge currently has from its JWT or invitation. It returns nil
 // if the edge's rights come from the hub's configuration file instead.
 func (id *Identity) Grant() *Grant { return id.grant.Load() }
+
+// MoveTo makes [Verifier.Authorize] check a JWT against the edge's new address. Their calls must not overlap.
+func (id *Identity) MoveTo(addr string) {
+	if id.jwt != nil {
+		id.jwt.Addr = addr
+	}
+}
 
 // Token returns the edge's name as one subject token.
 func (id *Identity) Token() string {

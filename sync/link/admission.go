@@ -388,6 +388,7 @@ func (h *Hub) review(c *edgeConn) {
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), session.HelloTimeout)
 	defer cancel()
+	c.id.MoveTo(c.Conn().RemoteAddr().String())
 	limits, fe := h.admits(ctx, c)
 	if fe == nil && limits.Payload != c.limits.Payload {
 		fe = errPayloadChanged

@@ -2,10 +2,12 @@ package link
 
 import (
 	"context"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
+	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
 )
@@ -181,5 +184,62 @@ func TestCredentialsWithoutOperator(t *testing.T) {
 		writeCredentials(t, file)
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{Credentials: file} })
 		testwait.Until(t, "the remedy", func() bool { return strings.Contains(e.Status().LastError, "set `user` and `password`") })
+	})
+}
+
+// movingCarrier shows a hub all its connections at the address in peer.
+type movingCarrier struct {
+	carrier.Carrier
+	peer *atomic.Pointer[net.UDPAddr]
+}
+
+func (m movingCarrier) Listen(addr string, o carrier.Options) (carrier.Listener, error) {
+	l, err := m.Carrier.Listen(addr, o)
+	return movingListener{l, m.peer}, err
+}
+
+type movingListener struct {
+	carrier.Listener
+	peer *atomic.Pointer[net.UDPAddr]
+}
+
+func (m movingListener) Accept(ctx context.Context) (carrier.Conn, error) {
+	c, err := m.Listener.Accept(ctx)
+	return movingConn{c, m.peer}, err
+}
+
+type movingConn struct {
+	carrier.Conn
+	peer *atomic.Pointer[net.UDPAddr]
+}
+
+func (m movingConn) RemoteAddr() net.Addr { return m.peer.Load() }
+
+// A connection that moves stays only at addresses that its login permits. The hub shows the present one.
+func TestMoveToAForbiddenAddress(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		file := filepath.Join(t.TempDir(), "edge.creds")
+		writeCredentials(t, file)
+		var peer atomic.Pointer[net.UDPAddr]
+		moveTo := func(ip string) { peer.Store(&net.UDPAddr{IP: net.ParseIP(ip), Port: 1}) }
+		moveTo("10.0.0.1")
+		r.prepareHub(t, func(o *HubOptions) {
+			o.Carrier = movingCarrier{o.Carrier, &peer}
+			o.Login = func(_ context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
+				if !strings.HasPrefix(p.Addr, "10.") {
+					return nil, &frame.Error{Code: frame.CodeAuth, Text: "not from there"}
+				}
+				return grantOf("press", "PLANT"), nil
+			}
+		})
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{Credentials: file} })
+		e.Await(t.Context())
+		moveTo("10.0.0.2")
+		time.Sleep(10 * time.Second)
+		if all := r.hub.Fleet(time.Now()); len(all) != 1 || all[0].Address != "10.0.0.2:1" || e.Status().Connects != 1 {
+			t.Errorf("after a permitted move: %+v", all)
+		}
+		moveTo("192.0.2.1")
+		testwait.Until(t, "the link to end", func() bool { return strings.Contains(e.Status().LastError, "not from there") })
 	})
 }

@@ -1,9 +1,11 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -88,6 +90,7 @@ func (c *edgeConn) obstacle() string {
 type patrolled struct {
 	found atomic.Pointer[Obstacles] // the latest answer to the edge
 
+	host           string // the IP address that the edge has last moved to, or ""
 	arrivals, sent uint64
 	quiet          int // ticks without a packet
 	nudges         backoff
@@ -133,6 +136,7 @@ func (c *edgeConn) patrol(step time.Duration, cutOff bool) {
 	if carrier.Name(c.Conn()) != carrier.QUIC {
 		return
 	}
+	c.followAddress()
 	stats := c.Conn().Stats()
 	repeats := p.quiet > 1 && stats.Arrivals == p.arrivals && stats.BytesSent > p.sent+repeatedBytes
 	if stats.Arrivals != p.arrivals {
@@ -145,5 +149,16 @@ func (c *edgeConn) patrol(step time.Duration, cutOff bool) {
 	if prober, ok := c.Window().Conn.(carrier.Prober); ok && p.nudges.due() && c.Has(frame.FeatureObstacles) && (repeats || c.Window().Stalled()) {
 		prober.Nudge()
 		p.nudges.done(step, 120*step)
+	}
+}
+
+// followAddress checks the login again if a QUIC connection has moved to another IP address. A JWT may not permit that one.
+func (c *edgeConn) followAddress() {
+	p := &c.patrolled
+	first, _, _ := net.SplitHostPort(c.id.Addr)
+	host, _, _ := net.SplitHostPort(c.Conn().RemoteAddr().String())
+	if host != cmp.Or(p.host, first) && c.IsReady() {
+		p.host = host
+		c.h.wg.Go(func() { c.h.review(c) })
 	}
 }

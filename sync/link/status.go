@@ -96,7 +96,7 @@ func (h *Hub) Status() HubStatus {
 	for _, c := range conns {
 		st.Edges = append(st.Edges, EdgeConn{
 			EdgeID: c.id.EdgeID, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software,
-			Addr: c.id.Addr, Since: c.since, RTT: c.Conn().Stats().RTT, Exports: c.receiver.Status(now),
+			Addr: c.Conn().RemoteAddr().String(), Since: c.since, RTT: c.Conn().Stats().RTT, Exports: c.receiver.Status(now),
 			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(),
 		})
 	}
@@ -175,7 +175,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 // describe returns what the connection itself says about its edge.
 func (c *edgeConn) describe(now time.Time) fleet.Edge {
 	return fleet.Edge{
-		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.id.Addr,
+		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.Conn().RemoteAddr().String(),
 		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
 		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules),
 	}
