@@ -99,7 +99,8 @@ type Edge struct {
 	// Carrier is "quic" or "tcp". CarrierReason says how and why the link uses TCP.
 	Carrier       string `json:"carrier,omitempty"`
 	CarrierReason string `json:"carrier_reason,omitempty"`
-	// Obstacle says why work waits on the edge's current path, while it finds no better one.
+	// Obstacle says why work waits on the edge's current path, while it finds no better one. At an edge
+	// without a link it says why its proxy refuses.
 	Obstacle string `json:"obstacle,omitempty"`
 	// Connected is when the edge's current or last connection began. It is zero at an edge.
 	Connected time.Time `json:"connected,omitzero"`

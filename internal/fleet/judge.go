@@ -169,6 +169,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		return Verdict{State: Awaited, Rank: 5, Advice: advice, Act: advice != ""}
 	case !e.Online && e.Refused != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
+	case !e.Online && r.Here != "" && e.Obstacle != "":
+		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: fmt.Sprintf("Look at its link to the hub: %s.", e.Obstacle)}
 	case !e.Online && r.Here != "":
 		advice := "Check that the hub runs, then the network cable and the router: the hub cannot be reached."
 		if e.lossAdvice(r.Time) == "" && !e.Disk.Full && e.Disk.Limit == "" {
@@ -233,8 +235,12 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		var left time.Duration
 		for _, x := range behind {
 			l, ok := x.Left()
-			if !ok { // no transfer rate is known yet, because the edge has just reconnected
+			switch {
+			case ok:
+			case e.Connected.IsZero() || r.Time.Sub(e.Connected) <= maxLag: // no transfer rate is known yet
 				return connected(4, "Nothing to do: it begins to catch up.")
+			default: // one large message may also take that long
+				return connected(4, "Check its rate, its line and its traffic of higher priority if this lasts: its export to %s does not advance.", x.Target())
 			}
 			left = max(left, l)
 		}

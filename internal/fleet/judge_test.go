@@ -58,6 +58,7 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "too large", Online: true, Exports: []Export{{To: "SALES", Lost: 3, Rejected: 3}}}, Check, "SALES at the hub: it has rejected 3 messages"},
 		{Edge{Name: "early", Online: true, Clock: time.Hour}, Check, "clock is 1 h ahead"},
 		{Edge{Name: "again", Online: true, Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "begins to catch up"},
+		{Edge{Name: "at a standstill", Online: true, Connected: ago(3 * time.Minute), Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "Check its rate"},
 		{Edge{Name: "back", Online: true, Exports: waits(120, 2*time.Minute, 1, 2)}, Behind, "in step again in 2 min"},
 		{Edge{Name: "old prices", Online: true, Imports: []Import{{Stream: "KV_P", Lacks: 9, Oldest: ago(90 * time.Second)}}}, Behind, "import of KV_P is catching up"},
 		{Edge{Name: "Fresh prices", Online: true, Imports: []Import{{Stream: "KV_P", Lacks: 9, Oldest: ago(time.Second)}}}, InStep, ""},

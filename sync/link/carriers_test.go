@@ -19,6 +19,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/protocol/httpproxy"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
@@ -520,6 +521,11 @@ func TestProxy(t *testing.T) {
 			if !strings.Contains(st.LastError, c.want) || strings.Contains(st.LastError, "hidden") || st.Refused {
 				s.t.Errorf("the status says %q, want %q", st.LastError, c.want)
 			}
+			r := fleet.Report{Time: time.Now(), Here: "edge", Edges: []fleet.Edge{e.Fleet()}}
+			r.Judge()
+			if advice := r.Edges[0].Advice; strings.Contains(c.want, "407") && !strings.Contains(advice, c.want) {
+				s.t.Errorf("the advice is %q, want %q", advice, c.want)
+			}
 			if n := s.tunnels.Load(); n > 6 && c.hub != nil {
 				s.t.Errorf("%q: %d requests to the proxy", c.want, n)
 			}
@@ -577,6 +583,10 @@ func TestTCPPorts(t *testing.T) {
 		}
 		if log.Count("edges cannot connect over TCP") != 2 || len(s.hub.Status().TCP) > 0 {
 			s.t.Errorf("the log says\n%s", log.All())
+		}
+		s.runHub(func(o *HubOptions) { o.Config.ListenTCP, o.Log = []string{":443"}, log.Logger() })
+		if log.Count("only at the addresses in edges { tcp }") != 1 {
+			s.t.Errorf("with port 443 the log says\n%s", log.All())
 		}
 		host := s.line.Host("hub")
 		err := s.newHub(s.t, func(o *HubOptions) { o.TCP, o.Config.ListenTCP = &tcp.Carrier{Network: host}, []string{":7423"} }).Start()

@@ -387,6 +387,9 @@ func (e *Edge) Status() EdgeStatus {
 		st.RTT, st.Obstacle = s.Conn().Stats().RTT, s.obstacle()
 		st.KeepAlive, st.IdleCost = e.keepAlive(st.Carrier), s.idleCost()
 	}
+	if !st.Connected {
+		st.Obstacle = e.proxyRefusal()
+	}
 	if !st.Connected && e.unpaid.Load() {
 		st.LastError += "; " + unpaidLinks
 	}

@@ -70,6 +70,8 @@ func (h *Hub) listen() (err error) {
 	if taken != nil && len(h.tcp) == 0 { // earlier versions did not need this port, so an upgrade must not fail for it
 		h.tcpErr = taken
 		h.log.Warn("edges cannot connect over TCP where UDP is blocked; free this port, or set edges { tcp } to 443 or false", "addr", h.addr.String(), "error", taken)
+	} else if taken != nil {
+		h.log.Warn("edges can connect over TCP only at the addresses in edges { tcp }; free this port, unless that is intended", "addr", h.addr.String(), "error", taken)
 	}
 	return nil
 }

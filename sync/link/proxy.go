@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -96,4 +97,20 @@ func (g *proxyGate) record(timing *Timing, err error) {
 	} else if err == nil {
 		g.backoff, g.opened = 0, true
 	}
+}
+
+// proxyRefusal returns why the proxy refuses all routes to the configured URLs, or "" if it does not.
+func (e *Edge) proxyRefusal() string {
+	for _, t := range e.targets {
+		if len(t.routes) == 0 || slices.ContainsFunc(t.routes, func(r *route) bool { return !r.refusedByProxy() }) {
+			return ""
+		}
+	}
+	return e.targets[0].tcpProblems()
+}
+
+func (r *route) refusedByProxy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.proxy != nil && r.backoff > 0
 }
