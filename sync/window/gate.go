@@ -235,6 +235,9 @@ func (c *Conn) cost(k laneKey, r claim) int64 {
 		done = c.reporter.offset(k.id)
 	} else if l := c.gate.lanes[k.id]; l != nil {
 		done = l.flight.sent
+		if l.flight.unread() >= step { // these bytes may still wait in the carrier; the peer never reports a smaller rest
+			done = l.flight.seen
+		}
 	}
 	n := int64(min(r.end-min(done, r.end), 1<<40))
 	return n + n*pieceOverhead/int64(min(c.scheduler.bucket.piece(), step))

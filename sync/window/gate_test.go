@@ -116,3 +116,21 @@ func TestUpkeepIsPaced(t *testing.T) {
 		})
 	}
 }
+
+// Bytes stay reserved until the peer has read them. On a lossy line the carrier holds a piece of each lane for long.
+func TestUnreadBytesStayReserved(t *testing.T) {
+	simulate(t, func(t *testing.T, e edge) {
+		e.enable()
+		e.SetLeft(1_000_000)
+		e.SetLimits(Limits{Allowance: 1})
+		l, out, _ := e.write(carrier.UrgencyBulk, firstWindow)
+		e.expect(out, firstWindow)
+		if reserved := e.SetLeft(1_000_000); reserved < firstWindow {
+			t.Errorf("%d bytes are reserved for %d unread ones", reserved, firstWindow)
+		}
+		e.report(frame.LaneRead{ID: l.ID(), Read: firstWindow - step + 1})
+		if reserved := e.SetLeft(1_000_000); reserved != 0 {
+			t.Errorf("%d bytes are reserved after the peer's last report", reserved)
+		}
+	})
+}
