@@ -71,7 +71,7 @@ func (d *driver) checkCycle(ctx context.Context, b *origin.Batch) error {
 func withMark(header, marks []byte, mark string) []byte {
 	list := strings.Fields(string(marks))
 	list = append(slices.Delete(list, 0, max(len(list)+1-maxMarks, 0)), mark)
-	return wire.WithHeader(nil, wire.WithoutHeader(nil, header, stream.HeaderCopiedBy), stream.HeaderCopiedBy, strings.Join(list, " "))
+	return withLastHeader(header, stream.HeaderCopiedBy, strings.Join(list, " "))
 }
 
 // wrote reports whether value, the Nats-Stream-Source of m, shows that a source with the same selection has copied m
