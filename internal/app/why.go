@@ -140,7 +140,7 @@ func Steps(x broker.Explanation) []admin.Step {
 	if x.MappedTo != "" {
 		steps = append(steps, admin.Step{To: "mapping", Reached: true, Detail: "changes the subject to " + x.MappedTo})
 	}
-	if x.Verdict != broker.Delivered && x.Verdict != broker.NoReceiver {
+	if x.Verdict != broker.Delivered && x.Verdict != broker.NoReceiver && x.Verdict != broker.StreamExported {
 		return append(steps, admin.Step{To: "subscribers", Detail: x.Verdict.String()})
 	}
 	for _, r := range x.Receivers {

@@ -148,7 +148,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 	r.from, r.limited, r.groups = nil, false, nil
 	r.noStream, r.viaExport, r.unstorable = false, false, false
-	switch live := m.route == nil && t == nil; { // not a retained value or a dry run
+	switch live := m.route == nil; { // not a retained value
 	case r.declined:
 		return NotStored
 	case live && r.groupDenied:
