@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -25,6 +26,8 @@ type mstream struct {
 	msgs      []storage.Message
 	last      uint64
 	lastTime  int64
+	lastLead  int64            // how much later the last timestamp may be
+	leads     map[uint64]int64 // the same for each message
 	stored    map[uint64]int64 // store time of each published message, on the age clock
 	ids       map[string]idEntry
 	window    clocks                      // when a message ID was last looked up in the duplicate window
@@ -74,6 +77,7 @@ func (w *world) clone() *world {
 		n.msgs = slices.Clone(s.msgs)
 		n.ids = maps.Clone(s.ids)
 		n.stored = maps.Clone(s.stored)
+		n.leads = maps.Clone(s.leads)
 		n.positions = maps.Clone(s.positions)
 		n.consumed = maps.Clone(s.consumed)
 		n.consumers = map[string]map[uint64]bool{}
@@ -89,7 +93,7 @@ func (w *world) clone() *world {
 func (w *world) create(cfg api.StreamConfig, life int) result {
 	if w.streams[cfg.Name] == nil {
 		w.streams[cfg.Name] = &mstream{
-			cfg: cfg, life: life, ids: map[string]idEntry{}, stored: map[uint64]int64{},
+			cfg: cfg, life: life, ids: map[string]idEntry{}, stored: map[uint64]int64{}, leads: map[uint64]int64{},
 			positions: map[string]command.Position{}, consumers: map[string]map[uint64]bool{}, consumed: map[uint64]bool{},
 		}
 	}
@@ -156,6 +160,9 @@ func (w *world) publish(p *pub) result {
 	if s.cfg.Discard == api.DiscardNew && s.cfg.MaxMsgs > 0 && len(s.msgs) >= int(s.cfg.MaxMsgs) {
 		return result{code: api.ErrStreamStoreFailed.ErrCode}
 	}
+	if p.time < s.lastTime+s.lastLead-int64(time.Second) { // the clock is behind, so the timestamp gains up to a millisecond
+		s.lastLead += int64(time.Millisecond)
+	}
 	s.append(m)
 	s.stored[s.last] = p.aged
 	defer s.unwanted()
@@ -173,7 +180,8 @@ func (w *world) publish(p *pub) result {
 func (s *mstream) append(m storage.Message) {
 	s.last++
 	m.Seq = s.last
-	s.lastTime = m.Time
+	s.lastTime, s.lastLead = m.Time, max(s.lastTime+s.lastLead-m.Time, 0)
+	s.leads[m.Seq] = s.lastLead
 	s.msgs = append(s.msgs, m)
 }
 
@@ -454,7 +462,8 @@ func (s *mstream) differs(o *ostream, sl *slack, adopt bool) string {
 		if i < len(o.msgs) && o.msgs[i].Seq == want.Seq {
 			got := &o.msgs[i]
 			i++
-			if got.Subject != want.Subject || got.Time != want.Time || !bytes.Equal(got.Header, want.Header) || !bytes.Equal(got.Data, want.Data) {
+			timely := want.Time <= got.Time && got.Time <= want.Time+s.leads[want.Seq]
+			if got.Subject != want.Subject || !timely || !bytes.Equal(got.Header, want.Header) || !bytes.Equal(got.Data, want.Data) {
 				return fmt.Sprintf("message %d is %s, want %s", got.Seq, show(got), show(want))
 			}
 			continue
