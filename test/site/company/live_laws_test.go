@@ -366,7 +366,8 @@ func (l *liveTraffic) checkCounts(st shopTopic) error {
 		t, earlier := l.traffic(st, up), l.earlier[st]
 		crossed, atHub := own.Sent+own.Received, hub.Dropped-hub.DroppedAtEdge
 		dropped := own.Dropped + earlier.Dropped + atHub + other.Dropped - other.DroppedAtEdge
-		if restarted { // a start may count the last run's drops for no entry
+		// A start may count the last run's drops for no entry. So do the messages of an entry that has ended on their way.
+		if restarted || !up && l.c.ever([]*machine{st.shop}, reloaded, replanned) {
 			dropped += status.Live.Other.Dropped
 		}
 		switch {
