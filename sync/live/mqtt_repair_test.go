@@ -79,6 +79,22 @@ func TestReceiverKeepsItsChangesAndRegainsItsLosses(t *testing.T) {
 	})
 }
 
+func TestPurgeOfAnUnverifiedValueCrosses(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", ""))
+		hub, e := r.single(), r.edge("s1", plan.Live{Up: "t.>"})
+		r.dial(hub.broker, packet.V5, mqtttest.Connect{}).Subscribe("t/#", 1) // so the value crosses live
+		settle()
+		retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "t/a=1")
+		r.must(must(r.client(e.broker).js("").Stream(ctx, api.MQTTRetained)).Purge(ctx))
+		time.Sleep(2 * verifyAfter)
+		r.equal("on the same connection", r.state(hub.broker, "t/#"), "t/a=1")
+		r.outage(e, func() {})
+		r.equal("on the next one", r.state(hub.broker, "t/#"), "")
+	})
+}
+
 func TestClearingCrossesAfterHubRestart(t *testing.T) {
 	bothWays(t, func(w *way) {
 		retain(w.sender, "t/a=1", "t/b=1")

@@ -35,7 +35,7 @@ import (
 //
 //	mqtt_retained_send.go     the sender
 //	mqtt_retained_budget.go   its pauses for the monthly budget
-//	mqtt_retained_confirm.go  a hub's second look at what it has offered
+//	mqtt_retained_confirm.go  a hub's second look at what it has read
 //	mqtt_retained_receive.go  the receiver
 
 // The kinds of requests. Each begins with its kind and the entry's channel.
@@ -119,6 +119,9 @@ type retainedFlow struct {
 	scanned bool   // at a hub: it has answered the last digest, and has not asked for another
 	rescan  bool   // at a hub: it has yet to ask for another
 	dropped uint64 // the entry's drops at the last look
+	purged  int    // at an edge: the live values that were gone at their verification
+	// firstScan is set at a hub's node until [retainedSync.confirmScan] has checked it.
+	firstScan *firstScan
 	// unconfirmed has, at a hub, the topics that were offered soon after a change; see [retainedSync.confirm].
 	unconfirmed map[string]offeredVersion
 	retry       <-chan struct{} // set while the monthly budget pauses the flow

@@ -1,6 +1,7 @@
 package live
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"time"
@@ -39,5 +40,27 @@ func (r *retainedSync) confirm(f *retainedFlow) error {
 			delete(f.unconfirmed, topic)
 		}
 	}
+	return nil
+}
+
+// firstScan is what a node has read just after it began to watch an entry's topics.
+type firstScan struct {
+	at     time.Time
+	digest []byte // nil until the read has succeeded
+}
+
+// confirmScan asks for another digest if the values differ from those of the first scan. Another node may have taken
+// a message before it learned of the watch, and the leader may have stored it after the read.
+func (r *retainedSync) confirmScan(f *retainedFlow) error {
+	s := f.firstScan
+	if s == nil || time.Since(s.at) < rescanAfter {
+		return nil
+	}
+	have, _, err := r.readAll(f)
+	if err != nil {
+		return err
+	}
+	f.firstScan = nil
+	f.rescan = f.rescan || s.digest != nil && !bytes.Equal(digestOf(have, 1), s.digest)
 	return nil
 }

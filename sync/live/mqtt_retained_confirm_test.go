@@ -48,3 +48,25 @@ func TestValueThatIsStoredAfterItsOfferCrosses(t *testing.T) {
 		})
 	}
 }
+
+// Another node takes a message before it knows of the link's watch, and the leader stores it after the link's first read.
+func TestValueThatIsStoredAfterTheFirstScanCrosses(t *testing.T) {
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt, r.jetStream = true, true
+		r.rights.Store(permit("", "t.>"))
+		r.hub(2)
+		store := &lagging{RetainedStore: r.engine}
+		for _, n := range r.nodes {
+			n.live.o.Retained = store
+		}
+		retain(r.dial(r.nodes[1].broker, packet.V5, mqtttest.Connect{}), "t/a=1")
+		time.Sleep(time.Minute)
+
+		store.page.Store(&mqttsession.RetainedPage{})
+		edge := r.edge("s1", plan.Live{Down: "t.>"})
+		time.Sleep(offerAfter)
+		store.page.Store(nil)
+		time.Sleep(time.Minute)
+		r.equal("retained", r.state(edge.broker, "t/#"), "t/a=1")
+	})
+}

@@ -35,6 +35,7 @@ type change struct {
 	due     time.Time
 	live    bool // the message was given to the link as a live one
 	cleared bool // the topic is to be cleared if the sender has no value
+	lasting bool // the value has no expiry
 	mode    byte
 	pause   time.Duration // before an offer with modeStore
 }
@@ -96,6 +97,9 @@ func (r *retainedSync) inOrder() []*retainedFlow {
 
 // stepFlow is step for one entry.
 func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
+	if err := r.confirmScan(f); err != nil {
+		return next, err
+	}
 	if f.rescan && (f.scanned || !f.outbound) {
 		if err := r.send(f, binary.AppendUvarint(beginRequest(kindScanned, f), digestAgain)); err != nil {
 			return next, err
@@ -116,7 +120,7 @@ func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
 	if err := r.offerAll(f, due); err != nil {
 		return next, err
 	}
-	if next.IsZero() && len(f.unconfirmed) > 0 {
+	if next.IsZero() && (len(f.unconfirmed) > 0 || f.firstScan != nil) {
 		next = time.Now().Add(rescanAfter)
 	}
 	return next, nil
@@ -154,17 +158,15 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 		return r.sendDigest(f)
 	case f.watch == nil:
 		f.watch, _ = r.l.Leaf().WatchRetained(f.prefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
+		if r.known == nil && r.l.account.Clustered() {
+			f.firstScan = &firstScan{at: time.Now()}
+		}
 	}
 	if err := r.checkBudget(f); err != nil {
 		return err
 	}
-	have, hashes := map[string]uint64{}, map[string]uint64{}
-	if err := r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
-		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
-			have[topic], hashes[topic] = versionOf(m), hashOf(&m.Message)
-		}
-		return nil
-	}); err != nil {
+	have, hashes, err := r.readAll(f)
+	if err != nil {
 		return err
 	}
 	changed := map[string]change{}
@@ -174,6 +176,9 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 		}
 	}
 	if r.known == nil {
+		if s := f.firstScan; s != nil && s.digest == nil {
+			s.digest = digestOf(have, 1)
+		}
 		return r.answerDigest(f, have, digest, changed)
 	}
 	known := r.known.list(f.scope, f.covers)
@@ -197,6 +202,18 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 	}
 	f.scanned = true
 	return nil
+}
+
+// readAll returns the versions and hashes of the values that this end may send, by topic.
+func (r *retainedSync) readAll(f *retainedFlow) (versions, hashes map[string]uint64, err error) {
+	versions, hashes = map[string]uint64{}, map[string]uint64{}
+	err = r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
+		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
+			versions[topic], hashes[topic] = versionOf(m), hashOf(&m.Message)
+		}
+		return nil
+	})
+	return versions, hashes, err
 }
 
 // compare offers an edge's values and clearings again in the buckets in which the hub has other values.
@@ -306,7 +323,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	// A value that expires before its offer must still remove the one that it has replaced.
 	c := change{due: time.Now().Add(offerAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
-		c.mode = modeAgain
+		c.mode, c.lasting = modeAgain, !expires(&mqttsession.Message{Header: m.Header})
 		if r.missed.remove(missedScope, string(m.Subject)) { // this message has replaced it
 			f.tally.loseMissed()
 		}
@@ -365,7 +382,7 @@ func (r *retainedSync) offerLater(f *retainedFlow, topic string, c change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := f.changed[topic]; !ok {
-		f.changed[topic] = change{due: time.Now().Add(max(c.pause, retryRetained)), cleared: c.cleared, mode: c.mode, pause: c.pause}
+		f.changed[topic] = change{due: time.Now().Add(max(c.pause, retryRetained)), cleared: c.cleared, lasting: c.lasting, mode: c.mode, pause: c.pause}
 	}
 }
 
@@ -424,8 +441,13 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	var topics []string
 	for _, topic := range list {
 		v, mode := have[topic], open[topic].mode
-		if v.hash == cleared && !open[topic].cleared { // it has crossed live, and has expired or was not retained here
-			settle(topic, cleared, 0)
+		if v.hash == cleared && !open[topic].cleared { // it has crossed live, and has expired, was purged or was not retained here
+			if r.known != nil && open[topic].lasting && f.purged < maxChanged {
+				f.purged++
+				delete(open, topic) // it stays known, so the next connection clears it
+			} else {
+				settle(topic, cleared, 0)
+			}
 			continue
 		}
 		if r.withholds(f, topic) { // it has crossed or changed before the denial
