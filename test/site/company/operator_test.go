@@ -29,6 +29,9 @@ func (c *company) editPlan(shop *machine, edit devices.Edit) {
 
 func (c *company) sendEdit(e planEdit) {
 	c.insist("edit a plan", func() error {
+		if err := e.shop.finishRevocation(); err != nil { // the shop is readmitted only after that
+			return err
+		}
 		if e.shop.invite != nil { // the script runs this edit while it retries the invitation, which must come first
 			if err := e.shop.invite(); err != nil {
 				return err
@@ -189,15 +192,34 @@ func (c *company) replace(a args) {
 
 // revoke locks a shop out, and readmits it later.
 func (c *company) revoke(a args) {
-	c.lasting(revoked, a, func(m *machine) func() {
-		c.discardBackups(m)
-		c.insist("revoke", func() error { return c.hub().Do(hub.RevokeCommand, m.Name, &hub.Revocation{}) })
+	m := c.machine(a["at"])
+	if c.now(m, revoked) {
+		return
+	}
+	end := c.begin(revoked, m)
+	c.discardBackups(m)
+	m.revoke = func() error {
+		if err := c.hub().Do(hub.RevokeCommand, m.Name, &hub.Revocation{}); err != nil {
+			return err
+		}
 		since := time.Now()
-		return func() {
+		m.revoke = nil
+		c.after(a.duration("for"), func() {
 			c.checkLockout(m, since)
 			c.join(m, func() (string, error) { return c.hub().Invite(m.Name, devices.Rights{}) })
-		}
-	})
+			end()
+		})
+		return nil
+	}
+	c.insist("revoke", m.finishRevocation)
+}
+
+// finishRevocation tries again while the hub has not confirmed a revocation. That may have taken effect all the same.
+func (m *machine) finishRevocation() error {
+	if m.revoke == nil {
+		return nil
+	}
+	return m.revoke()
 }
 
 func (c *company) drain(a args) {

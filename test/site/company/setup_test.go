@@ -49,6 +49,7 @@ type machine struct {
 	settings [blocks]map[string]string
 	backup   *backup      // the latest, or nil
 	invite   func() error // the command for which [company.join] waits, or nil
+	revoke   func() error // the same for [company.revoke]
 }
 
 // set replaces the lines that key stands for in the configuration. [company.reload] applies them.
