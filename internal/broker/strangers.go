@@ -1,6 +1,6 @@
 package broker
 
-import "petiole/internal/access/guard"
+// This file finds the ports that anybody can use, so that a configuration can warn of them.
 
 // Strangers returns the ports on which a client with neither credentials nor a certificate meets no
 // login at all, or may use every subject. They are named by connection type, or [PortMQTTPlain]. Each has
@@ -42,6 +42,6 @@ func (u *User) unrestricted() bool {
 		return true
 	}
 	p := u.Permissions
-	return guard.Permission(p.Publish).AllowsAll() && guard.Permission(p.Subscribe).AllowsAll() &&
+	return p.Publish.AllowsAll() && p.Subscribe.AllowsAll() &&
 		(p.Responses == nil || len(p.Publish.Allow) > 0) && (p.Topics == nil || p.Topics.AllowAll())
 }
