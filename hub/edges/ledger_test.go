@@ -446,7 +446,7 @@ func TestReadingsLostToAnImage(t *testing.T) {
 	var e entry
 	for _, s := range []struct {
 		what       string
-		connection time.Duration
+		connection int
 		open, want uint64
 	}{
 		{"the first report", 1, 105, 0},
@@ -459,7 +459,7 @@ func TestReadingsLostToAnImage(t *testing.T) {
 		{"its restart", 4, 6, 100},
 	} {
 		is := edge("shop", 0)
-		is.Connected, is.Exports = noon.Add(s.connection*time.Minute), []fleet.Export{{To: "SALES/raw", Key: ">SALES/raw", Epoch: 1}}
+		is.Connected, is.Exports = noon.Add(time.Duration(s.connection)*time.Minute), []fleet.Export{{To: "SALES/raw", Key: ">SALES/raw", Epoch: 1}}
 		is.Exports[0].SetLedger(fleet.Ledger{Stored: s.open, Readings: fleet.Readings{Open: s.open}})
 		e.observe(noon, &is)
 		if l := e.edge.Exports[0].Counts(); l.Lost[fleet.EdgeRestored].Msgs != s.want || l.Acknowledged() != s.open+s.want {
