@@ -46,6 +46,9 @@ func (l *Log) Close() error {
 	if failed == nil {
 		failed = l.syncErr // the background sync goroutine may have failed meanwhile
 	}
+	if failed == nil && l.allocErr != nil { // likewise the allocator
+		failed = fmt.Errorf("%w: log %s: %w", storage.ErrFailed, l.o.Dir, l.allocErr)
+	}
 	if failed != nil || err != nil {
 		return errors.Join(failed, l.active.closeFile())
 	}

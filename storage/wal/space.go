@@ -329,6 +329,7 @@ func (l *Log) allocator() {
 			l.space.Broadcast() // for Retry
 			l.setFull(err)
 		default:
+			l.allocErr = err
 			l.fail(err)
 		}
 	}

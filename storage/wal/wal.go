@@ -219,6 +219,9 @@ type Log struct {
 	pristine   bool        // nothing has been written since Open
 	page       page
 
+	// allocErr is the error that has ended the allocator. Close reads it after that goroutine's end.
+	allocErr error
+
 	fileMu  sync.Mutex // held to replace the active file, and to sync it without being the log's writer
 	syncErr error      // error of a failed sync, kept because a retry would falsely succeed; guarded by fileMu
 	trimMu  sync.Mutex

@@ -652,6 +652,25 @@ func TestCloseWaitsForASpareToTrimAll(t *testing.T) {
 	})
 }
 
+func TestCloseReportsAnAllocationThatFailsMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := simfs.New(1)
+		disk.SetHook(func(op simfs.Op, name string) error {
+			if op != simfs.OpPreallocate || filepath.Base(name) < "8" {
+				return nil
+			}
+			time.Sleep(time.Second)
+			return syscall.EIO
+		})
+		l := open(t, disk, nil)
+		put(t, l, "saved")
+		synctest.Wait()
+		if err := l.Close(); !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
+			t.Errorf("Close returned %v, want the disk's error", err)
+		}
+	})
+}
+
 // TestPipeline blocks OnCommit. The next batch becomes durable meanwhile, but is not passed to
 // OnCommit.
 func TestPipeline(t *testing.T) {
