@@ -232,7 +232,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 			case want == nil && s.metFullDisk(got):
 			case want == nil && s.willMayBeUnstored(got):
 				lost = append(lost, loss{got, s.c.place(origin)})
-			case got == nil && s.forgotPurge(want):
+			case got == nil && s.forgotPurge(want), origin.isShop && s.metCrash(origin, topic):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
 				return nil, doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
 			}
@@ -246,6 +246,28 @@ func (s *states) metFullDisk(m *message) bool {
 	return slices.ContainsFunc(s.values, func(pub *publication) bool {
 		return pub.message == m && pub.qos == 0 && s.c.during(pub.sent, pub.sent.Add(spread), s.c.place(pub.from), diskFull)
 	})
+}
+
+// metCrash reports whether a crash has taken a change of the topic from a shop whose disk had stalled: "the hub may keep
+// a change that the edge had neither stored nor acknowledged".
+func (s *states) metCrash(shop *machine, topic string) bool {
+	return slices.ContainsFunc(s.values, func(pub *publication) bool {
+		return topicOf(pub.subject) == topic && (pub.qos == 0 || pub.acked.IsZero()) && s.c.crashedInStall(shop, pub.sent)
+	})
+}
+
+// crashedInStall reports whether m's disk has stalled from the time at until a crash.
+func (c *company) crashedInStall(m *machine, at time.Time) bool {
+	c.mu.Lock()
+	i := slices.IndexFunc(c.events, func(e *event) bool {
+		return e.cause == diskSlow && e.at == m && !e.from.After(at.Add(spread)) && e.until.After(at)
+	})
+	var until time.Time
+	if i >= 0 {
+		until = c.events[i].until
+	}
+	c.mu.Unlock()
+	return i >= 0 && c.during(at, until, []*machine{m}, crashed)
 }
 
 // willMayBeUnstored is [states.metFullDisk] for a will, whose one attempt may also meet a cluster without a leader.
