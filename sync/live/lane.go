@@ -80,10 +80,12 @@ func (l *Link) send(m *broker.LeafMsg) {
 	}
 	if r.Channel == channelAPI && r.Refused == "" && l.purgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
 		r.Refused = refusedHalfObject
+		l.enqueue(m, r) // counts the drop, before the client can ask for the status
 		if len(m.Reply) > 0 {
 			_, data := refusal(nil, r.Refused)
 			l.Leaf().Account().PublishBytes(m.Reply, nil, nil, data)
 		}
+		return
 	}
 	if r.Channel == ChannelAnswer && len(m.To) == 0 && hasPrefix(m.Data, responseStart) && exceeds(m, true, int(l.peerLimit.Load())) {
 		_, data := refusal(nil, "the response cannot cross the link: "+l.tooLarge()) // otherwise the client would only time out
