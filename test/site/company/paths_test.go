@@ -100,12 +100,16 @@ func (p *paths) recoveries(m *machine) []time.Time {
 	return p.sound[m]
 }
 
+// announced returns when the other end of a path that was up at t knows the subscriptions (docs/link.md,
+// "Live subjects").
+func (p *paths) announced(t time.Time) time.Time { return t.Add(2 * p.c.options.duration("delay")) }
+
 // calm reports whether nothing has disturbed the ways between these machines and the hub in that time.
 func (p *paths) calm(from, until time.Time, machines ...*machine) bool {
 	return !slices.ContainsFunc(machines, func(m *machine) bool {
 		var since time.Time
 		for _, t := range p.recoveries(m) {
-			if !t.After(from) {
+			if !p.announced(t).After(from) {
 				since = t
 			}
 		}
@@ -132,8 +136,10 @@ func (p *paths) reaching(m *machine) lag {
 		if p.calm(t, t.Add(transit), m) {
 			return t.Add(transit)
 		}
-		if i := slices.IndexFunc(p.recoveries(m), t.Before); i >= 0 {
-			return p.reaching(m)(p.recoveries(m)[i])
+		for _, up := range p.recoveries(m) {
+			if next := p.announced(up); t.Before(next) {
+				return p.reaching(m)(next)
+			}
 		}
 		return never
 	}
