@@ -27,6 +27,8 @@ type entry struct {
 	closedAt map[string]uint64
 	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
 	reportedOn map[string]time.Time
+	// firstLink is the start of the edge's first connection. It is zero if the entry comes from the bucket.
+	firstLink time.Time
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket
@@ -91,6 +93,9 @@ func (e *entry) loss(x *fleet.Export) *loss {
 func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	if e.gone { // it starts afresh, as it would after the deletion of its record
 		*e = entry{stored: e.stored, key: e.key}
+	}
+	if e.edge.ID == "" {
+		e.firstLink = is.Connected
 	}
 	for i := range is.Exports {
 		x := &is.Exports[i]

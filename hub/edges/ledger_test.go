@@ -467,3 +467,30 @@ func TestReadingsLostToAnImage(t *testing.T) {
 		}
 	}
 }
+
+// The hub may have no record of the old hardware's exports. An export that begins later was never there.
+func TestReplacedWithoutRecord(t *testing.T) {
+	silent := edge("shop", 0)
+	silent.ID, silent.Exports = "U1", nil
+	for _, before := range [][]fleet.Edge{nil, {silent}} {
+		h := startHub(t, t.TempDir(), noon, before...)
+		h.pass(time.Minute, scanInterval)
+		h.o.Devices = func() []devices.Device { return []devices.Device{{Key: "U2", Former: []string{"U1"}}} }
+		next, added := reporting("U2", 1, 0, 0), reporting("U2", 2, 0, 0).Exports[0]
+		next.Connected, added.Key, added.To = h.now, ">STOCK", "STOCK"
+		h.edges = []fleet.Edge{next}
+		h.pass(time.Minute, scanInterval)
+		h.edges[0].Connected, h.edges[0].Exports = h.now, []fleet.Export{next.Exports[0], added}
+		for range 2 {
+			unknown := map[string]bool{}
+			for _, x := range h.find(t, "shop").Exports {
+				unknown[x.To] = x.Counts().Lost[fleet.EdgeReplaced].Unknown
+			}
+			if got, want := fmt.Sprint(unknown), "map[SALES:true STOCK:false]"; got != want {
+				t.Errorf("with %d records of the old hardware: unknown losses %s, want %s", len(before), got, want)
+			}
+			h.flush(h.now)
+			h.open()
+		}
+	}
+}

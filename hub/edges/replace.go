@@ -87,10 +87,38 @@ func (e *entry) show(x *fleet.Export) {
 // replacement has connected.
 func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	for _, r := range replaced {
-		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {
+		former, next := b.edges[r.former], b.edges[r.next]
+		if next == nil || next.gone {
+			continue
+		}
+		if former != nil && !former.gone && !former.edge.Online {
 			next.inherit(now, former)
 			former.gone = true
 		}
+		if !next.firstLink.IsZero() && next.edge.Connected.Equal(next.firstLink) {
+			next.doubtExports()
+		}
+	}
+}
+
+// doubtExports gives an unknown loss to the exports with which new hardware starts. The old hardware may
+// have had them, although the hub has never got its report, or has crashed before it saved that.
+func (e *entry) doubtExports() {
+	var doubt fleet.Ledger
+	doubt.Lost[fleet.EdgeReplaced].Unknown = true
+	for i := range e.exports {
+		x := &e.exports[i]
+		if x.Inferred || x.Counts().Lost[fleet.EdgeReplaced].Unknown {
+			continue
+		}
+		sum, carried := x.Counts(), doubt
+		sum.Add(&doubt)
+		if x.Carried != nil {
+			carried.Add(x.Carried)
+		}
+		x.Carried = &carried
+		x.SetLedger(sum)
+		e.show(x)
 	}
 }
 

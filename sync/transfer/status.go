@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"cmp"
-	"slices"
 	"sort"
 	"time"
 
@@ -178,29 +177,8 @@ func (in *intake) names() (stream, to string) {
 
 // Describe adds the hub's own data on the edge's exports to e.
 func (c *Receiver) Describe(now time.Time, e *fleet.Edge) {
-	list := c.intakes()
-	for _, in := range list {
+	for _, in := range c.intakes() {
 		in.describe(now, e)
-	}
-	c.mu.Lock()
-	list = append(list, c.ended...)
-	c.mu.Unlock()
-	for _, in := range list {
-		in.listInterrupted(e)
-	}
-}
-
-// listInterrupted lists an export whose offer the hub or the line has ended before the edge's first report.
-// If the edge never returns, the hub must know that it had this export.
-func (in *intake) listInterrupted(e *fleet.Edge) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if withdrawn := in.failed != nil && in.failed.Code == frame.CodeNone; withdrawn || !in.accepted {
-		return
-	}
-	stream, to := in.names()
-	if !slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Inferred || x.Stream == stream && x.To == to }) {
-		e.Exports = append(e.Exports, fleet.Export{Stream: stream, To: to, Inferred: true})
 	}
 }
 
