@@ -42,12 +42,13 @@ type copyStream struct {
 
 // branch is the streams of one shop.
 type branch struct {
-	east, west *origin
-	imported   *imported // or nil
-	copy       *copyStream
-	exportTo   string
-	bare       bool        // streams may be missing
-	lagged     []time.Time // when a backup began while the export had a backlog
+	east, west  *origin
+	imported    *imported // or nil
+	copy        *copyStream
+	exportTo    string
+	bare        bool        // streams may be missing
+	lagged      []time.Time // when a backup began while the export had a backlog
+	unfurnished []time.Time // when a backup of new hardware began that may lack the streams
 }
 
 // copyItem is a message, or what its schedule has fired.
@@ -235,6 +236,9 @@ func (k *copies) notice(e *event) {
 	}
 	if e.cause == backedUp {
 		b.noteBacklog()
+		if b.bare && k.c.ever([]*machine{e.at}, replaced) {
+			b.unfurnished = append(b.unfurnished, e.from)
+		}
 	}
 	b.east.notice(e)
 	b.west.notice(e)
@@ -523,7 +527,8 @@ func (b *branch) lacksProof(o *origin, item copyItem) bool {
 		away := c.during(r.until.Add(1), r.until.Add(wait), append(c.ends(b.copy.host()), o.at...), lineCut, lineSlow, diskSlow, diskFull, stopped, crashed, revoked, limited) ||
 			b.copy.imported != nil && b.copy.imported.had(r.from, func(e importEdit) bool { return e.MaxBytes > 0 || e.Schedule != "" })
 		underWay := r.alone && b.copy.cfg.Mirror != nil && r.until.Sub(item.made) < time.Second
-		replaced := !r.alone && b.copy.wentBack(func(z rollback) bool { return z.alone && !z.until.Before(r.from) && !z.until.After(r.until) })
+		replaced := !r.alone && (slices.ContainsFunc(b.unfurnished, r.from.Equal) ||
+			b.copy.wentBack(func(z rollback) bool { return z.alone && !z.until.Before(r.from) && !z.until.After(r.until) }))
 		rebuilt := b.copy.imported != nil && o == b.copy.imported.origin && o.wentBack(func(z rollback) bool { return !z.until.Before(r.from) })
 		return !item.made.After(r.until) && (away || underWay || replaced || rebuilt || o.purged(item.message) || o.wentBack(func(lost rollback) bool { return !lost.until.Before(item.made) }))
 	})
