@@ -33,7 +33,7 @@ type run struct {
 
 	// Only send uses these.
 	packer  *window.Packer
-	cut     bool // the attempt has ended in the middle of a large batch
+	cut     bool // the connection has ended in the middle of a large batch
 	shelved bool // a pause has outdated the batches that were read ahead
 }
 
@@ -90,7 +90,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	wg.Wait()
 	x.mu.Lock()
 	progress = x.sent+x.gapped != sentBefore
-	x.cuts.note(progress, r.cut && r.s.Context().Err() != nil, x.sender.opts.RetryMax)
+	x.cuts.note(progress, r.cut, x.sender.opts.RetryMax)
 	x.hubFull = frame.CodeOf(context.Cause(r.ctx)) == frame.CodeStorage
 	x.mu.Unlock()
 	return progress, context.Cause(r.ctx)
@@ -274,12 +274,18 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 			}
 			r.s.Wrote()
 			if n, err := stream.Write(frames); err != nil {
-				r.cut = n >= minCutBytes && frame.Continued(frames)
+				r.cut = n >= minCutBytes && frame.Continued(frames) && r.broke(err)
 				return fmt.Errorf("write export stream: %w", err)
 			}
 			b.Release()
 		}
 	}
+}
+
+// broke reports whether a write has failed with its connection. The session may learn of that later.
+func (r *run) broke(err error) bool {
+	kind := carrier.KindOf(err)
+	return r.s.Context().Err() != nil || kind != carrier.LaneCanceled && kind != carrier.LaneCanceledByPeer
 }
 
 // await waits until the monthly budget and the export's schedule permit a batch of n bytes. It returns
