@@ -82,7 +82,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 		return refusal("%s has not joined a cluster; recover on a node that has", n.o.Name)
 	case n.removed():
 		return refusal("%v", errRemoved)
-	case n.awaitFor(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }):
+	case n.keepsMetaLeader(ctx):
 		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
 	}
 	if why := n.survey(ctx, group.Meta).metaObstacle(); why != "" {
@@ -96,6 +96,14 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 	}
 	n.log.Warn("the cluster's metadata continues from this node's copy, as an operator has asked")
 	return n.await(ctx, func() bool { return n.dir.own().Ready })
+}
+
+// keepsMetaLeader waits for an election, and asks the leader to commit. A leader that has just lost its
+// majority steps down meanwhile.
+func (n *Node) keepsMetaLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
+	defer cancel()
+	return n.Sync(ctx) == nil || n.MetaLeader() != ""
 }
 
 // copies asks all connected nodes to describe their copies of a stream. It asks all of them,

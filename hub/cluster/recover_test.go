@@ -344,3 +344,22 @@ func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 		r.converged("A", 3, 2)
 	})
 }
+
+// The surviving node still takes itself for the leader when the operator asks.
+func TestRecoverMetaOnTheLastLeader(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		leader := r.node(0).MetaLeader()
+		var last int
+		for i := range 3 {
+			if fmt.Sprint("n", i) == leader {
+				last = i
+			} else {
+				r.Kill(i)
+			}
+		}
+		r.must(r.node(last).RecoverMeta(r.ctx))
+		r.must(r.node(last).Recover(r.ctx, global, "A"))
+	})
+}
