@@ -46,6 +46,9 @@ func Run(t *testing.T, seed uint64, script func(*Site)) {
 }
 
 func (s *Site) close() {
+	for _, m := range s.machines { // a client holds its mutex while it dials, which would stop the clock
+		s.Net.Host(m.Name + "-clients").Kill()
+	}
 	for _, nc := range s.clients {
 		nc.Close()
 	}
