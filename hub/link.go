@@ -216,6 +216,7 @@ func (e edgeServer) Close(ctx context.Context) error {
 	e.untune()
 	e.node.Names.OnInvited(nil)
 	final := e.kept.live == nil
+	defer e.Disconnect() // also if the disk stalls; see [app.Link.Close]
 	return app.CloseWithin(ctx, "link to the edges", func() error {
 		e.scope.Close() // save the edges' state while they are still connected, so that the next start expects them to reconnect
 		if final {

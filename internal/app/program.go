@@ -115,6 +115,8 @@ type Link struct {
 	Finish func(context.Context)
 	// Close closes the link. It is called once. Unless its context ends first, the link has ended even
 	// after an error. Unacknowledged messages are sent again on the next connection.
+	// The connections always end. Otherwise the other end would see the subscriptions of a node that stops go
+	// away, and not count what they miss.
 	Close func(context.Context) error
 	// Recount runs at a stop after Close, when no client can publish any more.
 	Recount func() error

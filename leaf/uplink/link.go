@@ -222,6 +222,7 @@ func (l *hubLink) finish(ctx context.Context) {
 }
 
 func (l *hubLink) close(ctx context.Context) error {
+	defer l.Disconnect() // also if the disk stalls; see [app.Link.Close]
 	err := app.CloseWithin(ctx, "link to the hub", func() error {
 		l.unwatch()
 		l.unfollow()

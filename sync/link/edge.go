@@ -211,6 +211,13 @@ func goodbye(program string, restarting bool) *frame.Error {
 	return &frame.Error{Code: frame.CodeShutdown, Text: "the " + program + " is shutting down"}
 }
 
+// Disconnect ends the connection without waiting. Shutdown must follow, or have begun.
+func (e *Edge) Disconnect() {
+	if e.cancel != nil {
+		e.cancel()
+	}
+}
+
 // Close is [Edge.Shutdown] without a deadline.
 func (e *Edge) Close() error { return e.Shutdown(context.Background()) }
 

@@ -151,6 +151,9 @@ func (h *Hub) Addr() net.Addr { return h.addr }
 // Restarting makes Close tell the edges that another listener follows.
 func (h *Hub) Restarting() { h.restarting.Store(true) }
 
+// Disconnect ends the connections without waiting. Close must follow, or have begun.
+func (h *Hub) Disconnect() { h.cancel() }
+
 // Close disconnects the edges, waits for batches in flight and stops listening.
 func (h *Hub) Close() error {
 	h.cancel()
