@@ -41,7 +41,7 @@ func (n *Node) sendImage(w io.Writer, damaged bool) error {
 	}
 	if link := n.link.Load(); link != nil && link.BeforeBackup != nil {
 		if err := link.BeforeBackup(context.Background()); err != nil {
-			n.Log.Warn("a backup lacks the link's latest state, so its restore may replace newer retained messages at the hub; repeat the backup", "error", err)
+			n.Log.Warn("a backup lacks the link's latest state, so its restore may replace newer retained messages at the hub, or send messages twice; repeat the backup", "error", err)
 		}
 	}
 	if n.cluster != nil {

@@ -180,7 +180,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	}
 	u.link.Store(l)
 	return &app.Link{
-		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: live.SettleRetained, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
+		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() []admin.Trouble {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), imports.problems())
 		},
@@ -214,6 +214,10 @@ func (l *hubLink) suspend(ctx context.Context, next *config.Config) {
 	if cur := l.uplink.node.Config(); reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
 		l.live.Suspend(ctx)
 	}
+}
+
+func (l *hubLink) beforeBackup(ctx context.Context) error {
+	return errors.Join(l.live.SettleRetained(ctx), l.SavePositions())
 }
 
 func (l *hubLink) finish(ctx context.Context) {

@@ -244,6 +244,9 @@ func (e *Edge) Shutdown(ctx context.Context) error {
 	return errors.Join(e.sender.Close(), e.closeStates())
 }
 
+// SavePositions saves how far the hub has acknowledged each export. Call it before a backup.
+func (e *Edge) SavePositions() error { return e.sender.SavePositions() }
+
 // Recount adds to the ledgers what the streams have accepted since Close. The next start could not
 // count that for a memory stream.
 func (e *Edge) Recount() error { return errors.Join(e.sender.CloseLedgers(), e.closeStates()) }

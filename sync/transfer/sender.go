@@ -269,6 +269,14 @@ func (s *Sender) save(ctx context.Context) {
 	}
 }
 
+// SavePositions saves the acknowledged positions now, so that a backup has them.
+func (s *Sender) SavePositions() (err error) {
+	for _, x := range s.exports {
+		err = errors.Join(err, x.saveLazy())
+	}
+	return err
+}
+
 // saveSoon wakes the goroutine that saves the exports' states.
 func (s *Sender) saveSoon() {
 	select {
