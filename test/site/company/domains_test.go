@@ -41,6 +41,7 @@ type domains struct {
 	pulls   []*pull
 	calls   []*call
 	byID    map[int]*job
+	lapsed  []*machine // the shops that have ever lost a right
 }
 
 // shopRight names one of the two things that a shop's jobs need. At the hub these are hub_api and the
@@ -426,11 +427,20 @@ func (d *domains) pull(w *taker, a args, reply string, got chan string) bool {
 // metadata parses the reply subject of a delivery. One that an edit of manage has overtaken is wrapped: clients can
 // parse it "only if the edge has a domain" (sync/live/README.md, "Consumers across the link").
 func (d *domains) metadata(w *taker, m *nats.Msg) (*nats.MsgMetadata, error) {
-	now, unwrapped := time.Now(), &nats.Msg{Sub: m.Sub, Reply: m.Reply}
-	if i := strings.Index(m.Reply, "$JS.ACK."); i > 0 && w.queue.style == "entry" && d.c.during(now.Add(-transit), now, []*machine{w.shop}, replanned, reloaded) {
+	unwrapped := &nats.Msg{Sub: m.Sub, Reply: m.Reply}
+	if i := strings.Index(m.Reply, "$JS.ACK."); i > 0 && w.queue.style == "entry" && d.meetsEdit(w.shop) {
 		unwrapped.Reply = m.Reply[i:]
 	}
 	return unwrapped.Metadata()
+}
+
+// meetsEdit reports whether an edit of manage may reach the shop now. One that was away or restored gets it late.
+func (d *domains) meetsEdit(shop *machine) bool {
+	d.mu.Lock()
+	lapsed, now := slices.Contains(d.lapsed, shop), time.Now()
+	d.mu.Unlock()
+	return d.c.during(now.Add(-transit), now, []*machine{shop}, replanned, reloaded) ||
+		lapsed && d.c.during(now.Add(-recovery), now, d.c.ends(shop), disturbances...)
 }
 
 // take records a delivery, and acknowledges it.
@@ -483,6 +493,9 @@ func (d *domains) withdraw(a args) {
 	if d.withdrawn[r].now {
 		return
 	}
+	d.mu.Lock()
+	d.lapsed = append(d.lapsed, r.shop)
+	d.mu.Unlock()
 	d.setWithdrawn(r, true)
 	since := time.Now()
 	d.c.after(a.duration("for"), func() {
