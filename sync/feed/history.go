@@ -74,6 +74,18 @@ func sharedFormer(was *api.FormerImport, is storage.Store, origin string, epochs
 	return min(was.Through, max(is.SeqAtTime(was.LastTime+1), 1)-1)
 }
 
+// returning reports whether a hidden import that ends at last is still inside one of the former histories.
+// shared has the results of sharedFormer. Readers skip only what the import has when it takes over, so
+// they would get the rest of that history again.
+func returning(former []api.FormerImport, shared []uint64, last uint64) bool {
+	for i, through := range shared {
+		if through >= last && last < former[i].Through {
+			return true
+		}
+	}
+	return false
+}
+
 // sharedByTime is like [command.Shared] for a mirror or a source, whose newest message has the mark newest.
 // If the hub's stream has another identity, only that very message proves a common history.
 func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyMark, sameOrigin bool) uint64 {

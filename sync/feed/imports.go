@@ -277,7 +277,8 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 		return context.Cause(f.ctx)
 	}
 	_, old := e.streams(f.stream.Account(), cfg.Name)
-	if (!f.batch.current || f.req.RemovalsOnly) && !e.usefulEarly(f.stream, old, f.batch.through) {
+	early := !f.batch.current || f.req.RemovalsOnly
+	if early && !e.usefulEarly(f.stream, old, f.batch.through) {
 		return nil
 	}
 	var common jetstream.Continuity
@@ -285,6 +286,9 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 		var err error
 		if common, err = f.continuity(old); err != nil {
 			return err
+		}
+		if early && returning(old.SharedConfig().Import.Local.Former, common.Former, f.stream.State().Last) {
+			return nil
 		}
 	}
 	return cmp.Or(e.o.Engine.SwapImport(f.stream, common), errAgain)

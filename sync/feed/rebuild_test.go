@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
@@ -268,6 +270,74 @@ func TestHistoryReturns(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A history that returns without room for all of it is not repeated when the rest arrives.
+func TestHistoryReturnsWithoutRoom(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		early := r.image(r.hub.dir)
+		r.fill("s.%d", 2, 40)
+		backup := r.image(r.hub.dir)
+		r.awaitEqual("S")
+		must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C"}))
+		must(r.fetch("C", 40, true))
+
+		r.restoreHub(early)
+		large := strings.Repeat("x", 12_000)
+		r.publish("s.a="+large, "s.a="+large)
+		r.awaitEqual("S")
+		must(r.fetch("C", 2, true))
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "S", MaxBytes: 21_000}}})
+		r.await(Building, api.ImportGaveUp)
+
+		r.restoreHub(backup)
+		r.publish("s.a=41")
+		time.Sleep(10 * time.Minute)
+		r.imports("S")
+		r.awaitEqual("S")
+		equal(t, "delivered", fmt.Sprint(must(r.fetch("C", 99, true))), "[41]")
+	})
+}
+
+// An acknowledgement is not confirmed while its message's history is away, because the message returns with that.
+func TestLateAckOfAHistoryThatReturns(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		r.imports("S")
+		r.connect()
+		r.await(Current, "")
+		early := r.image(r.hub.dir)
+		r.publish("s.a=old")
+		backup := r.image(r.hub.dir)
+		r.awaitEqual("S")
+		c := must(r.edge.js.CreateConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "C", AckWait: time.Hour}))
+		must(r.fetch("C", 1, true))
+		old := must(c.Next())
+
+		r.restoreHub(early)
+		time.Sleep(time.Second)
+		r.publish("s.a=new")
+		r.expect("S", "1=1 2=new")
+		current := must(c.Next())
+		check(must(r.hub.js.Stream(r.ctx, "S")).DeleteMsg(r.ctx, 2))
+		r.expect("S", "1=1")
+		check(current.DoubleAck(r.ctx))
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		if old.DoubleAck(ctx) == nil {
+			t.Error("the late acknowledgement is confirmed")
+		}
+
+		r.restoreHub(backup)
+		r.expect("S", "1=1 2=old")
+		equal(t, "delivered", fmt.Sprint(must(r.fetch("C", 9, true))), "[2]")
+	})
 }
 
 // A full source stores no message of a history that the import has left, and so gets each once when it returns.

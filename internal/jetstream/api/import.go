@@ -163,6 +163,15 @@ type ConsumerProgress struct {
 // GaveUp reports whether the stream is an import that has given up messages; see [ImportState].
 func (c *StreamConfig) GaveUp() bool { return c.Import != nil && c.Import.Local.GaveUp }
 
+// MayReturn reports whether the stream is an import that has left a history in which the consumer had not finished
+// the message with that sequence and timestamp. The consumer gets it again if the history returns.
+func (c *StreamConfig) MayReturn(consumer string, seq uint64, timestamp int64) bool {
+	return c.Import != nil && slices.ContainsFunc(c.Import.Local.Former, func(f FormerImport) bool {
+		_, waits := slices.BinarySearch(f.Consumers[consumer].Waiting, seq)
+		return waits && seq > f.Shared && timestamp <= f.LastTime
+	})
+}
+
 // ImportConfig returns the configuration that an edge stores for its import of a hub's stream. name
 // and o are that stream's name and its configuration at the hub. filter selects the subjects to
 // import, and may be empty.

@@ -141,6 +141,9 @@ func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 	if m, err := store.Load(ref.Seq); err == nil {
 		return m.Time == ref.Time
 	}
+	if d.r.Config().MayReturn(c.m.Name(), ref.Seq, ref.Time) { // a confirmation would promise that it does not
+		return false
+	}
 	if c.m.Config().AckPolicy == api.AckExplicit || ref.Seq < store.State().First {
 		return true
 	}
