@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -173,4 +174,24 @@ func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
 		}
 	}
 	return &l, own
+}
+
+// Histories returns the histories that restores of the whole store have given s, oldest first. Each has the
+// identity that a backup of s records, and the last sequence that the next one has kept of it.
+func (s *Stream) Histories() []command.Restore {
+	l, own := s.withStoreRestores()
+	return append(slices.Clone(l.Restores[len(s.replica.LatestLineage().Restores):]), command.Restore{Identity: l.ForNATS(own), Last: math.MaxUint64})
+}
+
+// RestoredAt returns when s or its store was last restored, or the zero time.
+func (s *Stream) RestoredAt() (at time.Time) {
+	if list := s.Lineage().Restores; len(list) > 0 {
+		at = time.Unix(0, list[len(list)-1].Time)
+	}
+	for _, r := range s.env.restores {
+		if _, ok := r.Last[s.replica.Group]; ok {
+			at = r.Time
+		}
+	}
+	return at
 }

@@ -121,6 +121,10 @@ type recopied struct {
 	imported    bool // the origin is an import
 	marks       []*mark
 	proven      uint64 // the sequence up to which the hub has the origin's messages
+	// The origin may go back, so the stream may have several runs of its sequences. proven holds for the run
+	// that begins at the stream's sequence from. The next begins at until, or that is 0.
+	from, until uint64
+	previous    uint64 // the origin's sequence that was compared last
 }
 
 // mark is what the hub has from an origin through one stream. The origin may have gone back between
@@ -137,8 +141,21 @@ type mark struct {
 // mayHave reports whether the hub may have got the origin's message seq through the mark's stream.
 func (k *mark) mayHave(seq uint64) bool { return seq <= k.last && (k.forked == 0 || seq < k.forked) }
 
-// compare checks one of the origin's messages against the marks.
-func (s *recopied) compare(m frame.Sourced) {
+// compare checks one of the origin's messages against the marks. The stream has it under seq.
+func (s *recopied) compare(seq uint64, m frame.Sourced) {
+	switch back := m.Seq <= s.previous; {
+	case s.until > 0:
+		return
+	case back && s.proven > 0:
+		s.until = seq
+		return
+	case back: // the marks may belong to this run
+		s.from = seq
+		for _, k := range s.marks {
+			k.forked = 0
+		}
+	}
+	s.previous = m.Seq
 	for _, k := range s.marks {
 		switch i := slices.IndexFunc(k.Latest, func(had frame.Sourced) bool { return had.Seq == m.Seq }); {
 		case !k.proves || k.forked > 0 || i < 0:
@@ -167,9 +184,9 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		} else if local, ok := localOrigin(sources, account, origin.Name); ok {
 			s.via, stable = RefetcherOf(sources, account, local)
 			s.imported = IsImport(local)
-			if from, ok := local.(Descendant); ok && o.Alone {
-				if restores := from.Lineage().Restores; len(restores) > 0 {
-					s.stableAfter = restores[len(restores)-1].Time
+			if from, ok := local.(*jetstream.Stream); ok && o.Alone {
+				if at := from.RestoredAt(); !at.IsZero() {
+					s.stableAfter = at.UnixNano()
 				} else {
 					stable = true
 				}
@@ -269,7 +286,7 @@ func (r *Recopier) Lags() bool {
 // Find lists the repeats among the exported messages from the sequence next on. doubtful is how many
 // others the hub may have too; these are sent, because a duplicate is better than a loss.
 func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint64, err error) {
-	err = r.each(next, only, func(_ uint64, s *recopied, m frame.Sourced) { s.compare(m) })
+	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) { s.compare(seq, m) })
 	if err != nil {
 		return list, 0, err
 	}
@@ -290,15 +307,12 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 			doubtful += r.overlap.Msgs
 		}
 	}
-	reached := map[*recopied]uint64{}
 	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) {
-		if m.Seq <= reached[s] { // the origin has gone back since the restore, so all that follows is new
-			s.proven, s.marks = 0, nil
-		}
-		reached[s] = m.Seq
-		if m.Seq <= s.proven {
+		switch {
+		case s.until > 0 && seq >= s.until: // the origin has gone back since the marks, so these are new
+		case seq >= s.from && m.Seq <= s.proven:
 			list.add(seq)
-		} else if slices.ContainsFunc(s.marks, func(k *mark) bool { return k.mayHave(m.Seq) }) {
+		case slices.ContainsFunc(s.marks, func(k *mark) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }):
 			doubtful++
 		}
 	})

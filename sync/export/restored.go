@@ -30,15 +30,17 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 		return o
 	}
 	var passed []stretch
+	var regressed []frame.UID
 	shared, known := uint64(math.MaxUint64), false
 	for _, r := range slices.Backward(restored.Lineage().Restores) {
-		shared = min(shared, r.Last)
+		shared = min(shared, r.Last, keptOf(states, r, to))
 		former, ok := formerState(states, r.UID, to)
 		if !ok {
 			continue
 		}
 		o.Former, o.Alone = append(o.Former, r.UID), true
 		if former.Regressions > 0 { // the hub may have other messages under these sequences
+			regressed = append(regressed, r.UID)
 			continue
 		}
 		known = true
@@ -60,11 +62,53 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	for _, other := range others {
 		if slices.ContainsFunc(restored.Lineage().Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
 			through := cmp.Or(other.Through, other.Msgs) // an older hub does not name its position
+			if slices.Contains(regressed, other.UID) { // it has sent more messages than its position shows
+				through = max(through, other.Msgs)
+			}
 			o.Msgs += min(other.Msgs, through-min(through, max(st.Origin, 1)-1))
 			o.Resent = max(o.Resent, stretch{1, min(through, shared), holes(other.UID)}.mayHave(st.Origin))
 		}
 	}
 	return o
+}
+
+// A restore of the whole store makes a stream use sequences again. If the hub lacked the messages that the
+// restore has removed, the export simply continues. A stream's backup may still have those messages, and
+// the hub's position then stands for others.
+
+// historiesKey names the record of [jetstream.Stream.Histories].
+func historiesKey(uid frame.UID, to string) string { return "histories/" + Key(uid, to) }
+
+// NoteHistories records the restores of the store that src has been through. Call it before the export sends.
+func NoteHistories(src Source, states StateStore, to string) error {
+	st, ok := src.(*jetstream.Stream)
+	if !ok {
+		return nil
+	}
+	l := command.Lineage{Restores: st.Histories()}
+	if len(l.Restores) == 1 {
+		return nil
+	}
+	return putChanged(states, historiesKey(src.UID(), to), l.AppendTo(nil))
+}
+
+// keptOf returns the last sequence that has kept its meaning in the former stream, since the backup of r was made.
+func keptOf(states StateStore, r command.Restore, to string) uint64 {
+	b, err := states.Get(historiesKey(r.UID, to))
+	if err == nil && b == nil {
+		return math.MaxUint64
+	}
+	in := varint.NewReader(b)
+	list := command.ReadLineage(&in).Restores
+	if err != nil || in.Failed() || len(list) == 0 {
+		return 0
+	}
+	own := slices.IndexFunc(list, func(h command.Restore) bool { return h.Identity == r.Identity })
+	return lowestLast(list[max(own, 0):])
+}
+
+func lowestLast(list []command.Restore) uint64 {
+	return slices.MinFunc(list, func(x, y command.Restore) int { return cmp.Compare(x.Last, y.Last) }).Last
 }
 
 // stretch is a range of sequences that another stream's export has passed, and that mean the same in the
@@ -110,7 +154,7 @@ func siblingStretches(own *command.Lineage, states StateStore, to string, others
 		in := varint.NewReader(b)
 		theirs := command.ReadLineage(&in)
 		if sent, ok := formerState(states, other.UID, to); ok && !in.Failed() && sent.Regressions == 0 {
-			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, sharedByForks(own.Restores, theirs.Restores)), holes(other.UID)})
+			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, sharedByForks(own.Restores, theirs.Restores, states, to)), holes(other.UID)})
 		}
 	}
 	return list
@@ -118,10 +162,14 @@ func siblingStretches(own *command.Lineage, states StateStore, to string, others
 
 // sharedByForks returns the last sequence that two restored streams have from their latest common former
 // stream, or 0.
-func sharedByForks(a, b []command.Restore) uint64 {
+func sharedByForks(a, b []command.Restore, states StateStore, to string) uint64 {
 	for i, fork := range slices.Backward(a) {
 		if k := slices.IndexFunc(b, func(r command.Restore) bool { return r.UID == fork.UID }); k >= 0 && fork.UID != [16]byte{} {
-			return slices.MinFunc(slices.Concat(a[i:], b[k:]), func(x, y command.Restore) int { return cmp.Compare(x.Last, y.Last) }).Last
+			shared := lowestLast(slices.Concat(a[i:], b[k:]))
+			if fork.Identity != b[k].Identity { // the store was restored between the two backups
+				shared = min(shared, keptOf(states, fork, to), keptOf(states, b[k], to))
+			}
+			return shared
 		}
 	}
 	return 0

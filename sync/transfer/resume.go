@@ -31,6 +31,9 @@ func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (expor
 	} else if err != nil {
 		return export.Decision{}, err
 	}
+	if err := export.NoteHistories(src, x.sender.opts.States, x.conf.To); err != nil {
+		return export.Decision{}, err
+	}
 	d, overlap, err := r.agree(st, src, a)
 	if err != nil || overlap.Msgs == 0 && a.Known && a.Position.Incarnation > st.Repeats.After && d.Action == export.Continue {
 		return d, err

@@ -62,6 +62,15 @@ func TestRestoredCopies(t *testing.T) {
 			r.startEdge()
 		}
 	}
+	storeByCommand := func(r *run) func() { // unlike a disk image, this tells the store of its restore
+		backup := must(r.edge.Backup())
+		return func() {
+			r.edge.Stop()
+			r.edge.Restore(backup)
+			r.startEdge()
+			time.Sleep(time.Second) // a mark from the instant of the restore proves nothing
+		}
+	}
 	save := func(n *node, name string) (restore func()) {
 		backup := must(transfertest.Take(n.client(), name, nil))
 		return func() {
@@ -207,6 +216,76 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 	}
+	for name, later := range map[string][]int{"few": {3, 4, 5}, "many": {3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}} {
+		t.Run("only the backup has a message that its origin has lost/"+name, func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				prepare(r, mix)
+				r.expectAll(t, "[1]", 0)
+				restoreStore := storeByCommand(r)
+				r.cut(true)
+				r.edge.put("n", 2)
+				time.Sleep(time.Minute)
+				restore := stream(r)
+				restoreStore()
+				r.cut(false)
+				r.edge.put("n", later...)
+				r.expectAll(t, fmt.Sprint(append([]int{1}, later...)), 0)
+				restore()
+				r.expectAll(t, fmt.Sprint(append([]int{1, 2}, later...)), 0)
+			})
+		})
+	}
+	t.Run("the hub has a message that only the backup has too", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			r.edge.create(api.StreamConfig{Name: "MIX", Sources: mix.Sources[2:]})
+			restoreStore := storeByCommand(r)
+			r.edge.put("n", 1)
+			r.expectAll(t, "[1]", 0)
+			restore := stream(r)
+			restoreStore()
+			r.edge.put("n", 2, 3, 4)
+			r.expectAll(t, "[1 2 3 4]", 0)
+			restore()
+			r.expectAll(t, "[1 1 2 3 4]", 1)
+		})
+	})
+	t.Run("a plain stream's backup is newer than the store's", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			r.edge.create(api.StreamConfig{Name: "MIX", Subjects: []string{"own"}})
+			r.edge.put("own", 1)
+			r.expectAll(t, "[1]", 0)
+			restoreStore := storeByCommand(r)
+			r.cut(true)
+			r.edge.put("own", 2)
+			before := stream(r)
+			restoreStore()
+			r.cut(false)
+			r.edge.put("own", 3, 4)
+			r.expectAll(t, "[1 3 4]", 0)
+			after := stream(r)
+			after()
+			r.expectAll(t, "[1 3 4]", 0)
+			for range 2 {
+				before()
+				r.expectAll(t, "[1 2 3 4]", 0)
+			}
+		})
+	})
+	t.Run("an origin at the edge was restored with the store", func(t *testing.T) {
+		withExport(t, all, func(t *testing.T, r *run) {
+			prepare(r, mix)
+			r.expectAll(t, "[1]", 0)
+			restore, restoreStore := stream(r), storeByCommand(r)
+			r.edge.put("n", 2, 3)
+			r.expectAll(t, "[1 2 3]", 0)
+			r.cut(true)
+			restoreStore()
+			restore()
+			r.edge.put("n", 2, 3) // these are new, although they look the same
+			r.cut(false)
+			r.expectAll(t, "[1 2 2 3 3]", 2)
+		})
+	})
 	t.Run("an origin at the edge was restored", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			prepare(r, mix)
