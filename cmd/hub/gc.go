@@ -14,10 +14,10 @@ import (
 // the default would double the memory that it needs. So the hub allows less garbage for that part
 // of the heap, and the usual amount for the rest.
 //
-// An idle edge takes 87 KB of the hub's memory with this tuning, and over 100 KB without. To compare,
+// An idle edge takes 90 KB of the hub's memory with this tuning, and over 110 KB without. To compare,
 // run test/faults/quiet -cases memory with GOGC unset and with GOGC=100.
 const (
-	linkHeap       = 46_000 // live heap bytes of an idle link, mostly QUIC and TLS
+	linkHeap       = 58_000 // live heap bytes of an idle link, mostly QUIC and TLS
 	linkGCPercent  = 15
 	usualGCPercent = 100
 )

@@ -7,7 +7,7 @@ func TestGCPercent(t *testing.T) {
 		links int
 		live  uint64
 		want  int
-	}{{0, 0, 100}, {1, 4e6, 100}, {2000, 92e6, 15}, {2000, 40e6, 15}, {2000, 184e6, 58}, {2000, 8e9, 100}} {
+	}{{0, 0, 100}, {1, 5e6, 100}, {2000, 2000 * linkHeap, 15}, {2000, 40e6, 15}, {2000, 4000 * linkHeap, 58}, {2000, 1e10, 100}} {
 		if got := gcPercent(tc.links, tc.live); got != tc.want {
 			t.Errorf("%d links in %d bytes: %d%%, want %d%%", tc.links, tc.live, got, tc.want)
 		}
