@@ -29,6 +29,8 @@ type entry struct {
 	reportedOn map[string]time.Time
 	// firstLink is the start of the edge's first connection. It is zero if the entry comes from the bucket.
 	firstLink time.Time
+	// newestLink is the latest start of a connection whose counts of live messages were added to another's.
+	newestLink time.Time
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket

@@ -16,6 +16,12 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 	is.EarlierLive = e.edge.EarlierLive
 	if !is.Connected.Equal(e.edge.Connected) {
 		is.EarlierLive = hubCounts(&e.edge)
+		if e.edge.Connected.After(e.newestLink) {
+			e.newestLink = e.edge.Connected
+		}
+		if !is.Connected.After(e.newestLink) {
+			deduct(is.EarlierLive, hubCounts(&fleet.Edge{Live: is.Live}))
+		}
 	}
 	is.Live = slices.Clone(is.Live)
 	is.EarlierLive = slices.Clone(is.EarlierLive)
@@ -31,6 +37,19 @@ func (e *entry) mergeLive(is *fleet.Edge) {
 			is.EarlierLive[k].Subject, is.EarlierLive[k].Prefix = is.Live[i].Subject, is.Live[i].Prefix
 		} else if earlier.Subject == "" { // a connection lists replies only after the first one
 			is.Live = append(is.Live, earlier)
+		}
+	}
+}
+
+// deduct removes from total the counts of a connection that it already includes. A node keeps a connection
+// until it notices that the edge has left. That one shows again if the edge's newer node stops responding.
+func deduct(total, counted []fleet.Live) {
+	for _, l := range counted {
+		if i := slices.IndexFunc(total, func(t fleet.Live) bool { return t.Is(&l) }); i >= 0 {
+			t := &total[i]
+			t.Msgs -= min(t.Msgs, l.Msgs)
+			t.AtLeast = t.AtLeast || min(t.Dropped, l.Dropped) > 0 // it may have dropped some of them since
+			t.Dropped -= min(t.Dropped, l.Dropped)
 		}
 	}
 }

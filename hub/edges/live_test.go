@@ -25,3 +25,18 @@ func TestLiveCountsInDoubt(t *testing.T) {
 		}
 	}
 }
+
+// A connection that the edge has left shows again while its newer one is missing. Neither counts twice.
+func TestLiveCountsOfAReturningLink(t *testing.T) {
+	var e entry
+	now := time.Now()
+	for i, s := range []struct {
+		link       time.Duration
+		msgs, want uint64
+	}{{1, 100, 100}, {2, 5, 105}, {1, 100, 105}, {2, 5, 105}, {2, 7, 107}, {3, 1, 108}} {
+		e.observe(now, &fleet.Edge{Connected: now.Add(s.link), Live: []fleet.Live{{Direction: "up", Subject: "a", Msgs: s.msgs, Dropped: s.msgs}}})
+		if got := e.edge.Live[0]; got.Msgs != s.want || got.Dropped != s.want {
+			t.Errorf("step %d: %d messages and %d drops, want %d of each", i, got.Msgs, got.Dropped, s.want)
+		}
+	}
+}
