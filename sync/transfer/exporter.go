@@ -38,6 +38,7 @@ type exporter struct {
 	// wake wakes the export's reducer, if it has one. pressed asks it to release its readings soon.
 	wake    lifecycle.Signal
 	pressed atomic.Bool
+	records chan chan struct{} // see recordReadings; nil without a reducer
 
 	mu          sync.Mutex
 	src         export.Source

@@ -19,6 +19,8 @@ const (
 	clockCheck = time.Minute
 	// reduceRetry is the pause after a failure.
 	reduceRetry = time.Second
+	// recordPatience is how long a backup waits for the reducers' records.
+	recordPatience = time.Second
 )
 
 // reducer drives the half of an export that ends inside the edge. It takes the place of
@@ -34,6 +36,7 @@ type reducer struct {
 	located  <-chan struct{} // closed when src may be outdated; nil if it is
 	deadline time.Time       // when the next record is due; zero if there is nothing to store
 	checked  time.Time       // when the clock was last compared with the windows
+	asked    chan struct{}   // to close once a record has all readings; nil if no backup waits
 }
 
 // reduce applies the export's rule until ctx ends.
@@ -76,12 +79,19 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 	}
 	for {
 		stopping := ctx.Err() != nil
+		select {
+		case r.asked = <-x.records:
+			if _, err := r.Horizon(); err != nil {
+				return err
+			}
+		default:
+		}
 		idle, err := r.step(ctx)
 		if err != nil {
 			return err
 		}
 		r.schedule()
-		if r.Full() || r.Dirty() && (stopping || idle && r.Releases() || !time.Now().Before(r.deadline)) {
+		if r.Full() || r.Dirty() && (stopping || idle && (r.Releases() || r.asked != nil) || !time.Now().Before(r.deadline)) {
 			if err := r.commit(ctx); err != nil {
 				return err
 			}
@@ -89,8 +99,36 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 		if stopping {
 			return nil
 		}
-		if idle {
-			r.await(ctx)
+		if !idle {
+			continue
+		}
+		if r.asked != nil {
+			close(r.asked)
+			r.asked = nil
+		}
+		r.await(ctx)
+	}
+}
+
+// recordReadings lets each reducer store a record of the readings so far. While the clock is behind a stream's
+// timestamps, only the record says in which window a reading is. A restored edge would put it into another.
+func (s *Sender) recordReadings() {
+	var waiting []chan struct{}
+	for _, x := range s.exports {
+		done := make(chan struct{})
+		select {
+		case x.records <- done:
+			waiting = append(waiting, done)
+			x.wake.Wake()
+		default: // it has no reducer, or that is stuck since the last backup
+		}
+	}
+	timeout := time.After(recordPatience)
+	for _, done := range waiting {
+		select {
+		case <-done:
+		case <-timeout:
+			return
 		}
 	}
 }

@@ -65,7 +65,11 @@ func NewSender(o SenderOptions) (*Sender, error) {
 		if _, derives := o.Sources.(export.Deriver); x.Reduce != "" && !derives {
 			return nil, fmt.Errorf("these sources cannot store the results of a rule for %q", x.String())
 		}
-		s.exports = append(s.exports, &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}})
+		e := &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}}
+		if x.Reduce != "" {
+			e.records = make(chan chan struct{}, 1)
+		}
+		s.exports = append(s.exports, e)
 	}
 	s.openLedgers()
 	s.orderLeftovers()
@@ -269,8 +273,9 @@ func (s *Sender) save(ctx context.Context) {
 	}
 }
 
-// SavePositions saves the acknowledged positions now, so that a backup has them.
+// SavePositions saves the reducers' and the acknowledged positions now, so that a backup has them.
 func (s *Sender) SavePositions() (err error) {
+	s.recordReadings()
 	for _, x := range s.exports {
 		err = errors.Join(err, x.saveLazy())
 	}

@@ -224,10 +224,14 @@ func (r *rules) check() error {
 	return nil
 }
 
-// mayRepeat reports whether a restored shop may send a change again (docs/backup.md, "Restore").
+// mayRepeat reports whether a restored shop may send a change again (docs/backup.md, "Restore"), or put a
+// reading into another window (docs/summaries.md, "Results").
 func (r *rules) mayRepeat(s *series, i int) bool {
 	shop := []*machine{s.shop}
-	return s.to == "LEVEL" && r.c.ever(shop, restored) && r.c.during(s.made[i], time.Now(), shop, backedUp)
+	if s.to == "TALLY" {
+		return r.c.ever(shop, restored) && r.c.ever(shop, clockLeap) && r.c.during(s.made[i], s.made[i].Add(time.Millisecond), shop, backedUp)
+	}
+	return r.c.ever(shop, restored) && r.c.during(s.made[i], time.Now(), shop, backedUp)
 }
 
 // mayForget reports whether a rule of changes may have sent an unchanged value, because its shop has
