@@ -485,6 +485,7 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 		case o == nil:
 			return doubled("%s %d is from none of the origins", b.exportTo, seqs[0])
 		case len(seqs) == 1 || b.copy.mayRepeat(o, item) || b.sendsAgain(item):
+		case item.fired && o.wentBack(func(r rollback) bool { return !item.made.After(r.from) }): // docs/schedules.md
 		case !b.lacksProof(o, item) && !k.lostSchedule(b, item, atHub, places):
 			return doubled("%v is in %s at %v", item, b.exportTo, seqs)
 		default:
