@@ -109,6 +109,31 @@ func TestClientsFollowARestoredHub(t *testing.T) {
 	})
 }
 
+// Rebuilds in quick succession do not silence a watcher's heartbeats. It would start again after the last
+// revision that it has seen, and miss the restored bucket's next ones.
+func TestWatcherOutlastsRebuilds(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
+		r.imports("KV_B")
+		r.connect()
+		r.publish("$KV.B.a=1")
+		r.expect("KV_B", "1=1")
+		backup := r.image(r.hub.dir)
+		w := must(must(r.edge.js.KeyValue(r.ctx, "B")).Watch(r.ctx, "b", natsjs.UpdatesOnly()))
+		r.publish("$KV.B.a=2", "$KV.B.a=3", "$KV.B.b=4")
+		equal(t, "watched", next(w), "b=4@4")
+		for i := range 12 {
+			r.restoreHub(backup)
+			r.publish(fmt.Sprint("$KV.B.c=", i))
+			r.expect("KV_B", fmt.Sprint("1=1 2=", i))
+			time.Sleep(2 * time.Second)
+		}
+		r.publish("$KV.B.b=5")
+		equal(t, "watched after the restores", next(w), "b=5@3")
+		check(w.Stop())
+	})
+}
+
 // An object is imported completely although the connection breaks five times. Only the batches in
 // flight at each break are sent again.
 func TestObjectThroughCuts(t *testing.T) {
