@@ -202,6 +202,7 @@ func (h *hold) end() {
 		if next == nil {
 			h.port.leaf.Close()
 		}
+		retire(h.subs) // first, because a consumer that waits for the hold may have lost its right
 		for batch := h.take(next); len(batch) > 0; batch = h.take(next) {
 			for _, m := range batch {
 				if m.route.write {
@@ -212,7 +213,6 @@ func (h *hold) end() {
 			}
 		}
 		h.flight.end(true)
-		retire(h.subs)
 		h.onEnd(h, h.dropped)
 		close(h.done)
 	})

@@ -352,6 +352,12 @@ func TestCongested(t *testing.T) {
 	r.sink.busy["d"] = false
 	r.pass(5 * time.Millisecond)
 	r.want("d:1 d:2")
+
+	r.sink.busy["d"] = true
+	r.publish("c")
+	r.sink.busy["d"], r.sink.deaf["d"] = false, true // the congested subscription has ended, and InterestChanged is late
+	r.pass(20 * time.Millisecond)
+	r.want("")
 }
 
 func TestMaxAckPending(t *testing.T) {

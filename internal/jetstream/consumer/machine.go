@@ -90,30 +90,31 @@ type Machine struct {
 	dues      dueHeap // pend ordered by due time; may include stale entries
 
 	// The following state exists only in a machine that serves clients. It is not logged.
-	live     bool
-	npc      int64  // number of messages that await their first delivery
-	npf      uint64 // last stream sequence that the count in npc includes
-	active   bool   // push: the deliver subject has a subscriber
-	idle     int64  // push consumer: when the last subscriber left; pull consumer: time of the last activity
-	paused   bool
-	wait     waitQueue
-	hbAt     int64 // push consumer: when the next heartbeat is due
-	hold     int64 // no delivery before this time, for example because of a rate limit
-	maxOut   int   // flow control window, in bytes; 0: no flow control
-	out      int   // bytes sent that flow control has not confirmed
-	fcSize   int   // bytes that the response to the outstanding flow control request will confirm
-	fcID     string
-	fcCount  uint64
-	removed  int64 // undelivered messages that the stream has removed; see api.HeaderRemoved
-	fcAt     int64 // when to send the flow control request that asks for acknowledgements; see needsFlowAck
-	rate     limiter
-	pace     bool // replaying at the original pace
-	paceEnd  uint64
-	paceLast int64 // store time of the last message delivered for the first time
-	paceAt   int64 // when the message of paceLast was due or delivered; see paced
-	pinID    string
-	pinGroup string
-	pinSince time.Time
+	live      bool
+	npc       int64  // number of messages that await their first delivery
+	npf       uint64 // last stream sequence that the count in npc includes
+	active    bool   // push: the deliver subject has a subscriber
+	idle      int64  // push consumer: when the last subscriber left; pull consumer: time of the last activity
+	paused    bool
+	congested bool // push: the last check has found the receiver congested
+	wait      waitQueue
+	hbAt      int64 // push consumer: when the next heartbeat is due
+	hold      int64 // no delivery before this time, for example because of a rate limit
+	maxOut    int   // flow control window, in bytes; 0: no flow control
+	out       int   // bytes sent that flow control has not confirmed
+	fcSize    int   // bytes that the response to the outstanding flow control request will confirm
+	fcID      string
+	fcCount   uint64
+	removed   int64 // undelivered messages that the stream has removed; see api.HeaderRemoved
+	fcAt      int64 // when to send the flow control request that asks for acknowledgements; see needsFlowAck
+	rate      limiter
+	pace      bool // replaying at the original pace
+	paceEnd   uint64
+	paceLast  int64 // store time of the last message delivered for the first time
+	paceAt    int64 // when the message of paceLast was due or delivered; see paced
+	pinID     string
+	pinGroup  string
+	pinSince  time.Time
 	// pauseCheckAt is the next time to check whether the pause has ended.
 	pauseCheckAt int64
 	pinUntil     int64

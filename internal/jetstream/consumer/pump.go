@@ -94,11 +94,12 @@ func (m *Machine) deliver(now int64) int {
 				return stopReceiver
 			}
 			if m.runBytes-m.asked >= congestedEvery {
-				if m.env.Sink.Congested(m.cfg.DeliverSubject) {
-					m.hold = now + congestedWait
+				// The congestion may have ended with the subscription, and InterestChanged comes later.
+				if to := m.cfg.DeliverSubject; m.env.Sink.Congested(to) || m.congested && !m.env.Sink.Listens(to, m.cfg.DeliverGroup) {
+					m.hold, m.congested = now+congestedWait, true
 					return stopHold
 				}
-				m.asked = m.runBytes
+				m.asked, m.congested = m.runBytes, false
 			}
 		} else if m.wait.len() == 0 {
 			return stopReceiver
