@@ -62,7 +62,7 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	for _, other := range others {
 		if slices.ContainsFunc(restored.Lineage().Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
 			through := cmp.Or(other.Through, other.Msgs) // an older hub does not name its position
-			if slices.Contains(regressed, other.UID) { // it has sent more messages than its position shows
+			if slices.Contains(regressed, other.UID) {   // it has sent more messages than its position shows
 				through = max(through, other.Msgs)
 			}
 			o.Msgs += min(other.Msgs, through-min(through, max(st.Origin, 1)-1))
