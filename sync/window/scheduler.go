@@ -108,13 +108,12 @@ func (s *scheduler) dispatch(now time.Time, rtt time.Duration) (again time.Durat
 			l.add(f.urgency, f.unread())
 		}
 	}
-	window := s.size.bytes
+	if s.size.baseExpired(now) && l.live+l.bulk < step {
+		s.size.resetBase(now)
+	}
+	window := s.size.usable()
 	if s.size.baseExpired(now) {
-		if l.live+l.bulk < step {
-			s.size.resetBase(now)
-		} else {
-			window = l.high + step
-		}
+		window = l.high + step
 	}
 	s.waiting = slices.DeleteFunc(s.waiting, func(r *request) bool {
 		f := r.lane

@@ -68,6 +68,7 @@ type round struct {
 	queue  time.Duration // the shortest wait in the queue
 	flight int           // the most bytes under way
 	fit    int           // the largest window that a sample has suggested
+	steady int           // the same without the fast growth
 
 	samples int
 	waited  time.Duration // the sum of their waits in the queue
@@ -105,6 +106,15 @@ func (s *size) baseExpired(now time.Time) bool {
 // resetBase makes the next sample set the base delay.
 func (s *size) resetBase(now time.Time) { s.confirmed, s.measured, s.atMin = time.Time{}, now, 0 }
 
+// usable returns the bytes that may be under way. That is half the window until a drained queue has given
+// its first sample: the whole window would reach the queue at once, and stand before any urgent message.
+func (s *size) usable() int {
+	if s.confirmed.IsZero() && !s.measured.IsZero() {
+		return max(s.bytes/2, minWindow)
+	}
+	return s.bytes
+}
+
 // observe adapts the window to a sample.
 func (s *size) observe(now time.Time, m sample) {
 	if m.sent.Before(s.measured) {
@@ -116,18 +126,19 @@ func (s *size) observe(now time.Time, m sample) {
 	}
 	queue := min(s.queueDelay(now, m.read-m.sent.Sub(s.epoch)), s.rtt)
 	s.updateEmpty(now, s.rtt-queue)
-	allowed := targetQueue
+	steady := s.fit(m.flight, targetQueue)
+	fit := steady
 	if s.misses < startMisses {
-		allowed = max(allowed, s.empty) // the window doubles with each round trip
+		fit = s.fit(m.flight, max(targetQueue, s.empty)) // the window doubles with each round trip
 	}
-	fit := int(min(float64(m.flight)*min(float64(s.empty+allowed)/float64(s.rtt), 2), maxWindow))
 	s.bytes = max(s.bytes, fit)
 
 	r := &s.round
 	if r.flight == 0 {
 		*r = round{began: now, queue: queue}
 	}
-	r.queue, r.flight, r.fit = min(r.queue, queue), max(r.flight, m.flight), max(r.fit, fit)
+	r.queue, r.flight = min(r.queue, queue), max(r.flight, m.flight)
+	r.fit, r.steady = max(r.fit, fit), max(r.steady, steady)
 	r.bunched = r.bunched || now.Sub(s.arrived) < reportEvery && m.read-s.read > targetQueue
 	s.arrived, s.read = now, m.read
 	r.samples++
@@ -135,6 +146,11 @@ func (s *size) observe(now time.Time, m sample) {
 	if !m.sent.Before(r.began) {
 		s.endRound()
 	}
+}
+
+// fit returns the window that would give this queue at the rate of the latest sample, and at most twice its flight.
+func (s *size) fit(flight int, queue time.Duration) int {
+	return int(min(float64(flight)*min(float64(s.empty+queue)/float64(s.rtt), 2), maxWindow))
 }
 
 // updateEmpty adds a round trip from which this direction's queue has been subtracted. Of the peer's
@@ -189,6 +205,9 @@ func (s *size) endRound() {
 		if s.misses++; queue < targetQueue/2 {
 			s.misses = 0
 		}
+	}
+	if s.misses == startMisses { // the fast growth's queue must not last for another round
+		r.fit = r.steady
 	}
 	if queue > targetQueue {
 		s.bytes = max(r.fit, s.bytes/2, minWindow)

@@ -53,3 +53,34 @@ func TestLongerBaseRestartsOnlyACollapsedWindow(t *testing.T) {
 		}
 	}
 }
+
+// On a line of 50 kbit/s the fast growth builds a queue of 600 ms. Its last round removes that.
+func TestFastGrowthEndsWithoutItsQueue(t *testing.T) {
+	const perPiece, delay = 170 * time.Millisecond, 150 * time.Millisecond
+	epoch := time.Unix(0, 0)
+	s, now := newSize(epoch), epoch.Add(perPiece+2*delay)
+	s.observe(now, sample{sent: epoch, read: perPiece + delay, flight: step})
+	for range 100 {
+		now = now.Add(perPiece)
+		rtt := time.Duration(s.bytes) * perPiece / step
+		if s.observe(now, sample{sent: now.Add(-rtt), read: now.Sub(epoch) - delay, flight: s.bytes}); s.misses == startMisses {
+			break
+		}
+	}
+	if s.misses != startMisses || s.bytes > 4*step {
+		t.Errorf("after %d rounds with a queue, the window has %d bytes", s.misses, s.bytes)
+	}
+}
+
+func TestDrainedQueueGetsHalfTheWindow(t *testing.T) {
+	epoch := time.Unix(0, 0)
+	s, later := newSize(epoch), epoch.Add(baseLifetime)
+	s.bytes = 10 * step
+	first := s.usable()
+	s.resetBase(later)
+	drained := s.usable()
+	s.observe(later.Add(time.Second), sample{sent: later, read: baseLifetime, flight: step})
+	if first != 10*step || drained != 5*step || s.usable() != 10*step {
+		t.Errorf("%d bytes may leave at first, %d after the drain, and %d after its sample", first, drained, s.usable())
+	}
+}
