@@ -60,17 +60,17 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 	}
 	switch g.Name[:1] {
 	case remoteGroup:
-		return !hasGroup(e, g.Name[1:]) && p.endGroup(p.deliverRemote(e, g.Name[1:]))
+		return !hasGroup(e, g.Name[1:]) && p.endGroup(g.Name, p.deliverRemote(e, g.Name[1:]))
 	case leafGroup:
 		if name, spare := strings.CutPrefix(g.Name, spareGroup); spare {
-			return !hasGroup(e, name) && findGroup(e, remoteGroup, name) == nil && p.endGroup(p.deliverMember(g))
+			return !hasGroup(e, name) && findGroup(e, remoteGroup, name) == nil && p.endGroup(g.Name, p.deliverMember(g))
 		}
-		return findGroup(e, "", g.Name[1:]) == nil && p.endGroup(p.deliverBeyondClients(e, to, g.Name[1:]))
+		return findGroup(e, "", g.Name[1:]) == nil && p.endGroup(g.Name, p.deliverBeyondClients(e, to, g.Name[1:]))
 	}
 	if isStandby(g.Members[0]) && p.deliverPastStandby(e, g) {
-		return p.endGroup(true)
+		return p.endGroup(g.Name, true)
 	}
-	taken := p.endGroup(p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name))
+	taken := p.endGroup(g.Name, p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverBeyondClients(e, to, g.Name))
 	if !taken {
 		p.noteUnserved(g)
 	}

@@ -41,3 +41,30 @@ func (p *Publisher) noteWithheld(queue string) {
 		p.ensureGathering().unclaimed = func() { m.Withheld(acc, to) }
 	}
 }
+
+// expectShared lists the shared subscriptions for which a leaf has sent m at QoS 1 or 2. The leaf has passed over
+// their other members, and the last one here may have left while m was under way.
+func (r *leafRouting) expectShared(m *message, groups []string) {
+	for _, g := range groups {
+		if strings.HasPrefix(g, topic.SharePrefix) && hasQoS(m.hdr) && !readsStream(m) {
+			r.unserved = append(r.unserved, g)
+		}
+	}
+}
+
+// served records that a member of the group has taken the current message, or has reported its loss.
+func (p *Publisher) served(group string) {
+	if r := p.first().leaves; r != nil && len(r.unserved) > 0 {
+		r.unserved = slices.DeleteFunc(r.unserved, func(g string) bool { return g == bareGroup(group) })
+	}
+}
+
+// reportUnserved reports a loss for each group that is still listed.
+func (r *leafRouting) reportUnserved(acc *Account) {
+	if m := acc.srv.mqtt.Load(); m != nil && m.Deserted != nil {
+		for range r.unserved {
+			m.Deserted(acc)
+		}
+	}
+	r.unserved = slices.Delete(r.unserved, 0, len(r.unserved))
+}

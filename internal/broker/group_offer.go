@@ -46,7 +46,7 @@ func (a *Account) OfferToClients(m *wire.Event, o GroupOffer) (result OfferResul
 		p.begin(&message{source{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 		p.several = false
 		result = p.offerToClients(g.Members, o)
-		p.endGroup(true)
+		p.endGroup(o.Queue, true)
 		p.end()
 	}
 	p.FlushRead()

@@ -126,6 +126,7 @@ type leafRouting struct {
 	declined    bool         // a stream would have taken the unstorable message
 	uncaptured  bool         // see Msg.ReportUncaptured
 	groupDenied bool         // see Publisher.noteUnserved
+	unserved    []string     // see leafRouting.expectShared
 	answered    bool         // a stream took the message, and answers its publisher
 	exported    bool         // a stream that is exported to the hub took the message
 	claimed     bool         // a handler passes the message to the hub itself; see Msg.ClaimForHub

@@ -121,14 +121,17 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		msg.hdr = WithoutTrace(msg.hdr)
 	}
 
+	r := p.ensureLeaves()
 	if m.route == nil && len(m.To) == 0 && !m.Answer && len(msg.hdr) > 0 {
 		p.handleMQTT(l, &msg)
 		if t == nil {
 			p.noteUnreachable(&msg, m)
 		}
+		if t == nil && !allGroups {
+			r.expectShared(&msg, m.Groups)
+		}
 	}
 
-	r := p.ensureLeaves()
 	msg.src.groupsOnly = m.GroupsOnly
 	r.from, r.viaExport, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
@@ -145,6 +148,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		delivered = p.routeTraced(e, &msg)
 	} else {
 		delivered = p.route(e, &msg)
+	}
+	if len(r.unserved) > 0 {
+		r.reportUnserved(p.acc)
 	}
 	r.from, r.limited, r.groups = nil, false, nil
 	r.noStream, r.viaExport, r.unstorable = false, false, false

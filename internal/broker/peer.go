@@ -351,7 +351,7 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 		if leaves := findGroup(e, leafGroup, g.Name); !ok && leaves != nil {
 			ok = p.relayToGroup(e, leaves, m)
 		}
-		taken = p.endGroup(ok) || taken
+		taken = p.endGroup(g.Name, ok) || taken
 	}
 	p.end()
 	if !taken && m.Sole {

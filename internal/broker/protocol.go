@@ -23,6 +23,8 @@ type MQTT struct {
 	// Withheld, if set, reports a message at QoS 1 or 2 that a leaf has sent for a shared subscription, and
 	// that no member here may read. It must not block.
 	Withheld func(acc *Account, subject []byte)
+	// Deserted, if set, reports such a message if the subscription has no member here any more. It must not block.
+	Deserted func(acc *Account)
 	// Unreachable, if set, reports a leaf's message at QoS 1 or 2 that a stream or a session of another cluster
 	// misses. It must not block.
 	Unreachable func(acc *Account, reason string)

@@ -230,12 +230,16 @@ func (d *Delivery) Choosy() bool { return d.p.skipSlow }
 func (d *Delivery) IfUnclaimed(fn func()) { d.p.gathered.unclaimed = fn }
 
 // endGroup ends the search for a member of one queue group, and returns taken.
-func (p *Publisher) endGroup(taken bool) bool {
+func (p *Publisher) endGroup(group string, taken bool) bool {
+	answered := taken
 	if g := p.gathered; g != nil && g.unclaimed != nil {
 		if !taken {
 			g.unclaimed()
 		}
-		g.unclaimed = nil
+		g.unclaimed, answered = nil, true
+	}
+	if answered {
+		p.served(group)
 	}
 	return taken
 }

@@ -145,7 +145,7 @@ func (a *Account) PublishToGroup(m *wire.Event, queue string) (taken bool) {
 	if g := findGroup(e, "", queue); g != nil {
 		p.begin(&message{source{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 		p.several = false
-		taken = p.endGroup(p.deliverMember(g) || p.deliverAgain(e, m.Subject, queue))
+		taken = p.endGroup(queue, p.deliverMember(g) || p.deliverAgain(e, m.Subject, queue))
 		p.end()
 	}
 	p.FlushRead()

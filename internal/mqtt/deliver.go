@@ -140,6 +140,11 @@ func (c *conn) sendLive(in *broker.Delivery, l *live, d *delivery) (ok bool) {
 	return ok && in.Send(l.head, d.qos > 0)
 }
 
+const reasonDeserted = "the member of a shared subscription has left, and no other member on this side of a link can get the message"
+
+// deserted implements [broker.MQTT.Deserted].
+func (s *Server) deserted(acc *broker.Account) { s.discarded(acc.Name(), reasonDeserted) }
+
 // dispose gives the shared messages of a closed connection to other members, and counts the losses. A message is no loss
 // if the client itself has ended the last subscription for it. expelled says that the server has closed the connection.
 // The client then still gets what was sent, unless it is slow.
@@ -159,7 +164,7 @@ func (c *conn) dispose(r remains, expelled, slow bool) {
 		switch {
 		case d.expired() || !bound && c.offerToGroup(d):
 		case slow || expelled && !d.dup || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue):
-			why := "the member of a shared subscription has left, and no other member on this side of a link can get the message"
+			why := reasonDeserted
 			if bound {
 				why = mqttsession.ReasonBound
 			}

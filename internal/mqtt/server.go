@@ -97,7 +97,7 @@ func New(b *broker.Server, opts Options) *Server {
 	s.maxQueue.Store(mqttsession.DefaultMaxStore)
 	s.gate.idle = make(chan struct{}, 1)
 	s.Reload(opts)
-	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld, Unreachable: s.unreachable})
+	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld, Deserted: s.deserted, Unreachable: s.unreachable})
 	return s
 }
 

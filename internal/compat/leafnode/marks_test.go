@@ -2,6 +2,7 @@ package leafnode
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -74,6 +75,34 @@ func TestNATSServerLearnsNoMarks(t *testing.T) {
 			p.say(fmt.Sprintf("HMSG %s %d %[2]d", args, len(atQoS1)), atQoS1)
 		}
 		same(t, []any{<-withheld, len(withheld)}, "[t.secret 0]")
+	})
+}
+
+// The leaf has chosen the group, and so has passed over its own members.
+func TestSharedMessageWithoutAMemberIsALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hub := newHub(t)
+		p := hub.join("site", "")
+		var withheld, deserted atomic.Int32
+		hub.broker.ServeMQTT(broker.MQTT{
+			Withheld: func(*broker.Account, []byte) { withheld.Add(1) },
+			Deserted: func(*broker.Account) { deserted.Add(1) },
+		})
+		send := func(want string, list ...string) {
+			t.Helper()
+			for _, args := range list {
+				p.say(fmt.Sprintf("HMSG %s %d %[2]d", args, len(atQoS1)), atQoS1)
+			}
+			same(t, []any{withheld.Load(), deserted.Load()}, want)
+		}
+		hub.session(broker.SetMember{})
+		member, _ := hub.session(broker.SetMember{Queue: shared, Access: noSecret, Connected: true})
+		send("[1 0]", "t.open | "+shared, "t.secret | "+shared)
+		member.Close()
+		send("[1 0]", "t.open", "t.open | workers")
+		p.say("LMSG t.open | "+shared+" 0", "")
+		send("[1 1]", "t.open | "+shared)
+		send("[1 2]", "elsewhere | "+shared)
 	})
 }
 
