@@ -107,15 +107,20 @@ func (s *stored) closeInbound() {
 	}
 	opts := s.c.opts
 	s.c.session.Update(&mqttsession.Update{Released: packets}, func(err error) {
-		if clustered := opts.Settle != nil; !clustered || !errors.Is(err, mqttsession.ErrTakenOver) {
+		if clustered := opts.Settle != nil; !clustered || !mayStayOpen(err) {
 			return
 		}
 		time.AfterFunc(2*opts.Timeout, func() { // by then the successor has its session
 			if acc.inbounds.isLatest(id, in) {
-				srv.warn("acknowledged MQTT messages may have reached only streams and this cluster's sessions: their client moved to another node while it published at QoS 2",
+				srv.warn("acknowledged MQTT messages may have reached only streams and this cluster's sessions: their client left this node while it published at QoS 2",
 					"account", acc.Name(), "mqtt_client", id)
 				srv.doubt()
 			}
 		})
 	})
+}
+
+// mayStayOpen reports whether the session may still have the identifiers whose release has ended with err.
+func mayStayOpen(err error) bool {
+	return err != nil && !errors.Is(err, mqttsession.ErrRemoved) && !errors.Is(err, mqttsession.ErrNotFound)
 }
