@@ -134,6 +134,7 @@ type mark struct {
 	last     uint64 // the last sequence of Latest
 	proves   bool   // a matching message shows that the hub has all earlier ones
 	forked   uint64 // the sequence from which the origin has other messages, or 0
+	unlike   bool   // this run of an import does not match; a rebuilt one may have the same messages under another identity
 	reached  bool   // see [Recopier.reached]
 	searched uint64 // the last sequence of the stream that it has examined
 }
@@ -152,17 +153,17 @@ func (s *recopied) compare(seq uint64, m frame.Sourced) {
 	case back: // the marks may belong to this run
 		s.from = seq
 		for _, k := range s.marks {
-			k.forked = 0
+			k.forked, k.unlike = 0, false
 		}
 	}
 	s.previous = m.Seq
 	for _, k := range s.marks {
 		switch i := slices.IndexFunc(k.Latest, func(had frame.Sourced) bool { return had.Seq == m.Seq }); {
-		case !k.proves || k.forked > 0 || i < 0:
+		case !k.proves || k.unlike || k.forked > 0 || i < 0:
 		case k.Latest[i] == m:
 			s.proven = max(s.proven, m.Seq)
-		case s.imported && s.proven == 0: // a rebuilt import may have the same messages under another identity
-			k.proves = false
+		case s.imported && s.proven == 0:
+			k.unlike = true
 		default:
 			k.forked = m.Seq
 		}
@@ -266,7 +267,7 @@ func (r *Recopier) reached(s *recopied, k *mark) bool {
 func (r *Recopier) Lacks() (n uint64) {
 	for _, s := range r.sources {
 		for _, k := range s.marks {
-			if k.proves {
+			if k.proves && !k.unlike {
 				n += r.lacks(s, k)
 			}
 		}
