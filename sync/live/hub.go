@@ -274,6 +274,7 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID, held); err != nil {
 		return err
 	}
+	l.keepAliases()
 	moved := n.Earlier != nil && (earlier == nil || earlier.Connection != n.Earlier.Connection)
 	if moved && l.inherits == nil && h.o.Nodes != nil {
 		h.o.Nodes.SkipEarlier(l.Leaf())

@@ -113,6 +113,17 @@ func (l *Link) aliasInherited(tagged string) []string {
 	return slices.Clone(l.pushes.inherited[x])
 }
 
+// keepAliases takes the aliases of the connection whose hold l has got. The edge names its tags again only
+// a round trip after that hold has ended.
+func (l *Link) keepAliases() {
+	if h := l.inherits; h != nil && h.from != nil && h.from.replyPrefix == l.replyPrefix {
+		h.from.aliases.Range(func(to, tagged any) bool {
+			l.aliases.Store(to, tagged)
+			return true
+		})
+	}
+}
+
 // aliasOf returns the tagged subject under which the edge takes the messages for to, an inherited
 // deliver subject. It returns "" for any other subject.
 func (l *Link) aliasOf(to []byte) string {

@@ -174,12 +174,25 @@ func TestPushConsumerOfAReplacedDevice(t *testing.T) {
 		contains(t, "its status", other.live.Status().DropReason, "another edge's push consumer")
 
 		node.live.o.Replaced = func(string) []string { return []string{old.link.EdgeID()} }
-		shop := r.client(r.opened("s1").broker)
+		successor := r.opened("s1")
+		shop := r.client(successor.broker)
 		sub := bind(shop)
 		equal(t, "the deliver subject", sub.Subject, config.DeliverSubject)
 		equal(t, "jobs at the new device", hub.pending("J", sub), 3)
 		must(shop.js("hub").CreatePushConsumer(ctx, "J", config))
 		r.must(must(sub.NextMsg(time.Second)).AckSync())
+
+		ending := successor.live.Link().Session()
+		successor.live.Leave(ctx)
+		to := must(hub.js("").PushConsumer(ctx, "J", "C")).CachedInfo().Config.DeliverSubject
+		node.broker.Account().Publish(to, "", nil, []byte("held"))
+		ending.Leave(LeaveTime)
+		testwait.Until(t, "the next connection", func() bool { return successor.link.Status().Connects == 2 })
+		settle()
+		equal(t, "drops in a restart of the link", node.live.Totals().Dropped, 0)
+		for data := ""; data != "held"; {
+			data = string(must(sub.NextMsg(time.Second)).Data)
+		}
 	})
 }
 
