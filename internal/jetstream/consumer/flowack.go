@@ -68,10 +68,13 @@ func validateFlowAck(cfg *api.ConsumerConfig) *api.Error {
 	return nil
 }
 
+// feedsCopy reports whether a mirror or a source reads the consumer, which its user may have created.
+func (m *Machine) feedsCopy() bool { return m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl }
+
 // interrupt sends a mirror or a source a heartbeat that shows a gap in the consumer's sequences.
 // The receiver then replaces the consumer at once, instead of waiting for missed heartbeats.
 func (m *Machine) interrupt() {
-	if m.active && m.cfg.FlowControl && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
+	if m.active && m.cfg.FlowControl && m.feedsCopy() {
 		m.dseq++
 		m.heartbeat(m.cfg.DeliverSubject)
 		m.dseq--

@@ -511,7 +511,7 @@ func (m *Machine) HandOver() {
 func (m *Machine) Moved() {
 	m.dismiss("409 Leadership Change")
 	m.interrupt()
-	if m.active && m.cfg.Heartbeat > 0 && !m.cfg.ForCopy() { // the successor waits a whole interval before its first
+	if m.active && m.cfg.Heartbeat > 0 && !m.feedsCopy() { // the successor waits a whole interval before its first
 		m.heartbeat(m.cfg.DeliverSubject)
 	}
 }

@@ -409,7 +409,7 @@ func (m *Machine) heartbeat(subject string) {
 	h = append(h, "\r\nNats-Last-Stream: "...)
 	h = strconv.AppendUint(h, m.sseq-1, 10)
 	h = append(h, "\r\n"...)
-	if m.paused && (m.cfg.ForCopy() || m.cfg.AckPolicy == api.AckFlowControl) {
+	if m.paused && m.feedsCopy() {
 		h = append(h, api.HeaderPaused+": true\r\n"...)
 	}
 	h = m.appendRemoved(h)
@@ -439,7 +439,7 @@ func (m *Machine) askFlow() {
 
 // appendRemoved appends the line of [api.HeaderRemoved] if a mirror or a source has missed messages.
 func (m *Machine) appendRemoved(h []byte) []byte {
-	if m.removed <= 0 || !m.cfg.ForCopy() && m.cfg.AckPolicy != api.AckFlowControl {
+	if m.removed <= 0 || !m.feedsCopy() {
 		return h
 	}
 	h = strconv.AppendInt(append(h, api.HeaderRemoved+": "...), m.removed, 10)
