@@ -112,7 +112,7 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 
 // recordReadings lets each reducer store a record of the readings so far. While the clock is behind a stream's
 // timestamps, only the record says in which window a reading is. A restored edge would put it into another.
-func (s *Sender) recordReadings() {
+func (s *Sender) recordReadings() error {
 	var waiting []chan struct{}
 	for _, x := range s.exports {
 		done := make(chan struct{})
@@ -128,9 +128,10 @@ func (s *Sender) recordReadings() {
 		select {
 		case <-done:
 		case <-timeout:
-			return
+			return errors.New("an export's rule has not stored its state in time")
 		}
 	}
+	return nil
 }
 
 // step does a bounded amount of work, and reports whether none is left.

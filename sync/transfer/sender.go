@@ -274,8 +274,8 @@ func (s *Sender) save(ctx context.Context) {
 }
 
 // SavePositions saves the reducers' and the acknowledged positions now, so that a backup has them.
-func (s *Sender) SavePositions() (err error) {
-	s.recordReadings()
+func (s *Sender) SavePositions() error {
+	err := s.recordReadings()
 	for _, x := range s.exports {
 		err = errors.Join(err, x.saveLazy())
 	}
