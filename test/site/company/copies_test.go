@@ -485,7 +485,7 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 		case o == nil:
 			return doubled("%s %d is from none of the origins", b.exportTo, seqs[0])
 		case len(seqs) == 1 || b.copy.mayRepeat(o, item) || b.sendsAgain(item):
-		case item.fired && o.wentBack(func(r rollback) bool { return !item.made.After(r.from) }): // docs/schedules.md
+		case item.fired && firesAgain(o, item.message):
 		case !b.lacksProof(o, item) && !k.lostSchedule(b, item, atHub, places):
 			return doubled("%v is in %s at %v", item, b.exportTo, seqs)
 		default:
@@ -504,6 +504,15 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 		return doubled("%s lacks nothing, but the ledger says %v", b.exportTo, ledger.Details())
 	}
 	return nil
+}
+
+// firesAgain reports whether o was restored from a backup in which the alarm may have been waiting (docs/schedules.md).
+func firesAgain(o *origin, alarm *message) bool {
+	const latest = 15*time.Second + spread // see the verb set-alarm
+	return o.wentBack(func(r rollback) bool {
+		late := o.c.troubled(alarm.made.Add(-recovery), r.from, o.at...) || o.c.ever(o.at, clockLeap)
+		return !alarm.made.After(r.from) && (r.from.Sub(alarm.made) < latest || late)
+	})
 }
 
 // sendsAgain reports whether the export has started over with another stream of the same name, or was

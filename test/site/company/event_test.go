@@ -32,7 +32,7 @@ type event struct {
 	cause       cause
 	at          *machine
 	from, until time.Time // until is zero while it lasts
-	way         string    // of a cut: "both", "in" or "out"
+	way         string    // of a cut: "both", "in" or "out"; of a clock's leap: "back" or ""
 }
 
 // begin records an event, and returns the function that ends it.

@@ -229,7 +229,8 @@ func (r *rules) check() error {
 func (r *rules) mayRepeat(s *series, i int) bool {
 	shop := []*machine{s.shop}
 	if s.to == "TALLY" {
-		return r.c.ever(shop, restored) && r.c.ever(shop, clockLeap) && r.c.during(s.made[i], s.made[i].Add(time.Millisecond), shop, backedUp)
+		setBack := slices.ContainsFunc(r.c.eventsOf(clockLeap), func(e *event) bool { return e.at == s.shop && e.way == "back" })
+		return r.c.ever(shop, restored) && setBack && r.c.during(s.made[i], s.made[i].Add(time.Millisecond), shop, backedUp)
 	}
 	return r.c.ever(shop, restored) && r.c.during(s.made[i], time.Now(), shop, backedUp)
 }

@@ -148,7 +148,7 @@ func (c *company) interrupt(why cause, a args, end func(*machine)) {
 		end(m)
 		if leap := a.duration("leap"); leap != 0 {
 			m.Clock += leap
-			c.begin(clockLeap, m)()
+			c.record(&event{cause: clockLeap, at: m, from: time.Now(), way: map[bool]string{true: "back"}[leap < 0]})()
 		}
 		return m.Start
 	})
