@@ -49,6 +49,7 @@ type branch struct {
 	bare        bool        // streams may be missing
 	lagged      []time.Time // when a backup began while the export had a backlog
 	unfurnished []time.Time // when a backup of new hardware began that may lack the streams
+	links       []span      // for each backup, from the link's start until the backup's; from is zero without a settled link
 }
 
 // copyItem is a message, or what its schedule has fired.
@@ -205,7 +206,7 @@ func (k *copies) setAlarm(a args) {
 func (k *copies) saveOrRestore(a args) {
 	shop, o := k.c.machine(a["at"]), k.originOf(a)
 	if b := k.shops[shop]; o == b.copy.origin {
-		b.noteBacklog()
+		b.noteBackup()
 	}
 	o.saveOrRestore(a)
 }
@@ -216,11 +217,25 @@ func (k *copies) editImport(a args) {
 	}
 }
 
-// noteBacklog records whether the export has a backlog now.
-func (b *branch) noteBacklog() {
+// noteBackup records whether the export has a backlog now, and since when the shop is linked.
+func (b *branch) noteBackup() {
 	if lag, err := b.backlog(); lag > 0 || err != nil {
 		b.lagged = append(b.lagged, time.Now())
 	}
+	link := span{until: time.Now()}
+	if shop := b.copy.host(); shop.running() {
+		if st, err := shop.Status(); err == nil && st.Hub != nil && st.Hub.Connected && link.until.Sub(st.Hub.Since) > spread {
+			link.from = st.Hub.Since
+		}
+	}
+	b.links = append(b.links, link)
+}
+
+// mayNotKnow reports whether the backup of r may be from before the shop has learned of z, a rollback at the hub.
+func (b *branch) mayNotKnow(r, z rollback) bool {
+	return !z.until.Before(r.from) || slices.ContainsFunc(b.links, func(link span) bool {
+		return link.until.Equal(r.from) && (link.from.IsZero() || !z.alone && !z.until.Before(link.from))
+	})
 }
 
 func (b *branch) backlog() (uint64, error) { return b.copy.host().backlog(b.exportTo) }
@@ -235,7 +250,7 @@ func (k *copies) notice(e *event) {
 		return
 	}
 	if e.cause == backedUp {
-		b.noteBacklog()
+		b.noteBackup()
 		if b.bare && k.c.ever([]*machine{e.at}, replaced) {
 			b.unfurnished = append(b.unfurnished, e.from)
 		}
@@ -539,7 +554,7 @@ func (b *branch) lacksProof(o *origin, item copyItem) bool {
 		underWay := r.alone && b.copy.cfg.Mirror != nil && r.until.Sub(item.made) < time.Second
 		replaced := !r.alone && (slices.ContainsFunc(b.unfurnished, r.from.Equal) ||
 			b.copy.wentBack(func(z rollback) bool { return z.alone && !z.until.Before(r.from) && !z.until.After(r.until) }))
-		rebuilt := b.copy.imported != nil && o == b.copy.imported.origin && o.wentBack(func(z rollback) bool { return !z.until.Before(r.from) })
+		rebuilt := b.copy.imported != nil && o == b.copy.imported.origin && o.wentBack(func(z rollback) bool { return b.mayNotKnow(r, z) })
 		return !item.made.After(r.until) && (away || underWay || replaced || rebuilt || o.purged(item.message) || o.wentBack(func(lost rollback) bool { return !lost.until.Before(item.made) }))
 	})
 }
