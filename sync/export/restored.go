@@ -33,7 +33,7 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	var regressed []frame.UID
 	shared, known := uint64(math.MaxUint64), false
 	for _, r := range slices.Backward(restored.Lineage().Restores) {
-		shared = min(shared, r.Last, keptOf(states, r, to))
+		shared = min(shared, r.Last, keptOf(states, r, to), sharedByEpochs(states, st.UID, r.UID, to))
 		former, ok := formerState(states, r.UID, to)
 		if !ok {
 			continue
@@ -51,7 +51,7 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	var siblings []stretch
 	if known { // this may move it back: the hub may have lost the former stream's messages since
 		if !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
-			siblings = siblingStretches(restored.Lineage(), states, to, others, holes)
+			siblings = siblingStretches(st.UID, restored.Lineage(), states, to, others, holes)
 		}
 		st.Origin = firstLacking(src, st.Only, append(passed, siblings...))
 	}
@@ -70,45 +70,6 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 		}
 	}
 	return o
-}
-
-// A restore of the whole store makes a stream use sequences again. If the hub lacked the messages that the
-// restore has removed, the export simply continues. A stream's backup may still have those messages, and
-// the hub's position then stands for others.
-
-// historiesKey names the record of [jetstream.Stream.Histories].
-func historiesKey(uid frame.UID, to string) string { return "histories/" + Key(uid, to) }
-
-// NoteHistories records the restores of the store that src has been through. Call it before the export sends.
-func NoteHistories(src Source, states StateStore, to string) error {
-	st, ok := src.(*jetstream.Stream)
-	if !ok {
-		return nil
-	}
-	l := command.Lineage{Restores: st.Histories()}
-	if len(l.Restores) == 1 {
-		return nil
-	}
-	return putChanged(states, historiesKey(src.UID(), to), l.AppendTo(nil))
-}
-
-// keptOf returns the last sequence that has kept its meaning in the former stream, since the backup of r was made.
-func keptOf(states StateStore, r command.Restore, to string) uint64 {
-	b, err := states.Get(historiesKey(r.UID, to))
-	if err == nil && b == nil {
-		return math.MaxUint64
-	}
-	in := varint.NewReader(b)
-	list := command.ReadLineage(&in).Restores
-	if err != nil || in.Failed() || len(list) == 0 {
-		return 0
-	}
-	own := slices.IndexFunc(list, func(h command.Restore) bool { return h.Identity == r.Identity })
-	return lowestLast(list[max(own, 0):])
-}
-
-func lowestLast(list []command.Restore) uint64 {
-	return slices.MinFunc(list, func(x, y command.Restore) int { return cmp.Compare(x.Last, y.Last) }).Last
 }
 
 // stretch is a range of sequences that another stream's export has passed, and that mean the same in the
@@ -145,7 +106,7 @@ func firstLacking(src Source, only []string, passed []stretch) uint64 {
 func lineageKey(uid frame.UID, to string) string { return "lineage/" + Key(uid, to) }
 
 // siblingStretches returns what this store has exported from other restores of the same history.
-func siblingStretches(own *command.Lineage, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (list []stretch) {
+func siblingStretches(uid frame.UID, own *command.Lineage, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (list []stretch) {
 	for _, other := range others {
 		b, err := states.Get(lineageKey(other.UID, to))
 		if err != nil || b == nil || slices.ContainsFunc(own.Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
@@ -154,7 +115,8 @@ func siblingStretches(own *command.Lineage, states StateStore, to string, others
 		in := varint.NewReader(b)
 		theirs := command.ReadLineage(&in)
 		if sent, ok := formerState(states, other.UID, to); ok && !in.Failed() && sent.Regressions == 0 {
-			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, sharedByForks(own.Restores, theirs.Restores, states, to)), holes(other.UID)})
+			shared := min(sharedByForks(own.Restores, theirs.Restores, states, to), sharedByEpochs(states, uid, other.UID, to))
+			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, shared), holes(other.UID)})
 		}
 	}
 	return list

@@ -34,6 +34,9 @@ func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (expor
 	if err := export.NoteHistories(src, x.sender.opts.States, x.conf.To); err != nil {
 		return export.Decision{}, err
 	}
+	if err := export.NoteEpochs(src, x.sender.opts.States, x.conf.To); err != nil { // an export must be able to empty a full disk
+		x.sender.log.Warn("an export has not recorded its stream's epochs; if this store is from a disk image, do not restore a newer backup of the stream", "stream", x.conf.String(), "to", x.conf.To, "err", err)
+	}
 	d, overlap, err := r.agree(st, src, a)
 	if err != nil || overlap.Msgs == 0 && a.Known && a.Position.Incarnation > st.Repeats.After && d.Action == export.Continue {
 		return d, err

@@ -11,7 +11,7 @@ import (
 )
 
 // epoch is the period in which this service serves the stream; see [command.Epoch]. It is written
-// to the log only if an edge, a copy or a sink has read the stream.
+// to the log only if an edge, a copy, an export or a sink has read the stream.
 type epoch struct {
 	command.Epoch      // ID is 0 until the epoch is needed
 	due           bool // the epoch's log record still has to be proposed

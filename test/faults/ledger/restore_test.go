@@ -216,25 +216,6 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 	}
-	for name, later := range map[string][]int{"few": {3, 4, 5}, "many": {3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}} {
-		t.Run("only the backup has a message that its origin has lost/"+name, func(t *testing.T) {
-			withExport(t, all, func(t *testing.T, r *run) {
-				prepare(r, mix)
-				r.expectAll(t, "[1]", 0)
-				restoreStore := storeByCommand(r)
-				r.cut(true)
-				r.edge.put("n", 2)
-				time.Sleep(time.Minute)
-				restore := stream(r)
-				restoreStore()
-				r.cut(false)
-				r.edge.put("n", later...)
-				r.expectAll(t, fmt.Sprint(append([]int{1}, later...)), 0)
-				restore()
-				r.expectAll(t, fmt.Sprint(append([]int{1, 2}, later...)), 0)
-			})
-		})
-	}
 	t.Run("the hub has a message that only the backup has too", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			r.edge.create(api.StreamConfig{Name: "MIX", Sources: mix.Sources[2:]})
@@ -249,28 +230,49 @@ func TestRestoredCopies(t *testing.T) {
 			r.expectAll(t, "[1 1 2 3 4]", 1)
 		})
 	})
-	t.Run("a plain stream's backup is newer than the store's", func(t *testing.T) {
-		withExport(t, all, func(t *testing.T, r *run) {
-			r.edge.create(api.StreamConfig{Name: "MIX", Subjects: []string{"own"}})
-			r.edge.put("own", 1)
-			r.expectAll(t, "[1]", 0)
-			restoreStore := storeByCommand(r)
-			r.cut(true)
-			r.edge.put("own", 2)
-			before := stream(r)
-			restoreStore()
-			r.cut(false)
-			r.edge.put("own", 3, 4)
-			r.expectAll(t, "[1 3 4]", 0)
-			after := stream(r)
-			after()
-			r.expectAll(t, "[1 3 4]", 0)
-			for range 2 {
-				before()
-				r.expectAll(t, "[1 2 3 4]", 0)
-			}
+	for name, backUp := range map[string]func(*run) func(){"command": storeByCommand, "disk image": store} {
+		for amount, later := range map[string][]int{"few": {3, 4, 5}, "many": {3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}} {
+			t.Run("only the backup has a message that its origin has lost/"+name+"/"+amount, func(t *testing.T) {
+				withExport(t, all, func(t *testing.T, r *run) {
+					prepare(r, mix)
+					r.expectAll(t, "[1]", 0)
+					restoreStore := backUp(r)
+					r.cut(true)
+					r.edge.put("n", 2)
+					time.Sleep(time.Minute)
+					restore := stream(r)
+					restoreStore()
+					r.cut(false)
+					r.edge.put("n", later...)
+					r.expectAll(t, fmt.Sprint(append([]int{1}, later...)), 0)
+					restore()
+					r.expectAll(t, fmt.Sprint(append([]int{1, 2}, later...)), 0)
+				})
+			})
+		}
+		t.Run("a plain stream's backup is newer than the store's/"+name, func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				r.edge.create(api.StreamConfig{Name: "MIX", Subjects: []string{"own"}})
+				r.edge.put("own", 1)
+				r.expectAll(t, "[1]", 0)
+				restoreStore := backUp(r)
+				r.cut(true)
+				r.edge.put("own", 2)
+				before := stream(r)
+				restoreStore()
+				r.cut(false)
+				r.edge.put("own", 3, 4)
+				r.expectAll(t, "[1 3 4]", 0)
+				after := stream(r)
+				after()
+				r.expectAll(t, "[1 3 4]", 0)
+				for range 2 {
+					before()
+					r.expectAll(t, "[1 2 3 4]", 0)
+				}
+			})
 		})
-	})
+	}
 	t.Run("an origin at the edge was restored with the store", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			prepare(r, mix)

@@ -1,0 +1,85 @@
+package export
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/varint"
+	"petiole/sync/frame"
+)
+
+// A restore of the whole store makes a stream use sequences again. If the hub lacked the messages that the
+// restore has removed, the export simply continues. A stream's backup may still have those messages, and
+// the hub's position then stands for others. The stream's epochs show where the two have parted, also after
+// a disk image. They begin with the export's first connection; before that, only the store's list of
+// restores shows it.
+
+// historiesKey names the record of [jetstream.Stream.Histories].
+func historiesKey(uid frame.UID, to string) string { return "histories/" + Key(uid, to) }
+
+// NoteHistories records the restores of the store that src has been through. Call it before the export sends.
+func NoteHistories(src Source, states StateStore, to string) error {
+	st, ok := src.(*jetstream.Stream)
+	if !ok {
+		return nil
+	}
+	l := command.Lineage{Restores: st.Histories()}
+	if len(l.Restores) == 1 {
+		return nil
+	}
+	return putChanged(states, historiesKey(src.UID(), to), l.AppendTo(nil))
+}
+
+// keptOf returns the last sequence that has kept its meaning in the former stream, since the backup of r was made.
+func keptOf(states StateStore, r command.Restore, to string) uint64 {
+	b, err := states.Get(historiesKey(r.UID, to))
+	if err == nil && b == nil {
+		return math.MaxUint64
+	}
+	in := varint.NewReader(b)
+	list := command.ReadLineage(&in).Restores
+	if err != nil || in.Failed() || len(list) == 0 {
+		return 0
+	}
+	own := slices.IndexFunc(list, func(h command.Restore) bool { return h.Identity == r.Identity })
+	return lowestLast(list[max(own, 0):])
+}
+
+func lowestLast(list []command.Restore) uint64 {
+	return slices.MinFunc(list, func(x, y command.Restore) int { return cmp.Compare(x.Last, y.Last) }).Last
+}
+
+// epochsKey names the record of [jetstream.Stream.Epochs].
+func epochsKey(uid frame.UID, to string) string { return "epochs/" + Key(uid, to) }
+
+// NoteEpochs records the epochs of src, so that they outlive it. Call it before the export sends.
+func NoteEpochs(src Source, states StateStore, to string) error {
+	st, ok := src.(*jetstream.Stream)
+	// A mirror's sequences are its origin's, and a stream in memory has no backups.
+	if !ok || isMirror(src) || st.SharedConfig().Storage == api.MemoryStorage {
+		return nil
+	}
+	list, err := st.Epochs()
+	if err != nil {
+		return err
+	}
+	return putChanged(states, epochsKey(src.UID(), to), command.AppendEpochs(nil, list))
+}
+
+// sharedByEpochs returns the last sequence up to which the streams a and b may have the same history.
+// It sets no limit if they have no epoch in common, as with a backup of an earlier release.
+func sharedByEpochs(states StateStore, a, b frame.UID, to string) uint64 {
+	epochs := func(uid frame.UID) []command.Epoch {
+		record, _ := states.Get(epochsKey(uid, to))
+		in := varint.NewReader(record)
+		return command.ReadEpochs(&in)
+	}
+	if shared, found := command.Shared(epochs(a), math.MaxUint64, epochs(b), math.MaxUint64); found {
+		return shared
+	}
+	return math.MaxUint64
+}
