@@ -57,7 +57,7 @@ rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
 rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
-rig quiet 150 -short "${programs[@]}"
+rig quiet 300 -short "${programs[@]}"
 rig lines 240 -short "${programs[@]}"
 rig outage 240 -short "${programs[@]}"
 

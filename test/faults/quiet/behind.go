@@ -49,7 +49,18 @@ func (o options) behind(ctx context.Context, s *rig.Site) error {
 	if err != nil {
 		return err
 	}
-	const many = 2000
-	cores *= many / float64(o.edges)
-	return limit(fmt.Sprintf("hub's processor time for %d edges that are behind", many), cores, 1, "cores")
+	const many, most = 2000, 1
+	// An estimate from fewer edges is too high, because it multiplies the hub's fixed costs too. If it
+	// exceeds the limit, the real number decides. Linking that many would disturb the other cases.
+	if cores *= many / float64(o.edges); cores > most && o.edges < many {
+		o.others.Wait()
+		c.overlap = 16
+		if err := c.grow(ctx, many); err != nil {
+			return err
+		}
+		if cores, err = c.hubCores(ctx, 20*time.Second); err != nil {
+			return err
+		}
+	}
+	return limit(fmt.Sprintf("hub's processor time for %d edges that are behind", many), cores, most, "cores")
 }

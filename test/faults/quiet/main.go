@@ -53,6 +53,8 @@ type options struct {
 	pings   int
 	short   bool
 	sample  time.Duration // how long the hub's CPU time is measured
+
+	others *sync.WaitGroup // the running cases except "behind"
 }
 
 // measured lists all cases that this program can run.
@@ -66,11 +68,11 @@ var measured = []struct {
 	{"messages", options.messages},
 	{"linger", options.linger},
 	{"memory", options.memory},
-	{"behind", options.behind},
 	{"return", options.comeBack},
 	{"outage", options.outage},
 	{"disk", options.disk},
 	{"card", options.card},
+	{"behind", options.behind}, // last, because it may wait for the others
 }
 
 func main() { rig.Main("quiet", run) }
@@ -109,13 +111,18 @@ func run(ctx context.Context, args []string) error {
 // measure runs the cases. They mostly wait, so they run at the same time. Only "fleet" and "readers"
 // run alone: their stores keep the disk busy.
 func (o options) measure(ctx context.Context, dir string, p rig.Programs) error {
-	var wg sync.WaitGroup
+	var wg, last sync.WaitGroup
+	o.others = &wg
 	errs := make([]error, len(measured))
 	for i, c := range measured {
 		if !slices.Contains(o.cases, c.name) {
 			continue
 		}
-		wg.Go(func() {
+		group := &wg
+		if c.name == "behind" {
+			group = &last
+		}
+		group.Go(func() {
 			s := &rig.Site{Dir: filepath.Join(dir, c.name), Programs: p, Exports: []rig.Export{{Stream: stream, To: hubStream}}}
 			err := os.MkdirAll(s.Dir, 0o755)
 			if err == nil {
@@ -131,6 +138,7 @@ func (o options) measure(ctx context.Context, dir string, p rig.Programs) error 
 		}
 	}
 	wg.Wait()
+	last.Wait()
 	return errors.Join(errs...)
 }
 
