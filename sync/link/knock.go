@@ -11,7 +11,7 @@ import (
 )
 
 // knock sends n knocks to an address of t, one per interval, and reports whether the hub answered. It
-// chooses an address if addr is zero.
+// chooses an address if addr is zero. It then spares one whose handshake is under way: no dial could follow.
 func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int, interval time.Duration) (_ netip.AddrPort, answered bool) {
 	k, ok := e.carrier.(carrier.Knocker)
 	if !ok {
@@ -19,11 +19,16 @@ func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int,
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(n-1)*interval+e.conf.Timing.Attempt/3)
 	defer cancel()
-	var err error
 	if !addr.IsValid() {
-		addr, err = e.resolve(ctx, t.addr)
+		var err error
+		if addr, err = e.resolve(ctx, t.addr); err != nil {
+			return addr, false
+		}
+		if t.race.busy(addr, e.conf.Timing.Attempt) {
+			return addr, false
+		}
 	}
-	if answered = err == nil && k.Knock(ctx, addr, n, interval); answered {
+	if answered = k.Knock(ctx, addr, n, interval); answered {
 		t.deaf.Store(false)
 	}
 	return addr, answered

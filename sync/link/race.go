@@ -36,10 +36,8 @@ type racer struct {
 func (r *dialRace) enter(ctx context.Context, cancel context.CancelCauseFunc, addr netip.AddrPort, patience time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for c, other := range r.running {
-		if other.addr == addr && c.Err() == nil && time.Since(other.answered) < patience {
-			return false
-		}
+	if r.busyLocked(addr, patience) {
+		return false
 	}
 	if r.running == nil {
 		r.running = map[context.Context]*racer{}
@@ -51,6 +49,22 @@ func (r *dialRace) enter(ctx context.Context, cancel context.CancelCauseFunc, ad
 		delete(r.running, ctx)
 	})
 	return true
+}
+
+// busy reports whether enter would refuse an attempt.
+func (r *dialRace) busy(addr netip.AddrPort, patience time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.busyLocked(addr, patience)
+}
+
+func (r *dialRace) busyLocked(addr netip.AddrPort, patience time.Duration) bool {
+	for ctx, a := range r.running {
+		if a.addr == addr && ctx.Err() == nil && time.Since(a.answered) < patience {
+			return true
+		}
+	}
+	return false
 }
 
 // win is called when the hub answers an attempt. It cancels the unanswered attempts to the same

@@ -90,6 +90,37 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 	})
 }
 
+// knockCounter counts knocks, and answers none.
+type knockCounter struct {
+	muteCarrier
+	knocks *atomic.Int32
+}
+
+func (c knockCounter) Knock(context.Context, netip.AddrPort, int, time.Duration) bool {
+	c.knocks.Add(1)
+	return false
+}
+
+// An edge whose handshake waits at a crowded hub does not add knocks to the hub's load.
+func TestNoKnocksDuringAHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, mute := muteEdge(t, 1)
+		var knocks atomic.Int32
+		e.carrier, e.conf.Timing.Attempt = knockCounter{mute, &knocks}, time.Second
+		e.Start()
+		defer e.Close()
+		mute.await(t, 1).answer(true)
+		time.Sleep(e.conf.Timing.Attempt - time.Millisecond)
+		if n := knocks.Load(); n != 0 {
+			t.Errorf("%d knocks during the handshake", n)
+		}
+		time.Sleep(e.conf.Timing.Attempt)
+		if knocks.Load() == 0 {
+			t.Error("no knocks after the handshake has stalled")
+		}
+	})
+}
+
 // An edge that is short of CPU time still tries the next URL, without waiting for its attempt to a
 // dead URL to end.
 func TestStarvedEdgeTriesEachURL(t *testing.T) {
