@@ -261,6 +261,7 @@ func (e *Edge) closeStates() error {
 // run connects and reconnects until ctx ends.
 func (e *Edge) run(ctx context.Context) {
 	var jitter time.Duration
+	var turnAt time.Time
 	var d *dialed
 	var broken breaks
 	e.outage = outage{began: time.Now()}
@@ -271,7 +272,7 @@ func (e *Edge) run(ctx context.Context) {
 		if d == nil {
 			e.schedule(targets, time.Now().Add(jitter))
 			var err error
-			if d, err = e.connect(ctx); err != nil {
+			if d, err = e.connect(ctx, turnAt); err != nil {
 				return // ctx ended
 			}
 			broken.connected(&e.conf.Timing)
@@ -310,9 +311,10 @@ func (e *Edge) run(ctx context.Context) {
 			targets = e.allTargets()
 		}
 		// Many edges lose a hub at the same moment. Jitter spreads their reconnects.
-		jitter = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect / 5)))
+		jitter, turnAt = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect/5))), time.Time{}
 		if frame.CodeOf(err) == frame.CodeShutdown { // all have been told at once
 			jitter = max(jitter, time.Duration(e.turn.Load()))
+			turnAt = time.Now().Add(jitter)
 		}
 	}
 	if d != nil {

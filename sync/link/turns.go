@@ -17,8 +17,8 @@ import (
 const topicTurn = "turn"
 
 const (
-	turnLength = 3 * time.Millisecond // about twice the processor time that a link's start costs the hub
-	latestTurn = defaultMaxEdges * turnLength
+	turnLength = 5 * time.Millisecond // a link's start costs a slow core 3 ms; a hub that falls behind needs longer
+	latestTurn = 30 * time.Second     // later turns begin again at zero
 )
 
 // turns numbers the linked edges of a hub. It reuses the numbers of those that have left.
@@ -54,11 +54,15 @@ func (e *Edge) learnTurn(data []byte) {
 // errCrowded ends an attempt of an edge that has to wait for its turn.
 var errCrowded = errors.New("many edges are connecting to the hub")
 
-// connect tries the hub until it has a connection; it fails only when ctx ends. It waits for the turn
-// of the last link once at most.
-func (e *Edge) connect(ctx context.Context) (*dialed, error) {
+// connect tries the hub until it has a connection; it fails only when ctx ends. It yields to a crowd once
+// at most. turnAt is when the edge's turn comes after the hub's shutdown, or zero.
+func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
 	a := e.runRounds(ctx, nil)
 	wait := time.Duration(e.turn.Swap(0))
+	if !turnAt.IsZero() {
+		// The turns have spread the edges already. Only those that came since can have gathered.
+		wait = min(wait, 2*time.Since(turnAt).Round(time.Millisecond))
+	}
 	if errors.Is(a.err, errCrowded) {
 		e.fail(failureUnreachable, "hub is crowded", a.t.url, fmt.Errorf("many edges are connecting to %s; this edge waits %v for its turn", a.t.url, wait))
 		if !sleep(ctx, wait) {

@@ -97,3 +97,25 @@ func TestEdgeYieldsToACrowd(t *testing.T) {
 		})
 	}
 }
+
+// An edge that came at its turn does not wait for all of it again, unless the hub stayed away for long.
+func TestEdgeWaitsLessAfterItsTurn(t *testing.T) {
+	const turn = 9 * time.Second
+	for late, want := range map[time.Duration]time.Duration{time.Second: 2 * time.Second, time.Minute: turn} {
+		synctest.Test(t, func(t *testing.T) {
+			e, mute := muteEdge(t, 1)
+			e.turn.Store(int64(turn))
+			e.outage.began = time.Now()
+			go func() { _, _ = e.connect(t.Context(), time.Now().Add(-late)) }() // it ends with the test
+			mute.await(t, 1)
+			if mute.await(t, 1).answer(true) {
+				t.Fatal("the edge does not yield")
+			}
+			began := time.Now()
+			mute.await(t, 1)
+			if got := time.Since(began); got.Round(time.Second) != want {
+				t.Errorf("%v after its turn, the edge waits %v, want %v", late, got, want)
+			}
+		})
+	}
+}
