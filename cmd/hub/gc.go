@@ -31,6 +31,7 @@ func gcPercent(links int, live uint64) int {
 
 const (
 	handshakeGarbage = 1 << 20 // bytes that a new edge connection may allocate without making the hub count as busy
+	crowdLinks       = 20      // new links in a second that tell a crowd from a few stalled handshakes
 	busySeconds      = 5
 )
 
@@ -44,12 +45,13 @@ type pacer struct {
 }
 
 // next returns the GOGC percentage to use. It is called once a second, with the total bytes
-// allocated. crowded says that many edges connect at once.
+// allocated. crowded says that several edges connect at once.
 func (p *pacer) next(links int, crowded bool, live, allocated uint64) int {
-	garbage := float64(allocated-p.allocated) - float64(max(links-p.links, 0))*handshakeGarbage
+	added := max(links-p.links, 0)
+	garbage := float64(allocated-p.allocated) - float64(added)*handshakeGarbage
 	p.links, p.allocated = links, allocated
 	switch {
-	case crowded:
+	case crowded && added >= crowdLinks:
 		p.load = 2 * busySeconds
 	case garbage > float64(live)*linkGCPercent/100:
 		p.load = min(p.load+1, 2*busySeconds)

@@ -28,6 +28,7 @@ func TestBusyHubCollectsAsUsual(t *testing.T) {
 		{"busy", 60, 0, false, 100e6, 100},
 		{"a pause", 2, 0, false, 5e6, 100},
 		{"idle", 5, 0, false, 5e6, 15},
+		{"handshakes stall", 10, 1, true, 5e6, 15},
 		{"a crowd returns", 1, 200, true, 100e6, 100},
 		{"its rest", 3, 200, false, 100e6, 100},
 		{"idle again", 5, 0, false, 5e6, 15},

@@ -64,5 +64,5 @@ func (q *handshakeQueue) leave(peer net.Addr) {
 	}
 }
 
-// Crowded reports whether many edges are connecting at once.
-func (h *Hub) Crowded() bool { return len(h.queue.slots) > cap(h.queue.slots)/4 }
+// Crowded reports whether several edges are connecting at once. Those that come by turns hold few slots.
+func (h *Hub) Crowded() bool { return len(h.queue.slots) > cap(h.queue.slots)/64 }
