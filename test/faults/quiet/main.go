@@ -36,6 +36,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -103,6 +104,11 @@ func run(ctx context.Context, args []string) error {
 	}
 	if *edges > 0 {
 		o.edges, o.invited, o.readers = *edges, *edges, *edges
+	}
+	// Real edges do not share a garbage collector. Thousands that do answer late, and the hub repeats packets.
+	if o.edges > 1000 {
+		debug.SetGCPercent(400)
+		debug.SetMemoryLimit(4 << 30)
 	}
 	cmd.Mounts = slices.Contains(o.cases, "card")
 	return cmd.Work(ctx, o.measure)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -96,15 +95,19 @@ func (c *crowd) restart(ctx context.Context, after string) error {
 // await waits until the status of every edge satisfies the given predicate at the same time. The
 // parameter state describes that condition in error messages.
 func (c *crowd) await(ctx context.Context, state string, is func(link.EdgeStatus) bool) error {
-	for {
-		i := slices.IndexFunc(c.edges, func(e *link.Edge) bool { return !is(e.Status()) })
-		if i < 0 {
-			return nil
+	// Asking thousands of edges ten times a second would slow them down. So it goes on from the edge
+	// that it waits for, and ends after a whole pass without a wait.
+	for i, passed := 0, 0; passed < len(c.edges); {
+		if is(c.edges[i].Status()) {
+			i, passed = (i+1)%len(c.edges), passed+1
+			continue
 		}
+		passed = 0
 		if err := wait(ctx, time.After(100*time.Millisecond)); err != nil {
 			return fmt.Errorf("edge %d is not %s: %w: %s", i, state, err, c.edges[i].Status().LastError)
 		}
 	}
+	return nil
 }
 
 // hubLoad measures the hub's processor time while the edges are idle.
