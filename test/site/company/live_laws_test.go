@@ -205,7 +205,9 @@ func (l *liveTraffic) mayOvertake(b *bulletin, a hearing) bool {
 		}
 	}
 	passedOn := a.to.group != "" && slices.ContainsFunc(l.listeners, func(x *listener) bool {
-		return sameGroup(x, a.to) && x.wants(b) && x.until.Sub(b.made).Abs() < transit
+		near := func(t time.Time) bool { return t.Sub(b.made).Abs() < transit }
+		shutOut := func(e *event) bool { return e.at == x.at && near(e.from) }
+		return sameGroup(x, a.to) && x.wants(b) && (near(x.until) || slices.ContainsFunc(l.c.eventsOf(revoked), shutOut))
 	})
 	return len(l.c.hubs) > 1 && (passedOn || !l.paths.calm(b.made, a.when, b.from, a.to.at) ||
 		l.c.during(b.made.Add(-handover), a.when, l.c.machines(), replanned, reloaded, drained))
