@@ -34,8 +34,13 @@ func (x *access) announced() string {
 // excludes reports whether the subscriber may not read the current message of p. For a consumer's delivery,
 // which has two subjects, the subscriber's own server decides.
 func (at *place) excludes(p *Publisher) bool {
+	return !at.permits(p.subj) && bytes.Equal(p.to, p.subj)
+}
+
+// permits reports whether the subscriber may read subj, as far as its access tells.
+func (at *place) permits(subj []byte) bool {
 	x := at.access.Load()
-	return x != nil && !guard.Accessible(x.list, p.subj) && bytes.Equal(p.to, p.subj)
+	return x == nil || guard.Accessible(x.list, subj)
 }
 
 // accessTo returns what p, which may be nil, leaves of a subscription.

@@ -17,6 +17,50 @@ func (a *Account) HasMember(subj, queue string) bool {
 	return slices.ContainsFunc(r.Queues, func(g subject.Group[destination]) bool { return bareGroup(g.Name) == queue })
 }
 
+// readers reports whether a queue group has a member that may read subj: in this cluster or at its leaves,
+// and in another cluster.
+func readers(groups []subject.Group[destination], name string, subj []byte) (here, there bool) {
+	for _, g := range groups {
+		if bareGroup(g.Name) != name || strings.HasPrefix(g.Name, spareGroup) {
+			continue
+		}
+		found := slices.ContainsFunc(g.Members, func(d destination) bool { return mayRead(d, subj) })
+		remote := g.Name[:1] == remoteGroup
+		here, there = here || found && !remote, there || found && remote
+	}
+	return here, there
+}
+
+// mayRead reports whether the known access of a group's member permits subj.
+func mayRead(d destination, subj []byte) bool {
+	if s, ok := d.(*ConnSubscription); ok {
+		d = &s.sub
+	}
+	s, ok := d.(interface{ at() *place })
+	return !ok || s.at().permits(subj)
+}
+
+// readElsewhere reports whether a member of the group in another cluster may read the current message.
+func (p *Publisher) readElsewhere(group string) bool {
+	var r subject.Result[destination]
+	p.acc.index.MatchBytes(p.to, &r)
+	_, there := readers(r.Queues, group, p.to)
+	return there
+}
+
+// notePassedOver is called when no member of the group has taken another server's message. For a shared subscription
+// that is a loss if that server has passed over a member in another cluster, as after a change of permissions.
+func (p *Publisher) notePassedOver(group string) {
+	m := p.acc.srv.mqtt.Load()
+	if m == nil || m.Withheld == nil || !strings.HasPrefix(group, topic.SharePrefix) || !hasQoS(p.hdr) || !p.isPublication() {
+		return
+	}
+	if g := p.ensureGathering(); g.unclaimed == nil && p.readElsewhere(group) {
+		acc, to := p.acc, p.to
+		g.unclaimed = func() { m.Withheld(acc, to) }
+	}
+}
+
 // SetBusy makes a set's member of a queue group like a client with a long queue, or ends that.
 func (s *Subscription) SetBusy(busy bool) { s.busy.Store(busy) }
 

@@ -243,10 +243,15 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	return true
 }
 
-// mustRefuse reports whether a group's member at the peer may not read the current message of p. An MQTT
-// queue is asked all the same if a receipt expects its answer.
+// mustRefuse reports whether a group's member at the peer cannot take the current message of p.
 func (s *PeerSubscription) mustRefuse(p *Publisher) bool {
-	return s.excludes(p) && (p.src.receipt == nil || !isQueueTerm(s.setTerm) || AtLeaves(s.queue))
+	switch r := p.src.receipt; {
+	case r == nil || !isQueueTerm(s.setTerm) || AtLeaves(s.queue):
+		return s.excludes(p)
+	case s.gateway != nil: // another cluster's MQTT queue ignores a message unless askClusters has chosen it
+		return !slices.Contains(r.assigned, StreamID{p.acc.name, s.group})
+	}
+	return s.excludes(p) && p.readElsewhere(s.group) // or else the queue's leader decides, whose access may be newer
 }
 
 // peerCopy records that one other server is to get the current message, and for which queue groups.
@@ -350,6 +355,9 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 		ok := p.relayToGroup(e, g, m)
 		if leaves := findGroup(e, leafGroup, g.Name); !ok && leaves != nil {
 			ok = p.relayToGroup(e, leaves, m)
+		}
+		if !ok {
+			p.notePassedOver(bareGroup(g.Name))
 		}
 		taken = p.endGroup(g.Name, ok) || taken
 	}

@@ -20,8 +20,8 @@ type MQTT struct {
 	// Retain gets each message that a client or a leaf publishes with the header "Nmqtt-Retain: 1".
 	// It runs after mappings and permissions, and before any subscriber gets the message.
 	Retain Handler
-	// Withheld, if set, reports a message at QoS 1 or 2 that a leaf has sent for a shared subscription, and
-	// that no member here may read. It must not block.
+	// Withheld, if set, reports a message at QoS 1 or 2 that another server has sent for a shared subscription,
+	// and that no member here may read. It must not block.
 	Withheld func(acc *Account, subject []byte)
 	// Deserted, if set, reports such a message if the subscription has no member here any more. It must not block.
 	Deserted func(acc *Account)

@@ -84,7 +84,7 @@ func (p *Publisher) askClusters(e *subject.Entry[destination], m *message) {
 	}
 	r := m.src.receipt
 	stream, filters, storedHere := p.acc.remoteCaptures(m.to)
-	groups := assignGroups(e, filters)
+	groups := assignGroups(e, m.to, filters)
 	for name, cluster := range groups {
 		if cluster != "" {
 			r.assigned = append(r.assigned, StreamID{p.acc.name, name})
@@ -125,7 +125,7 @@ func (p *Publisher) noteUnreachable(m *message, sent *LeafMsg) {
 		return
 	}
 	stream, captures, storedHere := p.acc.remoteCaptures(m.to)
-	groups := assignGroups(p.cache.Lookup(m.to), captures)
+	groups := assignGroups(p.cache.Lookup(m.to), m.to, captures)
 	if stream != nil && !storedHere && !sent.Exported {
 		captures = append(captures, stream)
 	}
@@ -166,8 +166,8 @@ func (a *Account) remoteCaptures(subj []byte) (stream *remoteCapture, filters []
 }
 
 // assignGroups maps each queue group that matches a message to the cluster whose queue must answer for
-// it. The cluster is "" if the group has members in this cluster, or no queue is among its members.
-func assignGroups(e *subject.Entry[destination], filters []*remoteCapture) (groups map[string]string) {
+// it. The cluster is "" if a member in this cluster may read the message, or no queue is among the members.
+func assignGroups(e *subject.Entry[destination], subj []byte, filters []*remoteCapture) (groups map[string]string) {
 	assign := func(name, cluster string) {
 		if groups == nil {
 			groups = map[string]string{}
@@ -181,15 +181,29 @@ func assignGroups(e *subject.Entry[destination], filters []*remoteCapture) (grou
 	}
 	for _, connected := range [...]bool{true, false} {
 		for _, f := range filters {
-			if f.Group == "" || hasGroup(e, f.Group) {
+			peer, _ := f.cluster.ReceiptPeer()
+			if f.Group == "" || (peer != nil) != connected {
 				continue
 			}
-			if peer, _ := f.cluster.ReceiptPeer(); (peer != nil) == connected {
+			if here, there := readers(e.Queues, f.Group, subj); !here && (!there || !allExcluded(e, f.Group, peer, subj)) {
 				assign(f.Group, f.cluster.Name())
 			}
 		}
 	}
 	return groups
+}
+
+// allExcluded reports whether a queue group has members in the cluster of peer, and none may read subj.
+func allExcluded(e *subject.Entry[destination], group string, peer Peer, subj []byte) (found bool) {
+	for _, d := range findGroup(e, remoteGroup, group).Members {
+		if d.(*PeerSubscription).peer == peer {
+			if mayRead(d, subj) {
+				return false
+			}
+			found = true
+		}
+	}
+	return found
 }
 
 // noteTaken returns the queue groups for which the queue t of a cluster must not store the message,
