@@ -44,7 +44,7 @@ type farewell struct {
 // ctx ends.
 func (e *Edge) Leave(ctx context.Context) {
 	l := e.Link()
-	if l == nil || l.Away() || !l.s.Has(frame.FeatureLiveChanges) {
+	if l == nil || l.Away() || !l.s.Has(frame.FeatureLiveChanges) || e.unused(l) {
 		return
 	}
 	ctx, cancel := l.whilePresent(ctx)
@@ -60,6 +60,14 @@ func (e *Edge) Leave(ctx context.Context) {
 	if l.awaitWriters(ctx) {
 		l.sayFarewell(ctx, leaveTopic)
 	}
+}
+
+// unused reports whether l carries no live traffic, and is not about to. It then takes over no earlier hold.
+func (e *Edge) unused(l *Link) bool {
+	settings, _ := e.current()
+	l.work.Lock()
+	defer l.work.Unlock()
+	return !l.started && !wanted(settings)
 }
 
 // Suspend prepares a restart of the edge's link, which must follow. It drains the connection, and leaves.

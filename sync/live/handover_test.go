@@ -130,3 +130,19 @@ func TestReconnectionLosesNothing(t *testing.T) {
 		hub.expect("s1.cmd.a", noResponders)
 	})
 }
+
+// A link without live traffic takes over no hold, so its own restart does not wait for one.
+func TestUnusedLinkLeavesAtOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub(1)
+		e := r.shop("s1")
+		e.live.Set(&plan.Settings{})
+		s := e.live.Link().Session()
+		s.Leave(time.Minute)
+		s.Cancel(&frame.Error{Text: "the edge restarts its link"})
+		testwait.Until(t, "the next link", func() bool { l := e.live.Link(); return l != nil && l.Session() != s })
+		began := time.Now()
+		e.live.Suspend(ctx)
+		equal(t, "the wait", time.Since(began), 0)
+	})
+}
