@@ -304,8 +304,12 @@ func (p *plant) knownAcross(pub *publication, s *deviceSub, path []*machine) boo
 
 // mayDrop lists the machines at which a cause of the table "Losses", or the link, may have dropped the message for s.
 func (p *plant) mayDrop(pub *publication, s *deviceSub) (at []*machine) {
-	if min(pub.qos, s.qos) == 0 {
-		return nil
+	if min(pub.qos, s.qos) == 0 { // "Overlapping filters get one copy, at their highest QoS."
+		i := slices.IndexFunc(s.device.subs, func(o *deviceSub) bool { return min(pub.qos, o.qos) > 0 && p.promised(pub, o) })
+		if i < 0 {
+			return nil
+		}
+		s = s.device.subs[i]
 	}
 	takers := []*deviceSub{s}
 	if s.device.isMember() {
