@@ -326,7 +326,7 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 	for _, x := range sold {
 		if places[x.message] > 0 {
 			if last != nil && x.stream != "" && x.stream == last.stream && x.seq > last.seq && x.made.After(last.acked) &&
-				places[x.message] < places[last.message] && !hubWentBack {
+				places[x.message] < places[last.message] && !hubWentBack && !s.inRestoredBackup(last.message) {
 				return doubled("%v has overtaken %v", x, last)
 			}
 			last = x
