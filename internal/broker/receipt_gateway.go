@@ -181,8 +181,11 @@ func assignGroups(e *subject.Entry[destination], subj []byte, filters []*remoteC
 	}
 	for _, connected := range [...]bool{true, false} {
 		for _, f := range filters {
+			if f.Group == "" {
+				continue
+			}
 			peer, _ := f.cluster.ReceiptPeer()
-			if f.Group == "" || (peer != nil) != connected {
+			if (peer != nil) != connected {
 				continue
 			}
 			if here, there := readers(e.Queues, f.Group, subj); !here && (!there || !allExcluded(e, f.Group, peer, subj)) {
