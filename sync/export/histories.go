@@ -15,7 +15,7 @@ import (
 // A restore of the whole store makes a stream use sequences again. If the hub lacked the messages that the
 // restore has removed, the export simply continues. A stream's backup may still have those messages, and
 // the hub's position then stands for others. The stream's epochs show where the two have parted, also after
-// a disk image. They begin with the export's first connection; before that, only the store's list of
+// a disk image. They begin when the export first finds the stream; before that, only the store's list of
 // restores shows it.
 
 // historiesKey names the record of [jetstream.Stream.Histories].
@@ -56,30 +56,38 @@ func lowestLast(list []command.Restore) uint64 {
 // epochsKey names the record of [jetstream.Stream.Epochs].
 func epochsKey(uid frame.UID, to string) string { return "epochs/" + Key(uid, to) }
 
-// NoteEpochs records the epochs of src, so that they outlive it. Call it before the export sends.
-func NoteEpochs(src Source, states StateStore, to string) error {
+// Epochs returns the epochs of src, if its export needs any. From then on, each start begins an epoch.
+func Epochs(src Source) ([]command.Epoch, error) {
 	st, ok := src.(*jetstream.Stream)
 	// A mirror's sequences are its origin's, and a stream in memory has no backups.
 	if !ok || isMirror(src) || st.SharedConfig().Storage == api.MemoryStorage {
-		return nil
+		return nil, nil
 	}
-	list, err := st.Epochs()
-	if err != nil {
+	return st.Epochs()
+}
+
+// NoteEpochs records the epochs of src, so that they outlive it. Call it before the export sends.
+func NoteEpochs(src Source, states StateStore, to string) error {
+	list, err := Epochs(src)
+	if len(list) == 0 {
 		return err
 	}
 	return putChanged(states, epochsKey(src.UID(), to), command.AppendEpochs(nil, list))
 }
 
 // sharedByEpochs returns the last sequence up to which the streams a and b may have the same history.
-// It sets no limit if they have no epoch in common, as with a backup of an earlier release.
 func sharedByEpochs(states StateStore, a, b frame.UID, to string) uint64 {
 	epochs := func(uid frame.UID) []command.Epoch {
 		record, _ := states.Get(epochsKey(uid, to))
 		in := varint.NewReader(record)
 		return command.ReadEpochs(&in)
 	}
-	if shared, found := command.Shared(epochs(a), math.MaxUint64, epochs(b), math.MaxUint64); found {
+	theirs := epochs(b)
+	if len(theirs) == 0 { // only an earlier release has exported b
+		return math.MaxUint64
+	}
+	if shared, found := command.Shared(epochs(a), math.MaxUint64, theirs, math.MaxUint64); found {
 		return shared
 	}
-	return math.MaxUint64
+	return theirs[0].Last // a has nothing from an epoch that it does not know
 }

@@ -151,6 +151,9 @@ func (x *exporter) load() (export.Source, error) {
 	if err := x.hold(src); err != nil {
 		return nil, err
 	}
+	if x.conf.Reduce == "" { // a disk image may be made before the first connection
+		_, _ = export.Epochs(src) // each connection tries again, and reports a failure
+	}
 	x.followLedger(src)
 	return src, x.ensureDurable()
 }

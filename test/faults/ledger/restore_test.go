@@ -273,6 +273,29 @@ func TestRestoredCopies(t *testing.T) {
 			})
 		})
 	}
+	for name, linked := range map[string]bool{"before": true, "after": false} {
+		t.Run("a disk image is older than the export's first connection, which comes "+name+" new messages", func(t *testing.T) {
+			withExport(t, all, func(t *testing.T, r *run) {
+				r.cut(true)
+				r.edge.create(api.StreamConfig{Name: "MIX", Subjects: []string{"own"}})
+				r.edge.put("own", 1)
+				time.Sleep(time.Minute)
+				restoreStore := store(r)
+				r.edge.put("own", 2)
+				restore := stream(r)
+				restoreStore()
+				if linked {
+					r.cut(false)
+					r.expectAll(t, "[1]", 0)
+				}
+				r.edge.put("own", 3, 4)
+				r.cut(false)
+				r.expectAll(t, "[1 3 4]", 0)
+				restore()
+				r.expectAll(t, "[1 2 3 4]", 0)
+			})
+		})
+	}
 	t.Run("an origin at the edge was restored with the store", func(t *testing.T) {
 		withExport(t, all, func(t *testing.T, r *run) {
 			prepare(r, mix)
