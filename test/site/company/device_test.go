@@ -534,9 +534,11 @@ func purgedSince(c *company, purges []span, at *machine, since time.Time) bool {
 }
 
 // queueMayDrop reports whether a limit or a purge may have dropped a message that was queued at a place since then.
+// "On a nearly full disk, the largest backlog" drops its oldest (docs/mqtt.md).
 func (c *company) queueMayDrop(at *machine, since time.Time) bool {
 	p, ok := c.activities["plant"].(*plant)
-	return ok && (p.options.yes("short-queues") || purgedSince(c, p.purges, at, since))
+	return ok && (p.options.yes("short-queues") || purgedSince(c, p.purges, at, since)) ||
+		c.during(since, time.Now(), c.place(at), diskFull)
 }
 
 // loss is an acknowledged MQTT message that is missing.
