@@ -330,6 +330,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	}
 	r.mu.Lock()
 	old, waits := f.changed[topic]
+	c.cleared = c.cleared || old.cleared // another client's clearing may be stored after this value, although it came first
 	switch {
 	case sent:
 		c.due = c.due.Add(verifyAfter)
