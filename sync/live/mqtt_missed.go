@@ -25,11 +25,18 @@ import (
 
 const dropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; export or import subjects that must arrive"
 
-// An edge saves the hub's subscriptions under this key, saveInterestAfter after a change.
+// An edge saves the hub's subscriptions under this key.
 const (
-	metaBucket        = "live"
-	interestKey       = "interest"
-	saveInterestAfter = 2 * time.Second
+	metaBucket  = "live"
+	interestKey = "interest"
+)
+
+// A crash forgets the subscriptions that are not saved, and nothing counts what they miss. So a change is saved
+// soon. To spare flash memory, a peer that keeps changing them gets one write per interval, after a burst.
+const (
+	saveInterestAfter = 250 * time.Millisecond
+	saveInterestEvery = 2 * time.Second
+	saveInterestBurst = 16
 )
 
 // peerInterest has the peer's subscriptions under one entry, as this end's broker sees them.
@@ -62,6 +69,7 @@ type absence struct {
 	unseen   []owedDrops // wait for a connection that has their entries
 	saving   *time.Timer // set while a change of the peer's subscriptions is not saved
 	saved    string
+	paced    time.Time // when the last save would have come without the burst
 	restored bool
 	yielded  bool // another node counts for the edge
 }
@@ -287,13 +295,14 @@ func (a *absence) saveSoon(l *Link) {
 	if a.meta == nil || a.saving != nil || l.Leaf() == nil {
 		return
 	}
-	a.saving = time.AfterFunc(saveInterestAfter, func() {
+	wait := max(saveInterestAfter, time.Until(a.paced.Add(-saveInterestBurst*saveInterestEvery)))
+	a.saving = time.AfterFunc(wait, func() {
 		l.work.Lock()
 		doc, _ := json.Marshal(interestOf(l)) // cannot fail: only strings
 		a.mu.Lock()
 		changed := a.saved != string(doc) && !a.yielded
 		if a.saving = nil; changed {
-			a.saved = string(doc)
+			a.saved, a.paced = string(doc), time.Now().Add(max(time.Until(a.paced), 0)+saveInterestEvery)
 		}
 		a.mu.Unlock()
 		l.work.Unlock()

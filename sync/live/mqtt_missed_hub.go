@@ -84,7 +84,7 @@ func (l *Link) showLinked(settled bool) {
 	default:
 		m.shown = true
 		go func() {
-			ctx, cancel := context.WithTimeout(l.s.Context(), saveInterestAfter) // then the new record ends the counting anyway
+			ctx, cancel := context.WithTimeout(l.s.Context(), saveInterestEvery) // then the new record ends the counting anyway
 			defer cancel()
 			_ = l.hub.o.Nodes.SettleMessages(ctx) // the messages of a silent node reach neither this node nor the last one
 			l.work.Lock()

@@ -274,7 +274,7 @@ func TestHubRemembersAbsentEdge(t *testing.T) {
 				device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 				device.Subscribe("cmd/#", 1)
 				retain(device, "state/a=1", "state/b=1")
-				time.Sleep(3 * saveInterestAfter)
+				time.Sleep(3 * saveInterestEvery)
 				retain(operator, "cmd/a=close", "state/a=")
 				heard(device)
 

@@ -68,6 +68,39 @@ func (n fakeNode) Call(ctx context.Context, node, _ string, request []byte) ([]b
 	return nil, errors.New("the node is down")
 }
 
+// interestWrites counts the writes of the hub's subscriptions.
+type interestWrites struct {
+	*metadb.DB
+	n atomic.Int64
+}
+
+func (w *interestWrites) Put(bucket string, kvs ...metadb.KV) error {
+	if bucket == metaBucket && kvs[0].Key == interestKey {
+		w.n.Add(1)
+	}
+	return w.DB.Put(bucket, kvs...)
+}
+
+func TestSubscriptionsAreSavedSoonButNotOften(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		office, e, writes := r.client(r.single().broker), r.edge("s1"), &interestWrites{DB: r.database()}
+		e.live.absence.meta = writes
+		e.live.Set(&plan.Settings{Live: []plan.Live{{Up: "alarm.>", Prefix: "s1"}}})
+		time.Sleep(time.Minute)
+		subscribe := func(from, to int) (saves int64) {
+			writes.n.Store(0)
+			for i := from; i < to; i++ {
+				office.listen(fmt.Sprint("s1.alarm.", i), "")
+				time.Sleep(time.Second / 2)
+			}
+			return writes.n.Load()
+		}
+		r.equal("the writes for ten subscriptions", subscribe(0, 10), 10)
+		subscribe(10, 70)
+		r.equal("the writes in a minute of changes", subscribe(70, 190), 30)
+	})
+}
+
 func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 	simulate(t, func(_ *testing.T, r *rig) {
 		r.mqtt = true
@@ -110,7 +143,7 @@ func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 		device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 		device.Subscribe("cmd/#", 1)
 		retain(device, "state/a=1", "state/b=1")
-		time.Sleep(3 * saveInterestAfter)
+		time.Sleep(3 * saveInterestEvery)
 		start("c") // it gets the record late
 		countsOnce := func(when string) {
 			time.Sleep(time.Second)
@@ -155,8 +188,9 @@ func TestNextNodeSharesItsRecordAtOnce(t *testing.T) {
 		hub.link.Close()
 		hub.live = start("next")
 		r.listen(hub, false)
+		e := r.startEdge("s1", plan.Live{Down: "cmd.>", Prefix: "s1"})
+		testwait.Until(r.t, "the link", func() bool { return e.link.Status().Connected })
 		began := time.Now()
-		r.shop("s1")
 		for len(must(other.records(""))) == 0 && time.Since(began) < saveInterestAfter {
 			time.Sleep(delay)
 		}

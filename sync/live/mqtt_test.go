@@ -258,7 +258,7 @@ func TestEdgeRemembersAcrossRestart(t *testing.T) {
 		e.live.absence.meta = meta
 		e.live.Set(&plan.Settings{Live: []plan.Live{entry}})
 		r.client(hub.broker).listen("s1.alarm.fire", "")
-		time.Sleep(3 * saveInterestAfter)
+		time.Sleep(3 * saveInterestEvery)
 		known, topic := newKnownTopics(meta, retainedBucket, ""), crossing{7, 8, 9, true, true}
 		known.set("scope ", "alarm.fire", topic)
 		r.must(known.save(false))
