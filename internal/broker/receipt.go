@@ -274,7 +274,7 @@ func (p *Part) Producer() Producer {
 // settle ends the wait for p. The caller holds p.r.mu.
 func (p *Part) settle() {
 	p.r.pending--
-	if p.remote {
+	if p.remote && (p.r.pending > 0 || !p.r.sealed) { // or else the timeout could come just before Done
 		p.r.patient.Add(-1)
 	}
 }
