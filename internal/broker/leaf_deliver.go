@@ -238,6 +238,9 @@ func (s *LeafSubscription) deliver(p *Publisher) bool {
 	}
 	if c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue); queue != "" {
 		c.groups = append(c.groups, queue)
+		if !s.IsSpare() {
+			p.noteServed(queue)
+		}
 	} else {
 		c.plain = true
 	}

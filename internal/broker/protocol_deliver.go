@@ -155,7 +155,11 @@ func (s *ConnSubscription) deliver(p *Publisher) bool {
 		return true
 	}
 	g.one[0] = s
-	return g.offer(p, g.one[:])
+	taken := g.offer(p, g.one[:])
+	if taken && sub.queue != "" {
+		p.noteServed(sub.queue)
+	}
+	return taken
 }
 
 // offer passes the current message of p to the connection that has the subscriptions subs.

@@ -42,6 +42,8 @@ type Receipt struct {
 
 	relayed bool // the receipt stands for one on another node; Only then lists its streams even if it is empty
 
+	served []StreamID // the shared subscriptions, by account, whose copy went to a client or a leaf of this server
+
 	// These fields serve gateways; see receipt_gateway.go. Only the routing goroutine uses them.
 	entered  bool       // the receipt stands for one in another cluster
 	queue    string     // for such a receipt: the queue's name, if it must answer
@@ -97,10 +99,11 @@ type Lack struct {
 	Cause  Cause
 	Reason string // for the log
 
-	subject string   // see target
-	taken   []string // see Receipt.noteTaken
-	sent    bool     // see Part.MarkSent
-	assumed bool     // see Account.ExpectAtHub
+	subject string     // see target
+	taken   []string   // see Receipt.noteTaken
+	served  []StreamID // Receipt.served of the first attempt
+	sent    bool       // see Part.MarkSent
+	assumed bool       // see Account.ExpectAtHub
 }
 
 // target is a stream as the receiver of one message.
@@ -254,9 +257,16 @@ func (r *Receipt) seal() {
 func (r *Receipt) finish() {
 	complete := r.sealed && r.pending == 0
 	r.mu.Unlock()
-	if complete {
-		r.Done(r.lacks)
+	if !complete {
+		return
 	}
+	if len(r.Only) > 0 {
+		r.served = r.Only[0].served
+	}
+	for i := range r.lacks {
+		r.lacks[i].served = r.served
+	}
+	r.Done(r.lacks)
 }
 
 // Producer returns the producer of the message. Its name is empty if there is none.

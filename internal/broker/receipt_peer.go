@@ -49,7 +49,7 @@ func (p *Publisher) joinFor(peer ReceiptPeer, r *Receipt, t target) bool {
 	if store {
 		origin, number := peer.Track(part)
 		c := p.copyFor(peer)
-		c.parts = append(c.parts, remotePart{t.stream.Name, t.subject == "", origin, number, r.taken, part.copy})
+		c.parts = append(c.parts, remotePart{t.stream.Name, t.subject == "", origin, number, r.takenIn(p.acc), part.copy})
 	}
 	return store
 }

@@ -1,5 +1,11 @@
 package broker
 
+import (
+	"strings"
+
+	"petiole/internal/mqtt/topic"
+)
+
 // An account's queue is the internal stream that stores messages for MQTT sessions. Only its leader
 // knows which subjects it captures. So a receipt succeeds only if that leader has seen the message,
 // and had all its subscriptions in place at the time.
@@ -62,4 +68,26 @@ func (q *servedQueue) hasSeen(a *Account, r *Receipt) bool {
 		q.leading.Confirm(r.joinIfAbsent(target{stream: StreamID{a.name, q.name}}))
 	}
 	return true
+}
+
+// noteServed is called when a client or a leaf of this server has taken the current message for a queue group. If the
+// queue refuses the message, a retry must not store it for that group too. Nothing confirms that a member on another
+// node has got its copy, so the retry serves such a group again: a duplicate is better than a loss.
+func (p *Publisher) noteServed(group string) {
+	if r := p.src.receipt; r != nil && strings.HasPrefix(group, topic.SharePrefix) {
+		r.served = append(r.served, StreamID{p.acc.name, group})
+	}
+}
+
+// takenIn returns the queue groups for which this cluster's queue of a must not store the message.
+func (r *Receipt) takenIn(a *Account) (taken []string) {
+	if r.relayed || len(r.Only) == 0 {
+		return r.taken
+	}
+	for _, g := range r.Only[0].served {
+		if g.Account == a.name {
+			taken = append(taken, g.Name)
+		}
+	}
+	return taken
 }

@@ -63,8 +63,9 @@ func (p *Publisher) offerToLocalStreams(e *subject.Entry[destination]) (delivere
 	for _, d := range e.Plain {
 		delivered = offer(d) || delivered
 	}
+	taken := p.src.receipt.takenIn(p.acc)
 	for _, g := range e.Queues {
-		delivered = !IsLeaderGroup(g.Name) && !slices.Contains(p.src.receipt.taken, g.Name) && slices.ContainsFunc(g.Members, offer) || delivered
+		delivered = !IsLeaderGroup(g.Name) && !slices.Contains(taken, g.Name) && slices.ContainsFunc(g.Members, offer) || delivered
 	}
 	return delivered
 }

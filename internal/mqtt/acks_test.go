@@ -260,6 +260,40 @@ func TestRepeatedWriteReachesQueue(t *testing.T) {
 	})
 }
 
+// A retry leaves out the groups whose copy a client or a leaf has taken.
+func TestHeldMessageReachesOneMember(t *testing.T) {
+	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
+		acc, attempts := r.broker.Account(), make(chan string, 9)
+		queue := acc.NewHandlerSet(func(m *broker.Msg) {
+			groups, _ := m.Groups()
+			attempts <- strings.Join(groups, " ")
+			if part, _ := m.JoinInternal("queue"); len(attempts) < 3 {
+				part.Fail(broker.RetryLater, "the disk is full")
+			} else {
+				part.Stored()
+			}
+		})
+		member := r.dial(packet.V5, mqtttest.Connect{ClientID: "member"})
+		member.Subscribe("$share/client/a", 2)
+		leaf := acc.NewLeaf(broker.LeafOptions{Send: func(*broker.LeafMsg) {}})
+		defer leaf.Close()
+		_, err := leaf.SubscribeInterest(broker.Interest{Subject: "a", Queue: "$share.leaf.a"})
+		equal(t, "the leaf's error", err, nil)
+		for _, group := range []string{"client", "leaf", "away"} {
+			_, err := queue.Handle("a", broker.SetMember{Queue: "$share." + group + ".a"})
+			equal(t, "the queue's error", err, nil)
+		}
+		c := r.dial(packet.V5, mqtttest.Connect{})
+		send(c, "a", 1)
+		expectAcks(t, c, 1)
+		for range 3 {
+			equal(t, "the groups for which the queue gets the message", <-attempts, "$share.away.a")
+		}
+		equal(t, "what the client gets", member.Receive().Payload, "1")
+		member.Quiet(time.Second)
+	})
+}
+
 func TestWriteBeyondTheLink(t *testing.T) {
 	inEachVersion(t, broker.Options{}, Options{}, func(t *testing.T, r *rig, v packet.Version) {
 		type attempt struct {

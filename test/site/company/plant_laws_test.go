@@ -374,10 +374,11 @@ func (p *plant) checkOneMember(pub *publication) error {
 		if d.subs[0].filter != "$share/qos2/plant/#" || !d.has(pub.message) || pub.qos == 1 {
 			continue
 		}
-		// "If a member's permissions shrink while a QoS 2 message is in flight, two members may get it", and in each of
-		// two clusters "while a $MQTT_msgs has no leader".
+		// "If a member's permissions shrink while a QoS 2 message is in flight, two members may get it", and between
+		// nodes "while a $MQTT_msgs has no leader or refuses a message".
 		if p.backlogMayRepeat(pub, d) || !p.unchanged(d.subs[0], pub) || p.c.wentBack(pub.sent, time.Now(), d.home) ||
-			len(p.c.far) > 0 && p.c.troubled(pub.sent.Add(-recovery), time.Now(), slices.Concat(p.c.hubs, p.c.far)...) {
+			len(p.c.far) > 0 && p.c.troubled(pub.sent.Add(-recovery), time.Now(), slices.Concat(p.c.hubs, p.c.far)...) ||
+			len(p.c.hubs) > 1 && !pub.from.isShop && p.c.troubled(pub.sent.Add(-recovery), cmp.Or(pub.acked, time.Now()), p.c.hubs...) {
 			return nil
 		}
 		takers = append(takers, d)
