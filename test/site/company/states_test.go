@@ -229,7 +229,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 				if got != nil {
 					return nil, leaked("%s retains %v", at.Name, got)
 				}
-			case want == nil && s.metFullDisk(got):
+			case want == nil && s.mayBeUnstored(got):
 			case want == nil && s.willMayBeUnstored(got):
 				lost = append(lost, loss{got, s.c.place(origin)})
 			case got == nil && s.forgotPurge(want), origin.isShop && s.metCrash(origin, topic):
@@ -241,11 +241,17 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 	return lost, nil
 }
 
-// metFullDisk reports whether m had QoS 0 and found its origin's disk full: "the other end may still keep that message".
-func (s *states) metFullDisk(m *message) bool {
+// mayBeUnstored reports whether m had QoS 0, and its origin may not have retained it: "the other end may still keep that message".
+func (s *states) mayBeUnstored(m *message) bool {
 	return slices.ContainsFunc(s.values, func(pub *publication) bool {
-		return pub.message == m && pub.qos == 0 && s.c.during(pub.sent, pub.sent.Add(spread), s.c.place(pub.from), diskFull)
+		return pub.message == m && pub.qos == 0 && s.mayRefuse(pub.from, pub.sent)
 	})
+}
+
+// mayRefuse reports whether a place had "a full disk, or a cluster without a leader" at that time.
+func (s *states) mayRefuse(place *machine, at time.Time) bool {
+	nodes := s.c.place(place)
+	return s.c.during(at, at.Add(spread), nodes, diskFull) || len(nodes) > 1 && s.c.troubled(at.Add(-recovery), at.Add(recovery), nodes...)
 }
 
 // metCrash reports whether a crash has taken a change of the topic from a shop whose disk had stalled: "the hub may keep
@@ -270,12 +276,10 @@ func (c *company) crashedInStall(m *machine, at time.Time) bool {
 	return i >= 0 && c.during(at, until, []*machine{m}, crashed)
 }
 
-// willMayBeUnstored is [states.metFullDisk] for a will, whose one attempt may also meet a cluster without a leader.
+// willMayBeUnstored is [states.mayBeUnstored] for a will, which gets one attempt at any QoS.
 func (s *states) willMayBeUnstored(m *message) bool {
 	return slices.ContainsFunc(s.wills, func(w deviceWill) bool {
-		nodes, ended := s.c.place(w.from), w.conn.ended
-		return w.message == m && (s.c.during(ended, ended.Add(spread), nodes, diskFull) ||
-			len(nodes) > 1 && s.c.troubled(ended.Add(-recovery), ended.Add(recovery), nodes...))
+		return w.message == m && s.mayRefuse(w.from, w.conn.ended)
 	})
 }
 
