@@ -149,12 +149,13 @@ func (m *meters) permit(a args) {
 // certainly has.
 func (m *meters) denied(pub *publication) (maybe, certainly bool) {
 	for _, d := range m.denials {
-		delay := spread
-		if m.c.troubled(d.from.Add(-recovery), cmp.Or(d.until, time.Now()), m.c.ends(d.at)...) {
+		delay, ends := spread, m.c.ends(d.at)
+		if m.c.troubled(d.from.Add(-recovery), cmp.Or(d.until, time.Now()).Add(spread), ends...) {
 			delay = recovery
 		}
+		stale := delay == recovery && m.c.troubled(pub.sent.Add(-recovery), pub.sent, ends...) // the new plan may not have arrived
 		if done := cmp.Or(pub.acked, time.Now()); d.at == pub.from {
-			maybe = maybe || !d.from.After(done) && (d.until.IsZero() || d.until.Add(delay).After(pub.sent))
+			maybe = maybe || !d.from.After(done) && (d.until.IsZero() || d.until.Add(delay).After(pub.sent) || stale)
 			certainly = certainly || d.from.Add(delay).Before(pub.sent) && (d.until.IsZero() || d.until.Add(-delay).After(done))
 		}
 	}
