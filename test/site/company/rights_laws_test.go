@@ -204,11 +204,15 @@ func (r *rights) checkArrival(n *note) error {
 		}
 		return nil
 	}
+	// Across a link, an importing account's group "is one with the exporting account's" (test/interop/differences.md).
+	member := func(e *ear) bool {
+		return group(e) || e.group != "" && !r.sameSide(e.at, n.from) && r.imports(n, e.at, due, "stream")
+	}
 	for _, e := range r.ears {
-		if e.group != "" && !group(e) || has(func(o *ear) bool { return o == e || group(e) && group(o) }) || !r.listens(e, n) || !r.crosses(n, e.at) {
+		if e.group != "" && !group(e) || has(func(o *ear) bool { return o == e || group(e) && member(o) }) || !r.listens(e, n) || !r.crosses(n, e.at) {
 			continue
 		}
-		if !group(e) || !slices.ContainsFunc(r.ears, func(o *ear) bool { return group(o) && r.mayHaveLost(o, n) }) {
+		if !group(e) || !slices.ContainsFunc(r.ears, func(o *ear) bool { return member(o) && r.mayHaveLost(o, n) }) {
 			return vanished("%v has not reached %v", n, e)
 		}
 	}
