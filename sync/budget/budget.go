@@ -141,7 +141,7 @@ func (m *Meter) onUse(data []byte) {
 // them. The caller holds mu.
 func (m *Meter) enableWindow() {
 	if m.session != nil && m.budget.Monthly > 0 {
-		m.session.Window().Enable()
+		m.session.EnableWindow()
 	}
 }
 

@@ -47,7 +47,7 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 		Welcomed: s.onWelcome,
 	})
 	if carrier.Name(d.Conn) == carrier.TCP { // control frames would wait in the socket's buffer, behind all batches
-		s.Window().Enable()
+		s.EnableWindow()
 	}
 	e.sender.Attach(s.Session)
 	e.observer.Attach(s.Session)

@@ -42,7 +42,7 @@ func TestMTUShrinks(t *testing.T) {
 						o.Services = append(o.Services, func(s *session.Session, _ *auth.Identity) { atHub.Store(s) })
 					})
 					s.options = func(o *EdgeOptions) {
-						o.Services = append(o.Services, func(s *session.Session) { s.Window().Enable() })
+						o.Services = append(o.Services, func(s *session.Session) { s.EnableWindow() })
 					}
 					e := s.runEdge(func(c *EdgeConfig) { c.Carrier = only })
 					time.Sleep(10 * time.Second)

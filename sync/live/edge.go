@@ -221,7 +221,7 @@ func (e *Edge) offer(l *Link) {
 	if !l.started {
 		l.started, l.connection = true, rand.Uint64()
 		l.setLimit(l.payloadLimit())
-		l.s.Window().Enable()
+		l.s.EnableWindow()
 		start := notice{MaxPayload: int(l.maxPayload.Load()), Connection: l.connection}
 		e.mu.Lock()
 		if p := e.past; p != nil {

@@ -165,6 +165,14 @@ func (s *Session) Conn() carrier.Conn { return s.conn }
 // Window returns the connection's window and limits.
 func (s *Session) Window() *window.Conn { return s.conn }
 
+// EnableWindow turns the window on at an edge. From the welcome on, it covers every later write to a lane,
+// and all that the hub sends in answer to later frames. One batch that passed it could fill a slow line
+// for a minute.
+func (s *Session) EnableWindow() {
+	s.conn.Enable()
+	s.Send(s.conn.AppendPending)
+}
+
 // Context ends with the session. Its cause is the first error that ended the session.
 func (s *Session) Context() context.Context { return s.ctx }
 

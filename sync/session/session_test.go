@@ -96,3 +96,19 @@ func TestSilence(t *testing.T) {
 		t.Errorf("after a packet %d ticks are owed, %d quiet", s.overdue, s.quiet)
 	}
 }
+
+// The window applies at once, and the hub hears of it first, even while the control lane's writer is busy.
+func TestEnableWindow(t *testing.T) {
+	s := New(t.Context(), silentConn{}, Edge)
+	s.Window().Agree()
+	s.EnableWindow()
+	if s.Window().PerSecond() == 0 {
+		t.Error("a batch of any size would pass")
+	}
+	s.Send(func(b []byte) []byte { return frame.AppendPong(b, nil) })
+	r := frame.NewReader(bytes.NewReader(s.out.take()), 0)
+	r.Handles = func(frame.Type) bool { return true }
+	if first, _, err := r.Next(nil); err != nil || first != frame.TypeWindow {
+		t.Errorf("the first frame is %v, %v", first, err)
+	}
+}

@@ -24,7 +24,7 @@ func (s *Sender) Attach(to *session.Session) {
 	out := &outbound{Session: to, runs: map[uint32]*run{}}
 	exports := s.toHub()
 	if slices.ContainsFunc(exports, func(x *exporter) bool { return x.conf.Priority != exports[0].conf.Priority || x.conf.Schedule != "" }) {
-		to.Window().Enable()
+		to.EnableWindow()
 	}
 	options := frame.FeatureTokens | frame.FeatureAnnotate
 	if !s.opts.NoCompression {

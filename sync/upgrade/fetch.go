@@ -139,7 +139,7 @@ func (e *Edge) fetchRest(ctx context.Context, l *edgeLink, f vfs.File, q fetchRe
 	e.download = d
 	e.mu.Unlock()
 	e.setState(fleet.UpgradeFetching, "")
-	l.Window().Enable() // otherwise the program would fill the line's queue, ahead of the exports' acknowledgements
+	l.EnableWindow() // otherwise the program would fill the line's queue, ahead of the exports' acknowledgements
 	defer l.Notify(endTopic, d.id)
 	response, err := l.Request(ctx, fetchTopic, encode(q))
 	switch {

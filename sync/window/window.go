@@ -55,7 +55,7 @@ func New(conn carrier.Conn, flush func()) *Conn {
 }
 
 // Enable turns the window on, in both directions and for the rest of the connection, if the hub
-// supports it. Only an edge calls it.
+// supports it. That takes effect with the next [Conn.AppendPending]. Only an edge's session calls it.
 func (c *Conn) Enable() { c.update(func() { c.wanted = true }) }
 
 // Agree records that the hub supports the window and limits. Only an edge calls it.
