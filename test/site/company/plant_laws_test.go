@@ -378,7 +378,7 @@ func (p *plant) checkOneMember(pub *publication) error {
 		// nodes "while a $MQTT_msgs has no leader or refuses a message".
 		if p.backlogMayRepeat(pub, d) || !p.unchanged(d.subs[0], pub) || p.c.wentBack(pub.sent, time.Now(), d.home) ||
 			len(p.c.far) > 0 && p.c.troubled(pub.sent.Add(-recovery), time.Now(), slices.Concat(p.c.hubs, p.c.far)...) ||
-			len(p.c.hubs) > 1 && !pub.from.isShop && p.c.troubled(pub.sent.Add(-recovery), cmp.Or(pub.acked, time.Now()), p.c.hubs...) {
+			p.mayCrossNodes(pub, d) && p.c.troubled(pub.sent.Add(-recovery), cmp.Or(pub.acked, time.Now()), p.c.hubs...) {
 			return nil
 		}
 		takers = append(takers, d)
@@ -387,6 +387,12 @@ func (p *plant) checkOneMember(pub *publication) error {
 		return doubled("%v has reached %v of one group", pub, takers)
 	}
 	return nil
+}
+
+// mayCrossNodes reports whether a hub's client has published a message that may have reached d through another node.
+func (p *plant) mayCrossNodes(pub *publication, d *device) bool {
+	elsewhere := slices.ContainsFunc(d.conns, func(conn *mqttConn) bool { return conn.at != pub.via })
+	return len(p.c.hubs) > 1 && !pub.from.isShop && (elsewhere || pub.sends > 1)
 }
 
 // checkProbes checks that "a session that is away keeps no consumer alive, and is no responder".
