@@ -113,6 +113,9 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 // until the stream exists. name equals cfg.Name, except for an import that is still being built
 // under a hidden name.
 func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
+	if a.life.Closing() { // the directory may belong to the next engine already
+		return ErrClosed
+	}
 	if err := a.checkFormat(catalog.ID{Account: acc.Name(), Name: name}, cfg); err != nil {
 		return err
 	}

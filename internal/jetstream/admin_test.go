@@ -3,6 +3,7 @@ package jetstream
 import (
 	"errors"
 	"math"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -66,5 +67,19 @@ func TestInterruptedByRepair(t *testing.T) {
 	must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
 	if err := n.e.admin.interruption(s); !errors.Is(err, api.ErrStreamNotFound) {
 		t.Errorf("after the deletion: %v", err)
+	}
+}
+
+// A link that has not closed in time may outlive the engine, whose directory the next one may use by then.
+func TestClosedEngineCreatesNoFiles(t *testing.T) {
+	dir := t.TempDir()
+	n := startNode(t, dir)
+	if err := n.e.Close(); err != nil {
+		t.Fatal(err)
+	}
+	err := n.e.BuildImport(n.e.o.Account.Name(), api.ImportConfig("JOBS", "jobs.>", &api.StreamConfig{}))
+	files, _ := filepath.Glob(filepath.Join(dir, "streams", "*"))
+	if !errors.Is(err, ErrClosed) || len(files) > 0 {
+		t.Errorf("the error is %v, and the store has %v", err, files)
 	}
 }

@@ -113,8 +113,12 @@ func Err(res Result, err error) error {
 	return nil
 }
 
-// Wait proposes a command and waits until it is applied.
+// Wait proposes a command and waits until it is applied. A shutdown ends the wait, and the command may
+// still be applied. No later one is proposed, because its caller has checked it against an outdated state.
 func Wait(log ordering.Proposer, life *lifecycle.Group, g storage.GroupID, rec []byte) (Result, error) {
+	if life.Context().Err() != nil {
+		return Result{}, lifecycle.ErrClosed
+	}
 	ch := make(chan Result, 1)
 	propose := log.ProposeUrgent
 	switch command.KindOf(rec) {

@@ -2,8 +2,43 @@ package proposal
 
 import (
 	"bytes"
+	"errors"
 	"testing"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/ordering"
+	"petiole/storage"
 )
+
+// stalledLog applies nothing. The engine begins to close as soon as the log has a command.
+type stalledLog struct {
+	ordering.Proposer
+	life     *lifecycle.Group
+	proposed int
+}
+
+func (l *stalledLog) Propose(storage.GroupID, any, ...[]byte) error {
+	l.proposed++
+	return nil
+}
+
+func (l *stalledLog) Kick()                      { l.life.Cancel() }
+func (l *stalledLog) Abandoned() <-chan struct{} { return nil }
+
+// A retry during a shutdown would create a second stream of the same name.
+func TestNothingFollowsAnAbandonedCommand(t *testing.T) {
+	log := &stalledLog{life: lifecycle.New(nil)}
+	create := (&command.StreamCreate{Name: "A"}).AppendTo(nil)
+	for range 2 {
+		if _, err := Wait(log, log.life, storage.MetaGroup, create); !errors.Is(err, lifecycle.ErrClosed) {
+			t.Errorf("the error is %v", err)
+		}
+	}
+	if log.proposed != 1 {
+		t.Errorf("the log has %d commands", log.proposed)
+	}
+}
 
 func TestTagsKeepTheirReplies(t *testing.T) {
 	var tags []*Publish
