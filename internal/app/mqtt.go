@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"petiole/internal/broker"
@@ -234,7 +233,7 @@ func (n *Node) listSessions(ctx context.Context, account string) ([]admin.Sessio
 			})
 		}
 	}
-	sort.SliceStable(list, func(i, j int) bool { return list[i].Queued > list[j].Queued })
+	slices.SortStableFunc(list, func(a, b admin.Session) int { return cmp.Compare(b.Queued, a.Queued) })
 	return list, errors.Join(errs...)
 }
 

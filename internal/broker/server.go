@@ -15,7 +15,6 @@ import (
 	"net"
 	"runtime"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -646,6 +645,6 @@ func (s *Server) Conns() []ConnInfo {
 	for _, c := range clients {
 		list = append(list, c.describe())
 	}
-	sort.Slice(list, func(i, j int) bool { return list[i].ID < list[j].ID })
+	slices.SortFunc(list, func(a, b ConnInfo) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }

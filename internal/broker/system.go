@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -325,7 +324,7 @@ func (s *Server) connz(o *connzOptions, account string) any {
 		})
 	}
 	if order := connzOrder[o.Sort]; order != nil {
-		sort.SliceStable(conns, func(i, j int) bool { return order(&conns[i], &conns[j]) < 0 })
+		slices.SortStableFunc(conns, func(a, b ConnInfo) int { return order(&a, &b) })
 	}
 	now := time.Now()
 	doc := struct {
@@ -395,9 +394,8 @@ func (c *client) subscriptions() []SubInfo {
 		list = append(list, SubInfo{Subject: s.subject, Queue: s.queue, SID: string(s.sid), Msgs: s.delivered, Max: s.max, CID: cid})
 	}
 	c.out.mu.Unlock()
-	sort.Slice(list, func(i, j int) bool {
-		a, b := &list[i], &list[j]
-		return cmp.Or(cmp.Compare(len(a.SID), len(b.SID)), strings.Compare(a.SID, b.SID)) < 0
+	slices.SortFunc(list, func(a, b SubInfo) int {
+		return cmp.Or(cmp.Compare(len(a.SID), len(b.SID)), strings.Compare(a.SID, b.SID))
 	})
 	return list
 }

@@ -2,7 +2,7 @@ package config
 
 import (
 	"errors"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -57,7 +57,7 @@ func (d *decoder) mappings(v value, accepts string) (list []transform.Mapping) {
 		list = append(list, mp)
 	}
 	// Sort the mappings to get a fixed order, because the parser returns unordered maps.
-	sort.Slice(list, func(i, j int) bool { return list[i].Source < list[j].Source })
+	slices.SortFunc(list, func(a, b transform.Mapping) int { return strings.Compare(a.Source, b.Source) })
 	return list
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"runtime/debug"
 	"slices"
-	"sort"
 	"sync/atomic"
 	"time"
 
@@ -89,7 +88,7 @@ func (ev *evictor) candidates() (open []candidate) {
 			open = append(open, candidate{s, f.UsedAt()})
 		}
 	}
-	sort.Slice(open, func(i, j int) bool { return open[i].usedAt < open[j].usedAt })
+	slices.SortFunc(open, func(a, b candidate) int { return cmp.Compare(a.usedAt, b.usedAt) })
 	return open
 }
 

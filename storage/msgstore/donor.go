@@ -2,8 +2,8 @@ package msgstore
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
-	"sort"
 	"strings"
 
 	"petiole/storage"
@@ -56,7 +56,7 @@ func (s *salvage) askDonors() error {
 	if n := len(s.donated); n > 0 {
 		s.damaged("%d damaged messages were copied from other replicas", n)
 	}
-	sort.Slice(s.donated, func(i, j int) bool { return s.donated[i].Seq < s.donated[j].Seq })
+	slices.SortFunc(s.donated, func(a, b storage.Message) int { return cmp.Compare(a.Seq, b.Seq) })
 	return s.ctx.Err()
 }
 

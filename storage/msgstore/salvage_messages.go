@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sort"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
@@ -234,7 +233,7 @@ func (s *salvage) messages() error {
 		find()
 		s.adopt(lost)
 	}
-	sort.Slice(s.extents, func(i, j int) bool { return s.extents[i].first < s.extents[j].first })
+	slices.SortFunc(s.extents, func(a, b extent) int { return cmp.Compare(a.first, b.first) })
 	return nil
 }
 

@@ -2,10 +2,11 @@ package msgstore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"math"
-	"sort"
+	"slices"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
@@ -294,7 +295,7 @@ func (s *salvage) deletions() error {
 
 // merge sorts spans and joins those that touch.
 func merge(spans []storage.Span) []storage.Span {
-	sort.Slice(spans, func(i, j int) bool { return spans[i].First < spans[j].First })
+	slices.SortFunc(spans, func(a, b storage.Span) int { return cmp.Compare(a.First, b.First) })
 	out := spans[:0]
 	for _, s := range spans {
 		if n := len(out); n > 0 && (s.First <= out[n-1].Last || s.First == out[n-1].Last+1) {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"sort"
 	"syscall"
 	"time"
 
@@ -433,7 +432,7 @@ func (l *Log) Space() Space {
 		s.Room += free
 	}
 	spares := slices.Clone(l.spares)
-	sort.Slice(spares, func(i, j int) bool { return spares[i].size < spares[j].size }) // sort by size, because takeSpare uses the smallest files first
+	slices.SortFunc(spares, func(a, b spareFile) int { return int(a.size - b.size) }) // sort by size, because takeSpare uses the smallest files first
 	for i, f := range spares {
 		if n := f.size - minSegmentFor(0); i < len(spares)-l.o.Reserve {
 			s.Room += n

@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
-	"sort"
 
 	"petiole/storage"
 	"petiole/storage/vfs"
@@ -149,7 +148,7 @@ func (l *Log) summary() *SegmentSummary {
 			}
 		}
 	}
-	sort.Slice(list, func(i, j int) bool { return list[i].used > list[j].used })
+	slices.SortFunc(list, func(a, b known) int { return cmp.Compare(b.used, a.used) })
 	if len(list) > summaryGroups {
 		quiet = max(quiet, list[summaryGroups].used+1)
 		list = list[:summaryGroups]
@@ -158,7 +157,7 @@ func (l *Log) summary() *SegmentSummary {
 	for i, k := range list {
 		n.Groups[i] = GroupLast{k.Group, k.Last - later[k.Group]}
 	}
-	sort.Slice(n.Groups, func(i, j int) bool { return n.Groups[i].Group < n.Groups[j].Group })
+	slices.SortFunc(n.Groups, func(a, b GroupLast) int { return cmp.Compare(a.Group, b.Group) })
 	return n
 }
 

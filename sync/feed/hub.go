@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -111,9 +110,8 @@ func (h *Hub) Status() (list []HubStatus) {
 		}
 		e.mu.Unlock()
 	}
-	sort.Slice(list, func(i, j int) bool {
-		a, b := &list[i], &list[j]
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream)) < 0
+	slices.SortFunc(list, func(a, b HubStatus) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
 	})
 	return list
 }

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -406,9 +405,8 @@ func (h *Hub) Links() (list []LinkStatus) {
 			list = append(list, LinkStatus{l.id.EdgeID, l.id.Name, l.id.Account, st})
 		}
 	}
-	sort.Slice(list, func(i, j int) bool {
-		a, b := &list[i], &list[j]
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.EdgeID, b.EdgeID)) < 0
+	slices.SortFunc(list, func(a, b LinkStatus) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.EdgeID, b.EdgeID))
 	})
 	return list
 }

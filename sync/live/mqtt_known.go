@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -256,7 +255,7 @@ func (k *knownTopics) save(all bool) error {
 	}
 	k.dirty, k.urgent, k.saved = map[[2]string]struct{}{}, false, time.Now()
 	k.mu.Unlock()
-	sort.Slice(kvs, func(i, j int) bool { return kvs[i].Key < kvs[j].Key })
+	slices.SortFunc(kvs, func(a, b metadb.KV) int { return strings.Compare(a.Key, b.Key) })
 	for part := range slices.Chunk(kvs, maxSaved) {
 		if err := k.meta.Put(k.bucket, part...); err != nil {
 			k.mu.Lock()

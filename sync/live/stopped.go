@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sort"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -101,7 +100,7 @@ func (l *Link) explainStopped(consumers []broker.PushConsumer) (list []StoppedCo
 		}
 		list = append(list, StoppedConsumer{c, display.Readable(fmt.Sprintf("push consumer %s of stream %s is stopped: %s", c.Name, c.Stream, why))})
 	}
-	sort.Slice(list, func(i, j int) bool { return list[i].Reason < list[j].Reason })
+	slices.SortFunc(list, func(a, b StoppedConsumer) int { return cmp.Compare(a.Reason, b.Reason) })
 	return list
 }
 

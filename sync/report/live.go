@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"slices"
-	"sort"
 	"time"
 
 	"petiole/internal/fleet"
@@ -28,8 +27,8 @@ func troubled(all []fleet.Live) (list []fleet.Live) {
 		}
 	}
 	if len(list) > maxLive { // sort only if some must be left out, because a changed order would trigger a report
-		sort.SliceStable(list, func(i, j int) bool {
-			return list[i].DroppedLast.Truncate(time.Minute).After(list[j].DroppedLast.Truncate(time.Minute))
+		slices.SortStableFunc(list, func(a, b fleet.Live) int {
+			return b.DroppedLast.Truncate(time.Minute).Compare(a.DroppedLast.Truncate(time.Minute))
 		})
 	}
 	return list[:min(len(list), maxLive)]

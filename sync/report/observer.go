@@ -2,7 +2,7 @@ package report
 
 import (
 	"context"
-	"sort"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -329,6 +329,6 @@ func Errors(ofLink fleet.Error, exports []transfer.ExportStatus) []fleet.Error {
 			add(x.LastErrorTime, x.LastError)
 		}
 	}
-	sort.SliceStable(list, func(i, j int) bool { return list[i].Time.After(list[j].Time) })
+	slices.SortStableFunc(list, func(a, b fleet.Error) int { return b.Time.Compare(a.Time) })
 	return list[:min(len(list), maxErrors)]
 }

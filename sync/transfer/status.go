@@ -2,7 +2,7 @@ package transfer
 
 import (
 	"cmp"
-	"sort"
+	"slices"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -130,9 +130,8 @@ func (c *Receiver) Status(now time.Time) []IntakeStatus {
 	for _, in := range c.intakes() {
 		list = append(list, in.status(now))
 	}
-	sort.Slice(list, func(i, j int) bool {
-		a, b := &list[i], &list[j]
-		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Label(), b.Label())) < 0
+	slices.SortFunc(list, func(a, b IntakeStatus) int {
+		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Label(), b.Label()))
 	})
 	return list
 }

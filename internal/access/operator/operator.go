@@ -10,7 +10,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -178,7 +177,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 		}
 		a.mappings = append(a.mappings, m)
 	}
-	sort.Slice(a.mappings, func(i, j int) bool { return a.mappings[i].Source < a.mappings[j].Source })
+	slices.SortFunc(a.mappings, func(x, y transform.Mapping) int { return strings.Compare(x.Source, y.Source) })
 	return a, nil
 }
 

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/bits"
-	"sort"
+	"slices"
 )
 
 const (
@@ -172,7 +172,7 @@ func (x *index) readEntry() error {
 		}
 		e.deleted = append(e.deleted, p)
 	}
-	sort.Slice(e.deleted, func(i, j int) bool { return e.deleted[i].first < e.deleted[j].first })
+	slices.SortFunc(e.deleted, func(a, b page) int { return cmp.Compare(a.first, b.first) })
 	return nil
 }
 

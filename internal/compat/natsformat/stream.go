@@ -1,11 +1,12 @@
 package natsformat
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"iter"
 	"path"
-	"sort"
+	"slices"
 )
 
 // StreamReader reads a stream from its blocks, which are in a directory or came from a snapshot of version 1.
@@ -84,7 +85,7 @@ func (s *StreamReader) survey(b *block) error {
 }
 
 func (s *StreamReader) sortBlocks() error {
-	sort.Slice(s.blocks, func(i, j int) bool { return s.blocks[i].number < s.blocks[j].number })
+	slices.SortFunc(s.blocks, func(a, b block) int { return cmp.Compare(a.number, b.number) })
 	for i := 1; i < len(s.blocks); i++ {
 		if s.blocks[i].number == s.blocks[i-1].number {
 			return inFile(s.fileOf(&s.blocks[i]).name, fmt.Errorf("block %d exists twice", s.blocks[i].number))

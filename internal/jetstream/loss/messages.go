@@ -1,9 +1,10 @@
 package loss
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
-	"sort"
+	"slices"
 	"time"
 
 	"petiole/storage"
@@ -64,7 +65,7 @@ type Messages struct {
 // Add records lost sequences.
 func (m *Messages) Add(s storage.Span, found time.Time) {
 	m.spans = append(m.spans, span{First: s.First, Last: s.Last, Time: found.UnixNano()})
-	sort.SliceStable(m.spans, func(i, j int) bool { return m.spans[i].First < m.spans[j].First })
+	slices.SortStableFunc(m.spans, func(a, b span) int { return cmp.Compare(a.First, b.First) })
 	m.drop(len(m.spans) - MaxSpans)
 	m.dirty = true
 }

@@ -3,7 +3,8 @@ package service
 import (
 	"errors"
 	"fmt"
-	"sort"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -181,7 +182,7 @@ func (q *Sessions) List() []mqttsession.Info {
 		list = append(list, info)
 	}
 	q.r.Unlock()
-	sort.Slice(list, func(i, j int) bool { return list[i].ClientID < list[j].ClientID })
+	slices.SortFunc(list, func(a, b mqttsession.Info) int { return strings.Compare(a.ClientID, b.ClientID) })
 	return list
 }
 

@@ -2,7 +2,7 @@ package monitor
 
 import (
 	"cmp"
-	"sort"
+	"slices"
 	"time"
 
 	"petiole/internal/broker"
@@ -89,7 +89,7 @@ func (d *Documents) leafz(account string, text []byte) (any, error) {
 			})
 		}
 	}
-	sort.Slice(list, func(i, j int) bool { return list[i].ID < list[j].ID })
+	slices.SortFunc(list, func(a, b leaf) int { return cmp.Compare(a.ID, b.ID) })
 	return &struct {
 		ID    string    `json:"server_id"`
 		Now   time.Time `json:"now"`

@@ -1,10 +1,10 @@
 package storagetool
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"slices"
-	"sort"
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/storage"
@@ -151,7 +151,7 @@ func (s *Store) Positions() (*Positions, error) {
 		}
 		p.Groups = append(p.Groups, *g)
 	}
-	sort.Slice(p.Groups, func(i, j int) bool { return p.Groups[i].Group < p.Groups[j].Group })
+	slices.SortFunc(p.Groups, func(a, b GroupPosition) int { return cmp.Compare(a.Group, b.Group) })
 	return p, nil
 }
 

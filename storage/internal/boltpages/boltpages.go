@@ -58,7 +58,7 @@ import (
 	"fmt"
 	"io"
 	"math/bits"
-	"sort"
+	"slices"
 )
 
 const (
@@ -163,7 +163,12 @@ func Open(r io.ReaderAt, size int64) *File {
 	if err1 == nil {
 		f.metas = append(f.metas, m1)
 	}
-	sort.Slice(f.metas, func(i, j int) bool { return f.metas[i].Txid > f.metas[j].Txid })
+	slices.SortFunc(f.metas, func(a, b Meta) int {
+		if a.Txid > b.Txid {
+			return -1
+		}
+		return 1
+	})
 	return f
 }
 
