@@ -72,13 +72,9 @@ func (r *release) build(ctx context.Context, t target, role string) (*program, e
 	if t.os == "windows" {
 		p.path += ".exe"
 	}
-	ldflags := "-s -w -X petiole/internal/app.Version=" + r.version.String()
-	if t.arch == "amd64" && role == "edge" {
-		ldflags += " -funcalign=16" // as on arm64; the default of 32 adds 250 KB of padding
-	}
 	// The linker drops debug information, so the compiler need not produce it.
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-gcflags=petiole/...=-dwarf=false",
-		"-ldflags", ldflags, "-o", p.path, "./cmd/"+role)
+		"-ldflags", "-s -w -X petiole/internal/app.Version="+r.version.String(), "-o", p.path, "./cmd/"+role)
 	cmd.Dir = r.source
 	cmd.Stderr = os.Stderr
 	vcs := "auto" // embed the commit
