@@ -107,10 +107,7 @@ var direct = []string{
 	"github.com/nats-io/nats-server/v2", // used only for its parser of configuration files
 	"github.com/nats-io/nats.go",        // used by the edge's demo command and by tests
 	"github.com/nats-io/nkeys",
-	"github.com/prometheus/client_golang", // the metrics of the process outside Linux, and the tests' oracle
-	"github.com/prometheus/client_model",  // used only by tests
-	"github.com/prometheus/common",        // used only by tests
-	"github.com/prometheus/procfs",        // the metrics of the process on Linux
+	"github.com/prometheus/client_golang", // metrics over HTTP
 	"github.com/quic-go/quic-go",
 	"github.com/rogpeppe/go-internal", // used only by tests
 	"github.com/spf13/cobra",

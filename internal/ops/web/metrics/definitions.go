@@ -1,8 +1,7 @@
 package metrics
 
-const prefix = "petiole_"
-
-// definition describes a metric. Its name lacks the prefix.
+// definition describes a metric. Its name lacks the common prefix. Names that end in _total are
+// counters, and all others are gauges.
 type definition struct{ name, labels, help string }
 
 var definitions = []definition{

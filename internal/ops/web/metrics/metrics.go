@@ -1,17 +1,16 @@
 // Package metrics exposes the state of a server, its streams and its edges to Prometheus. All
 // values are read at scrape time; the package keeps no counters of its own.
-//
-// It writes the text format itself, because Prometheus's client would add protobuf to the edge.
-// The tests compare the result with that client's.
 package metrics
 
 import (
-	"compress/gzip"
-	"io"
+	"fmt"
 	"log/slog"
 	"net/http"
-	"strconv"
 	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
@@ -41,64 +40,63 @@ const (
 
 // Handler serves scrapes. It calls source for each one, and responds with 503 if that fails.
 func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
-	scrapes := make(chan struct{}, maxScrapes)
+	c := NewCollector(source)
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	h := promhttp.HandlerFor(reg, promhttp.HandlerOpts{
+		ErrorLog: errorLog{log}, ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes,
+		OfferedCompressions: []promhttp.Compression{promhttp.Identity, promhttp.Gzip}, // offer only gzip, because other algorithms need megabytes of memory
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case scrapes <- struct{}{}:
-			defer func() { <-scrapes }()
-		default:
-			http.Error(w, "too many scrapes at once; try again later", http.StatusServiceUnavailable)
-			return
-		}
-		src, err := source()
-		if err != nil {
+		if _, err := source(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		s := scrape{Source: src, page: page{}}
-		s.product()
-		s.page.addRuntime()
-		if err := s.page.addProcess(); err != nil {
-			log.Debug("some metrics are not served", "error", err)
-		}
-
-		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		var out io.Writer = w
-		if acceptsGzip(r.Header.Get("Accept-Encoding")) {
-			w.Header().Set("Content-Encoding", "gzip")
-			zipped := gzip.NewWriter(w)
-			defer zipped.Close()
-			out = zipped
-		}
-		if err := s.page.write(out); err != nil {
-			log.Warn("some metrics are not served", "error", err)
-		}
+		h.ServeHTTP(w, r)
 	})
 }
 
-// acceptsGzip reports whether an Accept-Encoding header names gzip with a weight above 0.
-func acceptsGzip(header string) bool {
-	for offer := range strings.SplitSeq(strings.ReplaceAll(header, " ", ""), ",") {
-		if name, weight, weighted := strings.Cut(offer, ";q="); name == "gzip" {
-			q, _ := strconv.ParseFloat(weight, 64)
-			return !weighted || q > 0
-		}
-	}
-	return false
+// metric is the Prometheus descriptor and type of a definition.
+type metric struct {
+	desc *prometheus.Desc
+	kind prometheus.ValueType
 }
 
-// scrape collects the values of one scrape.
-type scrape struct {
-	*Source
-	page page
+// collector implements [prometheus.Collector].
+type collector struct {
+	source  func() (*Source, error)
+	metrics map[string]metric
 }
 
-// product reports all metrics that definitions.go lists.
-func (s *scrape) product() {
+// NewCollector returns the collector of Petiole's own metrics. Handler adds those of the process
+// and the Go runtime.
+func NewCollector(source func() (*Source, error)) prometheus.Collector {
+	c := &collector{source: source, metrics: make(map[string]metric, len(definitions))}
 	for _, d := range definitions {
-		s.page.declare(prefix+d.name, d.help, strings.Fields(d.labels)...)
+		kind := prometheus.GaugeValue
+		if strings.HasSuffix(d.name, "_total") {
+			kind = prometheus.CounterValue
+		}
+		c.metrics[d.name] = metric{prometheus.NewDesc("petiole_"+d.name, d.help, strings.Fields(d.labels), nil), kind}
 	}
-	st := s.Status()
+	return c
+}
+
+// Describe implements [prometheus.Collector].
+func (c *collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, m := range c.metrics {
+		ch <- m.desc
+	}
+}
+
+// Collect implements [prometheus.Collector].
+func (c *collector) Collect(ch chan<- prometheus.Metric) {
+	src, err := c.source()
+	if err != nil {
+		return // the program has begun to stop
+	}
+	s := scrape{Source: src, metrics: c.metrics, ch: ch}
+	st := src.Status()
 	s.server()
 	s.problems(&st)
 	if st.MQTT != nil {
@@ -107,22 +105,33 @@ func (s *scrape) product() {
 	if st.LeafNodes != nil {
 		s.leafNodes(st.LeafNodes)
 	}
-	if s.Engine != nil {
+	if src.Engine != nil {
 		s.jetstream()
 	}
 	for i := range st.Sinks {
 		s.sink(&st.Sinks[i])
 	}
 	s.cluster(&st)
-	if r, ok := s.Fleet(); ok {
+	if r, ok := src.Fleet(); ok {
 		s.fleet(&r)
 	}
 }
 
-// put adds one value of the named metric. The label values must be in the order that the metric's
+// scrape sends the values of one scrape.
+type scrape struct {
+	*Source
+	metrics map[string]metric
+	ch      chan<- prometheus.Metric
+}
+
+// put sends one value of the named metric. The label values must be in the order that the metric's
 // definition lists.
 func (s *scrape) put(name string, value float64, labels ...string) {
-	s.page[prefix+name].add(value, labels...)
+	m := s.metrics[name]
+	for i, l := range labels {
+		labels[i] = strings.ToValidUTF8(l, "\ufffd")
+	}
+	s.ch <- prometheus.MustNewConstMetric(m.desc, m.kind, value, labels...)
 }
 
 // boolValue returns 1 for true and 0 for false.
@@ -131,4 +140,11 @@ func boolValue(b bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+// errorLog keeps the library's text out of the message, because it may quote labels.
+type errorLog struct{ log *slog.Logger }
+
+func (l errorLog) Println(v ...any) {
+	l.log.Warn("some metrics are not served", "error", fmt.Sprint(v...))
 }

@@ -4,9 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"maps"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,10 +14,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
-	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -99,35 +94,21 @@ func source(t *testing.T) *metrics.Source {
 	}
 }
 
-// get returns the answer to a scrape. It fails the test if the handler warns.
-func get(t *testing.T, src *metrics.Source, acceptEncoding string) *httptest.ResponseRecorder {
-	t.Helper()
-	var warnings strings.Builder
-	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil)
-	r.Header.Set("Accept-Encoding", acceptEncoding)
-	metrics.Handler(func() (*metrics.Source, error) { return src, nil }, slog.New(slog.NewTextHandler(&warnings, nil))).ServeHTTP(w, r)
-	if w.Code != http.StatusOK || warnings.Len() > 0 {
-		t.Fatal(w.Code, warnings.String())
-	}
-	return w
-}
-
-// scrape returns what Prometheus's parser reads in a scrape.
-func scrape(t *testing.T, src *metrics.Source) map[string]*dto.MetricFamily {
-	t.Helper()
-	parser := expfmt.NewTextParser(model.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(get(t, src, "").Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return families
+func registry(src *metrics.Source) *prometheus.Registry {
+	reg := prometheus.NewPedanticRegistry()
+	reg.MustRegister(metrics.NewCollector(func() (*metrics.Source, error) { return src, nil }))
+	return reg
 }
 
 // gather returns the values of each metric, by name.
 func gather(t *testing.T, src *metrics.Source) map[string][]float64 {
 	t.Helper()
+	all, err := registry(src).Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
 	values := make(map[string][]float64)
-	for _, family := range scrape(t, src) {
+	for _, family := range all {
 		for _, m := range family.GetMetric() {
 			values[family.GetName()] = append(values[family.GetName()], m.GetGauge().GetValue()+m.GetCounter().GetValue())
 		}
@@ -139,10 +120,13 @@ func gather(t *testing.T, src *metrics.Source) map[string][]float64 {
 func TestMetrics(t *testing.T) {
 	src := source(t)
 	got := gather(t, src)
-	families := slices.Collect(maps.Values(scrape(t, src)))
+	families, err := registry(src).Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, family := range families {
 		// Lint only one series per metric. The linter's search for duplicates takes quadratic time,
-		// and the handler warns of duplicates.
+		// and Gather has already refused duplicates.
 		family.Metric = family.Metric[:1]
 	}
 	if problems, err := promlint.NewWithMetricFamilies(families).Lint(); err != nil || len(problems) > 0 {
@@ -175,8 +159,11 @@ func TestMetrics(t *testing.T) {
 	if silent != 0 || len(got["petiole_edge_up"]) < 2 {
 		t.Errorf("%d edges more are silent than the metrics say, of %d", silent, len(r.Edges))
 	}
-	for _, name := range metrics.Names() {
-		if len(got[name]) == 0 {
+	descs := make(chan *prometheus.Desc, 1000)
+	metrics.NewCollector(nil).Describe(descs)
+	close(descs)
+	for d := range descs {
+		if name := regexp.MustCompile(`fqName: "(\w+)"`).FindStringSubmatch(d.String())[1]; len(got[name]) == 0 {
 			t.Errorf("%s is defined, and not told", name)
 		}
 	}
@@ -213,9 +200,17 @@ func TestNamesakes(t *testing.T) {
 	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // the names of edges that never logged in must not become labels
 	src.Fleet = func() (fleet.Report, bool) { return fleet.Report{Edges: edges}, true }
 	up := func() string {
+		all, err := registry(src).Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
 		text := ""
-		for _, m := range scrape(t, src)["petiole_edge_up"].GetMetric() {
-			text += fmt.Sprintf("%s: %v\n", m.GetLabel()[0].GetValue(), m.GetGauge().GetValue())
+		for _, family := range all {
+			for _, m := range family.GetMetric() {
+				if family.GetName() == "petiole_edge_up" {
+					text += fmt.Sprintf("%s: %v\n", m.GetLabel()[0].GetValue(), m.GetGauge().GetValue())
+				}
+			}
 		}
 		return text
 	}
