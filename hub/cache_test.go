@@ -58,7 +58,7 @@ func TestAccountsReachEdges(t *testing.T) {
 		return fmt.Sprintf("operator: %s\nsystem_account: %s\nresolver_preload { %s: %s }\njetstream { store_dir: %q }\nresolver { type: %s, dir: %q }\n",
 			op.JWT, sys.Key, sys.Key, sys.JWT, filepath.Join(dir, name), kind, filepath.Join(dir, name+"-jwt"))
 	}
-	hub, stopHub := begin(t, Program(Options{}),
+	hub, stopHub := begin(t, Program(),
 		conf("hub", "full")+"edges { listen: \"127.0.0.1:-1\", users: [ { user: till, password: secret, streams: [ \"*\" ] } ] }\n")
 	at := hub.Status().Edges
 	edgeConf := conf("edge", "cache") + fmt.Sprintf("hub { urls: [ \"quic://%s\" ], user: till, password: secret, tls { pinned: %q } }\n", at.Addr, at.Fingerprint)
@@ -130,7 +130,7 @@ func TestEdgeFollowsTheAccountOfItsLink(t *testing.T) {
 			edges { listen: "127.0.0.1:-1", users: [{ user: till, password: p, account: %s, streams: S }] }
 			`, filepath.Join(dir, "hub"), filepath.Join(dir, "hub-jwt"), sys.Key, sys.JWT, preload, shop.Key)
 	}
-	hub, _ := begin(t, Program(Options{}), hubConf(", "+shop.Key+": "+shop.JWT))
+	hub, _ := begin(t, Program(), hubConf(", "+shop.Key+": "+shop.JWT))
 	reload := func(preload string) {
 		path := hub.Config().Path
 		must(t, os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\n"+hubConf(preload)), 0o600))

@@ -67,7 +67,7 @@ func startFile(t *testing.T, file, text string) *app.Node {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	node, err := app.Start(Program(Options{}), load(t, file), slog.New(slog.DiscardHandler))
+	node, err := app.Start(Program(), load(t, file), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,25 +12,17 @@ import (
 	"petiole/sync/auth"
 )
 
-// Options hold what only the owner of the process may decide. A hub inside another program uses the
-// zero value.
-type Options struct {
-	// TuneGC is called when the hub begins to listen for edges, and stop when it ends. links returns
-	// the number of connected edges, and crowded reports whether many are connecting at once.
-	TuneGC func(links func() int, crowded func() bool) (stop func())
-}
-
 // Program returns the parts that make a node a hub.
-func Program(o Options) app.Program {
-	return app.Program{Program: config.Hub, Validate: checkSinks, Hooks: o.hooks}
+func Program() app.Program {
+	return app.Program{Program: config.Hub, Validate: checkSinks, Hooks: hooks}
 }
 
-func (o Options) hooks(n *app.Node) app.Hooks {
+func hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
 	sinks, kept := &sinks{node: n}, new(keptForRestart)
 	return app.Hooks{
 		Cluster:   newClusterMember(n.Config()),
-		StartLink: func() (*app.Link, error) { return o.startLink(n, kept) },
+		StartLink: func() (*app.Link, error) { return startLink(n, kept) },
 		Command: func(_ context.Context, name string, request []byte) (any, error) {
 			return commandWithoutEdges(n, name, request)
 		},

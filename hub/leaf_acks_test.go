@@ -17,7 +17,7 @@ import (
 
 // A hub copies and works off the streams of two isolated leaf nodes, whose consumers have the same names.
 func TestAcknowledgementSubjectsOverLeafConnections(t *testing.T) {
-	hub := startProgram(t, Program(Options{}), `authorization { timeout: 60 }, accounts {
+	hub := startProgram(t, Program(), `authorization { timeout: 60 }, accounts {
 		A { jetstream: enabled, users: [{ user: a, password: p }], exports: [{ service: "$JS.ACK.JOBS.w.>" }] }
 		B { users: [{ user: b, password: p }], imports: [{ service: { account: A, subject: "$JS.ACK.JOBS.w.>" } }] } }
 		leafnodes { listen: "127.0.0.1:-1", isolate_leafnode_interest: true, authorization { timeout: 60 } }`)

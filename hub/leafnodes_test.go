@@ -35,7 +35,7 @@ func reloadWith(t *testing.T, n *app.Node, p config.Program, old, replacement st
 
 // An edge's remote can be a hub, so this test needs no nats-server.
 func TestLeafNodesAreReportedAndReloaded(t *testing.T) {
-	hub := startProgram(t, Program(Options{}), `http: "127.0.0.1:-1", accounts { A { limits { max_leafnodes: 1 } } }
+	hub := startProgram(t, Program(), `http: "127.0.0.1:-1", accounts { A { limits { max_leafnodes: 1 } } }
 		websocket { listen: "127.0.0.1:-1", no_tls: true }
 		leafnodes { listen: "127.0.0.1:-1", authorization { user: u, password: old, account: A, timeout: 60 } }`)
 	st := hub.Status()

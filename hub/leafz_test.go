@@ -23,7 +23,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys := op.Account("SYS")
 	acc := op.Account("APP", func(c *jwt.AccountClaims) { c.Limits.DiskStorage, c.Limits.Streams, c.Limits.LeafNodeConn = -1, -1, 1 })
-	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
+	hub := startProgram(t, Program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
 		resolver_preload { %s: %s, %s: %s }, http: "127.0.0.1:-1", edges { listen: "127.0.0.1:-1" }`, op.JWT, sys.Key, t.TempDir(), sys.Key, sys.JWT, acc.Key, acc.JWT))
 	nc, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
 	if err != nil {

@@ -40,7 +40,6 @@ type edgeServer struct {
 	scope   edgeScope
 	unwatch func()
 	ungate  func()
-	untune  func()
 	kept    *keptForRestart
 }
 
@@ -55,7 +54,7 @@ type keptForRestart struct {
 const suspendTime = 5 * time.Second
 
 // startLink listens for edges.
-func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
+func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	c := n.Config()
 	if c.Edges == nil {
 		return closedLink(n), nil
@@ -137,7 +136,7 @@ func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error)
 	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
-	e := edgeServer{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds, logs: logs, rollout: upgrades, untune: func() {}, kept: kept}
+	e := edgeServer{Hub: hub, node: n, invited: invited, live: liveHub, feeds: feeds, logs: logs, rollout: upgrades, kept: kept}
 	if e.scope, err = e.openScope(); err != nil {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
@@ -149,9 +148,6 @@ func (o Options) startLink(n *app.Node, kept *keptForRestart) (*app.Link, error)
 	logs.Start()
 	e.unwatch = watchLogins(n.Broker, hub)
 	e.ungate = stopOrphans(liveHub, invited)
-	if o.TuneGC != nil {
-		e.untune = o.TuneGC(hub.Links, hub.Crowded)
-	}
 	return &app.Link{
 		Describe: e.Describe, Fleet: e.Fleet, Command: e.Command, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
 		Suspend: e.suspend, Orphans: liveHub.Orphans,
@@ -213,7 +209,6 @@ func (e edgeServer) suspend(ctx context.Context, next *config.Config) {
 func (e edgeServer) Close(ctx context.Context) error {
 	e.unwatch()
 	e.ungate()
-	e.untune()
 	e.node.Names.OnInvited(nil)
 	final := e.kept.live == nil
 	defer e.Disconnect() // also if the disk stalls; see [app.Link.Close]

@@ -23,10 +23,10 @@ func TestReloadToATakenPort(t *testing.T) {
 	}
 	defer tcp.Close()
 	var links []edgeServer
-	p := Program(Options{})
+	p := Program()
 	p.Hooks = func(n *app.Node) app.Hooks {
 		return app.Hooks{StartLink: func() (*app.Link, error) {
-			l, err := Options{}.startLink(n, new(keptForRestart))
+			l, err := startLink(n, new(keptForRestart))
 			if l != nil {
 				links = append(links, l.Edges.(edgeServer))
 			}

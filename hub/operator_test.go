@@ -63,7 +63,7 @@ func TestHubOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
 	one, two, sys := op.Account("ONE", streams), op.Account("TWO", streams), op.Account("SYS")
-	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
+	hub := startProgram(t, Program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
 		resolver_preload { %s: %s, %s: %s, %s: %s }
 		edges { listen: "127.0.0.1:-1", users: [ { user: plant, password: p, account: %s, streams: "*" } ] }`,
 		op.JWT, sys.Key, sys.Key, sys.JWT, one.Key, one.JWT, two.Key, two.JWT, two.Key))
@@ -90,7 +90,7 @@ func TestExpiredAccountAdmitsNoEdge(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
 	acc, sys := op.Account("APP", streams), op.Account("SYS")
-	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
+	hub := startProgram(t, Program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q }
 		resolver_preload { %[2]s: %[4]s, %s: %s }
 		edges { listen: "127.0.0.1:-1", users: [ { user: plant, password: p, account: %[5]s, streams: "*" } ] }`,
 		op.JWT, sys.Key, t.TempDir(), sys.JWT, acc.Key, acc.JWT))
@@ -124,7 +124,7 @@ func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{DiskStorage: -1, Streams: -1, Consumer: -1}
 	}), op.Account("SYS")
 	const bucket, key = "live-consumers", "unrecorded"
-	hub := startProgram(t, Program(Options{}), `edges { listen: "127.0.0.1:-1" }`)
+	hub := startProgram(t, Program(), `edges { listen: "127.0.0.1:-1" }`)
 	cfg := configure(t, uplink.Edge(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY, resolver_preload { %[2]s: %s, %s: %s }
 		hub { urls: "quic://%[6]s", user: u, password: p }, link { account: %[4]s, manage: true }`, op.JWT, sys.Key, sys.JWT, acc.Key, acc.JWT, hub.Status().Edges.Addr))
 	before, err := app.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
@@ -166,7 +166,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	deletionJWT, err := deletion.Encode(signer)
 	must(t, err)
 
-	hub := startProgram(t, Program(Options{}), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q, allow_delete: true }
+	hub := startProgram(t, Program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver { type: full, dir: %q, allow_delete: true }
 		resolver_preload { %[2]s: %[4]s }, edges { listen: "127.0.0.1:-1" }`, op.JWT, sys.Key, t.TempDir(), sys.JWT))
 	admin, err := nats.Connect(hub.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(testwait.Patience))
 	must(t, err)

@@ -32,7 +32,7 @@ func do[T any](t *testing.T, n *app.Node, name string, request any) T {
 
 // An edge joins a hub, takes a plan and reloads, with no command line at either end.
 func TestBothProgramsInOneProcess(t *testing.T) {
-	hub := startProgram(t, Program(Options{}), `edges { listen: "127.0.0.1:-1" }`)
+	hub := startProgram(t, Program(), `edges { listen: "127.0.0.1:-1" }`)
 	edge := startProgram(t, uplink.Edge(), "")
 	edge.SetLoader(func() (*config.Config, error) {
 		cfg, err := config.Load(edge.Config().Path, config.Edge)

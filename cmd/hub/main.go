@@ -19,7 +19,7 @@ func main() {
 // program describes the hub.
 func program() cli.Program {
 	return cli.Program{
-		Server: hub.Program(hub.Options{TuneGC: tuneGC}),
+		Server: hub.Program(),
 		Short:  "NATS server that stores what edges export",
 		Long: `hub serves NATS clients, and stores what edges export in JetStream streams:
 each message once, in the edge's order, across outages of either side.

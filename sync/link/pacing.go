@@ -63,6 +63,3 @@ func (q *handshakeQueue) leave(peer net.Addr) {
 		(*free.(*func()))()
 	}
 }
-
-// Crowded reports whether several edges are connecting at once. Those that come by turns hold few slots.
-func (h *Hub) Crowded() bool { return len(h.queue.slots) > cap(h.queue.slots)/64 }

@@ -53,14 +53,14 @@ func TestLoginsFreeHandshakeSlots(t *testing.T) {
 		hub.queue = newHandshakeQueue(1, quick.Attempt)
 		r.start(t, hub)
 		r.dialFrom(t, "127.0.0.2")
-		if !hub.Crowded() {
+		if len(hub.queue.slots) == 0 {
 			t.Error("a connection that has not logged in holds no slot")
 		}
 		time.Sleep(pendingGrace)
 		r.stream.AddN(1, 10)
 		r.edge(t, r.url(), nil)
 		r.sink.WaitCount(t, "PLANT", 1)
-		if hub.Crowded() {
+		if len(hub.queue.slots) > 0 {
 			t.Error("an edge that has logged in still holds its slot")
 		}
 	})

@@ -67,7 +67,7 @@ func (s *Site) AddHubs(cluster string, names ...string) (hubs []*Machine) {
 		if len(names) > 1 {
 			ports += fmt.Sprintf("\ncluster { name: %q, port: 6222, routes: [\"nats://%s:6222\"] }", cluster, strings.Join(names, `:6222", "nats://`))
 		}
-		hubs = append(hubs, s.add(name, hub.Program(hub.Options{}), ports))
+		hubs = append(hubs, s.add(name, hub.Program(), ports))
 	}
 	return hubs
 }

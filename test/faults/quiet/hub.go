@@ -164,7 +164,7 @@ func (c *crowd) hubCores(ctx context.Context, period time.Duration) (float64, er
 }
 
 // idleEdgeKB is the limit on the hub's resident memory for each idle edge, in KB.
-const idleEdgeKB = 95
+const idleEdgeKB = 150
 
 // memory measures the hub's memory per idle edge. It excludes the first edges, which cause one-time
 // allocations. It needs many edges, because the amount of uncollected garbage varies by megabytes.
