@@ -34,7 +34,7 @@ var layers = [][]string{
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/access/resolver"},
 	{"storage/image"},
 	{"internal/broker", "internal/config", "sync/frame"},
-	{"internal/jetstream/api", "internal/jetstream/command", "internal/jetstream/stream", "internal/jetstream/consumer", "internal/jetstream/mqttsession"},
+	{"internal/jetstream/api", "internal/jetstream/command", "internal/jetstream/history", "internal/jetstream/stream", "internal/jetstream/consumer", "internal/jetstream/mqttsession"},
 	{
 		"internal/jetstream/batch",
 		"internal/jetstream/catalog",

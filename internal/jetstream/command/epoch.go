@@ -24,6 +24,9 @@ type Epoch struct {
 // around, so compare versions with [Newer].
 func Version(st *storage.State) uint64 { return 2*st.Last - st.Msgs }
 
+// BeganEmpty reports whether the stream had no message when e began.
+func (e *Epoch) BeganEmpty() bool { return e.Version == 2*e.Last }
+
 // Newer reports whether version a is after version b.
 func Newer(a, b uint64) bool { return int64(a-b) > 0 }
 
