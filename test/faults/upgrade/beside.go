@@ -19,7 +19,7 @@ import (
 
 // furnish creates the data that must survive an upgrade unchanged: several kinds of streams,
 // consumers with work in progress, and a key-value bucket.
-func furnish(ctx context.Context, url string) error {
+func furnish(ctx context.Context, url string, replicas int) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
@@ -34,6 +34,7 @@ func furnish(ctx context.Context, url string) error {
 		{Name: "INTEREST", Subjects: []string{"interest.*"}, Retention: jetstream.InterestPolicy},
 		{Name: "AGING", Subjects: []string{"aging.*"}, MaxAge: 24 * time.Hour, MaxMsgsPerSubject: 3, AllowMsgTTL: true, AllowDirect: true},
 	} {
+		cfg.Replicas = replicas
 		s, err := js.CreateStream(ctx, cfg)
 		if err != nil {
 			return fmt.Errorf("create stream %s: %w", cfg.Name, err)
@@ -64,7 +65,7 @@ func furnish(ctx context.Context, url string) error {
 			return fmt.Errorf("a consumer of %s got %d of 20 messages: %w", cfg.Name, n, batch.Error())
 		}
 	}
-	kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "CFG", History: 5, LimitMarkerTTL: time.Hour})
+	kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "CFG", History: 5, LimitMarkerTTL: time.Hour, Replicas: replicas})
 	if err != nil {
 		return fmt.Errorf("create a bucket: %w", err)
 	}

@@ -17,27 +17,32 @@ import (
 // release, which does not support them.
 const hubTooOld = "the hub is too old for live subjects; upgrade it"
 
-// configure gives the new edge a live subject, and makes the new hub permit it. The old release's
-// programs would refuse these configuration keys.
+// hasLive reports whether a program knows live subjects.
+func (r *roll) hasLive(program string) bool {
+	return r.old.version >= v03 || program == r.now.Edge || program == r.now.Hub
+}
+
+// configure gives the edge a live subject, and makes the hub permit it. A program without live subjects
+// would refuse these configuration keys.
 func (r *roll) configure() error {
 	var live string
-	if r.site.Programs.Edge == r.now.Edge {
+	if r.hasLive(r.site.Programs.Edge) {
 		live = `live: [{ down: "cmd.>", prefix: rig-edge }]`
 	}
 	r.site.Permissions = ""
-	if r.site.Programs.Hub == r.now.Hub {
+	if r.hasLive(r.site.Programs.Hub) {
 		r.site.Permissions = `subscribe: "{name}.cmd.>"`
 	}
 	return errors.Join(r.site.WriteEdgeConfig(live), r.site.WriteHubConfig())
 }
 
-// checkLive checks that the live subject of an upgraded edge works. If the hub is still the old
-// release, the edge's status must instead say that the hub is too old.
+// checkLive checks that the edge's live subject works. If only the hub lacks live subjects,
+// the edge's status must instead say that the hub is too old.
 func (r *roll) checkLive(ctx context.Context) error {
 	switch {
-	case r.site.Programs.Edge != r.now.Edge:
+	case !r.hasLive(r.site.Programs.Edge):
 		return nil
-	case r.site.Programs.Hub != r.now.Hub:
+	case !r.hasLive(r.site.Programs.Hub):
 		return awaitOutput(ctx, hubTooOld, r.site.EdgeCommand, "status")
 	}
 	return withResponder(r.site, func(hub *nats.Conn) error { return rig.AwaitResponder(ctx, hub, "rig-edge.cmd.open") })

@@ -7,7 +7,10 @@
 //
 // After each step no acknowledged message may be missing, duplicated or changed at either end.
 // Streams, consumers and buckets must be unchanged. The new programs have a live entry, which must
-// work between them; with an old hub, `edge status` must ask for its upgrade.
+// work between them; with a hub that lacks live subjects, `edge status` must ask for its upgrade.
+//
+// These cases start from 0.1, or from -from. The cases whose names begin with a version start from that
+// release. "0.4 cluster" upgrades three filled nodes one by one, while an edge exports to them.
 //
 // The case "plans" starts from the last release without plans. Its edge joins its hub, both are
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
@@ -25,45 +28,21 @@
 // With -trial it runs the check before a release instead; see trial.go.
 //
 //	go run ./test/faults/upgrade
+//	go run ./test/faults/upgrade -cases '0.4 hub first' -rows 300
 //	go run ./test/faults/upgrade -trial -from COMMIT
 //	go run ./test/faults/upgrade -from COMMIT -cases 'hub first'
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"petiole/test/faults/rig"
-)
-
-// released is the oldest released commit. The current programs must work with its stores, and over
-// a link with its programs.
-const released = "7a37432"
-
-// beforePlans is the last release in which a hub could not send settings (plans) to its edges.
-// Unlike the oldest release, it has invitations.
-const beforePlans = "b1a2fc5"
-
-// The cases that start from beforePlans.
-const (
-	casePlans   = "plans"
-	caseCluster = "cluster"
-)
-
-// beforeRules is the last release whose exports had no rules. It has no compression either.
-const (
-	beforeRules     = "3560237"
-	caseRules       = "rules"
-	caseCompression = "compression"
 )
 
 const (
@@ -76,26 +55,60 @@ type options struct {
 	linking time.Duration
 }
 
+// testCase is one choice of -cases.
+type testCase struct {
+	name string
+	from *released // nil stands for -from
+	run  func(context.Context, setup) error
+}
+
+// setup is what a case runs with.
+type setup struct {
+	options
+	old *released
+	now rig.Programs
+	dir string
+}
+
+func allCases() (list []testCase) {
+	for _, w := range ways {
+		list = append(list, testCase{w.name, nil, w.run})
+	}
+	list = append(list, []testCase{
+		{"plans", v02.release(), func(ctx context.Context, s setup) error { return runPlans(ctx, s.old.Programs, s.now, s.dir) }},
+		{"cluster", v02.release(), func(ctx context.Context, s setup) error { return runCluster(ctx, s.old.Hub, s.now.Hub, s.dir) }},
+		{"rules", v03.release(), func(ctx context.Context, s setup) error { return runRules(ctx, s.old.Programs, s.now, s.dir) }},
+		{"compression", v03.release(), func(ctx context.Context, s setup) error { return runCompression(ctx, s.old.Programs, s.now, s.dir) }},
+	}...)
+	for _, w := range ways {
+		list = append(list, testCase{latest.String() + " " + w.name, latest.release(), w.run})
+	}
+	return append(list, testCase{latest.String() + " cluster", latest.release(), runFilledCluster})
+}
+
 func main() { rig.Main("upgrade", run) }
 
 func run(ctx context.Context, args []string) error {
 	var o options
-	var old, last, ruleless rig.Programs
+	var given rig.Programs
 	var names, chosen []string
-	for _, way := range ways {
-		names = append(names, way.name)
+	cases := allCases()
+	for _, tc := range cases {
+		names = append(names, tc.name)
 	}
 	c := rig.NewCommand("upgrade")
-	from := c.String("from", released, "commit of the old programs")
+	from := c.String("from", v01.release().commit, "commit or version of the old programs")
 	trial := c.Bool("trial", false, "instead of the cases, kill trials of this checkout; the fallback is -from or -old-edge if given, else -edge")
+	kept := c.String("releases", "", "directory that keeps the built releases for later runs (default: the working directory)")
 	c.IntVar(&o.rows, "rows", 2000, "publishes acknowledged in each step, at least")
-	c.StringVar(&old.Edge, "old-edge", "", "old edge binary (default: built from -from)")
-	c.StringVar(&old.Hub, "old-hub", "", "old hub binary (default: built from -from)")
-	c.StringVar(&last.Edge, "last-edge", "", "old edge binary for the case plans (default: built from "+beforePlans+")")
-	c.StringVar(&last.Hub, "last-hub", "", "old hub binary for the cases plans and cluster (default: built from "+beforePlans+")")
-	c.StringVar(&ruleless.Edge, "rules-edge", "", "old edge binary for the cases rules and compression (default: built from "+beforeRules+")")
-	c.StringVar(&ruleless.Hub, "rules-hub", "", "old hub binary for the cases rules and compression (default: built from "+beforeRules+")")
-	c.Choice(&chosen, "cases", append(slices.Clone(names), casePlans, caseCluster, caseRules, caseCompression), "which cases to run")
+	c.StringVar(&given.Edge, "old-edge", "", "old edge binary (default: built from -from)")
+	c.StringVar(&given.Hub, "old-hub", "", "old hub binary (default: built from -from)")
+	for prefix, r := range map[string]*released{"last": v02.release(), "rules": v03.release()} {
+		usage := " binary of " + r.version.String() + " (default: built from " + r.commit + ")"
+		c.StringVar(&r.Edge, prefix+"-edge", "", "edge"+usage)
+		c.StringVar(&r.Hub, prefix+"-hub", "", "hub"+usage)
+	}
+	c.Choice(&chosen, "cases", names, "which cases to run")
 	c.DurationVar(&o.linking, "linking", time.Minute, "how long the hub may take to get everything")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -103,92 +116,28 @@ func run(ctx context.Context, args []string) error {
 	if o.rows < 100 {
 		return errors.New("-rows must be at least 100")
 	}
-	c.NeedsHub = true
+	old := releaseAt(*from)
+	old.Edge, old.Hub = cmp.Or(given.Edge, old.Edge), cmp.Or(given.Hub, old.Hub)
+	c.NeedsHub, c.Timeout = true, 30*time.Minute
 	return c.Work(ctx, func(ctx context.Context, dir string, now rig.Programs) error {
+		cache := cmp.Or(*kept, dir)
 		if *trial {
 			old.Hub = now.Hub
-			if *from == released { // it takes no upgrades
+			if old == v01.release() { // it takes no upgrades
 				old.Edge = cmp.Or(old.Edge, now.Edge)
 			}
-			if err := buildOld(ctx, &old, *from, filepath.Join(dir, "old")); err != nil {
+			if err := old.build(ctx, cache); err != nil {
 				return err
 			}
-			return runTrials(ctx, o, old, dir)
+			return runTrials(ctx, o, old.Programs, dir)
 		}
 		return rig.Cases("upgrade", chosen, func(name string) error {
-			if name == caseRules || name == caseCompression {
-				if err := buildOld(ctx, &ruleless, beforeRules, filepath.Join(dir, "ruleless")); err != nil {
-					return err
-				}
-				if name == caseCompression {
-					return runCompression(ctx, ruleless, now, filepath.Join(dir, name))
-				}
-				return runRules(ctx, ruleless, now, filepath.Join(dir, name))
-			}
-			if name == casePlans || name == caseCluster {
-				if err := buildOld(ctx, &last, beforePlans, filepath.Join(dir, "last")); err != nil {
-					return err
-				}
-				if name == caseCluster {
-					return runCluster(ctx, last.Hub, now.Hub, filepath.Join(dir, name))
-				}
-				return runPlans(ctx, last, now, filepath.Join(dir, name))
-			}
-			if err := buildOld(ctx, &old, *from, filepath.Join(dir, "old")); err != nil {
+			tc := cases[slices.Index(names, name)]
+			s := setup{o, cmp.Or(tc.from, old), now, filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))}
+			if err := s.old.build(ctx, cache); err != nil {
 				return err
 			}
-			r := &roll{o: o, old: old, now: now, ledger: rig.NewLedger()}
-			return r.run(ctx, ways[slices.Index(names, name)], filepath.Join(dir, strings.ReplaceAll(name, " ", "-")))
+			return tc.run(ctx, s)
 		})
 	})
-}
-
-// buildOld builds the programs whose paths in p are empty, from the source at the given commit.
-func buildOld(ctx context.Context, p *rig.Programs, commit, dir string) error {
-	if p.Edge != "" && p.Hub != "" {
-		return nil
-	}
-	root, err := rig.ModuleRoot()
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	git := func(args ...string) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, "git", append([]string{"-C", root}, args...)...)
-		var text bytes.Buffer
-		cmd.Stderr = &text
-		out, err := cmd.Output()
-		if err != nil {
-			err = fmt.Errorf("git %s: %w\n%s", args[0], err, text.String())
-		}
-		return out, err
-	}
-	if _, err := git("cat-file", "-e", commit+"^{commit}"); err != nil {
-		if _, err := git("fetch", "--quiet", "--unshallow"); err != nil { // fetch the full history, because a shallow clone lacks the old commit
-			return fmt.Errorf("the history of this clone has no commit %s: %w", commit, err)
-		}
-	}
-	source, err := git("archive", "--format=tar", commit)
-	if err != nil {
-		return err
-	}
-	unpack := exec.CommandContext(ctx, "tar", "-x", "-C", dir)
-	unpack.Stdin = bytes.NewReader(source)
-	if out, err := unpack.CombinedOutput(); err != nil {
-		return fmt.Errorf("unpack the source of %s: %w\n%s", commit, err, out)
-	}
-	for _, program := range []struct {
-		pkg  string
-		path *string
-	}{{"./cmd/edge", &p.Edge}, {"./cmd/hub", &p.Hub}} {
-		if *program.path == "" {
-			*program.path = filepath.Join(dir, filepath.Base(program.pkg)+"-old")
-			if err := rig.Build(ctx, dir, program.pkg, *program.path); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

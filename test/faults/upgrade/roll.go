@@ -31,18 +31,23 @@ var ways = []way{
 
 // roll holds the state of one rolling upgrade.
 type roll struct {
-	o        options
-	old, now rig.Programs
-	site     *rig.Site
-	ledger   *rig.Ledger
-	next     int // number of the next publisher
+	setup
+	site   *rig.Site
+	ledger *rig.Ledger
+	next   int // number of the next publisher
 }
 
-func (r *roll) run(ctx context.Context, w way, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+func (w way) run(ctx context.Context, s setup) error {
+	return runRoll(s, func(r *roll) error { return r.steps(ctx, w) })
+}
+
+// runRoll calls steps with a site of the old programs, which have not started.
+func runRoll(s setup, steps func(*roll) error) error {
+	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return err
 	}
-	r.site = &rig.Site{Dir: dir, Programs: r.old, Exports: []rig.Export{
+	r := &roll{setup: s, ledger: rig.NewLedger()}
+	r.site = &rig.Site{Dir: s.dir, Programs: s.old.Programs, Exports: []rig.Export{
 		{Stream: exported, To: arrived},
 		// Export these two streams too: newer edges keep their messages until the hub has them.
 		{Stream: "WORK", To: arrived + "_WORK"},
@@ -52,7 +57,7 @@ func (r *roll) run(ctx context.Context, w way, dir string) error {
 		return err
 	}
 	defer r.site.Close()
-	if err := r.steps(ctx, w); err != nil {
+	if err := steps(r); err != nil {
 		return withLogs(err, r.site)
 	}
 	return nil
@@ -70,13 +75,13 @@ func withLogs(err error, s *rig.Site) error {
 }
 
 func (r *roll) steps(ctx context.Context, w way) error {
-	if err := errors.Join(r.site.StartHub(), r.site.StartEdge()); err != nil {
+	if err := errors.Join(r.configure(), r.site.StartHub(), r.site.StartEdge()); err != nil {
 		return err
 	}
 	if err := r.site.CreateStream(ctx, exported, "plant.>"); err != nil {
 		return err
 	}
-	if err := furnish(ctx, r.site.EdgeURL()); err != nil {
+	if err := furnish(ctx, r.site.EdgeURL(), 1); err != nil {
 		return fmt.Errorf("the released edge: %w", err)
 	}
 	if err := r.settle(ctx, "before"); err != nil {
@@ -89,9 +94,12 @@ func (r *roll) steps(ctx context.Context, w way) error {
 	}
 	// Downgrade: the old programs must run on the cleanly stopped stores.
 	for _, program := range []string{w.second, w.first} {
-		if err := r.replace(ctx, program, false, r.old); err != nil {
+		if err := r.replace(ctx, program, false, r.old.Programs); err != nil {
 			return fmt.Errorf("old %s again: %w", program, err)
 		}
+	}
+	if r.old.version >= v03 { // it refuses none of the following stores
+		return r.grow(ctx, w.killed)
 	}
 	if err := r.mirror(ctx); err != nil {
 		return fmt.Errorf("with a mirror: %w", err)
@@ -169,9 +177,7 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		return err
 	}
 	for _, n := range c.Nodes {
-		stop := r.begin(ctx)
-		acked, _ := r.ledger.Acknowledged()
-		if err := errors.Join(r.ledger.WaitAcknowledged(ctx, acked+r.o.rows), stop()); err != nil {
+		if err := r.publish(ctx); err != nil {
 			return err
 		}
 		if _, err := c.Leader(ctx, arrived, 2); err != nil { // the cluster adds the stream's replicas automatically
@@ -180,7 +186,7 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		if err := n.Stop(rig.StopTimeout); err != nil {
 			return err
 		}
-		if n.Store == r.site.HubStore {
+		if n.Store == r.site.HubStore && r.old.version < v02 {
 			if err := refused("hub", "replicas", r.site.StartHub); err != nil {
 				return err
 			}
@@ -221,7 +227,7 @@ func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Pr
 	}
 	stop := r.begin(ctx)
 	acked, _ := r.ledger.Acknowledged()
-	err = r.ledger.WaitAcknowledged(ctx, acked+r.o.rows/2)
+	err = r.ledger.WaitAcknowledged(ctx, acked+r.rows/2)
 	if program == "edge" {
 		err = errors.Join(err, stop())
 	}
@@ -231,7 +237,7 @@ func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Pr
 		err = errors.Join(err, p.Stop(rig.StopTimeout))
 	}
 	if program == "hub" {
-		err = errors.Join(err, r.ledger.WaitAcknowledged(ctx, acked+r.o.rows), stop())
+		err = errors.Join(err, r.ledger.WaitAcknowledged(ctx, acked+r.rows), stop())
 	}
 	if err != nil {
 		return err
@@ -270,12 +276,17 @@ func (r *roll) begin(ctx context.Context) func() error {
 	return crew.Go(ctx)
 }
 
+// publish returns when the edge has acknowledged the messages of one step.
+func (r *roll) publish(ctx context.Context) error {
+	stop := r.begin(ctx)
+	acked, _ := r.ledger.Acknowledged()
+	return errors.Join(r.ledger.WaitAcknowledged(ctx, acked+r.rows), stop())
+}
+
 // settle publishes, waits until the hub has everything, and compares both sides
 // with what was acknowledged.
 func (r *roll) settle(ctx context.Context, when string) error {
-	stop := r.begin(ctx)
-	acked, _ := r.ledger.Acknowledged()
-	if err := errors.Join(r.ledger.WaitAcknowledged(ctx, acked+r.o.rows), stop()); err != nil {
+	if err := r.publish(ctx); err != nil {
 		return err
 	}
 	edge, hub, err := r.both(ctx)
@@ -294,7 +305,7 @@ func (r *roll) settle(ctx context.Context, when string) error {
 // both returns the messages at the edge and at the hub, once both hold the same number. It has to
 // wait, because the stopped publishers may have left messages in flight.
 func (r *roll) both(ctx context.Context) (edge, hub []rig.Held, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.o.linking)
+	ctx, cancel := context.WithTimeout(ctx, r.linking)
 	defer cancel()
 	for {
 		if edge, err = r.site.ReadEdge(ctx, exported, 1); err != nil {

@@ -55,7 +55,7 @@ func runTrials(ctx context.Context, o options, fallback rig.Programs, dir string
 			return err
 		}
 		defer s.Close()
-		t := &trial{roll: roll{o: o, site: s, ledger: rig.NewLedger()}, variant: variant, file: file, key: key}
+		t := &trial{roll: roll{setup: setup{options: o}, site: s, ledger: rig.NewLedger()}, variant: variant, file: file, key: key}
 		err := t.startTrial(ctx)
 		if err == nil {
 			err = t.killTrial(ctx)
@@ -147,7 +147,7 @@ func (t *trial) startTrial(ctx context.Context) error {
 // killTrial lets the trial write many kinds of records, kills it, and checks what the fallback has.
 func (t *trial) killTrial(ctx context.Context) error {
 	s := t.site
-	if err := furnish(ctx, s.EdgeURL()); err != nil {
+	if err := furnish(ctx, s.EdgeURL(), 1); err != nil {
 		return err
 	}
 	before, err := look(ctx, s.EdgeURL())
@@ -156,7 +156,7 @@ func (t *trial) killTrial(ctx context.Context) error {
 	}
 	stop := t.begin(ctx)
 	acked, _ := t.ledger.Acknowledged()
-	err = t.ledger.WaitAcknowledged(ctx, acked+t.o.rows)
+	err = t.ledger.WaitAcknowledged(ctx, acked+t.rows)
 	s.Edge.Kill()
 	if err := errors.Join(err, stop()); err != nil {
 		return err

@@ -1,0 +1,129 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"petiole/test/faults/rig"
+)
+
+// version is the minor number of a release.
+type version int
+
+const (
+	v01 version = iota + 1
+	v02         // adds invitations and clusters
+	v03         // adds plans, live subjects, mirrors, sources, snapshots, MQTT and schedules
+	v04         // adds rules, compression and upgrades from the hub
+
+	latest = v04
+)
+
+func (v version) String() string { return fmt.Sprintf("0.%d", int(v)) }
+
+// released is an earlier release. This checkout must work with its stores, and over a link with its programs.
+type released struct {
+	version      version
+	commit       string
+	rig.Programs // from flags, or from [released.build]
+}
+
+// releases lists all releases, the oldest first.
+var releases = []*released{
+	{version: v01, commit: "7a37432"},
+	{version: v02, commit: "b1a2fc5"},
+	{version: v03, commit: "3560237"},
+	{version: v04, commit: "bb29d45a"},
+}
+
+func (v version) release() *released { return releases[v-v01] }
+
+// releaseAt returns the release with that commit or version. Any other commit is expected to behave like 0.1.
+func releaseAt(name string) *released {
+	for _, r := range releases {
+		if name == r.version.String() || strings.HasPrefix(name, r.commit[:7]) {
+			return r
+		}
+	}
+	return &released{version: v01, commit: name}
+}
+
+// build sets the paths that are still empty. It builds the programs that cache does not have yet.
+func (r *released) build(ctx context.Context, cache string) error {
+	for name, path := range map[string]*string{"edge": &r.Edge, "hub": &r.Hub} {
+		if *path != "" {
+			continue
+		}
+		commit, err := resolve(ctx, r.commit)
+		if err != nil {
+			return err
+		}
+		dir, err := filepath.Abs(filepath.Join(cache, commit))
+		if err != nil {
+			return err
+		}
+		*path = filepath.Join(dir, name)
+		if _, err := os.Stat(*path); err == nil {
+			continue
+		}
+		source := filepath.Join(dir, "source")
+		if err := unpack(ctx, commit, source); err != nil {
+			return err
+		}
+		if err := rig.Build(ctx, source, "./cmd/"+name, *path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resolve returns a commit's full hash. It fetches the history that a shallow clone lacks.
+func resolve(ctx context.Context, commit string) (string, error) {
+	if _, err := git(ctx, "cat-file", "-e", commit+"^{commit}"); err != nil {
+		if _, err := git(ctx, "fetch", "--quiet", "--unshallow"); err != nil {
+			return "", fmt.Errorf("the history of this clone has no commit %s: %w", commit, err)
+		}
+	}
+	hash, err := git(ctx, "rev-parse", "--verify", commit+"^{commit}")
+	return string(bytes.TrimSpace(hash)), err
+}
+
+// unpack writes the source of a commit to dir.
+func unpack(ctx context.Context, commit, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	source, err := git(ctx, "archive", "--format=tar", commit)
+	if err != nil {
+		return err
+	}
+	tar := exec.CommandContext(ctx, "tar", "-x", "-C", dir)
+	tar.Stdin = bytes.NewReader(source)
+	if out, err := tar.CombinedOutput(); err != nil {
+		return fmt.Errorf("unpack the source of %s: %w\n%s", commit, err, out)
+	}
+	return nil
+}
+
+// git runs a command in this repository, and returns its output.
+func git(ctx context.Context, args ...string) ([]byte, error) {
+	root, err := rig.ModuleRoot()
+	if err != nil {
+		return nil, err
+	}
+	cmd := exec.CommandContext(ctx, "git", append([]string{"-C", root}, args...)...)
+	var text bytes.Buffer
+	cmd.Stderr = &text
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("git %s: %w\n%s", args[0], err, text.String())
+	}
+	return out, err
+}
