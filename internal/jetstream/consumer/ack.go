@@ -105,6 +105,12 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 // have delivered later ones.
 func (m *Machine) delivered(seq uint64) bool { _, ok := m.pend[seq]; return ok }
 
+// Awaits reports whether the live machine has delivered the very message of an acknowledgement, and still
+// waits for it. It does not read the store.
+func (m *Machine) Awaits(ref AckRef) bool {
+	return ref.Time != 0 && m.pend[ref.Seq].stored == ref.Time
+}
+
 // MayHaveDelivered reports whether the consumer has passed both sequences of an acknowledgement.
 func (m *Machine) MayHaveDelivered(ref AckRef) bool {
 	return ref.Seq < m.sseq && ref.ConsumerSeq < m.dseq

@@ -86,7 +86,7 @@ func (m *Machine) applyDelivered(c *command.ConsumerDelivered) {
 		d := c.DSeq
 		for _, r := range c.Ranges {
 			for i := range r.Count {
-				m.setDelivered(r.First+i, d, r.Attempt, c.Time)
+				m.setDelivered(r.First+i, d, r.Attempt, c.Time, 0)
 				m.dropGone(r.First + i)
 				d++
 			}
@@ -123,8 +123,8 @@ func (m *Machine) settled(seq uint64) {
 	}
 }
 
-// setDelivered updates the state for one delivery attempt.
-func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
+// setDelivered updates the state for one delivery attempt at the time t. For stored, see pending.
+func (m *Machine) setDelivered(seq, dseq, attempt uint64, t, stored int64) {
 	m.dseq = dseq + 1
 	m.lastDlv = t
 	if m.skip.len() > 0 && attempt == 1 {
@@ -160,7 +160,7 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 			m.order.filter(func(s uint64) bool { _, ok := m.pend[s]; return ok || s == seq })
 		}
 	}
-	p.ts = t
+	p.ts, p.stored = t, stored
 	m.rearm(seq, p)
 }
 

@@ -56,7 +56,7 @@ func (m *Machine) adopt(now int64, ref AckRef) {
 	m.run = command.ConsumerDelivered{Name: m.name, Time: now, DSeq: m.dseq, Ranges: m.run.Ranges[:0]}
 	for _, seq := range seqs {
 		m.addToRun(seq, 1)
-		m.setDelivered(seq, m.dseq, 1, now)
+		m.setDelivered(seq, m.dseq, 1, now, 0)
 	}
 	m.npc -= int64(len(seqs))
 	m.dirty = true

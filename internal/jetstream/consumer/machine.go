@@ -45,6 +45,8 @@ type pending struct {
 	dseq uint64 // consumer sequence of its first delivery
 	ts   int64  // start of the ack wait, Unix ns
 	due  int64  // redelivery time; 0: never
+	// stored is the message's timestamp. It is in no record, so it is 0 until the live machine delivers.
+	stored int64
 }
 
 // Machine is the state of one consumer. All its methods are called under the stream's lock.

@@ -307,7 +307,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 		m.paced(msg.Time, now)
 	}
 	m.addToRun(seq, attempt)
-	m.setDelivered(seq, m.dseq, attempt, now)
+	m.setDelivered(seq, m.dseq, attempt, now, msg.Time)
 	if m.retain && !m.durable && m.cfg.AckPolicy == api.AckNone {
 		m.acked = append(m.acked, seq)
 	}

@@ -97,7 +97,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	d.r.Lock()
 	defer d.r.Unlock()
 	c = d.served(name)
-	if c == nil || c.m.Config().AckPolicy == api.AckNone || (ref.ViaLeaf || d.ambiguous(m) || d.mayBeOutdated(ref)) && !d.matches(c, ref) {
+	if c == nil || c.m.Config().AckPolicy == api.AckNone || (ref.ViaLeaf || d.ambiguous(m) || mayBeOutdated(c, ref)) && !d.matches(c, ref) {
 		return nil, nil
 	}
 	if c.backlogged() {
@@ -121,14 +121,11 @@ func (d *Delivery) ambiguous(m *broker.Msg) bool {
 	return d.acc.Clustered() && !d.r.Replicated || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
 }
 
-// mayBeOutdated reports whether the acknowledgement may be for a message that a restore has removed, here
-// or at an import's hub. Another message may have its sequence now.
-func (d *Delivery) mayBeOutdated(ref consumer.AckRef) bool {
-	if _, restored := d.env.StoreRestored(d.r.Group); restored && !d.r.Replicated || len(d.r.LatestLineage().Recoveries) > 0 { // the clock of new hardware may be behind, so no timestamp is above doubt
-		return true
-	}
-	restores := d.r.Lineage.Restores
-	return d.r.Config().Import != nil || len(restores) > 0 && ref.Time <= restores[len(restores)-1].Time
+// mayBeOutdated reports whether the acknowledgement may be from another term. A restore may have given its
+// sequence to another message since, and a disk image leaves no sign of that. A subject that a script has
+// made up, with a placeholder for the timestamp, is from no term.
+func mayBeOutdated(c *liveConsumer, ref consumer.AckRef) bool {
+	return ref.Time >= int64(time.Second) && !c.m.Awaits(ref)
 }
 
 // matches reports whether the timestamp in an acknowledgement's subject equals that of the stored
