@@ -61,11 +61,9 @@ func (r *request) streamSnapshot() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Edges that begin to read the stream later then share an epoch with its backup. Without one
-	// they only read more again after a restore, so a failure does no harm.
-	if c := r.front.admin.cluster(); r.front.feedsEdges.Load() && (c == nil || c.RequireCopies() == nil) {
-		_, _ = s.Epochs()
-	}
+	// A stream of an earlier version may have no epoch yet to share with its backup. Without one,
+	// readers only read more again after a restore, so a failure does no harm.
+	_, _ = s.Epochs()
 	b, err := beginBackup(r.front.streams, s, !req.NoConsumers)
 	if err != nil {
 		return nil, err

@@ -19,15 +19,14 @@ import (
 // admin or to a stream's service.
 type frontend struct {
 	*resources
-	streams    *streamSet
-	admin      *admin
-	restorer   *restorer
-	answers    *requests.ResponseLimiter // limits how many multi-message responses each client has in progress
-	apiSlots   chan struct{}             // a semaphore with one element for each API request that is waiting for a commit
-	creations  turns                     // orders the requests that create or update consumers
-	ackCount   atomic.Uint32
-	feedsEdges atomic.Bool                  // see Engine.ServeFeeds
-	toHub      atomic.Pointer[importWrites] // see Engine.OnImportWrite
+	streams   *streamSet
+	admin     *admin
+	restorer  *restorer
+	answers   *requests.ResponseLimiter // limits how many multi-message responses each client has in progress
+	apiSlots  chan struct{}             // a semaphore with one element for each API request that is waiting for a commit
+	creations turns                     // orders the requests that create or update consumers
+	ackCount  atomic.Uint32
+	toHub     atomic.Pointer[importWrites] // see Engine.OnImportWrite
 }
 
 // subscribe registers the handlers of the JetStream subjects in an account.

@@ -234,8 +234,8 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 		if len(list) != 1 {
 			t.Fatalf("start %d: parked are %v", start, list)
 		}
-		records := 0 // expect one record for each message, and one for the clock reading that precedes the first message
-		if _, err := spill.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { t.Error("damaged") }); err != nil || records != 11 {
+		records := 0 // expect one record for each message, and two for the epoch and the clock reading that precede them
+		if _, err := spill.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { t.Error("damaged") }); err != nil || records != 12 {
 			t.Fatalf("start %d: %d records are parked: %v", start, records, err)
 		}
 		if now := must(os.Stat(list[0])).Size(); start > 0 && now != size {

@@ -25,7 +25,6 @@ import (
 func TestRestore_MessagesKeepTheirAges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ctx, r := t.Context(), newBackupRig(t, t.TempDir())
-		r.e.ServeFeeds()
 		r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1)
 		time.Sleep(5 * time.Minute)
 		must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "M", MaxAge: time.Minute, Mirror: &jetstream.StreamSource{Name: "S"}}))
@@ -47,7 +46,6 @@ func TestRestore_CopyOfAWorkQueueReportsItsLoss(t *testing.T) {
 	for _, lost := range []uint64{0, 2} {
 		bubble.Test(t, func(t *testing.T) {
 			ctx, r := t.Context(), newBackupRig(t, t.TempDir())
-			r.e.ServeFeeds()
 			r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.WorkQueuePolicy}, 3, 1)
 			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "C", Sources: []*jetstream.StreamSource{{Name: "S"}}}))
 			time.Sleep(5 * time.Second)

@@ -15,8 +15,8 @@ import (
 	"petiole/internal/jetstream/chunked/transfertest"
 )
 
-// history runs random requests on a server, and records what its client sees.
-type history struct {
+// randomClient runs random requests on a server, and records what its client sees.
+type randomClient struct {
 	*backupRig
 	random *rand.Rand
 	seen   []string
@@ -31,9 +31,9 @@ var historyStreams = []jetstream.StreamConfig{
 	}}}},
 }
 
-func (h *history) see(what ...any) { h.seen = append(h.seen, fmt.Sprintln(what...)) }
+func (h *randomClient) see(what ...any) { h.seen = append(h.seen, fmt.Sprintln(what...)) }
 
-func (h *history) step() {
+func (h *randomClient) step() {
 	ctx, n := h.t.Context(), h.random.IntN
 	stream, name := historyStreams[n(4)].Name, fmt.Sprint("c", n(2))
 	s := must(h.js.Stream(ctx, stream))
@@ -66,7 +66,7 @@ func (h *history) step() {
 	synctest.Wait()
 }
 
-func (h *history) consume(s jetstream.Stream, name string, most int) {
+func (h *randomClient) consume(s jetstream.Stream, name string, most int) {
 	c, err := s.Consumer(h.t.Context(), name)
 	if err != nil {
 		return
@@ -84,7 +84,7 @@ func (h *history) consume(s jetstream.Stream, name string, most int) {
 	}
 }
 
-func (h *history) inspect() {
+func (h *randomClient) inspect() {
 	for _, cfg := range historyStreams {
 		s := must(h.js.Stream(h.t.Context(), cfg.Name))
 		h.see(cfg.Name, must2(h.e.Stream(cfg.Name)).Identity(), s.CachedInfo().State.LastSeq)
@@ -104,7 +104,7 @@ func (h *history) inspect() {
 func TestRestore_EqualsRestart(t *testing.T) {
 	for seed := range uint64(5) {
 		runInBubble(t, fmt.Sprint(seed), func(t *testing.T) {
-			h := &history{backupRig: newBackupRig(t, t.TempDir()), random: rand.New(rand.NewPCG(seed, 1))}
+			h := &randomClient{backupRig: newBackupRig(t, t.TempDir()), random: rand.New(rand.NewPCG(seed, 1))}
 			for _, cfg := range historyStreams {
 				must(h.js.CreateStream(t.Context(), cfg))
 			}
@@ -124,14 +124,14 @@ func TestRestore_EqualsRestart(t *testing.T) {
 			}
 			h.stop()
 			time.Sleep(time.Until(time.Now().Add(10 * time.Second).Truncate(time.Second).Add(time.Millisecond))) // both servers start in the same half second
-			restarted := &history{backupRig: newBackupRig(t, h.dir), random: rand.New(rand.NewPCG(seed, 2))}
-			restored := &history{backupRig: newBackupRig(t, t.TempDir()), random: rand.New(rand.NewPCG(seed, 2))}
+			restarted := &randomClient{backupRig: newBackupRig(t, h.dir), random: rand.New(rand.NewPCG(seed, 2))}
+			restored := &randomClient{backupRig: newBackupRig(t, t.TempDir()), random: rand.New(rand.NewPCG(seed, 2))}
 			for _, b := range backups {
 				must(b.Restore(restored.nc))
 			}
 			for i := range 30 {
 				pause(3)
-				for _, h := range []*history{restarted, restored} {
+				for _, h := range []*randomClient{restarted, restored} {
 					if i%29 == 0 {
 						h.inspect()
 					}

@@ -30,7 +30,6 @@ func TestRestore_CopiesNoticeReusedSequences(t *testing.T) {
 	for _, lost := range []int{0, 2} {
 		runInBubble(t, fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			ctx, r := t.Context(), newBackupRig(t, t.TempDir())
-			r.e.ServeFeeds()
 			r.fill(jetstream.StreamConfig{Name: "S"}, 3, 1)
 			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "S"}}))
 			must(r.js.CreateStream(ctx, jetstream.StreamConfig{Name: "SOURCE", Sources: []*jetstream.StreamSource{{Name: "S"}}}))

@@ -85,12 +85,12 @@ func (e *Engine) copySteps() map[storage.GroupID]map[string]uint64 {
 	return all
 }
 
-// storeRestored implements [service.Env.StoreRestored].
-func (e *Engine) storeRestored(g storage.GroupID) (steps map[string]uint64, restored bool) {
+// restoredSteps implements [service.Env.RestoredSteps].
+func (e *Engine) restoredSteps(g storage.GroupID) map[string]uint64 {
 	if len(e.restores) == 0 {
-		return nil, false
+		return nil
 	}
-	return e.restores[len(e.restores)-1].Steps[g], true
+	return e.restores[len(e.restores)-1].Steps[g]
 }
 
 // justRestored reports whether the store was restored, and the unreplicated stream s has stored nothing since.

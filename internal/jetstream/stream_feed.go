@@ -5,20 +5,17 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/replica"
 	"petiole/storage"
 )
 
 // This file has the methods through which packages sync/feed and hub/sink read a stream.
 
-// ServeFeeds says that edges may read this server's streams over the link. A stream's backup then has
-// an epoch, even if no edge has read the stream yet.
-func (e *Engine) ServeFeeds() { e.frontend.feedsEdges.Store(true) }
-
 // Epochs returns the stream's epochs, oldest first. An epoch is a period during which one service
-// serves the stream (see [command.Epoch]), and the last one is the current period. Once Epochs has
-// been called, the stream records each new epoch in its log.
-func (s *Stream) Epochs() ([]command.Epoch, error) {
+// serves the stream (see [command.Epoch]), and the last one is the current period. Epochs logs that
+// one, if no change has done so yet.
+func (s *Stream) Epochs() (history.List, error) {
 	svc := s.serving()
 	if svc == nil {
 		return nil, api.ErrClusterNotAvail
@@ -26,9 +23,19 @@ func (s *Stream) Epochs() ([]command.Epoch, error) {
 	return svc.Epochs()
 }
 
+// BeginEpoch starts a new epoch for the running one's sequences above after. A reader calls it when it finds
+// that the stream has forked without a start, as when a virtual machine is reverted with its memory.
+func (s *Stream) BeginEpoch(after uint64) error {
+	svc := s.serving()
+	if svc == nil {
+		return api.ErrClusterNotAvail
+	}
+	return svc.BeginEpoch(after)
+}
+
 // OriginEpochs returns the epochs (see [command.Epoch]) that this stream has recorded for src, a
 // stream that it copies from.
-func (s *Stream) OriginEpochs(src *api.StreamSource) []command.Epoch {
+func (s *Stream) OriginEpochs(src *api.StreamSource) history.List {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.Copies().Epochs(src.Key())

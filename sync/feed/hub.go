@@ -53,7 +53,6 @@ type Hub struct {
 func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	o.minBatch, o.maxBatch, o.maxListed = cmp.Or(o.minBatch, minBatch), cmp.Or(o.maxBatch, maxBatch), cmp.Or(o.maxListed, maxListed)
-	o.Engine.ServeFeeds()
 	return &Hub{o: o, sources: map[*jetstream.Stream]*source{}, edges: map[*auth.Identity]*hubSession{}, routed: map[*route]struct{}{}}
 }
 

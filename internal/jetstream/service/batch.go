@@ -66,7 +66,7 @@ func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
 		}
 		return
 	}
-	if err := in.env.Order.Propose(in.r.Group, req, parts...); err != nil {
+	if err := in.order.Propose(in.r.Group, req, parts...); err != nil {
 		for range req.Msgs {
 			in.r.Refused("", logRefusal(err))
 		}
@@ -138,7 +138,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		return
 	}
 	m.Parts = [3][]byte{m.Head, header, data}
-	if err := in.env.Order.Propose(in.r.Group, m, m.Parts[:]...); err != nil {
+	if err := in.order.Propose(in.r.Group, m, m.Parts[:]...); err != nil {
 		in.r.Refused(string(subj), logRefusal(err))
 		fast.Fail(m, logRefusal(err))
 	}

@@ -180,7 +180,7 @@ func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 			continue
 		}
 		rec := (&command.ConsumerState{Name: name, State: c.m.Snapshot()}).Append(nil)
-		if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
+		if err := d.order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
 			return api.ErrInsufficientResources
 		} else if err != nil {
 			return err
@@ -188,4 +188,13 @@ func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 		c.m.Keep()
 	}
 	return nil
+}
+
+// MovedLocked tells the clients with waiting pull requests to repeat them, because a rebuilt stream
+// replaces this one.
+func (d *Delivery) MovedLocked() {
+	for _, c := range d.consumers {
+		c.m.Moved()
+	}
+	d.pub.Flush()
 }

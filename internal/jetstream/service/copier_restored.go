@@ -25,7 +25,7 @@ func (l restoreLoss) recent() uint64 {
 // the given key since. The caller holds the lock.
 func (c *Copier) justRestored(key string) bool {
 	step := c.r.Machine.Copies().Position(key).Step
-	inBackup, _ := c.env.StoreRestored(c.r.Group)
+	inBackup := c.env.RestoredSteps(c.r.Group)
 	return step > 0 && (step == inBackup[key] || step == c.r.LatestLineage().Steps[key])
 }
 

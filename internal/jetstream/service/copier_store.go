@@ -199,7 +199,7 @@ func (t *term) await(ctx context.Context, record []byte) (proposal.Result, error
 		return t.propose(slices.Clone(record))
 	}
 	applied := make(chan proposal.Result, 1)
-	err := t.env.Order.Propose(t.r.Group, &proposal.Call{Done: func(r proposal.Result) { applied <- r }}, record)
+	err := t.order.Propose(t.r.Group, &proposal.Call{Done: func(r proposal.Result) { applied <- r }}, record)
 	if space.IsFull(err) {
 		err = api.ErrInsufficientResources
 	}

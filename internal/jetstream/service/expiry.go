@@ -91,7 +91,7 @@ func (e *Expiry) expire(now time.Time) {
 		}
 		return
 	}
-	if err := e.env.Order.ProposeLazy(e.r.Group, nil, rec); err != nil {
+	if err := e.order.ProposeLazy(e.r.Group, nil, rec); err != nil {
 		// The log is full. Arm the timer for a retry now, because otherwise only a later publish
 		// would arm it, and there may be none.
 		e.proposed = false

@@ -58,7 +58,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		finish(r)
 		return
 	}
-	if err := in.env.Order.Propose(in.r.Group, &proposal.Call{Done: finish}, *buf); space.IsFull(err) {
+	if err := in.order.Propose(in.r.Group, &proposal.Call{Done: finish}, *buf); space.IsFull(err) {
 		done(command.Position{}, fmt.Errorf("%w: %w", api.ErrInsufficientResources, err))
 	} else if err != nil {
 		done(command.Position{}, fmt.Errorf("stream %q: %w", in.r.ID.Name, err))

@@ -229,9 +229,9 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
-	err := in.env.Order.Propose(in.r.Group, p, rec[:]...)
+	err := in.order.Propose(in.r.Group, p, rec[:]...)
 	if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
-		err = in.env.Order.Propose(in.r.Group, p, rec[:]...)
+		err = in.order.Propose(in.r.Group, p, rec[:]...)
 	}
 	rec[1], rec[2] = nil, nil
 	recordPool.Put(rec)

@@ -103,7 +103,7 @@ func (l *Loader) RollUp(ctx context.Context, subj string, header []byte) error {
 	if err := l.propose(ctx, &command.Load{}, nil); err != nil {
 		return err
 	}
-	if err := l.in.env.Order.Propose(l.in.r.Group, nil, (&command.Purge{Subject: subj}).AppendTo(nil)); err != nil {
+	if err := l.in.order.Propose(l.in.r.Group, nil, (&command.Purge{Subject: subj}).AppendTo(nil)); err != nil {
 		return logRefusal(err)
 	}
 	return nil
@@ -211,7 +211,7 @@ func (l *Loader) propose(ctx context.Context, c *command.Load, tail []byte) erro
 	in.ages.logClocks(now, false)
 	c.Time, c.Steady = now.UnixNano(), in.ages.steady(now)
 	call := &proposal.Call{Done: func(r proposal.Result) { l.applied <- r }}
-	if err := in.env.Order.Propose(in.r.Group, call, c.AppendHead(nil, l.msgs), l.body, tail); err != nil {
+	if err := in.order.Propose(in.r.Group, call, c.AppendHead(nil, l.msgs), l.body, tail); err != nil {
 		return logRefusal(err)
 	}
 	in.env.Order.Kick()

@@ -96,7 +96,7 @@ func deliveryOf(t *testing.T, r *replica.Replica) *Delivery {
 	log := slog.New(slog.DiscardHandler)
 	acc := tenant.NewRegistry(srv.Account(), log).Get(broker.GlobalAccount)
 	env := &Env{Log: log, Life: lifecycle.New(nil), Clock: clock.New(time.Now, log, func() {})}
-	tm := &term{env: env, r: r, acc: acc, pub: acc.NewPublisher(), onTimer: func() {}}
+	tm := &term{env: env, r: r, acc: acc, order: epochLog{Proposer: env.Order}, pub: acc.NewPublisher(), onTimer: func() {}}
 	d := newDelivery(tm, &Expiry{term: tm})
 	d.pumping = true
 	r.Consumers.Attach(d)

@@ -86,9 +86,9 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	}()
 	*rec = record{command.AppendProducedHead(rec[0][:0], &producer, now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	if !in.r.Memory {
-		err := in.env.Order.Propose(in.r.Group, part, rec[:]...)
+		err := in.order.Propose(in.r.Group, part, rec[:]...)
 		if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
-			err = in.env.Order.Propose(in.r.Group, part, rec[:]...)
+			err = in.order.Propose(in.r.Group, part, rec[:]...)
 		}
 		if err != nil {
 			proposal.RetryLater(part, logRefusal(err))

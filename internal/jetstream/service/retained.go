@@ -67,9 +67,9 @@ func (r *Retainer) Put(m *mqttsession.Message, part *broker.Part, lost func(erro
 		in.env.Leading.Confirm(part) // a successor may have replaced the message
 		return
 	}
-	propose := in.env.Order.Propose
+	propose := in.order.Propose
 	if len(m.Data) == 0 {
-		propose = in.env.Order.ProposeUrgent // it frees space
+		propose = in.order.ProposeUrgent // it frees space
 	} else if refused := in.checkSpace(size); refused != nil {
 		if in.hasProduced(&producer) {
 			part.Stored()
@@ -93,7 +93,7 @@ func (r *Retainer) Put(m *mqttsession.Message, part *broker.Part, lost func(erro
 		r.turn.RUnlock()
 	}
 	if part == nil && waiting <= maxLazy {
-		propose = in.env.Order.ProposeLazy
+		propose = in.order.ProposeLazy
 	}
 	call := &proposal.Call{Done: func(res proposal.Result) {
 		r.count(subject, -1, -size)

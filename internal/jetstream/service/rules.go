@@ -22,7 +22,7 @@ func (t *term) raiseRules() {
 	have := max(t.r.Machine.Rules(), t.rulesProposed)
 	for rules := stream.RulesCurrent; rules > have; rules-- {
 		cmd := command.Rules{Number: uint8(rules)}
-		if t.env.Order.ProposeLazy(t.r.Group, nil, cmd.AppendTo(nil)) == nil {
+		if t.order.ProposeLazy(t.r.Group, nil, cmd.AppendTo(nil)) == nil {
 			t.rulesProposed, have = rules, rules
 		}
 	}

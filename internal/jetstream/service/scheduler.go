@@ -90,7 +90,7 @@ func (s *Scheduler) round() bool {
 				err = nil
 			}
 		} else {
-			err = s.env.Order.Propose(s.r.Group, nil, rec)
+			err = s.order.Propose(s.r.Group, nil, rec)
 		}
 		if err != nil {
 			s.env.Order.Kick()

@@ -52,8 +52,8 @@ type Env struct {
 
 	Log   *slog.Logger
 	Life  *lifecycle.Group
-	Order ordering.Proposer
-	Term  uint64 // the leadership term; 0 for an unreplicated stream
+	Order ordering.Proposer // propose through term.order, which logs the epoch first
+	Term  uint64            // the leadership term; 0 for an unreplicated stream
 	Clock *clock.Clock
 	Meta  *metadb.DB
 	Space *space.Space
@@ -86,9 +86,8 @@ type Env struct {
 	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
-	// StoreRestored reports whether the whole store comes from a backup, and returns a stream's
-	// [command.Lineage.Steps] in that backup.
-	StoreRestored func(storage.GroupID) (steps map[string]uint64, restored bool)
+	// RestoredSteps returns a stream's [command.Lineage.Steps] in the backup that the whole store comes from, if any.
+	RestoredSteps func(storage.GroupID) map[string]uint64
 }
 
 // Batches counts the open atomic and fast publish batches of all streams of a node.
@@ -114,11 +113,11 @@ type Service struct {
 
 // Start begins to serve a replica. The caller holds the replica's lock.
 func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) {
-	t := &term{env: env, r: r, acc: acc, pub: acc.NewPublisher(), removals: removalWaiters{}}
+	t := &term{env: env, r: r, acc: acc, order: epochLog{Proposer: env.Order}, pub: acc.NewPublisher(), removals: removalWaiters{}}
 	s := &Service{term: t, cfg: r.Config()}
 	t.applyNow, t.onTimer = s.applyUnlogged, s.tick
 	t.raiseRules()
-	t.beginEpoch()
+	t.drawEpoch()
 	ages, err := startAges(t)
 	if err != nil {
 		return nil, err
@@ -316,7 +315,6 @@ func (s *Service) tick() {
 	}
 	s.timerAt = time.Time{}
 	s.raiseRules()
-	s.proposeEpoch()
 	s.Delivery.tick()
 	s.Delivery.dropReading()
 	s.Expiry.tick()

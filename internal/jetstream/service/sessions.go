@@ -131,7 +131,7 @@ func (q *Sessions) submitThen(record []byte, done func(error)) error {
 			done(res.Err)
 		}
 	}}
-	if err := q.env.Order.ProposeLazy(q.r.Group, call, record); err != nil {
+	if err := q.order.ProposeLazy(q.r.Group, call, record); err != nil {
 		return unavailable(err)
 	}
 	q.kick()

@@ -79,7 +79,7 @@ func (c *sessionConn) storeWill() {
 		return
 	}
 	record := command.SessionConnect{ClientID: c.id, Owner: c.owner, Epoch: q.nextEpoch(), WillOnly: true, Will: c.will}
-	if q.env.Space.Exhausted.Load() || q.env.Order.ProposeLazy(q.r.Group, nil, record.AppendTo(nil)) != nil {
+	if q.env.Space.Exhausted.Load() || q.order.ProposeLazy(q.r.Group, nil, record.AppendTo(nil)) != nil {
 		c.timer.Reset(storeWillAfter)
 		return
 	}
@@ -108,7 +108,7 @@ func (c *sessionConn) propose(s *mqttsession.Session, record []byte, done func(e
 	if done != nil {
 		return q.submitThen(record, done)
 	}
-	if err := q.env.Order.ProposeLazy(q.r.Group, nil, record); err != nil {
+	if err := q.order.ProposeLazy(q.r.Group, nil, record); err != nil {
 		return unavailable(err)
 	}
 	c.lazy = true

@@ -122,7 +122,7 @@ func (q *Sessions) take(part *broker.Part, e *mqttsession.Envelope, subject, hea
 	q.intake.reclaimCopies(len(subject) + len(header) + len(data))
 	if q.env.Space.Full.Load() {
 		sweep := command.SessionSweep{Free: uint64(len(subject) + len(header) + len(data))}
-		_ = q.env.Order.ProposeLazy(q.r.Group, nil, sweep.AppendTo(nil)) // if this fails, so does the message
+		_ = q.order.ProposeLazy(q.r.Group, nil, sweep.AppendTo(nil)) // if this fails, so does the message
 	}
 	q.intake.Store(part, subject, header, data)
 }
@@ -146,7 +146,7 @@ func (c *sessionConn) PushRetained(filter string, page []mqttsession.Retained) e
 		if refused := q.intake.admit(); refused != nil {
 			return unavailable(refused)
 		}
-		switch err := q.env.Order.Propose(q.r.Group, nil, record.AppendTo(nil)); {
+		switch err := q.order.Propose(q.r.Group, nil, record.AppendTo(nil)); {
 		case err == nil:
 		case errors.Is(logRefusal(err), api.ErrInsufficientResources):
 			return mqttsession.ErrNoRoom
@@ -193,7 +193,7 @@ func (c *sessionConn) isQueued(filter string, r *mqttsession.Retained) bool {
 // sweep proposes the next piece of a long removal. The caller holds the lock.
 func (q *Sessions) sweep() {
 	if !q.sweeping && q.m.Sweeping() {
-		q.sweeping = q.env.Order.ProposeLazy(q.r.Group, nil, new(command.SessionSweep).AppendTo(nil)) == nil
+		q.sweeping = q.order.ProposeLazy(q.r.Group, nil, new(command.SessionSweep).AppendTo(nil)) == nil
 		q.kick()
 	}
 }

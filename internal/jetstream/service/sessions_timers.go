@@ -45,7 +45,7 @@ func (q *Sessions) closeOrphans() {
 		if s.Connected && s.Expiry == 0 {
 			q.drops.orphaned += q.countValid(s.Unsent())
 		}
-		if !s.Connected || q.env.Order.ProposeLazy(q.r.Group, nil, q.lost(s).AppendTo(nil)) != nil {
+		if !s.Connected || q.order.ProposeLazy(q.r.Group, nil, q.lost(s).AppendTo(nil)) != nil {
 			q.schedule(s.ClientID, 0)
 		}
 	}

@@ -117,7 +117,7 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 		tag = &proposal.Ack{Reply: ackReply}
 	}
 	d.parts[0] = cmd
-	err := d.env.Order.ProposeLazy(d.r.Group, tag, d.parts[:]...)
+	err := d.order.ProposeLazy(d.r.Group, tag, d.parts[:]...)
 	if err == nil && tag != nil {
 		d.env.Order.Kick()
 	}
@@ -128,7 +128,7 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 // are sent when the record is applied, and dropped if the record is lost.
 func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
-	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
+	if d.order.ProposeLazy(d.r.Group, tag, cmd) != nil {
 		o.settle(p, false)
 		return
 	}
@@ -171,7 +171,7 @@ func (d *Delivery) settleUnlogged() {
 				}
 				continue
 			}
-			if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
+			if err := d.order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
 				d.unlogged = seqs[i:] // the log is full; the timer retries the remaining ones
 				d.arm(d.env.Clock.Moment().Add(space.Retry))
 				return

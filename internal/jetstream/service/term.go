@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
@@ -14,9 +15,10 @@ import (
 // term holds what the components of a service share during one term of leadership: the replica, one
 // publisher, one timer and access to the log.
 type term struct {
-	env *Env
-	r   *replica.Replica
-	acc *tenant.Account
+	env   *Env
+	r     *replica.Replica
+	acc   *tenant.Account
+	order epochLog // takes all proposals for Env.Order
 	// applyNow applies a command that bypasses the log. The caller holds the lock.
 	applyNow func(cmd []byte) (stream.Result, error)
 	onTimer  func()
@@ -30,8 +32,8 @@ type term struct {
 	timer       *time.Timer
 	timerAt     time.Time // zero: not armed
 
-	rulesProposed stream.Rules // see raiseRules
-	epoch         epoch
+	rulesProposed stream.Rules   // see raiseRules
+	epoch         *command.Epoch // immutable
 }
 
 // resigned reports whether the service was closed because another node took over. The caller holds
@@ -63,7 +65,7 @@ func (t *term) propose(cmd []byte) (proposal.Result, error) {
 			}
 			defer release()
 		}
-		return proposal.Wait(t.env.Order, t.env.Life, t.r.Group, cmd)
+		return proposal.Wait(&t.order, t.env.Life, t.r.Group, cmd)
 	}
 	t.r.Lock()
 	defer t.r.Unlock()
