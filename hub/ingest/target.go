@@ -79,7 +79,18 @@ func (t *target) start() error {
 		}
 	}
 	t.pos.Damaged = t.stream.DamagedWithPositions()
+	if !known {
+		t.pos.Unclaimed = t.unclaimed()
+	}
 	return context.Cause(t.ctx)
+}
+
+// unclaimed returns [frame.Position.Unclaimed].
+func (t *target) unclaimed() uint64 {
+	have := t.stream.State() // first, so that another edge's new messages do not count
+	_, claimed := t.stream.Ingested(t.req.Edge)
+	explained := max(t.stream.SharedConfig().FirstSeq, 1) - 1 + claimed + t.pos.Damaged
+	return min(have.Msgs, have.Last-min(have.Last, explained))
 }
 
 // check returns an error if the stream does not accept the export.

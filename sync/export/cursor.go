@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/jetstream/exports"
 	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -84,6 +85,8 @@ type Cursor struct {
 	packing     int64   // the factor by which the latest batch was compressed
 	maxBatch    int64   // see SetMaxBatch
 	b           frame.Builder
+	points      exports.Points // of the current batch
+	sent        *exports.Sent  // may be nil
 }
 
 // firstBatch limits the message bytes in a connection's first batch, unless one message alone is
@@ -100,7 +103,7 @@ const maxLost = 1 << 16
 func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) *Cursor {
 	return &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
-		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch,
+		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch, sent: d.Sent,
 		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats, reduced: d.State.Reduced, summaries: d.State.OnlySummaries,
 	}
 }
@@ -152,7 +155,10 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		b.Damaged, damaged = append(damaged, c.lost...), nil
 		b.Repeats, repeats = repeats, 0
 		b.Withheld, withheld = withheld, 0
-		c.lost = nil
+		if c.points.Add(b.End.Chain); c.sent != nil {
+			c.sent.Add(b.First, b.End, c.points)
+		}
+		c.lost, c.points = nil, c.points[:0]
 		gaps = gaps || b.Gaps > 0
 		c.next, c.chain = b.End.Through+1, b.End.Chain
 		c.b.Reset(c.offer, c.incarnation, c.base, c.next, c.chain)
@@ -206,7 +212,9 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			c.b.Gap(m.Seq, frame.GapOther)
 			withheld++
 		default:
+			c.points.Add(c.b.End().Chain)
 			c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
+			c.points.Add(c.b.End().Chain)
 		}
 		return true
 	}

@@ -87,7 +87,7 @@ func (f *fake) Opened() uint64 { return f.from }
 func (f *fake) reopen() {
 	f.from = f.last
 	for i := range f.runs {
-		f.runs[i].Last = min(f.runs[i].Last, f.last)
+		f.runs[i].Last, f.runs[i].Sent = min(f.runs[i].Last, f.last), nil
 	}
 }
 
@@ -162,7 +162,7 @@ func fillAs(t *testing.T, src *fake, incarnation uint64) (*model, State) {
 	if incarnation != 0 {
 		d.State.Incarnation, d.Chain = incarnation, frame.Seed(src.uid, incarnation, d.State.Base)
 	}
-	if err := src.NoteRuns(Run{Incarnation: d.State.Incarnation, Last: Running}); err != nil {
+	if err := src.NoteRuns(Run{Incarnation: d.State.Incarnation, Last: Running, Sent: d.Sent}); err != nil {
 		t.Fatal(err)
 	}
 	state = d.State
@@ -292,6 +292,46 @@ func TestResume(t *testing.T) {
 				src.reopen()
 			}
 		})
+	}
+}
+
+// The hub has stored 51 to 55, and its acknowledgement is lost. The edge's limits have removed them since.
+func TestResumeWithinARun(t *testing.T) {
+	for _, reverted := range []bool{false, true} {
+		src := newFake()
+		for range 50 {
+			src.add(10)
+		}
+		hub, st := fill(t, src)
+		d, err := Resume(st, src, hub.accept(), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		read := func(from *fake, n int, d Decision) *frame.Batch {
+			for range n {
+				from.add(10)
+			}
+			bs, err := NewCursor(from, 1, &d, false, 0).Read(nil, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return decode(t, bs)[0]
+		}
+		stored, unrecorded, next := src.clone(), d, uint64(56)
+		if unrecorded.Sent = nil; reverted {
+			stored.stamp, next = 1000, 51
+		}
+		if err := hub.apply(src.uid, read(stored, 5, unrecorded)); err != nil {
+			t.Fatal(err)
+		}
+		read(src, 10, d) // the hub's position lies inside this batch
+		for src.first <= 55 {
+			src.remove(src.first)
+		}
+		d, err = Resume(d.State, src, hub.accept(), true)
+		if err != nil || d.Next != next || d.Reverted != reverted || d.Action == Renew != reverted {
+			t.Errorf("reverted %v: %+v, %v", reverted, d, err)
+		}
 	}
 }
 

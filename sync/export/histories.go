@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/varint"
 	"petiole/sync/frame"
@@ -56,23 +55,37 @@ func lowestLast(list []command.Restore) uint64 {
 // epochsKey names the record of [jetstream.Stream.Epochs].
 func epochsKey(uid frame.UID, to string) string { return "epochs/" + Key(uid, to) }
 
-// Epochs returns the epochs of src, if its export needs any. From then on, each start begins an epoch.
-func Epochs(src Source) ([]command.Epoch, error) {
+// withEpochs returns src if its epochs matter. A mirror's sequences are its origin's, and a stream in
+// memory has no backups.
+func withEpochs(src Source) (*jetstream.Stream, bool) {
 	st, ok := src.(*jetstream.Stream)
-	// A mirror's sequences are its origin's, and a stream in memory has no backups.
-	if !ok || isMirror(src) || st.SharedConfig().Storage == api.MemoryStorage {
-		return nil, nil
-	}
-	return st.Epochs()
+	return st, ok && !isMirror(src) && !InMemory(src)
 }
 
 // NoteEpochs records the epochs of src, so that they outlive it. Call it before the export sends.
 func NoteEpochs(src Source, states StateStore, to string) error {
-	list, err := Epochs(src)
-	if len(list) == 0 {
+	st, ok := withEpochs(src)
+	if !ok {
+		return nil
+	}
+	list, err := st.Epochs()
+	if err != nil {
 		return err
 	}
 	return putChanged(states, epochsKey(src.UID(), to), command.AppendEpochs(nil, list))
+}
+
+// BeginEpoch gives the messages of src after a sequence an epoch of their own, and records it. A process
+// that has gone back has stored them under the epoch of other messages.
+func BeginEpoch(src Source, after uint64, states StateStore, to string) error {
+	st, ok := withEpochs(src)
+	if !ok {
+		return nil
+	}
+	if err := st.BeginEpoch(after); err != nil {
+		return err
+	}
+	return NoteEpochs(src, states, to)
 }
 
 // sharedByEpochs returns the last sequence up to which the streams a and b may have the same history.

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"petiole/internal/jetstream/exports"
 	"petiole/sync/frame"
 )
 
@@ -21,7 +22,11 @@ type model struct {
 var errRefused = errors.New("refused")
 
 func (h *model) apply(uid frame.UID, b *frame.Batch) error {
-	n := frame.Position{Incarnation: b.Incarnation, Through: b.Through, Chain: b.Chain, Past: h.pos.Past}
+	n := frame.Position{Incarnation: b.Incarnation, Through: b.Through, Chain: b.Chain, Past: h.pos.Past, Gaps: h.pos.Gaps}
+	n.Msgs = h.pos.Msgs + uint64(len(b.Msgs))
+	for _, g := range b.Gaps {
+		n.Gaps += g.Last - g.First + 1
+	}
 	switch {
 	case h.known && b.Incarnation < h.pos.Incarnation:
 		return errRefused
@@ -88,6 +93,19 @@ func (s *store) copy() *store {
 	return &c
 }
 
+// snapshot copies the store with the memory of its process. The copy forgets the batches in flight.
+func (s *store) snapshot() *store {
+	c := s.copy()
+	c.state, c.cut = s.state.clone(), true
+	for i, r := range c.src.runs {
+		if r.Sent != nil {
+			c.src.runs[i].Sent = new(exports.Sent)
+			c.src.runs[i].Sent.Acknowledge(r.Sent.Acknowledge(0))
+		}
+	}
+	return c
+}
+
 func (s *store) save() { s.saved, s.noted = s.state.clone(), s.acked }
 
 // open simulates a start of the program.
@@ -112,6 +130,7 @@ type history struct {
 	// before sending them, and this looks the same as a crash, other copies assume that they were
 	// sent.
 	removed map[string]bool
+	counted map[string]bool // the messages that a decision has called possible repeats
 }
 
 func (w *history) remove(s *store, seq uint64) {
@@ -151,6 +170,9 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 			t.Fatalf("taken for a copy, though no other store runs: %+v", hub.pos)
 		}
 		s.stopped = true
+		if err := s.src.NoteRuns(d.Runs...); err != nil {
+			t.Fatal(err)
+		}
 		return
 	}
 	if err != nil {
@@ -159,6 +181,12 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 	t.Logf("hub %d at %+v: %v from %d, incarnation %d: %s; runs %v", to, hub.pos, d.Action, d.Next, d.State.Incarnation, d.Reason, s.src.runs)
 	if d.Action == Renew && !s.cut {
 		t.Fatalf("new incarnation though nothing was lost: %s", d.Reason)
+	}
+	for q := d.Next; d.Action == Renew && q <= s.src.last; q++ {
+		unknowable := s.rival && !d.Reverted && q > s.src.Opened() // a clone from this run has reached the hub first
+		if q <= d.Unproven || unknowable {
+			w.counted[string(s.src.msgs[q].Data)] = true
+		}
 	}
 	s.state = d.State
 	s.unsure[to] = s.unsure[to] || !d.Verified
@@ -192,6 +220,7 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 		}
 		if batches--; batches > 0 || !ackLost {
 			s.state.Acknowledge(bs[0].End)
+			d.Sent.Acknowledge(bs[0].End.Through)
 			s.acked[to] = bs[0].End.Through
 		}
 	}
@@ -210,19 +239,19 @@ func (w *history) arrived(s *store, to int) {
 		}
 	}
 	for d, n := range held {
-		if n > 1 && !w.doubled[to][d] {
-			w.t.Fatalf("%q is at hub %d %d times", d, to, n)
+		if n > 1 && (!w.doubled[to][d] || !w.counted[d]) {
+			w.t.Fatalf("%q is at hub %d %d times; counted: %v", d, to, n, w.counted[d])
 		}
 	}
 }
 
 // TestHistory plays random sequences of events on edges and hubs: publishes, removals, outages,
-// crashes, loss of the newest messages, restores, running clones, and moves to another hub and
-// back. A hub must get every message that the edge holds. It may get a message twice only if that
-// was unacknowledged when the store was copied. Two running clones must stop displacing each other.
+// crashes, loss of the newest messages, restores, reverted machines, running clones, and moves to another
+// hub and back. A hub must get every message that the edge holds. It may get a message twice only if that
+// was unacknowledged when the store was copied, and is counted. Two running clones must stop displacing each other.
 func TestHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &history{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}}
+		w := &history{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}, counted: map[string]bool{}}
 		for i := range w.hubs {
 			w.hubs[i] = &model{}
 		}
@@ -246,14 +275,35 @@ func TestHistory(t *testing.T) {
 			s.open()
 			return s
 		}
+		publish := func(s *store) {
+			for range rapid.IntRange(1, 20).Draw(t, "n") {
+				w.stamp++
+				s.src.stamp = w.stamp
+				s.src.add(rapid.IntRange(0, 30).Draw(t, "size"))
+			}
+		}
 		t.Repeat(map[string]func(*rapid.T){
-			"publish": func(t *rapid.T) {
-				s := any(t)
-				for range rapid.IntRange(1, 20).Draw(t, "n") {
-					w.stamp++
-					s.src.stamp = w.stamp
-					s.src.add(rapid.IntRange(0, 30).Draw(t, "size"))
+			"publish": func(t *rapid.T) { publish(any(t)) },
+			"revert": func(t *rapid.T) { // the machine has linked before its snapshot, and links before its next start
+				s := w.stores[0]
+				publish(s)
+				if w.replay(s, 0, 1, false); s.stopped {
+					return
 				}
+				back := s.snapshot()
+				w.spare()
+				publish(s)
+				w.replay(s, 0, rapid.IntRange(0, 12).Draw(t, "batches"), false)
+				if rapid.Bool().Draw(t, "restart") {
+					s.open()
+					publish(s)
+					w.replay(s, 0, 1000, false)
+					back.rival = true
+				}
+				w.stores[0] = back
+				publish(back)
+				w.replay(back, 0, 1000, false)
+				w.arrived(back, 0)
 			},
 			"remove": func(t *rapid.T) {
 				if s := any(t); s.src.last > 0 {

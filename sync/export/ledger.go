@@ -65,9 +65,10 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 		if t.Stopped {
 			return
 		}
-		if d.Action == Renew && (r.Restore.ID == 0 || l.Agreed.Sent != 0) { // MarkRestored clears Agreed
+		if d.Action == Renew && !r.justRestored(l) {
 			l.Renewals++
 		}
+		resent := x.resentToCopy(l, hub, d)
 		empty := !known && len(hub.Others) == 0
 		r.enter(account, empty)
 		cause := r.causeAtHub(hub, known)
@@ -82,14 +83,15 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 			r.countDiverged(l, hub, d, now)
 		}
 		if hub.Others != nil {
-			r.reconcile(l, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
+			r.reconcile(l, hub, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 			for _, former := range x.all.records {
 				if former.precedes(r) {
 					former.enter(account, empty)
-					former.reconcile(nil, hub.Others, known, cause == fleet.HubDamaged, d.Action == Renew, now)
+					former.reconcile(nil, hub, known, cause == fleet.HubDamaged, d.Action == Renew, now)
 				}
 			}
 		}
+		r.storedBefore(resent, now)
 		if r.Rest.Lost[fleet.EdgeRestored].Unknown && isCopy(l.src) {
 			r.doubtUnknown(hub.Others, now)
 		}

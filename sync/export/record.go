@@ -182,13 +182,13 @@ func (r *record) doubtUnknown(others []frame.OtherStream, now time.Time) {
 		}
 	}
 	n -= min(n, r.Rest.Stored) // from the streams that ended before the backup
-	r.Rest.Stored += n
-	r.Rest.Surplus.Add(n, now)
+	r.storedBefore(n, now)
 }
 
 // reconcile checks the ledgers of streams that are not being sent against the hub's counts for
 // them.
-func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, known, damaged, restored bool, now time.Time) {
+func (r *record) reconcile(current *streamLedger, hub *frame.Position, known, damaged, restored bool, now time.Time) {
+	others := hub.Others
 	cause, emptied := fleet.HubRestored, !known && len(others) == 0
 	if damaged {
 		cause = fleet.HubDamaged
@@ -197,7 +197,10 @@ func (r *record) reconcile(current *streamLedger, others []frame.OtherStream, kn
 	}
 	if emptied {
 		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.Surplus.Msgs), now)
-		r.Rest.Stored, r.Rest.Surplus = 0, fleet.Count{}
+		kept := min(r.Rest.Surplus.Msgs, hub.Unclaimed) // a copy of the former target has its duplicates too
+		if r.Rest.Stored, r.Rest.Surplus.Msgs = kept, kept; kept == 0 {
+			r.Rest.Surplus = fleet.Count{}
+		}
 	}
 	for _, l := range r.Streams {
 		if l == current || l.sending || !l.Synced {

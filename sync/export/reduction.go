@@ -50,6 +50,7 @@ type Reduction struct {
 	refused *command.Reduced // the record that waits for room
 
 	opened   time.Time
+	answered bool      // a hub has agreed with the results since then
 	audience string    // as configured
 	forgotAt uint64    // the derived stream's last sequence when forgetLost last acted
 	retried  time.Time // when forgetLost last acted on rejected results

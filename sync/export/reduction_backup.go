@@ -241,16 +241,7 @@ func (x *Ledger) sentRaw(src Source, only []string, after uint64) (uint64, error
 // alone proves nothing: another backup may have sent other messages under the same sequences.
 func (l *restoredBacklog) proven(src Source, after uint64) (uint64, error) {
 	hub := l.hub
-	if hub.Gaps == 0 && hub.Msgs == hub.Through { // nothing was left out, so this store's incarnations have sent its messages
-		ends := append(slices.Clone(hub.Past), frame.IncarnationEnd{Incarnation: hub.Incarnation, Through: hub.Through})
-		for _, run := range src.Runs() {
-			for _, end := range ends {
-				if end.Incarnation == run.Incarnation && !frame.IsLegacy(run.Incarnation) {
-					after = max(after, min(end.Through, run.Last, l.End))
-				}
-			}
-		}
-	}
+	after = max(after, min(delivered(src.Runs(), *hub, 1), l.End))
 	points := hubPoints(&State{UID: src.UID(), Origin: after + 1}, *hub, false)
 	c, err := compare(points, after, l.End, Chain(src, l.Subjects))
 	return c.joined, err

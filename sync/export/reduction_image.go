@@ -29,9 +29,10 @@ var ErrAwaitsHub = errors.New("the new readings wait for the hub's answer")
 func (r *Reduction) noticeImage() (answered bool) {
 	d, _, answered := r.ledger.results()
 	wentBack := d.Renewals > r.Doubts.Renewals
-	if wentBack && r.Unchecked {
-		r.Mixed = time.Now().Unix()
+	if wentBack && (r.Unchecked || r.answered) { // after an earlier answer, the process itself has gone back
+		r.Mixed, r.changed = time.Now().Unix(), true
 	}
+	r.answered = !wentBack && (r.answered || answered)
 	if (wentBack || answered) && (r.Unchecked || r.Starts != nil) {
 		r.Unchecked, r.Starts, r.changed = false, nil, true
 	}

@@ -92,7 +92,8 @@ type Overlap struct {
 	Siblings []frame.UID
 	Msgs     uint64 // at most so many messages
 	// Resent is how many of them the backup itself has, and the export cannot skip by their sequences.
-	Resent uint64
+	// ResentThrough is the last of those sequences, or 0 if it is unknown.
+	Resent, ResentThrough uint64
 	// Alone is set if only the stream was restored. The edge's other streams have then kept their messages.
 	Alone bool
 }
@@ -292,7 +293,6 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 		return list, 0, err
 	}
 	marked := false
-	doubtful = r.overlap.Resent
 	for _, s := range r.sources {
 		marked = marked || len(s.marks) > 0
 	}
@@ -317,6 +317,7 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 			doubtful++
 		}
 	})
+	doubtful += r.overlap.Resent - min(r.overlap.Resent, list.count(r.overlap.ResentThrough))
 	return list, min(doubtful, r.overlap.Msgs-min(r.overlap.Msgs, list.count(^uint64(0)))), err
 }
 

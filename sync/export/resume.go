@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"petiole/internal/jetstream/exports"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -48,6 +49,12 @@ type Decision struct {
 	// sequence.
 	Next  uint64
 	Chain frame.Chain
+	// Sent must get the batches of State.Incarnation, and their acknowledgements.
+	Sent *exports.Sent
+	// Reverted says that the process has gone back without a start. The caller must begin an epoch.
+	Reverted bool
+	// Unproven is the last sequence whose message the hub may have already, if Action is Renew.
+	Unproven uint64
 	// Verified is false if the hub's position was accepted only because nothing contradicts it.
 	Verified bool
 	// Relisted says that State.Repeats was made for this position. Doubtful is then how many other
@@ -58,7 +65,8 @@ type Decision struct {
 	Reason string
 }
 
-// ErrCopied says that a clone of this store is running and exports to the same hub.
+// ErrCopied says that a clone of this store is running and exports to the same hub. The caller must
+// still record the decision's Runs.
 var ErrCopied = errors.New("a copy of this edge's store exports to the hub as well")
 
 // Resume decides where an export continues, from the edge's state, its stream and the hub's
@@ -79,6 +87,8 @@ var ErrCopied = errors.New("a copy of this edge's store exports to the hub as we
 //
 //	hub's newest incarnation   its position             the edge
 //	none                                                sends all it holds
+//	of this process            acknowledged, or sent    continues after it
+//	of this process            any other                continues where both agree
 //	of this store              within what was stored   continues after it
 //	of this store              beyond that              continues where both agree
 //	of another store                                    continues where both agree
@@ -91,6 +101,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	own, have := ownRuns{}, src.DurableState()
 	for _, r := range src.Runs() {
 		own[r.Incarnation] = r
+		own.ack(r.Incarnation, r.Acked)
 	}
 	st = st.clone()
 	if n := len(st.History); n > 0 {
@@ -103,7 +114,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		}), nil
 	}
 	if own.copied(&st, hub) {
-		return Decision{}, ErrCopied
+		return Decision{Runs: own.overrun(hub)}, ErrCopied
 	}
 	a, err := own.agree(&st, have, hub, st.recompute(src))
 	if err != nil {
@@ -111,12 +122,22 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	}
 	d := Decision{Action: Continue, Next: a.through + 1, Verified: !a.doubtful, Reason: "the hub's position is valid"}
 	if !a.stands {
+		copied := src.Opened() // a store that was put back has only new messages since its start
+		if r, mine := own[hub.Incarnation]; mine {
+			copied, d.Reverted = min(r.Last, have.Last), r.Last == Running
+		}
+		if d.Reverted {
+			own[hub.Incarnation] = Run{Incarnation: hub.Incarnation, Acked: a.through, Last: a.through}
+		}
 		d.Next = min(st.Skip(max(d.Next, st.Origin, 1)), have.Last+1)
 		if st.Prior == prior(hub) && frame.Generation(st.Incarnation) > frame.Generation(hub.Incarnation) {
+			if r := own[st.Incarnation]; !st.Adopted { // the messages that proved its beginning may be gone by now
+				d.Next = max(d.Next, min(st.Base, min(r.Last, have.Last)+1))
+			}
 			d.Reason = "the hub has not seen this incarnation yet"
 			return own.begin(st, hub, d), nil
 		}
-		d.Action = Renew
+		d.Action, d.Unproven = Renew, min(copied, own.reach(hub))
 		d.Reason = fmt.Sprintf("the hub is at %d but agrees with this stream only up to %d: the stream's tail was lost or an older copy restored", hub.Through, d.Next-1)
 		st.Regressions++
 		return own.begin(st, hub, d), nil
@@ -138,7 +159,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 	}
 	st.Base = min(st.Base, d.Next) // a hub restored from a backup may need messages from before the point where this incarnation began
 	st.Acknowledge(frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
-	d.State, d.Chain = st, hub.Chain
+	d.State, d.Chain, d.Sent = st, hub.Chain, own[hub.Incarnation].Sent
 	return d, nil
 }
 
@@ -161,7 +182,51 @@ func (o ownRuns) copied(st *State, hub frame.Position) bool {
 	if hub.Past == nil { // an older hub lists no past incarnations, but an acknowledgement proves that it had ours
 		return len(st.History) > 0 && o[st.Incarnation].Last == Running && st.Incarnation < hub.Incarnation
 	}
-	return slices.ContainsFunc(hub.Past, func(p frame.IncarnationEnd) bool { return o[p.Incarnation].Last == Running })
+	return slices.ContainsFunc(hub.Past, func(p frame.IncarnationEnd) bool { return o[p.Incarnation].Sent != nil })
+}
+
+// overrun ends the incarnations of this process of which the hub has more than it has acknowledged. The
+// supposed clone may be this machine before it was reverted, so the next start must not trust them.
+func (o ownRuns) overrun(hub frame.Position) (ended []Run) {
+	for _, p := range hub.Past {
+		if r := o[p.Incarnation]; r.Last == Running && p.Through > r.Acked {
+			r.Last = r.Acked
+			ended = append(ended, r)
+		}
+	}
+	return ended
+}
+
+// ends returns how far each of the hub's incarnations got, oldest first.
+func ends(hub frame.Position) []frame.IncarnationEnd {
+	return append(slices.Clip(hub.Past), frame.IncarnationEnd{Incarnation: hub.Incarnation, Through: hub.Through})
+}
+
+// reach returns the highest sequence that the hub has passed in or after this store's latest incarnation.
+func (o ownRuns) reach(hub frame.Position) (through uint64) {
+	for _, end := range slices.Backward(ends(hub)) {
+		through = max(through, end.Through)
+		if _, mine := o[end.Incarnation]; mine {
+			break
+		}
+	}
+	return through
+}
+
+// delivered returns how far the ended runs of a store have brought its messages to the hub, even if the
+// store never heard of it. That is known only if the export, which began at origin, has left nothing out.
+func delivered(runs []Run, hub frame.Position, origin uint64) (through uint64) {
+	if hub.Gaps > 0 || hub.Msgs+max(origin, 1) <= hub.Through {
+		return 0
+	}
+	for _, end := range ends(hub) {
+		for _, r := range runs {
+			if r.Incarnation == end.Incarnation && r.Last != Running && !frame.IsLegacy(r.Incarnation) {
+				through = max(through, min(end.Through, r.Last))
+			}
+		}
+	}
+	return through
 }
 
 // begin sets an incarnation number in d that the hub has not seen. If this process has already
@@ -178,16 +243,16 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 			last = max(last, n)
 		}
 		st.Incarnation = frame.NextIncarnation(last, cut)
-		r := Run{Incarnation: st.Incarnation, Last: Running}
+		r := Run{Incarnation: st.Incarnation, Last: Running, Sent: new(exports.Sent)}
 		if d.Action != Start {
 			r.Acked = d.Next - 1
 		}
-		d.Runs = append(d.Runs, r)
+		d.Runs, o[r.Incarnation] = append(d.Runs, r), r
 	}
 	st.Base, st.Adopted, st.History = d.Next, false, nil
 	st.Origin = min(st.Origin, st.Base)
 	st.Prior = prior(hub)
-	d.State, d.Chain = st, frame.Seed(st.UID, st.Incarnation, st.Base)
+	d.State, d.Chain, d.Sent = st, frame.Seed(st.UID, st.Incarnation, st.Base), o[st.Incarnation].Sent
 	return d
 }
 
@@ -195,6 +260,9 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 func (o ownRuns) ack(incarnation, through uint64) {
 	if r, mine := o[incarnation]; mine {
 		r.Acked = max(r.Acked, min(through, r.Last))
+		if r.Sent != nil {
+			r.Acked = r.Sent.Acknowledge(r.Acked)
+		}
 		o[incarnation] = r
 	}
 }
@@ -220,7 +288,8 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 		// the hub's incarnation is this store's.
 		last, mine = Run{Incarnation: hub.Incarnation, Last: have.Last}, true
 	}
-	if last.Last == Running {
+	running := last.Last == Running
+	if running && last.Sent.Has(prior(hub).End) {
 		return agreement{through: hub.Through, stands: true}, nil
 	}
 	// bound is the last sequence at which edge and hub can have the same message. Only acknowledged
@@ -251,9 +320,13 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 	// same number. Then this store's list of incarnations proves nothing, and neither does an empty
 	// list. Only the hash chains can decide.
 	blind := frame.IsLegacy(hub.Incarnation) || len(o) == 0
-	stands := mine && hub.Through <= last.Last
+	stands := mine && !running && hub.Through <= last.Last
 	if stands && !blind && a.through == hub.Through {
 		return agreement{through: hub.Through, stands: true}, nil
+	}
+	sent := min(delivered(o.list(), hub, st.Origin), have.Last)
+	if !mine { // the hub's chain points are another store's: they may extend this, but cannot refute it
+		a.through = max(a.through, sent)
 	}
 	from := a.through
 	if blind {
@@ -262,6 +335,9 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 	c, err := compare(hubPoints(st, hub, blind), from, bound, re)
 	if err != nil {
 		return a, err
+	}
+	if !c.refuted {
+		a.through = max(a.through, sent)
 	}
 	c.refuted = c.refuted && st.Only == nil // with a subject filter a mismatch proves nothing: the batch may date from an earlier set of subjects
 	shown := c.joined

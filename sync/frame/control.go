@@ -240,6 +240,9 @@ type Position struct {
 	// carries them.
 	Damaged uint64
 	Marks   []SourceMark
+	// Unclaimed counts the messages of the hub's stream that belong to no position, as in a former mirror.
+	// Only an Accept without a position carries it.
+	Unclaimed uint64
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
@@ -347,8 +350,11 @@ func (a *Accept) Append(dst []byte) []byte {
 		for _, o := range others {
 			c = binary.AppendUvarint(c, o.Through)
 		}
-		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 {
+		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 {
 			c = AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
+		}
+		if n := a.Position.Unclaimed; n > 0 {
+			c = binary.AppendUvarint(c, n)
 		}
 	}
 	return Append(dst, TypeAccept, c, false)
@@ -372,6 +378,9 @@ func DecodeAccept(content []byte) (Accept, error) {
 	}
 	if in.Len() > 0 {
 		a.Position.Damaged, a.Position.Marks = in.Uint(), ReadMarks(&in)
+	}
+	if in.Len() > 0 {
+		a.Position.Unclaimed = in.Uint()
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

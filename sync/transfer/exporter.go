@@ -151,9 +151,6 @@ func (x *exporter) load() (export.Source, error) {
 	if err := x.hold(src); err != nil {
 		return nil, err
 	}
-	if x.conf.Reduce == "" { // a disk image may be made before the first connection
-		_, _ = export.Epochs(src) // each connection tries again, and reports a failure
-	}
 	x.followLedger(src)
 	return src, x.ensureDurable()
 }
@@ -434,11 +431,11 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 		return false, &a.Error
 	}
 	d, err := r.resume(st, src, &a)
+	if len(d.Runs) > 0 && (err == nil || errors.Is(err, export.ErrCopied)) {
+		err = errors.Join(err, src.NoteRuns(d.Runs...))
+	}
 	if errors.Is(err, export.ErrCopied) {
 		return false, copied()
-	}
-	if err == nil && len(d.Runs) > 0 {
-		err = src.NoteRuns(d.Runs...)
 	}
 	if err != nil {
 		return false, fmt.Errorf("decide where to resume: %w", err)

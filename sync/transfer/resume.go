@@ -34,10 +34,14 @@ func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (expor
 	if err := export.NoteHistories(src, x.sender.opts.States, x.conf.To); err != nil {
 		return export.Decision{}, err
 	}
-	if err := export.NoteEpochs(src, x.sender.opts.States, x.conf.To); err != nil { // an export must be able to empty a full disk
-		x.sender.log.Warn("an export has not recorded its stream's epochs; if this store is from a disk image, do not restore a newer backup of the stream", "stream", x.conf.String(), "to", x.conf.To, "err", err)
-	}
+	unnoted := export.NoteEpochs(src, x.sender.opts.States, x.conf.To)
 	d, overlap, err := r.agree(st, src, a)
+	if d.Reverted {
+		unnoted = export.BeginEpoch(src, d.Next-1, x.sender.opts.States, x.conf.To)
+	}
+	if unnoted != nil { // an export must be able to empty a full disk
+		x.sender.log.Warn("an export has not recorded its stream's epochs; if this store has gone back, do not restore a newer backup of the stream", "stream", x.conf.String(), "to", x.conf.To, "err", unnoted)
+	}
 	if err != nil || overlap.Msgs == 0 && a.Known && a.Position.Incarnation > st.Repeats.After && d.Action == export.Continue {
 		return d, err
 	}
@@ -105,7 +109,7 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 			return d, o, err
 		}
 	}
-	return d, export.Overlap{Former: []frame.UID{st.UID}, Msgs: min(hub.Through-min(hub.Through, d.Next-1), hub.Msgs)}, nil
+	return d, x.ledger.Overlap(src, &hub, &d), nil
 }
 
 // awaitRefetch waits until the stream lacks nothing, or is not going to get it. It fails only if the

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exports"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -30,6 +31,7 @@ type run struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	slow   *replay.SlowStart // nil unless the hub had no room in the previous attempt
+	sent   *exports.Sent     // set with x.win, under x.mu
 
 	// Only send uses these.
 	packer  *window.Packer
@@ -61,6 +63,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	}
 	win := replay.NewWindow(d.Next-1, limit)
 	x.win, x.active, x.failing, x.copied = win, true, false, false
+	r.sent = d.Sent
 	sentBefore := x.sent + x.gapped
 	x.mu.Unlock()
 
@@ -369,6 +372,7 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 			x.dirty = true
 		})
 		if x.through > through {
+			r.sent.Acknowledge(x.through)
 			x.ledger.Acknowledged(x.through, x.sent-sent, repeats, stored)
 		}
 	}

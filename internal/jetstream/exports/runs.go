@@ -35,6 +35,7 @@ type Run struct {
 	Incarnation uint64
 	Acked       uint64 // a sequence that the hub is known to have reached
 	Last        uint64 // the highest sequence that this store can have sent during that run of the server; the constant Running if the run has not ended
+	Sent        *Sent  // nil unless this process exports under the incarnation; it is not stored
 }
 
 // Running is the value of Run.Last for the server's current run, whose last sequence is not known

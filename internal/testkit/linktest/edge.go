@@ -138,7 +138,7 @@ func (s *Stream) reopen() {
 	defer s.mu.Unlock()
 	s.opened = s.last
 	for i := range s.runs {
-		s.runs[i].Last = min(s.runs[i].Last, s.last)
+		s.runs[i].Last, s.runs[i].Sent = min(s.runs[i].Last, s.last), nil
 	}
 }
 

@@ -1,0 +1,59 @@
+package export
+
+import (
+	"time"
+
+	"petiole/internal/fleet/plan"
+	"petiole/sync/frame"
+)
+
+// An export sends again what it cannot prove to be at the hub. The ledger counts those messages as a
+// surplus if the hub may have them, so that no repeat passes the check.
+
+// heldBetween counts the messages on the subjects only that src holds after one sequence, and through another.
+func heldBetween(src Source, only []string, after, through uint64) uint64 {
+	t, ok := src.(Tallier)
+	if !ok || through <= after {
+		return through - min(through, after)
+	}
+	later := selecting(only).count(t, through) // first, so that a new message cannot hide an old one
+	all := selecting(only).count(t, after)
+	return min(all-min(all, later), through-after)
+}
+
+// Overlap describes what a hub with a position of src has beyond the point where the export continues.
+func (x *Ledger) Overlap(src Source, hub *frame.Position, d *Decision) Overlap {
+	through := d.Unproven
+	x.with(func(l *streamLedger) {
+		if b := &x.all.backup; l.Synced && x.record.justRestored(l) && b.Restore == x.record.Restore.ID {
+			through = min(through, b.Ends[l.UID]) // all later messages are new
+		}
+	})
+	resent := heldBetween(src, d.State.Only, d.Next-1, through)
+	ahead := max(hub.Through-min(hub.Through, d.Next-1), resent)
+	return Overlap{Former: []frame.UID{src.UID()}, Msgs: min(ahead, hub.Msgs), Resent: resent, ResentThrough: through}
+}
+
+// justRestored reports whether no hub has answered for l since `storage restore`. [MarkRestored] clears Agreed.
+func (r *record) justRestored(l *streamLedger) bool { return r.Restore.ID != 0 && l.Agreed.Sent == 0 }
+
+// resentToCopy returns how many delivered messages are sent again to a stream that has no position of them,
+// but may be a copy of their former target. A new export answers for the removed ones that it replaces.
+func (x *Ledger) resentToCopy(l *streamLedger, hub *frame.Position, d *Decision) uint64 {
+	if d.Action != Start || hub.Unclaimed == 0 {
+		return 0
+	}
+	delivered := l.Through
+	for _, r := range x.all.records {
+		if former := r.find(l.src); former != nil && !l.Synced && r.retired && !plan.IsRawRow(r.To) {
+			delivered = max(delivered, former.Through)
+		}
+	}
+	return min(hub.Unclaimed, heldBetween(l.src, l.Only, d.Next-1, delivered))
+}
+
+// storedBefore counts n messages that the hub may have beside those of the export's streams, and gets again.
+func (r *record) storedBefore(n uint64, now time.Time) {
+	r.Rest.Stored += n
+	r.Rest.Surplus.Add(n, now)
+}
