@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
@@ -116,8 +117,8 @@ type unwritten struct {
 }
 
 // follows reports whether u is the next batch for a position in the history h.
-func (u *unwritten) follows(p *Position, h *history, l Limits) bool {
-	shared, _ := branch{u.epochs, u.through}.shared(h)
+func (u *unwritten) follows(p *Position, h *streamView, l Limits) bool {
+	shared := history.Shared(history.DecodeList(u.epochs).Through(u.through), h.epochs, h.last).Through
 	return u.identity == h.identity && shared == u.through && u.after == p.Sequence && u.passed == p.State.Passed &&
 		(l.Rows == 0 || len(u.rows) <= l.Rows)
 }

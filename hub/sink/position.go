@@ -9,7 +9,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/jetstream/history"
 )
 
 // This file decides how a position moves. It does no I/O.
@@ -23,7 +23,12 @@ type State struct {
 	Latest   []Event `json:"latest,omitempty"` // the latest event of each kind that fails the check
 
 	Sink string `json:"sink,omitempty"` // the writer's name
-	Left branch `json:"left,omitzero"`  // where the sink was before it last went back
+	Seen []byte `json:"seen,omitempty"` // the history.Seen of the histories that the sink has left
+	// Left is the last of them. 0.4 knows only this one, and drops Seen.
+	Left struct {
+		Epochs  []byte `json:"epochs"`
+		Through uint64 `json:"through"`
+	} `json:"left,omitzero"`
 	// Passed is how far the sink had come in a history that it cannot compare with the stream's.
 	Passed uint64 `json:"passed,omitzero"`
 	// Former is how far the sink had come before its destination was replaced or restored.
@@ -41,16 +46,12 @@ type State struct {
 	NoEdge  uint64 `json:"no_edge,omitzero"` // exported or copied messages without origin headers
 }
 
-// branch is a history of the stream up to a sequence.
-type branch struct {
-	Epochs  []byte `json:"epochs"`
-	Through uint64 `json:"through"`
-}
-
-// shared returns up to which sequence h has the same messages, and whether they have a common epoch.
-func (b branch) shared(h *history) (uint64, bool) {
-	r := varint.NewReader(b.Epochs)
-	return command.Shared(command.ReadEpochs(&r), b.Through, h.epochs, h.last)
+// seen returns what the sink has written of the histories that it has left.
+func (s *State) seen() history.Seen {
+	if len(s.Seen) == 0 {
+		return history.DecodeList(s.Left.Epochs).Through(s.Left.Through)
+	}
+	return history.DecodeSeen(s.Seen)
 }
 
 // holes counts the sequences up to Through that have no message.
@@ -59,23 +60,21 @@ type holes struct {
 	Count   uint64 `json:"count"`
 }
 
-// history describes a stream as its leader has it.
-type history struct {
+// streamView describes a stream as its leader has it.
+type streamView struct {
 	account, stream string
 	identity        string
-	epochs          []command.Epoch
+	epochs          history.List
 	last            uint64
 	restored        time.Time // when it, or this node's store, last came from a backup
 	replicated      bool
 	memo            Memo
 }
 
-func (h *history) has(epoch uint64) bool {
-	return slices.ContainsFunc(h.epochs, func(e command.Epoch) bool { return e.ID == epoch })
-}
+func (h *streamView) has(epoch uint64) bool { return h.epochs.Index(epoch) >= 0 }
 
 // restoredSince reports whether the stream has come from a backup since the sink's last commit.
-func (h *history) restoredSince(p *Position, now time.Time) bool {
+func (h *streamView) restoredSince(p *Position, now time.Time) bool {
 	if h.replicated && now.Sub(p.Time) <= 2*heartbeat {
 		return false // another node has kept writing, and this one has caught up with it
 	}
@@ -86,10 +85,7 @@ func (p *Position) exists() bool { return p.Stream != "" }
 
 func (p *Position) rows() uint64 { return p.Written + p.Raw }
 
-func (p *Position) epochs() []command.Epoch {
-	r := varint.NewReader(p.State.Epochs)
-	return command.ReadEpochs(&r)
-}
+func (p *Position) epochs() history.List { return history.DecodeList(p.State.Epochs) }
 
 // epoch returns the epoch in which the position was committed, or 0.
 func (p *Position) epoch() uint64 {
@@ -132,7 +128,7 @@ type claim struct {
 //
 // A running hub never gives way to a restored copy of itself. The copy may know all epochs of its original.
 // Then only [State.Ousted] shows it that the original has taken the position back.
-func (c claim) overwritten(p *Position, h *history) bool {
+func (c claim) overwritten(p *Position, h *streamView) bool {
 	if !p.exists() || !h.has(c.epoch) || p.Time.Before(c.time) {
 		return false
 	}
@@ -144,11 +140,12 @@ func (c claim) overwritten(p *Position, h *history) bool {
 }
 
 // resume returns the batch that moves p onto the stream's history. It has no rows.
-func resume(p Position, h *history, now time.Time) *Batch {
+func resume(p Position, h *streamView, now time.Time) *Batch {
 	b := &Batch{Position: p}
 	next := &b.Position
 	last := max(p.State.Last, p.Sequence)
-	shared, related := branch{p.State.Epochs, last}.shared(h)
+	common := history.Shared(p.epochs().Through(last), h.epochs, h.last)
+	shared := common.Through
 	gone := h.memo.Deleted
 	var unread gap
 	cause := "the stream was deleted"
@@ -174,7 +171,7 @@ func resume(p Position, h *history, now time.Time) *Batch {
 			"any messages that it stored after that backup were not yet written, and are lost unless edges send them again"})
 	}
 	b.addPossibleGap(unread, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
-	if !related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
+	if !common.Related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
 		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
 	}
 	if p.Time.Before(h.memo.Committed) {
@@ -186,8 +183,9 @@ func resume(p Position, h *history, now time.Time) *Batch {
 	} else if h.has(p.State.Ousted) {
 		next.State.Ousted = 0
 	}
-	written, _ := p.State.Left.shared(h) // a history may come back, as after a trial of a backup
-	next.Sequence = max(next.Sequence, written)
+	written := history.Shared(p.State.seen(), h.epochs, h.last) // a history may come back, as after a trial of a backup
+	next.Sequence = max(next.Sequence, written.Through)
+	next.State.Seen = next.State.seen().Within(h.epochs, next.Sequence).AppendTo(nil)
 	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
 	next.State.Sink, next.State.Restored = text([]byte(h.memo.Name)), h.restored
 	return b
@@ -227,7 +225,8 @@ func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
 	p.State.Former = min(p.State.Former, shared)
 	p.State.Abandoned += p.Sequence - shared
 	p.State.Sources = p.State.Sources.rewound()
-	p.State.Left = branch{p.State.Epochs, p.Sequence}
+	p.State.Seen = p.State.seen().With(p.epochs().Through(p.Sequence)).AppendTo(nil)
+	p.State.Left.Epochs, p.State.Left.Through = p.State.Epochs, p.Sequence
 	p.Sequence, p.State.Before, p.State.Passed = shared, holes{}, min(p.State.Passed, shared)
 }
 

@@ -40,7 +40,7 @@ func TestResume(t *testing.T) {
 		"recreated":                  {positionAt(12, 12, epochs{a}), "y", epochs{c}, "0 restore 1-12"},
 		"deleted with a backlog":     {positionAt(12, 15, epochs{a}), "y", epochs{c}, "0 restore 1-12 possible_gap 13-15"},
 	} {
-		batch := resume(x.pos, &history{stream: "S", identity: x.identity, epochs: x.epochs, last: 20}, noon)
+		batch := resume(x.pos, &streamView{stream: "S", identity: x.identity, epochs: x.epochs, last: 20}, noon)
 		p := &batch.Position
 		got := fmt.Sprint(p.Sequence)
 		for _, e := range batch.Events {
@@ -66,7 +66,7 @@ func TestRestoreThatCoversTheLastCommit(t *testing.T) {
 		"a cluster":          {time.Hour, time.Hour, true, true},
 		"one replica":        {time.Second, heartbeat, true, false},
 	} {
-		h := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 5}}, last: 5, restored: noon.Add(x.restored), replicated: x.replicated}
+		h := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 5}}, last: 5, restored: noon.Add(x.restored), replicated: x.replicated}
 		if b := resume(positionAt(5, 5, h.epochs[:1]), h, noon.Add(x.now)); hasKind(b.Events, PossibleGap) != x.want {
 			t.Errorf("%s: %+v", name, b.Events)
 		}
@@ -75,8 +75,8 @@ func TestRestoreThatCoversTheLastCommit(t *testing.T) {
 
 // The original has been restarted since the backup.
 func TestRestoredCopyGivesWay(t *testing.T) {
-	original := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 15}
-	trial := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 9, Last: 5}}, last: 5, restored: noon}
+	original := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 15}
+	trial := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 9, Last: 5}}, last: 5, restored: noon}
 	taken := resume(positionAt(15, 15, original.epochs), trial, noon).Position
 	if (claim{2, noon}).overwritten(&taken, original) {
 		t.Error("the original stops")
@@ -117,13 +117,13 @@ func TestPatienceSeesRemovalsFromTheMiddle(t *testing.T) {
 }
 
 func TestRewindRemembersWhatWasWritten(t *testing.T) {
-	own := &history{identity: "x", epochs: epochs{{ID: 1}}, last: 31}
+	own := &streamView{identity: "x", epochs: epochs{{ID: 1}}, last: 31}
 	start := positionAt(30, 30, own.epochs)
-	trial := resume(start, &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 10}, noon).Position
+	trial := resume(start, &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 10}}, last: 10}, noon).Position
 	if back := resume(trial, own, noon).Position; trial.Sequence != 10 || trial.State.Passed != 0 || back.Sequence != 30 {
 		t.Errorf("a trial of a backup leaves %+v, and then %+v", trial, back)
 	}
-	if p := resume(start, &history{identity: "y", epochs: epochs{{ID: 3, Last: 20}}, last: 40}, noon).Position; p.State.Passed != 20 {
+	if p := resume(start, &streamView{identity: "y", epochs: epochs{{ID: 3, Last: 20}}, last: 40}, noon).Position; p.State.Passed != 20 {
 		t.Errorf("a backup without epochs leaves %+v", p)
 	}
 }
@@ -149,9 +149,9 @@ func TestTwoSinksAtOneDestination(t *testing.T) {
 }
 
 func TestOverwritten(t *testing.T) {
-	h := &history{epochs: epochs{{ID: 1}, {ID: 2}}}
+	h := &streamView{epochs: epochs{{ID: 1}, {ID: 2}}}
 	own, foreign := positionAt(1, 1, h.epochs), positionAt(1, 1, epochs{{ID: 1}, {ID: 9}})
-	copied, takenBack := positionAt(1, 1, epochs{{ID: 1}, {ID: 2}, {ID: 9}}), resume(own, &history{stream: "S", epochs: epochs{{ID: 1}}}, noon).Position
+	copied, takenBack := positionAt(1, 1, epochs{{ID: 1}, {ID: 2}, {ID: 9}}), resume(own, &streamView{stream: "S", epochs: epochs{{ID: 1}}}, noon).Position
 	for name, x := range map[string]struct {
 		claim claim
 		pos   Position
@@ -197,7 +197,7 @@ func TestFirstGapBlamesOnlyWhatLeftLater(t *testing.T) {
 // The destination goes back to sequence 10, after the sink has written 30 and left their history.
 func TestRestoredDestinationReportsWhatTheStreamCannotRefill(t *testing.T) {
 	first := epochs{{ID: 1}}
-	for _, h := range []*history{
+	for _, h := range []*streamView{
 		{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 20}}, last: 25},
 		{identity: "y", epochs: epochs{{ID: 3}}, last: 5},
 	} {
@@ -227,7 +227,7 @@ func TestUnwrittenBatchFollowsOnlyItsPosition(t *testing.T) {
 		"a restored stream": {5, 7, 3, false},
 		"a halved batch":    {5, 8, 2, false},
 	} {
-		h := &history{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: x.fork}}, last: 20}
+		h := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: x.fork}}, last: 20}
 		if got := u.follows(&Position{Sequence: x.sequence}, h, Limits{Rows: x.rows}); got != x.want {
 			t.Errorf("%s: %v", name, got)
 		}
@@ -270,6 +270,28 @@ func TestCheckStream(t *testing.T) {
 		x.change(cfg)
 		if err := CheckStream(cfg); (err == nil) != x.accepted {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestHistoryReturnsAfterSeveralOthers(t *testing.T) {
+	restored := func(epoch, last uint64) *streamView {
+		return &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: epoch, Last: last}}, last: last}
+	}
+	p := resume(positionAt(30, 30, epochs{{ID: 1}}), restored(2, 20), noon).Position
+	p.State.Seen = nil // as 0.4 stores it
+	p = resume(p, restored(3, 10), noon).Position
+	if p = resume(p, restored(4, 40), noon).Position; p.Sequence != 30 {
+		t.Errorf("the sink continues after %d, want 30", p.Sequence)
+	}
+}
+
+// A reverted virtual machine goes back within its epoch.
+func TestNoSkipAfterAForkWithinAnEpoch(t *testing.T) {
+	p := positionAt(30, 30, epochs{{ID: 1}})
+	for _, last := range []uint64{10, 40} {
+		if p = resume(p, &streamView{identity: "x", epochs: epochs{{ID: 1}}, last: last}, noon).Position; p.Sequence != 10 {
+			t.Errorf("the sink continues after %d of %d, want 10", p.Sequence, last)
 		}
 	}
 }

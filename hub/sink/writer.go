@@ -210,7 +210,7 @@ func (w *writer) loadExports() {
 
 // history describes the stream, once a majority has confirmed this leader. Call it after reading the
 // position: a deposed leader would take its successor's commits for a restore.
-func (w *writer) history() (*history, error) {
+func (w *writer) history() (*streamView, error) {
 	if w.ended() {
 		return nil, errEnded
 	}
@@ -229,7 +229,7 @@ func (w *writer) history() (*history, error) {
 		return nil, err
 	}
 	w.sample()
-	return &history{
+	return &streamView{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
 		last: w.stream.State().Last, restored: w.restored(), replicated: w.stream.Replicated(), memo: w.progress.remembered(),
 	}, w.stream.AwaitDurable()

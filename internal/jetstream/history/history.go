@@ -9,6 +9,8 @@ package history
 
 import (
 	"encoding/binary"
+	"hash/fnv"
+	"math"
 	"slices"
 
 	"petiole/internal/jetstream/command"
@@ -25,6 +27,17 @@ func DecodeList(b []byte) List {
 		return l
 	}
 	return nil
+}
+
+// OfIdentity returns a list with one epoch that stands for all histories of the stream with that identity.
+// Where real epochs are missing, it bounds what a reader may repeat. It proves nothing.
+func OfIdentity(identity string) List {
+	if identity == "" {
+		return nil
+	}
+	h := fnv.New64a()
+	h.Write([]byte(identity))
+	return List{{ID: h.Sum64()}}
 }
 
 // Index returns the place of the epoch with that ID, or -1.
@@ -70,6 +83,19 @@ func (s Seen) With(later Seen) Seen {
 	}
 	all = slices.DeleteFunc(all, func(m Mark) bool { return m.Through < highest[m.Epoch] })
 	return all[max(len(all)-command.MaxEpochs, 0):]
+}
+
+// Within returns s without its claims on the history l after seq. A reader needs it when it continues
+// before the result of [Shared], because a timestamp has refuted that.
+func (s Seen) Within(l List, seq uint64) Seen {
+	ends := l.Through(math.MaxUint64).byEpoch()
+	s = slices.Clone(s)
+	for i, m := range s {
+		if min(m.Through, ends[m.Epoch]) > seq {
+			s[i].Through = seq
+		}
+	}
+	return s
 }
 
 func (s Seen) byEpoch() map[uint64]uint64 {

@@ -47,6 +47,13 @@ func TestSeenKeepsTheOrderOfAdvances(t *testing.T) {
 	}
 }
 
+func TestWithinSparesOtherHistories(t *testing.T) {
+	got := Seen{{1, 30}, {9, 40}, {2, 20}}.Within(List{after(1, 0), after(2, 10)}, 15)
+	if want := (Seen{{1, 30}, {9, 40}, {2, 15}}); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 func TestDecode(t *testing.T) {
 	list := List{after(1<<63, 0), after(2, 300)}
 	seen := list.Through(400)
