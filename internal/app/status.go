@@ -185,7 +185,7 @@ func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
 		if c.Error != nil {
 			about.Error = escape.Line(c.Error.Description) // escape control characters, because the text may come from another server
 		}
-		about.Lost, about.Unseen, about.RecentlyMissed = c.Lost, c.Unseen, c.Recent
+		about.Lost, about.Unseen, about.RecentlyMissed, about.PossibleRepeats = c.Lost, c.Unseen, c.Recent, c.Repeats
 		list = append(list, about)
 	}
 	return list

@@ -133,3 +133,8 @@ func (e *Edge) slowestImport(now time.Time) (slowest *Import) {
 func CopyMisses(n uint64, origin string) string {
 	return fmt.Sprintf("has missed %s that %s removed first: raise the limits there if the copy needs all", plural(n, "message", "messages"), origin)
 }
+
+// CopyRepeats is like [CopyMisses] for what a source has read again after a restore of its origin.
+func CopyRepeats(n uint64, origin string) string {
+	return fmt.Sprintf("may have copied up to %s twice, because %s was restored: look for repeats by the header Nats-Stream-Source", plural(n, "message", "messages"), origin)
+}

@@ -299,6 +299,9 @@ func TestCopyOfRestoredOrigin(t *testing.T) {
 			o.publish(c.added...)
 			connect()
 			r.expect(c.copied)
+			if n := r.stream().Copies()[0].Repeats; n != uint64(strings.Count(c.copied, "a1")-1) {
+				t.Errorf("%d messages count as possible repeats", n)
+			}
 			if got := listing(must2(o.e.Stream("O"))); got != c.kept {
 				t.Fatalf("the origin has %q, want %q", got, c.kept)
 			}
@@ -978,11 +981,89 @@ func TestSourceContinuesWhenItsOriginReturns(t *testing.T) {
 		r.request("STREAM.DELETE.O", "")
 		r.createOrigin(jetstream.StreamConfig{})
 		r.publish("b1")
+		r.end(true)
+		r.open(t, r.dir)
 		r.request("STREAM.DELETE.O", "")
 		must(backup.Restore(r.nc))
 		r.publish("b3", "b4")
 		time.Sleep(time.Minute)
 		r.expect("1=a1 2=a2 3=a3 4=b1 5=b3 6=b4")
+	})
+}
+
+func TestSourceAfterTheWrongBackup(t *testing.T) {
+	for _, clean := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newOriginRig(t, jetstream.StreamConfig{}, sourceOfO())
+			r.createCopy()
+			r.publish("a1")
+			old := must(transfertest.Take(r.nc, "O", nil))
+			r.publish("a2", "a3")
+			newest := must(transfertest.Take(r.nc, "O", nil))
+			r.request("STREAM.DELETE.O", "")
+			must(old.Restore(r.nc))
+			r.publish("b2")
+			r.end(clean)
+			r.open(t, r.dir)
+			r.request("STREAM.DELETE.O", "")
+			must(newest.Restore(r.nc))
+			r.publish("b4")
+			r.expect("1=a1 2=a2 3=a3 4=b2 5=b4")
+			if m := r.stream().Copies()[0].Misses; m.Repeats+m.Missed+m.Unseen > 0 {
+				t.Errorf("the source counts %+v", m)
+			}
+		})
+	}
+}
+
+// A mirror shows no epochs to a consumer, so nothing proves which of its histories has returned.
+func TestSourceCountsUnprovenRepeatsForADay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newOriginRig(t, jetstream.StreamConfig{}, jetstream.StreamConfig{Sources: []*jetstream.StreamSource{{Name: "M"}}})
+		expectRepeats := func(want uint64) {
+			t.Helper()
+			if n := r.stream().Copies()[0].Repeats; n != want {
+				t.Errorf("%d messages count as possible repeats, want %d", n, want)
+			}
+		}
+		r.request("STREAM.CREATE.M", `{"name":"M","mirror":{"name":"O"}}`)
+		r.createCopy()
+		r.publish("a1", "a2")
+		backup := must(transfertest.Take(r.nc, "M", nil))
+		r.request("STREAM.DELETE.M", "")
+		r.request("STREAM.CREATE.M", `{"name":"M"}`)
+		r.publish("M1")
+		expectRepeats(0)
+		r.request("STREAM.DELETE.M", "")
+		must(backup.Restore(r.nc))
+		r.publish("a3")
+		r.expect("1=a1 2=a2 3=M1 4=a1 5=a2 6=a3")
+		for _, want := range []uint64{2, 0} {
+			r.end(true)
+			time.Sleep(13 * time.Hour)
+			r.open(t, r.dir)
+			expectRepeats(want)
+		}
+	})
+}
+
+func TestSourceCountsTheJobsThatAReturnedQueueRepeats(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		queue := jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}
+		r := newOriginRig(t, queue, sourceOfO())
+		r.publish("a1", "a2")
+		backup := must(transfertest.Take(r.nc, "O", nil))
+		r.createCopy()
+		r.request("STREAM.DELETE.O", "")
+		r.createOrigin(queue)
+		r.publish("b1")
+		r.request("STREAM.DELETE.O", "")
+		must(backup.Restore(r.nc))
+		r.publish("a3")
+		r.expect("1=a1 2=a2 3=b1 4=a1 5=a2 6=a3")
+		if n := r.stream().Copies()[0].Repeats; n != 2 {
+			t.Errorf("%d messages count as possible repeats, want 2", n)
+		}
 	})
 }
 

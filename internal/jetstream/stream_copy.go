@@ -156,12 +156,6 @@ func (set *streamSet) configOf(account string) requests.Lookup {
 	}
 }
 
-// isMirror is [service.Env.IsMirror].
-func (set *streamSet) isMirror(account, name string) bool {
-	s, ok := set.find(account, name)
-	return ok && s.replica.Config().Mirror != nil
-}
-
 // directMirror returns a mirror on this node that answers direct gets on behalf of the named
 // stream, or nil.
 func (f *frontend) directMirror(account, name string) *Stream {

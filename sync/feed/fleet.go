@@ -83,7 +83,7 @@ const copyGrace = time.Minute
 // recently missed messages. It returns "" if there is none.
 func (e *Edge) FailingCopy() (first string) {
 	_, link, _ := e.state()
-	missed := ""
+	var missed, repeated string
 	settled := link != nil && time.Since(link.since) >= copyGrace
 	for _, st := range e.o.Engine.Streams() {
 		if st.SharedConfig().Import != nil {
@@ -94,13 +94,17 @@ func (e *Edge) FailingCopy() (first string) {
 				text := fmt.Sprintf("%s, which does not copy %s: %s", st.Name(), c.Label(), c.Error.Description)
 				first = min(cmp.Or(first, text), text)
 			}
+			if c.Repeats > 0 {
+				text := st.Name() + ", which " + fleet.CopyRepeats(c.Repeats, c.Label())
+				repeated = min(cmp.Or(repeated, text), text)
+			}
 			if c.Recent > 0 {
 				text := st.Name() + ", which " + fleet.CopyMisses(c.Recent, c.Label())
 				missed = min(cmp.Or(missed, text), text)
 			}
 		}
 	}
-	return cmp.Or(first, missed)
+	return cmp.Or(first, missed, repeated)
 }
 
 // pending sums the messages that a stream's durable consumers have not processed.

@@ -1,34 +1,28 @@
 package feed
 
 import (
-	"bytes"
-	"fmt"
-	"slices"
+	"math"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/requests"
-	"petiole/internal/varint"
+	"petiole/internal/jetstream/history"
+	"petiole/internal/jetstream/origin"
 	"petiole/storage"
 )
 
-func indexOf(epochs []command.Epoch, id uint64) int {
-	return slices.IndexFunc(epochs, func(e command.Epoch) bool { return e.ID == id })
-}
-
 // valid reports whether the edge can continue from the position in its request w. It cannot if the
 // hub's stream, whose state is st, was recreated or was restored to a point before that position.
-func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bool {
+func valid(w *want, identity string, epochs history.List, st *storage.State) bool {
 	if w.Origin == "" && w.Epoch == 0 {
 		return w.Through <= st.Last
 	}
-	if w.Origin != origin {
+	if w.Origin != identity {
 		return false
 	}
 	if w.Epoch == 0 { // the position has no epoch because it was reached by reading through a consumer, so only sequences can be compared
 		return w.Through <= st.Last
 	}
-	i := indexOf(epochs, w.Epoch)
+	i := epochs.Index(w.Epoch)
 	if i < 0 {
 		return false
 	}
@@ -42,33 +36,38 @@ func valid(w *want, origin string, epochs []command.Epoch, st *storage.State) bo
 	return w.Through <= end.Last && !command.Newer(w.Version, end.Version)
 }
 
-// sharedMessages is like [command.Shared] for a stream from a backup that has no epochs. It compares the
-// messages of the old import and the new one, and returns the last sequence at which they agree
-// before they first differ. A message's timestamp tells it from any other.
-func sharedMessages(was, is storage.Store) (through uint64, _ error) {
-	st := was.State()
-	err := is.Range(st.First, func(m storage.Message) bool {
-		old, err := was.Load(m.Seq)
-		if err != nil { // the old import had another filter, or the hub had removed the message
-			return m.Seq < st.Last
+// checkGrant returns [origin.DivergedError] unless a mirror or a source continues at its position. known has
+// the epochs that it has stored, and epochs those of the hub's stream.
+func checkGrant(req *origin.Request, known history.List, g *grant, epochs history.List) error {
+	pos := req.Position
+	c := origin.Contact{Position: pos, Read: known, Seen: req.Seen(), Identity: g.Origin, Epochs: epochs, Last: g.Last}
+	switch shared := history.Shared(known.Through(pos.Through), epochs, g.Last); {
+	case g.Valid:
+		c.Checked, c.Witness = pos.Through, math.MaxUint64
+	case shared.Related:
+		c.Checked = shared.Through
+	case g.Origin == pos.Origin && len(known) == 0 && g.Shared == 0:
+		c.Checked = min(pos.Through, g.Last)
+	default:
+		if c.Checked = min(pos.Through, g.Shared); g.Shared == pos.Newest.Seq {
+			c.Witness = g.Shared
 		}
-		same := old.Time == m.Time && old.Subject == m.Subject && bytes.Equal(old.Data, m.Data)
-		if same {
-			through = m.Seq
-		}
-		return same
-	})
-	return through, err
+	}
+	through, doubtful := c.Resume()
+	if g.Valid && through == pos.Through {
+		return nil
+	}
+	resume := command.CopyPosition{Origin: g.Origin, Through: through, Epoch: epochs[len(epochs)-1].ID}
+	return &origin.DivergedError{Resume: resume, Epochs: epochs, Doubtful: doubtful}
 }
 
-// sharedFormer is like [command.Shared] for a history that the import has left. is has the messages of the
-// rebuilt import, and origin and epochs are those of the hub's stream.
-func sharedFormer(was *api.FormerImport, is storage.Store, origin string, epochs []command.Epoch) uint64 {
-	r := varint.NewReader(was.Epochs)
-	if through, found := command.Shared(command.ReadEpochs(&r), was.Through, epochs, is.State().Last); found {
-		return through
+// sharedFormer is like [history.Shared] for a history that the import has left. is has the messages of the
+// rebuilt import, and identity and epochs are those of the hub's stream.
+func sharedFormer(was *api.FormerImport, is storage.Store, identity string, epochs history.List) uint64 {
+	if shared := history.Shared(history.DecodeList(was.Epochs).Through(was.Through), epochs, is.State().Last); shared.Related {
+		return shared.Through
 	}
-	if m, err := is.Load(was.First); was.Origin != origin && (err != nil || m.Time != was.FirstTime) {
+	if m, err := is.Load(was.First); was.Origin != identity && (err != nil || m.Time != was.FirstTime) {
 		return 0
 	}
 	return min(was.Through, max(is.SeqAtTime(was.LastTime+1), 1)-1)
@@ -84,19 +83,4 @@ func returning(former []api.FormerImport, shared []uint64, last uint64) bool {
 		}
 	}
 	return false
-}
-
-// sharedByTime is like [command.Shared] for a mirror or a source, whose newest message has the mark newest.
-// If the hub's stream has another identity, only that very message proves a common history.
-func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyMark, sameOrigin bool) uint64 {
-	if m, err := store.Load(newest.Seq); err == nil && m.Time == newest.Time {
-		return newest.Seq
-	}
-	if !sameOrigin {
-		return 0
-	}
-	if through, restored := requests.Restored(fmt.Append(nil, newest.Seq, newest.Time), store, l); restored {
-		return through
-	}
-	return min(newest.Seq, max(store.SeqAtTime(newest.Time+1), 1)-1)
 }

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
 	"petiole/storage"
 	"petiole/sync/carrier"
 )
@@ -308,8 +308,8 @@ func (e *Edge) usefulEarly(hidden, old *jetstream.Stream, through uint64) bool {
 func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, err error) {
 	src := old.SharedConfig().Mirror
 	pos := old.CopyPosition(src)
-	var found bool
-	if c.Shared, found = command.Shared(old.OriginEpochs(src), pos.Through, f.epochs, f.batch.through); !found {
+	shared := history.Shared(old.OriginEpochs(src).Through(pos.Through), f.epochs, f.batch.through)
+	if c.Shared = shared.Through; !shared.Related {
 		err = old.View(func(was storage.Store, _ sync.Locker) error {
 			return f.local(func(is storage.Store) (err error) {
 				c.Shared, err = sharedMessages(was, is)
@@ -318,7 +318,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 		})
 	}
 	c.HubLost, c.Refills = f.hubLost, f.refills
-	c.Same = found || c.Shared > 0 || pos.Origin == f.origin
+	c.Same = shared.Related || c.Shared > 0 || pos.Origin == f.origin
 	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
 	err = cmp.Or(err, f.local(func(is storage.Store) error {
 		for _, was := range old.SharedConfig().Import.Local.Former {
@@ -326,7 +326,7 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, er
 		}
 		return nil
 	}))
-	if found {
+	if shared.Related {
 		f.noteExpired(&c, old, c.Shared)
 	} else { // the histories may be the same beyond the messages that both streams have
 		f.noteExpired(&c, old, pos.Through)

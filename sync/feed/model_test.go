@@ -24,9 +24,9 @@ var (
 	long  = flag.Bool("long", false, "use 100,000 keys and an object of 50 MB")
 )
 
-// history plays a random sequence of events on a real hub and a real edge: publishes, rollups,
+// scenario plays a random sequence of events on a real hub and a real edge: publishes, rollups,
 // deletions, purges, restarts, restores, changed filters, and feeds that break after any batch.
-type history struct {
+type scenario struct {
 	*rig
 	lock   chan struct{} // guards the fields below, which afterBatch also uses on the goroutine that fills the import
 	rand   *rand.Rand
@@ -40,21 +40,21 @@ type history struct {
 	fault  error
 }
 
-func (h *history) failf(format string, args ...any) {
+func (h *scenario) failf(format string, args ...any) {
 	if h.fault == nil {
 		h.fault = fmt.Errorf(format, args...)
 	}
 }
 
-func (h *history) atHub() []storage.Message { return h.hub.messages("S", h.filter) }
+func (h *scenario) atHub() []storage.Message { return h.hub.messages("S", h.filter) }
 
-func (h *history) key() string {
+func (h *scenario) key() string {
 	k := h.rand.IntN(h.keys)
 	return fmt.Sprintf("s.%d.%d", k%2, k)
 }
 
 // act makes one random change to the hub's stream.
-func (h *history) act() {
+func (h *scenario) act() {
 	all := h.hub.messages("S")
 	request := func(verb, body string) {
 		must(h.hub.nc.Request("$JS.API.STREAM."+verb+".S", []byte(body), time.Minute))
@@ -82,7 +82,7 @@ func (h *history) act() {
 
 // kept removes from h.steady and h.due the keys and messages that the hub no longer has, or that
 // the filter excludes.
-func (h *history) kept() {
+func (h *scenario) kept() {
 	has := map[string]bool{}
 	for _, m := range h.atHub() {
 		has[m.Subject], has[string(m.Data)] = true, true
@@ -94,7 +94,7 @@ func (h *history) kept() {
 
 // look checks that the edge has every key in h.steady, and reports whether the edge has the same
 // messages as the hub.
-func (h *history) look() (equal bool) {
+func (h *scenario) look() (equal bool) {
 	own := h.edge.messages("S")
 	for key := range h.steady {
 		if !slices.ContainsFunc(own, func(m storage.Message) bool { return m.Subject == key }) {
@@ -111,7 +111,7 @@ func (h *history) look() (equal bool) {
 
 // afterBatch is called after the import has stored each batch, on the goroutine that fills the
 // import.
-func (h *history) afterBatch(f *edgeFeed) {
+func (h *scenario) afterBatch(f *edgeFeed) {
 	h.lock <- struct{}{}
 	defer func() { <-h.lock }()
 	if h.look(); h.busy == 0 {
@@ -127,7 +127,7 @@ func (h *history) afterBatch(f *edgeFeed) {
 }
 
 // consume fetches and acknowledges all messages available to the edge's consumer.
-func (h *history) consume() {
+func (h *scenario) consume() {
 	c := must(h.edge.js.Consumer(h.ctx, "S", "C"))
 	for m := range must(c.FetchNoWait(1000)).Messages() {
 		id := string(m.Data())
@@ -140,7 +140,7 @@ func (h *history) consume() {
 }
 
 // unlocked releases h.lock while fn runs, so that the import can make progress.
-func (h *history) unlocked(fn func()) {
+func (h *scenario) unlocked(fn func()) {
 	<-h.lock
 	defer func() { h.lock <- struct{}{} }()
 	fn()
@@ -148,7 +148,7 @@ func (h *history) unlocked(fn func()) {
 
 // settle waits until the edge has the same messages as the hub, and checks that the edge's consumer
 // has missed none.
-func (h *history) settle() {
+func (h *scenario) settle() {
 	for range 240 {
 		h.unlocked(func() { time.Sleep(500 * time.Millisecond) })
 		if h.look() && h.edgeFeeds.Status()[0].State == Current {
@@ -165,7 +165,7 @@ func (h *history) settle() {
 	h.failf("never equal: the edge has %q, the hub %q; %+v", listing(h.edge.messages("S")), listing(h.atHub()), h.edgeFeeds.Status())
 }
 
-func (h *history) run() {
+func (h *scenario) run() {
 	h.stream(natsjs.StreamConfig{MaxMsgsPerSubject: []int64{1, 1, 2, 5}[h.rand.IntN(4)], AllowRollup: true})
 	h.imports("S")
 	h.unlocked(func() {
@@ -220,7 +220,7 @@ func (h *history) run() {
 
 // runHistory plays the random events for that seed, and returns the first failed check.
 func runHistory(t *testing.T, seed int) (fault error) {
-	h := &history{filter: "s.>", steady: map[string]bool{}, due: map[string]bool{}, seen: map[string]bool{}}
+	h := &scenario{filter: "s.>", steady: map[string]bool{}, due: map[string]bool{}, seen: map[string]bool{}}
 	h.rand = rand.New(rand.NewPCG(uint64(seed), 0))
 	h.keys = 2 + h.rand.IntN(12)
 	simulate(t, func(*testing.T, *rig) {

@@ -612,3 +612,26 @@ func TestCorrectedFilter(t *testing.T) {
 		})
 	}
 }
+
+func TestSourceAtTheHubsWrongBackup(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream(natsjs.StreamConfig{})
+		r.publish("s.a=1")
+		old := r.image(r.hub.dir)
+		r.publish("s.a=2", "s.a=3")
+		newest := r.image(r.hub.dir)
+		r.connect()
+		atHub := &natsjs.StreamSource{Name: "S", External: &natsjs.ExternalStream{APIPrefix: api.HubAPIPrefix}}
+		must(r.edge.js.CreateStream(r.ctx, natsjs.StreamConfig{Name: "FAR", Sources: []*natsjs.StreamSource{atHub}}))
+		r.expect("FAR", "1=1 2=2 3=3")
+		r.restoreHub(old)
+		r.publish("s.a=4")
+		r.expect("FAR", "1=1 2=2 3=3 4=4")
+		r.disconnect()
+		r.killEdge()
+		r.connect()
+		r.restoreHub(newest)
+		r.publish("s.a=5")
+		r.expect("FAR", "1=1 2=2 3=3 4=4 5=5")
+	})
+}

@@ -155,21 +155,15 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
 	f.extent = g.Extent
 	switch {
-	case g.Valid || g.Config.Retention != api.LimitsPolicy:
-		return f.configure(g)
-	case f.isImport:
+	case g.Config.Retention != api.LimitsPolicy:
+	case !f.isImport:
+		if err := checkGrant(req, known, g, epochs); err != nil {
+			return err
+		}
+	case !g.Valid:
 		return e.rebuild(f, "the hub's stream was recreated or restored")
 	}
-	resume := command.CopyPosition{Origin: g.Origin, Epoch: epochs[len(epochs)-1].ID}
-	switch through, found := command.Shared(known, pos.Through, epochs, g.Last); {
-	case found:
-		resume.Through = through
-	case g.Origin == pos.Origin && len(known) == 0 && g.Shared == 0:
-		resume.Through = min(pos.Through, g.Last)
-	default:
-		resume.Through = min(pos.Through, g.Shared)
-	}
-	return &origin.DivergedError{Resume: resume}
+	return f.configure(g)
 }
 
 // streamOf returns the local stream that req is for, or nil if that stream no longer exists.

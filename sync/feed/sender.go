@@ -198,13 +198,13 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	if !w.Import {
 		g.Extent = s.stream.Extent()
 	}
-	known := indexOf(epochs, w.Known)
+	known := epochs.Index(w.Known)
 	g.More, g.Epochs = known >= 0, command.AppendEpochs(nil, epochs[known+1:])
 	s.version, s.confirmed.through = command.Version(&st), w.Through
 	s.query = query{filter: storage.Filter{Patterns: w.Filters}, after: w.Through, size: s.hub.o.minBatch, isImport: w.Import, removalsOnly: w.RemovalsOnly}
 	s.query.most = min(s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch))
 	if err := s.stream.View(func(store storage.Store, _ sync.Locker) error {
-		if !g.Valid && !w.Import && w.NewestSeq > 0 && w.NewestTime != command.UnknownTime && indexOf(epochs, w.Epoch) < 0 {
+		if !g.Valid && !w.Import && w.NewestSeq > 0 && w.NewestTime != command.UnknownTime && epochs.Index(w.Epoch) < 0 {
 			g.Shared = sharedByTime(store, s.stream.Lineage(), command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}, w.Origin == g.Origin)
 			g.Valid = g.Shared == w.NewestSeq && g.Shared == w.Through && store.Has(g.Shared)
 		}

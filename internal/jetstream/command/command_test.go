@@ -51,7 +51,7 @@ var samples = []decoder{
 	&SessionSweep{Free: 100},
 	&SessionSweep{Group: "g"},
 	&SessionSweep{Group: "g", Passed: []uint64{3, 300}},
-	&Copy{Key: "k", Misses: Misses{Missed: 1, Unseen: 2, Examined: 3, Recent: 4, MissedAt: 5}, Epochs: []Epoch{{ID: 1}}},
+	&Copy{Key: "k", Misses: Misses{Missed: 1, Unseen: 2, Examined: 3, Recent: 4, MissedAt: 5, Repeats: 6, RepeatedAt: 7}, Epochs: []Epoch{{ID: 1}}},
 	&Copy{
 		Key: "k", Time: 9, Steady: 8, From: CopyPosition{Origin: "o", Through: 1, Step: 1, Skipped: 2},
 		To:    CopyPosition{Origin: "o", Through: 5, Epoch: 3, Version: 4, Newest: CopyMark{5, -6}, Selection: 7, Stop: StopRestored},

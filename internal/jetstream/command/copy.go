@@ -39,7 +39,8 @@ type Copy struct {
 	Misses Misses
 }
 
-// Misses counts the messages that an origin has removed before they were copied.
+// Misses counts the messages that an origin has removed before they were copied, and those that may have
+// been copied twice.
 type Misses struct {
 	Missed uint64
 	// Unseen counts further ones that the copy may not have wanted, such as those outside its filter.
@@ -50,10 +51,17 @@ type Misses struct {
 	// miss, in Unix seconds.
 	Recent   uint64
 	MissedAt uint64
+	// Repeats counts the sequences that a source has read again without proof that they are new, since the
+	// last day without any. RepeatedAt is like MissedAt.
+	Repeats    uint64
+	RepeatedAt uint64
 }
 
+// minMissesFields is the number of fields that 0.4 writes. It ignores further ones.
+const minMissesFields = 5
+
 func (m *Misses) fields() []*uint64 {
-	return []*uint64{&m.Missed, &m.Unseen, &m.Examined, &m.Recent, &m.MissedAt}
+	return []*uint64{&m.Missed, &m.Unseen, &m.Examined, &m.Recent, &m.MissedAt, &m.Repeats, &m.RepeatedAt}
 }
 
 // AppendTo appends the binary form of the counts to dst.
@@ -66,8 +74,10 @@ func (m *Misses) AppendTo(dst []byte) []byte {
 
 // ReadMisses reads what [Misses.AppendTo] wrote.
 func ReadMisses(r *varint.Reader) (m Misses) {
-	for _, n := range m.fields() {
-		*n = r.Uint()
+	for i, n := range m.fields() {
+		if i < minMissesFields || r.Len() > 0 {
+			*n = r.Uint()
+		}
 	}
 	return m
 }
@@ -245,8 +255,8 @@ func (c *Copy) Decode(b []byte) error {
 	for n = r.Uint(); n > 0 && !r.Failed(); n-- {
 		c.Drop = append(c.Drop, storage.Span{First: r.Uint(), Last: r.Uint()})
 	}
-	if fields := c.Misses.fields(); len(c.Drop) >= len(fields) && c.Drop[0].First == missesMark {
-		for i, n := range fields {
+	if fields := c.Misses.fields(); len(c.Drop) >= minMissesFields && c.Drop[0].First == missesMark {
+		for i, n := range fields[:min(len(fields), len(c.Drop))] {
 			*n = c.Drop[i].Last
 		}
 		c.Drop = nil

@@ -165,7 +165,7 @@ func (f *consumerFeed) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := f.checkHistory(ctx, c, &f.pos, time.Since(began)); err != nil {
+	if err := f.checkEpochs(ctx, c, &f.pos, time.Since(began)); err != nil {
 		return err
 	}
 	doubtful, err := f.firstDoubtful(ctx, c, &f.pos)

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
 )
 
 // Request describes a mirror, source or import that wants to read its origin stream. Feeds must not
@@ -35,6 +36,8 @@ type Request struct {
 	// [command.CopyPosition.Started] is false.
 	Position command.CopyPosition
 	Epochs   []command.Epoch // that the copying stream has stored with Position
+	// Seen returns what a source has stored so far of all its origin's histories.
+	Seen func() history.Seen
 	// ReportFormer says that the origin still has the consumer Former, and whether that has a subscriber.
 	ReportFormer func(bound bool)
 	// ReportSkipped says, for each new consumer, how many sequences after the position a work queue or an
@@ -124,10 +127,12 @@ var ErrNotServed = errors.New("the link does not serve this origin")
 // Resume. A feed that reads for an import must not return this error.
 type DivergedError struct {
 	Epochs []command.Epoch // to store with Resume; may be empty
-	// Resume has the origin's current identity, and the last sequence that both histories share.
+	// Resume has the origin's current identity, and how far its present history has been copied.
 	// An identity other than the position's means that the origin was recreated. The same identity
 	// means that it was restored to an older state.
 	Resume command.CopyPosition
+	// Doubtful is how many sequences after Resume a source may have copied already.
+	Doubtful uint64
 	// Widened is set if the origin's history is intact, but the consumer that the configuration
 	// names was changed, and delivers messages from before the position.
 	Widened bool

@@ -17,7 +17,8 @@ import (
 )
 
 // An origin that was restored from a backup gives new messages the sequences of copied ones. A feed
-// must neither skip nor acknowledge them. This file has the checks that detect such an origin.
+// must neither skip nor acknowledge them. This file detects such an origin by its timestamps and its list of
+// restores. They are all that nats-server, mirrors, memory streams and old backups offer.
 
 // branch names one history of an origin, because a backup may be restored many times. It lists the
 // restores that have led to that history, after the entry branchRoot. The copying stream keeps the
@@ -144,7 +145,7 @@ func (c *client) firstDoubtful(ctx context.Context, info *consumerInfo, pos *com
 // acknowledgement would destroy them. So a source of a work queue or an interest stream copies all
 // that its consumer has not acknowledged, and may repeat some.
 func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.CopyPosition, shared uint64) error {
-	src := c.req.Source
+	src, common := c.req.Source, shared
 	switch {
 	case info.Config.AckPolicy == api.AckNone:
 	case info.AckFloor.Stream <= shared || src.Consumer != nil || c.req.Mirror:
@@ -154,7 +155,7 @@ func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.
 	default:
 		shared = max(src.OptStartSeq, 1) - 1
 	}
-	return &DivergedError{Resume: command.CopyPosition{Origin: pos.Origin, Through: shared}, Epochs: info.branch}
+	return &DivergedError{Resume: command.CopyPosition{Origin: pos.Origin, Through: shared}, Epochs: info.branch, Doubtful: common - min(common, shared)}
 }
 
 // checkRepeat examines a delivery whose sequence the position pos already covers. It returns

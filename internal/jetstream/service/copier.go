@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/origin"
 )
 
@@ -68,7 +69,6 @@ type driver struct {
 	restored   bool            // see reportSkipped
 	filling    bool            // the driver has begun the copy, and has not caught up yet
 	began      uint64          // the origin's next sequence when the driver first heard of this history; 0 if unknown
-	former     []formerOrigin  // oldest first
 
 	mu        sync.Mutex // guards the fields below
 	lag       uint64
@@ -229,8 +229,14 @@ func (d *driver) request() *origin.Request {
 	return &origin.Request{
 		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID, Former: d.r.Lineage.Consumer(d.key),
 		Source: d.source, Mirror: d.mirror, Position: d.pos, Epochs: d.epochs, Report: d.report, ReportFormer: d.reportFormer,
-		ReportSkipped: d.reportSkipped,
+		ReportSkipped: d.reportSkipped, Seen: d.seen,
 	}
+}
+
+func (d *driver) seen() history.Seen {
+	d.r.Lock()
+	defer d.r.Unlock()
+	return d.r.Machine.Copies().Seen(d.key)
 }
 
 // follow starts reading the origin stream, and stores the batches that arrive until an error
@@ -251,9 +257,6 @@ func (d *driver) follow() error {
 			return err
 		}
 		d.noteAnswer(b)
-		if err := d.checkReturn(b); err != nil {
-			return err
-		}
 		if err := d.checkCycle(ctx, b); err != nil {
 			return err
 		}
@@ -319,8 +322,8 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	misses := d.savedMisses()
 	misses.Examined, d.filling, d.began = 0, true, 0
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
-	if reason == command.StopRecreated && !stops {
-		d.rememberOrigin()
+	if diverged.Doubtful > 0 && !d.mirror {
+		misses.Repeats, misses.RepeatedAt = recent(misses.Repeats, misses.RepeatedAt)+diverged.Doubtful, uint64(time.Now().Unix())
 	}
 	if stops {
 		resume = d.pos
@@ -329,9 +332,9 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	if err := d.store(d.ctx, &command.Copy{To: resume, Epochs: diverged.Epochs, Misses: misses}); err != nil {
 		return err
 	}
-	if !stops && read > 0 {
+	if !stops && (read > 0 || diverged.Doubtful > 0) {
 		d.env.Log.Warn("a source's origin was "+stopReason(reason)+"; the stream keeps its messages and continues with the origin's new ones",
-			"stream", d.r.ID.String(), "origin", d.source.Name, "had_read_through", read, "continues_after", resume.Through)
+			"stream", d.r.ID.String(), "origin", d.source.Name, "had_read_through", read, "continues_after", resume.Through, "possible_repeats", diverged.Doubtful)
 	}
 	return nil
 }
@@ -405,7 +408,7 @@ type CopyStatus struct {
 	// Lost is how many messages, at most, a recent restore of this stream has lost for good.
 	Lost           uint64
 	Position       command.CopyPosition
-	command.Misses // Recent is 0 after a day without a miss
+	command.Misses // Recent and Repeats are 0 after a day without any
 	// Failing is for how long the driver has had an error.
 	Failing time.Duration
 }
@@ -424,7 +427,7 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	key := src.Key()
 	st := IdleStatus(src, c.r.Machine.Copies().Position(key))
 	st.Misses = c.r.Machine.Copies().Misses(key)
-	st.Recent = recentMisses(st.Misses)
+	st.Recent, st.Repeats = recent(st.Recent, st.MissedAt), recent(st.Repeats, st.RepeatedAt)
 	d := c.drivers[key]
 	if d == nil || d.ctx.Err() != nil {
 		return st

@@ -40,7 +40,7 @@ func (d *driver) misses(b *origin.Batch) command.Misses {
 		certain := d.certainMisses(b)
 		m.Unseen += beyond(gaps, certain)
 		if certain > 0 {
-			m.Missed, m.Recent, m.MissedAt = m.Missed+certain, recentMisses(m)+certain, uint64(time.Now().Unix())
+			m.Missed, m.Recent, m.MissedAt = m.Missed+certain, recent(m.Recent, m.MissedAt)+certain, uint64(time.Now().Unix())
 		}
 	}
 	if m == had {
@@ -90,12 +90,12 @@ func (d *driver) savedMisses() command.Misses {
 	return d.r.Machine.Copies().Misses(d.key)
 }
 
-// recentMisses returns the number of messages that the status reports as a loss.
-func recentMisses(m command.Misses) uint64 {
-	if time.Since(time.Unix(int64(m.MissedAt), 0)).Abs() >= lossShownFor {
+// recent returns the count n while the status reports it, and then 0. It last rose at the Unix time at.
+func recent(n, at uint64) uint64 {
+	if time.Since(time.Unix(int64(at), 0)).Abs() >= lossShownFor {
 		return 0
 	}
-	return m.Recent
+	return n
 }
 
 // beyond returns by how much a exceeds b.

@@ -68,12 +68,10 @@ type Env struct {
 	WakeEraser      func()
 	// StreamsChanged runs on Async after a configuration change that affects exports.
 	StreamsChanged func()
-	// IsMirror reports whether this server has a mirror or an import of that name.
-	IsMirror   func(account, name string) bool
-	SweepSlice int
-	Batches    *Batches
-	Feeds      *origin.Feeds
-	Mirrors    *Mirrors
+	SweepSlice     int
+	Batches        *Batches
+	Feeds          *origin.Feeds
+	Mirrors        *Mirrors
 	// MQTT holds nil until the engine serves MQTT sessions.
 	MQTT *atomic.Pointer[mqttsession.Options]
 	// Reclaimer frees space before a message is refused. It may be nil.

@@ -35,6 +35,7 @@ type Copies struct {
 	ingested map[string]*command.Position // the machine's positions of edges' exports; read only
 
 	epochs     epochs
+	seen       seenSets
 	misses     misses
 	positions  map[string]command.CopyPosition
 	dirty      map[string]struct{}
@@ -74,7 +75,7 @@ func (cs *Copies) restore(key string, value []byte) error {
 }
 
 func (cs *Copies) changes(kvs []storage.KV) []storage.KV {
-	kvs = cs.misses.changes(cs.epochs.changes(kvs))
+	kvs = cs.misses.changes(cs.seen.changes(cs.epochs.changes(kvs)))
 	for key := range cs.dirty {
 		p := cs.positions[key]
 		kvs = append(kvs, storage.KV{Key: PrefixOrigin + key, Value: p.AppendTo(nil)})
@@ -87,12 +88,14 @@ func (cs *Copies) touch() {
 		cs.dirty[key] = struct{}{}
 	}
 	cs.epochs.touch()
+	cs.seen.touch()
 	cs.misses.dirty = true
 }
 
 func (cs *Copies) saved() {
 	clear(cs.dirty)
 	clear(cs.epochs.dirty)
+	clear(cs.seen.dirty)
 	cs.misses.dirty = false
 }
 
@@ -154,14 +157,6 @@ func (cs *Copies) check(c *command.Copy, pos *command.CopyPosition) error {
 		seq = c.Msgs[i].Seq
 	}
 	return nil
-}
-
-// advance records the position after a Copy record, and the origin's epochs if the record has them.
-func (cs *Copies) advance(key string, to command.CopyPosition, epochs []command.Epoch) {
-	cs.set(key, to)
-	if len(epochs) > 0 {
-		cs.epochs.set(key, epochs)
-	}
 }
 
 // prepare builds in p the message that the stream stores for one of an origin. It reports false if the

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
 	"petiole/internal/varint"
 	"petiole/storage"
 )
@@ -23,7 +24,7 @@ type epochs struct {
 // Epochs returns the known epochs (see [command.Epoch]) of the origin stream with the given
 // [api.StreamSource.Key]. If key is empty, it returns this stream's own epochs. The caller must not
 // modify the list.
-func (cs *Copies) Epochs(key string) []command.Epoch { return cs.epochs.lists[key] }
+func (cs *Copies) Epochs(key string) history.List { return cs.epochs.lists[key] }
 
 func (e *epochs) set(key string, list []command.Epoch) {
 	if e.lists == nil {

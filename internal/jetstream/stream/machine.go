@@ -227,6 +227,8 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			if !m.copies.misses.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)
 			}
+		case strings.HasPrefix(key, PrefixSeen):
+			m.copies.seen.restore(key, value)
 		case strings.HasPrefix(key, PrefixEpochs):
 			if !m.copies.epochs.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)

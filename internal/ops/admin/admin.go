@@ -255,6 +255,8 @@ type Copy struct {
 	Unseen uint64 `json:"unseen,omitempty"`
 	// RecentlyMissed is the part of Missed that counts as a trouble. It shows until a day has passed without a miss.
 	RecentlyMissed uint64 `json:"recently_missed,omitempty"`
+	// PossibleRepeats is how many messages, at most, a source has copied again after a restore of its origin. It shows for a day.
+	PossibleRepeats uint64 `json:"possible_repeats,omitempty"`
 	// Error says why copying makes no progress. It is empty while copying works.
 	Error string `json:"error,omitempty"`
 	// Lost is how many messages, at most, a restore of this stream has lost for good. It shows for a day.

@@ -84,6 +84,9 @@ func (st *Status) Troubles() []Trouble {
 				if c.RecentlyMissed > 0 {
 					other("stream %s %s", js.Streams[i].Label(), fleet.CopyMisses(c.RecentlyMissed, c.Origin))
 				}
+				if c.PossibleRepeats > 0 {
+					other("stream %s %s", js.Streams[i].Label(), fleet.CopyRepeats(c.PossibleRepeats, c.Origin))
+				}
 				if c.Lost > 0 {
 					other("stream %s was restored, and has lost up to %d messages that %s removed once they were copied: publish them again", js.Streams[i].Label(), c.Lost, c.Origin)
 				}
