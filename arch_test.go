@@ -282,6 +282,53 @@ func TestRegexpsAreLazyAndValid(t *testing.T) {
 	}
 }
 
+// withoutEpochs lists the files that use a function of a file without_epochs.go, which finds a fork by
+// timestamps or by lists of restores. The list only shrinks: a new reader uses package history.
+var withoutEpochs = []string{
+	"internal/jetstream/api_consumer.go",
+	"internal/jetstream/backup_state.go",
+	"internal/jetstream/engine.go",
+	"internal/jetstream/import_former.go",
+	"internal/jetstream/import_loss.go",
+	"internal/jetstream/origin/client.go",
+	"internal/jetstream/origin/consumer.go",
+	"internal/jetstream/origin/epochs.go",
+	"internal/jetstream/origin/session.go",
+	"internal/jetstream/replicated_recovery.go",
+	"internal/jetstream/restore.go",
+	"internal/jetstream/service/history.go",
+	"internal/jetstream/store_restores.go",
+	"sync/feed/imports.go",
+	"sync/feed/sender.go",
+}
+
+func TestNoNewReaderGoesWithoutEpochs(t *testing.T) {
+	files, declared := linkedFiles(t), map[string]bool{}
+	for name, f := range files {
+		for _, d := range f.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && filepath.Base(name) == "without_epochs.go" {
+				declared[f.Name.Name+"."+fn.Name.Name] = true
+			}
+		}
+	}
+	var callers []string
+	for name, f := range files {
+		for n := range ast.Preorder(f) {
+			call, ok := n.(*ast.CallExpr)
+			if !ok || filepath.Base(name) == "without_epochs.go" {
+				continue
+			}
+			if fn := types.ExprString(call.Fun); declared[fn] || declared[f.Name.Name+"."+fn[strings.LastIndexByte(fn, '.')+1:]] {
+				callers = append(callers, name)
+				break
+			}
+		}
+	}
+	if slices.Sort(callers); !slices.Equal(callers, withoutEpochs) {
+		t.Errorf("these files call into without_epochs.go; use package history in a new one, and remove a former one from the list:\n%s", strings.Join(callers, "\n"))
+	}
+}
+
 // linkedFiles parses the files of the programs and of package leaf, for all systems. The keys are their paths.
 func linkedFiles(t *testing.T) map[string]*ast.File {
 	t.Helper()

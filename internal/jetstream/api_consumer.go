@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
@@ -197,17 +196,6 @@ func (r *request) identify(s *Stream, identity, name string) error {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderSharedThrough, strconv.FormatUint(shared, 10))
 	}
 	return nil
-}
-
-// lacksCopied reports whether a copy's newest message is from another history, which has left that of s
-// after the sequence forked. A durable consumer can outlast an epoch without a request. The message
-// itself or its acknowledgement then proves the same history. The caller has pinned the store.
-func (s *Stream) lacksCopied(name string, newest command.CopyMark, forked uint64) bool {
-	if store := s.replica.Store; newest.Seq <= forked || requests.HasCopied(store, newest) && store.SeqAtTime(newest.Time) > forked {
-		return false
-	}
-	info := s.consumerInfo(name)
-	return info == nil || info.AckFloor.Stream < newest.Seq
 }
 
 // consumerChange collects the state needed to check a request that creates or updates a consumer.

@@ -23,7 +23,7 @@ func (r *request) msgDelete() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkHistory(s); err != nil {
+	if err := r.expectedHistory(s); err != nil {
 		return nil, err
 	}
 	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase}).AppendTo(nil))

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 
 	"petiole/internal/broker"
@@ -170,20 +169,19 @@ func chunksOf(stream, subj string) (id string, ok bool) {
 	return id, ok && isStore && !storage.HasWildcard(subj)
 }
 
-// checkHistory refuses a removal that an edge has decided on another history than that of s.
-func (r *request) checkHistory(s *Stream) error {
+// expectedHistory refuses a removal that an edge has decided on another history than that of s.
+func (r *request) expectedHistory(s *Stream) error {
 	newest, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied)
 	if !asked {
 		return nil
 	}
-	release, err := s.replica.Pin()
-	if err != nil {
-		return api.ErrInsufficientResources
+	svc := s.serving()
+	if svc == nil {
+		return api.ErrClusterNotAvail
 	}
-	defer release()
-	_, recreated := requests.Identify(r.header, s.replica.Lineage, s.ownIdentity(), math.MaxUint64)
-	if _, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage); restored || recreated != nil {
-		return api.ErrOtherHistory
+	identity, _ := wire.HeaderValue(r.header, api.HeaderStreamIdentity)
+	if refused := svc.Intake.CheckHistory(newest, identity); refused != nil {
+		return refused
 	}
 	return nil
 }

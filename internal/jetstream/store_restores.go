@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -106,75 +105,8 @@ func (e *Engine) RestoredAt() time.Time {
 	return e.restores[len(e.restores)-1].Time
 }
 
-// detachedSuffix ends a deliver subject to which no copy subscribes.
-const detachedSuffix = "_restored"
-
 // isCopysOwn reports whether cfg is the durable consumer that a mirror or a source has asked for.
 func isCopysOwn(cfg *api.ConsumerConfig) bool { return cfg.Sourcing && cfg.Durable != "" }
-
-func isDetached(cfg *api.ConsumerConfig) bool {
-	return isCopysOwn(cfg) && strings.HasSuffix(cfg.DeliverSubject, detachedSuffix)
-}
-
-// detachCopies makes the mirrors and sources of a restored stream ask for their durable consumers again.
-// Only the response tells them of the restore. Until then, nats-server would take new messages for
-// repeats, and acknowledge them.
-func (s *Stream) detachCopies() {
-	svc := s.serving()
-	if svc == nil {
-		return
-	}
-	s.replica.Lock()
-	list := s.detachedCopiesLocked()
-	s.replica.Unlock()
-	for _, c := range list {
-		if err := svc.Delivery.Put(c.cfg.Durable, c.cfg, c.created); err != nil {
-			s.env.log.Warn("a copy may not notice the restore of its origin; restart the copy's server before you publish",
-				"stream", s.replica.ID.String(), "consumer", c.cfg.Durable, "err", err)
-		}
-	}
-}
-
-// detachedCopiesLocked returns the configurations that detach the consumers of copies, and when each
-// consumer was created.
-func (s *Stream) detachedCopiesLocked() (list []detachedCopy) {
-	for _, c := range s.replica.Consumers.All() {
-		if cfg := c.Machine.Config(); isCopysOwn(cfg) && !isDetached(cfg) {
-			cfg = cfg.Clone()
-			cfg.DeliverSubject += detachedSuffix
-			list = append(list, detachedCopy{cfg, c.Machine.Created()})
-		}
-	}
-	return list
-}
-
-type detachedCopy struct {
-	cfg     *api.ConsumerConfig
-	created time.Time
-}
-
-// withStoreRestores returns the lineage of s with the restores of the store and the recoveries that s has
-// been through, and its own identity for [requests.Identify], which each of them changes. They do not count
-// for a mirror, whose sequences are its origin's.
-func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
-	l, own := *s.replica.LatestLineage(), s.ownIdentity()
-	if s.replica.Config().Mirror != nil {
-		return &l, own
-	}
-	var list []command.Recovery
-	for _, r := range s.env.restores {
-		if last, ok := r.Last[s.replica.Group]; ok && !s.Replicated() { // a restored replica catches up, or is recovered
-			list = append(list, command.Recovery{ID: r.ID, Last: last})
-		}
-	}
-	for _, r := range append(list, l.Recoveries...) {
-		if len(l.Restores) < command.MaxRestores {
-			l.Restores = append(slices.Clip(l.Restores), command.Restore{Identity: l.ForNATS(own), Time: int64(r.ID), Last: r.Last})
-			l.Identity, own = s.Identity(), api.ShortHash(fmt.Sprint(s.ownIdentity(), r.ID))
-		}
-	}
-	return &l, own
-}
 
 // Histories returns the histories that restores of the whole store have given s, oldest first. Each has the
 // identity that a backup of s records, and the last sequence that the next one has kept of it.

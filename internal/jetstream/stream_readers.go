@@ -2,13 +2,11 @@ package jetstream
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"petiole/internal/escape"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
 )
 
 // A work queue or an interest stream keeps its messages for the durable consumer of each copy. This file
@@ -22,8 +20,6 @@ const (
 	refusalShown = 5 * time.Minute
 )
 
-var errAheadOfRestore = api.ErrConsumerCreate.With("err", "the origin was restored to an older state, and would lose the new messages that this copy skips: delete the copy, and create it again")
-
 // refusedCopy is the last request that [Stream.checkForeignCopy] has refused.
 type refusedCopy struct {
 	consumer string
@@ -31,20 +27,6 @@ type refusedCopy struct {
 }
 
 func (c *refusedCopy) recent() bool { return c != nil && time.Since(c.at) < refusalShown }
-
-// checkForeignCopy refuses a mirror of nats-server that has got further than the backup from which s was
-// restored. It would acknowledge the messages with reused sequences, and not store them. old is its
-// consumer or nil, and through how far it has copied.
-func (s *Stream) checkForeignCopy(old *api.ConsumerConfig, through uint64, l *command.Lineage) error {
-	if old == nil || !isDetached(old) || len(l.Restores) == 0 || through == math.MaxUint64 || through <= l.Restores[len(l.Restores)-1].Last {
-		return nil
-	}
-	if !s.refusedCopy.Swap(&refusedCopy{old.Name, time.Now()}).recent() {
-		s.env.log.Warn("a copy on nats-server is ahead of its restored origin, and gets no messages; delete the copy, and create it again",
-			"stream", s.replica.ID.String(), "consumer", old.Name)
-	}
-	return errAheadOfRestore
-}
 
 // ReaderProblems describes the mirrors and sources for which the stream keeps messages in vain.
 func (s *Stream) ReaderProblems() (list []string) {

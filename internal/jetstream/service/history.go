@@ -9,9 +9,9 @@ import (
 	"petiole/internal/protocol/wire"
 )
 
-// checkHistory refuses a publish whose [api.HeaderExpectedHistory] names another history than the stream's.
+// expectedHistory refuses a publish whose [api.HeaderExpectedHistory] names another history than the stream's.
 // It returns the header to store. The history cannot change while the service runs, so Apply need not check it.
-func (in *Intake) checkHistory(header []byte) ([]byte, *api.Error) {
+func (in *Intake) expectedHistory(header []byte) ([]byte, *api.Error) {
 	if !bytes.Contains(header, []byte(api.HeaderExpectedHistory)) {
 		return header, nil
 	}
@@ -19,15 +19,27 @@ func (in *Intake) checkHistory(header []byte) ([]byte, *api.Error) {
 	if !expected {
 		return header, nil
 	}
-	release, err := in.r.Pin()
-	if err != nil {
-		return header, api.ErrInsufficientResources
+	var identity []byte
+	if fields := bytes.Fields(history); len(fields) > 2 {
+		identity = fields[2]
 	}
-	defer release()
-	fields := bytes.Fields(history)
-	recreated := len(fields) > 2 && string(fields[2]) != cmp.Or(in.r.Lineage.Identity, api.ShortHash(string(in.r.UID[:])))
-	if _, restored := requests.Restored(history, in.r.Store, in.r.Lineage); restored || recreated {
-		return header, api.ErrOtherHistory
+	if refused := in.CheckHistory(history, identity); refused != nil {
+		return header, refused
 	}
 	return wire.WithoutHeader(nil, header, api.HeaderExpectedHistory), nil
+}
+
+// CheckHistory refuses a write that an edge has decided on another history than the stream's. newest is as in
+// [api.HeaderNewestCopied]. identity is the one that the edge knows, and may be empty.
+func (in *Intake) CheckHistory(newest, identity []byte) *api.Error {
+	release, err := in.r.Pin()
+	if err != nil {
+		return api.ErrInsufficientResources
+	}
+	defer release()
+	recreated := len(identity) > 0 && string(identity) != cmp.Or(in.r.Lineage.Identity, api.ShortHash(string(in.r.UID[:])))
+	if _, restored := requests.Restored(newest, in.r.Store, in.r.Lineage); restored || recreated {
+		return api.ErrOtherHistory
+	}
+	return nil
 }

@@ -190,7 +190,7 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 
 func (in *Intake) publish(subj, reply, header, data []byte) {
 	cfg := in.r.Config()
-	header, refused := in.checkHistory(header)
+	header, refused := in.expectedHistory(header)
 	if refused != nil {
 		in.refuse(reply, refused)
 		return

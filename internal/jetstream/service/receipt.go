@@ -60,7 +60,7 @@ func (in *Intake) Store(part *broker.Part, subj, header, data []byte) {
 
 func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	producer := ProducerOf(part)
-	header, outdated := in.checkHistory(header)
+	header, outdated := in.expectedHistory(header)
 	if refused := cmp.Or(outdated, stream.CheckZone(in.r.Config(), header)); refused != nil && !in.hasProduced(&producer) { // an earlier leader may have known the zone
 		proposal.Settle(part, refused)
 		return
