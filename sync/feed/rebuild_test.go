@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -16,16 +17,29 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
+	"petiole/storage/msgstore"
 )
 
+// withoutEpochs makes the image of a hub with one stream look like that of an earlier version, and returns it.
+func (r *rig) withoutEpochs(image string) string {
+	r.startServer("hub", image, 0).stop() // checkpoints the log
+	store := must(msgstore.Open(filepath.Dir(must(filepath.Glob(filepath.Join(image, "streams", "*", "msgs.db")))[0]), msgstore.Options{}))
+	store.Freeze(store.Applied(), []storage.KV{{Key: stream.PrefixEpochs}})
+	check(store.Checkpoint())
+	check(store.KVs(stream.PrefixEpochs, func(key string, _ []byte) error { return fmt.Errorf("the image still has %q", key) }))
+	check(store.Close())
+	return image
+}
+
 // A source and a mirror of an import continue through its rebuilds, like a consumer. So does a source
-// of the hub's stream, although the hub's backup is older than the stream's first epoch.
+// of the hub's stream, although the hub's backup has no epochs.
 func TestCopiesContinueThroughRebuilds(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})
 		r.publish("s.a=1", "s.a=2")
-		backup := r.image(r.hub.dir)
+		backup := r.withoutEpochs(r.image(r.hub.dir))
 		r.imports("S:s.a")
 		r.connect()
 		r.await(Current, "")
@@ -242,6 +256,7 @@ func TestHistoryReturns(t *testing.T) {
 				backup := r.image(r.hub.dir)
 				r.publish("s.a=5")
 				if c.noEpochs {
+					r.withoutEpochs(backup)
 					r.connect()
 				}
 				r.awaitEqual("S")
