@@ -24,7 +24,7 @@ type Ledger struct {
 	// has copied again, and that the hub has.
 	Superseded uint64 `json:"superseded_msgs,omitempty"`
 	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
-	// the hub has stored messages twice. After a restore of a copy it is an upper bound.
+	// the hub has stored messages twice. After a restore it is an upper bound.
 	Surplus Count `json:"surplus,omitzero"`
 	// Stale is an upper bound of the keys and objects that the edge has removed without a delete
 	// marker. The hub still has them.

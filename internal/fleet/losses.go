@@ -69,7 +69,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	}
 	if latest.Msgs == 0 {
 		if l.Surplus.Recent(now) {
-			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.To, plural(l.Surplus.Msgs, "message", "messages"))
+			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), plural(l.Surplus.Msgs, "message", "messages"))
 		}
 		if l.Refused.Recent(now) {
 			return fmt.Sprintf("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))

@@ -24,7 +24,7 @@ func LoadReduced(states StateStore, uid frame.UID, to string) (Repeats, error) {
 func noteReduced(states StateStore, src Source, to string, ceded storage.Span, log *slog.Logger) error {
 	var history ruleHistory
 	_, _ = (&ledgerStore{states: states, log: log}).get(historyKey, &history) // get logs the error
-	if !slices.ContainsFunc(history.of(src), func(s span) bool { return s.Through >= ceded.First }) {
+	if !slices.ContainsFunc(history.of(src, states), func(s span) bool { return s.Through >= ceded.First }) {
 		return nil
 	}
 	list, _ := LoadReduced(states, src.UID(), to) // a damaged list is replaced

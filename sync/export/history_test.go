@@ -114,9 +114,9 @@ func (s *store) open() {
 	s.state, s.acked, s.rival, s.stopped = s.saved.clone(), s.noted, false, false
 }
 
-// history simulates two hubs, an edge and copies of its store. One copy may run at the same time as
+// world simulates two hubs, an edge and copies of its store. One copy may run at the same time as
 // the edge.
-type history struct {
+type world struct {
 	t      *rapid.T
 	stamp  int
 	hubs   [2]*model
@@ -133,7 +133,7 @@ type history struct {
 	counted map[string]bool // the messages that a decision has called possible repeats
 }
 
-func (w *history) remove(s *store, seq uint64) {
+func (w *world) remove(s *store, seq uint64) {
 	if m, ok := s.src.msgs[seq]; ok {
 		w.removed[string(m.Data)] = true
 	}
@@ -141,7 +141,7 @@ func (w *history) remove(s *store, seq uint64) {
 }
 
 // spare records that the messages that a hub lacks may later arrive from any copy of the store.
-func (w *history) spare() {
+func (w *world) spare() {
 	for i, h := range w.hubs {
 		held := h.holds()
 		for _, s := range []*store{w.backup, w.stores[0], w.stores[1]} {
@@ -159,7 +159,7 @@ func (w *history) spare() {
 
 // replay connects a store to a hub and sends a limited number of small batches. With ackLost, the
 // last batch is applied but its acknowledgement is lost.
-func (w *history) replay(s *store, to, batches int, ackLost bool) {
+func (w *world) replay(s *store, to, batches int, ackLost bool) {
 	t, hub := w.t, w.hubs[to]
 	if s == nil || s.stopped {
 		return
@@ -228,7 +228,7 @@ func (w *history) replay(s *store, to, batches int, ackLost bool) {
 
 // arrived checks that a hub has all of a store's messages, and no duplicates other than those that
 // w.doubled permits.
-func (w *history) arrived(s *store, to int) {
+func (w *world) arrived(s *store, to int) {
 	if s == nil || s.stopped {
 		return
 	}
@@ -251,7 +251,7 @@ func (w *history) arrived(s *store, to int) {
 // was unacknowledged when the store was copied, and is counted. Two running clones must stop displacing each other.
 func TestHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &history{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}, counted: map[string]bool{}}
+		w := &world{t: t, doubled: [2]map[string]bool{{}, {}}, removed: map[string]bool{}, counted: map[string]bool{}}
 		for i := range w.hubs {
 			w.hubs[i] = &model{}
 		}

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -66,6 +67,13 @@ const maxStreams = 8
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
 
 func uidOf(src Source) string { return frame.UID(src.UID()).String() }
+
+// parseUID reverses uidOf. A malformed UID matches no stream.
+func parseUID(s string) (uid frame.UID) {
+	decoded, _ := hex.DecodeString(s)
+	copy(uid[:], decoded)
+	return uid
+}
 
 // find returns the ledger of a stream, or nil.
 func (r *record) find(src Source) *streamLedger {

@@ -3,7 +3,6 @@ package export
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"iter"
@@ -163,12 +162,34 @@ func (r *Reduction) enterBackup(p position) {
 
 // ownBackup returns the latest restore of src from a backup of that stream alone, or zero.
 func ownBackup(src Source) command.Restore {
-	if d, ok := src.(Descendant); ok {
-		if list := d.Lineage().Restores; len(list) > 0 && list[len(list)-1].UID != [16]byte{} {
-			return list[len(list)-1]
-		}
+	if list := restoresOf(src); len(list) > 0 && list[len(list)-1].UID != [16]byte{} {
+		return list[len(list)-1]
 	}
 	return command.Restore{}
+}
+
+// reducedBefore returns how far the rule has reduced the readings of a restored stream in other streams, and
+// how far it may have.
+func (r *Reduction) reducedBefore(src Source) (proven, possible uint64) {
+	for _, p := range r.Positions {
+		uid := parseUID(p.UID)
+		shared := sharedWith(src, uid, p.Through, r.ledger.all.store.states, forRules)
+		proven = max(proven, shared.Through)
+		if r.ledger.Replaces(uid) {
+			possible = max(possible, shared.Through+shared.Doubtful)
+		}
+		if last := inherited(src, uid); last > possible && r.mayHaveForgotten() {
+			possible = last
+		}
+	}
+	return proven, possible
+}
+
+// mayHaveForgotten reports whether the hub may have results from a time that this store has lost.
+func (r *Reduction) mayHaveForgotten() bool {
+	_, _, answered := r.ledger.results()
+	results, _ := formerState(r.ledger.all.store.states, r.derived.UID(), targetOf(r.derived))
+	return !answered || results.Regressions > 0
 }
 
 // identity returns what goes into the IDs of the current stream's summaries: its UID, and the target, because
@@ -194,10 +215,7 @@ func (x *Ledger) AskForBacklogs(ask func(frame.UID) (frame.Position, error)) err
 		if l.hub != nil || l.Account != r.Account || l.To != r.To {
 			continue
 		}
-		var uid frame.UID
-		decoded, _ := hex.DecodeString(l.UID) // a malformed UID matches no stream
-		copy(uid[:], decoded)
-		hub, err := ask(uid)
+		hub, err := ask(parseUID(l.UID))
 		if err != nil {
 			return err
 		}
@@ -231,6 +249,7 @@ func (x *Ledger) sentRaw(src Source, only []string, after uint64) (uint64, error
 		if doubted := min(l.hub.Through, l.End); err == nil && sent < doubted {
 			x.all.log.Warn("nothing proves that the hub has these readings of the restored backup, so the rule reduces them; look for raw duplicates at the hub",
 				"to", l.To, "first", sent+1, "last", doubted)
+			x.doubtReadings(heldBetween(src, only, sent, doubted))
 		}
 		return sent, err
 	}

@@ -2,10 +2,7 @@ package export
 
 import (
 	"encoding/json"
-	"math"
 	"slices"
-
-	"petiole/sync/frame"
 )
 
 // A rule's positions belong to its derived stream. Before a rule gives up subjects, they are copied to
@@ -34,21 +31,14 @@ func (h ruleHistory) add(p position) (ruleHistory, bool) {
 	return h[max(0, len(h)-maxHistory):], true
 }
 
-// of returns the reduced readings of src. A restored stream shares those of the stream that was backed up.
-func (h ruleHistory) of(src Source) (list []span) {
-	collect := func(uid string, shared uint64) {
-		for _, s := range h {
-			if s.UID == uid {
-				list = append(list, span{Only: s.Only, Through: min(s.Through, shared)})
-			}
+// of returns the reduced readings of src, also those that it shares with other streams since its restore.
+func (h ruleHistory) of(src Source, states StateStore) (list []span) {
+	for _, s := range h {
+		if s.UID != uidOf(src) {
+			s.Through = sharedWith(src, parseUID(s.UID), s.Through, states, forRules).Through
 		}
-	}
-	shared := uint64(math.MaxUint64)
-	collect(uidOf(src), shared)
-	if restored, ok := src.(Descendant); ok {
-		for _, former := range slices.Backward(restored.Lineage().Restores) {
-			shared = min(shared, former.Last)
-			collect(frame.UID(former.UID).String(), shared)
+		if s.Through > 0 {
+			list = append(list, s.span)
 		}
 	}
 	return list

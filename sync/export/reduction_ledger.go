@@ -133,7 +133,7 @@ func (x *Ledger) position(src Source) position {
 func (x *Ledger) doneBefore(src Source) []span {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
-	list := x.all.history.of(src)
+	list := x.all.history.of(src, x.all.store.states)
 	for _, r := range x.all.records {
 		if l := r.find(src); plan.RawRow(r.To) == x.record.To && l != nil && l.Ended {
 			list = append(list, span{Only: l.Only, Through: l.Done})

@@ -2,14 +2,12 @@ package export
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 const (
@@ -47,6 +45,9 @@ func (r *Reduction) Follow(src Source, only []string) error {
 	if src == nil {
 		return nil
 	}
+	if err := NoteEpochs(src, r.ledger.all.store.states, forRules); err != nil { // a rule must be able to empty a full disk
+		r.ledger.all.log.Warn("a rule has not recorded its stream's epochs; restart the edge before you restore a backup of that stream", "to", r.ledger.record.To, "err", err)
+	}
 	p, known := r.position(uidOf(src))
 	if !known {
 		p = r.ledger.position(src)
@@ -57,7 +58,9 @@ func (r *Reduction) Follow(src Source, only []string) error {
 		if err != nil {
 			return err
 		}
-		skip = max(skip, sent, r.beforeBackup(src))
+		proven, possible := r.reducedBefore(src)
+		skip = max(skip, sent, proven)
+		r.ledger.doubtReadings(heldBetween(src, only, max(skip, p.Through), possible))
 	}
 	skips := skip > p.Through
 	p.Through = min(max(p.Through, skip), src.DurableState().Last)
@@ -92,22 +95,6 @@ func (p *position) takeOver(done []span, known bool) {
 func (r *Reduction) putFirst(p position) {
 	others := slices.DeleteFunc(r.Positions, func(o position) bool { return o.UID == p.UID })
 	r.Positions = append([]position{p}, others[:min(len(others), maxStreams-1)]...)
-}
-
-// beforeBackup returns how far the readings of a restored stream were reduced in the stream that was
-// backed up.
-func (r *Reduction) beforeBackup(src Source) (through uint64) {
-	restored, ok := src.(Descendant)
-	if !ok {
-		return 0
-	}
-	shared := uint64(math.MaxUint64)
-	for _, former := range slices.Backward(restored.Lineage().Restores) {
-		shared = min(shared, former.Last)
-		p, _ := r.position(frame.UID(former.UID).String())
-		through = max(through, min(p.Through, shared))
-	}
-	return through
 }
 
 // Read reduces some of the durable readings, and reports whether it has reached the stream's end.

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/fleet/plan"
@@ -50,6 +51,19 @@ func (x *Ledger) resentToCopy(l *streamLedger, hub *frame.Position, d *Decision)
 		}
 	}
 	return min(hub.Unclaimed, heldBetween(l.src, l.Only, d.Next-1, delivered))
+}
+
+// Replaces reports whether the stream uid had the name of the one that the export reads now.
+func (x *Ledger) Replaces(uid frame.UID) (yes bool) {
+	x.with(func(l *streamLedger) {
+		yes = slices.ContainsFunc(x.record.Streams, func(o *streamLedger) bool { return o.UID == uid.String() && o.Stream == l.Stream })
+	})
+	return yes
+}
+
+// doubtReadings counts n readings that a rule reduces although the hub may have them or their results.
+func (x *Ledger) doubtReadings(n uint64) {
+	x.with(func(l *streamLedger) { x.record.doubt(l, 0, n, time.Now()) })
 }
 
 // storedBefore counts n messages that the hub may have beside those of the export's streams, and gets again.

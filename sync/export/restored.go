@@ -2,13 +2,10 @@ package export
 
 import (
 	"bytes"
-	"cmp"
-	"math"
 	"slices"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
 	"petiole/sync/frame"
 )
 
@@ -17,59 +14,77 @@ type Descendant interface {
 	Lineage() *command.Lineage
 }
 
+// Predecessors knows the streams that an export has sent before its present one. [Ledger] implements it.
+type Predecessors interface {
+	Holes(uid frame.UID) Holes
+	Replaces(uid frame.UID) bool
+}
+
 // SkipRestored moves the beginning of an export past the messages that the hub has from the stream
 // that was backed up. Call it before [Resume] if the hub has no position of this export. others are
-// the hub's positions of the edge's other streams, and holes is [Ledger.Holes].
+// the hub's positions of the edge's other streams.
 //
 // A restored stream has a UID and a position of its own, so that one backup may be restored in many
 // places. Only the store that has exported the former stream knows that the hub's position stands for
 // the messages in the backup. SkipRestored returns what else the hub has from the former streams.
-func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (o Overlap) {
-	restored, ok := src.(Descendant)
-	if !ok {
-		return o
-	}
-	var passed []stretch
-	var regressed []frame.UID
-	shared, known := uint64(math.MaxUint64), false
-	for _, r := range slices.Backward(restored.Lineage().Restores) {
-		shared = min(shared, r.Last, keptOf(states, r, to), sharedByEpochs(states, st.UID, r.UID, to))
-		former, ok := formerState(states, r.UID, to)
-		if !ok {
-			continue
-		}
-		o.Former, o.Alone = append(o.Former, r.UID), true
-		if former.Regressions > 0 { // the hub may have other messages under these sequences
-			regressed = append(regressed, r.UID)
-			continue
-		}
-		known = true
-		if i := slices.IndexFunc(others, func(o frame.OtherStream) bool { return o.UID == r.UID }); i >= 0 {
-			passed = append(passed, stretch{1, min(others[i].Through, shared), holes(r.UID)})
+func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, before Predecessors) (o Overlap) {
+	exported := false
+	for _, r := range slices.Backward(restoresOf(src)) {
+		if former, ok := formerState(states, r.UID, to); ok {
+			o.Former, o.Alone, exported = append(o.Former, r.UID), true, exported || former.Regressions == 0
 		}
 	}
-	var siblings []stretch
-	if known { // this may move it back: the hub may have lost the former stream's messages since
-		if !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
-			siblings = siblingStretches(st.UID, restored.Lineage(), states, to, others, holes)
-		}
-		st.Origin = firstLacking(src, st.Only, append(passed, siblings...))
-	}
-	for _, s := range siblings {
-		o.Resent = max(o.Resent, s.mayHave(st.Origin))
-		o.Msgs = max(o.Msgs, o.Resent)
-	}
+	var relatives []relative
+	var proven []stretch
 	for _, other := range others {
-		if slices.ContainsFunc(restored.Lineage().Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
-			through := cmp.Or(other.Through, other.Msgs) // an older hub does not name its position
-			if slices.Contains(regressed, other.UID) {   // it has sent more messages than its position shows
-				through = max(through, other.Msgs)
-			}
-			o.Msgs += min(other.Msgs, through-min(through, max(st.Origin, 1)-1))
-			o.Resent = max(o.Resent, stretch{1, min(through, shared), holes(other.UID)}.mayHave(st.Origin))
+		if r := relativeOf(src, other, states, to, before); r.ancestor || !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
+			relatives, proven = append(relatives, r), append(proven, r.proven)
 		}
 	}
+	if exported { // this may move it back: the hub may have lost the former stream's messages since
+		st.Origin = firstLacking(src, st.Only, proven)
+	}
+	for _, r := range relatives {
+		o.Resent = max(o.Resent, min(r.Msgs, r.possible.mayHave(st.Origin)))
+		if r.ancestor {
+			o.Msgs += min(r.Msgs, r.Through-min(r.Through, max(st.Origin, 1)-1))
+		}
+	}
+	o.Msgs = max(o.Msgs, o.Resent)
 	return o
+}
+
+// relative says which messages of a restored stream the hub has from another stream.
+type relative struct {
+	frame.OtherStream
+	ancestor         bool // the restored stream comes from a backup of it
+	proven, possible stretch
+}
+
+func relativeOf(src Source, other frame.OtherStream, states StateStore, to string, before Predecessors) relative {
+	r := relative{OtherStream: other}
+	r.ancestor = slices.ContainsFunc(restoresOf(src), func(from command.Restore) bool { return from.UID == r.UID })
+	sent, known := formerState(states, r.UID, to)
+	regressed := sent.Regressions > 0
+	if regressed || r.Through == 0 { // it has sent more than its position shows, or an older hub names no position
+		r.Through = max(r.Through, r.Msgs)
+	}
+	shared := sharedWith(src, r.UID, r.Through, states, to)
+	s := stretch{1, shared.Through, before.Holes(r.UID)}
+	if !r.ancestor {
+		s.first = max(sent.Origin, 1)
+	}
+	if known && !regressed && other.Through > 0 {
+		r.proven = s
+	}
+	if r.ancestor || before.Replaces(r.UID) {
+		s.last += shared.Doubtful
+	}
+	if regressed || r.Through > sent.Acknowledged() { // the hub may have a history that this store has forgotten
+		s.last = max(s.last, min(r.Through, inherited(src, r.UID)))
+	}
+	r.possible = s
+	return r
 }
 
 // stretch is a range of sequences that another stream's export has passed, and that mean the same in the
@@ -102,41 +117,6 @@ func firstLacking(src Source, only []string, passed []stretch) uint64 {
 	return next
 }
 
-// lineageKey names the record of a restored stream's former streams.
-func lineageKey(uid frame.UID, to string) string { return "lineage/" + Key(uid, to) }
-
-// siblingStretches returns what this store has exported from other restores of the same history.
-func siblingStretches(uid frame.UID, own *command.Lineage, states StateStore, to string, others []frame.OtherStream, holes func(frame.UID) Holes) (list []stretch) {
-	for _, other := range others {
-		b, err := states.Get(lineageKey(other.UID, to))
-		if err != nil || b == nil || slices.ContainsFunc(own.Restores, func(r command.Restore) bool { return r.UID == other.UID }) {
-			continue
-		}
-		in := varint.NewReader(b)
-		theirs := command.ReadLineage(&in)
-		if sent, ok := formerState(states, other.UID, to); ok && !in.Failed() && sent.Regressions == 0 {
-			shared := min(sharedByForks(own.Restores, theirs.Restores, states, to), sharedByEpochs(states, uid, other.UID, to))
-			list = append(list, stretch{max(sent.Origin, 1), min(other.Through, shared), holes(other.UID)})
-		}
-	}
-	return list
-}
-
-// sharedByForks returns the last sequence that two restored streams have from their latest common former
-// stream, or 0.
-func sharedByForks(a, b []command.Restore, states StateStore, to string) uint64 {
-	for i, fork := range slices.Backward(a) {
-		if k := slices.IndexFunc(b, func(r command.Restore) bool { return r.UID == fork.UID }); k >= 0 && fork.UID != [16]byte{} {
-			shared := lowestLast(slices.Concat(a[i:], b[k:]))
-			if fork.Identity != b[k].Identity { // the store was restored between the two backups
-				shared = min(shared, keptOf(states, fork, to), keptOf(states, b[k], to))
-			}
-			return shared
-		}
-	}
-	return 0
-}
-
 // rootKey names the record of the earliest former stream of a restored one.
 func rootKey(uid frame.UID, to string) string { return "root/" + Key(uid, to) }
 
@@ -154,11 +134,6 @@ func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to str
 		o.Siblings = append(o.Siblings, other.UID)
 		if isMirror(src) { // the marks count those of sources
 			o.Msgs += min(other.Msgs, other.Through-min(other.Through, max(next, 1)-1))
-		}
-	}
-	if restored, ok := src.(Descendant); ok && !isCopy(src) {
-		if err := putChanged(states, lineageKey(src.UID(), to), restored.Lineage().AppendTo(nil)); err != nil {
-			return err
 		}
 	}
 	return putChanged(states, rootKey(src.UID(), to), o.Former[len(o.Former)-1][:])

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -24,6 +25,12 @@ type formerStates struct {
 
 func (s formerStates) Get(key string) ([]byte, error) { return s.values[key], nil }
 
+// lostIn has the holes of an export's earlier streams, which all had the same name.
+type lostIn map[frame.UID]Holes
+
+func (l lostIn) Holes(uid frame.UID) Holes { return l[uid] }
+func (lostIn) Replaces(frame.UID) bool     { return true }
+
 func TestSkipRestored(t *testing.T) {
 	first, second := frame.UID{1}, frame.UID{2}
 	src := &restoredSource{lineage: command.Lineage{Restores: []command.Restore{{UID: first, Last: 10}, {UID: second, Last: 20}}}}
@@ -46,7 +53,7 @@ func TestSkipRestored(t *testing.T) {
 			s.Incarnation, s.Base, s.Origin = 1, 1, 1
 			states.values[Key(s.UID, "HUB")] = s.Encode()
 		}
-		if SkipRestored(&st, src, states, "HUB", c.hub, func(frame.UID) Holes { return Holes{} }); st.Origin != c.want {
+		if SkipRestored(&st, src, states, "HUB", c.hub, lostIn{}); st.Origin != c.want {
 			t.Errorf("%s: the export begins at %d, want %d", name, st.Origin, c.want)
 		}
 	}
@@ -83,20 +90,30 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 		through      uint64 // the hub's position of root
 		lost         hole
 		sent         uint64 // the end of an earlier restore's backup; the hub has all of that stream
+		forked       uint64 // root went back to this sequence after the backup
+		old          bool   // the backup has no epochs
 		next, resent uint64
 	}{
-		"nothing lost":               {through: 11, next: 11},
-		"lost before the backup":     {through: 11, lost: hole{2, 4, 3}, next: 11},
-		"lost and passed":            {through: 11, lost: hole{6, 10, 5}, next: 6},
-		"some lost":                  {through: 11, lost: hole{7, 8, 2}, next: 7, resent: 2},
-		"restored twice":             {through: 5, sent: 10, next: 11},
-		"lost, and restored twice":   {through: 11, lost: hole{6, 10, 5}, sent: 10, next: 11},
-		"an older backup came first": {through: 5, sent: 8, next: 9},
+		"nothing lost":                  {through: 11, next: 11},
+		"lost before the backup":        {through: 11, lost: hole{2, 4, 3}, next: 11},
+		"lost and passed":               {through: 11, lost: hole{6, 10, 5}, next: 6},
+		"some lost":                     {through: 11, lost: hole{7, 8, 2}, next: 7, resent: 2},
+		"restored twice":                {through: 5, sent: 10, next: 11},
+		"lost, and restored twice":      {through: 11, lost: hole{6, 10, 5}, sent: 10, next: 11},
+		"an older backup came first":    {through: 5, sent: 8, next: 9},
+		"the store went back":           {through: 11, forked: 7, next: 8},
+		"no epochs":                     {through: 11, old: true, next: 1, resent: 10},
+		"no epochs, and restored twice": {through: 5, sent: 8, old: true, next: 1, resent: 7},
 	} {
 		states, hub := formerStates{values: map[string][]byte{}}, []frame.OtherStream{{UID: root, Through: c.through, Msgs: c.through - c.lost.Msgs}}
-		holes := func(uid frame.UID) Holes { return map[frame.UID]Holes{root: {c.lost}}[uid] }
+		holes := lostIn{root: {c.lost}}
 		begin := func(src *heldSource) (State, Overlap) {
 			st := State{UID: src.uid, Incarnation: 1, Base: 1}
+			epochs := []command.Epoch{{ID: 1}, {ID: uint64(src.uid[0]), Version: src.last, Last: src.last}}
+			if c.old {
+				epochs = epochs[1:]
+			}
+			states.values[epochsKey(st.UID, "HUB")] = command.AppendEpochs(nil, epochs)
 			o := SkipRestored(&st, src, states, "HUB", hub, holes)
 			if err := FindSiblings(&o, src, st.Origin, states, "HUB", hub); err != nil {
 				t.Fatal(err)
@@ -104,7 +121,8 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 			states.values[Key(st.UID, "HUB")] = st.Encode()
 			return st, o
 		}
-		states.values[Key(root, "HUB")] = (&State{UID: root, Incarnation: 1, Base: 1, Origin: 1}).Encode()
+		states.values[Key(root, "HUB")] = (&State{UID: root, Incarnation: 1, Base: c.through + 1, Origin: 1}).Encode()
+		states.values[epochsKey(root, "HUB")] = command.AppendEpochs(nil, []command.Epoch{{ID: 1}, {ID: 9, Last: cmp.Or(c.forked, 11)}})
 		if c.sent > 0 {
 			begin(restore(sibling, c.sent))
 			hub = append(hub, frame.OtherStream{UID: sibling, Through: 12, Msgs: 7})

@@ -31,7 +31,7 @@ func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (expor
 	} else if err != nil {
 		return export.Decision{}, err
 	}
-	if err := export.NoteHistories(src, x.sender.opts.States, x.conf.To); err != nil {
+	if err := export.NoteLineages(src, x.sender.opts.States, x.conf.To); err != nil {
 		return export.Decision{}, err
 	}
 	unnoted := export.NoteEpochs(src, x.sender.opts.States, x.conf.To)
@@ -75,7 +75,7 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 		return func() uint64 { return through - min(through, src.DurableState().Last) }
 	}
 	if !a.Known {
-		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others, x.ledger.Holes)
+		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others, x.ledger)
 		if err := export.FindSiblings(&o, src, st.Origin, x.sender.opts.States, x.conf.To, hub.Others); err != nil {
 			return d, o, err
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/chunked/transfertest"
 )
 
 func TestBackupIsReducedByItsOwnRule(t *testing.T) {
@@ -112,7 +113,43 @@ func TestRuleSkipsOnlyProvenReadings(t *testing.T) {
 				p.publish(100)
 				p.finish(c.reduced)
 				p.expect(append(c.sent, c.summaries...)...)
+				if l, _ := p.ledger("OUT/raw"); l.Surplus.Msgs != uint64(c.reduced-1) {
+					p.T.Errorf("%d of the backup's readings count as possible repeats, want %d", l.Surplus.Msgs, c.reduced-1)
+				}
 			})
+		})
+	}
+}
+
+// The store goes back and is used. Then a newer snapshot brings back the reading 2, whose result the hub may have.
+func TestSnapshotIsNewerThanTheStore(t *testing.T) {
+	for repeats, sent := range [][]string{{"1"}, {"1", "2"}} {
+		run(t, "", func(p *plant) {
+			p.addStream(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}})
+			p.export(`{stream: APP, to: OUT, reduce: changes}`)
+			p.publish(1)
+			p.expect("1")
+			backup := must(p.edge.Backup())
+			if repeats == 0 {
+				p.hub.Stop()
+			}
+			p.publish(2)
+			time.Sleep(time.Minute)
+			snapshot := must(transfertest.Take(p.client, "APP", nil))
+			p.edge.Stop()
+			p.edge.Restore(backup)
+			p.start()
+			if repeats == 0 {
+				p.hub.Start()
+			}
+			p.publish(3)
+			p.expect(append(sent, "3")...)
+			p.Must("delete the stream", p.js.DeleteStream("APP"))
+			must(snapshot.Restore(p.client))
+			p.expect(append(sent, "3", "2")...)
+			if l, _ := p.ledger("OUT/raw"); l.Surplus.Msgs != uint64(repeats) {
+				p.T.Errorf("%d readings count as possible repeats, want %d", l.Surplus.Msgs, repeats)
+			}
 		})
 	}
 }
