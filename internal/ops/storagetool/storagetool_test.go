@@ -361,7 +361,7 @@ func TestDump(t *testing.T) {
 	if l := all[0]; l.Group != storage.MetaGroup || l.Stream != "(meta)" || !strings.HasPrefix(l.Fields, `name "S" group 2 `) {
 		t.Errorf("first: %+v", l)
 	}
-	got := dump(DumpOptions{From: 2, Limit: 3, Group: 2}) // the stream's first record is an "expire" command with the clock readings; the messages follow it
+	got := dump(DumpOptions{From: 3, Limit: 3, Group: 2}) // after the epoch comes an "expire" command with the clock readings; the messages follow it
 	if len(got) != 3 || got[0].Kind != "expire" || got[1].LSN < 2 || got[1].Stream != "S" || got[1].Group != 2 ||
 		!strings.Contains(got[1].Fields, `subject "s.0" header 0 data 16 `) {
 		t.Errorf("some: %+v", got)
