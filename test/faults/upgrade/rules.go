@@ -216,17 +216,23 @@ func (r *reducing) awaitTotal(ctx context.Context) error {
 	})
 }
 
-func withJetStream(url string, fn func(nats.JetStreamContext) error) error {
+func withClient(url string, fn func(*nats.Conn) error) error {
 	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	js, err := nc.JetStream(nats.MaxWait(rig.Patience))
-	if err != nil {
-		return err
-	}
-	return fn(js)
+	return fn(nc)
+}
+
+func withJetStream(url string, fn func(nats.JetStreamContext) error) error {
+	return withClient(url, func(nc *nats.Conn) error {
+		js, err := nc.JetStream(nats.MaxWait(rig.Patience))
+		if err != nil {
+			return err
+		}
+		return fn(js)
+	})
 }
 
 // searchHub searches the hub's store for the private marker. The public one proves that the search works.
