@@ -417,8 +417,8 @@ func (s *copyStream) originOf(m *message) *origin {
 }
 
 // mayRepeat reports whether the origin may have had an item in two histories. A restore brings back an
-// alarm that has fired, what a work queue has delivered, and what an earlier restore had removed. Only
-// an import knows the last (docs/imports.md, docs/mirrors.md).
+// alarm that has fired, what a work queue has delivered, and what an earlier restore had removed. A source
+// knows the last, unless it has gone back itself. An import knows four histories (docs/imports.md, docs/mirrors.md).
 func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
 	p := o.postOf(item.message)
 	if item.fired || o.cfg.Retention == jetstream.WorkQueuePolicy {
@@ -429,6 +429,8 @@ func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
 		return s.c.during(p.made, time.Now(), []*machine{im.shop}, restored, replaced) || o.undone(p) && len(o.history()) > 1
 	} else if im != nil && o == im.origin && len(s.history()) == 0 {
 		histories = 4
+	} else if len(s.history()) == 0 {
+		return false
 	}
 	return o != s.origin && o.undone(p) && len(o.history()) > histories
 }

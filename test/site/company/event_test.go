@@ -32,7 +32,7 @@ type event struct {
 	cause       cause
 	at          *machine
 	from, until time.Time // until is zero while it lasts
-	way         string    // of a cut: "both", "in" or "out"; of a clock's leap: "back" or ""
+	way         string    // of a cut: "both", "in" or "out"; of a clock's leap: "back" or ""; of a restore: "image" or ""
 }
 
 // begin records an event, and returns the function that ends it.
@@ -73,6 +73,14 @@ func (c *company) ever(at []*machine, causes ...cause) bool {
 // now is [company.during] for one machine and this instant.
 func (c *company) now(at *machine, causes ...cause) bool {
 	return c.during(time.Now(), time.Now(), []*machine{at}, causes...)
+}
+
+// imageUndid reports whether a disk image may have undone what a shop stored between from and until. If
+// the hub never heard of that, no ledger can count it (docs/fleet.md, "The ledger").
+func (c *company) imageUndid(shop *machine, from, until time.Time) bool {
+	return slices.ContainsFunc(c.eventsOf(restored), func(e *event) bool {
+		return e.at == shop && e.way == "image" && !e.from.After(until) && !e.until.Before(from)
+	})
 }
 
 // ends lists a shop and the nodes of its hub.

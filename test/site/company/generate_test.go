@@ -7,11 +7,12 @@ import (
 	"petiole/test/site/history"
 )
 
-// generate returns the history of a seed. If only is not empty, it names the activities.
+// generate returns the history of a seed. If only is not empty, it names the activities. If frequent is not
+// empty, it names a trouble that the history has often.
 //
 // A history has few activities and few kinds of trouble. They then meet often, and one excused loss
 // does not hide all others.
-func generate(seed uint64, only []string) history.History {
+func generate(seed uint64, only []string, frequent string) history.History {
 	r := rand.New(rand.NewPCG(seed, 0))
 	head := history.Step{Verb: "company", Args: companyParams.choose(r, largest)}
 	h, l := history.History{head}, layoutOf(companyParams.resolve(head, largest))
@@ -25,7 +26,11 @@ func generate(seed uint64, only []string) history.History {
 		h = append(h, history.Step{Verb: "use-" + k.name, Args: k.options.choose(r, l)})
 		work = append(work, k.make().verbs())
 	}
-	troubles := sample(r, new(company).verbs(), r.IntN(5))
+	all := new(company).verbs()
+	troubles := sample(r, all, r.IntN(5))
+	if i := slices.IndexFunc(all, func(v verb) bool { return v.name == frequent }); i >= 0 {
+		troubles = append(troubles, all[i], all[i])
+	}
 	for range 20 + r.IntN(30*len(work)) {
 		verbs := work[r.IntN(len(work))]
 		if len(troubles) > 0 && r.IntN(4) == 0 {

@@ -10,6 +10,7 @@ import (
 	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/simdisk"
 	"petiole/test/site"
 )
 
@@ -83,24 +84,38 @@ func (c *company) join(shop *machine, invite func() (string, error)) {
 // backup is a copy of a store.
 type backup struct {
 	site.Backup
+	image simdisk.Image // replaces Backup; nothing tells the program that it was put back
 	began time.Time
 	edits int      // the number of plan edits before it
 	sole  []string // the result of soleCopies
 }
 
-// backUpOrRestore restores the machine's backup. If there is none, it makes one.
+// backupParams is the parameters of [company.backUpOrRestore].
+const backupParams params = "at=SHOP|HUB as=backup|backup|image again=no|no|yes from=newest|oldest keep=no|no|yes"
+
+// backUpOrRestore restores one of the machine's backups, and discards it unless "keep" is set. It makes
+// a backup instead if there is none, or if "again" says so.
 func (c *company) backUpOrRestore(a args) {
 	m := c.machine(a["at"])
+	alone := m.isShop || len(c.hubs) == 1
+	if !m.running() || c.during(time.Now(), time.Now(), c.shops, revoked) {
+		return
+	}
+	m.backups = slices.DeleteFunc(m.backups, func(b *backup) bool { return !alone && !c.hasSoleCopies(m, b) })
 	switch {
-	case !m.running() || c.during(time.Now(), time.Now(), c.shops, revoked):
-	case m.backup == nil:
-		c.backUp(m)
-	case m.isShop || len(c.hubs) == 1:
-		c.restore(m)
-	case !c.hasSoleCopies(m):
-		c.backUp(m)
-	case c.replicated() == nil && c.healthy(): // a restored replica has no vote
-		c.restore(m)
+	case len(m.backups) == 0 || a.yes("again"):
+		// A cluster's node must not get an image back (docs/backup.md, "A cluster's node").
+		c.backUp(m, a["as"] == "image" && (m.isShop || alone && len(c.far) == 0))
+	case alone || c.replicated() == nil && c.healthy(): // a restored replica has no vote
+		i := len(m.backups) - 1
+		if a["from"] == "oldest" {
+			i = 0
+		}
+		b := m.backups[i]
+		if !a.yes("keep") {
+			m.backups = slices.Delete(m.backups, i, i+1)
+		}
+		c.restore(m, b)
 	}
 }
 
@@ -116,9 +131,9 @@ func soleCopies(m *machine) (list []string) {
 
 // hasSoleCopies reports whether a node's backup has all its unreplicated streams. A restore loses
 // one that has been created or moved since, and the status then says so.
-func (c *company) hasSoleCopies(m *machine) bool {
-	moved := c.during(m.backup.began, time.Now(), c.hubs, drained)
-	return !slices.ContainsFunc(soleCopies(m), func(uid string) bool { return moved || !slices.Contains(m.backup.sole, uid) })
+func (c *company) hasSoleCopies(m *machine, b *backup) bool {
+	moved := c.during(b.began, time.Now(), c.hubs, drained)
+	return !slices.ContainsFunc(soleCopies(m), func(uid string) bool { return moved || !slices.Contains(b.sole, uid) })
 }
 
 // healthy reports whether all nodes pass the check that docs/cluster.md asks for before the next
@@ -127,23 +142,31 @@ func (c *company) healthy() bool {
 	return !slices.ContainsFunc(c.hubs, func(m *machine) bool { return !m.running() || m.Node().Cluster().Health() != nil })
 }
 
-func (c *company) backUp(m *machine) {
+func (c *company) backUp(m *machine, asImage bool) {
 	defer c.begin(backedUp, m)()
 	b := &backup{began: time.Now(), edits: len(c.edits), sole: soleCopies(m)}
-	c.insist("back up", func() (err error) {
-		b.Backup, err = m.Backup()
-		return err
-	})
-	m.backup = b
+	if asImage {
+		b.image = m.Snapshot()
+	} else {
+		c.insist("back up", func() (err error) {
+			b.Backup, err = m.Backup()
+			return err
+		})
+	}
+	m.backups = append(m.backups, b)
 }
 
-func (c *company) restore(m *machine) {
-	b := m.backup
-	m.backup = nil
+func (c *company) restore(m *machine, b *backup) {
 	defer c.begin(crashed, m)()
 	m.PowerCut()
-	m.Restore(b.Backup)
-	c.began(restored, m, b.began)()
+	e := &event{cause: restored, at: m, from: b.began}
+	if b.image != nil {
+		e.way = "image"
+		m.ReplaceDisk(b.image)
+	} else {
+		m.Restore(b.Backup)
+	}
+	c.record(e)()
 	if m.isShop || len(c.hubs) > 1 {
 		m.Start()
 		return
@@ -172,7 +195,7 @@ func hasMetaLeader(m *machine) error {
 // discardBackups forgets the backups that know only a shop's former admission.
 func (c *company) discardBackups(shop *machine) {
 	for _, m := range c.ends(shop) {
-		m.backup = nil
+		m.backups = nil
 	}
 }
 

@@ -325,6 +325,7 @@ func (r *rules) checkExport(shop *machine, to string, counted map[readingID]int)
 				o.unreadable++
 			case !s.passes(i):
 			case r.mayForget(s) && counted[readingID{s.id, i - 1}]+counted[readingID{s.id, i - 2}] > 0: // within the deadband of a repeated value
+			case r.c.imageUndid(shop, made, s.acked[i]):
 			case to == "TALLY" && !made.After(r.purged[shop]), r.hubMayLack(shop), r.c.during(made, s.acked[i], []*machine{shop}, restored, replaced):
 				o.missing++
 			default:

@@ -1,6 +1,7 @@
 package company
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -253,7 +254,7 @@ func (s *sales) check() error {
 	if err != nil {
 		return err
 	}
-	places := map[*message]uint64{}
+	places, repeats := map[*message]uint64{}, map[*machine]uint64{}
 	for _, raw := range stored {
 		m := s.c.identify(raw.Data)
 		switch {
@@ -265,10 +266,12 @@ func (s *sales) check() error {
 			places[m] = raw.Sequence
 		case !s.inRestoredBackup(m):
 			return doubled("%v is in SALES at %d and %d", m, places[m], raw.Sequence)
+		default:
+			repeats[m.from]++
 		}
 	}
 	for _, shop := range s.c.shops {
-		if err := s.checkShop(shop, places); err != nil {
+		if err := cmp.Or(s.checkShop(shop, places), s.c.checkSurplus(shop, "SALES", repeats[shop])); err != nil {
 			return err
 		}
 	}
@@ -288,6 +291,7 @@ func (s *sales) inRestoredBackup(m *message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	restores := s.c.eventsOf(restored)
+	slices.Reverse(restores) // the last restore of a backup counts
 	return slices.ContainsFunc(s.c.eventsOf(backedUp), func(b *event) bool {
 		i := slices.IndexFunc(restores, func(r *event) bool { return r.at == b.at && r.from.Equal(b.from) })
 		soldMeanwhile := slices.ContainsFunc(s.sold, func(x *sale) bool {
@@ -321,7 +325,8 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 	shopWentBack := s.c.ever([]*machine{shop}, restored, replaced)
 
 	var missing []*sale
-	var absent uint64 // includes sales without an acknowledgement
+	var countable uint64 // those of missing that no image has taken
+	var absent uint64    // includes sales without an acknowledgement
 	var last *sale
 	for _, x := range sold {
 		if places[x.message] > 0 {
@@ -337,6 +342,9 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 			continue
 		}
 		missing = append(missing, x)
+		if !s.c.imageUndid(shop, x.made, x.acked) {
+			countable++
+		}
 		if x.made.After(removed) && !s.c.during(x.made, x.acked, []*machine{shop}, restored, replaced) &&
 			(!hubWentBack || s.options.yes("keep") && !s.c.ever([]*machine{shop}, diskFull)) {
 			return vanished("%v is not in SALES", x)
@@ -349,7 +357,7 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 		return err
 	case ledger.Waiting > 0:
 		return stuck("%d sales wait at %s", ledger.Waiting, shop.Name)
-	case lost.Msgs < uint64(len(missing)) && (!lost.Unknown || !shopWentBack && !hubWentBack):
+	case lost.Msgs < countable && (!lost.Unknown || !shopWentBack && !hubWentBack):
 		return vanished("%d sales of %s are missing, first %v, but its ledger says %v", len(missing), shop.Name, missing[0], ledger.Details())
 	case lost.Msgs < s.knownLost(shop, sold):
 		return hidden("the hub knew of %d sales that the backup of %s lacked, but its ledger says %v", s.knownLost(shop, sold), shop.Name, ledger.Details())
@@ -359,6 +367,18 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 		return hidden("each status is well, but the ledger of %s says %v", shop.Name, ledger.Details())
 	}
 	return nil
+}
+
+// checkSurplus demands that the ledger and a check report the messages that a stream has twice from a shop.
+func (c *company) checkSurplus(shop *machine, stream string, repeats uint64) error {
+	if repeats == 0 {
+		return nil
+	}
+	ledger, err := c.ledger(shop, stream)
+	if err == nil && (ledger.Surplus.Msgs == 0 || well(c.ends(shop)...)) {
+		return hidden("%s has %d messages of %s twice, but the ledger says %v", stream, repeats, shop.Name, ledger.Details())
+	}
+	return err
 }
 
 // ledger returns the hub's counts for a shop's exports to a stream.

@@ -25,6 +25,7 @@ var (
 	seeds    = flag.Uint64("seeds", 5, "the number of seeds")
 	duration = flag.Duration("for", 0, "try seeds for this long, instead of -seeds")
 	use      = flag.String("use", "", "the activities of each history, with commas (default: up to three at random)")
+	trouble  = flag.String("trouble", "", "a verb of the operators or the world that each history takes often")
 	findings = flag.Int("findings", 1, "stop after this many failing seeds")
 	shrink   = flag.Duration("shrink", time.Minute, "the time for shrinking a failing history")
 	tries    = flag.Int("tries", 2, "how often a history must pass, in a replay and while shrinking")
@@ -40,12 +41,12 @@ const controlRuns = 10
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // fixedSeeds together take every verb and activity. Each must pass in every order of goroutines.
-var fixedSeeds = []uint64{476, 681, 749, 1299, 1841, 2707}
+var fixedSeeds = []uint64{476, 484, 681, 749, 1299, 1841, 2707}
 
 func TestFixedSeedsTakeEveryVerb(t *testing.T) {
 	missing := grammar()
 	for _, seed := range fixedSeeds {
-		for _, step := range generate(seed, nil) {
+		for _, step := range generate(seed, nil, "") {
 			delete(missing, step.Verb)
 		}
 	}
@@ -57,7 +58,9 @@ func TestFixedSeedsTakeEveryVerb(t *testing.T) {
 // chosenSeeds yields the seeds that the flags ask for, or else the fixed ones.
 func chosenSeeds() iter.Seq[uint64] {
 	asked := false
-	flag.Visit(func(f *flag.Flag) { asked = asked || slices.Contains([]string{"first", "seeds", "for", "use"}, f.Name) })
+	flag.Visit(func(f *flag.Flag) {
+		asked = asked || slices.Contains([]string{"first", "seeds", "for", "use", "trouble"}, f.Name)
+	})
 	if !asked {
 		return slices.Values(fixedSeeds)
 	}
@@ -79,13 +82,16 @@ func TestSeeds(t *testing.T) {
 			t.Fatalf("-use: there is no activity %q; there are: %v", name, kindNames())
 		}
 	}
+	if *trouble != "" && !slices.ContainsFunc(new(company).verbs(), func(v verb) bool { return v.name == *trouble }) {
+		t.Fatalf("-trouble: there is no verb %q; world_test.go lists them", *trouble)
+	}
 	began, tried, found := time.Now(), 0, 0
 	for seed := range chosenSeeds() {
 		if found >= *findings {
 			break
 		}
 		tried++
-		f := attempt(t, generate(seed, only), 1)
+		f := attempt(t, generate(seed, only, *trouble), 1)
 		switch {
 		case f == nil:
 		case *control != "" && attempt(t, f.history, controlRuns, *control) != nil:

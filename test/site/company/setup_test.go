@@ -47,7 +47,7 @@ type machine struct {
 	// rights are those of a shop's invitation. Later changes go through [company.editPlan].
 	rights   devices.Rights
 	settings [blocks]map[string]string
-	backup   *backup      // the latest, or nil
+	backups  []*backup    // the oldest first
 	invite   func() error // the command for which [company.join] waits, or nil
 	revoke   func() error // the same for [company.revoke]
 }

@@ -120,7 +120,7 @@ func TestValidate(t *testing.T) {
 		}
 	}
 	for seed := range uint64(200) {
-		if _, err := validate(generate(seed, nil)); err != nil {
+		if _, err := validate(generate(seed, nil, "")); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
 	}

@@ -20,7 +20,7 @@ func (c *company) verbs() []verb {
 		{"fill-disk", 2, "at=ANY for=20s|3s", c.fillDisk},
 		{"restart", 3, "at=ANY for=0s|3s|20s leap=0s|0s|0s|0s|2h|-2h", c.restart},
 		{"crash", 4, "at=ANY power=no|yes for=0s|3s|20s leap=0s|0s|0s|0s|2h|-2h", c.crash},
-		{"back-up-or-restore", 5, "at=SHOP|HUB", c.backUpOrRestore},
+		{"back-up-or-restore", 5, backupParams, c.backUpOrRestore},
 		{"replace", 1, "at=SHOP", c.replace},
 		{"revoke", 1, "at=SHOP for=20s|2s", c.revoke},
 		{"drain", 2, "at=HUB for=20s|2s", c.drain},
