@@ -68,6 +68,7 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 		if d.Action == Renew && !r.justRestored(l) {
 			l.Renewals++
 		}
+		x.noteForgotten(l, hub, d)
 		resent := x.resentToCopy(l, hub, d)
 		empty := !known && len(hub.Others) == 0
 		r.enter(account, empty)

@@ -185,7 +185,7 @@ func (r *record) doubt(l *streamLedger, after, n uint64, now time.Time) {
 func (r *record) doubtUnknown(others []frame.OtherStream, now time.Time) {
 	var n uint64
 	for _, o := range others {
-		if !slices.ContainsFunc(r.Streams, func(l *streamLedger) bool { return l.UID == o.UID.String() }) {
+		if !r.knows(o) {
 			n += o.Msgs
 		}
 	}

@@ -76,6 +76,9 @@ type progress struct {
 	Audience string `json:"audience,omitempty"`
 	// Starts has the streams' last sequences at the first start since a hub's answer, by UID.
 	Starts map[string]uint64 `json:"starts,omitempty"`
+	// Unfinished counts the readings that had no result at a start, until a hub answers. If the store has gone
+	// back, the hub may have results of them.
+	Unfinished uint64 `json:"unfinished,omitempty"`
 	// Unchecked says that readings have met the state of an earlier run, and no hub has answered
 	// since. Mixed is when such a store last proved to be an old copy, in Unix seconds.
 	Unchecked bool  `json:"unchecked,omitempty"`

@@ -32,6 +32,10 @@ func (r *Reduction) noticeImage() (answered bool) {
 	if wentBack && (r.Unchecked || r.answered) { // after an earlier answer, the process itself has gone back
 		r.Mixed, r.changed = time.Now().Unix(), true
 	}
+	if answered && !r.answered {
+		r.ledger.doubtResults(r.Unfinished)
+		r.Unfinished, r.changed = 0, r.changed || r.Unfinished > 0
+	}
 	r.answered = !wentBack && (r.answered || answered)
 	if (wentBack || answered) && (r.Unchecked || r.Starts != nil) {
 		r.Unchecked, r.Starts, r.changed = false, nil, true

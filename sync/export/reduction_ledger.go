@@ -101,12 +101,17 @@ type doubts struct {
 	Renewals uint64 `json:"renewals,omitempty"` // as in balance
 }
 
+// resultsRecord returns the record of the other half of the rule's export. The caller holds all.mu.
+func (x *Ledger) resultsRecord() *record {
+	to, _ := plan.CutRawRow(x.record.To)
+	return x.all.record(&Spec{Account: x.record.Account, Stream: plan.ReducedStream(to), To: to})
+}
+
 // results describes the other half of the rule's export, with the hub's position if it is getting them.
 func (x *Ledger) results() (d doubts, through uint64, sending bool) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
-	to, _ := plan.CutRawRow(x.record.To)
-	r := x.all.record(&Spec{Account: x.record.Account, Stream: plan.ReducedStream(to), To: to})
+	r := x.resultsRecord()
 	for _, l := range r.Streams {
 		d.Renewals += l.Renewals
 		if l.sending {

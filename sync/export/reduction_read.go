@@ -71,6 +71,9 @@ func (r *Reduction) Follow(src Source, only []string) error {
 		p.takeOver(r.ledger.doneBefore(src), known)
 	}
 	r.changed = r.changed || !known || !slices.Equal(p.Only, only)
+	if !r.answered {
+		r.Unfinished = max(r.Unfinished, r.core.Counts().Open+heldBetween(src, only, p.Through, src.Opened()))
+	}
 	p.Only = only
 	r.putFirst(p)
 	r.committed = p.Through

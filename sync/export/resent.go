@@ -66,6 +66,53 @@ func (x *Ledger) doubtReadings(n uint64) {
 	x.with(func(l *streamLedger) { x.record.doubt(l, 0, n, time.Now()) })
 }
 
+// forgotten counts the messages that a hub has from a time that this store has lost.
+type forgotten struct {
+	own    uint64 // under the stream's position
+	others uint64 // from streams that no ledger knows
+}
+
+// noteForgotten updates l.forgotten from a hub's answer, before the ledger takes that in.
+func (x *Ledger) noteForgotten(l *streamLedger, hub *frame.Position, d *Decision) {
+	if d.Action == Renew {
+		l.forgotten.own = hub.Through - min(hub.Through, d.Next-1+d.Doubtful)
+	}
+	if l.Synced {
+		return
+	}
+	unknown, merged := slices.Clone(hub.Others), uint64(0)
+	for _, r := range x.all.records {
+		if r.To == x.record.To {
+			unknown, merged = slices.DeleteFunc(unknown, r.knows), merged+r.Rest.Stored
+		}
+	}
+	var n uint64
+	for _, o := range unknown {
+		if !slices.ContainsFunc(x.all.backup.Backlogs, func(b restoredBacklog) bool { return b.UID == o.UID.String() }) { // sentRaw counts those
+			n += o.Msgs
+		}
+	}
+	l.forgotten.others = n - min(n, merged)
+}
+
+// knows reports whether r has a ledger of the stream.
+func (r *record) knows(o frame.OtherStream) bool {
+	return slices.ContainsFunc(r.Streams, func(l *streamLedger) bool { return l.UID == o.UID.String() })
+}
+
+// doubtResults counts up to n results of the rule as possible repeats of those that the store has forgotten.
+func (x *Ledger) doubtResults(n uint64) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	r, now := x.resultsRecord(), time.Now()
+	for _, l := range r.Streams {
+		own := min(n, l.forgotten.own)
+		r.Rest.Surplus.Add(own, now)
+		r.storedBefore(min(n-own, l.forgotten.others), now)
+		l.forgotten = forgotten{}
+	}
+}
+
 // storedBefore counts n messages that the hub may have beside those of the export's streams, and gets again.
 func (r *record) storedBefore(n uint64, now time.Time) {
 	r.Rest.Stored += n

@@ -38,6 +38,8 @@ type streamLedger struct {
 	// staleKeys and deleted are the parts of seen.Keys and seen.Deleted that have explained a loss.
 	staleKeys, deleted uint64
 	unmarked           uint64 // Tally.Unmarked.Keys as last read
+
+	forgotten forgotten // until the rule that fills the stream has counted its repeats
 }
 
 // balance holds the counters and positions of a stream ledger that are stored on disk.

@@ -238,6 +238,7 @@ func TestNoNewReadingJoinsAWindowOfABackupWithoutTheRule(t *testing.T) {
 		p.edge.Stop()
 		p.configure(bySubject(hourly))
 		p.start()
+		p.repeats = 1
 		p.finish(2)
 		p.expect("6/3", "1/1 partial", "100/1")
 	})
@@ -257,6 +258,7 @@ func TestImageOfTheStoreIsPutBack(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 			p.hub.Start()
+			p.repeats = 1
 			p.finish(2)
 			p.expect("11/2", "1/1 partial", "100/1")
 			if _, failure := p.ledger("OUT/raw"); failure != "" {
@@ -339,6 +341,9 @@ func TestReadingsOfAnImageWaitForTheHub(t *testing.T) {
 			p.publish(1)
 			time.Sleep(5 * time.Second)
 			p.hub.Start()
+			if rule == hourly { // the image has an open window
+				p.repeats = 1
+			}
 			p.finish(2)
 			p.expect(want...)
 			if _, failure := p.ledger("OUT/raw"); failure != "" {

@@ -6,16 +6,16 @@ var exceptions = map[string]outcome{
 	// A later run has delivered the backlog.
 	"backlog-image/export":    reported,
 	"backlog-image/changes":   reported,
-	"backlog-image/summaries": unnoticed,
+	"backlog-image/summaries": reported,
 
 	// The backup has open windows, whose summaries were delivered later.
-	"backlog-backup/summaries": unnoticed,
+	"backlog-backup/summaries": reported,
 
 	// The image is older than the export.
 	"before-reader-image/export":           reported,
-	"before-reader-image/changes":          unnoticed,
-	"before-reader-image/summaries":        unnoticed,
+	"before-reader-image/changes":          reported,
+	"before-reader-image/summaries":        reported,
 	"clock-behind-before-reader/export":    reported,
-	"clock-behind-before-reader/changes":   unnoticed,
-	"clock-behind-before-reader/summaries": unnoticed,
+	"clock-behind-before-reader/changes":   reported,
+	"clock-behind-before-reader/summaries": reported,
 }
