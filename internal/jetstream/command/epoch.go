@@ -2,7 +2,6 @@ package command
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"petiole/internal/varint"
 	"petiole/storage"
@@ -29,25 +28,6 @@ func (e *Epoch) BeganEmpty() bool { return e.Version == 2*e.Last }
 
 // Newer reports whether version a is after version b.
 func Newer(a, b uint64) bool { return int64(a-b) > 0 }
-
-// Shared returns the last sequence up to which a copy and its origin have the same history. It finds
-// the newest epoch that is in both lists, and returns the lower of the two sequences at which it ends.
-// The copy's last epoch ends at through, and the origin's at last. found is false if they have no
-// epoch in common.
-func Shared(copied []Epoch, through uint64, origin []Epoch, last uint64) (_ uint64, found bool) {
-	end := func(list []Epoch, i int, last uint64) uint64 {
-		if i+1 < len(list) {
-			return min(list[i+1].Last, last)
-		}
-		return last
-	}
-	for i, own := range slices.Backward(copied) {
-		if k := slices.IndexFunc(origin, func(e Epoch) bool { return e.ID == own.ID }); k >= 0 {
-			return min(end(copied, i, through), end(origin, k, last)), true
-		}
-	}
-	return 0, false
-}
 
 // AppendTo appends the record to dst.
 func (e *Epoch) AppendTo(dst []byte) []byte {
