@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petiole/hub/node/nodetest"
@@ -168,6 +169,7 @@ func TestRemovedNodeJudgesNoReplica(t *testing.T) {
 		r.converged("A", 2, 1)
 		r.Restart(2)
 		r.troubled(2, "this node was removed")
+		synctest.Wait() // one member has said so, and the route to the other may still be opening
 		st := r.node(2).Status(r.ctx)
 		behind := func(m admin.Replica) bool { return m.Node != "n2" && m.State != admin.ReplicaUnknown }
 		if len(st.Troubles) != 1 || slices.ContainsFunc(slices.Concat(st.Meta.Replicas, st.Streams[0].Replicas), behind) {
