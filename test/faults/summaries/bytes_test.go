@@ -104,8 +104,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func rows(name string) [][]string {
-	f := must(os.Open(filepath.Join(*data, name)))
+func rows(dir, name string) [][]string {
+	f := must(os.Open(filepath.Join(dir, name)))
 	defer f.Close()
 	return must(csv.NewReader(f).ReadAll())[1:]
 }
@@ -115,19 +115,49 @@ func exact(text string) *big.Rat {
 	return n
 }
 
+func sumOfTotals(list []storage.Message) *big.Rat {
+	total := new(big.Rat)
+	for _, m := range list {
+		if s := (summary{}); json.Unmarshal(m.Data, &s) == nil && s.Fields["Total"].Sum != "" {
+			total.Add(total, exact(s.Fields["Total"].Sum.String()))
+		}
+	}
+	return total
+}
+
+// The hub gets what the manual's dry runs of the sample files promise.
+func TestSampleFiles(t *testing.T) {
+	const dir = "../../../testdata"
+	var temperatures, sales []reading
+	for _, row := range rows(dir, "readings.csv") {
+		temperatures = append(temperatures, reading{must(time.Parse(time.DateTime, row[0])), sensor, row[1]})
+	}
+	got := digest(results(t, bySubject("changes deadband=2 heartbeat=1h"), temperatures, 1))
+	if want := "51 results, 369bad91d6a659a2"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	for _, row := range rows(dir, "sales.csv") {
+		sales = append(sales, reading{must(time.Parse(time.DateTime, row[4])), "pos.sale", fmt.Sprintf(`{"InvoiceDate":%q,"Total":%s}`, row[4], row[6])})
+	}
+	list := results(t, `{subjects: pos.sale, to: OUT, reduce: "every=1h fields=Total stats=sum time=InvoiceDate"}`, sales, 1)
+	if total := sumOfTotals(list); len(list) != 10 || total.Cmp(exact("718.78")) != 0 {
+		t.Errorf("got %d hours with a total of %s, want 10 with 718.78", len(list), total.FloatString(3))
+	}
+}
+
 // The expected digests come from a separate implementation of the rules, in Python.
 func TestPublicData(t *testing.T) {
 	if *data == "" {
 		t.Skip("needs -data")
 	}
 	var bare, timed, sales []reading
-	for _, row := range rows("machine_temperature.csv") {
+	for _, row := range rows(*data, "machine_temperature.csv") {
 		at := must(time.Parse(time.DateTime, row[0]))
 		bare = append(bare, reading{at, sensor, row[1]})
 		timed = append(timed, reading{at, sensor, fmt.Sprintf(`{"timestamp":%q,"value":%s}`, row[0], row[1])})
 	}
 	for day := range 3 {
-		for _, row := range rows(fmt.Sprintf("retail-2010-12-0%d.csv", day+1)) {
+		for _, row := range rows(*data, fmt.Sprintf("retail-2010-12-0%d.csv", day+1)) {
 			total := new(big.Rat).Mul(exact(row[3]), exact(row[5])).FloatString(18)
 			text := fmt.Sprintf(`{"Quantity":%s,"InvoiceDate":%q,"Country":%q,"Total":%s}`, row[3], row[4], row[7], total)
 			sales = append(sales, reading{must(time.Parse(time.DateTime, row[4])), "pos.1.sale", text})
@@ -147,13 +177,7 @@ func TestPublicData(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			list := results(t, fmt.Sprintf("{subjects: %q, to: OUT, reduce: %q}", c.readings[0].subject, c.rule), c.readings, *cuts)
-			total := new(big.Rat)
-			for _, m := range list {
-				if s := (summary{}); json.Unmarshal(m.Data, &s) == nil && s.Fields["Total"].Sum != "" {
-					total.Add(total, exact(s.Fields["Total"].Sum.String()))
-				}
-			}
-			if digest(list) != c.want || total.Cmp(exact(c.total)) != 0 {
+			if total := sumOfTotals(list); digest(list) != c.want || total.Cmp(exact(c.total)) != 0 {
 				t.Errorf("got %s with a total of %s, want %s and %s", digest(list), total.FloatString(3), c.want, c.total)
 			}
 		})
