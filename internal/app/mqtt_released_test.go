@@ -14,7 +14,7 @@ import (
 	"petiole/internal/ops/storagetool"
 )
 
-// The backup is that of a running edge of release 3560237. Its checkpoint has the messages "1", and its log the
+// The backup is that of a running edge of release 0.3. Its checkpoint has the messages "1", and its log the
 // messages "2". The client "busy" has a message in flight, and "late" is connected, with a will.
 func TestSessionsOfAnEarlierReleaseResume(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
@@ -31,7 +31,7 @@ func TestSessionsOfAnEarlierReleaseResume(t *testing.T) {
 	}
 }
 
-// Release 3560237 ignored the no_auth_user of WebSocket for MQTT. So its sessions are like those from before the reload.
+// Release 0.3 ignored the no_auth_user of WebSocket for MQTT. So its sessions are like those from before the reload.
 func TestWebSocketUserInheritsSessionsOfAnEarlierRelease(t *testing.T) {
 	const users = `
 		no_auth_user: local

@@ -53,8 +53,8 @@ type KV struct {
 	Key   string
 	Value []byte
 	// Version is the value's format version. If it is above 1, older programs that would misread the
-	// value refuse to open the database. The program of commit 7a37432 knows only version 1, and
-	// that of b1a2fc5 knows up to version 2.
+	// value refuse to open the database. Release 0.1 knows only version 1, and
+	// release 0.2 knows up to version 2.
 	Version byte
 }
 

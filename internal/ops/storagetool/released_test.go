@@ -25,7 +25,7 @@ func (fileRoom) Crowded() bool                          { return false }
 func (fileRoom) CheckSubject(*natsformat.Message) error { return nil }
 func (fileRoom) Approve(natsformat.Contents) error      { return nil }
 
-// The edge of release 3560237 has written both files. Their stream S has three small messages and
+// The edge of release 0.3 has written both files. Their stream S has three small messages and
 // one of 3 MB. Its consumer C has acknowledged the first, and received the second.
 func TestBackupsOfAnEarlierReleaseRestore(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
