@@ -1,28 +1,34 @@
 #!/usr/bin/env bash
-# Runs the short form of every fault rig, in six minutes on two
-# cores. A rig that cannot run fails, and so does a rig that is missing here.
+# Runs the short form of every fault rig. A rig that cannot run fails, and so does a rig that is
+# missing here. Each group is a section of .ci/full or .ci/measure.
 #
-#   test/faults/short.sh                all
-#   test/faults/short.sh crash outage   only these
+#   test/faults/short.sh                 all
+#   test/faults/short.sh crash latency   only these rigs or groups
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
 bin=$(mktemp -d)
 trap 'rm -rf "$bin"' EXIT
-GOGC=400 go build -o "$bin/" ./cmd/edge ./cmd/hub ./test/faults/... || exit 1
-GOGC=400 go build -tags small_budgets -o "$bin/edge-small" ./cmd/edge || exit 1
+GOGC=400 go build -o "$bin/" ./cmd/edge ./cmd/hub || exit 1
 
 declare -A known
 started=$SECONDS wanted=("$@")
 
-# rig NAME LIMIT ARGUMENTS: runs a rig that was built, for LIMIT seconds at most.
+# build NAME ARGUMENTS: builds a program, unless it is there.
+build() {
+	[[ -e $bin/$1 ]] || GOGC=400 go build -o "$bin/$1" "${@:2}"
+}
+
+# rig NAME LIMIT ARGUMENTS: runs a rig of the current group, for LIMIT seconds at most.
 rig() {
 	local name=$1 limit=$2 t=$SECONDS rc=0
 	shift 2
-	known[$name]=1
-	if ((${#wanted[@]})) && [[ " ${wanted[*]} " != *" $name "* ]]; then
+	known[$name]=1 known[$group]=1
+	if ((${#wanted[@]})) && [[ " ${wanted[*]} " != *" $name "* && " ${wanted[*]} " != *" $group "* ]]; then
 		return
 	fi
+	build "$name" "./test/faults/$name"
+	[[ $* != *edge-small* ]] || build edge-small -tags small_budgets ./cmd/edge
 	echo "== $name $*"
 	timeout --kill-after=10 "$limit" "$bin/$name" "$@" </dev/null 2>&1 | tee "$bin/$name.log" || rc=$?
 	echo "== $name: exit $rc after $((SECONDS - t)) s"
@@ -33,6 +39,7 @@ rig() {
 
 programs=(-edge "$bin/edge" -hub "$bin/hub")
 
+group=faults
 # The cluster mostly waits for elections, in a network namespace of its own. It runs beside the rigs
 # that judge no times.
 known[cluster]=1 # the background shell cannot set it
@@ -44,22 +51,32 @@ rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
 rig sinks 240 -rounds 1 -cases kills,hub,database,gaps "${programs[@]}" # go test has the like of the others
-rig upgrade 360 -rows 300 "${programs[@]}" # builds the released programs
 wait "$cluster"
 cat "$bin/cluster.out"
 
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
-rig mutants 1200 -rigs "$bin"
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
 rig sweep 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
+rig outage 240 -short -variants drain,blackhole "${programs[@]}"
+
+group=upgrade rig upgrade 1800 -rows 300 "${programs[@]}" # builds the released programs
+group=mutants rig mutants 1800
+
+# The rest needs an idle machine.
+group=quiet rig quiet 300 -short "${programs[@]}"
+group=lines rig lines 240 -short "${programs[@]}"
+group=scale rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
+
+group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
-rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
-rig quiet 300 -short "${programs[@]}"
-rig lines 240 -short "${programs[@]}"
-rig outage 240 -short "${programs[@]}"
+rig outage 240 -short -variants reconnect,rtt "${programs[@]}"
+
+for name in "${wanted[@]}"; do
+	[[ -n ${known[$name]:-} ]] || echo "FAILED: there is no rig or group $name; see test/faults/short.sh" >>"$bin/failed"
+done
 
 known[wine]=1 # needs packages that are not small: run it by itself
 known[rollout]=1 # takes ten minutes; the tests of packaging upgrade one real edge
