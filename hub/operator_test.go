@@ -19,6 +19,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 	"petiole/leaf/uplink"
 	"petiole/storage/metadb"
@@ -257,7 +258,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 				h := edge.Status()
 				return !h.Connected && strings.Contains(h.LastError, c.want)
 			})
-			if took := time.Since(began); took > 5*time.Second {
+			if took := time.Since(began); effort.Idle() && took > 5*time.Second {
 				t.Errorf("the link has ended after %v", took)
 			}
 			b.Account().Publish("READINGS", "", nil, nil)

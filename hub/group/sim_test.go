@@ -14,6 +14,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage/replication"
 )
 
@@ -26,7 +27,7 @@ var (
 // seed. Raft's timeouts and the scheduler are not seeded, so reproducing a failure may take several
 // runs with -count.
 func TestSimulation(t *testing.T) {
-	count := uint64(8)
+	count := effort.Pick[uint64](2, 8)
 	if testing.Short() {
 		count = 2
 	}

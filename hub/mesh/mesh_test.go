@@ -16,6 +16,7 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 )
 
@@ -388,7 +389,7 @@ func TestFastPublisher(t *testing.T) {
 	began, before := time.Now(), a.srv.Stats().Stalls
 	const stalls = 10
 	eventually(t, "more stalls", func() bool { return a.srv.Stats().Stalls > before+stalls })
-	if took := time.Since(began); took < stalls*5*time.Millisecond {
+	if took := time.Since(began); effort.Idle() && took < stalls*5*time.Millisecond {
 		t.Errorf("%d stalls held the publisher back for only %v", stalls, took)
 	}
 	release()

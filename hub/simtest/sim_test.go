@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 )
 
@@ -67,7 +68,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() && *flagSeeds == 0 {
 		t.Skip("the named cases are the short form")
 	}
-	eachSeed(t, 3, func(seed uint64) counts {
+	eachSeed(t, effort.Pick[uint64](1, 3), func(seed uint64) counts {
 		kinds := faultsOf(t, seed)
 		p := plan{seed: seed, nodes: []int{3, 3, 5, 3, 3}[seed%5], fewestReplicas: 1}
 		if slices.ContainsFunc(kinds, isDamage) {

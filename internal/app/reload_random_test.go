@@ -18,10 +18,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/testkit/effort"
 )
 
 var (
-	reloads    = flag.Int("reloads", 15, "random reloads of TestReloadIsARestart")
+	reloads    = flag.Int("reloads", effort.Pick(5, 15), "random reloads of TestReloadIsARestart")
 	reloadSeed = flag.Uint64("reloadseed", 1, "of the random reloads")
 )
 

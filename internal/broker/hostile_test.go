@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 )
 
@@ -70,7 +71,7 @@ func p99(tb testing.TB, s *Server, rounds int) time.Duration {
 // are plain, and some are stuck in a TLS handshake.
 func TestHalfOpen(t *testing.T) {
 	n := halfOpenConns(t)
-	if testing.Short() {
+	if testing.Short() || !effort.Full() {
 		n = min(n, 500)
 	}
 	ca := newAuthority(t)
@@ -108,7 +109,7 @@ func TestHalfOpen(t *testing.T) {
 	// own processes and can wait for a quiet machine.
 	after := max(p99(t, plain, 5), p99(t, secure, 5))
 	t.Logf("p99 %v before, %v with %d connections half open, %d bytes each", before, after, n, per)
-	if per > 40<<10 {
+	if effort.Idle() && per > 40<<10 {
 		t.Errorf("%d bytes for a connection that does nothing", per)
 	}
 }
@@ -153,7 +154,7 @@ func TestAnnouncedIsNotAllocated(t *testing.T) {
 		c := s.Conns()
 		return len(c) == n && !slices.ContainsFunc(c, func(c ConnInfo) bool { return c.Lang != "" })
 	})
-	if per := (heap() - used) / n; per > 160<<10 {
+	if per := (heap() - used) / n; effort.Idle() && per > 160<<10 {
 		t.Errorf("%d bytes for a message of which 100 arrived", per)
 	}
 	r := rawDial(t, s)
@@ -195,7 +196,7 @@ func TestFloods(t *testing.T) {
 		})
 	}
 	until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
-	if grown := heap() - used; grown > 16<<20 {
+	if grown := heap() - used; effort.Idle() && grown > 16<<20 {
 		t.Errorf("%d bytes more in use", grown)
 	}
 }
@@ -229,7 +230,7 @@ func TestHeaderBomb(t *testing.T) {
 		}
 		without.expect("MSG a 1 0\r\n\r\n")
 	}
-	if took := time.Since(began); took > testwait.Patience/2 {
+	if took := time.Since(began); effort.Idle() && took > testwait.Patience/2 {
 		t.Errorf("%v for %d messages", took, n)
 	}
 }

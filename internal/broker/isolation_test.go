@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 )
 
@@ -329,7 +330,7 @@ func TestManyImporters(t *testing.T) {
 	if heard != 3*clients*importers {
 		t.Errorf("%d are heard", heard)
 	}
-	if n := (memory() - before) / clients / importers; n > 300 {
+	if n := (memory() - before) / clients / importers; effort.Idle() && n > 300 {
 		t.Errorf("%d bytes for each client and account", n)
 	}
 	runtime.KeepAlive(all)

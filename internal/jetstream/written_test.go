@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/simbolt"
 )
@@ -70,7 +71,7 @@ func TestWrittenDuringStall(t *testing.T) {
 		if w.Messages == 0 {
 			t.Errorf("%+v", w)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(testwait.Patience):
 		t.Error("it waits for the disk")
 	}
 	close(answers)

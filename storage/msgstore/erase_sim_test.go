@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"testing"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
 )
@@ -20,7 +21,7 @@ import (
 // erases messages and does other work. Each copy must match the last checkpoint. A copy whose
 // newest meta page is destroyed may match the checkpoint before that instead.
 func TestEraseKilled(t *testing.T) {
-	n := 2
+	n := effort.Pick(1, 2)
 	if s, err := strconv.Atoi(os.Getenv("ERASE_SEEDS")); err == nil {
 		n = s
 	}

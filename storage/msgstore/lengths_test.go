@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
 )
@@ -18,6 +19,7 @@ import (
 // and overwrite their data. Instead, the checkpoint must report the damage, and a repair must find
 // all messages.
 func TestWrongLengths(t *testing.T) {
+	effort.Long(t)
 	if testing.Short() {
 		t.Skip("a long search, in which nothing runs at the same time as something else")
 	}

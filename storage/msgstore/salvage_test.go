@@ -16,6 +16,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
 	"petiole/storage/internal/memtable"
@@ -357,6 +358,7 @@ func verified(t fataler, dir string) {
 
 // TestSalvageEveryPage destroys each page in turn.
 func TestSalvageEveryPage(t *testing.T) {
+	effort.Long(t)
 	if testing.Short() {
 		t.Skip("a long search, in which nothing runs at the same time as something else")
 	}
@@ -442,7 +444,7 @@ func TestSalvageFlippedKeys(t *testing.T) {
 	}
 }
 
-// TestSalvageRandomPages destroys pages at random, 500 times.
+// TestSalvageRandomPages destroys pages at random.
 func TestSalvageRandomPages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a long search, in which nothing runs at the same time as something else")
@@ -494,7 +496,7 @@ func TestSalvageRandomPages(t *testing.T) {
 		}, touched)
 	}
 	random, draws := rand.NewChaCha8([32]byte{}), make([]byte, 4096) // a fixed seed, so that every test run uses the same cases
-	for i := 0; i < 500 && !t.Failed(); i++ {
+	for i := 0; i < effort.Pick(50, 500) && !t.Failed(); i++ {
 		_, _ = random.Read(draws)
 		t.Run(fmt.Sprint(i), func(t *testing.T) { rapid.MakeFuzz(run)(t, draws) })
 	}

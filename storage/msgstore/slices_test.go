@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
 	"petiole/storage/internal/boltpages"
@@ -479,6 +480,7 @@ func TestFreshFile(t *testing.T) {
 // A stream used as a JetStream key-value bucket, whose values are overwritten repeatedly, takes
 // only the disk space of its current values.
 func TestKeysReclaimed(t *testing.T) {
+	effort.Long(t)
 	t.Parallel()
 	const keys, rounds = 10_000, 6
 	s := openFast(t, t.TempDir())

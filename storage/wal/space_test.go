@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/storage/vfs/simfs"
@@ -490,7 +491,7 @@ func TestSyncWithoutRoomForNames(t *testing.T) {
 		if err != nil || l.Durable() < l.Applied() || l.Applied() == 0 {
 			t.Errorf("durable %d, applied %d, %v", l.Durable(), l.Applied(), err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(testwait.Patience):
 		t.Error("waits for the name, too")
 	}
 	remove()

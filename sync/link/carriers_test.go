@@ -21,6 +21,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
@@ -247,7 +248,7 @@ func alsoAt443(o *HubOptions) { o.Config.ListenTCP = []string{":443"} }
 // UDP is dropped, TCP is refused, and both come back, in every order during one replay each.
 func TestCarriersComeAndGo(t *testing.T) {
 	orders := []string{"UTut", "UTtu", "TUut", "TUtu", "UuTt", "TtUu"} // a capital letter blocks
-	if testing.Short() {
+	if testing.Short() || !effort.Full() {
 		orders = orders[:2]
 	}
 	for _, order := range orders {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/testkit/effort"
 )
 
 var hours = flag.Int("hours", 8, "simulated hours of each test that counts a month's bytes; the long form is 72")
@@ -59,6 +60,7 @@ func (s *site) httpsProxy(p *httpproxy.Proxy, resumes bool) func(net.Conn) {
 
 // After its first hour, an outage or a revocation costs at most 25 MB a month through any proxy.
 func TestCostThroughAProxy(t *testing.T) {
+	effort.Long(t)
 	for _, kind := range []string{"http", "socks5", "https", "https without resumption"} {
 		for _, fault := range []string{"outage", "revocation"} {
 			t.Run(kind+"/"+fault, func(t *testing.T) {

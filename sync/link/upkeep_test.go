@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
@@ -168,6 +169,7 @@ func TestBurstOfNotices(t *testing.T) {
 
 // However often links end, and whatever each costs, a used-up budget loses only the idle link and 25 MB.
 func TestCostOfFlapping(t *testing.T) {
+	effort.Long(t)
 	for name, c := range map[string]struct {
 		up, down time.Duration
 		plan     int // bytes that the hub sends on each link

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/testkit/effort"
 	"petiole/sync/auth"
 	"petiole/sync/logs"
 	"petiole/test/site"
@@ -153,6 +154,7 @@ func TestLogsInACluster(t *testing.T) {
 
 // TCP's bytes do not vary from run to run, as QUIC's do.
 func TestBytesOfLogs(t *testing.T) {
+	effort.Long(t)
 	site.Run(t, 1, func(s *site.Site) {
 		h := s.Hubs("", "hub")[0]
 		const link = `link { carrier: tcp, keepalive: "55s", logs: %t }`

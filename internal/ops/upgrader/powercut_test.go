@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/ops/launcher"
+	"petiole/internal/testkit/effort"
 	"petiole/storage/vfs/simfs"
 	"petiole/test/site"
 )
@@ -187,6 +188,7 @@ func (v *server) checkMessages() {
 }
 
 func TestPowerCutLosesNoMessage(t *testing.T) {
+	effort.Long(t)
 	if testing.Short() {
 		t.Skip("starts an edge more than a hundred times")
 	}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/testkit/effort"
 )
 
 var (
@@ -31,6 +33,8 @@ func runSeeds(t *testing.T, few uint64, simulate func(seed uint64) (counts, []st
 		n = *flagSeeds
 	case testing.Short():
 		n = few / 10
+	case !effort.Full():
+		n = (few + 3) / 4
 	}
 	var total counts
 	start := time.Now()

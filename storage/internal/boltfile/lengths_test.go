@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
 )
@@ -41,6 +42,7 @@ func reachable(t *testing.T, db *bbolt.DB) map[uint64]bool {
 // Whatever a transaction does, every page that its commit frees has had its length checked first.
 // In an intact file, all those checks pass.
 func TestLengthsBeforeCommit(t *testing.T) {
+	effort.Long(t)
 	freed, merged := 0, 0
 	for seed := range uint64(6) {
 		rng := rand.New(rand.NewPCG(seed, 1))

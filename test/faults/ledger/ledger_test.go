@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/testkit/effort"
 	"petiole/storage/storetest"
 	"petiole/sync/transfer"
 )
 
 var (
-	flagSeeds = flag.Uint64("seeds", 8, "how many seeds to simulate")
+	flagSeeds = flag.Uint64("seeds", effort.Pick[uint64](3, 8), "how many seeds to simulate")
 	flagFirst = flag.Uint64("first", 0, "the first seed")
 )
 
@@ -44,6 +45,7 @@ func TestLedger(t *testing.T) {
 
 // These seeds have found faults that few others reach.
 func TestRareSeeds(t *testing.T) {
+	effort.Long(t)
 	for seed, what := range map[uint64]string{
 		524:  "a small loss on a link with sparse traffic",
 		1087: "exports are merged during a pause, and then the edge is replaced",

@@ -32,6 +32,7 @@ import (
 	"syscall"
 	"time"
 
+	"petiole/internal/testkit/effort"
 	"petiole/test/faults/overlay"
 	"petiole/test/faults/rig"
 )
@@ -239,7 +240,7 @@ func (o options) catch(ctx context.Context, m bug, binary string) (string, error
 		}
 		cmd = exec.CommandContext(ctx, filepath.Join(o.rigs, m.rig), args...)
 	}
-	cmd.Env = append(os.Environ(), mutantEnv+"="+m.name)
+	cmd.Env = append(os.Environ(), mutantEnv+"="+m.name, effort.FullEnv+"=1")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
 	var out bytes.Buffer

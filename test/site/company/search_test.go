@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/effort"
 	"petiole/storage/storetest"
 	"petiole/test/site/history"
 )
@@ -62,7 +63,7 @@ func chosenSeeds() iter.Seq[uint64] {
 		asked = asked || slices.Contains([]string{"first", "seeds", "for", "use", "trouble"}, f.Name)
 	})
 	if !asked {
-		return slices.Values(fixedSeeds)
+		return slices.Values(effort.Pick(fixedSeeds[:2], fixedSeeds))
 	}
 	return func(yield func(uint64) bool) {
 		began := time.Now()
@@ -110,12 +111,13 @@ func TestReplay(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("-replay: no file matches %q; a relative path begins in test/site/company", *replay)
 	}
-	n := *tries
-	if testing.Short() {
-		n = 1
+	n, stride := *tries, 1
+	// The quick form takes a sample. So does the race detector, which sees every verb in TestSeeds.
+	if testing.Short() || !effort.Full() && *replay == flag.Lookup("replay").DefValue {
+		n, stride = 1, 4
 	}
 	for i, file := range files {
-		if testing.Short() && i%4 != 0 { // for the race detector, which sees every verb in TestSeeds
+		if i%stride != 0 {
 			continue
 		}
 		name := strings.TrimSuffix(filepath.Base(file), ".txt")
