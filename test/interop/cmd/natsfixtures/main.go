@@ -17,7 +17,6 @@ import (
 	"flag"
 	"fmt"
 	"hash/crc32"
-	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,7 +40,7 @@ func main() {
 	for _, arg := range versions {
 		version, program, _ := strings.Cut(arg, "=")
 		makeFixture(version, program, filepath.Join(*out, version+".zip"))
-		log.Printf("made %s.zip", version)
+		fmt.Printf("made %s.zip\n", version)
 	}
 }
 

@@ -288,7 +288,7 @@ func benchLast(ctx context.Context, e *env) ([]metric, int, time.Duration, error
 
 // benchKilled kills the server while messages are being published, and measures its restart.
 func benchKilled(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
-	js, publish, err := e.async(ctx)
+	_, publish, err := e.async(ctx)
 	if err != nil {
 		return nil, 0, 0, err
 	}
@@ -307,7 +307,8 @@ func benchKilled(ctx context.Context, e *env) ([]metric, int, time.Duration, err
 	if err := e.start(); err != nil {
 		return nil, 0, 0, err
 	}
-	if js, err = e.publisher(); err != nil {
+	js, err := e.publisher()
+	if err != nil {
 		return nil, 0, 0, err
 	}
 	if _, err := js.Stream(ctx, "BENCH"); err != nil {
