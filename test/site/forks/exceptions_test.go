@@ -1,21 +1,21 @@
 package forks
 
-// exceptions lists the cells in which a reader does not get each message once. The hub keeps only an
+// exceptions lists the cells that repeat messages, and must report that. The hub keeps only an
 // export's last position, so a restored edge cannot prove all that it has delivered (docs/backup.md, "Restore").
-var exceptions = map[string]outcome{
+var exceptions = []string{
 	// A later run has delivered the backlog.
-	"backlog-image/export":    reported,
-	"backlog-image/changes":   reported,
-	"backlog-image/summaries": reported,
+	"backlog-image/export",
+	"backlog-image/changes",
+	"backlog-image/summaries",
 
 	// The backup has open windows, whose summaries were delivered later.
-	"backlog-backup/summaries": reported,
+	"backlog-backup/summaries",
 
 	// The image is older than the export.
-	"before-reader-image/export":           reported,
-	"before-reader-image/changes":          reported,
-	"before-reader-image/summaries":        reported,
-	"clock-behind-before-reader/export":    reported,
-	"clock-behind-before-reader/changes":   reported,
-	"clock-behind-before-reader/summaries": reported,
+	"before-reader-image/export",
+	"before-reader-image/changes",
+	"before-reader-image/summaries",
+	"clock-behind-before-reader/export",
+	"clock-behind-before-reader/changes",
+	"clock-behind-before-reader/summaries",
 }

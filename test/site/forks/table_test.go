@@ -1,7 +1,6 @@
 package forks
 
 import (
-	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -56,7 +55,12 @@ func (e event) groups() map[string][]reader {
 	return groups
 }
 
-func (e event) want(r reader) outcome { return cmp.Or(exceptions[e.name+"/"+r.name], once) }
+func (e event) want(r reader) outcome {
+	if slices.Contains(exceptions, e.name+"/"+r.name) {
+		return reported
+	}
+	return once
+}
 
 func (e event) run(w *world) {
 	e.play(w, e.save)
