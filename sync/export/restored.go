@@ -2,6 +2,7 @@ package export
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 
 	"petiole/internal/jetstream"
@@ -20,6 +21,33 @@ type Predecessors interface {
 	Replaces(uid frame.UID) bool
 }
 
+// Confirmed has the former streams that went back while they were exported. The hub is known to have the
+// last history of each up to the given sequence.
+type Confirmed map[frame.UID]uint64
+
+// ConfirmFormer asks the hub about such streams, if src was restored from them. A sequence alone does not
+// say to which of their histories a position belongs, but its incarnation does.
+func ConfirmFormer(src Source, states StateStore, to string, others []frame.OtherStream, ask func(frame.UID) (frame.Position, error)) (Confirmed, error) {
+	confirmed := Confirmed{}
+	for _, other := range others {
+		sent, _ := formerState(states, other.UID, to)
+		if sent.Regressions == 0 || isCopy(src) || !sharedWith(src, other.UID, other.Through, states, to).Related {
+			continue
+		}
+		hub, err := ask(other.UID)
+		switch _, refused := errors.AsType[*frame.Error](err); {
+		case refused: // the export goes on without this proof
+		case err != nil:
+			return nil, err
+		case hub.Incarnation == sent.Incarnation:
+			confirmed[other.UID] = hub.Through
+		case prior(hub) == sent.Prior: // the last incarnation has sent nothing, and began where both agreed
+			confirmed[other.UID] = min(hub.Through, sent.Base-1)
+		}
+	}
+	return confirmed, nil
+}
+
 // SkipRestored moves the beginning of an export past the messages that the hub has from the stream
 // that was backed up. Call it before [Resume] if the hub has no position of this export. others are
 // the hub's positions of the edge's other streams.
@@ -27,8 +55,8 @@ type Predecessors interface {
 // A restored stream has a UID and a position of its own, so that one backup may be restored in many
 // places. Only the store that has exported the former stream knows that the hub's position stands for
 // the messages in the backup. SkipRestored returns what else the hub has from the former streams.
-func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, before Predecessors) (o Overlap) {
-	exported := false
+func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, confirmed Confirmed, before Predecessors) (o Overlap) {
+	exported := len(confirmed) > 0
 	for _, r := range slices.Backward(restoresOf(src)) {
 		if former, ok := formerState(states, r.UID, to); ok {
 			o.Former, o.Alone, exported = append(o.Former, r.UID), true, exported || former.Regressions == 0
@@ -37,7 +65,7 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	var relatives []relative
 	var proven []stretch
 	for _, other := range others {
-		if r := relativeOf(src, other, states, to, before); r.ancestor || !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
+		if r := relativeOf(src, other, confirmed[other.UID], states, to, before); r.ancestor || !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
 			relatives, proven = append(relatives, r), append(proven, r.proven)
 		}
 	}
@@ -61,7 +89,7 @@ type relative struct {
 	proven, possible stretch
 }
 
-func relativeOf(src Source, other frame.OtherStream, states StateStore, to string, before Predecessors) relative {
+func relativeOf(src Source, other frame.OtherStream, confirmed uint64, states StateStore, to string, before Predecessors) relative {
 	r := relative{OtherStream: other}
 	r.ancestor = slices.ContainsFunc(restoresOf(src), func(from command.Restore) bool { return from.UID == r.UID })
 	sent, known := formerState(states, r.UID, to)
@@ -76,6 +104,9 @@ func relativeOf(src Source, other frame.OtherStream, states StateStore, to strin
 	}
 	if known && !regressed && other.Through > 0 {
 		r.proven = s
+	} else if confirmed > 0 {
+		r.proven = s
+		r.proven.last = min(s.last, confirmed)
 	}
 	if r.ancestor || before.Replaces(r.UID) {
 		s.last += shared.Doubtful

@@ -53,7 +53,7 @@ func TestSkipRestored(t *testing.T) {
 			s.Incarnation, s.Base, s.Origin = 1, 1, 1
 			states.values[Key(s.UID, "HUB")] = s.Encode()
 		}
-		if SkipRestored(&st, src, states, "HUB", c.hub, lostIn{}); st.Origin != c.want {
+		if SkipRestored(&st, src, states, "HUB", c.hub, nil, lostIn{}); st.Origin != c.want {
 			t.Errorf("%s: the export begins at %d, want %d", name, st.Origin, c.want)
 		}
 	}
@@ -114,7 +114,7 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 				epochs = epochs[1:]
 			}
 			states.values[epochsKey(st.UID, "HUB")] = command.AppendEpochs(nil, epochs)
-			o := SkipRestored(&st, src, states, "HUB", hub, holes)
+			o := SkipRestored(&st, src, states, "HUB", hub, nil, holes)
 			if err := FindSiblings(&o, src, st.Origin, states, "HUB", hub); err != nil {
 				t.Fatal(err)
 			}

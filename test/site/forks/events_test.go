@@ -29,6 +29,8 @@ var events = []event{
 	{"rescue-backup", 1, rescue, backup},
 	{"rescue-image", 1, rescue, image},
 	{"then-snapshot-image", 1, thenSnapshot, image},
+	{"later-snapshot-backup", 1, laterSnapshot, backup},
+	{"newer-snapshot-backup", 1, newerSnapshot, backup},
 	{"clock-behind-backup", 1, plain, clockBehind(backup)},
 	{"clock-behind-image", 1, plain, clockBehind(image)},
 	{"clock-behind-before-reader", 1, beforeReader, clockBehind(image)},
@@ -210,6 +212,27 @@ func thenSnapshot(w *world, save saver) {
 	putBack()
 	w.publish(15)
 	w.attach()
+	w.deliver(1)
+	putBackNewer()
+}
+
+// laterSnapshot takes the store back. A snapshot is made and restored long after that.
+func laterSnapshot(w *world, save saver) {
+	plain(w, save)
+	w.deliver(1)
+	putBack := snapshot(w)
+	w.deliver(3)
+	putBack()
+}
+
+// newerSnapshot is like rescue, but the reader has had the snapshot's messages.
+func newerSnapshot(w *world, save saver) {
+	w.attach()
+	w.deliver(10)
+	putBack := save(w)
+	w.deliver(10)
+	putBackNewer := snapshot(w)
+	w.overtake(putBack)
 	w.deliver(1)
 	putBackNewer()
 }

@@ -11,6 +11,11 @@ var exceptions = []string{
 	// The backup has open windows, whose summaries were delivered later.
 	"backlog-backup/summaries",
 
+	// The store has forgotten that it delivered the messages of a newer snapshot.
+	"newer-snapshot-backup/export",
+	"newer-snapshot-backup/changes",
+	"newer-snapshot-backup/summaries",
+
 	// The image is older than the export.
 	"before-reader-image/export",
 	"before-reader-image/changes",
