@@ -39,7 +39,7 @@ func (l *Ledger) Details() []string {
 		list = append(list, l.Refused.String()+" refused")
 	}
 	if l.Surplus.Msgs > 0 {
-		list = append(list, l.Surplus.String()+" stored twice")
+		list = append(list, "up to "+Number(l.Surplus.Msgs)+" stored twice")
 	}
 	if l.Stale.Msgs > 0 {
 		list = append(list, "up to "+plural(l.Stale.Msgs, "key", "keys")+" stale at the hub")
@@ -102,7 +102,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	case Rejected:
 		return fmt.Sprintf("Check the size limit, per-subject limit, transform, counter setting and interest retention of %s at the hub: it has rejected %s.", x.To, n)
 	case HubRestored:
-		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s.", x.To, n)
+		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s. If keep is long enough, the edge has lost its copies, as by its own restore.", x.To, n)
 	case HubDeleted:
 		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
 	case HubDamaged:
