@@ -57,7 +57,7 @@ func withDamaged(e *jetstream.Engine, streams []fleet.Stream) []fleet.Stream {
 		if !damaged.Recent(time.Now()) || slices.ContainsFunc(streams, func(s fleet.Stream) bool { return streamKey(s.Account, s.Name) == key }) {
 			continue
 		}
-		if st.SharedConfig().Metadata[jetstream.MetaIngest] == "true" || st.FindSender(func(string) bool { return true }) != "" {
+		if st.Ingests() {
 			streams = append(streams, key)
 		}
 	}

@@ -136,5 +136,5 @@ func CopyMisses(n uint64, origin string) string {
 
 // CopyRepeats is like [CopyMisses] for what a source has read again after a restore of its origin.
 func CopyRepeats(n uint64, origin string) string {
-	return fmt.Sprintf("may have copied up to %s twice, because %s was restored: look for repeats by the header Nats-Stream-Source", plural(n, "message", "messages"), origin)
+	return fmt.Sprintf("may have copied up to %s twice, because %s was restored or recreated: look for repeats among the messages copied since", plural(n, "message", "messages"), origin)
 }

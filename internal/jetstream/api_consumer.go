@@ -179,6 +179,9 @@ func (r *request) identify(s *Stream, identity, name string) error {
 	if gaps := s.replica.Config().Gaps(); gaps != "" {
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderGaps, string(gaps))
 	}
+	if s.Ingests() {
+		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderIngests, "true")
+	}
 	shared, restored := requests.Restored(newest, s.replica.Store, s.replica.Lineage)
 	if !restored {
 		shared = math.MaxUint64

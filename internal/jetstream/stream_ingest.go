@@ -16,6 +16,11 @@ import (
 // [api.MetaIngest].
 const MetaIngest = api.MetaIngest
 
+// Ingests reports whether edges export to the stream.
+func (s *Stream) Ingests() bool {
+	return s.SharedConfig().Metadata[MetaIngest] == "true" || s.FindSender(func(string) bool { return true }) != ""
+}
+
 // Ingest proposes a batch of messages from an edge and does not wait. Call [Engine.Kick] after the
 // last available batch. The caller may reuse the batch at once.
 //

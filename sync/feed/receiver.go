@@ -154,6 +154,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
 	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
 	f.extent = g.Extent
+	if g.Ingests {
+		req.ReportIngests()
+	}
 	switch {
 	case g.Config.Retention != api.LimitsPolicy:
 	case !f.isImport:

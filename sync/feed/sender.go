@@ -186,7 +186,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("stream %q: %w", w.Stream, err)
 	}
-	g := &grant{Origin: s.stream.Identity(), Last: st.Last}
+	g := &grant{Origin: s.stream.Identity(), Last: st.Last, Ingests: !w.Import && s.stream.Ingests()}
 	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && w.Origin == g.Origin && lostAll(w.Through, s.stream.Lost(0), &st)
 	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
 		if err := s.stream.Refilling(command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}); err != nil {

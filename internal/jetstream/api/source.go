@@ -32,6 +32,8 @@ const (
 	// HeaderEpochs is in the same request and response. It lists the origin's last epochs: in the request,
 	// those of the previous response.
 	HeaderEpochs = "Petiole-Epochs"
+	// HeaderIngests is in the same response if edges export to the origin.
+	HeaderIngests = "Petiole-Ingests"
 	// HeaderPaused is in the heartbeats that a paused consumer sends to a mirror or a source.
 	HeaderPaused = "Petiole-Paused"
 	// HeaderRemoved is in the heartbeats and flow control requests of such a consumer. It counts the messages that

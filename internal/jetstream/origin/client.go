@@ -168,6 +168,9 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)
 	restores, _ := wire.HeaderValue(header, api.HeaderRestores)
 	info.branch, info.sameTimeFrom = parseBranch(restores)
+	if _, ingests := wire.HeaderValue(header, api.HeaderIngests); ingests {
+		c.req.ReportIngests()
+	}
 	switch {
 	case errors.Is(err, api.ErrConsumerStreamIdentityMismatch) && pos.Origin != "":
 		return nil, &DivergedError{} // the origin stream was deleted and recreated; the response to the next request will have its new identity

@@ -38,6 +38,9 @@ type Request struct {
 	Epochs   []command.Epoch // that the copying stream has stored with Position
 	// Seen returns what a source has stored so far of all its origin's histories.
 	Seen func() history.Seen
+	// ReportIngests says that edges export to the origin. After its restore they send messages again, which
+	// get new sequences.
+	ReportIngests func()
 	// ReportFormer says that the origin still has the consumer Former, and whether that has a subscriber.
 	ReportFormer func(bound bool)
 	// ReportSkipped says, for each new consumer, how many sequences after the position a work queue or an

@@ -56,6 +56,7 @@ type driver struct {
 	since      uint64      // the value of Copier.edits when the driver started
 	repeatable atomic.Bool // as in the last batch
 	answered   atomic.Bool // a batch has arrived, so the origin has the driver's consumer
+	ingests    atomic.Bool // see origin.Request.ReportIngests
 
 	// Only the driver's goroutine uses the following fields.
 	pos        command.CopyPosition
@@ -229,7 +230,7 @@ func (d *driver) request() *origin.Request {
 	return &origin.Request{
 		Account: d.acc.Account, Config: d.r.Config(), UID: d.r.UID, FirstUID: d.firstUID, Former: d.r.Lineage.Consumer(d.key),
 		Source: d.source, Mirror: d.mirror, Position: d.pos, Epochs: d.epochs, Report: d.report, ReportFormer: d.reportFormer,
-		ReportSkipped: d.reportSkipped, Seen: d.seen,
+		ReportSkipped: d.reportSkipped, ReportIngests: func() { d.ingests.Store(true) }, Seen: d.seen,
 	}
 }
 
@@ -322,8 +323,12 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	misses := d.savedMisses()
 	misses.Examined, d.filling, d.began = 0, true, 0
 	read, stops := d.pos.Through, d.mirror && d.pos.Through > 0
-	if diverged.Doubtful > 0 && !d.mirror {
-		misses.Repeats, misses.RepeatedAt = recent(misses.Repeats, misses.RepeatedAt)+diverged.Doubtful, uint64(time.Now().Unix())
+	repeats := diverged.Doubtful
+	if d.ingests.Load() && !diverged.Widened { // edges may send all that the origin has lost
+		repeats = max(repeats, beyond(read, resume.Through))
+	}
+	if repeats > 0 && !d.mirror {
+		misses.Repeats, misses.RepeatedAt = recent(misses.Repeats, misses.RepeatedAt)+repeats, uint64(time.Now().Unix())
 	}
 	if stops {
 		resume = d.pos
@@ -332,9 +337,9 @@ func (d *driver) diverge(diverged *origin.DivergedError) error {
 	if err := d.store(d.ctx, &command.Copy{To: resume, Epochs: diverged.Epochs, Misses: misses}); err != nil {
 		return err
 	}
-	if !stops && (read > 0 || diverged.Doubtful > 0) {
+	if !stops && (read > 0 || repeats > 0) {
 		d.env.Log.Warn("a source's origin was "+stopReason(reason)+"; the stream keeps its messages and continues with the origin's new ones",
-			"stream", d.r.ID.String(), "origin", d.source.Name, "had_read_through", read, "continues_after", resume.Through, "possible_repeats", diverged.Doubtful)
+			"stream", d.r.ID.String(), "origin", d.source.Name, "had_read_through", read, "continues_after", resume.Through, "possible_repeats", repeats)
 	}
 	return nil
 }

@@ -3,10 +3,13 @@ package ledger
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/ops/admin"
 	"petiole/sync/transfer"
 )
 
@@ -64,4 +67,46 @@ func TestTargetIsAPromotedMirror(t *testing.T) {
 		r.killEdge()
 		r.expectAll(t, "[1 1 2 2 3]", 2)
 	})
+}
+
+// The hub's stream loses the messages 2 and 3, and the edge sends them again. A source at each end has them already.
+func TestSourcesOfARefilledStream(t *testing.T) {
+	for how, repeats := range map[string]int{"restored": 2, "recreated": 3} {
+		t.Run(how, func(t *testing.T) {
+			withExport(t, transfer.Export{Stream: "ORIGIN", To: "ALL"}, func(t *testing.T, r *run) {
+				r.edge.put("n", 1)
+				r.expectAll(t, "[1]", 0)
+				r.hub.create(api.StreamConfig{Name: "NEAR", Sources: []*api.StreamSource{{Name: "ALL"}}})
+				r.edge.create(api.StreamConfig{Name: "FAR", Sources: []*api.StreamSource{{Name: "ALL", External: &api.ExternalStream{APIPrefix: api.HubAPIPrefix}}}})
+				backup := must(transfertest.Take(r.hub.client(), "ALL", nil))
+				r.edge.put("n", 2, 3)
+				r.expectAll(t, "[1 2 3]", 0)
+				r.cut(true)
+				time.Sleep(10 * time.Minute) // until the link has ended
+				r.hub.ask("$JS.API.STREAM.DELETE.ALL", nil)
+				if how == "restored" {
+					must(backup.Restore(r.hub.client()))
+					time.Sleep(2 * time.Minute) // until NEAR has noticed
+				}
+				r.cut(false)
+				r.expectAll(t, "[1 2 3]", 0)
+				time.Sleep(2 * time.Minute)
+				want := fmt.Sprintf("may have copied up to %d messages twice", repeats)
+				for stream, n := range map[string]*node{"NEAR": &r.hub, "FAR": &r.edge} {
+					switch held := must(must(n.client().JetStream()).StreamInfo(stream)).State.Msgs; {
+					case held == 3 && stream == "FAR": // it asked after the refill, and found its newest message in place
+						continue
+					case held != uint64(3+repeats):
+						t.Errorf("%s has %d messages, want %d", stream, held, 3+repeats)
+					}
+					st := must(n.Status())
+					if !slices.ContainsFunc(st.Troubles(), func(tr admin.Trouble) bool {
+						return strings.Contains(tr.Text, stream) && strings.Contains(tr.Text, want)
+					}) {
+						t.Errorf("the check does not say that %s %s: %v", stream, want, st.Troubles())
+					}
+				}
+			})
+		})
+	}
 }

@@ -152,7 +152,7 @@ func (s *shop) open(exports ...transfer.Export) {
 	s.startEdge()
 	check(s.edge.Join(must(s.hub.Invite(s.edge.Name, devices.Rights{
 		Streams: targets,
-		Extra:   plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}}, Publish: plan.Permission{Allow: []string{video}}},
+		Extra:   plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}, {Stream: "ALL"}}, Publish: plan.Permission{Allow: []string{video}}},
 	}))))
 	synctest.Wait()
 }
