@@ -143,8 +143,17 @@ func (n *Node) limitMQTT(c *config.MQTT, m *mqttService) mqttsession.Service {
 
 const dropQueueFull = string(mqtt.DropQueueFull)
 
-// stalledFor is how long the status shows [admin.MQTT.Stalled] and LockedOut. Clients pause less between their attempts.
+// stalledFor is how long the status shows [admin.MQTT.Stalled], LockedOut and SharedID. Clients pause less between their attempts.
 const stalledFor = 5 * time.Minute
+
+// recentRefusal returns r for the status, or nil after stalledFor.
+func recentRefusal(r mqtt.Refusal) *admin.MQTTRefusal {
+	if time.Since(r.Time) >= stalledFor {
+		return nil
+	}
+	r.Account = displayAccount(r.Account)
+	return new(admin.MQTTRefusal(r))
+}
 
 // mqttTotals returns the counters of MQTT, or nil if it is off. Its cost does not grow with the number
 // of sessions.
@@ -164,14 +173,7 @@ func (n *Node) mqttTotals() *admin.MQTT {
 		last.Account = displayAccount(last.Account)
 		doc.LastRefusal = &last
 	}
-	if last := admin.MQTTRefusal(st.Stalled); time.Since(last.Time) < stalledFor {
-		last.Account = displayAccount(last.Account)
-		doc.Stalled = &last
-	}
-	if last := admin.MQTTRefusal(st.LockedOut); time.Since(last.Time) < stalledFor {
-		last.Account = displayAccount(last.Account)
-		doc.LockedOut = &last
-	}
+	doc.Stalled, doc.LockedOut, doc.SharedID = recentRefusal(st.Stalled), recentRefusal(st.LockedOut), recentRefusal(st.SharedID)
 	doc.Dropped[string(mqtt.DropRejected)] += n.Engine.Unretained()
 	for _, queue := range n.Engine.SessionStats() {
 		doc.Sessions += queue.Sessions

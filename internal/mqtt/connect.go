@@ -46,13 +46,16 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.awaitPredecessor()
 	state, err := c.openSession(&mqttsession.Connect{
 		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Clean: fields.CleanStart,
-		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will,
+		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will, Address: c.address(),
 	})
 	if err != nil {
 		c.refuse(err)
 		return nil
 	}
 	c.srv.noteAdmitted(c.acc.Name(), c.id)
+	if state.Rival != "" {
+		c.reportRival(state.Rival)
+	}
 	if will != nil {
 		c.willSubject = will.Subject
 	}

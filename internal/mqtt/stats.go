@@ -19,6 +19,8 @@ type Stats struct {
 	// LockedOut is the latest CONNECT that could not get its session, if such refusals recur. Its time is zero if there
 	// was none, or that client has connected since.
 	LockedOut Refusal
+	// SharedID is the latest takeover among devices that share a client ID. Its time is zero if there was none.
+	SharedID Refusal
 }
 
 // Refusal describes a packet from a client that was held, dropped or refused.
@@ -74,6 +76,7 @@ type counters struct {
 	stalled Refusal
 	logged  map[string]time.Time // by text
 
+	sharedID    Refusal
 	lockedOut   Refusal
 	lastLockout time.Time // also of a refusal that has not recurred
 }
@@ -88,7 +91,7 @@ func (s *Server) Stats() Stats {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled
-	st.LockedOut = n.lockedOut
+	st.LockedOut, st.SharedID = n.lockedOut, n.sharedID
 	for cause := range dropTexts {
 		st.Dropped[cause] = n.dropped[cause]
 	}
@@ -152,6 +155,14 @@ func (s *Server) noteStalled(r Refusal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.stalled = r
+}
+
+// noteSharedID records a takeover among devices that share a client ID.
+func (s *Server) noteSharedID(r Refusal) {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sharedID = r
 }
 
 // recurWithin is the longest time between two refusals of a client that keeps trying.

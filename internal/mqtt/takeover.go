@@ -1,9 +1,18 @@
 package mqtt
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"petiole/internal/jetstream/mqttsession"
+)
 
 // A client may send its last packets and connect again before the server has read them. This file keeps the new
 // connection from taking over at once, which would discard those messages, and publish the will despite a DISCONNECT.
+// It also reports devices that share a client ID.
 
 // takeoverGrace is how long a CONNECT waits for an earlier connection.
 const takeoverGrace = 250 * time.Millisecond
@@ -35,4 +44,24 @@ func (c *conn) awaitPredecessor() {
 		case <-c.client.Context().Done():
 		}
 	})
+}
+
+// address returns [mqttsession.Connect.Address].
+func (c *conn) address() string {
+	info := c.client.Info()
+	if info.IP == "" {
+		return ""
+	}
+	return net.JoinHostPort(info.IP, strconv.Itoa(info.Port))
+}
+
+// reportRival reports that c and the device at the address rival keep taking one client ID.
+func (c *conn) reportRival(rival string) {
+	own := cmp.Or(c.address(), mqttsession.UnknownAddress)
+	c.srv.noteSharedID(Refusal{
+		Time: time.Now(), Account: c.acc.Name(), ClientID: c.id,
+		Reason: fmt.Sprintf("the devices at %s and %s keep disconnecting each other", rival, own),
+	})
+	c.srv.warn("MQTT devices share a client ID, and keep disconnecting each other; give each device an ID of its own",
+		"account", c.acc.Name(), "mqtt_client", c.id, "address", own, "other_address", rival)
 }

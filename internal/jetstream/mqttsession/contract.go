@@ -63,6 +63,7 @@ type Service interface {
 type Connect struct {
 	ClientID string
 	Owner    string // the user's name or key
+	Address  string // the client's IP address and port; empty if unknown, as from a node of 0.4
 	// Former, if set, is the user as whom older versions admitted this client. The client inherits that user's
 	// session, unless it has a connection or a grant.
 	Former string
@@ -75,13 +76,18 @@ type Connect struct {
 	Again bool
 }
 
+// UnknownAddress stands for an empty [Connect.Address] in texts.
+const UnknownAddress = "an unknown address"
+
 // State is a session as a new connection finds it.
 type State struct {
 	Present bool // an earlier session was resumed
+	// Rival is set if several devices keep taking the client ID. It is the address of the one that has just lost it.
+	Rival string
 	// Late is set if a connection has registered again so late that its stored will may have been
 	// published. It must then close, so that the client announces itself again.
 	Late bool
-	// Persistent is set if the session outlives its connection, or was resumed. Otherwise the other
+	// Persistent is set if the session outlives its connection, or was resumed. Otherwise the following
 	// fields are empty, and the only use of the Conn is to close it.
 	Persistent    bool
 	Queue         [16]byte // the queue's UID; with the client ID it names the session as a producer

@@ -46,6 +46,8 @@ type Sessions struct {
 	review   *time.Timer              // see reviewAccess
 	grants   map[string]*time.Timer   // see watchGrant
 
+	takeovers mqttsession.Takeovers
+
 	handlers *broker.HandlerSet
 	withdraw func() // tells receipts that the handlers no longer have all subscriptions
 	interest map[interestKey]*interest

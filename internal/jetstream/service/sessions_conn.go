@@ -22,6 +22,7 @@ type sessionConn struct {
 	q          *Sessions
 	client     mqttsession.Client
 	id, owner  string
+	address    string
 	will       *mqttsession.Will
 	persistent bool
 

@@ -88,7 +88,8 @@ type predecessor struct {
 	will    *mqttsession.Will // is due now
 	// willEpoch is that of the will's connection, or 0 if that was still open.
 	willEpoch uint64
-	adds      bool // the CONNECT adds a persistent session, and counts in Sessions.creating
+	adds      bool   // the CONNECT adds a persistent session, and counts in Sessions.creating
+	rival     string // see [mqttsession.State.Rival]
 }
 
 // Connect implements [mqttsession.Service.Connect] for the queue's account.
@@ -106,7 +107,7 @@ func (q *Sessions) Connect(ctx context.Context, req *mqttsession.Connect, client
 		return nil, nil, err
 	}
 	q.publishWill(old.will, old.willEpoch) // before the record that forgets it
-	c := &sessionConn{q: q, client: client, id: req.ClientID, owner: req.Owner, will: req.Will, persistent: old.resumed || req.Expiry > 0}
+	c := &sessionConn{q: q, client: client, id: req.ClientID, owner: req.Owner, address: req.Address, will: req.Will, persistent: old.resumed || req.Expiry > 0}
 	if c.persistent {
 		err = q.storeSession(c, req, old)
 	} else if old.epoch != 0 {
@@ -120,7 +121,7 @@ func (q *Sessions) Connect(ctx context.Context, req *mqttsession.Connect, client
 		return nil, nil, err
 	}
 	state.Late = req.Again && req.Will != nil && time.Since(q.began) >= registerWithin
-	state.Present = old.resumed
+	state.Present, state.Rival = old.resumed, old.rival
 	return c, state, nil
 }
 
@@ -165,6 +166,9 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	if c != nil {
 		old.epoch, old.will, old.willEpoch = cmp.Or(c.epoch, old.epoch), c.will, 0
 		c.end(mqttsession.ErrTakenOver)
+		if q.takeovers.Note(c.id, c.address, req.Address, time.Now()) {
+			old.rival = cmp.Or(c.address, mqttsession.UnknownAddress)
+		}
 	}
 	if w := old.will; req.Again || old.resumed && w != nil && w.Delay > 0 && (s.Connected || willDue(s) > now) {
 		old.will = nil

@@ -49,7 +49,10 @@ type MQTT struct {
 	Stalled *MQTTRefusal `json:"stalled,omitempty"`
 	// LockedOut is the latest of recurring refusals of a session. It is absent five minutes later.
 	LockedOut *MQTTRefusal `json:"locked_out,omitempty"`
-	Longest   []Session    `json:"longest_queues,omitempty"` // the longest first
+	// SharedID is the latest takeover among devices that share a client ID. Its reason names their addresses. It is
+	// absent five minutes later.
+	SharedID *MQTTRefusal `json:"shared_client_id,omitempty"`
+	Longest  []Session    `json:"longest_queues,omitempty"` // the longest first
 	// Cluster is absent on a single node, and while the leader of a queue does not answer.
 	Cluster *MQTTTotals `json:"cluster,omitempty"`
 }
