@@ -13,6 +13,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file converts and checks JetStream's requests and acknowledgements as they cross the link. D
@@ -52,29 +53,29 @@ const (
 
 // routeToDomain decides how to send an API request or an acknowledgement that is addressed to the
 // peer's JetStream. It returns false for any other message.
-func (l *Link) routeToDomain(m *broker.LeafMsg) (r Route, ok bool) {
+func (l *Link) routeToDomain(m *broker.LeafMsg) (r traffic.Route, ok bool) {
 	p, to, urgency := l.domainPrefixes(), m.Target(), carrier.UrgencyLive
-	if p.ack != "" && hasPrefix(to, p.ack) {
-		r = Route{Channel: ChannelAnswer, Strip: len(p.ack), ack: true}
-		tag, rest, tagged := splitTag(to[r.Strip:])
+	if p.ack != "" && traffic.HasPrefix(to, p.ack) {
+		r = traffic.Route{Channel: traffic.ChannelAnswer, Strip: len(p.ack), Ack: true}
+		tag, rest, tagged := traffic.SplitTag(to[r.Strip:])
 		ok = tagged && isShortAck(rest)
 		if ok { // an acknowledgement has the high priority of its delivery's entry
-			urgency = min(answerUrgency(tag), urgency)
+			urgency = min(traffic.AnswerUrgency(tag), urgency)
 		}
 	}
 	for _, prefix := range p.api {
-		if hasPrefix(to, prefix) {
-			r, ok = Route{Channel: channelAPI, Strip: len("$JS..API.") + len(subject.Token(to, 1))}, true
+		if traffic.HasPrefix(to, prefix) {
+			r, ok = traffic.Route{Channel: traffic.ChannelAPI, Strip: len("$JS..API.") + len(subject.Token(to, 1))}, true
 		}
 	}
 	switch r.Urgency = urgency; {
 	case !m.Request || len(m.To) > 0:
 		r.Refused = refusedNoRequest
-	case !r.ack && l.Away():
-		r.Refused = refusedAway
-	case ok && !r.ack && l.id != nil && !l.id.Invited() && !l.id.Rights().MayReceive(string(to), ""):
-		r.Refused = refusedReceive
-	case ok && !r.ack && l.id == nil && l.yieldsToRemote(string(to[:r.Strip]), to):
+	case !r.Ack && l.Away():
+		r.Refused = traffic.RefusedAway
+	case ok && !r.Ack && l.id != nil && !l.id.Invited() && !l.id.Rights().MayReceive(string(to), ""):
+		r.Refused = traffic.RefusedReceive
+	case ok && !r.Ack && l.id == nil && l.yieldsToRemote(string(to[:r.Strip]), to):
 		r.Refused = refusedShared
 	}
 	return r, ok
@@ -90,7 +91,7 @@ const noDomain = "_"
 // parseLongAck returns the domain and STREAM.CONSUMER if subj is an acknowledgement in the long form.
 // The consumers of leaf nodes and of other edges have such subjects.
 func parseLongAck(subj []byte) (domain, consumer string, ok bool) {
-	if !hasPrefix(subj, ackPrefix) || subject.NumTokens(subj) < 11 {
+	if !traffic.HasPrefix(subj, ackPrefix) || subject.NumTokens(subj) < 11 {
 		return "", "", false
 	}
 	return string(subject.Token(subj, 2)), fmt.Sprintf("%s.%s", subject.Token(subj, 4), subject.Token(subj, 5)), true
@@ -98,19 +99,19 @@ func parseLongAck(subj []byte) (domain, consumer string, ok bool) {
 
 // asksForMore reports whether an acknowledgement with that payload also requests further messages,
 // like a pull request.
-func asksForMore(payload []byte) bool { return hasPrefix(bytes.TrimSpace(payload), "+NXT") }
+func asksForMore(payload []byte) bool { return traffic.HasPrefix(bytes.TrimSpace(payload), "+NXT") }
 
 // replyUrgency returns the send priority for the replies to a message. Only replies to a request
 // for many stored messages, such as a pull request, get the low priority of bulk data.
-func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
+func replyUrgency(r *traffic.Route, f *frame.Message) carrier.Urgency {
 	switch {
-	case r.ack && asksForMore(f.Data), f.Channel == channelAPI && hasPrefix(f.Subject, opPull):
+	case r.Ack && asksForMore(f.Data), f.Channel == traffic.ChannelAPI && traffic.HasPrefix(f.Subject, opPull):
 		return carrier.UrgencyBulk
-	case f.Channel == channelAPI && hasPrefix(f.Subject, opDirectGet):
+	case f.Channel == traffic.ChannelAPI && traffic.HasPrefix(f.Subject, opDirectGet):
 		if bytes.Contains(f.Data, []byte(`"batch"`)) || bytes.Contains(f.Data, []byte(`"multi_last"`)) {
 			return carrier.UrgencyBulk
 		}
-		return urgencyDirectGet
+		return traffic.UrgencyDirectGet
 	}
 	return min(r.Urgency, carrier.UrgencyLive)
 }
@@ -118,26 +119,26 @@ func replyUrgency(r *Route, f *frame.Message) carrier.Urgency {
 // encodeJetStream rewrites the subjects inside a JetStream message that is about to be sent to the
 // peer. This concerns acknowledgements, heartbeats and deliver subjects. reply is the message's local
 // reply subject.
-func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
-	if r.inherited { // the peer refuses the old subject, if the alias has ended meanwhile
+func (c *codec) encodeJetStream(r *traffic.Route, f *frame.Message, reply []byte) {
+	if r.Inherited { // the peer refuses the old subject, if the alias has ended meanwhile
 		f.Subject = []byte(cmp.Or(c.l.aliasOf(f.Subject), string(f.Subject)))
 	}
-	if r.ack && asksForMore(f.Data) || f.Channel == channelAPI && hasPrefix(f.Subject, opPull) {
+	if r.Ack && asksForMore(f.Data) || f.Channel == traffic.ChannelAPI && traffic.HasPrefix(f.Subject, opPull) {
 		f.Data = c.l.withReplyGrowth(f.Data)
 	}
 	switch {
-	case r.ack:
-		tag, rest, _ := splitTag(f.Subject)
+	case r.Ack:
+		tag, rest, _ := traffic.SplitTag(f.Subject)
 		c.subject = append(append(append(c.subject[:0], tag...), "."+ackPrefix...), rest...)
 		f.Subject = c.subject
-	case f.Channel == channelAPI:
+	case f.Channel == traffic.ChannelAPI:
 		f.Data = c.wrapDeliverSubject(f.Subject, f.Data, reply)
-	case f.Channel == ChannelAnswer && !f.Request && len(f.Shown) == 0 && hasPrefix(f.Data, responseStart):
+	case f.Channel == traffic.ChannelAnswer && !f.Request && len(f.Shown) == 0 && traffic.HasPrefix(f.Data, responseStart):
 		f.Data = c.encodeResponse(f.Data)
-	case f.Channel == ChannelAnswer && !f.Request && len(f.Shown) == 0 && hasPrefix(f.Data, wrongLastID):
+	case f.Channel == traffic.ChannelAnswer && !f.Request && len(f.Shown) == 0 && traffic.HasPrefix(f.Data, wrongLastID):
 		f.Data = c.l.hideLastID(f.Data)
 	case len(f.Data) == 0 && !f.Request && len(f.Shown) == 0: // the message may be a consumer's heartbeat: it is empty, and is neither from a client nor from a stream
-		if flow, _ := wire.HeaderValue(f.Header, headerStalled); hasPrefix(broker.InnerReply(flow), flowPrefix) {
+		if flow, _ := wire.HeaderValue(f.Header, headerStalled); traffic.HasPrefix(broker.InnerReply(flow), flowPrefix) {
 			tag := c.tags.Append(nil, replyUrgency(r, f), flow)
 			f.Header = wire.ReplaceHeader(nil, f.Header, headerStalled, string(tag)+"."+string(flow))
 		}
@@ -147,10 +148,10 @@ func (c *codec) encodeJetStream(r *Route, f *frame.Message, reply []byte) {
 // decodeReply returns the local reply subject for a message from the peer. x is the original reply
 // subject at the peer, and tag authenticates it.
 func (c *codec) decodeReply(tag, x []byte) []byte {
-	if hasPrefix(x, ackPrefix) {
+	if traffic.HasPrefix(x, ackPrefix) {
 		c.l.acks.deliveries.Add(1)
 	}
-	if prefix := c.l.domainPrefixes().ack; prefix != "" && hasPrefix(x, ackPrefix) && isShortAck(x[len(ackPrefix):]) {
+	if prefix := c.l.domainPrefixes().ack; prefix != "" && traffic.HasPrefix(x, ackPrefix) && isShortAck(x[len(ackPrefix):]) {
 		c.reply, x = append(c.reply[:0], prefix...), x[len(ackPrefix):]
 	} else {
 		c.reply = append(c.reply[:0], c.l.replyPrefix...)
@@ -170,7 +171,7 @@ func (l *Link) withReplyGrowth(body []byte) []byte {
 	if prefix := l.domainPrefixes().ack; prefix != "" {
 		growth = len(prefix) - len(ackPrefix)
 	}
-	return fmt.Appendf(nil, `%s{"reply_growth":%d,%s`, before, growth+tagLength+len("."), after)
+	return fmt.Appendf(nil, `%s{"reply_growth":%d,%s`, before, growth+traffic.TagLength+len("."), after)
 }
 
 // confineStalled returns hdr with the link's reply prefix added to the subject in
@@ -188,7 +189,7 @@ func (l *Link) confineStalled(hdr []byte) []byte {
 
 // appendAPISubject appends the subject on which the receiving end publishes the request op.
 func appendAPISubject(dst, op []byte) []byte {
-	if !hasPrefix(op, "$KV.") && !hasPrefix(op, "$OBJ.") {
+	if !traffic.HasPrefix(op, "$KV.") && !traffic.HasPrefix(op, "$OBJ.") {
 		dst = append(dst, apiPrefix...)
 	}
 	return append(dst, op...)
@@ -236,9 +237,9 @@ func (l *Link) refuseRequest(op, reply []byte, reason string) {
 // refusal returns the response that refuses the request op, in the form that the client expects.
 func refusal(op []byte, reason string) (hdr, data []byte) {
 	switch {
-	case hasPrefix(op, opPull), hasPrefix(op, opDirectGet):
+	case traffic.HasPrefix(op, opPull), traffic.HasPrefix(op, opDirectGet):
 		return wire.AppendStatus(nil, 403, strings.ReplaceAll(reason, "`", "")), nil
-	case hasPrefix(op, "$KV."):
+	case traffic.HasPrefix(op, "$KV."):
 		return nil, refusedWrite(reason)
 	}
 	e := &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: reason}

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 const dropNoRoom = "it is larger than the rest of the link's monthly budget; raise `monthly`, or give the entry `priority: high`"
@@ -16,7 +17,7 @@ const dropNoRoom = "it is larger than the rest of the link's monthly budget; rai
 // budgetUrgency returns the urgency by which the monthly budget treats a lane. Objects only borrow the
 // urgency of high priority.
 func budgetUrgency(u carrier.Urgency) carrier.Urgency {
-	if u == objectUrgency {
+	if u == traffic.ObjectUrgency {
 		return carrier.UrgencyBulk
 	}
 	return u
@@ -37,7 +38,7 @@ func (w *writer) admit() bool {
 	now := time.Now()
 	dropped := w.batch[:0]
 	for _, m := range w.batch {
-		if ln.urgency == carrier.UrgencyBulk && !m.route.write {
+		if ln.urgency == carrier.UrgencyBulk && !m.route.Write {
 			l.park(m, size, now)
 		} else {
 			ln.drop(m, reason, now)
@@ -52,7 +53,7 @@ func (w *writer) admit() bool {
 	}
 	l.mu.Unlock()
 	for _, m := range dropped {
-		if m.route.write {
+		if m.route.Write {
 			l.failWrite(&m, reason)
 		}
 	}
@@ -63,7 +64,7 @@ func (w *writer) admit() bool {
 // whyNoRoom returns why the gate has refused a batch of a lane. The bulk lane drops only writes.
 func (l *Link) whyNoRoom(u carrier.Urgency) string {
 	switch {
-	case u == objectUrgency:
+	case u == traffic.ObjectUrgency:
 		return cmp.Or(l.whyOverBudget(u), dropObjectNoRoom)
 	case u != carrier.UrgencyBulk:
 		return cmp.Or(l.whyOverBudget(u), dropNoRoom)
@@ -89,11 +90,11 @@ type ackAllowance struct{ deliveries, passed atomic.Int64 }
 
 // exemptAck gives an acknowledgement high priority while the budget is used up. Otherwise the consumer
 // would deliver a finished job again.
-func (l *Link) exemptAck(m *broker.LeafMsg, r *Route) {
-	if r.Refused != "" || r.Channel != ChannelAnswer || r.Urgency != carrier.UrgencyLive || len(m.Header)+len(m.Data) > maxAckSize {
+func (l *Link) exemptAck(m *broker.LeafMsg, r *traffic.Route) {
+	if r.Refused != "" || r.Channel != traffic.ChannelAnswer || r.Urgency != carrier.UrgencyLive || len(m.Header)+len(m.Data) > maxAckSize {
 		return
 	}
-	if _, reply, _ := splitTag(m.Target()[r.Strip:]); !r.ack && !hasPrefix(reply, ackPrefix) {
+	if _, reply, _ := traffic.SplitTag(m.Target()[r.Strip:]); !r.Ack && !traffic.HasPrefix(reply, ackPrefix) {
 		return
 	}
 	if l.whyOverBudget(r.Urgency) == "" {
@@ -110,7 +111,7 @@ func (l *Link) exemptAck(m *broker.LeafMsg, r *Route) {
 //
 // While deliveries stop, so do heartbeats. Watchers, mirrors and sources then replace their consumers every
 // few seconds, which would use up the rest of the month. They try again after "insufficient resources".
-func (l *Link) refuseOverBudget(m *broker.LeafMsg, r *Route) bool {
+func (l *Link) refuseOverBudget(m *broker.LeafMsg, r *traffic.Route) bool {
 	var hdr, data []byte
 	switch op := m.Target()[r.Strip:]; {
 	case l.stopsBulk() && l.createsEphemeral(op, m):
@@ -149,7 +150,7 @@ func wireSize(batch []queued) (size int) {
 		for _, group := range m.msg.Groups {
 			size += len(group) + 2
 		}
-		if m.route.entry == nil {
+		if m.route.Entry == nil {
 			size += wireMargin
 		}
 	}

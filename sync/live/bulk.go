@@ -6,6 +6,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // The bulk lane is the low-priority lane that carries consumers' deliveries and status messages.
@@ -37,7 +38,7 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 	case waited > bulkWait:
 		return max(pauseAt/2, minPauseAt)
 	case waited < bulkWait/4 && queued > pauseAt/2:
-		return min(pauseAt+partSize, maxPauseAt)
+		return min(pauseAt+traffic.PartSize, maxPauseAt)
 	}
 	return pauseAt
 }
@@ -46,22 +47,20 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 // to must pause, it returns a channel that is closed when the consumer may continue. Otherwise it
 // returns nil.
 func (l *Link) congested(to []byte) <-chan struct{} {
-	var r Route
+	var r traffic.Route
 	l.routeBySubject(&broker.LeafMsg{To: to}, &r)
 	if r.Refused == refusedRevoked || l.restarts.stalls(to, time.Now()) { // the consumer keeps its messages, and asks again
 		return l.s.Context().Done()
 	}
-	if r.Refused != "" || r.entry == nil && r.Urgency != carrier.UrgencyBulk {
+	if r.Refused != "" || r.Entry == nil && r.Urgency != carrier.UrgencyBulk {
 		return nil
 	}
 	if back := l.whileSilent(); back != nil {
 		return back
 	}
 	charged := r.Urgency
-	if charged == carrier.UrgencyLive {
-		if delivery, _ := r.entry.consumers.lookup(to); delivery { // a broadcast's deliveries only borrow the live lane
-			charged = carrier.UrgencyBulk
-		}
+	if charged == carrier.UrgencyLive && r.Delivery { // a broadcast's deliveries only borrow the live lane
+		charged = carrier.UrgencyBulk
 	}
 	if changed := l.s.Window().Stopped(charged); changed != nil {
 		return changed
@@ -157,7 +156,7 @@ func (l *Link) discardDeliveries(to string) {
 		return
 	}
 	for _, m := range ln.extract(func(m *queued) bool { return subject.Matches(to, m.msg.Target()) }) {
-		m.route.tally.unwanted()
+		m.route.Tally.Unwanted()
 	}
 	ln.resume()
 }

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file serves the push consumers whose deliver subject an entry carries. The sending end knows
@@ -100,9 +101,9 @@ func (l *Link) judgeConsumer(c *entryConsumers, p broker.PushConsumer, present b
 
 func (l *Link) watchEntryConsumers(e *entry) {
 	c := &e.consumers
-	c.unwatch, _ = l.Leaf().Watch(broker.MarkerOf(e.prefix+e.Subject()), func(in broker.Interest, present bool) { // it fails only if the link has ended
+	c.unwatch, _ = l.Leaf().Watch(broker.MarkerOf(e.LocalPrefix+e.Subject()), func(in broker.Interest, present bool) { // it fails only if the link has ended
 		p, ok := broker.ParsePushConsumer(in)
-		if x, prefixed := strings.CutPrefix(p.To, e.prefix); !ok || !prefixed || !plan.Matches(e.Subject(), x) {
+		if x, prefixed := strings.CutPrefix(p.To, e.LocalPrefix); !ok || !prefixed || !plan.Matches(e.Subject(), x) {
 			return
 		}
 		c.mu.Lock()
@@ -142,7 +143,7 @@ func (h *Hub) rightsOf(id string) *plan.Rights {
 	if h.o.RightsOf == nil {
 		return nil
 	}
-	return h.o.RightsOf(func(key string) bool { return key != "" && replyID(key) == id })
+	return h.o.RightsOf(func(key string) bool { return key != "" && traffic.ReplyID(key) == id })
 }
 
 // ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.
@@ -150,7 +151,7 @@ func (l *Link) ask(e *entry, subjects []string) {
 	change := func(list, other []string, op frame.InterestOp) {
 		for _, to := range list {
 			if _, both := slices.BinarySearch(other, to); !both && len(to) <= maxInterest {
-				l.announceItem(pushItem{channelAsk, broker.Interest{Subject: to[len(e.prefix):], Queue: channelName(e.channel)}}, op)
+				l.announceItem(pushItem{traffic.ChannelAsk, broker.Interest{Subject: to[len(e.LocalPrefix):], Queue: channelName(e.Channel)}}, op)
 			}
 		}
 	}
@@ -181,7 +182,7 @@ func channelName(channel uint64) string { return strconv.FormatUint(channel, 10)
 // namedEntry returns the active entry whose channel has that name, or nil.
 func (l *Link) namedEntry(name string, outbound bool) *entry {
 	channel, _ := strconv.ParseUint(name, 10, 64)
-	if e := l.entries[channel]; e != nil && e.isActive() && e.outbound == outbound {
+	if e := l.entries[channel]; e != nil && e.isActive() && e.Outbound == outbound {
 		return e
 	}
 	return nil
@@ -204,7 +205,7 @@ func (l *Link) changePin(c frame.Interest) {
 	}
 	change := func(fn func(*announcer)) {
 		l.mu.Lock()
-		if a := l.announcers[e.channel]; a != nil {
+		if a := l.announcers[e.Channel]; a != nil {
 			fn(a)
 			l.version++
 		}
@@ -218,7 +219,7 @@ func (l *Link) changePin(c frame.Interest) {
 		change(func(a *announcer) { a.unpin(c.Subject) })
 	case cancel != nil, c.Op != frame.InterestAdd, len(e.pins) >= 2*maxSubjects:
 	case len(c.Subject) <= maxInterest && subject.ValidLiteral(c.Subject) && plan.Matches(e.Subject(), c.Subject):
-		to := e.prefix + c.Subject
+		to := e.LocalPrefix + c.Subject
 		cancel, err := l.Leaf().Watch(to, func(in broker.Interest, present bool) {
 			if in.Subject == to && !in.Standby {
 				change(func(a *announcer) { a.pin(broker.Interest{Subject: c.Subject, Queue: in.Queue}, present) })

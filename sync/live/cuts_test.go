@@ -17,8 +17,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many schedules of cuts TestCuts tries")
 
-// traffic records what became of the requests sent in one direction over the link.
-type traffic struct {
+// workload records what became of the requests sent in one direction over the link.
+type workload struct {
 	mu       sync.Mutex
 	requests []request
 }
@@ -29,7 +29,7 @@ type request struct {
 }
 
 // update changes the request with that number.
-func (f *traffic) update(number string, change func(*request)) {
+func (f *workload) update(number string, change func(*request)) {
 	i, _ := strconv.Atoi(number)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -38,7 +38,7 @@ func (f *traffic) update(number string, change func(*request)) {
 
 // run sends the requests from one client and answers them with the other. Every second request goes
 // to a queue group.
-func (f *traffic) run(from, to client, sendAs, serveAs string, pause time.Duration) {
+func (f *workload) run(from, to client, sendAs, serveAs string, pause time.Duration) {
 	for _, queue := range []string{"", "group"} {
 		_, err := to.QueueSubscribe(serveAs+queue, queue, func(m *nats.Msg) {
 			f.update(string(m.Data), func(q *request) { q.served++ })
@@ -90,7 +90,7 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 	r.hub(2)
 	e := r.shop("s1")
 	shop, hub := r.client(e.broker), r.client(r.nodes[0].broker)
-	up, down := &traffic{requests: make([]request, requests)}, &traffic{requests: make([]request, requests)}
+	up, down := &workload{requests: make([]request, requests)}, &workload{requests: make([]request, requests)}
 	var wg sync.WaitGroup
 	wg.Go(func() { up.run(shop, hub, "alarm.x", "s1.alarm.x", pause) })
 	wg.Go(func() { down.run(hub, shop, "s1.cmd.x", "cmd.x", pause) })
@@ -132,7 +132,7 @@ func runCuts(t *testing.T, r *rig, random *rand.Rand) {
 		counted += int(c.Dropped + c.NoReceiver)
 	}
 	var vanished []string
-	for name, f := range map[string]*traffic{"up": up, "down": down} {
+	for name, f := range map[string]*workload{"up": up, "down": down} {
 		var answered, refused, lost int
 		f.mu.Lock()
 		for i, q := range f.requests {

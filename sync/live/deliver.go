@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // Requests for a push consumer or a backup name a deliver subject, and so does the response to a
@@ -28,7 +29,7 @@ const (
 // createsConsumer reports whether op, an API subject without its prefix, is a request to create a
 // consumer.
 func createsConsumer(op []byte) bool {
-	return hasPrefix(op, "CONSUMER.CREATE.") || hasPrefix(op, "CONSUMER.DURABLE.CREATE.")
+	return traffic.HasPrefix(op, "CONSUMER.CREATE.") || traffic.HasPrefix(op, "CONSUMER.DURABLE.CREATE.")
 }
 
 // wrappable reports whether a deliver subject is valid and short.
@@ -65,7 +66,7 @@ func (l *Link) isOwnInbox(x string, reply []byte) bool {
 	if i := len(prefix) - nuidLength - 1; i > 1 && prefix[i-1] == '.' && strings.Count(prefix[i:], ".") == 1 { // x lies below the client's inbox for responses
 		prefix = prefix[:i]
 	}
-	return prefix != "" && hasPrefix(guard.Inner(reply), prefix) && wrappable(x) && l.answerable([]byte(x))
+	return prefix != "" && traffic.HasPrefix(guard.Inner(reply), prefix) && wrappable(x) && traffic.Answerable(l.Leaf(), []byte(x))
 }
 
 // deliverSubject returns the deliver subject of the request op, or "". It decodes the JSON as the
@@ -81,7 +82,7 @@ func deliverSubject(op, body []byte) (string, error) {
 	var err error
 	if createsConsumer(op) {
 		err = json.Unmarshal(body, &create)
-	} else if hasPrefix(op, opSnapshot) {
+	} else if traffic.HasPrefix(op, opSnapshot) {
 		err = json.Unmarshal(body, &backup)
 	}
 	return backup.DeliverSubject + create.Config.DeliverSubject, err
@@ -146,7 +147,7 @@ func (l *Link) recordOrigin(op, body []byte) (_ []byte, refused string) {
 
 // encodeResponse rewrites the deliver subjects in a response of this end's JetStream.
 func (c *codec) encodeResponse(data []byte) []byte {
-	if !hasPrefix(data, `{"type":"`+api.TypeStreamRestore) {
+	if !traffic.HasPrefix(data, `{"type":"`+api.TypeStreamRestore) {
 		return c.l.unwrapInherited(data)
 	}
 	var r api.RestoreResponse
@@ -161,7 +162,7 @@ func (c *codec) encodeResponse(data []byte) []byte {
 // unwrapDeliverSubjects undoes wrapDeliverSubject in a response that describes consumers. It returns
 // any other data as it is.
 func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
-	if !hasPrefix(data, responseStart+"consumer_") {
+	if !traffic.HasPrefix(data, responseStart+"consumer_") {
 		return data
 	}
 	var out []byte
@@ -171,7 +172,7 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 			return out
 		}
 		value, _ := cutString(after)
-		if tag, x, ok := splitTag([]byte(value)); ok && c.tags.Check(tag, x) {
+		if tag, x, ok := traffic.SplitTag([]byte(value)); ok && c.tags.Check(tag, x) {
 			out, data = append(out, deliverKey...), after[len(tag)+1:]
 		} else {
 			out, data = append(out, wrapped...), after
@@ -185,7 +186,7 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 func (l *Link) refusesDeliverSubject(op, body []byte) string {
 	to, err := deliverSubject(op, body)
 	switch {
-	case l.id == nil && strings.HasPrefix(to, "_INBOX") && l.Why(to) == refusedNoEntry:
+	case l.id == nil && strings.HasPrefix(to, "_INBOX") && l.Why(to) == traffic.RefusedNoEntry:
 		return fmt.Sprintf("the link cannot carry the deliver subject %.256q; use an inbox of at most %d bytes, or upgrade the hub if this is one", to, maxDeliverLength)
 	case l.id == nil:
 		return ""

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 )
 
 // This file decides under which domain name each end of the link knows the other end's JetStream.
@@ -170,7 +171,7 @@ func (l *Link) imported(name string) bool { return l.account.Asks(apiPrefixOf(na
 // yieldsToRemote reports whether an edge leaves the request to, which has that API prefix, to a nats-server
 // with the same domain. Otherwise both would carry it out. A write to an import always goes to the hub.
 func (l *Link) yieldsToRemote(prefix string, to []byte) bool {
-	return l.account.LeafNodeServes(prefix) && !slices.ContainsFunc(bucketWrites(l.Settings()), func(p string) bool { return hasPrefix(to, p) })
+	return l.account.LeafNodeServes(prefix) && !slices.ContainsFunc(bucketWrites(l.Settings()), func(p string) bool { return traffic.HasPrefix(to, p) })
 }
 
 // whyNoHubAPI returns why an edge's clients reach the hub's JetStream under no name despite `hub_api`, or "".

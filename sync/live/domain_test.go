@@ -20,6 +20,7 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // StartCluster starts three nodes with JetStream. The external test package sets it.
@@ -429,6 +430,6 @@ func TestLargeResponse(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		hub := r.client(r.single().broker)
 		r.client(r.opened("s1").broker).fill("S", jetstream.LimitsPolicy, 1, 900<<10)
-		contains(t, "the response", hub.ask("$JS.s1.API.STREAM.MSG.GET.S", `{"seq":1}`), dropTooLarge)
+		contains(t, "the response", hub.ask("$JS.s1.API.STREAM.MSG.GET.S", `{"seq":1}`), traffic.DropTooLarge)
 	})
 }

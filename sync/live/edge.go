@@ -16,6 +16,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
@@ -29,7 +30,7 @@ type EdgeOptions struct {
 	// Retained is nil unless the edge serves MQTT.
 	Retained RetainedStore
 	// Meta may be nil. The edge then forgets its last connection when it stops.
-	Meta Meta
+	Meta traffic.Meta
 	// Unrecorded is the result of [FindUnrecorded].
 	Unrecorded Unrecorded
 	// Copies says where the edge's server takes the messages that `link { deny }` forbids. It may be nil.
@@ -48,8 +49,8 @@ type Edge struct {
 	o     EdgeOptions
 	seed  []byte
 	id    string // identifies this edge in reply subjects at the hub; see replyID
-	total tally
-	other tally // counts the messages that belong to no configured live subject, such as replies
+	total traffic.Tally
+	other traffic.Tally // counts the messages that belong to no configured live subject, such as replies
 
 	memory    memory
 	hold      atomic.Pointer[hold]  // set during a planned change of the connection
@@ -68,15 +69,15 @@ type Edge struct {
 
 	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
-	tallies  map[plan.Live]*tally // of the entries in the settings; the map is immutable
-	counted  tallies
+	tallies  map[plan.Live]*traffic.Tally // of the entries in the settings; the map is immutable
+	counted  traffic.Tallies
 	past     *past                  // the last connection, until the hub has said what it got; may be nil
 	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
 	lost     lostObjects            // the objects of which a write to an import has lost a chunk
 	link     *Link                  // nil without a connection that the hub has welcomed
 
-	crashed       bool              // the last run has not stopped in order, and Set has not yet marked the entries
-	droppedBefore map[*tally]uint64 // the counts when the stop began
+	crashed       bool                      // the last run has not stopped in order, and Set has not yet marked the entries
+	droppedBefore map[*traffic.Tally]uint64 // the counts when the stop began
 }
 
 // NewEdge returns an edge with no live subjects configured.
@@ -91,14 +92,14 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	o.Copies = cmp.Or(o.Copies, new(atomic.Pointer[plan.Copies]))
-	e := &Edge{o: o, seed: slices.Clone(seed), id: replyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
-	e.known, e.total.mqttLost = newKnownTopics(o.Meta, retainedBucket, ""), o.MQTTLost
+	e := &Edge{o: o, seed: slices.Clone(seed), id: traffic.ReplyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
+	e.known, e.total.MQTTLost = newKnownTopics(o.Meta, retainedBucket, ""), o.MQTTLost
 	if err := e.known.load(); err != nil {
 		o.Log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
 	}
 	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
 	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
-	e.other.parent, e.counted = &e.total, tallies{}
+	e.other.Parent, e.counted = &e.total, traffic.Tallies{}
 	e.restore()
 	e.flights.restore(o.Meta, o.MQTTUnsure)
 	e.memory.limit.Store(edgeMemory)
@@ -120,11 +121,11 @@ func (e *Edge) Serves(device nkeys.KeyPair) bool {
 // Set replaces the settings, also on an open link. It does not wait for the hub.
 func (e *Edge) Set(s *plan.Settings) {
 	e.mu.Lock()
-	tallies := map[plan.Live]*tally{}
+	tallies := map[plan.Live]*traffic.Tally{}
 	for _, live := range s.Live {
-		tallies[live] = e.counted.of(live, s.Live, &e.total)
+		tallies[live] = e.counted.Of(live, s.Live, &e.total)
 		if e.crashed && live.IsUp() {
-			tallies[live].doubt(1)
+			tallies[live].Doubt(1)
 		}
 	}
 	e.settings, e.tallies, e.crashed = s, tallies, false
@@ -166,7 +167,7 @@ func (e *Edge) swapPast(p *past) (before *past) {
 	return before
 }
 
-func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
+func (e *Edge) current() (*plan.Settings, map[plan.Live]*traffic.Tally) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.settings, e.tallies
@@ -174,7 +175,7 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*tally) {
 
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
-	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, without: e.o.without, last: FirstEntry - 1}
+	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, without: e.o.without, last: traffic.FirstEntry - 1}
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
 	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
 	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves
@@ -239,7 +240,7 @@ func (e *Edge) offer(l *Link) {
 	offered := map[plan.Live]bool{}
 	for _, en := range l.entries {
 		again := en.broken == brokenOverfull && l.hasRoom() // the hub announces its subscriptions only for a new channel
-		offered[en.Live] = en.tally == tallies[en.Live] && !again
+		offered[en.Live] = en.Tally == tallies[en.Live] && !again
 		if offered[en.Live] {
 			continue
 		}
@@ -247,13 +248,13 @@ func (e *Edge) offer(l *Link) {
 			replaced = append(replaced, en.Live)
 		}
 		l.remove(en)
-		edits = append(edits, notice{Channel: en.channel})
+		edits = append(edits, notice{Channel: en.Channel})
 	}
 	for _, live := range settings.Live {
 		if !offered[live] {
 			en := l.newEntry(l.last+1, live, tallies[live])
-			en.accepted = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(live, old) })
-			edits = append(edits, notice{Channel: en.channel, Entry: &live, Planned: slices.Contains(settings.PlannedLive, live)})
+			en.accepted = slices.ContainsFunc(replaced, func(old plan.Live) bool { return traffic.Succeeds(live, old) })
+			edits = append(edits, notice{Channel: en.Channel, Entry: &live, Planned: slices.Contains(settings.PlannedLive, live)})
 		}
 	}
 	for i, n := range edits {
@@ -276,7 +277,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.log.Warn("live subjects wait for the hub", "reason", l.waiting)
 	case n.MaxPayload > 0 && l.Leaf() == nil:
 		account := cmp.Or(l.Settings().Account, accounts.Global)
-		l.key = deriveKey(e.seed, "", account)
+		l.key = traffic.DeriveKey(e.seed, "", account)
 		l.peerLimit.Store(int64(n.MaxPayload))
 		l.limitOfJWT.Store(int64(n.LimitOfJWT))
 		p := e.swapPast(nil)
@@ -315,9 +316,9 @@ func (e *Edge) Status() Status {
 	case !wanted(settings):
 		st.State = StateOff
 	}
-	st.Counters, st.Other = e.total.counters(), e.other.counters()
+	st.Counters, st.Other = e.total.Counters(), e.other.Counters()
 	for _, live := range settings.Live {
-		st.Entries = append(st.Entries, EntryStatus{Live: live, Counters: tallies[live].counters()})
+		st.Entries = append(st.Entries, EntryStatus{Live: live, Counters: tallies[live].Counters()})
 	}
 	return st
 }

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // An edit replaces an entry by one with a new channel. It loses no message that both carry:
@@ -45,16 +46,16 @@ func (l *Link) linger(e *entry) {
 func (l *Link) remove(e *entry) {
 	l.linger(e)
 	l.stop(e)
-	delete(l.entries, e.channel)
+	delete(l.entries, e.Channel)
 	e.accepted = false
-	l.removed = append(slices.Delete(l.removed, 0, max(len(l.removed)+1-maxEntries, 0)), e)
+	l.removed = append(slices.Delete(l.removed, 0, max(len(l.removed)+1-traffic.MaxEntries, 0)), e)
 }
 
 // knowsInterest reports whether the peer has answered for each entry that this end sends. The caller
 // holds l.work.
 func (l *Link) knowsInterest() bool {
 	for _, e := range l.entries {
-		if e.outbound && !e.peerKnown && e.refused == "" && e.broken == "" {
+		if e.Outbound && !e.peerKnown && e.refused == "" && e.broken == "" {
 			return false
 		}
 	}
@@ -80,7 +81,7 @@ func retire(subs []*broker.LeafSubscription) {
 
 // entryOf returns the entry that takes a message from the peer, or nil.
 func (t *table) entryOf(f *frame.Message) (found *entry) {
-	if e := t.inbound[f.Channel]; e != nil || f.Channel < FirstEntry {
+	if e := t.inbound[f.Channel]; e != nil || f.Channel < traffic.FirstEntry {
 		return e
 	}
 	old := t.receiving[f.Channel]
@@ -88,7 +89,7 @@ func (t *table) entryOf(f *frame.Message) (found *entry) {
 		return nil
 	}
 	for _, e := range t.inbound {
-		if e.channel > old.channel && plan.Matches(e.Subject(), f.Subject) && (found == nil || e.Conflicts(old.Live)) {
+		if e.Channel > old.Channel && plan.Matches(e.Subject(), f.Subject) && (found == nil || e.Conflicts(old.Live)) {
 			found = e
 		}
 	}
@@ -128,7 +129,7 @@ func (l *Link) announceLimit() {
 
 // setLimit sets this end's max_payload, and reports whether it has changed. The caller holds l.work.
 func (l *Link) setLimit(n int) (changed bool) {
-	l.frameLimit.Store(max(l.frameLimit.Load(), int64(n+maxEnvelope)))
+	l.frameLimit.Store(max(l.frameLimit.Load(), int64(n+traffic.MaxEnvelope)))
 	return l.maxPayload.Swap(int64(n)) != int64(n)
 }
 

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // stream publishes numbered messages at one broker, and records those that arrive at another.
@@ -153,7 +154,7 @@ func TestMaxPayloadChanges(t *testing.T) {
 			node.broker.Account().Publish("s1.cmd.a", "", nil, make([]byte, 2<<20))
 			settle()
 			equal(t, "arrived", fmt.Sprint(up.Load(), down.Load()), fmt.Sprint(i, i))
-			equal(t, "reason", e.live.Status().DropReason, dropTooLarge)
+			equal(t, "reason", e.live.Status().DropReason, traffic.DropTooLarge)
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file checks what a message from the peer does beyond its own subject. Both ends use the same
@@ -49,7 +50,7 @@ func (l *Link) lacksRight(header, verb string, subj []byte) string {
 // refusesAnswer returns the reason to refuse an answer that pulls messages, or continues a backup or a
 // restore. It returns "" if the peer has the right to that, and for any other message.
 func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
-	if m.Answer && hasPrefix(m.Subject, "$JS.") {
+	if m.Answer && traffic.HasPrefix(m.Subject, "$JS.") {
 		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
 			return l.refusesUse(apiPrefix + opPull + consumer)
 		}
@@ -61,7 +62,7 @@ func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
 		}
 		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
 			op := opSnapshot
-			if hasPrefix(m.Subject, restorePrefix) {
+			if traffic.HasPrefix(m.Subject, restorePrefix) {
 				op = opRestore
 			}
 			return l.refusesUse(apiPrefix + op + string(subject.Token(m.Subject, 3)))
@@ -74,17 +75,17 @@ func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
 // reason to drop the message, or "". Only streams obey headers, and these may be meant for one at the
 // peer. So subscribers get the message wherever that is safe.
 func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused string) {
-	l, onEntry := c.l, f.Channel >= FirstEntry
+	l, onEntry := c.l, f.Channel >= traffic.FirstEntry
 	if l.id != nil && !m.Answer {
 		m.Header = withoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
 	}
 	c.badHeader = l.refusesHeaders(m)
 	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
 	switch {
-	case c.badHeader == "" && l.id != nil && (!m.Answer || !wantsStored(f.Subject)):
+	case c.badHeader == "" && l.id != nil && (!m.Answer || !traffic.WantsStored(f.Subject)):
 		return l.signSchedule(m)
 	case c.badHeader == "":
-	case m.Answer && wantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
+	case m.Answer && traffic.WantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
 		m.Unstorable = true
 	case m.Answer, onEntry && (isStored || len(f.Reply) == 0):
 		// A hub's subscribers and requesters include edges and leaf nodes, whose streams would obey the headers.
@@ -152,7 +153,7 @@ func (l *Link) refusesHeaders(m *broker.LeafMsg) string {
 		return ""
 	}
 	purge := apiPrefix + opPurge + "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
-	if hasPrefix(m.Target(), "$KV.") {
+	if traffic.HasPrefix(m.Target(), "$KV.") {
 		purge = apiPrefix + opPurge + "KV_" + string(subject.Token(m.Target(), 1))
 	}
 	refused := l.refusesUse(purge)

@@ -1,6 +1,9 @@
 package live
 
-import "petiole/sync/window"
+import (
+	"petiole/sync/live/traffic"
+	"petiole/sync/window"
+)
 
 // On most lines bytes are scarce, and a writer compresses every frame. On a very fast one the processor is.
 
@@ -31,11 +34,11 @@ func (e *effort) observe(s speed, line int, limits window.Limits) {
 func (e *effort) batchSize() int {
 	switch {
 	case e.ample:
-		return 2 * partSize
+		return 2 * traffic.PartSize
 	case e.line > 0:
-		return min(max(batchSeconds*e.line, minBatch), partSize)
+		return min(max(batchSeconds*e.line, minBatch), traffic.PartSize)
 	}
-	return partSize
+	return traffic.PartSize
 }
 
 func (e *effort) compresses() bool { return !e.ample || e.skip == 0 }
@@ -45,7 +48,7 @@ func (e *effort) wrote(content, wire int) {
 	switch {
 	case e.skip > 0:
 		e.skip--
-	case content >= partSize/4 && wire > content-content/8:
+	case content >= traffic.PartSize/4 && wire > content-content/8:
 		e.skip = skipFrames
 	}
 }

@@ -3,7 +3,6 @@ package live
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"petiole/internal/access/guard"
@@ -12,45 +11,14 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/window"
 )
 
-// Each message and each subscription change on the link has a channel number that says what kind it
-// is. The numbers not listed below FirstEntry are reserved.
-const (
-	ChannelAnswer    = 0  // an answer to a request
-	channelAPI       = 1  // a request to the receiver's JetStream
-	channelConsumers = 2  // only for subscription changes: announces the sender's push consumers that deliver to the receiver's clients
-	channelListeners = 3  // only for subscription changes: announces the sender's subscriptions to the deliver subjects of the receiver's push consumers
-	channelWrite     = 4  // from the edge: a client's publish to a subject of an import
-	channelConfirmed = 5  // like channelWrite, but the hub reports whether its stream has stored the message
-	channelPulls     = 8  // only for subscription changes: announces the sender's subscriptions that wait for the receiver's pull consumers
-	channelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on channelPulls
-	channelInherited = 10 // only for subscription changes, from the hub: announces the push consumers of devices that the edge has replaced
-	channelCrowded   = 11 // only for subscription changes: names an entry whose pattern the sender announces in place of too many subscriptions
-	channelAsk       = 12 // only for subscription changes: asks for the subscriptions to one subject of such an entry
-	FirstEntry       = 16 // the channel of the first configured live subject
-)
-
-// maxEntries bounds the live subjects configured for a link: those in the edge's own configuration,
-// and those that the hub assigns to it.
-const maxEntries = 2 * plan.MaxEntries
-
-// entry is one configured live subject with its direction, at one end of the link. Subjects on the
-// wire are the edge's, and the hub adds the prefix.
+// entry is a [traffic.Entry] with its verdict and its subscriptions.
 type entry struct {
-	plan.Live
-	channel   uint64
-	outbound  bool   // this end sends the entry's messages
-	prefix    string // prefix that this end adds to received subjects and strips from sent ones; empty, or ends with a dot
-	tally     *tally
-	crossed   atomic.Uint64 // the messages that this end has sent or received on the channel
+	traffic.Entry
 	consumers entryConsumers
-
-	superseded bool // the entry has left the table; guarded by Link.mu
-
-	pattern     pattern
-	permittedBy atomic.Pointer[plan.Rights] // see noteRights; other rights are checked for each message
 
 	// The mutex Link.work guards these fields.
 	accepted      bool
@@ -67,10 +35,10 @@ type entry struct {
 	graceEnds     time.Time // at a hub, when a narrowed entry stops, unless it is planned
 }
 
-func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
-	e := &entry{Live: live, channel: channel, outbound: live.IsUp() == (l.id == nil), tally: t, pattern: newPattern(live.Subject())}
+func (l *Link) newEntry(channel uint64, live plan.Live, t *traffic.Tally) *entry {
+	e := &entry{Entry: traffic.Entry{Live: live, Channel: channel, Outbound: live.IsUp() == (l.id == nil), Tally: t, Pattern: traffic.NewPattern(live.Subject())}}
 	if l.id != nil {
-		e.prefix = live.ToHub("")
+		e.LocalPrefix = live.ToHub("")
 	}
 	if l.entries == nil {
 		l.entries = map[uint64]*entry{}
@@ -80,24 +48,6 @@ func (l *Link) newEntry(channel uint64, live plan.Live, t *tally) *entry {
 }
 
 func (e *entry) isActive() bool { return e.accepted && e.broken == "" }
-
-func (e *entry) urgency() carrier.Urgency {
-	if e.Priority == plan.High {
-		return carrier.UrgencyLiveHigh
-	}
-	return carrier.UrgencyLive
-}
-
-// urgencyFor returns the lane of a message on the subject to. delivery says that a consumer delivers there.
-func (e *entry) urgencyFor(to []byte, delivery bool) carrier.Urgency {
-	switch {
-	case hasPrefix(to, objectPrefix):
-		return objectUrgency
-	case delivery && e.Broadcast == "" && e.Priority != plan.High:
-		return carrier.UrgencyBulk
-	}
-	return e.urgency()
-}
 
 // table holds the live subjects that currently carry messages. It is immutable, so that messages
 // are checked without a lock.
@@ -122,17 +72,17 @@ func (l *Link) table() *table {
 func (l *Link) applyEntries() {
 	t := &table{inbound: map[uint64]*entry{}, receiving: map[uint64]*entry{}}
 	for _, e := range l.allEntries() {
-		if !e.outbound {
-			t.receiving[e.channel] = e
+		if !e.Outbound {
+			t.receiving[e.Channel] = e
 		}
 		if e.isActive() && l.id != nil {
-			e.noteRights(l.id.Rights())
+			e.NoteRights(l.id.Rights())
 		}
-		if e.isActive() && e.outbound {
+		if e.isActive() && e.Outbound {
 			l.applyConsumers(e)
 			t.outbound = append(t.outbound, e)
 		} else if e.isActive() {
-			t.inbound[e.channel] = e
+			t.inbound[e.Channel] = e
 		}
 	}
 	l.storeTable(t)
@@ -140,7 +90,7 @@ func (l *Link) applyEntries() {
 		switch {
 		case !e.isActive():
 			l.stop(e)
-		case e.outbound:
+		case e.Outbound:
 			for item := range e.peer {
 				l.subscribe(e, item)
 			}
@@ -160,7 +110,7 @@ func (l *Link) stop(e *entry) {
 		e.unwatch()
 		e.unwatch = nil
 		l.mu.Lock()
-		delete(l.announcers, e.channel)
+		delete(l.announcers, e.Channel)
 		l.mu.Unlock()
 	}
 }
@@ -173,13 +123,13 @@ func (l *Link) watch(e *entry) {
 		within = l.id.Rights().Publish.Live
 	}
 	l.mu.Lock()
-	old := l.announcers[e.channel]
+	old := l.announcers[e.Channel]
 	current := old != nil && !old.stale() && slices.Equal(old.within, within)
 	l.mu.Unlock()
 	if current {
 		return
 	}
-	a := &announcer{channel: e.channel, prefix: e.prefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
+	a := &announcer{channel: e.Channel, prefix: e.LocalPrefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
 	a.tellsStandby, a.tellsCrowded = l.s.Has(frame.FeatureStandby), l.s.Has(frame.FeatureLiveChanges)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
@@ -210,7 +160,7 @@ func (l *Link) watch(e *entry) {
 		l.announcers = map[uint64]*announcer{}
 	}
 	a.succeed(old)
-	l.announcers[e.channel] = a
+	l.announcers[e.Channel] = a
 	l.version++
 	if old == nil || e.Priority == plan.High {
 		l.needed = l.version
@@ -277,21 +227,21 @@ func (l *Link) onInterest(content []byte) error {
 	for _, c := range changes {
 		switch e := l.entries[c.Channel]; {
 		case l.Leaf() == nil:
-		case c.Channel == channelConsumers:
+		case c.Channel == traffic.ChannelConsumers:
 			l.changeConsumer(c)
-		case c.Channel == channelListeners:
+		case c.Channel == traffic.ChannelListeners:
 			l.changeListener(c)
-		case c.Channel == channelPulls && l.s.Has(frame.FeatureLiveChanges):
+		case c.Channel == traffic.ChannelPulls && l.s.Has(frame.FeatureLiveChanges):
 			l.changePulls(c)
-		case c.Channel == channelCrowded:
+		case c.Channel == traffic.ChannelCrowded:
 			l.changeCrowded(c)
-		case c.Channel == channelAsk:
+		case c.Channel == traffic.ChannelAsk:
 			l.changePin(c)
-		case c.Channel == channelResume && l.id != nil:
+		case c.Channel == traffic.ChannelResume && l.id != nil:
 			l.inboxes.resume(c)
-		case c.Channel == channelInherited && l.id == nil:
+		case c.Channel == traffic.ChannelInherited && l.id == nil:
 			l.changeInherited(c)
-		case e != nil && e.outbound && e.isActive(): // the entry may have ended while the frame was under way
+		case e != nil && e.Outbound && e.isActive(): // the entry may have ended while the frame was under way
 			if e.broken = l.changePeer(e, c); e.broken != "" {
 				l.refresh()
 			}
@@ -354,7 +304,7 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 // subscribe mirrors one of the peer's subscriptions in the local broker. It unsubscribes instead
 // while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
-	sub, subj := e.peer[item], e.prefix+item.Subject
+	sub, subj := e.peer[item], e.LocalPrefix+item.Subject
 	away := l.Away() && (item.Queue != "" || !l.bridges(e, []byte(subj))) // a group may have members elsewhere
 	if away || l.id != nil && !e.narrowed && !l.id.Rights().MaySubscribe(subj, item.Queue) {
 		if sub != nil {
@@ -387,9 +337,9 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 
 // local returns one of the peer's subscriptions in this end's subjects.
 func (e *entry) local(item broker.Interest) broker.Interest {
-	if e.prefix != "" {
-		item.Subject = e.prefix + item.Subject
-		item.Access = guard.ParseAccess(item.Access).Renamed(func(p string) string { return e.prefix + p }).ShortKey()
+	if e.LocalPrefix != "" {
+		item.Subject = e.LocalPrefix + item.Subject
+		item.Access = guard.ParseAccess(item.Access).Renamed(func(p string) string { return e.LocalPrefix + p }).ShortKey()
 	}
 	return item
 }

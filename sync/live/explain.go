@@ -11,6 +11,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file runs the link's checks on a hypothetical message, for the `why` command. Nothing is
@@ -27,7 +28,7 @@ type Crossing struct {
 
 // Results for messages that match no configured live subject.
 var (
-	Uncovered = Crossing{Stopped: refusedNoEntry} // the link is not configured to carry the subject
+	Uncovered = Crossing{Stopped: traffic.RefusedNoEntry} // the link is not configured to carry the subject
 	TooOld    = Crossing{Stopped: edgeTooOld}
 )
 
@@ -70,7 +71,7 @@ func (e *entry) whyNotOffered(subj string) string {
 		return fleet.TooManyGroups
 	default:
 		for item := range e.peer {
-			if item.Queue != "" && subject.Matches(e.prefix+item.Subject, subj) {
+			if item.Queue != "" && subject.Matches(e.LocalPrefix+item.Subject, subj) {
 				return "another member of queue group " + item.Queue + " is chosen for this message"
 			}
 		}
@@ -87,10 +88,10 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	var f *frame.Message
 	urgency := carrier.UrgencyLive
 	if e != nil {
-		if urgency = e.urgency(); hasPrefix([]byte(subj), objectPrefix) {
-			urgency = objectUrgency
+		if urgency = e.Urgency(); traffic.HasPrefix([]byte(subj), traffic.ObjectPrefix) {
+			urgency = traffic.ObjectUrgency
 		}
-		f = &frame.Message{Channel: e.channel, Subject: []byte(subj[len(e.prefix):]), Request: true}
+		f = &frame.Message{Channel: e.Channel, Subject: []byte(subj[len(e.LocalPrefix):]), Request: true}
 	} else {
 		c, f = l.fromDomain(subj)
 	}
@@ -113,10 +114,10 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 func (l *Link) covering(subj string, outbound bool) (c Crossing, found *entry) {
 	for _, channel := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[channel]
-		if e.outbound != outbound || !hasPrefix([]byte(subj), e.prefix) || !plan.Matches(e.Subject(), subj[len(e.prefix):]) || found != nil && found.isActive() {
+		if e.Outbound != outbound || !traffic.HasPrefix([]byte(subj), e.LocalPrefix) || !plan.Matches(e.Subject(), subj[len(e.LocalPrefix):]) || found != nil && found.isActive() {
 			continue
 		}
-		found, c = e, Crossing{Entry: e.String(), Subject: subj[len(e.prefix):]}
+		found, c = e, Crossing{Entry: e.String(), Subject: subj[len(e.LocalPrefix):]}
 		if l.id == nil {
 			c.Subject = e.ToHub(subj)
 		}

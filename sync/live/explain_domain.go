@@ -8,6 +8,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file is the part of explain.go that concerns requests to the JetStream of the other end.
@@ -89,5 +90,5 @@ func (l *Link) fromDomain(subj string) (Crossing, *frame.Message) {
 	if c.Stopped == "" && l.Leaf() == nil {
 		c.Stopped = cmp.Or(l.waiting, "the hub has not answered yet")
 	}
-	return c, &frame.Message{Channel: channelAPI, Subject: []byte(op), Request: true}
+	return c, &frame.Message{Channel: traffic.ChannelAPI, Subject: []byte(op), Request: true}
 }

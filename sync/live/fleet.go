@@ -45,18 +45,18 @@ func (h *Hub) Describe(id *auth.Identity, e *fleet.Edge) {
 // such as replies, if there were any.
 func (st Status) fleet() (list []fleet.Live) {
 	for _, e := range st.Entries {
-		l := e.Counters.fleet()
+		l := fleetCounts(e.Counters)
 		l.Direction, l.Subject, l.Prefix = e.Direction(), e.Subject(), e.Prefix
 		l.Refused, l.Stopped, l.Waiting = cmp.Or(e.Refused, st.Reason), e.Stopped, uint64(e.Backlog)
 		list = append(list, l)
 	}
-	if other := st.Other.fleet(); other.Msgs+other.Dropped > 0 || other.AtLeast || st.Stopped+st.HubAPIRefused != "" {
+	if other := fleetCounts(st.Other); other.Msgs+other.Dropped > 0 || other.AtLeast || st.Stopped+st.HubAPIRefused != "" {
 		other.Stopped = cmp.Or(st.Stopped, st.HubAPIRefused)
 		list = append(list, other)
 	}
 	return list
 }
 
-func (c Counters) fleet() fleet.Live {
+func fleetCounts(c Counters) fleet.Live {
 	return fleet.Live{Msgs: c.Sent + c.Lost + c.Received, Dropped: c.Dropped, AtLeast: c.AtLeast, DroppedLast: c.LastDrop.Round(0), DropReason: c.DropReason}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
@@ -170,7 +171,7 @@ func (h *Hub) nodeName() string {
 }
 
 // holdEnded returns the function that forgets a hold for the edge. The next connection shows its drops.
-func (h *Hub) holdEnded(d device) func(*hold, uint64) {
+func (h *Hub) holdEnded(d traffic.Device) func(*hold, uint64) {
 	return func(held *hold, dropped uint64) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -181,14 +182,14 @@ func (h *Hub) holdEnded(d device) func(*hold, uint64) {
 			p.held += dropped
 		} else if held.next != nil && dropped > 0 {
 			c := Counters{Dropped: dropped, LastDrop: time.Now(), DropReason: dropFull}
-			held.next.tally.add(c)
-			held.next.tally.parent.add(c)
+			held.next.tally.Add(c)
+			held.next.tally.Parent.Add(c)
 		}
 	}
 }
 
 // holdOf returns the hold for an edge as soon as its old link has closed, or nil.
-func (h *Hub) holdOf(ctx context.Context, d device) *hold {
+func (h *Hub) holdOf(ctx context.Context, d traffic.Device) *hold {
 	h.mu.Lock()
 	held := h.holds[d]
 	h.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // holdTime is how long messages wait for the next connection after a planned end.
@@ -32,7 +33,7 @@ func newPort(l *Link, account *broker.Account, o broker.LeafOptions, h *hold) *p
 }
 
 func (p *port) send(m *broker.LeafMsg) {
-	if h := p.hold.Load(); h == nil || !h.add(m, Route{}) {
+	if h := p.hold.Load(); h == nil || !h.add(m, traffic.Route{}) {
 		p.link.Load().send(m)
 	}
 }
@@ -42,7 +43,7 @@ func (p *port) refuses(m *broker.LeafMsg) string {
 		return ""
 	}
 	l := p.link.Load()
-	var r Route
+	var r traffic.Route
 	l.route(m, &r)
 	if r.Refused != "" && l.countsRefusal(m, &r) {
 		return ""
@@ -62,9 +63,9 @@ func (p *port) congested(to []byte) <-chan struct{} {
 type hold struct {
 	from    *Link // nil if that link was at another node
 	port    *port
-	tally   *tally        // counts drops at a hub, where onEnd passes them to the next connection
-	parked  chan struct{} // closed when from has closed
-	done    chan struct{} // closed when the hold has ended
+	tally   *traffic.Tally // counts drops at a hub, where onEnd passes them to the next connection
+	parked  chan struct{}  // closed when from has closed
+	done    chan struct{}  // closed when the hold has ended
 	onEnd   func(h *hold, dropped uint64)
 	release sync.Once
 
@@ -79,7 +80,7 @@ type hold struct {
 	timer   *time.Timer
 }
 
-func newHold(from *Link, memory *memory, t *tally, onEnd func(*hold, uint64)) *hold {
+func newHold(from *Link, memory *memory, t *traffic.Tally, onEnd func(*hold, uint64)) *hold {
 	return &hold{
 		from: from, tally: t, onEnd: onEnd, parked: make(chan struct{}), done: make(chan struct{}),
 		queue: queue{urgency: carrier.UrgencyLive, memory: memory},
@@ -116,7 +117,7 @@ func (l *Link) beginHold(onEnd func(*hold, uint64)) *hold {
 }
 
 // add takes a message. r is its route, or the zero value. add reports false if the hold has ended.
-func (h *hold) add(m *broker.LeafMsg, r Route) bool {
+func (h *hold) add(m *broker.LeafMsg, r traffic.Route) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ended {
@@ -137,18 +138,18 @@ func (h *hold) add(m *broker.LeafMsg, r Route) bool {
 // push adds a message to the queue. The caller holds h.mu.
 func (h *hold) push(m queued) {
 	h.queue.push(m)
-	if h.flight == nil && isPromised(m.msg, &m.route) {
+	if h.flight == nil && traffic.IsPromised(m.msg, &m.route) {
 		h.flight = h.port.link.Load().flights().begin()
 	}
 }
 
 // drop counts a message that will not be sent. The caller holds h.mu.
 func (h *hold) drop(m queued, reason string) {
-	m.route.tally = h.tally
+	m.route.Tally = h.tally
 	if h.tally == nil {
-		var r Route
+		var r traffic.Route
 		h.from.route(m.msg, &r)
-		m.route.tally = r.tally
+		m.route.Tally = r.Tally
 	}
 	h.queue.drop(m, reason, time.Now())
 	h.dropped++
@@ -205,7 +206,7 @@ func (h *hold) end() {
 		retire(h.subs) // first, because a consumer that waits for the hold may have lost its right
 		for batch := h.take(next); len(batch) > 0; batch = h.take(next) {
 			for _, m := range batch {
-				if m.route.write {
+				if m.route.Write {
 					next.enqueue(m.msg, m.route)
 				} else {
 					next.send(m.msg)
@@ -225,7 +226,7 @@ func (h *hold) take(next *Link) (batch []queued) {
 	for len(h.queue.items) > 0 {
 		switch m := h.queue.pop(); {
 		case next == nil:
-			h.drop(m, dropClosed)
+			h.drop(m, traffic.DropClosed)
 		default:
 			batch = append(batch, m)
 		}

@@ -19,6 +19,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
@@ -53,7 +54,7 @@ type HubOptions struct {
 	// SessionLeader is nil for a single hub.
 	SessionLeader SessionLeader
 	// Meta may be nil. The node then forgets its absent edges when it stops.
-	Meta Meta
+	Meta traffic.Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
 	Revoked func(key string) bool
 	// RightsOf returns the rights of the invited edge that has or had a device key for which match is true.
@@ -66,7 +67,7 @@ type HubOptions struct {
 // Hub is one node's end of the live subjects of all its edges.
 type Hub struct {
 	o         HubOptions
-	total     tally
+	total     traffic.Tally
 	nodesLost atomic.Uint64 // number of calls of NodeLost
 
 	memory  memory
@@ -82,11 +83,11 @@ type Hub struct {
 
 	mu     sync.Mutex
 	links  map[*auth.Identity]*Link
-	past   map[device]*past
-	holds  map[device]*hold
+	past   map[traffic.Device]*past
+	holds  map[traffic.Device]*hold
 	pruned time.Time // when the field past was last pruned
 
-	absences map[device]*absence
+	absences map[traffic.Device]*absence
 }
 
 // NewHub returns a hub without edges.
@@ -104,8 +105,8 @@ func NewHub(o HubOptions) *Hub {
 	if o.Retained == nil { // only MQTT needs it
 		o.Meta = nil
 	}
-	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[device]*past{}, holds: map[device]*hold{}, absences: map[device]*absence{}}
-	h.total.mqttLost, h.cleared.topics = o.MQTTLost, newKnownTopics(o.Meta, clearedBucket, "")
+	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}, absences: map[traffic.Device]*absence{}}
+	h.total.MQTTLost, h.cleared.topics = o.MQTTLost, newKnownTopics(o.Meta, clearedBucket, "")
 	h.cleared.hub, h.cleared.undated = h, map[string]map[string]bool{}
 	h.memory.limit.Store(hubMemory)
 	h.memory.links = h.all
@@ -118,8 +119,8 @@ func NewHub(o HubOptions) *Hub {
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	l := &Link{s: s, id: id, tally: &tally{parent: &tally{parent: &h.total}}, log: h.o.Log, without: h.o.without, last: FirstEntry - 1}
-	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, tallies{}
+	l := &Link{s: s, id: id, tally: &traffic.Tally{Parent: &traffic.Tally{Parent: &h.total}}, log: h.o.Log, without: h.o.without, last: traffic.FirstEntry - 1}
+	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, traffic.Tallies{}
 	l.inboxes = new(inboxes)
 	l.payloadLimit = func() int {
 		limit := h.o.Broker.Settings().MaxPayload
@@ -186,7 +187,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 			edit.Entry = nil
 		}
 	}
-	if l.edits = append(l.edits, edit); !n.More || len(l.edits) >= 2*maxEntries {
+	if l.edits = append(l.edits, edit); !n.More || len(l.edits) >= 2*traffic.MaxEntries {
 		l.applyEdits()
 	}
 	return nil
@@ -208,7 +209,7 @@ func (l *Link) applyEdits() {
 		} else {
 			e := l.newEntry(n.Channel, *n.Entry, l.tallyOf(*n.Entry))
 			e.planned = n.Planned
-			e.successor = slices.ContainsFunc(replaced, func(old plan.Live) bool { return succeeds(e.Live, old) })
+			e.successor = slices.ContainsFunc(replaced, func(old plan.Live) bool { return traffic.Succeeds(e.Live, old) })
 		}
 	}
 	l.edits = nil
@@ -216,21 +217,21 @@ func (l *Link) applyEdits() {
 }
 
 // tallyOf returns the tally of an entry at a hub. The caller holds l.work.
-func (l *Link) tallyOf(live plan.Live) *tally {
+func (l *Link) tallyOf(live plan.Live) *traffic.Tally {
 	var others []plan.Live
 	for _, e := range l.entries {
-		if tallyKey(e.Live) == tallyKey(live) || e.Conflicts(live) {
-			return e.tally
+		if traffic.TallyKey(e.Live) == traffic.TallyKey(live) || e.Conflicts(live) {
+			return e.Tally
 		}
 		others = append(others, e.Live)
 	}
-	return l.tallies.of(live, others, l.tally.parent)
+	return l.tallies.Of(live, others, l.tally.Parent)
 }
 
 // checkNew checks that a valid entry fits the link's other entries.
 func (l *Link) checkNew(n *notice) error {
-	if len(l.entries) >= maxEntries {
-		return fmt.Errorf("an edge may have at most %d live entries; use fewer, with wildcards", maxEntries)
+	if len(l.entries) >= traffic.MaxEntries {
+		return fmt.Errorf("an edge may have at most %d live entries; use fewer, with wildcards", traffic.MaxEntries)
 	}
 	for _, e := range l.entries {
 		if e.Conflicts(*n.Entry) {
@@ -267,10 +268,10 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	}
 	l.work.Lock()
 	defer l.work.Unlock()
-	l.key = deriveKey(key, id.EdgeID, account)
+	l.key = traffic.DeriveKey(key, id.EdgeID, account)
 	l.setLimit(l.payloadLimit())
 	l.formerPrefixes = h.formerPrefixes(l)
-	if err := l.open(h.o.Broker.Account().Named(account), o, replyID(id.EdgeID), broker.LinkHubID, held); err != nil {
+	if err := l.open(h.o.Broker.Account().Named(account), o, traffic.ReplyID(id.EdgeID), broker.LinkHubID, held); err != nil {
 		return err
 	}
 	l.keepAliases()
@@ -321,7 +322,7 @@ func (l *Link) judge() {
 		if e.accepted, e.refused = refused == "", refused; !e.accepted {
 			l.stop(e)
 		}
-		l.notify(notice{Channel: e.channel, Refused: refused})
+		l.notify(notice{Channel: e.Channel, Refused: refused})
 	}
 }
 
@@ -412,4 +413,4 @@ func (h *Hub) Links() (list []LinkStatus) {
 }
 
 // Totals counts the messages of all edges since NewHub.
-func (h *Hub) Totals() Counters { return h.total.counters() }
+func (h *Hub) Totals() Counters { return h.total.Counters() }

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file is the client's end of a pull request that crosses the link; see pulls.go. It announces
@@ -89,31 +90,31 @@ func (in *inboxes) removeAll() {
 
 // inboxTag authenticates a pattern, so that the peer can ask only about those that it was told.
 func (l *Link) inboxTag(pattern string) string {
-	return string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte("inbox "+pattern)))
+	return string(traffic.NewTagger(l.key).Append(nil, carrier.UrgencyBulk, []byte("inbox "+pattern)))
 }
 
 func (in *inboxes) announce(key inboxKey, op frame.InterestOp) {
 	if l := in.link; l != nil {
-		l.announceItem(pushItem{channelPulls, broker.Interest{Subject: l.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}}, op)
+		l.announceItem(pushItem{traffic.ChannelPulls, broker.Interest{Subject: l.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}}, op)
 	}
 }
 
 // trackPull announces the subscription that waits for the answers to m, if m is a pull request.
-func (l *Link) trackPull(m *broker.LeafMsg, r *Route) {
-	if len(m.Reply) == 0 || r.Refused != "" || r.entry != nil {
+func (l *Link) trackPull(m *broker.LeafMsg, r *traffic.Route) {
+	if len(m.Reply) == 0 || r.Refused != "" || r.Entry != nil {
 		return
 	}
 	consumer, to := "", m.Target()[r.Strip:]
-	if r.Channel == channelAPI && hasPrefix(to, opPull) {
+	if r.Channel == traffic.ChannelAPI && traffic.HasPrefix(to, opPull) {
 		consumer = string(to[len(opPull):])
-	} else if r.Channel == ChannelAnswer && asksForMore(m.Data) {
-		_, x, _ := splitTag(to)
-		if r.ack {
+	} else if r.Channel == traffic.ChannelAnswer && asksForMore(m.Data) {
+		_, x, _ := traffic.SplitTag(to)
+		if r.Ack {
 			x = append([]byte(ackPrefix), x...)
 		}
 		consumer = pulledConsumer(x, m.Data)
 	}
-	if consumer != "" && len(consumer) < maxInboxBytes-maxInboxName-tagLength {
+	if consumer != "" && len(consumer) < maxInboxBytes-maxInboxName-traffic.TagLength {
 		l.inboxes.track(string(m.Reply), consumer)
 	}
 }
@@ -164,7 +165,7 @@ func watchedSubject(reply string) string {
 func (in *inboxes) resume(c frame.Interest) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	tag, pattern, ok := splitTag([]byte(c.Subject))
+	tag, pattern, ok := traffic.SplitTag([]byte(c.Subject))
 	if !ok || in.link == nil || len(c.Subject)+len(c.Queue) > maxInboxBytes || !hmac.Equal(tag, []byte(in.link.inboxTag(string(pattern)))) {
 		return
 	}

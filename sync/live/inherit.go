@@ -13,6 +13,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // The deliver subject of a push consumer names the device that created it, and has a tag that only
@@ -28,7 +29,7 @@ const dropInherited = "a push consumer of the replaced device delivers to %.256q
 func (h *Hub) formerPrefixes(l *Link) (prefixes []string) {
 	if h.o.Replaced != nil && l.s.Has(frame.FeatureLiveChanges) {
 		for _, key := range h.o.Replaced(l.id.EdgeID) {
-			prefixes = append(prefixes, guard.LinkPrefix+replyID(key)+".")
+			prefixes = append(prefixes, guard.LinkPrefix+traffic.ReplyID(key)+".")
 		}
 	}
 	return prefixes
@@ -41,7 +42,7 @@ func (l *Link) inherit(prefix, tagged string, present bool) {
 	had := len(l.pushes.inherited[x]) > 0
 	l.pushes.inherited = setMember(l.pushes.inherited, x, prefix+tagged, present)
 	if has := len(l.pushes.inherited[x]) > 0; has != had {
-		l.announcePush(pushItem{channelInherited, broker.Interest{Subject: x}}, interestOp(has))
+		l.announcePush(pushItem{traffic.ChannelInherited, broker.Interest{Subject: x}}, interestOp(has))
 	}
 	if !present {
 		l.aliases.Delete(prefix + tagged)
@@ -70,7 +71,7 @@ func (l *Link) changeInherited(c frame.Interest) {
 		}
 	case known, !wrappable(x):
 	case len(p.offers) >= maxPushes:
-		l.tally.drop(dropPushes, time.Now())
+		l.tally.Drop(dropPushes, time.Now())
 	default:
 		if p.offers == nil {
 			p.offers = map[string]offer{}
@@ -92,13 +93,13 @@ func (l *Link) judgeOffer(x string) {
 		l.changeConsumer(frame.Interest{Op: frame.InterestAdd, Subject: l.tagInbox(x)})
 	case offers[x] == offerWaits:
 		offers[x] = offerRefused
-		l.tally.drop(fmt.Sprintf(dropInherited, x), time.Now())
+		l.tally.Drop(fmt.Sprintf(dropInherited, x), time.Now())
 	}
 }
 
 // tagInbox returns TAG.X for the inbox x.
 func (l *Link) tagInbox(x string) string {
-	return string((&Tagger{key: l.key}).Append(nil, carrier.UrgencyBulk, []byte(x))) + "." + x
+	return traffic.NewTagger(l.key).Tagged(carrier.UrgencyBulk, x)
 }
 
 // aliasInherited returns the inherited deliver subjects for the inbox in tagged, which has the form
@@ -127,7 +128,7 @@ func (l *Link) keepAliases() {
 // aliasOf returns the tagged subject under which the edge takes the messages for to, an inherited
 // deliver subject. It returns "" for any other subject.
 func (l *Link) aliasOf(to []byte) string {
-	if len(l.formerPrefixes) == 0 || !hasPrefix(to, guard.LinkPrefix) {
+	if len(l.formerPrefixes) == 0 || !traffic.HasPrefix(to, guard.LinkPrefix) {
 		return ""
 	}
 	alias, _ := l.aliases.Load(string(to))
@@ -140,10 +141,10 @@ func (l *Link) unwrapInherited(data []byte) []byte {
 	for _, prefix := range l.formerPrefixes {
 		for {
 			before, after, found := bytes.Cut(data, []byte(deliverKey+prefix))
-			if !found || len(after) <= tagLength {
+			if !found || len(after) <= traffic.TagLength {
 				break
 			}
-			data = slices.Concat(before, []byte(deliverKey), after[tagLength+1:])
+			data = slices.Concat(before, []byte(deliverKey), after[traffic.TagLength+1:])
 		}
 	}
 	return data
@@ -172,8 +173,8 @@ func (l *Link) restoreInherited(body []byte) []byte {
 func (l *Link) watchStrays() {
 	_, _ = l.Leaf().Watch(guard.LinkPrefix+">", func(in broker.Interest, present bool) { // it fails only if the link has ended, and ends with it
 		to := []byte(in.Subject)
-		if present && guard.MadeByLink(to) && l.answerPrefix(to) == 0 && subject.ValidLiteral(to) && answerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
-			l.tally.drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
+		if present && guard.MadeByLink(to) && l.answerPrefix(to) == 0 && subject.ValidLiteral(to) && traffic.AnswerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
+			l.tally.Drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // Limits on the subscriptions that one end announces to its peer. An entry is one configured live
@@ -224,7 +225,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	if crowded := a.tellsCrowded && (a.plain.over() || a.members.over()); crowded != a.crowded {
 		a.crowded = crowded
-		dst = append(dst, frame.Interest{Op: interestOp(crowded), Channel: channelCrowded, Subject: channelName(a.channel)})
+		dst = append(dst, frame.Interest{Op: interestOp(crowded), Channel: traffic.ChannelCrowded, Subject: channelName(a.channel)})
 	}
 	plain := a.plain.items
 	if a.plain.over() {

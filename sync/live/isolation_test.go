@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // ownRights lets each edge publish only to the subjects, the stream and the bucket that carry its
@@ -83,18 +84,18 @@ func TestShopsAreIsolated(t *testing.T) {
 			for _, tag := range tags {
 				forms = append(forms, tag+"."+s)
 				if rest, ok := strings.CutPrefix(s, ackPrefix+"hub."); ok {
-					forms = append(forms, tag+"."+ackPrefix+rest[tagLength+1:])
+					forms = append(forms, tag+"."+ackPrefix+rest[traffic.TagLength+1:])
 				}
 			}
 			for _, form := range forms {
-				for channel := range uint64(FirstEntry + 4) {
+				for channel := range uint64(traffic.FirstEntry + 4) {
 					frames = append(frames, frame.Message{Channel: channel, Subject: []byte(form), Request: true})
-					if channel < FirstEntry {
+					if channel < traffic.FirstEntry {
 						interest = append(interest, frame.Interest{Channel: channel, Subject: form})
 					}
 				}
 			}
-			frames = append(frames, frame.Message{Channel: channelAPI, Subject: []byte("CONSUMER.MSG.NEXT.Js1.C"), Reply: []byte(s), Request: true})
+			frames = append(frames, frame.Message{Channel: traffic.ChannelAPI, Subject: []byte("CONSUMER.MSG.NEXT.Js1.C"), Reply: []byte(s), Request: true})
 			if !isInbox(s) {
 				contains(t, "deliver subject "+s, thief.ask("$JS.hub.API.CONSUMER.CREATE.Js1.D", `{"stream_name":"Js1","config":{"deliver_subject":"`+s+`"}}`), "does not permit")
 			}
@@ -205,7 +206,7 @@ func TestPeerCannotBorrowRights(t *testing.T) {
 		s = shop.fill("S", jetstream.LimitsPolicy, 1, 1)
 		e.live.Set(&plan.Settings{HubAPI: true})
 		settle()
-		r.sendRaw(l, frame.Message{Channel: channelAPI, Subject: []byte("STREAM.DELETE.S"), Request: true})
+		r.sendRaw(l, frame.Message{Channel: traffic.ChannelAPI, Subject: []byte("STREAM.DELETE.S"), Request: true})
 		settle()
 		equal(t, "refusal", e.live.Status().DropReason, refusedManage)
 		equal(t, "messages at the edge", count(s), 1)

@@ -10,32 +10,9 @@ import (
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/window"
 )
-
-// partSize bounds the bytes of messages that a lane's writer copies into its own buffer at a time.
-// The rest of a large message stays in memory that is shared with other links. Such a frame fits into one
-// piece of the window.
-const partSize = 31 << 10
-
-// Limits, in bytes, on the parts of a message that max_payload does not cover.
-const (
-	maxSubjectBytes = 64 << 10  // for all subjects of the message together
-	headerRoom      = 64 << 10  // for the headers that a server adds to a reply or to a consumer's delivery
-	maxEnvelope     = 512 << 10 // for everything besides the payload: subjects, added headers, queue groups and length fields
-)
-
-// exceeds reports whether the message is too large for an end with that max_payload.
-func exceeds(m *broker.LeafMsg, answer bool, maxPayload int) bool {
-	payload := len(m.Header) + len(m.Data)
-	if m.Size()-payload > maxSubjectBytes {
-		return true
-	}
-	if answer || len(m.To) > 0 {
-		payload -= headerRoom
-	}
-	return payload > maxPayload
-}
 
 // lane queues and sends the live messages of one priority. It has a goroutine only while messages
 // wait. It opens its one-way stream on the connection when the first message is sent.
@@ -69,16 +46,16 @@ func (l *Link) eachLane(fn func(*lane)) {
 
 // send queues a message that the broker has routed to the link. It never blocks.
 func (l *Link) send(m *broker.LeafMsg) {
-	var r Route
+	var r traffic.Route
 	l.route(m, &r)
 	l.exemptAck(m, &r)
 	if l.pack(m, &r) {
 		return
 	}
-	if r.Channel == channelAPI && r.Refused == "" && len(m.Reply) > 0 && l.refuseOverBudget(m, &r) {
+	if r.Channel == traffic.ChannelAPI && r.Refused == "" && len(m.Reply) > 0 && l.refuseOverBudget(m, &r) {
 		return
 	}
-	if r.Channel == channelAPI && r.Refused == "" && l.purgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
+	if r.Channel == traffic.ChannelAPI && r.Refused == "" && l.purgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
 		r.Refused = refusedHalfObject
 		l.enqueue(m, r) // counts the drop, before the client can ask for the status
 		if len(m.Reply) > 0 {
@@ -87,7 +64,7 @@ func (l *Link) send(m *broker.LeafMsg) {
 		}
 		return
 	}
-	if r.Channel == ChannelAnswer && len(m.To) == 0 && hasPrefix(m.Data, responseStart) && exceeds(m, true, int(l.peerLimit.Load())) {
+	if r.Channel == traffic.ChannelAnswer && len(m.To) == 0 && traffic.HasPrefix(m.Data, responseStart) && traffic.Exceeds(m, true, int(l.peerLimit.Load())) {
 		_, data := refusal(nil, "the response cannot cross the link: "+l.tooLarge()) // otherwise the client would only time out
 		m = &broker.LeafMsg{Subject: m.Subject, Data: data}
 	}
@@ -97,9 +74,9 @@ func (l *Link) send(m *broker.LeafMsg) {
 
 // enqueue adds a message to the queue of its lane. It returns why it has dropped the message
 // instead, or "".
-func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
+func (l *Link) enqueue(m *broker.LeafMsg, r traffic.Route) (dropped string) {
 	now := time.Now()
-	if r.Refused == "" && exceeds(m, r.Channel == ChannelAnswer, int(l.peerLimit.Load())) {
+	if r.Refused == "" && traffic.Exceeds(m, r.Channel == traffic.ChannelAnswer, int(l.peerLimit.Load())) {
 		r.Refused = l.tooLarge()
 		l.restarts.noteTooLarge(m, now)
 	} else if r.Refused == "" && len(m.To) > 0 && l.restarts.stalls(m.To, now) { // a consumer on another node pauses late
@@ -129,7 +106,7 @@ func (l *Link) enqueue(m *broker.LeafMsg, r Route) (dropped string) {
 	r.Urgency = l.currentUrgency(kept, &r)
 	ln := l.lane(r.Urgency, now)
 	if l.closed {
-		r.Refused = dropClosed
+		r.Refused = traffic.DropClosed
 	}
 	if ln.writing && now.Sub(ln.moved) >= maxWait {
 		ln.overloaded = true
@@ -177,9 +154,9 @@ func (l *Link) tooLarge() string {
 	case l.limitOfJWT.Load() == l.peerLimit.Load():
 		return "a message exceeds the payload limit of the edge's user JWT, or of its account at the hub; raise it there"
 	case l.s.Has(frame.FeatureLiveChanges):
-		return dropTooLarge
+		return traffic.DropTooLarge
 	}
-	return dropTooLarge + ", and restart that end"
+	return traffic.DropTooLarge + ", and restart that end"
 }
 
 // whyOverBudget returns why the edge's budget drops messages of that urgency, or "".
@@ -187,7 +164,7 @@ func (l *Link) whyOverBudget(u carrier.Urgency) string {
 	switch {
 	case u == carrier.UrgencyBulk, !l.s.Window().Limits().Stopped.Has(budgetUrgency(u)): // deliveries wait instead
 		return ""
-	case u == objectUrgency:
+	case u == traffic.ObjectUrgency:
 		return dropObjectsStopped
 	}
 	return dropStopped
@@ -289,7 +266,7 @@ func (w *writer) take() (version uint64, busy bool) {
 	}
 	for i := range w.batch {
 		ln.takenBytes += w.batch[i].size()
-		if ln.urgency == objectUrgency {
+		if ln.urgency == traffic.ObjectUrgency {
 			l.unfinished.follow(w.batch[i].msg)
 		}
 	}
@@ -310,7 +287,7 @@ func (w *writer) take() (version uint64, busy bool) {
 
 // addItem counts and appends a queued message and its pack.
 func (w *writer) addItem(m *queued) {
-	m.route.countSent(1)
+	m.route.CountSent(1)
 	w.l.noteSent(m)
 	var f frame.Message
 	w.ln.codec.encode(m, &f)
@@ -318,7 +295,7 @@ func (w *writer) addItem(m *queued) {
 	w.add(w.head)
 	w.add(f.Data)
 	if m.pack.count > 0 {
-		m.route.countSent(uint64(m.pack.count))
+		m.route.CountSent(uint64(m.pack.count))
 		w.add(m.pack.wire)
 		m.pack.recycle()
 	}
@@ -327,8 +304,8 @@ func (w *writer) addItem(m *queued) {
 // add appends b to the content being sent. Whenever partSize bytes have accumulated, it writes them
 // as a frame.
 func (w *writer) add(b []byte) {
-	for len(w.part)+len(b) > partSize {
-		n := partSize - len(w.part)
+	for len(w.part)+len(b) > traffic.PartSize {
+		n := traffic.PartSize - len(w.part)
 		w.part, b = append(w.part, b[:n]...), b[n:]
 		w.flush(true)
 	}

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 	"petiole/sync/window"
 )
 
@@ -191,7 +192,7 @@ func TestSmallMessagesCountAtTheirSize(t *testing.T) {
 		time.Sleep(time.Second)
 		n, _, _ := got.Pending()
 		equal(t, "arrived", n, 3000)
-		equal(t, "the bound for a pack", wireSize([]queued{{msg: new(broker.LeafMsg), route: Route{entry: new(entry)}, pack: pack{wire: make([]byte, 100), count: 20, size: 700}}}), 100+queuedOverhead)
+		equal(t, "the bound for a pack", wireSize([]queued{{msg: new(broker.LeafMsg), route: traffic.Route{Entry: new(traffic.Entry)}, pack: pack{wire: make([]byte, 100), count: 20, size: 700}}}), 100+queuedOverhead)
 	})
 }
 

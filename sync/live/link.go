@@ -49,6 +49,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
@@ -81,7 +82,7 @@ type Link struct {
 	s            *session.Session
 	id           *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
 	settings     atomic.Pointer[plan.Settings] // nil at a hub
-	tally        *tally                        // counts the messages that belong to no configured live subject; its parent counts all messages
+	tally        *traffic.Tally                // counts the messages that belong to no configured live subject; its parent counts all messages
 	hub          *Hub                          // nil at an edge
 	edge         *Edge                         // nil at a hub
 	log          *slog.Logger
@@ -140,7 +141,7 @@ type Link struct {
 	removed            []*entry                   // the latest entries that were removed, oldest first
 	lingering          []*broker.LeafSubscription // the subscriptions of removed entries; see edit.go
 	edits              []notice                   // at a hub, the notices of an edit that is not complete
-	tallies            tallies                    // nil at an edge
+	tallies            traffic.Tallies            // nil at an edge
 	last               uint64                     // the highest channel number given to a live subject so far
 	peerItems          int                        // number of subscriptions that the peer has announced, under all entries
 	overfull           bool                       // an entry is off because peerItems has reached its limit
@@ -334,9 +335,9 @@ func (l *Link) close() *past {
 	l.running.Wait()
 	p := l.remember()
 	l.eachLane(func(ln *lane) {
-		ln.trim(0, dropClosed, time.Now())
+		ln.trim(0, traffic.DropClosed, time.Now())
 		ln.resume()
-		if p != nil && ln.urgency == objectUrgency {
+		if p != nil && ln.urgency == traffic.ObjectUrgency {
 			p.objects.lost = slices.Clone(ln.lost)
 		}
 	})

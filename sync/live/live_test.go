@@ -18,6 +18,7 @@ import (
 	testeffort "petiole/internal/testkit/effort"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 func equal[T comparable](t *testing.T, what string, got, want T) {
@@ -115,7 +116,7 @@ func TestSizes(t *testing.T) {
 		_, err := shop.Subscribe("cmd.echo", func(m *nats.Msg) { r.must(m.RespondMsg(&nats.Msg{Header: m.Header, Data: m.Data})) })
 		r.must(err)
 		settle()
-		for _, size := range []int{0, 1, partSize - 100, partSize, 3 * partSize, 1<<20 - 100} {
+		for _, size := range []int{0, 1, traffic.PartSize - 100, traffic.PartSize, 3 * traffic.PartSize, 1<<20 - 100} {
 			data := make([]byte, size)
 			rand.Read(data[size/2:])
 			m, err := hub.RequestMsg(&nats.Msg{Subject: "s1.cmd.echo", Header: nats.Header{"A": {"b"}}, Data: data}, time.Second)
@@ -156,7 +157,7 @@ func TestChanges(t *testing.T) {
 		setRights(rights)
 		hub.expect("s2.cmd.a", "shop cmd.a")
 		hub.expect("s1.cmd.secret", noResponders)
-		equal(t, "why", node.live.Link("", "s1").Why("s1.cmd.secret"), refusedReceive)
+		equal(t, "why", node.live.Link("", "s1").Why("s1.cmd.secret"), traffic.RefusedReceive)
 		shop.expect("alarm.a", noResponders)
 
 		rights = permit("s1.>", "")
@@ -164,7 +165,7 @@ func TestChanges(t *testing.T) {
 		setRights(rights)
 		shop.expect("alarm.a", "hub s1.alarm.a")
 		shop.expect("alarm.secret", noAnswer)
-		equal(t, "drop", node.live.Totals().DropReason, refusedPublish)
+		equal(t, "drop", node.live.Totals().DropReason, traffic.RefusedPublish)
 		hub.expect("s1.cmd.a", noResponders)
 		shop.serve("cmd.b", "tills", "shop")
 		settle()
@@ -290,14 +291,14 @@ func TestReceiverChecks(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
 		e := r.edge("s1", plan.Live{Up: "alarm.>", Prefix: "s1"}, plan.Live{Down: ">", Prefix: "s1"}, plan.Live{Up: "spy.>", Prefix: "s2"})
-		const up, down, refused = FirstEntry, FirstEntry + 1, FirstEntry + 2
+		const up, down, refused = traffic.FirstEntry, traffic.FirstEntry + 1, traffic.FirstEntry + 2
 		atHub, atEdge := r.client(node.broker).listen(">", ""), r.client(e.broker).listen(">", "")
 		settle()
 		msg := func(channel uint64, subject, reply string) frame.Message {
 			return frame.Message{Channel: channel, Subject: []byte(subject), Reply: []byte(reply), Request: true}
 		}
 		r.sendRaw(e.live.Link(), msg(up, "cmd.a", ""), msg(down, "a", ""), msg(refused, "spy.a", ""), msg(99, "alarm.a", ""), msg(1, "a", ""),
-			msg(up, "alarm.a b", ""), msg(up, "alarm.a", "s2.cmd.open"), msg(ChannelAnswer, "s2.cmd.open", ""),
+			msg(up, "alarm.a b", ""), msg(up, "alarm.a", "s2.cmd.open"), msg(traffic.ChannelAnswer, "s2.cmd.open", ""),
 			msg(up, "alarm.a", "$JS.ACK.S.C.1.1.1.1.0"),
 			frame.Message{Channel: up, Subject: []byte("alarm.b"), Shown: []byte("s2.alarm.b")}, msg(up, "alarm.c", ""))
 		equal(t, "at the hub", atHub(), "s1.s2.alarm.b s1.alarm.c")

@@ -13,6 +13,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // Live messages are not acknowledged. Instead each end counts the messages of a connection, and
@@ -48,11 +49,11 @@ type past struct {
 	entries map[uint64]pastFlow // the entries that have sent messages, by channel
 	heldAt  string              // see farewell.Node
 	pulls   []broker.Interest   // at an edge, the keys of pulls.served
-	inbound []*tally            // at an edge, the entries whose messages the hub may have sent in vain
+	inbound []*traffic.Tally    // at an edge, the entries whose messages the hub may have sent in vain
 	objects pastObjects
 
 	// These fields are set only at a hub.
-	tallies   tallies
+	tallies   traffic.Tallies
 	described *Status // see Link.described
 	held      uint64  // the messages that a hold has dropped
 
@@ -63,22 +64,14 @@ type past struct {
 // pastFlow holds the counts of one entry on a connection that has ended.
 type pastFlow struct {
 	live  plan.Live
-	tally *tally
+	tally *traffic.Tally
 	sent  uint64
 	acked ackedRuns
 }
 
-// countSent counts n messages that a writer has taken.
-func (r *Route) countSent(n uint64) {
-	r.tally.send(n)
-	if r.entry != nil {
-		r.entry.crossed.Add(n)
-	}
-}
-
 // countArrivals counts n messages for the entry that their channel names.
 func (l *Link) countArrivals(channel, n uint64) {
-	if channel < FirstEntry {
+	if channel < traffic.FirstEntry {
 		return
 	}
 	e := l.table().receiving[channel]
@@ -88,7 +81,7 @@ func (l *Link) countArrivals(channel, n uint64) {
 		l.work.Unlock()
 	}
 	if e != nil {
-		e.crossed.Add(n)
+		e.Crossed.Add(n)
 	}
 }
 
@@ -123,15 +116,15 @@ func (l *Link) remember() *past {
 		whole = frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
 	}
 	for _, e := range l.allEntries() {
-		switch n := e.crossed.Load(); {
-		case e.outbound && n > 0:
-			p.entries[e.channel] = pastFlow{e.Live, e.tally, n, l.mqtt.acked[e.channel]}
+		switch n := e.Crossed.Load(); {
+		case e.Outbound && n > 0:
+			p.entries[e.Channel] = pastFlow{e.Live, e.Tally, n, l.mqtt.acked[e.Channel]}
 			p.other.sent -= n
-		case !e.outbound && n > 0:
-			p.got.Entries[e.channel] = n
+		case !e.Outbound && n > 0:
+			p.got.Entries[e.Channel] = n
 		}
-		if l.id == nil && !e.outbound && !whole && l.announcers[e.channel].hasInterest() {
-			p.inbound = append(p.inbound, e.tally)
+		if l.id == nil && !e.Outbound && !whole && l.announcers[e.Channel].hasInterest() {
+			p.inbound = append(p.inbound, e.Tally)
 		}
 	}
 	if l.id == nil && !whole && p.got.other() > 0 {
@@ -147,7 +140,7 @@ func (l *Link) remember() *past {
 
 func (p *past) doubt(delta int64) {
 	for _, t := range p.inbound {
-		t.doubt(delta)
+		t.Doubt(delta)
 	}
 	for _, f := range p.entries {
 		f.doubt(delta)
@@ -157,7 +150,7 @@ func (p *past) doubt(delta int64) {
 
 func (f pastFlow) doubt(delta int64) {
 	if f.sent > 0 {
-		f.tally.doubt(delta)
+		f.tally.Doubt(delta)
 	}
 }
 
@@ -187,7 +180,7 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 		if known {
 			lost = f.sent - min(arrived, f.sent)
 		}
-		f.tally.lose(lost, p.ended)
+		f.tally.Lose(lost, p.ended)
 		report(f, lost, known)
 	}
 	for channel, f := range p.entries {
@@ -208,8 +201,8 @@ func (p *past) unreported() (list []drops) {
 		return nil
 	}
 	st := cmp.Or(p.described, new(Status))
-	add := func(live plan.Live, t *tally, reported uint64) {
-		if c := t.counters(); c.Dropped > reported {
+	add := func(live plan.Live, t *traffic.Tally, reported uint64) {
+		if c := t.Counters(); c.Dropped > reported {
 			list = append(list, drops{live, Counters{Dropped: c.Dropped - reported, LastDrop: c.LastDrop, DropReason: c.DropReason}})
 		}
 	}
@@ -218,7 +211,7 @@ func (p *past) unreported() (list []drops) {
 		add(live, t, st.droppedBy(live))
 	}
 	if p.held > 0 {
-		list = append(list, drops{Counters: Counters{Dropped: p.held, LastDrop: p.ended, DropReason: dropClosed}})
+		list = append(list, drops{Counters: Counters{Dropped: p.held, LastDrop: p.ended, DropReason: traffic.DropClosed}})
 	}
 	return list
 }
@@ -226,10 +219,10 @@ func (p *past) unreported() (list []drops) {
 // droppedBy returns the drops of the entry with that key in [tallies], or else of the entries that it succeeds.
 func (st *Status) droppedBy(key plan.Live) (n uint64) {
 	for _, e := range st.Entries {
-		if tallyKey(e.Live) == key {
+		if traffic.TallyKey(e.Live) == key {
 			return e.Dropped
 		}
-		if succeeds(key, e.Live) {
+		if traffic.Succeeds(key, e.Live) {
 			n += e.Dropped
 		}
 	}
@@ -243,8 +236,8 @@ func (l *Link) takeOver(list ...drops) {
 		if d.Live != (plan.Live{}) {
 			t = l.tallyOf(d.Live)
 		}
-		t.add(d.Counters)
-		t.parent.add(d.Counters)
+		t.Add(d.Counters)
+		t.Parent.Add(d.Counters)
 	}
 }
 
@@ -257,12 +250,12 @@ func (l *Link) settleAtHub(p *past, got *arrivals) {
 	if got != nil && !got.Whole && (p == nil || p.got.Connection != got.Connection && !crashed) {
 		l.unsure.Store(true)
 		if got.other() > 0 {
-			l.tally.add(Counters{AtLeast: true})
+			l.tally.Add(Counters{AtLeast: true})
 		}
 	}
 	l.takeOver(p.unreported()...)
 	p.settle(got, func(f pastFlow, lost uint64, known bool) {
-		l.takeOver(drops{f.live, Counters{Dropped: lost, Lost: lost, AtLeast: !known && f.sent > 0, LastDrop: p.ended, DropReason: dropClosed}})
+		l.takeOver(drops{f.live, Counters{Dropped: lost, Lost: lost, AtLeast: !known && f.sent > 0, LastDrop: p.ended, DropReason: traffic.DropClosed}})
 	})
 }
 
@@ -273,13 +266,13 @@ func (h *Hub) keepPast(id *auth.Identity, p *past) {
 	}
 	if p.ended.Sub(h.pruned) > keepPast {
 		h.pruned = p.ended
-		maps.DeleteFunc(h.past, func(_ device, old *past) bool { return p.ended.Sub(old.ended) > keepPast })
+		maps.DeleteFunc(h.past, func(_ traffic.Device, old *past) bool { return p.ended.Sub(old.ended) > keepPast })
 	}
 	h.past[deviceOf(id)] = p
 }
 
 // takePast returns and forgets the last connection of an edge, or nil.
-func (h *Hub) takePast(d device) *past {
+func (h *Hub) takePast(d traffic.Device) *past {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := h.past[d]
@@ -287,7 +280,6 @@ func (h *Hub) takePast(d device) *past {
 	return p
 }
 
-// device identifies an edge across its connections.
-type device struct{ account, key string }
-
-func deviceOf(id *auth.Identity) device { return device{id.Account, id.EdgeID} }
+func deviceOf(id *auth.Identity) traffic.Device {
+	return traffic.Device{Account: id.Account, Key: id.EdgeID}
+}

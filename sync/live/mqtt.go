@@ -7,7 +7,6 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/storage/metadb"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 )
@@ -27,12 +26,6 @@ import (
 // RetainedStore reads the retained MQTT messages.
 type RetainedStore interface {
 	ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
-}
-
-// Meta keeps small records across restarts. [metadb.DB] is one.
-type Meta interface {
-	ForEach(bucket, prefix string, fn func(key string, value []byte) error) error
-	Put(bucket string, kvs ...metadb.KV) error
 }
 
 // mqttLink is the state of one connection for MQTT.

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // The count of what a connection has lost needs the memory of both ends; see losses.go. So a sender marks on its disk
@@ -30,8 +30,8 @@ const (
 
 // flights keeps the mark of one program. Its methods do not block, except for flush.
 type flights struct {
-	meta   Meta   // may be nil
-	unsure func() // may be nil
+	meta   traffic.Meta // may be nil
+	unsure func()       // may be nil
 
 	saving sync.Mutex // orders the writes; taken before mu
 
@@ -50,7 +50,7 @@ type flight struct {
 }
 
 // restore reports the mark of the last run.
-func (fs *flights) restore(meta Meta, unsure func()) {
+func (fs *flights) restore(meta traffic.Meta, unsure func()) {
 	if fs.meta, fs.unsure = meta, unsure; meta == nil {
 		return
 	}
@@ -137,12 +137,6 @@ func (fs *flights) flush() {
 	fs.marked = was // the next flight tries again
 }
 
-// isPromised reports whether the link alone carries a message that MQTT has acknowledged. A delivery or an answer
-// only repeats the header of such a message.
-func isPromised(m *broker.LeafMsg, r *Route) bool {
-	return len(m.Header) > 0 && !m.Exported && len(m.To) == 0 && !r.write && isAcknowledged(m.Header) && !hasPrefix(m.Subject, guard.LinkPrefix)
-}
-
 func (l *Link) flights() *flights {
 	if l.hub != nil {
 		return &l.hub.flights
@@ -151,8 +145,8 @@ func (l *Link) flights() *flights {
 }
 
 // noteQueued opens the link's flight for a message that it has queued. The caller holds l.mu.
-func (l *Link) noteQueued(m *broker.LeafMsg, r *Route, now time.Time) {
-	if !isPromised(m, r) {
+func (l *Link) noteQueued(m *broker.LeafMsg, r *traffic.Route, now time.Time) {
+	if !traffic.IsPromised(m, r) {
 		return
 	}
 	if l.mqtt.flight == nil {

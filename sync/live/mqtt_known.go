@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/varint"
 	"petiole/storage/metadb"
+	"petiole/sync/live/traffic"
 )
 
 // retainedBucket holds a key for each known topic: its scope, which ends with a space, and its subject at the
@@ -70,8 +71,8 @@ func decodeCrossing(b []byte) crossing {
 // knownTopics is an edge's list of the retained topics that have crossed the link. A hub has one for
 // the topics that each absent edge has missed, and one for its [clearings].
 type knownTopics struct {
-	meta           Meta   // may be nil
-	bucket, prefix string // of its keys
+	meta           traffic.Meta // may be nil
+	bucket, prefix string       // of its keys
 
 	saving sync.Mutex // orders the writes; taken before mu
 
@@ -83,7 +84,7 @@ type knownTopics struct {
 	saved  time.Time
 }
 
-func newKnownTopics(meta Meta, bucket, prefix string) *knownTopics {
+func newKnownTopics(meta traffic.Meta, bucket, prefix string) *knownTopics {
 	return &knownTopics{meta: meta, bucket: bucket, prefix: prefix, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, saved: time.Now()}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // A cluster's node passes an edge's live message on to the leader of the MQTT sessions, and gets no answer. So
@@ -35,7 +36,7 @@ func (l *Link) sessionLeader() SessionLeader {
 
 // noteForSessions is called before a live message is published.
 func (l *Link) noteForSessions(f *frame.Message) {
-	if l.sessionLeader() == nil || !arrivesPromised(f) {
+	if l.sessionLeader() == nil || !traffic.ArrivesPromised(f) {
 		return
 	}
 	l.mu.Lock()

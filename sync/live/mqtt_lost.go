@@ -3,7 +3,7 @@ package live
 import (
 	"time"
 
-	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file finds the acknowledged MQTT messages among those that a connection has lost. An entry's messages
@@ -17,11 +17,11 @@ type ackedRuns [][2]uint64
 
 // noteSent is called after [Route.countSent].
 func (l *Link) noteSent(m *queued) {
-	if m.route.write && m.route.Channel == channelConfirmed {
+	if m.route.Write && m.route.Channel == traffic.ChannelConfirmed {
 		l.noteWriteSent(m.msg)
 	}
-	e := m.route.entry
-	if e == nil || !isPromised(m.msg, &m.route) {
+	e := m.route.Entry
+	if e == nil || !traffic.IsPromised(m.msg, &m.route) {
 		return
 	}
 	l.mu.Lock()
@@ -32,7 +32,7 @@ func (l *Link) noteSent(m *queued) {
 	if f := l.mqtt.flight; f != nil {
 		f.last = time.Now()
 	}
-	l.mqtt.acked[e.channel] = l.mqtt.acked[e.channel].with(e.crossed.Load())
+	l.mqtt.acked[e.Channel] = l.mqtt.acked[e.Channel].with(e.Crossed.Load())
 }
 
 func (a ackedRuns) with(number uint64) ackedRuns {
@@ -47,10 +47,10 @@ func (a ackedRuns) with(number uint64) ackedRuns {
 }
 
 // loseAfter reports a loss for each message after the first n.
-func (a ackedRuns) loseAfter(n uint64, t *tally) {
+func (a ackedRuns) loseAfter(n uint64, t *traffic.Tally) {
 	for _, run := range a {
 		for number := max(run[0], n+1); number <= run[1]; number++ {
-			t.loseMQTT()
+			t.LoseMQTT()
 		}
 	}
 }
@@ -68,16 +68,4 @@ func (p *past) settleMQTT(got *arrivals) {
 		}
 	}
 	p.flight.end(known)
-}
-
-// loseArrived reports a loss if a message that this end refuses was acknowledged at the other one.
-func (t *tally) loseArrived(f *frame.Message) {
-	if arrivesPromised(f) {
-		t.loseMQTT()
-	}
-}
-
-// arrivesPromised is [isPromised] for the receiver.
-func arrivesPromised(f *frame.Message) bool {
-	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
 }

@@ -18,12 +18,11 @@ import (
 	"petiole/internal/protocol/wire"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // A publisher never waits for an absent peer, but its QoS 1 or 2 message was acknowledged. So the peer's
 // last subscriptions stay in the broker, and each such message that they match counts as a drop.
-
-const dropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; export or import subjects that must arrive"
 
 // An edge saves the hub's subscriptions under this key.
 const (
@@ -46,7 +45,7 @@ type peerInterest struct {
 	// Retains is set if the entry keeps retained messages current.
 	Retains bool `json:"retains,omitempty"`
 
-	tally *tally
+	tally *traffic.Tally
 }
 
 // absence counts for one peer. Its lock is taken after Link.work, and before the broker's.
@@ -58,7 +57,7 @@ type absence struct {
 	linked atomic.Bool  // the peer has a connection to this node, and so to no other
 
 	// The place of the peer's subscriptions. meta may be nil.
-	meta        Meta
+	meta        traffic.Meta
 	bucket, key string
 
 	mu       sync.Mutex
@@ -82,12 +81,6 @@ type absentFlow struct {
 	lastNew atomic.Int64  // the time of the latest of those
 }
 
-// isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
-func isAcknowledged(header []byte) bool {
-	qos, _ := wire.HeaderValue(header, mqttsession.HeaderQoS)
-	return string(qos) == "1" || string(qos) == "2"
-}
-
 // follows reports whether a retained message will reach the subscribers when the link is back, and arranges
 // that. Only a topic's last value does, so each further message stands for a loss. No queue group gets it.
 func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
@@ -101,18 +94,12 @@ func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
 	return a.missed.miss(string(m.Subject), crossing{hash: hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data}), expires: expires})
 }
 
-// loseMissed counts a message that an absent peer has missed for good.
-func (t *tally) loseMissed() {
-	t.loseMQTT()
-	t.drop(dropMissed, time.Now())
-}
-
 // interestOf returns the subscriptions that the peer has announced and may have. The caller holds l.work.
 func interestOf(l *Link) savedInterest {
 	var list []peerInterest
 	for _, channel := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[channel]
-		in := peerInterest{Entry: e.Live, Retains: !e.NoRetain && l.s.Has(frame.FeatureRetained), tally: e.tally}
+		in := peerInterest{Entry: e.Live, Retains: !e.NoRetain && l.s.Has(frame.FeatureRetained), tally: e.Tally}
 		for item := range e.peer {
 			item = e.local(item)
 			if l.id == nil || l.id.Rights().MaySubscribe(item.Subject, item.Queue) {
@@ -179,8 +166,8 @@ func (l *Link) beginAbsence() {
 
 // countsRefusal reports whether the link must take a refused message, and count its drop. That holds from the moment
 // at which the peer is gone until the absence counts.
-func (l *Link) countsRefusal(m *broker.LeafMsg, r *Route) bool {
-	return (r.Refused == refusedClosed || r.Refused == refusedAway) && r.entry != nil && isPromised(m, r) &&
+func (l *Link) countsRefusal(m *broker.LeafMsg, r *traffic.Route) bool {
+	return (r.Refused == traffic.RefusedClosed || r.Refused == traffic.RefusedAway) && r.Entry != nil && traffic.IsPromised(m, r) &&
 		!l.mqtt.ended.Load() && !l.claims.superseded.Load() && l.held.Load() == nil
 }
 
@@ -191,10 +178,10 @@ func (l *Link) isCurrent() bool { return l.s.Context().Err() == nil && !l.claims
 // if l has no such entry. The caller holds l.work.
 func (l *Link) countOwed(d owedDrops) bool {
 	for _, e := range l.entries {
-		if succeeds(e.Live, d.Entry) {
-			c := Counters{Dropped: d.Count, LastDrop: time.Unix(0, d.Last), DropReason: dropMissed}
-			e.tally.add(c)
-			e.tally.parent.add(c)
+		if traffic.Succeeds(e.Live, d.Entry) {
+			c := Counters{Dropped: d.Count, LastDrop: time.Unix(0, d.Last), DropReason: traffic.DropMissed}
+			e.Tally.Add(c)
+			e.Tally.Parent.Add(c)
 			return true
 		}
 	}
@@ -252,8 +239,8 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 				f.unseen.Add(1)
 				t = &a.hub.total // the next connection would also take over the drop from the old one's tally
 			}
-			if t.loseMissed(); !warned.Swap(true) {
-				attrs := []any{"entry", f.live.String(), "reason", dropMissed}
+			if t.LoseMissed(); !warned.Swap(true) {
+				attrs := []any{"entry", f.live.String(), "reason", traffic.DropMissed}
 				if edge != nil {
 					attrs = append(attrs, "edge", edge.Name)
 				}
@@ -272,7 +259,7 @@ func (a *absence) start(acc *broker.Account, peer savedInterest, l *Link) {
 }
 
 // tallyFor returns the tally of the entry that sends subj to the hub, or nil.
-func (e *Edge) tallyFor(subj []byte) *tally {
+func (e *Edge) tallyFor(subj []byte) *traffic.Tally {
 	settings, tallies := e.current()
 	for _, live := range settings.Live {
 		if live.IsUp() && plan.Matches(live.Subject(), subj) {

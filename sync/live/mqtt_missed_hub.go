@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/sync/live/traffic"
 )
 
 // A hub's node saves what it knows about its edges for MQTT: their subscriptions, the retained messages that they
@@ -45,7 +46,7 @@ func (l *Link) describeEdge() *savedEdge {
 	e := &savedEdge{Account: l.id.Account, Key: l.id.EdgeID, Name: l.id.Name, Deny: l.id.Rights().Subscribe.Deny}
 	for _, in := range l.entries {
 		if in.accepted && in.IsUp() && !in.NoRetain {
-			e.Up = append(e.Up, in.prefix+in.Subject())
+			e.Up = append(e.Up, in.LocalPrefix+in.Subject())
 		}
 	}
 	slices.Sort(e.Up)
@@ -54,12 +55,14 @@ func (l *Link) describeEdge() *savedEdge {
 
 // linkedSubject returns the subject to which an edge's link subscribes while it gets the edge's messages. Nothing is
 // published to it. A hold keeps the subscription, and passes it on like the others.
-func linkedSubject(key string) string { return broker.LinkReplyPrefix + replyID(key) + ".linked" }
+func linkedSubject(key string) string {
+	return broker.LinkReplyPrefix + traffic.ReplyID(key) + ".linked"
+}
 
 // linkedSomewhere reports whether a link at any node gets the edge's messages. An older node shows that only by
 // its wildcard for the edge's replies. nodes may be nil.
 func (e *savedEdge) linkedSomewhere(acc *broker.Account, nodes Nodes) func() bool {
-	subj, reply := linkedSubject(e.Key), broker.LinkReplyPrefix+replyID(e.Key)+"."+strings.Repeat("A", broker.LinkTagLen)+".x"
+	subj, reply := linkedSubject(e.Key), broker.LinkReplyPrefix+traffic.ReplyID(e.Key)+"."+strings.Repeat("A", broker.LinkTagLen)+".x"
 	return func() bool {
 		return acc.HasSubscription(subj) || nodes != nil && nodes.HasOlder() && acc.HasInterest(reply)
 	}
@@ -98,15 +101,15 @@ func (l *Link) showLinked(settled bool) {
 }
 
 // recordKey returns the edge's key in edgesBucket, which is also the prefix of its keys in missedBucket.
-func (d device) recordKey() string { return fmt.Sprintf("%x:%s/", d.account, d.key) }
+func recordKey(d traffic.Device) string { return fmt.Sprintf("%x:%s/", d.Account, d.Key) }
 
 // absenceOf returns the counter for an edge.
-func (h *Hub) absenceOf(d device) *absence {
+func (h *Hub) absenceOf(d traffic.Device) *absence {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	a := h.absences[d]
 	if a == nil {
-		key := d.recordKey()
+		key := recordKey(d)
 		a = &absence{log: h.o.Log, hub: h, meta: h.o.Meta, bucket: edgesBucket, key: key, missed: newKnownTopics(h.o.Meta, missedBucket, key)}
 		h.absences[d] = a
 	}
@@ -131,7 +134,7 @@ func (h *Hub) restoreAbsences() error {
 	for _, s := range list {
 		h.watchClearings(&s)
 		counts := h.owns(&s) && !s.isEmpty()
-		if !counts && !missed[s.device().recordKey()] {
+		if !counts && !missed[recordKey(s.device())] {
 			continue
 		}
 		if s.Edge.Since.IsZero() {
@@ -191,7 +194,7 @@ func (a *absence) expire(edge *savedEdge, linked func() bool, deadline time.Time
 func (a *absence) forget(lost bool) {
 	for range a.missed.take(missedScope) {
 		if lost {
-			a.hub.total.loseMissed()
+			a.hub.total.LoseMissed()
 		}
 	}
 	a.saved, a.peer = "", savedInterest{}
@@ -220,7 +223,7 @@ type owedDrops struct {
 }
 
 // takeOwed returns and forgets what this node owes an edge. got is what the edge got on its last connection, or nil.
-func (h *Hub) takeOwed(d device, got *arrivals) (o owed) {
+func (h *Hub) takeOwed(d traffic.Device, got *arrivals) (o owed) {
 	h.mu.Lock()
 	a := h.absences[d]
 	h.mu.Unlock()
@@ -245,7 +248,7 @@ func (h *Hub) takeOwed(d device, got *arrivals) (o owed) {
 
 // settleMoved counts what this node has lost on its last connection to an edge that has another node now. If that
 // connection still seems open, the count waits for its end.
-func (h *Hub) settleMoved(a *absence, d device, got *arrivals) {
+func (h *Hub) settleMoved(a *absence, d traffic.Device, got *arrivals) {
 	a.mu.Lock()
 	l := a.link
 	a.mu.Unlock()
@@ -266,7 +269,7 @@ func (h *Hub) fetchOwed(l *Link) {
 	ctx, cancel := context.WithTimeout(context.Background(), relayTimeout) // an answer must not be lost with the link
 	defer cancel()
 	d := deviceOf(l.id)
-	request, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Owed: true, Earlier: l.mqtt.earlier}) // cannot fail: only strings and numbers
+	request, _ := json.Marshal(relayRequest{Account: d.Account, Device: d.Key, Owed: true, Earlier: l.mqtt.earlier}) // cannot fail: only strings and numbers
 	var calls sync.WaitGroup
 	for _, node := range h.o.Nodes.PeerNames() {
 		calls.Go(func() {
@@ -283,7 +286,7 @@ func (l *Link) adoptOwed(o *owed) {
 	a := l.mqtt.absence
 	for _, t := range o.Missed {
 		if !a.missed.miss(string(t.Subject), decodeCrossing(t.Crossing)) {
-			l.hub.total.loseMissed()
+			l.hub.total.LoseMissed()
 		}
 	}
 	for _, subject := range o.Cleared {

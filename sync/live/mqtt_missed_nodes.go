@@ -11,6 +11,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/storage/metadb"
+	"petiole/sync/live/traffic"
 )
 
 // One node of a cluster counts for an absent edge: the owner of its record. That is the edge's last node, which sends
@@ -46,7 +47,9 @@ func (h *Hub) owns(s *savedInterest) bool {
 // isEmpty reports whether the record only cancels earlier ones.
 func (s *savedInterest) isEmpty() bool { return s.Edge == nil || len(s.Entries)+len(s.Edge.Up) == 0 }
 
-func (s *savedInterest) device() device { return device{s.Edge.Account, s.Edge.Key} }
+func (s *savedInterest) device() traffic.Device {
+	return traffic.Device{Account: s.Edge.Account, Key: s.Edge.Key}
+}
 
 // records returns the edges' records whose keys begin with prefix. With an error it still returns the readable ones.
 func (h *Hub) records(prefix string) (list []savedInterest, err error) {
@@ -75,7 +78,7 @@ func (h *Hub) storeRecords(list ...savedInterest) {
 	var kvs []metadb.KV
 	for _, s := range list {
 		doc, _ := json.Marshal(s) // cannot fail: only strings, numbers and the present time
-		kvs = append(kvs, metadb.KV{Key: s.device().recordKey(), Value: doc})
+		kvs = append(kvs, metadb.KV{Key: recordKey(s.device()), Value: doc})
 		h.recorded.Store(s.device(), time.Now())
 	}
 	for part := range slices.Chunk(kvs, maxSaved) {
@@ -199,7 +202,7 @@ func (h *Hub) takeRecords(req *relayRequest) {
 		if s.Edge == nil || s.Owner == nil {
 			return true
 		}
-		old := h.recordOf(s.device().recordKey())
+		old := h.recordOf(recordKey(s.device()))
 		return old.Edge != nil && !s.Owner.beats(old.owner())
 	})
 	for _, s := range newer {
@@ -229,7 +232,7 @@ func (h *Hub) follow(a *absence, s savedInterest) bool {
 		s.Entries = nil
 	}
 	for i := range s.Entries {
-		s.Entries[i].tally = &tally{parent: &h.total}
+		s.Entries[i].tally = &traffic.Tally{Parent: &h.total}
 	}
 	a.start(h.o.Broker.Account().Named(s.Account), s, nil)
 	return true

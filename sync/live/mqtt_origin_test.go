@@ -80,7 +80,7 @@ func TestSettleRetainedRecordsLiveValues(t *testing.T) {
 		retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "t/a=1")
 		r.must(e.live.SettleRetained(t.Context()))
 		l := e.live.Link()
-		c, _ := e.live.known.get(l.mqtt.retained.flow(l.table().outbound[0].channel).scope, "t.a")
+		c, _ := e.live.known.get(l.mqtt.retained.flow(l.table().outbound[0].Channel).scope, "t.a")
 		r.equal("whether the version is known", c.version != unverified, true)
 		r.outage(e, func() { r.equal("whether it fails without a link", e.live.SettleRetained(t.Context()) != nil, true) })
 	})

@@ -41,8 +41,8 @@ func bothWays(t *testing.T, test func(w *way)) {
 				if !entry.IsUp() {
 					from, w.to, w.store = w.to, from, r.engine
 				}
-				hub.live.total.mqttLost = func() { w.losses.Add(1) }
-				w.edge.live.total.mqttLost = hub.live.total.mqttLost
+				hub.live.total.MQTTLost = func() { w.losses.Add(1) }
+				w.edge.live.total.MQTTLost = hub.live.total.MQTTLost
 				w.sender, w.local = r.dial(from, packet.V5, mqtttest.Connect{}), r.dial(w.to, packet.V5, mqtttest.Connect{})
 				test(w)
 			})

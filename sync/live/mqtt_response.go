@@ -11,6 +11,7 @@ import (
 	mqtttopic "petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 const headerResponse = "Nmqtt-Response"
@@ -61,10 +62,10 @@ func (l *Link) withWayBack(m *mqttsession.RetainedMessage) []byte {
 		value, _ := wire.HeaderValue(hdr, headerResponse)
 		reply = responseSubject(value)
 	}
-	if len(reply) == 0 || !l.answerable(reply) {
+	if len(reply) == 0 || !traffic.Answerable(l.Leaf(), reply) {
 		return hdr
 	}
-	tags := Tagger{key: l.key}
+	tags := *traffic.NewTagger(l.key)
 	return wire.WithHeader(nil, hdr, mqttsession.HeaderReply, string(tags.Append(nil, carrier.UrgencyLive, reply))+"."+string(reply))
 }
 

@@ -214,7 +214,7 @@ func TestLastNodeCountsUntilAllKnowTheNextOne(t *testing.T) {
 		r.mqtt = true
 		hub := r.single()
 		var losses atomic.Int64
-		hub.live.total.mqttLost = func() { losses.Add(1) }
+		hub.live.total.MQTTLost = func() { losses.Add(1) }
 		e := r.shop("s1")
 		r.client(e.broker).listen("cmd.valve", "")
 		operator, nodes := r.dial(hub.broker, packet.V5, mqtttest.Connect{}), lateNodes{twoNodes{hub.live}, make(chan struct{})}
@@ -249,7 +249,7 @@ func TestNoLossWhileLinkedAtOlderNode(t *testing.T) {
 		r.mqtt = true
 		hub := r.single()
 		var losses atomic.Int64
-		hub.live.total.mqttLost = func() { losses.Add(1) }
+		hub.live.total.MQTTLost = func() { losses.Add(1) }
 		nodes := olderNodes{lateNodes{twoNodes{hub.live}, make(chan struct{})}}
 		defer close(nodes.settled)
 		settle()

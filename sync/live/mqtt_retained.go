@@ -290,7 +290,7 @@ func (r *retainedSync) run() error {
 // noteRepeats gives the next repeat of each value a new version, because the link has ended. The peer may have
 // cleared or replaced the value, and must then get it again.
 func (r *retainedSync) noteRepeats() {
-	if !slices.ContainsFunc(r.inOrder(), func(f *retainedFlow) bool { return f.outbound }) {
+	if !slices.ContainsFunc(r.inOrder(), func(f *retainedFlow) bool { return f.Outbound }) {
 		return
 	}
 	fence := func() { _, _ = r.store.ReadRetained(r.l.account.Name(), mqttsession.RetainedQuery{Fence: true}) } // a stream that starts does the same
@@ -305,7 +305,7 @@ func (r *retainedSync) noteRepeats() {
 func (r *retainedSync) setFlows(t *table) {
 	active := map[uint64]*entry{}
 	for _, e := range t.outbound {
-		active[e.channel] = e
+		active[e.Channel] = e
 	}
 	for channel, e := range t.inbound {
 		active[channel] = e
@@ -341,11 +341,11 @@ func (r *retainedSync) newFlow(e *entry) *retainedFlow {
 // watchReceiver watches what this end's clients do to the topics that it receives.
 func (r *retainedSync) watchReceiver(e *entry) {
 	switch {
-	case e.outbound || e.NoRetain:
+	case e.Outbound || e.NoRetain:
 	case r.known != nil:
 		r.l.mqtt.absence.edge.watchLocal(r.l.account, e.Live)
 	default:
-		r.cleared.watch(r.l.account, e.prefix+e.Subject())
+		r.cleared.watch(r.l.account, e.LocalPrefix+e.Subject())
 	}
 }
 

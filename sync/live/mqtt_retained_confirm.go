@@ -28,7 +28,7 @@ func (r *retainedSync) confirm(f *retainedFlow) error {
 	for list := range slices.Chunk(slices.Sorted(maps.Keys(due)), maxOffer) {
 		have := map[string]uint64{}
 		if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
-			have[m.Subject[len(f.prefix):]] = versionOf(m)
+			have[m.Subject[len(f.LocalPrefix):]] = versionOf(m)
 			return nil
 		}); err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // offered is the peer's last offer.
@@ -99,7 +100,7 @@ func (r *retainedSync) onDigest(channel uint64, req *varint.Reader) {
 		req.Fail()
 		return
 	}
-	if slices.ContainsFunc(r.l.table().outbound, func(e *entry) bool { return e.channel == channel }) {
+	if slices.ContainsFunc(r.l.table().outbound, func(e *entry) bool { return e.Channel == channel }) {
 		r.mu.Lock()
 		r.digests[channel] = bytes.Clone(digest)
 		r.mu.Unlock()
@@ -117,8 +118,8 @@ func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) 
 	}
 	answers = bytes.Repeat([]byte{answerWant}, n)
 	have := map[string]uint64{}
-	if f == nil || r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
-		if topic := m.Subject[len(f.prefix):]; r.check(c, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
+	if f == nil || r.each([]string{f.LocalPrefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
+		if topic := m.Subject[len(f.LocalPrefix):]; r.check(c, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
 			have[topic] = hashOf(&m.Message)
 		}
 		return nil
@@ -137,10 +138,10 @@ func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) 
 // check decodes a value like a live message of the entry. It returns why it is refused, or "".
 func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, data []byte, m *broker.LeafMsg) (refused string) {
 	if !subject.ValidLiteral(topic) {
-		return refusedNoEntry
+		return traffic.RefusedNoEntry
 	}
 	header, reply := cutWayBack(header)
-	_, refused = c.decode(&frame.Message{Channel: f.channel, Subject: []byte(topic), Reply: reply, Header: header, Data: data}, m)
+	_, refused = c.decode(&frame.Message{Channel: f.Channel, Subject: []byte(topic), Reply: reply, Header: header, Data: data}, m)
 	return refused
 }
 
@@ -216,7 +217,7 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 		wanted[topic] = local[i] != ""
 	}
 	r.mu.Lock()
-	r.offered = offered{f.channel, topics, modes, wanted}
+	r.offered = offered{f.Channel, topics, modes, wanted}
 	for _, topic := range topics {
 		delete(f.unseen, topic)
 	}
@@ -257,7 +258,7 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 func (r *retainedSync) awaitLive(f *retainedFlow, n uint64) bool {
 	ctx, cancel := context.WithTimeout(r.l.s.Context(), retryRetained)
 	defer cancel()
-	return r.l.until(ctx, func() bool { return f.crossed.Load() >= n })
+	return r.l.until(ctx, func() bool { return f.Crossed.Load() >= n })
 }
 
 // hasOtherVersion reports whether an edge has an earlier publication of an offered value, whose expiry may differ.
@@ -290,7 +291,7 @@ func (r *retainedSync) goesUp(down *retainedFlow, topic string) (known, waits bo
 	r.mu.Lock()
 	var scope string
 	for _, f := range r.flows {
-		if f.outbound && f.Prefix == down.Prefix && f.covers(topic) {
+		if f.Outbound && f.Prefix == down.Prefix && f.covers(topic) {
 			c, changed := f.changed[topic]
 			scope, waits = f.scope, waits || changed && !c.live
 		}
@@ -330,7 +331,7 @@ func (r *retainedSync) askOtherEntries(f *retainedFlow, topic string) {
 	flows := slices.Collect(maps.Values(r.flows))
 	r.mu.Unlock()
 	for _, other := range flows {
-		if other.outbound || other.scope == f.scope || !other.covers(topic) {
+		if other.Outbound || other.scope == f.scope || !other.covers(topic) {
 			continue
 		}
 		if c, ok := r.known.get(other.scope, topic); ok && c.hash != cleared {
@@ -377,7 +378,7 @@ func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (
 		v.topic, v.mode = offer.topics[index], offer.modes[index]
 		values = append(values, v)
 	}
-	if f == nil || f.channel != offer.channel || req.Failed() {
+	if f == nil || f.Channel != offer.channel || req.Failed() {
 		return bytes.Repeat([]byte{answerLater}, len(values))
 	}
 	return r.retain(c, f, values, func(topic string) bool { return offer.wanted[topic] })
@@ -399,7 +400,7 @@ func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) 
 		r.wakeUp()
 		return
 	}
-	if f.outbound {
+	if f.Outbound {
 		return
 	}
 	var values []retainedValue
@@ -430,7 +431,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	for i, v := range values {
 		var m broker.LeafMsg
 		if refused := r.check(c, f, v.topic, v.header, v.data, &m); refused != "" {
-			f.tally.drop(refused, time.Now())
+			f.Tally.Drop(refused, time.Now())
 			answers[i] = answerDone
 			continue
 		}
@@ -454,7 +455,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 		case broker.DroppedByMapping:
 			answers[i] = answerDone
 		default:
-			f.tally.drop("the broker refused a retained message: "+verdict.String(), time.Now())
+			f.Tally.Drop("the broker refused a retained message: "+verdict.String(), time.Now())
 			answers[i] = answerDone
 		}
 	}
@@ -478,7 +479,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			}
 			answers[res.index] = answerFull
 			if res.lacks[0].Cause == broker.Rejected && v.mode != modeStore {
-				f.tally.drop("a retained message is not stored yet: "+res.lacks[0].Reason, time.Now())
+				f.Tally.Drop("a retained message is not stored yet: "+res.lacks[0].Reason, time.Now())
 			}
 		case <-timeout:
 			return answers
@@ -526,7 +527,7 @@ func (h *Hub) takeRenewals(req *relayRequest) {
 
 // onLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.
 func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
-	if r == nil || m.Channel < FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
+	if r == nil || m.Channel < traffic.FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
 		return
 	}
 	// No update would follow such a value. A clearing passes, because the topic may have an older copy.

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 const (
@@ -86,7 +87,7 @@ func (r *retainedSync) rightsWidened() bool {
 func (r *retainedSync) inOrder() []*retainedFlow {
 	var outbound, inbound []*retainedFlow
 	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
-		if f := r.flows[channel]; f.outbound {
+		if f := r.flows[channel]; f.Outbound {
 			outbound = append(outbound, f)
 		} else {
 			inbound = append(inbound, f)
@@ -100,7 +101,7 @@ func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
 	if err := r.confirmScan(f); err != nil {
 		return next, err
 	}
-	if f.rescan && (f.scanned || !f.outbound) {
+	if f.rescan && (f.scanned || !f.Outbound) {
 		if err := r.send(f, binary.AppendUvarint(beginRequest(kindScanned, f), digestAgain)); err != nil {
 			return next, err
 		}
@@ -146,18 +147,18 @@ func (h *Hub) rescanRetained() {
 // scan finds what has changed before this connection, once for each entry. A hub does so for each digest.
 func (r *retainedSync) scan(f *retainedFlow) error {
 	r.mu.Lock()
-	digest := r.digests[f.channel]
+	digest := r.digests[f.Channel]
 	if f.resend {
 		f.resend, f.scanned = false, false
 	}
 	r.mu.Unlock()
 	switch {
-	case r.known == nil && (!f.outbound || digest == nil), r.known != nil && f.scanned:
+	case r.known == nil && (!f.Outbound || digest == nil), r.known != nil && f.scanned:
 		return nil
-	case !f.outbound:
+	case !f.Outbound:
 		return r.sendDigest(f)
 	case f.watch == nil:
-		f.watch, _ = r.l.Leaf().WatchRetained(f.prefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
+		f.watch, _ = r.l.Leaf().WatchRetained(f.LocalPrefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
 		if r.known == nil && r.l.account.Clustered() {
 			f.firstScan = &firstScan{at: time.Now()}
 		}
@@ -170,8 +171,8 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 		return err
 	}
 	changed := map[string]change{}
-	for subj := range r.missed.list(missedScope, func(subj string) bool { return strings.HasPrefix(subj, f.prefix) }) {
-		if topic := subj[len(f.prefix):]; r.maySend(f, topic) {
+	for subj := range r.missed.list(missedScope, func(subj string) bool { return strings.HasPrefix(subj, f.LocalPrefix) }) {
+		if topic := subj[len(f.LocalPrefix):]; r.maySend(f, topic) {
 			changed[topic] = change{cleared: true, mode: modeNew}
 		}
 	}
@@ -207,8 +208,8 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 // readAll returns the versions and hashes of the values that this end may send, by topic.
 func (r *retainedSync) readAll(f *retainedFlow) (versions, hashes map[string]uint64, err error) {
 	versions, hashes = map[string]uint64{}, map[string]uint64{}
-	err = r.each([]string{f.prefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
-		if topic := m.Subject[len(f.prefix):]; r.maySend(f, topic) {
+	err = r.each([]string{f.LocalPrefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
+		if topic := m.Subject[len(f.LocalPrefix):]; r.maySend(f, topic) {
 			versions[topic], hashes[topic] = versionOf(m), hashOf(&m.Message)
 		}
 		return nil
@@ -232,7 +233,7 @@ func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64, gone m
 }
 
 func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
-	return f.covers(topic) && subject.ValidLiteral(topic) && !r.withholds(f, topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.prefix+topic, ""))
+	return f.covers(topic) && subject.ValidLiteral(topic) && !r.withholds(f, topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.LocalPrefix+topic, ""))
 }
 
 // withholds reports whether an edge's value may be the copy of a message that `link { deny }` forbids.
@@ -302,7 +303,7 @@ func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, the
 		}
 	}
 	r.mu.Lock()
-	delete(r.digests, f.channel)
+	delete(r.digests, f.Channel)
 	r.mu.Unlock()
 	f.scanned = true
 	return nil
@@ -310,7 +311,7 @@ func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, the
 
 // onChange notes a message that was retained at this end. It runs on the publisher's goroutine.
 func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
-	topic, ok := strings.CutPrefix(string(m.Subject), f.prefix)
+	topic, ok := strings.CutPrefix(string(m.Subject), f.LocalPrefix)
 	if !ok || !r.maySend(f, topic) {
 		return
 	}
@@ -325,7 +326,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	if sent {
 		c.mode, c.lasting = modeAgain, !expires(&mqttsession.Message{Header: m.Header})
 		if r.missed.remove(missedScope, string(m.Subject)) { // this message has replaced it
-			f.tally.loseMissed()
+			f.Tally.LoseMissed()
 		}
 	}
 	r.mu.Lock()
@@ -351,7 +352,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 
 // takeDue returns the topics to offer now, and the time at which to look again.
 func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next time.Time) {
-	now, dropped := time.Now(), f.tally.counters().Dropped
+	now, dropped := time.Now(), f.Tally.Counters().Dropped
 	lossy, hurry := dropped != f.dropped, r.flushed != nil
 	f.dropped, due = dropped, map[string]change{}
 	r.mu.Lock()
@@ -415,13 +416,13 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	}
 	have := map[string]value{}
 	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
-		have[m.Subject[len(f.prefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m), expires(&m.Message)}
+		have[m.Subject[len(f.LocalPrefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m), expires(&m.Message)}
 		return nil
 	}); err != nil {
 		return err
 	}
 	settle := func(topic string, version, place uint64) {
-		r.missed.remove(missedScope, f.prefix+topic)
+		r.missed.remove(missedScope, f.LocalPrefix+topic)
 		recent := open[topic].mode == modeNew
 		delete(open, topic)
 		switch {
@@ -438,7 +439,7 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 			r.known.set(f.scope, topic, crossing{version: version, place: place})
 		}
 	}
-	req := binary.AppendUvarint(beginRequest(kindOffer, f), f.crossed.Load())
+	req := binary.AppendUvarint(beginRequest(kindOffer, f), f.Crossed.Load())
 	var topics []string
 	for _, topic := range list {
 		v, mode := have[topic], open[topic].mode
@@ -502,12 +503,12 @@ func (l *Link) awaitQueued() bool {
 // isOwed reports whether the peer has missed the present value of a topic. It counts a missed message that
 // another one has replaced.
 func (r *retainedSync) isOwed(f *retainedFlow, topic string, hash uint64) bool {
-	c, ok := r.missed.get(missedScope, f.prefix+topic)
+	c, ok := r.missed.get(missedScope, f.LocalPrefix+topic)
 	if !ok || c.hash == hash {
 		return ok
 	}
-	if r.missed.remove(missedScope, f.prefix+topic) && (hash != cleared || !c.expires) {
-		f.tally.loseMissed()
+	if r.missed.remove(missedScope, f.LocalPrefix+topic) && (hash != cleared || !c.expires) {
+		f.Tally.LoseMissed()
 	}
 	return false
 }
@@ -543,7 +544,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 			case answerDone:
 				settle(topic, items[i].version, places[i])
 			case answerFull:
-				r.missed.remove(missedScope, f.prefix+topic)
+				r.missed.remove(missedScope, f.LocalPrefix+topic)
 				open[topic] = change{cleared: true, mode: modeStore, pause: min(max(2*open[topic].pause, retryRetained), maxStorePause)}
 			}
 		}
@@ -554,8 +555,8 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 		index := wanted[topic]
 		delete(wanted, topic)
 		own, _ := cutWayBack(header)
-		if exceeds(&broker.LeafMsg{Header: own, Data: data}, false, int(r.l.peerLimit.Load())) {
-			f.tally.drop(dropTooLarge, time.Now())
+		if traffic.Exceeds(&broker.LeafMsg{Header: own, Data: data}, false, int(r.l.peerLimit.Load())) {
+			f.Tally.Drop(traffic.DropTooLarge, time.Now())
 			settle(topic, version, unknownPlace)
 			return nil
 		}
@@ -566,7 +567,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 		return flush()
 	}
 	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqttsession.RetainedMessage) error {
-		topic := m.Subject[len(f.prefix):]
+		topic := m.Subject[len(f.LocalPrefix):]
 		if r.isFromHub(m) { // it has come since the offer
 			delete(wanted, topic)
 			settle(topic, cleared, 0)
@@ -597,13 +598,13 @@ func (r *retainedSync) changedAgain(f *retainedFlow, topic string) bool {
 // local returns the subjects that the topics have at this end.
 func (f *retainedFlow) local(topics []string) (subjects []string) {
 	for _, topic := range topics {
-		subjects = append(subjects, f.prefix+topic)
+		subjects = append(subjects, f.LocalPrefix+topic)
 	}
 	return subjects
 }
 
 func beginRequest(kind byte, f *retainedFlow) []byte {
-	return binary.AppendUvarint([]byte{kind}, f.channel)
+	return binary.AppendUvarint([]byte{kind}, f.Channel)
 }
 
 // ask sends a request with n items, unless n is 0, and returns the answer and the place for each.
@@ -649,7 +650,7 @@ func (r *retainedSync) send(f *retainedFlow, req []byte) (err error) {
 	}
 	var wire []byte // one write, which the budget admits as a whole
 	for t := frame.TypeRetained; len(req) > 0; t = frame.TypeContinue {
-		n := min(len(req), partSize)
+		n := min(len(req), traffic.PartSize)
 		wire, req = frame.AppendPart(wire, t, req[:n], n < len(req), s.Has(frame.FeatureS2)), req[n:]
 	}
 	r.out.SetUrgency(f.laneUrgency())

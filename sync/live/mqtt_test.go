@@ -223,7 +223,7 @@ func TestHubCountsDespiteOtherSubscriptions(t *testing.T) {
 		r.mqtt = true
 		hub := r.single()
 		var lost atomic.Int64
-		hub.live.total.mqttLost = func() { lost.Add(1) }
+		hub.live.total.MQTTLost = func() { lost.Add(1) }
 		e := r.shop("s1")
 		r.client(e.broker).listen("cmd.valve", "")
 		settle()

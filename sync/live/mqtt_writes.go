@@ -14,6 +14,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 )
 
 // An MQTT client's write to an import is acknowledged when the hub's stream has it. The message crosses on
@@ -67,7 +68,7 @@ func (e *Edge) writeConfirmed(m *broker.Msg) {
 	msg := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}
 	older := !l.s.Has(frame.FeatureConfirm)
 	if older && (len(m.Reply) > 0 || l.Leaf() == nil) { // the responder needs the reply subject, or the write is refused
-		l.settleWrite(part, m.Subject, l.sendWrite(msg, channelWrite))
+		l.settleWrite(part, m.Subject, l.sendWrite(msg, traffic.ChannelWrite))
 		return
 	}
 	w := part.Remote()
@@ -77,9 +78,9 @@ func (e *Edge) writeConfirmed(m *broker.Msg) {
 		sum := sha256.Sum256([]byte(p.Name))
 		name = sum[:16]
 	}
-	var channel uint64 = channelConfirmed
+	var channel uint64 = traffic.ChannelConfirmed
 	if older {
-		channel = channelWrite
+		channel = traffic.ChannelWrite
 		l.askForPubAck(msg, number, name, p)
 	} else {
 		msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
@@ -94,9 +95,9 @@ func (l *Link) settleWrite(part *broker.Part, subj []byte, refused string) {
 	switch {
 	case refused == "":
 		part.Stored()
-	case refused == dropTooLarge, refused == refusedReply:
+	case refused == traffic.DropTooLarge, refused == traffic.RefusedReply:
 		part.Fail(broker.Rejected, refused)
-	case refused == noRightTo(subj), refused == refusedCopy:
+	case refused == noRightTo(subj), refused == traffic.RefusedCopy:
 		part.Fail(broker.Forbidden, refused)
 	default:
 		part.Fail(broker.Unavailable, refused)
@@ -198,10 +199,10 @@ func (l *Link) storeWrite(b *broker.LeafBatch, f *frame.Message, m *broker.LeafM
 	var name []byte
 	p := &w.Producer
 	if _, err := fmt.Sscanf(strings.Join(f.Groups, ""), writeFormat, &number, &w.Again, &name, &p.Epoch, &p.Seq, &p.FloorEpoch, &p.FloorSeq); err != nil {
-		l.tally.drop("a write has no number", time.Now())
+		l.tally.Drop("a write has no number", time.Now())
 		return
 	}
-	l.tally.receive(1, 0) // the publisher gets the outcome
+	l.tally.Receive(1, 0) // the publisher gets the outcome
 	if len(name) > 1 {    // with the edge's ID, no edge can pass for another's producer
 		p.Name = "edge " + l.id.EdgeID + " " + string(name)
 	}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
+	"petiole/sync/live/traffic"
 )
 
 // This file makes a link's claims at the hub, so that one name reaches one connection of one shop.
@@ -111,8 +112,8 @@ func (l *Link) isNamedIn(subj []byte) bool {
 }
 
 // isForNamesake reports whether a message is for another cluster's edge of the same name.
-func (l *Link) isForNamesake(m *broker.LeafMsg, r *Route) bool {
-	return m.Foreign && r.Channel != ChannelAnswer && l.id != nil && l.isNamedIn(m.Target())
+func (l *Link) isForNamesake(m *broker.LeafMsg, r *traffic.Route) bool {
+	return m.Foreign && r.Channel != traffic.ChannelAnswer && l.id != nil && l.isNamedIn(m.Target())
 }
 
 // disconnect ends the leases with the connection. The edge keeps its names for a while.

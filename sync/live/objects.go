@@ -9,7 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // A client puts an object by publishing all its chunks, and then its description, without waiting
@@ -17,8 +17,6 @@ import (
 // messages have a lane of their own, with a long queue in which they do not expire.
 
 const (
-	objectPrefix     = "$O." // chunks go to $O.BUCKET.C.ID, and descriptions to $O.BUCKET.M.NAME
-	objectUrgency    = carrier.UrgencyBulkHigh
 	maxObjectsQueued = 64 << 20 // in bytes, for one link
 	maxLostObjects   = 64
 )
@@ -36,7 +34,7 @@ type lostObjects []string
 
 // chunkID returns the object's ID if subj is the subject of a chunk, and otherwise "".
 func chunkID(subj []byte) string {
-	if !hasPrefix(subj, objectPrefix) || string(subject.Token(subj, 2)) != "C" {
+	if !traffic.HasPrefix(subj, traffic.ObjectPrefix) || string(subject.Token(subj, 2)) != "C" {
 		return ""
 	}
 	return string(subject.Token(subj, 3))
@@ -98,7 +96,7 @@ func (l *Link) refuseObjects(ids lostObjects) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, id := range ids {
-		l.lane(objectUrgency, time.Now()).lost.addID(id)
+		l.lane(traffic.ObjectUrgency, time.Now()).lost.addID(id)
 	}
 }
 
@@ -109,12 +107,12 @@ const refusedHalfObject = "no live entry carries the store's subjects, so an obj
 // such a purge. It would leave the peer with a description that has no chunks.
 func (l *Link) purgesUncarriedObject(op, body []byte) bool {
 	var req struct{ Filter string }
-	if !hasPrefix(op, opPurge+"OBJ_") || json.Unmarshal(body, &req) != nil || chunkID([]byte(req.Filter)) == "" {
+	if !traffic.HasPrefix(op, opPurge+"OBJ_") || json.Unmarshal(body, &req) != nil || chunkID([]byte(req.Filter)) == "" {
 		return false
 	}
 	if l.id == nil && slices.ContainsFunc(l.Settings().Imports, plan.Import{Stream: string(op[len(opPurge):])}.Conflicts) {
 		return false
 	}
-	e := l.routeOf(req.Filter).entry
+	e := l.routeOf(req.Filter).Entry
 	return e == nil || e.Prefix != ""
 }

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/subject"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 )
 
 // A push consumer at the hub outlives the edge that has created it. This file stops and reports those
@@ -34,8 +35,8 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 		switch e := &edges[i]; {
 		case e.Online:
 			online[name{e.Account, e.Name}] = true
-		case e.Refused != "" && !e.Stranger && e.ID != "" && h.rightsOf(replyID(e.ID)) == nil:
-			refused[replyID(e.ID)] = e.Name
+		case e.Refused != "" && !e.Stranger && e.ID != "" && h.rightsOf(traffic.ReplyID(e.ID)) == nil:
+			refused[traffic.ReplyID(e.ID)] = e.Name
 		}
 	}
 	consumers := func(account, pattern string) []broker.PushConsumer {
@@ -62,10 +63,10 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	}
 	for i := range edges {
 		e := &edges[i]
-		if e.Online || e.Stranger || e.ID == "" || !online[name{e.Account, e.Name}] || h.rightsOf(replyID(e.ID)) != nil { // an invited edge passes its consumers on
+		if e.Online || e.Stranger || e.ID == "" || !online[name{e.Account, e.Name}] || h.rightsOf(traffic.ReplyID(e.ID)) != nil { // an invited edge passes its consumers on
 			continue
 		}
-		for _, c := range consumers(e.Account, guard.LinkPrefix+replyID(e.ID)+".>") {
+		for _, c := range consumers(e.Account, guard.LinkPrefix+traffic.ReplyID(e.ID)+".>") {
 			report(c, fmt.Sprintf("is stopped: it delivers to other hardware than that which now runs as %q; delete it, and create it again", e.Name))
 		}
 	}

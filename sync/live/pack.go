@@ -8,6 +8,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/varint"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // A small message costs more as an item of a queue than its bytes do. So in a burst only the first
@@ -15,7 +16,7 @@ import (
 // are sent or dropped with it.
 
 const (
-	packSize  = partSize / 2          // bounds the size of an item with its pack, in bytes
+	packSize  = traffic.PartSize / 2  // bounds the size of an item with its pack, in bytes
 	maxPacked = packSize / 4          // a larger message is always an item
 	packTime  = 10 * time.Millisecond // how long an item takes more messages; they expire that much too early at most
 )
@@ -33,12 +34,12 @@ func (p *pack) memory() int { return cap(p.wire) + p.count*packedBytes }
 var packBuffers = sync.Pool{New: func() any { return new([packSize]byte) }}
 
 // isPackable reports whether the link needs nothing of a queued message but its wire form.
-func isPackable(m *broker.LeafMsg, r *Route) bool {
+func isPackable(m *broker.LeafMsg, r *traffic.Route) bool {
 	switch {
-	case r.entry == nil, r.Refused != "", isBulk(r.Urgency):
+	case r.Entry == nil, r.Refused != "", isBulk(r.Urgency):
 	case len(m.Reply) > 0, len(m.Data) == 0 && !m.Request: // the lane's codec tags reply subjects, also in heartbeats
 	case len(m.To) > 0, len(m.Groups) > 0, m.GroupsOnly:
-	case m.Shared(), isPromised(m, r):
+	case m.Shared(), traffic.IsPromised(m, r):
 	default:
 		return m.Size() <= maxPacked
 	}
@@ -47,8 +48,8 @@ func isPackable(m *broker.LeafMsg, r *Route) bool {
 
 // pack adds a message to the last item of its lane. It reports false if the message must take the way
 // of [Link.enqueue], which makes all decisions to drop one.
-func (l *Link) pack(m *broker.LeafMsg, r *Route) bool {
-	if !isPackable(m, r) || exceeds(m, false, int(l.peerLimit.Load())) {
+func (l *Link) pack(m *broker.LeafMsg, r *traffic.Route) bool {
+	if !isPackable(m, r) || traffic.Exceeds(m, false, int(l.peerLimit.Load())) {
 		return false
 	}
 	l.mu.Lock()
@@ -60,14 +61,14 @@ func (l *Link) pack(m *broker.LeafMsg, r *Route) bool {
 }
 
 // pack adds a packable message to the last item, and reports whether that has taken it.
-func (q *queue) pack(m *broker.LeafMsg, r *Route) bool {
+func (q *queue) pack(m *broker.LeafMsg, r *traffic.Route) bool {
 	if len(q.items) == 0 {
 		return false
 	}
 	last, size := &q.items[len(q.items)-1], m.Size()+queuedOverhead
 	p := &last.pack
 	switch {
-	case last.route.entry != r.entry, last.msg.Paced, last.msg.Foreign != m.Foreign:
+	case last.route.Entry != r.Entry, last.msg.Paced, last.msg.Foreign != m.Foreign:
 		return false
 	case last.size()+size > packSize, p.count > 0 && cap(p.wire) < packSize: // it is full, or has shrunk
 		return false
@@ -114,7 +115,7 @@ func (m queued) unpack() []queued {
 	for in := varint.NewReader(m.pack.wire); in.Len() > 0; {
 		_ = f.Decode(&in) // cannot fail: queue.pack has encoded it
 		msg := broker.LeafMsg{
-			Subject: append([]byte(m.route.entry.prefix), f.Subject...), Header: f.Header, Data: f.Data,
+			Subject: append([]byte(m.route.Entry.LocalPrefix), f.Subject...), Header: f.Header, Data: f.Data,
 			Request: f.Request, Exported: f.Exported, Foreign: m.msg.Foreign,
 		}
 		items = append(items, queued{msg: msg.Keep(), route: m.route, since: m.since})

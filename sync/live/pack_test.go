@@ -3,27 +3,24 @@ package live
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"petiole/internal/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/window"
 )
 
 // Whatever is packed, a queue gives back its oldest messages unchanged, counts the others, and frees its memory.
 func TestPacksKeepTheCounts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		total := new(tally)
-		entries := []*entry{{channel: FirstEntry, prefix: "s1."}, {channel: FirstEntry + 1}}
+		total := new(traffic.Tally)
+		entries := []*traffic.Entry{{Channel: traffic.FirstEntry, LocalPrefix: "s1."}, {Channel: traffic.FirstEntry + 1}}
 		q := &queue{urgency: carrier.UrgencyLive, memory: new(memory)}
 		show := func(m *broker.LeafMsg) string {
 			return fmt.Sprintf("%s %s %q %d %v %v %v", m.Subject, m.Reply, m.Header, len(m.Data), m.Request, m.Exported, m.Foreign)
@@ -31,8 +28,8 @@ func TestPacksKeepTheCounts(t *testing.T) {
 		var want, got []string
 		for i := range 3000 {
 			e := entries[i/700%2]
-			r := Route{Channel: e.channel, Strip: len(e.prefix), Urgency: q.urgency, tally: total, entry: e}
-			m := &broker.LeafMsg{Subject: fmt.Append(nil, e.prefix, i), Data: make([]byte, i%300), Request: i%2 == 0, Exported: i%3 == 0, Foreign: i%500 < 5}
+			r := traffic.Route{Channel: e.Channel, Strip: len(e.LocalPrefix), Urgency: q.urgency, Tally: total, Entry: e}
+			m := &broker.LeafMsg{Subject: fmt.Append(nil, e.LocalPrefix, i), Data: make([]byte, i%300), Request: i%2 == 0, Exported: i%3 == 0, Foreign: i%500 < 5}
 			switch i % 211 {
 			case 1:
 				m.Reply = []byte("_INBOX.a")
@@ -57,7 +54,7 @@ func TestPacksKeepTheCounts(t *testing.T) {
 			}
 		}
 		equal(t, "the same messages", slices.Equal(got, want[:len(got)]), true)
-		equal(t, "kept and dropped", len(got)+int(total.counters().Dropped), len(want))
+		equal(t, "kept and dropped", len(got)+int(total.Counters().Dropped), len(want))
 		equal(t, "bytes and memory", fmt.Sprint(q.bytes, q.memory.used.Load()), "0 0")
 	})
 }
@@ -112,40 +109,6 @@ func TestBurstOfSmallMessages(t *testing.T) {
 	}
 }
 
-// What an entry decides in advance agrees with the check of each message.
-func TestEntryChecks(t *testing.T) {
-	subjects := func(tokens ...string) *rapid.Generator[string] {
-		return rapid.Map(rapid.SliceOfN(rapid.SampledFrom(tokens), 1, 2), func(s []string) string { return strings.Join(s, ".") })
-	}
-	exact := subjects("a", "b", "$KV", "*")
-	patterns := rapid.OneOf(rapid.Just(">"), exact, rapid.Map(exact, func(s string) string { return s + ".>" }))
-	all := []string{"a", "b", "$KV", "*", ">"}
-	for i := range 30 {
-		for _, token := range all[:5] {
-			all = append(all, all[i]+"."+token)
-		}
-	}
-	rapid.Check(t, func(t *rapid.T) {
-		list := func(name string) []string { return rapid.SliceOfN(patterns, 0, 2).Draw(t, name) }
-		p := plan.Permission{Allow: list("allow"), Live: list("live"), Deny: list("deny")}
-		r := &plan.Rights{Publish: p, Subscribe: p}
-		e := &entry{pattern: newPattern(patterns.Draw(t, "entry")), prefix: rapid.SampledFrom([]string{"", "a."}).Draw(t, "prefix"), outbound: rapid.Bool().Draw(t, "down")}
-		e.noteRights(r)
-		for _, s := range all {
-			matches, atHub := plan.Matches(e.pattern.text, s), e.prefix+s
-			switch {
-			case e.pattern.matches([]byte(s)) != matches:
-				t.Fatalf("the match of %s differs", s)
-			case !matches:
-			case e.mayPublish(r, []byte(atHub)) != r.MayPublish(atHub), e.mayReceive(r, []byte(atHub), nil) != r.MayReceive(atHub, ""):
-				t.Fatalf("the right to %s differs", atHub)
-			case e.mayPublish(new(plan.Rights), []byte(atHub)), e.mayReceive(new(plan.Rights), []byte(atHub), nil):
-				t.Fatalf("the right to %s outlasts a change", atHub)
-			}
-		}
-	})
-}
-
 // A writer saves itself the compression only if that gains little, on a very fast line without a budget.
 func TestEffort(t *testing.T) {
 	const frames = 2 * (1 + skipFrames)
@@ -154,11 +117,11 @@ func TestEffort(t *testing.T) {
 		limits           window.Limits
 		wire, compressed int
 	}{
-		{ampleLine, window.Limits{}, partSize, 2},
-		{ampleLine, window.Limits{}, partSize / 2, frames},
-		{ampleLine / 2, window.Limits{}, partSize, frames},
-		{ampleLine, window.Limits{Allowance: 1}, partSize, frames},
-		{ampleLine, window.Limits{Rate: ampleLine}, partSize, frames},
+		{ampleLine, window.Limits{}, traffic.PartSize, 2},
+		{ampleLine, window.Limits{}, traffic.PartSize / 2, frames},
+		{ampleLine / 2, window.Limits{}, traffic.PartSize, frames},
+		{ampleLine, window.Limits{Allowance: 1}, traffic.PartSize, frames},
+		{ampleLine, window.Limits{Rate: ampleLine}, traffic.PartSize, frames},
 	} {
 		var e effort
 		compressed := 0
@@ -167,7 +130,7 @@ func TestEffort(t *testing.T) {
 			if e.compresses() {
 				compressed++
 			}
-			e.wrote(partSize, c.wire)
+			e.wrote(traffic.PartSize, c.wire)
 		}
 		equal(t, fmt.Sprint(c), compressed, c.compressed)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // A delivery for which the monthly budget has no room is parked. So are the later messages for its
@@ -50,14 +51,16 @@ func isPullKey(key string) bool { return strings.HasSuffix(key, ".") }
 
 // pullKey returns the key of the consumer that a pull's reply subject belongs to, which is empty for another subject.
 func (l *Link) pullKey(to []byte) []byte {
-	if hasPrefix(to, l.replyPrefix) {
+	if traffic.HasPrefix(to, l.replyPrefix) {
 		return nil
 	}
 	return to[:l.answerPrefix(to)]
 }
 
 // isStatus reports whether a consumer's message is none of its stream's.
-func isStatus(m *queued) bool { return len(m.msg.Data) == 0 && hasPrefix(m.msg.Header, "NATS/1.0 ") }
+func isStatus(m *queued) bool {
+	return len(m.msg.Data) == 0 && traffic.HasPrefix(m.msg.Header, "NATS/1.0 ")
+}
 
 // wantsRetry reports whether the writer must ask the gate again. At a hub that takes a round trip, so a
 // busy writer asks only after the gate's signal.
@@ -78,8 +81,8 @@ func (p *parking) smallest() (to string, need int) {
 // park sets a message of the bulk lane aside until the budget has room for need bytes. The caller holds mu.
 func (l *Link) park(m queued, need int, now time.Time) {
 	ln := l.lane(parkedLane, now)
-	if len(m.msg.Reply) == 0 && hasPrefix(m.msg.Header, "NATS/1.0 100") { // heartbeats would pile up for weeks
-		m.route.tally.unwanted()
+	if len(m.msg.Reply) == 0 && traffic.HasPrefix(m.msg.Header, "NATS/1.0 100") { // heartbeats would pile up for weeks
+		m.route.Tally.Unwanted()
 		return
 	}
 	if refused := ln.refuses(m.msg, now); refused != "" {
@@ -90,7 +93,7 @@ func (l *Link) park(m queued, need int, now time.Time) {
 	if l.parked.needs == nil {
 		l.parked.needs = map[string]int{}
 	}
-	if m.route.entry != nil && !l.parked.has(m.msg.Target()) { // see pauses.go
+	if m.route.Entry != nil && !l.parked.has(m.msg.Target()) { // see pauses.go
 		l.refreshSoon()
 	}
 	l.parked.needs[string(m.msg.Target())] = need
@@ -107,7 +110,7 @@ func (l *Link) parkFollowers(batch []queued, now time.Time) []queued {
 		return batch
 	}
 	batch = slices.DeleteFunc(batch, func(m queued) bool {
-		follows := !m.route.write && l.parked.has(m.msg.Target())
+		follows := !m.route.Write && l.parked.has(m.msg.Target())
 		if follows {
 			l.park(m, l.parked.needs[string(m.msg.Target())], now)
 		}
@@ -189,7 +192,7 @@ func (l *Link) discardParked(to string) {
 	}
 	for _, m := range ln.extract(func(m *queued) bool { return subject.Matches(to, m.msg.Target()) }) {
 		if isStatus(&m) {
-			m.route.tally.unwanted()
+			m.route.Tally.Unwanted()
 		} else { // nothing else shows why the client got no message
 			ln.drop(m, dropParked, time.Now())
 		}
@@ -200,8 +203,8 @@ func (l *Link) discardParked(to string) {
 
 // whyParked returns the status of the messages that t counts if one of them is parked, and otherwise "". The
 // caller holds mu.
-func (l *Link) whyParked(t *tally) string {
-	if ln := l.lanes[parkedLane]; ln != nil && slices.ContainsFunc(ln.items, func(m queued) bool { return m.route.tally == t }) {
+func (l *Link) whyParked(t *traffic.Tally) string {
+	if ln := l.lanes[parkedLane]; ln != nil && slices.ContainsFunc(ln.items, func(m queued) bool { return m.route.Tally == t }) {
 		return stoppedParked
 	}
 	if t == l.tally && len(slices.Collect(l.parked.pulled())) > 0 {

@@ -101,7 +101,7 @@ func (l *Link) findPausedReceivers(wanted map[pause]bool) (found bool) {
 	}
 	for _, e := range l.table().outbound {
 		for item, sub := range e.peer {
-			if sub == nil || !e.mayPause(item) || !stopped && parked[e.prefix+item.Subject] == 0 {
+			if sub == nil || !e.mayPause(item) || !stopped && parked[e.LocalPrefix+item.Subject] == 0 {
 				continue
 			}
 			p := pause{item: e.local(item), sole: true}
@@ -118,7 +118,7 @@ func (l *Link) findPausedReceivers(wanted map[pause]bool) (found bool) {
 
 // mayPause reports whether a consumer can deliver to a subscription of the peer, and the budget can stop that.
 func (e *entry) mayPause(item broker.Interest) bool {
-	return e.urgency() == carrier.UrgencyLive && !item.Standby && !subject.HasWildcard(item.Subject) && !overhears(item)
+	return e.Urgency() == carrier.UrgencyLive && !item.Standby && !subject.HasWildcard(item.Subject) && !overhears(item)
 }
 
 // pauseNew marks a subscription of the peer before other nodes learn of it. applyPauses must follow.
@@ -134,6 +134,6 @@ func (l *Link) pausesOtherNodes() bool { return l.account.Clustered() && l.stops
 // isSpare reports whether the budget drops what a member of a queue group gets through the entry, so
 // that other nodes must prefer any other member. An older node would take a spare for another group.
 func (l *Link) isSpare(e *entry, item broker.Interest) bool {
-	return item.Queue != "" && !item.Standby && e.urgency() == carrier.UrgencyLive && l.hub != nil && l.hub.o.Nodes != nil &&
+	return item.Queue != "" && !item.Standby && e.Urgency() == carrier.UrgencyLive && l.hub != nil && l.hub.o.Nodes != nil &&
 		l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive) && !l.hub.o.Nodes.HasOlder()
 }

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file is the consumer's end of a pull request that has crossed the link. inboxes.go is the
@@ -41,10 +42,10 @@ type pulls struct {
 // pulledConsumer returns STREAM.CONSUMER if a message asks that consumer for messages, and otherwise
 // "". subj is the message's subject at the consumer's end.
 func pulledConsumer(subj, data []byte) string {
-	if hasPrefix(subj, apiPrefix+opPull) {
+	if traffic.HasPrefix(subj, apiPrefix+opPull) {
 		return string(subj[len(apiPrefix+opPull):])
 	}
-	if hasPrefix(subj, ackPrefix) && asksForMore(data) && isShortAck(subj[len(ackPrefix):]) {
+	if traffic.HasPrefix(subj, ackPrefix) && asksForMore(data) && isShortAck(subj[len(ackPrefix):]) {
 		return fmt.Sprintf("%s.%s", subject.Token(subj, 2), subject.Token(subj, 3))
 	}
 	return ""
@@ -62,10 +63,10 @@ func (l *Link) pullPrefixOf(consumer string) string {
 // requests, and otherwise 0.
 func (l *Link) answerPrefix(to []byte) int {
 	switch {
-	case !hasPrefix(to, guard.LinkPrefix):
-	case hasPrefix(to, l.replyPrefix):
+	case !traffic.HasPrefix(to, guard.LinkPrefix):
+	case traffic.HasPrefix(to, l.replyPrefix):
 		return len(l.replyPrefix)
-	case hasPrefix(to, l.pullPrefix) && guard.MadeByLink(to):
+	case traffic.HasPrefix(to, l.pullPrefix) && guard.MadeByLink(to):
 		return len(guard.LinkPrefix) + guard.LinkEdgeIDLen + 1
 	}
 	return 0
@@ -75,7 +76,7 @@ func (l *Link) answerPrefix(to []byte) int {
 // messages as they are.
 func (c *codec) admitPull(m *broker.LeafMsg) {
 	l := c.l
-	if !hasPrefix(m.Reply, l.replyPrefix) {
+	if !traffic.HasPrefix(m.Reply, l.replyPrefix) {
 		return
 	}
 	consumer := pulledConsumer(m.Subject, m.Data)
@@ -105,7 +106,7 @@ func (l *Link) changePulls(c frame.Interest) {
 		l.endPulls(item)
 	case known, len(c.Subject)+len(c.Queue) > maxInboxBytes, !subject.Valid(c.Subject), subject.NumTokens(c.Subject) < 2:
 	case len(l.pulls.served) >= 2*maxPulls: // additions may overtake removals
-		l.tally.drop(dropPulls, time.Now())
+		l.tally.Drop(dropPulls, time.Now())
 	default:
 		if l.pulls.served == nil {
 			l.pulls.served = map[broker.Interest]*broker.LeafSubscription{}
@@ -171,7 +172,7 @@ func (l *Link) applyPulls() {
 func (l *Link) resumePulls(items []broker.Interest) {
 	for _, item := range items {
 		if l.s.Has(frame.FeatureLiveChanges) {
-			l.announceItem(pushItem{channelResume, item}, frame.InterestAdd)
+			l.announceItem(pushItem{traffic.ChannelResume, item}, frame.InterestAdd)
 		} else {
 			l.changePulls(frame.Interest{Subject: item.Subject, Queue: item.Queue})
 		}

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // This file serves push consumers whose client is at the other end of the link.
@@ -110,7 +111,7 @@ func (l *Link) applyPushes() {
 		return
 	}
 	l.pushes.watching = l.watchConsumers(l.replyPrefix, func(s string, present bool) {
-		l.announcePush(pushItem{channelConsumers, broker.Interest{Subject: s}}, interestOp(present))
+		l.announcePush(pushItem{traffic.ChannelConsumers, broker.Interest{Subject: s}}, interestOp(present))
 	})
 	for _, prefix := range l.formerPrefixes {
 		l.watchConsumers(prefix, func(s string, present bool) { l.inherit(prefix, s, present) })
@@ -211,7 +212,7 @@ func (p *pushes) appendChanges(dst []frame.Interest) []frame.Interest {
 func (l *Link) changeConsumer(c frame.Interest) {
 	p := &l.pushes
 	item := func(queue string) pushItem {
-		return pushItem{channelListeners, broker.Interest{Subject: c.Subject, Queue: queue}}
+		return pushItem{traffic.ChannelListeners, broker.Interest{Subject: c.Subject, Queue: queue}}
 	}
 	if w := p.watches[c.Subject]; w != nil {
 		if c.Op == frame.InterestAdd {
@@ -228,16 +229,16 @@ func (l *Link) changeConsumer(c frame.Interest) {
 		}
 		return
 	}
-	tag, x, ok := splitTag([]byte(c.Subject))
+	tag, x, ok := traffic.SplitTag([]byte(c.Subject))
 	delete(p.stale, c.Subject)
 	if c.Op != frame.InterestAdd || !ok || !wrappable(string(x)) {
 		return
 	}
 	if len(p.watches)+len(p.stale) >= maxPushes {
-		l.tally.drop(dropPushes, time.Now())
+		l.tally.Drop(dropPushes, time.Now())
 		return
 	}
-	if tags := (Tagger{key: l.key}); !tags.Check(tag, x) {
+	if !traffic.NewTagger(l.key).Check(tag, x) {
 		if p.stale == nil {
 			p.stale = map[string]struct{}{}
 		}
@@ -281,7 +282,7 @@ func (l *Link) changeListener(c frame.Interest) {
 		}
 	case known, !p.watching, len(c.Subject)+len(c.Queue) > maxInterest, !subject.ValidLiteral(c.Subject):
 	case len(p.listeners) >= maxPushes:
-		l.tally.drop(dropPushes, time.Now())
+		l.tally.Drop(dropPushes, time.Now())
 	default:
 		if p.listeners == nil {
 			p.listeners = map[broker.Interest]map[string]*broker.LeafSubscription{}

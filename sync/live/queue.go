@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // A queue does not guess what its line can carry. It takes a burst, and drops what has not left in
@@ -33,13 +34,12 @@ const (
 	dropFull    = "more was waiting than the line carries in 5 s; publish less, or to fewer live subjects"
 	dropExpired = "it waited 5 s for the line; export the subject if its messages must not be lost"
 	dropStopped = "the link's monthly budget is used up; raise `monthly`, or give the entry `priority: high`"
-	dropClosed  = "the connection ended; export the subject if its messages must not be lost"
 )
 
 // queued is a message that waits to be sent to the peer.
 type queued struct {
 	msg   *broker.LeafMsg // its bytes are shared with the queues of other links that send the same message
-	route Route
+	route traffic.Route
 	since time.Time
 	pack  pack
 }
@@ -99,7 +99,7 @@ func (q *queue) limit(m *broker.LeafMsg, now time.Time) (bytes int, full string)
 	switch {
 	case q.urgency == carrier.UrgencyBulk, q.urgency == parkedLane:
 		return maxBulkQueued, dropBulkFull
-	case q.urgency == objectUrgency:
+	case q.urgency == traffic.ObjectUrgency:
 		return maxObjectsQueued, dropObjectsFull
 	case !q.overloaded || m.Paced:
 		return maxQueued, dropFull
@@ -122,9 +122,9 @@ func (q *queue) refuses(m *broker.LeafMsg, now time.Time) string {
 // drop counts a message that will not be sent, and its pack.
 func (q *queue) drop(m queued, reason string, now time.Time) {
 	q.lost.add(m.msg.Target())
-	m.route.tally.dropMany(m.count(), reason, now)
-	if isPromised(m.msg, &m.route) {
-		m.route.tally.loseMQTT()
+	m.route.Tally.DropMany(m.count(), reason, now)
+	if traffic.IsPromised(m.msg, &m.route) {
+		m.route.Tally.LoseMQTT()
 	}
 }
 

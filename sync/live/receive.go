@@ -9,6 +9,7 @@ import (
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 const (
@@ -89,7 +90,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 // series counts consecutive messages of a frame that have the same counters.
 type series struct {
 	channel uint64
-	tally   *tally
+	tally   *traffic.Tally
 
 	arrived, published, unwanted uint64 // each is a part of the one before
 }
@@ -97,27 +98,27 @@ type series struct {
 // end adds the series to the link's counters. Its messages must have been published, because an offer of
 // retained messages waits for the count.
 func (s *series) end(l *Link) {
-	s.tally.receive(s.published, s.unwanted)
+	s.tally.Receive(s.published, s.unwanted)
 	l.countArrivals(s.channel, s.arrived)
 }
 
 // publishOne publishes or refuses a message. m and refused are what [codec.decode] has made of f.
 func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Message, m *broker.LeafMsg, refused string) {
 	t := s.tally
-	if refused == "" && exceeds(m, m.Answer, int(l.maxPayload.Load())) {
+	if refused == "" && traffic.Exceeds(m, m.Answer, int(l.maxPayload.Load())) {
 		refused = "a message exceeds this end's max_payload"
 	}
-	if f.Channel == channelConfirmed && l.id != nil {
+	if f.Channel == traffic.ChannelConfirmed && l.id != nil {
 		l.storeWrite(b, f, m, refused)
 		return
 	}
 	if refused != "" {
-		switch answered := hasPrefix(m.Reply, l.replyPrefix); {
-		case answered && f.Channel == channelAPI:
-			t.receive(1, 0) // the client gets the reason as its response, so nothing is lost
+		switch answered := traffic.HasPrefix(m.Reply, l.replyPrefix); {
+		case answered && f.Channel == traffic.ChannelAPI:
+			t.Receive(1, 0) // the client gets the reason as its response, so nothing is lost
 			l.refuseRequest(f.Subject, m.Reply, refused)
-		case answered && f.Channel == channelWrite:
-			t.receive(1, 0)
+		case answered && f.Channel == traffic.ChannelWrite:
+			t.Receive(1, 0)
 			l.answerWrite(m.Reply, refused)
 		default:
 			c.drop(t, f, m, refused)
@@ -127,7 +128,7 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 	// The link sends no "no responders" status if the message finds no subscriber here. Another
 	// subscriber at the sending end may have received the request, and the status would make
 	// the client publish it a second time.
-	if f.Channel < FirstEntry {
+	if f.Channel < traffic.FirstEntry {
 		c.admitPull(m)
 	}
 	if len(f.Header) > 0 {
@@ -135,8 +136,8 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 		l.noteForSessions(f)
 	}
 	v := b.Publish(m)
-	put := f.Channel == channelAPI && l.id != nil && hasPrefix(f.Subject, "$KV.")
-	if (f.Channel == channelWrite || put) && v != broker.Delivered {
+	put := f.Channel == traffic.ChannelAPI && l.id != nil && traffic.HasPrefix(f.Subject, "$KV.")
+	if (f.Channel == traffic.ChannelWrite || put) && v != broker.Delivered {
 		l.answerWrite(m.Reply, "the hub has not stored the message ("+v.String()+"): see `hub why` for its subject")
 	}
 	switch v {
@@ -156,10 +157,10 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 
 // drop counts a refused message. If it was meant for a stream, its publisher gets the reason in place of
 // the acknowledgement.
-func (c *codec) drop(t *tally, f *frame.Message, m *broker.LeafMsg, reason string) {
-	t.drop(reason, time.Now())
-	t.loseArrived(f)
-	if (reason == c.badHeader || reason == dropExported) && f.Request && hasPrefix(m.Reply, c.l.replyPrefix) {
+func (c *codec) drop(t *traffic.Tally, f *frame.Message, m *broker.LeafMsg, reason string) {
+	t.Drop(reason, time.Now())
+	t.LoseArrived(f)
+	if (reason == c.badHeader || reason == dropExported) && f.Request && traffic.HasPrefix(m.Reply, c.l.replyPrefix) {
 		c.l.refuseRequest(nil, m.Reply, reason)
 	}
 }

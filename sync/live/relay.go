@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/sync/live/traffic"
 )
 
 // An edge that moves to another node finds its hold at the old one. The new node fetches it before the
@@ -78,7 +79,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	if err := json.Unmarshal(request, &req); err != nil {
 		return nil, err
 	}
-	d := device{req.Account, req.Device}
+	d := traffic.Device{Account: req.Account, Key: req.Device}
 	if len(req.Records) > 0 || req.RecordsFor != "" {
 		h.takeRecords(&req)
 		return nil, nil
@@ -107,7 +108,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		for _, sub := range subs {
 			in := sub.Interest()
 			if resp.Subscriptions = append(resp.Subscriptions, in); in.Plain() {
-				_, _ = leaf.SubscribeStandIn(in.Subject, d.key) // it fails only if the hold has ended, and ends with the leaf
+				_, _ = leaf.SubscribeStandIn(in.Subject, d.Key) // it fails only if the hold has ended, and ends with the leaf
 			}
 		}
 		h.settle(ctx, &resp.Unsure)
@@ -169,11 +170,11 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	defer func() {
 		if unsure {
 			l.unsure.Store(true)
-			l.tally.doubt(1)
+			l.tally.Doubt(1)
 		}
 	}()
 	call := func(fetch bool) (resp relayResponse, err error) {
-		data, _ := json.Marshal(relayRequest{Account: d.account, Device: d.key, Earlier: start.Earlier, Fetch: fetch, Unsure: unsure}) // cannot fail: only strings and numbers
+		data, _ := json.Marshal(relayRequest{Account: d.Account, Device: d.Key, Earlier: start.Earlier, Fetch: fetch, Unsure: unsure}) // cannot fail: only strings and numbers
 		if data, err = h.o.Nodes.Call(ctx, node, RelayService, data); err == nil {
 			err = json.Unmarshal(data, &resp)
 		}
@@ -190,7 +191,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	for _, in := range list.Subscriptions { // subscribing cannot fail, because the other node could
 		switch {
 		case in.Plain():
-			_, _ = leaf.SubscribeStandIn(in.Subject, d.key)
+			_, _ = leaf.SubscribeStandIn(in.Subject, d.Key)
 		case in.Leader != "":
 			_, _ = leaf.SubscribeLeader(in.Subject, in.Leader, in.Term+1)
 		default:

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
+	"petiole/sync/live/traffic"
 )
 
 // An edit of an entry's priority changes the lane of its subjects. Two steps keep their order: the queued
@@ -30,19 +31,19 @@ func (l *Link) storeTable(t *table) {
 	before, now, changed := l.table(), time.Now(), false
 	l.active.Store(t)
 	for _, e := range t.outbound {
-		e.superseded = false
+		e.Superseded = false
 	}
 	for _, old := range before.outbound {
 		if slices.Contains(t.outbound, old) {
 			continue
 		}
-		old.superseded = true
+		old.Superseded = true
 		for _, e := range t.outbound {
-			if e.urgency() == old.urgency() || !succeeds(e.Live, old.Live) {
+			if e.Urgency() == old.Urgency() || !traffic.Succeeds(e.Live, old.Live) {
 				continue
 			}
 			changed = true
-			for _, u := range []carrier.Urgency{e.urgency(), e.urgencyFor(nil, true)} {
+			for _, u := range []carrier.Urgency{e.Urgency(), e.UrgencyFor(nil, true)} {
 				l.lane(u, now).follow(old, now)
 			}
 		}
@@ -69,7 +70,7 @@ func (l *Link) requeue(now time.Time) {
 	var all []queued
 	for _, ln := range slices.Backward(l.lanes[:]) { // parked messages are older than those of the bulk lane
 		for ln != nil && len(ln.items) > 0 {
-			if m := ln.pop(); m.route.isSuperseded() {
+			if m := ln.pop(); isSuperseded(&m.route) {
 				all = append(all, m.unpack()...)
 			} else {
 				all = append(all, m)
@@ -91,18 +92,18 @@ func (l *Link) requeue(now time.Time) {
 }
 
 // isSuperseded reports whether the route's entry has left the table. The caller holds the link's mu.
-func (r *Route) isSuperseded() bool { return r.entry != nil && r.entry.superseded }
+func isSuperseded(r *traffic.Route) bool { return r.Entry != nil && r.Entry.Superseded }
 
 // currentUrgency returns the lane of a message that an earlier table may have routed. The caller holds mu.
-func (l *Link) currentUrgency(m *broker.LeafMsg, r *Route) carrier.Urgency {
-	if !r.isSuperseded() {
+func (l *Link) currentUrgency(m *broker.LeafMsg, r *traffic.Route) carrier.Urgency {
+	if !isSuperseded(r) {
 		return r.Urgency
 	}
 	to := m.Target()
 	for _, e := range l.table().outbound {
-		if hasPrefix(to, e.prefix) && e.pattern.matches(to[len(e.prefix):]) {
+		if traffic.HasPrefix(to, e.LocalPrefix) && e.Pattern.Matches(to[len(e.LocalPrefix):]) {
 			delivery, _ := e.consumers.lookup(to)
-			return e.urgencyFor(to, delivery)
+			return e.UrgencyFor(to, delivery)
 		}
 	}
 	return r.Urgency
@@ -116,9 +117,9 @@ func (l *Link) awaitPreceding(p precedence) {
 		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.takenUnder != nil && ln.takenUnder != l.table() })
 	})
 	for _, e := range p.entries {
-		if n := e.crossed.Load(); n > 0 && ctx.Err() == nil {
+		if n := e.Crossed.Load(); n > 0 && ctx.Err() == nil {
 			// An older peer refuses the request at once. After that round trip, only a lost packet changes the order.
-			_, _ = l.s.Request(ctx, topic, binary.AppendUvarint(binary.AppendUvarint(nil, e.channel), n))
+			_, _ = l.s.Request(ctx, topic, binary.AppendUvarint(binary.AppendUvarint(nil, e.Channel), n))
 		}
 	}
 }
@@ -131,7 +132,7 @@ func (l *Link) onArrived(ctx context.Context, _ string, request []byte) ([]byte,
 	if e := l.table().receiving[channel]; e != nil {
 		ctx, cancel := context.WithTimeout(ctx, reorderWait)
 		defer cancel()
-		l.until(ctx, func() bool { return e.crossed.Load() >= n })
+		l.until(ctx, func() bool { return e.Crossed.Load() >= n })
 	}
 	return nil, nil
 }

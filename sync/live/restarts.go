@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/sync/live/traffic"
 )
 
 // When the link drops a delivery that is too large, the client of an ordered consumer sees the gap at the
@@ -32,7 +33,7 @@ type restarts struct {
 
 // noteTooLarge records a message that the link drops for its size.
 func (r *restarts) noteTooLarge(m *broker.LeafMsg, now time.Time) {
-	if len(m.To) == 0 || !hasPrefix(broker.InnerReply(m.Reply), ackPrefix) {
+	if len(m.To) == 0 || !traffic.HasPrefix(broker.InnerReply(m.Reply), ackPrefix) {
 		return
 	}
 	ack := strings.Split(string(m.Reply), ".")

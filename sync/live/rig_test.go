@@ -26,6 +26,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/feed"
 	"petiole/sync/link"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
@@ -48,7 +49,7 @@ type rig struct {
 	oldHub  bool   // hub nodes started from now on do not support live subjects
 	oldEdge bool
 	device  nkeys.KeyPair // if set, the device key of the edges started from now on
-	meta    Meta          // if set, their meta database
+	meta    traffic.Meta  // if set, their meta database
 
 	mqttLost, mqttUnsure func() // if set, their callbacks
 

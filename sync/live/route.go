@@ -10,74 +10,45 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
-)
-
-// Route says whether and how a link sends a message from the local broker to its peer.
-type Route struct {
-	Channel uint64
-	Strip   int // length of the subject's prefix that is removed before the message is sent to the peer
-	Urgency carrier.Urgency
-	Refused string // why the message is not sent to the peer; empty if it is sent
-
-	tally     *tally
-	entry     *entry // nil unless a live entry carries the message
-	write     bool   // the message is a write to an import, which the broker does not route
-	inherited bool   // the message is for a deliver subject of a device that the edge has replaced
-	ack       bool   // the message acknowledges a delivery from one of the peer's consumers, and is sent like a reply
-}
-
-// Reasons for which a message is not passed over the link.
-const (
-	refusedNoEntry = "no live entry covers the subject"
-	refusedClosed  = "the connection has ended"
-	refusedAway    = "the other end of the link does not answer"
-	refusedForeign = "the message is for another cluster's edge of the same name"
-	refusedReceive = "the hub does not permit the edge to subscribe to the subject"
-	refusedPublish = "the hub does not permit the edge to publish to the subject"
-	refusedDenied  = "the message was stored under a subject that the edge's `link { deny }` forbids"
-	refusedCopy    = "the edge copies messages between this subject and one that its `link { deny }` forbids"
-	refusedReply   = "the reply subject belongs to a bucket or an API, so the other end may not answer"
-	refusedTag     = "an answer came for no request of this end"
-	refusedRaw     = "the reply subject has no tag"
-	dropTooLarge   = "a message exceeds max_payload of the other end; raise it there"
+	"petiole/sync/live/traffic"
 )
 
 // route decides whether and how a message published at this end is sent to the peer. It fills r, which
 // must be zero, and has no other effect.
-func (l *Link) route(m *broker.LeafMsg, r *Route) {
+func (l *Link) route(m *broker.LeafMsg, r *traffic.Route) {
 	l.routeBySubject(m, r)
-	if r.tally == nil {
-		r.tally = l.tally
+	if r.Tally == nil {
+		r.Tally = l.tally
 	}
 	switch {
 	case r.Refused != "":
 	case l.s.Context().Err() != nil && l.held.Load() == nil:
-		r.Refused = refusedClosed
+		r.Refused = traffic.RefusedClosed
 	case l.isForNamesake(m, r):
-		r.Refused = refusedForeign
-	case len(m.Reply) > 0 && !l.answerable(m.Reply):
-		r.Refused = refusedReply
+		r.Refused = traffic.RefusedForeign
+	case len(m.Reply) > 0 && !traffic.Answerable(l.Leaf(), m.Reply):
+		r.Refused = traffic.RefusedReply
 	}
 }
 
 // routeReserved routes answers and the traffic of JetStream. It returns false for any other message.
-func (l *Link) routeReserved(m *broker.LeafMsg) (Route, bool) {
+func (l *Link) routeReserved(m *broker.LeafMsg) (traffic.Route, bool) {
 	to := m.Target()
-	if hasPrefix(to, guard.LinkPrefix) && l.claims.superseded.Load() { // the newer connection has the same reply subjects
-		return Route{Refused: refusedAway}, true
+	if traffic.HasPrefix(to, guard.LinkPrefix) && l.claims.superseded.Load() { // the newer connection has the same reply subjects
+		return traffic.Route{Refused: traffic.RefusedAway}, true
 	}
 	if n := l.answerPrefix(to); n > 0 {
-		if tag, _, ok := splitTag(to[n:]); ok {
-			return Route{Channel: ChannelAnswer, Strip: n, Urgency: answerUrgency(tag)}, true
+		if tag, _, ok := traffic.SplitTag(to[n:]); ok {
+			return traffic.Route{Channel: traffic.ChannelAnswer, Strip: n, Urgency: traffic.AnswerUrgency(tag)}, true
 		}
 	}
 	if l.aliasOf(to) != "" {
-		return Route{Channel: ChannelAnswer, Urgency: carrier.UrgencyBulk, inherited: true}, true
+		return traffic.Route{Channel: traffic.ChannelAnswer, Urgency: carrier.UrgencyBulk, Inherited: true}, true
 	}
 	return l.routeToDomain(m)
 }
 
-func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
+func (l *Link) routeBySubject(m *broker.LeafMsg, r *traffic.Route) {
 	to := m.Target()
 	if guard.Internal(to) {
 		if reserved, ok := l.routeReserved(m); ok {
@@ -86,25 +57,26 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *Route) {
 		}
 	}
 	for _, e := range l.table().outbound {
-		if !hasPrefix(to, e.prefix) || !e.pattern.matches(to[len(e.prefix):]) {
+		if !traffic.HasPrefix(to, e.LocalPrefix) || !e.Pattern.Matches(to[len(e.LocalPrefix):]) {
 			continue
 		}
 		delivery, revoked := e.consumers.lookup(to)
-		r.Channel, r.Strip, r.Urgency, r.tally, r.entry = e.channel, len(e.prefix), e.urgencyFor(to, delivery), e.tally, e
+		r.Channel, r.Strip, r.Urgency, r.Tally, r.Entry = e.Channel, len(e.LocalPrefix), e.UrgencyFor(to, delivery), e.Tally, &e.Entry
+		r.Delivery = delivery
 		if l.Away() && (len(m.To) == 0 || !l.bridges(e, to)) {
-			r.Refused = refusedAway
+			r.Refused = traffic.RefusedAway
 		} else if revoked && len(m.To) > 0 {
 			r.Refused = refusedRevoked
-		} else if l.id != nil && !e.mayReceive(l.id.Rights(), to, m.Groups) {
-			r.Refused = refusedReceive
+		} else if l.id != nil && !e.MayReceive(l.id.Rights(), to, m.Groups) {
+			r.Refused = traffic.RefusedReceive
 		} else if l.id == nil && !m.Request && l.withholds(e, m) {
-			r.Refused = refusedDenied
+			r.Refused = traffic.RefusedDenied
 		} else if c := l.copies(); c != nil && (c.Published(to) || len(m.To) > 0 && c.Stored(m.Subject)) && l.Settings().Limits(e.Live) {
-			r.Refused = refusedCopy
+			r.Refused = traffic.RefusedCopy
 		}
 		return
 	}
-	r.Refused = refusedNoEntry
+	r.Refused = traffic.RefusedNoEntry
 }
 
 // withholds reports whether an edge's `link { deny }` keeps a delivered or republished message from the entry.
@@ -128,26 +100,17 @@ func (l *Link) leadsToDenied(e *entry, subj []byte) bool {
 	return c != nil && c.LeadsToDenied(subj) && l.Settings().Limits(e.Live)
 }
 
-// mayReceive reports whether the edge may receive a message on subj for each of the queue groups.
-// With no groups, it checks the right for a plain subscription.
-func mayReceive(r *plan.Rights, subj string, groups []string) bool {
-	if len(groups) == 0 {
-		return r.MayReceive(subj, "")
-	}
-	return !slices.ContainsFunc(groups, func(g string) bool { return !r.MayReceive(subj, g) })
-}
-
 // Why returns the reason why a message published here on subj would not be sent to the peer, apart
 // from a lack of subscribers. It returns "" if there is none.
 func (l *Link) Why(subj string) string {
 	if l.Leaf() == nil {
-		return refusedNoEntry
+		return traffic.RefusedNoEntry
 	}
 	return l.routeOf(subj).Refused
 }
 
 // routeOf returns the route of a client's message on subj.
-func (l *Link) routeOf(subj string) (r Route) {
+func (l *Link) routeOf(subj string) (r traffic.Route) {
 	l.route(&broker.LeafMsg{Subject: []byte(subj), Request: true}, &r)
 	return r
 }
@@ -159,7 +122,7 @@ const noOthers = ""
 // codec converts between the broker's messages and frames. Each lane has its own.
 type codec struct {
 	l                     *Link
-	tags                  Tagger
+	tags                  traffic.Tagger
 	subject, shown, reply []byte // buffers for the current message
 	badHeader             string // why no stream may obey the headers of the message that was decoded last, or ""
 
@@ -170,7 +133,7 @@ type codec struct {
 }
 
 func (l *Link) newCodec() *codec {
-	c := &codec{l: l, tags: Tagger{key: l.key}}
+	c := &codec{l: l, tags: *traffic.NewTagger(l.key)}
 	if l.id == nil {
 		c.denies = func(subj []byte) bool {
 			return l.Settings().Withholds(c.last.Live, subj) || l.leadsToDenied(c.last, subj)
@@ -189,7 +152,7 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 	if len(m.To) > 0 {
 		f.Shown = m.Subject
 	}
-	if id := c.l.id; m.GroupsOnly || len(m.Groups) > 0 && id != nil && q.route.entry != nil && !q.route.entry.mayReceive(id.Rights(), m.Target(), nil) {
+	if id := c.l.id; m.GroupsOnly || len(m.Groups) > 0 && id != nil && q.route.Entry != nil && !q.route.Entry.MayReceive(id.Rights(), m.Target(), nil) {
 		f.Groups = append(slices.Clip(f.Groups), noOthers)
 	}
 	if len(m.Reply) > 0 {
@@ -201,22 +164,22 @@ func (c *codec) encode(q *queued, f *frame.Message) {
 
 // decode checks a message from the peer and fills m, which is valid until the next call. It returns
 // the counters in which to record the message, and the reason to drop it, or "".
-func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused string) {
+func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.Tally, refused string) {
 	l := c.l
 	*m = broker.LeafMsg{}
 	m.Header, m.Data, m.Request = f.Header, f.Data, f.Request
 	m.Groups, m.GroupsOnly = f.Groups, slices.Contains(f.Groups, noOthers)
 	t, prefix := l.tally, ""
 	if e := c.entryOf(f); e != nil {
-		t, prefix, refused = e.tally, e.prefix, c.decodeEntry(e, f, m)
-	} else if f.Channel == ChannelAnswer {
+		t, prefix, refused = e.Tally, e.LocalPrefix, c.decodeEntry(e, f, m)
+	} else if f.Channel == traffic.ChannelAnswer {
 		refused = c.decodeAnswer(f, m)
-	} else if f.Channel == channelAPI {
+	} else if f.Channel == traffic.ChannelAPI {
 		refused = c.decodeAPI(f, m)
-	} else if (f.Channel == channelWrite || f.Channel == channelConfirmed) && l.id != nil {
+	} else if (f.Channel == traffic.ChannelWrite || f.Channel == traffic.ChannelConfirmed) && l.id != nil {
 		refused = l.decodeWrite(f, m)
 	} else {
-		refused = refusedNoEntry
+		refused = traffic.RefusedNoEntry
 	}
 	if refused == "" {
 		refused = l.refusesAnswer(m)
@@ -227,7 +190,7 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 		// subscriber has asked for the edge's stored messages. Request is cleared so that the
 		// server's internal handlers do not act on the shown subject.
 		c.shown = append(append(c.shown[:0], prefix...), f.Shown...)
-		if l.id == nil || m.Answer && answerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
+		if l.id == nil || m.Answer && traffic.AnswerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
 			m.To, m.Subject, m.Request = m.Subject, c.shown, false
 		}
 	}
@@ -242,45 +205,45 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *tally, refused s
 	if len(f.Reply) == 0 {
 		return t, refused
 	}
-	if tag, x, ok := splitTag(f.Reply); ok {
+	if tag, x, ok := traffic.SplitTag(f.Reply); ok {
 		m.Reply = c.decodeReply(tag, x)
 	} else if refused == "" {
-		refused = refusedRaw
+		refused = traffic.RefusedRaw
 	}
 	return t, refused
 }
 
 // entryOf is [table.entryOf], without a lookup while the channel stays the same.
 func (c *codec) entryOf(f *frame.Message) *entry {
-	if t := c.l.table(); t != c.table || c.last == nil || c.last.channel != f.Channel {
+	if t := c.l.table(); t != c.table || c.last == nil || c.last.Channel != f.Channel {
 		c.table, c.last = t, t.entryOf(f)
 	}
 	return c.last
 }
 
 func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refused string) {
-	if !subject.ValidPublished(f.Subject) || !e.pattern.matches(f.Subject) {
-		return refusedNoEntry
+	if !subject.ValidPublished(f.Subject) || !e.Pattern.Matches(f.Subject) {
+		return traffic.RefusedNoEntry
 	}
-	c.subject = append(append(c.subject[:0], e.prefix...), f.Subject...)
+	c.subject = append(append(c.subject[:0], e.LocalPrefix...), f.Subject...)
 	m.Subject, m.AllGroups, m.Exported = c.subject, e.Broadcast != "", f.Exported && e.IsUp()
-	if id := c.l.id; id != nil && !e.mayPublish(id.Rights(), m.Subject) {
-		return refusedPublish
+	if id := c.l.id; id != nil && !e.MayPublish(id.Rights(), m.Subject) {
+		return traffic.RefusedPublish
 	}
 	if c.denies != nil && len(f.Shown) > 0 && c.denies(f.Shown) {
-		return refusedDenied
+		return traffic.RefusedDenied
 	}
 	if c.l.leadsToDenied(e, m.Subject) {
-		return refusedCopy
+		return traffic.RefusedCopy
 	}
 	m.Denies = c.denies
 	return ""
 }
 
 func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused string) {
-	tag, x, ok := splitTag(f.Subject)
-	if !ok || !c.tags.Check(tag, x) || !c.l.answerable(x) {
-		return refusedTag
+	tag, x, ok := traffic.SplitTag(f.Subject)
+	if !ok || !c.tags.Check(tag, x) || !traffic.Answerable(c.l.Leaf(), x) {
+		return traffic.RefusedTag
 	}
 	m.Subject, m.Answer, m.Request = x, true, f.Request && guard.ClassifyReply(x).ServerReply()
 	if len(f.Shown) == 0 {

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 )
 
 // A message schedule at the hub goes on reading and writing for the edge that has set it. So the hub names
@@ -30,7 +31,7 @@ func (l *Link) signSchedule(m *broker.LeafMsg) (refused string) {
 	if _, is := wire.HeaderValue(m.Header, "Nats-Schedule"); !is || !l.id.Invited() {
 		return ""
 	}
-	id := replyID(l.id.EdgeID)
+	id := traffic.ReplyID(l.id.EdgeID)
 	m.Header = wire.WithHeader(nil, withoutHeaders(m.Header, command.HeaderScheduleCreator), command.HeaderScheduleCreator, id)
 	if got, _ := wire.HeaderValue(m.Header, command.HeaderScheduleCreator); string(got) != id {
 		return refusedCreator

@@ -10,7 +10,11 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
+
+// Counters count the messages at one end.
+type Counters = traffic.Counters
 
 // State says whether live messages cross a link.
 type State string
@@ -94,24 +98,24 @@ func (l *Link) status() Status {
 	if showParked {
 		st.Stopped = cmp.Or(st.Stopped, l.whyParked(l.tally))
 	}
-	backlog := map[*tally]int{}
+	backlog := map[*traffic.Tally]int{}
 	for _, ln := range l.lanes {
 		if ln != nil {
 			ln.expire(time.Now())
 			for i := range ln.items {
-				backlog[ln.items[i].route.tally] += ln.items[i].count()
+				backlog[ln.items[i].route.Tally] += ln.items[i].count()
 			}
 		}
 	}
-	st.Counters, st.Other = l.tally.parent.counters(), l.tally.counters()
+	st.Counters, st.Other = l.tally.Parent.Counters(), l.tally.Counters()
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
-		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.tally], Counters: e.tally.counters()}
+		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.Tally], Counters: e.Tally.Counters()}
 		es.Stopped = l.stoppedText(e.consumers.stopped())
 		if showParked {
-			es.Stopped = cmp.Or(es.Stopped, l.whyParked(e.tally))
+			es.Stopped = cmp.Or(es.Stopped, l.whyParked(e.Tally))
 		}
-		if e.outbound && l.unsure.Load() {
+		if e.Outbound && l.unsure.Load() {
 			es.AtLeast, st.AtLeast = true, true
 		}
 		if a := l.announcers[id]; a != nil {

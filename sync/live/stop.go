@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // A program that stops hides no loss. Both ends accept no more messages, send their queues, and say how
@@ -43,9 +44,9 @@ func (h *Hub) Busy() bool {
 // link has closed.
 func (e *Edge) Finish(ctx context.Context) {
 	e.mu.Lock()
-	e.droppedBefore = map[*tally]uint64{&e.other: e.other.counters().Dropped}
+	e.droppedBefore = map[*traffic.Tally]uint64{&e.other: e.other.Counters().Dropped}
 	for _, t := range e.tallies {
-		e.droppedBefore[t] = t.counters().Dropped
+		e.droppedBefore[t] = t.Counters().Dropped
 	}
 	e.mu.Unlock()
 	if l := e.Link(); l != nil {
@@ -134,8 +135,8 @@ func (e *Edge) Save() {
 			run.Flows = append(run.Flows, savedFlow{Live: f.live, Channel: channel, Sent: f.sent})
 		}
 	}
-	dropped := func(live plan.Live, t *tally) {
-		if n := t.counters().Dropped - e.droppedBefore[t]; n > 0 {
+	dropped := func(live plan.Live, t *traffic.Tally) {
+		if n := t.Counters().Dropped - e.droppedBefore[t]; n > 0 {
 			run.Flows = append(run.Flows, savedFlow{Live: live, Dropped: n})
 		}
 	}
@@ -179,11 +180,11 @@ func (e *Edge) restore() {
 	for _, f := range run.Flows {
 		t := &e.other
 		if f.Live != (plan.Live{}) {
-			t = e.counted.of(f.Live, nil, &e.total)
+			t = e.counted.Of(f.Live, nil, &e.total)
 		}
-		c := Counters{Sent: f.Sent, Dropped: f.Dropped, LastDrop: run.Ended, DropReason: dropClosed}
-		t.add(c)
-		e.total.add(c)
+		c := Counters{Sent: f.Sent, Dropped: f.Dropped, LastDrop: run.Ended, DropReason: traffic.DropClosed}
+		t.Add(c)
+		e.total.Add(c)
 		if f.Channel > 0 {
 			p.entries[f.Channel] = pastFlow{live: f.Live, tally: t, sent: f.Sent}
 		} else if f.Sent > 0 {

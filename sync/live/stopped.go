@@ -11,6 +11,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/traffic"
 )
 
 // This file finds the push consumers that deliver nothing to the peer because it has lost a right, for
@@ -57,7 +58,7 @@ func (l *Link) stoppedForInboxes() (list []broker.PushConsumer) {
 		own = guard.LinkPrefix + broker.LinkHubID + "."
 	default:
 		account, _ = l.hub.o.Broker.Lookup(cmp.Or(l.id.Account, accounts.Global))
-		own = guard.LinkPrefix + replyID(l.id.EdgeID) + "."
+		own = guard.LinkPrefix + traffic.ReplyID(l.id.EdgeID) + "."
 	}
 	if account == nil {
 		return nil
@@ -123,7 +124,7 @@ func (l *Link) staleText() string {
 	if len(stale) == 0 {
 		return ""
 	}
-	_, x, _ := splitTag([]byte(slices.Min(stale)))
+	_, x, _ := traffic.SplitTag([]byte(slices.Min(stale)))
 	text := fmt.Sprintf("the %s's push consumer with the deliver subject %q is stopped: it was created before a change of hardware, account or hub; delete it, and create it again", l.peerName(), x)
 	if len(stale) > 1 {
 		text += fmt.Sprintf(" (and %d more)", len(stale)-1)

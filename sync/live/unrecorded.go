@@ -10,6 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
+	"petiole/sync/live/traffic"
 )
 
 // Earlier releases have not recorded who has created a push consumer. If it delivers through an entry,
@@ -38,7 +39,7 @@ func (u Unrecorded) has(c broker.PushConsumer) bool {
 
 // FindUnrecorded returns the stored list, or makes and stores it. Each edge must call it, also one
 // without a hub, when its accounts are loaded and before clients connect. The list is valid despite an error.
-func FindUnrecorded(meta Meta, b *broker.Server, s *plan.Settings) (list Unrecorded, err error) {
+func FindUnrecorded(meta traffic.Meta, b *broker.Server, s *plan.Settings) (list Unrecorded, err error) {
 	stored := false
 	err = meta.ForEach(unrecordedBucket, unrecordedKey, func(_ string, value []byte) error {
 		stored = true

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 )
 
 // A client's write to an import goes to the hub, even if the setting hub_api is off. The hub checks
@@ -83,7 +84,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 		if guard := e.guard.Load(); guard != nil {
 			header = (*guard)(m.Subject[len(api.HubAPIPrefix+"."):], header, m.Data)
 		}
-		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: header, Data: m.Data, Request: true}, channelWrite)
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: header, Data: m.Data, Request: true}, traffic.ChannelWrite)
 	}
 	if reason != "" {
 		e.refuseWrite(m, reason)
@@ -94,7 +95,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 // below the hub's prefix. It reports whether it has.
 func (e *Edge) refusesKey(m *broker.Msg) bool {
 	other, prefixed := bytes.CutPrefix(m.Subject, []byte(api.HubAPIPrefix+"."))
-	if !prefixed && !hasPrefix(m.Subject, "$KV.") {
+	if !prefixed && !traffic.HasPrefix(m.Subject, "$KV.") {
 		return false
 	}
 	if !prefixed {
@@ -114,7 +115,7 @@ func (e *Edge) refuseWrite(m *broker.Msg, reason string) {
 		m.Respond(nil, refusedWrite(reason))
 		return
 	}
-	e.other.drop("a write was refused: "+reason, time.Now())
+	e.other.Drop("a write was refused: "+reason, time.Now())
 	m.Deny()
 }
 
@@ -145,7 +146,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	case lost:
 		reason = cmp.Or(l.refusesWrite(m.Subject), "an earlier chunk of the object was refused; put the object again")
 	default:
-		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, channelWrite)
+		reason = l.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, traffic.ChannelWrite)
 	}
 	if reason != "" {
 		e.mu.Lock()
@@ -176,11 +177,11 @@ func (l *Link) WhyNoWrite(subj string) string {
 // sendWrite queues a write in the bulk lane, whose messages never expire. It returns why it could
 // not, or "".
 func (l *Link) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
-	r, subj := Route{Channel: channel, Urgency: carrier.UrgencyBulk, tally: l.tally, write: true}, m.Subject
-	if hasPrefix(subj, apiPrefix) {
-		r.Channel, r.Strip = channelAPI, len(apiPrefix)
-	} else if hasPrefix(subj, api.HubAPIPrefix+".") {
-		r.Channel, r.Strip = channelAPI, len(api.HubAPIPrefix+".")
+	r, subj := traffic.Route{Channel: channel, Urgency: carrier.UrgencyBulk, Tally: l.tally, Write: true}, m.Subject
+	if traffic.HasPrefix(subj, apiPrefix) {
+		r.Channel, r.Strip = traffic.ChannelAPI, len(apiPrefix)
+	} else if traffic.HasPrefix(subj, api.HubAPIPrefix+".") {
+		r.Channel, r.Strip = traffic.ChannelAPI, len(api.HubAPIPrefix+".")
 		subj = subj[r.Strip:]
 	}
 	for {
@@ -196,8 +197,8 @@ func (l *Link) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
 		case <-time.After(presenceTick): // the hub may have stopped answering
 		}
 	}
-	if len(m.Reply) > 0 && !l.answerable(m.Reply) {
-		return refusedReply
+	if len(m.Reply) > 0 && !traffic.Answerable(l.Leaf(), m.Reply) {
+		return traffic.RefusedReply
 	}
 	return l.enqueue(m, r)
 }
@@ -209,7 +210,7 @@ const (
 
 // failWrite tells the client of a queued write that the link has dropped it. Call it without mu.
 func (l *Link) failWrite(m *queued, reason string) {
-	if m.route.Channel == channelConfirmed {
+	if m.route.Channel == traffic.ChannelConfirmed {
 		l.mqtt.writes.take(writeNumber(m.msg)).Fail(broker.Unavailable, reason)
 	} else if len(m.msg.Reply) > 0 {
 		l.Leaf().Account().PublishBytes(m.msg.Reply, nil, nil, refusedWrite(reason))
@@ -226,7 +227,7 @@ func (l *Link) refusesWrite(subj []byte) string {
 		return refusedStopped
 	}
 	if slices.ContainsFunc(l.copies().Arriving(), func(a plan.Alias) bool { return a.Overlaps(string(subj)) }) && l.Settings().LimitsWrite(subj) {
-		return refusedCopy
+		return traffic.RefusedCopy
 	}
 	return missingRight(&plan.Rights{Publish: *right}, subj)
 }
@@ -255,7 +256,7 @@ func (l *Link) decodeWrite(f *frame.Message, m *broker.LeafMsg) (refused string)
 
 // answerWrite tells an edge's client why the hub has not stored its write.
 func (l *Link) answerWrite(reply []byte, reason string) {
-	if hasPrefix(reply, l.replyPrefix) {
+	if traffic.HasPrefix(reply, l.replyPrefix) {
 		l.send(&broker.LeafMsg{Subject: reply, Data: refusedWrite(reason)})
 	}
 }

@@ -1,4 +1,4 @@
-package live
+package traffic
 
 import (
 	"maps"
@@ -28,72 +28,78 @@ type Counters struct {
 	DropReason string    `json:"drop_reason,omitempty"` // for the last drop
 }
 
-// tally holds [Counters] that are safe for concurrent use. Each count is also added to the parent
+// Tally holds [Counters] that are safe for concurrent use. Each count is also added to the parent
 // tally, and to that one's parents.
-type tally struct {
-	parent                     *tally
+type Tally struct {
+	Parent   *Tally // may be nil
+	MQTTLost func() // see LoseMQTT; only a tally without a parent may have it
+
 	sent, received, noReceiver atomic.Uint64
 	doubts                     atomic.Int64 // the connections that may have lost messages which are not counted
-	mqttLost                   func()       // only a tally without a parent may have it
 
 	mu            sync.Mutex
 	dropped, lost uint64
 	lastDrop      time.Time
 	reason        string
-	merged        []*tally // of removed entries, oldest first; see [tally.merge]
+	merged        []*Tally // of removed entries, oldest first; see [tally.merge]
 }
 
-func (t *tally) send(n uint64) {
-	for ; t != nil; t = t.parent {
+// Send counts n messages that a writer has taken.
+func (t *Tally) Send(n uint64) {
+	for ; t != nil; t = t.Parent {
 		t.sent.Add(n)
 	}
 }
 
-// receive counts n messages, of which unwanted have found no subscriber.
-func (t *tally) receive(n, unwanted uint64) {
-	for ; t != nil; t = t.parent {
+// Receive counts n messages, of which unwanted have found no subscriber.
+func (t *Tally) Receive(n, unwanted uint64) {
+	for ; t != nil; t = t.Parent {
 		t.received.Add(n)
 		t.noReceiver.Add(unwanted)
 	}
 }
 
-func (t *tally) unwanted() {
-	for ; t != nil; t = t.parent {
+// Unwanted counts a delivery whose subscriber has left.
+func (t *Tally) Unwanted() {
+	for ; t != nil; t = t.Parent {
 		t.noReceiver.Add(1)
 	}
 }
 
-func (t *tally) doubt(delta int64) {
-	for ; t != nil; t = t.parent {
+// Doubt changes the number of connections whose losses are unknown.
+func (t *Tally) Doubt(delta int64) {
+	for ; t != nil; t = t.Parent {
 		t.doubts.Add(delta)
 	}
 }
 
-func (t *tally) drop(reason string, now time.Time) { t.dropMany(1, reason, now) }
+// Drop counts a dropped message.
+func (t *Tally) Drop(reason string, now time.Time) { t.DropMany(1, reason, now) }
 
-func (t *tally) dropMany(n int, reason string, now time.Time) {
-	for ; t != nil; t = t.parent {
-		t.add(Counters{Dropped: uint64(n), LastDrop: now, DropReason: reason})
+// DropMany counts n dropped messages.
+func (t *Tally) DropMany(n int, reason string, now time.Time) {
+	for ; t != nil; t = t.Parent {
+		t.Add(Counters{Dropped: uint64(n), LastDrop: now, DropReason: reason})
 	}
 }
 
-// loseMQTT reports that a dropped message was one that MQTT had acknowledged.
-func (t *tally) loseMQTT() {
-	for ; t != nil; t = t.parent {
-		if t.mqttLost != nil {
-			t.mqttLost()
+// LoseMQTT reports that a dropped message was one that MQTT had acknowledged.
+func (t *Tally) LoseMQTT() {
+	for ; t != nil; t = t.Parent {
+		if t.MQTTLost != nil {
+			t.MQTTLost()
 		}
 	}
 }
 
-// add adds c to this tally alone.
-func (t *tally) add(c Counters) {
+// Add adds c to this tally alone.
+func (t *Tally) Add(c Counters) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.addLocked(c)
 }
 
-func (t *tally) addLocked(c Counters) {
+func (t *Tally) addLocked(c Counters) {
 	t.sent.Add(c.Sent + c.Lost)
 	t.received.Add(c.Received)
 	t.noReceiver.Add(c.NoReceiver)
@@ -106,18 +112,18 @@ func (t *tally) addLocked(c Counters) {
 	}
 }
 
-// lose records that n messages which were counted as sent have not arrived.
-func (t *tally) lose(n uint64, now time.Time) {
-	for ; t != nil && n > 0; t = t.parent {
+// Lose records that n messages which were counted as sent have not arrived.
+func (t *Tally) Lose(n uint64, now time.Time) {
+	for ; t != nil && n > 0; t = t.Parent {
 		t.mu.Lock()
-		t.dropped, t.lost, t.lastDrop, t.reason = t.dropped+n, t.lost+n, now, dropClosed
+		t.dropped, t.lost, t.lastDrop, t.reason = t.dropped+n, t.lost+n, now, DropClosed
 		t.mu.Unlock()
 	}
 }
 
 // merge makes the counts of old a part of t's. That includes its later counts, because messages of a
 // removed entry may still be under way. Beyond maxEntries merges, the oldest counts become final.
-func (t *tally) merge(old *tally) {
+func (t *Tally) merge(old *Tally) {
 	old.mu.Lock()
 	parts := append(old.merged, old)
 	old.merged = nil
@@ -125,12 +131,13 @@ func (t *tally) merge(old *tally) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.merged = append(t.merged, parts...)
-	for ; len(t.merged) > maxEntries; t.merged = t.merged[1:] {
-		t.addLocked(t.merged[0].counters())
+	for ; len(t.merged) > MaxEntries; t.merged = t.merged[1:] {
+		t.addLocked(t.merged[0].Counters())
 	}
 }
 
-func (t *tally) counters() Counters {
+// Counters returns a snapshot.
+func (t *Tally) Counters() Counters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := Counters{
@@ -140,38 +147,39 @@ func (t *tally) counters() Counters {
 	if len(t.merged) == 0 {
 		return c
 	}
-	var sum tally
-	sum.add(c)
+	var sum Tally
+	sum.Add(c)
 	for _, old := range t.merged {
-		sum.add(old.counters())
+		sum.Add(old.Counters())
 	}
-	return sum.counters()
+	return sum.Counters()
 }
 
-// tallies holds the tally of each entry, including entries that were removed. The keys have no
+// Tallies holds the tally of each entry, including entries that were removed. The keys have no
 // priority. It is not safe for concurrent use.
-type tallies map[plan.Live]*tally
+type Tallies map[plan.Live]*Tally
 
-func tallyKey(live plan.Live) plan.Live {
+// TallyKey returns an entry's key in [Tallies].
+func TallyKey(live plan.Live) plan.Live {
 	live.Priority, live.NoRetain = "", false
 	return live
 }
 
-// of returns the tally of an entry. A new entry takes over the counts of the removed entries that it
+// Of returns the tally of an entry. A new entry takes over the counts of the removed entries that it
 // overlaps. others lists the entries that are not removed.
-func (ts tallies) of(live plan.Live, others []plan.Live, parent *tally) *tally {
-	t := ts[tallyKey(live)]
+func (ts Tallies) Of(live plan.Live, others []plan.Live, parent *Tally) *Tally {
+	t := ts[TallyKey(live)]
 	if t != nil {
 		return t
 	}
 	removed := maps.Clone(ts)
 	for _, other := range others {
-		delete(removed, tallyKey(other))
+		delete(removed, TallyKey(other))
 	}
 	for key, old := range removed {
 		switch {
-		case !succeeds(live, key):
-			if len(ts) < 2*maxEntries {
+		case !Succeeds(live, key):
+			if len(ts) < 2*MaxEntries {
 				continue
 			}
 		case t == nil:
@@ -182,13 +190,13 @@ func (ts tallies) of(live plan.Live, others []plan.Live, parent *tally) *tally {
 		delete(ts, key)
 	}
 	if t == nil {
-		t = &tally{parent: parent}
+		t = &Tally{Parent: parent}
 	}
-	ts[tallyKey(live)] = t
+	ts[TallyKey(live)] = t
 	return t
 }
 
-// succeeds reports whether an entry carries some of the messages of an old one.
-func succeeds(live, old plan.Live) bool {
+// Succeeds reports whether an entry carries some of the messages of an old one.
+func Succeeds(live, old plan.Live) bool {
 	return live.IsUp() == old.IsUp() && subject.Overlaps(live.Subject(), old.Subject())
 }

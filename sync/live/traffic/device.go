@@ -1,0 +1,4 @@
+package traffic
+
+// Device identifies an edge across its connections.
+type Device struct{ Account, Key string }

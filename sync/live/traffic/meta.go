@@ -1,0 +1,9 @@
+package traffic
+
+import "petiole/storage/metadb"
+
+// Meta keeps small records across restarts. [metadb.DB] is one.
+type Meta interface {
+	ForEach(bucket, prefix string, fn func(key string, value []byte) error) error
+	Put(bucket string, kvs ...metadb.KV) error
+}

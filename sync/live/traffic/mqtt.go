@@ -1,0 +1,44 @@
+package traffic
+
+import (
+	"time"
+
+	"petiole/internal/access/guard"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
+	"petiole/sync/frame"
+)
+
+// DropMissed is the reason that [Tally.LoseMissed] gives.
+const DropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; export or import subjects that must arrive"
+
+// isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
+func isAcknowledged(header []byte) bool {
+	qos, _ := wire.HeaderValue(header, mqttsession.HeaderQoS)
+	return string(qos) == "1" || string(qos) == "2"
+}
+
+// IsPromised reports whether the link alone carries a message that MQTT has acknowledged. A delivery or an answer
+// only repeats the header of such a message.
+func IsPromised(m *broker.LeafMsg, r *Route) bool {
+	return len(m.Header) > 0 && !m.Exported && len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
+}
+
+// ArrivesPromised is [isPromised] for the receiver.
+func ArrivesPromised(f *frame.Message) bool {
+	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
+}
+
+// LoseMissed counts a message that an absent peer has missed for good.
+func (t *Tally) LoseMissed() {
+	t.LoseMQTT()
+	t.Drop(DropMissed, time.Now())
+}
+
+// LoseArrived reports a loss if a message that this end refuses was acknowledged at the other one.
+func (t *Tally) LoseArrived(f *frame.Message) {
+	if ArrivesPromised(f) {
+		t.LoseMQTT()
+	}
+}
