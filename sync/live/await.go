@@ -3,6 +3,7 @@ package live
 import (
 	"context"
 	"slices"
+	"time"
 
 	"petiole/internal/fleet/plan"
 )
@@ -46,7 +47,7 @@ func (e *Edge) Flush(ctx context.Context) {
 			return
 		}
 	}
-	l.mqtt.retained.flush(ctx)
+	l.mqtt.retained.Flush(ctx)
 	_, _ = l.s.Request(ctx, topic, nil) // any answer will do, also the refusal of an older hub
 }
 
@@ -61,4 +62,15 @@ func (l *Link) whileWriting() <-chan struct{} {
 		}
 	}
 	return nil
+}
+
+// awaitQueued waits until the live messages that are queued now have been sent or dropped. It reports
+// false if the session ends first.
+func (l *Link) awaitQueued() bool {
+	now := time.Now()
+	return l.until(l.s.Context(), func() bool {
+		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool {
+			return ln != nil && !isBulk(ln.urgency) && ln.writing && !ln.taken.After(now)
+		})
+	})
 }

@@ -187,3 +187,12 @@ func (l *Link) announce(version uint64) {
 		l.s.Flush()
 	}
 }
+
+// announceAll is announce for the present version, which it returns.
+func (l *Link) announceAll() uint64 {
+	l.mu.Lock()
+	version := l.version
+	l.mu.Unlock()
+	l.announce(version)
+	return version
+}

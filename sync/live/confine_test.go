@@ -13,6 +13,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
+	"petiole/sync/live/retained"
 )
 
 func (c client) stream(cfg jetstream.StreamConfig) jetstream.Stream {
@@ -182,7 +183,7 @@ func TestRetainedCopyOfADeniedMessageStays(t *testing.T) {
 		r.equal("without a copy", r.state(hub.broker, "#"), "t/hr/a=old")
 		e.live.o.Copies.Store(plan.FindCopies(own.Deny, "", []plan.Step{{Source: "hr.>", Cause: "a mapping", Image: func(string) string { return "t.hr.>" }}}))
 		retain(device, "t/hr/a=new", "t/hr/b=new", "t/c=1")
-		time.Sleep(3 * offerAfter)
+		time.Sleep(3 * retained.OfferAfter)
 		r.outage(e, func() {})
 		r.equal("with one", r.state(hub.broker, "#"), "t/c=1 t/hr/a=old")
 	})

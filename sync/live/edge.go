@@ -16,6 +16,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
@@ -28,7 +29,7 @@ type EdgeOptions struct {
 	// Serves reports whether an account has JetStream. It may be nil.
 	Serves func(account string) bool
 	// Retained is nil unless the edge serves MQTT.
-	Retained RetainedStore
+	Retained retained.Store
 	// Meta may be nil. The edge then forgets its last connection when it stops.
 	Meta traffic.Meta
 	// Unrecorded is the result of [FindUnrecorded].
@@ -57,9 +58,7 @@ type Edge struct {
 	guard     atomic.Pointer[Guard] // see GuardBuckets
 	inboxes   inboxes
 	absence   absence
-	known     *knownTopics
-	watches   watches
-	mapped    watches // see mappedScope
+	retained  *retained.Edge
 	confirmed confirmedWrites
 	flights   flights
 
@@ -93,11 +92,8 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	o.Copies = cmp.Or(o.Copies, new(atomic.Pointer[plan.Copies]))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: traffic.ReplyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
-	e.known, e.total.MQTTLost = newKnownTopics(o.Meta, retainedBucket, ""), o.MQTTLost
-	if err := e.known.load(); err != nil {
-		o.Log.Warn("the list of retained topics that have crossed the link is damaged, so earlier clearings may not cross", "err", err)
-	}
-	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.known
+	e.retained, e.total.MQTTLost = retained.NewEdge(o.Retained, o.Meta, o.Log), o.MQTTLost
+	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.retained.Missed()
 	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
 	e.other.Parent, e.counted = &e.total, traffic.Tallies{}
 	e.restore()
@@ -141,7 +137,7 @@ func (e *Edge) Set(s *plan.Settings) {
 // Refresh applies a reload of the broker's settings to an open link.
 func (e *Edge) Refresh() {
 	settings, _ := e.current()
-	e.watchKnown(settings.Live)
+	e.retained.Watch(e.o.Broker, settings.Live)
 	if l := e.Link(); l != nil {
 		l.Refresh()
 	}
@@ -199,7 +195,8 @@ func (e *Edge) Attach(s *session.Session) {
 		}
 	}
 	s.Register(service)
-	l.attachMQTT(&e.absence, e.o.Retained, nil)
+	l.attachMQTT(&e.absence)
+	l.mqtt.retained = e.retained.Attach(s, retainedLink{l})
 }
 
 // wanted reports whether these settings need any live traffic, so that the edge must set it up with

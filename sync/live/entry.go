@@ -52,6 +52,7 @@ func (e *entry) isActive() bool { return e.accepted && e.broken == "" }
 // table holds the live subjects that currently carry messages. It is immutable, so that messages
 // are checked without a lock.
 type table struct {
+	active    map[uint64]*traffic.Entry // those of the next two fields, by channel
 	outbound  []*entry
 	inbound   map[uint64]*entry
 	receiving map[uint64]*entry // all entries towards this end, including those that are off or removed
@@ -70,10 +71,13 @@ func (l *Link) table() *table {
 // subscribes for the peer where this end sends, and watches local subscriptions where this end
 // receives. The caller holds l.work.
 func (l *Link) applyEntries() {
-	t := &table{inbound: map[uint64]*entry{}, receiving: map[uint64]*entry{}}
+	t := &table{active: map[uint64]*traffic.Entry{}, inbound: map[uint64]*entry{}, receiving: map[uint64]*entry{}}
 	for _, e := range l.allEntries() {
 		if !e.Outbound {
 			t.receiving[e.Channel] = e
+		}
+		if e.isActive() {
+			t.active[e.Channel] = &e.Entry
 		}
 		if e.isActive() && l.id != nil {
 			e.NoteRights(l.id.Rights())

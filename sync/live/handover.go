@@ -227,10 +227,7 @@ func (l *Link) tryResume() {
 }
 
 func (l *Link) notifyResume() {
-	l.mu.Lock()
-	version := l.version
-	l.mu.Unlock()
-	l.announce(version)
+	version := l.announceAll()
 	l.notify(notice{Resume: &version})
 }
 

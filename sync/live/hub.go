@@ -17,8 +17,10 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
@@ -48,7 +50,7 @@ type HubOptions struct {
 	Replaced func(key string) []string
 	Log      *slog.Logger
 	// Retained is nil unless the hub serves MQTT.
-	Retained RetainedStore
+	Retained retained.Store
 	// MQTTLost and MQTTUnsure are as in [EdgeOptions].
 	MQTTLost, MQTTUnsure func()
 	// SessionLeader is nil for a single hub.
@@ -70,10 +72,10 @@ type Hub struct {
 	total     traffic.Tally
 	nodesLost atomic.Uint64 // number of calls of NodeLost
 
-	memory  memory
-	cleared clearings
-	flights flights
-	leaders leaderWatches
+	memory   memory
+	retained *retained.Hub
+	flights  flights
+	leaders  leaderWatches
 
 	schedules scheduleGate
 
@@ -106,8 +108,8 @@ func NewHub(o HubOptions) *Hub {
 		o.Meta = nil
 	}
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}, absences: map[traffic.Device]*absence{}}
-	h.total.MQTTLost, h.cleared.topics = o.MQTTLost, newKnownTopics(o.Meta, clearedBucket, "")
-	h.cleared.hub, h.cleared.undated = h, map[string]map[string]bool{}
+	h.total.MQTTLost = o.MQTTLost
+	h.retained = retained.NewHub(retained.HubOptions{Store: o.Retained, Meta: o.Meta, Log: o.Log, Stopped: h.stopped.Load, Renewed: h.shareRenewals})
 	h.memory.limit.Store(hubMemory)
 	h.memory.links = h.all
 	h.flights.restore(o.Meta, o.MQTTUnsure)
@@ -154,7 +156,8 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		}
 	}
 	s.Register(service)
-	l.attachMQTT(h.absenceOf(deviceOf(id)), h.o.Retained, &h.cleared)
+	l.attachMQTT(h.absenceOf(deviceOf(id)))
+	l.mqtt.retained = h.retained.Attach(s, retainedLink{l}, l.mqtt.absence.missed, id.Rights, func() { h.fetchOwed(l) })
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add
@@ -252,10 +255,8 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 			l.notify(notice{Waiting: l.waiting})
 		}
 		l.work.Unlock()
-		select {
-		case <-l.s.Context().Done():
+		if !retry.Sleep(l.s.Context(), keyRetry) {
 			return nil
-		case <-time.After(keyRetry):
 		}
 	}
 	id := l.id

@@ -49,6 +49,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
@@ -202,7 +203,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 		}},
 		Pending: l.appendInterest,
-		Prompt:  []string{topic, domainTopic, drainTopic, leaveTopic, restartTopic, stopTopic, retainedTopic, writtenTopic},
+		Prompt:  []string{topic, domainTopic, drainTopic, leaveTopic, restartTopic, stopTopic, retained.Topic, writtenTopic},
 	}
 }
 

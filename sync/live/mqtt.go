@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/mqttsession"
 	"petiole/sync/frame"
+	"petiole/sync/live/retained"
 	"petiole/sync/session"
 )
 
@@ -23,11 +23,6 @@ import (
 //	mqtt_known.go      the lists of topics that an end remembers for that
 //	mqtt_local.go      what the receiver's own clients do to those topics
 
-// RetainedStore reads the retained MQTT messages.
-type RetainedStore interface {
-	ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
-}
-
 // mqttLink is the state of one connection for MQTT.
 type mqttLink struct {
 	writes   *confirmedWrites // nil at a hub
@@ -37,7 +32,7 @@ type mqttLink struct {
 	mature   bool             // the connection is older than settleWithin; guarded by Link.work
 	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
 	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu
-	retained *retainedSync    // nil if this end has no retained messages
+	retained *retained.Sync   // nil if this end has no retained messages
 
 	// See [Link.showLinked]. Guarded by Link.work.
 	linked *broker.LeafSubscription
@@ -51,9 +46,8 @@ type mqttLink struct {
 	inbox     string // see ackInbox
 }
 
-// attachMQTT registers the services for MQTT. store is nil if this end does not serve it, and cleared is nil
-// at an edge.
-func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
+// attachMQTT registers the services for MQTT.
+func (l *Link) attachMQTT(a *absence) {
 	l.mqtt.absence = a
 	confirm := session.Service{Feature: frame.FeatureConfirm}
 	if a.edge != nil {
@@ -70,10 +64,6 @@ func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
 			l.peerChanged()
 		}
 	})
-	if store != nil {
-		l.mqtt.retained = newRetainedSync(l, store, cleared)
-		l.s.Register(l.mqtt.retained.service())
-	}
 }
 
 // peerChanged is called after a change of the entries, of the peer's subscriptions, or of whether the peer
@@ -81,7 +71,7 @@ func (l *Link) attachMQTT(a *absence, store RetainedStore, cleared *clearings) {
 func (l *Link) peerChanged() {
 	l.mqtt.absence.update(l)
 	if r := l.mqtt.retained; r != nil {
-		r.wakeUp()
+		r.WakeUp()
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
+	"petiole/sync/live/retained"
 )
 
 func TestMappedReceiverKeepsItsChangesAndRegainsItsLosses(t *testing.T) {
@@ -45,11 +46,11 @@ func TestValueOfAnotherClusterIsNotRetained(t *testing.T) {
 		retain(r.dial(hub.broker, packet.V5, mqtttest.Connect{}), "t/a=180")
 		p := hub.broker.Account().NewPublisher()
 		for _, subj := range []string{"t.a", "t.b"} {
-			p.RelayGateway(&broker.Forwarded{Subject: []byte(subj), Header: clearHeader, Data: []byte("0")})
+			p.RelayGateway(&broker.Forwarded{Subject: []byte(subj), Header: []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n"), Data: []byte("0")})
 		}
 		p.FlushRead()
 		r.equal("live", heard(oven), "t/a=0 t/a=180 t/b=0")
-		time.Sleep(2 * verifyAfter)
+		time.Sleep(2 * retained.VerifyAfter)
 		r.outage(e, func() {})
 		r.equal("retained", r.state(e.broker, "#"), "t/a=180")
 		r.equal("later", heard(oven), "")
@@ -81,7 +82,7 @@ func TestOtherNodesLearnWhatIsRetained(t *testing.T) {
 		settle()
 		for _, n := range r.nodes {
 			p := n.broker.Account().NewPublisher()
-			p.RelayGateway(&broker.Forwarded{Subject: []byte("s1.a"), Header: clearHeader, Data: []byte("0")})
+			p.RelayGateway(&broker.Forwarded{Subject: []byte("s1.a"), Header: []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n"), Data: []byte("0")})
 			p.FlushRead()
 			equal(t, "the flag of another cluster's value", must(sub.NextMsg(time.Second)).Header.Get(broker.HeaderRetain), "")
 		}

@@ -14,10 +14,9 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/protocol/wire"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
 
@@ -51,10 +50,10 @@ type peerInterest struct {
 // absence counts for one peer. Its lock is taken after Link.work, and before the broker's.
 type absence struct {
 	log    *slog.Logger
-	edge   *Edge        // nil at a hub
-	hub    *Hub         // nil at an edge
-	missed *knownTopics // for its missedScope
-	linked atomic.Bool  // the peer has a connection to this node, and so to no other
+	edge   *Edge // nil at a hub
+	hub    *Hub  // nil at an edge
+	missed *retained.Missed
+	linked atomic.Bool // the peer has a connection to this node, and so to no other
 
 	// The place of the peer's subscriptions. meta may be nil.
 	meta        traffic.Meta
@@ -87,11 +86,7 @@ func (a *absence) follows(in *peerInterest, m *broker.Msg) bool {
 	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool {
 		return item.Queue != "" && plan.Matches(item.Subject, m.Subject) && guard.Accessible(guard.ParseAccess(item.Access), m.Subject)
 	})
-	if !in.Retains || shared {
-		return false
-	}
-	_, expires := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
-	return a.missed.miss(string(m.Subject), crossing{hash: hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data}), expires: expires})
+	return in.Retains && !shared && a.missed.Add(m)
 }
 
 // interestOf returns the subscriptions that the peer has announced and may have. The caller holds l.work.

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
 
@@ -21,11 +22,10 @@ import (
 // forgetAbsent is how long a hub counts for an edge that does not return.
 const forgetAbsent = 30 * 24 * time.Hour
 
-// The buckets in a hub's meta database. The first has a [savedInterest] for each edge, and the others [knownTopics].
+// The buckets in a hub's meta database. The first has a [savedInterest] for each edge, and the second its [retained.Missed].
 const (
-	edgesBucket   = "live-edges"
-	missedBucket  = "live-missed"
-	clearedBucket = "live-cleared"
+	edgesBucket  = "live-edges"
+	missedBucket = "live-missed"
 )
 
 // savedEdge is what a hub needs to count for an edge without its connection.
@@ -110,7 +110,7 @@ func (h *Hub) absenceOf(d traffic.Device) *absence {
 	a := h.absences[d]
 	if a == nil {
 		key := recordKey(d)
-		a = &absence{log: h.o.Log, hub: h, meta: h.o.Meta, bucket: edgesBucket, key: key, missed: newKnownTopics(h.o.Meta, missedBucket, key)}
+		a = &absence{log: h.o.Log, hub: h, meta: h.o.Meta, bucket: edgesBucket, key: key, missed: retained.NewMissed(h.o.Meta, missedBucket, key)}
 		h.absences[d] = a
 	}
 	return a
@@ -121,7 +121,7 @@ func (h *Hub) restoreAbsences() error {
 	if h.o.Meta == nil {
 		return nil
 	}
-	if err := h.cleared.topics.load(); err != nil {
+	if err := h.retained.Load(); err != nil {
 		return err
 	}
 	missed := map[string]bool{}
@@ -142,7 +142,7 @@ func (h *Hub) restoreAbsences() error {
 			stamped = append(stamped, s)
 		}
 		a := h.absenceOf(s.device())
-		err = cmp.Or(err, a.missed.load())
+		err = cmp.Or(err, a.missed.Load())
 		h.follow(a, s)
 	}
 	h.storeRecords(stamped...)
@@ -154,13 +154,13 @@ func (h *Hub) Save() {
 	h.stopped.Store(true)
 	h.flights.flush()
 	h.mu.Lock()
-	lists := []*knownTopics{h.cleared.topics}
+	saves := []func() error{h.retained.Save}
 	for _, a := range h.absences {
-		lists = append(lists, a.missed)
+		saves = append(saves, a.missed.Save)
 	}
 	h.mu.Unlock()
-	for _, k := range lists {
-		if err := k.save(true); err != nil {
+	for _, save := range saves {
+		if err := save(); err != nil {
 			h.o.Log.Warn("the latest changes of retained messages for absent edges are not saved", "err", err)
 			return
 		}
@@ -192,7 +192,7 @@ func (a *absence) expire(edge *savedEdge, linked func() bool, deadline time.Time
 // forget removes the edge's records. If lost is set, the messages that it is still owed count as drops. The
 // caller holds a.mu.
 func (a *absence) forget(lost bool) {
-	for range a.missed.take(missedScope) {
+	for range a.missed.Take() {
 		if lost {
 			a.hub.total.LoseMissed()
 		}
@@ -205,14 +205,9 @@ func (a *absence) forget(lost bool) {
 
 // owed is what a node passes on to the node that an edge has returned to.
 type owed struct {
-	Missed  []owedTopic `json:"missed,omitempty"`
-	Cleared [][]byte    `json:"cleared,omitempty"`
-	Drops   []owedDrops `json:"drops,omitempty"`
-}
-
-type owedTopic struct {
-	Subject  []byte `json:"subject"` // not a string, because JSON would replace invalid UTF-8
-	Crossing []byte `json:"crossing"`
+	Missed  []retained.MissedTopic `json:"missed,omitempty"`
+	Cleared [][]byte               `json:"cleared,omitempty"`
+	Drops   []owedDrops            `json:"drops,omitempty"`
 }
 
 // owedDrops are an entry's drops that no connection has counted.
@@ -231,15 +226,13 @@ func (h *Hub) takeOwed(d traffic.Device, got *arrivals) (o owed) {
 		return o
 	}
 	h.settleMoved(a, d, got)
-	for subject, c := range a.missed.take(missedScope) {
-		o.Missed = append(o.Missed, owedTopic{[]byte(subject), c.encode()})
-	}
+	o.Missed = a.missed.Take()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.collect()
 	o.Drops, a.unseen = a.unseen, nil
 	if edge := a.peer.Edge; edge != nil {
-		for _, subject := range h.cleared.list(a.peer.Account, edge.Up) {
+		for _, subject := range h.retained.Clearings(a.peer.Account, edge.Up) {
 			o.Cleared = append(o.Cleared, []byte(subject))
 		}
 	}
@@ -285,12 +278,12 @@ func (h *Hub) fetchOwed(l *Link) {
 func (l *Link) adoptOwed(o *owed) {
 	a := l.mqtt.absence
 	for _, t := range o.Missed {
-		if !a.missed.miss(string(t.Subject), decodeCrossing(t.Crossing)) {
+		if !a.missed.Adopt(t) {
 			l.hub.total.LoseMissed()
 		}
 	}
 	for _, subject := range o.Cleared {
-		l.hub.cleared.add(l.account.Name(), string(subject))
+		l.hub.retained.AddClearing(l.account.Name(), string(subject))
 	}
 	if len(o.Drops) == 0 {
 		return

@@ -81,7 +81,7 @@ func (h *Hub) storeRecords(list ...savedInterest) {
 		kvs = append(kvs, metadb.KV{Key: recordKey(s.device()), Value: doc})
 		h.recorded.Store(s.device(), time.Now())
 	}
-	for part := range slices.Chunk(kvs, maxSaved) {
+	for part := range slices.Chunk(kvs, traffic.MaxSaved) {
 		_ = h.o.Meta.Put(edgesBucket, part...) // the node then counts by older subscriptions
 	}
 }
@@ -241,7 +241,7 @@ func (h *Hub) follow(a *absence, s savedInterest) bool {
 // watchClearings runs on all nodes, because the edge may return to any of them.
 func (h *Hub) watchClearings(s *savedInterest) {
 	for _, subject := range s.Edge.Up {
-		h.cleared.watch(h.o.Broker.Account().Named(s.Account), subject)
+		h.retained.Watch(h.o.Broker.Account().Named(s.Account), subject)
 	}
 }
 

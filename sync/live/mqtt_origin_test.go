@@ -1,6 +1,7 @@
 package live
 
 import (
+	"encoding/binary"
 	"strconv"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
+	"petiole/sync/live/retained"
 )
 
 // inBothDirections runs a test on a link with an entry for t.> in each direction. Each end is the sender once.
@@ -39,10 +41,10 @@ func TestRetainedCopyDoesNotReturn(t *testing.T) {
 			retain(w.sender, "t/"+strconv.Itoa(i)+"=old")
 		}
 		for i := range 30 {
-			time.Sleep(offerAfter / 10)
+			time.Sleep(retained.OfferAfter / 10)
 			retain(w.sender, "t/"+strconv.Itoa(i)+"=")
 		}
-		time.Sleep(2 * verifyAfter)
+		time.Sleep(2 * retained.VerifyAfter)
 		w.has("afterwards", "")
 	})
 }
@@ -51,7 +53,7 @@ func TestRetainedCopyDoesNotUndoChangesOfAnOutage(t *testing.T) {
 	inBothDirections(t, func(w *way) {
 		w.subscriber("t/live")
 		retain(w.sender, "t/live=1", "t/a=1", "t/b=1")
-		time.Sleep(offerAfter / 2)
+		time.Sleep(retained.OfferAfter / 2)
 		w.outage(w.edge, func() { retain(w.sender, "t/live=", "t/a=2") })
 		w.has("after the first outage", "t/a=2 t/b=1")
 		w.outage(w.edge, func() { retain(w.sender, "t/a=3", "t/b=") })
@@ -73,15 +75,18 @@ func TestEitherEndChangesATopicWithTwoEntries(t *testing.T) {
 
 func TestSettleRetainedRecordsLiveValues(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.mqtt = true
+		r.mqtt, r.meta = true, r.database()
 		r.rights.Store(permit("t.>", ""))
 		r.dial(r.single().broker, packet.V5, mqtttest.Connect{}).Subscribe("t/#", 0)
 		e := r.edge("s1", plan.Live{Up: "t.>"})
 		retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "t/a=1")
 		r.must(e.live.SettleRetained(t.Context()))
-		l := e.live.Link()
-		c, _ := e.live.known.get(l.mqtt.retained.flow(l.table().outbound[0].Channel).scope, "t.a")
-		r.equal("whether the version is known", c.version != unverified, true)
+		var version uint64
+		r.must(r.meta.ForEach("live-retained", "up:", func(_ string, crossing []byte) error {
+			version, _ = binary.Uvarint(crossing[1:])
+			return nil
+		}))
+		r.equal("whether the version is known", version != 0, true)
 		r.outage(e, func() { r.equal("whether it fails without a link", e.live.SettleRetained(t.Context()) != nil, true) })
 	})
 }
@@ -95,7 +100,7 @@ func TestAnswerToARetainedRequestReturns(t *testing.T) {
 			w.sender.Subscribe("other/open", 1)
 			w.local.Subscribe("other/open", 1)
 			w.sender.Publish(mqtttest.Message{Topic: "t/ask", Payload: "x", QoS: 1, Retain: true, Properties: mqtttest.Text(packet.ResponseTopic, "other/open")})
-			time.Sleep(3 * offerAfter)
+			time.Sleep(3 * retained.OfferAfter)
 			w.local.Subscribe("t/ask", 0)
 			request := w.local.Receive()
 			to, _ := request.Properties.Bytes(packet.ResponseTopic)
@@ -103,7 +108,7 @@ func TestAnswerToARetainedRequestReturns(t *testing.T) {
 			w.equal("whether the request has further properties", more, false)
 			w.local.Publish(mqtttest.Message{Topic: string(to), Payload: "answer", QoS: 1})
 			w.equal("the answer", w.sender.Receive().Payload, "answer")
-			w.local.Quiet(2 * verifyAfter)
+			w.local.Quiet(2 * retained.VerifyAfter)
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/mqtt/packet"
 	"petiole/storage/metadb"
 	"petiole/sync/link"
+	"petiole/sync/live/retained"
 )
 
 // way is one direction of a link with the entry t.>.
@@ -88,7 +89,7 @@ func TestPurgeOfAnUnverifiedValueCrosses(t *testing.T) {
 		settle()
 		retain(r.dial(e.broker, packet.V5, mqtttest.Connect{}), "t/a=1")
 		r.must(must(r.client(e.broker).js("").Stream(ctx, api.MQTTRetained)).Purge(ctx))
-		time.Sleep(2 * verifyAfter)
+		time.Sleep(2 * retained.VerifyAfter)
 		r.equal("on the same connection", r.state(hub.broker, "t/#"), "t/a=1")
 		r.outage(e, func() {})
 		r.equal("on the next one", r.state(hub.broker, "t/#"), "")
@@ -117,10 +118,10 @@ func TestClearedCommandStaysCleared(t *testing.T) {
 		retain(w.local, "t/a=")
 		heard(device)
 		if w.to != w.edge.broker { // until the check, an edge cannot tell whether its value has arrived
-			time.Sleep(2 * verifyAfter)
+			time.Sleep(2 * retained.VerifyAfter)
 		}
 		w.outage(w.edge, func() {})
-		time.Sleep(2 * verifyAfter)
+		time.Sleep(2 * retained.VerifyAfter)
 		w.equal("later", heard(device), "")
 	})
 }
@@ -203,12 +204,12 @@ func TestReplacedMissedMessageCounts(t *testing.T) {
 
 // restored lets a hub's stream report the places that it had at a backup.
 type restored struct {
-	RetainedStore
+	retained.Store
 	place atomic.Uint64 // if not 0, the place of t.a
 }
 
 func (s *restored) ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error) {
-	page, err := s.RetainedStore.ReadRetained(account, q)
+	page, err := s.Store.ReadRetained(account, q)
 	for i, m := range page.Messages {
 		if place := s.place.Load(); place != 0 && m.Subject == "t.a" {
 			page.Messages[i].Place = place
@@ -222,8 +223,8 @@ func TestClearingSurvivesRestoreOfHub(t *testing.T) {
 		r.mqtt = true
 		r.rights.Store(permit("t.>", ""))
 		hub := r.single()
-		store := &restored{RetainedStore: r.engine}
-		hub.live.o.Retained = store
+		store := &restored{Store: r.engine}
+		r.reopen(hub, func(o *HubOptions) { o.Retained = store })
 		e := r.edge("s1", plan.Live{Up: "t.>"})
 		device, local := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 		retain(device, "t/a=1", "t/b=1")

@@ -54,26 +54,15 @@ func responseSubject(value []byte) []byte {
 	return mqtttopic.AppendSubject(nil, []byte(name))
 }
 
-// withWayBack returns the header with which the copy of a retained message crosses. A request gets its tagged reply
-// subject, as a live one has it in its frame.
-func (l *Link) withWayBack(m *mqttsession.RetainedMessage) []byte {
-	hdr, reply := remainingHeader(m), []byte(m.Reply)
-	if _, untrusted := wire.HeaderValue(hdr, broker.HeaderUntrusted); len(reply) == 0 && !untrusted {
-		value, _ := wire.HeaderValue(hdr, headerResponse)
+// WayBack implements [retained.Link].
+func (l retainedLink) WayBack(m *mqttsession.Message) string {
+	reply := []byte(m.Reply)
+	if _, untrusted := wire.HeaderValue(m.Header, broker.HeaderUntrusted); len(reply) == 0 && !untrusted {
+		value, _ := wire.HeaderValue(m.Header, headerResponse)
 		reply = responseSubject(value)
 	}
 	if len(reply) == 0 || !traffic.Answerable(l.Leaf(), reply) {
-		return hdr
+		return ""
 	}
-	tags := *traffic.NewTagger(l.key)
-	return wire.WithHeader(nil, hdr, mqttsession.HeaderReply, string(tags.Append(nil, carrier.UrgencyLive, reply))+"."+string(reply))
-}
-
-// cutWayBack undoes [Link.withWayBack].
-func cutWayBack(hdr []byte) (rest, reply []byte) {
-	reply, ok := wire.HeaderValue(hdr, mqttsession.HeaderReply)
-	if !ok {
-		return hdr, nil
-	}
-	return wire.WithoutHeader(nil, hdr, mqttsession.HeaderReply), reply
+	return traffic.NewTagger(l.key).Tagged(carrier.UrgencyLive, string(reply))
 }

@@ -9,11 +9,12 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/sync/live/retained"
 )
 
 // lagging answers with an earlier page, like a leader that has not got the newest message yet.
 type lagging struct {
-	RetainedStore
+	retained.Store
 	page atomic.Pointer[mqttsession.RetainedPage]
 }
 
@@ -21,7 +22,7 @@ func (s *lagging) ReadRetained(account string, q mqttsession.RetainedQuery) (mqt
 	if page := s.page.Load(); page != nil {
 		return *page, nil
 	}
-	return s.RetainedStore.ReadRetained(account, q)
+	return s.Store.ReadRetained(account, q)
 }
 
 func TestValueThatIsStoredAfterItsOfferCrosses(t *testing.T) {
@@ -30,8 +31,8 @@ func TestValueThatIsStoredAfterItsOfferCrosses(t *testing.T) {
 			r.mqtt = true
 			r.rights.Store(permit("t.>", "t.>"))
 			hub := r.single()
-			store := &lagging{RetainedStore: r.engine}
-			hub.live.o.Retained = store
+			store := &lagging{Store: r.engine}
+			r.reopen(hub, func(o *HubOptions) { o.Retained = store })
 			edge := r.edge("s1", plan.Live{Down: "t.>"})
 			sender := r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 			retain(sender, "t/a=old")
@@ -41,7 +42,7 @@ func TestValueThatIsStoredAfterItsOfferCrosses(t *testing.T) {
 			page.Next = nil
 			store.page.Store(&page)
 			retain(sender, change)
-			time.Sleep(3 * offerAfter)
+			time.Sleep(3 * retained.OfferAfter)
 			store.page.Store(nil)
 			time.Sleep(time.Minute)
 			r.equal("after "+change, r.state(edge.broker, "t/#"), want)
@@ -55,16 +56,16 @@ func TestValueThatIsStoredAfterTheFirstScanCrosses(t *testing.T) {
 		r.mqtt, r.jetStream = true, true
 		r.rights.Store(permit("", "t.>"))
 		r.hub(2)
-		store := &lagging{RetainedStore: r.engine}
+		store := &lagging{Store: r.engine}
 		for _, n := range r.nodes {
-			n.live.o.Retained = store
+			r.reopen(n, func(o *HubOptions) { o.Retained = store })
 		}
 		retain(r.dial(r.nodes[1].broker, packet.V5, mqtttest.Connect{}), "t/a=1")
 		time.Sleep(time.Minute)
 
 		store.page.Store(&mqttsession.RetainedPage{})
 		edge := r.edge("s1", plan.Live{Down: "t.>"})
-		time.Sleep(offerAfter)
+		time.Sleep(retained.OfferAfter)
 		store.page.Store(nil)
 		time.Sleep(time.Minute)
 		r.equal("retained", r.state(edge.broker, "t/#"), "t/a=1")

@@ -132,7 +132,7 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 		c.admitPull(m)
 	}
 	if len(f.Header) > 0 {
-		l.mqtt.retained.onLive(f, m)
+		l.mqtt.retained.OnLive(f, m)
 		l.noteForSessions(f)
 	}
 	v := b.Publish(m)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
 
@@ -85,7 +86,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, nil
 	}
 	if len(req.Renewed) > 0 {
-		h.takeRenewals(&req)
+		retained.TakeRenewals(h.o.Broker.Account().Named(req.Account), req.Renewed)
 		return nil, nil
 	}
 	if req.Owed {

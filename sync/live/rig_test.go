@@ -167,6 +167,15 @@ func (r *rig) hubOf(brokers ...*broker.Server) *hubNode {
 	return r.nodes[0]
 }
 
+// reopen gives a node without edges a new [Hub] with changed options.
+func (r *rig) reopen(n *hubNode, change func(*HubOptions)) {
+	o := n.live.o
+	change(&o)
+	n.link.Close()
+	n.live = NewHub(o)
+	r.listen(n, len(r.nodes) > 1)
+}
+
 // listen makes a hub node accept connections from edges.
 func (r *rig) listen(n *hubNode, clustered bool) {
 	o := link.HubOptions{

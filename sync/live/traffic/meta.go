@@ -7,3 +7,7 @@ type Meta interface {
 	ForEach(bucket, prefix string, fn func(key string, value []byte) error) error
 	Put(bucket string, kvs ...metadb.KV) error
 }
+
+// MaxSaved limits the keys of one write. A write copies the pages that it changes, so one for a whole list
+// would double the file.
+const MaxSaved = 512

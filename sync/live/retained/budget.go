@@ -1,4 +1,4 @@
-package live
+package retained
 
 import (
 	"errors"
@@ -17,7 +17,7 @@ var errPaused = errors.New("the monthly budget has no room for the entry's retai
 const maxBudgetPause = time.Hour
 
 // laneUrgency returns the urgency of the entry's requests.
-func (f *retainedFlow) laneUrgency() carrier.Urgency {
+func (f *flow) laneUrgency() carrier.Urgency {
 	if f.Priority == plan.High {
 		return carrier.UrgencyBulkHigh
 	}
@@ -25,21 +25,21 @@ func (f *retainedFlow) laneUrgency() carrier.Urgency {
 }
 
 // checkBudget pauses the flow and returns errPaused if the budget stops its priority.
-func (r *retainedSync) checkBudget(f *retainedFlow) error {
-	if changed := r.l.s.Window().Stopped(f.laneUrgency()); changed != nil {
+func (r *Sync) checkBudget(f *flow) error {
+	if changed := r.s.Window().Stopped(f.laneUrgency()); changed != nil {
 		return f.pause(changed)
 	}
 	return nil
 }
 
 // pause stops the flow until the gate closes retry. It returns errPaused.
-func (f *retainedFlow) pause(retry <-chan struct{}) error {
+func (f *flow) pause(retry <-chan struct{}) error {
 	f.retry, f.pausedUntil = retry, time.Now().Add(maxBudgetPause)
 	return errPaused
 }
 
 // isPaused reports whether the flow's pause lasts, and ends one that is over.
-func (f *retainedFlow) isPaused() bool {
+func (f *flow) isPaused() bool {
 	select {
 	case <-f.retry:
 	default:

@@ -1,10 +1,9 @@
-package live
+package retained
 
 import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -30,7 +29,7 @@ type offered struct {
 }
 
 // read handles the peer's requests.
-func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) error {
+func (r *Sync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) error {
 	r.mu.Lock()
 	again := r.reading
 	r.reading = true
@@ -38,18 +37,19 @@ func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) e
 	if again {
 		return frame.Errorf(frame.CodeProtocol, "a second lane for retained messages")
 	}
-	if !r.l.await(0) {
+	if !r.l.AwaitInterest(0) {
 		return nil
 	}
 	in.Handles = func(t frame.Type) bool { return t == frame.TypeRetained }
-	for c := r.l.newCodec(); ; {
+	for decode := r.l.NewDecoder(); ; {
 		if err := in.Wait(); err != nil {
-			return r.l.s.LaneError(err)
+			return r.s.LaneError(err)
 		}
-		in.SetLimit(int(r.l.frameLimit.Load()) + valuesSize + maxOffer*(4<<10))
+		limit, _ := r.l.Limits()
+		in.SetLimit(limit + valuesSize + maxOffer*(4<<10))
 		t, content, err := in.Next(nil)
 		if err != nil {
-			return r.l.s.LaneError(err)
+			return r.s.LaneError(err)
 		}
 		req := varint.NewReader(content)
 		kind, channel := req.Byte(), req.Uint()
@@ -60,13 +60,13 @@ func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) e
 		case kind == kindDigest && r.known == nil:
 			r.onDigest(channel, &req)
 		case kind == kindCompare && r.known == nil:
-			answers = r.onCompare(c, f, &req)
+			answers = r.onCompare(decode, f, &req)
 		case kind == kindOffer:
-			answers = r.onOffer(c, f, &req)
+			answers = r.onOffer(decode, f, &req)
 		case kind == kindValues:
-			answers = r.onValues(c, f, &req)
+			answers = r.onValues(decode, f, &req)
 		case kind == kindScanned && r.known != nil:
-			r.onScanned(c, r.flow(channel), &req)
+			r.onScanned(decode, r.flow(channel), &req)
 		default:
 			req.Fail()
 		}
@@ -74,25 +74,25 @@ func (r *retainedSync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) e
 			return frame.Errorf(frame.CodeProtocol, "a request about retained messages is malformed")
 		}
 		if r.save(false); answers != nil {
-			r.l.s.Notify(retainedTopic, answers)
+			r.s.Notify(Topic, answers)
 		}
 	}
 }
 
 // inbound returns the flow of an entry that this end receives, or nil.
-func (r *retainedSync) inbound(channel uint64) *retainedFlow {
-	e := r.l.table().inbound[channel]
+func (r *Sync) inbound(channel uint64) *flow {
+	e := r.l.Entries()[channel]
 	switch {
-	case e == nil || e.NoRetain:
+	case e == nil || e.Outbound || e.NoRetain:
 		return nil
 	case r.known == nil: // a hub has no state for it
-		return &retainedFlow{entry: e}
+		return &flow{Entry: e}
 	}
 	return r.flow(channel)
 }
 
-func (r *retainedSync) onDigest(channel uint64, req *varint.Reader) {
-	if !r.l.await(req.Uint()) {
+func (r *Sync) onDigest(channel uint64, req *varint.Reader) {
+	if !r.l.AwaitInterest(req.Uint()) {
 		return
 	}
 	digest := req.Rest()
@@ -100,16 +100,16 @@ func (r *retainedSync) onDigest(channel uint64, req *varint.Reader) {
 		req.Fail()
 		return
 	}
-	if slices.ContainsFunc(r.l.table().outbound, func(e *entry) bool { return e.Channel == channel }) {
+	if e := r.l.Entries()[channel]; e != nil && e.Outbound {
 		r.mu.Lock()
 		r.digests[channel] = bytes.Clone(digest)
 		r.mu.Unlock()
-		r.wakeUp()
+		r.WakeUp()
 	}
 }
 
 // onCompare tells an edge in which buckets the hub has other values. f may be nil.
-func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+func (r *Sync) onCompare(decode Decoder, f *flow, req *varint.Reader) (answers []byte) {
 	theirs := req.Rest()
 	n := len(theirs) / 8
 	if n == 0 || len(theirs)%8 != 0 || n > maxBuckets {
@@ -119,7 +119,7 @@ func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) 
 	answers = bytes.Repeat([]byte{answerWant}, n)
 	have := map[string]uint64{}
 	if f == nil || r.each([]string{f.LocalPrefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
-		if topic := m.Subject[len(f.LocalPrefix):]; r.check(c, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
+		if topic := m.Subject[len(f.LocalPrefix):]; r.check(decode, f, topic, nil, nil, new(broker.LeafMsg)) == "" {
 			have[topic] = hashOf(&m.Message)
 		}
 		return nil
@@ -136,13 +136,12 @@ func (r *retainedSync) onCompare(c *codec, f *retainedFlow, req *varint.Reader) 
 }
 
 // check decodes a value like a live message of the entry. It returns why it is refused, or "".
-func (r *retainedSync) check(c *codec, f *retainedFlow, topic string, header, data []byte, m *broker.LeafMsg) (refused string) {
+func (r *Sync) check(decode Decoder, f *flow, topic string, header, data []byte, m *broker.LeafMsg) (refused string) {
 	if !subject.ValidLiteral(topic) {
 		return traffic.RefusedNoEntry
 	}
 	header, reply := cutWayBack(header)
-	_, refused = c.decode(&frame.Message{Channel: f.Channel, Subject: []byte(topic), Reply: reply, Header: header, Data: data}, m)
-	return refused
+	return decode(&frame.Message{Channel: f.Channel, Subject: []byte(topic), Reply: reply, Header: header, Data: data}, m)
 }
 
 // storedValue describes this end's value of a topic. It is zero if there is none.
@@ -152,7 +151,7 @@ type storedValue struct {
 }
 
 // stored returns the values of the given subjects, of which it skips the empty ones.
-func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
+func (r *Sync) stored(local []string) (map[string]storedValue, error) {
 	have := map[string]storedValue{}
 	err := r.each(slices.DeleteFunc(slices.Clone(local), func(s string) bool { return s == "" }), func(m *mqttsession.RetainedMessage) error {
 		have[m.Subject] = storedValue{hashOf(&m.Message), m.Place, expires(&m.Message)}
@@ -162,7 +161,7 @@ func (r *retainedSync) stored(local []string) (map[string]storedValue, error) {
 }
 
 // lastPlace returns the place of an account's last retained message, or 0 if that is unknown.
-func lastPlace(store RetainedStore, account string) uint64 {
+func lastPlace(store Store, account string) uint64 {
 	page, err := store.ReadRetained(account, mqttsession.RetainedQuery{})
 	if err != nil || page.Next == nil {
 		return 0
@@ -172,13 +171,13 @@ func lastPlace(store RetainedStore, account string) uint64 {
 
 // appendPlaces completes a hub's answer. Where the hub has another value than the edge, that one is newer.
 // A cleared topic has the place of the hub's last message.
-func (r *retainedSync) appendPlaces(answers []byte, local []string, hashes []uint64, have map[string]storedValue) []byte {
+func (r *Sync) appendPlaces(answers []byte, local []string, hashes []uint64, have map[string]storedValue) []byte {
 	if r.known != nil {
 		return answers
 	}
 	var last uint64
 	if slices.Contains(hashes, cleared) {
-		last = lastPlace(r.store, r.l.account.Name())
+		last = lastPlace(r.store, r.account().Name())
 	}
 	for i, subj := range local {
 		place := have[subj].place
@@ -195,7 +194,7 @@ func (r *retainedSync) appendPlaces(answers []byte, local []string, hashes []uin
 }
 
 // onOffer returns which of the offered topics this end wants. f may be nil.
-func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+func (r *Sync) onOffer(decode Decoder, f *flow, req *varint.Reader) (answers []byte) {
 	var topics []string
 	var modes []byte
 	var hashes, stamps []uint64
@@ -211,8 +210,8 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 	local, wanted := make([]string, len(topics)), map[string]bool{}
 	for i, topic := range topics {
 		var m broker.LeafMsg
-		if r.check(c, f, topic, nil, nil, &m) == "" {
-			local[i] = r.l.account.Mapped(string(m.Subject))
+		if r.check(decode, f, topic, nil, nil, &m) == "" {
+			local[i] = r.account().Mapped(string(m.Subject))
 		}
 		wanted[topic] = local[i] != ""
 	}
@@ -241,7 +240,7 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 		case ours.hash == hashes[i]:
 			r.received(f, topic, stamps[i], hashes[i])
 		case r.known == nil:
-			if modes[i] != modeAgain || ours.place <= stamps[i] && (hashes[i] == cleared || !r.cleared.supersedes(r.l.account, local[i], stamps[i])) {
+			if modes[i] != modeAgain || ours.place <= stamps[i] && (hashes[i] == cleared || !r.hub.supersedes(r.account(), local[i], stamps[i])) {
 				answers[i] = answerWant
 			}
 		case r.isNews(f, topic, modes[i], stamps[i], hashes[i], ours):
@@ -255,14 +254,14 @@ func (r *retainedSync) onOffer(c *codec, f *retainedFlow, req *varint.Reader) (a
 
 // awaitLive waits until this end has published n live messages of an entry. It gives up after a while,
 // so that the other entries get their turn.
-func (r *retainedSync) awaitLive(f *retainedFlow, n uint64) bool {
-	ctx, cancel := context.WithTimeout(r.l.s.Context(), retryRetained)
+func (r *Sync) awaitLive(f *flow, n uint64) bool {
+	ctx, cancel := context.WithTimeout(r.s.Context(), retryRetained)
 	defer cancel()
-	return r.l.until(ctx, func() bool { return f.Crossed.Load() >= n })
+	return r.l.AwaitCrossed(ctx, f.Entry, n)
 }
 
 // hasOtherVersion reports whether an edge has an earlier publication of an offered value, whose expiry may differ.
-func (r *retainedSync) hasOtherVersion(f *retainedFlow, topic string, version, hash uint64) bool {
+func (r *Sync) hasOtherVersion(f *flow, topic string, version, hash uint64) bool {
 	if r.known == nil || hash == cleared {
 		return false
 	}
@@ -272,7 +271,7 @@ func (r *retainedSync) hasOtherVersion(f *retainedFlow, topic string, version, h
 
 // isNews reports whether an offer may change a topic at an edge. A value that has crossed before does not
 // replace a later local one, and the hub clears only topics that have crossed.
-func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version, hash uint64, ours storedValue) bool {
+func (r *Sync) isNews(f *flow, topic string, mode byte, version, hash uint64, ours storedValue) bool {
 	c, ok := r.known.get(f.scope, topic)
 	sent, waits := r.goesUp(f, topic)
 	if hash == cleared {
@@ -287,7 +286,7 @@ func (r *retainedSync) isNews(f *retainedFlow, topic string, mode byte, version,
 
 // goesUp reports whether a topic of the edge's flow down also has an entry up. known says that the edge has had a
 // value of its own for it, and waits that the hub has yet to get the latest change.
-func (r *retainedSync) goesUp(down *retainedFlow, topic string) (known, waits bool) {
+func (r *Sync) goesUp(down *flow, topic string) (known, waits bool) {
 	r.mu.Lock()
 	var scope string
 	for _, f := range r.flows {
@@ -303,17 +302,17 @@ func (r *retainedSync) goesUp(down *retainedFlow, topic string) (known, waits bo
 
 // isOverridden reports whether a client has changed a value that came down, or a mapping drops it. ours is
 // the edge's value after the mappings.
-func (r *retainedSync) isOverridden(topic string, c crossing, ours storedValue) bool {
-	local := r.l.account.Mapped(topic)
+func (r *Sync) isOverridden(topic string, c crossing, ours storedValue) bool {
+	local := r.account().Mapped(topic)
 	if local == topic {
 		return c.overridden
 	}
-	_, isCleared := r.known.get(mappedScope(r.l.account.Name()), local)
+	_, isCleared := r.known.get(mappedScope(r.account().Name()), local)
 	return isCleared || local == "" || ours.hash != cleared && ours.hash != c.hash
 }
 
 // received records at an edge that it has got the hub's version of a topic.
-func (r *retainedSync) received(f *retainedFlow, topic string, version, hash uint64) {
+func (r *Sync) received(f *flow, topic string, version, hash uint64) {
 	switch {
 	case r.known == nil:
 	case hash == cleared:
@@ -326,7 +325,7 @@ func (r *retainedSync) received(f *retainedFlow, topic string, version, hash uin
 
 // askOtherEntries makes the hub offer a topic again that has also come down under another prefix. The clearing
 // under the prefix of f has removed that value too.
-func (r *retainedSync) askOtherEntries(f *retainedFlow, topic string) {
+func (r *Sync) askOtherEntries(f *flow, topic string) {
 	r.mu.Lock()
 	flows := slices.Collect(maps.Values(r.flows))
 	r.mu.Unlock()
@@ -339,20 +338,20 @@ func (r *retainedSync) askOtherEntries(f *retainedFlow, topic string) {
 			r.mu.Lock()
 			other.resend = true
 			r.mu.Unlock()
-			r.wakeUp()
+			r.WakeUp()
 		}
 	}
 }
 
-// retainedValue is a value from the peer.
-type retainedValue struct {
+// peerValue is a value from the peer.
+type peerValue struct {
 	topic        string
 	version      uint64
 	header, data []byte
 	mode         byte
 }
 
-func (v *retainedValue) reach() broker.Reach {
+func (v *peerValue) reach() broker.Reach {
 	switch v.mode {
 	case modeStore:
 		return broker.ReachNone
@@ -364,13 +363,13 @@ func (v *retainedValue) reach() broker.Reach {
 	return broker.ReachSubscribers
 }
 
-func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (answers []byte) {
+func (r *Sync) onValues(decode Decoder, f *flow, req *varint.Reader) (answers []byte) {
 	r.mu.Lock()
 	offer := r.offered
 	r.mu.Unlock()
-	var values []retainedValue
+	var values []peerValue
 	for req.Len() > 0 && !req.Failed() && len(values) < maxOffer {
-		index, v := req.Uint(), retainedValue{version: req.Uint(), header: req.Bytes(), data: req.Bytes()}
+		index, v := req.Uint(), peerValue{version: req.Uint(), header: req.Bytes(), data: req.Bytes()}
 		if index >= uint64(len(offer.topics)) {
 			req.Fail()
 			return nil
@@ -381,11 +380,11 @@ func (r *retainedSync) onValues(c *codec, f *retainedFlow, req *varint.Reader) (
 	if f == nil || f.Channel != offer.channel || req.Failed() {
 		return bytes.Repeat([]byte{answerLater}, len(values))
 	}
-	return r.retain(c, f, values, func(topic string) bool { return offer.wanted[topic] })
+	return r.retain(decode, f, values, func(topic string) bool { return offer.wanted[topic] })
 }
 
 // onScanned clears the known topics that the hub has not offered from the buckets that it names.
-func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) {
+func (r *Sync) onScanned(decode Decoder, f *flow, req *varint.Reader) {
 	buckets := map[uint64]bool{}
 	for req.Len() > 0 && !req.Failed() && len(buckets) < maxBuckets {
 		buckets[req.Uint()] = true
@@ -397,21 +396,21 @@ func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) 
 		r.mu.Lock()
 		f.resend = true
 		r.mu.Unlock()
-		r.wakeUp()
+		r.WakeUp()
 		return
 	}
 	if f.Outbound {
 		return
 	}
-	var values []retainedValue
+	var values []peerValue
 	r.mu.Lock()
 	for topic := range f.unseen {
 		if bucket, _ := bucketOf(topic, 0, f.buckets); buckets[uint64(bucket)] {
-			values = append(values, retainedValue{topic: topic, header: clearHeader})
+			values = append(values, peerValue{topic: topic, header: clearHeader})
 		}
 	}
 	r.mu.Unlock()
-	r.retain(c, f, values, func(topic string) bool { // a topic that fails stays known, so the next connection tries again
+	r.retain(decode, f, values, func(topic string) bool { // a topic that fails stays known, so the next connection tries again
 		_, ok := f.unseen[topic]
 		return ok
 	})
@@ -419,7 +418,7 @@ func (r *retainedSync) onScanned(c *codec, f *retainedFlow, req *varint.Reader) 
 
 // retain stores and publishes the values that are still wanted, and waits until they are durable. It calls
 // wanted under r.mu.
-func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue, wanted func(topic string) bool) (answers []byte) {
+func (r *Sync) retain(decode Decoder, f *flow, values []peerValue, wanted func(topic string) bool) (answers []byte) {
 	type result struct {
 		index int
 		lacks []broker.Lack
@@ -430,7 +429,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	b := r.l.Leaf().Batch()
 	for i, v := range values {
 		var m broker.LeafMsg
-		if refused := r.check(c, f, v.topic, v.header, v.data, &m); refused != "" {
+		if refused := r.check(decode, f, v.topic, v.header, v.data, &m); refused != "" {
 			f.Tally.Drop(refused, time.Now())
 			answers[i] = answerDone
 			continue
@@ -443,7 +442,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			r.applying.Unlock()
 			continue
 		}
-		local[i], hashes[i] = r.l.account.Mapped(string(m.Subject)), hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data})
+		local[i], hashes[i] = r.account().Mapped(string(m.Subject)), hashOf(&mqttsession.Message{Header: m.Header, Data: m.Data})
 		if r.known != nil && hashes[i] != cleared { // first, because a subscriber may override it at once
 			r.known.set(f.scope, v.topic, crossing{hash: hashes[i]})
 		}
@@ -460,7 +459,7 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 		}
 	}
 	b.Flush()
-	var late []retainedValue
+	var late []peerValue
 	var renewed []string
 	for timeout := time.After(retryRetained); open > 0; open-- {
 		select {
@@ -483,17 +482,17 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 			}
 		case <-timeout:
 			return answers
-		case <-r.l.s.Context().Done():
+		case <-r.s.Context().Done():
 			return answers
 		}
 	}
 	if len(late) > 0 { // a client that has subscribed since the first attempt has got neither that nor a retained message
-		r.retain(c, f, late, wanted)
+		r.retain(decode, f, late, wanted)
 	}
 	if r.known != nil {
 		return answers
 	}
-	r.l.hub.shareRenewals(r.l.account.Name(), renewed)
+	r.hub.o.Renewed(r.account().Name(), renewed)
 	have, err := r.stored(local)
 	if err != nil {
 		return answers
@@ -501,37 +500,13 @@ func (r *retainedSync) retain(c *codec, f *retainedFlow, values []retainedValue,
 	return r.appendPlaces(answers, local, hashes, have)
 }
 
-// shareRenewals tells the other nodes of the values that an edge has renewed. No message has gone there, because
-// their subscribers must not get one. A node that misses this offers the values at its edges' next digests.
-func (h *Hub) shareRenewals(account string, subjects []string) {
-	if h.o.Nodes == nil || len(subjects) == 0 {
-		return
-	}
-	data, _ := json.Marshal(relayRequest{Account: account, Renewed: subjects}) // cannot fail: only strings
-	for _, node := range h.o.Nodes.PeerNames() {
-		go func() {
-			ctx, cancel := context.WithTimeout(context.Background(), shareTimeout)
-			defer cancel()
-			_, _ = h.o.Nodes.Call(ctx, node, RelayService, data) // an older node refuses it
-		}()
-	}
-}
-
-// takeRenewals passes another node's renewals to the watches, which read the values themselves.
-func (h *Hub) takeRenewals(req *relayRequest) {
-	acc := h.o.Broker.Account().Named(req.Account)
-	for _, subj := range req.Renewed {
-		acc.RetainedLate(&wire.Event{Subject: []byte(subj), Header: clearHeader, Data: []byte("not a clearing")})
-	}
-}
-
-// onLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.
-func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
+// OnLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.
+func (r *Sync) OnLive(m *frame.Message, decoded *broker.LeafMsg) {
 	if r == nil || m.Channel < traffic.FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
 		return
 	}
 	// No update would follow such a value. A clearing passes, because the topic may have an older copy.
-	if e := r.l.table().inbound[m.Channel]; e != nil && e.NoRetain && len(decoded.Data) > 0 {
+	if e := r.l.Entries()[m.Channel]; e != nil && !e.Outbound && e.NoRetain && len(decoded.Data) > 0 {
 		decoded.Header = wire.WithoutHeader(nil, decoded.Header, broker.HeaderRetain)
 		return
 	}
@@ -551,6 +526,6 @@ func (r *retainedSync) onLive(m *frame.Message, decoded *broker.LeafMsg) {
 		return
 	}
 	if r.known.set(f.scope, topic, crossing{hash: hashOf(&mqttsession.Message{Header: decoded.Header, Data: decoded.Data})}) {
-		r.wakeUp() // to save it
+		r.WakeUp() // to save it
 	}
 }

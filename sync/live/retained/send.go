@@ -1,4 +1,4 @@
-package live
+package retained
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/retry"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
@@ -20,11 +21,11 @@ import (
 )
 
 const (
-	// offerAfter is how long a change waits, so that a topic crosses at most that often.
-	offerAfter = time.Second
-	// verifyAfter is how long a topic must be quiet before a value that has crossed live is offered too. A
+	// OfferAfter is how long a change waits, so that a topic crosses at most that often.
+	OfferAfter = time.Second
+	// VerifyAfter is how long a topic must be quiet before a value that has crossed live is offered too. A
 	// drop on its entry ends the wait.
-	verifyAfter = 5 * time.Minute
+	VerifyAfter = 5 * time.Minute
 	// maxChanged limits the topics of an entry that wait. Further ones wait for the next connection.
 	maxChanged = 1 << 18
 	// maxStorePause limits the pause between the offers of a value that the receiver cannot store.
@@ -38,11 +39,11 @@ type change struct {
 	cleared bool // the topic is to be cleared if the sender has no value
 	lasting bool // the value has no expiry
 	mode    byte
-	pause   time.Duration // before an offer with modeStore
+	pause   retry.Backoff // before an offer with modeStore
 }
 
 // step does what is due, and returns when to look again. The zero time means never.
-func (r *retainedSync) step() (next time.Time, err error) {
+func (r *Sync) step() (next time.Time, err error) {
 	rescan, widened := r.rescan.Swap(false), r.rightsWidened()
 	r.retry = nil
 	for _, f := range r.inOrder() {
@@ -69,11 +70,11 @@ func (r *retainedSync) step() (next time.Time, err error) {
 
 // rightsWidened reports whether the edge has gained a right at this hub since the last call. Retained
 // messages that were held back may cross then, so the ends compare again.
-func (r *retainedSync) rightsWidened() bool {
-	if r.l.id == nil {
+func (r *Sync) rightsWidened() bool {
+	if r.hub == nil {
 		return false
 	}
-	now := r.l.id.Rights()
+	now := r.edgeRights()
 	before := r.rights.Swap(now)
 	lacks := func(list, other []string) bool {
 		return slices.ContainsFunc(other, func(item string) bool { return !slices.Contains(list, item) })
@@ -84,8 +85,8 @@ func (r *retainedSync) rightsWidened() bool {
 
 // inOrder returns the flows, the outbound ones first. A topic may have an entry in each direction. The hub must
 // have the edge's changes before a digest makes it offer its own, older values.
-func (r *retainedSync) inOrder() []*retainedFlow {
-	var outbound, inbound []*retainedFlow
+func (r *Sync) inOrder() []*flow {
+	var outbound, inbound []*flow
 	for _, channel := range slices.Sorted(maps.Keys(r.flows)) {
 		if f := r.flows[channel]; f.Outbound {
 			outbound = append(outbound, f)
@@ -97,7 +98,7 @@ func (r *retainedSync) inOrder() []*retainedFlow {
 }
 
 // stepFlow is step for one entry.
-func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
+func (r *Sync) stepFlow(f *flow) (next time.Time, err error) {
 	if err := r.confirmScan(f); err != nil {
 		return next, err
 	}
@@ -122,30 +123,22 @@ func (r *retainedSync) stepFlow(f *retainedFlow) (next time.Time, err error) {
 		return next, err
 	}
 	if next.IsZero() && (len(f.unconfirmed) > 0 || f.firstScan != nil) {
-		next = time.Now().Add(rescanAfter)
+		next = time.Now().Add(RescanAfter)
 	}
 	return next, nil
 }
 
-// rescanAfter is the time in which a cluster gets over the loss or the return of a node.
-const rescanAfter = 10 * time.Second
+// RescanAfter is the time in which a cluster gets over the loss or the return of a node.
+const RescanAfter = 10 * time.Second
 
-// rescanRetained makes the links ask for new digests, because a route that is down hides retained
-// messages from their watches.
-func (h *Hub) rescanRetained() {
-	if h.o.Retained == nil {
-		return
-	}
-	time.AfterFunc(rescanAfter, func() {
-		for _, l := range h.all() {
-			l.mqtt.retained.rescan.Store(true)
-			l.mqtt.retained.wakeUp()
-		}
-	})
+// Rescan makes a hub ask for new digests.
+func (r *Sync) Rescan() {
+	r.rescan.Store(true)
+	r.WakeUp()
 }
 
 // scan finds what has changed before this connection, once for each entry. A hub does so for each digest.
-func (r *retainedSync) scan(f *retainedFlow) error {
+func (r *Sync) scan(f *flow) error {
 	r.mu.Lock()
 	digest := r.digests[f.Channel]
 	if f.resend {
@@ -159,7 +152,7 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 		return r.sendDigest(f)
 	case f.watch == nil:
 		f.watch, _ = r.l.Leaf().WatchRetained(f.LocalPrefix+f.Subject(), func(m *broker.Msg, sent bool) { r.onChange(f, m, sent) }) // the entry is valid
-		if r.known == nil && r.l.account.Clustered() {
+		if r.known == nil && r.account().Clustered() {
 			f.firstScan = &firstScan{at: time.Now()}
 		}
 	}
@@ -206,7 +199,7 @@ func (r *retainedSync) scan(f *retainedFlow) error {
 }
 
 // readAll returns the versions and hashes of the values that this end may send, by topic.
-func (r *retainedSync) readAll(f *retainedFlow) (versions, hashes map[string]uint64, err error) {
+func (r *Sync) readAll(f *flow) (versions, hashes map[string]uint64, err error) {
 	versions, hashes = map[string]uint64{}, map[string]uint64{}
 	err = r.each([]string{f.LocalPrefix + f.Subject()}, func(m *mqttsession.RetainedMessage) error {
 		if topic := m.Subject[len(f.LocalPrefix):]; r.maySend(f, topic) {
@@ -218,7 +211,7 @@ func (r *retainedSync) readAll(f *retainedFlow) (versions, hashes map[string]uin
 }
 
 // compare offers an edge's values and clearings again in the buckets in which the hub has other values.
-func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64, gone map[string]crossing) error {
+func (r *Sync) compare(f *flow, hashes map[string]uint64, gone map[string]crossing) error {
 	n, again := bucketsFor(len(hashes)), map[string]change{}
 	answers, _, err := r.ask(f, append(beginRequest(kindCompare, f), digestOf(hashes, n)...), n)
 	if err != nil {
@@ -232,17 +225,11 @@ func (r *retainedSync) compare(f *retainedFlow, hashes map[string]uint64, gone m
 	return r.offerAll(f, again)
 }
 
-func (r *retainedSync) maySend(f *retainedFlow, topic string) bool {
-	return f.covers(topic) && subject.ValidLiteral(topic) && !r.withholds(f, topic) && (r.l.id == nil || r.l.id.Rights().MayReceive(f.LocalPrefix+topic, ""))
+func (r *Sync) maySend(f *flow, topic string) bool {
+	return f.covers(topic) && subject.ValidLiteral(topic) && !r.l.Withholds(f.Entry, topic) && (r.hub == nil || r.edgeRights().MayReceive(f.LocalPrefix+topic, ""))
 }
 
-// withholds reports whether an edge's value may be the copy of a message that `link { deny }` forbids.
-func (r *retainedSync) withholds(f *retainedFlow, topic string) bool {
-	c := r.l.copies()
-	return c != nil && c.Published([]byte(topic)) && r.l.Settings().Limits(f.Live)
-}
-
-func (r *retainedSync) sendDigest(f *retainedFlow) error {
+func (r *Sync) sendDigest(f *flow) error {
 	if err := r.checkBudget(f); err != nil {
 		return err
 	}
@@ -251,7 +238,7 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 	if err != nil {
 		return err
 	}
-	for _, pattern := range r.l.account.MappedPatterns(f.Subject()) {
+	for _, pattern := range r.account().MappedPatterns(f.Subject()) {
 		mapped, err := r.stored([]string{pattern})
 		if err != nil {
 			return err
@@ -260,7 +247,7 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 	}
 	for topic, c := range known {
 		versions[topic] = unverified // the value is lost
-		if ours := have[r.l.account.Mapped(topic)]; ours.hash == c.hash && c.hash != cleared || r.isOverridden(topic, c, ours) {
+		if ours := have[r.account().Mapped(topic)]; ours.hash == c.hash && c.hash != cleared || r.isOverridden(topic, c, ours) {
 			versions[topic] = c.version
 		}
 	}
@@ -269,17 +256,14 @@ func (r *retainedSync) sendDigest(f *retainedFlow) error {
 	r.mu.Lock()
 	f.buckets, f.unseen = n, known
 	r.mu.Unlock()
-	r.l.mu.Lock()
-	version := r.l.version // the hub waits for it, and so for the notice with the entry
-	r.l.mu.Unlock()
-	r.l.announce(version)
+	version := r.l.AnnounceInterest() // the hub waits for it, and so for the notice with the entry
 	err = r.send(f, append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
 	f.scanned = err == nil
 	return err
 }
 
 // answerDigest offers the hub's topics in the buckets in which the edge knows others, and the changed ones.
-func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, theirs []byte, changed map[string]change) error {
+func (r *Sync) answerDigest(f *flow, have map[string]uint64, theirs []byte, changed map[string]change) error {
 	n := len(theirs) / 8
 	ours := digestOf(have, n)
 	differs := func(i int) bool { return !bytes.Equal(ours[8*i:8*i+8], theirs[8*i:8*i+8]) }
@@ -310,7 +294,7 @@ func (r *retainedSync) answerDigest(f *retainedFlow, have map[string]uint64, the
 }
 
 // onChange notes a message that was retained at this end. It runs on the publisher's goroutine.
-func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
+func (r *Sync) onChange(f *flow, m *broker.Msg, sent bool) {
 	topic, ok := strings.CutPrefix(string(m.Subject), f.LocalPrefix)
 	if !ok || !r.maySend(f, topic) {
 		return
@@ -322,7 +306,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 		return
 	}
 	// A value that expires before its offer must still remove the one that it has replaced.
-	c := change{due: time.Now().Add(offerAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
+	c := change{due: time.Now().Add(OfferAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
 		c.mode, c.lasting = modeAgain, !expires(&mqttsession.Message{Header: m.Header})
 		if r.missed.remove(missedScope, string(m.Subject)) { // this message has replaced it
@@ -334,7 +318,7 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	c.cleared = c.cleared || old.cleared // another client's clearing may be stored after this value, although it came first
 	switch {
 	case sent:
-		c.due = c.due.Add(verifyAfter)
+		c.due = c.due.Add(VerifyAfter)
 	case waits && !old.live && old.mode != modeStore:
 		c.due = old.due
 	}
@@ -346,12 +330,12 @@ func (r *retainedSync) onChange(f *retainedFlow, m *broker.Msg, sent bool) {
 	f.urgent = f.urgent || !sent
 	r.mu.Unlock()
 	if added := fits && r.known != nil && r.known.set(f.scope, topic, crossing{place: unknownPlace}); wake || added && sent {
-		r.wakeUp()
+		r.WakeUp()
 	}
 }
 
 // takeDue returns the topics to offer now, and the time at which to look again.
-func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next time.Time) {
+func (r *Sync) takeDue(f *flow) (due map[string]change, next time.Time) {
 	now, dropped := time.Now(), f.Tally.Counters().Dropped
 	lossy, hurry := dropped != f.dropped, r.flushed != nil
 	f.dropped, due = dropped, map[string]change{}
@@ -367,12 +351,12 @@ func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next tim
 			due[topic] = c
 			delete(f.changed, topic)
 		} else if !c.live {
-			f.urgent = f.urgent || c.due.Sub(now) <= offerAfter
+			f.urgent = f.urgent || c.due.Sub(now) <= OfferAfter
 		}
 	}
 	switch {
 	case f.urgent:
-		next = now.Add(offerAfter / 4)
+		next = now.Add(OfferAfter / 4)
 	case len(f.changed) > 0:
 		next = now.Add(retryRetained)
 	}
@@ -380,16 +364,16 @@ func (r *retainedSync) takeDue(f *retainedFlow) (due map[string]change, next tim
 }
 
 // offerLater keeps a topic for another offer, unless it has changed again.
-func (r *retainedSync) offerLater(f *retainedFlow, topic string, c change) {
+func (r *Sync) offerLater(f *flow, topic string, c change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := f.changed[topic]; !ok {
-		f.changed[topic] = change{due: time.Now().Add(max(c.pause, retryRetained)), cleared: c.cleared, lasting: c.lasting, mode: c.mode, pause: c.pause}
+		f.changed[topic] = change{due: time.Now().Add(max(c.pause.Last(), retryRetained)), cleared: c.cleared, lasting: c.lasting, mode: c.mode, pause: c.pause}
 	}
 }
 
 // offerAll offers the topics, and keeps those for later that the receiver has not settled.
-func (r *retainedSync) offerAll(f *retainedFlow, topics map[string]change) (err error) {
+func (r *Sync) offerAll(f *flow, topics map[string]change) (err error) {
 	for list := range slices.Chunk(slices.Sorted(maps.Keys(topics)), maxOffer) {
 		if err = r.offer(f, list, topics); err != nil {
 			break
@@ -399,16 +383,16 @@ func (r *retainedSync) offerAll(f *retainedFlow, topics map[string]change) (err 
 		r.offerLater(f, topic, c)
 	}
 	if err == nil && len(topics) > 0 {
-		r.wakeUp() // to set the timer
+		r.WakeUp() // to set the timer
 	}
 	return err
 }
 
 // offer offers the listed topics, and sends the values that the receiver wants. It removes the settled
 // topics from open.
-func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]change) error {
-	if !r.l.awaitQueued() {
-		return context.Cause(r.l.s.Context())
+func (r *Sync) offer(f *flow, list []string, open map[string]change) error {
+	if !r.l.AwaitQueued() {
+		return context.Cause(r.s.Context())
 	}
 	type value struct {
 		hash, version    uint64
@@ -452,7 +436,7 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 			}
 			continue
 		}
-		if r.withholds(f, topic) { // it has crossed or changed before the denial
+		if r.l.Withholds(f.Entry, topic) { // it has crossed or changed before the denial
 			settle(topic, cleared, 0)
 			continue
 		}
@@ -489,20 +473,9 @@ func (r *retainedSync) offer(f *retainedFlow, list []string, open map[string]cha
 	return r.sendValues(f, wanted, open, settle)
 }
 
-// awaitQueued waits until the live messages that are queued now have been sent or dropped. It reports
-// false if the session ends first.
-func (l *Link) awaitQueued() bool {
-	now := time.Now()
-	return l.until(l.s.Context(), func() bool {
-		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool {
-			return ln != nil && !isBulk(ln.urgency) && ln.writing && !ln.taken.After(now)
-		})
-	})
-}
-
 // isOwed reports whether the peer has missed the present value of a topic. It counts a missed message that
 // another one has replaced.
-func (r *retainedSync) isOwed(f *retainedFlow, topic string, hash uint64) bool {
+func (r *Sync) isOwed(f *flow, topic string, hash uint64) bool {
 	c, ok := r.missed.get(missedScope, f.LocalPrefix+topic)
 	if !ok || c.hash == hash {
 		return ok
@@ -515,7 +488,7 @@ func (r *retainedSync) isOwed(f *retainedFlow, topic string, hash uint64) bool {
 
 // placeOf returns the place after which the hub's values are newer than an edge's version of a topic. It notes
 // a version that has not crossed yet.
-func (r *retainedSync) placeOf(f *retainedFlow, topic string, version uint64) uint64 {
+func (r *Sync) placeOf(f *flow, topic string, version uint64) uint64 {
 	c, ok := r.known.get(f.scope, topic)
 	if !ok && version == cleared {
 		c, ok = r.known.get(f.goneScope(), topic)
@@ -530,7 +503,7 @@ func (r *retainedSync) placeOf(f *retainedFlow, topic string, version uint64) ui
 var clearHeader = []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n")
 
 // sendValues sends the present values of the wanted topics, which map to their indexes in the offer.
-func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open map[string]change, settle func(topic string, version, place uint64)) error {
+func (r *Sync) sendValues(f *flow, wanted map[string]int, open map[string]change, settle func(topic string, version, place uint64)) error {
 	type item struct {
 		topic   string
 		version uint64
@@ -545,7 +518,9 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 				settle(topic, items[i].version, places[i])
 			case answerFull:
 				r.missed.remove(missedScope, f.LocalPrefix+topic)
-				open[topic] = change{cleared: true, mode: modeStore, pause: min(max(2*open[topic].pause, retryRetained), maxStorePause)}
+				pause := open[topic].pause
+				pause.Next(retryRetained, maxStorePause)
+				open[topic] = change{cleared: true, mode: modeStore, pause: pause}
 			}
 		}
 		req, items = beginRequest(kindValues, f), nil
@@ -555,7 +530,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 		index := wanted[topic]
 		delete(wanted, topic)
 		own, _ := cutWayBack(header)
-		if traffic.Exceeds(&broker.LeafMsg{Header: own, Data: data}, false, int(r.l.peerLimit.Load())) {
+		if _, limit := r.l.Limits(); traffic.Exceeds(&broker.LeafMsg{Header: own, Data: data}, false, limit) {
 			f.Tally.Drop(traffic.DropTooLarge, time.Now())
 			settle(topic, version, unknownPlace)
 			return nil
@@ -573,7 +548,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 			settle(topic, cleared, 0)
 			return nil
 		}
-		return add(topic, versionOf(m), r.l.withWayBack(m), m.Data)
+		return add(topic, versionOf(m), withWayBack(remainingHeader(m), r.l.WayBack(&m.Message)), m.Data)
 	}); err != nil {
 		return err
 	}
@@ -588,7 +563,7 @@ func (r *retainedSync) sendValues(f *retainedFlow, wanted map[string]int, open m
 	return flush()
 }
 
-func (r *retainedSync) changedAgain(f *retainedFlow, topic string) bool {
+func (r *Sync) changedAgain(f *flow, topic string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, ok := f.changed[topic]
@@ -596,19 +571,19 @@ func (r *retainedSync) changedAgain(f *retainedFlow, topic string) bool {
 }
 
 // local returns the subjects that the topics have at this end.
-func (f *retainedFlow) local(topics []string) (subjects []string) {
+func (f *flow) local(topics []string) (subjects []string) {
 	for _, topic := range topics {
 		subjects = append(subjects, f.LocalPrefix+topic)
 	}
 	return subjects
 }
 
-func beginRequest(kind byte, f *retainedFlow) []byte {
+func beginRequest(kind byte, f *flow) []byte {
 	return binary.AppendUvarint([]byte{kind}, f.Channel)
 }
 
 // ask sends a request with n items, unless n is 0, and returns the answer and the place for each.
-func (r *retainedSync) ask(f *retainedFlow, req []byte, n int) (answers []byte, places []uint64, err error) {
+func (r *Sync) ask(f *flow, req []byte, n int) (answers []byte, places []uint64, err error) {
 	if n == 0 {
 		return nil, nil, nil
 	}
@@ -625,15 +600,15 @@ func (r *retainedSync) ask(f *retainedFlow, req []byte, n int) (answers []byte, 
 			}
 			return answers[:n], places, nil
 		}
-		r.l.s.Cancel(frame.Errorf(frame.CodeProtocol, "%d answers came for %d retained topics", len(answers), n))
-	case <-r.l.s.Context().Done():
+		r.s.Cancel(frame.Errorf(frame.CodeProtocol, "%d answers came for %d retained topics", len(answers), n))
+	case <-r.s.Context().Done():
 	}
-	return nil, nil, context.Cause(r.l.s.Context())
+	return nil, nil, context.Cause(r.s.Context())
 }
 
 // send writes a request. It returns errPaused if the monthly budget has no room. Any other failure ends the session.
-func (r *retainedSync) send(f *retainedFlow, req []byte) (err error) {
-	s := r.l.s
+func (r *Sync) send(f *flow, req []byte) (err error) {
+	s := r.s
 	defer func() {
 		if err != nil && !errors.Is(err, errPaused) {
 			s.Cancel(err)
@@ -654,8 +629,8 @@ func (r *retainedSync) send(f *retainedFlow, req []byte) (err error) {
 		wire, req = frame.AppendPart(wire, t, req[:n], n < len(req), s.Has(frame.FeatureS2)), req[n:]
 	}
 	r.out.SetUrgency(f.laneUrgency())
-	if retry := r.out.Begin(len(wire)); retry != nil {
-		return f.pause(retry)
+	if room := r.out.Begin(len(wire)); room != nil {
+		return f.pause(room)
 	}
 	_, err = r.out.Write(wire)
 	r.out.End()

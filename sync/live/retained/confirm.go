@@ -1,4 +1,4 @@
-package live
+package retained
 
 import (
 	"bytes"
@@ -18,10 +18,10 @@ type offeredVersion struct {
 // confirm reads the unconfirmed topics again, and offers those that have another value by now. A node may
 // see another node's message before the leader has stored it. It has then offered the previous value, and
 // no further change would correct that.
-func (r *retainedSync) confirm(f *retainedFlow) error {
+func (r *Sync) confirm(f *flow) error {
 	due := map[string]uint64{}
 	for topic, o := range f.unconfirmed {
-		if time.Since(o.at) >= rescanAfter {
+		if time.Since(o.at) >= RescanAfter {
 			due[topic] = o.version
 		}
 	}
@@ -51,9 +51,9 @@ type firstScan struct {
 
 // confirmScan asks for another digest if the values differ from those of the first scan. Another node may have taken
 // a message before it learned of the watch, and the leader may have stored it after the read.
-func (r *retainedSync) confirmScan(f *retainedFlow) error {
+func (r *Sync) confirmScan(f *flow) error {
 	s := f.firstScan
-	if s == nil || time.Since(s.at) < rescanAfter {
+	if s == nil || time.Since(s.at) < RescanAfter {
 		return nil
 	}
 	have, _, err := r.readAll(f)

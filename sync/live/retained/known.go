@@ -1,4 +1,4 @@
-package live
+package retained
 
 import (
 	"cmp"
@@ -20,15 +20,11 @@ import (
 const retainedBucket = "live-retained"
 
 // saveVersionsEvery is the least time between two writes for changed versions. An outdated version costs
-// an offer; see also [Edge.SettleRetained]. A new topic is saved at once, because its clearing would otherwise not cross.
+// an offer; see also [Sync.VerifyNow]. A new topic is saved at once, because its clearing would otherwise not cross.
 const saveVersionsEvery = 5 * time.Minute
 
 // saveUrgentAfter is how long saveSoon waits for further changes.
 const saveUrgentAfter = 100 * time.Millisecond
-
-// maxSaved limits the topics of one write. A write copies the pages that it changes, so one for the whole list
-// would double the file.
-const maxSaved = 512
 
 // unverified is the version of a topic for which the ends have not compared their values.
 const unverified = 0
@@ -69,7 +65,7 @@ func decodeCrossing(b []byte) crossing {
 }
 
 // knownTopics is an edge's list of the retained topics that have crossed the link. A hub has one for
-// the topics that each absent edge has missed, and one for its [clearings].
+// the topics that each absent edge has missed, and one for its clearings.
 type knownTopics struct {
 	meta           traffic.Meta // may be nil
 	bucket, prefix string       // of its keys
@@ -257,7 +253,7 @@ func (k *knownTopics) save(all bool) error {
 	k.dirty, k.urgent, k.saved = map[[2]string]struct{}{}, false, time.Now()
 	k.mu.Unlock()
 	slices.SortFunc(kvs, func(a, b metadb.KV) int { return strings.Compare(a.Key, b.Key) })
-	for part := range slices.Chunk(kvs, maxSaved) {
+	for part := range slices.Chunk(kvs, traffic.MaxSaved) {
 		if err := k.meta.Put(k.bucket, part...); err != nil {
 			k.mu.Lock()
 			maps.Copy(k.dirty, dirty)
@@ -266,23 +262,4 @@ func (k *knownTopics) save(all bool) error {
 		}
 	}
 	return nil
-}
-
-// missedScope has the topics whose last retained message the peer's subscribers are still owed. Its subjects
-// are those of this end.
-const missedScope = "missed "
-
-// miss adds a message to missedScope. It reports false if it replaces another one, or does not fit.
-func (k *knownTopics) miss(subject string, c crossing) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	topics := k.topics(missedScope)
-	_, again := topics[subject]
-	if !again && len(topics) >= maxChanged {
-		return false
-	}
-	topics[subject] = c
-	k.touch(missedScope, subject, !again) // further ones are losses anyway, and must not wear the flash
-	k.saveSoon()
-	return !again
 }
