@@ -16,6 +16,8 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/live/absent"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -57,10 +59,10 @@ type Edge struct {
 	hold      atomic.Pointer[hold]  // set during a planned change of the connection
 	guard     atomic.Pointer[Guard] // see GuardBuckets
 	inboxes   inboxes
-	absence   absence
+	absence   *absent.Counter
 	retained  *retained.Edge
 	confirmed confirmedWrites
-	flights   flights
+	flights   flight.Mark
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
@@ -93,11 +95,10 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	o.Copies = cmp.Or(o.Copies, new(atomic.Pointer[plan.Copies]))
 	e := &Edge{o: o, seed: slices.Clone(seed), id: traffic.ReplyID(public), settings: &plan.Settings{}, interested: make(chan struct{})}
 	e.retained, e.total.MQTTLost = retained.NewEdge(o.Retained, o.Meta, o.Log), o.MQTTLost
-	e.absence.log, e.absence.edge, e.absence.missed = o.Log, e, e.retained.Missed()
-	e.absence.meta, e.absence.bucket, e.absence.key = o.Meta, metaBucket, interestKey
+	e.absence = absent.NewCounter(o.Meta, e.retained.Missed(), e.tallyFor, o.Log)
 	e.other.Parent, e.counted = &e.total, traffic.Tallies{}
 	e.restore()
-	e.flights.restore(o.Meta, o.MQTTUnsure)
+	e.flights.Restore(o.Meta, o.MQTTUnsure)
 	e.memory.limit.Store(edgeMemory)
 	e.memory.links = func() []*Link {
 		if l := e.Link(); l != nil {
@@ -130,7 +131,7 @@ func (e *Edge) Set(s *plan.Settings) {
 	if !s.HubAPI && e.Link() == nil {
 		e.inboxes.clear()
 	}
-	e.absence.restore()
+	e.absence.Restore(e.o.Broker)
 	e.Refresh()
 }
 
@@ -195,7 +196,7 @@ func (e *Edge) Attach(s *session.Session) {
 		}
 	}
 	s.Register(service)
-	l.attachMQTT(&e.absence)
+	l.attachMQTT(e.absence, &e.flights)
 	l.mqtt.retained = e.retained.Attach(s, retainedLink{l})
 }
 

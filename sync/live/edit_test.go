@@ -232,7 +232,7 @@ func TestPlanThatWaits(t *testing.T) {
 			contains(t, "the domain", e.live.Status().DomainRefused, "edge plan accept")
 			l := node.live.Link("", "s1")
 			l.work.Lock()
-			contains(t, "what counts while the edge is absent", fmt.Sprint(interestOf(l)), "{cmd.open.> ")
+			contains(t, "what counts while the edge is absent", fmt.Sprint(absentLink{l}.Record()), "{cmd.open.> ")
 			l.work.Unlock()
 			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
 		}

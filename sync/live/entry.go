@@ -138,7 +138,7 @@ func (l *Link) watch(e *entry) {
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = maxSubjects
 	}
-	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, l.outlastLeader(a.prefix+a.pattern, func(in broker.Interest, present bool) {
+	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, l.mqtt.leaders.Outlast(l.s, l.account.Name(), a.prefix+a.pattern, func(in broker.Interest, present bool) {
 		l.mu.Lock()
 		changed := a.change(in, present) && l.announcers[a.channel] == a
 		if changed {

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/traffic"
 )
 
@@ -76,7 +77,7 @@ type hold struct {
 	ending  bool                       // no link may take the port any more
 	ended   bool
 	dropped uint64
-	flight  *flight // nil until the hold has an acknowledged MQTT message
+	flight  *flight.Flight // nil until the hold has an acknowledged MQTT message
 	timer   *time.Timer
 }
 
@@ -139,7 +140,7 @@ func (h *hold) add(m *broker.LeafMsg, r traffic.Route) bool {
 func (h *hold) push(m queued) {
 	h.queue.push(m)
 	if h.flight == nil && traffic.IsPromised(m.msg, &m.route) {
-		h.flight = h.port.link.Load().flights().begin()
+		h.flight = h.port.link.Load().mqtt.mark.Begin()
 	}
 }
 
@@ -213,7 +214,7 @@ func (h *hold) end() {
 				}
 			}
 		}
-		h.flight.end(true)
+		h.flight.End(true)
 		h.onEnd(h, h.dropped)
 		close(h.done)
 	})

@@ -20,6 +20,8 @@ import (
 	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
+	"petiole/sync/live/absent"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -54,7 +56,7 @@ type HubOptions struct {
 	// MQTTLost and MQTTUnsure are as in [EdgeOptions].
 	MQTTLost, MQTTUnsure func()
 	// SessionLeader is nil for a single hub.
-	SessionLeader SessionLeader
+	SessionLeader flight.SessionLeader
 	// Meta may be nil. The node then forgets its absent edges when it stops.
 	Meta traffic.Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
@@ -74,22 +76,19 @@ type Hub struct {
 
 	memory   memory
 	retained *retained.Hub
-	flights  flights
-	leaders  leaderWatches
+	flights  flight.Mark
+	leaders  *flight.Leaders // may be nil
+	absent   *absent.Hub
 
 	schedules scheduleGate
 
-	recording sync.Mutex  // orders the changes of the edges' records; taken before mu and absence.mu
-	recorded  sync.Map    // the time at which this run has last stored the record of each device
-	stopped   atomic.Bool // set by Save
+	stopped atomic.Bool // set by Save
 
 	mu     sync.Mutex
 	links  map[*auth.Identity]*Link
 	past   map[traffic.Device]*past
 	holds  map[traffic.Device]*hold
 	pruned time.Time // when the field past was last pruned
-
-	absences map[traffic.Device]*absence
 }
 
 // NewHub returns a hub without edges.
@@ -107,15 +106,19 @@ func NewHub(o HubOptions) *Hub {
 	if o.Retained == nil { // only MQTT needs it
 		o.Meta = nil
 	}
-	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}, absences: map[traffic.Device]*absence{}}
+	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}}
 	h.total.MQTTLost = o.MQTTLost
 	h.retained = retained.NewHub(retained.HubOptions{Store: o.Retained, Meta: o.Meta, Log: o.Log, Stopped: h.stopped.Load, Renewed: h.shareRenewals})
 	h.memory.limit.Store(hubMemory)
 	h.memory.links = h.all
-	h.flights.restore(o.Meta, o.MQTTUnsure)
-	if err := h.restoreAbsences(); err != nil {
-		o.Log.Warn("the edges' last subscriptions cannot be read, so their drops are not counted until they connect", "err", err)
+	h.flights.Restore(o.Meta, o.MQTTUnsure)
+	if o.Retained != nil && o.SessionLeader != nil {
+		h.leaders = flight.NewLeaders(o.SessionLeader, &h.flights, h.stopped.Load)
 	}
+	h.absent = absent.NewHub(absent.HubOptions{
+		Broker: o.Broker, Retained: h.retained, Total: &h.total, Meta: o.Meta, Log: o.Log,
+		Stopped: h.stopped.Load, Revoked: o.Revoked, Nodes: o.Nodes, Share: h.shareRecords,
+	})
 	return h
 }
 
@@ -156,8 +159,10 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		}
 	}
 	s.Register(service)
-	l.attachMQTT(h.absenceOf(deviceOf(id)))
-	l.mqtt.retained = h.retained.Attach(s, retainedLink{l}, l.mqtt.absence.missed, id.Rights, func() { h.fetchOwed(l) })
+	counter := h.absent.CounterOf(deviceOf(id))
+	l.mqtt.leaders = h.leaders
+	l.attachMQTT(counter, &h.flights)
+	l.mqtt.retained = h.retained.Attach(s, retainedLink{l}, counter.Missed(), id.Rights, func() { h.fetchOwed(l) })
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add
@@ -361,7 +366,7 @@ func (l *Link) loginRemedy() string {
 func (h *Hub) NodeLost() {
 	h.nodesLost.Add(1)
 	h.rescanRetained()
-	h.adoptAfter(0)
+	h.absent.NodeLost()
 	for _, l := range h.all() {
 		l.work.Lock()
 		if l.domains.heard.HubAPI {

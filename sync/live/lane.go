@@ -118,7 +118,9 @@ func (l *Link) enqueue(m *broker.LeafMsg, r traffic.Route) (dropped string) {
 		return refused
 	}
 	ln.push(item)
-	l.noteQueued(kept, &r, now)
+	if traffic.IsPromised(kept, &r) {
+		l.mqtt.flight.Queued(now)
+	}
 	if ln.isCrowded(now) {
 		l.crowdedLane.Store(ln)
 	}

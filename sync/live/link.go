@@ -288,7 +288,7 @@ func (l *Link) refresh() {
 	l.applyDomains() // first, because its notice must precede the deliveries that it permits
 	l.mqtt.withdrew.Store(l.Away())
 	if l.Away() { // count before the subscriptions end
-		l.mqtt.absence.update(l)
+		l.mqtt.absence.Update()
 	}
 	l.applyEntries()
 	l.peerChanged()

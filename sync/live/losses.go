@@ -13,6 +13,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/traffic"
 )
 
@@ -57,7 +58,7 @@ type past struct {
 	described *Status // see Link.described
 	held      uint64  // the messages that a hold has dropped
 
-	flight      *flight // may be nil
+	flight      *flight.Flight // may be nil
 	settledMQTT atomic.Bool
 }
 
@@ -66,7 +67,7 @@ type pastFlow struct {
 	live  plan.Live
 	tally *traffic.Tally
 	sent  uint64
-	acked ackedRuns
+	acked flight.Runs
 }
 
 // countArrivals counts n messages for the entry that their channel names.
@@ -103,9 +104,10 @@ func (l *Link) remember() *past {
 	if l.Leaf() == nil {
 		return nil
 	}
+	acked, open := l.mqtt.flight.Close()
 	p := &past{
 		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
-		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(),
+		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(open, l.drained || len(acked) == 0),
 		tallies: l.tallies, described: l.described.Load(), objects: pastObjects{unfinished: l.unfinished, sent: l.sent.Load()},
 	}
 	if l.id == nil {
@@ -118,7 +120,7 @@ func (l *Link) remember() *past {
 	for _, e := range l.allEntries() {
 		switch n := e.Crossed.Load(); {
 		case e.Outbound && n > 0:
-			p.entries[e.Channel] = pastFlow{e.Live, e.Tally, n, l.mqtt.acked[e.Channel]}
+			p.entries[e.Channel] = pastFlow{e.Live, e.Tally, n, acked[e.Channel]}
 			p.other.sent -= n
 		case !e.Outbound && n > 0:
 			p.got.Entries[e.Channel] = n
@@ -282,4 +284,36 @@ func (h *Hub) takePast(d traffic.Device) *past {
 
 func deviceOf(id *auth.Identity) traffic.Device {
 	return traffic.Device{Account: id.Account, Key: id.EdgeID}
+}
+
+// openFlight returns f, the flight of a connection that has ended, unless its fate is known. The caller holds l.work
+// and l.mu.
+func (l *Link) openFlight(f *flight.Flight, known bool) *flight.Flight {
+	if !l.s.Has(frame.FeatureLiveChanges) { // an older peer never says what it has got
+		l.presence.observe(l.s.Arrivals())
+		orderly := l.stopping.Load() || frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
+		f.End(known || orderly && !l.presence.due)
+		return nil
+	}
+	if known || f == nil {
+		f.End(true)
+		return nil
+	}
+	time.AfterFunc(keepPast, func() { f.End(false) })
+	return f
+}
+
+// settleMQTT counts the lost messages if got is the peer's count for the connection, and otherwise reports a doubt
+// about those in flight. Only its first call has an effect. got may be nil.
+func (p *past) settleMQTT(got *arrivals) {
+	if p.settledMQTT.Swap(true) {
+		return
+	}
+	known := got != nil && got.Connection == p.got.Connection
+	for channel, f := range p.entries {
+		if known {
+			f.acked.LoseAfter(got.Entries[channel], f.tally)
+		}
+	}
+	p.flight.End(known)
 }

@@ -1,57 +1,47 @@
 package live
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
 	"petiole/sync/frame"
+	"petiole/sync/live/absent"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/retained"
+	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
 
-// This file joins a link with the parts that serve MQTT:
-//
-//	mqtt_writes*.go    writes to imports whose publisher waits for the hub's stream
-//	mqtt_missed*.go    counts the messages at QoS 1 and 2 that an absent peer misses
-//	mqtt_lost.go       counts those that were on the way when a connection ended
-//	mqtt_flight.go     reports a doubt if a restart prevents that count
-//	mqtt_leader.go     reports a doubt if a cluster's sessions lose their leader
-//	mqtt_retained*.go  keeps the retained messages of live entries current at the other end
-//	mqtt_response.go   leads the answers to a stored request back over the link
-//	mqtt_known.go      the lists of topics that an end remembers for that
-//	mqtt_local.go      what the receiver's own clients do to those topics
+// This file joins a link with the parts that serve MQTT.
 
 // mqttLink is the state of one connection for MQTT.
 type mqttLink struct {
 	writes   *confirmedWrites // nil at a hub
-	absence  *absence         // of the peer, across connections
-	ended    atomic.Bool      // absence knows that the connection has ended; set under Link.work
-	withdrew atomic.Bool      // the link has ended its subscriptions, so a hold gets no more messages; set under Link.work
-	mature   bool             // the connection is older than settleWithin; guarded by Link.work
-	earlier  *arrivals        // at a hub, what the edge got on its last connection; set before the link opens
-	reported *arrivals        // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu
-	retained *retained.Sync   // nil if this end has no retained messages
+	absence  *absent.Conn
+	ended    atomic.Bool    // absence knows that the connection has ended; set under Link.work
+	withdrew atomic.Bool    // the link has ended its subscriptions, so a hold gets no more messages; set under Link.work
+	mature   bool           // the connection is older than settleWithin; guarded by Link.work
+	earlier  *arrivals      // at a hub, what the edge got on its last connection; set before the link opens
+	reported *arrivals      // at a hub, what the edge got on this one, as another node has reported; guarded by Hub.mu
+	retained *retained.Sync // nil if this end has no retained messages
 
-	// See [Link.showLinked]. Guarded by Link.work.
-	linked *broker.LeafSubscription
-	shown  bool // linked is set, or about to be
-
-	// Guarded by Link.mu.
-	acked  map[uint64]ackedRuns // by channel
-	flight *flight              // nil if all acknowledged messages have arrived
+	mark    *flight.Mark
+	flight  *flight.Tracker
+	leaders *flight.Leaders // nil unless this end is a cluster's node that serves MQTT
 
 	inboxOnce sync.Once
 	inbox     string // see ackInbox
 }
 
 // attachMQTT registers the services for MQTT.
-func (l *Link) attachMQTT(a *absence) {
-	l.mqtt.absence = a
+func (l *Link) attachMQTT(a *absent.Counter, mark *flight.Mark) {
+	l.mqtt.absence = a.Attach(l.s.Context(), absentLink{l})
+	l.mqtt.mark, l.mqtt.flight = mark, mark.Track(l.s.Context(), l.isStalled)
 	confirm := session.Service{Feature: frame.FeatureConfirm}
-	if a.edge != nil {
-		l.mqtt.writes = &a.edge.confirmed
+	if l.edge != nil {
+		l.mqtt.writes = &l.edge.confirmed
 		confirm.Notices = map[string]func([]byte){writtenTopic: l.onWritten}
 	}
 	if l.without&frame.FeatureConfirm == 0 {
@@ -60,7 +50,7 @@ func (l *Link) attachMQTT(a *absence) {
 	time.AfterFunc(settleWithin, func() {
 		l.work.Lock()
 		defer l.work.Unlock()
-		if l.mqtt.mature = true; l.s.IsReady() && l.isCurrent() {
+		if l.mqtt.mature = true; l.s.IsReady() && (absentLink{l}).IsCurrent() {
 			l.peerChanged()
 		}
 	})
@@ -69,7 +59,7 @@ func (l *Link) attachMQTT(a *absence) {
 // peerChanged is called after a change of the entries, of the peer's subscriptions, or of whether the peer
 // answers. The caller holds l.work.
 func (l *Link) peerChanged() {
-	l.mqtt.absence.update(l)
+	l.mqtt.absence.Update()
 	if r := l.mqtt.retained; r != nil {
 		r.WakeUp()
 	}
@@ -91,4 +81,35 @@ func (l *Link) successor() (next *Link, holding bool) {
 	default:
 		return l, true
 	}
+}
+
+// noteSent is called after [Route.countSent].
+func (l *Link) noteSent(m *queued) {
+	if m.route.Write && m.route.Channel == traffic.ChannelConfirmed {
+		l.noteWriteSent(m.msg)
+	}
+	if e := m.route.Entry; e != nil && traffic.IsPromised(m.msg, &m.route) {
+		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
+	}
+}
+
+// noteForSessions is called before a live message is published.
+func (l *Link) noteForSessions(f *frame.Message) {
+	if l.mqtt.leaders == nil || !traffic.ArrivesPromised(f) {
+		return
+	}
+	l.mu.Lock()
+	a := l.announcers[f.Channel]
+	wanted := a != nil && a.standby.count+a.standby.long+a.members.count > 0
+	l.mu.Unlock()
+	if wanted {
+		l.mqtt.leaders.Watch(l.account.Name())
+	}
+}
+
+// isStalled reports whether a writer waits for the line, or the peer has not answered a ping.
+func (l *Link) isStalled() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing && time.Since(ln.moved) > time.Second }) || l.presence.pingedAt > 0
 }

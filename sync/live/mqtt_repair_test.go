@@ -16,7 +16,9 @@ import (
 	"petiole/internal/mqtt/packet"
 	"petiole/storage/metadb"
 	"petiole/sync/link"
+	"petiole/sync/live/absent"
 	"petiole/sync/live/retained"
+	"petiole/sync/live/traffic"
 )
 
 // way is one direction of a link with the entry t.>.
@@ -275,7 +277,7 @@ func TestHubRemembersAbsentEdge(t *testing.T) {
 				device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 				device.Subscribe("cmd/#", 1)
 				retain(device, "state/a=1", "state/b=1")
-				time.Sleep(3 * saveInterestEvery)
+				time.Sleep(3 * absent.SaveEvery)
 				retain(operator, "cmd/a=close", "state/a=")
 				heard(device)
 
@@ -284,9 +286,7 @@ func TestHubRemembersAbsentEdge(t *testing.T) {
 					old := hub.live
 					if change == "restart" {
 						old.Save()
-						for _, a := range old.absences {
-							a.end()
-						}
+						old.absent.CounterOf(traffic.Device{Key: e.link.EdgeID()}).End()
 					} else {
 						o.Meta, o.Nodes = nil, twoNodes{old}
 					}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +16,9 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/metadb"
+	"petiole/sync/live/absent"
+	"petiole/sync/live/flight"
+	"petiole/sync/live/traffic"
 )
 
 // process is the database of one run of a program. A dead one writes nothing.
@@ -75,7 +77,7 @@ type interestWrites struct {
 }
 
 func (w *interestWrites) Put(bucket string, kvs ...metadb.KV) error {
-	if bucket == metaBucket && kvs[0].Key == interestKey {
+	if bucket == traffic.MetaBucket && kvs[0].Key == "interest" {
 		w.n.Add(1)
 	}
 	return w.DB.Put(bucket, kvs...)
@@ -83,8 +85,9 @@ func (w *interestWrites) Put(bucket string, kvs ...metadb.KV) error {
 
 func TestSubscriptionsAreSavedSoonButNotOften(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		office, e, writes := r.client(r.single().broker), r.edge("s1"), &interestWrites{DB: r.database()}
-		e.live.absence.meta = writes
+		writes := &interestWrites{DB: r.database()}
+		r.meta = writes
+		office, e := r.client(r.single().broker), r.edge("s1")
 		e.live.Set(&plan.Settings{Live: []plan.Live{{Up: "alarm.>", Prefix: "s1"}}})
 		time.Sleep(time.Minute)
 		subscribe := func(from, to int) (saves int64) {
@@ -102,8 +105,8 @@ func TestSubscriptionsAreSavedSoonButNotOften(t *testing.T) {
 }
 
 func TestOneNodeCountsForAbsentEdge(t *testing.T) {
-	simulate(t, func(_ *testing.T, r *rig) {
-		r.mqtt = true
+	simulate(t, func(t *testing.T, r *rig) {
+		r.mqtt, r.device = true, linktest.Device(t)
 		r.rights.Store(permit("state.>", "cmd.>"))
 		hub, cluster := r.single(), new(fakeCluster)
 		var losses atomic.Int64
@@ -122,12 +125,7 @@ func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 			h := v.(*Hub)
 			h.o.Meta.(*process).dead.Store(true)
 			h.Save()
-			h.mu.Lock()
-			absences := maps.Clone(h.absences)
-			h.mu.Unlock()
-			for _, a := range absences {
-				a.end()
-			}
+			h.absent.CounterOf(traffic.Device{Key: must(r.device.PublicKey())}).End()
 			for _, other := range cluster.up.Range {
 				other.(*Hub).NodeLost()
 			}
@@ -143,7 +141,7 @@ func TestOneNodeCountsForAbsentEdge(t *testing.T) {
 		device, operator := r.dial(e.broker, packet.V5, mqtttest.Connect{}), r.dial(hub.broker, packet.V5, mqtttest.Connect{})
 		device.Subscribe("cmd/#", 1)
 		retain(device, "state/a=1", "state/b=1")
-		time.Sleep(3 * saveInterestEvery)
+		time.Sleep(3 * absent.SaveEvery)
 		start("c") // it gets the record late
 		countsOnce := func(when string) {
 			time.Sleep(time.Second)
@@ -191,10 +189,14 @@ func TestNextNodeSharesItsRecordAtOnce(t *testing.T) {
 		e := r.startEdge("s1", plan.Live{Down: "cmd.>", Prefix: "s1"})
 		testwait.Until(r.t, "the link", func() bool { return e.link.Status().Connected })
 		began := time.Now()
-		for len(must(other.records(""))) == 0 && time.Since(began) < saveInterestAfter {
+		records := func() (n int) {
+			r.must(other.o.Meta.ForEach("live-edges", "", func(string, []byte) error { n++; return nil }))
+			return n
+		}
+		for records() == 0 && time.Since(began) < absent.SaveAfter {
 			time.Sleep(delay)
 		}
-		r.equal("the record has come early", time.Since(began) < saveInterestAfter, true)
+		r.equal("the record has come early", time.Since(began) < absent.SaveAfter, true)
 	})
 }
 
@@ -249,11 +251,10 @@ func TestNoLossWhileLinkedAtOlderNode(t *testing.T) {
 		r.mqtt = true
 		hub := r.single()
 		var losses atomic.Int64
-		hub.live.total.MQTTLost = func() { losses.Add(1) }
-		nodes := olderNodes{lateNodes{twoNodes{hub.live}, make(chan struct{})}}
+		nodes := &olderNodes{lateNodes{settled: make(chan struct{})}}
 		defer close(nodes.settled)
-		settle()
-		hub.live.o.Nodes = nodes
+		r.reopen(hub, func(o *HubOptions) { o.Nodes = nodes })
+		nodes.other, hub.live.total.MQTTLost = hub.live, func() { losses.Add(1) }
 		e := r.shop("s1")
 		r.client(e.broker).listen("cmd.valve", "")
 		settle()
@@ -276,10 +277,10 @@ func TestRestartHidesNoMessageInFlight(t *testing.T) {
 		doubt      bool
 	}{
 		{},
-		{crash: true, quiet: 2 * landAfter},
+		{crash: true, quiet: 2 * flight.LandAfter},
 		{cut: true, doubt: true},
 		{cut: true, crash: true, doubt: true},
-		{cut: true, crash: true, quiet: 2 * landAfter, doubt: true},
+		{cut: true, crash: true, quiet: 2 * flight.LandAfter, doubt: true},
 	} {
 		for _, entry := range []plan.Live{{Up: "t.>"}, {Down: "t.>"}} {
 			for _, end := range []string{"edge", "hub"} {

@@ -2,7 +2,6 @@ package live
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -91,12 +90,7 @@ func (h *Hub) shareRenewals(account string, subjects []string) {
 	if h.o.Nodes == nil || len(subjects) == 0 {
 		return
 	}
-	data, _ := json.Marshal(relayRequest{Account: account, Renewed: subjects}) // cannot fail: only strings
 	for _, node := range h.o.Nodes.PeerNames() {
-		go func() {
-			ctx, cancel := context.WithTimeout(context.Background(), shareTimeout)
-			defer cancel()
-			_, _ = h.o.Nodes.Call(ctx, node, RelayService, data) // an older node refuses it
-		}()
+		go func() { _ = h.share(node, relayRequest{Account: account, Renewed: subjects}) }() // an older node refuses it
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
+	"petiole/sync/live/absent"
 	"petiole/sync/live/retained"
 )
 
@@ -255,11 +256,11 @@ func TestEdgeRemembersAcrossRestart(t *testing.T) {
 		defer meta.Close()
 		hub := r.single()
 		entry := plan.Live{Up: "alarm.>", Prefix: "s1"}
+		r.meta = meta
 		e := r.edge("s1")
-		e.live.absence.meta = meta
 		e.live.Set(&plan.Settings{Live: []plan.Live{entry}})
 		r.client(hub.broker).listen("s1.alarm.fire", "")
-		time.Sleep(3 * saveInterestEvery)
+		time.Sleep(3 * absent.SaveEvery)
 		lost := 0
 
 		b := r.newBroker(broker.Options{})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/sync/live/absent"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
@@ -35,18 +36,11 @@ const (
 
 // Nodes connects a hub's node to the other nodes of its cluster.
 type Nodes interface {
-	Name() string
-	// PeerNames lists the other nodes that are up.
-	PeerNames() []string
+	absent.Nodes
 	// Call calls a service on another node.
 	Call(ctx context.Context, node, service string, request []byte) ([]byte, error)
-	// SettleMessages waits until all nodes know this node's subscriptions, and until the messages that
-	// they have sent before have been delivered here.
-	SettleMessages(ctx context.Context) error
 	// SkipEarlier keeps from a new leaf the messages that the other nodes have sent so far.
 	SkipEarlier(*broker.Leaf)
-	// HasOlder reports whether a node that is up has an earlier release.
-	HasOlder() bool
 }
 
 type relayRequest struct {
@@ -59,9 +53,7 @@ type relayRequest struct {
 
 	Renewed []string `json:"renewed,omitempty"` // instead of these steps; see Hub.shareRenewals
 
-	// Instead of all other fields; see Hub.share.
-	Records    []savedInterest `json:"records,omitempty"`
-	RecordsFor string          `json:"records_for,omitempty"`
+	absent.Shared // instead of all other fields
 }
 
 type relayResponse struct {
@@ -82,7 +74,7 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	}
 	d := traffic.Device{Account: req.Account, Key: req.Device}
 	if len(req.Records) > 0 || req.RecordsFor != "" {
-		h.takeRecords(&req)
+		h.absent.Take(req.Shared)
 		return nil, nil
 	}
 	if len(req.Renewed) > 0 {
@@ -230,4 +222,15 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	held.mu.Unlock()
 	held.park()
 	return held
+}
+
+const shareTimeout = 10 * time.Second
+
+// share sends another node a request whose response is empty.
+func (h *Hub) share(node string, req relayRequest) error {
+	data, _ := json.Marshal(req) // cannot fail: only strings, numbers and the present time
+	ctx, cancel := context.WithTimeout(context.Background(), shareTimeout)
+	defer cancel()
+	_, err := h.o.Nodes.Call(ctx, node, RelayService, data)
+	return err
 }

@@ -85,7 +85,7 @@ func (l *Link) onStop(ctx context.Context, _ string, request []byte) ([]byte, er
 		return nil, frame.Errorf(frame.CodeProtocol, "the notice of a stop is malformed")
 	}
 	if peer.Arrived {
-		l.land()
+		l.mqtt.flight.Land()
 		return nil, nil
 	}
 	l.stopAccepting()
@@ -123,7 +123,7 @@ type savedFlow struct {
 
 // Save stores what the stop may have lost. The next run shows it. Call it after [Edge.Finish].
 func (e *Edge) Save() {
-	e.flights.flush()
+	e.flights.Flush()
 	if !e.running.Load() {
 		return
 	}
@@ -197,5 +197,16 @@ func (e *Edge) restore() {
 	}
 	if run.Got != nil || len(run.Flows) > 0 { // the counts must not be taken over twice
 		e.markRunning()
+	}
+}
+
+// confirmArrival tells the peer that this end, which is about to stop, has got all its messages.
+func (l *Link) confirmArrival(ctx context.Context) {
+	l.work.Lock()
+	drained := l.drained
+	l.work.Unlock()
+	if drained {
+		request, _ := json.Marshal(farewell{Sent: l.sent.Load(), Arrived: true}) // cannot fail: only plain values
+		_, _ = l.s.Request(ctx, stopTopic, request)                              // the peer otherwise reports a doubt
 	}
 }

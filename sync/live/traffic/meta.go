@@ -11,3 +11,6 @@ type Meta interface {
 // MaxSaved limits the keys of one write. A write copies the pages that it changes, so one for a whole list
 // would double the file.
 const MaxSaved = 512
+
+// MetaBucket has the single records of a program, each under its own key.
+const MetaBucket = "live"

@@ -1,4 +1,4 @@
-package live
+package absent
 
 import (
 	"cmp"
@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/subject"
 	"petiole/storage/metadb"
 	"petiole/sync/live/traffic"
 )
@@ -22,40 +20,36 @@ const (
 	adoptStagger = 250 * time.Millisecond
 	// adoptAfterUp is the time that the other nodes get to connect after a start.
 	adoptAfterUp = 3 * time.Second
-	shareTimeout = 10 * time.Second
 	sharePage    = 256 // records in one request
 )
 
-// ownership orders the records of an edge. Later subscriptions win, and then later adoptions.
-type ownership struct {
-	Saved     int64  `json:"saved"` // in Unix nanoseconds
-	Adoptions int    `json:"adoptions,omitempty"`
-	Node      string `json:"node"`
+// Nodes connects a hub's node to the other nodes of its cluster.
+type Nodes interface {
+	Name() string
+	// PeerNames lists the other nodes that are up.
+	PeerNames() []string
+	// SettleMessages waits until all nodes know this node's subscriptions, and until the messages that
+	// they have sent before have been delivered here.
+	SettleMessages(ctx context.Context) error
+	// HasOlder reports whether a node that is up has an earlier release.
+	HasOlder() bool
 }
 
-// owner returns the zero value for a record that a single hub has written.
-func (s *savedInterest) owner() ownership { return *cmp.Or(s.Owner, &ownership{}) }
-
-func (o ownership) beats(other ownership) bool {
-	return cmp.Or(cmp.Compare(o.Saved, other.Saved), cmp.Compare(o.Adoptions, other.Adoptions), cmp.Compare(other.Node, o.Node)) > 0
+// Shared is what one node sends another.
+type Shared struct {
+	Records    []Record `json:"records,omitempty"`
+	RecordsFor string   `json:"records_for,omitempty"` // the node that asks for the receiver's own records
 }
 
-func (h *Hub) owns(s *savedInterest) bool {
+func (h *Hub) owns(s *Record) bool {
 	return h.o.Nodes == nil || s.Owner == nil || s.Owner.Node == h.o.Nodes.Name()
 }
 
-// isEmpty reports whether the record only cancels earlier ones.
-func (s *savedInterest) isEmpty() bool { return s.Edge == nil || len(s.Entries)+len(s.Edge.Up) == 0 }
-
-func (s *savedInterest) device() traffic.Device {
-	return traffic.Device{Account: s.Edge.Account, Key: s.Edge.Key}
-}
-
 // records returns the edges' records whose keys begin with prefix. With an error it still returns the readable ones.
-func (h *Hub) records(prefix string) (list []savedInterest, err error) {
+func (h *Hub) records(prefix string) (list []Record, err error) {
 	var malformed error
 	err = h.o.Meta.ForEach(edgesBucket, prefix, func(_ string, doc []byte) error {
-		var s savedInterest
+		var s Record
 		if err := json.Unmarshal(doc, &s); err != nil {
 			malformed = err
 		} else if s.Edge != nil {
@@ -67,14 +61,14 @@ func (h *Hub) records(prefix string) (list []savedInterest, err error) {
 }
 
 // recordOf returns the zero value if the edge has no readable record.
-func (h *Hub) recordOf(key string) savedInterest {
+func (h *Hub) recordOf(key string) Record {
 	if list, _ := h.records(key); len(list) > 0 {
 		return list[0]
 	}
-	return savedInterest{}
+	return Record{}
 }
 
-func (h *Hub) storeRecords(list ...savedInterest) {
+func (h *Hub) storeRecords(list ...Record) {
 	var kvs []metadb.KV
 	for _, s := range list {
 		doc, _ := json.Marshal(s) // cannot fail: only strings, numbers and the present time
@@ -87,14 +81,14 @@ func (h *Hub) storeRecords(list ...savedInterest) {
 }
 
 // saveRecord saves a.saved, and makes this node the owner. If a.saved is empty, it cancels the record.
-func (h *Hub) saveRecord(a *absence) {
+func (h *Hub) saveRecord(a *Counter) {
 	h.recording.Lock()
 	defer h.recording.Unlock()
 	a.mu.Lock()
 	doc, linked := a.saved, a.linked.Load()
 	a.mu.Unlock()
 	old := h.recordOf(a.key)
-	var next savedInterest
+	var next Record
 	o := old.owner()
 	o.Saved, o.Adoptions = max(time.Now().UnixNano(), o.Saved+1), 0
 	if json.Unmarshal([]byte(doc), &next) != nil {
@@ -105,7 +99,7 @@ func (h *Hub) saveRecord(a *absence) {
 			_ = h.o.Meta.Put(edgesBucket, metadb.KV{Key: a.key}) // the next start then expires the record again
 			return
 		}
-		next.Edge = &savedEdge{Account: old.Edge.Account, Key: old.Edge.Key}
+		next.Edge = &Edge{Account: old.Edge.Account, Key: old.Edge.Key}
 		if !linked { // another node may have later subscriptions
 			o = old.owner()
 			o.Adoptions++
@@ -113,29 +107,26 @@ func (h *Hub) saveRecord(a *absence) {
 	}
 	if h.o.Nodes != nil {
 		o.Node, next.Owner = h.o.Nodes.Name(), &o
-		go h.share([]savedInterest{next}, false, h.o.Nodes.PeerNames()...)
+		go h.share([]Record{next}, false, h.o.Nodes.PeerNames()...)
 	}
 	h.storeRecords(next)
 }
 
 // share sends records to other nodes. With exchange, those send their own in return. A node that is down gets them
 // from [Hub.NodeUp].
-func (h *Hub) share(list []savedInterest, exchange bool, nodes ...string) {
-	var requests []relayRequest
+func (h *Hub) share(list []Record, exchange bool, nodes ...string) {
+	var requests []Shared
 	for page := range slices.Chunk(list, sharePage) {
-		requests = append(requests, relayRequest{Records: page})
+		requests = append(requests, Shared{Records: page})
 	}
 	if exchange {
-		requests = append(requests, relayRequest{RecordsFor: h.o.Nodes.Name()})
+		requests = append(requests, Shared{RecordsFor: h.o.Nodes.Name()})
 	}
 	var calls sync.WaitGroup
 	for _, node := range nodes {
 		calls.Go(func() {
 			for _, req := range requests {
-				data, _ := json.Marshal(req) // cannot fail: see storeRecords
-				ctx, cancel := context.WithTimeout(context.Background(), shareTimeout)
-				_, err := h.o.Nodes.Call(ctx, node, RelayService, data)
-				if cancel(); err != nil {
+				if h.o.Share(node, req) != nil {
 					return
 				}
 			}
@@ -147,49 +138,40 @@ func (h *Hub) share(list []savedInterest, exchange bool, nodes ...string) {
 // shareOwn sends a node all records that this one owns.
 func (h *Hub) shareOwn(node string, exchange bool) {
 	list, _ := h.records("") // the start has logged a damaged record
-	list = slices.DeleteFunc(list, func(s savedInterest) bool { return !h.owns(&s) })
+	list = slices.DeleteFunc(list, func(s Record) bool { return !h.owns(&s) })
 	for i := range list {
 		list[i].Owner = cmp.Or(list[i].Owner, &ownership{Node: h.o.Nodes.Name()})
 	}
 	h.share(list, exchange, node)
 }
 
-// NodeUp exchanges the records of absent edges with another node. Call it for each node that is up once
-// [Hub.ServeRelay] is served, and for each that comes up later. It does not block.
+// NodeUp exchanges the records of absent edges with another node. It does not block.
 func (h *Hub) NodeUp(node string) {
-	h.rescanRetained()
 	if h.o.Meta != nil {
 		go h.shareOwn(node, true)
 		h.adoptAfter(adoptAfterUp)
 	}
 }
 
-// RouteBroken reports a doubt if an edge wanted one of the MQTT messages that this node has sent to another one since
-// the given time. That node may have neither sent nor counted them. subjects has their subjects by account.
-func (h *Hub) RouteBroken(node string, since time.Time, subjects map[string][]string) {
-	if h.o.Meta == nil || h.stopped.Load() {
-		return
+// WantedAt reports whether an edge that may have been at node since the given time subscribes to one of the
+// subjects, which are listed by account.
+func (h *Hub) WantedAt(node string, since time.Time, subjects map[string][]string) bool {
+	if h.o.Meta == nil || h.o.Stopped() {
+		return false
 	}
 	list, _ := h.records("") // the start has logged a damaged record
 	for _, s := range list {
 		at, stored := h.recorded.Load(s.device())
 		mayHaveMoved := stored && at.(time.Time).After(since)
 		if (s.owner().Node == node || mayHaveMoved) && slices.ContainsFunc(subjects[s.Account], s.wants) {
-			h.flights.report()
-			return
+			return true
 		}
 	}
+	return false
 }
 
-// wants reports whether the peer has a subscription that overlaps subj.
-func (s *savedInterest) wants(subj string) bool {
-	return slices.ContainsFunc(s.Entries, func(in peerInterest) bool {
-		return slices.ContainsFunc(in.Items, func(item broker.Interest) bool { return subject.Overlaps(item.Subject, subj) })
-	})
-}
-
-// takeRecords handles a request of [Hub.share].
-func (h *Hub) takeRecords(req *relayRequest) {
+// Take handles what another node has shared.
+func (h *Hub) Take(req Shared) {
 	if h.o.Meta == nil || h.o.Nodes == nil {
 		return
 	}
@@ -198,7 +180,7 @@ func (h *Hub) takeRecords(req *relayRequest) {
 	}
 	h.recording.Lock()
 	defer h.recording.Unlock()
-	newer := slices.DeleteFunc(req.Records, func(s savedInterest) bool {
+	newer := slices.DeleteFunc(req.Records, func(s Record) bool {
 		if s.Edge == nil || s.Owner == nil {
 			return true
 		}
@@ -207,10 +189,7 @@ func (h *Hub) takeRecords(req *relayRequest) {
 	})
 	for _, s := range newer {
 		h.watchClearings(&s)
-		h.mu.Lock()
-		a := h.absences[s.device()]
-		h.mu.Unlock()
-		if a != nil {
+		if a := h.Find(s.device()); a != nil {
 			h.follow(a, s)
 		}
 	}
@@ -219,11 +198,11 @@ func (h *Hub) takeRecords(req *relayRequest) {
 
 // follow counts by a record if this node owns it, and otherwise ends the counting. It reports false if the edge
 // is connected to this node, which then saves a new record.
-func (h *Hub) follow(a *absence, s savedInterest) bool {
+func (h *Hub) follow(a *Counter, s Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.saved = ""
-	if l := a.link; l != nil && l.isCurrent() {
+	if l := a.link; l != nil && l.IsCurrent() {
 		a.saveSoon(l)
 		return false
 	}
@@ -232,18 +211,21 @@ func (h *Hub) follow(a *absence, s savedInterest) bool {
 		s.Entries = nil
 	}
 	for i := range s.Entries {
-		s.Entries[i].tally = &traffic.Tally{Parent: &h.total}
+		s.Entries[i].Tally = &traffic.Tally{Parent: h.o.Total}
 	}
 	a.start(h.o.Broker.Account().Named(s.Account), s, nil)
 	return true
 }
 
 // watchClearings runs on all nodes, because the edge may return to any of them.
-func (h *Hub) watchClearings(s *savedInterest) {
+func (h *Hub) watchClearings(s *Record) {
 	for _, subject := range s.Edge.Up {
-		h.retained.Watch(h.o.Broker.Account().Named(s.Account), subject)
+		h.o.Retained.Watch(h.o.Broker.Account().Named(s.Account), subject)
 	}
 }
+
+// NodeLost makes one node take over the counting of the nodes that are down.
+func (h *Hub) NodeLost() { h.adoptAfter(0) }
 
 // adoptAfter adopts the records of the nodes that are down after the delay.
 func (h *Hub) adoptAfter(delay time.Duration) {
@@ -262,18 +244,18 @@ func (h *Hub) adopt() {
 	h.recording.Lock()
 	defer h.recording.Unlock()
 	up := h.o.Nodes.PeerNames()
-	if h.stopped.Load() {
+	if h.o.Stopped() {
 		return
 	}
 	list, _ := h.records("") // the start has logged a damaged record
-	var adopted []savedInterest
+	var adopted []Record
 	for _, s := range list {
 		if s.isEmpty() || h.owns(&s) || slices.Contains(up, s.Owner.Node) {
 			continue
 		}
 		s.Owner = &ownership{s.Owner.Saved, s.Owner.Adoptions + 1, h.o.Nodes.Name()}
 		s.Edge.Since = cmp.Or(s.Edge.Since, time.Now().UTC())
-		if h.follow(h.absenceOf(s.device()), s) {
+		if h.follow(h.CounterOf(s.device()), s) {
 			adopted = append(adopted, s)
 		}
 	}

@@ -1,4 +1,4 @@
-package live
+package flight
 
 import (
 	"sync"
@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/frame"
-	"petiole/sync/live/traffic"
+	"petiole/sync/session"
 )
 
 // A cluster's node passes an edge's live message on to the leader of the MQTT sessions, and gets no answer. So
@@ -20,63 +20,46 @@ const leaderTick = 100 * time.Millisecond
 // if the account has never had a session. It must not block.
 type SessionLeader func(account string) (node string, exists bool)
 
-// leaderWatches has the time of the latest acknowledged message for each account whose leader is watched.
-type leaderWatches struct {
+// Leaders watches the leaders of the MQTT sessions for a cluster's node.
+type Leaders struct {
+	locate  SessionLeader
+	mark    *Mark
+	stopped func() bool
+
 	mu   sync.Mutex
-	last map[string]time.Time
+	last map[string]time.Time // the time of the latest acknowledged message for each account whose leader is watched
 }
 
-// sessionLeader returns nil unless this end is a cluster's node that serves MQTT.
-func (l *Link) sessionLeader() SessionLeader {
-	if l.hub == nil || l.mqtt.retained == nil {
-		return nil
-	}
-	return l.hub.o.SessionLeader
+// NewLeaders returns Leaders that report their doubts to mark, until stopped returns true.
+func NewLeaders(locate SessionLeader, mark *Mark, stopped func() bool) *Leaders {
+	return &Leaders{locate: locate, mark: mark, stopped: stopped, last: map[string]time.Time{}}
 }
 
-// noteForSessions is called before a live message is published.
-func (l *Link) noteForSessions(f *frame.Message) {
-	if l.sessionLeader() == nil || !traffic.ArrivesPromised(f) {
-		return
-	}
-	l.mu.Lock()
-	a := l.announcers[f.Channel]
-	wanted := a != nil && a.standby.count+a.standby.long+a.members.count > 0
-	l.mu.Unlock()
-	if wanted {
-		l.hub.watchLeader(l.account.Name())
-	}
-}
-
-// watchLeader reports a doubt unless the account's sessions keep a leader for landAfter.
-func (h *Hub) watchLeader(account string) {
-	w := &h.leaders
+// Watch reports a doubt unless the account's sessions keep a leader for landAfter.
+func (w *Leaders) Watch(account string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, watched := w.last[account]; watched {
 		w.last[account] = time.Now()
 		return
 	}
-	leader, exists := h.o.SessionLeader(account)
+	leader, exists := w.locate(account)
 	if !exists {
 		return
-	}
-	if w.last == nil {
-		w.last = map[string]time.Time{}
 	}
 	w.last[account] = time.Now()
 	var look func()
 	var reported time.Time
 	look = func() {
-		now, _ := h.o.SessionLeader(account)
-		if (now == "" || now != leader) && time.Since(reported) >= landAfter && !h.stopped.Load() {
+		now, _ := w.locate(account)
+		if (now == "" || now != leader) && time.Since(reported) >= LandAfter && !w.stopped() {
 			reported = time.Now()
-			h.flights.report()
+			w.mark.Report()
 		}
 		leader = now
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if time.Since(w.last[account]) < landAfter && !h.stopped.Load() {
+		if time.Since(w.last[account]) < LandAfter && !w.stopped() {
 			time.AfterFunc(leaderTick, look)
 		} else {
 			delete(w.last, account)
@@ -85,20 +68,19 @@ func (h *Hub) watchLeader(account string) {
 	time.AfterFunc(leaderTick, look)
 }
 
-// outlastLeader wraps the watcher of an entry's subscriptions. It passes the end of a session's subscription on
+// Outlast wraps the watcher of an entry's subscriptions. It passes the end of a session's subscription on
 // only when the sessions have had the same leader for a tick, and so a new leader has subscribed. If they
-// have no leader now, their subscriptions are unknown, so one to the whole filter stands in until then.
-func (l *Link) outlastLeader(filter string, watcher func(in broker.Interest, present bool)) func(broker.Interest, bool) {
-	locate := l.sessionLeader()
-	if locate == nil {
+// have no leader now, their subscriptions are unknown, so one to the whole filter stands in until then. w may be nil.
+func (w *Leaders) Outlast(s *session.Session, account, filter string, watcher func(in broker.Interest, present bool)) func(broker.Interest, bool) {
+	if w == nil {
 		return watcher
 	}
 	var mu sync.Mutex
 	var ended []broker.Interest
 	var look func(before string)
 	look = func(before string) {
-		now, exists := locate(l.account.Name())
-		if exists && (now == "" || now != before) && l.s.Context().Err() == nil {
+		now, exists := w.locate(account)
+		if exists && (now == "" || now != before) && s.Context().Err() == nil {
 			time.AfterFunc(leaderTick, func() { look(now) })
 			return
 		}
@@ -110,7 +92,7 @@ func (l *Link) outlastLeader(filter string, watcher func(in broker.Interest, pre
 			watcher(in, false)
 		}
 	}
-	if now, exists := locate(l.account.Name()); exists && now == "" && l.s.Has(frame.FeatureStandby) {
+	if now, exists := w.locate(account); exists && now == "" && s.Has(frame.FeatureStandby) {
 		ended = []broker.Interest{{Subject: filter, Standby: true}}
 		watcher(ended[0], true)
 		time.AfterFunc(0, func() { look("") })
