@@ -140,6 +140,8 @@ const (
 	// First to Last belong to a history that the stream has left. Their messages may come again with
 	// other sequences. A batch with this event has no rows, and its position is at least First-1.
 	Restore EventKind = "restore"
+	// Moved means that the hub was restored from a backup made after its last known run. It fails no check.
+	Moved EventKind = "moved"
 	// Recopy means that a source of the stream copies messages again. Those of the rows from sequence
 	// First to Last may come again with other sequences. A batch with this event has no rows.
 	Recopy EventKind = "recopy"

@@ -67,6 +67,7 @@ type streamView struct {
 	epochs          history.List
 	last            uint64
 	restored        time.Time // when it, or this node's store, last came from a backup
+	hotRestored     time.Time // likewise, without the backups of a stopped hub
 	replicated      bool
 	memo            Memo
 }
@@ -78,7 +79,17 @@ func (h *streamView) restoredSince(p *Position, now time.Time) bool {
 	if h.replicated && now.Sub(p.Time) <= 2*heartbeat {
 		return false // another node has kept writing, and this one has caught up with it
 	}
-	return h.restored.After(p.Time) && h.restored.After(h.memo.Committed)
+	return h.afterLastCommit(h.restored, p)
+}
+
+// movedSince is like restoredSince if each backup was that of a stopped hub, which had all that the stream had stored.
+// A replicated stream goes on while one of its nodes is stopped.
+func (h *streamView) movedSince(p *Position) bool {
+	return !h.replicated && h.afterLastCommit(h.restored, p) && !h.afterLastCommit(h.hotRestored, p)
+}
+
+func (h *streamView) afterLastCommit(t time.Time, p *Position) bool {
+	return t.After(p.Time) && t.After(h.memo.Committed)
 }
 
 func (p *Position) exists() bool { return p.Stream != "" }
@@ -166,6 +177,9 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		if shared < p.Sequence {
 			b.rewind(shared, cause, now)
 		}
+	case h.movedSince(&p):
+		b.Events = append(b.Events, Event{Time: now, Kind: Moved, Text: "the hub was restored from a backup made while it was stopped, and the sink goes on where it was; " +
+			"nothing is missing, unless the old hub took messages after that backup while its sink was off or failing"})
 	case h.restoredSince(&p, now):
 		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup that covers the sink's last commit; " +
 			"any messages that it stored after that backup were not yet written, and are lost unless edges send them again"})

@@ -67,7 +67,29 @@ func TestRestoreThatCoversTheLastCommit(t *testing.T) {
 		"one replica":        {time.Second, heartbeat, true, false},
 	} {
 		h := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 5}}, last: 5, restored: noon.Add(x.restored), replicated: x.replicated}
+		h.hotRestored = h.restored
 		if b := resume(positionAt(5, 5, h.epochs[:1]), h, noon.Add(x.now)); hasKind(b.Events, PossibleGap) != x.want {
+			t.Errorf("%s: %+v", name, b.Events)
+		}
+	}
+}
+
+func TestMoveIsNoGap(t *testing.T) {
+	for name, x := range map[string]struct {
+		hot        time.Duration // the restore of a running hub's backup, after the last commit
+		written    uint64
+		replicated bool
+		want       EventKind
+	}{
+		"a move":                 {-time.Second, 5, false, Moved},
+		"a move with a backlog":  {-time.Second, 3, false, Moved},
+		"a move after a restore": {time.Second, 5, false, PossibleGap},
+		"one node of a cluster":  {-time.Second, 5, true, PossibleGap},
+		"an outdated backup":     {-time.Second, 6, false, Restore},
+	} {
+		now := noon.Add(time.Hour)
+		h := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 5}}, last: 5, restored: now, hotRestored: noon.Add(x.hot), replicated: x.replicated}
+		if b := resume(positionAt(x.written, 5, h.epochs[:1]), h, now); len(b.Events) != 1 || b.Events[0].Kind != x.want {
 			t.Errorf("%s: %+v", name, b.Events)
 		}
 	}

@@ -43,7 +43,7 @@ type originHistory struct {
 // in the stream's own store. A restore of that takes both back together.
 func historyOf(identity string, branch []command.Epoch, sameStore bool) originHistory {
 	h := originHistory{Identity: identity}
-	for _, e := range branch[min(1, len(branch)):] { // the first entry is no restore
+	for _, e := range feeds.Restores(branch) {
 		if !sameStore || e.ID&feeds.StoreRestore == 0 {
 			h.Restore, h.Shared = e.ID, e.Last
 		}
@@ -86,8 +86,8 @@ func (marks sourceMarks) rewound() sourceMarks {
 	return c
 }
 
-// follow records the history of a source's origin, unless that has changed. Sequences alone cannot show
-// a change: other subjects may refill the origin before a filtered source copies its next message.
+// follow records the history of a source's origin, unless that lacks messages that the sink has read.
+// Sequences alone cannot show that: other subjects may refill the origin before a filtered source copies its next message.
 func (marks sourceMarks) follow(key string, h originHistory) *recopy {
 	mark := marks[key]
 	switch was := mark.Origin; {
@@ -95,8 +95,8 @@ func (marks sourceMarks) follow(key string, h originHistory) *recopy {
 		return nil
 	case was.Identity != "" && was.Identity != h.Identity:
 		return &recopy{key, mark.Seq, sourceMark{Current: true, Origin: h}}
-	case was.Identity != "" && was.Restore != h.Restore && h.Restore != 0:
-		return &recopy{key, mark.Seq, sourceMark{min(mark.Seq, h.Shared), true, h}}
+	case was.Identity != "" && was.Restore != h.Restore && h.Restore != 0 && h.Shared < mark.Seq:
+		return &recopy{key, mark.Seq, sourceMark{h.Shared, true, h}}
 	}
 	mark.Origin = h
 	marks[key] = mark

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petiole/internal/jetstream/api"
+	feeds "petiole/internal/jetstream/origin"
 	"petiole/internal/protocol/wire"
 )
 
@@ -43,6 +44,23 @@ func TestSourceMarks(t *testing.T) {
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: events before %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAnOriginThatWentBackIsCopiedAgain(t *testing.T) {
+	const id = 7 | feeds.StoreRestore
+	for name, c := range map[string]struct {
+		branch epochs
+		want   bool
+	}{
+		"a restart": {epochs{{ID: 1}, {ID: id, Version: 1, Last: 4}}, false},
+		"a move":    {epochs{{ID: 1}, {ID: id, Last: 5}}, false},
+		"a restore": {epochs{{ID: 1}, {ID: id, Last: 4}, {ID: id + 2, Version: 1, Last: 9}}, true},
+	} {
+		marks := sourceMarks{"A": {Seq: 5, Origin: originHistory{Identity: "x"}}}
+		if r := marks.follow("A", historyOf("x", c.branch, false)); (r != nil) != c.want {
+			t.Errorf("%s: %+v", name, r)
 		}
 	}
 }

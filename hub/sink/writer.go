@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -231,13 +232,14 @@ func (w *writer) history() (*streamView, error) {
 	w.sample()
 	return &streamView{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
-		last: w.stream.State().Last, restored: w.restored(), replicated: w.stream.Replicated(), memo: w.progress.remembered(),
+		last: w.stream.State().Last, replicated: w.stream.Replicated(), memo: w.progress.remembered(),
+		restored: w.restored(w.o.Engine.RestoredAt()), hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
 	}, w.stream.AwaitDurable()
 }
 
-// restored returns when the stream or the store last came from a backup, or the zero time.
-func (w *writer) restored() (latest time.Time) {
-	times := []time.Time{w.o.Engine.RestoredAt()}
+// restored returns when the stream last came from a backup, or the zero time. store is when the whole store did.
+func (w *writer) restored(store time.Time) (latest time.Time) {
+	times := []time.Time{store}
 	for _, r := range w.stream.Lineage().Restores {
 		times = append(times, time.Unix(0, r.Time))
 	}
@@ -417,7 +419,11 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 			}
 			w.logged[e.Kind] = w.committed
 		}
-		w.o.Log.Warn("a sink has recorded an event", "kind", e.Kind, "event", e.Text)
+		level := slog.LevelWarn
+		if e.Kind == Moved {
+			level = slog.LevelInfo
+		}
+		w.o.Log.Log(ctx, level, "a sink has recorded an event", "kind", e.Kind, "event", e.Text)
 	}
 	return nil
 }

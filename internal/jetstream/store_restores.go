@@ -34,6 +34,8 @@ type storeRestore struct {
 	Last map[storage.GroupID]uint64 `json:"last"`          // each stream's last sequence in the backup
 	// Steps is like [command.Lineage.Steps], for each stream that has origins.
 	Steps map[storage.GroupID]map[string]uint64 `json:"steps,omitempty"`
+	// Cold says that the backup was made after a clean stop.
+	Cold bool `json:"cold,omitempty"`
 }
 
 // MarkRestored records in the meta database of an unpacked backup that the store was restored.
@@ -54,7 +56,9 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	if _, err := e.meta.Get(restoresBucket, keyRestored); err != nil {
 		return nil
 	}
-	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{rand.Uint64() | origin.StoreRestore, time.Now(), last, e.copySteps()})
+	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{
+		ID: rand.Uint64() | origin.StoreRestore, Time: time.Now(), Last: last, Steps: e.copySteps(), Cold: e.journal.WAL().WasClosed(),
+	})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err
 	}
@@ -103,6 +107,16 @@ func (e *Engine) RestoredAt() time.Time {
 		return time.Time{}
 	}
 	return e.restores[len(e.restores)-1].Time
+}
+
+// HotRestoredAt is like [Engine.RestoredAt], but leaves out the backups that were made after a clean stop.
+func (e *Engine) HotRestoredAt() time.Time {
+	for _, r := range slices.Backward(e.restores) {
+		if !r.Cold {
+			return r.Time
+		}
+	}
+	return time.Time{}
 }
 
 // isCopysOwn reports whether cfg is the durable consumer that a mirror or a source has asked for.

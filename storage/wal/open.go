@@ -220,7 +220,7 @@ func (l *Log) begin(c *chain) error {
 		if t.more > 0 && c.after == nil {
 			c.after = &Lost{Uncertain: true, File: last.path, Offset: t.at, Room: last.size - t.at, Reason: t.damage}
 		}
-		next = t.next
+		next, l.wasClosed = t.next, t.closed && !last.damaged && c.after == nil
 		last.pos, last.batches, last.end, last.next = t.end, t.batches, t.end, next
 	}
 	prev := next
@@ -288,6 +288,10 @@ func (l *Log) begin(c *chain) error {
 	}
 	return l.seal(last, last.next, !last.damaged)
 }
+
+// WasClosed reports whether Open has found the mark of a clean stop at the log's end. The image of a
+// running log has none.
+func (l *Log) WasClosed() bool { return l.wasClosed }
 
 // resume continues writing in a segment that was closed cleanly. It first writes a mark (a batch
 // without records) after the closing one.

@@ -168,8 +168,9 @@ type Stats struct {
 // commit group, and the applier runs OnCommit. At most one goroutine has each role. A goroutine
 // that releases a role while work remains wakes another to take it.
 type Log struct {
-	o     Options
-	logID [16]byte
+	o         Options
+	logID     [16]byte
+	wasClosed bool // see WasClosed; set by Open
 
 	mu         sync.Mutex
 	err        error // set once, when the log fails or is closed

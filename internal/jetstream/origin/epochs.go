@@ -40,6 +40,14 @@ func (b branch) epochs() []command.Epoch {
 	return nil
 }
 
+// Restores returns the origin's restores among the entries that a copy keeps for it, oldest first.
+func Restores(kept []command.Epoch) []command.Epoch {
+	if len(kept) == 0 || kept[0] != branchRoot {
+		return nil
+	}
+	return kept[1 : len(kept)-len(branch(kept).epochs())]
+}
+
 // FormatEpochs returns the value of [api.HeaderEpochs].
 func FormatEpochs(epochs []command.Epoch) string {
 	return base64.RawStdEncoding.EncodeToString(command.AppendEpochs(nil, asBranchEntries(lastEpochs(epochs))))
