@@ -12,10 +12,10 @@ const (
 )
 
 var (
-	stuckAhead = warning{Clock, "have a time that is ahead of the hub's and stands still, because the edge's clock was once ahead, and timestamps never decrease: " +
-		"use the column stored for them; correct that clock, and recreate the edge's stream once the hub has its messages"}
-	reusedPlace = warning{PossibleGap, "repeat a sequence and a time, so a possible gap: if the edge was restored while its clock was behind, " +
-		"new messages that equal older ones were skipped as repeats; the stream has them; correct that clock, and upgrade the edge"}
+	stuckAhead = warning{Clock, "all have the same time in the future, because the edge's clock was once ahead, and timestamps never decrease: " +
+		"query them by the column `stored`; correct that clock, and recreate the edge's stream once the hub has its messages"}
+	reusedPlace = warning{PossibleGap, "have a possible gap: the edge seems to have been restored while its clock was behind, " +
+		"so new messages that equal older ones got no row; take them from the hub's stream, correct that clock, and upgrade the edge"}
 )
 
 // followClock compares a row with the previous one of its stream.

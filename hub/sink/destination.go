@@ -7,7 +7,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"time"
+
+	"petiole/internal/fleet"
 )
 
 // Destination is a table or a directory. One goroutine at a time calls its methods, but other nodes
@@ -34,7 +37,7 @@ type Destination interface {
 
 // ErrConflict means that the stored position is not the one that the writer read. Another writer has
 // committed, or the destination was restored or deleted.
-var ErrConflict = errors.New("the position has changed since this node read it")
+var ErrConflict = errors.New("another writer or a restore has changed the sink's position there, so the sink reads it again; if this lasts, give each sink a table or a directory of its own")
 
 // RowError means that a destination cannot store the row with the sequence Seq.
 type RowError struct {
@@ -163,4 +166,12 @@ type Event struct {
 	Last  uint64    `json:"last"`
 	Count uint64    `json:"count"`
 	Text  string    `json:"text"` // for people: what happened, and the remedy
+}
+
+// Messages names the event's messages for its text, by their sequences in the stream.
+func (e *Event) Messages() string {
+	if e.First == e.Last {
+		return fmt.Sprintf("message %d", e.First)
+	}
+	return fmt.Sprintf("%s of the messages %d to %d", fleet.Number(e.Count), e.First, e.Last)
 }

@@ -14,8 +14,8 @@ import (
 // notices that. It does no I/O.
 
 const (
-	mayDouble   = "may double earlier ones under other ids, because "
-	oneOfEach   = ": take one row for each edge, time, subject and payload"
+	mayDouble   = "may repeat earlier rows under other ids, which makes totals too high, because "
+	oneOfEach   = ": in queries, take one row for each edge, time, subject and payload"
 	maxSubjects = 64 // for each edge; further ones share the key otherSubjects
 
 	otherSubjects = 0
@@ -25,7 +25,7 @@ var (
 	ruleBegan = warning{Doubles, mayDouble + "a new rule sends changes among readings that were exported before" + oneOfEach}
 	ruleEnded = warning{Doubles, mayDouble + "a rule has ended, and all its readings are sent" + oneOfEach}
 	recopied  = warning{Doubles, mayDouble + "a source there was added or edited, or a stream was recreated or restored: " +
-		"take one row for each edge, and for the stream and sequence with which the header Nats-Stream-Source begins"}
+		"in queries, take one row for each edge, and for the stream and sequence with which the header Nats-Stream-Source begins"}
 )
 
 // copyMark describes the last message that a source at an edge has copied.

@@ -115,7 +115,7 @@ func (p *Position) checkStream(account, stream string) error {
 	if p.Account != text([]byte(account)) {
 		other += " of account " + cmp.Or(p.Account, accounts.Global)
 	}
-	return fmt.Errorf("it has the position of another stream, %s: give each stream a table or a directory of its own", other)
+	return fmt.Errorf("the destination holds the rows of another stream, %s: give each stream a table or a directory of its own", other)
 }
 
 // checkSink returns an error if a sink of another name keeps committing. A renamed sink's last commit
@@ -181,10 +181,9 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		b.Events = append(b.Events, Event{Time: now, Kind: Moved, Text: "the hub was restored from a backup made while it was stopped, and the sink goes on where it was; " +
 			"nothing is missing, unless the old hub took messages after that backup while its sink was off or failing"})
 	case h.restoredSince(&p, now):
-		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup that covers the sink's last commit; " +
-			"any messages that it stored after that backup were not yet written, and are lost unless edges send them again"})
+		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup, and any messages that it took after that backup have no rows; " + checkResent})
 	}
-	b.addPossibleGap(unread, "were not yet written when "+cause+"; they are lost unless edges send them again", now)
+	b.addPossibleGap(unread, cause+" before the sink had written", checkResent, now)
 	if !common.Related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
 		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
 	}
@@ -215,8 +214,8 @@ func (b *Batch) addAbandoned(known uint64, now time.Time) {
 	n := known - state.Abandoned
 	state.Abandoned = known
 	b.Report(Event{Time: now, Kind: PossibleGap, Count: n, Text: fmt.Sprintf(
-		"a possible gap: the destination was restored or replaced, and had up to %s rows whose messages the stream lost when it was restored or recreated; "+
-			"unless edges have sent them again, look for them in a later backup, or in the former table or directory", fleet.Number(n))})
+		"a possible gap: the destination was restored or replaced, and may lack rows (up to %s) that the sink cannot write again, because the stream was restored or recreated too; "+
+			"unless edges have sent them again, copy them from a later backup, or from the former table or directory", fleet.Number(n))})
 }
 
 // after returns the messages of the deleted streams that follow a sequence of the first.
@@ -228,14 +227,17 @@ func (d deleted) after(written uint64) (g gap) {
 	return g
 }
 
+// checkResent is the remedy for messages that the stream has lost before they became rows.
+const checkResent = "edges send again what they still keep, and `hub edges` counts the rest as lost; clients of the hub must publish theirs again"
+
 // canRepeat names the messages whose ID changes when they come again.
-const canRepeat = "messages that were stored without origin headers, or under another prefix, subject transform or edge's name, can repeat, and so can those of counters"
+const canRepeat = "look for double rows only among those without an edge's name, those of counters, and those whose prefix, subject transform or edge's name has changed"
 
 // rewind moves the position back to the last sequence that it shares with the stream.
 func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
 	p := &b.Position
 	b.Report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
-		"%s, so the sink went back from sequence %d to %d; its rows stay, and it skips what edges send again, but %s", cause, p.Sequence, shared, canRepeat)})
+		"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s", cause, p.Sequence, shared, canRepeat)})
 	p.State.Former = min(p.State.Former, shared)
 	p.State.Abandoned += p.Sequence - shared
 	p.State.Sources = p.State.Sources.rewound()
@@ -279,10 +281,11 @@ func (h holes) split(g gap) (old, rest gap) {
 	return old, rest
 }
 
-// event describes g. cause continues its sentence.
-func (g gap) event(cause string, now time.Time) Event {
-	return Event{Time: now, Kind: Gap, First: g.first, Last: g.last, Count: g.count, Text: fmt.Sprintf(
-		"a gap: %s of the messages %d to %d left the stream%s", fleet.Number(g.count), g.first, g.last, cause)}
+// event describes g. Its text names the messages between before and after.
+func (g gap) event(kind EventKind, before, after string, now time.Time) Event {
+	e := Event{Time: now, Kind: kind, First: g.first, Last: g.last, Count: g.count}
+	e.Text = before + e.Messages() + after
+	return e
 }
 
 // addGap counts and records a gap. The part that is older than the sink fails no check.
@@ -292,22 +295,21 @@ func (b *Batch) addGap(g gap, remedy string, now time.Time) {
 	old, rest := p.State.Before.split(g)
 	if old.count > 0 {
 		p.State.Before.Count -= old.count
-		b.Events = append(b.Events, old.event(" before the sink first started", now))
+		b.Events = append(b.Events, old.event(Gap, "a gap: ", " left the stream before the sink first started, and got no row; there is nothing to do", now))
 	}
 	switch {
 	case rest.count == 0:
 	case rest.last <= p.State.Former:
-		b.Report(rest.event(", and the destination was replaced or restored after the sink had passed them: look for their rows in the former table or directory", now))
+		b.Report(rest.event(Gap, "a gap: ", " left the stream, so the sink cannot refill the restored or replaced destination: look for the rows in the former table or directory", now))
 	default:
-		b.Report(rest.event(" before the sink could write them: "+remedy, now))
+		b.Report(rest.event(Gap, "a gap: ", " left the stream too early for the sink, and got no row: "+remedy, now))
 	}
 }
 
-// addPossibleGap records g, unless it is empty.
-func (b *Batch) addPossibleGap(g gap, what string, now time.Time) {
+// addPossibleGap records g, unless it is empty. Its messages complete the sentence what.
+func (b *Batch) addPossibleGap(g gap, what, remedy string, now time.Time) {
 	if g.count > 0 {
-		b.Report(Event{Time: now, Kind: PossibleGap, First: g.first, Last: g.last, Count: g.count, Text: fmt.Sprintf(
-			"a possible gap: %s of the messages %d to %d %s", fleet.Number(g.count), g.first, g.last, what)})
+		b.Report(g.event(PossibleGap, "a possible gap: "+what+" ", "; "+remedy, now))
 	}
 }
 
@@ -321,7 +323,7 @@ func (b *Batch) Report(e Event) {
 			latest = append(latest, old)
 		} else if old.Count > 0 && e.Kind != Restore {
 			e.Count += old.Count
-			e.Text += fmt.Sprintf(" (%s messages with the events before it)", fleet.Number(e.Count))
+			e.Text += fmt.Sprintf(" (%s messages in all, with earlier cases)", fleet.Number(e.Count))
 		}
 	}
 	latest = append(latest, e)

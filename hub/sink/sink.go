@@ -32,7 +32,7 @@ const (
 	stopGrace = time.Second
 )
 
-var errSilent = errors.New("it does not answer: check its server or its disk, the network and locks")
+var errSilent = errors.New("the destination does not answer: check its server or its disk, the network and locks")
 
 // Cluster is what a sink needs from a hub with several nodes.
 type Cluster interface {

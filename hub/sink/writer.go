@@ -155,7 +155,7 @@ func (w *writer) open(ctx context.Context) error {
 	case w.ended():
 		return errEnded
 	case err != nil:
-		return fmt.Errorf("stream %s: %w", w.o.Stream, err)
+		return fmt.Errorf("stream %s is not ready for the sink: %w; if this lasts, see the stream in the status", w.o.Stream, err)
 	case w.claim.overwritten(&pos, h):
 		w.displaced.Store(true)
 		w.claim = claim{} // a reload takes over
@@ -337,7 +337,7 @@ func (w *writer) read(p *pending) error {
 	case w.ended(): // the messages may belong to the next epoch
 		return errEnded
 	case err != nil:
-		return fmt.Errorf("read stream %s: %w", w.o.Stream, err)
+		return fmt.Errorf("the sink cannot read stream %s: %w; see the stream in the status, and check the hub's disk", w.o.Stream, err)
 	case !next.full(w.limits) && next.through < last:
 		next.skipTo(last)
 	}
@@ -355,9 +355,9 @@ func (w *writer) flush(ctx context.Context) error {
 	b.Position.State.Sources = w.pending.sources
 	b.Position.State.Control += w.pending.control
 	b.Position.State.NoEdge += w.pending.noEdge
-	b.addPossibleGap(w.pending.possibleGap, "have left the stream; the sink had passed these sequences before it went back, so their rows may exist", w.o.Now().UTC())
+	b.addPossibleGap(w.pending.possibleGap, "the sink has started over, and the stream no longer has", "check by the column seq whether the rows exist from before", w.o.Now().UTC())
 	if w.pending.gap.count > 0 {
-		b.addGap(w.pending.gap, "unless they were purged, deleted or damaged, raise the stream's limits", w.o.Now().UTC())
+		b.addGap(w.pending.gap, "unless a purge, a deletion or damage was the cause, raise the stream's limits", w.o.Now().UTC())
 	}
 	w.exports.note(b, w.o.Now().UTC())
 	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
@@ -395,7 +395,7 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 	if b.Position.Sequence > w.position.Sequence || len(b.Events) > 0 {
 		// A power cut must not take back what the destination has. A deleted stream cannot sync.
 		if err := w.stream.AwaitDurable(); err != nil && w.leads() {
-			return fmt.Errorf("sync stream %s: %w", w.o.Stream, err)
+			return fmt.Errorf("stream %s cannot save its messages, so their rows wait: %w; check the hub's disk", w.o.Stream, err)
 		}
 	}
 	b.Position.Time = w.o.Now().UTC()

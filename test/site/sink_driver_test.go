@@ -133,7 +133,7 @@ func TestSinkGoesOnOnceARefusedMessageIsDeleted(t *testing.T) {
 		wantProblem(t, k, "a constraint")
 		o.s.Must("delete", o.DeleteMsg("SALES", 2))
 		time.Sleep(20 * time.Second)
-		wantProblem(t, k, "a gap: 1 of the messages 2 to 2")
+		wantProblem(t, k, "a gap: message 2 ")
 	})
 	if len(d.seqs) != 299 {
 		t.Errorf("written: %v", d.seqs)

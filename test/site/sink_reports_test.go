@@ -28,7 +28,7 @@ func TestSinkRemembersLossesBeforeItsFirstCommit(t *testing.T) {
 			o.s.Must("purge", o.PurgeStream("SALES"))
 			wantCheck(o.s, hub, "5 of the waiting messages have already left")
 		},
-		"5 of the messages 1 to 5 were not yet written": func(o office, hub *site.Machine) {
+		"deleted before the sink had written 5 of the messages 1 to 5": func(o office, hub *site.Machine) {
 			o.s.Must("delete", o.DeleteStream("SALES"))
 			openOffice(o.s, hub, 1)
 		},
@@ -64,7 +64,7 @@ func TestSinkReportsADirectoryEmptiedDuringAStop(t *testing.T) {
 		s.Must("recreate the directory", os.Mkdir(a.dir, 0o700))
 		hub.Start()
 		a.await("the refill", map[string]int{"1": 1})
-		wantCheck(s, hub, "a gap: 1 of")
+		wantCheck(s, hub, "a gap: message 1 ")
 		wantCheck(s, hub, "in the former table or directory")
 		wantCheck(s, hub, "under other file names")
 	})

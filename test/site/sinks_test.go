@@ -451,7 +451,7 @@ func TestRefillWithHolesFailsTheSinksCheck(t *testing.T) {
 		s.Must("remove the files", os.RemoveAll(a.dir))
 		s.Must("recreate the directory", os.Mkdir(a.dir, 0o700))
 		a.await("the refill", map[string]int{"1": 1})
-		wantCheck(s, hub, "1 of the messages 1 to 1")
+		wantCheck(s, hub, "message 1 ")
 	})
 }
 

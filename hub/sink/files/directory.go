@@ -114,5 +114,7 @@ func explain(err *error) {
 		*err = fmt.Errorf("%w; let the hub's user write there, and under systemd add the directory to ReadWritePaths", *err)
 	case vfs.IsNoSpace(*err):
 		*err = fmt.Errorf("%w; move old files away, but keep %s", *err, privateDir)
+	case errors.Is(*err, syscall.EIO), errors.Is(*err, syscall.ESTALE):
+		*err = fmt.Errorf("%w; check the directory's disk or mount", *err)
 	}
 }

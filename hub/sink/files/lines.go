@@ -71,7 +71,7 @@ func encodeRows(ctx context.Context, w io.Writer, rows []*sink.Row) error {
 			return err
 		}
 		if err := encoder.Encode(lineOf(r)); err != nil {
-			return fmt.Errorf("write message %d: %w", r.Seq, err)
+			return fmt.Errorf("the sink cannot write the row of message %d: %w", r.Seq, err)
 		}
 	}
 	return zipped.Close()

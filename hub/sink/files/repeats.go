@@ -69,8 +69,8 @@ func (d *Directory) newRows(ctx context.Context, b *sink.Batch) (rows []*sink.Ro
 		}
 	}
 	if e.Count > 0 {
-		e.Text = fmt.Sprintf("%d of the messages %d to %d may repeat earlier rows, and the sink cannot tell, because %s; readers should take one row for each id",
-			e.Count, e.First, e.Last, flaw)
+		e.Text = fmt.Sprintf("the files may have %s twice: the sink could not check all earlier rows, because %s; in queries, take one row for each id",
+			e.Messages(), flaw)
 		b.Report(e)
 	}
 	return rows, nil
@@ -132,7 +132,7 @@ func (d *Directory) load(ctx context.Context, f dataFile) ([]id, error) {
 		return nil, nil
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, fmt.Errorf("still searching the files for repeats: %w", err)
+		return nil, fmt.Errorf("new rows wait while the sink searches the files for repeats, which it continues by itself: %w", err)
 	}
 	file, err := d.disk.Open(d.public(f.name()), false)
 	if err != nil {
@@ -142,7 +142,7 @@ func (d *Directory) load(ctx context.Context, f dataFile) ([]id, error) {
 	ids, err := decodeIDs(io.NewSectionReader(file, 0, math.MaxInt64), fileRows)
 	damage := ""
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
-		return nil, fmt.Errorf("cannot search a file for repeats (if that lasts, move it away): %w", err)
+		return nil, fmt.Errorf("the sink cannot read a file that it must search for repeats (if that lasts, move it away): %w", err)
 	} else if err != nil {
 		damage = fmt.Sprintf("%s is damaged (%v)", f.name(), err)
 	}

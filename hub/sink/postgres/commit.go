@@ -48,7 +48,7 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 		p, err = t.commit(ctx, commitBatch, b)
 	}
 	if len(b.Rows) > 0 && blamesRow(err) {
-		err = fmt.Errorf("the table refuses messages %d to %d together: %w", b.Rows[0].Seq, b.Rows[len(b.Rows)-1].Seq, err)
+		err = fmt.Errorf("the table refuses messages %d to %d together, so all later ones wait: %w", b.Rows[0].Seq, b.Rows[len(b.Rows)-1].Seq, err)
 	}
 	t.draining = err == nil && large && p.Repeated == b.Position.Repeated
 	return p, err
@@ -72,16 +72,15 @@ func (t *Table) resize(rows int, err error) {
 // of each hour is stored. The position counts the others.
 func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
 	e := sink.Event{Time: b.Position.Time, Kind: sink.Refused}
+	wrapped := false
 	for i := range b.Rows {
 		if r := &b.Rows[i]; t.refused[r.ID] != plainForm {
 			e.First, e.Last, e.Count = cmp.Or(e.First, r.Seq), r.Seq, e.Count+1
+			wrapped = wrapped || t.refused[r.ID] == wrappedForm
 		}
 	}
 	if e.Count > 0 {
-		e.Text = fmt.Sprintf("%d of the messages %d to %d are in raw, because the table refused a value: %.*s; "+
-			"if it was not the payload, their edge, subject and headers are in the headers Petiole-*; check its generated columns, indexes and triggers; "+
-			"the status also counts the later ones of this hour",
-			e.Count, e.First, e.Last, maxCause, t.refusal)
+		e.Text = t.refusalText(&e, wrapped)
 		hour := e.Time.Truncate(time.Hour)
 		again := slices.ContainsFunc(b.Position.State.Latest, func(old sink.Event) bool {
 			return old.Kind == sink.Refused && old.Time.Truncate(time.Hour).Equal(hour)
@@ -92,6 +91,16 @@ func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
 		}
 	}
 	return &b
+}
+
+// refusalText describes an event of the kind [sink.Refused]. wrapped says that a row has [wrappedForm].
+func (t *Table) refusalText(e *sink.Event, wrapped bool) string {
+	where := "the payload is in the column `raw`, where queries of `data` miss it"
+	if wrapped {
+		where += ", and the full edge, subject and headers are under Petiole-* in `headers`"
+	}
+	return fmt.Sprintf("table %s refused a value in %s: %s; nothing is lost, but %s; "+
+		"find the rows by `seq`, and correct their publisher, or the table's generated column, index or trigger", t.options.Table, e.Messages(), inPlainWords(t.refusal), where)
 }
 
 func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch) (sink.Position, error) {
@@ -173,7 +182,7 @@ func (t *Table) findRefused(ctx context.Context, rows []sink.Row, cause error) e
 	for _, f := range failures {
 		r, err := &rows[f.Row], cause
 		if !hasState(cause, f.Code) {
-			err = &pgconn.PgError{Severity: "ERROR", Code: f.Code, Message: hiddenText}
+			err = &pgconn.PgError{Severity: "ERROR", Code: f.Code, Message: hiddenText(f.Code)}
 		}
 		switch {
 		case blamesValue(err) && tried[r.ID] != wrappedForm:

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,7 +61,34 @@ func hasState(err error, prefix string) bool {
 }
 
 // hiddenText replaces the text of an error that may quote a message. Viewers and logs see a sink's errors.
-const hiddenText = "its text may quote a message, so only the database's log has it"
+func hiddenText(code string) string {
+	return cmp.Or(meanings[code], meanings[code[:min(len(code), 2)]], "the database reports a failure")
+}
+
+// meanings says what a code or a class of SQLSTATE means for a row.
+var meanings = map[string]string{
+	"22001":             "a text is too long for its column",
+	"22003":             "a number is out of range",
+	"22007":             "a date or a time is malformed",
+	"22008":             "a date or a time is out of range",
+	"22012":             "a formula divides by zero",
+	dataException:       "a value does not fit the type that the table expects",
+	constraintViolation: "a row breaks a constraint",
+	missingRight:        "the sink's user lacks a right",
+	unknownColumn:       "a column is missing",
+	unknownTable:        "a table is missing",
+	limitExceeded:       "a value is too large, as for an index",
+	raisedByTrigger:     "a trigger or a function has raised an error",
+}
+
+// inPlainWords returns the text of err without the severity that precedes a server's error.
+func inPlainWords(err error) string {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return err.Error()
+	}
+	return fmt.Sprintf("%.*s", maxCause, strings.Replace(err.Error(), e.Severity+": "+e.Message, e.Message, 1))
+}
 
 // withoutData hides the text of a server's error about rows, unless it is of a kind that quotes only
 // names. A function can raise any code with any text, and its errors have a context.
@@ -71,7 +99,7 @@ func withoutData(err error) error {
 	}, func(code string) bool { return hasState(e, code) }) {
 		return err
 	}
-	return &pgconn.PgError{Severity: e.Severity, Code: e.Code, Routine: e.Routine, Message: hiddenText}
+	return &pgconn.PgError{Severity: e.Severity, Code: e.Code, Routine: e.Routine, Message: hiddenText(e.Code)}
 }
 
 // blamesValue reports whether a row might succeed in another [form]. Types such as ltree and
@@ -112,10 +140,7 @@ var localAddress = lazyregexp.New(`( tcp )\S+->`)
 
 // explain puts cause and remedy on one line.
 func (t *Table) explain(err error) error {
-	text := localAddress().ReplaceAllString(err.Error(), "$1")
-	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
-		text = fmt.Sprintf("%.*s", maxCause, text)
-	}
+	text := localAddress().ReplaceAllString(inPlainWords(err), "$1")
 	if remedy := t.remedy(err); remedy != "" {
 		text += "; " + remedy
 	}
@@ -201,7 +226,7 @@ func (t *Table) remedy(err error) string {
 	case raisedIn(err, "ExecFindPartition"):
 		return t.expand("add the partition, or one for all such rows: CREATE TABLE other_times PARTITION OF {table} DEFAULT")
 	case blamesRow(err) && !connecting:
-		return "change the table's constraint, default, trigger or partitions; only if that message is wrong, delete it from the stream"
+		return "see the database's log, and change the table's constraint, default, trigger or partitions; only if that message is wrong, delete it from the stream"
 	case hasState(err, "") && timedOut(err):
 		return "the sink tries fewer rows; if this lasts, raise the user's statement_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, ""):

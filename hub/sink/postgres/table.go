@@ -133,7 +133,7 @@ func (t *Table) findRefill(ctx context.Context) ([]sink.Event, error) {
 	if err != nil || last == 0 {
 		return nil, err
 	}
-	const text = "the table had rows but no position, so the sink refills it from the stream: rows that you had deleted may be back"
+	const text = "the sink found no record of how far it had filled the table, so it writes the whole stream again, and doubles no row: if you had deleted rows, delete them again"
 	return []sink.Event{{Kind: sink.Refill, Last: last, Text: text}}, nil
 }
 
@@ -197,7 +197,7 @@ func decode(r *pgconn.Result, result any) (found bool, _ error) {
 		return false, r.Err
 	}
 	if err := json.Unmarshal(r.Rows[0][0], result); err != nil {
-		return false, fmt.Errorf("unreadable answer: %w; if the sink's row in %s was edited, delete it", err, positionsTable)
+		return false, fmt.Errorf("the sink cannot read the database's answer: %w; if the sink's row in %s was edited, delete it", err, positionsTable)
 	}
 	return true, nil
 }
