@@ -30,6 +30,7 @@ type reclaimer struct {
 	admin    *admin
 	pressure callbacks   // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
 	overrun  atomic.Bool // a goroutine of Overrun has yet to begin
+	freeing  atomic.Bool // the goroutine of freeKept runs
 
 	mu commitLock // lets only one publisher at a time reclaim space; guards the fields below
 	// credit is the number of bytes that may be published before free disk space is checked again.

@@ -82,6 +82,7 @@ func (rc *reclaimer) compactWhileFull() error {
 		clear(rc.examined)
 		return nil
 	}
+	rc.freeKept()
 	for _, s := range rc.streams.all() {
 		if time.Now().Before(rc.compactAt) {
 			break
@@ -99,6 +100,35 @@ func (rc *reclaimer) compactWhileFull() error {
 		}
 	}
 	return nil
+}
+
+// freeKept begins to evict the messages that stay only for an export's keep, until the disk is no longer full. A
+// delivered backlog would otherwise keep it so, because publishers evict only when their stream has no free pages.
+// It does not wait, because a publisher that holds mu may need the housekeeper.
+func (rc *reclaimer) freeKept() {
+	if !rc.hasVictims() || rc.freeing.Swap(true) {
+		return
+	}
+	rc.life.Go(func() {
+		defer rc.freeing.Store(false)
+		rc.mu.Lock()
+		defer rc.mu.Unlock()
+		for _, v := range rc.victims(nil, func(r *replica.Replica) bool { return !r.Memory && !r.Repairing() }) {
+			if v.kind > delivered || rc.space.Tight() == nil {
+				return
+			}
+			// The file shrinks only if most of it goes.
+			if v.expiry.SpareBytes() < max(int64(v.State().Bytes/2), space.MinBallast) {
+				continue
+			}
+			if rc.spared == v.replica { // a compaction takes its free pages
+				rc.spared = nil
+			}
+			if err := rc.shrink(&v); err != nil && !space.IsFull(err) && !rc.life.Closing() {
+				rc.log.Error("delivered messages cannot give up their room", "stream", v.replica.ID.String(), "err", rc.fatal(err))
+			}
+		}
+	})
 }
 
 // worthCompacting reports whether a compaction of the file of s would help a full disk. The small
