@@ -77,7 +77,7 @@ func TestClosedEngineCreatesNoFiles(t *testing.T) {
 	if err := n.e.Close(); err != nil {
 		t.Fatal(err)
 	}
-	err := n.e.BuildImport(n.e.o.Account.Name(), api.ImportConfig("JOBS", "jobs.>", &api.StreamConfig{}))
+	err := n.e.Importer().Build(n.e.o.Account.Name(), api.ImportConfig("JOBS", "jobs.>", &api.StreamConfig{}))
 	files, _ := filepath.Glob(filepath.Join(dir, "streams", "*"))
 	if !errors.Is(err, ErrClosed) || len(files) > 0 {
 		t.Errorf("the error is %v, and the store has %v", err, files)

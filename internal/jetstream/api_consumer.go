@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
@@ -77,7 +78,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	if same && !cfg.Sourcing {
 		return r.putDoc(s, name)
 	}
-	if err := s.missingFor(cfg); err != nil && (fresh || cfg.ForCopy()) {
+	if err := imports.MissingFor(s.replica, cfg); err != nil && (fresh || cfg.ForCopy()) {
 		return nil, err
 	}
 	if fresh && cfg.DeliverSubject != "" {
@@ -129,7 +130,7 @@ func (r *request) admitCopy(s *Stream, cfg *api.ConsumerConfig) error {
 		return err
 	}
 	if s.replica.Config().Import != nil && mismatch == nil {
-		s.admitReader(cfg, r.front.streams.all())
+		s.Import().AdmitReader(cfg)
 	}
 	old, _ := s.consumerConfig(cfg.Name)
 	if err := requests.CheckTakeover(cfg, old, func() bool { return s.acc.Listens(old.DeliverSubject, old.DeliverGroup) }); err != nil {
@@ -318,7 +319,7 @@ func (r *request) consumerDelete() (any, error) {
 		return nil, err
 	}
 	if s, _, err := r.served(); err == nil && s.replica.Config().Import != nil {
-		if err := s.releaseReader(r.args[1]); err != nil {
+		if err := s.Import().ReleaseReader(r.args[1]); err != nil {
 			return nil, err
 		}
 	}

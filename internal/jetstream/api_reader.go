@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
@@ -14,7 +15,7 @@ func (s *Stream) reader() *requests.Reader {
 		r.Damage = s.unreadable
 	}
 	if s.replica.Config().Import != nil {
-		r.Missing = s.missing
+		r.Missing = func(from uint64) error { return imports.Missing(s.replica, from) }
 	}
 	return r
 }

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage"
@@ -73,7 +74,7 @@ func (r *request) streamInfo() (any, error) {
 		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}
 	if req.SubjectsFilter != "" {
-		if err := s.missing(0); err != nil {
+		if err := imports.Missing(s.replica, 0); err != nil {
 			return nil, err
 		}
 		totals := map[string]uint64{}

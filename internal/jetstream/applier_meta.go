@@ -7,6 +7,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/storage"
@@ -187,4 +188,51 @@ func createdBy(r *wal.Record) (*catalog.Record, error) {
 	}
 	rec := &catalog.Record{Account: c.Account, Name: c.Name, Group: c.Group, UID: c.UID[:], Created: c.Created}
 	return rec, rec.DecodeConfig(c.Config)
+}
+
+// applySwap gives a hidden import or a restored stream its real name. It replaces the hidden Stream
+// with a new one that uses the same store.
+func (a *applier) applySwap(c *command.StreamSwap, r *wal.Record) error {
+	hidden, old := a.groups[storage.GroupID(c.New)], a.groups[storage.GroupID(c.Old)]
+	known, _ := a.catalog.Record(c.New)
+	oldOffline := a.repairs.Of(storage.GroupID(c.Old)) != nil
+	if hidden == nil || known == nil || !hidden.Hidden() || oldOffline && a.live || hidden.replica.Applied() > hidden.replica.Store.Applied() {
+		a.answers.Reject(a.tag(r), imports.ErrNotSwapped)
+		return nil
+	}
+	rec := *known
+	rec.Name = rec.Config.Name
+	s, err := a.factory.newStream(&rec, hidden.replica.Store)
+	if err != nil { // just refuse the swap: if the store is damaged, the hidden stream's next record will find that
+		a.answers.Reject(a.tag(r), imports.ErrNotSwapped)
+		return nil
+	}
+	s.dormant.Store(hidden.dormant.Load())
+	if oldOffline {
+		a.applyDelete(&command.StreamDelete{Group: c.Old}, r)
+	}
+	if old == nil {
+		a.catalog.Swap(&rec, 0, nil, r.LSN, 0)
+	} else {
+		a.catalog.Swap(&rec, c.Old, old.replica, r.LSN, old.replica.Holds())
+	}
+	a.remove(hidden, hidden.stop)
+	if s.dormant.Load() { // it counts against the limits before it serves
+		s.replica.Lock()
+		s.replica.MeasureLocked()
+		s.replica.Unlock()
+	}
+	err = a.add(s, nil) // add the new stream before the old one is removed, so that requests always find a stream of that name
+	if old != nil {
+		a.remove(old, old.stopReplaced)
+		a.watchers.deleted(old.replica.Group)
+	}
+	if t, ok := a.tag(r).(*proposal.Call); ok {
+		t.Done(proposal.Result{})
+	}
+	if a.live {
+		a.housekeeping.Wake()
+		a.watchers.changed()
+	}
+	return err
 }

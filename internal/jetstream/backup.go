@@ -13,6 +13,7 @@ import (
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage"
 )
@@ -54,7 +55,7 @@ type backup struct {
 
 // beginBackup takes the state of a stream, with every change that was proposed before the call.
 func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, error) {
-	if err := s.missing(0); err != nil {
+	if err := imports.Missing(s.replica, 0); err != nil {
 		return nil, err
 	}
 	if !s.Replicated() {

@@ -188,6 +188,7 @@ func (e *Engine) recover() error {
 		return err
 	}
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
+	e.importer = e.newImporter()
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, LatestRules: e.journal.LatestRules, Skew: e.clock.Skew,
@@ -198,7 +199,7 @@ func (e *Engine) recover() error {
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
-		Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds,
+		Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, ImportRoom: e.importer.Room,
 	}
 	return r.run()
 }

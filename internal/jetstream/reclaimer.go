@@ -158,7 +158,7 @@ func compareVictims(a, b victim) int {
 
 // evict removes about the given number of bytes, and reports whether it has removed anything.
 func (v *victim) evict(bytes uint64) (removed bool) {
-	if v.kind.isImport() && (v.expiry == nil || v.beginGivingUp() != nil) {
+	if v.kind.isImport() && (v.expiry == nil || v.Import().BeginGivingUp() != nil) {
 		return false
 	}
 	for before := v.State().Bytes; ; removed = true {
@@ -434,7 +434,7 @@ func (rc *reclaimer) shrink(v *victim) error {
 // save checkpoints a stream and returns how much of its file is unused.
 func (rc *reclaimer) save(v *victim) (w msgstore.Waste, saved bool, err error) {
 	if err = v.replica.Checkpoint(); err == nil {
-		w, err = waste(v.replica)
+		w, err = v.replica.Waste()
 	}
 	return w, err == nil, rc.repairer.contain(v.replica, err)
 }

@@ -36,22 +36,11 @@ func (rc *reclaimer) mostlyFree(r *replica.Replica) bool {
 	}
 	file, messages := rc.fileSize(r), int64(r.Store.State().Bytes)
 	if file >= reusable && rc.hasCompressed(r.Group) {
-		if w, err := waste(r); err == nil {
+		if w, err := r.Waste(); err == nil {
 			messages = w.Stored
 		}
 	}
 	return file-2*messages >= reusable
-}
-
-// waste returns how much of a stream's file is unused.
-func waste(r *replica.Replica) (w msgstore.Waste, err error) {
-	err = r.File().With(func(b filestore.Backing) (err error) {
-		if m, ok := b.(filestore.Maintainable); ok {
-			w, err = m.Waste()
-		}
-		return err
-	})
-	return w, err
 }
 
 // displaced is [msgstore.Store.Displaced] for a stream's file.
@@ -140,7 +129,7 @@ func (rc *reclaimer) worthCompacting(s *Stream) (w msgstore.Waste, worth bool, e
 	if !large && !emptied {
 		return w, false, nil
 	}
-	if w, err = waste(r); err != nil { // the compactor finds any damage
+	if w, err = r.Waste(); err != nil { // the compactor finds any damage
 		return w, false, nil
 	}
 	if r.Unsaved() && large && w.Used-w.After >= space.LowWater { // the file still has removed messages, which a compaction would copy
@@ -205,13 +194,13 @@ func (rc *reclaimer) reuse(r *replica.Replica, n int) error {
 	if r.Replicated || r.Memory || r.Repairing() || rc.fileSize(r) < reusable || !errors.Is(rc.space.Tight(), syscall.ENOSPC) {
 		return nil
 	}
-	if w, _ := waste(r); w.FreePages < reusable && !rc.mostlyFree(r) { // a checkpoint would not free enough either
+	if w, _ := r.Waste(); w.FreePages < reusable && !rc.mostlyFree(r) { // a checkpoint would not free enough either
 		return nil
 	}
 	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil {
 		return err
 	}
-	if w, err := waste(r); err == nil && r.Holds() == 0 && w.Free >= reusable+2*int64(n) {
+	if w, err := r.Waste(); err == nil && r.Holds() == 0 && w.Free >= reusable+2*int64(n) {
 		rc.spared = r
 	}
 	return nil

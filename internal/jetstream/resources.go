@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/exports"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/journal"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
@@ -59,8 +60,9 @@ type resources struct {
 	// Opened by recovery.
 	meta     *metadb.DB
 	runs     *exports.History // how far streams have been exported
-	restores []storeRestore   // oldest first
-	order    ordering.Log     // all proposals to the local log go through this interface
+	importer *imports.Importer
+	restores []storeRestore // oldest first
+	order    ordering.Log   // all proposals to the local log go through this interface
 }
 
 // kick starts committing the pending proposals of all logs.

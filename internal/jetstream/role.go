@@ -111,6 +111,17 @@ func (s *role) stop() {
 	s.leading.Store(false)
 }
 
+// stopReplaced permanently stops serving an imported stream that has been replaced. Unlike stop, it
+// first tells the consumers that they have moved to the replacement.
+func (s *role) stopReplaced() {
+	s.replica.Lock()
+	if svc := s.activeLocked(); svc != nil {
+		svc.Delivery.MovedLocked()
+	}
+	s.replica.Unlock()
+	s.stop()
+}
+
 // stopDeleted permanently stops serving a deleted stream. Unlike stop, it also ends the consumers.
 func (s *role) stopDeleted() {
 	defer s.roles.call()

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
 )
 
@@ -106,6 +107,9 @@ func (s *Stream) UID() [16]byte { return s.replica.UID }
 
 // Config returns the current configuration. The caller must not modify its slices or maps.
 func (s *Stream) Config() api.StreamConfig { return *s.replica.Config() }
+
+// Hidden reports whether the stream is still being imported or restored, so that clients do not see it.
+func (s *Stream) Hidden() bool { return s.replica.Hidden() }
 
 // Created returns when the stream was created.
 func (s *Stream) Created() time.Time { return s.replica.Created }
@@ -252,3 +256,12 @@ func (s *Stream) OnDelete(fn func()) (cancel func()) {
 func (s *Stream) String() string {
 	return s.Name() + "#" + strconv.FormatUint(uint64(s.replica.Group), 10)
 }
+
+// streamParts shows the engine's own packages what a Stream hides from all others. It implements [imports.Stream].
+type streamParts struct{ s *Stream }
+
+func (p streamParts) Replica() *replica.Replica      { return p.s.replica }
+func (p streamParts) Tenant() *tenant.Account        { return p.s.acc }
+func (p streamParts) Serving() *service.Service      { return p.s.serving() }
+func (p streamParts) ActiveLocked() *service.Service { return p.s.activeLocked() }
+func (p streamParts) ConsumersLock() sync.Locker     { return &p.s.consumersMu }

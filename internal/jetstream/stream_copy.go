@@ -30,16 +30,12 @@ func (e *Engine) Domain() string { return e.o.Server.Domain }
 // BrokerAccount returns the broker's account with that name.
 func (e *Engine) BrokerAccount(name string) *broker.Account { return e.accounts.Get(name).Account }
 
-// Identity returns the name by which mirrors and sources tell this stream from an earlier one of the
-// same name. A restored or imported stream inherits it.
-func (s *Stream) Identity() string { return cmp.Or(s.replica.Lineage.Identity, s.ownIdentity()) }
+// Identity is [replica.Replica.Identity].
+func (s *Stream) Identity() string { return s.replica.Identity() }
 
-// ownIdentity derives from the UID. A rebuilt import has that of the import which it continues.
-func (s *Stream) ownIdentity() string {
-	if im := s.replica.Config().Import; im != nil && im.Local.Identity != "" {
-		return im.Local.Identity
-	}
-	return api.ShortHash(string(s.replica.UID[:]))
+// CopyPosition is [replica.Replica.CopyPosition].
+func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
+	return s.replica.CopyPosition(src)
 }
 
 // CopyStatus describes the progress of a mirror or a source.
@@ -63,14 +59,6 @@ func (s *Stream) copies(cfg *api.StreamConfig) (list []CopyStatus) {
 		}
 	}
 	return list
-}
-
-// CopyPosition returns how far the stream has copied from src, which is its mirror origin or one of
-// its sources.
-func (s *Stream) CopyPosition(src *api.StreamSource) command.CopyPosition {
-	s.replica.Lock()
-	defer s.replica.Unlock()
-	return s.replica.Machine.Copies().Position(src.Key())
 }
 
 // Unused returns the number of sequences that the stream has skipped without storing a message. A

@@ -33,24 +33,12 @@ func (s *Stream) BeginEpoch(after uint64) error {
 	return svc.BeginEpoch(after)
 }
 
-// OriginEpochs returns the epochs (see [command.Epoch]) that this stream has recorded for src, a
-// stream that it copies from.
-func (s *Stream) OriginEpochs(src *api.StreamSource) history.List {
-	s.replica.Lock()
-	defer s.replica.Unlock()
-	return s.replica.Machine.Copies().Epochs(src.Key())
-}
+// OriginEpochs is [replica.Replica.OriginEpochs].
+func (s *Stream) OriginEpochs(src *api.StreamSource) history.List { return s.replica.OriginEpochs(src) }
 
-// View calls fn with the stream's store, which fn must only read. The stream keeps changing during
-// the call, except while fn holds lock. fn should hold it only briefly, because all streams may
-// have to wait for it.
+// View is [replica.Replica.View].
 func (s *Stream) View(fn func(store storage.Store, lock sync.Locker) error) error {
-	release, err := s.replica.Pin()
-	if err != nil {
-		return err
-	}
-	defer release()
-	return fn(s.replica.Store, s.replica)
+	return s.replica.View(fn)
 }
 
 // AwaitDurable waits until the changes applied so far are durable. Unlike Sync, it does not wait

@@ -15,11 +15,19 @@ import (
 // This file shows a restore to the copies that cannot rely on epochs: those of nats-server, and those that read
 // through a durable consumer.
 
+// lineageForCopies returns what s shows to mirrors and sources, and its own identity for [requests.Identify].
+func (s *Stream) lineageForCopies() (_ *command.Lineage, own string) {
+	if s.replica.Config().Import != nil {
+		return s.Import().Lineage()
+	}
+	return s.withStoreRestores()
+}
+
 // withStoreRestores returns the lineage of s with the restores of the store and the recoveries that s has
 // been through, and its own identity for [requests.Identify], which each of them changes. They do not count
 // for a mirror, whose sequences are its origin's.
 func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
-	l, own := *s.replica.LatestLineage(), s.ownIdentity()
+	l, own := *s.replica.LatestLineage(), s.replica.OwnIdentity()
 	if s.replica.Config().Mirror != nil {
 		return &l, own
 	}
@@ -32,7 +40,7 @@ func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
 	for _, r := range append(list, l.Recoveries...) {
 		if len(l.Restores) < command.MaxRestores {
 			l.Restores = append(slices.Clip(l.Restores), command.Restore{Identity: l.ForNATS(own), Time: int64(r.ID), Last: r.Last})
-			l.Identity, own = s.Identity(), api.ShortHash(fmt.Sprint(s.ownIdentity(), r.ID))
+			l.Identity, own = s.Identity(), api.ShortHash(fmt.Sprint(s.replica.OwnIdentity(), r.ID))
 		}
 	}
 	return &l, own

@@ -131,7 +131,7 @@ func (f *edgeFeed) countHubDamage(b *origin.Batch) error {
 		return nil
 	}
 	if spans := within(removals(b), f.hubLost); f.holds(spans) > 0 {
-		return f.edge.o.Engine.CountHubDamage(f.stream, spans)
+		return f.stream.Import().CountHubDamage(spans)
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func removals(b *origin.Batch) []storage.Span {
 // markDamage makes an import that has lost messages unusable, so that it is rebuilt. It reports whether
 // it has succeeded.
 func (e *Edge) markDamage(st *jetstream.Stream) bool {
-	marked, err := st.MarkDamage()
+	marked, err := st.Import().MarkDamage()
 	if marked {
 		e.o.Log.Warn("an import is read again from the start; clients see the old copy until the new one is complete", "stream", st.SharedConfig().Name, "reason", "it is damaged")
 		e.wake.Wake() // prune ends its feed

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/origin"
 	"petiole/storage"
 )
@@ -30,7 +31,7 @@ func (f *edgeFeed) seesAll(cfg *api.StreamConfig, interrupted bool) bool {
 
 // noteExpired records in c what the hub's limits have removed while old was replaced by the hidden import of f.
 // known is the last sequence that old has dealt with.
-func (f *edgeFeed) noteExpired(c *jetstream.Continuity, old *jetstream.Stream, known uint64) {
+func (f *edgeFeed) noteExpired(c *imports.Continuity, old *jetstream.Stream, known uint64) {
 	cfg := f.stream.SharedConfig()
 	if !expires(cfg) {
 		return
@@ -80,5 +81,5 @@ func (f *edgeFeed) countExpired(b *origin.Batch) error {
 	if f.seesAll(cfg, b.Oldest > 0) && next > skipped {
 		unseen = next - skipped
 	}
-	return e.o.Engine.CountExpired(f.stream, spans, unseen)
+	return f.stream.Import().CountExpired(spans, unseen)
 }

@@ -543,7 +543,7 @@ func TestImportForgetsADeletedReader(t *testing.T) {
 		}
 		for i, name := range []string{"A", "B"} {
 			must(r.edge.nc.RequestWithContext(r.ctx, "$JS.API.CONSUMER.DELETE.S."+name, nil))
-			equal(t, "unprocessed", must(r.edge.engine.Unprocessed(st)), uint64(3-3*i))
+			equal(t, "unprocessed", must(st.Import().Unprocessed()), uint64(3-3*i))
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/jetstream/imports"
 	"petiole/storage"
 	"petiole/sync/carrier"
 )
@@ -136,7 +137,7 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 		if denied(s, st) {
 			continue
 		}
-		lost, _ := e.o.Engine.Unprocessed(st) // a damaged import is deleted all the same
+		lost, _ := st.Import().Unprocessed() // a damaged import is deleted all the same
 		if all := lost + recentLoss(st); all > 0 && !st.Hidden() {
 			e.noteRemoval(st, all)
 		}
@@ -195,7 +196,7 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	switch {
 	case building:
 	case !following:
-		err = e.o.Engine.BuildImport(account, api.ImportConfig(im.Stream, im.Subject(), &api.StreamConfig{}))
+		err = e.o.Engine.Importer().Build(account, api.ImportConfig(im.Stream, im.Subject(), &api.StreamConfig{}))
 	case hidden != nil: // the visible stream is usable again because the filter was changed back, so its replacement is not needed
 		err = hidden.Delete()
 	}
@@ -281,7 +282,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	if early && !e.usefulEarly(f.stream, old, f.batch.through) {
 		return nil
 	}
-	var common jetstream.Continuity
+	var common imports.Continuity
 	if old != nil && old.SharedConfig().Import != nil {
 		var err error
 		if common, err = f.continuity(old); err != nil {
@@ -291,7 +292,7 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 			return nil
 		}
 	}
-	return cmp.Or(e.o.Engine.SwapImport(f.stream, common), errAgain)
+	return cmp.Or(f.stream.Import().Swap(common), errAgain)
 }
 
 // usefulEarly reports whether a hidden import that has only come through the given sequence serves
@@ -299,13 +300,13 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 func (e *Edge) usefulEarly(hidden, old *jetstream.Stream, through uint64) bool {
 	cfg := hidden.SharedConfig()
 	if old == nil {
-		return !cfg.ImportsKeys() && through >= e.o.Engine.AwaitedThrough(hidden)
+		return !cfg.ImportsKeys() && through >= hidden.Import().AwaitedThrough()
 	}
 	return old.SharedConfig().GaveUp() && !cfg.ImportsKeys() && through >= old.State().Last
 }
 
 // continuity returns how much of the history of old the hidden import of f continues.
-func (f *edgeFeed) continuity(old *jetstream.Stream) (c jetstream.Continuity, err error) {
+func (f *edgeFeed) continuity(old *jetstream.Stream) (c imports.Continuity, err error) {
 	src := old.SharedConfig().Mirror
 	pos := old.CopyPosition(src)
 	shared := history.Shared(old.OriginEpochs(src).Through(pos.Through), f.epochs, f.batch.through)
@@ -456,7 +457,7 @@ func (e *Edge) paused(im plan.Import) string {
 // why they do not return, or "".
 func incomplete(st *jetstream.Stream, cause string) string {
 	text := api.ImportGaveUp
-	if n := st.Starved(); n > 0 {
+	if n := st.Import().Starved(); n > 0 {
 		text += fmt.Sprintf(", and consumers wait for them (%d; reset one to sequence %d to skip them)", n, st.State().First)
 	}
 	if cause == "" {

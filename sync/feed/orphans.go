@@ -73,7 +73,7 @@ func (e *Edge) saveChunks() {
 			continue
 		}
 		own := slices.DeleteFunc(slices.Clone(all), func(subj string) bool { return "OBJ_"+subject.Token(subj, 1) != st.Name() })
-		if st.SetChunks(own) != nil {
+		if st.Import().SetChunks(own) != nil {
 			w.mu.Lock()
 			e.chunksChanged()
 			w.mu.Unlock()
@@ -171,7 +171,7 @@ func (e *Edge) removeOrphans(subj string) {
 	orphans := false
 	if err := st.View(func(store storage.Store, _ sync.Locker) error {
 		_, has := store.Subject(subj)
-		described, err := st.Describes(subj)
+		described, err := st.Import().Describes(subj)
 		orphans = has && !described
 		return err
 	}); err != nil || !orphans {

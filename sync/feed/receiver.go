@@ -109,7 +109,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		return err
 	}
 	if f.stream.Hidden() && time.Since(f.state.askedAt) < stoppedRetry { // each request brings the first batches
-		if err := e.o.Engine.CheckImport(f.stream); err != nil {
+		if err := f.stream.Import().Check(); err != nil {
 			return err
 		}
 	}
@@ -205,10 +205,10 @@ func (f *edgeFeed) configure(g *grant) error {
 	defer f.edge.wake.Wake() // the subjects that take writes may change
 	settings, _, _ := f.edge.state()
 	im, _ := listed(settings, f.stream)
-	if err := f.stream.SetImportConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg), needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
+	if err := f.stream.Import().SetConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg), needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
 		return err
 	}
-	return f.edge.o.Engine.CheckImport(f.stream) // before the messages cross the line
+	return f.stream.Import().Check() // before the messages cross the line
 }
 
 // checkDeny refuses subjects that the edge's owner denies. The filter of an import has been checked
@@ -364,7 +364,7 @@ func (f *edgeFeed) markPartial(b *origin.Batch) error {
 	if !f.req.RemovalsOnly || b.Pending == 0 || b.First == 0 && len(b.Drop) == 0 || !f.stream.SharedConfig().ImportsKeys() {
 		return nil
 	}
-	return f.stream.SetPartial(true)
+	return f.stream.Import().SetPartial(true)
 }
 
 // Alive implements [origin.Linked].
@@ -434,7 +434,7 @@ func (f *edgeFeed) compare() error {
 	}
 	whole := c.current && !f.req.RemovalsOnly // otherwise the import lacks the messages after its position
 	if whole {
-		if err := f.stream.SetPartial(false); err != nil {
+		if err := f.stream.Import().SetPartial(false); err != nil {
 			return err
 		}
 	}

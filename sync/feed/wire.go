@@ -106,7 +106,7 @@ type grant struct {
 	// Created is in Unix nanoseconds. Restored is set after the restore of this one stream.
 	Created  int64    `json:"created,omitempty"`
 	Restored bool     `json:"restored,omitempty"`
-	Refills  bool     `json:"refills,omitempty"` // see [jetstream.Continuity]
+	Refills  bool     `json:"refills,omitempty"` // see [imports.Continuity]
 	Ingests  bool     `json:"ingests,omitempty"` // edges export to the stream
 	Gaps     api.Gaps `json:"gaps,omitempty"`
 	// Mirrors has the [api.ShortHash] of each stream at the hub that the stream mirrors unchanged; see [Edge.Circles].

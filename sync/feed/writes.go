@@ -168,15 +168,15 @@ func (e *Edge) stale(st *jetstream.Stream) bool {
 	return !e.importOf(st.Name()).reached
 }
 
-// GuardRemoval returns the header for a client's write to subj; see [jetstream.Stream.GuardRemoval] and
-// [jetstream.Stream.ExpectHistory]. A current import may still lack what this edge has just written, and its clients
+// GuardRemoval returns the header for a client's write to subj; see [imports.Import.GuardRemoval] and
+// [imports.Import.ExpectHistory]. A current import may still lack what this edge has just written, and its clients
 // may remove that.
 func (e *Edge) GuardRemoval(subj, header, data []byte) []byte {
 	st := e.writtenImport(subj, header)
 	guarded := header
 	if rollup, ok := wire.HeaderValue(header, "Nats-Rollup"); ok && st != nil {
 		if !e.recent.has(subj, strings.EqualFold(string(rollup), "all")) || e.stale(st) {
-			guarded = st.GuardRemoval(string(subj), header, data)
+			guarded = st.Import().GuardRemoval(string(subj), header, data)
 		}
 	}
 	if len(guarded) == len(header) { // a refused removal must not let its repetition pass
@@ -185,7 +185,7 @@ func (e *Edge) GuardRemoval(subj, header, data []byte) []byte {
 	if st == nil {
 		return header
 	}
-	return st.ExpectHistory(guarded)
+	return st.Import().ExpectHistory(guarded)
 }
 
 // writtenImport returns the import through which a client writes to subj. It returns nil if there is

@@ -58,7 +58,7 @@ func TestMQTTWriteToAWholeStreamThatHasNotArrived(t *testing.T) {
 
 			// This is the state when the line fails between the hub's first answer and the first messages.
 			hidden, _ := r.engine.HiddenImport(accounts.Global, "JOBS")
-			must(0, hidden.SetImportConfig(api.ImportConfig("JOBS", "", &api.StreamConfig{Subjects: []string{"jobs.>"}}), false))
+			must(0, hidden.Import().SetConfig(api.ImportConfig("JOBS", "", &api.StreamConfig{Subjects: []string{"jobs.>"}}), false))
 			r.equal("whose subjects are unknown after the answer", unknown(), []bool{false, false, false})
 			r.equal("on a subject of the stream", v5.Publish(mqtttest.Message{Topic: "jobs/done", QoS: 1}), packet.UnspecifiedError)
 			r.equal("on another subject", v5.Publish(mqtttest.Message{Topic: "other", QoS: 1}), packet.Success)

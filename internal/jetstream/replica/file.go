@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"sync"
 	"time"
 
 	"petiole/internal/jetstream/erasure"
@@ -108,3 +109,26 @@ func (r *Replica) CompactionPostponed() string {
 
 // ErasuresLocked returns the deleted messages that wait to be overwritten.
 func (r *Replica) ErasuresLocked() *erasure.List { return &r.erasures }
+
+// View calls fn with the stream's store, which fn must only read. The stream keeps changing during
+// the call, except while fn holds lock. fn should hold it only briefly, because all streams may
+// have to wait for it.
+func (r *Replica) View(fn func(store storage.Store, lock sync.Locker) error) error {
+	release, err := r.Pin()
+	if err != nil {
+		return err
+	}
+	defer release()
+	return fn(r.Store, r)
+}
+
+// Waste returns how much of the stream's file is unused.
+func (r *Replica) Waste() (w msgstore.Waste, err error) {
+	err = r.File().With(func(b filestore.Backing) (err error) {
+		if m, ok := b.(filestore.Maintainable); ok {
+			w, err = m.Waste()
+		}
+		return err
+	})
+	return w, err
+}

@@ -50,7 +50,7 @@ func (d *driver) room(want int64) (room int64, limit string) {
 		d.r.MeasureLocked() // count the last batch
 	}
 	d.r.Unlock()
-	return d.env.Reclaimer.ImportRoom(d.r, want)
+	return d.env.ImportRoom(d.r, want)
 }
 
 // checkRoom returns an error if the stream has no room for msgs. Like a mirror, an import evicts

@@ -23,10 +23,6 @@ type Reclaimer interface {
 	// Copies frees disk space for n more bytes of r by evicting only copies from other streams. It does
 	// not decide whether the message may be stored.
 	Copies(r *replica.Replica, n int)
-	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit. The
-	// messages of an export's keep count as room, but it evicts none. A result of want or more may be
-	// too low.
-	ImportRoom(r *replica.Replica, want int64) (room int64, limit string)
 	// GiveWay takes room from the import that r is to replace, if that lets r store the msgs messages
 	// that it lacks. whole is the size of the hub's stream, and next that of the first message.
 	GiveWay(r *replica.Replica, msgs, whole uint64, next int64) error

@@ -76,6 +76,8 @@ type Env struct {
 	MQTT *atomic.Pointer[mqttsession.Options]
 	// Reclaimer frees space before a message is refused. It may be nil.
 	Reclaimer Reclaimer
+	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit.
+	ImportRoom func(r *replica.Replica, want int64) (room int64, limit string)
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
 	// may be nil.
 	Inherits func(catalog.ID) bool

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
@@ -99,7 +100,7 @@ func (im *importer) crash(power bool) {
 
 // build fills a hidden import with a history.
 func (im *importer) build(history string) {
-	im.check(im.e.BuildImport(broker.GlobalAccount, api.ImportConfig("S", "", &api.StreamConfig{Description: history, Subjects: []string{"s"}})))
+	im.check(im.e.Importer().Build(broker.GlobalAccount, api.ImportConfig("S", "", &api.StreamConfig{Description: history, Subjects: []string{"s"}})))
 	time.Sleep(time.Second)
 }
 
@@ -108,7 +109,7 @@ func (im *importer) swap() error {
 	if !ok {
 		im.t.Fatal("the hidden import is gone")
 	}
-	return im.e.SwapImport(next, jetstream.Continuity{Same: true, Shared: sharedHistory})
+	return next.Import().Swap(imports.Continuity{Same: true, Shared: sharedHistory})
 }
 
 // history returns what clients see in the import.

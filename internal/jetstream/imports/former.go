@@ -1,4 +1,4 @@
-package jetstream
+package imports
 
 import (
 	"encoding/binary"
@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
@@ -26,7 +25,7 @@ const (
 )
 
 // formerAfter returns the histories that the successor of s has to remember, newest first.
-func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImport {
+func (s *Import) formerAfter(c Continuity, copies []localCopy) []api.FormerImport {
 	cfg := s.replica.Config()
 	list := slices.Clone(cfg.Import.Local.Former)
 	for i := range list {
@@ -34,12 +33,12 @@ func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImpor
 			list[i].Shared = c.Former[i]
 		}
 	}
-	st, pos := s.State(), s.CopyPosition(cfg.Mirror)
+	st, pos := s.replica.Store.State(), s.replica.CopyPosition(cfg.Mirror)
 	if pos.Through <= c.Shared {
 		return list
 	}
 	f := api.FormerImport{
-		Identity: s.Identity(), Origin: pos.Origin, Epochs: command.AppendEpochs(nil, s.OriginEpochs(cfg.Mirror)),
+		Identity: s.replica.Identity(), Origin: pos.Origin, Epochs: command.AppendEpochs(nil, s.replica.OriginEpochs(cfg.Mirror)),
 		First: st.First, FirstTime: st.FirstTime, Through: pos.Through, LastTime: st.LastTime, Shared: c.Shared,
 		Consumers: map[string]api.ConsumerProgress{}, Sources: map[string]uint64{},
 	}
@@ -64,12 +63,12 @@ func (s *Stream) formerAfter(c Continuity, copies []localCopy) []api.FormerImpor
 
 // forksAfter returns the forks of s, which replaces old and inherits identity. The hub's timestamps cannot
 // show a fork to mirrors and sources, because its clock may have gone back.
-func (s *Stream) forksAfter(old *Stream, c Continuity, identity string) (list []api.ImportFork) {
+func (s *Import) forksAfter(old *Import, c Continuity, identity string) (list []api.ImportFork) {
 	if identity == "" {
 		return nil
 	}
 	if cfg := old.replica.Config(); c.Same {
-		if list = cfg.Import.Local.Forks; old.CopyPosition(cfg.Mirror).Through <= c.Shared {
+		if list = cfg.Import.Local.Forks; old.replica.CopyPosition(cfg.Mirror).Through <= c.Shared {
 			return list
 		}
 	}
@@ -77,15 +76,12 @@ func (s *Stream) forksAfter(old *Stream, c Continuity, identity string) (list []
 	return append(list, api.ImportFork{ID: int64(binary.BigEndian.Uint64(s.replica.UID[:]) >> 1), Shared: c.Shared})
 }
 
-// lineageForCopies returns what s shows to mirrors and sources, and its own identity for
-// [requests.Identify]. Each fork of an import counts as a restore.
-func (s *Stream) lineageForCopies() (_ *command.Lineage, own string) {
-	im, own := s.replica.Config().Import, s.ownIdentity()
-	if im == nil {
-		return s.withStoreRestores()
-	}
+// Lineage returns what s shows to mirrors and sources, and its own identity for [requests.Identify].
+// Each fork counts as a restore.
+func (s *Import) Lineage() (_ *command.Lineage, own string) {
+	forks, own := s.replica.Config().Import.Local.Forks, s.replica.OwnIdentity()
 	l := &command.Lineage{Identity: own}
-	for _, f := range im.Local.Forks {
+	for _, f := range forks {
 		l.Restores = append(l.Restores, command.Restore{Identity: own, Last: f.Shared, Time: f.ID})
 		own = api.ShortHash(strconv.FormatInt(f.ID, 10))
 	}
@@ -115,7 +111,7 @@ func movedConsumer(m *consumer.Machine, shared uint64, back []api.FormerImport) 
 
 // skipCopied moves the start of a source's consumer past the messages that the source has copied
 // from a former history.
-func (s *Stream) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
+func (s *Import) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
 	for _, f := range s.replica.Config().Import.Local.Former {
 		through := min(f.Sources[other.id()], f.Shared)
 		if through > 0 && through >= cfg.OptStartSeq {
@@ -126,9 +122,9 @@ func (s *Stream) skipCopied(other localCopy, cfg *api.ConsumerConfig) {
 
 // AwaitedThrough returns how far this server's mirrors and sources have copied an earlier stream with
 // the name of the new import s. They would take an import that has less for a restored one.
-func (e *Engine) AwaitedThrough(s *Stream) (through uint64) {
-	for _, c := range s.localCopies(e.streams.all()) {
-		if pos := c.CopyPosition(c.src); pos.Stop == 0 {
+func (s *Import) AwaitedThrough() (through uint64) {
+	for _, c := range s.localCopies() {
+		if pos := c.replica.CopyPosition(c.src); pos.Stop == 0 {
 			through = max(through, pos.Through)
 		}
 	}
@@ -137,15 +133,15 @@ func (e *Engine) AwaitedThrough(s *Stream) (through uint64) {
 
 // adoptCopies lets the mirrors and sources of a removed import continue in the new import s. It gives
 // s the identity that they know, if it has the newest message of one of them. Only that message proves
-// the same history. The caller holds consumersMu.
-func (s *Stream) adoptCopies(streams map[catalog.ID]*Stream) error {
+// the same history. The caller holds the consumers' lock.
+func (s *Import) adoptCopies() error {
 	var furthest command.CopyPosition
-	for _, c := range s.localCopies(streams) {
-		pos := c.CopyPosition(c.src)
+	for _, c := range s.localCopies() {
+		pos := c.replica.CopyPosition(c.src)
 		if pos.Stop != 0 || pos.Newest.Seq <= furthest.Newest.Seq {
 			continue
 		}
-		if err := s.View(func(store storage.Store, _ sync.Locker) error {
+		if err := s.replica.View(func(store storage.Store, _ sync.Locker) error {
 			if requests.HasCopied(store, pos.Newest) {
 				furthest = pos
 			}
@@ -154,5 +150,5 @@ func (s *Stream) adoptCopies(streams map[catalog.ID]*Stream) error {
 			return err
 		}
 	}
-	return s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Identity = furthest.Origin })
+	return s.updateLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Identity = furthest.Origin })
 }

@@ -1,4 +1,4 @@
-package jetstream
+package imports
 
 import (
 	"slices"
@@ -16,19 +16,19 @@ import (
 
 // MarkDamage records in the import s that it has lost messages to damage, if it has. It reports
 // whether the mark is new.
-func (s *Stream) MarkDamage() (bool, error) {
-	if s.replica.Config().Import.Local.Damaged || len(s.Lost(0)) == 0 {
+func (s *Import) MarkDamage() (bool, error) {
+	if s.replica.Config().Import.Local.Damaged || len(s.replica.Lost(0)) == 0 {
 		return false, nil
 	}
-	if err := s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.Damaged = true }); err != nil {
+	if err := s.update(func(cfg *api.StreamConfig) { cfg.Import.Local.Damaged = true }); err != nil {
 		return false, err
 	}
 	return true, nil
 }
 
 // eachIn calls fn for the intact messages in spans.
-func (s *Stream) eachIn(spans []storage.Span, fn func(*storage.Message)) error {
-	return s.View(func(store storage.Store, _ sync.Locker) error {
+func (s *Import) eachIn(spans []storage.Span, fn func(*storage.Message)) error {
+	return s.replica.View(func(store storage.Store, _ sync.Locker) error {
 		for _, span := range spans {
 			if err := storage.RangeIntact(store, span.First, func(m storage.Message) bool {
 				if m.Seq <= span.Last {
@@ -43,15 +43,10 @@ func (s *Stream) eachIn(spans []storage.Span, fn func(*storage.Message)) error {
 	})
 }
 
-// needed reports whether one of readers has not finished m. Without readers, every message is needed.
-func needed(readers []importReader, m *storage.Message) bool {
-	return len(readers) == 0 || slices.ContainsFunc(readers, func(r importReader) bool { return r.Unfinished(m.Seq, m.Subject) })
-}
-
 // CountHubDamage counts the messages in spans as lost. The hub has lost them to damage, and the
 // import s is about to remove them.
-func (e *Engine) CountHubDamage(s *Stream, spans []storage.Span) error {
-	readers, n := s.readers(Continuity{}, s.localCopies(e.streams.all())), uint64(0)
+func (s *Import) CountHubDamage(spans []storage.Span) error {
+	readers, n := s.readers(Continuity{}, s.localCopies()), uint64(0)
 	bucket := s.replica.Config().ImportsBucket()
 	if err := s.eachIn(spans, func(m *storage.Message) {
 		if bucket || needed(readers, m) {
@@ -60,15 +55,15 @@ func (e *Engine) CountHubDamage(s *Stream, spans []storage.Span) error {
 	}); err != nil || n == 0 {
 		return err
 	}
-	s.env.log.Error("an import removes messages that the hub has lost to damage; restore the hub's stream, or publish them again",
+	s.log().Error("an import removes messages that the hub has lost to damage; restore the hub's stream, or publish them again",
 		"stream", s.replica.ID.String(), "messages", n)
-	return s.changeImport(func(cfg *api.StreamConfig) { cfg.Import.Local.AddLost(n, time.Now()) })
+	return s.update(func(cfg *api.StreamConfig) { cfg.Import.Local.AddLost(n, time.Now()) })
 }
 
-// lostToDamage counts the losses of a rebuild that [Stream.unprocessed] does not see: the messages of s
+// lostToDamage counts the losses of a rebuild that [Import.unprocessed] does not see: the messages of s
 // that the hub has lost, and those that next brings back after a mirror or a source has passed them. The
 // copy may have read such a message before the damage, so the count may be too high.
-func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader) (n uint64, _ error) {
+func (s *Import) lostToDamage(c Continuity, next *Import, readers []reader) (n uint64, _ error) {
 	bucket := s.replica.Config().ImportsBucket()
 	if err := s.eachIn(c.HubLost, func(m *storage.Message) {
 		counted := m.Seq > c.Shared && needed(readers, m) && (len(readers) > 0 || !bucket)
@@ -78,8 +73,8 @@ func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader
 	}); err != nil {
 		return 0, err
 	}
-	err := next.eachIn(s.Lost(0), func(m *storage.Message) {
-		if m.Seq <= c.Shared && slices.ContainsFunc(readers, func(r importReader) bool {
+	err := next.eachIn(s.replica.Lost(0), func(m *storage.Message) {
+		if m.Seq <= c.Shared && slices.ContainsFunc(readers, func(r reader) bool {
 			copied, ok := r.(copyReader)
 			return ok && copied.passed(m)
 		}) {
@@ -94,8 +89,8 @@ func (s *Stream) lostToDamage(c Continuity, next *Stream, readers []importReader
 //
 // After damage a consumer may so get a message twice. The older messages of a new filter go only to a
 // consumer that has delivered nothing, because any other may have had them under an earlier filter.
-// It counts those that a consumer or one of copies does not get. The caller holds consumersMu.
-func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, copies []localCopy, shared uint64) error {
+// It counts those that a consumer or one of copies does not get. The caller holds the consumers' lock.
+func (s *Import) repeatMissed(old *Import, moved []*consumer.Machine, copies []localCopy, shared uint64) error {
 	var readers []copyReader
 	for _, c := range copies {
 		readers = append(readers, copyReader{through: old.copiedThrough(c), filters: c.src.Filters()})
@@ -103,11 +98,11 @@ func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, copies []l
 	if len(readers) == 0 && !slices.ContainsFunc(moved, func(m *consumer.Machine) bool { return processes(m.Config()) }) {
 		return nil
 	}
-	spans, filter := old.Lost(0), old.importFilter()
-	if !subject.Subset(s.importFilter(), filter) {
+	spans, filter := old.replica.Lost(0), old.filter()
+	if !subject.Subset(s.filter(), filter) {
 		spans = []storage.Span{{First: 1, Last: shared}}
 	}
-	had, missed, withheld := old.Lost(0), make([][]uint64, len(moved)), uint64(0)
+	had, missed, withheld := old.replica.Lost(0), make([][]uint64, len(moved)), uint64(0)
 	if err := s.eachIn(spans, func(msg *storage.Message) {
 		selected := subject.Matches(filter, msg.Subject)
 		if msg.Seq > shared || selected && !slices.ContainsFunc(had, func(l storage.Span) bool { return l.First <= msg.Seq && msg.Seq <= l.Last }) {
@@ -133,8 +128,8 @@ func (s *Stream) repeatMissed(old *Stream, moved []*consumer.Machine, copies []l
 		moved[i] = moved[i].Repeating(missed[i])
 	}
 	if withheld > 0 {
-		s.env.log.Warn("an import's new filter selects older messages that its readers have passed; reset a consumer that needs them",
+		s.log().Warn("an import's new filter selects older messages that its readers have passed; reset a consumer that needs them",
 			"stream", old.replica.ID.String(), "messages", withheld)
 	}
-	return s.changeImportLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Withheld = withheld })
+	return s.updateLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Withheld = withheld })
 }
