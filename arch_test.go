@@ -59,7 +59,7 @@ var layers = [][]string{
 	{"internal/jetstream/journal", "internal/jetstream/replica"},
 	{"internal/jetstream/tenant", "internal/jetstream/proposal"},
 	{"internal/jetstream/service"},
-	{"internal/jetstream/imports"},
+	{"internal/jetstream/backup", "internal/jetstream/imports"},
 	{"internal/jetstream"},
 	{"sync/export", "sync/replay", "sync/carrier", "sync/internal", "internal/testkit/simnet/simcarrier"},
 	{"sync/window"},
@@ -287,8 +287,9 @@ func TestRegexpsAreLazyAndValid(t *testing.T) {
 // timestamps or by lists of restores. The list only shrinks: a new reader uses package history.
 var withoutEpochs = []string{
 	"internal/jetstream/api_consumer.go",
-	"internal/jetstream/backup_state.go",
+	"internal/jetstream/backup/restore.go",
 	"internal/jetstream/engine.go",
+	"internal/jetstream/engine_backup.go",
 	"internal/jetstream/imports/former.go",
 	"internal/jetstream/imports/readers.go",
 	"internal/jetstream/origin/client.go",
@@ -296,7 +297,6 @@ var withoutEpochs = []string{
 	"internal/jetstream/origin/epochs.go",
 	"internal/jetstream/origin/session.go",
 	"internal/jetstream/replicated_recovery.go",
-	"internal/jetstream/restore.go",
 	"internal/jetstream/service/history.go",
 	"internal/jetstream/store_restores.go",
 	"sync/feed/imports.go",

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
@@ -195,7 +196,7 @@ func (r *request) respond(typ string, doc any, err error) {
 			}
 			why := err.Error()
 			if errors.Is(err, storage.ErrCorrupt) {
-				why = repairingText
+				why = repair.RetryText
 			}
 			apiErr = api.ErrStreamGeneral.With("err", why)
 		}

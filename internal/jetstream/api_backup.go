@@ -5,20 +5,21 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/backup"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/chunked"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
 )
 
 // maxTransfers limits the backups and restores that an account runs on this node at the same time.
-// Each needs some megabytes of memory.
+// Each needs some megabytes of memory. It is below [backup.MaxRestores], which leaves room for other accounts.
 const maxTransfers = 16
 
 var errTransfers = fmt.Errorf("the account already runs %d backups and restores: wait for one to end", maxTransfers)
@@ -64,7 +65,7 @@ func (r *request) streamSnapshot() (any, error) {
 	// A stream of an earlier version may have no epoch yet to share with its backup. Without one,
 	// readers only read more again after a restore, so a failure does no harm.
 	_, _ = s.Epochs()
-	b, err := beginBackup(r.front.streams, s, !req.NoConsumers)
+	b, err := beginBackup(r.front.streams, s, req)
 	if err != nil {
 		return nil, err
 	}
@@ -76,22 +77,22 @@ func (r *request) streamSnapshot() (any, error) {
 		r.endTransfer()
 		return nil, api.ErrStreamSnapshot.With("err", err)
 	}
-	r.answered = func() { r.inBackground(func() { r.sendBackup(b, to) }) }
+	r.answered = func() { r.inBackground(func() { r.sendBackup(s.replica.ID, b, to) }) }
 	cfg := &s.Info().Config
 	cfg.ImportToMirror() // nats-server refuses a mirror with some settings that an import shows
-	return &api.SnapshotResponse{Config: cfg, State: b.describe()}, nil
+	return &api.SnapshotResponse{Config: cfg, State: b.State()}, nil
 }
 
-func (r *request) sendBackup(b *backup, to *chunked.Sender) {
+func (r *request) sendBackup(id catalog.ID, b *backup.Backup, to *chunked.Sender) {
 	defer r.endTransfer()
 	done := api.BackupEvent{Start: time.Now().UTC()}
-	r.announceTransfer(api.SnapshotCreateType, api.SnapshotCreateSubject, api.BackupEvent{State: b.describe()})
-	err := to.Close(stopping(b.writeTo(to)))
+	r.announceTransfer(api.SnapshotCreateType, api.SnapshotCreateSubject, api.BackupEvent{State: b.State()})
+	err := to.Close(stopping(b.Send(to)))
 	if done.End = time.Now().UTC(); err != nil {
 		done.Error = err.Error()
-		r.front.log.Warn("a stream's backup has failed", "stream", b.s.replica.ID.String(), "err", err)
+		r.front.log.Warn("a stream's backup has failed", "stream", id.String(), "err", err)
 	} else {
-		r.front.log.Info("a stream's backup is complete", "stream", b.s.replica.ID.String(), "took", done.End.Sub(done.Start).Round(time.Millisecond))
+		r.front.log.Info("a stream's backup is complete", "stream", id.String(), "took", done.End.Sub(done.Start).Round(time.Millisecond))
 	}
 	r.announceTransfer(api.SnapshotCompleteType, api.SnapshotCompleteSubject, done)
 }
@@ -102,6 +103,29 @@ func stopping(err error) error {
 		return errors.New("the server is stopping")
 	}
 	return err
+}
+
+// RestoreRequest is like [requests.Restore], but gives an MQTT stream the configuration of this
+// server, because no quota bounds such a stream.
+func (e *Engine) RestoreRequest(name string, body []byte) (_ *api.StreamConfig, size uint64, _ error) {
+	return e.frontend.restoreRequest(name, body)
+}
+
+func (f *frontend) restoreRequest(name string, body []byte) (*api.StreamConfig, uint64, error) {
+	asked, size, err := requests.Restore(name, body)
+	if err != nil || !api.IsMQTTName(name) {
+		return asked, size, err
+	}
+	served := f.mqtt.Load()
+	if served == nil {
+		return nil, 0, api.ErrStreamRestore.With("err", "this stream belongs to MQTT, which the server does not serve: add an mqtt block, or remove the stream's directory from the backup")
+	}
+	cfg := mqttsession.RetainedConfig(f.retainedState.maxBytes.Load())
+	if name == api.MQTTQueue {
+		cfg, size = mqttsession.QueueConfig(served.Limits), 0
+	}
+	cfg.Replicas, cfg.Placement = asked.Replicas, asked.Placement
+	return &cfg, size, nil
 }
 
 func (r *request) streamRestore() (any, error) {
@@ -130,39 +154,43 @@ func (r *request) beginRestore(cfg *api.StreamConfig, size uint64, adopt Adopter
 	if !r.admitTransfer() {
 		return nil, api.ErrStreamRestore.With("err", errTransfers)
 	}
-	budget := r.front.restorer.budget
-	if !budget.admit() {
+	budget := r.front.stager.restorer.Budget
+	if err := budget.Admit(); err != nil {
 		r.endTransfer()
-		return nil, api.ErrStreamRestore.With("err", errRestores)
+		return nil, api.ErrStreamRestore.With("err", err)
 	}
-	job, err := r.front.restorer.begin(r.acc, cfg, time.Now(), size)
+	to, err := r.front.stager.begin(r.acc, cfg, time.Now(), size)
 	if err != nil {
 		r.endRestore()
 		return nil, err
 	}
-	from, err := chunked.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name, &budget.queued)
+	from, err := chunked.NewReceiver(r.front.life.Context(), r.acc.Account, cfg.Name, &budget.Queued)
 	if err != nil {
-		job.discard()
+		to.discard()
 		r.endRestore()
 		return nil, api.ErrStreamRestore.With("err", err)
 	}
 	r.announceTransfer(api.RestoreCreateType, api.RestoreCreateSubject, api.BackupEvent{})
-	r.inBackground(func() { r.receiveBackup(job, from, adopt) })
+	r.inBackground(func() { r.receiveBackup(to, from, adopt) })
 	return &api.RestoreResponse{DeliverSubject: from.Subject()}, nil
 }
 
 func (r *request) endRestore() {
-	r.front.restorer.budget.leave()
+	r.front.stager.restorer.Budget.Leave()
 	r.endTransfer()
 }
 
-func (r *request) receiveBackup(job *restore, from *chunked.Receiver, adopt Adopter) {
+func (r *request) receiveBackup(to *staging, from *chunked.Receiver, adopt Adopter) {
 	defer r.endRestore()
-	ctx, id, start := r.front.life.Context(), job.id(job.cfg.Name), time.Now().UTC()
+	ctx, id, start := r.front.life.Context(), to.id(to.cfg.Name), time.Now().UTC()
 	res := &api.StreamCreateResponse{}
-	s, err := job.unpack(ctx, from)
+	var s *Stream
+	err := to.job.Unpack(ctx, from)
+	if err == nil {
+		s, err = to.publish()
+	}
 	if err != nil {
-		job.discard() // before the response, so that the client can try again
+		to.discard() // before the response, so that the client can try again
 	} else if res.StreamInfo, err = adopt(ctx, s); err == nil {
 		r.acc.StreamAction(api.StreamCreatedSubject, id.Name, api.ActionCreated)
 		r.front.log.Info("a stream has been restored from a backup", "stream", id.String(), "took", time.Since(start).Round(time.Millisecond))
@@ -174,33 +202,6 @@ func (r *request) receiveBackup(job *restore, from *chunked.Receiver, adopt Adop
 	r.announceTransfer(api.RestoreCompleteType, api.RestoreCompleteSubject, api.BackupEvent{Start: start, End: time.Now().UTC(), Bytes: new(from.Bytes())})
 	outcome, _ := json.Marshal(res) // cannot fail: only strings, numbers and times
 	from.Close(outcome)
-}
-
-// unpack restores the stream from a backup in either of nats-server's formats.
-func (r *restore) unpack(ctx context.Context, from *chunked.Receiver) (*Stream, error) {
-	r.received = from.Bytes
-	shared := &room{ctx: ctx, r: r, files: map[*scratch]bool{}}
-	err := r.read(ctx, from, shared)
-	shared.close()
-	if err == nil {
-		_, err = io.Copy(io.Discard, from) // only the client's last chunk commits the restore
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r.publish()
-}
-
-// read loads a backup. Its reader is garbage when it returns, and so before the turns end.
-func (r *restore) read(ctx context.Context, from io.Reader, shared *room) error {
-	contents, err := natsformat.NewSnapshotReader(from, shared)
-	switch {
-	case err != nil:
-		return err
-	case r.cfg.IsMQTT():
-		return r.loadMQTT(ctx, contents)
-	}
-	return r.load(ctx, contents)
 }
 
 // restoreError returns the API's error for a failed restore.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
@@ -108,7 +109,7 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 		r.status(500, damagedText(seq))
 	case errors.Is(err, storage.ErrCorrupt):
 		r.front.log.Error("a requested message cannot be read", "stream", s.replica.ID.String(), "err", err)
-		r.status(500, repairingText)
+		r.status(500, repair.RetryText)
 	default:
 		r.front.log.Error("a direct get failed", "stream", s.replica.ID.String(), "err", err)
 		r.status(500, "Internal Server Error")

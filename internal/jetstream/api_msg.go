@@ -67,7 +67,3 @@ func (r *request) msgGet() (any, error) {
 func damagedText(seq uint64) string {
 	return "message " + strconv.FormatUint(seq, 10) + " is damaged on disk"
 }
-
-// repairingText is the error text for a request that has run into a damaged file. Finding the
-// damage starts a repair.
-const repairingText = "the stream's files are damaged and are being repaired; try again"

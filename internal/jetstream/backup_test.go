@@ -16,11 +16,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/backup"
 	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/jetstream/stream"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -210,15 +210,15 @@ func TestBackup_KeyThatIsPurgedMeanwhileStaysPurged(t *testing.T) {
 		const keys = 48
 		r := newBackupRig(t, t.TempDir())
 		r.fill(jetstream.StreamConfig{Name: "S", AllowRollup: true}, keys, 100<<10)
-		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), true))
+		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), &api.SnapshotRequest{}))
 		w := &purgingWriter{purge: func() {
 			for _, key := range []int{0, keys - 1} {
 				must(r.js.PublishMsg(t.Context(), &nats.Msg{Subject: fmt.Sprint("S.", key), Header: nats.Header{"Nats-Rollup": {"sub"}}}))
 			}
 		}}
-		must(0, b.writeTo(w))
+		must(0, b.Send(w))
 		to := newBackupRig(t, t.TempDir())
-		must((&transfertest.Backup{Config: b.s.Config(), Data: []byte(w.String())}).Restore(to.nc))
+		must((&transfertest.Backup{Config: must2(r.e.Stream("S")).Config(), Data: []byte(w.String())}).Restore(to.nc))
 		if got := to.messages("S"); len(got) != keys || got[0].Seq != 2 || got[keys-1].Seq != keys+2 {
 			t.Errorf("restored %d messages from %d on, want %d from 2 on", len(got), got[0].Seq, keys)
 		}
@@ -237,21 +237,21 @@ func TestBackup_WhileTheStreamChanges(t *testing.T) {
 	}
 	runInBubble(t, "a replaced key stays", func(t *testing.T) {
 		r := start(t)
-		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), true))
+		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), &api.SnapshotRequest{}))
 		must(r.js.Publish(t.Context(), "S.7", []byte("new")))
 		var data strings.Builder
-		must(0, b.writeTo(&data))
+		must(0, b.Send(&data))
 		to := newBackupRig(t, t.TempDir())
-		must((&transfertest.Backup{Config: b.s.Config(), Data: []byte(data.String())}).Restore(to.nc))
+		must((&transfertest.Backup{Config: must2(r.e.Stream("S")).Config(), Data: []byte(data.String())}).Restore(to.nc))
 		if got := to.messages("S"); len(got) != keys || string(got[keys-1].Data) != "new" {
 			t.Errorf("restored %d keys, want %d with the new value", len(got), keys)
 		}
 	})
 	runInBubble(t, "a deletion fails the backup", func(t *testing.T) {
 		r := start(t)
-		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), true))
+		b := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), &api.SnapshotRequest{}))
 		must(0, r.js.DeleteStream(t.Context(), "S"))
-		if err := b.writeTo(new(strings.Builder)); !errors.Is(err, errBackupGone) {
+		if err := b.Send(new(strings.Builder)); !errors.Is(err, backup.ErrGone) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -292,12 +292,12 @@ func TestBackup_PositionsMatchItsMessages(t *testing.T) {
 			inside bool
 		}{{"S.new", false}, {"S.first", true}} {
 			export(uint64(2*i+1), "S.first")
-			b, want := must(beginBackup(r.e.streams, s, true)), must2(s.Position("E", uid))
+			b, want := must(beginBackup(r.e.streams, s, &api.SnapshotRequest{})), must2(s.Position("E", uid))
 			if export(uint64(2*i+2), c.later); c.inside {
 				want = must2(s.Position("E", uid))
 			}
 			var data strings.Builder
-			must(0, b.writeTo(&data))
+			must(0, b.Send(&data))
 			to := newBackupRig(t, t.TempDir())
 			info := must((&transfertest.Backup{Config: s.Config(), Data: []byte(data.String())}).Restore(to.nc))
 			to.crash()
@@ -313,48 +313,12 @@ func TestBackup_PositionsMatchItsMessages(t *testing.T) {
 	})
 }
 
-func TestRestore_RefusesForgedPositions(t *testing.T) {
-	good := command.LoadedExport{Edge: "E", Position: command.Position{Incarnation: 1, Through: 1}}
-	with := func(change func(*command.LoadedExport)) []byte {
-		x := good
-		change(&x)
-		return x.AppendTo([]byte{positionsFormat})
-	}
-	whole, many := good.AppendTo([]byte{positionsFormat}), []byte{positionsFormat}
-	for i := range stream.MaxPositions + 1 {
-		many = (&command.LoadedExport{Edge: "E", UID: [16]byte{byte(i), byte(i >> 8)}}).AppendTo(many)
-	}
-	for name, b := range map[string][]byte{
-		"format":      good.AppendTo([]byte{positionsFormat + 1}),
-		"truncated":   whole[:len(whole)-1],
-		"many":        many,
-		"edge":        with(func(x *command.LoadedExport) { x.Edge = "a\nb" }),
-		"incarnation": with(func(x *command.LoadedExport) { x.Incarnation = 1 << 63 }),
-		"sequence":    with(func(x *command.LoadedExport) { x.Through = 1 << 63 }),
-		"history":     with(func(x *command.LoadedExport) { x.History = make([]command.ChainPoint, command.HistorySize+1) }),
-		"past":        with(func(x *command.LoadedExport) { x.Past = make([]command.IncarnationEnd, command.PastSize+1) }),
-	} {
-		if err := decodePositions(sectionOf(b), func(command.LoadedExport) error { return nil }); !errors.Is(err, errPositionsDamaged) {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-	faulty := command.LoadedExport{Edge: "F", Position: command.Position{Incarnation: 1 << 63}}
-	var got []command.LoadedExport
-	must(0, decodePositions(sectionOf(must(encodePositions([]command.LoadedExport{faulty, good}))), func(x command.LoadedExport) error {
-		got = append(got, x)
-		return nil
-	}))
-	if !reflect.DeepEqual(got, []command.LoadedExport{good}) {
-		t.Errorf("a backup with a faulty edge has %+v", got)
-	}
-}
-
 func TestRestore_MQTTStreams(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newBackupRig(t, t.TempDir())
 		r.e.ServeSessions(mqttsession.Options{})
 		r.e.SetMaxRetained(4000)
-		for _, subject := range []string{"a", natsRetainedPrefix + "b"} {
+		for _, subject := range []string{"a", "$MQTT.rmsgs.b"} {
 			r.e.Retain(r.srv.Account().Name(), &mqttsession.Message{Subject: subject, Data: []byte("x")}, nil)
 		}
 		b := must(transfertest.Take(r.nc, api.MQTTRetained, nil))
@@ -389,9 +353,9 @@ func TestRestore_LeavesNothingAfterAFailure(t *testing.T) {
 			r.fill(jetstream.StreamConfig{Name: "S"}, 12, 100<<10)
 			must(r.js.CreateConsumer(t.Context(), "S", jetstream.ConsumerConfig{Durable: "C", MaxAckPending: 100}))
 			var data strings.Builder
-			whole := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), true))
-			must(0, whole.writeTo(&data))
-			b := transfertest.Backup{Config: whole.s.Config(), Data: []byte(data.String())}
+			whole := must(beginBackup(r.e.streams, must2(r.e.Stream("S")), &api.SnapshotRequest{}))
+			must(0, whole.Send(&data))
+			b := transfertest.Backup{Config: must2(r.e.Stream("S")).Config(), Data: []byte(data.String())}
 			must(0, r.js.DeleteStream(t.Context(), "S"))
 			r = fail(t, r, new(b))
 			r.expectNoTrace()

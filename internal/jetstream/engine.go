@@ -174,7 +174,6 @@ func newEngine(o Options) *Engine {
 	e.admin.withRoom = e.reclaimer.withRoom
 	e.housekeeper.whileFull = e.reclaimer.compactWhileFull
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewResponseLimiter(), apiSlots: make(chan struct{}, maxInflight)}
-	e.frontend.restorer = &restorer{admin: e.admin, reclaimer: e.reclaimer, budget: newRestoreBudget(), lockName: e.replicated.names.lock}
 	return e
 }
 
@@ -188,7 +187,7 @@ func (e *Engine) recover() error {
 		return err
 	}
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
-	e.importer = e.newImporter()
+	e.importer, e.frontend.stager = e.newImporter(), e.newStager()
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, LatestRules: e.journal.LatestRules, Skew: e.clock.Skew,
@@ -267,7 +266,7 @@ func (e *Engine) start() error {
 		}
 	}
 	e.applier.startRepairs()
-	e.frontend.restorer.removeUnfinished()
+	e.frontend.stager.removeUnfinished()
 	e.accounts.Serve(e.frontend.subscribe)
 	close(e.feeds.Serving)
 	return nil

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/vfs"
@@ -101,10 +102,6 @@ const worthClosing = 1 << 20
 // limits flash wear, for example for a large key-value bucket in which one key changes each minute.
 const saveSubjectsAgain = 120 * idleTicks
 
-// subjectMemory is roughly how many bytes of memory each subject of a stream takes while the
-// stream's file is open.
-const subjectMemory = 100
-
 // worthReturning is the amount of freed memory, in bytes, at which the evictor returns that memory
 // to the operating system at once. The garbage collector of an idle program is slow to do so. As
 // measured with peerbench -run many-subjects: a minute after 300,000 subjects were written, an edge
@@ -131,7 +128,7 @@ func (ev *evictor) closeIdle() error {
 		if now-c.usedAt < idleTicks || ev.life.Closing() { // stop early during shutdown: Engine.Close checkpoints the remaining streams in parallel
 			break
 		}
-		memory := c.replica.Table().Bytes() + subjectMemory*int64(c.replica.Store.State().Subjects)
+		memory := c.replica.Table().Bytes() + replica.SubjectMemory*int64(c.replica.Store.State().Subjects)
 		closed, err := ev.close(c.Stream, worthSaving(c.Stream, memory, now))
 		if err != nil {
 			return err

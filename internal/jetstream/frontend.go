@@ -21,7 +21,7 @@ type frontend struct {
 	*resources
 	streams   *streamSet
 	admin     *admin
-	restorer  *restorer
+	stager    *stager
 	answers   *requests.ResponseLimiter // limits how many multi-message responses each client has in progress
 	apiSlots  chan struct{}             // a semaphore with one element for each API request that is waiting for a commit
 	creations turns                     // orders the requests that create or update consumers

@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/spill"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
@@ -131,7 +132,7 @@ func testIdleMemory(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "LITTLE", Subjects: []string{"little"}})
 	createStream(t, js, jetstream.StreamConfig{Name: "MUCH", Subjects: []string{"much.*"}})
 	must(js.Publish(ctx, "little", nil))
-	const subjects = worthClosing/subjectMemory + 1
+	const subjects = worthClosing/replica.SubjectMemory + 1
 	for i := range subjects {
 		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil, jetstream.WithStallWait(testwait.Patience)))
 	}
@@ -157,7 +158,7 @@ func testIdleSubjects(t *testing.T) {
 	n := startInProcess(t, t.TempDir(), func(o *Options) { o.IdleClose = 60 * time.Millisecond })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "KEYS", Subjects: []string{"key.*"}, MaxMsgsPerSubject: 1})
-	for i := range worthClosing/subjectMemory + 1 {
+	for i := range worthClosing/replica.SubjectMemory + 1 {
 		must(js.PublishAsync(fmt.Sprintf("key.%d", i), nil, jetstream.WithStallWait(testwait.Patience)))
 	}
 	<-js.PublishAsyncComplete()

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
@@ -328,7 +329,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 		if err == nil && m.Sequence == msgs-1 {
 			break
 		}
-		if !strings.HasSuffix(fmt.Sprint(err), repairingText) {
+		if !strings.HasSuffix(fmt.Sprint(err), repair.RetryText) {
 			t.Fatalf("after %v: %v", told, err)
 		}
 		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs > 0 })

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
@@ -76,7 +77,7 @@ func (p *placer) prepare(s *Stream) error {
 	case p.life.Stopping() || !p.applier.whileOnline(r, func(*Stream) {}):
 		return p.admin.interruption(s)
 	case r.Repairing() || r.Unsettled():
-		return api.ErrStreamOfflineReason.With("err", repairingText)
+		return api.ErrStreamOfflineReason.With("err", repair.RetryText)
 	case p.space.Full.Load():
 		return api.ErrInsufficientResources
 	case !r.Memory:

@@ -1,10 +1,8 @@
 package jetstream
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strings"
@@ -193,8 +191,8 @@ func TestRestore_ConsumerWithoutPositionStartsAsOfItsCreation(t *testing.T) {
 		for policy, want := range map[api.DeliverPolicy]uint64{api.DeliverAll: 1, api.DeliverLast: 3, api.DeliverNew: 4, api.DeliverLastPerSubject: 1} {
 			cfg := &api.ConsumerConfig{Name: fmt.Sprint("C", int(policy)), DeliverPolicy: policy, FilterSubject: "S.*", MaxDeliver: -1, MaxWaiting: 1}
 			cfg.Durable = cfg.Name
-			job := &restore{restorer: r.e.frontend.restorer, cfg: to.Config(), hidden: must2(r.e.Stream("S"))}
-			must(0, errors.Join(job.loadConsumer(cfg, &natsformat.Consumer{Created: created}), job.order.Commit()))
+			job := r.e.frontend.stager.restorer.Begin(nil, to.Config(), &staging{hidden: must2(r.e.Stream("S"))})
+			must(0, errors.Join(job.LoadConsumer(cfg, &natsformat.Consumer{Created: created}), r.e.order.Commit()))
 			if m := must(must(must(s.Consumer(t.Context(), cfg.Name)).Next()).Metadata()); m.Sequence.Stream != want {
 				t.Errorf("policy %v starts at %d, want %d", policy, m.Sequence.Stream, want)
 			}
@@ -202,7 +200,7 @@ func TestRestore_ConsumerWithoutPositionStartsAsOfItsCreation(t *testing.T) {
 			// Without a time, any message may be later than the consumer.
 			cfg.Name += "-undated"
 			cfg.Durable = cfg.Name
-			must(0, errors.Join(job.loadConsumer(cfg, &natsformat.Consumer{}), job.order.Commit()))
+			must(0, errors.Join(job.LoadConsumer(cfg, &natsformat.Consumer{}), r.e.order.Commit()))
 			c := must(s.Consumer(t.Context(), cfg.Name))
 			for _, want := range []uint64{1, 3, 4, 5} {
 				if m := must(must(c.Next()).Metadata()); m.Sequence.Stream != want {
@@ -236,41 +234,6 @@ func TestRestore_GuessesPositionsFromHeaders(t *testing.T) {
 	})
 }
 
-func sectionOf(b []byte) *io.SectionReader {
-	return io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b)))
-}
-
-func TestRestore_RefusesForgedState(t *testing.T) {
-	read := func(change func(*command.LoadedState)) error {
-		key := new(api.StreamSource).Key()
-		s := &command.LoadedState{
-			Lineage: &command.Lineage{Restores: make([]command.Restore, 1), Consumers: []command.FormerConsumer{{Key: key, Name: "JS_SRC_x"}}},
-			Copies:  []command.LoadedCopy{{Key: key, Position: command.CopyPosition{Step: 1}}},
-		}
-		change(s)
-		saved := must(openState(sectionOf(must(encodeState("S", "", "", s)))))
-		for {
-			if part, err := saved.next(); part == nil {
-				return err
-			}
-		}
-	}
-	must(0, read(func(*command.LoadedState) {}))
-	for name, change := range map[string]func(*command.LoadedState){
-		"identity":         func(s *command.LoadedState) { s.Lineage.Identity = "a\r\nb" },
-		"no restore":       func(s *command.LoadedState) { s.Lineage.Restores = nil },
-		"foreign consumer": func(s *command.LoadedState) { s.Lineage.Consumers[0].Name = "worker" },
-		"consumer's name":  func(s *command.LoadedState) { s.Lineage.Consumers[0].Name = "JS_SRC_x.y" },
-		"origin":           func(s *command.LoadedState) { s.Copies[0].Position.Origin = "a b" },
-		"position":         func(s *command.LoadedState) { s.Copies[0].Position.Through = math.MaxUint64 },
-		"many IDs":         func(s *command.LoadedState) { s.IDs = slices.Repeat([]command.LoadedID{{ID: "x"}}, maxBackupIDs+1) },
-	} {
-		if err := read(change); !errors.Is(err, errStateDamaged) {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-}
-
 func TestRestore_LargeMessagesTakeTurns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newBackupRig(t, t.TempDir())
@@ -280,8 +243,8 @@ func TestRestore_LargeMessagesTakeTurns(t *testing.T) {
 			must(0, errors.Join(w.Write(&natsformat.Message{Sequence: 1, Subject: "a", Data: make([]byte, size)}), w.Close()))
 			return &transfertest.Backup{Config: api.StreamConfig{Name: name}, Data: []byte(data.String())}
 		}
-		budget, large := r.e.frontend.restorer.budget, backup("LARGE", natsformat.MediumMessage)
-		budget.long <- struct{}{} // another restore has the turn
+		budget, large := r.e.frontend.stager.restorer.Budget, backup("LARGE", natsformat.MediumMessage)
+		budget.Long <- struct{}{} // another restore has the turn
 		_, err := (&transfertest.Backup{Config: large.Config, Data: large.Data[:len(large.Data)-1]}).Restore(r.nc)
 		expectRefusal(t, err, api.ErrStreamRestore)
 		r.expectNoTrace()
@@ -292,50 +255,23 @@ func TestRestore_LargeMessagesTakeTurns(t *testing.T) {
 		if synctest.Wait(); len(done) > 0 {
 			t.Error("a large message has not waited for its turn")
 		}
-		<-budget.long
+		<-budget.Long
 		if st := (<-done).State; st.Bytes < natsformat.MediumMessage {
 			t.Errorf("restored %+v", st)
 		}
 
 		synctest.Wait()
-		for range maxRestores { // no earlier restore has kept its place
-			budget.running <- struct{}{}
+		for range cap(budget.Running) { // no earlier restore has kept its place
+			budget.Running <- struct{}{}
 		}
 		if _, err := backup("MORE", 1).Restore(r.nc); err == nil || !strings.Contains(err.Error(), "already runs") {
 			t.Errorf("a restore beyond the server's limit got %v", err)
 		}
 		time.Sleep(chunked.Patience)
-		if n := budget.queued.Load(); n != 0 || len(budget.short)+len(budget.long) > 0 {
+		if n := budget.Queued.Load(); n != 0 || len(budget.Short)+len(budget.Long) > 0 {
 			t.Errorf("%d bytes or a turn remain", n)
 		}
 	})
-}
-
-func TestRestore_ConvertsRetainedMessages(t *testing.T) {
-	flags := func(value string) []byte { return wire.AppendHeader(nil, "Nmqtt-RFlags", value) }
-	for _, c := range []struct {
-		header     []byte
-		data, want string
-	}{
-		{flags("3"), "on", "a.b 1 on"},
-		{flags("d"), "on", "a.b 2 on"},
-		{flags("-1"), "", "a.b 0 "},
-		{nil, `{"msg":"b24=","flags":3}`, "a.b 1 on"},
-		{flags("7"), "on", ""},
-		{nil, "on", ""},
-	} {
-		got := ""
-		if m := convertRetained(&natsformat.Message{Subject: natsRetainedPrefix + "a.b", Header: c.header, Data: []byte(c.data)}); m != nil {
-			qos, _ := wire.HeaderValue(m.Header, "Nmqtt-Pub")
-			got = fmt.Sprintf("%s %s %s", m.Subject, qos, m.Data)
-		}
-		if got != c.want {
-			t.Errorf("%q %q: got %q, want %q", c.header, c.data, got, c.want)
-		}
-	}
-	if m := convertRetained(&natsformat.Message{Subject: natsRetainedPrefix + "a*.*.>", Header: flags("1")}); m.Subject != "a*./2A./3E" {
-		t.Errorf("the topic a*/*/> has the subject %s", m.Subject)
-	}
 }
 
 // The origin moves between branches of its history. Its limit removes the messages that would show that.

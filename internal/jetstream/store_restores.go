@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/space"
@@ -118,9 +117,6 @@ func (e *Engine) HotRestoredAt() time.Time {
 	}
 	return time.Time{}
 }
-
-// isCopysOwn reports whether cfg is the durable consumer that a mirror or a source has asked for.
-func isCopysOwn(cfg *api.ConsumerConfig) bool { return cfg.Sourcing && cfg.Durable != "" }
 
 // Histories returns the histories that restores of the whole store have given s, oldest first. Each has the
 // identity that a backup of s records, and the last sequence that the next one has kept of it.

@@ -40,7 +40,7 @@ func (s *Stream) ReaderProblems() (list []string) {
 	defer s.replica.Unlock()
 	svc := s.activeLocked()
 	for name, c := range s.replica.Consumers.All() {
-		if svc != nil && isCopysOwn(c.Machine.Config()) && svc.Delivery.MachineLocked(name).Unread(s.clock().Moment()) >= maxUnread {
+		if svc != nil && c.Machine.Config().OwnedByCopy() && svc.Delivery.MachineLocked(name).Unread(s.clock().Moment()) >= maxUnread {
 			list = append(list, fmt.Sprintf("keeps messages for the consumer %s, whose mirror or source has been away for a day: if that is gone, run `nats consumer rm`", escape.Line(name)))
 		}
 	}

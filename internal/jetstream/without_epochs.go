@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -46,13 +45,6 @@ func (s *Stream) withStoreRestores() (_ *command.Lineage, own string) {
 	return &l, own
 }
 
-// detachedSuffix ends a deliver subject to which no copy subscribes.
-const detachedSuffix = "_restored"
-
-func isDetached(cfg *api.ConsumerConfig) bool {
-	return isCopysOwn(cfg) && strings.HasSuffix(cfg.DeliverSubject, detachedSuffix)
-}
-
 // detachCopies makes the mirrors and sources of a restored stream ask for their durable consumers again.
 // Only the response tells them of the restore. Until then, nats-server would take new messages for
 // repeats, and acknowledge them.
@@ -76,9 +68,7 @@ func (s *Stream) detachCopies() {
 // consumer was created.
 func (s *Stream) detachedCopiesLocked() (list []detachedCopy) {
 	for _, c := range s.replica.Consumers.All() {
-		if cfg := c.Machine.Config(); isCopysOwn(cfg) && !isDetached(cfg) {
-			cfg = cfg.Clone()
-			cfg.DeliverSubject += detachedSuffix
+		if cfg := c.Machine.Config().Clone(); requests.Detach(cfg) {
 			list = append(list, detachedCopy{cfg, c.Machine.Created()})
 		}
 	}
@@ -96,7 +86,7 @@ var errAheadOfRestore = api.ErrConsumerCreate.With("err", "the origin was restor
 // restored. It would acknowledge the messages with reused sequences, and not store them. old is its
 // consumer or nil, and through how far it has copied.
 func (s *Stream) checkForeignCopy(old *api.ConsumerConfig, through uint64, l *command.Lineage) error {
-	if old == nil || !isDetached(old) || len(l.Restores) == 0 || through == math.MaxUint64 || through <= l.Restores[len(l.Restores)-1].Last {
+	if old == nil || !requests.IsDetached(old) || len(l.Restores) == 0 || through == math.MaxUint64 || through <= l.Restores[len(l.Restores)-1].Last {
 		return nil
 	}
 	if !s.refusedCopy.Swap(&refusedCopy{old.Name, time.Now()}).recent() {

@@ -208,6 +208,9 @@ func (c *ConsumerConfig) Push() bool { return c.DeliverSubject != "" }
 // on consumers, and a work queue's rules for consumers do not apply to it.
 func (c *ConsumerConfig) ForCopy() bool { return c.Direct || c.Sourcing }
 
+// OwnedByCopy reports whether this is the durable consumer that a mirror or a source has asked for.
+func (c *ConsumerConfig) OwnedByCopy() bool { return c.Sourcing && c.Durable != "" }
+
 // InMemory reports whether the consumer's state need not survive a restart.
 func (c *ConsumerConfig) InMemory() bool { return c.MemoryStorage || c.Direct }
 

@@ -31,7 +31,7 @@ func isReleasedKind(k command.Kind) bool {
 var releasedVersions = strings.Fields(`
 	metadb.version=1 metadb.VersionReduce=6 wal.formatVersion=2 boltpages.version=2 spill.Version=1
 	msgstore.version=2 msgstore.firstVersion=2 msgstore.snapshotVersion=1 msgstore.highWaterVersion=1
-	jetstream.positionsFormat=1 jetstream.stateFormat=1 command.copyPositionVersion=2
+	backup.positionsFormat=1 backup.stateFormat=1 command.copyPositionVersion=2
 	stream.deliveriesVersion=1 stream.holdsVersion=1 stream.removalsVersion=1 stream.ttlsVersion=1 stream.agesVersion=2
 	consumer.snapshotVersion=1 mqttsession.sessionVersion=1 export.stateVersion=1 reduce.stateVersion=1
 	metadb.VersionCompress=7 msgstore.compressedVersion=3`)

@@ -49,3 +49,7 @@ func (o *Online) Hold(lsn storage.LSN) { o.holds.Store(uint64(lsn)) }
 
 // Holds returns the oldest record that the log has to keep for the repair, or 0 if there is none.
 func (o *Online) Holds() storage.LSN { return storage.LSN(o.holds.Load()) }
+
+// RetryText is the error text for a request that has run into a damaged file. Finding the
+// damage starts a repair.
+const RetryText = "the stream's files are damaged and are being repaired; try again"

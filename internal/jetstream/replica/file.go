@@ -132,3 +132,7 @@ func (r *Replica) Waste() (w msgstore.Waste, err error) {
 	})
 	return w, err
 }
+
+// SubjectMemory is roughly how many bytes of memory each subject of a stream takes while the
+// stream's file is open.
+const SubjectMemory = 100

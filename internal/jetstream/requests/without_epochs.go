@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -89,4 +90,22 @@ func Restores(newest []byte, store storage.Store, l *command.Lineage) string {
 		value = fmt.Appendf(value, " %d %d", uint64(r.Time), r.Last)
 	}
 	return string(value)
+}
+
+// detachedSuffix ends a deliver subject to which no copy subscribes.
+const detachedSuffix = "_restored"
+
+// IsDetached reports whether cfg is a result of [Detach] for which its copy has not asked again.
+func IsDetached(cfg *api.ConsumerConfig) bool {
+	return cfg.OwnedByCopy() && strings.HasSuffix(cfg.DeliverSubject, detachedSuffix)
+}
+
+// Detach makes a mirror or a source ask for its durable consumer cfg again, and so learn of a restore. It
+// reports whether it has changed cfg.
+func Detach(cfg *api.ConsumerConfig) bool {
+	if !cfg.OwnedByCopy() || IsDetached(cfg) {
+		return false
+	}
+	cfg.DeliverSubject += detachedSuffix
+	return true
 }

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/backup"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/storage/vfs"
@@ -316,7 +317,7 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 		return nil
 	}
 	var contents natsformat.Reader = from
-	retained := &jetstream.MQTTBackup{Reader: from}
+	retained := &backup.MQTTReader{Reader: from}
 	if id.Name == api.MQTTRetained {
 		// The stream gets the configured limit with its next message.
 		cfg, contents = new(mqttsession.RetainedConfig(int64(min(max(2*from.Stream().State.Bytes, mqttsession.DefaultMaxRetained), 1<<60)))), retained

@@ -1,4 +1,4 @@
-package jetstream
+package backup
 
 import (
 	"cmp"
@@ -10,9 +10,7 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/compat/natsformat"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/jetstream/requests"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
@@ -22,39 +20,16 @@ import (
 // that it cannot restore. So a restore accepts them, but takes only retained messages from the backup.
 // Sessions are in no backup: a forged one could use another user's rights.
 
-// RestoreRequest is like [requests.Restore], but gives an MQTT stream the configuration of this
-// server, because no quota bounds such a stream.
-func (e *Engine) RestoreRequest(name string, body []byte) (_ *api.StreamConfig, size uint64, _ error) {
-	return e.frontend.restoreRequest(name, body)
-}
-
-func (f *frontend) restoreRequest(name string, body []byte) (*api.StreamConfig, uint64, error) {
-	asked, size, err := requests.Restore(name, body)
-	if err != nil || !api.IsMQTTName(name) {
-		return asked, size, err
-	}
-	served := f.mqtt.Load()
-	if served == nil {
-		return nil, 0, api.ErrStreamRestore.With("err", "this stream belongs to MQTT, which the server does not serve: add an mqtt block, or remove the stream's directory from the backup")
-	}
-	cfg := mqttsession.RetainedConfig(f.retainedState.maxBytes.Load())
-	if name == api.MQTTQueue {
-		cfg, size = mqttsession.QueueConfig(served.Limits), 0
-	}
-	cfg.Replicas, cfg.Placement = asked.Replicas, asked.Placement
-	return &cfg, size, nil
-}
-
-// loadMQTT is like load, for an MQTT stream.
-func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
-	b := &MQTTBackup{Reader: from, queue: mqttsession.IsQueue(r.cfg)}
-	if err := r.load(ctx, b); err != nil {
+// loadMQTT is like Load, for an MQTT stream.
+func (r *Restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
+	b := &MQTTReader{Reader: from, queue: mqttsession.IsQueue(r.cfg)}
+	if err := r.Load(ctx, b); err != nil {
 		return err
 	}
-	if id := r.id(r.cfg.Name).String(); b.queue {
-		r.log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.Skipped)
+	if id := r.name(); b.queue {
+		r.o.Log.Warn("a stream's backup has no MQTT sessions, so clients start new ones without their queued messages; `storage backup` keeps both", "stream", id, "messages", b.Skipped)
 	} else if b.Skipped > 0 {
-		r.log.Warn("some retained MQTT messages are invalid, and are not restored", "stream", id, "messages", b.Skipped, "first", b.FirstSkipped)
+		r.o.Log.Warn("some retained MQTT messages are invalid, and are not restored", "stream", id, "messages", b.Skipped, "first", b.FirstSkipped)
 	}
 	return nil
 }
@@ -62,9 +37,9 @@ func (r *restore) loadMQTT(ctx context.Context, from natsformat.Reader) error {
 // natsRetainedPrefix begins the subjects of nats-server's retained messages, which have another form.
 const natsRetainedPrefix = "$MQTT.rmsgs."
 
-// MQTTBackup yields the retained messages in the backup of an MQTT stream, and nothing else. It
+// MQTTReader yields the retained messages in the backup of an MQTT stream, and nothing else. It
 // converts those of nats-server.
-type MQTTBackup struct {
+type MQTTReader struct {
 	natsformat.Reader
 	queue bool
 	// Skipped counts the messages that are left out, and Cleared those of nats-server that only
@@ -74,17 +49,17 @@ type MQTTBackup struct {
 }
 
 // Stream implements [natsformat.Reader].
-func (b *MQTTBackup) Stream() natsformat.Stream {
+func (b *MQTTReader) Stream() natsformat.Stream {
 	return natsformat.Stream{State: b.Reader.Stream().State}
 }
 
 // Consumers implements [natsformat.Reader].
-func (b *MQTTBackup) Consumers(natsformat.Detail) iter.Seq2[*natsformat.Consumer, error] {
+func (b *MQTTReader) Consumers(natsformat.Detail) iter.Seq2[*natsformat.Consumer, error] {
 	return func(func(*natsformat.Consumer, error) bool) {}
 }
 
 // Next implements [natsformat.Reader].
-func (b *MQTTBackup) Next() (*natsformat.Message, error) {
+func (b *MQTTReader) Next() (*natsformat.Message, error) {
 	for {
 		m, err := b.Reader.Next()
 		if err != nil {
@@ -107,7 +82,7 @@ func (b *MQTTBackup) Next() (*natsformat.Message, error) {
 	}
 }
 
-func (b *MQTTBackup) skip(subj string) {
+func (b *MQTTReader) skip(subj string) {
 	b.Skipped, b.FirstSkipped = b.Skipped+1, cmp.Or(b.FirstSkipped, subj)
 }
 

@@ -1,4 +1,4 @@
-package jetstream
+package backup
 
 import (
 	"bufio"
@@ -39,14 +39,13 @@ var (
 )
 
 // stateOf returns the state of a stream for its backup. The caller holds the stream's lock.
-func stateOf(s *Stream) *command.LoadedState {
-	now, r := s.clock().Now(), s.replica
-	state := r.Machine.Backup(maxBackupIDs, now.UnixNano(), s.clock().Aged(now))
+func stateOf(s Source) *command.LoadedState {
+	now, r := s.Clock().Now(), s.Replica()
+	state := r.Machine.Backup(maxBackupIDs, now.UnixNano(), s.Clock().Aged(now))
 	restores := r.Lineage.Restores[max(len(r.Lineage.Restores)+1-command.MaxRestores, 0):]
-	shown, own := s.withStoreRestores()
 	state.Lineage = &command.Lineage{
-		Identity: s.Identity(),
-		Restores: append(slices.Clip(restores), command.Restore{Identity: shown.ForNATS(own), UID: s.UID()}), // the restore completes the entry
+		Identity: r.Identity(),
+		Restores: append(slices.Clip(restores), command.Restore{Identity: s.ForeignIdentity(), UID: r.UID}), // the restore completes the entry
 	}
 	cfg := r.Config()
 	for _, src := range cfg.Origins() {

@@ -1,4 +1,7 @@
-package jetstream
+// Package backup writes the backup of a stream, and fills a new stream from one. It adds Petiole's own
+// state to nats-server's formats, checks untrusted backups, and bounds the memory of restores. The engine
+// creates and names the new stream, and package chunked carries a backup to and from a client.
+package backup
 
 import (
 	"cmp"
@@ -12,17 +15,20 @@ import (
 
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/imports"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
 	"petiole/storage"
 )
 
 const (
-	// A backup reads backupBytes or backupMsgs at a time, and holds nothing of the stream while its
+	// A backup reads batchBytes or batchMsgs at a time, and holds nothing of the stream while its
 	// client reads them.
-	backupBytes = 1 << 20
-	backupMsgs  = 4096
+	batchBytes = 1 << 20
+	batchMsgs  = 4096
 	// A backup gives up on a bucket whose new values exceed catchUpBytes plus catchUpFactor times its
 	// size before the backup has caught up.
 	catchUpBytes  = 64 << 20
@@ -30,16 +36,30 @@ const (
 )
 
 var (
-	errBackupGone   = errors.New("the stream was deleted, repaired or moved during the backup: try again")
-	errBackupBehind = errors.New("the stream replaces its messages faster than the client reads them: use a faster connection, or slow down the publishers")
+	// ErrGone ends the backup of a stream that is gone.
+	ErrGone   = errors.New("the stream was deleted, repaired or moved during the backup: try again")
+	errBehind = errors.New("the stream replaces its messages faster than the client reads them: use a faster connection, or slow down the publishers")
 )
 
-// backup writes a stream in the format that nats-server restores, while the stream serves. It has
+// Source is the stream of which a backup is taken.
+type Source interface {
+	Replica() *replica.Replica
+	// ActiveLocked returns the service if it is open, or nil. The caller holds the replica's lock.
+	ActiveLocked() *service.Service
+	// Clock returns the clock by which the messages age.
+	Clock() *clock.Clock
+	// ForeignIdentity returns the identity by which the copies on nats-server know the stream now.
+	ForeignIdentity() string
+	// Gone reports whether the stream has been deleted, or has got another replica.
+	Gone() bool
+}
+
+// Backup writes a stream in the format that nats-server restores, while the stream serves. It has
 // the consumers as they were at its beginning, and the messages of that moment that still exist
 // when it reaches them.
-type backup struct {
-	streams   *streamSet
-	s         *Stream
+type Backup struct {
+	s         Source
+	domain    string
 	state     storage.State
 	copied    uint64 // see natsformat.State.CopiedThrough
 	consumers []natsformat.Consumer
@@ -53,29 +73,19 @@ type backup struct {
 	batch []storage.Message
 }
 
-// beginBackup takes the state of a stream, with every change that was proposed before the call.
-func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, error) {
-	if err := imports.Missing(s.replica, 0); err != nil {
-		return nil, err
-	}
-	if !s.Replicated() {
-		if err := s.env.order.Commit(); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.Sync(); err != nil {
-		return nil, err
-	}
-	s.replica.Lock()
-	defer s.replica.Unlock()
-	b := &backup{streams: streams, s: s, state: s.replica.Store.State(), copied: s.replica.Machine.Copies().SchedulesThrough(), exports: positionsOf(s.replica.Machine)}
+// Begin takes the state of a stream for a client's request. domain is the server's.
+func Begin(s Source, domain string, req *api.SnapshotRequest) (*Backup, error) {
+	r := s.Replica()
+	r.Lock()
+	defer r.Unlock()
+	b := &Backup{s: s, domain: domain, state: r.Store.State(), copied: r.Machine.Copies().SchedulesThrough(), exports: positionsOf(r.Machine)}
 	b.next, b.other = b.state.First, stateOf(s)
-	if !withConsumers {
+	if req.NoConsumers {
 		return b, nil
 	}
-	for _, name := range s.replica.Consumers.Listed() {
-		m := s.replica.Consumers.Get(name).Machine
-		if svc := s.activeLocked(); svc != nil && !m.Durable() { // only the machine that serves clients has such a consumer's state
+	for _, name := range r.Consumers.Listed() {
+		m := r.Consumers.Get(name).Machine
+		if svc := s.ActiveLocked(); svc != nil && !m.Durable() { // only the machine that serves clients has such a consumer's state
 			m = svc.Delivery.MachineLocked(name)
 		}
 		cfg := *m.Config()
@@ -89,11 +99,12 @@ func beginBackup(streams *streamSet, s *Stream, withConsumers bool) (*backup, er
 	return b, nil
 }
 
-// describe returns the state of the stream at the beginning of the backup.
-func (b *backup) describe() *api.StreamState { return new(requests.State(&b.state, len(b.consumers))) }
+// State returns the state of the stream at the beginning of the backup.
+func (b *Backup) State() *api.StreamState { return new(requests.State(&b.state, len(b.consumers))) }
 
-func (b *backup) writeTo(to io.Writer) error {
-	st := b.describe()
+// Send writes the whole backup.
+func (b *Backup) Send(to io.Writer) error {
+	st := b.State()
 	w, err := natsformat.NewSnapshotWriter(to, natsformat.State{
 		Messages: st.Msgs, Bytes: st.Bytes, FirstSeq: st.FirstSeq, FirstTime: st.FirstTime, LastSeq: st.LastSeq, LastTime: st.LastTime,
 		CopiedThrough: b.copied,
@@ -110,29 +121,30 @@ func (b *backup) writeTo(to io.Writer) error {
 	return w.Close()
 }
 
-func (b *backup) writeExtra(w *natsformat.SnapshotWriter) error {
+func (b *Backup) writeExtra(w *natsformat.SnapshotWriter) error {
 	// A restore finds the IDs of the messages that the backup has.
-	err := b.s.View(func(store storage.Store, _ sync.Locker) error {
+	r := b.s.Replica()
+	err := r.View(func(store storage.Store, _ sync.Locker) error {
 		b.other.IDs = slices.DeleteFunc(b.other.IDs, func(e command.LoadedID) bool { return store.Has(e.Seq) })
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	lost := b.s.replica.LostTotal() // with what was found during the backup
+	lost := r.LostTotal() // with what was found during the backup
 	b.other.Damaged, b.other.DamagedTime = lost.Msgs, lost.Time
 	positions, err := encodePositions(b.exports)
 	if err != nil {
 		return err
 	}
-	state, err := encodeState(b.s.Name(), b.s.env.o.Server.Domain, b.s.Account(), b.other)
+	state, err := encodeState(r.ID.Name, b.domain, r.ID.Account, b.other)
 	if err != nil {
 		return err
 	}
 	return cmp.Or(w.WriteExtra(natsformat.ExtraExports, positions), w.WriteExtra(natsformat.ExtraState, state))
 }
 
-func (b *backup) writeMessages(w *natsformat.SnapshotWriter) error {
+func (b *Backup) writeMessages(w *natsformat.SnapshotWriter) error {
 	var msgs uint64
 	for done := b.state.Msgs == 0; !done; msgs += uint64(len(b.batch)) {
 		var err error
@@ -140,7 +152,7 @@ func (b *backup) writeMessages(w *natsformat.SnapshotWriter) error {
 			return err
 		}
 	}
-	if cfg := b.s.replica.Config(); msgs == b.state.Msgs || cfg.MaxMsgsPer <= 0 && !cfg.AllowRollup {
+	if cfg := b.s.Replica().Config(); msgs == b.state.Msgs || cfg.MaxMsgsPer <= 0 && !cfg.AllowRollup {
 		return nil
 	}
 	// Newer messages may have replaced the missing ones. A bucket would then lose keys that it had
@@ -152,14 +164,14 @@ func (b *backup) writeMessages(w *natsformat.SnapshotWriter) error {
 		}
 		bytes += n
 	}
-	return errBackupBehind
+	return errBehind
 }
 
 // writeBatch writes the next messages up to the sequence last, and reports whether none is left.
-func (b *backup) writeBatch(w *natsformat.SnapshotWriter, last uint64) (done bool, bytes uint64, err error) {
+func (b *Backup) writeBatch(w *natsformat.SnapshotWriter, last uint64) (done bool, bytes uint64, err error) {
 	done, bytes, err = b.read(last)
-	if b.streams.get(b.s.replica.ID) != b.s {
-		return false, 0, errBackupGone
+	if b.s.Gone() {
+		return false, 0, ErrGone
 	}
 	for i := 0; i < len(b.batch) && err == nil; i++ {
 		m := &b.batch[i]
@@ -170,8 +182,8 @@ func (b *backup) writeBatch(w *natsformat.SnapshotWriter, last uint64) (done boo
 
 // read fills b.batch. Beyond the backup's first state it holds the stream's lock, so that no
 // message is replaced while it finds the end.
-func (b *backup) read(last uint64) (done bool, bytes uint64, err error) {
-	r := b.s.replica
+func (b *Backup) read(last uint64) (done bool, bytes uint64, err error) {
+	r := b.s.Replica()
 	clear(b.batch)
 	b.batch, done = b.batch[:0], true
 	release, err := r.Pin()
@@ -188,11 +200,11 @@ func (b *backup) read(last uint64) (done bool, bytes uint64, err error) {
 			return false
 		}
 		b.batch, b.next, bytes = append(b.batch, m), m.Seq+1, bytes+m.Size()
-		done = len(b.batch) < backupMsgs && bytes < backupBytes
+		done = len(b.batch) < batchMsgs && bytes < batchBytes
 		return done
 	})
 	if errors.Is(err, storage.ErrCorrupt) {
-		err = errors.New(repairingText)
+		err = errors.New(repair.RetryText)
 	}
 	if done && last > b.state.Last {
 		b.exports, b.other = positionsOf(r.Machine), stateOf(b.s)

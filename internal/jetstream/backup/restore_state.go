@@ -1,4 +1,4 @@
-package jetstream
+package backup
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 
 // loadState gives the hidden stream the state that its messages do not show. Petiole's own backup has
 // all of it. For nats-server's files, the state comes from several places.
-func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *natsformat.Stream) error {
-	now := command.Restore{Last: r.hidden.State().Last, Time: time.Now().UnixNano()}
+func (r *Restore) loadState(ctx context.Context, loader *service.Loader, from *natsformat.Stream) error {
+	now := command.Restore{Last: r.hidden.Replica().Store.State().Last, Time: time.Now().UnixNano()}
 	saved, err := openState(from.Extra(natsformat.ExtraState))
 	if err != nil {
 		return err
@@ -61,8 +61,8 @@ func (r *restore) loadState(ctx context.Context, loader *service.Loader, from *n
 }
 
 // noteSteps completes the lineage of a restored copy, once the hidden stream has all its positions.
-func (r *restore) noteSteps(ctx context.Context, loader *service.Loader) error {
-	to := r.hidden.replica
+func (r *Restore) noteSteps(ctx context.Context, loader *service.Loader) error {
+	to := r.hidden.Replica()
 	to.Lock()
 	l := *to.Machine.Lineage()
 	l.Steps = to.Machine.Copies().Steps()
@@ -75,7 +75,7 @@ func (r *restore) noteSteps(ctx context.Context, loader *service.Loader) error {
 
 // formerConsumers decides what becomes of the consumers through which the stream in a backup read its
 // origins. That stream may still run elsewhere, and must then keep them.
-func (r *restore) formerConsumers(list []command.FormerConsumer, saved *savedState) (own []command.FormerConsumer) {
+func (r *Restore) formerConsumers(list []command.FormerConsumer, saved *savedState) (own []command.FormerConsumer) {
 	names := map[string]string{}
 	for _, c := range list {
 		names[c.Key] = c.Name
@@ -90,7 +90,7 @@ func (r *restore) formerConsumers(list []command.FormerConsumer, saved *savedSta
 		case saved.name != r.cfg.Name:
 		case src.External == nil:
 			c.Fate = command.Reuse
-		case saved.domain != "" && saved.domain == r.o.Server.Domain && saved.account == r.acc.Name():
+		case saved.domain != "" && saved.domain == r.o.Domain && saved.account == r.acc.Name():
 			c.Fate = command.Retire
 		}
 		own = append(own, c)
@@ -99,7 +99,7 @@ func (r *restore) formerConsumers(list []command.FormerConsumer, saved *savedSta
 }
 
 // natsState returns the state of a stream in a store or a backup of nats-server.
-func (r *restore) natsState(loader *service.Loader, from *natsformat.Stream, now command.Restore) *command.LoadedState {
+func (r *Restore) natsState(loader *service.Loader, from *natsformat.Stream, now command.Restore) *command.LoadedState {
 	l := &command.Lineage{}
 	if !from.Created.IsZero() {
 		l.Identity = api.ShortHash(from.Created.UTC().Format(time.RFC3339Nano))
@@ -110,7 +110,7 @@ func (r *restore) natsState(loader *service.Loader, from *natsformat.Stream, now
 	}
 	s := &command.LoadedState{Lineage: l, Copies: loader.Positions(from)}
 	for _, src := range r.cfg.Origins() {
-		c := command.FormerConsumer{Key: src.Key(), Name: origin.NATSConsumerName(r.cfg, src, r.acc.Name(), r.o.Server.Domain), Fate: command.Reuse}
+		c := command.FormerConsumer{Key: src.Key(), Name: origin.NATSConsumerName(r.cfg, src, r.acc.Name(), r.o.Domain), Fate: command.Reuse}
 		switch {
 		case src.Consumer != nil:
 			continue

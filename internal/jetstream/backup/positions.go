@@ -1,4 +1,4 @@
-package jetstream
+package backup
 
 import (
 	"bufio"

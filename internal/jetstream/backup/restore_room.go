@@ -1,67 +1,49 @@
-package jetstream
+package backup
 
 import (
 	"context"
 	"errors"
-	"fmt"
+	"math"
 	"os"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 )
 
-// All restores of a server share 512 MiB of memory. Each part has one holder at a time:
-//
-//	120 MiB  5 MiB for each of maxRestores: two chunks, the decompressor, a small message and ownIndex
-//	 32 MiB  larger or further chunks; see package transfer
-//	 40 MiB  the short turn: the copies of one medium message
-//	320 MiB  the long turn: the copies of one large message, or of one consumer's state
-//
-// A restore gets a turn only for input that it has received; see [natsformat.Room].
-const maxRestores = maxTransfers + 8
-
-var errRestores = fmt.Errorf("the server already runs %d restores: wait for one to end", maxRestores)
-
-// restoreBudget is the memory that all restores of a server share.
-type restoreBudget struct {
-	running, short, long chan struct{}
-	queued               atomic.Int64 // bytes of chunks that clients have sent ahead
-
-	mu      sync.Mutex
-	scratch map[string]int64 // bytes of files, by account
+// Fits reports whether the limits and the disk have room for a backup with size bytes of messages.
+func (r *Restore) Fits(size uint64) bool {
+	n := r.stored(size)
+	return n == 0 || r.withinQuota(n) && r.messagesFit(n)
 }
 
-func newRestoreBudget() *restoreBudget {
-	return &restoreBudget{running: make(chan struct{}, maxRestores), short: make(chan struct{}, 1), long: make(chan struct{}, 1), scratch: map[string]int64{}}
-}
-
-// admit reports whether another restore may begin. If so, the caller must call leave.
-func (b *restoreBudget) admit() bool {
-	select {
-	case b.running <- struct{}{}:
-		return true
-	default:
-		return false
+// stored returns how many of a backup's bytes the stream will keep.
+func (r *Restore) stored(size uint64) int64 {
+	if c := r.cfg; c.MaxBytes > 0 && (c.Discard != api.DiscardNew || c.IsMQTT()) {
+		size = min(size, uint64(c.MaxBytes))
 	}
+	return int64(min(size, math.MaxInt64/8))
 }
 
-// addScratch counts n more bytes in the files of an account's restores, and returns their sum.
-func (b *restoreBudget) addScratch(account string, n int64) int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	sum := b.scratch[account] + n
-	if b.scratch[account] = sum; sum == 0 {
-		delete(b.scratch, account)
-	}
-	return sum
+// withinQuota reports whether the server's and the account's limits allow n more bytes. The room of
+// imports counts as free: they give it up as the messages are loaded.
+func (r *Restore) withinQuota(n int64) bool {
+	limit, used := r.o.Quota.Bounds(false)
+	all, own := r.o.ImportBytes(r.acc.Name())
+	return (limit <= 0 || used-all+n <= limit) && r.acc.RoomAfter(false, r.cfg.Replicas, n-own)
 }
 
-func (b *restoreBudget) leave() { <-b.running }
+// fitsOnDisk reports whether the disk has room for n more bytes, after imports have given way.
+func (r *Restore) fitsOnDisk(n int64) bool { return r.o.FreeDisk(n + space.LowWater) }
+
+// messagesFit is fitsOnDisk for n bytes of messages. It is unknown how well they will compress, so
+// for a compressed stream the method account checks the disk as they arrive.
+func (r *Restore) messagesFit(n int64) bool {
+	return r.o.Compresses(r.cfg) && r.o.ClusterCompresses() || r.fitsOnDisk(n)
+}
 
 const (
 	// The hidden stream's indexes may take ownIndex, plus indexPerByte for each byte received.
@@ -90,7 +72,7 @@ type usage struct {
 }
 
 // account notes the memory that a stored message takes, and frees what exceeds the restore's share.
-func (r *restore) account(m *natsformat.Message) error {
+func (r *Restore) account(m *natsformat.Message) error {
 	u, cfg := &r.usage, r.cfg
 	if m.Sequence != u.last+1 || len(m.Header) > 0 && (cfg.AllowMsgTTL || cfg.AllowMsgSchedules || time.Since(time.Unix(0, m.Time)) < cfg.Duplicates) {
 		u.entries++
@@ -100,30 +82,30 @@ func (r *restore) account(m *natsformat.Message) error {
 	if u.since < usageInterval {
 		return nil
 	}
-	st := r.hidden.State()
+	st := r.hidden.Replica().Store.State()
 	if r.received != nil && u.bytes > ownRemoved+st.Bytes+removedPerByte*(st.Bytes+uint64(r.received())) {
 		return errRemoved
 	}
-	if r.compresses(cfg) && !r.fitsOnDisk(r.hidden.replica.Table().Bytes()) {
+	if r.o.Compresses(cfg) && !r.fitsOnDisk(r.hidden.Replica().Table().Bytes()) {
 		return api.ErrStorageResourcesExceeded
 	}
-	u.since, u.index = 0, int64(st.Subjects)*int64(subjectMemory+u.longest)+u.entries*subjectMemory
-	size, running := m.Len(), int64(len(r.budget.running))
-	if size <= natsformat.SmallMessage && (running <= 1 || r.hidden.replica.Table().Bytes() < sharedTables/running) {
+	u.since, u.index = 0, int64(st.Subjects)*int64(replica.SubjectMemory+u.longest)+u.entries*replica.SubjectMemory
+	size, running := m.Len(), int64(len(r.budget.Running))
+	if size <= natsformat.SmallMessage && (running <= 1 || r.hidden.Replica().Table().Bytes() < sharedTables/running) {
 		return nil
 	}
 	*m = natsformat.Message{} // free the copies of a message before its turn ends
 	if size > natsformat.MediumMessage {
-		r.o.returnMemory()
-		defer r.o.returnMemory()
+		r.o.ReturnMemory()
+		defer r.o.ReturnMemory()
 	}
-	return r.save()
+	return r.hidden.Save()
 }
 
 // room is the [natsformat.Room] of one restore.
 type room struct {
 	ctx         context.Context
-	r           *restore
+	r           *Restore
 	short, long bool // the restore has that turn
 	files       map[*scratch]bool
 }
@@ -141,14 +123,14 @@ func (m *room) take(turn chan struct{}, held *bool) error {
 	}
 }
 
-func (m *room) ShortTurn() error { return m.take(m.r.budget.short, &m.short) }
+func (m *room) ShortTurn() error { return m.take(m.r.budget.Short, &m.short) }
 
-func (m *room) LongTurn() error { return m.take(m.r.budget.long, &m.long) }
+func (m *room) LongTurn() error { return m.take(m.r.budget.Long, &m.long) }
 
 func (m *room) EndShortTurn() {
 	if m.short {
 		m.short = false
-		<-m.r.budget.short
+		<-m.r.budget.Short
 	}
 }
 
@@ -164,13 +146,13 @@ func (m *room) Approve(from natsformat.Contents) error {
 	if r.cfg.IsMQTT() { // no quota applies, and only messages are restored
 		return nil
 	}
-	if n := r.stored(from.Stream().State.Bytes) - int64(r.hidden.State().Bytes); !r.withinQuota(n) || !r.messagesFit(n) {
+	if n := r.stored(from.Stream().State.Bytes) - int64(r.hidden.Replica().Store.State().Bytes); !r.withinQuota(n) || !r.messagesFit(n) {
 		return api.ErrStorageResourcesExceeded
 	}
 	if err := r.checkContents(m.ctx, from); err != nil {
 		return err
 	}
-	r.o.returnMemory() // the message needs the memory of the checks
+	r.o.ReturnMemory() // the message needs the memory of the checks
 	return nil
 }
 
@@ -178,13 +160,13 @@ func (m *room) Approve(from natsformat.Contents) error {
 func (m *room) close() {
 	for f := range m.files {
 		if err := f.Close(); err != nil {
-			m.r.log.Warn("a temporary file of a restore remains: delete it", "err", err)
+			m.r.o.Log.Warn("a temporary file of a restore remains: delete it", "err", err)
 		}
 	}
 	m.EndShortTurn()
 	if m.long {
-		m.r.o.returnMemory() // or the next restore would add its memory to the garbage of this one
-		<-m.r.budget.long
+		m.r.o.ReturnMemory() // or the next restore would add its memory to the garbage of this one
+		<-m.r.budget.Long
 	}
 }
 
@@ -201,7 +183,7 @@ type scratch struct {
 }
 
 func (m *room) Scratch() (natsformat.Scratch, error) {
-	file, err := os.CreateTemp(m.r.dir.Stream(m.r.hidden.replica.Group), "backup-*.tmp")
+	file, err := os.CreateTemp(m.r.o.Dir.Stream(m.r.hidden.Replica().Group), "backup-*.tmp")
 	if err != nil {
 		return nil, err
 	}
