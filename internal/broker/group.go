@@ -82,7 +82,7 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 // not learn permissions that are too long for [guard.Access.ShortKey].
 func (p *Publisher) noteUnserved(g *subject.Group[destination]) {
 	r := p.first().leaves
-	if r == nil || r.from == nil || !r.from.traits.toHub || !r.limited || !slices.Contains(r.groups, g.Name) || len(p.shownTo()) > 0 {
+	if !p.chosenByLeaf(g.Name) || !r.from.traits.toHub || len(p.shownTo()) > 0 {
 		return
 	}
 	r.groupDenied = r.groupDenied || slices.ContainsFunc(g.Members, func(d destination) bool {

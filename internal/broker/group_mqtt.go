@@ -51,13 +51,8 @@ func (p *Publisher) readElsewhere(group string) bool {
 // notePassedOver is called when no member of the group has taken another server's message. For a shared subscription
 // that is a loss if that server has passed over a member in another cluster, as after a change of permissions.
 func (p *Publisher) notePassedOver(group string) {
-	m := p.acc.srv.mqtt.Load()
-	if m == nil || m.Withheld == nil || !strings.HasPrefix(group, topic.SharePrefix) || !hasQoS(p.hdr) || !p.isPublication() {
-		return
-	}
-	if g := p.ensureGathering(); g.unclaimed == nil && p.readElsewhere(group) {
-		acc, to := p.acc, p.to
-		g.unclaimed = func() { m.Withheld(acc, to) }
+	if report := p.withheldReport(group); report != nil && p.ensureGathering().unclaimed == nil && p.readElsewhere(group) {
+		p.ensureGathering().unclaimed = report
 	}
 }
 
@@ -76,14 +71,30 @@ func (p *Publisher) fromLeaf() bool {
 // noteWithheld is called when permissions keep the current message from a member of a shared subscription. A
 // leaf chooses such a member if it does not know the member's access, or not yet.
 func (p *Publisher) noteWithheld(queue string) {
-	if !strings.HasPrefix(queue, topic.SharePrefix) {
+	if !p.chosenByLeaf(queue) {
 		return
 	}
-	m, r := p.acc.srv.mqtt.Load(), p.first().leaves
-	if m != nil && m.Withheld != nil && p.fromLeaf() && r.limited && slices.Contains(r.groups, queue) && hasQoS(p.hdr) && p.isPublication() {
-		acc, to := p.acc, p.to
-		p.ensureGathering().unclaimed = func() { m.Withheld(acc, to) }
+	if report := p.withheldReport(queue); report != nil {
+		p.ensureGathering().unclaimed = report
 	}
+}
+
+// chosenByLeaf reports whether a leaf has sent the current message for the queue group, and so has
+// passed over its other members.
+func (p *Publisher) chosenByLeaf(group string) bool {
+	r := p.first().leaves
+	return p.fromLeaf() && r.limited && slices.Contains(r.groups, group)
+}
+
+// withheldReport returns the function that reports the current message as lost for the queue group. It
+// returns nil unless that is a shared subscription, and the message was published at QoS 1 or 2.
+func (p *Publisher) withheldReport(group string) func() {
+	m := p.acc.srv.mqtt.Load()
+	if m == nil || m.Withheld == nil || !strings.HasPrefix(group, topic.SharePrefix) || !hasQoS(p.hdr) || !p.isPublication() {
+		return nil
+	}
+	acc, to := p.acc, p.to
+	return func() { m.Withheld(acc, to) }
 }
 
 // expectShared lists the shared subscriptions for which a leaf has sent m at QoS 1 or 2. The leaf has passed over
