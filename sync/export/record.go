@@ -183,14 +183,7 @@ func (r *record) doubt(l *streamLedger, after, n uint64, now time.Time) {
 // doubtUnknown counts what the hub has from streams that replaced a copy after the store's backup.
 // The restored copy fetches the same messages, and knows nothing of those streams.
 func (r *record) doubtUnknown(others []frame.OtherStream, now time.Time) {
-	var n uint64
-	for _, o := range others {
-		if !r.knows(o) {
-			n += o.Msgs
-		}
-	}
-	n -= min(n, r.Rest.Stored) // from the streams that ended before the backup
-	r.storedBefore(n, now)
+	r.storedBefore(unknownMsgs(others, r), now)
 }
 
 // reconcile checks the ledgers of streams that are not being sent against the hub's counts for

@@ -80,19 +80,29 @@ func (x *Ledger) noteForgotten(l *streamLedger, hub *frame.Position, d *Decision
 	if l.Synced {
 		return
 	}
-	unknown, merged := slices.Clone(hub.Others), uint64(0)
+	var records []*record
 	for _, r := range x.all.records {
 		if r.To == x.record.To {
-			unknown, merged = slices.DeleteFunc(unknown, r.knows), merged+r.Rest.Stored
+			records = append(records, r)
 		}
 	}
-	var n uint64
-	for _, o := range unknown {
-		if !slices.ContainsFunc(x.all.backup.Backlogs, func(b restoredBacklog) bool { return b.UID == o.UID.String() }) { // sentRaw counts those
+	others := slices.DeleteFunc(slices.Clone(hub.Others), func(o frame.OtherStream) bool { // sentRaw counts these
+		return slices.ContainsFunc(x.all.backup.Backlogs, func(b restoredBacklog) bool { return b.UID == o.UID.String() })
+	})
+	l.forgotten.others = unknownMsgs(others, records...)
+}
+
+// unknownMsgs counts the messages that the hub has from others, and that none of records accounts for.
+func unknownMsgs(others []frame.OtherStream, records ...*record) (n uint64) {
+	for _, o := range others {
+		if !slices.ContainsFunc(records, func(r *record) bool { return r.knows(o) }) {
 			n += o.Msgs
 		}
 	}
-	l.forgotten.others = n - min(n, merged)
+	for _, r := range records {
+		n -= min(n, r.Rest.Stored) // from the streams that have ended
+	}
+	return n
 }
 
 // knows reports whether r has a ledger of the stream.
