@@ -163,11 +163,6 @@ func FuzzDecode(f *testing.F) {
 		if err := again.Decode(c.AppendTo(nil)); err != nil {
 			t.Fatalf("%#v does not decode after encoding: %v", c, err)
 		}
-		for _, x := range []any{c, again} { // DeepEqual tells an empty map from none
-			if l, ok := x.(*Load); ok && l.State != nil && l.State.Lineage != nil && len(l.State.Lineage.Steps) == 0 {
-				l.State.Lineage.Steps = nil
-			}
-		}
 		if !reflect.DeepEqual(c, again) {
 			t.Fatalf("%#v became %#v", c, again)
 		}

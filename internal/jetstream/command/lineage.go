@@ -125,8 +125,10 @@ func ReadLineage(r *varint.Reader) *Lineage {
 	for range r.Count(2) {
 		l.Recoveries = append(l.Recoveries, Recovery{r.Uint(), r.Uint()})
 	}
-	l.Steps = map[string]uint64{}
 	for range r.Count(2) {
+		if l.Steps == nil {
+			l.Steps = map[string]uint64{}
+		}
 		key := r.Text()
 		l.Steps[key] = r.Uint()
 	}
