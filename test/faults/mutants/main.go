@@ -51,7 +51,7 @@ type options struct {
 	root     string // of the module
 	overlay  string // the argument of go build -overlay
 	bin      string
-	rigs     string
+	rigs     string // the directory with the rigs and the healthy programs
 	runs     int
 	parallel int
 	timeout  time.Duration
@@ -63,7 +63,6 @@ func main() { rig.Main("mutants", run) }
 func run(ctx context.Context, args []string) (err error) {
 	o := options{tries: tries}
 	fs := flag.NewFlagSet("mutants", flag.ContinueOnError)
-	fs.StringVar(&o.rigs, "rigs", "", "directory with the rigs and the healthy programs, built (default: they are built)")
 	fs.StringVar(&o.bin, "bin", "", "directory for what is built; kept, and what is there already is not built again (default: a temporary one)")
 	fs.IntVar(&o.runs, "runs", 1, "how often each mutant has to be caught")
 	fs.IntVar(&o.parallel, "parallel", 2, "rigs at the same time")
@@ -107,16 +106,14 @@ func run(ctx context.Context, args []string) (err error) {
 	if o.overlay, err = overlay.Write(o.root, patchDir, filepath.Join(dir, "overlay")); err != nil {
 		return err
 	}
-	if o.rigs == "" {
-		o.rigs = filepath.Join(dir, "healthy")
-		if err := os.MkdirAll(o.rigs, 0o755); err != nil {
-			return err
-		}
-		cmd := exec.CommandContext(ctx, "go", "build", "-o", o.rigs+string(filepath.Separator), "./cmd/edge", "./cmd/hub", "./test/faults/...")
-		cmd.Dir = o.root
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("build the rigs: %w: %s", err, out)
-		}
+	o.rigs = filepath.Join(dir, "healthy")
+	if err := os.MkdirAll(o.rigs, 0o755); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", o.rigs+string(filepath.Separator), "./cmd/edge", "./cmd/hub", "./test/faults/...")
+	cmd.Dir = o.root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build the rigs: %w: %s", err, out)
 	}
 	return o.all(ctx, chosen)
 }
