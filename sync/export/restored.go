@@ -21,31 +21,23 @@ type Predecessors interface {
 	Replaces(uid frame.UID) bool
 }
 
-// Confirmed has the former streams that went back while they were exported. The hub is known to have the
-// last history of each up to the given sequence.
-type Confirmed map[frame.UID]uint64
+// AskPosition asks the hub for the whole position of a former stream.
+type AskPosition func(frame.UID) (frame.Position, error)
 
-// ConfirmFormer asks the hub about such streams, if src was restored from them. A sequence alone does not
-// say to which of their histories a position belongs, but its incarnation does.
-func ConfirmFormer(src Source, states StateStore, to string, others []frame.OtherStream, ask func(frame.UID) (frame.Position, error)) (Confirmed, error) {
-	confirmed := Confirmed{}
-	for _, other := range others {
-		sent, _ := formerState(states, other.UID, to)
-		if sent.Regressions == 0 || isCopy(src) || !sharedWith(src, other.UID, other.Through, states, to).Related {
-			continue
-		}
-		hub, err := ask(other.UID)
-		switch _, refused := errors.AsType[*frame.Error](err); {
-		case refused: // the export goes on without this proof
-		case err != nil:
-			return nil, err
-		case hub.Incarnation == sent.Incarnation:
-			confirmed[other.UID] = hub.Through
-		case prior(hub) == sent.Prior: // the last incarnation has sent nothing, and began where both agreed
-			confirmed[other.UID] = min(hub.Through, sent.Base-1)
-		}
+// confirm returns how far the hub is known to have the last history of a stream that went back while it was
+// exported. A sequence alone does not say to which history a position belongs, but its incarnation does.
+func (ask AskPosition) confirm(uid frame.UID, sent *State) (through uint64, confirmed bool, _ error) {
+	hub, err := ask(uid)
+	switch _, refused := errors.AsType[*frame.Error](err); {
+	case refused: // the export goes on without this proof
+	case err != nil:
+		return 0, false, err
+	case hub.Incarnation == sent.Incarnation:
+		return hub.Through, true, nil
+	case prior(hub) == sent.Prior: // the last incarnation has sent nothing, and began where both agreed
+		return min(hub.Through, sent.Base-1), true, nil
 	}
-	return confirmed, nil
+	return 0, false, nil
 }
 
 // SkipRestored moves the beginning of an export past the messages that the hub has from the stream
@@ -55,8 +47,8 @@ func ConfirmFormer(src Source, states StateStore, to string, others []frame.Othe
 // A restored stream has a UID and a position of its own, so that one backup may be restored in many
 // places. Only the store that has exported the former stream knows that the hub's position stands for
 // the messages in the backup. SkipRestored returns what else the hub has from the former streams.
-func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, confirmed Confirmed, before Predecessors) (o Overlap) {
-	exported := len(confirmed) > 0
+func SkipRestored(st *State, src Source, states StateStore, to string, others []frame.OtherStream, ask AskPosition, before Predecessors) (o Overlap, _ error) {
+	exported := false
 	for _, r := range slices.Backward(restoresOf(src)) {
 		if former, ok := formerState(states, r.UID, to); ok {
 			o.Former, o.Alone, exported = append(o.Former, r.UID), true, exported || former.Regressions == 0
@@ -65,7 +57,12 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 	var relatives []relative
 	var proven []stretch
 	for _, other := range others {
-		if r := relativeOf(src, other, confirmed[other.UID], states, to, before); r.ancestor || !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
+		r, err := relativeOf(src, other, ask, states, to, before)
+		if err != nil {
+			return Overlap{}, err
+		}
+		exported = exported || r.confirmed
+		if r.ancestor || !isCopy(src) { // a copy finds its siblings' messages by marks or chain points
 			relatives, proven = append(relatives, r), append(proven, r.proven)
 		}
 	}
@@ -79,17 +76,18 @@ func SkipRestored(st *State, src Source, states StateStore, to string, others []
 		}
 	}
 	o.Msgs = max(o.Msgs, o.Resent)
-	return o
+	return o, nil
 }
 
 // relative says which messages of a restored stream the hub has from another stream.
 type relative struct {
 	frame.OtherStream
 	ancestor         bool // the restored stream comes from a backup of it
+	confirmed        bool // it went back, and the hub has said which history it has
 	proven, possible stretch
 }
 
-func relativeOf(src Source, other frame.OtherStream, confirmed uint64, states StateStore, to string, before Predecessors) relative {
+func relativeOf(src Source, other frame.OtherStream, ask AskPosition, states StateStore, to string, before Predecessors) (relative, error) {
 	r := relative{OtherStream: other}
 	r.ancestor = slices.ContainsFunc(restoresOf(src), func(from command.Restore) bool { return from.UID == r.UID })
 	sent, known := formerState(states, r.UID, to)
@@ -104,9 +102,12 @@ func relativeOf(src Source, other frame.OtherStream, confirmed uint64, states St
 	}
 	if known && !regressed && other.Through > 0 {
 		r.proven = s
-	} else if confirmed > 0 {
-		r.proven = s
-		r.proven.last = min(s.last, confirmed)
+	} else if regressed && shared.Related && !isCopy(src) {
+		through, confirmed, err := ask.confirm(r.UID, &sent)
+		if err != nil {
+			return r, err
+		}
+		r.confirmed, r.proven = confirmed, stretch{s.first, min(s.last, through), s.holes}
 	}
 	if r.ancestor || before.Replaces(r.UID) {
 		s.last += shared.Doubtful
@@ -115,7 +116,7 @@ func relativeOf(src Source, other frame.OtherStream, confirmed uint64, states St
 		s.last = max(s.last, min(r.Through, inherited(src, r.UID)))
 	}
 	r.possible = s
-	return r
+	return r, nil
 }
 
 // stretch is a range of sequences that another stream's export has passed, and that mean the same in the

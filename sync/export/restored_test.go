@@ -53,7 +53,10 @@ func TestSkipRestored(t *testing.T) {
 			s.Incarnation, s.Base, s.Origin = 1, 1, 1
 			states.values[Key(s.UID, "HUB")] = s.Encode()
 		}
-		if SkipRestored(&st, src, states, "HUB", c.hub, nil, lostIn{}); st.Origin != c.want {
+		if _, err := SkipRestored(&st, src, states, "HUB", c.hub, refusePosition, lostIn{}); err != nil {
+			t.Fatal(err)
+		}
+		if st.Origin != c.want {
 			t.Errorf("%s: the export begins at %d, want %d", name, st.Origin, c.want)
 		}
 	}
@@ -114,7 +117,10 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 				epochs = epochs[1:]
 			}
 			states.values[epochsKey(st.UID, "HUB")] = command.AppendEpochs(nil, epochs)
-			o := SkipRestored(&st, src, states, "HUB", hub, nil, holes)
+			o, err := SkipRestored(&st, src, states, "HUB", hub, refusePosition, holes)
+			if err != nil {
+				t.Fatal(err)
+			}
 			if err := FindSiblings(&o, src, st.Origin, states, "HUB", hub); err != nil {
 				t.Fatal(err)
 			}
@@ -155,3 +161,6 @@ func TestRestoredBucketLeavesStaleKeys(t *testing.T) {
 		}
 	}
 }
+
+// refusePosition is the [AskPosition] of a hub that confirms nothing.
+func refusePosition(frame.UID) (frame.Position, error) { return frame.Position{}, &frame.Error{} }

@@ -76,11 +76,9 @@ func (r *run) agree(st export.State, src export.Source, a *frame.Accept) (d expo
 	}
 	if !a.Known {
 		ask := func(uid frame.UID) (frame.Position, error) { return x.askPosition(r.s, uid) }
-		confirmed, err := export.ConfirmFormer(src, x.sender.opts.States, x.conf.To, hub.Others, ask)
-		if err != nil {
+		if o, err = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others, ask, x.ledger); err != nil {
 			return d, o, err
 		}
-		o = export.SkipRestored(&st, src, x.sender.opts.States, x.conf.To, hub.Others, confirmed, x.ledger)
 		if err := export.FindSiblings(&o, src, st.Origin, x.sender.opts.States, x.conf.To, hub.Others); err != nil {
 			return d, o, err
 		}
