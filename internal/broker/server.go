@@ -27,6 +27,7 @@ import (
 	"petiole/internal/access/secret"
 	"petiole/internal/protocol/websocket"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/retry"
 )
 
 // ErrServerClosed says that the server has been shut down or not started.
@@ -177,8 +178,7 @@ func listenError(addr string, err error) error {
 
 func (s *Server) acceptLoop(ln net.Listener, kind string) {
 	defer s.serving.Done()
-	const most = time.Second
-	pause := 5 * time.Millisecond
+	var backoff retry.Backoff
 	for {
 		if wait := s.beforeAccept; wait != nil {
 			wait()
@@ -189,12 +189,12 @@ func (s *Server) acceptLoop(ln net.Listener, kind string) {
 				return
 			}
 			// Usually the process is out of file descriptors. Clients that leave will free some.
+			pause := backoff.Next(5*time.Millisecond, time.Second)
 			s.log.Error("cannot accept clients; retrying", "err", err, "retry_in", pause)
 			time.Sleep(pause)
-			pause = min(2*pause, most)
 			continue
 		}
-		pause = 5 * time.Millisecond
+		backoff = 0
 		s.accept(conn, kind)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/retry"
 )
 
 const (
@@ -128,9 +129,7 @@ func (s *Sender) send(reply string) error {
 // awaitClient waits until the client can take another chunk.
 func (s *Sender) awaitClient() error {
 	for waited := time.Duration(0); s.sent == 0 && waited < interestWait && !s.acc.Listens(s.to, ""); waited += interestPoll {
-		select {
-		case <-time.After(interestPoll):
-		case <-s.ctx.Done():
+		if !retry.Sleep(s.ctx, interestPoll) {
 			return context.Cause(s.ctx)
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/retry"
 	"petiole/storage"
 )
 
@@ -119,10 +120,8 @@ func (e *Eraser) Run(ctx context.Context) error {
 			return nil
 		case <-e.now:
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, wait) {
 			return nil
-		case <-time.After(wait):
 		}
 		begun := time.Now()
 		switch err := e.erase(ctx); {

@@ -60,17 +60,6 @@ func newClient(req *Request) client {
 	return c
 }
 
-// sleep waits until d has passed, the origin's API gains or loses subscribers, or ctx ends.
-func (c *client) sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-c.rerouted:
-	case <-ctx.Done():
-	}
-}
-
 // request sends a request to the API and decodes the response into doc. It returns the response's
 // header, and any error that the response contains.
 func (c *client) request(ctx context.Context, timeout time.Duration, op string, header, body []byte, doc interface{ Head() *api.Response }) ([]byte, error) {

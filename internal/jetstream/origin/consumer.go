@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 const (
@@ -60,7 +61,7 @@ type consumerFeed struct {
 	session *session // the current consumer's deliveries; nil while there is no consumer
 	reading branch   // of that consumer
 	current *batch   // the batch that awaits Confirm
-	pause   time.Duration
+	pause   retry.Backoff
 	// doubtful is set if the last consumer failed without sending anything. Successfully creating
 	// another consumer then does not prove that deliveries can arrive, so the error shown in
 	// STREAM.INFO is not cleared yet.
@@ -119,7 +120,7 @@ func (c *Consumers) Release(ctx context.Context, req *Request) {
 		return
 	}
 	for cl := newClient(req); !cl.deleteConsumer(ctx, req.ConsumerName()) && ctx.Err() == nil; {
-		cl.sleep(ctx, maxPause)
+		retry.SleepOrWake(ctx, maxPause, cl.rerouted)
 	}
 }
 
@@ -206,7 +207,7 @@ func (f *consumerFeed) fail(ctx context.Context, err error) {
 		worked = s.close()
 		f.session, f.doubtful = nil, !worked && !errors.Is(err, errRerouted)
 		if worked {
-			f.grace = minGrace
+			f.grace, f.pause = minGrace, 0
 		} else if f.doubtful {
 			f.grace = min(2*f.grace, maxGrace)
 		}
@@ -215,15 +216,12 @@ func (f *consumerFeed) fail(ctx context.Context, err error) {
 	if f.domain && !errors.Is(err, errNoResponders) {
 		limit = maxDomainPause
 	}
-	if f.pause = min(max(2*f.pause, minPause), limit); worked {
-		f.pause = minPause
-	}
 	// A working consumer ends whenever the origin's leader changes. So report an error only if the
 	// consumer never worked.
 	if !worked && !errors.Is(err, errRerouted) {
 		f.req.Report(err)
 	}
-	f.sleep(ctx, f.pause)
+	retry.SleepOrWake(ctx, f.pause.Next(minPause, limit), f.rerouted)
 }
 
 func (f *consumerFeed) Confirm(pos command.CopyPosition) {

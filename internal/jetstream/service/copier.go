@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/retry"
 )
 
 const (
@@ -173,7 +174,8 @@ func (c *Copier) stop(cause error) {
 // run copies the origin, and reconnects after each error. It returns when the driver is cancelled
 // or a mirror has stopped permanently.
 func (d *driver) run() {
-	for pause := minPause; d.ctx.Err() == nil; pause = min(2*pause, maxPause) {
+	var pause retry.Backoff
+	for d.ctx.Err() == nil {
 		d.r.Lock()
 		d.pos, d.epochs = d.r.Machine.Copies().Position(d.key), d.r.Machine.Copies().Epochs(d.key)
 		d.r.Unlock()
@@ -194,12 +196,12 @@ func (d *driver) run() {
 			err = d.diverge(diverged)
 		}
 		if d.pos.Step != step {
-			pause = minPause
+			pause = 0
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {
 			d.report(err)
 		}
-		_ = sleep(d.ctx, pause, nil) // the error can be ignored: the loop's condition detects a cancellation
+		retry.Sleep(d.ctx, pause.Next(minPause, maxPause))
 	}
 }
 
@@ -212,18 +214,6 @@ func (d *driver) finish() {
 		delete(d.drivers, d.key)
 	}
 	close(d.done)
-}
-
-// sleep waits for the duration or for wake, which may be nil. It returns an error if ctx has ended.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err()
 }
 
 func (d *driver) request() *origin.Request {

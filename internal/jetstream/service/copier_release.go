@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/retry"
 )
 
 // A work queue or an interest stream keeps its messages for a copy's durable consumer. This file
@@ -77,13 +78,14 @@ func (r *release) free(ctx context.Context) bool {
 		return true
 	}
 	for r.awaitsSuccessor() && ctx.Err() == nil {
-		_ = sleep(ctx, maxPause, nil) // the loop's condition detects a cancellation
+		retry.Sleep(ctx, maxPause)
 	}
-	for pause := releaseWait; ctx.Err() == nil; pause = min(2*pause, maxReleasePause) {
+	var pause retry.Backoff
+	for ctx.Err() == nil {
 		if r.try(ctx) || !r.durable() && ctx.Err() == nil {
 			return true
 		}
-		_ = sleep(ctx, pause, nil) // as above
+		retry.Sleep(ctx, pause.Next(releaseWait, maxReleasePause))
 	}
 	cause := context.Cause(ctx)
 	return errors.Is(cause, errWantedAgain) || errors.Is(cause, errDeleted) && r.try(r.env.Life.Context())

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/retry"
 )
 
 // An import removes most old messages only after it has stored the new ones. This file keeps an
@@ -138,7 +139,7 @@ func (d *driver) makeRoom(full *noRoomError) error {
 	watching.Go(func() { // other streams may free space while the feed is idle
 		defer cancel()
 		for since := time.Now(); time.Since(since) < roomRetry; {
-			if sleep(ctx, space.Retry, nil) != nil || fits() {
+			if !retry.Sleep(ctx, space.Retry) || fits() {
 				return
 			}
 			if d.linked() { // without the hub, the old stream is all that clients have

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/retry"
 	"petiole/storage"
 )
 
@@ -32,8 +33,8 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 		}
 		if refused != nil {
 			d.report(refused)
-			if err := sleep(ctx, space.Retry, nil); err != nil {
-				return err
+			if !retry.Sleep(ctx, space.Retry) {
+				return ctx.Err()
 			}
 			continue
 		}
@@ -130,8 +131,8 @@ func (d *driver) awaitRoom(ctx context.Context, m *command.CopyMsg, full error) 
 		}
 		// Check for room on a timer too, not only when the stream signals a change. A memory stream
 		// sends no signal when a consumer's deletion removes messages.
-		if err := sleep(ctx, min(max(waited, fullGrace), time.Minute), changed); err != nil {
-			return err
+		if !retry.SleepOrWake(ctx, min(max(waited, fullGrace), time.Minute), changed) {
+			return ctx.Err()
 		}
 	}
 }
@@ -155,8 +156,8 @@ func (d *driver) awaitEdit(ctx context.Context, cfg *api.StreamConfig, seq uint6
 	defer d.r.Durable.WatchApplied(changed.Wake)()
 	end := time.Now().Add(min(max(time.Since(d.rejectedAt), minRejectedPause), maxRejectedPause))
 	for d.r.Config() == cfg && time.Now().Before(end) {
-		if err := sleep(ctx, min(time.Until(end), minRejectedPause), changed); err != nil { // a memory stream may not signal
-			return err
+		if !retry.SleepOrWake(ctx, min(time.Until(end), minRejectedPause), changed) { // a memory stream may not signal
+			return ctx.Err()
 		}
 	}
 	return why

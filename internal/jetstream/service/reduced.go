@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/retry"
 )
 
 // Overdraft says what a Reduced record may use when there is no room for it.
@@ -42,8 +43,8 @@ func (in *Intake) StoreReduced(ctx context.Context, c *command.Reduced, may Over
 	record := c.AppendTo(nil)
 	res, err := in.await(ctx, record)
 	if may == IntoReserve && errors.Is(err, api.ErrInsufficientResources) {
-		if err := sleep(ctx, space.Retry, nil); err != nil { // give checkpoints the time to refill the reserve
-			return err
+		if !retry.Sleep(ctx, space.Retry) { // give checkpoints the time to refill the reserve
+			return ctx.Err()
 		}
 		res, err = in.propose(record)
 	}

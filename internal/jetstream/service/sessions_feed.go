@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/retry"
 )
 
 // This file passes the messages of a shared subscription that no session takes to the group's clients, which are its
@@ -49,7 +50,7 @@ func (p *passing) init() {
 type groupFeed struct {
 	group   string
 	timer   *time.Timer
-	pause   time.Duration // before the current round
+	pause   retry.Backoff // before the current round
 	taken   []uint64      // clients have these messages, and the backlog still has them too
 	from    uint64        // the clients have refused the waiting messages below this sequence
 	rescan  time.Time     // when they get those again
@@ -159,7 +160,7 @@ func (q *Sessions) feed(g *groupFeed) {
 		}
 		size += m.size()
 		if result == broker.OfferBusy {
-			pause = min(max(2*g.pause, time.Millisecond), busyPoll)
+			pause = g.pause.Next(time.Millisecond, busyPoll)
 		}
 		if result == broker.OfferTaken {
 			g.pause = 0
@@ -173,7 +174,7 @@ func (q *Sessions) feed(g *groupFeed) {
 		delete(q.passing.groups, g.group)
 		return
 	}
-	g.pause = pause
+	g.pause = retry.Backoff(pause)
 	g.timer.Reset(pause)
 }
 
