@@ -112,10 +112,8 @@ func (l *Link) watchEntryConsumers(e *entry) {
 		c.any.Store(len(c.by) > 0)
 		rejudge := present && c.revoked != nil // a marker also ends when its consumer changes its leader
 		c.mu.Unlock()
-		if rejudge || c.crowded.Load() || l.pausesOtherNodes() {
-			l.mu.Lock()
-			l.refreshSoon()
-			l.mu.Unlock()
+		if rejudge || c.crowded.Load() || l.account.Clustered() && l.stopsBulk() {
+			l.refresher.soon()
 		}
 	})
 }
@@ -151,7 +149,7 @@ func (l *Link) ask(e *entry, subjects []string) {
 	change := func(list, other []string, op frame.InterestOp) {
 		for _, to := range list {
 			if _, both := slices.BinarySearch(other, to); !both && len(to) <= maxInterest {
-				l.announceItem(pushItem{traffic.ChannelAsk, broker.Interest{Subject: to[len(e.LocalPrefix):], Queue: channelName(e.Channel)}}, op)
+				l.interest.Send(traffic.ChannelAsk, broker.Interest{Subject: to[len(e.LocalPrefix):], Queue: channelName(e.Channel)}, op)
 			}
 		}
 	}
@@ -203,26 +201,17 @@ func (l *Link) changePin(c frame.Interest) {
 	if e == nil {
 		return
 	}
-	change := func(fn func(*announcer)) {
-		l.mu.Lock()
-		if a := l.announcers[e.Channel]; a != nil {
-			fn(a)
-			l.version++
-		}
-		l.mu.Unlock()
-		l.s.Flush()
-	}
 	switch cancel := e.pins[c.Subject]; {
 	case cancel != nil && c.Op != frame.InterestAdd:
 		cancel()
 		delete(e.pins, c.Subject)
-		change(func(a *announcer) { a.unpin(c.Subject) })
+		l.interest.edit(e.Channel, func(a *announcer) { a.unpin(c.Subject) })
 	case cancel != nil, c.Op != frame.InterestAdd, len(e.pins) >= 2*maxSubjects:
 	case len(c.Subject) <= maxInterest && subject.ValidLiteral(c.Subject) && plan.Matches(e.Subject(), c.Subject):
 		to := e.LocalPrefix + c.Subject
 		cancel, err := l.Leaf().Watch(to, func(in broker.Interest, present bool) {
 			if in.Subject == to && !in.Standby {
-				change(func(a *announcer) { a.pin(broker.Interest{Subject: c.Subject, Queue: in.Queue}, present) })
+				l.interest.edit(e.Channel, func(a *announcer) { a.pin(broker.Interest{Subject: c.Subject, Queue: in.Queue}, present) })
 			}
 		})
 		if err != nil {

@@ -102,8 +102,8 @@ func (l *Link) onDomainNotice(data []byte) {
 	l.nameless.Store(n.Refused != "")
 	l.domains.heard, l.domains.told = n, l.domains.told || l.id != nil
 	l.refresh()
-	if len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
-		l.claimConnection()
+	if l.Leaf() != nil && len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
+		l.claims.claimConnection()
 	}
 }
 
@@ -150,7 +150,7 @@ func (l *Link) applyDomains() {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
 		d.sent, d.told = n, d.told || l.id == nil
 		if l.s.Notify(domainTopic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
-			l.orderAfterNotices()
+			l.interest.OrderAfterNotices()
 		}
 	}
 	l.applyPushes()
@@ -250,7 +250,7 @@ func (l *Link) nameEdge() (name, refused string) {
 	wanted := ""
 	switch {
 	case !d.heard.Manage:
-		l.claim(&l.claims.domain, names.Domain, "")
+		l.claims.claim(&l.claims.domain, names.Domain, "")
 		return "", ""
 	case l.manageWithdrawn():
 		refused, remedy = "needs `manage`", applyPlan
@@ -266,7 +266,7 @@ func (l *Link) nameEdge() (name, refused string) {
 		if !id.Rights().Manage {
 			wanted = name
 		}
-		l.claim(&l.claims.domain, names.Domain, wanted) // only a namesake in another cluster can win, and each keeps its cluster's requests
+		l.claims.claim(&l.claims.domain, names.Domain, wanted) // only a namesake in another cluster can win, and each keeps its cluster's requests
 		return name, ""
 	case l.hub.o.Invited(id.Account, name): // the claim cannot win; it shows the conflict
 		wanted, refused = name, "belongs to an invited edge"
@@ -280,7 +280,7 @@ func (l *Link) nameEdge() (name, refused string) {
 	default:
 		wanted = name
 	}
-	rival := l.claim(&l.claims.domain, names.Domain, wanted)
+	rival := l.claims.claim(&l.claims.domain, names.Domain, wanted)
 	if refused == "" && rival != "" {
 		refused = "belongs to " + rival
 	}

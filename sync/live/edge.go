@@ -172,9 +172,9 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*traffic.Tally) {
 
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
-	l := &Link{s: s, edge: e, tally: &e.other, log: e.o.Log, without: e.o.without, last: traffic.FirstEntry - 1}
+	l := newLink(s, &e.other, &e.memory, e.o.Log, e.o.without)
 	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
-	l.memory, l.payloadLimit = &e.memory, func() int { return e.o.Broker.Settings().MaxPayload }
+	l.edge, l.payloadLimit = e, func() int { return e.o.Broker.Settings().MaxPayload }
 	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves
 	l.answered = func() {
 		e.checkInterest(l)
@@ -260,7 +260,7 @@ func (e *Edge) offer(l *Link) {
 		l.notify(n)
 	}
 	if len(replaced) > 0 {
-		l.orderAfterNotices()
+		l.interest.OrderAfterNotices()
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
-	"petiole/sync/window"
 )
 
 // entry is a [traffic.Entry] with its verdict and its subscriptions.
@@ -113,9 +112,7 @@ func (l *Link) stop(e *entry) {
 	if e.unwatch != nil {
 		e.unwatch()
 		e.unwatch = nil
-		l.mu.Lock()
-		delete(l.announcers, e.Channel)
-		l.mu.Unlock()
+		l.interest.remove(e.Channel)
 	}
 }
 
@@ -126,10 +123,8 @@ func (l *Link) watch(e *entry) {
 	if e.narrowed {
 		within = l.id.Rights().Publish.Live
 	}
-	l.mu.Lock()
-	old := l.announcers[e.Channel]
-	current := old != nil && !old.stale() && slices.Equal(old.within, within)
-	l.mu.Unlock()
+	current := false
+	l.interest.inspect(e.Channel, func(old *announcer) { current = !old.stale() && slices.Equal(old.within, within) })
 	if current {
 		return
 	}
@@ -139,85 +134,19 @@ func (l *Link) watch(e *entry) {
 		a.maxMembers = maxSubjects
 	}
 	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, l.mqtt.leaders.Outlast(l.s, l.account.Name(), a.prefix+a.pattern, func(in broker.Interest, present bool) {
-		l.mu.Lock()
-		changed := a.change(in, present) && l.announcers[a.channel] == a
-		if changed {
-			l.version++
-		}
-		if changed && e.Priority == plan.High {
-			l.needed = l.version
-		}
-		if a.stale() {
-			l.refreshSoon()
-		}
-		l.mu.Unlock()
-		if changed {
-			l.s.Flush()
+		if l.interest.observe(a, in, present) {
+			l.refresher.soon()
 		}
 	}))
 	if err != nil {
 		e.broken = err.Error()
 		return
 	}
-	l.mu.Lock()
-	if l.announcers == nil {
-		l.announcers = map[uint64]*announcer{}
-	}
-	a.succeed(old)
-	l.announcers[e.Channel] = a
-	l.version++
-	if old == nil || e.Priority == plan.High {
-		l.needed = l.version
-	}
-	l.mu.Unlock()
-	l.s.Flush()
+	l.interest.install(a)
 	if e.unwatch != nil {
 		e.unwatch()
 	}
 	e.unwatch = unwatch
-}
-
-// appendInterest appends frames with the unsent changes of this end's subscriptions. The session
-// calls it just before each write, so changes that cancel out while the connection is busy, or while its
-// limits postpone them, are never sent.
-func (l *Link) appendInterest(dst []byte) []byte {
-	l.mu.Lock()
-	changed, needed := l.announced != l.version || l.withheld, l.needed > l.announced
-	l.mu.Unlock()
-	if !changed {
-		return dst
-	}
-	postponed := l.s.Window().Postponed(window.Interest)
-	// Under a used-up budget no message waits for the changes of entries without high priority.
-	onlyHigh := postponed && l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive)
-	l.mu.Lock()
-	var changes []frame.Interest
-	for _, a := range l.announcers {
-		if onlyHigh && !a.high {
-			changes = a.appendCover(changes)
-		}
-	}
-	covers := len(changes) > 0
-	if postponed && !needed && !covers {
-		l.mu.Unlock()
-		return dst
-	}
-	changes = l.pushes.appendChanges(changes)
-	l.withheld = false
-	for _, a := range l.announcers {
-		if onlyHigh && !a.high && a.sent != nil {
-			l.withheld = l.withheld || a.dirty
-		} else {
-			changes = a.appendChanges(changes)
-		}
-	}
-	l.announced = l.version
-	out := frame.AppendInterest(dst, l.version, changes)
-	l.mu.Unlock()
-	if !onlyHigh || covers { // otherwise high priority would starve the other entries
-		l.s.Window().Charge(window.Interest, len(out)-len(dst))
-	}
-	return out
 }
 
 // onInterest applies a frame with changes of the peer's subscriptions.
@@ -255,8 +184,10 @@ func (l *Link) onInterest(content []byte) error {
 		l.overfull = false
 		l.refresh()
 	}
-	l.claimConnection()
-	l.applyPauses()                       // before the pulls that wait for this version
+	if l.Leaf() != nil {
+		l.claims.claimConnection()
+	}
+	l.pauses.apply()                      // before the pulls that wait for this version
 	if l.advance(version); version == 0 { // more frames of this version follow
 		return nil
 	}
@@ -324,7 +255,7 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 		return
 	}
 	if sub == nil {
-		l.pauseNew(e, item)
+		l.pauses.pauseNew(e, item)
 	}
 	subscribe := l.Leaf().SubscribeInterest
 	if noListener {
@@ -400,4 +331,11 @@ func (l *Link) until(ctx context.Context, done func() bool) bool {
 			return false
 		}
 	}
+}
+
+// isSpare reports whether the budget drops what a member of a queue group gets through the entry, so
+// that other nodes must prefer any other member. An older node would take a spare for another group.
+func (l *Link) isSpare(e *entry, item broker.Interest) bool {
+	return item.Queue != "" && !item.Standby && e.Urgency() == carrier.UrgencyLive && l.hub != nil && l.hub.o.Nodes != nil &&
+		l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive) && !l.hub.o.Nodes.HasOlder()
 }

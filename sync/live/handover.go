@@ -227,7 +227,7 @@ func (l *Link) tryResume() {
 }
 
 func (l *Link) notifyResume() {
-	version := l.announceAll()
+	version := l.interest.announceAll()
 	l.notify(notice{Resume: &version})
 }
 

@@ -124,8 +124,9 @@ func NewHub(o HubOptions) *Hub {
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	l := &Link{s: s, id: id, tally: &traffic.Tally{Parent: &traffic.Tally{Parent: &h.total}}, log: h.o.Log, without: h.o.without, last: traffic.FirstEntry - 1}
-	l.hub, l.decide, l.memory, l.tallies = h, l.judge, &h.memory, traffic.Tallies{}
+	l := newLink(s, &traffic.Tally{Parent: &traffic.Tally{Parent: &h.total}}, &h.memory, h.o.Log, h.o.without)
+	l.claims = claims{id: id, hub: &h.o, changed: l.refresher.soon}
+	l.hub, l.id, l.decide, l.tallies = h, id, l.judge, traffic.Tallies{}
 	l.inboxes = new(inboxes)
 	l.payloadLimit = func() int {
 		limit := h.o.Broker.Settings().MaxPayload
@@ -306,7 +307,7 @@ func (l *Link) judge() {
 		denied = &broker.Permissions{Publish: guard.Permission{Deny: deny}}
 	}
 	l.Leaf().SetPermissions(denied)
-	nameRefused := l.judgeName()
+	nameRefused := l.claims.judgeName(l.entries)
 	for _, e := range l.entries {
 		if e.broken == brokenOverfull && l.hasRoom() {
 			e.broken = ""
@@ -319,7 +320,7 @@ func (l *Link) judge() {
 		} else if !e.narrowed {
 			refused = err.Error() + "; " + l.remedy(e)
 		}
-		if nameRefused != "" && l.byName(e) {
+		if nameRefused != "" && l.claims.byName(e) {
 			refused = nameRefused
 		}
 		if refused == e.refused && e.accepted == (refused == "") {

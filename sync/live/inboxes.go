@@ -95,7 +95,7 @@ func (l *Link) inboxTag(pattern string) string {
 
 func (in *inboxes) announce(key inboxKey, op frame.InterestOp) {
 	if l := in.link; l != nil {
-		l.announceItem(pushItem{traffic.ChannelPulls, broker.Interest{Subject: l.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}}, op)
+		l.interest.Send(traffic.ChannelPulls, broker.Interest{Subject: l.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}, op)
 	}
 }
 

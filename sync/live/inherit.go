@@ -42,12 +42,12 @@ func (l *Link) inherit(prefix, tagged string, present bool) {
 	had := len(l.pushes.inherited[x]) > 0
 	l.pushes.inherited = setMember(l.pushes.inherited, x, prefix+tagged, present)
 	if has := len(l.pushes.inherited[x]) > 0; has != had {
-		l.announcePush(pushItem{traffic.ChannelInherited, broker.Interest{Subject: x}}, interestOp(has))
+		l.interest.Queue(traffic.ChannelInherited, broker.Interest{Subject: x}, interestOp(has))
 	}
 	if !present {
 		l.aliases.Delete(prefix + tagged)
 	}
-	l.refreshSoon()
+	l.refresher.soon()
 }
 
 // offer is the state of an inherited consumer at an edge.

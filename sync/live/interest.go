@@ -159,9 +159,6 @@ func (a *announcer) stale() bool {
 
 func (s *interestSet) halved() bool { return s.overAt > 0 && s.count <= s.overAt/2 }
 
-// hasInterest reports whether the peer has been told of a subscription. a may be nil.
-func (a *announcer) hasInterest() bool { return a != nil && len(a.sent) > 0 }
-
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
 

@@ -217,7 +217,7 @@ func (l *Link) write(ln *lane) error {
 		if len(w.batch) == 0 || !w.admit() {
 			continue
 		}
-		version = l.announceFor(version)
+		version = l.interest.AnnounceFor(version)
 		count := 0
 		for i := range w.batch {
 			count += w.batch[i].count()
@@ -284,7 +284,7 @@ func (w *writer) take() (version uint64, busy bool) {
 		w.batch = l.parkFollowers(w.batch, now)
 	}
 	l.progress.wake()
-	return l.version, ln.writing
+	return l.interest.Version(), ln.writing
 }
 
 // addItem counts and appends a queued message and its pack.

@@ -129,6 +129,10 @@ type Link struct {
 
 	acks ackAllowance
 
+	// Each of these parts has its own lock.
+	interest  announcements
+	refresher refresher
+
 	// work is the mutex that serializes the link's changes to the broker. Callbacks from the broker
 	// never take it.
 	work               sync.Mutex
@@ -161,18 +165,19 @@ type Link struct {
 	parked     parking
 	drainAbove int         // during a drain, the size from which a batch is large; otherwise 0
 	unfinished lostObjects // the objects of which chunks were sent, and no description yet
-	announcers map[uint64]*announcer
-	version    uint64 // counts the changes of this end's subscriptions
-	announced  uint64 // the value of version when changes were last sent to the peer
-	withheld   bool   // some of those changes still wait for the budget
-	needed     uint64 // changes up to this version must not wait for the link's rate or budget
-	applied    uint64 // the version number of the peer's latest subscription change that this end has applied
-	received   uint64 // the messages that have arrived on this connection
-	progress   signal // wakes when the field applied or received rises, or leaf is set
-	refreshing bool   // a goroutine is about to call Refresh
+	applied    uint64      // the version number of the peer's latest subscription change that this end has applied
+	received   uint64      // the messages that have arrived on this connection
+	progress   signal      // wakes when the field applied or received rises, or leaf is set
 	presence   presence
 	ticker     *time.Timer // runs while a write waits for the peer's acknowledgement
 	running    sync.WaitGroup
+}
+
+// newLink returns a link with the parts that both ends share.
+func newLink(s *session.Session, t *traffic.Tally, memory *memory, log *slog.Logger, without uint64) *Link {
+	l := &Link{s: s, tally: t, memory: memory, log: log, without: without, last: traffic.FirstEntry - 1}
+	l.interest.s, l.refresher.refresh, l.pauses.link = s, l.Refresh, l
+	return l
 }
 
 // service returns the parts of the service that both ends share.
@@ -202,7 +207,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 				l.s.Cancel(err)
 			}
 		}},
-		Pending: l.appendInterest,
+		Pending: l.interest.appendInterest,
 		Prompt:  []string{topic, domainTopic, drainTopic, leaveTopic, restartTopic, stopTopic, retained.Topic, writtenTopic},
 	}
 }
@@ -210,16 +215,6 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 func (l *Link) notify(n notice) {
 	data, _ := json.Marshal(n) // cannot fail: only strings and numbers
 	l.s.Notify(topic, data)
-}
-
-// orderAfterNotices makes the peer handle the notices so far before this end's further messages, which
-// take other lanes. A message waits there for its version of the subscriptions, and that follows the notices.
-func (l *Link) orderAfterNotices() {
-	l.mu.Lock()
-	l.version++
-	l.needed = l.version
-	l.mu.Unlock()
-	l.s.Flush()
 }
 
 // Session returns the link's session.
@@ -293,21 +288,7 @@ func (l *Link) refresh() {
 	l.applyEntries()
 	l.peerChanged()
 	l.applyPulls()
-	l.applyPauses()
-}
-
-// refreshSoon calls Refresh on another goroutine. The caller holds mu.
-func (l *Link) refreshSoon() {
-	if l.refreshing || l.closed {
-		return
-	}
-	l.refreshing = true
-	l.running.Go(func() {
-		l.mu.Lock()
-		l.refreshing = false
-		l.mu.Unlock()
-		l.Refresh()
-	})
+	l.pauses.apply()
 }
 
 // close unregisters the link from the broker, and drops the queued messages. It is called after the
@@ -325,7 +306,7 @@ func (l *Link) close() *past {
 		leaf.Close()
 	}
 	l.claims.disconnect()
-	l.applyPauses()
+	l.pauses.apply()
 	l.work.Unlock()
 	l.mu.Lock()
 	l.closed = true
@@ -333,6 +314,7 @@ func (l *Link) close() *past {
 		l.ticker.Stop()
 	}
 	l.mu.Unlock()
+	l.refresher.close()
 	l.running.Wait()
 	p := l.remember()
 	l.eachLane(func(ln *lane) {
@@ -374,7 +356,7 @@ func (l *Link) tick() {
 		l.presence.wrote(stats.Arrivals)
 	}
 	if away := l.presence.away; l.away.Swap(away) != away {
-		l.refreshSoon()
+		l.refresher.soon()
 		l.progress.wake()
 	}
 	if l.presence.due && !l.closed {

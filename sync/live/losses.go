@@ -125,7 +125,9 @@ func (l *Link) remember() *past {
 		case !e.Outbound && n > 0:
 			p.got.Entries[e.Channel] = n
 		}
-		if l.id == nil && !e.Outbound && !whole && l.announcers[e.Channel].hasInterest() {
+		subscribed := false
+		l.interest.inspect(e.Channel, func(a *announcer) { subscribed = len(a.sent) > 0 })
+		if l.id == nil && !e.Outbound && !whole && subscribed {
 			p.inbound = append(p.inbound, e.Tally)
 		}
 	}

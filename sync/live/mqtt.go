@@ -98,10 +98,8 @@ func (l *Link) noteForSessions(f *frame.Message) {
 	if l.mqtt.leaders == nil || !traffic.ArrivesPromised(f) {
 		return
 	}
-	l.mu.Lock()
-	a := l.announcers[f.Channel]
-	wanted := a != nil && a.standby.count+a.standby.long+a.members.count > 0
-	l.mu.Unlock()
+	wanted := false
+	l.interest.inspect(f.Channel, func(a *announcer) { wanted = a.standby.count+a.standby.long+a.members.count > 0 })
 	if wanted {
 		l.mqtt.leaders.Watch(l.account.Name())
 	}

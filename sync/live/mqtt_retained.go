@@ -35,7 +35,7 @@ func (l retainedLink) Withholds(e *traffic.Entry, topic string) bool {
 	return c != nil && c.Published([]byte(topic)) && l.Settings().Limits(e.Live)
 }
 
-func (l retainedLink) AnnounceInterest() uint64          { return l.announceAll() }
+func (l retainedLink) AnnounceInterest() uint64          { return l.interest.announceAll() }
 func (l retainedLink) AwaitInterest(version uint64) bool { return l.await(version) }
 func (l retainedLink) AwaitQueued() bool                 { return l.awaitQueued() }
 

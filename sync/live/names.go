@@ -10,6 +10,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
+	"petiole/sync/auth"
 	"petiole/sync/live/traffic"
 )
 
@@ -17,6 +18,10 @@ import (
 
 // claims holds a link's leases. The mutex Link.work guards them.
 type claims struct {
+	id      *auth.Identity // nil at an edge, which claims nothing
+	hub     *HubOptions
+	changed func() // is called when a lease gains or loses a rival
+
 	connection *names.Lease
 	superseded atomic.Bool // the edge has a newer connection, at any node or cluster
 
@@ -30,30 +35,26 @@ type nameLease struct {
 	lease *names.Lease // nil if name is empty
 }
 
-func (l *Link) acquire(kind names.Kind, use names.Use, name string) *names.Lease {
-	id := l.id
-	c := names.Claim{Account: cmp.Or(id.Account, accounts.Global), Name: name, Kind: kind, Use: use, Holder: id.EdgeID}
+func (c *claims) acquire(kind names.Kind, use names.Use, name string) *names.Lease {
+	id := c.id
+	claim := names.Claim{Account: cmp.Or(id.Account, accounts.Global), Name: name, Kind: kind, Use: use, Holder: id.EdgeID}
 	if kind != names.Connection {
-		c.Label, c.User = id.Name, id.User
+		claim.Label, claim.User = id.Name, id.User
 	}
-	return l.hub.o.Names.Acquire(c, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.refreshSoon()
-	})
+	return c.hub.Names.Acquire(claim, c.changed)
 }
 
 // claimConnection makes all nodes stop sending on the edge's older connections. A hub calls it when
 // it has the edge's subscriptions, so that one connection or the other takes each message.
-func (l *Link) claimConnection() {
-	if l.id != nil && l.Leaf() != nil && l.claims.connection == nil {
-		l.claims.connection = l.acquire(names.Connection, 0, l.id.EdgeID)
+func (c *claims) claimConnection() {
+	if c.id != nil && c.connection == nil {
+		c.connection = c.acquire(names.Connection, 0, c.id.EdgeID)
 	}
 }
 
 // claim makes name the link's claim for one use, or withdraws the claim if name is empty. It returns
 // the holder to which the edge gives way, or "".
-func (l *Link) claim(n *nameLease, use names.Use, name string) (rival string) {
+func (c *claims) claim(n *nameLease, use names.Use, name string) (rival string) {
 	if n.name != name {
 		if n.lease != nil {
 			n.lease.Release()
@@ -61,34 +62,34 @@ func (l *Link) claim(n *nameLease, use names.Use, name string) (rival string) {
 		*n = nameLease{name: name}
 		if name != "" {
 			kind := names.Login
-			if l.id.Invited() {
+			if c.id.Invited() {
 				kind = names.Invited
 			}
-			n.lease = l.acquire(kind, use, name)
+			n.lease = c.acquire(kind, use, name)
 		}
 	}
 	if n.lease == nil {
 		return ""
 	}
-	if c := n.lease.Rival(); c != nil {
-		return c.Describe(l.hub.o.Names.Cluster())
+	if other := n.lease.Rival(); other != nil {
+		return other.Describe(c.hub.Names.Cluster())
 	}
 	return ""
 }
 
 // judgeName applies the claims on the connection and on the edge's name. It returns why the hub
 // refuses the entries that carry commands for that name, or "".
-func (l *Link) judgeName() (refused string) {
-	c, id := &l.claims, l.id
+func (c *claims) judgeName(entries map[uint64]*entry) (refused string) {
+	id := c.id
 	c.superseded.Store(c.connection != nil && c.connection.Rival() != nil)
 	wanted := ""
-	for _, e := range l.entries {
+	for _, e := range entries {
 		// The claim of an invited edge's namesake cannot win. It shows the conflict.
-		if !id.Invited() && l.byName(e) && (id.Rights().CheckLive(e.Live) == nil || l.hub.o.Invited(id.Account, id.Token())) {
+		if !id.Invited() && c.byName(e) && (id.Rights().CheckLive(e.Live) == nil || c.hub.Invited(id.Account, id.Token())) {
 			wanted = id.Token()
 		}
 	}
-	if rival := l.claim(&c.commands, names.Commands, wanted); rival != "" {
+	if rival := c.claim(&c.commands, names.Commands, wanted); rival != "" {
 		return fmt.Sprintf("the name %q belongs to %s; give this edge another server_name", wanted, rival)
 	}
 	return ""
@@ -96,13 +97,13 @@ func (l *Link) judgeName() (refused string) {
 
 // byName reports whether an entry carries commands whose subjects name the edge: by a whole token, or
 // because the right to them is made from its name.
-func (l *Link) byName(e *entry) bool {
+func (c *claims) byName(e *entry) bool {
 	subj := e.HubSubject()
-	return e.Down != "" && (l.isNamedIn([]byte(subj)) || guard.Covers(l.id.Rights().Named, subj, ""))
+	return e.Down != "" && (c.isNamedIn([]byte(subj)) || guard.Covers(c.id.Rights().Named, subj, ""))
 }
 
-func (l *Link) isNamedIn(subj []byte) bool {
-	name := l.id.Token()
+func (c *claims) isNamedIn(subj []byte) bool {
+	name := c.id.Token()
 	for token := range bytes.SplitSeq(subj, []byte(".")) {
 		if string(token) == name {
 			return true
@@ -112,8 +113,8 @@ func (l *Link) isNamedIn(subj []byte) bool {
 }
 
 // isForNamesake reports whether a message is for another cluster's edge of the same name.
-func (l *Link) isForNamesake(m *broker.LeafMsg, r *traffic.Route) bool {
-	return m.Foreign && r.Channel != traffic.ChannelAnswer && l.id != nil && l.isNamedIn(m.Target())
+func (c *claims) isForNamesake(m *broker.LeafMsg, r *traffic.Route) bool {
+	return m.Foreign && r.Channel != traffic.ChannelAnswer && c.id != nil && c.isNamedIn(m.Target())
 }
 
 // disconnect ends the leases with the connection. The edge keeps its names for a while.

@@ -94,12 +94,12 @@ func (l *Link) park(m queued, need int, now time.Time) {
 		l.parked.needs = map[string]int{}
 	}
 	if m.route.Entry != nil && !l.parked.has(m.msg.Target()) { // see pauses.go
-		l.refreshSoon()
+		l.refresher.soon()
 	}
 	l.parked.needs[string(m.msg.Target())] = need
 	if key := l.pullKey(m.msg.Target()); len(key) > 0 && !isStatus(&m) && !l.parked.has(key) {
 		l.parked.needs[string(key)] = need
-		l.refreshSoon()
+		l.refresher.soon()
 	}
 }
 
@@ -143,7 +143,7 @@ func (l *Link) retryParked(ln *lane) {
 		}
 		delete(p.needs, to)
 		if isPullKey(to) {
-			l.refreshSoon()
+			l.refresher.soon()
 		}
 		parked := l.lanes[parkedLane]
 		ln.pushFront(parked.extract(func(m *queued) bool { return string(m.msg.Target()) == to }))

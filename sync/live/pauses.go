@@ -17,6 +17,7 @@ const recountEvery = 2 * time.Second
 
 // pauses holds a link's markers. Link.work guards it.
 type pauses struct {
+	link    *Link
 	resume  map[pause]func()
 	recount *time.Timer
 }
@@ -29,29 +30,30 @@ type pause struct {
 	sole bool            // see [broker.Account.PauseReceiver]
 }
 
-// applyPauses marks the subjects of the consumers that wait for the budget. The caller holds l.work.
-func (l *Link) applyPauses() {
+// apply marks the subjects of the consumers that wait for the budget. The caller holds l.work.
+func (ps *pauses) apply() {
+	l := ps.link
 	if l.Leaf() == nil || !l.account.Clustered() {
 		return
 	}
-	if l.pauses.recount != nil {
-		l.pauses.recount.Stop()
+	if ps.recount != nil {
+		ps.recount.Stop()
 	}
 	wanted := map[pause]bool{}
 	if !l.gone() && l.s.Context().Err() == nil {
-		l.findPausedReplies(wanted)
-		if l.findPausedReceivers(wanted) {
-			l.pauses.recount = time.AfterFunc(recountEvery, func() {
+		ps.findPausedReplies(wanted)
+		if ps.findPausedReceivers(wanted) {
+			ps.recount = time.AfterFunc(recountEvery, func() {
 				l.work.Lock()
 				defer l.work.Unlock()
-				l.applyPauses()
+				ps.apply()
 			})
 		}
 	}
 	for p := range wanted { // first, because one marker may replace another
-		l.mark(p)
+		ps.mark(p)
 	}
-	maps.DeleteFunc(l.pauses.resume, func(p pause, resume func()) bool {
+	maps.DeleteFunc(ps.resume, func(p pause, resume func()) bool {
 		if !wanted[p] {
 			resume()
 		}
@@ -60,21 +62,22 @@ func (l *Link) applyPauses() {
 }
 
 // mark makes a marker, unless it exists.
-func (l *Link) mark(p pause) {
-	if l.pauses.resume == nil {
-		l.pauses.resume = map[pause]func(){}
+func (ps *pauses) mark(p pause) {
+	if ps.resume == nil {
+		ps.resume = map[pause]func(){}
 	}
 	switch {
-	case l.pauses.resume[p] != nil:
+	case ps.resume[p] != nil:
 	case p.replies != "":
-		l.pauses.resume[p] = l.account.PauseLinkReplies(p.replies)
+		ps.resume[p] = ps.link.account.PauseLinkReplies(p.replies)
 	default:
-		l.pauses.resume[p] = l.account.PauseReceiver(p.item.Subject, p.sole)
+		ps.resume[p] = ps.link.account.PauseReceiver(p.item.Subject, p.sole)
 	}
 }
 
 // findPausedReplies adds the markers for the consumers that deliver to the peer's inboxes.
-func (l *Link) findPausedReplies(wanted map[pause]bool) {
+func (ps *pauses) findPausedReplies(wanted map[pause]bool) {
+	l := ps.link
 	if l.stopsBulk() {
 		wanted[pause{replies: l.replyPrefix}] = true
 		for item := range l.pulls.served {
@@ -91,7 +94,8 @@ func (l *Link) findPausedReplies(wanted map[pause]bool) {
 
 // findPausedReceivers adds the markers for the consumers that deliver through entries, and reports whether there is
 // such a consumer. A subscription without one is marked too, because a new consumer delivers before the link knows it.
-func (l *Link) findPausedReceivers(wanted map[pause]bool) (found bool) {
+func (ps *pauses) findPausedReceivers(wanted map[pause]bool) (found bool) {
+	l := ps.link
 	stopped := l.stopsBulk()
 	l.mu.Lock()
 	parked := maps.Clone(l.parked.needs)
@@ -121,19 +125,10 @@ func (e *entry) mayPause(item broker.Interest) bool {
 	return e.Urgency() == carrier.UrgencyLive && !item.Standby && !subject.HasWildcard(item.Subject) && !overhears(item)
 }
 
-// pauseNew marks a subscription of the peer before other nodes learn of it. applyPauses must follow.
-func (l *Link) pauseNew(e *entry, item broker.Interest) {
-	if l.pausesOtherNodes() && e.mayPause(item) {
-		l.mark(pause{item: e.local(item), sole: true})
+// pauseNew marks a subscription of the peer before other nodes learn of it. apply must follow.
+func (ps *pauses) pauseNew(e *entry, item broker.Interest) {
+	l := ps.link
+	if l.account.Clustered() && l.stopsBulk() && e.mayPause(item) {
+		ps.mark(pause{item: e.local(item), sole: true})
 	}
-}
-
-// pausesOtherNodes reports whether the budget stops deliveries that may come from other nodes.
-func (l *Link) pausesOtherNodes() bool { return l.account.Clustered() && l.stopsBulk() }
-
-// isSpare reports whether the budget drops what a member of a queue group gets through the entry, so
-// that other nodes must prefer any other member. An older node would take a spare for another group.
-func (l *Link) isSpare(e *entry, item broker.Interest) bool {
-	return item.Queue != "" && !item.Standby && e.Urgency() == carrier.UrgencyLive && l.hub != nil && l.hub.o.Nodes != nil &&
-		l.s.Window().Limits().Stopped.Has(carrier.UrgencyLive) && !l.hub.o.Nodes.HasOlder()
 }

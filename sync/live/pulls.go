@@ -172,7 +172,7 @@ func (l *Link) applyPulls() {
 func (l *Link) resumePulls(items []broker.Interest) {
 	for _, item := range items {
 		if l.s.Has(frame.FeatureLiveChanges) {
-			l.announceItem(pushItem{traffic.ChannelResume, item}, frame.InterestAdd)
+			l.interest.Send(traffic.ChannelResume, item, frame.InterestAdd)
 		} else {
 			l.changePulls(frame.Interest{Subject: item.Subject, Queue: item.Queue})
 		}

@@ -48,21 +48,10 @@ type pushes struct {
 	// awaitsMarker says that a new marker needs a refresh: a subscription of the peer has outlasted its
 	// marker, or any new consumer would be stopped. The link's mu guards it.
 	awaitsMarker bool
-	// changes holds the changes of consumers and subscriptions that have not been sent to the peer
-	// yet. The link's mu guards it.
-	changes map[pushItem]frame.InterestOp
 	// consumers lists, at a hub, the consumers that deliver to each subject. The link's mu guards it.
 	consumers map[string][]broker.PushConsumer
 	// inherited lists the deliver subjects of replaced devices for each inbox. The link's mu guards it.
 	inherited map[string][]string
-}
-
-// pushItem identifies a push consumer, or a subscription to its deliver subject, in a message to
-// the peer. Its subject has the form "TAG.X", where X is the deliver subject and TAG authenticates
-// it.
-type pushItem struct {
-	channel uint64
-	broker.Interest
 }
 
 // pushWatch tracks the local subscriptions to the deliver subject of one push consumer at the peer.
@@ -111,7 +100,7 @@ func (l *Link) applyPushes() {
 		return
 	}
 	l.pushes.watching = l.watchConsumers(l.replyPrefix, func(s string, present bool) {
-		l.announcePush(pushItem{traffic.ChannelConsumers, broker.Interest{Subject: s}}, interestOp(present))
+		l.interest.Queue(traffic.ChannelConsumers, broker.Interest{Subject: s}, interestOp(present))
 	})
 	for _, prefix := range l.formerPrefixes {
 		l.watchConsumers(prefix, func(s string, present bool) { l.inherit(prefix, s, present) })
@@ -132,12 +121,12 @@ func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool))
 		if in.Queue == "" {
 			fn(s, present)
 			if present && l.id != nil && l.pushes.awaitsMarker {
-				l.refreshSoon()
+				l.refresher.soon()
 			}
 		} else if c, ok := broker.ParsePushConsumer(in); ok && l.id != nil {
 			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
 			if !l.mayConsume(c) {
-				l.refreshSoon()
+				l.refresher.soon()
 			}
 		}
 		l.mu.Unlock()
@@ -161,16 +150,6 @@ func setMember[V comparable](m map[string][]V, key string, v V, present bool) ma
 	return m
 }
 
-// announceItem is announcePush for a caller that does not hold mu.
-func (l *Link) announceItem(item pushItem, op frame.InterestOp) {
-	l.mu.Lock()
-	if l.announcePush(item, op); op == frame.InterestRemove { // otherwise messages go to a client that has left
-		l.needed = l.version
-	}
-	l.mu.Unlock()
-	l.s.Flush()
-}
-
 func interestOp(present bool) frame.InterestOp {
 	if present {
 		return frame.InterestAdd
@@ -178,42 +157,11 @@ func interestOp(present bool) frame.InterestOp {
 	return frame.InterestRemove
 }
 
-// announcePush queues, for the peer, the start or end of a consumer or subscription. Starts and
-// ends of one item alternate, so if a change is already queued, the two cancel out. The caller
-// holds mu, and flushes the session afterwards.
-func (l *Link) announcePush(item pushItem, op frame.InterestOp) {
-	if _, waits := l.pushes.changes[item]; waits {
-		delete(l.pushes.changes, item)
-		return
-	}
-	if l.pushes.changes == nil {
-		l.pushes.changes = map[pushItem]frame.InterestOp{}
-	}
-	l.pushes.changes[item] = op
-	l.version++
-}
-
-// appendChanges appends the queued changes of consumers and subscriptions to dst, and empties the
-// queue. The caller holds the link's mu.
-func (p *pushes) appendChanges(dst []frame.Interest) []frame.Interest {
-	for _, adds := range []bool{true, false} { // so that a subscription can replace another without a gap
-		for item, op := range p.changes {
-			if adds == (op == frame.InterestAdd) {
-				dst = append(dst, frame.Interest{Op: op, Channel: item.channel, Subject: item.Subject, Queue: item.Queue})
-			}
-		}
-	}
-	p.changes = nil
-	return dst
-}
-
 // changeConsumer starts or stops watching the local subscriptions to a deliver subject, when the
 // peer announces or withdraws a push consumer. The caller holds l.work.
 func (l *Link) changeConsumer(c frame.Interest) {
 	p := &l.pushes
-	item := func(queue string) pushItem {
-		return pushItem{traffic.ChannelListeners, broker.Interest{Subject: c.Subject, Queue: queue}}
-	}
+	item := func(queue string) broker.Interest { return broker.Interest{Subject: c.Subject, Queue: queue} }
 	if w := p.watches[c.Subject]; w != nil {
 		if c.Op == frame.InterestAdd {
 			w.users++
@@ -222,7 +170,7 @@ func (l *Link) changeConsumer(c frame.Interest) {
 			delete(p.watches, c.Subject)
 			l.mu.Lock()
 			for queue := range w.queues { // send a reset rather than a removal: the subscribers still exist, so the peer must not discard the deliveries that it has queued for them
-				l.announcePush(item(queue), frame.InterestReset)
+				l.interest.Queue(traffic.ChannelListeners, item(queue), frame.InterestReset)
 			}
 			l.mu.Unlock()
 			l.s.Flush()
@@ -255,7 +203,7 @@ func (l *Link) changeConsumer(c frame.Interest) {
 		if delete(w.queues, in.Queue); present {
 			w.queues[in.Queue] = struct{}{}
 		}
-		l.announcePush(item(in.Queue), interestOp(present))
+		l.interest.Queue(traffic.ChannelListeners, item(in.Queue), interestOp(present))
 		l.mu.Unlock()
 		l.s.Flush()
 	}); err != nil {

@@ -24,7 +24,7 @@ func (l *Link) route(m *broker.LeafMsg, r *traffic.Route) {
 	case r.Refused != "":
 	case l.s.Context().Err() != nil && l.held.Load() == nil:
 		r.Refused = traffic.RefusedClosed
-	case l.isForNamesake(m, r):
+	case l.claims.isForNamesake(m, r):
 		r.Refused = traffic.RefusedForeign
 	case len(m.Reply) > 0 && !traffic.Answerable(l.Leaf(), m.Reply):
 		r.Refused = traffic.RefusedReply

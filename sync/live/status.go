@@ -118,12 +118,9 @@ func (l *Link) status() Status {
 		if e.Outbound && l.unsure.Load() {
 			es.AtLeast, st.AtLeast = true, true
 		}
-		if a := l.announcers[id]; a != nil {
-			es.Interest = len(a.sent)
-			if a.overflows() {
-				es.Refused = fleet.TooManyGroups
-			}
-		} else if e.peerOverflows {
+		overflows := e.peerOverflows
+		l.interest.inspect(id, func(a *announcer) { es.Interest, overflows = len(a.sent), a.overflows() })
+		if overflows {
 			es.Refused = fleet.TooManyGroups
 		}
 		st.Entries = append(st.Entries, es)
