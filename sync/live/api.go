@@ -5,14 +5,17 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -245,4 +248,21 @@ func refusal(op []byte, reason string) (hdr, data []byte) {
 	e := &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: reason}
 	data, _ = json.Marshal(&api.Response{Error: e}) // cannot fail: only strings and numbers
 	return nil, data
+}
+
+const refusedHalfObject = "no live entry carries the store's subjects, so an object was put or removed at the client's own end, and the other end keeps its chunks; add an entry for $O.BUCKET.> without a prefix"
+
+// purgesUncarriedObject reports whether the API request op would purge an object's chunks at the peer,
+// although the client's publishes to that store do not go there. A client ends a put or a removal with
+// such a purge. It would leave the peer with a description that has no chunks.
+func (l *Link) purgesUncarriedObject(op, body []byte) bool {
+	var req struct{ Filter string }
+	if !traffic.HasPrefix(op, opPurge+"OBJ_") || json.Unmarshal(body, &req) != nil || lanes.ChunkID([]byte(req.Filter)) == "" {
+		return false
+	}
+	if l.id == nil && slices.ContainsFunc(l.Settings().Imports, plan.Import{Stream: string(op[len(opPurge):])}.Conflicts) {
+		return false
+	}
+	e := l.routeOf(req.Filter).Entry
+	return e == nil || e.Prefix != ""
 }

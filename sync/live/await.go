@@ -3,7 +3,6 @@ package live
 import (
 	"context"
 	"slices"
-	"time"
 
 	"petiole/internal/fleet/plan"
 )
@@ -38,7 +37,7 @@ func (e *Edge) Flush(ctx context.Context) {
 	if l == nil || len(l.table().outbound) == 0 || l.Away() {
 		return
 	}
-	for idle := l.whileWriting(); idle != nil; idle = l.whileWriting() {
+	for idle := l.lanes.WhileWriting(); idle != nil; idle = l.lanes.WhileWriting() {
 		select {
 		case <-idle:
 		case <-l.s.Context().Done():
@@ -49,28 +48,4 @@ func (e *Edge) Flush(ctx context.Context) {
 	}
 	l.mqtt.retained.Flush(ctx)
 	_, _ = l.s.Request(ctx, topic, nil) // any answer will do, also the refusal of an older hub
-}
-
-// whileWriting returns a channel that is closed when the writer of a lane stops. It returns nil if no lane
-// of live messages has a writer.
-func (l *Link) whileWriting() <-chan struct{} {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, ln := range l.lanes {
-		if ln != nil && ln.writing && !isBulk(ln.urgency) {
-			return ln.idle.wait()
-		}
-	}
-	return nil
-}
-
-// awaitQueued waits until the live messages that are queued now have been sent or dropped. It reports
-// false if the session ends first.
-func (l *Link) awaitQueued() bool {
-	now := time.Now()
-	return l.until(l.s.Context(), func() bool {
-		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool {
-			return ln != nil && !isBulk(ln.urgency) && ln.writing && !ln.taken.After(now)
-		})
-	})
 }

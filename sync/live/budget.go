@@ -1,81 +1,14 @@
 package live
 
 import (
-	"cmp"
 	"encoding/json"
 	"sync/atomic"
-	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/carrier"
 	"petiole/sync/live/traffic"
 )
-
-const dropNoRoom = "it is larger than the rest of the link's monthly budget; raise `monthly`, or give the entry `priority: high`"
-
-// budgetUrgency returns the urgency by which the monthly budget treats a lane. Objects only borrow the
-// urgency of high priority.
-func budgetUrgency(u carrier.Urgency) carrier.Urgency {
-	if u == traffic.ObjectUrgency {
-		return carrier.UrgencyBulk
-	}
-	return u
-}
-
-// admit passes the writer's batch through the window's gate, and reports whether the budget has room for it.
-// It never waits for the budget, because that may take weeks. Deliveries are parked instead, and
-// other messages are dropped.
-func (w *writer) admit() bool {
-	l, ln := w.l, w.ln
-	size := wireSize(w.batch)
-	if ln.out.Begin(size) == nil {
-		return true
-	}
-	ln.out.End()
-	reason := l.whyNoRoom(ln.urgency)
-	l.mu.Lock()
-	now := time.Now()
-	dropped := w.batch[:0]
-	for _, m := range w.batch {
-		if ln.urgency == carrier.UrgencyBulk && !m.route.Write {
-			l.park(m, size, now)
-		} else {
-			ln.drop(m, reason, now)
-			dropped = append(dropped, m)
-		}
-	}
-	if len(ln.lost) > 0 { // the rest of an object must not cross without these chunks
-		for _, m := range ln.extract(func(m *queued) bool { return ln.lost.has(m.msg.Target(), m.msg.Data) }) {
-			ln.drop(m, reason, now)
-			dropped = append(dropped, m)
-		}
-	}
-	l.mu.Unlock()
-	for _, m := range dropped {
-		if m.route.Write {
-			l.failWrite(&m, reason)
-		}
-	}
-	clear(w.batch)
-	return false
-}
-
-// whyNoRoom returns why the gate has refused a batch of a lane. The bulk lane drops only writes.
-func (l *Link) whyNoRoom(u carrier.Urgency) string {
-	switch {
-	case u == traffic.ObjectUrgency:
-		return cmp.Or(l.whyOverBudget(u), dropObjectNoRoom)
-	case u != carrier.UrgencyBulk:
-		return cmp.Or(l.whyOverBudget(u), dropNoRoom)
-	case l.stopsBulk():
-		return refusedStopped
-	}
-	return refusedNoRoom
-}
-
-// stopsBulk reports whether the monthly budget stops deliveries and writes to imports.
-func (l *Link) stopsBulk() bool { return l.s.Window().Limits().Stopped.Has(carrier.UrgencyBulk) }
 
 // Limits on the acknowledgements that pass a used-up budget on one connection.
 const (
@@ -97,7 +30,7 @@ func (l *Link) exemptAck(m *broker.LeafMsg, r *traffic.Route) {
 	if _, reply, _ := traffic.SplitTag(m.Target()[r.Strip:]); !r.Ack && !traffic.HasPrefix(reply, ackPrefix) {
 		return
 	}
-	if l.whyOverBudget(r.Urgency) == "" {
+	if l.lanes.WhyOverBudget(r.Urgency) == "" {
 		l.acks.passed.Store(0)
 		return
 	}
@@ -114,11 +47,11 @@ func (l *Link) exemptAck(m *broker.LeafMsg, r *traffic.Route) {
 func (l *Link) refuseOverBudget(m *broker.LeafMsg, r *traffic.Route) bool {
 	var hdr, data []byte
 	switch op := m.Target()[r.Strip:]; {
-	case l.stopsBulk() && l.createsEphemeral(op, m):
+	case l.lanes.StopsBulk() && l.createsEphemeral(op, m):
 		e := *api.ErrInsufficientResources
 		e.Description = refusedConsumer
 		data, _ = json.Marshal(&api.Response{Error: &e}) // cannot fail: only strings and numbers
-	case l.whyOverBudget(r.Urgency) != "":
+	case l.lanes.WhyOverBudget(r.Urgency) != "":
 		hdr, data = refusal(op, refusedBudget)
 	default:
 		return false
@@ -141,21 +74,3 @@ func (l *Link) createsEphemeral(op []byte, m *broker.LeafMsg) bool {
 	c := req.Config
 	return c.Durable == "" && (c.To == "" || isInbox(c.To) || l.isOwnInbox(c.To, m.Reply))
 }
-
-// wireSize returns an upper bound for the bytes of a batch on the wire.
-func wireSize(batch []queued) (size int) {
-	for i := range batch {
-		m := &batch[i]
-		size += m.msg.Size() + queuedOverhead + len(m.pack.wire) // the overhead covers lengths and the reply's tag
-		for _, group := range m.msg.Groups {
-			size += len(group) + 2
-		}
-		if m.route.Entry == nil {
-			size += wireMargin
-		}
-	}
-	return size + size/256
-}
-
-// wireMargin bounds the bytes that a message of JetStream gains on the wire, such as a wrapped deliver subject.
-const wireMargin = 96

@@ -16,6 +16,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"
+	"petiole/sync/live/lanes"
 	"petiole/sync/window"
 )
 
@@ -61,7 +62,7 @@ func TestMonthlyBudget(t *testing.T) {
 		}
 		l := r.shop.live.Link()
 		down, _ := l.Incoming("cmd.x")
-		if up, high := l.Outgoing("log.x", true), l.Outgoing("alarm.x", true); up.Stopped != dropStopped || down.Stopped != dropStopped || high.Stopped != "" {
+		if up, high := l.Outgoing("log.x", true), l.Outgoing("alarm.x", true); up.Stopped != lanes.DropStopped || down.Stopped != lanes.DropStopped || high.Stopped != "" {
 			t.Errorf("why says: up %+v, down %+v, high priority %+v", up, down, high)
 		}
 
@@ -108,7 +109,7 @@ func TestBudgetStopsDomains(t *testing.T) {
 			got := must(c.far.SubscribeSync("_INBOX.all"))
 			must(c.far.js(domain).CreatePushConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", DeliverSubject: got.Subject, AckPolicy: jetstream.AckNonePolicy}))
 			counts := func() string {
-				time.Sleep(2 * maxWait)
+				time.Sleep(2 * lanes.MaxWait)
 				delivered, _, _ := got.Pending()
 				return fmt.Sprint(delivered, must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending)
 			}

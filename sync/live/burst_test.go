@@ -13,7 +13,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/carrier"
+	"petiole/sync/live/lanes"
 )
 
 // counter counts the messages on a subject.
@@ -36,7 +36,7 @@ func TestBurst(t *testing.T) {
 			}
 			r.must(r.atEdge.Flush())
 			equal(t, "the publisher's wait", time.Since(began), 0)
-			time.Sleep(2 * maxWait)
+			time.Sleep(2 * lanes.MaxWait)
 			st := r.shop.live.Status().Entries[1]
 			equal(t, "arrived and dropped", uint64(got.Load())+st.Dropped, count)
 			equal(t, fmt.Sprintf("%d of %d have arrived; all", got.Load(), count), got.Load() == count, all)
@@ -44,39 +44,18 @@ func TestBurst(t *testing.T) {
 	}
 }
 
-func TestQueueFollowsTheLine(t *testing.T) {
-	for _, c := range []struct {
-		rate, limit int
-		crowded     bool
-	}{{0, minQueued, false}, {10 << 10, minQueued, false}, {1 << 20, 10 << 20, false}, {100 << 20, maxQueued, true}} {
-		now := time.Now()
-		q := &queue{urgency: carrier.UrgencyLive, moved: now, bytes: 2 * crowdedAt}
-		for range 3000 {
-			now = now.Add(10 * time.Millisecond)
-			q.carried(c.rate/100, now)
-		}
-		limit, _ := q.limit(&broker.LeafMsg{}, now)
-		equal(t, "the limit before the line has failed", limit, maxQueued)
-		q.overloaded = true
-		limit, _ = q.limit(&broker.LeafMsg{}, now)
-		equal(t, fmt.Sprint("MiB at ", c.rate), limit>>20, c.limit>>20)
-		equal(t, fmt.Sprint("publishers wait at ", c.rate), q.isCrowded(now), c.crowded)
-		equal(t, "publishers wait for a stuck line", q.isCrowded(now.Add(fastPause)), false)
-	}
-}
-
 // A broadcast counts once towards the node's limit.
 func TestBroadcastWithinMemory(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		node := r.hub(1)
-		node.live.memory.limit.Store(3 << 20)
+		node.live.memory.Limit.Store(3 << 20)
 		got := []*atomic.Int64{counter(r.shop("s1").broker, "news.a"), counter(r.shop("s2").broker, "news.a")}
 		settle()
 		for range 20 {
 			node.broker.Account().Publish("news.a", "", nil, noise(100<<10))
 		}
-		time.Sleep(maxWait)
-		equal(t, "arrived, and in memory", fmt.Sprint(got[0].Load(), got[1].Load(), node.live.memory.used.Load()), "20 20 0")
+		time.Sleep(lanes.MaxWait)
+		equal(t, "arrived, and in memory", fmt.Sprint(got[0].Load(), got[1].Load(), node.live.memory.Used()), "20 20 0")
 	})
 }
 
@@ -96,7 +75,7 @@ func TestConsumerOnADownEntry(t *testing.T) {
 			}
 			settle()
 			must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "news.jobs", AckPolicy: jetstream.AckNonePolicy}))
-			time.Sleep(3 * maxWait)
+			time.Sleep(3 * lanes.MaxWait)
 			equal(t, "paused", must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending > 0, edges == 1)
 			equal(t, "dropped", node.live.Links()[0].Dropped > 0, edges == 2)
 			close(stuck)
@@ -119,7 +98,7 @@ func TestBucketWritesWait(t *testing.T) {
 				p.Publish("$JS.hub.API.$KV.B.a", "", nil, noise(25_000))
 			}
 		}()
-		time.Sleep(4 * maxWait)
+		time.Sleep(4 * lanes.MaxWait)
 		equal(t, "writes at the hub", got.Load(), 20)
 	})
 }

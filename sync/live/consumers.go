@@ -112,7 +112,7 @@ func (l *Link) watchEntryConsumers(e *entry) {
 		c.any.Store(len(c.by) > 0)
 		rejudge := present && c.revoked != nil // a marker also ends when its consumer changes its leader
 		c.mu.Unlock()
-		if rejudge || c.crowded.Load() || l.account.Clustered() && l.stopsBulk() {
+		if rejudge || c.crowded.Load() || l.account.Clustered() && l.lanes.StopsBulk() {
 			l.refresher.soon()
 		}
 	})

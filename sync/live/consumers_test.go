@@ -17,6 +17,7 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 )
 
 func (c client) push(domain, name, to string) {
@@ -213,7 +214,7 @@ func TestPauseCrossesRoutes(t *testing.T) {
 				pump()
 				time.Sleep(delay)
 			}
-			if queued := at.live.memory.used.Load(); queued == 0 || queued > maxPauseAt+3<<20 {
+			if queued := at.live.memory.Used(); queued == 0 || queued > lanes.MaxPauseAt+3<<20 {
 				t.Errorf("%d bytes wait for the line", queued)
 			}
 			close(stuck)

@@ -20,6 +20,7 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -142,7 +143,7 @@ func TestObjects(t *testing.T) {
 		r.rights.Store(permit("$JS.API.> $O.UP.>", "$O.DOWN.>"))
 		node := r.single()
 		hub, shop := r.client(node.broker), r.client(r.opened("s1", plan.Live{Up: "$O.UP.>"}, plan.Live{Down: "$O.DOWN.>"}).broker)
-		data := make([]byte, 3*minQueued)
+		data := make([]byte, 3*lanes.MinQueued)
 		rand.Read(data)
 		var store jetstream.ObjectStore
 		for _, c := range []struct {
@@ -155,11 +156,11 @@ func TestObjects(t *testing.T) {
 			equal(t, "intact in "+c.bucket, bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 		}
 
-		node.live.memory.limit.Store(minQueued)
+		node.live.memory.Limit.Store(lanes.MinQueued)
 		_, err := store.Put(ctx, jetstream.ObjectMeta{Name: "a"}, bubble.Object(data))
 		equal(t, "the put fails", err != nil, true)
-		equal(t, "reason", node.live.Link("", "s1").status().DropReason, dropObjectLost)
-		node.live.memory.limit.Store(hubMemory)
+		equal(t, "reason", node.live.Link("", "s1").status().DropReason, lanes.DropObjectLost)
+		node.live.memory.Limit.Store(lanes.HubMemory)
 		equal(t, "the earlier object is intact", bytes.Equal(must(store.GetBytes(ctx, "a")), data), true)
 	})
 }
@@ -349,13 +350,13 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		stuck, got := make(chan struct{}), 0
 		must(e.broker.Account().Handle("_INBOX.slow", func(*broker.Msg) { <-stuck; got++ }))
 		must(r.client(e.broker).js("hub").CreatePushConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "_INBOX.slow", AckPolicy: jetstream.AckNonePolicy}))
-		time.Sleep(2 * maxWait)
-		if left := must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending; left == 0 || node.live.memory.used.Load() > maxPauseAt+1<<20 {
-			t.Errorf("%d messages wait in the stream, and %d bytes for the line", left, node.live.memory.used.Load())
+		time.Sleep(2 * lanes.MaxWait)
+		if left := must(must(s.PushConsumer(ctx, "C")).Info(ctx)).NumPending; left == 0 || node.live.memory.Used() > lanes.MaxPauseAt+1<<20 {
+			t.Errorf("%d messages wait in the stream, and %d bytes for the line", left, node.live.memory.Used())
 		}
 		close(stuck)
 		testwait.Until(t, "all deliveries", func() bool { return e.live.Status().Received > messages })
-		equal(t, "delivered, dropped and waiting", fmt.Sprint(got, node.live.Totals().Dropped, node.live.memory.used.Load()), "200 0 0")
+		equal(t, "delivered, dropped and waiting", fmt.Sprint(got, node.live.Totals().Dropped, node.live.memory.Used()), "200 0 0")
 
 		r.opened("s2")
 		r.net.SetBlackhole(true)
@@ -368,26 +369,13 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 			}
 			return l
 		}
-		long := flood("s1", maxBulkQueued>>20+4)
-		equal(t, "one edge's limit", long.status().DropReason, dropBulkFull)
-		node.live.memory.limit.Store(9 << 20)
+		long := flood("s1", lanes.MaxBulkQueued>>20+4)
+		equal(t, "one edge's limit", long.status().DropReason, lanes.DropBulkFull)
+		node.live.memory.Limit.Store(9 << 20)
 		equal(t, "the shorter queue", flood("s2", 4).status().DropReason, "")
-		equal(t, "the longest queue", long.status().DropReason, dropMemory)
+		equal(t, "the longest queue", long.status().DropReason, lanes.DropMemory)
 		r.net.SetBlackhole(false)
 	})
-}
-
-func TestPauseFollowsTheLine(t *testing.T) {
-	for rate, want := range map[int][2]int{8 << 10: {minPauseAt, minPauseAt}, 256 << 10: {128 << 10, 512 << 10}, 100 << 20: {maxPauseAt, maxPauseAt}} {
-		for _, pauseAt := range []int{minPauseAt, maxPauseAt} {
-			for range 100 {
-				pauseAt = nextPauseAt(pauseAt, pauseAt, time.Duration(pauseAt)*time.Second/time.Duration(rate))
-			}
-			if pauseAt < want[0] || pauseAt > want[1] {
-				t.Errorf("%d bytes a second: consumers pause at %d bytes, want %v", rate, pauseAt, want)
-			}
-		}
-	}
 }
 
 // ask sends a request, and returns the answer with its status, or the error.

@@ -18,6 +18,7 @@ import (
 	"petiole/sync/internal/display"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/flight"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -55,7 +56,7 @@ type Edge struct {
 	total traffic.Tally
 	other traffic.Tally // counts the messages that belong to no configured live subject, such as replies
 
-	memory    memory
+	memory    lanes.Memory
 	hold      atomic.Pointer[hold]  // set during a planned change of the connection
 	guard     atomic.Pointer[Guard] // see GuardBuckets
 	inboxes   inboxes
@@ -74,7 +75,7 @@ type Edge struct {
 	counted  traffic.Tallies
 	past     *past                  // the last connection, until the hub has said what it got; may be nil
 	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
-	lost     lostObjects            // the objects of which a write to an import has lost a chunk
+	lost     lanes.LostObjects      // the objects of which a write to an import has lost a chunk
 	link     *Link                  // nil without a connection that the hub has welcomed
 
 	crashed       bool                      // the last run has not stopped in order, and Set has not yet marked the entries
@@ -99,10 +100,10 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.other.Parent, e.counted = &e.total, traffic.Tallies{}
 	e.restore()
 	e.flights.Restore(o.Meta, o.MQTTUnsure)
-	e.memory.limit.Store(edgeMemory)
-	e.memory.links = func() []*Link {
+	e.memory.Limit.Store(lanes.EdgeMemory)
+	e.memory.Sets = func() []*lanes.Set {
 		if l := e.Link(); l != nil {
-			return []*Link{l}
+			return []*lanes.Set{l.lanes}
 		}
 		return nil
 	}
@@ -280,7 +281,7 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.limitOfJWT.Store(int64(n.LimitOfJWT))
 		p := e.swapPast(nil)
 		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
-		l.refuseObjects(p.brokenObjects(n.Earlier))
+		l.lanes.RefuseObjects(p.brokenObjects(n.Earlier))
 		o := broker.LeafOptions{Name: "hub", Kind: broker.Uplink{}, Client: broker.ClientInfo{Name: "hub", Headers: true}}
 		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id, e.hold.Load()); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -57,6 +58,23 @@ type table struct {
 	receiving map[uint64]*entry // all entries towards this end, including those that are off or removed
 }
 
+// forLanes returns what the lanes must know of the table.
+func (t *table) forLanes() *lanes.Table {
+	var outbound []*traffic.Entry
+	for _, e := range t.outbound {
+		outbound = append(outbound, &e.Entry)
+	}
+	return &lanes.Table{Outbound: outbound, UrgencyOf: func(to []byte) (carrier.Urgency, bool) {
+		for _, e := range t.outbound {
+			if traffic.HasPrefix(to, e.LocalPrefix) && e.Pattern.Matches(to[len(e.LocalPrefix):]) {
+				delivery, _ := e.consumers.lookup(to)
+				return e.UrgencyFor(to, delivery), true
+			}
+		}
+		return 0, false
+	}}
+}
+
 var noEntries table
 
 func (l *Link) table() *table {
@@ -88,7 +106,8 @@ func (l *Link) applyEntries() {
 			t.inbound[e.Channel] = e
 		}
 	}
-	l.storeTable(t)
+	l.lanes.SetTable(t.forLanes())
+	l.active.Store(t)
 	for _, e := range l.entries {
 		switch {
 		case !e.isActive():
@@ -304,7 +323,7 @@ func (l *Link) advance(version uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.applied = max(l.applied, version)
-	l.progress.wake()
+	l.progress.Wake()
 }
 
 // await waits until the link is registered with the broker, and the peer's subscription changes up
@@ -314,23 +333,9 @@ func (l *Link) await(version uint64) bool {
 	return l.until(l.s.Context(), func() bool { return l.applied >= version && l.Leaf() != nil })
 }
 
-// until waits until done returns true. It calls done with mu held, after each wake of l.progress. It
-// reports false if ctx ends first.
+// until waits until done, which runs under mu, returns true. It reports false if ctx ends first.
 func (l *Link) until(ctx context.Context, done func() bool) bool {
-	for {
-		l.mu.Lock()
-		if done() {
-			l.mu.Unlock()
-			return true
-		}
-		progress := l.progress.wait()
-		l.mu.Unlock()
-		select {
-		case <-progress:
-		case <-ctx.Done():
-			return false
-		}
-	}
+	return l.progress.Until(ctx, &l.mu, done)
 }
 
 // isSpare reports whether the budget drops what a member of a queue group gets through the entry, so

@@ -43,11 +43,11 @@ func (l *Link) Outgoing(subj string, offered bool) Crossing {
 		if !offered {
 			request.Stopped = cmp.Or(request.Stopped, "a newer connection serves this domain")
 		}
-		request.Stopped = cmp.Or(request.Stopped, l.whyOverBudget(l.urgencyOf(subj)))
+		request.Stopped = cmp.Or(request.Stopped, l.lanes.WhyOverBudget(l.urgencyOf(subj)))
 		return request
 	}
 	if offered {
-		c.Stopped = l.whyOverBudget(l.urgencyOf(subj))
+		c.Stopped = l.lanes.WhyOverBudget(l.urgencyOf(subj))
 		if e != nil && e.consumers.crowded.Load() {
 			c.Condition = "if a client there subscribes to it: the entry has too many subscriptions to list"
 		}
@@ -103,7 +103,7 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	}
 	var m broker.LeafMsg
 	_, refused := l.newCodec().decode(f, &m)
-	if c.Stopped = cmp.Or(refused, l.whyOverBudget(urgency)); c.Stopped == "" {
+	if c.Stopped = cmp.Or(refused, l.lanes.WhyOverBudget(urgency)); c.Stopped == "" {
 		x = l.Leaf().Explain(string(m.Subject))
 	}
 	return c, x

@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )
@@ -58,7 +58,7 @@ func (e *Edge) Leave(ctx context.Context) {
 		return
 	}
 	e.hold.Store(h)
-	if l.awaitWriters(ctx) {
+	if l.lanes.AwaitWriters(ctx) {
 		l.sayFarewell(ctx, leaveTopic)
 	}
 }
@@ -124,7 +124,7 @@ func (l *Link) whilePresent(ctx context.Context) (context.Context, context.Cance
 
 // sayFarewell tells the peer how many messages it has to get, and waits for all of the peer's.
 func (l *Link) sayFarewell(ctx context.Context, topic string) {
-	request, _ := json.Marshal(farewell{Sent: l.sent.Load()}) // cannot fail: only a number
+	request, _ := json.Marshal(farewell{Sent: l.lanes.Sent()}) // cannot fail: only a number
 	l.wrote()
 	var peer farewell
 	if data, err := l.s.Request(ctx, topic, request); err != nil || json.Unmarshal(data, &peer) != nil {
@@ -157,10 +157,10 @@ func (h *Hub) onLeave(ctx context.Context, l *Link, request []byte) ([]byte, err
 			l.s.Cancel(&frame.Error{Code: frame.CodeTimeout, Text: "the edge has asked to leave, and stayed"})
 		})
 	}
-	if !l.awaitWriters(ctx) || !l.until(ctx, func() bool { return l.received >= edge.Sent }) {
+	if !l.lanes.AwaitWriters(ctx) || !l.until(ctx, func() bool { return l.received >= edge.Sent }) {
 		return nil, context.Cause(ctx)
 	}
-	return json.Marshal(farewell{Sent: l.sent.Load(), Node: h.nodeName()})
+	return json.Marshal(farewell{Sent: l.lanes.Sent(), Node: h.nodeName()})
 }
 
 func (h *Hub) nodeName() string {
@@ -181,7 +181,7 @@ func (h *Hub) holdEnded(d traffic.Device) func(*hold, uint64) {
 		if p := h.past[d]; p != nil {
 			p.held += dropped
 		} else if held.next != nil && dropped > 0 {
-			c := Counters{Dropped: dropped, LastDrop: time.Now(), DropReason: dropFull}
+			c := Counters{Dropped: dropped, LastDrop: time.Now(), DropReason: lanes.DropFull}
 			held.next.tally.Add(c)
 			held.next.tally.Parent.Add(c)
 		}
@@ -202,13 +202,6 @@ func (h *Hub) holdOf(ctx context.Context, d traffic.Device) *hold {
 	case <-ctx.Done():
 		return nil
 	}
-}
-
-// awaitWriters waits until no lane has a writer. It reports false if ctx ends first.
-func (l *Link) awaitWriters(ctx context.Context) bool {
-	return l.until(ctx, func() bool {
-		return !slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing })
-	})
 }
 
 // tryResume sends the edge's notice to resume, if one is due and the hub has answered for all entries.

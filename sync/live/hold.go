@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/sync/carrier"
 	"petiole/sync/live/flight"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -28,7 +28,7 @@ func newPort(l *Link, account *broker.Account, o broker.LeafOptions, h *hold) *p
 	p.link.Store(l)
 	p.hold.Store(h)
 	o.Send, o.Refuses, o.Congested = p.send, p.refuses, p.congested
-	o.Crowded = func() <-chan struct{} { return p.link.Load().crowded() }
+	o.Crowded = func() <-chan struct{} { return p.link.Load().lanes.Crowded() }
 	p.leaf = account.NewLeaf(o)
 	return p
 }
@@ -60,7 +60,7 @@ func (p *port) congested(to []byte) <-chan struct{} {
 }
 
 // hold keeps a link's subscriptions, and the messages that they get, from the planned end of a
-// connection until the next one is ready. Take its mu before a link's mu.
+// connection until the next one is ready. Take its mu before the lock of a link's lanes.
 type hold struct {
 	from    *Link // nil if that link was at another node
 	port    *port
@@ -68,10 +68,11 @@ type hold struct {
 	parked  chan struct{}  // closed when from has closed
 	done    chan struct{}  // closed when the hold has ended
 	onEnd   func(h *hold, dropped uint64)
+	memory  *lanes.Memory
 	release sync.Once
 
 	mu      sync.Mutex
-	queue   queue
+	queue   lanes.Queue
 	subs    []*broker.LeafSubscription // the old subscriptions
 	next    *Link                      // the link that has taken the port; may be nil
 	ending  bool                       // no link may take the port any more
@@ -81,10 +82,10 @@ type hold struct {
 	timer   *time.Timer
 }
 
-func newHold(from *Link, memory *memory, t *traffic.Tally, onEnd func(*hold, uint64)) *hold {
+func newHold(from *Link, memory *lanes.Memory, t *traffic.Tally, onEnd func(*hold, uint64)) *hold {
 	return &hold{
 		from: from, tally: t, onEnd: onEnd, parked: make(chan struct{}), done: make(chan struct{}),
-		queue: queue{urgency: carrier.UrgencyLive, memory: memory},
+		queue: lanes.NewQueue(memory), memory: memory,
 	}
 }
 
@@ -105,15 +106,7 @@ func (l *Link) beginHold(onEnd func(*hold, uint64)) *hold {
 	defer h.mu.Unlock()
 	l.held.Store(h)
 	l.port.hold.Store(h)
-	l.eachLane(func(ln *lane) {
-		for len(ln.items) > 0 {
-			for _, m := range ln.pop().unpack() { // the next link routes each message again
-				h.push(m)
-			}
-		}
-		h.queue.lost = append(h.queue.lost, ln.lost...)
-		ln.resume()
-	})
+	h.queue.Lost = l.lanes.HandOver(h.push)
 	return h
 }
 
@@ -124,12 +117,12 @@ func (h *hold) add(m *broker.LeafMsg, r traffic.Route) bool {
 	if h.ended {
 		return false
 	}
-	item := queued{msg: m.Keep(), route: r, since: time.Now()}
-	switch refused := h.queue.refuses(m, item.since); {
+	item := lanes.Item{Msg: m.Keep(), Route: r, Since: time.Now()}
+	switch refused := h.queue.Refuses(m, item.Since); {
 	case refused != "":
 		h.drop(item, refused)
-	case h.queue.memory.used.Load() > h.queue.memory.limit.Load():
-		h.drop(item, dropMemory)
+	case h.memory.Used() > h.memory.Limit.Load():
+		h.drop(item, lanes.DropMemory)
 	default:
 		h.push(item)
 	}
@@ -137,22 +130,22 @@ func (h *hold) add(m *broker.LeafMsg, r traffic.Route) bool {
 }
 
 // push adds a message to the queue. The caller holds h.mu.
-func (h *hold) push(m queued) {
-	h.queue.push(m)
-	if h.flight == nil && traffic.IsPromised(m.msg, &m.route) {
+func (h *hold) push(m lanes.Item) {
+	h.queue.Push(m)
+	if h.flight == nil && traffic.IsPromised(m.Msg, &m.Route) {
 		h.flight = h.port.link.Load().mqtt.mark.Begin()
 	}
 }
 
 // drop counts a message that will not be sent. The caller holds h.mu.
-func (h *hold) drop(m queued, reason string) {
-	m.route.Tally = h.tally
+func (h *hold) drop(m lanes.Item, reason string) {
+	m.Route.Tally = h.tally
 	if h.tally == nil {
 		var r traffic.Route
-		h.from.route(m.msg, &r)
-		m.route.Tally = r.Tally
+		h.from.route(m.Msg, &r)
+		m.Route.Tally = r.Tally
 	}
-	h.queue.drop(m, reason, time.Now())
+	h.queue.Drop(m, reason, time.Now())
 	h.dropped++
 }
 
@@ -207,10 +200,10 @@ func (h *hold) end() {
 		retire(h.subs) // first, because a consumer that waits for the hold may have lost its right
 		for batch := h.take(next); len(batch) > 0; batch = h.take(next) {
 			for _, m := range batch {
-				if m.route.Write {
-					next.enqueue(m.msg, m.route)
+				if m.Route.Write {
+					next.enqueue(m.Msg, m.Route)
 				} else {
-					next.send(m.msg)
+					next.send(m.Msg)
 				}
 			}
 		}
@@ -221,11 +214,11 @@ func (h *hold) end() {
 }
 
 // take returns the messages for next, which may be nil. If there are none, the hold ends.
-func (h *hold) take(next *Link) (batch []queued) {
+func (h *hold) take(next *Link) (batch []lanes.Item) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for len(h.queue.items) > 0 {
-		switch m := h.queue.pop(); {
+	for h.queue.Len() > 0 {
+		switch m := h.queue.Pop(); {
 		case next == nil:
 			h.drop(m, traffic.DropClosed)
 		default:
@@ -233,7 +226,7 @@ func (h *hold) take(next *Link) (batch []queued) {
 		}
 	}
 	if len(batch) == 0 && next != nil {
-		next.refuseObjects(h.queue.lost)
+		next.lanes.RefuseObjects(h.queue.Lost)
 		h.port.link.Store(next)
 		h.port.hold.Store(nil)
 	}

@@ -22,6 +22,7 @@ import (
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/flight"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -74,7 +75,7 @@ type Hub struct {
 	total     traffic.Tally
 	nodesLost atomic.Uint64 // number of calls of NodeLost
 
-	memory   memory
+	memory   lanes.Memory
 	retained *retained.Hub
 	flights  flight.Mark
 	leaders  *flight.Leaders // may be nil
@@ -109,8 +110,13 @@ func NewHub(o HubOptions) *Hub {
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}}
 	h.total.MQTTLost = o.MQTTLost
 	h.retained = retained.NewHub(retained.HubOptions{Store: o.Retained, Meta: o.Meta, Log: o.Log, Stopped: h.stopped.Load, Renewed: h.shareRenewals})
-	h.memory.limit.Store(hubMemory)
-	h.memory.links = h.all
+	h.memory.Limit.Store(lanes.HubMemory)
+	h.memory.Sets = func() (sets []*lanes.Set) {
+		for _, l := range h.all() {
+			sets = append(sets, l.lanes)
+		}
+		return sets
+	}
 	h.flights.Restore(o.Meta, o.MQTTUnsure)
 	if o.Retained != nil && o.SessionLeader != nil {
 		h.leaders = flight.NewLeaders(o.SessionLeader, &h.flights, h.stopped.Load)
@@ -138,7 +144,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
-	service.Requests[drainTopic], service.Notices[drainTopic] = l.onDrain, l.endDrain
+	service.Requests[drainTopic], service.Notices[drainTopic] = l.onDrain, func([]byte) { l.lanes.EndDrain() }
 	service.Requests[leaveTopic] = func(ctx context.Context, _ string, request []byte) ([]byte, error) {
 		return h.onLeave(ctx, l, request)
 	}
@@ -179,7 +185,7 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 		if p == nil && n.HeldAt == h.nodeName() { // a restart has ended the hold
 			l.unsure.Store(true)
 		}
-		l.refuseObjects(p.brokenObjects(n.Earlier))
+		l.lanes.RefuseObjects(p.brokenObjects(n.Earlier))
 		l.s.Go(func() error { return h.start(l, n, p.arrivals()) })
 		return nil
 	case !l.started:

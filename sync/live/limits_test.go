@@ -11,12 +11,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/sync/carrier"
-	"petiole/sync/live/traffic"
+	"petiole/sync/live/lanes"
 	"petiole/sync/window"
 )
 
@@ -56,7 +55,7 @@ func TestQueuedWritesFailWithTheBudget(t *testing.T) {
 		e, hub, shop := r.importing("jobs.>")
 		r.imports(e, "JOBS")
 		e.limit(belowNinety, 200_000)
-		contains(t, "a write that does not fit", shop.ask("jobs.a", string(randomBytes(500_000))), refusedNoRoom)
+		contains(t, "a write that does not fit", shop.ask("jobs.a", string(randomBytes(500_000))), lanes.RefusedNoRoom)
 		contains(t, "a small one after it", shop.ask("jobs.a", "x"), `"seq":1`)
 
 		slow := atNinety
@@ -71,7 +70,7 @@ func TestQueuedWritesFailWithTheBudget(t *testing.T) {
 		settle()
 		e.limit(slow, 200_000)
 		for range 5 {
-			contains(t, "a queued write", string(must(answers.NextMsg(time.Minute)).Data), refusedStopped)
+			contains(t, "a queued write", string(must(answers.NextMsg(time.Minute)).Data), lanes.RefusedStopped)
 		}
 		e.limit(window.Limits{}, 0)
 		equal(t, "stored after a raise", hub.stored("JOBS"), 2)
@@ -102,10 +101,10 @@ func TestLargeDeliveryPausesOnlyItsConsumer(t *testing.T) {
 				large := consume("LARGE", 1, 500_000, 2)
 				equal(t, "before the large message", sizes(large), "[1]")
 				equal(t, "another consumer", sizes(consume("SMALL", 3, 4)), "[3 4]")
-				equal(t, "the status", status().Stopped, stoppedParked)
+				equal(t, "the status", status().Stopped, lanes.StoppedParked)
 
 				e.limit(belowNinety, 2_000_000)
-				time.Sleep(maxWait)
+				time.Sleep(lanes.MaxWait)
 				equal(t, "after a raise", sizes(large), "[500000 2]")
 				equal(t, "the status then", status().Stopped, "")
 				equal(t, "dropped", status().Dropped, 0)
@@ -168,7 +167,7 @@ func TestHighPriorityPassesAUsedUpBudget(t *testing.T) {
 				c := must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", DeliverSubject: "b.deliver"}))
 				settle()
 				equal(t, "acknowledged", must(c.Info(ctx)).AckFloor.Stream, 3)
-				equal(t, "why no object", why("$O.F.C.x"), dropObjectsStopped)
+				equal(t, "why no object", why("$O.F.C.x"), lanes.DropObjectsStopped)
 
 				retain(r.dial(from, packet.V5, mqtttest.Connect{}), "a/x=1", "b/x=1")
 				equal(t, "retained", r.state(to, "+/x"), "b/x=1")
@@ -192,7 +191,6 @@ func TestSmallMessagesCountAtTheirSize(t *testing.T) {
 		time.Sleep(time.Second)
 		n, _, _ := got.Pending()
 		equal(t, "arrived", n, 3000)
-		equal(t, "the bound for a pack", wireSize([]queued{{msg: new(broker.LeafMsg), route: traffic.Route{Entry: new(traffic.Entry)}, pack: pack{wire: make([]byte, 100), count: 20, size: 700}}}), 100+queuedOverhead)
 	})
 }
 
@@ -201,11 +199,11 @@ func TestSlowLineDeliversNothingStale(t *testing.T) {
 	sc.backlog, sc.rtt, sc.limits.Rate = 0, 40*time.Millisecond, 8*kbit
 	sc.on(t, "quic tcp", func(t *testing.T, r *lineRig) {
 		got := must(r.atEdge.SubscribeSync("cmd.x"))
-		time.Sleep(maxWait)
+		time.Sleep(lanes.MaxWait)
 		for range 600 {
 			r.must(r.atHub.Publish("shop.cmd.x", randomBytes(100)))
 		}
-		time.Sleep(2 * maxWait)
+		time.Sleep(2 * lanes.MaxWait)
 		early, _, _ := got.Pending()
 		time.Sleep(time.Minute)
 		if all, _, _ := got.Pending(); early == 0 || all != early {

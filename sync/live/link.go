@@ -37,7 +37,6 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,6 +48,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -87,7 +87,7 @@ type Link struct {
 	hub          *Hub                          // nil at an edge
 	edge         *Edge                         // nil at a hub
 	log          *slog.Logger
-	memory       *memory
+	memory       *lanes.Memory
 	without      uint64 // feature bits that this end does not offer
 	inboxes      *inboxes
 	payloadLimit func() int // returns the current max_payload of this end
@@ -104,11 +104,9 @@ type Link struct {
 	peerPrefix     string // the prefix that the peer puts before the reply subjects of this end's requests
 	account        *broker.Account
 
-	maxPayload, peerLimit atomic.Int64         // max_payload of this end and of the peer, in bytes
-	limitOfJWT            atomic.Int64         // at an edge; see notice.LimitOfJWT
-	frameLimit            atomic.Int64         // for the peer's frames; it never falls, because larger ones may be on the way
-	sent                  atomic.Uint64        // the messages that were written to this connection
-	crowdedLane           atomic.Pointer[lane] // the lane for which publishers may have to wait, or nil
+	maxPayload, peerLimit atomic.Int64 // max_payload of this end and of the peer, in bytes
+	limitOfJWT            atomic.Int64 // at an edge; see notice.LimitOfJWT
+	frameLimit            atomic.Int64 // for the peer's frames; it never falls, because larger ones may be on the way
 
 	leaf     atomic.Pointer[broker.Leaf] // nil until both ends have started
 	active   atomic.Pointer[table]
@@ -130,6 +128,7 @@ type Link struct {
 	acks ackAllowance
 
 	// Each of these parts has its own lock.
+	lanes     *lanes.Set
 	interest  announcements
 	refresher refresher
 
@@ -158,25 +157,21 @@ type Link struct {
 
 	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
 	// mu while they hold their own locks, so that could deadlock.
-	mu         sync.Mutex
-	closed     bool
-	lanes      [carrier.UrgencyBulkLow + 1]*lane
-	reading    [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
-	parked     parking
-	drainAbove int         // during a drain, the size from which a batch is large; otherwise 0
-	unfinished lostObjects // the objects of which chunks were sent, and no description yet
-	applied    uint64      // the version number of the peer's latest subscription change that this end has applied
-	received   uint64      // the messages that have arrived on this connection
-	progress   signal      // wakes when the field applied or received rises, or leaf is set
-	presence   presence
-	ticker     *time.Timer // runs while a write waits for the peer's acknowledgement
-	running    sync.WaitGroup
+	mu       sync.Mutex
+	closed   bool
+	reading  [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
+	applied  uint64                           // the version number of the peer's latest subscription change that this end has applied
+	received uint64                           // the messages that have arrived on this connection
+	progress traffic.Signal                   // wakes when the field applied or received rises, or leaf is set
+	presence presence
+	ticker   *time.Timer // runs while a write waits for the peer's acknowledgement
 }
 
 // newLink returns a link with the parts that both ends share.
-func newLink(s *session.Session, t *traffic.Tally, memory *memory, log *slog.Logger, without uint64) *Link {
+func newLink(s *session.Session, t *traffic.Tally, memory *lanes.Memory, log *slog.Logger, without uint64) *Link {
 	l := &Link{s: s, tally: t, memory: memory, log: log, without: without, last: traffic.FirstEntry - 1}
 	l.interest.s, l.refresher.refresh, l.pauses.link = s, l.Refresh, l
+	l.lanes = lanes.New(s, laneLink{l}, &l.interest, memory)
 	return l
 }
 
@@ -314,17 +309,9 @@ func (l *Link) close() *past {
 		l.ticker.Stop()
 	}
 	l.mu.Unlock()
+	lost, unfinished := l.lanes.Close()
 	l.refresher.close()
-	l.running.Wait()
-	p := l.remember()
-	l.eachLane(func(ln *lane) {
-		ln.trim(0, traffic.DropClosed, time.Now())
-		ln.resume()
-		if p != nil && ln.urgency == traffic.ObjectUrgency {
-			p.objects.lost = slices.Clone(ln.lost)
-		}
-	})
-	return p
+	return l.remember(pastObjects{lost, unfinished, l.lanes.Sent()})
 }
 
 // wrote records a write, and starts the timer that checks whether the peer's transport acknowledges
@@ -344,20 +331,18 @@ func (l *Link) wrote() {
 // timer does not run on an idle link, which therefore sends nothing.
 func (l *Link) tick() {
 	stats, stopped := l.s.Conn().Stats(), l.s.Window().Limits().Stopped
-	l.eachLane(func(ln *lane) { // frees the queue of a writer that is stuck
-		ln.expire(time.Now())
-		ln.resume()
-	})
+	l.lanes.Expire()
+	writing := l.lanes.Writing(stopped)
 	l.mu.Lock()
 	ping := l.presence.tick(stats.Arrivals, stats.RTT)
 	// A writer that waits for the connection makes no further write, although the peer may have
 	// stopped answering since its last packet.
-	if slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing && !stopped.Has(ln.urgency) }) {
+	if writing {
 		l.presence.wrote(stats.Arrivals)
 	}
 	if away := l.presence.away; l.away.Swap(away) != away {
 		l.refresher.soon()
-		l.progress.wake()
+		l.progress.Wake()
 	}
 	if l.presence.due && !l.closed {
 		l.ticker.Reset(presenceTick)

@@ -18,6 +18,7 @@ import (
 	testeffort "petiole/internal/testkit/effort"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -386,7 +387,7 @@ func TestCutDuringBurst(t *testing.T) {
 				settle()
 			}
 			c.publish(sendAs)
-			time.Sleep(maxWait)
+			time.Sleep(lanes.MaxWait)
 			c.expect(sendAs, noAnswer) // a peer that is only slow is not away
 			r.net.SetBlackhole(true)
 			time.Sleep(3 * time.Second)
@@ -419,21 +420,21 @@ func TestEdgesThatReadNothing(t *testing.T) {
 		}
 		settle()
 		flood(count / 8)
-		time.Sleep(2 * maxWait) // wait until the connections accept no more data and the queued messages have expired
+		time.Sleep(2 * lanes.MaxWait) // wait until the connections accept no more data and the queued messages have expired
 		before := heapInUse()
 		flood(count - count/8)
-		if grown := heapInUse() - before; testeffort.Idle() && grown > 2*minQueued {
+		if grown := heapInUse() - before; testeffort.Idle() && grown > 2*lanes.MinQueued {
 			t.Errorf("the heap has grown by %d bytes", grown)
 		}
 		for _, l := range node.live.Links() {
 			news := l.Entries[2]
 			equal(t, "sent, waiting and dropped", news.Sent+uint64(news.Backlog)+news.Dropped, count)
-			equal(t, "backlog", news.Backlog, minQueued/(size+len("news.a")+queuedOverhead))
-			equal(t, "reason", news.DropReason, dropFull)
+			equal(t, "backlog", news.Backlog, lanes.MinQueued/(size+len("news.a")+lanes.QueuedOverhead))
+			equal(t, "reason", news.DropReason, lanes.DropFull)
 		}
-		time.Sleep(maxWait)
+		time.Sleep(lanes.MaxWait)
 		news := node.live.Links()[0].Entries[2]
-		equal(t, "later", fmt.Sprint(news.Backlog, news.DropReason), fmt.Sprint(0, dropExpired))
+		equal(t, "later", fmt.Sprint(news.Backlog, news.DropReason), fmt.Sprint(0, lanes.DropExpired))
 
 		shop := r.client(r.shop("free").broker)
 		shop.serve("cmd.a", "", "shop")

@@ -14,6 +14,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/live/flight"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -91,12 +92,12 @@ func (l *Link) arrived(n uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.received += n
-	l.progress.wake()
+	l.progress.Wake()
 }
 
 // remember returns the counts of a connection whose goroutines have ended, and marks the tallies
 // that may miss a loss. It returns nil if no message can have crossed.
-func (l *Link) remember() *past {
+func (l *Link) remember(objects pastObjects) *past {
 	l.work.Lock()
 	defer l.work.Unlock()
 	l.mu.Lock()
@@ -107,8 +108,8 @@ func (l *Link) remember() *past {
 	acked, open := l.mqtt.flight.Close()
 	p := &past{
 		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
-		other: pastFlow{tally: l.tally, sent: l.sent.Load()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(open, l.drained || len(acked) == 0),
-		tallies: l.tallies, described: l.described.Load(), objects: pastObjects{unfinished: l.unfinished, sent: l.sent.Load()},
+		other: pastFlow{tally: l.tally, sent: l.lanes.Sent()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(open, l.drained || len(acked) == 0),
+		tallies: l.tallies, described: l.described.Load(), objects: objects,
 	}
 	if l.id == nil {
 		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
@@ -318,4 +319,22 @@ func (p *past) settleMQTT(got *arrivals) {
 		}
 	}
 	p.flight.End(known)
+}
+
+// pastObjects holds the objects that a connection has left incomplete.
+type pastObjects struct {
+	lost       lanes.LostObjects // a chunk was dropped
+	unfinished lanes.LostObjects // a chunk is lost, unless all messages have arrived
+	sent       uint64            // the number of those messages
+}
+
+// brokenObjects returns the objects that may lack a chunk. got is the peer's count. p and got may be nil.
+func (p *past) brokenObjects(got *arrivals) lanes.LostObjects {
+	switch {
+	case p == nil:
+		return nil
+	case got != nil && got.Connection == p.got.Connection && got.All >= p.objects.sent:
+		return p.objects.lost
+	}
+	return slices.Concat(p.objects.lost, p.objects.unfinished)
 }

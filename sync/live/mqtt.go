@@ -1,7 +1,6 @@
 package live
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/flight"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
@@ -84,11 +84,11 @@ func (l *Link) successor() (next *Link, holding bool) {
 }
 
 // noteSent is called after [Route.countSent].
-func (l *Link) noteSent(m *queued) {
-	if m.route.Write && m.route.Channel == traffic.ChannelConfirmed {
-		l.noteWriteSent(m.msg)
+func (l *Link) noteSent(m *lanes.Item) {
+	if m.Route.Write && m.Route.Channel == traffic.ChannelConfirmed {
+		l.noteWriteSent(m.Msg)
 	}
-	if e := m.route.Entry; e != nil && traffic.IsPromised(m.msg, &m.route) {
+	if e := m.Route.Entry; e != nil && traffic.IsPromised(m.Msg, &m.Route) {
 		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
 	}
 }
@@ -106,8 +106,4 @@ func (l *Link) noteForSessions(f *frame.Message) {
 }
 
 // isStalled reports whether a writer waits for the line, or the peer has not answered a ping.
-func (l *Link) isStalled() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.ContainsFunc(l.lanes[:], func(ln *lane) bool { return ln != nil && ln.writing && time.Since(ln.moved) > time.Second }) || l.presence.pingedAt > 0
-}
+func (l *Link) isStalled() bool { return l.lanes.Stalled() || l.overdue() }

@@ -37,7 +37,7 @@ func (l retainedLink) Withholds(e *traffic.Entry, topic string) bool {
 
 func (l retainedLink) AnnounceInterest() uint64          { return l.interest.announceAll() }
 func (l retainedLink) AwaitInterest(version uint64) bool { return l.await(version) }
-func (l retainedLink) AwaitQueued() bool                 { return l.awaitQueued() }
+func (l retainedLink) AwaitQueued() bool                 { return l.lanes.AwaitQueued() }
 
 func (l retainedLink) AwaitCrossed(ctx context.Context, e *traffic.Entry, n uint64) bool {
 	return l.until(ctx, func() bool { return e.Crossed.Load() >= n })

@@ -78,16 +78,15 @@ func (ps *pauses) mark(p pause) {
 // findPausedReplies adds the markers for the consumers that deliver to the peer's inboxes.
 func (ps *pauses) findPausedReplies(wanted map[pause]bool) {
 	l := ps.link
-	if l.stopsBulk() {
+	if l.lanes.StopsBulk() {
 		wanted[pause{replies: l.replyPrefix}] = true
 		for item := range l.pulls.served {
 			wanted[pause{replies: l.pullPrefixOf(item.Queue)}] = true
 		}
 		return
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for prefix := range l.parked.pulled() {
+	_, pulls := l.lanes.Parked()
+	for _, prefix := range pulls {
 		wanted[pause{replies: prefix}] = true
 	}
 }
@@ -96,16 +95,14 @@ func (ps *pauses) findPausedReplies(wanted map[pause]bool) {
 // such a consumer. A subscription without one is marked too, because a new consumer delivers before the link knows it.
 func (ps *pauses) findPausedReceivers(wanted map[pause]bool) (found bool) {
 	l := ps.link
-	stopped := l.stopsBulk()
-	l.mu.Lock()
-	parked := maps.Clone(l.parked.needs)
-	l.mu.Unlock()
+	stopped := l.lanes.StopsBulk()
+	parked, _ := l.lanes.Parked()
 	if !stopped && len(parked) == 0 {
 		return false
 	}
 	for _, e := range l.table().outbound {
 		for item, sub := range e.peer {
-			if sub == nil || !e.mayPause(item) || !stopped && parked[e.LocalPrefix+item.Subject] == 0 {
+			if sub == nil || !e.mayPause(item) || !stopped && !parked[e.LocalPrefix+item.Subject] {
 				continue
 			}
 			p := pause{item: e.local(item), sole: true}
@@ -128,7 +125,7 @@ func (e *entry) mayPause(item broker.Interest) bool {
 // pauseNew marks a subscription of the peer before other nodes learn of it. apply must follow.
 func (ps *pauses) pauseNew(e *entry, item broker.Interest) {
 	l := ps.link
-	if l.account.Clustered() && l.stopsBulk() && e.mayPause(item) {
+	if l.account.Clustered() && l.lanes.StopsBulk() && e.mayPause(item) {
 		ps.mark(pause{item: e.local(item), sole: true})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet/plan"
+	"petiole/sync/live/lanes"
 )
 
 // An edge with a used-up budget takes no job from another member, wherever that is published. As the last
@@ -81,7 +82,7 @@ func TestPullsWaitForTheBudget(t *testing.T) {
 		pull("[1 1 1]") // only the gate knows that the job does not fit
 		for _, n := range r.nodes {
 			if l := n.live.Link("", "s1"); l != nil {
-				equal(t, "the status", l.status().Stopped, stoppedParked)
+				equal(t, "the status", l.status().Stopped, lanes.StoppedParked)
 			}
 		}
 		e.limit(belowNinety, 2_000_000)

@@ -142,7 +142,7 @@ func (l *Link) endPulls(item broker.Interest) {
 		sub.Close()
 	}
 	if sub != nil || l.gone() {
-		l.discardDeliveries(l.pullReplies(item))
+		l.lanes.DiscardDeliveries(l.pullReplies(item))
 	}
 	delete(l.pulls.served, item)
 }
@@ -177,4 +177,12 @@ func (l *Link) resumePulls(items []broker.Interest) {
 			l.changePulls(frame.Interest{Subject: item.Subject, Queue: item.Queue})
 		}
 	}
+}
+
+// pullKey returns the key of the consumer that a pull's reply subject belongs to, which is empty for another subject.
+func (l *Link) pullKey(to []byte) []byte {
+	if traffic.HasPrefix(to, l.replyPrefix) {
+		return nil
+	}
+	return to[:l.answerPrefix(to)]
 }

@@ -225,7 +225,7 @@ func (l *Link) changeListener(c frame.Interest) {
 		delete(p.listeners, item)
 		for to, sub := range subs {
 			if sub.Close(); c.Op == frame.InterestRemove && c.Queue == "" {
-				l.discardDeliveries(to)
+				l.lanes.DiscardDeliveries(to)
 			}
 		}
 	case known, !p.watching, len(c.Subject)+len(c.Queue) > maxInterest, !subject.ValidLiteral(c.Subject):
@@ -286,7 +286,7 @@ func (l *Link) subscribeListener(item broker.Interest) {
 			delete(subs, to)
 		}
 		if !permitted {
-			l.discardDeliveries(to)
+			l.lanes.DiscardDeliveries(to)
 		}
 	}
 	for _, to := range wanted {

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/sync/live/absent"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
@@ -61,7 +62,7 @@ type relayResponse struct {
 	Messages      []*broker.LeafMsg     `json:"messages,omitempty"`
 	Unsure        bool                  `json:"unsure,omitempty"`  // as in the request, including this step
 	Dropped       []drops               `json:"dropped,omitempty"` // in the last response; see past.unreported
-	Objects       lostObjects           `json:"objects,omitempty"` // in the last response; see past.brokenObjects
+	Objects       lanes.LostObjects     `json:"objects,omitempty"` // in the last response; see past.brokenObjects
 }
 
 var errNoHold = errors.New("this node holds nothing for the edge")
@@ -130,9 +131,9 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 func (h *hold) page() (list []*broker.LeafMsg) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for size := 0; size < relayPage && len(h.queue.items) > 0; {
-		m := h.queue.pop().msg
-		list, size = append(list, m), size+m.Size()+queuedOverhead
+	for size := 0; size < relayPage && h.queue.Len() > 0; {
+		m := h.queue.Pop()
+		list, size = append(list, m.Msg), size+m.Size()
 	}
 	return list
 }
@@ -192,18 +193,18 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 		}
 	}
 	h.settle(ctx, &unsure)
-	var earlier []queued
+	var earlier []lanes.Item
 	for {
 		page, err := call(true)
 		if err != nil || len(page.Messages) == 0 {
 			l.work.Lock()
 			l.takeOver(page.Dropped...)
-			l.refuseObjects(page.Objects)
+			l.lanes.RefuseObjects(page.Objects)
 			l.work.Unlock()
 			break
 		}
 		for _, m := range page.Messages {
-			earlier = append(earlier, queued{msg: m.Keep()})
+			earlier = append(earlier, lanes.Item{Msg: m.Keep()})
 		}
 	}
 	h.settle(ctx, &unsure) // a message that the old node has got, or has passed on, must not meet a plain subscription here
@@ -213,8 +214,8 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 		}
 	}
 	held.mu.Lock()
-	for len(held.queue.items) > 0 {
-		earlier = append(earlier, held.queue.pop())
+	for held.queue.Len() > 0 {
+		earlier = append(earlier, held.queue.Pop())
 	}
 	for _, m := range earlier {
 		held.push(m)

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -143,23 +144,23 @@ func (l *Link) newCodec() *codec {
 }
 
 // encode fills f with the wire form of the queued message. f is valid until the next call.
-func (c *codec) encode(q *queued, f *frame.Message) {
-	m := q.msg
+func (c *codec) encode(q *lanes.Item, f *frame.Message) {
+	m := q.Msg
 	*f = frame.Message{
-		Channel: q.route.Channel, Subject: m.Target()[q.route.Strip:], Groups: m.Groups,
+		Channel: q.Route.Channel, Subject: m.Target()[q.Route.Strip:], Groups: m.Groups,
 		Header: m.Header, Data: m.Data, Request: m.Request, Exported: m.Exported,
 	}
 	if len(m.To) > 0 {
 		f.Shown = m.Subject
 	}
-	if id := c.l.id; m.GroupsOnly || len(m.Groups) > 0 && id != nil && q.route.Entry != nil && !q.route.Entry.MayReceive(id.Rights(), m.Target(), nil) {
+	if id := c.l.id; m.GroupsOnly || len(m.Groups) > 0 && id != nil && q.Route.Entry != nil && !q.Route.Entry.MayReceive(id.Rights(), m.Target(), nil) {
 		f.Groups = append(slices.Clip(f.Groups), noOthers)
 	}
 	if len(m.Reply) > 0 {
-		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.route, f), m.Reply), '.'), m.Reply...)
+		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.Route, f), m.Reply), '.'), m.Reply...)
 		f.Reply = c.reply
 	}
-	c.encodeJetStream(&q.route, f, m.Reply)
+	c.encodeJetStream(&q.Route, f, m.Reply)
 }
 
 // decode checks a message from the peer and fills m, which is valid until the next call. It returns

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -92,28 +91,18 @@ func (l *Link) status() Status {
 		st.Stopped = l.stoppedText(l.stoppedForInboxes())
 	}
 	st.Stopped = cmp.Or(st.Stopped, l.staleText())
-	showParked := !l.stopsBulk() // otherwise the budget's own status explains the parked messages
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	showParked := !l.lanes.StopsBulk() // otherwise the budget's own status explains the parked messages
 	if showParked {
-		st.Stopped = cmp.Or(st.Stopped, l.whyParked(l.tally))
+		st.Stopped = cmp.Or(st.Stopped, l.lanes.WhyParked(l.tally, l.tally))
 	}
-	backlog := map[*traffic.Tally]int{}
-	for _, ln := range l.lanes {
-		if ln != nil {
-			ln.expire(time.Now())
-			for i := range ln.items {
-				backlog[ln.items[i].route.Tally] += ln.items[i].count()
-			}
-		}
-	}
+	backlog := l.lanes.Waiting()
 	st.Counters, st.Other = l.tally.Parent.Counters(), l.tally.Counters()
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
 		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.Tally], Counters: e.Tally.Counters()}
 		es.Stopped = l.stoppedText(e.consumers.stopped())
 		if showParked {
-			es.Stopped = cmp.Or(es.Stopped, l.whyParked(e.Tally))
+			es.Stopped = cmp.Or(es.Stopped, l.lanes.WhyParked(e.Tally, l.tally))
 		}
 		if e.Outbound && l.unsure.Load() {
 			es.AtLeast, st.AtLeast = true, true

@@ -62,7 +62,7 @@ func (l *Link) finish(ctx context.Context) {
 	defer cancel()
 	inherited := l.inherits.await(ctx) // what the last connection has left is this one's to send
 	l.stopAccepting()
-	drained := inherited && l.awaitWriters(ctx)
+	drained := inherited && l.lanes.AwaitWriters(ctx)
 	if !drained {
 		l.log.Warn("live messages still waited for the line at the stop; export the subjects whose messages must not be lost", "to", l.peerName())
 	}
@@ -93,10 +93,10 @@ func (l *Link) onStop(ctx context.Context, _ string, request []byte) ([]byte, er
 		return nil, context.Cause(ctx)
 	}
 	l.hasAll.Store(true)
-	if !l.awaitWriters(ctx) {
+	if !l.lanes.AwaitWriters(ctx) {
 		return nil, context.Cause(ctx)
 	}
-	return json.Marshal(farewell{Sent: l.sent.Load()})
+	return json.Marshal(farewell{Sent: l.lanes.Sent()})
 }
 
 // The place of a lastRun in the meta database.
@@ -206,7 +206,7 @@ func (l *Link) confirmArrival(ctx context.Context) {
 	drained := l.drained
 	l.work.Unlock()
 	if drained {
-		request, _ := json.Marshal(farewell{Sent: l.sent.Load(), Arrived: true}) // cannot fail: only plain values
-		_, _ = l.s.Request(ctx, stopTopic, request)                              // the peer otherwise reports a doubt
+		request, _ := json.Marshal(farewell{Sent: l.lanes.Sent(), Arrived: true}) // cannot fail: only plain values
+		_, _ = l.s.Request(ctx, stopTopic, request)                               // the peer otherwise reports a doubt
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
 
@@ -138,7 +139,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 		return true
 	}
 	e.mu.Lock()
-	l, lost := e.link, e.lost.has(m.Subject, m.Data)
+	l, lost := e.link, e.lost.Has(m.Subject, m.Data)
 	e.mu.Unlock()
 	reason := refusedUnreachable
 	switch {
@@ -150,7 +151,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	}
 	if reason != "" {
 		e.mu.Lock()
-		e.lost.add(m.Subject)
+		e.lost.Add(m.Subject)
 		e.mu.Unlock()
 		e.refuseWrite(m, reason)
 		return true
@@ -188,7 +189,7 @@ func (l *Link) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
 		if refused = l.refusesWrite(subj); refused != "" {
 			return refused
 		}
-		short := l.backlog(carrier.UrgencyBulk)
+		short := l.lanes.Backlog(carrier.UrgencyBulk)
 		if short == nil {
 			break
 		}
@@ -203,17 +204,12 @@ func (l *Link) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
 	return l.enqueue(m, r)
 }
 
-const (
-	refusedStopped = "the link's monthly budget is nearly used up, which stops writes to imports: raise `monthly`"
-	refusedNoRoom  = "the write is larger than the rest of the link's monthly budget: raise `monthly`"
-)
-
 // failWrite tells the client of a queued write that the link has dropped it. Call it without mu.
-func (l *Link) failWrite(m *queued, reason string) {
-	if m.route.Channel == traffic.ChannelConfirmed {
-		l.mqtt.writes.take(writeNumber(m.msg)).Fail(broker.Unavailable, reason)
-	} else if len(m.msg.Reply) > 0 {
-		l.Leaf().Account().PublishBytes(m.msg.Reply, nil, nil, refusedWrite(reason))
+func (l *Link) failWrite(m *lanes.Item, reason string) {
+	if m.Route.Channel == traffic.ChannelConfirmed {
+		l.mqtt.writes.take(writeNumber(m.Msg)).Fail(broker.Unavailable, reason)
+	} else if len(m.Msg.Reply) > 0 {
+		l.Leaf().Account().PublishBytes(m.Msg.Reply, nil, nil, refusedWrite(reason))
 	}
 }
 
@@ -223,8 +219,8 @@ func (l *Link) refusesWrite(subj []byte) string {
 	if right == nil || l.Away() || l.s.Context().Err() != nil {
 		return refusedUnreachable
 	}
-	if l.stopsBulk() {
-		return refusedStopped
+	if l.lanes.StopsBulk() {
+		return lanes.RefusedStopped
 	}
 	if slices.ContainsFunc(l.copies().Arriving(), func(a plan.Alias) bool { return a.Overlaps(string(subj)) }) && l.Settings().LimitsWrite(subj) {
 		return traffic.RefusedCopy

@@ -1,4 +1,4 @@
-package live
+package lanes
 
 import (
 	"bytes"
@@ -46,33 +46,33 @@ func isPackable(m *broker.LeafMsg, r *traffic.Route) bool {
 	return false
 }
 
-// pack adds a message to the last item of its lane. It reports false if the message must take the way
-// of [Link.enqueue], which makes all decisions to drop one.
-func (l *Link) pack(m *broker.LeafMsg, r *traffic.Route) bool {
-	if !isPackable(m, r) || traffic.Exceeds(m, false, int(l.peerLimit.Load())) {
+// Pack adds a message to the last item of its lane. It reports false if the message must take the way
+// of [Set.Offer], because Pack drops nothing. peerLimit is the peer's max_payload.
+func (s *Set) Pack(m *broker.LeafMsg, r *traffic.Route, peerLimit int) bool {
+	if !isPackable(m, r) || traffic.Exceeds(m, false, peerLimit) {
 		return false
 	}
-	l.mu.Lock()
-	ln := l.lanes[r.Urgency]
-	packed := ln != nil && !l.closed && ln.pack(m, r)
-	l.mu.Unlock()
-	l.memory.shed()
+	s.mu.Lock()
+	ln := s.lanes[r.Urgency]
+	packed := ln != nil && !s.closed && ln.pack(m, r)
+	s.mu.Unlock()
+	s.memory.Shed()
 	return packed
 }
 
 // pack adds a packable message to the last item, and reports whether that has taken it.
-func (q *queue) pack(m *broker.LeafMsg, r *traffic.Route) bool {
+func (q *Queue) pack(m *broker.LeafMsg, r *traffic.Route) bool {
 	if len(q.items) == 0 {
 		return false
 	}
-	last, size := &q.items[len(q.items)-1], m.Size()+queuedOverhead
+	last, size := &q.items[len(q.items)-1], m.Size()+QueuedOverhead
 	p := &last.pack
 	switch {
-	case last.route.Entry != r.Entry, last.msg.Paced, last.msg.Foreign != m.Foreign:
+	case last.Route.Entry != r.Entry, last.Msg.Paced, last.Msg.Foreign != m.Foreign:
 		return false
-	case last.size()+size > packSize, p.count > 0 && cap(p.wire) < packSize: // it is full, or has shrunk
+	case last.Size()+size > packSize, p.count > 0 && cap(p.wire) < packSize: // it is full, or has shrunk
 		return false
-	case time.Since(last.since) > packTime, q.bytes+size > minQueued && q.refuses(m, last.since) != "":
+	case time.Since(last.Since) > packTime, q.bytes+size > MinQueued && q.Refuses(m, last.Since) != "":
 		return false
 	}
 	if p.count == 0 {
@@ -109,16 +109,16 @@ func (p *pack) recycle() {
 }
 
 // unpack returns an item for each message of m, which has left its queue.
-func (m queued) unpack() []queued {
-	items := []queued{{msg: m.msg, route: m.route, since: m.since}}
+func (m Item) unpack() []Item {
+	items := []Item{{Msg: m.Msg, Route: m.Route, Since: m.Since}}
 	var f frame.Message
 	for in := varint.NewReader(m.pack.wire); in.Len() > 0; {
 		_ = f.Decode(&in) // cannot fail: queue.pack has encoded it
 		msg := broker.LeafMsg{
-			Subject: append([]byte(m.route.Entry.LocalPrefix), f.Subject...), Header: f.Header, Data: f.Data,
-			Request: f.Request, Exported: f.Exported, Foreign: m.msg.Foreign,
+			Subject: append([]byte(m.Route.Entry.LocalPrefix), f.Subject...), Header: f.Header, Data: f.Data,
+			Request: f.Request, Exported: f.Exported, Foreign: m.Msg.Foreign,
 		}
-		items = append(items, queued{msg: msg.Keep(), route: m.route, since: m.since})
+		items = append(items, Item{Msg: msg.Keep(), Route: m.Route, Since: m.Since})
 	}
 	return items
 }

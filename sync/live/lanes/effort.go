@@ -1,4 +1,4 @@
-package live
+package lanes
 
 import (
 	"petiole/sync/live/traffic"
