@@ -16,7 +16,7 @@ import (
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
-	"petiole/sync/live"
+	"petiole/sync/live/domain"
 )
 
 // InviteRequest is the request that `hub invite` and `hub edges replace` send to the running hub.
@@ -324,7 +324,7 @@ func CheckRights(r *devices.Rights) error {
 
 // checkDomain returns an error unless the edge's name can be its JetStream domain.
 func (e edgeServer) checkDomain(name string) error {
-	if !live.CanBeDomain(name, e.node.Engine.Domain()) {
+	if !domain.CanBeDomain(name, e.node.Engine.Domain()) {
 		return usage("--manage needs the edge's name as a JetStream domain, but %q is reserved or belongs to the hub: invite the edge under another name", plan.Token(name))
 	}
 	return nil

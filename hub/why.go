@@ -16,6 +16,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live"
+	"petiole/sync/live/domain"
 )
 
 // whyWithoutEdges runs [admin.WhyCommand] at a hub that accepts no edges.
@@ -200,8 +201,8 @@ func importSteps(known []fleet.Edge, x broker.Explanation, all bool) (steps []ad
 // listens reports whether the edge, when it was last connected, was configured to receive live
 // messages or JetStream requests that are published on subj at the hub.
 func listens(edge *fleet.Edge, subj string) bool {
-	if domain, _, ok := live.CutDomain(subj); ok {
-		return domain == edge.Domain
+	if name, _, ok := domain.CutDomain(subj); ok {
+		return name == edge.Domain
 	}
 	return slices.ContainsFunc(edge.Live, func(l fleet.Live) bool {
 		_, ok := plan.Live{Down: l.Subject, Prefix: l.Prefix}.ToEdge(subj)

@@ -4,6 +4,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/sync/live"
+	"petiole/sync/live/domain"
 )
 
 // liveEdge is the edge's service for live subjects, whose messages cross the link without being
@@ -35,7 +36,7 @@ func (u *Uplink) endLive() {
 // findUnrecorded notes which of an edge's push consumers an earlier release may have created for the hub.
 func (u *Uplink) findUnrecorded() {
 	var err error
-	u.unrecorded, err = live.FindUnrecorded(u.node.Engine.Meta(), u.node.Broker, u.node.Config().LinkSettings())
+	u.unrecorded, err = domain.FindUnrecorded(u.node.Engine.Meta(), u.node.Broker, u.node.Config().LinkSettings())
 	if err != nil {
 		u.node.Log.Warn("push consumers that you create now may stop when `manage` ends; free disk space, and restart", "err", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 	"petiole/sync/live"
+	"petiole/sync/live/domain"
 	"petiole/sync/logs"
 )
 
@@ -33,12 +34,12 @@ type Uplink struct {
 	copies       deniedCopies
 
 	// Only hooks that run under the node's lock for changes use these fields.
-	liveService *live.Edge      // see newLive
-	unrecorded  live.Unrecorded // see findUnrecorded
-	removals    feed.Removals   // the losses of removed imports that the last link could not save
-	settled     *config.Config  // see prepareExports; the first link does not prepare the streams again
-	files       ownFiles        // see noteOwnFile
-	awaitsFile  bool            // checkOwnFile has kept the last link from starting
+	liveService *live.Edge        // see newLive
+	unrecorded  domain.Unrecorded // see findUnrecorded
+	removals    feed.Removals     // the losses of removed imports that the last link could not save
+	settled     *config.Config    // see prepareExports; the first link does not prepare the streams again
+	files       ownFiles          // see noteOwnFile
+	awaitsFile  bool              // checkOwnFile has kept the last link from starting
 }
 
 // Edge returns the program edge: a node with an uplink.

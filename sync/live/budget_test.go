@@ -16,6 +16,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/window"
 )
@@ -116,7 +117,7 @@ func TestBudgetStopsDomains(t *testing.T) {
 			equal(t, domain+": delivered and waiting", counts(), "0 3")
 
 			stop(carrier.UrgencyBulk, carrier.UrgencyLive)
-			for _, op := range []string{"STREAM.NAMES", opPull + "S.C", "$KV.B.key"} {
+			for _, op := range []string{"STREAM.NAMES", "CONSUMER.MSG.NEXT.S.C", "$KV.B.key"} {
 				if answer := c.far.ask("$JS."+domain+".API."+op, ""); !strings.Contains(answer, "monthly budget is used up") {
 					t.Errorf("%s in %s: %s", op, domain, answer)
 				}
@@ -172,7 +173,7 @@ func TestAcksPassAUsedUpBudget(t *testing.T) {
 		equal(t, "jobs left", count(pulled)+count(pushed), 0)
 
 		worker := r.client(plain.broker)
-		for range firstAcks + acksPerDelivery {
+		for range domain.FirstAcks + domain.AcksPerDelivery {
 			r.must(worker.Publish(second.Reply, []byte("+WPI")))
 		}
 		settle()

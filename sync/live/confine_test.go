@@ -13,6 +13,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/retained"
 )
 
@@ -109,7 +110,7 @@ func TestPutThroughADomain(t *testing.T) {
 		shop.ask("$O.FW.C.old", "")
 		purge := func() string { return hub.ask("$JS.s1.API.STREAM.PURGE.OBJ_FW", `{"filter":"$O.FW.C.old"}`) }
 		contains(t, "without an entry", purge(), "no live entry carries")
-		equal(t, "the reason", node.live.Totals().DropReason, refusedHalfObject)
+		equal(t, "the reason", node.live.Totals().DropReason, domain.RefusedHalfObject)
 		e.live.Set(&plan.Settings{Manage: true, Live: []plan.Live{{Down: "$O.FW.>"}}})
 		settle()
 		contains(t, "with one", purge(), `"purged":1`)
@@ -117,16 +118,16 @@ func TestPutThroughADomain(t *testing.T) {
 }
 
 func TestRestartAtATooLargeMessage(t *testing.T) {
-	var r restarts
+	var r domain.Restarts
 	now := time.Now()
 	for i, c := range []struct {
 		ack     string // stream, consumer, deliveries, stream sequence, consumer sequence
 		stalled bool
 	}{{"S.a.1.7.1", false}, {"S.a.2.7.2", false}, {"S.b.1.7.7", false}, {"T.c.1.7.1", false}, {"S.d.1.7.1", true}} {
 		to := fmt.Append(nil, "inbox", i)
-		r.noteTooLarge(&broker.LeafMsg{To: to, Reply: []byte(ackPrefix + c.ack + ".0.0")}, now)
-		equal(t, c.ack, r.stalls(to, now), c.stalled)
-		equal(t, c.ack+", later", r.stalls(to, now.Add(restartStall)), false)
+		r.NoteTooLarge(&broker.LeafMsg{To: to, Reply: []byte("$JS.ACK." + c.ack + ".0.0")}, now)
+		equal(t, c.ack, r.Stalls(to, now), c.stalled)
+		equal(t, c.ack+", later", r.Stalls(to, now.Add(domain.RestartStall)), false)
 	}
 }
 

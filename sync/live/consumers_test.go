@@ -16,8 +16,11 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
+	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
+	"petiole/sync/live/traffic"
 )
 
 func (c client) push(domain, name, to string) {
@@ -96,7 +99,7 @@ func TestConsumerBetweenLeaders(t *testing.T) {
 		node, e := r.single(), r.opened("s1")
 		l, account := node.live.Link("", "s1"), node.broker.Account()
 		r.client(e.broker).listen("_INBOX.x", "")
-		to := l.replyPrefix + e.live.Link().tagInbox("_INBOX.x")
+		to := l.replyPrefix + traffic.NewTagger(e.live.Link().key).Tagged(carrier.UrgencyBulk, "_INBOX.x")
 		lead := func(stream string) (resign func()) {
 			hide := account.ShowPushConsumer(broker.PushConsumer{To: to, Stream: stream, Name: "C"})
 			unwatch := account.WatchListeners(to, "", func(bool) {})
@@ -139,7 +142,7 @@ func TestStoppedConsumerIsNamed(t *testing.T) {
 			e.live.Link().Session().Cancel(&frame.Error{Text: "again"})
 			testwait.Until(t, "the next connection", func() bool { return e.link.Status().Connects > connects })
 		}
-		time.Sleep(2 * askWithin)
+		time.Sleep(2 * domain.AskWithin)
 		r.must(hub.js("").DeleteConsumer(ctx, "J", "DOWN"))
 		r.must(shop.js("").DeleteConsumer(ctx, "J", "UP"))
 		equal(t, "after their deletion", both(), "")
@@ -160,9 +163,9 @@ func TestUnrecordedConsumers(t *testing.T) {
 			shop.jobs("J")
 			old, later := must(hub.SubscribeSync("s1.alarm.old")), must(hub.SubscribeSync("s1.alarm.later"))
 			shop.push("", "OLD", "s1.alarm.old")
-			must(FindUnrecorded(meta, e.broker, atUpgrade))
+			must(domain.FindUnrecorded(meta, e.broker, atUpgrade))
 			shop.push("", "LATER", "s1.alarm.later")
-			e.live.o.Unrecorded = must(FindUnrecorded(meta, e.broker, &plan.Settings{Manage: true})) // the next start
+			e.live.js.Unrecorded = must(domain.FindUnrecorded(meta, e.broker, &plan.Settings{Manage: true})) // the next start
 			e.live.Set(&plan.Settings{Live: entries})
 			settle()
 			equal(t, "jobs", fmt.Sprint(shop.pending("J", old), shop.pending("J", later)), want[:3])
@@ -247,7 +250,7 @@ func TestConsumersOnACrowdedEntry(t *testing.T) {
 		hub.jobs("J")
 		before := must(shop.SubscribeSync("cmd.before"))
 		hub.push("", "BEFORE", "s1.cmd.before")
-		for i := range maxSubjects + 1 {
+		for i := range traffic.MaxSubjects + 1 {
 			must(shop.SubscribeSync(fmt.Sprint("cmd.till.", i)))
 		}
 		hub.push("", "AFTER", "s1.cmd.after")
@@ -288,7 +291,7 @@ func TestInboxPrefixes(t *testing.T) {
 			equal(t, "keys with "+prefix, fmt.Sprint(must(must(hub.js("s1").KeyValue(ctx, "K")).Keys(ctx))), "[price]")
 			hub.Close()
 		}
-		long := `{"deliver_subject":"_INBOX.` + strings.Repeat("x", maxDeliverLength) + `"}`
+		long := `{"deliver_subject":"_INBOX.` + strings.Repeat("x", domain.MaxDeliverLength) + `"}`
 		contains(t, "a long inbox", r.client(node.broker).ask("$JS.s1.API.STREAM.SNAPSHOT.KV_K", long), "at most 256 bytes")
 	})
 }
@@ -366,7 +369,11 @@ func TestStaleTagIsReported(t *testing.T) {
 		node, e := r.single(), r.opened("s1")
 		for here, peer := range map[*Link]client{e.live.Link(): r.client(node.broker), node.live.Link("", "s1"): r.client(e.broker)} {
 			peer.jobs("J")
-			peer.push("", "OLD", here.peerPrefix+(&Link{key: []byte("another key")}).tagInbox("_INBOX.till"))
+			there := e.live.Link()
+			if here == there {
+				there = node.live.Link("", "s1")
+			}
+			peer.push("", "OLD", there.replyPrefix+traffic.NewTagger([]byte("another key")).Tagged(carrier.UrgencyBulk, "_INBOX.till"))
 			contains(t, "the status", here.status().Stopped, `"_INBOX.till" is stopped`)
 			r.must(peer.js("").DeleteConsumer(ctx, "J", "OLD"))
 			settle()
@@ -381,7 +388,7 @@ func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
 		r.rights.Store(permit("{name}.> s2.cmd.feed $JS.API.>", "{name}.> news.>"))
 		node := r.single()
 		var creator atomic.Pointer[plan.Rights]
-		node.live.o.RightsOf = func(func(string) bool) *plan.Rights { return creator.Load() }
+		node.live.js.RightsOf = func(func(string) bool) *plan.Rights { return creator.Load() }
 		hub, fed := r.client(node.broker), must(r.client(r.shop("s2").broker).SubscribeSync("cmd.feed"))
 		hub.jobs("J")
 		r.client(r.opened("s1").broker).push("hub", "P", "s2.cmd.feed")
@@ -422,7 +429,7 @@ func TestConsumerOfReplacedLoginIsReported(t *testing.T) {
 		equal(t, "while it is only offline", len(node.live.Orphans(edges)), 0)
 		edges[1].Name = "s1"
 		contains(t, "beside its successor", fmt.Sprint(node.live.Orphans(edges)), "consumer P of stream J is stopped")
-		node.live.o.RightsOf = func(func(string) bool) *plan.Rights { return new(plan.Rights) }
+		node.live.js.RightsOf = func(func(string) bool) *plan.Rights { return new(plan.Rights) }
 		equal(t, "if it was invited", len(node.live.Orphans(edges)), 0)
 	})
 }

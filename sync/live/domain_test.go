@@ -20,6 +20,7 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/carrier"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
@@ -407,7 +408,7 @@ func TestRemoteWithTheHubsDomain(t *testing.T) {
 		shop.ask("$JS.hub.API.STREAM.DELETE.S", "")
 		equal(t, "at the remote", <-requests, "$JS.hub.API.STREAM.DELETE.S")
 		equal(t, "at the hub", count(kept), 1)
-		equal(t, "the status", e.live.Status().HubAPIRefused, refusedShared)
+		equal(t, "the status", e.live.Status().HubAPIRefused, domain.RefusedShared)
 		remote.Close()
 		equal(t, "without the remote", e.live.Status().HubAPIRefused, "")
 	})

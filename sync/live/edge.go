@@ -17,10 +17,12 @@ import (
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/absent"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/flight"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
+	"petiole/sync/live/writes"
 	"petiole/sync/session"
 )
 
@@ -35,8 +37,8 @@ type EdgeOptions struct {
 	Retained retained.Store
 	// Meta may be nil. The edge then forgets its last connection when it stops.
 	Meta traffic.Meta
-	// Unrecorded is the result of [FindUnrecorded].
-	Unrecorded Unrecorded
+	// Unrecorded is the result of [domain.FindUnrecorded].
+	Unrecorded domain.Unrecorded
 	// Copies says where the edge's server takes the messages that `link { deny }` forbids. It may be nil.
 	Copies *atomic.Pointer[plan.Copies]
 	// MQTTLost is called for each acknowledged MQTT message that the link drops. It must not block, and may be nil.
@@ -52,18 +54,17 @@ type EdgeOptions struct {
 type Edge struct {
 	o     EdgeOptions
 	seed  []byte
-	id    string // identifies this edge in reply subjects at the hub; see replyID
+	id    string // identifies this edge in reply subjects at the hub; see traffic.ReplyID
 	total traffic.Tally
 	other traffic.Tally // counts the messages that belong to no configured live subject, such as replies
 
-	memory    lanes.Memory
-	hold      atomic.Pointer[hold]  // set during a planned change of the connection
-	guard     atomic.Pointer[Guard] // see GuardBuckets
-	inboxes   inboxes
-	absence   *absent.Counter
-	retained  *retained.Edge
-	confirmed confirmedWrites
-	flights   flight.Mark
+	memory   lanes.Memory
+	hold     atomic.Pointer[hold] // set during a planned change of the connection
+	js       domain.Edge
+	writes   *writes.Edge
+	absence  *absent.Counter
+	retained *retained.Edge
+	flights  flight.Mark
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
@@ -73,10 +74,8 @@ type Edge struct {
 	settings *plan.Settings
 	tallies  map[plan.Live]*traffic.Tally // of the entries in the settings; the map is immutable
 	counted  traffic.Tallies
-	past     *past                  // the last connection, until the hub has said what it got; may be nil
-	writes   []*broker.Subscription // handlers that refuse writes to imported buckets while the hub cannot be reached
-	lost     lanes.LostObjects      // the objects of which a write to an import has lost a chunk
-	link     *Link                  // nil without a connection that the hub has welcomed
+	past     *past // the last connection, until the hub has said what it got; may be nil
+	link     *Link // nil without a connection that the hub has welcomed
 
 	crashed       bool                      // the last run has not stopped in order, and Set has not yet marked the entries
 	droppedBefore map[*traffic.Tally]uint64 // the counts when the stop began
@@ -98,6 +97,11 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.retained, e.total.MQTTLost = retained.NewEdge(o.Retained, o.Meta, o.Log), o.MQTTLost
 	e.absence = absent.NewCounter(o.Meta, e.retained.Missed(), e.tallyFor, o.Log)
 	e.other.Parent, e.counted = &e.total, traffic.Tallies{}
+	e.js = domain.Edge{Broker: o.Broker, Log: o.Log, Serves: o.Serves, Unrecorded: o.Unrecorded}
+	e.writes = writes.NewEdge(writes.EdgeOptions{Broker: o.Broker, Tally: &e.other, Conn: e.writeConn, Settings: func() *plan.Settings {
+		settings, _ := e.current()
+		return settings
+	}})
 	e.restore()
 	e.flights.Restore(o.Meta, o.MQTTUnsure)
 	e.memory.Limit.Store(lanes.EdgeMemory)
@@ -128,9 +132,9 @@ func (e *Edge) Set(s *plan.Settings) {
 	}
 	e.settings, e.tallies, e.crashed = s, tallies, false
 	e.mu.Unlock()
-	e.handleWrites(s)
+	e.writes.HandleBuckets(s)
 	if !s.HubAPI && e.Link() == nil {
-		e.inboxes.clear()
+		e.js.ForgetPulls()
 	}
 	e.absence.Restore(e.o.Broker)
 	e.Refresh()
@@ -174,9 +178,10 @@ func (e *Edge) current() (*plan.Settings, map[plan.Live]*traffic.Tally) {
 // Attach registers the service with the session of a new connection.
 func (e *Edge) Attach(s *session.Session) {
 	l := newLink(s, &e.other, &e.memory, e.o.Log, e.o.without)
-	l.decide, l.domains.own = func() { e.offer(l) }, e.o.Broker.Settings().Domain
-	l.edge, l.payloadLimit = e, func() int { return e.o.Broker.Settings().MaxPayload }
-	l.inboxes, l.domains.serves = &e.inboxes, e.o.Serves
+	l.decide = func() { e.offer(l) }
+	l.edge, l.sizes.configured = e, func() int { return e.o.Broker.Settings().MaxPayload }
+	l.js = e.js.NewPeer(s, domainLink{l}, &l.interest, l.tally)
+	l.writes = e.writes.NewConn(s, writeLink{l})
 	l.answered = func() {
 		e.checkInterest(l)
 		l.tryResume()
@@ -220,9 +225,9 @@ func (e *Edge) offer(l *Link) {
 	}
 	if !l.started {
 		l.started, l.connection = true, rand.Uint64()
-		l.setLimit(l.payloadLimit())
+		l.sizes.update()
 		l.s.EnableWindow()
-		start := notice{MaxPayload: int(l.maxPayload.Load()), Connection: l.connection}
+		start := notice{MaxPayload: int(l.sizes.own.Load()), Connection: l.connection}
 		e.mu.Lock()
 		if p := e.past; p != nil {
 			start.Earlier, start.HeldAt = p.arrivals(), p.heldAt
@@ -276,20 +281,20 @@ func (e *Edge) onNotice(l *Link, n *notice) error {
 		l.log.Warn("live subjects wait for the hub", "reason", l.waiting)
 	case n.MaxPayload > 0 && l.Leaf() == nil:
 		account := cmp.Or(l.Settings().Account, accounts.Global)
-		l.key = traffic.DeriveKey(e.seed, "", account)
-		l.peerLimit.Store(int64(n.MaxPayload))
-		l.limitOfJWT.Store(int64(n.LimitOfJWT))
+		replies := domain.Replies{Key: traffic.DeriveKey(e.seed, "", account), ID: broker.LinkHubID, PeerID: e.id}
+		l.sizes.peer.Store(int64(n.MaxPayload))
+		l.sizes.ofJWT.Store(int64(n.LimitOfJWT))
 		p := e.swapPast(nil)
 		p.settle(n.Earlier, func(pastFlow, uint64, bool) {})
 		l.lanes.RefuseObjects(p.brokenObjects(n.Earlier))
 		o := broker.LeafOptions{Name: "hub", Kind: broker.Uplink{}, Client: broker.ClientInfo{Name: "hub", Headers: true}}
-		if err := l.open(e.o.Broker.Account().Named(account), o, broker.LinkHubID, e.id, e.hold.Load()); err != nil {
+		if err := l.open(e.o.Broker.Account().Named(account), o, replies, e.hold.Load()); err != nil {
 			return err
 		}
 		if p != nil {
-			l.resumePulls(p.pulls)
+			l.js.ResumePulls(p.pulls)
 		}
-		l.watchStrays()
+		l.js.WatchStrays()
 		l.resumeDue = n.Holds || l.inherits != nil
 	case en != nil && l.Leaf() != nil:
 		en.accepted, en.refused = n.Refused == "", display.Readable(n.Refused)

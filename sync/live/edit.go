@@ -33,7 +33,7 @@ func (l *Link) allEntries() []*entry {
 
 // linger keeps an entry's subscriptions until the peer has announced their successors. The caller holds l.work.
 func (l *Link) linger(e *entry) {
-	if len(l.lingering) < maxLinkInterest {
+	if len(l.lingering) < traffic.MaxLinkInterest {
 		for item, sub := range e.peer {
 			if sub != nil {
 				l.lingering, e.peer[item] = append(l.lingering, sub), nil
@@ -122,15 +122,9 @@ func (l *Link) inGrace(e *entry) bool {
 
 // announceLimit tells the peer this end's max_payload, if a reload has changed it. The caller holds l.work.
 func (l *Link) announceLimit() {
-	if n := l.payloadLimit(); l.setLimit(n) && l.s.Has(frame.FeatureLiveChanges) {
-		l.notify(notice{Limit: max(n, 1)})
+	if l.sizes.update() && l.s.Has(frame.FeatureLiveChanges) {
+		l.notify(notice{Limit: max(int(l.sizes.own.Load()), 1)})
 	}
-}
-
-// setLimit sets this end's max_payload, and reports whether it has changed. The caller holds l.work.
-func (l *Link) setLimit(n int) (changed bool) {
-	l.frameLimit.Store(max(l.frameLimit.Load(), int64(n+traffic.MaxEnvelope)))
-	return l.maxPayload.Swap(int64(n)) != int64(n)
 }
 
 // appendPlanned appends the parts of a subscription that the planned patterns have, unless the list has them.

@@ -99,7 +99,7 @@ func TestNextWithALongAckNeedsTheRight(t *testing.T) {
 			{"_.HASH.J.own", "+NXT 5", true},
 			{"_.HASH.J.far", "+NXT 5", false},
 		} {
-			node.broker.Account().Publish("job", ackPrefix+c.consumer+".1.1.1.0.0", nil, []byte(c.ack))
+			node.broker.Account().Publish("job", "$JS.ACK."+c.consumer+".1.1.1.0.0", nil, []byte(c.ack))
 			equal(t, c.ack+" for "+c.consumer, acks() != "", c.arrives)
 		}
 	})

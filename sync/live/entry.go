@@ -11,6 +11,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
@@ -18,7 +19,7 @@ import (
 // entry is a [traffic.Entry] with its verdict and its subscriptions.
 type entry struct {
 	traffic.Entry
-	consumers entryConsumers
+	consumers *domain.Consumers
 
 	// The mutex Link.work guards these fields.
 	accepted      bool
@@ -40,6 +41,7 @@ func (l *Link) newEntry(channel uint64, live plan.Live, t *traffic.Tally) *entry
 	if l.id != nil {
 		e.LocalPrefix = live.ToHub("")
 	}
+	e.consumers = l.js.NewConsumers(&e.Entry)
 	if l.entries == nil {
 		l.entries = map[uint64]*entry{}
 	}
@@ -67,7 +69,7 @@ func (t *table) forLanes() *lanes.Table {
 	return &lanes.Table{Outbound: outbound, UrgencyOf: func(to []byte) (carrier.Urgency, bool) {
 		for _, e := range t.outbound {
 			if traffic.HasPrefix(to, e.LocalPrefix) && e.Pattern.Matches(to[len(e.LocalPrefix):]) {
-				delivery, _ := e.consumers.lookup(to)
+				delivery, _ := e.consumers.Lookup(to)
 				return e.UrgencyFor(to, delivery), true
 			}
 		}
@@ -100,7 +102,7 @@ func (l *Link) applyEntries() {
 			e.NoteRights(l.id.Rights())
 		}
 		if e.isActive() && e.Outbound {
-			l.applyConsumers(e)
+			e.consumers.Apply()
 			t.outbound = append(t.outbound, e)
 		} else if e.isActive() {
 			t.inbound[e.Channel] = e
@@ -127,7 +129,11 @@ func (l *Link) applyEntries() {
 // end's subscriptions.
 func (l *Link) stop(e *entry) {
 	l.forgetPeer(e)
-	l.stopConsumers(e)
+	e.consumers.Stop()
+	for _, cancel := range e.pins {
+		cancel()
+	}
+	e.pins = nil
 	if e.unwatch != nil {
 		e.unwatch()
 		e.unwatch = nil
@@ -147,10 +153,10 @@ func (l *Link) watch(e *entry) {
 	if current {
 		return
 	}
-	a := &announcer{channel: e.Channel, prefix: e.LocalPrefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: maxMembers, high: e.Priority == plan.High}
+	a := &announcer{channel: e.Channel, prefix: e.LocalPrefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: traffic.MaxMembers, high: e.Priority == plan.High}
 	a.tellsStandby, a.tellsCrowded = l.s.Has(frame.FeatureStandby), l.s.Has(frame.FeatureLiveChanges)
 	if !l.s.Has(frame.FeatureLiveChanges) {
-		a.maxMembers = maxSubjects
+		a.maxMembers = traffic.MaxSubjects
 	}
 	unwatch, err := l.Leaf().WatchAccess(a.prefix+a.pattern, l.mqtt.leaders.Outlast(l.s, l.account.Name(), a.prefix+a.pattern, func(in broker.Interest, present bool) {
 		if l.interest.observe(a, in, present) {
@@ -179,20 +185,12 @@ func (l *Link) onInterest(content []byte) error {
 	for _, c := range changes {
 		switch e := l.entries[c.Channel]; {
 		case l.Leaf() == nil:
-		case c.Channel == traffic.ChannelConsumers:
-			l.changeConsumer(c)
-		case c.Channel == traffic.ChannelListeners:
-			l.changeListener(c)
-		case c.Channel == traffic.ChannelPulls && l.s.Has(frame.FeatureLiveChanges):
-			l.changePulls(c)
 		case c.Channel == traffic.ChannelCrowded:
 			l.changeCrowded(c)
 		case c.Channel == traffic.ChannelAsk:
 			l.changePin(c)
-		case c.Channel == traffic.ChannelResume && l.id != nil:
-			l.inboxes.resume(c)
-		case c.Channel == traffic.ChannelInherited && l.id == nil:
-			l.changeInherited(c)
+		case c.Channel < traffic.FirstEntry:
+			l.js.Change(c)
 		case e != nil && e.Outbound && e.isActive(): // the entry may have ended while the frame was under way
 			if e.broken = l.changePeer(e, c); e.broken != "" {
 				l.refresh()
@@ -221,7 +219,7 @@ func (l *Link) onInterest(content []byte) error {
 const brokenOverfull = "the clients at the other end have more than 32,768 subscriptions under the link's entries; the entry returns when half have ended, or use fewer entries, with wildcards"
 
 // hasRoom reports whether the entries that are off for brokenOverfull may return. The caller holds l.work.
-func (l *Link) hasRoom() bool { return l.peerItems <= maxLinkInterest/2 }
+func (l *Link) hasRoom() bool { return l.peerItems <= traffic.MaxLinkInterest/2 }
 
 // changePeer applies one change of the peer's subscriptions under the live subject e. If the change
 // is invalid or exceeds a limit, it returns the reason to switch e off.
@@ -236,13 +234,13 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 	case c.Op == frame.InterestRemove:
 		l.forgetItem(e, item)
 	case known:
-	case len(c.Subject)+len(c.Queue) > maxInterest, !subject.Valid(c.Subject), !subject.Subset(c.Subject, e.Subject()), e.Broadcast != "" && c.Queue != "":
+	case len(c.Subject)+len(c.Queue) > traffic.MaxInterest, !subject.Valid(c.Subject), !subject.Subset(c.Subject, e.Subject()), e.Broadcast != "" && c.Queue != "":
 		return "the other end has announced a subscription that the entry does not cover"
 	case c.Access != "" && guard.ParseAccess(c.Access) == nil:
 		return "the other end has announced a subscription with invalid permissions"
-	case len(e.peer) >= maxPeerInterest:
+	case len(e.peer) >= traffic.MaxPeerInterest:
 		return "the other end has announced too many subscriptions for one entry"
-	case l.peerItems >= maxLinkInterest:
+	case l.peerItems >= traffic.MaxLinkInterest:
 		l.overfull = true
 		return brokenOverfull
 	default:
@@ -259,7 +257,7 @@ func (l *Link) changePeer(e *entry, c frame.Interest) (broken string) {
 // while the peer does not answer, or the edge lacks the right to subscribe.
 func (l *Link) subscribe(e *entry, item broker.Interest) {
 	sub, subj := e.peer[item], e.LocalPrefix+item.Subject
-	away := l.Away() && (item.Queue != "" || !l.bridges(e, []byte(subj))) // a group may have members elsewhere
+	away := l.Away() && (item.Queue != "" || !e.consumers.Bridges([]byte(subj))) // a group may have members elsewhere
 	if away || l.id != nil && !e.narrowed && !l.id.Rights().MaySubscribe(subj, item.Queue) {
 		if sub != nil {
 			sub.Close()
@@ -267,7 +265,7 @@ func (l *Link) subscribe(e *entry, item broker.Interest) {
 		e.peer[item] = nil
 		return
 	}
-	_, revoked := e.consumers.lookup([]byte(subj))
+	_, revoked := e.consumers.Lookup([]byte(subj))
 	noListener := revoked || overhears(item)
 	spare := !noListener && l.isSpare(e, item)
 	if sub != nil && noListener == (sub.Interest().Subject != subj) && spare == sub.IsSpare() {
@@ -314,7 +312,7 @@ func (l *Link) forgetPeer(e *entry) {
 		l.forgetItem(e, item)
 	}
 	e.peerOverflows = false
-	e.consumers.crowded.Store(false)
+	e.consumers.SetCrowded(false)
 }
 
 // advance records that the peer's subscription changes up to version have been applied, and wakes

@@ -18,13 +18,7 @@ import (
 // sent or counted.
 
 // Crossing describes what a link does with a message.
-type Crossing struct {
-	Entry     string // the configured live subject that matches the message, such as "up alarm.>"; empty if there is none
-	Domain    string // the JetStream domain that the message is a request for; set only if Entry is empty
-	Subject   string // the message's subject at the other end, if it is known
-	Stopped   string // why the message does not cross; empty if it does
-	Condition string // what must also hold for the message to cross, and only the other end knows
-}
+type Crossing = traffic.Crossing
 
 // Results for messages that match no configured live subject.
 var (
@@ -39,27 +33,22 @@ func (l *Link) Outgoing(subj string, offered bool) Crossing {
 	l.work.Lock()
 	defer l.work.Unlock()
 	c, e := l.covering(subj, true)
-	if request, ok := l.toDomain(subj); ok && e == nil {
+	if request, ok := l.js.ToDomain(subj, l.waiting, l.refusesWrite); ok && e == nil {
 		if !offered {
 			request.Stopped = cmp.Or(request.Stopped, "a newer connection serves this domain")
 		}
-		request.Stopped = cmp.Or(request.Stopped, l.lanes.WhyOverBudget(l.urgencyOf(subj)))
+		request.Stopped = cmp.Or(request.Stopped, l.lanes.WhyOverBudget(l.routeOf(subj).Urgency))
 		return request
 	}
 	if offered {
-		c.Stopped = l.lanes.WhyOverBudget(l.urgencyOf(subj))
-		if e != nil && e.consumers.crowded.Load() {
+		c.Stopped = l.lanes.WhyOverBudget(l.routeOf(subj).Urgency)
+		if e != nil && e.consumers.Crowded() {
 			c.Condition = "if a client there subscribes to it: the entry has too many subscriptions to list"
 		}
 	} else if c.Stopped == "" {
 		c.Stopped = cmp.Or(l.Why(subj), e.whyNotOffered(subj))
 	}
 	return c
-}
-
-// urgencyOf returns the urgency with which the link would send a message on subj.
-func (l *Link) urgencyOf(subj string) carrier.Urgency {
-	return l.routeOf(subj).Urgency
 }
 
 // whyNotOffered explains why the broker would not route a message on subj to the link, although the
@@ -93,7 +82,7 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 		}
 		f = &frame.Message{Channel: e.Channel, Subject: []byte(subj[len(e.LocalPrefix):]), Request: true}
 	} else {
-		c, f = l.fromDomain(subj)
+		c, f = l.js.FromDomain(subj, l.waiting)
 	}
 	l.work.Unlock()
 	if c.Stopped != "" {

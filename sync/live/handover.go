@@ -136,13 +136,6 @@ func (l *Link) sayFarewell(ctx context.Context, topic string) {
 	l.drained, l.heldAt = drained, peer.Node
 }
 
-// awaitHandover waits until a planned change of the connection is over.
-func (e *Edge) awaitHandover() {
-	if h := e.hold.Load(); h != nil {
-		<-h.done
-	}
-}
-
 // onLeave answers the edge's request to leave.
 func (h *Hub) onLeave(ctx context.Context, l *Link, request []byte) ([]byte, error) {
 	var edge farewell

@@ -21,6 +21,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/flight"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
@@ -71,9 +72,8 @@ type HubOptions struct {
 
 // Hub is one node's end of the live subjects of all its edges.
 type Hub struct {
-	o         HubOptions
-	total     traffic.Tally
-	nodesLost atomic.Uint64 // number of calls of NodeLost
+	o     HubOptions
+	total traffic.Tally
 
 	memory   lanes.Memory
 	retained *retained.Hub
@@ -81,7 +81,7 @@ type Hub struct {
 	leaders  *flight.Leaders // may be nil
 	absent   *absent.Hub
 
-	schedules scheduleGate
+	js domain.Hub
 
 	stopped atomic.Bool // set by Save
 
@@ -108,6 +108,7 @@ func NewHub(o HubOptions) *Hub {
 		o.Meta = nil
 	}
 	h := &Hub{o: o, links: map[*auth.Identity]*Link{}, past: map[traffic.Device]*past{}, holds: map[traffic.Device]*hold{}}
+	h.js = domain.Hub{Broker: o.Broker, Invited: o.Invited, SharesToken: o.SharesToken, RightsOf: o.RightsOf}
 	h.total.MQTTLost = o.MQTTLost
 	h.retained = retained.NewHub(retained.HubOptions{Store: o.Retained, Meta: o.Meta, Log: o.Log, Stopped: h.stopped.Load, Renewed: h.shareRenewals})
 	h.memory.Limit.Store(lanes.HubMemory)
@@ -133,15 +134,14 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	l := newLink(s, &traffic.Tally{Parent: &traffic.Tally{Parent: &h.total}}, &h.memory, h.o.Log, h.o.without)
 	l.claims = claims{id: id, hub: &h.o, changed: l.refresher.soon}
 	l.hub, l.id, l.decide, l.tallies = h, id, l.judge, traffic.Tallies{}
-	l.inboxes = new(inboxes)
-	l.payloadLimit = func() int {
+	l.js = h.js.NewPeer(s, id, domainLink{l}, &l.interest, l.tally)
+	l.sizes.configured = func() int {
 		limit := h.o.Broker.Settings().MaxPayload
 		if g := id.Grant(); g != nil && g.Payload != 0 {
 			return min(limit, max(g.Payload, 0))
 		}
 		return limit
 	}
-	l.domains.own, l.domains.term = h.o.Broker.Settings().Domain, uint64(time.Now().UnixNano())
 	service := l.service(func(n *notice) error { return h.onNotice(l, n) })
 	service.Review = l.Refresh
 	service.Requests[drainTopic], service.Notices[drainTopic] = l.onDrain, func([]byte) { l.lanes.EndDrain() }
@@ -156,7 +156,6 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	}
 	service.Closed = func() {
 		p := l.close()
-		l.inboxes.clear()
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(h.links, id)
@@ -178,7 +177,8 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 	switch {
 	case n.MaxPayload > 0 && !l.started:
 		l.started, l.connection = true, n.Connection
-		l.peerLimit.Store(int64(n.MaxPayload))
+		l.js.Start()
+		l.sizes.peer.Store(int64(n.MaxPayload))
 		p := h.takePast(deviceOf(l.id))
 		l.mqtt.earlier = n.Earlier
 		l.settleAtHub(p, n.Earlier)
@@ -281,18 +281,19 @@ func (h *Hub) start(l *Link, n *notice, earlier *arrivals) error {
 	}
 	l.work.Lock()
 	defer l.work.Unlock()
-	l.key = traffic.DeriveKey(key, id.EdgeID, account)
-	l.setLimit(l.payloadLimit())
-	l.formerPrefixes = h.formerPrefixes(l)
-	if err := l.open(h.o.Broker.Account().Named(account), o, traffic.ReplyID(id.EdgeID), broker.LinkHubID, held); err != nil {
+	l.sizes.update()
+	replies := domain.Replies{Key: traffic.DeriveKey(key, id.EdgeID, account), ID: traffic.ReplyID(id.EdgeID), PeerID: broker.LinkHubID, Former: h.formerIDs(l)}
+	if err := l.open(h.o.Broker.Account().Named(account), o, replies, held); err != nil {
 		return err
 	}
-	l.keepAliases()
+	if l.inherits != nil && l.inherits.from != nil {
+		l.js.KeepAliases(l.inherits.from.js)
+	}
 	moved := n.Earlier != nil && (earlier == nil || earlier.Connection != n.Earlier.Connection)
 	if moved && l.inherits == nil && h.o.Nodes != nil {
 		h.o.Nodes.SkipEarlier(l.Leaf())
 	}
-	start := notice{MaxPayload: max(int(l.maxPayload.Load()), 1), Earlier: earlier, Holds: l.inherits != nil}
+	start := notice{MaxPayload: max(int(l.sizes.own.Load()), 1), Earlier: earlier, Holds: l.inherits != nil}
 	if g := id.Grant(); g != nil && g.Payload != 0 {
 		start.LimitOfJWT = max(g.Payload, 1)
 	}
@@ -339,44 +340,29 @@ func (l *Link) judge() {
 	}
 }
 
-const applyPlan = "the hub's plan has withdrawn that, and the edge has not applied it: see `edge plan`, and `edge plan accept` if it waits"
-
 // remedy returns advice for an entry that the edge's rights do not cover.
 func (l *Link) remedy(e *entry) string {
 	switch {
 	case !l.id.Invited():
-		return l.loginRemedy()
+		return l.js.LoginRemedy()
 	case e.planned:
-		return applyPlan
+		return domain.ApplyPlan
 	case e.IsUp():
 		return fmt.Sprintf("permit it with `hub edges set '%s' --publish '%s'`", l.id.Name, e.HubSubject())
 	}
 	return fmt.Sprintf("permit it with `hub edges set '%s' --subscribe '%s'`", l.id.Name, e.HubSubject())
 }
 
-// loginRemedy returns advice on how to give a right to an edge that was not invited.
-func (l *Link) loginRemedy() string {
-	switch {
-	case l.hub.o.Invited(l.id.Account, l.id.Token()):
-		return fmt.Sprintf("the name %q belongs to an invited edge, so this one has no rights; give it another server_name", l.id.Token())
-	case l.id.Grant() == nil:
-		return "add it to the permissions of this user in the hub's `edges { users }`"
-	case l.id.Rights().IsZero():
-		return "set `edges { jwt_rights: true }` at the hub, so that the permissions in the user's JWT apply"
-	}
-	return "permit it in the user's JWT, and run `edge reload` after replacing the edge's credentials"
-}
-
 // NodeLost tells the edges that use the hub's JetStream that another node has gone. Their mirrors
 // and sources then create new consumers, instead of waiting for missed heartbeats. Another
 // node takes over the counting for that node's edges.
 func (h *Hub) NodeLost() {
-	h.nodesLost.Add(1)
+	h.js.NodeLost()
 	h.rescanRetained()
 	h.absent.NodeLost()
 	for _, l := range h.all() {
 		l.work.Lock()
-		if l.domains.heard.HubAPI {
+		if l.js.UsesHubAPI() {
 			l.refresh()
 		}
 		l.work.Unlock()
@@ -427,3 +413,13 @@ func (h *Hub) Links() (list []LinkStatus) {
 
 // Totals counts the messages of all edges since NewHub.
 func (h *Hub) Totals() Counters { return h.total.Counters() }
+
+// formerIDs returns the [traffic.ReplyID] of each device that the edge has replaced.
+func (h *Hub) formerIDs(l *Link) (ids []string) {
+	if h.o.Replaced != nil && l.s.Has(frame.FeatureLiveChanges) {
+		for _, key := range h.o.Replaced(l.id.EdgeID) {
+			ids = append(ids, traffic.ReplyID(key))
+		}
+	}
+	return ids
+}

@@ -12,20 +12,6 @@ import (
 	"petiole/sync/live/traffic"
 )
 
-// Limits on the subscriptions that one end announces to its peer. An entry is one configured live
-// subject.
-const (
-	maxSubjects = 256  // subjects without a queue group under one entry; beyond that the entry's whole pattern is announced instead
-	maxGroups   = 256  // queue groups under one entry; further ones get nothing
-	maxMembers  = 2048 // pairs of subject and queue group under one entry; beyond that each group is announced with the entry's pattern
-	maxInterest = 512  // limit in bytes on the length of one subscription's subject and queue group together
-
-	// An end announces new subscriptions before it withdraws old ones, so the peer must briefly
-	// hold twice the limit for one entry.
-	maxPeerInterest = 2 * (2*maxSubjects + maxMembers)
-	maxLinkInterest = 32 << 10 // limit on the subscriptions that the peer may announce under all live subjects together
-)
-
 // announcer decides which of this end's subscriptions under one configured live subject to announce
 // to the peer. It does no I/O.
 type announcer struct {
@@ -38,12 +24,12 @@ type announcer struct {
 
 	maxMembers   int  // older peers take fewer
 	tellsStandby bool // the peer tells absent sessions from subscribers, and knows their access
-	tellsCrowded bool // the peer knows channelCrowded
+	tellsCrowded bool // the peer knows traffic.ChannelCrowded
 
 	plain, members interestSet
 	standby        interestSet             // like plain, for MQTT sessions, which may be away
 	groups         interestSet             // each queue group with the entry's pattern
-	pinned         map[broker.Interest]int // the subscriptions that are announced although they are too many; see consumers.go
+	pinned         map[broker.Interest]int // the subscriptions that are announced although they are too many; see pins.go
 
 	sent     map[broker.Interest]struct{} // the subscriptions announced to the peer so far; nil before the first announcement
 	overflow bool                         // the peer has been told that there are too many queue groups to announce
@@ -68,7 +54,7 @@ func (s *interestSet) over() bool { return s.overAt > 0 || s.long > 0 }
 
 // change adds delta to the item's count, and reports whether the peer must be sent an update.
 func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
-	if len(item.Subject)+len(item.Queue) > maxInterest {
+	if len(item.Subject)+len(item.Queue) > traffic.MaxInterest {
 		s.long += delta
 		return s.long == max(delta, 0)
 	}
@@ -117,10 +103,10 @@ func (a *announcer) change(in broker.Interest, present bool) (changed bool) {
 		if item.Standby {
 			set = &a.standby
 		}
-		changed = set.change(item, delta, maxSubjects)
+		changed = set.change(item, delta, traffic.MaxSubjects)
 	} else {
 		changed = a.members.change(item, delta, a.maxMembers)
-		changed = a.groups.change(broker.Interest{Subject: a.pattern, Queue: item.Queue}, delta, maxGroups) || changed
+		changed = a.groups.change(broker.Interest{Subject: a.pattern, Queue: item.Queue}, delta, traffic.MaxGroups) || changed
 	}
 	a.dirty, a.gained = a.dirty || changed, a.gained || changed && present
 	return changed
@@ -138,7 +124,7 @@ func (a *announcer) pin(item broker.Interest, present bool) {
 		a.pinned = map[broker.Interest]int{}
 	}
 	delete(a.pinned, item)
-	if present && len(a.pinned) < maxSubjects && len(item.Subject)+len(item.Queue) <= maxInterest && (item.Queue == "" || !a.broadcast) {
+	if present && len(a.pinned) < traffic.MaxSubjects && len(item.Subject)+len(item.Queue) <= traffic.MaxInterest && (item.Queue == "" || !a.broadcast) {
 		a.pinned[item] = 1
 	}
 	a.dirty = true
@@ -162,13 +148,13 @@ func (s *interestSet) halved() bool { return s.overAt > 0 && s.count <= s.overAt
 // overflows reports whether the entry has too many queue groups.
 func (a *announcer) overflows() bool { return a.groups.over() }
 
-// fitting returns the members of at most maxGroups queue groups. It prefers the groups that the peer knows,
+// fitting returns the members of at most traffic.MaxGroups queue groups. It prefers the groups that the peer knows,
 // so that a newcomer displaces none.
 func (a *announcer) fitting(members map[broker.Interest]int) map[broker.Interest]int {
 	groups, fit := map[string]bool{}, map[broker.Interest]int{}
 	for _, onlyKnown := range []bool{true, false} {
 		for item, n := range members {
-			if _, known := a.sent[item]; (known || !onlyKnown) && (groups[item.Queue] || len(groups) < maxGroups) {
+			if _, known := a.sent[item]; (known || !onlyKnown) && (groups[item.Queue] || len(groups) < traffic.MaxGroups) {
 				groups[item.Queue], fit[item] = true, n
 			}
 		}
@@ -222,7 +208,7 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 	}
 	if crowded := a.tellsCrowded && (a.plain.over() || a.members.over()); crowded != a.crowded {
 		a.crowded = crowded
-		dst = append(dst, frame.Interest{Op: interestOp(crowded), Channel: traffic.ChannelCrowded, Subject: channelName(a.channel)})
+		dst = append(dst, frame.Interest{Op: traffic.InterestOp(crowded), Channel: traffic.ChannelCrowded, Subject: traffic.ChannelName(a.channel)})
 	}
 	plain := a.plain.items
 	if a.plain.over() {

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"
 )
 
@@ -79,12 +80,12 @@ func TestShopsAreIsolated(t *testing.T) {
 		var frames []frame.Message
 		var interest []frame.Interest
 		for _, s := range subjects {
-			thief.publish(s, "$JS.hub.API."+s, "$JS.hub.API."+strings.TrimPrefix(s, apiPrefix))
-			forms := []string{s, strings.TrimPrefix(s, apiPrefix), strings.TrimPrefix(s, "_PR_.UP."), strings.TrimPrefix(s, node.live.Link("", "s2").replyPrefix)}
+			thief.publish(s, "$JS.hub.API."+s, "$JS.hub.API."+strings.TrimPrefix(s, domain.APIPrefix))
+			forms := []string{s, strings.TrimPrefix(s, domain.APIPrefix), strings.TrimPrefix(s, "_PR_.UP."), strings.TrimPrefix(s, node.live.Link("", "s2").replyPrefix)}
 			for _, tag := range tags {
 				forms = append(forms, tag+"."+s)
-				if rest, ok := strings.CutPrefix(s, ackPrefix+"hub."); ok {
-					forms = append(forms, tag+"."+ackPrefix+rest[traffic.TagLength+1:])
+				if rest, ok := strings.CutPrefix(s, "$JS.ACK.hub."); ok {
+					forms = append(forms, tag+"."+"$JS.ACK."+rest[traffic.TagLength+1:])
 				}
 			}
 			for _, form := range forms {
@@ -96,7 +97,7 @@ func TestShopsAreIsolated(t *testing.T) {
 				}
 			}
 			frames = append(frames, frame.Message{Channel: traffic.ChannelAPI, Subject: []byte("CONSUMER.MSG.NEXT.Js1.C"), Reply: []byte(s), Request: true})
-			if !isInbox(s) {
+			if !domain.IsInbox(s) {
 				contains(t, "deliver subject "+s, thief.ask("$JS.hub.API.CONSUMER.CREATE.Js1.D", `{"stream_name":"Js1","config":{"deliver_subject":"`+s+`"}}`), "does not permit")
 			}
 		}
@@ -104,14 +105,14 @@ func TestShopsAreIsolated(t *testing.T) {
 			`{"config":{"deliver_subject":"_INBOX.victim"}}`, `{"CONFIG":{"Deliver_Subject":"_INBOX.victim"}}`,
 			`{"config":{"deliver_subject":"_INBOX.victim"},"config":{}}`, `{"config":{"deliver_subject":"_INBOX.victim"}} {}`,
 		} {
-			equal(t, "refused: "+body, node.live.Link("", "s1").refusesDeliverSubject([]byte("CONSUMER.CREATE.Js1"), []byte(body)) != "", true)
+			equal(t, "refused: "+body, node.live.Link("", "s1").js.RefusesDeliverSubject([]byte("CONSUMER.CREATE.Js1"), []byte(body)) != "", true)
 		}
 		r.sendRaw(one.live.Link(), frames...)
 		one.live.Link().s.Send(func(b []byte) []byte { return frame.AppendInterest(b, 0, interest) })
 		contains(t, "a purge by header", thief.ask("$JS.hub.API.$KV.s1.a", "", "Nats-Rollup", "all"), "STREAM.PURGE.KV_s1")
 		for _, block := range []string{"NATS/1.0\r\n\r\nNats-Rollup: all\r\n\r\n", "Nats-Rollup: all\r\n\r\n"} {
 			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte(block)}
-			contains(t, "a purge in a malformed header block", node.live.Link("", "s1").refusesHeaders(put), "STREAM.PURGE.KV_s1")
+			contains(t, "a purge in a malformed header block", node.live.Link("", "s1").js.RefusesHeaders(put), "STREAM.PURGE.KV_s1")
 		}
 		for _, c := range []struct {
 			lines     string
@@ -132,11 +133,11 @@ func TestShopsAreIsolated(t *testing.T) {
 			{"\r\nNats-Scheduler: $KV.s2.b\r\nNats-Schedule-Next: purge", false},
 		} {
 			put := &broker.LeafMsg{Subject: []byte("$KV.s1.a"), Header: []byte("NATS/1.0\r\n" + c.lines + "\r\n\r\n")}
-			equal(t, "permitted: "+c.lines, node.live.Link("", "s1").refusesHeaders(put) == "", c.permitted)
+			equal(t, "permitted: "+c.lines, node.live.Link("", "s1").js.RefusesHeaders(put) == "", c.permitted)
 		}
 		for pattern, permitted := range map[string]bool{"$KV.s1.*": true, "$KV.*.a": false} {
 			put := &broker.LeafMsg{Subject: []byte(pattern), Header: []byte("NATS/1.0\r\nNats-Rollup: sub\r\n\r\n")}
-			equal(t, "permitted: a rollup of "+pattern, node.live.Link("", "s1").refusesHeaders(put) == "", permitted)
+			equal(t, "permitted: a rollup of "+pattern, node.live.Link("", "s1").js.RefusesHeaders(put) == "", permitted)
 		}
 		contains(t, "a pull", thief.ask("$JS.hub.API.CONSUMER.MSG.NEXT.Js2.C", ""), "does not permit")
 
@@ -194,8 +195,8 @@ func TestPeerCannotBorrowRights(t *testing.T) {
 		const remove = "$JS.API.STREAM.DELETE.S"
 		s, alarms := hub.fill("S", jetstream.LimitsPolicy, 1, 1), must(hub.SubscribeSync("s1.alarm.a"))
 		settle()
-		r.must(shop.PublishMsg(&nats.Msg{Subject: "alarm.a", Header: nats.Header{headerStalled: {"a", remove}}}))
-		equal(t, "stalled", fmt.Sprint(must(alarms.NextMsg(time.Second)).Header.Values(headerStalled)), "["+l.replyPrefix+"a]")
+		r.must(shop.PublishMsg(&nats.Msg{Subject: "alarm.a", Header: nats.Header{domain.HeaderStalled: {"a", remove}}}))
+		equal(t, "stalled", fmt.Sprint(must(alarms.NextMsg(time.Second)).Header.Values(domain.HeaderStalled)), "["+l.replyPrefix+"a]")
 
 		const flow = "$JS.FC.S.C.1"
 		tag := l.newCodec().tags.Append(nil, carrier.UrgencyBulk, []byte(flow))
@@ -208,7 +209,7 @@ func TestPeerCannotBorrowRights(t *testing.T) {
 		settle()
 		r.sendRaw(l, frame.Message{Channel: traffic.ChannelAPI, Subject: []byte("STREAM.DELETE.S"), Request: true})
 		settle()
-		equal(t, "refusal", e.live.Status().DropReason, refusedManage)
+		equal(t, "refusal", e.live.Status().DropReason, domain.RefusedManage)
 		equal(t, "messages at the edge", count(s), 1)
 	})
 }
@@ -227,7 +228,7 @@ func TestStalledHeartbeat(t *testing.T) {
 		for got := 0; got < 40 && stalls < 10; {
 			if m := must(sub.NextMsg(time.Minute)); len(m.Data) > 0 {
 				got++
-			} else if to := m.Header.Get(headerStalled); to != "" {
+			} else if to := m.Header.Get(domain.HeaderStalled); to != "" {
 				stalls++
 				hub.publish(to)
 			}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/sync/carrier"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/window"
 )
@@ -128,7 +129,7 @@ func TestWatcherIsSilentWhileDeliveriesStop(t *testing.T) {
 			time.Sleep(time.Minute)
 			equal(t, "requests in a minute", e.live.Status().Sent-before, 0)
 		}
-		contains(t, "a new consumer", edge.ask("$JS.hub.API.CONSUMER.CREATE.KV_B", `{"stream_name":"KV_B","config":{}}`), refusedConsumer)
+		contains(t, "a new consumer", edge.ask("$JS.hub.API.CONSUMER.CREATE.KV_B", `{"stream_name":"KV_B","config":{}}`), domain.RefusedConsumer)
 		must(kv.PutString(ctx, "k", "v"))
 		e.limit(belowNinety, 1_000_000)
 		select {

@@ -1,56 +1,28 @@
 // Package live carries messages between the brokers of an edge and its hub as they are published,
 // without storing them. It is a service of package session, and the same [Link] runs at both ends.
 //
-//	edge.go, hub.go   the edge names its entries, and the hub accepts or refuses each
-//	entry.go          an accepted entry's subscriptions and watch in the broker
-//	edit.go           changes of entries and limits on an open link, with reorder.go for priorities
-//	handover.go       a planned change of the connection, with drain.go, hold.go and relay.go
-//	losses.go         what an ended connection has lost
-//	stop.go           the end of a program
-//	route.go          the checks of each message, on its way out and in
-//	effects.go        those of headers and answers that affect other subjects
-//	match.go          what those checks know in advance
-//	lane.go           queuing and writing messages, with pack.go for bursts
-//	receive.go        reading and publishing them
-//	domain.go         the names under which each end knows the other's JetStream
-//	names.go          the claims by which one name reaches one connection
-//	api.go, push.go   requests, acknowledgements and push consumers of that JetStream
-//	pulls.go          pulls at the consumer's end; inboxes.go has the client's end
-//	consumers.go      push consumers that deliver through an entry
-//	stopped.go        the push consumers that have lost their right
-//	unrecorded.go     those that an earlier release has created
-//	schedules.go      the message schedules that an edge has set at the hub
-//	deliver.go        the deliver subjects in requests and responses
-//	inherit.go        the push consumers of replaced devices
-//	bulk.go           the lane of its deliveries
-//	restarts.go       the consumers that begin again at a message which is too large
-//	budget.go         the monthly budget, with parked.go for the deliveries that wait for it, and pauses.go for other nodes
-//	objects.go        the lane of the objects that clients put
-//	await.go          an edge's waits for the link as it starts and stops
-//	writes.go         clients' writes to imports
-//	mqtt*.go          MQTT's acknowledgements and retained messages
-//
-// The decisions have no I/O: interest.go, queue.go, effort.go, presence.go and reply.go.
+// This package has the entries, the interest, the gate in each direction, and the wiring of the packages below
+// it. README.md shows the parts and the order of their locks.
 package live
 
 import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
+	"petiole/sync/live/writes"
 	"petiole/sync/session"
 )
 
@@ -80,55 +52,43 @@ type notice struct {
 
 // Link is one end of the live subjects on one connection.
 type Link struct {
-	s            *session.Session
-	id           *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
-	settings     atomic.Pointer[plan.Settings] // nil at a hub
-	tally        *traffic.Tally                // counts the messages that belong to no configured live subject; its parent counts all messages
-	hub          *Hub                          // nil at an edge
-	edge         *Edge                         // nil at a hub
-	log          *slog.Logger
-	memory       *lanes.Memory
-	without      uint64 // feature bits that this end does not offer
-	inboxes      *inboxes
-	payloadLimit func() int // returns the current max_payload of this end
-	decide       func()     // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
-	answered     func()     // at an edge, is called under that mutex after the hub has announced subscriptions
+	s        *session.Session
+	id       *auth.Identity                // at a hub, the connected edge's identity; nil at an edge
+	settings atomic.Pointer[plan.Settings] // nil at a hub
+	tally    *traffic.Tally                // counts the messages that belong to no configured live subject; its parent counts all messages
+	hub      *Hub                          // nil at an edge
+	edge     *Edge                         // nil at a hub
+	log      *slog.Logger
+	memory   *lanes.Memory
+	without  uint64 // feature bits that this end does not offer
+	decide   func() // updates the link's live subjects from the settings or rights; the caller holds the mutex Link.work
+	answered func() // at an edge, is called under that mutex after the hub has announced subscriptions
 
 	// These fields are set before the field leaf is, and do not change afterwards.
-	key            []byte
-	replyPrefix    string   // "_PR_.ID.", which precedes the reply subjects of the peer's requests
-	formerPrefixes []string // like replyPrefix, for each device that the edge has replaced
-	port           *port
-	inherits       *hold  // what the previous connection has left to this one; may be nil
-	pullPrefix     string // what the reply subjects of the peer's pulls begin with; see pulls.go
-	peerPrefix     string // the prefix that the peer puts before the reply subjects of this end's requests
-	account        *broker.Account
-
-	maxPayload, peerLimit atomic.Int64 // max_payload of this end and of the peer, in bytes
-	limitOfJWT            atomic.Int64 // at an edge; see notice.LimitOfJWT
-	frameLimit            atomic.Int64 // for the peer's frames; it never falls, because larger ones may be on the way
+	key         []byte
+	replyPrefix string // "_PR_.ID.", which precedes the reply subjects of the peer's requests
+	port        *port
+	inherits    *hold // what the previous connection has left to this one; may be nil
+	account     *broker.Account
 
 	leaf     atomic.Pointer[broker.Leaf] // nil until both ends have started
 	active   atomic.Pointer[table]
-	prefixes atomic.Pointer[domainPrefixes]
 	away     atomic.Bool
-	nameless atomic.Bool // at an edge, the hub has refused it a domain
 	stopping atomic.Bool // this end or the peer is about to stop
 	hasAll   atomic.Bool // the peer sends no more, and all its messages have arrived
 	unsure   atomic.Bool // at a hub, the edge's last connection may have lost messages that this node cannot count
 
+	sizes    sizeLimits
 	mqtt     mqttLink
-	restarts restarts
+	restarts domain.Restarts
 
-	described    atomic.Pointer[Status]          // at a hub, what the fleet view has last got; may be nil
-	held         atomic.Pointer[hold]            // set when the link has begun to leave
-	aliases      sync.Map                        // see aliasOf
-	publishRight atomic.Pointer[plan.Permission] // at an edge with imports, what the hub lets it publish; nil until the hub has said
+	described atomic.Pointer[Status] // at a hub, what the fleet view has last got; may be nil
+	held      atomic.Pointer[hold]   // set when the link has begun to leave
 
-	acks ackAllowance
-
-	// Each of these parts has its own lock.
+	// Each of these parts has its own lock. README.md has their order.
 	lanes     *lanes.Set
+	js        *domain.Peer
+	writes    *writes.Conn // nil at a hub
 	interest  announcements
 	refresher refresher
 
@@ -149,14 +109,10 @@ type Link struct {
 	last               uint64                     // the highest channel number given to a live subject so far
 	peerItems          int                        // number of subscriptions that the peer has announced, under all entries
 	overfull           bool                       // an entry is off because peerItems has reached its limit
-	domains            domains
-	pushes             pushes
-	pulls              pulls
 	pauses             pauses
 	claims             claims
 
-	// mu guards the fields below. Do not call the broker or the session while holding mu: both take
-	// mu while they hold their own locks, so that could deadlock.
+	// mu guards the fields below. Do not call the broker or the session while holding it.
 	mu       sync.Mutex
 	closed   bool
 	reading  [carrier.UrgencyBulkLow + 1]bool // for each priority, whether the peer has opened a lane
@@ -184,14 +140,14 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 
 		Requests: map[string]session.Responder{stopTopic: l.onStop, topic: l.onArrived},
-		Notices: map[string]func([]byte){domainTopic: l.onDomainNotice, topic: func(data []byte) {
+		Notices: map[string]func([]byte){domain.Topic: l.onDomainNotice, topic: func(data []byte) {
 			var n notice
 			if err := json.Unmarshal(data, &n); err != nil {
 				l.s.Cancel(frame.Errorf(frame.CodeProtocol, "a notice about live subjects is malformed"))
 				return
 			}
 			if n.Limit > 0 {
-				l.peerLimit.Store(int64(n.Limit))
+				l.sizes.peer.Store(int64(n.Limit))
 				return
 			}
 			l.work.Lock()
@@ -203,7 +159,7 @@ func (l *Link) service(onNotice func(*notice) error) session.Service {
 			}
 		}},
 		Pending: l.interest.appendInterest,
-		Prompt:  []string{topic, domainTopic, drainTopic, leaveTopic, restartTopic, stopTopic, retained.Topic, writtenTopic},
+		Prompt:  []string{topic, domain.Topic, drainTopic, leaveTopic, restartTopic, stopTopic, retained.Topic, writes.Topic},
 	}
 }
 
@@ -234,13 +190,11 @@ func (l *Link) Away() bool { return l.away.Load() || l.gone() }
 func (l *Link) gone() bool { return l.claims.superseded.Load() || l.stopping.Load() }
 
 // open registers the link with the broker's account, and subscribes to replies to the peer's
-// requests. The caller holds l.work, and has set the keys and limits. The link takes over the leaf of
+// requests. The caller holds l.work, and has set the limits. The link takes over the leaf of
 // h, unless that is nil.
-func (l *Link) open(account *broker.Account, o broker.LeafOptions, id, peerID string, h *hold) error {
-	l.replyPrefix, l.peerPrefix = broker.LinkReplyPrefix+id+".", broker.LinkReplyPrefix+peerID+"."
-	l.pullPrefix = guard.LinkPrefix + strings.Repeat(id, pullStem)[:pullStem]
-	l.account = account
-	l.inboxes.attach(l)
+func (l *Link) open(account *broker.Account, o broker.LeafOptions, r domain.Replies, h *hold) error {
+	l.account, l.key, l.replyPrefix = account, r.Key, traffic.ReplyPrefix(r.ID)
+	l.js.Open(account, r)
 	if h.passTo(l, account) {
 		l.port, l.inherits = h.port, h
 	} else {
@@ -270,19 +224,19 @@ func (l *Link) refresh() {
 		return
 	}
 	l.decide()
-	l.pushes.stopped = len(l.stoppedForInboxes()) > 0
+	l.js.FindStopped()
 	if l.Leaf() == nil {
 		return
 	}
 	l.announceLimit()
-	l.applyDomains() // first, because its notice must precede the deliveries that it permits
+	l.js.Apply() // first, because its notice must precede the deliveries that it permits
 	l.mqtt.withdrew.Store(l.Away())
 	if l.Away() { // count before the subscriptions end
 		l.mqtt.absence.Update()
 	}
 	l.applyEntries()
 	l.peerChanged()
-	l.applyPulls()
+	l.js.ApplyPulls()
 	l.pauses.apply()
 }
 
@@ -290,7 +244,7 @@ func (l *Link) refresh() {
 // session has ended. It returns what the next connection must know, or nil.
 func (l *Link) close() *past {
 	l.beginAbsence()
-	l.inboxes.detach(l)
+	l.js.Close()
 	if l.inherits != nil {
 		l.inherits.end()
 	}
@@ -332,12 +286,11 @@ func (l *Link) wrote() {
 func (l *Link) tick() {
 	stats, stopped := l.s.Conn().Stats(), l.s.Window().Limits().Stopped
 	l.lanes.Expire()
-	writing := l.lanes.Writing(stopped)
 	l.mu.Lock()
 	ping := l.presence.tick(stats.Arrivals, stats.RTT)
 	// A writer that waits for the connection makes no further write, although the peer may have
 	// stopped answering since its last packet.
-	if writing {
+	if l.lanes.Writing(stopped) {
 		l.presence.wrote(stats.Arrivals)
 	}
 	if away := l.presence.away; l.away.Swap(away) != away {

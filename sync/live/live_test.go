@@ -203,26 +203,26 @@ func TestManySubscriptions(t *testing.T) {
 			settle()
 			return node.live.Links()[0].Entries[1]
 		}
-		equal(t, "at the limit", resize(maxSubjects, "").Interest, maxSubjects)
+		equal(t, "at the limit", resize(traffic.MaxSubjects, "").Interest, traffic.MaxSubjects)
 		hub.expect("s1.cmd.x", noResponders)
-		equal(t, "over the limit", resize(maxSubjects+1, "").Interest, 1)
+		equal(t, "over the limit", resize(traffic.MaxSubjects+1, "").Interest, 1)
 		hub.expect("s1.cmd.256", "shop cmd.256")
 		equal(t, "well below the limit", resize(100, "").Interest, 100)
 		hub.expect("s1.cmd.x", noResponders)
 		resize(0, "")
 
-		equal(t, "one group with many subjects", resize(maxGroups+1, "q").Interest, maxGroups+1)
+		equal(t, "one group with many subjects", resize(traffic.MaxGroups+1, "q").Interest, traffic.MaxGroups+1)
 		hub.expect("s1.cmd.256", "shop cmd.256")
 		hub.expect("s1.cmd.x", noResponders)
-		equal(t, "one group with too many", resize(maxMembers+1, "q").Interest, 1)
+		equal(t, "one group with too many", resize(traffic.MaxMembers+1, "q").Interest, 1)
 		hub.expect("s1.cmd.2048", "shop cmd.2048")
 		equal(t, "one group with few", resize(100, "q").Interest, 100)
 		resize(0, "")
 
-		for i := range maxGroups + 1 {
+		for i := range traffic.MaxGroups + 1 {
 			resize(i+1, fmt.Sprint("q", i))
 		}
-		equal(t, "groups over the limit", resize(maxGroups+1, "").Refused, fleet.TooManyGroups)
+		equal(t, "groups over the limit", resize(traffic.MaxGroups+1, "").Refused, fleet.TooManyGroups)
 		equal(t, "at the edge", e.live.Status().Entries[1].Refused, fleet.TooManyGroups)
 		hub.expect("s1.cmd.0", "shop cmd.0")
 		hub.expect("s1.cmd.256", noResponders)
@@ -230,11 +230,11 @@ func TestManySubscriptions(t *testing.T) {
 		settle()
 		hub.expect("s1.cmd.plain", "shop cmd.plain")
 		r.must(plain.Unsubscribe())
-		equal(t, "groups at the limit", resize(maxGroups, "").Refused, "")
+		equal(t, "groups at the limit", resize(traffic.MaxGroups, "").Refused, "")
 		hub.expect("s1.cmd.255", "shop cmd.255")
 		resize(0, "")
 
-		long := shop.serve("cmd."+strings.Repeat("x", maxInterest), "", "shop")
+		long := shop.serve("cmd."+strings.Repeat("x", traffic.MaxInterest), "", "shop")
 		equal(t, "with a long subject", resize(3, "").Interest, 1)
 		hub.expect("s1."+long.Subject, "shop "+long.Subject)
 		r.must(long.Unsubscribe())
@@ -477,7 +477,7 @@ func TestEntriesReturnBelowTheLimit(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		simulate(t, func(t *testing.T, r *rig) {
 			r.rights.Store(permit(">", ">"))
-			entries := make([]plan.Live, maxLinkInterest/maxSubjects+2)
+			entries := make([]plan.Live, traffic.MaxLinkInterest/traffic.MaxSubjects+2)
 			for i := range entries {
 				if pattern := fmt.Sprint("a", i, ".>"); up {
 					entries[i].Up = pattern
@@ -498,7 +498,7 @@ func TestEntriesReturnBelowTheLimit(t *testing.T) {
 				return n
 			}
 			got, crowd := r.client(to).listen("*.keep", ""), r.client(to)
-			for i := range maxSubjects - 1 {
+			for i := range traffic.MaxSubjects - 1 {
 				crowd.listen(fmt.Sprint("*.s", i), "")
 			}
 			equal(t, "entries are off", off() > 0, true)

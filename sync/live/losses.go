@@ -50,7 +50,7 @@ type past struct {
 	other   pastFlow            // the sent messages that belong to no entry
 	entries map[uint64]pastFlow // the entries that have sent messages, by channel
 	heldAt  string              // see farewell.Node
-	pulls   []broker.Interest   // at an edge, the keys of pulls.served
+	pulls   []broker.Interest   // at an edge, the hub's pulls
 	inbound []*traffic.Tally    // at an edge, the entries whose messages the hub may have sent in vain
 	objects pastObjects
 
@@ -101,18 +101,19 @@ func (l *Link) remember(objects pastObjects) *past {
 	l.work.Lock()
 	defer l.work.Unlock()
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	received := l.received
+	l.mu.Unlock()
 	if l.Leaf() == nil {
 		return nil
 	}
 	acked, open := l.mqtt.flight.Close()
 	p := &past{
-		ended: time.Now(), got: arrivals{Connection: l.connection, All: l.received, Entries: map[uint64]uint64{}},
+		ended: time.Now(), got: arrivals{Connection: l.connection, All: received, Entries: map[uint64]uint64{}},
 		other: pastFlow{tally: l.tally, sent: l.lanes.Sent()}, entries: map[uint64]pastFlow{}, flight: l.openFlight(open, l.drained || len(acked) == 0),
 		tallies: l.tallies, described: l.described.Load(), objects: objects,
 	}
 	if l.id == nil {
-		p.pulls = slices.Collect(maps.Keys(l.pulls.served))
+		p.pulls = l.js.Pulls()
 	}
 	whole := l.hasAll.Load()
 	if !l.s.Has(frame.FeatureLiveChanges) { // an older hub never says what it has sent, and the status says so
@@ -221,7 +222,7 @@ func (p *past) unreported() (list []drops) {
 	return list
 }
 
-// droppedBy returns the drops of the entry with that key in [tallies], or else of the entries that it succeeds.
+// droppedBy returns the drops of the entry with that key in [traffic.Tallies], or else of the entries that it succeeds.
 func (st *Status) droppedBy(key plan.Live) (n uint64) {
 	for _, e := range st.Entries {
 		if traffic.TallyKey(e.Live) == key {
@@ -289,13 +290,16 @@ func deviceOf(id *auth.Identity) traffic.Device {
 	return traffic.Device{Account: id.Account, Key: id.EdgeID}
 }
 
-// openFlight returns f, the flight of a connection that has ended, unless its fate is known. The caller holds l.work
-// and l.mu.
+// openFlight returns f, the flight of a connection that has ended, unless its fate is known. The caller holds l.work.
 func (l *Link) openFlight(f *flight.Flight, known bool) *flight.Flight {
 	if !l.s.Has(frame.FeatureLiveChanges) { // an older peer never says what it has got
-		l.presence.observe(l.s.Arrivals())
+		arrivals := l.s.Arrivals()
+		l.mu.Lock()
+		l.presence.observe(arrivals)
+		answered := !l.presence.due
+		l.mu.Unlock()
 		orderly := l.stopping.Load() || frame.CodeOf(carrier.Explain(context.Cause(l.s.Context()), "", 0)) == frame.CodeShutdown
-		f.End(known || orderly && !l.presence.due)
+		f.End(known || orderly && answered)
 		return nil
 	}
 	if known || f == nil {

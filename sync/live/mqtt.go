@@ -1,16 +1,15 @@
 package live
 
 import (
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/flight"
-	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
+	"petiole/sync/live/writes"
 	"petiole/sync/session"
 )
 
@@ -18,7 +17,6 @@ import (
 
 // mqttLink is the state of one connection for MQTT.
 type mqttLink struct {
-	writes   *confirmedWrites // nil at a hub
 	absence  *absent.Conn
 	ended    atomic.Bool    // absence knows that the connection has ended; set under Link.work
 	withdrew atomic.Bool    // the link has ended its subscriptions, so a hold gets no more messages; set under Link.work
@@ -30,19 +28,15 @@ type mqttLink struct {
 	mark    *flight.Mark
 	flight  *flight.Tracker
 	leaders *flight.Leaders // nil unless this end is a cluster's node that serves MQTT
-
-	inboxOnce sync.Once
-	inbox     string // see ackInbox
 }
 
 // attachMQTT registers the services for MQTT.
 func (l *Link) attachMQTT(a *absent.Counter, mark *flight.Mark) {
 	l.mqtt.absence = a.Attach(l.s.Context(), absentLink{l})
-	l.mqtt.mark, l.mqtt.flight = mark, mark.Track(l.s.Context(), l.isStalled)
+	l.mqtt.mark, l.mqtt.flight = mark, mark.Track(l.s.Context(), func() bool { return l.lanes.Stalled() || l.overdue() })
 	confirm := session.Service{Feature: frame.FeatureConfirm}
 	if l.edge != nil {
-		l.mqtt.writes = &l.edge.confirmed
-		confirm.Notices = map[string]func([]byte){writtenTopic: l.onWritten}
+		confirm.Notices = map[string]func([]byte){writes.Topic: l.writes.OnWritten}
 	}
 	if l.without&frame.FeatureConfirm == 0 {
 		l.s.Register(confirm)
@@ -83,16 +77,6 @@ func (l *Link) successor() (next *Link, holding bool) {
 	}
 }
 
-// noteSent is called after [Route.countSent].
-func (l *Link) noteSent(m *lanes.Item) {
-	if m.Route.Write && m.Route.Channel == traffic.ChannelConfirmed {
-		l.noteWriteSent(m.Msg)
-	}
-	if e := m.Route.Entry; e != nil && traffic.IsPromised(m.Msg, &m.Route) {
-		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
-	}
-}
-
 // noteForSessions is called before a live message is published.
 func (l *Link) noteForSessions(f *frame.Message) {
 	if l.mqtt.leaders == nil || !traffic.ArrivesPromised(f) {
@@ -105,5 +89,18 @@ func (l *Link) noteForSessions(f *frame.Message) {
 	}
 }
 
-// isStalled reports whether a writer waits for the line, or the peer has not answered a ping.
-func (l *Link) isStalled() bool { return l.lanes.Stalled() || l.overdue() }
+const (
+	olderForRetained = "; retained MQTT messages cross only to subscribers, and absent MQTT sessions count as subscribers"
+	olderForWrites   = "; an MQTT write to an import may arrive twice, and is not confirmed if it has a Response Topic"
+)
+
+// mqttLacks returns what MQTT lacks because the peer is older, or "".
+func (l *Link) mqttLacks() string {
+	switch {
+	case l.mqtt.retained == nil || l.s.Has(frame.FeatureConfirm):
+		return ""
+	case l.id == nil && len(l.Settings().Imports) > 0:
+		return olderForRetained + olderForWrites
+	}
+	return olderForRetained
+}

@@ -19,7 +19,7 @@ type retainedLink struct{ *Link }
 func (l retainedLink) Entries() map[uint64]*traffic.Entry { return l.table().active }
 
 func (l retainedLink) Limits() (frame, peerPayload int) {
-	return int(l.frameLimit.Load()), int(l.peerLimit.Load())
+	return int(l.sizes.frame.Load()), int(l.sizes.peer.Load())
 }
 
 func (l retainedLink) NewDecoder() retained.Decoder {

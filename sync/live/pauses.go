@@ -79,9 +79,8 @@ func (ps *pauses) mark(p pause) {
 func (ps *pauses) findPausedReplies(wanted map[pause]bool) {
 	l := ps.link
 	if l.lanes.StopsBulk() {
-		wanted[pause{replies: l.replyPrefix}] = true
-		for item := range l.pulls.served {
-			wanted[pause{replies: l.pullPrefixOf(item.Queue)}] = true
+		for _, prefix := range l.js.ReplyPrefixes() {
+			wanted[pause{replies: prefix}] = true
 		}
 		return
 	}
@@ -106,7 +105,7 @@ func (ps *pauses) findPausedReceivers(wanted map[pause]bool) (found bool) {
 				continue
 			}
 			p := pause{item: e.local(item), sole: true}
-			if consumed, _ := e.consumers.lookup([]byte(p.item.Subject)); consumed {
+			if consumed, _ := e.consumers.Lookup([]byte(p.item.Subject)); consumed {
 				found, p.sole = true, l.account.Receivers(p.item.Subject) <= 1
 			}
 			if p.sole || item.Queue != "" { // as on one node, a consumer pauses for no single one of several subscribers

@@ -9,7 +9,9 @@ import (
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"
+	"petiole/sync/live/writes"
 )
 
 const (
@@ -39,7 +41,7 @@ func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error 
 		if err := r.Wait(); err != nil { // wait before taking a buffer, so that an idle lane holds none
 			return l.s.LaneError(err)
 		}
-		r.SetLimit(int(l.frameLimit.Load()))
+		r.SetLimit(int(l.sizes.frame.Load()))
 		buf := readBuffers.Get().(*[]byte)
 		t, content, err := r.Next(*buf)
 		if err != nil {
@@ -105,11 +107,11 @@ func (s *series) end(l *Link) {
 // publishOne publishes or refuses a message. m and refused are what [codec.decode] has made of f.
 func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Message, m *broker.LeafMsg, refused string) {
 	t := s.tally
-	if refused == "" && traffic.Exceeds(m, m.Answer, int(l.maxPayload.Load())) {
+	if refused == "" && traffic.Exceeds(m, m.Answer, int(l.sizes.own.Load())) {
 		refused = "a message exceeds this end's max_payload"
 	}
 	if f.Channel == traffic.ChannelConfirmed && l.id != nil {
-		l.storeWrite(b, f, m, refused)
+		writes.Receiver{Session: l.s, EdgeID: l.id.EdgeID, Tally: l.tally}.Store(b, f, m, refused)
 		return
 	}
 	if refused != "" {
@@ -129,7 +131,7 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 	// subscriber at the sending end may have received the request, and the status would make
 	// the client publish it a second time.
 	if f.Channel < traffic.FirstEntry {
-		c.admitPull(m)
+		l.js.AdmitPull(m)
 	}
 	if len(f.Header) > 0 {
 		l.mqtt.retained.OnLive(f, m)
@@ -162,5 +164,19 @@ func (c *codec) drop(t *traffic.Tally, f *frame.Message, m *broker.LeafMsg, reas
 	t.LoseArrived(f)
 	if (reason == c.badHeader || reason == dropExported) && f.Request && traffic.HasPrefix(m.Reply, c.l.replyPrefix) {
 		c.l.refuseRequest(nil, m.Reply, reason)
+	}
+}
+
+// refuseRequest answers the peer's request to the API with the reason for its refusal. Otherwise
+// the client would only time out.
+func (l *Link) refuseRequest(op, reply []byte, reason string) {
+	hdr, data := domain.Refusal(op, reason)
+	l.send(&broker.LeafMsg{Subject: reply, Header: hdr, Data: data})
+}
+
+// answerWrite tells an edge's client why the hub has not stored its write.
+func (l *Link) answerWrite(reply []byte, reason string) {
+	if traffic.HasPrefix(reply, l.replyPrefix) {
+		l.send(&broker.LeafMsg{Subject: reply, Data: domain.RefusedWrite(reason)})
 	}
 }

@@ -225,6 +225,7 @@ func (h *Hub) fetchHold(l *Link, start *notice, account *broker.Account, o broke
 	return held
 }
 
+// shareTimeout limits one call of [Hub.share].
 const shareTimeout = 10 * time.Second
 
 // share sends another node a request whose response is empty.

@@ -6,12 +6,15 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
+	"petiole/sync/live/writes"
 )
 
 // route decides whether and how a message published at this end is sent to the peer. It fills r, which
@@ -32,27 +35,14 @@ func (l *Link) route(m *broker.LeafMsg, r *traffic.Route) {
 	}
 }
 
-// routeReserved routes answers and the traffic of JetStream. It returns false for any other message.
-func (l *Link) routeReserved(m *broker.LeafMsg) (traffic.Route, bool) {
-	to := m.Target()
-	if traffic.HasPrefix(to, guard.LinkPrefix) && l.claims.superseded.Load() { // the newer connection has the same reply subjects
-		return traffic.Route{Refused: traffic.RefusedAway}, true
-	}
-	if n := l.answerPrefix(to); n > 0 {
-		if tag, _, ok := traffic.SplitTag(to[n:]); ok {
-			return traffic.Route{Channel: traffic.ChannelAnswer, Strip: n, Urgency: traffic.AnswerUrgency(tag)}, true
-		}
-	}
-	if l.aliasOf(to) != "" {
-		return traffic.Route{Channel: traffic.ChannelAnswer, Urgency: carrier.UrgencyBulk, Inherited: true}, true
-	}
-	return l.routeToDomain(m)
-}
-
 func (l *Link) routeBySubject(m *broker.LeafMsg, r *traffic.Route) {
 	to := m.Target()
 	if guard.Internal(to) {
-		if reserved, ok := l.routeReserved(m); ok {
+		if traffic.HasPrefix(to, guard.LinkPrefix) && l.claims.superseded.Load() { // the newer connection has the same reply subjects
+			r.Refused = traffic.RefusedAway
+			return
+		}
+		if reserved, ok := l.js.RouteReserved(m); ok {
 			*r = reserved
 			return
 		}
@@ -61,13 +51,13 @@ func (l *Link) routeBySubject(m *broker.LeafMsg, r *traffic.Route) {
 		if !traffic.HasPrefix(to, e.LocalPrefix) || !e.Pattern.Matches(to[len(e.LocalPrefix):]) {
 			continue
 		}
-		delivery, revoked := e.consumers.lookup(to)
+		delivery, revoked := e.consumers.Lookup(to)
 		r.Channel, r.Strip, r.Urgency, r.Tally, r.Entry = e.Channel, len(e.LocalPrefix), e.UrgencyFor(to, delivery), e.Tally, &e.Entry
 		r.Delivery = delivery
-		if l.Away() && (len(m.To) == 0 || !l.bridges(e, to)) {
+		if l.Away() && (len(m.To) == 0 || !e.consumers.Bridges(to)) {
 			r.Refused = traffic.RefusedAway
 		} else if revoked && len(m.To) > 0 {
-			r.Refused = refusedRevoked
+			r.Refused = domain.RefusedRevoked
 		} else if l.id != nil && !e.MayReceive(l.id.Rights(), to, m.Groups) {
 			r.Refused = traffic.RefusedReceive
 		} else if l.id == nil && !m.Request && l.withholds(e, m) {
@@ -124,6 +114,7 @@ const noOthers = ""
 type codec struct {
 	l                     *Link
 	tags                  traffic.Tagger
+	js                    domain.Codec
 	subject, shown, reply []byte // buffers for the current message
 	badHeader             string // why no stream may obey the headers of the message that was decoded last, or ""
 
@@ -135,6 +126,7 @@ type codec struct {
 
 func (l *Link) newCodec() *codec {
 	c := &codec{l: l, tags: *traffic.NewTagger(l.key)}
+	c.js = l.js.NewCodec(&c.tags)
 	if l.id == nil {
 		c.denies = func(subj []byte) bool {
 			return l.Settings().Withholds(c.last.Live, subj) || l.leadsToDenied(c.last, subj)
@@ -157,10 +149,10 @@ func (c *codec) encode(q *lanes.Item, f *frame.Message) {
 		f.Groups = append(slices.Clip(f.Groups), noOthers)
 	}
 	if len(m.Reply) > 0 {
-		c.reply = append(append(c.tags.Append(c.reply[:0], replyUrgency(&q.Route, f), m.Reply), '.'), m.Reply...)
+		c.reply = append(append(c.tags.Append(c.reply[:0], domain.ReplyUrgency(&q.Route, f), m.Reply), '.'), m.Reply...)
 		f.Reply = c.reply
 	}
-	c.encodeJetStream(&q.Route, f, m.Reply)
+	c.js.Encode(&q.Route, f, m.Reply)
 }
 
 // decode checks a message from the peer and fills m, which is valid until the next call. It returns
@@ -176,14 +168,14 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.Tally, r
 	} else if f.Channel == traffic.ChannelAnswer {
 		refused = c.decodeAnswer(f, m)
 	} else if f.Channel == traffic.ChannelAPI {
-		refused = c.decodeAPI(f, m)
+		refused = c.js.DecodeAPI(f, m)
 	} else if (f.Channel == traffic.ChannelWrite || f.Channel == traffic.ChannelConfirmed) && l.id != nil {
-		refused = l.decodeWrite(f, m)
+		refused = writes.Decode(l.id.Rights(), f, m)
 	} else {
 		refused = traffic.RefusedNoEntry
 	}
 	if refused == "" {
-		refused = l.refusesAnswer(m)
+		refused = l.js.RefusesAnswer(m)
 	}
 	if len(f.Shown) > 0 && refused == "" {
 		// A consumer's delivery is routed by one subject and shows another to its subscribers. They
@@ -200,14 +192,14 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.Tally, r
 		refused = c.confineHeaders(f, m)
 	}
 	if len(m.Data) == 0 {
-		m.Header = l.confineStalled(m.Header)
+		m.Header = l.js.ConfineStalled(m.Header)
 	}
 	m.Header = l.confineResponse(m.Header)
 	if len(f.Reply) == 0 {
 		return t, refused
 	}
 	if tag, x, ok := traffic.SplitTag(f.Reply); ok {
-		m.Reply = c.decodeReply(tag, x)
+		m.Reply = c.js.DecodeReply(tag, x)
 	} else if refused == "" {
 		refused = traffic.RefusedRaw
 	}
@@ -248,7 +240,33 @@ func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused strin
 	}
 	m.Subject, m.Answer, m.Request = x, true, f.Request && guard.ClassifyReply(x).ServerReply()
 	if len(f.Shown) == 0 {
-		m.Data = c.unwrapDeliverSubjects(m.Data)
+		m.Data = c.js.UnwrapDeliverSubjects(m.Data)
+	}
+	return ""
+}
+
+// confineHeaders keeps the headers of the peer's message from doing more than the peer may. It returns the
+// reason to drop the message, or "". Only streams obey headers, and these may be meant for one at the
+// peer. So subscribers get the message wherever that is safe.
+func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused string) {
+	l, onEntry := c.l, f.Channel >= traffic.FirstEntry
+	if l.id != nil && !m.Answer {
+		m.Header = domain.WithoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
+	}
+	c.badHeader = l.js.RefusesHeaders(m)
+	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
+	switch {
+	case c.badHeader == "" && l.id != nil && (!m.Answer || !traffic.WantsStored(f.Subject)):
+		return l.js.SignSchedule(m)
+	case c.badHeader == "":
+	case m.Answer && traffic.WantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
+		m.Unstorable = true
+	case m.Answer, onEntry && (isStored || len(f.Reply) == 0):
+		// A hub's subscribers and requesters include edges and leaf nodes, whose streams would obey the headers.
+		m.Header, m.Unstorable = domain.WithoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), m.Answer || !isStored
+		return l.js.RefusesHeaders(m)
+	default:
+		return c.badHeader
 	}
 	return ""
 }

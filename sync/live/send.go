@@ -9,6 +9,7 @@ import (
 	"petiole/internal/varint"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 )
@@ -17,27 +18,27 @@ import (
 func (l *Link) send(m *broker.LeafMsg) {
 	var r traffic.Route
 	l.route(m, &r)
-	l.exemptAck(m, &r)
-	if l.lanes.Pack(m, &r, int(l.peerLimit.Load())) {
+	l.js.ExemptAck(m, &r)
+	if l.lanes.Pack(m, &r, int(l.sizes.peer.Load())) {
 		return
 	}
-	if r.Channel == traffic.ChannelAPI && r.Refused == "" && len(m.Reply) > 0 && l.refuseOverBudget(m, &r) {
+	if r.Channel == traffic.ChannelAPI && r.Refused == "" && len(m.Reply) > 0 && l.js.RefuseOverBudget(m, &r) {
 		return
 	}
-	if r.Channel == traffic.ChannelAPI && r.Refused == "" && l.purgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
-		r.Refused = refusedHalfObject
+	if r.Channel == traffic.ChannelAPI && r.Refused == "" && l.js.PurgesUncarriedObject(m.Target()[r.Strip:], m.Data) {
+		r.Refused = domain.RefusedHalfObject
 		l.enqueue(m, r) // counts the drop, before the client can ask for the status
 		if len(m.Reply) > 0 {
-			_, data := refusal(nil, r.Refused)
+			_, data := domain.Refusal(nil, r.Refused)
 			l.Leaf().Account().PublishBytes(m.Reply, nil, nil, data)
 		}
 		return
 	}
-	if r.Channel == traffic.ChannelAnswer && len(m.To) == 0 && traffic.HasPrefix(m.Data, responseStart) && traffic.Exceeds(m, true, int(l.peerLimit.Load())) {
-		_, data := refusal(nil, "the response cannot cross the link: "+l.tooLarge()) // otherwise the client would only time out
+	if r.Channel == traffic.ChannelAnswer && len(m.To) == 0 && traffic.HasPrefix(m.Data, domain.ResponseStart) && traffic.Exceeds(m, true, int(l.sizes.peer.Load())) {
+		_, data := domain.Refusal(nil, "the response cannot cross the link: "+l.sizes.tooLarge(l.s)) // otherwise the client would only time out
 		m = &broker.LeafMsg{Subject: m.Subject, Data: data}
 	}
-	l.trackPull(m, &r)
+	l.js.TrackPull(m, &r)
 	l.enqueue(m, r)
 }
 
@@ -45,11 +46,11 @@ func (l *Link) send(m *broker.LeafMsg) {
 // instead, or "".
 func (l *Link) enqueue(m *broker.LeafMsg, r traffic.Route) (dropped string) {
 	now := time.Now()
-	if r.Refused == "" && traffic.Exceeds(m, r.Channel == traffic.ChannelAnswer, int(l.peerLimit.Load())) {
-		r.Refused = l.tooLarge()
-		l.restarts.noteTooLarge(m, now)
-	} else if r.Refused == "" && len(m.To) > 0 && l.restarts.stalls(m.To, now) { // a consumer on another node pauses late
-		r.Refused = l.tooLarge()
+	if r.Refused == "" && traffic.Exceeds(m, r.Channel == traffic.ChannelAnswer, int(l.sizes.peer.Load())) {
+		r.Refused = l.sizes.tooLarge(l.s)
+		l.restarts.NoteTooLarge(m, now)
+	} else if r.Refused == "" && len(m.To) > 0 && l.restarts.Stalls(m.To, now) { // a consumer on another node pauses late
+		r.Refused = l.sizes.tooLarge(l.s)
 	}
 	if r.Refused == "" {
 		r.Refused = l.lanes.WhyOverBudget(r.Urgency)
@@ -70,24 +71,13 @@ func (l *Link) enqueue(m *broker.LeafMsg, r traffic.Route) (dropped string) {
 	return l.lanes.Add(item)
 }
 
-// tooLarge returns the reason to drop a message that exceeds the peer's max_payload.
-func (l *Link) tooLarge() string {
-	switch {
-	case l.limitOfJWT.Load() == l.peerLimit.Load():
-		return "a message exceeds the payload limit of the edge's user JWT, or of its account at the hub; raise it there"
-	case l.s.Has(frame.FeatureLiveChanges):
-		return traffic.DropTooLarge
-	}
-	return traffic.DropTooLarge + ", and restart that end"
-}
-
 // congested implements [broker.LeafOptions.Congested]. If a consumer that delivers to the subject
 // to must pause, it returns a channel that is closed when the consumer may continue. Otherwise it
 // returns nil.
 func (l *Link) congested(to []byte) <-chan struct{} {
 	var r traffic.Route
 	l.routeBySubject(&broker.LeafMsg{To: to}, &r)
-	if r.Refused == refusedRevoked || l.restarts.stalls(to, time.Now()) { // the consumer keeps its messages, and asks again
+	if r.Refused == domain.RefusedRevoked || l.restarts.Stalls(to, time.Now()) { // the consumer keeps its messages, and asks again
 		return l.s.Context().Done()
 	}
 	if r.Refused != "" || r.Entry == nil && r.Urgency != carrier.UrgencyBulk {
@@ -120,19 +110,6 @@ func (l *Link) whileSilent() <-chan struct{} {
 	return l.progress.Wait()
 }
 
-// onArrived answers when this end has published as many messages of a channel as the request names. It answers
-// an empty request at once.
-func (l *Link) onArrived(ctx context.Context, _ string, request []byte) ([]byte, error) {
-	in := varint.NewReader(request)
-	channel, n := in.Uint(), in.Uint()
-	if e := l.table().receiving[channel]; e != nil {
-		ctx, cancel := context.WithTimeout(ctx, lanes.ReorderWait)
-		defer cancel()
-		l.until(ctx, func() bool { return e.Crossed.Load() >= n })
-	}
-	return nil, nil
-}
-
 // laneLink implements [lanes.Link].
 type laneLink struct{ *Link }
 
@@ -145,12 +122,35 @@ func (l laneLink) NewEncoder() lanes.Encoder {
 }
 
 func (l laneLink) Wrote()                                 { l.wrote() }
-func (l laneLink) FailWrite(m *lanes.Item, reason string) { l.failWrite(m, reason) }
+func (l laneLink) FailWrite(m *lanes.Item, reason string) { l.writes.Fail(m, reason) }
 func (l laneLink) Promised(now time.Time)                 { l.mqtt.flight.Queued(now) }
-func (l laneLink) PullKey(to []byte) []byte               { return l.pullKey(to) }
+func (l laneLink) PullKey(to []byte) []byte               { return l.js.PullKey(to) }
 func (l laneLink) ParkingChanged()                        { l.refresher.soon() }
 
 func (l laneLink) AwaitArrival(ctx context.Context, channel, n uint64) {
 	// An older peer refuses the request at once. After that round trip, only a lost packet changes the order.
 	_, _ = l.s.Request(ctx, topic, binary.AppendUvarint(binary.AppendUvarint(nil, channel), n))
+}
+
+// noteSent is called after [traffic.Route.CountSent].
+func (l *Link) noteSent(m *lanes.Item) {
+	if m.Route.Write && m.Route.Channel == traffic.ChannelConfirmed {
+		l.writes.Sent(m.Msg)
+	}
+	if e := m.Route.Entry; e != nil && traffic.IsPromised(m.Msg, &m.Route) {
+		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
+	}
+}
+
+// onArrived answers when this end has published as many messages of a channel as the request names. It answers
+// an empty request at once.
+func (l *Link) onArrived(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	in := varint.NewReader(request)
+	channel, n := in.Uint(), in.Uint()
+	if e := l.table().receiving[channel]; e != nil {
+		ctx, cancel := context.WithTimeout(ctx, lanes.ReorderWait)
+		defer cancel()
+		l.until(ctx, func() bool { return e.Crossed.Load() >= n })
+	}
+	return nil, nil
 }

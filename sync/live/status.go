@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
+	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"
 )
 
@@ -75,7 +76,8 @@ func (l *Link) peerName() string {
 func (l *Link) status() Status {
 	l.work.Lock()
 	defer l.work.Unlock()
-	st := Status{State: StateUp, Domain: l.verdict().Name, DomainRefused: l.verdict().Refused, HubAPIRefused: l.whyNoHubAPI()}
+	js := l.js.Status()
+	st := Status{State: StateUp, Domain: js.Domain, DomainRefused: js.DomainRefused, HubAPIRefused: js.HubAPIRefused, Stopped: js.Stopped}
 	switch {
 	case !l.started:
 		st.State = StateOff
@@ -87,10 +89,6 @@ func (l *Link) status() Status {
 	if l.started && !l.s.Has(frame.FeatureLiveChanges) {
 		st.Upgrade = fmt.Sprintf(olderPeer, l.peerName(), l.mqttLacks())
 	}
-	if l.pushes.stopped {
-		st.Stopped = l.stoppedText(l.stoppedForInboxes())
-	}
-	st.Stopped = cmp.Or(st.Stopped, l.staleText())
 	showParked := !l.lanes.StopsBulk() // otherwise the budget's own status explains the parked messages
 	if showParked {
 		st.Stopped = cmp.Or(st.Stopped, l.lanes.WhyParked(l.tally, l.tally))
@@ -100,7 +98,7 @@ func (l *Link) status() Status {
 	for _, id := range slices.Sorted(maps.Keys(l.entries)) {
 		e := l.entries[id]
 		es := EntryStatus{Live: e.Live, Refused: cmp.Or(e.broken, e.refused), Interest: len(e.peer), Backlog: backlog[e.Tally], Counters: e.Tally.Counters()}
-		es.Stopped = l.stoppedText(e.consumers.stopped())
+		es.Stopped = e.consumers.StoppedText()
 		if showParked {
 			es.Stopped = cmp.Or(es.Stopped, l.lanes.WhyParked(e.Tally, l.tally))
 		}
@@ -115,4 +113,18 @@ func (l *Link) status() Status {
 		st.Entries = append(st.Entries, es)
 	}
 	return st
+}
+
+// StoppedConsumer is a push consumer at this end that keeps its messages from the peer.
+type StoppedConsumer = domain.StoppedConsumer
+
+// Stopped returns the consumers that are stopped for lack of a right.
+func (l *Link) Stopped() []StoppedConsumer {
+	l.work.Lock()
+	defer l.work.Unlock()
+	var entries []*domain.Consumers
+	for _, e := range l.table().outbound {
+		entries = append(entries, e.consumers)
+	}
+	return l.js.Stopped(entries)
 }

@@ -26,7 +26,7 @@ func (m *lastValue) Put(bucket string, kvs ...metadb.KV) error {
 
 func (m *lastValue) ForEach(bucket, _ string, fn func(string, []byte) error) error {
 	v, _ := m.buckets.Load(bucket)
-	if kv, ok := v.(metadb.KV); ok && (bucket == lastRunBucket || bucket == unrecordedBucket) {
+	if kv, ok := v.(metadb.KV); ok && (bucket == lastRunBucket || bucket == "live-consumers") {
 		return fn(kv.Key, kv.Value)
 	}
 	return nil

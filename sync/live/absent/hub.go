@@ -18,7 +18,7 @@ import (
 // forgetAbsent is how long a hub counts for an edge that does not return.
 const forgetAbsent = 30 * 24 * time.Hour
 
-// The buckets in a hub's meta database. The first has a [savedInterest] for each edge, and the second its [retained.Missed].
+// The buckets in a hub's meta database. The first has a [Record] for each edge, and the second its [retained.Missed].
 const (
 	edgesBucket  = "live-edges"
 	missedBucket = "live-missed"

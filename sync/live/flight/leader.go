@@ -35,7 +35,7 @@ func NewLeaders(locate SessionLeader, mark *Mark, stopped func() bool) *Leaders 
 	return &Leaders{locate: locate, mark: mark, stopped: stopped, last: map[string]time.Time{}}
 }
 
-// Watch reports a doubt unless the account's sessions keep a leader for landAfter.
+// Watch reports a doubt unless the account's sessions keep a leader for LandAfter.
 func (w *Leaders) Watch(account string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"petiole/sync/live/traffic"
 )
 
-const flightKey = "in-flight" // in metaBucket
+const flightKey = "in-flight" // in traffic.MetaBucket
 
 const (
 	// LandAfter is how long a peer that answers needs at most to get a message that has left the queue.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/subject"
 	"petiole/sync/live/traffic"
 )
 
@@ -31,17 +30,9 @@ const (
 // object is dropped too, because its description would replace an intact object of the same name.
 type LostObjects []string
 
-// ChunkID returns the object's ID if subj is the subject of a chunk, and otherwise "".
-func ChunkID(subj []byte) string {
-	if !traffic.HasPrefix(subj, traffic.ObjectPrefix) || string(subject.Token(subj, 2)) != "C" {
-		return ""
-	}
-	return string(subject.Token(subj, 3))
-}
-
 // Add records that a message on subj was dropped.
 func (o *LostObjects) Add(subj []byte) {
-	o.addID(ChunkID(subj))
+	o.addID(traffic.ChunkID(subj))
 }
 
 func (o *LostObjects) addID(id string) {
@@ -52,7 +43,7 @@ func (o *LostObjects) addID(id string) {
 
 // follow adds the object of a chunk, and removes that of a description.
 func (o *LostObjects) follow(m *broker.LeafMsg) {
-	if id := ChunkID(m.Target()); id != "" {
+	if id := traffic.ChunkID(m.Target()); id != "" {
 		o.addID(id)
 	} else {
 		*o = slices.DeleteFunc(*o, func(id string) bool { return describes(m.Data, id) })
@@ -64,7 +55,7 @@ func (o LostObjects) Has(subj, data []byte) bool {
 	if len(o) == 0 {
 		return false
 	}
-	if id := ChunkID(subj); id != "" {
+	if id := traffic.ChunkID(subj); id != "" {
 		return slices.Contains(o, id)
 	}
 	return slices.ContainsFunc(o, func(id string) bool { return describes(data, id) })

@@ -163,7 +163,7 @@ func (s *Set) WhileParked(to []byte) <-chan struct{} {
 	return s.lanes[parkedLane].consumers.Wait()
 }
 
-// discardParked is [Set.discardDeliveries] for the parked messages.
+// discardParked is [Set.DiscardDeliveries] for the parked messages.
 func (s *Set) discardParked(to string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

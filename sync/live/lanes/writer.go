@@ -141,7 +141,7 @@ func (w *writer) addItem(m *Item) {
 	}
 }
 
-// add appends b to the content being sent. Whenever partSize bytes have accumulated, it writes them
+// add appends b to the content being sent. Whenever traffic.PartSize bytes have accumulated, it writes them
 // as a frame.
 func (w *writer) add(b []byte) {
 	for len(w.part)+len(b) > traffic.PartSize {

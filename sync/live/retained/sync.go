@@ -77,7 +77,7 @@ type flow struct {
 	// Guarded by Sync.mu.
 	changed map[string]change   // at the sender
 	resend  bool                // at an edge: the hub has asked for another digest
-	urgent  bool                // run will look at changed within offerAfter
+	urgent  bool                // run will look at changed within OfferAfter
 	buckets int                 // at an edge that waits for the hub's scan: the size of its digest
 	unseen  map[string]crossing // then also the known topics that the hub has not mentioned since
 }

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 	"petiole/sync/carrier"
 )
 
@@ -15,9 +16,9 @@ const (
 	ChannelConsumers = 2  // only for subscription changes: announces the sender's push consumers that deliver to the receiver's clients
 	ChannelListeners = 3  // only for subscription changes: announces the sender's subscriptions to the deliver subjects of the receiver's push consumers
 	ChannelWrite     = 4  // from the edge: a client's publish to a subject of an import
-	ChannelConfirmed = 5  // like channelWrite, but the hub reports whether its stream has stored the message
+	ChannelConfirmed = 5  // like ChannelWrite, but the hub reports whether its stream has stored the message
 	ChannelPulls     = 8  // only for subscription changes: announces the sender's subscriptions that wait for the receiver's pull consumers
-	ChannelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on channelPulls
+	ChannelResume    = 9  // only for subscription changes, from the edge: repeats what the last connection had announced on ChannelPulls
 	ChannelInherited = 10 // only for subscription changes, from the hub: announces the push consumers of devices that the edge has replaced
 	ChannelCrowded   = 11 // only for subscription changes: names an entry whose pattern the sender announces in place of too many subscriptions
 	ChannelAsk       = 12 // only for subscription changes: asks for the subscriptions to one subject of such an entry
@@ -66,4 +67,12 @@ func (e *Entry) UrgencyFor(to []byte, delivery bool) carrier.Urgency {
 		return carrier.UrgencyBulk
 	}
 	return e.Urgency()
+}
+
+// ChunkID returns the object's ID if subj is the subject of a chunk, and otherwise "".
+func ChunkID(subj []byte) string {
+	if !HasPrefix(subj, ObjectPrefix) || string(subject.Token(subj, 2)) != "C" {
+		return ""
+	}
+	return string(subject.Token(subj, 3))
 }

@@ -25,7 +25,7 @@ func IsPromised(m *broker.LeafMsg, r *Route) bool {
 	return len(m.Header) > 0 && !m.Exported && len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
 }
 
-// ArrivesPromised is [isPromised] for the receiver.
+// ArrivesPromised is [IsPromised] for the receiver.
 func ArrivesPromised(f *frame.Message) bool {
 	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
 }

@@ -26,6 +26,9 @@ const (
 // with that device key.
 func ReplyID(device string) string { return device[1:min(len(device), 1+broker.LinkEdgeIDLen)] }
 
+// ReplyPrefix returns "_PR_.ID.".
+func ReplyPrefix(id string) string { return broker.LinkReplyPrefix + id + "." }
+
 // DeriveKey returns the HMAC key that authenticates reply subjects for one edge and account.
 func DeriveKey(secret []byte, edge, account string) []byte {
 	mac := hmac.New(sha256.New, secret)

@@ -43,3 +43,12 @@ const (
 
 // DropClosed is the reason for the messages that end with their connection.
 const DropClosed = "the connection ended; export the subject if its messages must not be lost"
+
+// Crossing describes what a link does with a message.
+type Crossing struct {
+	Entry     string // the configured live subject that matches the message, such as "up alarm.>"; empty if there is none
+	Domain    string // the JetStream domain that the message is a request for; set only if Entry is empty
+	Subject   string // the message's subject at the other end, if it is known
+	Stopped   string // why the message does not cross; empty if it does
+	Condition string // what must also hold for the message to cross, and only the other end knows
+}

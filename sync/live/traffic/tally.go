@@ -41,7 +41,7 @@ type Tally struct {
 	dropped, lost uint64
 	lastDrop      time.Time
 	reason        string
-	merged        []*Tally // of removed entries, oldest first; see [tally.merge]
+	merged        []*Tally // of removed entries, oldest first; see [Tally.merge]
 }
 
 // Send counts n messages that a writer has taken.
@@ -122,7 +122,7 @@ func (t *Tally) Lose(n uint64, now time.Time) {
 }
 
 // merge makes the counts of old a part of t's. That includes its later counts, because messages of a
-// removed entry may still be under way. Beyond maxEntries merges, the oldest counts become final.
+// removed entry may still be under way. Beyond MaxEntries merges, the oldest counts become final.
 func (t *Tally) merge(old *Tally) {
 	old.mu.Lock()
 	parts := append(old.merged, old)

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"fmt"
@@ -25,14 +25,14 @@ const stoppedScheduleLife = 90 * time.Second
 // maxCreators bounds the cache of rights, because a client of the hub may name any creator.
 const maxCreators = 16 << 10
 
-// signSchedule names the edge in its message, if that is a schedule. It returns the reason to drop the
+// SignSchedule names the edge in its message, if that is a schedule. It returns the reason to drop the
 // message, or "".
-func (l *Link) signSchedule(m *broker.LeafMsg) (refused string) {
-	if _, is := wire.HeaderValue(m.Header, "Nats-Schedule"); !is || !l.id.Invited() {
+func (p *Peer) SignSchedule(m *broker.LeafMsg) (refused string) {
+	if _, is := wire.HeaderValue(m.Header, "Nats-Schedule"); !is || !p.id.Invited() {
 		return ""
 	}
-	id := traffic.ReplyID(l.id.EdgeID)
-	m.Header = wire.WithHeader(nil, withoutHeaders(m.Header, command.HeaderScheduleCreator), command.HeaderScheduleCreator, id)
+	id := traffic.ReplyID(p.id.EdgeID)
+	m.Header = wire.WithHeader(nil, WithoutHeaders(m.Header, command.HeaderScheduleCreator), command.HeaderScheduleCreator, id)
 	if got, _ := wire.HeaderValue(m.Header, command.HeaderScheduleCreator); string(got) != id {
 		return refusedCreator
 	}

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"cmp"
@@ -42,25 +42,25 @@ type inbox struct {
 }
 
 // inboxes holds the subscriptions that wait for the peer's consumers. An edge keeps them from one
-// connection to the next. The zero value is empty. Take mu before a link's mu.
+// connection to the next. The zero value is empty. Take mu before the announcer's lock.
 type inboxes struct {
 	mu      sync.Mutex
 	account *broker.Account
-	link    *Link // gets the announcements; nil while there is no connection that takes them
+	peer    *Peer // gets the announcements; nil while there is no connection that takes them
 	open    map[inboxKey]*inbox
 	clock   uint64
 	poller  *time.Timer // nil unless an inbox is polled
 }
 
 // attach announces the subscriptions on a link, from now on.
-func (in *inboxes) attach(l *Link) {
+func (in *inboxes) attach(p *Peer) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.link = nil; in.account != l.account || !l.s.Has(frame.FeatureLiveChanges) {
+	if in.peer = nil; in.account != p.account || !p.s.Has(frame.FeatureLiveChanges) {
 		in.removeAll()
 	}
-	if in.account = l.account; l.s.Has(frame.FeatureLiveChanges) {
-		in.link = l
+	if in.account = p.account; p.s.Has(frame.FeatureLiveChanges) {
+		in.peer = p
 	}
 	for key := range in.open {
 		in.announce(key, frame.InterestAdd)
@@ -68,11 +68,11 @@ func (in *inboxes) attach(l *Link) {
 }
 
 // detach ends the announcements on a link.
-func (in *inboxes) detach(l *Link) {
+func (in *inboxes) detach(p *Peer) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.link == l {
-		in.link = nil
+	if in.peer == p {
+		in.peer = nil
 	}
 }
 
@@ -89,18 +89,18 @@ func (in *inboxes) removeAll() {
 }
 
 // inboxTag authenticates a pattern, so that the peer can ask only about those that it was told.
-func (l *Link) inboxTag(pattern string) string {
-	return string(traffic.NewTagger(l.key).Append(nil, carrier.UrgencyBulk, []byte("inbox "+pattern)))
+func (p *Peer) inboxTag(pattern string) string {
+	return string(traffic.NewTagger(p.key).Append(nil, carrier.UrgencyBulk, []byte("inbox "+pattern)))
 }
 
 func (in *inboxes) announce(key inboxKey, op frame.InterestOp) {
-	if l := in.link; l != nil {
-		l.interest.Send(traffic.ChannelPulls, broker.Interest{Subject: l.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}, op)
+	if p := in.peer; p != nil {
+		p.interest.Send(traffic.ChannelPulls, broker.Interest{Subject: p.inboxTag(key.pattern) + "." + key.pattern, Queue: key.consumer}, op)
 	}
 }
 
-// trackPull announces the subscription that waits for the answers to m, if m is a pull request.
-func (l *Link) trackPull(m *broker.LeafMsg, r *traffic.Route) {
+// TrackPull announces the subscription that waits for the answers to m, if m is a pull request.
+func (p *Peer) TrackPull(m *broker.LeafMsg, r *traffic.Route) {
 	if len(m.Reply) == 0 || r.Refused != "" || r.Entry != nil {
 		return
 	}
@@ -115,7 +115,7 @@ func (l *Link) trackPull(m *broker.LeafMsg, r *traffic.Route) {
 		consumer = pulledConsumer(x, m.Data)
 	}
 	if consumer != "" && len(consumer) < maxInboxBytes-maxInboxName-traffic.TagLength {
-		l.inboxes.track(string(m.Reply), consumer)
+		p.inboxes.track(string(m.Reply), consumer)
 	}
 }
 
@@ -123,7 +123,7 @@ func (l *Link) trackPull(m *broker.LeafMsg, r *traffic.Route) {
 func (in *inboxes) track(reply, consumer string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.link == nil {
+	if in.peer == nil {
 		return
 	}
 	local := watchedSubject(reply)
@@ -166,7 +166,7 @@ func (in *inboxes) resume(c frame.Interest) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	tag, pattern, ok := traffic.SplitTag([]byte(c.Subject))
-	if !ok || in.link == nil || len(c.Subject)+len(c.Queue) > maxInboxBytes || !hmac.Equal(tag, []byte(in.link.inboxTag(string(pattern)))) {
+	if !ok || in.peer == nil || len(c.Subject)+len(c.Queue) > maxInboxBytes || !hmac.Equal(tag, []byte(in.peer.inboxTag(string(pattern)))) {
 		return
 	}
 	key := inboxKey{string(pattern), c.Queue}

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"slices"
@@ -16,23 +16,23 @@ import (
 //
 // The client's end treats the deliver subject X like a reply subject: it rewrites X to
 // _PR_.ID.TAG.X in the request that creates the consumer, and the deliveries return like replies.
-// ID names the edge, and TAG is an HMAC that only the client's end can make (see reply.go).
+// ID names the edge, and TAG is an HMAC that only the client's end can make (see [traffic.Tagger]).
 // So an edge can neither receive nor disturb another edge's deliveries, and neither end has to
 // store anything about a consumer.
 //
 // A push consumer delivers only while its exact deliver subject has a subscriber. So the consumer's
-// end announces such consumers to the peer on channelConsumers. The client's end watches each X,
-// and announces the subscriptions to it on channelListeners.
+// end announces such consumers to the peer on traffic.ChannelConsumers. The client's end watches each X,
+// and announces the subscriptions to it on traffic.ChannelListeners.
 
 // Limits on the push consumers of one link.
 const (
 	maxPushes        = 4096 // bounds the peer's consumers that deliver to this end, and separately the peer's subscriptions to this end's consumers
-	maxDeliverLength = 256  // bounds the length of a client's deliver subject, in bytes
+	MaxDeliverLength = 256  // bounds the length of a client's deliver subject, in bytes
 )
 
 const dropPushes = "more than 4096 push consumers deliver over the link; delete some, or use pull consumers"
 
-// pushes holds a link's state for push consumers. The mutex Link.work guards it, except where
+// pushes holds a link's state for push consumers. The mutex Peer.work guards it, except where
 // noted.
 type pushes struct {
 	watching bool // this end has started to announce its push consumers to the peer
@@ -46,11 +46,11 @@ type pushes struct {
 	stale map[string]struct{} // the peer's consumers whose tag this end has not made, like the keys of watches
 
 	// awaitsMarker says that a new marker needs a refresh: a subscription of the peer has outlasted its
-	// marker, or any new consumer would be stopped. The link's mu guards it.
+	// marker, or any new consumer would be stopped. Peer.mu guards it.
 	awaitsMarker bool
-	// consumers lists, at a hub, the consumers that deliver to each subject. The link's mu guards it.
+	// consumers lists, at a hub, the consumers that deliver to each subject. Peer.mu guards it.
 	consumers map[string][]broker.PushConsumer
-	// inherited lists the deliver subjects of replaced devices for each inbox. The link's mu guards it.
+	// inherited lists the deliver subjects of replaced devices for each inbox. Peer.mu guards it.
 	inherited map[string][]string
 }
 
@@ -58,79 +58,79 @@ type pushes struct {
 type pushWatch struct {
 	cancel func()
 	users  int                 // the peer's announcements that the watch serves
-	queues map[string]struct{} // the subscriptions' queue groups, with "" for a plain subscription; guarded by the link's mu
+	queues map[string]struct{} // the subscriptions' queue groups, with "" for a plain subscription; guarded by Peer.mu
 }
 
 // servesPushes reports whether this end's push consumers may deliver to the peer. The caller holds
-// l.work.
-func (l *Link) servesPushes() bool {
-	if l.id == nil {
-		return l.managed()
+// p.work.
+func (p *Peer) servesPushes() bool {
+	if p.id == nil {
+		return p.managed()
 	}
-	return l.domains.heard.HubAPI && len(l.id.Rights().Publish.Allow) > 0
+	return p.domains.heard.HubAPI && len(p.id.Rights().Publish.Allow) > 0
 }
 
 // mayConsume reports whether the peer has the right to the request that has created the push consumer.
 // An older version has not recorded the request, so any that can create the consumer will do.
-func (l *Link) mayConsume(c broker.PushConsumer) bool {
-	if l.id == nil {
-		return l.managed()
+func (p *Peer) mayConsume(c broker.PushConsumer) bool {
+	if p.id == nil {
+		return p.managed()
 	}
 	if origin := strings.SplitN(c.Origin, ".", 3); len(origin) == 3 {
-		return l.refusesUse(apiPrefix+origin[2]) == ""
+		return p.refusesUse(APIPrefix+origin[2]) == ""
 	}
-	const create = apiPrefix + "CONSUMER.CREATE."
-	r := l.id.Rights()
+	const create = APIPrefix + "CONSUMER.CREATE."
+	r := p.id.Rights()
 	named := create + c.Stream + "." + c.Name
 	usual, old := strings.TrimSuffix(named+"."+c.Filter, "."), create+c.Stream
 	if c.Durable {
-		old = apiPrefix + "CONSUMER.DURABLE.CREATE." + c.Stream + "." + c.Name
+		old = APIPrefix + "CONSUMER.DURABLE.CREATE." + c.Stream + "." + c.Name
 	}
 	return !guard.Matches(r.Publish.Deny, usual, "") && (r.MayPublish(usual) || r.MayPublish(named) || r.MayPublish(old))
 }
 
 // applyPushes enables or disables deliveries from this end's push consumers to the peer, according
-// to the current settings and rights. The caller holds l.work.
-func (l *Link) applyPushes() {
-	l.subscribeListeners()
-	for x := range l.pushes.offers {
-		l.judgeOffer(x)
+// to the current settings and rights. The caller holds p.work.
+func (p *Peer) applyPushes() {
+	p.subscribeListeners()
+	for x := range p.pushes.offers {
+		p.judgeOffer(x)
 	}
-	if l.pushes.watching || !l.servesPushes() {
+	if p.pushes.watching || !p.servesPushes() {
 		return
 	}
-	l.pushes.watching = l.watchConsumers(l.replyPrefix, func(s string, present bool) {
-		l.interest.Queue(traffic.ChannelConsumers, broker.Interest{Subject: s}, interestOp(present))
+	p.pushes.watching = p.watchConsumers(p.replyPrefix, func(s string, present bool) {
+		p.interest.Queue(traffic.ChannelConsumers, broker.Interest{Subject: s}, traffic.InterestOp(present))
 	})
-	for _, prefix := range l.formerPrefixes {
-		l.watchConsumers(prefix, func(s string, present bool) { l.inherit(prefix, s, present) })
+	for _, prefix := range p.formerPrefixes {
+		p.watchConsumers(prefix, func(s string, present bool) { p.inherit(prefix, s, present) })
 	}
 }
 
 // watchConsumers calls fn, with mu held, when a deliver subject below prefix gains or loses its
 // consumers. fn gets the rest of the subject. The watch ends with the link. watchConsumers reports
 // false if the link has ended.
-func (l *Link) watchConsumers(prefix string, fn func(rest string, present bool)) bool {
+func (p *Peer) watchConsumers(prefix string, fn func(rest string, present bool)) bool {
 	marker := broker.MarkerOf(prefix)
-	_, err := l.Leaf().Watch(marker+">", func(in broker.Interest, present bool) {
+	_, err := p.link.Leaf().Watch(marker+">", func(in broker.Interest, present bool) {
 		s, ok := strings.CutPrefix(in.Subject, marker)
-		if !ok || len(s) > maxInterest || subject.HasWildcard(s) {
+		if !ok || len(s) > traffic.MaxInterest || subject.HasWildcard(s) {
 			return
 		}
-		l.mu.Lock()
+		p.mu.Lock()
 		if in.Queue == "" {
 			fn(s, present)
-			if present && l.id != nil && l.pushes.awaitsMarker {
-				l.refresher.soon()
+			if present && p.id != nil && p.pushes.awaitsMarker {
+				p.link.RefreshSoon()
 			}
-		} else if c, ok := broker.ParsePushConsumer(in); ok && l.id != nil {
-			l.pushes.consumers = setMember(l.pushes.consumers, prefix+s, c, present)
-			if !l.mayConsume(c) {
-				l.refresher.soon()
+		} else if c, ok := broker.ParsePushConsumer(in); ok && p.id != nil {
+			p.pushes.consumers = setMember(p.pushes.consumers, prefix+s, c, present)
+			if !p.mayConsume(c) {
+				p.link.RefreshSoon()
 			}
 		}
-		l.mu.Unlock()
-		l.s.Flush()
+		p.mu.Unlock()
+		p.s.Flush()
 	})
 	return err == nil
 }
@@ -150,135 +150,128 @@ func setMember[V comparable](m map[string][]V, key string, v V, present bool) ma
 	return m
 }
 
-func interestOp(present bool) frame.InterestOp {
-	if present {
-		return frame.InterestAdd
-	}
-	return frame.InterestRemove
-}
-
 // changeConsumer starts or stops watching the local subscriptions to a deliver subject, when the
-// peer announces or withdraws a push consumer. The caller holds l.work.
-func (l *Link) changeConsumer(c frame.Interest) {
-	p := &l.pushes
+// peer announces or withdraws a push consumer. The caller holds p.work.
+func (p *Peer) changeConsumer(c frame.Interest) {
+	ps := &p.pushes
 	item := func(queue string) broker.Interest { return broker.Interest{Subject: c.Subject, Queue: queue} }
-	if w := p.watches[c.Subject]; w != nil {
+	if w := ps.watches[c.Subject]; w != nil {
 		if c.Op == frame.InterestAdd {
 			w.users++
 		} else if w.users--; w.users == 0 {
 			w.cancel()
-			delete(p.watches, c.Subject)
-			l.mu.Lock()
+			delete(ps.watches, c.Subject)
+			p.mu.Lock()
 			for queue := range w.queues { // send a reset rather than a removal: the subscribers still exist, so the peer must not discard the deliveries that it has queued for them
-				l.interest.Queue(traffic.ChannelListeners, item(queue), frame.InterestReset)
+				p.interest.Queue(traffic.ChannelListeners, item(queue), frame.InterestReset)
 			}
-			l.mu.Unlock()
-			l.s.Flush()
+			p.mu.Unlock()
+			p.s.Flush()
 		}
 		return
 	}
 	tag, x, ok := traffic.SplitTag([]byte(c.Subject))
-	delete(p.stale, c.Subject)
+	delete(ps.stale, c.Subject)
 	if c.Op != frame.InterestAdd || !ok || !wrappable(string(x)) {
 		return
 	}
-	if len(p.watches)+len(p.stale) >= maxPushes {
-		l.tally.Drop(dropPushes, time.Now())
+	if len(ps.watches)+len(ps.stale) >= maxPushes {
+		p.tally.Drop(dropPushes, time.Now())
 		return
 	}
-	if !traffic.NewTagger(l.key).Check(tag, x) {
-		if p.stale == nil {
-			p.stale = map[string]struct{}{}
+	if !traffic.NewTagger(p.key).Check(tag, x) {
+		if ps.stale == nil {
+			ps.stale = map[string]struct{}{}
 		}
-		p.stale[c.Subject] = struct{}{}
+		ps.stale[c.Subject] = struct{}{}
 		return
 	}
 	w := &pushWatch{users: 1, queues: map[string]struct{}{}}
 	var err error
-	if w.cancel, err = l.Leaf().Watch(string(x), func(in broker.Interest, present bool) {
-		if in.Standby || in.Subject != string(x) || len(c.Subject)+len(in.Queue) > maxInterest {
+	if w.cancel, err = p.link.Leaf().Watch(string(x), func(in broker.Interest, present bool) {
+		if in.Standby || in.Subject != string(x) || len(c.Subject)+len(in.Queue) > traffic.MaxInterest {
 			return
 		}
-		l.mu.Lock()
+		p.mu.Lock()
 		if delete(w.queues, in.Queue); present {
 			w.queues[in.Queue] = struct{}{}
 		}
-		l.interest.Queue(traffic.ChannelListeners, item(in.Queue), interestOp(present))
-		l.mu.Unlock()
-		l.s.Flush()
+		p.interest.Queue(traffic.ChannelListeners, item(in.Queue), traffic.InterestOp(present))
+		p.mu.Unlock()
+		p.s.Flush()
 	}); err != nil {
 		return
 	}
-	if p.watches == nil {
-		p.watches = map[string]*pushWatch{}
+	if ps.watches == nil {
+		ps.watches = map[string]*pushWatch{}
 	}
-	p.watches[c.Subject] = w
+	ps.watches[c.Subject] = w
 }
 
 // changeListener applies a change of the peer's subscriptions to the deliver subject of a local
-// push consumer. The caller holds l.work.
-func (l *Link) changeListener(c frame.Interest) {
-	p, item := &l.pushes, broker.Interest{Subject: c.Subject, Queue: c.Queue}
-	subs, known := p.listeners[item]
+// push consumer. The caller holds p.work.
+func (p *Peer) changeListener(c frame.Interest) {
+	ps, item := &p.pushes, broker.Interest{Subject: c.Subject, Queue: c.Queue}
+	subs, known := ps.listeners[item]
 	switch {
 	case c.Op != frame.InterestAdd:
-		delete(p.listeners, item)
+		delete(ps.listeners, item)
 		for to, sub := range subs {
 			if sub.Close(); c.Op == frame.InterestRemove && c.Queue == "" {
-				l.lanes.DiscardDeliveries(to)
+				p.link.DiscardDeliveries(to)
 			}
 		}
-	case known, !p.watching, len(c.Subject)+len(c.Queue) > maxInterest, !subject.ValidLiteral(c.Subject):
-	case len(p.listeners) >= maxPushes:
-		l.tally.Drop(dropPushes, time.Now())
+	case known, !ps.watching, len(c.Subject)+len(c.Queue) > traffic.MaxInterest, !subject.ValidLiteral(c.Subject):
+	case len(ps.listeners) >= maxPushes:
+		p.tally.Drop(dropPushes, time.Now())
 	default:
-		if p.listeners == nil {
-			p.listeners = map[broker.Interest]map[string]*broker.LeafSubscription{}
+		if ps.listeners == nil {
+			ps.listeners = map[broker.Interest]map[string]*broker.LeafSubscription{}
 		}
-		p.listeners[item] = map[string]*broker.LeafSubscription{}
-		l.subscribeListener(item)
+		ps.listeners[item] = map[string]*broker.LeafSubscription{}
+		p.subscribeListener(item)
 	}
 }
 
-func (l *Link) subscribeListeners() {
-	l.awaitMarker(!l.servesPushes())
-	for item := range l.pushes.listeners {
-		l.subscribeListener(item)
+func (p *Peer) subscribeListeners() {
+	p.awaitMarker(!p.servesPushes())
+	for item := range p.pushes.listeners {
+		p.subscribeListener(item)
 	}
 }
 
-func (l *Link) awaitMarker(awaits bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pushes.awaitsMarker = awaits
+func (p *Peer) awaitMarker(awaits bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pushes.awaitsMarker = awaits
 }
 
 // hasMarker reports whether a consumer shows itself for the deliver subject. If none does, the next marker
 // refreshes the link.
-func (l *Link) hasMarker(to string) bool {
+func (p *Peer) hasMarker(to string) bool {
 	marker := broker.MarkerOf(to)
-	if l.account.Listens(marker, "") {
+	if p.account.Listens(marker, "") {
 		return true
 	}
-	l.awaitMarker(true)
-	return l.account.Listens(marker, "") // it may have come meanwhile
+	p.awaitMarker(true)
+	return p.account.Listens(marker, "") // it may have come meanwhile
 }
 
 // subscribeListener subscribes to a local push consumer's deliver subject on behalf of the peer. It
 // unsubscribes instead while the peer is gone, or may not use the consumer. A hub also unsubscribes while the
 // subject has no marker, as when the consumer changes its leader: it cannot check the right then.
-func (l *Link) subscribeListener(item broker.Interest) {
+func (p *Peer) subscribeListener(item broker.Interest) {
 	var wanted []string
-	if l.servesPushes() {
-		wanted = append(l.aliasInherited(item.Subject), l.replyPrefix+item.Subject)
+	if p.servesPushes() {
+		wanted = append(p.aliasInherited(item.Subject), p.replyPrefix+item.Subject)
 	}
-	l.mu.Lock()
+	p.mu.Lock()
 	wanted = slices.DeleteFunc(wanted, func(to string) bool {
-		return slices.ContainsFunc(l.pushes.consumers[to], func(c broker.PushConsumer) bool { return !l.mayConsume(c) })
+		return slices.ContainsFunc(p.pushes.consumers[to], func(c broker.PushConsumer) bool { return !p.mayConsume(c) })
 	})
-	l.mu.Unlock()
-	paused := func(to string) bool { return l.gone() || l.id != nil && !l.hasMarker(to) }
-	subs := l.pushes.listeners[item]
+	p.mu.Unlock()
+	paused := func(to string) bool { return p.link.Gone() || p.id != nil && !p.hasMarker(to) }
+	subs := p.pushes.listeners[item]
 	for to, sub := range subs {
 		permitted := slices.Contains(wanted, to)
 		if !permitted || paused(to) {
@@ -286,14 +279,14 @@ func (l *Link) subscribeListener(item broker.Interest) {
 			delete(subs, to)
 		}
 		if !permitted {
-			l.lanes.DiscardDeliveries(to)
+			p.link.DiscardDeliveries(to)
 		}
 	}
 	for _, to := range wanted {
 		if subs[to] != nil || paused(to) {
 			continue
 		}
-		if sub, err := l.Leaf().Subscribe(to, item.Queue); err == nil { // a queue group with a reserved name simply gets no messages
+		if sub, err := p.link.Leaf().Subscribe(to, item.Queue); err == nil { // a queue group with a reserved name simply gets no messages
 			subs[to] = sub
 		}
 	}

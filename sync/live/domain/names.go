@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"cmp"
@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"petiole/internal/broker"
-	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"
@@ -22,7 +23,8 @@ import (
 // hubDomain is the name under which an edge knows its hub, besides the hub's configured domain.
 const hubDomain = "hub"
 
-const domainTopic = "domain"
+// Topic is the topic of the notices about domains.
+const Topic = "domain"
 
 // maxDomain bounds the length of a domain's name, in bytes.
 const maxDomain = 255
@@ -52,10 +54,9 @@ type domainNotice struct {
 	NodesLost uint64 `json:"nodes_lost,omitempty"`
 }
 
-// domains holds a link's state concerning JetStream domains. The mutex Link.work guards it.
+// domains holds a link's state concerning JetStream domains. The mutex Peer.work guards it.
 type domains struct {
-	own         string                    // this end's configured domain
-	serves      func(account string) bool // see EdgeOptions.Serves
+	own         string // this end's configured domain
 	sent, heard domainNotice
 	told        bool   // the edge has sent a notice on this connection
 	term        uint64 // at a hub, when the edge connected; if two nodes subscribe for the same edge, the newer connection gets the messages
@@ -71,7 +72,7 @@ type domainPrefixes struct {
 
 var noPrefixes domainPrefixes
 
-func (l *Link) domainPrefixes() *domainPrefixes { return cmp.Or(l.prefixes.Load(), &noPrefixes) }
+func (p *Peer) domainPrefixes() *domainPrefixes { return cmp.Or(p.prefixes.Load(), &noPrefixes) }
 
 // validDomain reports whether a name may stand for a domain. It excludes the tokens that have
 // another meaning after $JS or $JS.ACK.
@@ -87,73 +88,72 @@ func CanBeDomain(name, own string) bool {
 	return validDomain(token) && token != hubDomain && token != own
 }
 
-func (l *Link) onDomainNotice(data []byte) {
+// OnNotice takes a notice of [Topic]. The link must be refreshed afterwards.
+func (p *Peer) OnNotice(data []byte) error {
 	var n domainNotice
 	if err := json.Unmarshal(data, &n); err != nil {
-		l.s.Cancel(frame.Errorf(frame.CodeProtocol, "a notice about JetStream domains is malformed"))
-		return
+		return frame.Errorf(frame.CodeProtocol, "a notice about JetStream domains is malformed")
 	}
-	l.work.Lock()
-	defer l.work.Unlock()
+	p.work.Lock()
+	defer p.work.Unlock()
 	n.Name, n.Refused = display.Readable(n.Name), display.Readable(n.Refused)
-	if l.id == nil && n.Refused != "" && n.Refused != l.domains.heard.Refused {
-		l.log.Warn("the hub's clients cannot reach this edge's JetStream", "reason", n.Refused)
+	if p.id == nil && n.Refused != "" && n.Refused != p.domains.heard.Refused {
+		p.edge.Log.Warn("the hub's clients cannot reach this edge's JetStream", "reason", n.Refused)
 	}
-	l.nameless.Store(n.Refused != "")
-	l.domains.heard, l.domains.told = n, l.domains.told || l.id != nil
-	l.refresh()
-	if l.Leaf() != nil && len(l.table().outbound) == 0 { // otherwise the edge's subscriptions follow
-		l.claims.claimConnection()
-	}
+	p.nameless.Store(n.Refused != "")
+	p.domains.heard, p.domains.told = n, p.domains.told || p.id != nil
+	return nil
 }
 
-// applyDomains updates the broker's subscriptions for the peer's JetStream to match the settings
-// and rights, and notifies the peer of changes. The caller holds l.work, and the link must be
+// Apply updates the broker's subscriptions for the peer's JetStream to match the settings
+// and rights, and notifies the peer of changes. The link must be
 // registered with the broker.
-func (l *Link) applyDomains() {
-	d := &l.domains
+func (p *Peer) Apply() {
+	p.work.Lock()
+	defer p.work.Unlock()
+	d := &p.domains
 	var n domainNotice
 	var names []string // the domain names of the peer
 	var open []string  // the prefixes of the peer's API that this end's clients may use
-	if l.id == nil {
-		s := l.Settings()
+	if p.id == nil {
+		s := p.link.Settings()
 		if s.Manage || s.HubAPI {
 			n = domainNotice{Domain: d.own, Manage: s.Manage, Planned: s.PlannedManage, HubAPI: s.HubAPI}
 		}
-		n.NoJetStream = s.Manage && d.serves != nil && !d.serves(l.account.Name())
+		n.NoJetStream = s.Manage && p.edge.Serves != nil && !p.edge.Serves(p.account.Name())
 		n.Writes = len(s.Imports) > 0
-		l.publishRight.Store(d.heard.Publish)
+		p.publishRight.Store(d.heard.Publish)
 		names = slices.DeleteFunc(slices.Compact([]string{hubDomain, d.heard.Domain}), func(name string) bool {
-			return name == d.own || !validDomain(name) || l.imported(name)
+			return name == d.own || !validDomain(name) || p.imported(name)
 		})
 		if s.HubAPI {
 			open = apiPrefixes(names)
 		} else if slices.Contains(names, hubDomain) {
-			open = bucketWrites(s)
+			open = BucketWrites(s)
 		}
 	} else {
 		if d.heard.HubAPI {
-			n.Domain, n.NodesLost = d.own, l.hub.nodesLost.Load()
+			n.Domain, n.NodesLost = d.own, p.hub.nodesLost.Load()
 		}
 		if d.heard.Writes {
-			n.Publish = &l.id.Rights().Publish
+			n.Publish = &p.id.Rights().Publish
 		}
-		if n.Name, n.Refused = l.nameEdge(); n.Name != "" {
+		if n.Name, n.Refused = p.nameEdge(); n.Name != "" {
 			names = []string{n.Name}
 			open = apiPrefixes(names)
-		} else if l.id.Invited() && l.domainPrefixes().ack != "" && (n.Refused == "" || l.manageWithdrawn()) {
-			names = []string{l.id.Token()} // manage has ended, but deliveries may be under way or unacknowledged
+		} else if p.id.Invited() && p.domainPrefixes().ack != "" && (n.Refused == "" || p.manageWithdrawn()) {
+			names = []string{p.id.Token()} // manage has ended, but deliveries may be under way or unacknowledged
 		}
 	}
-	l.subscribeDomains(names, open)
-	if before := d.sent; !reflect.DeepEqual(n, before) || l.id == nil && !d.told {
+	p.subscribeDomains(names, open)
+	if before := d.sent; !reflect.DeepEqual(n, before) || p.id == nil && !d.told {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
-		d.sent, d.told = n, d.told || l.id == nil
-		if l.s.Notify(domainTopic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
-			l.interest.OrderAfterNotices()
+		d.sent, d.told = n, d.told || p.id == nil
+		if p.s.Notify(Topic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
+			p.interest.OrderAfterNotices()
 		}
 	}
-	l.applyPushes()
+	p.applyPushes()
 }
 
 func apiPrefixOf(domain string) string { return "$JS." + domain + ".API." }
@@ -166,65 +166,65 @@ func apiPrefixes(names []string) (prefixes []string) {
 }
 
 // imported reports whether the account imports a service below the API prefix of that domain.
-func (l *Link) imported(name string) bool { return l.account.Asks(apiPrefixOf(name) + ">") }
+func (p *Peer) imported(name string) bool { return p.account.Asks(apiPrefixOf(name) + ">") }
 
 // yieldsToRemote reports whether an edge leaves the request to, which has that API prefix, to a nats-server
 // with the same domain. Otherwise both would carry it out. A write to an import always goes to the hub.
-func (l *Link) yieldsToRemote(prefix string, to []byte) bool {
-	return l.account.LeafNodeServes(prefix) && !slices.ContainsFunc(bucketWrites(l.Settings()), func(p string) bool { return traffic.HasPrefix(to, p) })
+func (p *Peer) yieldsToRemote(prefix string, to []byte) bool {
+	return p.account.LeafNodeServes(prefix) && !slices.ContainsFunc(BucketWrites(p.link.Settings()), func(bucket string) bool { return traffic.HasPrefix(to, bucket) })
 }
 
 // whyNoHubAPI returns why an edge's clients reach the hub's JetStream under no name despite `hub_api`, or "".
-func (l *Link) whyNoHubAPI() string {
-	open := l.domainPrefixes().api
-	if l.id != nil || !l.Settings().HubAPI || len(open) == 0 || slices.ContainsFunc(open, func(prefix string) bool { return !l.account.LeafNodeServes(prefix) }) {
+func (p *Peer) whyNoHubAPI() string {
+	open := p.domainPrefixes().api
+	if p.id != nil || !p.link.Settings().HubAPI || len(open) == 0 || slices.ContainsFunc(open, func(prefix string) bool { return !p.account.LeafNodeServes(prefix) }) {
 		return ""
 	}
-	return refusedShared
+	return RefusedShared
 }
 
 // subscribeDomains subscribes in the local broker to the acknowledgements for the peer's consumers,
 // and to the API prefixes in open. While the peer does not answer, it drops the API subscriptions,
 // so that requests get "no responders".
-func (l *Link) subscribeDomains(names, open []string) {
-	d := &l.domains
+func (p *Peer) subscribeDomains(names, open []string) {
+	d := &p.domains
 	if len(names) == 0 && len(d.subs) == 0 {
 		return
 	}
-	p := domainPrefixes{api: open}
+	prefixes := domainPrefixes{api: open}
 	var wanted []string
 	if len(names) > 0 {
 		// Match an exact number of tokens, so that the subscription does not catch the
 		// acknowledgements of a local stream that has the same name as the domain.
-		p.ack = ackPrefix + names[0] + "."
-		wanted = append(wanted, p.ack+"*.*.*.*.*.*.*.*")
+		prefixes.ack = ackPrefix + names[0] + "."
+		wanted = append(wanted, prefixes.ack+"*.*.*.*.*.*.*.*")
 	}
-	if !l.Away() {
+	if !p.link.Away() {
 		for _, prefix := range open {
 			wanted = append(wanted, prefix+">")
 		}
 	}
 	// Mirrors and sources reconnect when the subscriptions below an API prefix change. The edge's
 	// previous node may hold the prefix for another minute, so each connection adds a subject of its own.
-	if l.account.Clustered() && len(open) > 0 && !l.Away() {
+	if p.account.Clustered() && len(open) > 0 && !p.link.Away() {
 		wanted = append(wanted, fmt.Sprint(open[0], "CONSUMER.LINK.", d.term))
 	}
 	// For the same reason, an edge changes a subject whenever its hub has lost a node.
-	if lost := d.heard.NodesLost; l.id == nil && lost > 0 && l.Settings().HubAPI && !l.Away() {
+	if lost := d.heard.NodesLost; p.id == nil && lost > 0 && p.link.Settings().HubAPI && !p.link.Away() {
 		for _, prefix := range open {
 			wanted = append(wanted, fmt.Sprint(prefix, "CONSUMER.LINK.", lost))
 		}
 	}
-	l.prefixes.Store(&p)
+	p.prefixes.Store(&prefixes)
 	subs := map[string]*broker.LeafSubscription{}
 	for _, subj := range wanted {
 		sub := d.subs[subj]
 		switch { // the subjects are valid, so subscribing fails only if the link has ended
 		case sub != nil:
-		case l.account.Clustered(): // the newest connection must win, because the edge's previous node may not have noticed yet that the edge has left
-			sub, _ = l.Leaf().SubscribeLeader(subj, "$JS."+names[0], d.term)
+		case p.account.Clustered(): // the newest connection must win, because the edge's previous node may not have noticed yet that the edge has left
+			sub, _ = p.link.Leaf().SubscribeLeader(subj, "$JS."+names[0], d.term)
 		default:
-			sub, _ = l.Leaf().Subscribe(subj, "")
+			sub, _ = p.link.Leaf().Subscribe(subj, "")
 		}
 		if sub != nil {
 			subs[subj] = sub
@@ -241,8 +241,8 @@ func (l *Link) subscribeDomains(names, open []string) {
 // nameEdge returns the edge's JetStream domain name at the hub, or the reason why it gets none.
 // Both are empty if the edge does not let the hub's clients use its JetStream. An edge that was not
 // invited chooses the name itself, so it needs the right to the requests for that domain.
-func (l *Link) nameEdge() (name, refused string) {
-	d, id := &l.domains, l.id
+func (p *Peer) nameEdge() (name, refused string) {
+	d, id := &p.domains, p.id
 	name, remedy := id.Token(), "invite the edge under another name"
 	if !id.Invited() {
 		name, remedy = cmp.Or(d.heard.Domain, name), "give the edge another `jetstream { domain }`"
@@ -250,37 +250,37 @@ func (l *Link) nameEdge() (name, refused string) {
 	wanted := ""
 	switch {
 	case !d.heard.Manage:
-		l.claims.claim(&l.claims.domain, names.Domain, "")
+		p.link.ClaimDomain("")
 		return "", ""
-	case l.manageWithdrawn():
-		refused, remedy = "needs `manage`", applyPlan
+	case p.manageWithdrawn():
+		refused, remedy = "needs `manage`", ApplyPlan
 	case !validDomain(name):
 		refused = "is reserved, or has characters other than letters, digits, - and _"
 	case name == hubDomain, name == d.own:
 		refused = "belongs to the hub"
-	case l.imported(name):
+	case p.imported(name):
 		refused = "is the prefix of a service that the account imports"
-	case id.Invited() && l.hub.o.SharesToken(id.Account, id.Name):
+	case id.Invited() && p.hub.SharesToken(id.Account, id.Name):
 		refused = "would also belong to another invited edge"
 	case id.Invited():
 		if !id.Rights().Manage {
 			wanted = name
 		}
-		l.claims.claim(&l.claims.domain, names.Domain, wanted) // only a namesake in another cluster can win, and each keeps its cluster's requests
+		p.link.ClaimDomain(wanted) // only a namesake in another cluster can win, and each keeps its cluster's requests
 		return name, ""
-	case l.hub.o.Invited(id.Account, name): // the claim cannot win; it shows the conflict
+	case p.hub.Invited(id.Account, name): // the claim cannot win; it shows the conflict
 		wanted, refused = name, "belongs to an invited edge"
 		if name == id.Token() {
 			remedy = "give the edge another server_name"
 		}
-	case l.hub.o.Invited(id.Account, id.Token()):
+	case p.hub.Invited(id.Account, id.Token()):
 		refused, remedy = "is not given to an edge with the name of an invited edge", "give the edge another server_name"
 	case !id.Rights().MaySubscribe(apiPrefixOf(name)+">", ""):
-		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), l.loginRemedy()
+		refused, remedy = fmt.Sprintf("needs the right to subscribe to %q", apiPrefixOf(name)+">"), p.LoginRemedy()
 	default:
 		wanted = name
 	}
-	rival := l.claims.claim(&l.claims.domain, names.Domain, wanted)
+	rival := p.link.ClaimDomain(wanted)
 	if refused == "" && rival != "" {
 		refused = "belongs to " + rival
 	}
@@ -291,17 +291,43 @@ func (l *Link) nameEdge() (name, refused string) {
 }
 
 // manageWithdrawn reports whether the edge has `manage` from a plan that the hub has replaced. The caller
-// holds l.work.
-func (l *Link) manageWithdrawn() bool { return l.domains.heard.Planned && !l.id.Rights().Manage }
+// holds p.work.
+func (p *Peer) manageWithdrawn() bool { return p.domains.heard.Planned && !p.id.Rights().Manage }
 
 // managed reports whether the hub's clients may use an edge's JetStream. That ends with the setting, and
 // with the edge's domain at the hub.
-func (l *Link) managed() bool { return l.Settings().Manage && !l.nameless.Load() }
+func (p *Peer) managed() bool { return p.link.Settings().Manage && !p.nameless.Load() }
 
-// verdict returns the hub's latest notice about the edge's domain name. The caller holds l.work.
-func (l *Link) verdict() *domainNotice {
-	if l.id == nil {
-		return &l.domains.heard
+// verdict returns the hub's latest notice about the edge's domain name. The caller holds p.work.
+func (p *Peer) verdict() *domainNotice {
+	if p.id == nil {
+		return &p.domains.heard
 	}
-	return &l.domains.sent
+	return &p.domains.sent
+}
+
+// BucketWrites returns the subject prefixes on which clients write to the imported buckets.
+func BucketWrites(s *plan.Settings) (prefixes []string) {
+	for _, im := range s.Imports {
+		if bucket, ok := strings.CutPrefix(im.Stream, plan.BucketPrefix); ok {
+			prefixes = append(prefixes, api.HubAPIPrefix+".$KV."+bucket+".")
+		}
+	}
+	return prefixes
+}
+
+// ApplyPlan is the advice for an edge that uses what its plan has withdrawn.
+const ApplyPlan = "the hub's plan has withdrawn that, and the edge has not applied it: see `edge plan`, and `edge plan accept` if it waits"
+
+// LoginRemedy returns advice on how to give a right to an edge that was not invited.
+func (p *Peer) LoginRemedy() string {
+	switch {
+	case p.hub.Invited(p.id.Account, p.id.Token()):
+		return fmt.Sprintf("the name %q belongs to an invited edge, so this one has no rights; give it another server_name", p.id.Token())
+	case p.id.Grant() == nil:
+		return "add it to the permissions of this user in the hub's `edges { users }`"
+	case p.id.Rights().IsZero():
+		return "set `edges { jwt_rights: true }` at the hub, so that the permissions in the user's JWT apply"
+	}
+	return "permit it in the user's JWT, and run `edge reload` after replacing the edge's credentials"
 }

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"bytes"
@@ -11,10 +11,8 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
-	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )
 
@@ -23,15 +21,15 @@ import (
 
 // peerRights returns what the peer may do at this end. A hub without `manage` may write the subjects that
 // the edge's entries bring down, and read those of all entries.
-func (l *Link) peerRights() *plan.Rights {
-	if l.id != nil {
-		return l.id.Rights()
+func (p *Peer) peerRights() *plan.Rights {
+	if p.id != nil {
+		return p.id.Rights()
 	}
 	r := new(plan.Rights)
-	if l.managed() {
+	if p.managed() {
 		r.Publish.Allow, r.Subscribe.Allow = []string{">"}, []string{">"}
 	}
-	for _, e := range l.Settings().Live {
+	for _, e := range p.link.Settings().Live {
 		if r.Subscribe.Live = append(r.Subscribe.Live, e.Subject()); !e.IsUp() {
 			r.Publish.Live = append(r.Publish.Live, e.Subject())
 		}
@@ -40,66 +38,40 @@ func (l *Link) peerRights() *plan.Rights {
 }
 
 // lacksRight returns the reason to refuse a header that needs a right which the peer lacks.
-func (l *Link) lacksRight(header, verb string, subj []byte) string {
-	if l.id == nil {
+func (p *Peer) lacksRight(header, verb string, subj []byte) string {
+	if p.id == nil {
 		return fmt.Sprintf("%s needs the right to %s %.256q, which neither a live entry nor `manage` gives the hub; headers name subjects as the edge sees them", header, verb, subj)
 	}
 	return fmt.Sprintf("%s needs the right to %s %.256q, and the hub does not permit this edge that; headers name subjects as the hub sees them", header, verb, subj)
 }
 
-// refusesAnswer returns the reason to refuse an answer that pulls messages, or continues a backup or a
+// RefusesAnswer returns the reason to refuse an answer that pulls messages, or continues a backup or a
 // restore. It returns "" if the peer has the right to that, and for any other message.
-func (l *Link) refusesAnswer(m *broker.LeafMsg) string {
+func (p *Peer) RefusesAnswer(m *broker.LeafMsg) string {
 	if m.Answer && traffic.HasPrefix(m.Subject, "$JS.") {
 		if consumer := pulledConsumer(m.Subject, m.Data); consumer != "" {
-			return l.refusesUse(apiPrefix + opPull + consumer)
+			return p.refusesUse(APIPrefix + opPull + consumer)
 		}
 		if domain, consumer, ok := parseLongAck(m.Subject); ok && asksForMore(m.Data) {
-			if domain == noDomain || domain == l.domains.own {
-				return l.refusesUse(apiPrefix + opPull + consumer)
+			if domain == noDomain || domain == p.domains.own {
+				return p.refusesUse(APIPrefix + opPull + consumer)
 			}
-			return l.refusesUse(apiPrefixOf(domain) + opPull + consumer)
+			return p.refusesUse(apiPrefixOf(domain) + opPull + consumer)
 		}
 		if guard.Classify(m.Subject) == guard.Transfer { // a backup or a restore ends with the right that began it
 			op := opSnapshot
 			if traffic.HasPrefix(m.Subject, restorePrefix) {
 				op = opRestore
 			}
-			return l.refusesUse(apiPrefix + op + string(subject.Token(m.Subject, 3)))
+			return p.refusesUse(APIPrefix + op + string(subject.Token(m.Subject, 3)))
 		}
 	}
 	return ""
 }
 
-// confineHeaders keeps the headers of the peer's message from doing more than the peer may. It returns the
-// reason to drop the message, or "". Only streams obey headers, and these may be meant for one at the
-// peer. So subscribers get the message wherever that is safe.
-func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused string) {
-	l, onEntry := c.l, f.Channel >= traffic.FirstEntry
-	if l.id != nil && !m.Answer {
-		m.Header = withoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
-	}
-	c.badHeader = l.refusesHeaders(m)
-	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
-	switch {
-	case c.badHeader == "" && l.id != nil && (!m.Answer || !traffic.WantsStored(f.Subject)):
-		return l.signSchedule(m)
-	case c.badHeader == "":
-	case m.Answer && traffic.WantsStored(f.Subject), l.id == nil && (m.Answer || onEntry):
-		m.Unstorable = true
-	case m.Answer, onEntry && (isStored || len(f.Reply) == 0):
-		// A hub's subscribers and requesters include edges and leaf nodes, whose streams would obey the headers.
-		m.Header, m.Unstorable = withoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), m.Answer || !isStored
-		return l.refusesHeaders(m)
-	default:
-		return c.badHeader
-	}
-	return ""
-}
-
-// withoutHeaders returns hdr without the lines that begin with one of the prefixes. It keeps the first line.
+// WithoutHeaders returns hdr without the lines that begin with one of the prefixes. It keeps the first line.
 // Some clients ignore case and blanks in keys, or end lines at a bare CR, so this function does too.
-func withoutHeaders(hdr []byte, prefixes ...string) []byte {
+func WithoutHeaders(hdr []byte, prefixes ...string) []byte {
 	named := func(line []byte) bool {
 		for part := range bytes.SplitSeq(line, []byte("\r")) {
 			part = bytes.TrimSpace(part)
@@ -128,36 +100,36 @@ func withoutHeaders(hdr []byte, prefixes ...string) []byte {
 	return kept
 }
 
-// refusesHeaders checks a message whose subject the peer may publish to. A rollup header can purge a stream,
+// RefusesHeaders checks a message whose subject the peer may publish to. A rollup header can purge a stream,
 // and the headers of schedules and conditions name further subjects. It returns the reason to refuse the
 // message, or "".
-func (l *Link) refusesHeaders(m *broker.LeafMsg) string {
-	if refused := cmp.Or(l.refusesScheduling(m.Header), l.refusesConditions(m.Header)); refused != "" {
+func (p *Peer) RefusesHeaders(m *broker.LeafMsg) string {
+	if refused := cmp.Or(p.refusesScheduling(m.Header), p.refusesConditions(m.Header)); refused != "" {
 		return refused
 	}
 	if !bytes.Contains(m.Header, []byte("Nats-Rollup")) {
 		return ""
 	}
-	if to := m.Target(); broker.RollsUpPattern(to, m.Header) && !l.peerRights().MayPublishAll(string(to)) {
+	if to := m.Target(); broker.RollsUpPattern(to, m.Header) && !p.peerRights().MayPublishAll(string(to)) {
 		return fmt.Sprintf("a rollup needs the right to publish to all subjects of %.256q", to)
 	}
 	if !bytes.Equal(m.Target(), m.Subject) { // a stream stores a delivery under the subject that it shows
-		if rollsUp(m.Header, "sub") && !l.peerRights().MayPublish(string(m.Subject)) {
-			return l.lacksRight("Nats-Rollup", "publish to", m.Subject)
+		if rollsUp(m.Header, "sub") && !p.peerRights().MayPublish(string(m.Subject)) {
+			return p.lacksRight("Nats-Rollup", "publish to", m.Subject)
 		}
-		if l.id == nil { // the broker lets no delivery purge a stream
+		if p.id == nil { // the broker lets no delivery purge a stream
 			return ""
 		}
 	}
 	if !rollsUp(m.Header, "all") {
 		return ""
 	}
-	purge := apiPrefix + opPurge + "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
+	purge := APIPrefix + opPurge + "*" // the link does not know which stream stores the subject, so it requires the right to purge all streams
 	if traffic.HasPrefix(m.Target(), "$KV.") {
-		purge = apiPrefix + opPurge + "KV_" + string(subject.Token(m.Target(), 1))
+		purge = APIPrefix + opPurge + "KV_" + string(subject.Token(m.Target(), 1))
 	}
-	refused := l.refusesUse(purge)
-	if refused == "" && l.id != nil && !l.id.Rights().MayPublishAll(purge) {
+	refused := p.refusesUse(purge)
+	if refused == "" && p.id != nil && !p.id.Rights().MayPublishAll(purge) {
 		refused = "the hub denies this edge the purge of some streams"
 	}
 	if refused != "" {
@@ -180,23 +152,23 @@ func rollsUp(hdr []byte, kind string) bool {
 // refusesScheduling checks the subjects in the peer's headers on which a stream with schedules would
 // store a message, read one, or cancel a schedule. It returns the reason to refuse the message, or "".
 // It finds each header in the same way as the stream.
-func (l *Link) refusesScheduling(hdr []byte) string {
+func (p *Peer) refusesScheduling(hdr []byte) string {
 	if !bytes.Contains(hdr, []byte("Nats-Schedule")) {
 		return ""
 	}
-	r := l.peerRights()
+	r := p.peerRights()
 	if source, _ := wire.HeaderValue(hdr, "Nats-Schedule-Source"); len(source) > 0 && !r.MayReceive(string(source), "") {
-		return l.lacksRight("Nats-Schedule-Source", "subscribe to", source)
+		return p.lacksRight("Nats-Schedule-Source", "subscribe to", source)
 	}
 	if target, _ := wire.HeaderValue(hdr, "Nats-Schedule-Target"); len(target) > 0 && !r.MayPublish(string(target)) {
-		return l.lacksRight("Nats-Schedule-Target", "publish to", target)
+		return p.lacksRight("Nats-Schedule-Target", "publish to", target)
 	}
 	cancels, refused := false, ""
 	for line := range bytes.SplitSeq(hdr, []byte("\r\n")) {
 		if value, ok := bytes.CutPrefix(line, []byte("Nats-Schedule-Next:")); ok {
 			cancels = cancels || string(bytes.TrimSpace(value)) == "purge"
 		} else if value, ok := bytes.CutPrefix(line, []byte("Nats-Scheduler:")); ok && refused == "" && !r.MayPublish(string(bytes.TrimSpace(value))) {
-			refused = l.lacksRight("Nats-Scheduler", "publish to", bytes.TrimSpace(value))
+			refused = p.lacksRight("Nats-Scheduler", "publish to", bytes.TrimSpace(value))
 		}
 	}
 	if !cancels {
@@ -208,7 +180,7 @@ func (l *Link) refusesScheduling(hdr []byte) string {
 // refusesConditions checks the subjects that the peer's headers name as a condition of a publish. The
 // stream's refusal would reveal their last sequence or their number of messages. It returns the reason
 // to refuse the message, or "".
-func (l *Link) refusesConditions(hdr []byte) string {
+func (p *Peer) refusesConditions(hdr []byte) string {
 	if !bytes.Contains(hdr, []byte("Nats-Expected-")) {
 		return ""
 	}
@@ -227,10 +199,10 @@ func (l *Link) refusesConditions(hdr []byte) string {
 			patterns = append(patterns, string(subj))
 		}
 	}
-	for _, p := range patterns {
-		if p != "" && !mayExpect(l.peerRights(), stream, p) {
-			if l.id == nil {
-				return l.lacksRight("a condition", "use", []byte(p))
+	for _, pattern := range patterns {
+		if pattern != "" && !mayExpect(p.peerRights(), stream, pattern) {
+			if p.id == nil {
+				return p.lacksRight("a condition", "use", []byte(pattern))
 			}
 			return "a header expects something of subjects that the hub does not permit this edge to use: name them as the hub sees them, permit them there, or name a stream that the edge may read in Nats-Expected-Stream"
 		}
@@ -243,9 +215,9 @@ const wrongLastID = `{"error":{"code":400,"err_code":10070,`
 
 // hideLastID removes the last message's ID from such a refusal, unless the edge may read the whole stream.
 // The message may be another edge's.
-func (l *Link) hideLastID(data []byte) []byte {
+func (p *Peer) hideLastID(data []byte) []byte {
 	var ack api.PubAck
-	if l.id == nil || json.Unmarshal(data, &ack) != nil || ack.Error == nil || mayExpect(l.peerRights(), ack.Stream, ">") {
+	if p.id == nil || json.Unmarshal(data, &ack) != nil || ack.Error == nil || mayExpect(p.peerRights(), ack.Stream, ">") {
 		return data
 	}
 	ack.Error = api.ErrStreamWrongLastMsgID.With("id", "(hidden, because this edge may not read the whole stream)")

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"bytes"
@@ -25,29 +25,19 @@ const dropStray = "a client subscribes to %.256q, the deliver subject of another
 
 const dropInherited = "a push consumer of the replaced device delivers to %.256q, and `link { deny }` or `plan: ask` keeps the hub from that subject; delete the consumer, and let its client create it again"
 
-// formerPrefixes returns "_PR_.ID." for each device that the edge has replaced.
-func (h *Hub) formerPrefixes(l *Link) (prefixes []string) {
-	if h.o.Replaced != nil && l.s.Has(frame.FeatureLiveChanges) {
-		for _, key := range h.o.Replaced(l.id.EdgeID) {
-			prefixes = append(prefixes, guard.LinkPrefix+traffic.ReplyID(key)+".")
-		}
-	}
-	return prefixes
-}
-
 // inherit records that a consumer of a replaced device has begun or ended. Its deliver subject is
 // prefix followed by tagged. The caller holds mu.
-func (l *Link) inherit(prefix, tagged string, present bool) {
+func (p *Peer) inherit(prefix, tagged string, present bool) {
 	_, x, _ := strings.Cut(tagged, ".")
-	had := len(l.pushes.inherited[x]) > 0
-	l.pushes.inherited = setMember(l.pushes.inherited, x, prefix+tagged, present)
-	if has := len(l.pushes.inherited[x]) > 0; has != had {
-		l.interest.Queue(traffic.ChannelInherited, broker.Interest{Subject: x}, interestOp(has))
+	had := len(p.pushes.inherited[x]) > 0
+	p.pushes.inherited = setMember(p.pushes.inherited, x, prefix+tagged, present)
+	if has := len(p.pushes.inherited[x]) > 0; has != had {
+		p.interest.Queue(traffic.ChannelInherited, broker.Interest{Subject: x}, traffic.InterestOp(has))
 	}
 	if !present {
-		l.aliases.Delete(prefix + tagged)
+		p.aliases.Delete(prefix + tagged)
 	}
-	l.refresher.soon()
+	p.link.RefreshSoon()
 }
 
 // offer is the state of an inherited consumer at an edge.
@@ -60,66 +50,66 @@ const (
 )
 
 // changeInherited handles the hub's announcement of an inherited consumer, at an edge. The caller holds
-// l.work.
-func (l *Link) changeInherited(c frame.Interest) {
-	p, x := &l.pushes, c.Subject
-	switch state, known := p.offers[x]; {
+// p.work.
+func (p *Peer) changeInherited(c frame.Interest) {
+	ps, x := &p.pushes, c.Subject
+	switch state, known := ps.offers[x]; {
 	case c.Op != frame.InterestAdd:
-		delete(p.offers, x)
+		delete(ps.offers, x)
 		if state == offerTaken {
-			l.changeConsumer(frame.Interest{Op: c.Op, Subject: l.tagInbox(x)})
+			p.changeConsumer(frame.Interest{Op: c.Op, Subject: p.tagInbox(x)})
 		}
 	case known, !wrappable(x):
-	case len(p.offers) >= maxPushes:
-		l.tally.Drop(dropPushes, time.Now())
+	case len(ps.offers) >= maxPushes:
+		p.tally.Drop(dropPushes, time.Now())
 	default:
-		if p.offers == nil {
-			p.offers = map[string]offer{}
+		if ps.offers == nil {
+			ps.offers = map[string]offer{}
 		}
-		p.offers[x] = offerWaits
-		l.judgeOffer(x)
+		ps.offers[x] = offerWaits
+		p.judgeOffer(x)
 	}
 }
 
 // judgeOffer takes an inherited consumer as soon as the settings permit that. The hub learns a tag for
 // the inbox x, which lets it publish there. So that must be a subject which no live entry could carry,
-// unless the hub may add any entry anyway. The caller holds l.work.
-func (l *Link) judgeOffer(x string) {
-	s, offers := l.Settings(), l.pushes.offers
+// unless the hub may add any entry anyway. The caller holds p.work.
+func (p *Peer) judgeOffer(x string) {
+	s, offers := p.link.Settings(), p.pushes.offers
 	switch ordinary := guard.Classify(x) == guard.Ordinary; {
 	case offers[x] == offerTaken, !s.HubAPI:
-	case isInbox(x), ordinary && (strings.HasPrefix(x, "_") || s.Unrestricted):
+	case IsInbox(x), ordinary && (strings.HasPrefix(x, "_") || s.Unrestricted):
 		offers[x] = offerTaken
-		l.changeConsumer(frame.Interest{Op: frame.InterestAdd, Subject: l.tagInbox(x)})
+		p.changeConsumer(frame.Interest{Op: frame.InterestAdd, Subject: p.tagInbox(x)})
 	case offers[x] == offerWaits:
 		offers[x] = offerRefused
-		l.tally.Drop(fmt.Sprintf(dropInherited, x), time.Now())
+		p.tally.Drop(fmt.Sprintf(dropInherited, x), time.Now())
 	}
 }
 
 // tagInbox returns TAG.X for the inbox x.
-func (l *Link) tagInbox(x string) string {
-	return traffic.NewTagger(l.key).Tagged(carrier.UrgencyBulk, x)
+func (p *Peer) tagInbox(x string) string {
+	return traffic.NewTagger(p.key).Tagged(carrier.UrgencyBulk, x)
 }
 
 // aliasInherited returns the inherited deliver subjects for the inbox in tagged, which has the form
 // TAG.X. From now on their messages are sent to tagged.
-func (l *Link) aliasInherited(tagged string) []string {
+func (p *Peer) aliasInherited(tagged string) []string {
 	_, x, _ := strings.Cut(tagged, ".")
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, to := range l.pushes.inherited[x] {
-		l.aliases.Store(to, tagged)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, to := range p.pushes.inherited[x] {
+		p.aliases.Store(to, tagged)
 	}
-	return slices.Clone(l.pushes.inherited[x])
+	return slices.Clone(p.pushes.inherited[x])
 }
 
-// keepAliases takes the aliases of the connection whose hold l has got. The edge names its tags again only
+// KeepAliases takes the aliases of the connection whose hold the link has got. The edge names its tags again only
 // a round trip after that hold has ended.
-func (l *Link) keepAliases() {
-	if h := l.inherits; h != nil && h.from != nil && h.from.replyPrefix == l.replyPrefix {
-		h.from.aliases.Range(func(to, tagged any) bool {
-			l.aliases.Store(to, tagged)
+func (p *Peer) KeepAliases(from *Peer) {
+	if from.replyPrefix == p.replyPrefix {
+		from.aliases.Range(func(to, tagged any) bool {
+			p.aliases.Store(to, tagged)
 			return true
 		})
 	}
@@ -127,18 +117,18 @@ func (l *Link) keepAliases() {
 
 // aliasOf returns the tagged subject under which the edge takes the messages for to, an inherited
 // deliver subject. It returns "" for any other subject.
-func (l *Link) aliasOf(to []byte) string {
-	if len(l.formerPrefixes) == 0 || !traffic.HasPrefix(to, guard.LinkPrefix) {
+func (p *Peer) aliasOf(to []byte) string {
+	if len(p.formerPrefixes) == 0 || !traffic.HasPrefix(to, guard.LinkPrefix) {
 		return ""
 	}
-	alias, _ := l.aliases.Load(string(to))
+	alias, _ := p.aliases.Load(string(to))
 	tagged, _ := alias.(string)
 	return tagged
 }
 
 // unwrapInherited shows the inbox in place of each inherited deliver subject in a response.
-func (l *Link) unwrapInherited(data []byte) []byte {
-	for _, prefix := range l.formerPrefixes {
+func (p *Peer) unwrapInherited(data []byte) []byte {
+	for _, prefix := range p.formerPrefixes {
 		for {
 			before, after, found := bytes.Cut(data, []byte(deliverKey+prefix))
 			if !found || len(after) <= traffic.TagLength {
@@ -152,29 +142,29 @@ func (l *Link) unwrapInherited(data []byte) []byte {
 
 // restoreInherited puts the inherited deliver subject into a request that creates a consumer with
 // the same inbox. Otherwise a repeated request would count as a change of the consumer.
-func (l *Link) restoreInherited(body []byte) []byte {
-	if len(l.formerPrefixes) == 0 {
+func (p *Peer) restoreInherited(body []byte) []byte {
+	if len(p.formerPrefixes) == 0 {
 		return body
 	}
-	before, after, _ := bytes.Cut(body, []byte(deliverKey+l.replyPrefix))
+	before, after, _ := bytes.Cut(body, []byte(deliverKey+p.replyPrefix))
 	tagged, rest := cutString(after)
 	_, x, _ := strings.Cut(tagged, ".")
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if list := l.pushes.inherited[x]; len(list) > 0 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if list := p.pushes.inherited[x]; len(list) > 0 {
 		to, _ := json.Marshal(list[0]) // cannot fail: a string
 		return slices.Concat(before, []byte(deliverKey), to[1:], rest)
 	}
 	return body
 }
 
-// watchStrays reports the edge's clients that bind to a push consumer of another edge, as the members
-// of a deliver group in two shops would. The caller holds l.work.
-func (l *Link) watchStrays() {
-	_, _ = l.Leaf().Watch(guard.LinkPrefix+">", func(in broker.Interest, present bool) { // it fails only if the link has ended, and ends with it
+// WatchStrays reports the edge's clients that bind to a push consumer of another edge, as the members
+// of a deliver group in two shops would.
+func (p *Peer) WatchStrays() {
+	_, _ = p.link.Leaf().Watch(guard.LinkPrefix+">", func(in broker.Interest, present bool) { // it fails only if the link has ended, and ends with it
 		to := []byte(in.Subject)
-		if present && guard.MadeByLink(to) && l.answerPrefix(to) == 0 && subject.ValidLiteral(to) && traffic.AnswerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
-			l.tally.Drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
+		if present && guard.MadeByLink(to) && p.answerPrefix(to) == 0 && subject.ValidLiteral(to) && traffic.AnswerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
+			p.tally.Drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"cmp"
@@ -20,9 +20,9 @@ import (
 // StopOrphans stops this node's push consumers and schedules whose creator has lost its right. Call it
 // whenever the rights of invited edges have changed.
 func (h *Hub) StopOrphans() {
-	h.o.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return h.outlivesCreator(c) })
+	h.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return h.outlivesCreator(c) })
 	h.schedules.forgetRights()
-	h.o.Broker.StopSchedules(h.stopsSchedule)
+	h.Broker.StopSchedules(h.stopsSchedule)
 }
 
 // Orphans describes the push consumers and schedules whose creator has lost its right, or has given way
@@ -40,7 +40,7 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 		}
 	}
 	consumers := func(account, pattern string) []broker.PushConsumer {
-		if a, _ := h.o.Broker.Lookup(cmp.Or(account, accounts.Global)); a != nil {
+		if a, _ := h.Broker.Lookup(cmp.Or(account, accounts.Global)); a != nil {
 			return a.PushConsumers(pattern)
 		}
 		return nil
@@ -48,13 +48,13 @@ func (h *Hub) Orphans(edges []fleet.Edge) (texts []string) {
 	report := func(c broker.PushConsumer, what string) {
 		texts = append(texts, display.Readable(fmt.Sprintf("push consumer %s of stream %s %s", c.Name, c.Stream, what)))
 	}
-	for _, account := range h.o.Broker.Accounts() {
+	for _, account := range h.Broker.Accounts() {
 		for _, c := range consumers(account, ">") {
 			switch creator, isRefused := refused[subject.Token(c.Origin, 1)]; {
 			case isRefused: // the hub knows the rights of a login only while it is linked
 				report(c, fmt.Sprintf("still delivers on %q, although the hub refuses the edge %q that has created it; delete it, or admit that edge", c.To, creator))
 			case !h.outlivesCreator(c):
-			case h.o.Broker.Account().Named(account).InOtherCluster(c): // which does not know this cluster's edges
+			case h.Broker.Account().Named(account).InOtherCluster(c): // which does not know this cluster's edges
 				report(c, fmt.Sprintf("runs in another cluster, and may still deliver on %q, although the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))
 			default:
 				report(c, fmt.Sprintf("is stopped: it delivers on %q, but the edge that has created it is revoked or has lost the right to it; delete it, or grant the right", c.To))

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"bytes"
@@ -20,8 +20,9 @@ import (
 // restore. The end that names the subject wraps it like a reply subject, so that the messages come back
 // over the link.
 
+// What the link looks for in requests and responses.
 const (
-	responseStart = `{"type":"` + api.TypePrefix
+	ResponseStart = `{"type":"` + api.TypePrefix
 	deliverKey    = `"deliver_subject":"`
 	restorePrefix = "$JS.SNAPSHOT.RESTORE."
 )
@@ -34,7 +35,7 @@ func createsConsumer(op []byte) bool {
 
 // wrappable reports whether a deliver subject is valid and short.
 func wrappable(x string) bool {
-	return len(x) <= maxDeliverLength && subject.ValidLiteral(x) && utf8.ValidString(x) && !strings.ContainsFunc(x, unicode.IsControl)
+	return len(x) <= MaxDeliverLength && subject.ValidLiteral(x) && utf8.ValidString(x) && !strings.ContainsFunc(x, unicode.IsControl)
 }
 
 // cutString splits JSON that begins after a string's opening quote into that string's value, and what
@@ -52,21 +53,21 @@ func cutString(data []byte) (value string, rest []byte) {
 	return "", nil
 }
 
-// isInbox reports whether the deliver subject x is a private inbox that a client, mirror or source
+// IsInbox reports whether the deliver subject x is a private inbox that a client, mirror or source
 // has generated for itself, by the usual names.
-func isInbox(x string) bool {
+func IsInbox(x string) bool {
 	return (strings.HasPrefix(x, "_INBOX") || strings.HasPrefix(x, "$JS.M.") || strings.HasPrefix(x, "$JS.S.")) && wrappable(x)
 }
 
 // isOwnInbox reports whether x is an inbox of a client with an inbox prefix of its own. The reply
 // subject of its request has that prefix too.
-func (l *Link) isOwnInbox(x string, reply []byte) bool {
+func (p *Peer) isOwnInbox(x string, reply []byte) bool {
 	const nuidLength = 22
 	prefix := x[:strings.LastIndexByte(x, '.')+1]
 	if i := len(prefix) - nuidLength - 1; i > 1 && prefix[i-1] == '.' && strings.Count(prefix[i:], ".") == 1 { // x lies below the client's inbox for responses
 		prefix = prefix[:i]
 	}
-	return prefix != "" && traffic.HasPrefix(guard.Inner(reply), prefix) && wrappable(x) && traffic.Answerable(l.Leaf(), []byte(x))
+	return prefix != "" && traffic.HasPrefix(guard.Inner(reply), prefix) && wrappable(x) && traffic.Answerable(p.link.Leaf(), []byte(x))
 }
 
 // deliverSubject returns the deliver subject of the request op, or "". It decodes the JSON as the
@@ -89,16 +90,16 @@ func deliverSubject(op, body []byte) (string, error) {
 }
 
 // wrap returns the subject on which the peer publishes what is meant for x.
-func (c *codec) wrap(x string) string {
-	return fmt.Sprintf("%s%s.%s", c.l.peerPrefix, c.tags.Append(nil, carrier.UrgencyBulk, []byte(x)), x)
+func (c *Codec) wrap(x string) string {
+	return fmt.Sprintf("%s%s.%s", c.peer.peerPrefix, c.tags.Append(nil, carrier.UrgencyBulk, []byte(x)), x)
 }
 
 // wrapDeliverSubject returns the body of the request op with its deliver subject wrapped, if that is
 // an inbox. Any other subject is meant for subscribers at the peer, and stays unchanged.
-func (c *codec) wrapDeliverSubject(op, body, reply []byte) []byte {
+func (c *Codec) wrapDeliverSubject(op, body, reply []byte) []byte {
 	var req, config map[string]json.RawMessage
 	x, err := deliverSubject(op, body)
-	if err != nil || !isInbox(x) && !c.l.isOwnInbox(x, reply) || json.Unmarshal(body, &req) != nil {
+	if err != nil || !IsInbox(x) && !c.peer.isOwnInbox(x, reply) || json.Unmarshal(body, &req) != nil {
 		return body
 	}
 	wrapped, _ := json.Marshal(c.wrap(x)) // cannot fail: a string
@@ -117,7 +118,7 @@ func (c *codec) wrapDeliverSubject(op, body, reply []byte) []byte {
 
 // recordOrigin puts the peer and its request op into the metadata of a push consumer. The consumer
 // delivers to the peer only while the peer has the right to that request.
-func (l *Link) recordOrigin(op, body []byte) (_ []byte, refused string) {
+func (p *Peer) recordOrigin(op, body []byte) (_ []byte, refused string) {
 	var req map[string]json.RawMessage
 	if x, _ := deliverSubject(op, body); x == "" || json.Unmarshal(body, &req) != nil {
 		return body, ""
@@ -131,7 +132,7 @@ func (l *Link) recordOrigin(op, body []byte) (_ []byte, refused string) {
 	}
 	config, valid := object(req["config"])
 	metadata, ok := object(config["metadata"])
-	origin := l.replyPrefix + string(op)
+	origin := p.replyPrefix + string(op)
 	metadata[broker.OriginKey], _ = json.Marshal(origin) // these cannot fail: the values are valid JSON
 	config["metadata"], _ = json.Marshal(metadata)
 	req["config"], _ = json.Marshal(config)
@@ -146,9 +147,9 @@ func (l *Link) recordOrigin(op, body []byte) (_ []byte, refused string) {
 }
 
 // encodeResponse rewrites the deliver subjects in a response of this end's JetStream.
-func (c *codec) encodeResponse(data []byte) []byte {
+func (c *Codec) encodeResponse(data []byte) []byte {
 	if !traffic.HasPrefix(data, `{"type":"`+api.TypeStreamRestore) {
-		return c.l.unwrapInherited(data)
+		return c.peer.unwrapInherited(data)
 	}
 	var r api.RestoreResponse
 	if json.Unmarshal(data, &r) != nil || !strings.HasPrefix(r.DeliverSubject, restorePrefix) {
@@ -159,14 +160,14 @@ func (c *codec) encodeResponse(data []byte) []byte {
 	return data
 }
 
-// unwrapDeliverSubjects undoes wrapDeliverSubject in a response that describes consumers. It returns
+// UnwrapDeliverSubjects undoes wrapDeliverSubject in a response that describes consumers. It returns
 // any other data as it is.
-func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
-	if !traffic.HasPrefix(data, responseStart+"consumer_") {
+func (c *Codec) UnwrapDeliverSubjects(data []byte) []byte {
+	if !traffic.HasPrefix(data, ResponseStart+"consumer_") {
 		return data
 	}
 	var out []byte
-	for wrapped := []byte(deliverKey + c.l.peerPrefix); ; {
+	for wrapped := []byte(deliverKey + c.peer.peerPrefix); ; {
 		before, after, found := bytes.Cut(data, wrapped)
 		if out = append(out, before...); !found {
 			return out
@@ -180,19 +181,19 @@ func (c *codec) unwrapDeliverSubjects(data []byte) []byte {
 	}
 }
 
-// refusesDeliverSubject returns why the peer may not make the request op with this body, or "". The
+// RefusesDeliverSubject returns why the peer may not make the request op with this body, or "". The
 // server publishes to the request's deliver subject. So an edge must have the right to publish to that
 // subject, unless the subject only routes the messages back to the same edge.
-func (l *Link) refusesDeliverSubject(op, body []byte) string {
+func (p *Peer) RefusesDeliverSubject(op, body []byte) string {
 	to, err := deliverSubject(op, body)
 	switch {
-	case l.id == nil && strings.HasPrefix(to, "_INBOX") && l.Why(to) == traffic.RefusedNoEntry:
-		return fmt.Sprintf("the link cannot carry the deliver subject %.256q; use an inbox of at most %d bytes, or upgrade the hub if this is one", to, maxDeliverLength)
-	case l.id == nil:
+	case p.id == nil && strings.HasPrefix(to, "_INBOX") && p.link.RouteOf(to).Refused == traffic.RefusedNoEntry:
+		return fmt.Sprintf("the link cannot carry the deliver subject %.256q; use an inbox of at most %d bytes, or upgrade the hub if this is one", to, MaxDeliverLength)
+	case p.id == nil:
 		return ""
 	case err != nil:
 		return "the request is not valid JSON"
-	case to == "", strings.HasPrefix(to, l.replyPrefix), l.id.Rights().MayPublish(to):
+	case to == "", strings.HasPrefix(to, p.replyPrefix), p.id.Rights().MayPublish(to):
 		return ""
 	}
 	return fmt.Sprintf("the hub does not permit this edge to publish to the deliver subject %.256q; use an inbox, or upgrade the edge if this is one", to)

@@ -1,4 +1,4 @@
-package live
+package domain
 
 import (
 	"maps"
@@ -16,14 +16,15 @@ import (
 // next one. It creates a consumer that begins at the dropped message, and would so fetch the later messages
 // without end. The link stalls such a consumer. Its client then tries again only after a heartbeat.
 
+// Limits of [Restarts].
 const (
-	restartStall = 30 * time.Second // longer than clients wait for a heartbeat
+	RestartStall = 30 * time.Second // longer than clients wait for a heartbeat
 	maxTooLarge  = 64
 )
 
-// restarts finds the consumers that begin at a message which the link has dropped before. It is safe for
+// Restarts finds the consumers that begin at a message which the link has dropped before. It is safe for
 // concurrent use, and does no I/O.
-type restarts struct {
+type Restarts struct {
 	any atomic.Bool // a consumer has been stalled
 
 	mu       sync.Mutex
@@ -31,8 +32,8 @@ type restarts struct {
 	stalled  map[string]time.Time // by deliver subject, when the stall ends
 }
 
-// noteTooLarge records a message that the link drops for its size.
-func (r *restarts) noteTooLarge(m *broker.LeafMsg, now time.Time) {
+// NoteTooLarge records a message that the link drops for its size.
+func (r *Restarts) NoteTooLarge(m *broker.LeafMsg, now time.Time) {
 	if len(m.To) == 0 || !traffic.HasPrefix(broker.InnerReply(m.Reply), ackPrefix) {
 		return
 	}
@@ -52,13 +53,13 @@ func (r *restarts) noteTooLarge(m *broker.LeafMsg, now time.Time) {
 			r.stalled = map[string]time.Time{}
 		}
 		maps.DeleteFunc(r.stalled, func(_ string, until time.Time) bool { return !now.Before(until) })
-		r.stalled[string(m.To)] = now.Add(restartStall)
+		r.stalled[string(m.To)] = now.Add(RestartStall)
 		r.any.Store(true)
 	}
 }
 
-// stalls reports whether the consumer with that deliver subject must pause.
-func (r *restarts) stalls(to []byte, now time.Time) bool {
+// Stalls reports whether the consumer with that deliver subject must pause.
+func (r *Restarts) Stalls(to []byte, now time.Time) bool {
 	if !r.any.Load() {
 		return false
 	}

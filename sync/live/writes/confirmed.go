@@ -1,4 +1,4 @@
-package live
+package writes
 
 import (
 	"crypto/sha256"
@@ -18,10 +18,10 @@ import (
 )
 
 // An MQTT client's write to an import is acknowledged when the hub's stream has it. The message crosses on
-// channelConfirmed. Its only queue group holds a number, under which the hub answers, and its producer.
+// traffic.ChannelConfirmed. Its only queue group holds a number, under which the hub answers, and its producer.
 
-// writtenTopic is the topic of the hub's answers.
-const writtenTopic = "written"
+// Topic is the topic of the hub's answers.
+const Topic = "written"
 
 // written is the hub's answer to a write.
 type written struct {
@@ -49,30 +49,29 @@ type confirmedWrites struct {
 
 type waitingWrite struct {
 	part  *broker.Part
-	link  *Link
+	conn  *Conn
 	since time.Time
-	sent  bool // link has sent it, so no other connection brings the answer
+	sent  bool // conn has sent it, so no other connection brings the answer
 }
 
-// writeConfirmed is [Edge.Write] for a message with a receipt.
-func (e *Edge) writeConfirmed(m *broker.Msg) {
+// writeConfirmed is [Edge.Write] for a message with a receipt. c may be nil.
+func writeConfirmed(c *Conn, m *broker.Msg) {
 	part, store := m.Join(broker.HubStream)
 	if !store {
 		return
 	}
-	l := e.Link()
-	if l == nil {
-		part.Fail(broker.Unavailable, refusedUnreachable)
+	if c == nil {
+		part.Fail(broker.Unavailable, RefusedUnreachable)
 		return
 	}
 	msg := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}
-	older := !l.s.Has(frame.FeatureConfirm)
-	if older && (len(m.Reply) > 0 || l.Leaf() == nil) { // the responder needs the reply subject, or the write is refused
-		l.settleWrite(part, m.Subject, l.sendWrite(msg, traffic.ChannelWrite))
+	older := !c.s.Has(frame.FeatureConfirm)
+	if older && (len(m.Reply) > 0 || c.link.Leaf() == nil) { // the responder needs the reply subject, or the write is refused
+		settleWrite(part, m.Subject, c.sendWrite(msg, traffic.ChannelWrite))
 		return
 	}
 	w := part.Remote()
-	number, p := l.awaitWrite(part), &w.Producer
+	number, p := c.awaitWrite(part), &w.Producer
 	name := []byte{0}
 	if p.Name != "" { // it contains a client ID, which may be long
 		sum := sha256.Sum256([]byte(p.Name))
@@ -81,17 +80,17 @@ func (e *Edge) writeConfirmed(m *broker.Msg) {
 	var channel uint64 = traffic.ChannelConfirmed
 	if older {
 		channel = traffic.ChannelWrite
-		l.askForPubAck(msg, number, name, p)
+		c.askForPubAck(msg, number, name, p)
 	} else {
 		msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
 	}
-	if refused := l.sendWrite(msg, channel); refused != "" {
-		l.settleWrite(l.mqtt.writes.take(number), m.Subject, refused)
+	if refused := c.sendWrite(msg, channel); refused != "" {
+		settleWrite(c.edge.confirmed.take(number), m.Subject, refused)
 	}
 }
 
 // settleWrite settles the part of a write that the edge has sent or refused. part may be nil.
-func (l *Link) settleWrite(part *broker.Part, subj []byte, refused string) {
+func settleWrite(part *broker.Part, subj []byte, refused string) {
 	switch {
 	case refused == "":
 		part.Stored()
@@ -105,35 +104,35 @@ func (l *Link) settleWrite(part *broker.Part, subj []byte, refused string) {
 }
 
 // awaitWrite returns the number under which the hub must answer for part.
-func (l *Link) awaitWrite(part *broker.Part) uint64 {
-	w := l.mqtt.writes
+func (c *Conn) awaitWrite(part *broker.Part) uint64 {
+	w := &c.edge.confirmed
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.waiting == nil {
 		w.waiting = map[uint64]waitingWrite{}
 	}
 	w.last++
-	w.waiting[w.last] = waitingWrite{part: part, link: l, since: time.Now()}
+	w.waiting[w.last] = waitingWrite{part: part, conn: c, since: time.Now()}
 	if w.timer == nil {
-		w.timer = time.AfterFunc(presenceTick, w.expire)
+		w.timer = time.AfterFunc(checkEvery, w.expire)
 	}
 	return w.last
 }
 
-// writeNumber returns the number of a message on channelConfirmed.
+// writeNumber returns the number of a message on traffic.ChannelConfirmed.
 func writeNumber(m *broker.LeafMsg) uint64 {
 	first, _, _ := strings.Cut(m.Groups[0], "/")
 	number, _ := strconv.ParseUint(first, 10, 64) // cannot fail: see writeFormat
 	return number
 }
 
-// noteWriteSent is called for each message that leaves on channelConfirmed.
-func (l *Link) noteWriteSent(m *broker.LeafMsg) {
-	w, number := l.mqtt.writes, writeNumber(m)
+// Sent is called for each message that leaves on traffic.ChannelConfirmed.
+func (c *Conn) Sent(m *broker.LeafMsg) {
+	w, number := &c.edge.confirmed, writeNumber(m)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if waiting, ok := w.waiting[number]; ok {
-		waiting.link, waiting.sent = l, true
+		waiting.conn, waiting.sent = c, true
 		w.waiting[number] = waiting
 	}
 }
@@ -153,17 +152,17 @@ func (w *confirmedWrites) expire() {
 	w.mu.Lock()
 	for _, number := range slices.Sorted(maps.Keys(w.waiting)) {
 		waiting := w.waiting[number]
-		l, holding := waiting.link, false
+		c, holding := waiting.conn, false
 		if !waiting.sent {
-			l, holding = l.successor()
+			c, holding = c.link.Successor()
 		}
-		if gone := !holding && (l.Away() || l.s.Context().Err() != nil); gone || time.Since(waiting.since) >= confirmWithin {
+		if gone := !holding && (c.link.Away() || c.s.Context().Err() != nil); gone || time.Since(waiting.since) >= confirmWithin {
 			expired = append(expired, waiting.part)
 			delete(w.waiting, number)
 		}
 	}
 	if len(w.waiting) > 0 {
-		w.timer.Reset(presenceTick)
+		w.timer.Reset(checkEvery)
 	} else {
 		w.timer = nil
 	}
@@ -174,13 +173,13 @@ func (w *confirmedWrites) expire() {
 	}
 }
 
-// onWritten handles the hub's answer.
-func (l *Link) onWritten(data []byte) {
+// OnWritten handles the hub's answer.
+func (c *Conn) OnWritten(data []byte) {
 	var a written
 	if json.Unmarshal(data, &a) != nil {
 		return
 	}
-	switch part := l.mqtt.writes.take(a.Number); {
+	switch part := c.edge.confirmed.take(a.Number); {
 	case part == nil:
 	case a.Cause == 0:
 		part.Stored()
@@ -189,49 +188,5 @@ func (l *Link) onWritten(data []byte) {
 	default:
 		part.MarkSent()
 		part.Fail(broker.Unavailable, display.Readable(a.Reason))
-	}
-}
-
-// storeWrite publishes an edge's write at the hub unless it is refused, and answers when the outcome is known.
-func (l *Link) storeWrite(b *broker.LeafBatch, f *frame.Message, m *broker.LeafMsg, refused string) {
-	var number uint64
-	var w broker.Write
-	var name []byte
-	p := &w.Producer
-	if _, err := fmt.Sscanf(strings.Join(f.Groups, ""), writeFormat, &number, &w.Again, &name, &p.Epoch, &p.Seq, &p.FloorEpoch, &p.FloorSeq); err != nil {
-		l.tally.Drop("a write has no number", time.Now())
-		return
-	}
-	l.tally.Receive(1, 0) // the publisher gets the outcome
-	if len(name) > 1 {    // with the edge's ID, no edge can pass for another's producer
-		p.Name = "edge " + l.id.EdgeID + " " + string(name)
-	}
-	answer := func(cause broker.Cause, reason string) {
-		data, _ := json.Marshal(written{number, cause, reason}) // cannot fail: only strings and numbers
-		l.s.Notify(writtenTopic, data)
-	}
-	switch {
-	case refused == noRightTo(f.Subject):
-		answer(broker.Forbidden, refused)
-		return
-	case refused != "":
-		answer(broker.Rejected, refused)
-		return
-	}
-	m.Groups = nil
-	switch v := b.Write(m, w, func(lack *broker.Lack) {
-		if lack == nil {
-			answer(0, "")
-		} else {
-			answer(lack.Cause, lack.Reason)
-		}
-	}); v {
-	case broker.Delivered:
-	case broker.DroppedByMapping:
-		answer(0, "")
-	case broker.DeniedSubject, broker.DeniedReply:
-		answer(broker.Forbidden, v.String())
-	default:
-		answer(broker.Rejected, v.String())
 	}
 }
