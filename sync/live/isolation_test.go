@@ -85,7 +85,7 @@ func TestShopsAreIsolated(t *testing.T) {
 			for _, tag := range tags {
 				forms = append(forms, tag+"."+s)
 				if rest, ok := strings.CutPrefix(s, "$JS.ACK.hub."); ok {
-					forms = append(forms, tag+"."+"$JS.ACK."+rest[traffic.TagLength+1:])
+					forms = append(forms, tag+".$JS.ACK."+rest[traffic.TagLength+1:])
 				}
 			}
 			for _, form := range forms {

@@ -425,7 +425,7 @@ func (d *domains) pull(w *taker, a args, reply string, got chan string) bool {
 }
 
 // metadata parses the reply subject of a delivery. One that an edit of manage has overtaken is wrapped: clients can
-// parse it "only if the edge has a domain" (sync/live/README.md, "Consumers across the link").
+// parse it "only if the edge has a domain" (sync/live/DESIGN.md, "Consumers across the link").
 func (d *domains) metadata(w *taker, m *nats.Msg) (*nats.MsgMetadata, error) {
 	unwrapped := &nats.Msg{Sub: m.Sub, Reply: m.Reply}
 	if i := strings.Index(m.Reply, "$JS.ACK."); i > 0 && w.queue.style == "entry" && d.meetsEdit(w.shop) {
