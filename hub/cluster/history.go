@@ -15,6 +15,7 @@ import (
 
 	"petiole/hub/internal/wait"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage/record"
 )
 
 const (
@@ -106,7 +107,7 @@ func openHistory(n *Node, disk files) (*history, error) {
 	reset := found.Blank
 	switch b, err := disk.read(historyFile); {
 	case errors.Is(err, fs.ErrNotExist):
-	case errors.Is(err, errDamaged), err == nil && json.Unmarshal(b, &h.runs) != nil:
+	case errors.Is(err, record.ErrDamaged), err == nil && json.Unmarshal(b, &h.runs) != nil:
 		n.log.Warn("the history of this node's starts is damaged, and begins again; check the disk", "file", historyFile)
 		h.runs, reset = runs{}, true
 	case err != nil:

@@ -11,6 +11,7 @@ import (
 	mrand "math/rand/v2"
 
 	"petiole/hub/group"
+	"petiole/storage/record"
 )
 
 // ErrRenamed means that the store joined its cluster under a different server name.
@@ -38,7 +39,7 @@ func loadIdentity(disk files, name string, log *slog.Logger) (identity, error) {
 		var id identity
 		switch b, err := disk.read(file); {
 		case errors.Is(err, fs.ErrNotExist):
-		case errors.Is(err, errDamaged), err == nil && json.Unmarshal(b, &id) != nil:
+		case errors.Is(err, record.ErrDamaged), err == nil && json.Unmarshal(b, &id) != nil:
 			log.Warn("a copy of the node's identity is damaged; without the other copy the node joins as a new one", "file", file)
 		case err != nil:
 			return id, err

@@ -13,6 +13,7 @@ import (
 	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage/record"
 	"petiole/storage/replication"
 )
 
@@ -57,7 +58,7 @@ func (m *machine) load(log *slog.Logger) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case errors.Is(err, errDamaged):
+	case errors.Is(err, record.ErrDamaged):
 		log.Warn("the saved list of nodes and streams is damaged; it is rebuilt from the log or another node", "err", err)
 		return nil
 	case err != nil:
@@ -157,13 +158,13 @@ func (m *machine) Ship(_ context.Context, w io.ReadWriter) (uint64, error) {
 	s := m.state.Load()
 	b, err := s.Encode()
 	if err == nil {
-		_, err = w.Write(addChecksum(b))
+		_, err = w.Write(fileFormat.Encode(b))
 	}
 	return s.Index, err
 }
 
 func (m *machine) Receive(_ context.Context, r io.ReadWriter) (replication.Snapshot, error) {
-	b, err := readChecksummed(r)
+	b, err := fileFormat.Read(r)
 	if err != nil {
 		return nil, err
 	}

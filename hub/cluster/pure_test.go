@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
+	"petiole/storage/record"
 )
 
 func TestFoundingObstacle(t *testing.T) {
@@ -135,16 +136,16 @@ func TestPollsRebuildTheClaims(t *testing.T) {
 }
 
 func TestSealFindsDamage(t *testing.T) {
-	b := addChecksum([]byte("content"))
+	b := fileFormat.Encode([]byte("content"))
 	r := bytes.NewReader(append(slices.Clone(b), 0))
-	if got, err := readChecksummed(r); err != nil || string(got) != "content" || r.Len() != 1 {
+	if got, err := fileFormat.Read(r); err != nil || string(got) != "content" || r.Len() != 1 {
 		t.Fatalf("got %q, %v, and %d bytes left", got, err, r.Len())
 	}
 	for i := range b {
 		flipped := slices.Clone(b)
 		flipped[i] ^= 1
 		for _, bad := range [][]byte{flipped, b[:i]} {
-			if _, err := readChecksummed(bytes.NewReader(bad)); !errors.Is(err, errDamaged) {
+			if _, err := fileFormat.Read(bytes.NewReader(bad)); !errors.Is(err, record.ErrDamaged) {
 				t.Errorf("%q: %v", bad, err)
 			}
 		}

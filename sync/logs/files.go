@@ -1,11 +1,9 @@
 package logs
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -14,6 +12,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"petiole/storage/record"
 	"petiole/storage/vfs"
 )
 
@@ -93,10 +92,7 @@ func (f *files) close() {
 	f.lock.Close()
 }
 
-// fileHead is a file's first line: its version, and the checksum of the JSON that follows.
-func fileHead(body []byte) []byte {
-	return fmt.Appendf(nil, "petiole log 1 %08x\n", crc32.ChecksumIEEE(body))
-}
+var fileFormat = record.Format{Magic: "petiole log 1"}
 
 // WriteFile durably replaces a file with a document.
 func WriteFile(disk vfs.Disk, path string, doc any) error {
@@ -104,7 +100,7 @@ func WriteFile(disk vfs.Disk, path string, doc any) error {
 	if err != nil {
 		return err
 	}
-	return disk.WriteFile(path, append(fileHead(body), body...))
+	return disk.WriteFile(path, fileFormat.Encode(body))
 }
 
 // ErrDamaged reports a file that [WriteFile] has not written so.
@@ -116,8 +112,7 @@ func ReadFile(path string, doc any) error {
 	if err != nil {
 		return err
 	}
-	_, body, _ := bytes.Cut(text, []byte("\n"))
-	if !bytes.HasPrefix(text, fileHead(body)) || json.Unmarshal(body, doc) != nil {
+	if fileFormat.DecodeJSON(text, doc) != nil {
 		return fmt.Errorf("%s is %w", path, ErrDamaged)
 	}
 	return nil

@@ -25,7 +25,6 @@ const (
 	suffix        = ".jwt"
 	suffixDeleted = ".deleted"
 	suffixErased  = ".erased"
-	suffixNew     = ".new"
 )
 
 var (
@@ -84,7 +83,7 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 	for _, name := range names {
 		key, ok := strings.CutSuffix(name, suffix)
 		switch {
-		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew), strings.HasSuffix(name, suffix+suffixErased+suffixNew):
+		case strings.HasSuffix(name, suffix+vfs.DraftSuffix), strings.HasSuffix(name, suffix+suffixDeleted+vfs.DraftSuffix), strings.HasSuffix(name, suffix+suffixErased+vfs.DraftSuffix):
 			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // remove a temporary file that a crash left behind
 				return nil, err
 			}
@@ -197,28 +196,8 @@ func (d *Dir) room() error {
 	return err
 }
 
-// write replaces the named file atomically. After a power cut the file has either its old or its
-// new contents.
-func (d *Dir) write(name, text string) (err error) {
-	f, err := d.o.FS.Open(name+suffixNew, true)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt([]byte(text), 0)
-	if err == nil {
-		err = f.Truncate(int64(len(text))) // an earlier failure may have left a longer file
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = d.o.FS.Rename(name+suffixNew, name)
-	}
-	if err != nil {
-		return errors.Join(err, d.o.FS.Remove(name+suffixNew))
-	}
-	return d.o.FS.SyncDir(d.path)
+func (d *Dir) write(name, text string) error {
+	return vfs.Replace(d.o.FS, name, vfs.Content([]byte(text)))
 }
 
 // Delete removes an account's JWT, if there is one.

@@ -1,11 +1,9 @@
 package launcher
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"path/filepath"
@@ -13,6 +11,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet/release"
+	"petiole/storage/record"
 	"petiole/storage/vfs"
 )
 
@@ -131,49 +130,19 @@ func (s Store) Clear() error {
 	return errors.Join(s.FS.Remove(s.Path(stateFile)), s.FS.Remove(s.Path("")))
 }
 
-// Replace atomically and durably replaces a file with what write produces.
-func (s Store) Replace(path string, write func(vfs.File) error) error {
-	draft := path + ".new"
-	f, err := s.FS.Open(draft, true)
-	if err != nil {
-		return err
-	}
-	err = f.Truncate(0)
-	if err == nil {
-		err = write(f)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = s.FS.Rename(draft, path)
-	}
-	if err != nil {
-		_ = s.FS.Remove(draft) // only to free its space
-		return err
-	}
-	return s.FS.SyncDir(filepath.Dir(path))
-}
-
-// A record is a small file: a line with the format's number and a checksum, and then JSON.
-func recordHead(body []byte) string {
-	return fmt.Sprintf("petiole launcher 1 %08x", crc32.ChecksumIEEE(body))
-}
+// fileFormat is that of the launcher's small files, whose content is a line of JSON.
+var fileFormat = record.Format{Magic: "petiole launcher 1"}
 
 func (s Store) writeRecord(path string, v any) error {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	body = append(body, '\n')
-	if len(recordHead(body))+len(body) >= maxRecord {
+	text := fileFormat.Encode(append(body, '\n'))
+	if len(text) > maxRecord {
 		return fmt.Errorf("%s would be too large to read", path)
 	}
-	return s.Replace(path, func(f vfs.File) error {
-		_, err := f.WriteAt(append([]byte(recordHead(body)+"\n"), body...), 0)
-		return err
-	})
+	return vfs.Replace(s.FS, path, vfs.Content(text))
 }
 
 // readRecord leaves v unchanged if there is no such file.
@@ -196,8 +165,7 @@ func (s Store) readRecord(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	head, body, _ := bytes.Cut(text, []byte("\n"))
-	if string(head) != recordHead(body) || json.Unmarshal(body, v) != nil {
+	if fileFormat.DecodeJSON(text, v) != nil {
 		return fmt.Errorf("%s is damaged", path)
 	}
 	return nil

@@ -82,7 +82,7 @@ func (u *Upgrader) download(ctx context.Context, up launcher.Upgrade) error {
 	if err := u.checkRoom(p.UnpackedSize); err != nil { // the download may have taken days
 		return err
 	}
-	return u.Store.Replace(u.Store.Path(up.Release.Name()), func(f vfs.File) error {
+	return vfs.Replace(u.Store.FS, u.Store.Path(up.Release.Name()), func(f vfs.File) error {
 		w := &syncingWriter{file: f}
 		err := p.Unpack(w, io.NewSectionReader(packed, 0, p.Size))
 		if err != nil && w.err == nil {
@@ -103,7 +103,7 @@ func (u *Upgrader) restoreRunning() error {
 	if err := u.checkRoom(r.Program.UnpackedSize); err != nil {
 		return err
 	}
-	return u.Store.Replace(u.Store.Path(r.Name()), func(f vfs.File) error { return u.Process.CopyProgram(&syncingWriter{file: f}) })
+	return vfs.Replace(u.Store.FS, u.Store.Path(r.Name()), func(f vfs.File) error { return u.Process.CopyProgram(&syncingWriter{file: f}) })
 }
 
 // checkRoom lets a release take at most half of the free space. Messages need the rest.
