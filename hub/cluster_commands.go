@@ -11,6 +11,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
+	"petiole/internal/retry"
 )
 
 // The admin commands of a cluster node, with their request and response.
@@ -89,12 +90,8 @@ func explain(err error) error {
 }
 
 func pause(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(pollInterval):
-		return nil
-	}
+	retry.Sleep(ctx, pollInterval)
+	return ctx.Err()
 }
 
 // StreamFilter selects streams. The zero value selects all streams and the meta group.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
+	"petiole/internal/retry"
 )
 
 const (
@@ -45,7 +45,7 @@ func (n *Node) Barrier(ctx context.Context) (behind []string) {
 			break
 		}
 		if !n.askLeaders(ctx, streams, goals) {
-			wait.Sleep(ctx, barrierPause)
+			retry.Sleep(ctx, barrierPause)
 		}
 	}
 	var names []string

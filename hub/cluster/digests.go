@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 )
 
 // entryTimeout is how long a replica waits for the log entry at which a digest is requested.
@@ -49,7 +49,7 @@ func (n *Node) AlignedDigests(ctx context.Context, account, name string) ([]Dige
 		return nil, api.ErrStreamNotFound
 	}
 	before := n.commitOf(ctx, s)
-	wait.Sleep(ctx, tick)
+	retry.Sleep(ctx, tick)
 	now := n.commitOf(ctx, s)
 	return n.digests(ctx, digestRequest{s.Key(), now + 2*lag(now, before) + 1})
 }

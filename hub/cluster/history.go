@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/internal/wait"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 	"petiole/storage/record"
 )
 
@@ -206,7 +206,8 @@ type runReport struct {
 // changed, until ctx ends.
 func (h *history) announce(ctx context.Context, to string) {
 	var sent run
-	for pause := retryPause; ; pause = min(2*pause, tick) {
+	var backoff retry.Backoff
+	for {
 		h.mu.Lock()
 		now := run{h.announced, h.n.host.Synced()}
 		h.mu.Unlock()
@@ -215,7 +216,7 @@ func (h *history) announce(ctx context.Context, to string) {
 				sent = now
 			}
 		}
-		if !wait.Sleep(ctx, pause) {
+		if !retry.Sleep(ctx, backoff.Next(retryPause, tick)) {
 			return
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/storage/replication"
 )
 
@@ -133,7 +133,7 @@ func (n *Node) stepDown(ctx context.Context, req stepDown, leader func() string)
 			return n.await(ctx, func() bool { now := leader(); return now != "" && now != old })
 		case err == nil || permanentError(err) != nil:
 			return err
-		case !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil:
+		case !retry.Sleep(ctx, retryPause) || n.ctx.Err() != nil:
 			return api.ErrClusterNotAvail
 		}
 	}

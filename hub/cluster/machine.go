@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 	"petiole/storage/record"
 	"petiole/storage/replication"
 )
@@ -145,7 +145,7 @@ func (m *machine) autosave(ctx context.Context) {
 		case <-m.unsaved:
 		case <-ctx.Done():
 		}
-		if !wait.Sleep(ctx, delay) {
+		if !retry.Sleep(ctx, delay) {
 			return
 		}
 		start := time.Now()

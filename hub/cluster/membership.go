@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
+	"petiole/internal/retry"
 )
 
 // gracePeriod is how long a transient condition, such as an election, may last before it counts as
@@ -92,7 +92,7 @@ func (m *membership) start() {
 		m.setProblem(err)
 		<-m.busy
 		if permanentError(err) != nil { // wait before asking for admission again, because each refused request adds a command to the meta group's log
-			wait.Sleep(m.n.ctx, gracePeriod)
+			retry.Sleep(m.n.ctx, gracePeriod)
 		}
 	})
 }

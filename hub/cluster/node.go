@@ -14,12 +14,12 @@ import (
 	"unicode/utf8"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 )
 
@@ -285,7 +285,7 @@ func (n *Node) groupChanged(id group.ID) {
 // every calls fn at intervals until Close.
 func (n *Node) every(d time.Duration, fn func()) {
 	n.wg.Go(func() {
-		for fn(); wait.Sleep(n.ctx, d); {
+		for fn(); retry.Sleep(n.ctx, d); {
 			fn()
 		}
 	})

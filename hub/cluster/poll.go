@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/mesh"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 )
 
 // pollResponse carries a node's changes, such as the streams that it leads, in response to another
@@ -98,7 +98,7 @@ func (n *Node) poll(ctx context.Context, l *peerState) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		in, err := call[pollResponse](ctx, n, l.name, pollService, seq)
 		if err != nil {
-			wait.Sleep(ctx, tick)
+			retry.Sleep(ctx, tick)
 			continue
 		}
 		seq = in.Seq

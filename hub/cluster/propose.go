@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"petiole/hub/group"
-	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/storage/replication"
 )
 
@@ -110,7 +110,7 @@ func (n *Node) callMeta(ctx context.Context, id group.ID, c *meta.Command) (meta
 		if err == nil || permanentError(err) != nil {
 			return resp, err
 		}
-		if !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil {
+		if !retry.Sleep(ctx, retryPause) || n.ctx.Err() != nil {
 			return resp, api.ErrClusterNotAvail
 		}
 	}

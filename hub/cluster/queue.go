@@ -7,6 +7,7 @@ import (
 
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 // queue is a FIFO work queue that gives each key to one worker at a time. A key that is added while
@@ -18,20 +19,20 @@ type queue struct {
 	order   []meta.Key
 	wanted  map[meta.Key]bool
 	running map[meta.Key]bool
-	later   map[meta.Key]retry
+	later   map[meta.Key]postponed
 }
 
 // The delay before a stream's key is retried doubles from minRetry to maxRetry. Adding the key to
 // the queue again resets the delay.
 const minRetry, maxRetry = tick / 2, time.Second
 
-type retry struct {
+type postponed struct {
 	at    time.Time // when the retry is due; zero once the key has been queued again
-	delay time.Duration
+	delay retry.Backoff
 }
 
 func newQueue() *queue {
-	return &queue{wake: lifecycle.NewSignal(), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]retry{}}
+	return &queue{wake: lifecycle.NewSignal(), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]postponed{}}
 }
 
 func (q *queue) add(keys ...meta.Key) {
@@ -58,7 +59,7 @@ func (q *queue) addDue() {
 	now := time.Now()
 	for k, r := range q.later {
 		if !r.at.IsZero() && !r.at.After(now) {
-			q.later[k] = retry{delay: r.delay}
+			q.later[k] = postponed{delay: r.delay}
 			q.addLocked(k)
 		}
 	}
@@ -98,8 +99,9 @@ func (q *queue) finish(k meta.Key, again bool) {
 	if delete(q.running, k); q.wanted[k] {
 		q.order = append(q.order, k)
 	} else if again {
-		delay := min(max(2*q.later[k].delay, minRetry), maxRetry)
-		q.later[k] = retry{time.Now().Add(delay), delay}
+		p := q.later[k]
+		p.at = time.Now().Add(p.delay.Next(minRetry, maxRetry))
+		q.later[k] = p
 	} else {
 		delete(q.later, k)
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/fleet"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 )
 
@@ -95,10 +96,8 @@ func (k *Keeper) Start() {
 		for {
 			_ = k.store.begin() // until it succeeds, readers are told that lines may be missing
 			k.store.expire(ctx)
-			select {
-			case <-ctx.Done():
+			if !retry.Sleep(ctx, 24*time.Hour) {
 				return
-			case <-time.After(24 * time.Hour):
 			}
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"petiole/hub/meta"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
+	"petiole/internal/retry"
 	"petiole/sync/link"
 )
 
@@ -98,10 +99,7 @@ func (m *Member) keepSurvey() {
 		all := m.survey(ctx)
 		all.findUnreached(m.o.Mesh.Name(), *m.surveyed.Load())
 		m.surveyed.Store(&all)
-		select {
-		case <-ctx.Done():
-		case <-time.After(surveyPause):
-		}
+		retry.Sleep(ctx, surveyPause)
 	}
 }
 

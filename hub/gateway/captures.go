@@ -12,6 +12,7 @@ import (
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/internal/subject"
 )
 
@@ -124,10 +125,7 @@ const holdsAll = "this node acknowledges no MQTT message at QoS 1 or 2"
 
 // watchStart warns if a cluster is still unknown after startWait.
 func (g *Gateway) watchStart() {
-	select {
-	case <-g.known.Done():
-	case <-time.After(startWait):
-	}
+	retry.Sleep(g.known, startWait)
 	reasons := g.holdReasons()
 	if close(g.started); len(reasons) == 0 || g.ctx.Err() != nil {
 		return
@@ -233,7 +231,7 @@ func (c *captures) confirm(o *outbound) {
 				first = false
 			}
 		}
-		if !peering.Sleep(o.ctx, confirmEvery) {
+		if !retry.Sleep(o.ctx, confirmEvery) {
 			return
 		}
 	}

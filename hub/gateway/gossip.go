@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
+	"petiole/internal/retry"
 )
 
 // gossipService is the service through which a node sends the gateway addresses that it knows to
@@ -50,7 +51,7 @@ func (g *Gateway) gossip() {
 			// when it reconnects.
 			g.wg.Go(func() { _, _ = g.o.Mesh.Call(g.ctx, p.Name, gossipService, doc) })
 		}
-		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // pause briefly, so that a burst of changes is sent as one update
+		retry.Sleep(g.ctx, g.o.Timing.Beat/20) // pause briefly, so that a burst of changes is sent as one update
 		select {
 		case <-g.wake:
 		case <-time.After(g.o.Timing.Forget / 2):

@@ -11,6 +11,7 @@ import (
 
 	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
+	"petiole/internal/retry"
 )
 
 // remote is another cluster, connected or not.
@@ -55,7 +56,7 @@ func (g *Gateway) keepConnected(r *remote) {
 			logged = time.Now()
 			g.log.Warn("another cluster is not connected", "cluster", r.Name, "reason", err.Error())
 		}
-		if !peering.Sleep(g.ctx, g.o.Timing.Pause(err)) {
+		if !retry.Sleep(g.ctx, g.o.Timing.Pause(err)) {
 			return
 		}
 	}
@@ -82,7 +83,7 @@ func (g *Gateway) dropDiscovered() {
 // connection. It dials only while the current node is missing some of its cluster's nodes. It
 // returns nil if o ends first.
 func (g *Gateway) findBetter(o *outbound) *outbound {
-	for peering.Sleep(o.ctx, g.o.Timing.Silence) {
+	for retry.Sleep(o.ctx, g.o.Timing.Silence) {
 		for _, to := range g.targets(o.remote) {
 			g.mu.RLock()
 			reached, size := len(o.view), max(o.remote.size, len(o.remote.Routes))

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/internal/retry"
 	"petiole/storage/replication"
 )
 
@@ -37,7 +38,7 @@ type applier struct {
 	released  uint64              // the commit index at the last heartbeat or tick; a follower may delay applying later entries
 	busy      bool                // the last result of Machine.Busy; polled while true
 	paused    bool                // waiting for the next poll of Machine.Busy
-	pause     time.Duration       // the current delay between polls of Machine.Busy; only the worker uses it
+	pause     retry.Backoff       // the current delay between polls of Machine.Busy; only the worker uses it
 	tasks     int                 // the number of background goroutines, apart from the worker, that are using the state machine
 
 	stall stallWatch
@@ -204,9 +205,9 @@ func (g *Group) fromLaterLeader(e *pb.Entry) bool { return g.leading != 0 && e.G
 
 func (g *Group) apply() {
 	if g.machine.Busy() {
-		g.pause = min(max(2*g.pause, minPause), maxPause)
+		pause := g.pause.Next(minPause, maxPause)
 		g.do(func() { g.busy, g.paused = true, true })
-		time.AfterFunc(g.pause, func() { g.do(func() { g.paused = false }) })
+		time.AfterFunc(pause, func() { g.do(func() { g.paused = false }) })
 		return
 	}
 	g.pause = 0

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/hub/internal/wait"
+	"petiole/internal/retry"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -16,7 +16,7 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 	defer cancel(nil)
 	defer context.AfterFunc(g.ctx, func() { cancel(ErrClosed) })()
 	for g.advanceRestartPoint(); !g.restartsFrom(index); g.advanceRestartPoint() {
-		if !wait.Sleep(ctx, tickInterval) {
+		if !retry.Sleep(ctx, tickInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -41,7 +41,7 @@ func (h *Host) Erase(ctx context.Context) error {
 		} else if err != nil && !errors.Is(err, wal.ErrNoSpace) && ctx.Err() == nil {
 			return fmt.Errorf("erase entries from the cluster's log: %w", err)
 		}
-		if !wait.Sleep(ctx, tickInterval) {
+		if !retry.Sleep(ctx, tickInterval) {
 			return context.Cause(ctx)
 		}
 	}

@@ -3,7 +3,7 @@ package group
 import (
 	"math"
 
-	"petiole/hub/internal/wait"
+	"petiole/internal/retry"
 	"petiole/storage"
 )
 
@@ -26,7 +26,7 @@ type round struct {
 }
 
 func (h *Host) trimLoop() {
-	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
+	for n := 1; retry.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
 		// The log may exceed Options.Budget by twice the size of the entries that earlier passes
 		// have copied to its end because they are still needed. Otherwise each pass would copy
 		// those entries again.

@@ -3,7 +3,7 @@ package group
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"petiole/hub/internal/wait"
+	"petiole/internal/retry"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -188,7 +188,7 @@ func (h *Host) growLoop() {
 		}
 		h.flush()
 		if size > 0 && h.wal.Grow(size) != nil {
-			wait.Sleep(h.ctx, tickInterval)
+			retry.Sleep(h.ctx, tickInterval)
 		}
 	}
 }

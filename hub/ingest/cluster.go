@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/sync/frame"
 )
 
@@ -73,10 +74,7 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 		if err == nil || !transient(err) {
 			return w, err
 		}
-		select {
-		case <-time.After(leaderRetry):
-		case <-search.Done():
-		}
+		retry.Sleep(search, leaderRetry)
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/internal/peering"
+	"petiole/internal/retry"
 )
 
 // RouteNames lists the other nodes that the configured routes have reached so far. The result all
@@ -176,7 +177,7 @@ func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 		default:
 			return
 		}
-		if !peering.Sleep(m.ctx, pause) {
+		if !retry.Sleep(m.ctx, pause) {
 			return
 		}
 	}

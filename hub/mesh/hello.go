@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/hub/internal/peering"
+	"petiole/internal/retry"
 )
 
 // These codes in a refusal tell the dialling node why its connection was refused.
@@ -94,11 +95,11 @@ func (m *Mesh) join(n *node) error {
 // connection at once.
 func (n *node) isAlive() bool {
 	const step = 5 * time.Millisecond
-	if !peering.Sleep(n.ctx, step) { // wait briefly first, because the other end may have closed the connection without this end knowing yet
+	if !retry.Sleep(n.ctx, step) { // wait briefly first, because the other end may have closed the connection without this end knowing yet
 		return false
 	}
 	echoed := n.control.Beat(n.out[Control])
-	for left := n.m.o.Timing.Silence/10 + 2*n.control.MinRTT(); left > 0 && peering.Sleep(n.ctx, step); left -= step {
+	for left := n.m.o.Timing.Silence/10 + 2*n.control.MinRTT(); left > 0 && retry.Sleep(n.ctx, step); left -= step {
 		if echoed() {
 			return true
 		}

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/internal/wait"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/retry"
 )
 
 // moveWithin is how long a connection may be without the queue's leader. It is less than the time for
@@ -163,7 +163,7 @@ func (c *transient) findLeader(ctx context.Context, old *registration, pause tim
 		case node == old.node && errors.Is(cause, errLinkLost):
 			// A leader that has only lost its connection to this node has published the will. The client
 			// must then connect again, to announce itself.
-			if doubt = cmp.Or(doubt, time.Now()); time.Since(doubt) >= moveWithin || !wait.Sleep(ctx, pause) { // it may be a dead leader
+			if doubt = cmp.Or(doubt, time.Now()); time.Since(doubt) >= moveWithin || !retry.Sleep(ctx, pause) { // it may be a dead leader
 				return true, cause
 			}
 			continue
@@ -179,7 +179,7 @@ func (c *transient) findLeader(ctx context.Context, old *registration, pause tim
 				return true, err
 			}
 		}
-		if !wait.Sleep(ctx, pause) {
+		if !retry.Sleep(ctx, pause) {
 			return false, cause
 		}
 	}

@@ -24,7 +24,6 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
-	"petiole/hub/internal/wait"
 	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
@@ -32,6 +31,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/retry"
 )
 
 // callWait limits a call whose caller has no deadline of its own.
@@ -232,7 +232,7 @@ func (r *Relay) atLeader(ctx context.Context, account, name string, fn func(node
 		if err == nil {
 			err = fn(node)
 		}
-		if !errors.Is(err, errMoved) || !wait.Sleep(ctx, retryPause) {
+		if !errors.Is(err, errMoved) || !retry.Sleep(ctx, retryPause) {
 			return err
 		}
 	}

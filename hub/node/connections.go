@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"petiole/hub/gateway"
-	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 const (
@@ -91,7 +91,7 @@ func (c *connCounter) close() {
 // account has a limit.
 func (c *connCounter) report(ctx context.Context) {
 	var last connReport
-	for renew := (<-chan time.Time)(nil); peering.Sleep(ctx, connsPause); {
+	for renew := (<-chan time.Time)(nil); retry.Sleep(ctx, connsPause); {
 		select {
 		case <-c.changed:
 		case <-renew:
@@ -185,8 +185,8 @@ func (c *connCounter) enforce(ctx context.Context) {
 			}
 		}
 		if len(over) == 0 {
-			peering.Sleep(ctx, connsPause)
-		} else if peering.Sleep(ctx, connsSettle) {
+			retry.Sleep(ctx, connsPause)
+		} else if retry.Sleep(ctx, connsSettle) {
 			for _, a := range over {
 				a.ExpelSurplus(c.sum(a.Name(), c.id))
 			}

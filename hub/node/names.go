@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"petiole/hub/gateway"
-	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 const (
@@ -103,7 +103,7 @@ func (x *nameExchange) start(ctx context.Context, src names.Source) {
 			x.names.Lose(src)
 			pause = namesPause
 		}
-		peering.Sleep(ctx, pause)
+		retry.Sleep(ctx, pause)
 		x.mu.Lock()
 		delete(x.reading, src)
 		x.mu.Unlock()
@@ -127,6 +127,6 @@ func (x *nameExchange) read(ctx context.Context, src names.Source) (answered boo
 		}
 		x.names.Apply(src, &changes)
 		cursor, answered = changes.Cursor, true
-		peering.Sleep(ctx, namesPause)
+		retry.Sleep(ctx, namesPause)
 	}
 }

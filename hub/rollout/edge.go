@@ -8,9 +8,9 @@ import (
 	"io"
 	"time"
 
-	"petiole/hub/internal/wait"
 	"petiole/hub/waves"
 	"petiole/internal/fleet"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -76,7 +76,7 @@ func (e *linkedEdge) run(ctx context.Context) {
 		}
 		if err != nil {
 			e.d.o.Log.Debug("cannot advance an edge's upgrade; retrying", "edge", e.name, "err", err)
-			wait.Sleep(ctx, retryPause)
+			retry.Sleep(ctx, retryPause)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func (e *linkedEdge) catchUp(ctx context.Context) {
 	if r, _ := registry.Rollout(); e.link.Has() == "" || e.link.Has() == r.ID {
 		return
 	}
-	for !registry.SyncRollout() && wait.Sleep(ctx, retryPause) {
+	for !registry.SyncRollout() && retry.Sleep(ctx, retryPause) {
 	}
 }
 
@@ -108,7 +108,7 @@ func (e *linkedEdge) observe(ctx context.Context) error {
 		return err
 	}
 	_, err := e.d.advance(ctx, func(r *waves.Rollout, now time.Time) waves.Change { return r.Observe(e.status(), now) })
-	wait.Sleep(ctx, writePause)
+	retry.Sleep(ctx, writePause)
 	return err
 }
 
@@ -119,7 +119,7 @@ func (e *linkedEdge) grant(ctx context.Context) error {
 		return err
 	}
 	err = e.link.Go(ctx, orderID)
-	wait.Sleep(ctx, writePause)
+	retry.Sleep(ctx, writePause)
 	return err
 }
 

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"petiole/hub/devices"
-	"petiole/hub/internal/wait"
 	"petiole/hub/waves"
 	"petiole/internal/fleet"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/upgrade"
@@ -192,7 +192,7 @@ func (d *Driver) expireTrials(ctx context.Context) {
 			if _, err := d.advance(ctx, expire); err != nil {
 				relinked = time.Now().Add(relinkTime)
 			}
-			wait.Sleep(ctx, time.Second)
+			retry.Sleep(ctx, time.Second)
 			continue
 		}
 		var due <-chan time.Time

@@ -7,6 +7,7 @@ import (
 
 	"petiole/hub/waves"
 	"petiole/internal/fleet/release"
+	"petiole/internal/retry"
 )
 
 // errNoCopy is the normal state of a restored hub, because backups omit the programs.
@@ -36,8 +37,9 @@ func (d *Driver) checkStock() {
 
 // keepPrograms copies the current order's programs from other nodes, if this one lacks them.
 func (d *Driver) keepPrograms(ctx context.Context) {
-	var retry <-chan time.Time
-	for due, pause := false, retryPause; ; {
+	var again <-chan time.Time
+	var backoff retry.Backoff
+	for due := false; ; {
 		r, changed := d.o.Registry.Rollout()
 		if due || r.ID != d.stock.Load().order {
 			next := &stock{r.ID, d.obtainAll(ctx, r), make(chan struct{})}
@@ -46,9 +48,9 @@ func (d *Driver) keepPrograms(ctx context.Context) {
 			}
 			close(d.stock.Swap(next).superseded)
 			if next.err == nil {
-				retry, pause = nil, retryPause
+				again, backoff = nil, 0
 			} else {
-				retry, pause = time.After(pause), min(2*pause, relinkTime)
+				again = time.After(backoff.Next(retryPause, relinkTime))
 			}
 		}
 		select {
@@ -56,7 +58,7 @@ func (d *Driver) keepPrograms(ctx context.Context) {
 			return
 		case <-changed:
 			due = false
-		case <-retry:
+		case <-again:
 			due = true
 		case <-d.restock:
 			due = true

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"petiole/hub/internal/peering"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 // In operator mode a node loads an account from the resolver when a client logs in. But the node
@@ -46,9 +46,11 @@ func (a *account) load() {
 	}
 	a.r.life.Go(func() {
 		defer a.loading.Store(false)
-		for wait := minLookupPause; ; wait = min(2*wait, maxLookupPause) {
+		var backoff retry.Backoff
+		for {
+			wait := backoff.Next(minLookupPause, maxLookupPause)
 			a.r.o.Find(a.Name())
-			if !a.unloaded() || !peering.Sleep(a.r.life.Context(), wait) || a.r.o.Cluster.State().Usage(a.Name()).Streams == 0 {
+			if !a.unloaded() || !retry.Sleep(a.r.life.Context(), wait) || a.r.o.Cluster.State().Usage(a.Name()).Streams == 0 {
 				return
 			}
 		}
@@ -73,7 +75,7 @@ func (a *account) awaitEnabled(ctx context.Context) error {
 func (r *Router) loadOwners() {
 	ctx, changed := r.life.Context(), lifecycle.NewSignal()
 	defer r.o.Cluster.Watch(changed.Wake)()
-	for scanned := uint64(0); peering.Sleep(ctx, scanPause); {
+	for scanned := uint64(0); retry.Sleep(ctx, scanPause); {
 		if state, last := r.o.Cluster.State(), ""; state.Index != scanned {
 			scanned = state.Index
 			for s := range state.All() {

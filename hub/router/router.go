@@ -19,11 +19,11 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/gateway"
-	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 )
 
 const (
@@ -141,4 +141,4 @@ func (r *Router) Stop() {
 func (r *Router) Wait() { r.life.Wait() }
 
 // pause waits for retryPause. It reports false if ctx has ended.
-func pause(ctx context.Context) bool { return peering.Sleep(ctx, retryPause) }
+func pause(ctx context.Context) bool { return retry.Sleep(ctx, retryPause) }

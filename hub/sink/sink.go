@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 )
 
@@ -77,10 +78,11 @@ type Sink struct {
 	done      chan struct{}
 
 	// Only the goroutine of run uses these.
-	claim          claim
-	unwritten      *unwritten // what the last writer has left, or nil
-	retry, timeout time.Duration
-	logged         map[EventKind]time.Time // some events come with each batch
+	claim     claim
+	unwritten *unwritten // what the last writer has left, or nil
+	backoff   retry.Backoff
+	timeout   time.Duration
+	logged    map[EventKind]time.Time // some events come with each batch
 }
 
 // Start starts a sink. It does not wait for the destination.
@@ -200,8 +202,7 @@ func (s *Sink) run(ctx context.Context) {
 			if err := s.write(ctx, st); !errors.Is(err, errEnded) {
 				s.report(err)
 			}
-			s.retry = min(max(2*s.retry, minRetry), maxRetry)
-			pause = s.retry
+			pause = s.backoff.Next(minRetry, maxRetry)
 		} else {
 			s.unwritten = nil
 			err := s.watch(ctx)
@@ -221,7 +222,7 @@ func (s *Sink) run(ctx context.Context) {
 // report records an error, or with nil that the sink works. It logs each change.
 func (s *Sink) report(err error) {
 	if err == nil {
-		s.retry = 0
+		s.backoff = 0
 	}
 	text, changed := s.progress.setError(err)
 	switch {

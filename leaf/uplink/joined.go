@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/retry"
 )
 
 // AddJoinedHub adds to cfg the hub that the edge has joined, and the plan (the settings) that this
@@ -112,10 +113,7 @@ func (u *Uplink) joinAtStart(ctx context.Context) {
 		case app.ExitCode(failure) == app.ExitUnavailable:
 			u.reportJoinFailure(failure)
 			u.node.Log.Warn("cannot join the hub yet; retrying", "error", failure)
-			select {
-			case <-ctx.Done():
-			case <-time.After(joinPause):
-			}
+			retry.Sleep(ctx, joinPause)
 		default:
 			err = failure
 		}

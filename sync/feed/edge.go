@@ -21,6 +21,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -119,7 +120,7 @@ type copyKey struct {
 // copyState holds the retry state of an import, mirror or source from one feed to the next. Only
 // the goroutine that fills that stream uses it.
 type copyState struct {
-	retry time.Duration // how long to wait before the feed is requested again
+	retry retry.Backoff // how long to wait before the feed is requested again
 	// askedAt is when the feed was last requested. An import that waits for a stream of the edge asks
 	// only after stoppedRetry, to learn whether the hub's subjects have changed.
 	askedAt time.Time
@@ -325,7 +326,7 @@ func (e *Edge) awaitRetry(ctx context.Context, f *edgeFeed) {
 	}
 	im, _ := listed(settings, f.stream) // a mirror or a source has normal priority
 	var stopped <-chan struct{}
-	for pause := f.state.retry; ; pause = maxRetry {
+	for pause := f.state.retry.Last(); ; pause = maxRetry {
 		select {
 		case <-time.After(pause):
 		case <-stopped:

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/imports"
+	"petiole/internal/retry"
 	"petiole/storage"
 	"petiole/sync/carrier"
 )
@@ -242,10 +243,7 @@ func (e *Edge) rebuild(f *edgeFeed, why string) error {
 	name := f.req.Config.Name
 	e.o.Log.Warn("an import is read again from the start; clients see the old copy until the new one is complete", "stream", name, "reason", why)
 	if f.stream.Hidden() { // a rebuild has failed in turn: pause, so that a lasting cause does not lead to a busy loop
-		select {
-		case <-time.After(minRetry):
-		case <-f.ctx.Done():
-		}
+		retry.Sleep(f.ctx, minRetry)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/retry"
 	"petiole/storage"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -237,10 +238,8 @@ func (f *edgeFeed) read() (frame.Type, []byte, error) {
 		}
 	}
 	if _, lost := errors.AsType[*carrier.Error](err); lost || errors.Is(err, io.EOF) || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
-		select {
-		case <-f.ctx.Done(): // the lane has ended: wait for the hub's reason, which arrives separately on the control lane
+		if !retry.Sleep(f.ctx, maxRetry) { // the lane has ended: wait for the hub's reason, which arrives separately on the control lane
 			return 0, nil, context.Cause(f.ctx)
-		case <-time.After(maxRetry):
 		}
 	}
 	return 0, nil, err
@@ -501,7 +500,8 @@ func (f *edgeFeed) fail(ctx context.Context, err error) {
 		if code == frame.CodeMoved || code == frame.CodeStorage { // keep the delay short, because a cluster soon elects a new leader
 			most = time.Second
 		}
-		f.state.retry, f.refused = min(max(2*f.state.retry, minRetry), most), code != frame.CodeNone
+		f.state.retry.Next(minRetry, most)
+		f.refused = code != frame.CodeNone
 		f.edge.follow(f.req, f.refused && code != frame.CodeDenied)
 		if code.Refusal() || errors.As(err, new(unsuitableError)) {
 			f.edge.refusals.Store(keyOf(f.req), plain(err).Error())

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
 	"petiole/sync/carrier"
@@ -149,10 +150,7 @@ func (c *edgeConn) reject(ctl carrier.Lane, refusal *frame.Error) {
 		ctl.SetWriteDeadline(time.Now().Add(time.Second))
 		_, err := ctl.Write(refusal.Append(nil))
 		if err == nil && refusal.RetryAfter > 0 { // give the refusal frame time to arrive before closing, because the close cannot carry RetryAfter
-			select {
-			case <-c.Context().Done():
-			case <-time.After(time.Second):
-			}
+			retry.Sleep(c.Context(), time.Second)
 		}
 	}
 	c.Conn().Close(refusal)

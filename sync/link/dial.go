@@ -15,6 +15,7 @@ import (
 	"time"
 
 	secrets "petiole/internal/access/secret"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -25,14 +26,14 @@ type target struct {
 	url, addr   string
 	tls         *tls.Config
 	next        time.Time     // earliest next attempt
-	backoff     time.Duration // current delay after a refusal; 0 if the hub has not refused
+	backoff     retry.Backoff // current delay after a refusal; 0 if the hub has not refused
 	refusedAt   time.Time     // the last refusal
 	race        dialRace
 	learned     bool                           // the URL came from the hub, not from the configuration
 	dialedAt    time.Time                      // the last round that dialed at once
 	deaf        atomic.Bool                    // knocks got no answer while QUIC worked
 	good        atomic.Pointer[netip.AddrPort] // where QUIC last had an answer
-	inquiries   backoff                        // only the watchdog uses it
+	inquiries   checkPacer                     // only the watchdog uses it
 	sentAway    time.Time                      // when the node last told the edge to go elsewhere
 	lures       lures
 	connectedAt time.Time // the last round that tried all routes
@@ -60,12 +61,8 @@ func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 
 // refused delays the next attempt with exponential back-off, and by at least after seconds.
 func (t *target) refused(now time.Time, c *Timing, after uint32) {
-	if t.backoff == 0 {
-		t.backoff = c.RetryMin
-	} else {
-		t.backoff = min(2*t.backoff, c.RetryMax)
-	}
-	wait := t.backoff + time.Duration(rand.Int64N(int64(t.backoff)/4+1))
+	wait := t.backoff.Next(c.RetryMin, c.RetryMax)
+	wait += rand.N(wait/4 + 1)
 	t.next = now.Add(max(wait, time.Duration(after)*time.Second))
 	t.refusedAt = now
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"petiole/internal/retry"
 )
 
 // Silence does not distinguish a dead node from a slow line. So an edge keeps its connection while
@@ -132,7 +134,7 @@ func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Durat
 	var wg sync.WaitGroup
 	for i, t := range targets {
 		wg.Go(func() {
-			if !sleep(ctx, spread*time.Duration(i)/time.Duration(len(targets))) {
+			if !retry.Sleep(ctx, spread*time.Duration(i)/time.Duration(len(targets))) {
 				return
 			}
 			e.try(ctx, t, e.single(), func(d *dialed, err error) {

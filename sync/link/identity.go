@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )
@@ -62,5 +63,5 @@ func (s *uplink) checkIdentity(w *frame.Welcome) error {
 func (r *route) avoid(problem string, pause time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.problem, r.backoff, r.next = problem, pause, time.Now().Add(pause)
+	r.problem, r.backoff, r.next = problem, retry.Backoff(pause), time.Now().Add(pause)
 }

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/frame"
@@ -53,19 +54,18 @@ func (s *uplink) returnToQUIC() error {
 	e, t, ctx := s.e, s.d.t, s.Context()
 	every, long := e.conf.Timing.tcpPing(), slowAfter*e.conf.Timing.Reconnect
 	pause, dialedAt := max(every, e.avoidsQUIC()), time.Now()
-	failed := every // the pause after the latest failed dial
-	for sleep(ctx, pause) {
+	var failed retry.Backoff // the pause after the latest failed dial
+	for retry.Sleep(ctx, pause) {
 		pause = every
 		addr, answered := e.knock(ctx, t, netip.AddrPort{}, 1, 0)
 		if !answered && (!t.deaf.Load() || time.Since(dialedAt) < long) || !e.mayCheck() {
 			continue
 		}
 		dialedAt = time.Now()
-		d, err := e.dialAt(ctx, t, addr, dialing{sparing: !answered || failed > every})
+		d, err := e.dialAt(ctx, t, addr, dialing{sparing: !answered || failed > 0})
 		if err != nil {
 			e.log.Debug("QUIC does not work yet; the link stays on TCP", "url", t.url, "error", err)
-			failed = min(2*failed, long)
-			pause = failed
+			pause = failed.Next(2*every, long)
 			continue
 		}
 		if !s.Has(frame.FeatureLiveChanges) {
@@ -91,7 +91,7 @@ func (s *uplink) drain() {
 	defer cancel()
 	for {
 		before := s.Conn().Stats()
-		if !sleep(ctx, before.RTT+timing.Reconnect/5) {
+		if !retry.Sleep(ctx, before.RTT+timing.Reconnect/5) {
 			return
 		}
 		if now := s.Conn().Stats(); now.BytesSent == before.BytesSent && now.Arrivals == before.Arrivals {

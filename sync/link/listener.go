@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/session"
 )
@@ -123,13 +123,12 @@ func (h *Hub) reopen(err error) {
 	}
 	h.log.Error("the listener for edges has failed; the hub opens it again", "addr", h.addr.String(), "error", err)
 	_ = h.listener.Close() // ignore the error: the listener has already failed
-	for pause := h.conf.Timing.Reconnect; err != nil; pause = min(2*pause, h.conf.Timing.RetryMin) {
+	var backoff retry.Backoff
+	for err != nil {
 		down := fmt.Errorf("no edge can connect, because listening on UDP %s has failed (%w): the hub keeps trying; if this lasts, check that address and the machine's memory", h.addr, err)
 		h.down.Store(&down)
-		select {
-		case <-h.ctx.Done():
+		if !retry.Sleep(h.ctx, backoff.Next(h.conf.Timing.Reconnect, h.conf.Timing.RetryMin)) {
 			return
-		case <-time.After(pause):
 		}
 		h.listener, err = h.open(h.addr.String())
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )
@@ -61,10 +62,8 @@ func (s *uplink) onMove(notice []byte) {
 // s.successor and returns errMoving.
 func (s *uplink) move(urls []string) error {
 	targets := slices.DeleteFunc(s.e.allTargets(), func(t *target) bool { return t == s.d.t || !slices.Contains(urls, t.url) })
-	select {
-	case <-s.Context().Done():
+	if !retry.Sleep(s.Context(), rand.N(s.e.conf.Timing.Reconnect/2+1)) { // jitter: the hub asks many edges to move at once
 		return nil
-	case <-time.After(rand.N(s.e.conf.Timing.Reconnect/2 + 1)): // jitter: the hub asks many edges to move at once
 	}
 	dial := func() *dialed {
 		found, stop := s.e.dialAny(s.Context(), targets, s.e.conf.Timing.Reconnect)

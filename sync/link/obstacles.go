@@ -93,7 +93,7 @@ type patrolled struct {
 	host           string // the IP address that the edge has last moved to, or ""
 	arrivals, sent uint64
 	quiet          int // ticks without a packet
-	nudges         backoff
+	nudges         checkPacer
 	warned         bool        // the edge knows that this node is cut off
 	stalls         atomic.Bool // see topicStalls
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/tcp"
@@ -37,9 +38,9 @@ type route struct {
 	mu          sync.Mutex
 	problem     string        // why the last attempt failed
 	useless     bool          // the last attempt was left out, because the hub is local or has no address
-	backoff     time.Duration // the current pause after a lasting failure
+	backoff     retry.Backoff // the current pause after a lasting failure
 	next        time.Time     // earliest next attempt
-	spared      time.Duration // the current pause under a monthly budget; see spare
+	spared      retry.Backoff // the current pause under a monthly budget; see spare
 	sparedUntil time.Time
 }
 
@@ -103,12 +104,12 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	defer func() { <-r.handshakes }()
 	yield := func() { // QUIC's success ends ctx
 		if patient && t.race.answered() {
-			sleep(ctx, timing.Attempt/2)
+			retry.Sleep(ctx, timing.Attempt/2)
 		}
 	}
 	if patient {
 		dialQUIC()
-		sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
+		retry.Sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
 	}
 	yield()
 	conn, err := tcp.Client(ctx, sock, carrier.Options{TLS: e.tlsConfig(t), Handshake: timing.Attempt * 2, Idle: timing.tcpSilence(), KeepAlive: e.ownKeepAlive(carrier.TCP)})
@@ -143,8 +144,7 @@ func (r *route) spare(unit time.Duration) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.spared = min(max(2*r.spared, unit), most)
-	r.sparedUntil = time.Now().Add(r.spared)
+	r.sparedUntil = time.Now().Add(r.spared.Next(unit, most))
 }
 
 // endSparing ends that pause.
@@ -207,7 +207,7 @@ func (r *route) failed(ctx context.Context, timing *Timing, err error) error {
 	lasting := errors.Is(err, tcp.ErrForeign)
 	switch refusal, refused := errors.AsType[*httpproxy.Error](err); {
 	case refused && refusal.General: // the proxyGate keeps the pause
-		r.problem, r.backoff = err.Error(), timing.RetryMin
+		r.problem, r.backoff = err.Error(), retry.Backoff(timing.RetryMin)
 	case refused:
 		lasting, r.problem = refusal.Lasting, err.Error()
 		r.next = time.Now().Add(timing.Reconnect / 2)
@@ -221,8 +221,7 @@ func (r *route) failed(ctx context.Context, timing *Timing, err error) error {
 		r.problem = fmt.Sprintf("%s: %s", r, briefly(err))
 	}
 	if lasting {
-		r.backoff = min(max(2*r.backoff, timing.RetryMin), timing.RetryMax)
-		r.next = time.Now().Add(r.backoff)
+		r.next = time.Now().Add(r.backoff.Next(timing.RetryMin, timing.RetryMax))
 	}
 	return &routeError{err}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/retry"
 )
 
 // errNoProxy says that the proxy itself is not reached.
@@ -24,7 +25,7 @@ type proxyGate struct {
 	mu      sync.Mutex
 	opened  bool  // the proxy has once opened a tunnel
 	refusal error // the latest refusal that holds for every route
-	backoff time.Duration
+	backoff retry.Backoff
 	next    time.Time // the end of the pause after it
 }
 
@@ -92,8 +93,8 @@ func (g *proxyGate) record(timing *Timing, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if refusal, ok := errors.AsType[*httpproxy.Error](err); ok && refusal.General {
-		g.refusal, g.backoff = err, min(max(2*g.backoff, timing.RetryMin), timing.RetryMax)
-		g.next = time.Now().Add(max(g.backoff, g.least, min(refusal.RetryAfter, maxProxyPause)))
+		pause := g.backoff.Next(timing.RetryMin, timing.RetryMax)
+		g.refusal, g.next = err, time.Now().Add(max(pause, g.least, min(refusal.RetryAfter, maxProxyPause)))
 	} else if err == nil {
 		g.backoff, g.opened = 0, true
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 )
 
@@ -72,7 +73,7 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 		r.length *= time.Duration(max(targets-len(e.targets), 1))
 	}
 	if t.backoff > 0 { // a URL at which the hub has refused the edge gets only one attempt per back-off interval
-		r.length = max(r.length, t.backoff)
+		r.length = max(r.length, t.backoff.Last())
 		return r
 	}
 	if r.knocks = 1; down < quickUntil*unit {
@@ -115,14 +116,15 @@ func jittered(d time.Duration) time.Duration { return d*9/10 + rand.N(d/5+1) }
 type lures struct {
 	mu    sync.Mutex
 	count int
-	last  time.Time // the latest of them
-	heard time.Time // the latest answer to a knock
+	last  time.Time     // the latest of them
+	pause retry.Backoff // after that one
+	heard time.Time     // the latest answer to a knock
 }
 
 func (l *lures) reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.count = 0
+	l.count, l.pause = 0, 0
 }
 
 // onlyKnocks reports whether the hub has answered knocks since then, after they have caused several dials in vain.
@@ -141,10 +143,11 @@ func (l *lures) follow(wary bool, unit time.Duration) bool {
 	if !wary {
 		return true
 	}
-	if l.count > 0 && time.Since(l.last) < min(unit<<min(l.count, 10), rareEvery*unit) {
+	if time.Since(l.last) < l.pause.Last() {
 		return false
 	}
 	l.count, l.last = l.count+1, time.Now()
+	l.pause.Next(2*unit, rareEvery*unit)
 	return true
 }
 
@@ -154,7 +157,7 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	dialAt := func(addr netip.AddrPort, sparing bool) {
-		if r.lead == 0 || sleep(ctx, r.lead) {
+		if r.lead == 0 || retry.Sleep(ctx, r.lead) {
 			report(e.dialAt(ctx, t, addr, dialing{sparing: sparing, yields: r.yields}))
 		}
 	}
@@ -170,7 +173,7 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 		wg.Go(func() {
 			n, interval := r.knocks, r.length/time.Duration(r.knocks)
 			if r.dial { // the dial stands for the first knock
-				if n = max(n-1, 1); !sleep(ctx, interval) {
+				if n = max(n-1, 1); !retry.Sleep(ctx, interval) {
 					return
 				}
 			}
@@ -193,21 +196,10 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 		}
 		for i := range n {
 			wg.Go(func() {
-				if sleep(ctx, delay+r.length*time.Duration(i)/time.Duration(n)) {
+				if retry.Sleep(ctx, delay+r.length*time.Duration(i)/time.Duration(n)) {
 					report(e.dialTCP(ctx, t, rt, cmp.Or(r.patience, e.conf.Timing.Attempt), patient, dial))
 				}
 			})
 		}
 	}
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
-	return ctx.Err() == nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"petiole/internal/retry"
 )
 
 // The handshake queue protects the hub, but the edges in it keep sending: they repeat packets, knock and
@@ -65,7 +67,7 @@ func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
 	}
 	if errors.Is(a.err, errCrowded) {
 		e.fail(failureUnreachable, "hub is crowded", a.t.url, fmt.Errorf("many edges are connecting to %s; this edge waits %v for its turn", a.t.url, wait))
-		if !sleep(ctx, wait) {
+		if !retry.Sleep(ctx, wait) {
 			return nil, ctx.Err()
 		}
 		a = e.runRounds(ctx, a.t)

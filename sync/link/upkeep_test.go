@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/retry"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
@@ -187,7 +188,7 @@ func TestCostOfFlapping(t *testing.T) {
 						link.Register(session.Service{Start: func() {
 							link.NotifyNow("large", make([]byte, c.plan))
 							link.Go(func() error {
-								if !sleep(link.Context(), c.up) || !flapping.Load() {
+								if !retry.Sleep(link.Context(), c.up) || !flapping.Load() {
 									return nil
 								}
 								if c.down > 0 {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
@@ -32,22 +33,21 @@ const narrowPath = "the path drops UDP packets of 1,200 bytes, which QUIC needs:
 // older node does that, and it cannot be asked whether it has recovered.
 const shunFor = 300
 
-// backoff spaces out a check that costs bytes. Each pause is twice the one before, until the check has
+// checkPacer spaces out a check that costs bytes. Each pause is twice the one before, until the check has
 // not been needed for a while. The zero value is due at once.
-type backoff struct {
-	pause time.Duration
+type checkPacer struct {
+	pause retry.Backoff
 	next  time.Time
 }
 
-func (b *backoff) due() bool { return !time.Now().Before(b.next) }
+func (p *checkPacer) due() bool { return !time.Now().Before(p.next) }
 
 // done records a check.
-func (b *backoff) done(least, most time.Duration) {
-	if time.Since(b.next) > max(b.pause, 15*least) {
-		b.pause = 0
+func (p *checkPacer) done(least, most time.Duration) {
+	if time.Since(p.next) > max(p.pause.Last(), 15*least) {
+		p.pause = 0
 	}
-	b.pause = min(max(2*b.pause, least), most)
-	b.next = time.Now().Add(jittered(b.pause))
+	p.next = time.Now().Add(jittered(p.pause.Next(least, most)))
 }
 
 // watchdog is the state of uplink.watchWork that others use.
@@ -130,7 +130,7 @@ func (s *uplink) watchWork() error {
 	var (
 		last              work
 		waited            int // ticks for which the edge has waited for the hub without progress
-		probes, inquiries backoff
+		probes, inquiries checkPacer
 		since             time.Time // when the current series of inquiries began
 		probe, ask        bool      // these checks are wanted
 	)
@@ -141,7 +141,7 @@ func (s *uplink) watchWork() error {
 		case <-nudged:
 			probe = true
 		case <-s.watchdog.warned:
-			ask, inquiries = true, backoff{}
+			ask, inquiries = true, checkPacer{}
 		case <-tick.C:
 			now := s.e.work()
 			waited++
@@ -150,7 +150,7 @@ func (s *uplink) watchWork() error {
 				waited = 0
 			}
 			blocked := s.watchdog.found.Load() != nil
-			if blocked && now.failing < last.failing || !blocked && now.failing > last.failing && inquiries.pause > 15*step {
+			if blocked && now.failing < last.failing || !blocked && now.failing > last.failing && inquiries.pause.Last() > 15*step {
 				inquiries.next = time.Now()
 			}
 			stalled := waited >= stallTicks || s.Window().Stalled()

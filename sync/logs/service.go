@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -119,24 +120,19 @@ func (r *Recorder) send(s *session.Session) {
 	defer r.links.Add(-1)
 	defer signal(r.wake) // the next session may have begun already
 	ctx := s.Context()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(gather):
-		}
+	for retry.Sleep(ctx, gather) {
 		if s.Window().Await(ctx, urgency) != nil {
 			return
 		}
 		r.sendBatch(s)
-		var retry <-chan time.Time
+		var again <-chan time.Time
 		if r.hasWaiting(func(entry) bool { return true }) {
-			retry = time.After(firstPause)
+			again = time.After(firstPause)
 		}
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
-		case <-retry:
+		case <-again:
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
@@ -45,10 +46,7 @@ func (s *Session) read(control io.Reader) error {
 		if errors.Is(err, io.EOF) {
 			// The peer is about to close the connection with a reason. Wait for that, so that the
 			// reason is reported.
-			select {
-			case <-s.ctx.Done():
-			case <-time.After(time.Second):
-			}
+			retry.Sleep(s.ctx, time.Second)
 		}
 		if err != nil {
 			return fmt.Errorf("read control stream: %w", err)

@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"petiole/internal/retry"
 )
 
 // A message starts again on each connection. If connections are too brief for it, it would use the line
 // and the budget without end. So the export names the problem, and tries less often.
 
 const (
-	minCutBytes  = 32 << 10 // an attempt that has sent less does not count
-	maxCuts      = 3        // attempts in a row before the first pause
-	maxDoublings = 4        // of that pause
+	minCutBytes = 32 << 10 // an attempt that has sent less does not count
+	maxCuts     = 3        // attempts in a row before the first pause
+	maxGrowth   = 16       // the longest pause, as a multiple of the first
 )
 
 var errCut = errors.New("connections keep ending before its next message has crossed, so it tries less often; " +
@@ -20,8 +22,9 @@ var errCut = errors.New("connections keep ending before its next message has cro
 
 // cuts counts the attempts in a row that have ended with their connection, in a large message.
 type cuts struct {
-	count int
-	until time.Time // the end of the pause
+	count   int
+	backoff retry.Backoff
+	until   time.Time // the end of the pause
 }
 
 // note records the end of an attempt. pause is the shortest pause.
@@ -32,7 +35,7 @@ func (c *cuts) note(progress, cut bool, pause time.Duration) {
 	case cut:
 		c.count++
 		if c.count >= maxCuts {
-			c.until = time.Now().Add(pause << min(c.count-maxCuts, maxDoublings))
+			c.until = time.Now().Add(c.backoff.Next(pause, maxGrowth*pause))
 		}
 	}
 }

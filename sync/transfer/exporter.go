@@ -14,6 +14,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 	"petiole/storage"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
@@ -334,16 +335,9 @@ func (x *exporter) drive(s *outbound) error {
 // backOff waits for d after a failure, or until streams change. It always waits a little, because the
 // failed attempt may have changed streams itself.
 func (x *exporter) backOff(ctx context.Context, d time.Duration, changed <-chan struct{}) {
-	least, most := time.After(x.sender.opts.RetryMin/100), time.After(d)
-	select {
-	case <-ctx.Done():
-	case <-changed:
-	case <-most:
-	}
-	select {
-	case <-ctx.Done():
-	case <-least:
-	}
+	earliest := time.Now().Add(x.sender.opts.RetryMin / 100)
+	retry.SleepOrWake(ctx, d, changed)
+	retry.Sleep(ctx, time.Until(earliest))
 }
 
 // wait returns the back-off after a failure, given the previous back-off.
@@ -366,7 +360,8 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 			return time.Duration(fe.RetryAfter) * time.Second
 		}
 	}
-	return max(least, min(2*last, t.RetryMax))
+	backoff := retry.Backoff(last)
+	return backoff.Next(least, max(least, t.RetryMax))
 }
 
 // checkAnnotation returns an error if the export sets a subject prefix or origin headers, and the

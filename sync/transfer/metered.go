@@ -3,6 +3,7 @@ package transfer
 import (
 	"time"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/window"
 )
@@ -35,9 +36,6 @@ func (x *exporter) spareBudget(s *outbound, first, last time.Time) {
 		if left <= 0 {
 			return
 		}
-		select {
-		case <-s.Context().Done():
-		case <-time.After(min(left, x.sender.opts.RetryMax)): // the limits may change meanwhile
-		}
+		retry.Sleep(s.Context(), min(left, x.sender.opts.RetryMax)) // the limits may change meanwhile
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/retry"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
@@ -54,15 +55,8 @@ func (x *exporter) reduce(ctx context.Context, deriver export.Deriver) {
 		small = errors.Is(err, export.ErrRecordTooLarge)
 		if ctx.Err() == nil && !small && !errors.Is(err, errGone) {
 			x.fail(err)
-			sleep(ctx, reduceRetry)
+			retry.Sleep(ctx, reduceRetry)
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 
@@ -151,7 +145,7 @@ func (r *reducer) step(ctx context.Context) (idle bool, err error) {
 	r.atEnd = done
 	switch {
 	case errors.Is(err, export.ErrAwaitsHub):
-		sleep(ctx, resultDelay)
+		retry.Sleep(ctx, resultDelay)
 		return false, nil
 	case err != nil && r.outdated():
 		return false, nil
@@ -255,7 +249,7 @@ func (x *exporter) limited() bool {
 // commit stores a record. It waits for room until ctx ends.
 func (r *reducer) commit(ctx context.Context) error {
 	msgs, bytes := r.Uncommitted()
-	for began := time.Now(); ; sleep(ctx, min(time.Since(began)+resultDelay, reduceRetry)) {
+	for began := time.Now(); ; retry.Sleep(ctx, min(time.Since(began)+resultDelay, reduceRetry)) {
 		err := r.Commit(context.WithoutCancel(ctx))
 		if err == nil {
 			break

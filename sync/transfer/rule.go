@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/retry"
 	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/export"
@@ -152,7 +153,7 @@ func (s *Sender) deleteEnded(ctx context.Context, deriver export.Deriver) {
 		if sent == len(rules) {
 			return
 		}
-		sleep(ctx, progressDelay)
+		retry.Sleep(ctx, progressDelay)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/exports"
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -82,10 +83,7 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 		if carrier.KindOf(err) == carrier.LaneCanceledByPeer {
 			// Wait for the hub's reason for ending the export, which arrives separately on the
 			// control lane.
-			select {
-			case <-r.ctx.Done():
-			case <-time.After(time.Second):
-			}
+			retry.Sleep(r.ctx, time.Second)
 		}
 		r.cancel(err)
 	}
@@ -136,7 +134,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			looked = changed
 		}
 		if r.x.awaited() != nil {
-			sleep(r.ctx, min(time.Since(began)+time.Millisecond, reduceRetry))
+			retry.Sleep(r.ctx, min(time.Since(began)+time.Millisecond, reduceRetry))
 			if r.ctx.Err() != nil {
 				return nil
 			}
@@ -198,14 +196,7 @@ func (r *run) linger(src export.Source, next uint64) bool {
 	if d <= 0 || last < next || last-next+1 >= noLinger {
 		return true
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-r.ctx.Done():
-		return false
-	}
+	return retry.Sleep(r.ctx, d)
 }
 
 // drain waits until the hub has acknowledged what was sent, then returns err.

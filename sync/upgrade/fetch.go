@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -40,7 +41,8 @@ const (
 // bytes that f has, and waits for the line and the budget. It sets the status's state and reason. The
 // error is that of ctx or of f, or [ErrChecksum]. Calls must not overlap.
 func (e *Edge) Fetch(ctx context.Context, f vfs.File, sum [sha256.Size]byte, size int64) error {
-	pause, suspect, received := minPause, int64(syncEvery+pieceSize), false
+	var backoff retry.Backoff
+	suspect, received := int64(syncEvery+pieceSize), false
 	for {
 		offset, prefix, err := measure(f, size)
 		switch {
@@ -72,8 +74,7 @@ func (e *Edge) Fetch(ctx context.Context, f vfs.File, sum [sha256.Size]byte, siz
 			return err
 		case l.Context().Err() == nil:
 			e.setState(fleet.UpgradeWaiting, err.Error())
-			l.sleep(ctx, pause)
-			pause = min(2*pause, maxPause)
+			retry.SleepOrWake(ctx, backoff.Next(minPause, maxPause), l.Context().Done())
 		}
 	}
 }
@@ -109,16 +110,7 @@ func (e *Edge) awaitBudget(ctx context.Context, n int64) (*edgeLink, error) {
 			return l, nil
 		}
 		e.setState(fleet.UpgradeWaiting, fmt.Sprintf("%v would take more than half of the monthly budget's rest; raise `monthly`, or wait for the next month", plan.Volume(n)))
-		l.sleep(ctx, time.Minute)
-	}
-}
-
-// sleep waits for d, or until ctx or the connection ends.
-func (l *edgeLink) sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	case <-l.Context().Done():
+		retry.SleepOrWake(ctx, time.Minute, l.Context().Done())
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"petiole/internal/retry"
 )
 
 // Conn is a connection that carries frames.
@@ -133,7 +135,7 @@ func (c *Conn) Serve(ctx context.Context, s Session) {
 		}
 	})
 	wg.Go(func() {
-		for c.Beat(s.Out); Sleep(ctx, s.Timing.Beat); {
+		for c.Beat(s.Out); retry.Sleep(ctx, s.Timing.Beat); {
 			c.Beat(s.Out)
 		}
 		s.Out.Close()
@@ -205,14 +207,4 @@ func (s *stream) Read(b []byte) (int, error) {
 func (s *stream) Close() error {
 	s.stop()
 	return s.raw.Close()
-}
-
-// Sleep waits for d, and reports false if ctx ends first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
 }

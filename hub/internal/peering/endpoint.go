@@ -18,6 +18,7 @@ import (
 	"petiole/internal/access/pending"
 	"petiole/internal/access/secret"
 	"petiole/internal/protocol/network"
+	"petiole/internal/retry"
 )
 
 // Route is the address and login of another node.
@@ -176,7 +177,7 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 				return
 			}
 			e.Log.Error("other nodes cannot be accepted for the moment; check the limit of open files", "listener", e.Block, "err", err)
-			Sleep(ctx, e.Timing.Retry)
+			retry.Sleep(ctx, e.Timing.Retry)
 			continue
 		}
 		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // the second result can be ignored, because this set always admits a new connection

@@ -21,6 +21,7 @@ import (
 	"petiole/internal/access/resolver"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/retry"
 )
 
 // Options configure a [Registry].
@@ -145,12 +146,8 @@ const (
 
 // retryFind retries loading an account until that succeeds.
 func (r *Registry) retryFind(key string) {
-	for pause := retryLeast; ; pause = min(2*pause, retryMost) {
-		select {
-		case <-r.life.Done():
-			return
-		case <-time.After(pause):
-		}
+	var backoff retry.Backoff
+	for retry.Sleep(r.life, backoff.Next(retryLeast, retryMost)) {
 		if r.loaded(key) != nil || r.find(r.life, key) == nil {
 			return
 		}

@@ -22,6 +22,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/protocol/websocket"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/retry"
 )
 
 // This file accepts leaf nodes.
@@ -46,21 +47,22 @@ var (
 )
 
 func (s *Server) acceptLoop(ln net.Listener) {
-	for pause := 5 * time.Millisecond; ; {
+	var backoff retry.Backoff
+	for {
 		if wait := s.broker.Settings().BeforeAccept; wait != nil {
 			wait()
 		}
 		nc, err := ln.Accept()
 		switch {
 		case err == nil:
-			pause = 5 * time.Millisecond
+			backoff = 0
 			go s.accept(nc, nil)
 		case errors.Is(err, net.ErrClosed):
 			return
 		default: // usually the process is out of file descriptors
+			pause := backoff.Next(5*time.Millisecond, time.Second)
 			s.log.Error("cannot accept leaf nodes; retrying", "err", err, "retry_in", pause)
 			time.Sleep(pause)
-			pause = min(2*pause, time.Second)
 		}
 	}
 }

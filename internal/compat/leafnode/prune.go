@@ -4,6 +4,8 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"petiole/internal/retry"
 )
 
 // This file withdraws the interest in acknowledgements that no consumer waits for. Each short-lived
@@ -29,10 +31,8 @@ func (c *conn) pruneAcks() {
 		case <-c.replies.acks.grown:
 		}
 		began := time.Now()
-		select {
-		case <-c.ctx.Done():
+		if !retry.Sleep(c.ctx, prunePause) {
 			return
-		case <-time.After(prunePause):
 		}
 		c.prune(began)
 	}

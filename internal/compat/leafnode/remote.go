@@ -25,6 +25,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/retry"
 	"petiole/internal/subject"
 )
 
@@ -148,11 +149,7 @@ func (r *remote) run(ctx context.Context) {
 			logged = time.Now()
 			r.s.log.Warn("cannot connect to leaf-node remote; retrying", "url", shown(to.url), "account", r.snapshot().Account, "err", why)
 		}
-		pause := time.NewTimer(r.pause(why))
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if !retry.Sleep(ctx, r.pause(why)) {
 			return
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/retry"
 )
 
 // This file asks a new connection for the acknowledgements that consumers still wait for.
@@ -25,10 +26,8 @@ func (c *conn) resumeAcks() {
 	scan, leave := c.s.joinScan(c.about.Account)
 	defer leave()
 	for _, pause := range resumePauses {
-		select {
-		case <-c.ctx.Done():
+		if !retry.Sleep(c.ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 		names := scan.since(c.ctx, time.Now().Add(-pause/2), func() []string { return list(c.ctx, c.about.Account) })
 		c.mu.Lock()

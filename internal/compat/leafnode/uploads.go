@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
+	"petiole/internal/retry"
 )
 
 // An edge uploads what a remote brings, like any other message: it exports it, or writes it to an import.
@@ -59,10 +60,8 @@ func (c *conn) addUpload(filter string) *upload {
 
 func (c *conn) expireUploads() {
 	for {
-		select {
-		case <-c.ctx.Done():
+		if !retry.Sleep(c.ctx, incidentLifetime) {
 			return
-		case <-time.After(incidentLifetime):
 		}
 		c.mu.Lock()
 		for filter, u := range c.uploads {

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/fleet/release"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/launcher"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/upgrade"
 )
@@ -119,7 +120,7 @@ func (u *Upgrader) persist(ctx context.Context, up launcher.Upgrade, hours plan.
 			u.Log.Warn("the upgrade waits for the disk", "version", up.Release.Version, "reason", why.String())
 		}
 		u.report(fleet.UpgradeWaiting, up, why)
-		if !sleep(ctx, diskRetry) {
+		if !retry.Sleep(ctx, diskRetry) {
 			return ctx.Err()
 		}
 	}
@@ -148,7 +149,7 @@ func (u *Upgrader) flush(ctx context.Context, up launcher.Upgrade) error {
 	defer cancel()
 	if stream := u.Edge.Flush(limited); stream != "" {
 		u.report(fleet.UpgradeWaiting, up, launcher.Reason{Phrase: losesBacklog, Detail: stream})
-		sleep(ctx, flushTime)
+		retry.Sleep(ctx, flushTime)
 		return errNotNow
 	}
 	return ctx.Err()

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
 	"petiole/internal/ops/launcher"
+	"petiole/internal/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/upgrade"
 )
@@ -54,7 +55,7 @@ func (u *Upgrader) awaitReload(ctx context.Context, up launcher.Upgrade) error {
 			why = "it could not start again; do not restart it, but mend what `edge upgrade` shows there"
 		}
 		u.report(fleet.UpgradeWaiting, up, launcher.Because(why, err))
-		sleep(ctx, 5*poll)
+		retry.Sleep(ctx, 5*poll)
 	}
 	return ctx.Err()
 }

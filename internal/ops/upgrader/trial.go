@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/ops/launcher"
+	"petiole/internal/retry"
 )
 
 // stopTime is how long before its guard's deadline a trial gives up, so that it can stop cleanly.
@@ -51,7 +52,7 @@ func (u *Upgrader) runTrial(ctx context.Context) bool {
 	absent := without(up.Fallback.Working, u.Edge.Health().parts()) // a part that goes later was removed by a client or a plan
 	u.Log.Info("this version is on trial", "version", up.Release.Version, "fallback", up.Fallback.Version, "trial", up.Trial)
 	var linked time.Duration // it adds up, so that a shop with a bad line can upgrade too
-	for sleep(ctx, poll) {
+	for retry.Sleep(ctx, poll) {
 		health := u.Edge.Health()
 		if health.Linked {
 			linked += poll
@@ -88,7 +89,7 @@ func (u *Upgrader) beat(ctx context.Context) {
 	for ctx.Err() == nil {
 		u.Edge.Alive()
 		u.Process.Beat()
-		sleep(ctx, launcher.BeatInterval)
+		retry.Sleep(ctx, launcher.BeatInterval)
 	}
 }
 
@@ -169,7 +170,7 @@ func (u *Upgrader) awaitRollback(ctx context.Context, why launcher.Reason) bool 
 	}
 	for obstacle.Phrase != "" && ctx.Err() == nil {
 		u.report(fleet.UpgradeTrying, u.state.Upgrade, obstacle)
-		if sleep(ctx, 10*poll) {
+		if retry.Sleep(ctx, 10*poll) {
 			obstacle = u.rollbackObstacle(ctx)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/launcher"
+	"petiole/internal/retry"
 )
 
 const (
@@ -63,7 +64,7 @@ func (u *Upgrader) askHub(ctx context.Context, hours plan.Schedule) bool {
 	defer watcher.Wait()
 	defer cancel()
 	watcher.Go(func() {
-		for sleep(ctx, poll) {
+		for retry.Sleep(ctx, poll) {
 			if u.hindrance(hours).Phrase != "" {
 				cancel()
 			}

@@ -231,12 +231,3 @@ func (u *Upgrader) save(st launcher.State) error {
 	}
 	return err
 }
-
-// sleep reports whether the time has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

@@ -11,6 +11,7 @@ import (
 
 	quicgo "github.com/quic-go/quic-go"
 
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
@@ -73,22 +74,15 @@ func (s *packetSizer) run() {
 	if s.enlarge(validateTime) == nil { // otherwise the packets stay small
 		s.shrinkWhenSlow()
 	}
-	s.sleep(smallTime)
+	retry.Sleep(s.c.Context(), smallTime)
 }
 
 // staysFast watches the connection for one period.
 func (s *packetSizer) staysFast() bool {
 	before := s.c.ConnectionStats()
-	s.sleep(fastPeriod)
+	retry.Sleep(s.c.Context(), fastPeriod)
 	after := s.c.ConnectionStats()
 	return isFast(&before, &after)
-}
-
-func (s *packetSizer) sleep(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-s.c.Context().Done():
-	}
 }
 
 // enlarge migrates to the second socket. It fails if that does not reach the same node of the hub.

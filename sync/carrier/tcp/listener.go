@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/access/pending"
 	"petiole/internal/protocol/network"
+	"petiole/internal/retry"
 	"petiole/sync/carrier"
 )
 
@@ -70,10 +71,7 @@ func (l *listener) serve() {
 	for l.ctx.Err() == nil {
 		sock, err := l.socket.Accept()
 		if err != nil {
-			select {
-			case <-l.ctx.Done():
-			case <-time.After(acceptPause):
-			}
+			retry.Sleep(l.ctx, acceptPause)
 			continue
 		}
 		ctx, evict := context.WithCancel(l.ctx)
