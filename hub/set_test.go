@@ -19,7 +19,7 @@ func TestAbandonedImports(t *testing.T) {
 
 func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 	with := func(rule string) *plan.Plan {
-		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "TEMPS", Reduce: rule}}}
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "TEMPS", ExportSettings: plan.ExportSettings{Reduce: rule}}}}
 	}
 	linked := func(exports ...fleet.Export) *fleet.Edge { return &fleet.Edge{Online: true, Exports: exports} }
 	for name, c := range map[string]struct {
@@ -47,7 +47,7 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 
 func TestRuleMovesToAnotherTarget(t *testing.T) {
 	with := func(pattern, to, rule string) *plan.Plan {
-		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{pattern}, To: to, Reduce: rule}}}
+		return &plan.Plan{Exports: []plan.Export{{Subjects: []string{pattern}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}
 	}
 	for next, ends := range map[*plan.Plan]bool{
 		with("a.>", "B", "every=1m"): false, with("a.>", "B", "changes"): true, with("a.>", "B", ""): true, with("a.b.>", "B", "every=1h"): true,

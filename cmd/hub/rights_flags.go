@@ -137,7 +137,7 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	out.Budget = plan.Budget{Rate: r.rate.orZero(), Monthly: r.monthly.orZero()}
 	for k := range out.Exports {
 		x := &out.Exports[k]
-		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, r.keep, r.onFull, r.outbox
+		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, plan.Duration(r.keep), plan.OnFull(r.onFull), r.outbox
 		x.Reduce = r.reduce.orZero()
 	}
 	for k := range out.Imports {

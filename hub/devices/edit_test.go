@@ -157,7 +157,7 @@ func TestUnmatched(t *testing.T) {
 
 func TestSucceed(t *testing.T) {
 	r := Rights{Prefix: "p", Streams: []string{"SALES"}, Plan: plan.Plan{
-		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", Prefix: "p", Origin: true, Keep: "7d"}},
+		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "p", Origin: true, Keep: "7d"}}},
 		Live:    []plan.Live{{Down: "cmd.>", Prefix: "p"}, {Up: "alarm", Prefix: "north", Priority: plan.High}},
 		Manage:  true,
 	}}

@@ -10,31 +10,24 @@ import (
 // that it continues, or zero. An export's prefix and rule are left to the callers, which treat them differently.
 
 func (e *Edit) setExportOptions(x *plan.Export, former plan.Export) {
-	setOption(&x.Origin, e.Origin, former.Origin)
-	setOption(&x.Keep, e.Keep, former.Keep)
-	setOption(&x.OnFull, e.OnFull, former.OnFull)
-	setOption(&x.Outbox, e.Outbox, former.Outbox)
-	setOption(&x.Priority, e.Priority, former.Priority)
-	setOption(&x.Schedule, e.Schedule, former.Schedule)
+	former.Prefix, former.Reduce = "", ""
+	x.ExportSettings = x.Or(former.ExportSettings)
+	override(&x.Origin, e.Origin)
+	override((*string)(&x.Keep), e.Keep)
+	override((*string)(&x.OnFull), e.OnFull)
+	override(&x.Outbox, e.Outbox)
+	override(&x.Priority, e.Priority)
+	override(&x.Schedule, e.Schedule)
 }
 
 // commonOptions returns an export with the options that a and b share. It has the given prefix if theirs differ.
 func commonOptions(a, b plan.Export, prefix string) plan.Export {
-	if a.Prefix == b.Prefix {
-		prefix = a.Prefix
+	shared := a.Common(b.ExportSettings)
+	shared.Reduce = ""
+	if a.Prefix != b.Prefix {
+		shared.Prefix = prefix
 	}
-	return plan.Export{
-		Prefix: prefix, Origin: common(a.Origin, b.Origin), Keep: common(a.Keep, b.Keep), OnFull: common(a.OnFull, b.OnFull),
-		Outbox: common(a.Outbox, b.Outbox), Priority: common(a.Priority, b.Priority), Schedule: common(a.Schedule, b.Schedule),
-	}
-}
-
-// common returns the value of a and b, or zero if they differ.
-func common[T comparable](a, b T) (shared T) {
-	if a == b {
-		return a
-	}
-	return shared
+	return plan.Export{ExportSettings: shared}
 }
 
 func (e *Edit) setLiveOptions(l *plan.Live, former plan.Live) {

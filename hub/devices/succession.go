@@ -47,7 +47,7 @@ func (e *Edit) Readmit(r, given Rights) Rights {
 // inheritOptions completes the given entries with the options that they have in r.
 func (e *Edit) inheritOptions(given, r *Rights) {
 	for i := range given.Exports {
-		x, former := &given.Exports[i], plan.Export{Prefix: r.DefaultPrefix()}
+		x, former := &given.Exports[i], plan.Export{ExportSettings: plan.ExportSettings{Prefix: r.DefaultPrefix()}}
 		if k := slices.IndexFunc(r.Exports, sameExport(*x)); k >= 0 {
 			former = r.Exports[k]
 		} else if moved, ok := retargeted(r.Exports, given.Exports, x, former.Prefix); ok {

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
@@ -79,10 +80,10 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 		own    *jetstream.StreamConfig
 	}{
 		"capture stream":  {export: transfer.Export{Subjects: []string{"a.*"}}},
-		"with a keep":     {export: transfer.Export{Subjects: []string{"a.*"}, Keep: time.Hour}},
+		"with a keep":     {export: transfer.Export{Subjects: []string{"a.*"}, ExportSettings: plan.ExportSettings{Keep: "1h"}}},
 		"client's stream": {transfer.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
 		"interest":        {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
-		"kept interest":   {transfer.Export{Stream: "OWN", Keep: time.Hour}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
+		"kept interest":   {transfer.Export{Stream: "OWN", ExportSettings: plan.ExportSettings{Keep: "1h"}}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
 		"work queue":      {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
 	} {
 		subtest(t, name, func(t *testing.T) {
@@ -348,7 +349,7 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
-		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
+		l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}})
 		send(t, js, "a.1 a.2")
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
 		must(t, err)
@@ -394,7 +395,7 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
-		x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
+		x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}}
 		l := configured(t, edge, h, timing, x)
 		send(t, js, "a.1 a.2 a.3")
 		testwait.Until(t, "acknowledged", through(l, 3))
@@ -402,7 +403,7 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		must(t, l.Close())
 		send(t, js, "a.4")
 
-		x.Keep = 0
+		x.Keep = ""
 		c, _ := x.BySubject()
 		late := c.Hold(&export.Location{})
 		late.Through = 1

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/export"
@@ -145,11 +146,11 @@ func TestFullEdge(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
 		ctx := context.Background()
 		var exports []transfer.Export
-		for name, full := range map[string]export.OnFull{"A": export.Reject, "B": export.DropOldest} {
+		for name, full := range map[string]plan.OnFull{"A": plan.Reject, "B": plan.DropOldest} {
 			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}, MaxMsgs: 10}); err != nil {
 				t.Fatal(err)
 			}
-			exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
+			exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, ExportSettings: plan.ExportSettings{OnFull: full}})
 		}
 		slices.SortFunc(exports, func(a, b transfer.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
 		addr := h.link.Addr().String()

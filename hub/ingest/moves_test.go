@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
@@ -312,12 +313,12 @@ func TestNamedHoldFollowsExport(t *testing.T) {
 			t.Fatal(err)
 		}
 		own, _ := edge.engine.Stream("OWN")
-		l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
+		l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.Reject}})
 		if len(own.Holds()) != 1 {
 			t.Error("the link has started, and the stream holds nothing for it")
 		}
 		l.Close()
-		configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
+		configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.DropOldest}})
 		for i := range uint64(3) {
 			if _, err := js.Publish(t.Context(), "a", nil); err != nil {
 				t.Fatalf("the former on_full still counts: %v", err)

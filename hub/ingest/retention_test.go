@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
@@ -69,7 +70,7 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 			js := connect(t, edge)
 			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
 			must(t, err)
-			l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"pos"}, To: "PLANT", Keep: time.Hour})
+			l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"pos"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1h"}})
 			data := make([]byte, c.size)
 			for i := range uint64(c.msgs) {
 				_, err := js.Publish(t.Context(), "pos", data)
@@ -92,11 +93,11 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 // new message, and counts the evicted ones as lost. With reject, it loses none.
 func TestOnFullAtEachLimit(t *testing.T) {
 	for name, c := range limited {
-		for _, onFull := range []export.OnFull{export.DropOldest, export.Reject} {
+		for _, onFull := range []plan.OnFull{plan.DropOldest, plan.Reject} {
 			subtest(t, name+" "+string(onFull), func(t *testing.T) {
 				edge := c.start(t)
 				js := connect(t, edge)
-				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: time.Hour}},
+				export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: onFull, Keep: "1h"}}},
 					func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 				taken := uint64(0)
 				for data := make([]byte, c.size); taken < uint64(c.msgs); taken++ {
@@ -106,7 +107,7 @@ func TestOnFullAtEachLimit(t *testing.T) {
 				}
 				capture, _ := edge.engine.Stream("EXPORT_PLANT")
 				lost, _ := capture.LostBy("PLANT")
-				st, drops := capture.State(), onFull == export.DropOldest
+				st, drops := capture.State(), onFull == plan.DropOldest
 				if drops != (taken == uint64(c.msgs)) || drops != (lost > 0) || st.Msgs+lost != taken || st.Msgs < 5 || st.First != lost+1 {
 					t.Errorf("%d of %d taken, %d lost, %d left from %d", taken, c.msgs, lost, st.Msgs, st.First)
 				}
@@ -129,7 +130,7 @@ func TestKeepOnClientsStream(t *testing.T) {
 			cfg.Name, cfg.Subjects = "OWN", []string{"a"}
 			_, err := js.CreateStream(t.Context(), cfg)
 			must(t, err)
-			configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT", Keep: time.Second, Outbox: true})
+			configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT", ExportSettings: plan.ExportSettings{Keep: "1s", Outbox: true}})
 			began := time.Now()
 			send(t, js, "a a")
 			arrive(t, h, "PLANT", "a a")
@@ -177,7 +178,7 @@ func TestOutbox(t *testing.T) {
 func TestShortDiskSparesSmallBacklog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
-		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
+		export.Settle(edge.engine, []export.SubjectExport{{Subjects: []string{"temp"}, To: "PLANT", ExportSettings: plan.ExportSettings{OnFull: plan.DropOldest}}},
 			func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
 		js := connect(t, edge)
 		for range 20 {

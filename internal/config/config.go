@@ -345,24 +345,9 @@ type Export struct {
 	Subjects []string // may contain wildcards
 	To       string   // the hub's stream
 	Account  string   // the account at the edge; empty: the global account
-	// Keep is how long a message stays at the edge after it has reached the hub.
-	Keep time.Duration
-	// Outbox makes a work-queue stream remove a message once the hub has it, unless a consumer is
-	// waiting for it.
-	Outbox bool
-	// OnFull says what happens when the messages that wait for the hub reach a limit: "reject"
-	// refuses new messages, and "drop_oldest" removes old ones. Empty selects the default.
-	OnFull string
-	// Prefix is prepended to the messages' subjects at the hub. If the field Origin is set, the hub
-	// adds headers that identify where each message came from.
-	Prefix string
-	Origin bool
-	// Priority orders the exports and imports that share the line.
-	Priority plan.Priority
-	Schedule plan.Schedule
 	Expect   plan.Expect
-	// Reduce is a rule in canonical form, by which the edge sends only changes or summaries.
-	Reduce string
+	// The settings are in canonical form, so exports with the same effect are equal.
+	plan.ExportSettings
 }
 
 // Edges configures a hub's listener for edges.

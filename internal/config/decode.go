@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/access/secret"
-	"petiole/internal/input"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input/spelling"
 )
 
@@ -439,7 +439,7 @@ func duration(raw any) (time.Duration, bool) {
 		}
 		return time.Duration(raw * float64(time.Second)), true
 	case string:
-		got, err := input.Duration(raw)
+		got, err := plan.ParseDuration(raw)
 		return got, err == nil
 	}
 	return 0, false

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
@@ -19,51 +20,30 @@ const (
 	acceptsSubjects = "a subject such as \"pos.>\", or a list of subjects"
 )
 
+// exportKeys returns the keys of an export. They check the values of files, plans and the hub's flags.
+func exportKeys(e *Export) []key {
+	return []key{
+		{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Subjects)},
+		{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
+		{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
+		{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: planDurationKey(&e.Keep, time.Second)},
+		{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey((*string)(&e.OnFull), string(plan.Reject), string(plan.DropOldest))},
+		{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
+		{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},
+		{names: []string{"origin"}, accepts: "true or false", set: boolKey(&e.Origin)},
+		{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&e.Priority)},
+		scheduleKey(&e.Schedule),
+		expectKey(&e.Expect),
+		reduceKey(&e.Reduce),
+		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
+	}
+}
+
 // exports decodes the edge's list of exports.
 func (c *Config) exports(d *decoder, v value, _ string) {
-	var named []bool // for each export, whether `to` was given explicitly
-	d.list(v, func(item value) {
-		var e Export
-		if name, ok := d.text(item); ok { // the short form, such as exports: [READINGS]
-			e.Stream = name
-		} else if !d.block(item, []key{
-			{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Subjects)},
-			{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
-			{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
-			{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: ownDurationKey(&e.Keep, time.Second)},
-			{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey(&e.OnFull, "reject", "drop_oldest")},
-			{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
-			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},
-			{names: []string{"origin"}, accepts: "true or false", set: boolKey(&e.Origin)},
-			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&e.Priority)},
-			scheduleKey(&e.Schedule),
-			expectKey(&e.Expect),
-			reduceKey(&e.Reduce),
-			{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
-		}) {
-			return
-		}
-		d.checkPlaceholders(item, &e)
-		d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To)), "")
-		own := e.To != ""
-		if !own {
-			e.To = e.Stream
-		}
-		if !d.export(item, &e) {
-			return
-		}
-		for i := range c.Exports {
-			if !d.compatibleExport(item, &e, &c.Exports[i], own && named[i]) {
-				return
-			}
-		}
-		if err := e.CheckRule(c.Exports); err != nil {
-			what, remedy, _ := strings.Cut(err.Error(), "; ")
-			d.fail(item, what, "", remedy)
-			return
-		}
-		c.Exports, named = append(c.Exports, e), append(named, own)
-	})
+	var exports exportList
+	d.list(v, func(item value) { exports.add(d, item) })
+	c.Exports = exports.list
 	if n := len(c.Exports); n > frame.MaxOffers {
 		d.warnings = append(d.warnings, &Problem{
 			File: v.file, Line: v.line, Key: v.key,
@@ -71,6 +51,42 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			Remedy: "export fewer, or run a second edge",
 		})
 	}
+}
+
+// exportList collects the exports of one file or plan.
+type exportList struct {
+	list  []Export
+	named []bool // for each export, whether `to` was given explicitly
+}
+
+// add decodes an export, and appends it unless it conflicts with an earlier one.
+func (l *exportList) add(d *decoder, item value) {
+	var e Export
+	if name, ok := d.text(item); ok { // the short form, such as exports: [READINGS]
+		e.Stream = name
+	} else if !d.block(item, exportKeys(&e)) {
+		return
+	}
+	d.checkPlaceholders(item, &e)
+	d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To)), "")
+	own := e.To != ""
+	if !own {
+		e.To = e.Stream
+	}
+	if !d.export(item, &e) {
+		return
+	}
+	for i := range l.list {
+		if !d.compatibleExport(item, &e, &l.list[i], own && l.named[i]) {
+			return
+		}
+	}
+	if err := e.CheckRule(l.list); err != nil {
+		what, remedy, _ := strings.Cut(err.Error(), "; ")
+		d.fail(item, what, "", remedy)
+		return
+	}
+	l.list, l.named = append(l.list, e), append(l.named, own)
 }
 
 // export validates one export, without comparing it with the other exports.
@@ -90,6 +106,15 @@ func (d *decoder) export(item value, e *Export) bool {
 		return d.capturable(item, e.Subjects)
 	}
 	return false
+}
+
+// planDurationKey is ownDurationKey for a setting that a plan may have. It stores the canonical spelling.
+func planDurationKey(to *plan.Duration, lo time.Duration) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		var got time.Duration
+		ownDurationKey(&got, lo)(d, v, accepts)
+		*to = plan.DurationOf(got)
+	}
 }
 
 // prefixKey returns a function that decodes and stores a subject prefix.

@@ -118,21 +118,20 @@ func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	case invited.Prefix == "" && e.Prefix != "" && len(added) > 0:
 		differs("prefix", e.Prefix)
 	}
-	e.Prefix = cmp.Or(invited.Prefix, e.Prefix)
-	e.Priority, e.Schedule = cmp.Or(e.Priority, invited.Priority), cmp.Or(e.Schedule, invited.Schedule)
-	e.Origin, e.Outbox = e.Origin || invited.Origin, e.Outbox || invited.Outbox
-	if e.Keep == 0 || len(added) > 0 {
-		e.Keep = max(e.Keep, invited.Keep)
+	merged := e.Or(invited.ExportSettings)
+	merged.Prefix = cmp.Or(invited.Prefix, e.Prefix)
+	if len(added) > 0 && invited.Keep.Value() > e.Keep.Value() {
+		merged.Keep = invited.Keep
 	}
-	if e.OnFull == "drop_oldest" && invited.OnFull != e.OnFull && len(added) > 0 {
-		e.OnFull = invited.OnFull
-		differs("on_full", cmp.Or(e.OnFull, "the default"))
-	}
-	if e.OnFull == "" && invited.OnFull == "drop_oldest" && extra {
+	switch {
+	case e.OnFull == plan.DropOldest && invited.OnFull != e.OnFull && len(added) > 0:
+		merged.OnFull = invited.OnFull
+		differs("on_full", cmp.Or(invited.OnFull, "the default"))
+	case e.OnFull == "" && invited.OnFull == plan.DropOldest && extra:
+		merged.OnFull = ""
 		differs("on_full", "the default")
-		return
 	}
-	e.OnFull = cmp.Or(e.OnFull, invited.OnFull)
+	e.ExportSettings = merged
 }
 
 // within reports whether subj is a subset of one of the patterns.

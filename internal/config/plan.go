@@ -3,13 +3,11 @@ package config
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/conf"
 
@@ -120,29 +118,6 @@ func (c Choices) AddTo(own plan.Local) plan.Local {
 	return own
 }
 
-// ParseExports validates the exports of a plan from the hub by the same rules as the exports in a
-// configuration file, and returns them in their original order.
-func ParseExports(list []plan.Export) ([]Export, error) {
-	tree, err := conf.ParseWithChecks(invite.ExportsConfig(list))
-	if err != nil {
-		return nil, &Error{Problems: []*Problem{syntax("", err)}}
-	}
-	c, d := &Config{}, &decoder{program: Edge, keepCommas: true}
-	d.block(value{raw: tree}, []key{{names: []string{"exports"}, set: c.exports}})
-	if len(d.problems) > 0 {
-		return nil, (&Error{Problems: d.problems}).sorted()
-	}
-	// The exports come from the hub and were passed through the configuration parser. Check that
-	// they came out unchanged, which proves that the parser took none of their text for syntax or a
-	// variable.
-	if !slices.EqualFunc(list, c.Exports, func(x plan.Export, e Export) bool {
-		return e.Account == "" && x.Stream == e.Stream && x.To == e.To && x.Prefix == e.Prefix && slices.Equal(x.Subjects, e.Subjects)
-	}) {
-		return nil, errors.New("exports: a name cannot be written to a configuration file; use letters and digits")
-	}
-	return c.Exports, nil
-}
-
 // PlanOf returns a plan that contains only the given exports.
 func PlanOf(exports []Export) *plan.Plan {
 	p := &plan.Plan{}
@@ -154,16 +129,7 @@ func PlanOf(exports []Export) *plan.Plan {
 
 // planned returns the export as an entry of a plan.
 func (e *Export) planned() plan.Export {
-	x := plan.Export{
-		Subjects: e.Subjects, Stream: e.Stream, To: e.To, Prefix: e.Prefix, Origin: e.Origin, OnFull: e.OnFull, Outbox: e.Outbox,
-		Priority: e.Priority, Schedule: e.Schedule, Reduce: e.Reduce,
-	}
-	if day := 24 * time.Hour; e.Keep%day != 0 {
-		x.Keep = e.Keep.String()
-	} else if e.Keep > 0 {
-		x.Keep = fmt.Sprintf("%dd", e.Keep/day)
-	}
-	return x
+	return plan.Export{Subjects: e.Subjects, Stream: e.Stream, To: e.To, ExportSettings: e.ExportSettings}
 }
 
 // SamePlan reports whether two plans have the same effect. They may differ in their times, and in

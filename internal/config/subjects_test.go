@@ -15,7 +15,7 @@ import (
 func effect(c *Config) string {
 	var parts []string
 	for _, e := range c.Exports {
-		parts = append(parts, fmt.Sprintf("%q=%s keep %v", e.Subjects, e.To, e.Keep))
+		parts = append(parts, fmt.Sprintf("%q=%s keep %v", e.Subjects, e.To, e.Keep.Value()))
 	}
 	for _, l := range c.Link.Live {
 		parts = append(parts, l.String())

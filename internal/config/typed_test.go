@@ -110,7 +110,7 @@ func TestKeep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e := c.Exports; e[0].Keep != 7*24*time.Hour || e[1].Keep != 12*time.Hour || e[1].OnFull != "drop_oldest" {
+	if e := c.Exports; e[0].Keep.Value() != 7*24*time.Hour || e[1].Keep.Value() != 12*time.Hour || e[1].OnFull != "drop_oldest" {
 		t.Errorf("%+v", e)
 	}
 }

@@ -21,12 +21,9 @@ import (
 // An export with a rule becomes two.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
-		x := transfer.Export{
-			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
-			Prefix: e.Prefix, Origin: e.Origin, Priority: e.Priority, Schedule: e.Schedule, Expect: e.Expect,
-		}
+		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
 		if e.Reduce != "" {
-			results, readings := x.Split(e.Reduce)
+			results, readings := x.Split()
 			list, x = append(list, results), readings
 		}
 		list = append(list, x)

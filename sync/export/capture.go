@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
@@ -23,14 +22,7 @@ type SubjectExport struct {
 	Account  string   // account of the messages; empty: the global account
 	Subjects []string // must not overlap each other
 	To       string   // stream at the hub; unique among the account's subject exports
-	// Keep is how long a message stays at the edge after the hub has stored it.
-	Keep time.Duration
-	// Outbox makes a work queue remove the messages that the hub has stored, unless a consumer
-	// still waits for them.
-	Outbox bool
-	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
-	// Reject for a stream that the edge has created for the export, and otherwise DropOldest.
-	OnFull OnFull
+	plan.ExportSettings
 	// Results says that the export names a derived stream, which exists only for it.
 	Results bool
 	// Unchecked reports whether the stream with this UID should be offered to the hub again, in

@@ -54,15 +54,6 @@ type Keeper interface {
 	OnPressure(fn func()) (cancel func())
 }
 
-// OnFull says what a stream's limits do to messages that the hub does not have yet.
-type OnFull string
-
-// Policies for a full stream.
-const (
-	Reject     OnFull = "reject"      // refuse new messages; unsent ones do not expire
-	DropOldest OnFull = "drop_oldest" // remove the oldest messages, and report the loss
-)
-
 // HoldOf returns the hold with which a stream must keep the export's unsent messages. The result is
 // false if the stream needs no hold.
 func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
@@ -72,12 +63,13 @@ func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 
 // Hold returns the rule by which the stream in found must keep the export's unsent messages.
 func (c *SubjectExport) Hold(found *Location) Hold {
-	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
+	keep := c.Keep.Value()
+	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured || c.Results
-	if captured && c.Keep == 0 && (c.Results || plan.IsRawRow(c.To)) {
+	if captured && keep == 0 && (c.Results || plan.IsRawRow(c.To)) {
 		hold.Rules = command.HoldKeep(ruleKeep) | command.HoldYields
 	}
-	if c.OnFull == Reject || captured && c.OnFull == "" {
+	if c.OnFull == plan.Reject || captured && c.OnFull == "" {
 		hold.Rules |= command.HoldLimits
 	}
 	if captured {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
@@ -251,8 +252,8 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 		}
 		var exports []transfer.Export
 		for to, c := range cases {
-			b.who.Exports = append(b.who.Exports, invite.Export{To: to, Prefix: c.invited.prefix, Origin: c.invited.origin})
-			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, Prefix: c.configured.prefix, Origin: c.configured.origin})
+			b.who.Exports = append(b.who.Exports, invite.Export{To: to, ExportSettings: plan.ExportSettings{Prefix: c.invited.prefix, Origin: c.invited.origin}})
+			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, ExportSettings: plan.ExportSettings{Prefix: c.configured.prefix, Origin: c.configured.origin}})
 		}
 		r.prepareHub(t, func(o *HubOptions) { o.Devices, o.Sink = b, sink })
 		r.stream.AddN(1, 8)
@@ -263,7 +264,9 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 				t.Errorf("%s: %v, want %v", to, got, c.want)
 			}
 		}
-		b.set(func() { b.who.Exports = []invite.Export{{To: "FREE", Prefix: "now"}} })
+		b.set(func() {
+			b.who.Exports = []invite.Export{{To: "FREE", ExportSettings: plan.ExportSettings{Prefix: "now"}}}
+		})
 		r.hub.Review()
 		testwait.Until(t, "the new prefix", func() bool { got, _ := sink.marks.Load("FREE"); return got == marks{prefix: "now"} })
 	})

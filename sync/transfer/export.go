@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
@@ -14,25 +13,14 @@ import (
 
 // Export selects the messages that go to the hub, by local stream or by subjects.
 type Export struct {
-	Account  string        // account of the messages; empty: the global account
-	Stream   string        // local stream; empty for an export by subject
-	Subjects []string      // see export.SubjectExport
-	To       string        // stream in the login's account at the hub (default: the same name)
-	Keep     time.Duration // how long a message stays at the edge after the hub has stored it
-	Outbox   bool          // see export.SubjectExport
-	// OnFull says what stream limits do to messages that the hub does not have yet. The default is
-	// Reject for a stream that the edge has created for the export, and otherwise DropOldest.
-	OnFull export.OnFull
-	// Prefix is prepended to the messages' subjects at the hub. Origin adds headers that name their
-	// source.
-	Prefix   string
-	Origin   bool
-	Priority plan.Priority
-	Schedule plan.Schedule
+	Account  string      // account of the messages; empty: the global account
+	Stream   string      // local stream; empty for an export by subject
+	Subjects []string    // see export.SubjectExport
+	To       string      // stream in the login's account at the hub (default: the same name)
 	Expect   plan.Expect // only reported
-	// Reduce is the rule of an export that ends at the edge's reducer. Results marks the export of that
-	// reducer's derived stream. See [Export.Split].
-	Reduce   string
+	plan.ExportSettings
+	// An export with Reduce ends at the edge's reducer. Results marks the export of that reducer's
+	// derived stream. See [Export.Split].
 	Results  bool
 	Audience string // see export.Rule
 }
@@ -46,7 +34,7 @@ func exportLabel(account, stream string, subjects []string) string {
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) BySubject() (export.SubjectExport, bool) {
-	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull, Results: x.Results}, len(x.Subjects) > 0
+	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results}, len(x.Subjects) > 0
 }
 
 // same reports whether both exports have the same source and destination.

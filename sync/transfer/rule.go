@@ -15,21 +15,20 @@ import (
 	"petiole/sync/frame"
 )
 
-// Split returns the two exports that carry out x with a rule. The readings end at the reducer, and
+// Split returns the two exports that carry out the rule of x. The readings end at the reducer, and
 // the results go to the hub.
-func (x Export) Split(rule string) (results, readings Export) {
-	results = x.OfResults()
-	readings = Export{
-		Account: x.Account, Stream: x.Stream, Subjects: x.Subjects, To: plan.RawRow(results.To),
-		Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull, Expect: x.Expect, Reduce: rule, Audience: x.Prefix,
-	}
+func (x Export) Split() (results, readings Export) {
+	results, readings = x.OfResults(), x
+	readings.To, readings.Audience = plan.RawRow(results.To), x.Prefix
+	readings.Prefix, readings.Origin, readings.Priority, readings.Schedule = "", false, plan.Normal, "" // these concern the hub and the line
 	return results, readings
 }
 
 // OfResults returns the export that sends the derived stream for x's destination.
 func (x Export) OfResults() Export {
 	x.To = cmp.Or(x.To, x.Stream)
-	x.Stream, x.Subjects, x.Outbox, x.Expect, x.Results = plan.ReducedStream(x.To), nil, false, plan.Expect{}, true
+	x.Stream, x.Subjects, x.Results = plan.ReducedStream(x.To), nil, true
+	x.Outbox, x.Reduce, x.Expect = false, "", plan.Expect{} // these concern the readings
 	return x
 }
 
@@ -38,7 +37,7 @@ func (x *Export) rule() *export.Rule {
 	to, _ := plan.CutRawRow(x.To)
 	return &export.Rule{
 		Readings: export.Spec{Account: x.Account, Stream: x.Stream, Subjects: x.Subjects, To: x.To},
-		Results:  export.SubjectExport{Account: x.Account, To: to, Keep: x.Keep, OnFull: x.OnFull, Results: true},
+		Results:  export.SubjectExport{Account: x.Account, To: to, ExportSettings: x.OfResults().ExportSettings, Results: true},
 		Text:     x.Reduce,
 		Audience: x.Audience,
 	}

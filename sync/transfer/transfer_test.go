@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -64,7 +65,7 @@ func TestMarksWaitForTheWelcome(t *testing.T) {
 	for _, welcome := range []frame.Welcome{{Features: frame.FeatureAnnotate}, {}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := idleSession(t)
-			x := &exporter{conf: Export{Prefix: "shop"}}
+			x := &exporter{conf: Export{ExportSettings: plan.ExportSettings{Prefix: "shop"}}}
 			verdict := make(chan error, 1)
 			go func() { verdict <- x.checkAnnotation(s) }()
 			synctest.Wait()

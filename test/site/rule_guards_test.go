@@ -33,7 +33,7 @@ type guardedPlant struct {
 }
 
 func plantExport(to, rule string) devices.Rights {
-	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, Reduce: rule}}}}
+	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}}
 }
 
 func runGuardedPlant(t *testing.T, settings string, rights devices.Rights, script func(*guardedPlant)) {
@@ -182,7 +182,7 @@ func TestOverruledRuleGuardsNothing(t *testing.T) {
 
 func TestPendingPlanStopsNoRuleThatRuns(t *testing.T) {
 	rights := plantExport("TEMPS", "changes")
-	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", Reduce: "every=1h"})
+	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", ExportSettings: plan.ExportSettings{Reduce: "every=1h"}})
 	runGuardedPlant(t, "link { plan: ask }", rights, func(p *guardedPlant) {
 		p.measure(1, "20", 5*time.Second)
 		p.Must("edit the plan", p.hub.Set("plant", devices.Edit{HubAPI: new(true)}))

@@ -13,15 +13,7 @@ type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // selects messages by subject; set either this or Stream
 	Stream   string   `json:"stream,omitempty"`   // the stream at the edge
 	To       string   `json:"to"`                 // the stream at the hub
-	Prefix   string   `json:"prefix,omitempty"`   // the hub prepends it to subjects
-	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
-	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps messages after the hub has stored them, such as "7d"
-	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
-	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes messages from a work queue once the hub has stored them
-
-	Priority Priority `json:"priority,omitempty"`
-	Schedule Schedule `json:"schedule,omitempty"`
-	Reduce   string   `json:"reduce,omitempty"` // a rule, by which the edge sends only changes or summaries
+	ExportSettings
 }
 
 // String returns the export as `hub invite --export` takes it, such as "pos.>=SALES".
@@ -46,10 +38,7 @@ func (x Export) Validate() error {
 			return err
 		}
 	}
-	if !printable(x.Prefix) || !printable(x.Keep) || !printable(x.OnFull) {
-		return errors.New("its prefix, keep or on_full is too long or has control characters")
-	}
-	if err := errors.Join(x.Priority.validate(), x.Schedule.validate()); err != nil {
+	if err := x.ExportSettings.Validate(); err != nil {
 		return err
 	}
 	return checkStream(x.To)

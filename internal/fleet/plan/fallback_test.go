@@ -21,8 +21,10 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 		reflect.TypeFor[rule.Rule](): "Fields Changes Deadband Heartbeat Every Stats Time Wait By Tokens Zone",
 	} {
 		var names []string
-		for i := range typ.NumField() {
-			names = append(names, typ.Field(i).Name)
+		for _, field := range reflect.VisibleFields(typ) {
+			if !field.Anonymous {
+				names = append(names, field.Name)
+			}
 		}
 		if got := strings.Join(names, " "); got != want {
 			t.Errorf("%v has %s, and a fallback knows %s", typ, got, want)

@@ -50,7 +50,17 @@ func (p *Plan) Touch(now time.Time) {
 // Even edges too old for plans understand those.
 func (p *Plan) OnlyExports() bool {
 	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} &&
-		!slices.ContainsFunc(p.Exports, func(x Export) bool { return x.Priority != Normal || x.Schedule != "" || x.Reduce != "" })
+		!slices.ContainsFunc(p.Exports, Export.needsPlan)
+}
+
+// needsPlan reports whether the export has a setting that only a plan can carry. Every new one is such.
+func (x Export) needsPlan() bool {
+	for key := range x.Given() {
+		if !slices.Contains([]string{"prefix", "origin", "keep", "on_full", "outbox"}, key) {
+			return true
+		}
+	}
+	return false
 }
 
 // BoundsImports reports whether an import has max_bytes.

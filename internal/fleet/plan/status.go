@@ -3,6 +3,7 @@ package plan
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -53,7 +54,18 @@ func (p *Plan) Lines() (lines []string) {
 	}
 	value := func(key, value string) string { return flag(key+" "+value, value != "") }
 	for _, x := range p.Exports {
-		add("export "+x.String(), value("prefix", x.Prefix), flag("origin", x.Origin), value("keep", x.Keep), value("on_full", x.OnFull), flag("outbox", x.Outbox), value("priority", string(x.Priority)), value("schedule", string(x.Schedule)), flag("reduce '"+x.Reduce+"'", x.Reduce != ""))
+		var details []string
+		for key, v := range x.Given() {
+			switch {
+			case v == true:
+				details = append(details, flag(key, true))
+			case key == "reduce": // a rule has blanks and commas
+				details = append(details, value(key, "'"+x.Reduce+"'"))
+			default:
+				details = append(details, value(key, fmt.Sprint(v)))
+			}
+		}
+		add("export "+x.String(), details...)
 	}
 	for _, i := range p.Imports {
 		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0))

@@ -167,7 +167,7 @@ func (s *shop) configureEdge() {
 		} else {
 			fmt.Fprintf(&text, "{ subjects: %s", must(json.Marshal(x.Subjects)))
 		}
-		if x.Keep > 0 {
+		if x.Keep != "" {
 			fmt.Fprintf(&text, `, keep: "%v"`, x.Keep)
 		}
 		if x.OnFull != "" {
