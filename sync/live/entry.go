@@ -42,6 +42,9 @@ func (l *Link) newEntry(channel uint64, live plan.Live, t *traffic.Tally) *entry
 		e.LocalPrefix = live.ToHub("")
 	}
 	e.consumers = l.js.NewConsumers(&e.Entry)
+	if !live.NoRetain && l.mqtt.retained != nil && l.s.Has(frame.FeatureRetained) {
+		e.Owe = l.mqtt.states.Dropped
+	}
 	if l.entries == nil {
 		l.entries = map[uint64]*entry{}
 	}

@@ -15,6 +15,7 @@ import (
 	"petiole/sync/frame"
 	"petiole/sync/live/flight"
 	"petiole/sync/live/lanes"
+	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )
 
@@ -59,7 +60,8 @@ type past struct {
 	described *Status // see Link.described
 	held      uint64  // the messages that a hold has dropped
 
-	flight      *flight.Flight // may be nil
+	flight      *flight.Flight     // may be nil
+	states      *retained.Underway // nil after a restart
 	settledMQTT atomic.Bool
 }
 
@@ -138,6 +140,10 @@ func (l *Link) remember(objects pastObjects) *past {
 	}
 	if p.heldAt = l.heldAt; l.drained {
 		p.other.sent, p.entries, p.inbound, p.objects.unfinished = 0, nil, nil, nil
+	}
+	p.states = l.mqtt.states
+	if l.drained {
+		p.states.Land()
 	}
 	p.got.Whole = l.id == nil && len(p.inbound) == 0
 	p.doubt(1)
@@ -323,6 +329,19 @@ func (p *past) settleMQTT(got *arrivals) {
 		}
 	}
 	p.flight.End(known)
+	if p.states != nil {
+		got.settleStates(p.states, p.got.Connection, p.ended)
+	}
+}
+
+// settleStates has the retained messages sent again that a connection may have lost. a may be nil, or the
+// count of another connection.
+func (a *arrivals) settleStates(states *retained.Underway, connection uint64, ended time.Time) {
+	if a != nil && a.Connection == connection {
+		states.Settle(a.Entries)
+	} else {
+		states.Doubt(ended)
+	}
 }
 
 // pastObjects holds the objects that a connection has left incomplete.

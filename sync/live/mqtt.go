@@ -27,6 +27,7 @@ type mqttLink struct {
 
 	mark    *flight.Mark
 	flight  *flight.Tracker
+	states  *retained.Underway
 	leaders *flight.Leaders // nil unless this end is a cluster's node that serves MQTT
 }
 
@@ -34,6 +35,7 @@ type mqttLink struct {
 func (l *Link) attachMQTT(a *absent.Counter, mark *flight.Mark) {
 	l.mqtt.absence = a.Attach(l.s.Context(), absentLink{l})
 	l.mqtt.mark, l.mqtt.flight = mark, mark.Track(l.s.Context(), func() bool { return l.lanes.Stalled() || l.overdue() })
+	l.mqtt.states = a.Missed().Track()
 	confirm := session.Service{Feature: frame.FeatureConfirm}
 	if l.edge != nil {
 		confirm.Notices = map[string]func([]byte){writes.Topic: l.writes.OnWritten}

@@ -128,6 +128,11 @@ func (e *Edge) EndCounting() { e.absence.End() }
 // connection still seems open, the count waits for its end.
 func (h *Hub) settleMoved(a *absent.Counter, d traffic.Device, got *arrivals) {
 	l, had := a.Link().(absentLink)
+	if had { // the next node fetches them only now
+		l.work.Lock()
+		got.settleStates(l.mqtt.states, l.connection, time.Now())
+		l.work.Unlock()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if had && h.links[l.id] != nil {

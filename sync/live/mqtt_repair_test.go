@@ -190,17 +190,17 @@ func TestValueFollowsWhenTheReceiverHasRoom(t *testing.T) {
 	})
 }
 
-func TestReplacedMissedMessageCounts(t *testing.T) {
+func TestReplacedMissedMessageIsNoLoss(t *testing.T) {
 	bothWays(t, func(w *way) {
 		device := w.subscriber("t/#")
 		w.outage(w.edge, func() {
-			retain(w.sender, "t/a=close")
+			retain(w.sender, "t/a=open", "t/a=close")
 			w.sender.Publish(mqtttest.Message{Topic: "t/a", Payload: "idle", Retain: true})
 			w.sender.Publish(mqtttest.Message{Topic: "t/b", Payload: "brief", QoS: 1, Retain: true, Properties: mqtttest.Int(packet.MessageExpiry, 1)})
 			time.Sleep(3 * time.Second)
 		})
 		w.equal("the messages", heard(device), "t/a=idle")
-		w.equal("losses, of which the expired message is none", w.losses.Load(), 1)
+		w.equal("losses", w.losses.Load(), 0)
 	})
 }
 

@@ -395,7 +395,7 @@ func TestCommandReachesSleepingDevice(t *testing.T) {
 		r.equal("after the first is cleared", wake(), "cmd/valve/4711= cmd/valve/4712=open")
 		r.equal("drops", hub.live.Totals().Dropped, 0)
 		r.outage(e, func() { retain(operator, "cmd/valve/4713=open", "cmd/valve/4713=close") })
-		r.equal("drops after a command was replaced", hub.live.Totals().Dropped, 1)
+		r.equal("drops after a command was replaced", hub.live.Totals().Dropped, 0)
 	})
 }
 

@@ -137,7 +137,11 @@ func (l *Link) noteSent(m *lanes.Item) {
 	if m.Route.Write && m.Route.Channel == traffic.ChannelConfirmed {
 		l.writes.Sent(m.Msg)
 	}
-	if e := m.Route.Entry; e != nil && traffic.IsPromised(m.Msg, &m.Route) {
+	switch e := m.Route.Entry; {
+	case e == nil || !traffic.IsPromised(m.Msg, &m.Route):
+	case traffic.IsState(m.Msg, &m.Route):
+		l.mqtt.states.Sent(m.Msg, e.Channel, e.Crossed.Load())
+	default:
 		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
 	}
 }

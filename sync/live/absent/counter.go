@@ -84,7 +84,7 @@ type flow struct {
 }
 
 // follows reports whether a retained message will reach the subscribers when the link is back, and arranges
-// that. Only a topic's last value does, so each further message stands for a loss. No queue group gets it.
+// that. A later value may take its place. No queue group gets it.
 func (a *Counter) follows(in *Interest, m *broker.Msg) bool {
 	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool {
 		return item.Queue != "" && plan.Matches(item.Subject, m.Subject) && guard.Accessible(guard.ParseAccess(item.Access), m.Subject)

@@ -153,8 +153,8 @@ func (a *Counter) expire(edge *Edge, linked func() bool, deadline time.Time, els
 // forget removes the edge's records. If lost is set, the messages that it is still owed count as drops. The
 // caller holds a.mu.
 func (a *Counter) forget(lost bool) {
-	for range a.missed.Take() {
-		if lost {
+	for _, t := range a.missed.Take() {
+		if lost && !t.WasUnderway() {
 			a.hub.o.Total.LoseMissed()
 		}
 	}

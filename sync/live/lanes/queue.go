@@ -131,7 +131,7 @@ func (q *Queue) Drop(m Item, reason string, now time.Time) {
 	q.Lost.Add(m.Msg.Target())
 	m.Route.Tally.DropMany(m.count(), reason, now)
 	if traffic.IsPromised(m.Msg, &m.Route) {
-		m.Route.Tally.LoseMQTT()
+		m.Route.DropPromised(m.Msg)
 	}
 }
 

@@ -30,7 +30,7 @@ type Link interface {
 
 	// The Set holds its lock when it calls the methods below, so they must not call it or block.
 
-	// Promised is called for each queued message that [traffic.IsPromised].
+	// Promised is called for each queued message that [traffic.IsPromised], unless it [traffic.IsState].
 	Promised(now time.Time)
 	// PullKey returns the prefix that the reply subjects of one pull consumer share. It is empty for another subject.
 	PullKey(to []byte) []byte
@@ -111,7 +111,7 @@ func (s *Set) add(m *Item) (dropped string) {
 		return refused
 	}
 	ln.Push(*m)
-	if traffic.IsPromised(m.Msg, r) {
+	if traffic.IsPromised(m.Msg, r) && !traffic.IsState(m.Msg, r) {
 		s.link.Promised(now)
 	}
 	if ln.isCrowded(now) {

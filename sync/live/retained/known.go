@@ -39,7 +39,8 @@ type crossing struct {
 	hash    uint64 // going down, and in missedScope
 	// overridden says that a client of the edge has since replaced or cleared a value that came down.
 	overridden bool
-	expires    bool // in missedScope: the message has a Message Expiry
+	expires    bool // in missedScope: the message has a Message Expiry. Only 0.4 reads it
+	underway   bool // in missedScope: the entry comes from an [Underway]
 }
 
 func (c crossing) encode() []byte {
@@ -50,6 +51,9 @@ func (c crossing) encode() []byte {
 	if c.expires {
 		b[0] |= 2
 	}
+	if c.underway {
+		b[0] |= 4
+	}
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, c.version), c.place), c.hash)
 }
 
@@ -57,7 +61,7 @@ func (c crossing) encode() []byte {
 func decodeCrossing(b []byte) crossing {
 	in := varint.NewReader(b)
 	flags := in.Byte()
-	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
+	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, underway: flags&4 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
 	if in.Failed() {
 		return crossing{}
 	}

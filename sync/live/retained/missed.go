@@ -7,7 +7,7 @@ import (
 )
 
 // missedScope has the topics whose last retained message the peer's subscribers are still owed. Its subjects
-// are those of this end.
+// are those of this end. If the topic's value has another hash, the peer is owed that value only if it lacks it.
 const missedScope = "missed "
 
 // Missed has the retained messages that a peer has missed while it was absent. The next [Sync] delivers them to
@@ -20,6 +20,10 @@ type MissedTopic struct {
 	Crossing []byte `json:"crossing"`
 }
 
+// WasUnderway reports whether a connection had taken the message. It may have arrived, and is otherwise
+// among that connection's drops.
+func (t MissedTopic) WasUnderway() bool { return decodeCrossing(t.Crossing).underway }
+
 // NewMissed returns a hub's empty list for one edge. Its keys begin with prefix. meta may be nil.
 func NewMissed(meta traffic.Meta, bucket, prefix string) *Missed {
 	return &Missed{newKnownTopics(meta, bucket, prefix)}
@@ -31,7 +35,7 @@ func (m *Missed) Load() error { return m.topics.load() }
 // Save writes all changes.
 func (m *Missed) Save() error { return m.topics.save(true) }
 
-// Add adds a message. It reports false if that loses one: the message replaces another, or does not fit.
+// Add adds a message. It replaces the topic's earlier one, and reports false if it does not fit.
 func (m *Missed) Add(msg *broker.Msg) bool {
 	value := &mqttsession.Message{Header: msg.Header, Data: msg.Data}
 	return m.topics.miss(string(msg.Subject), crossing{hash: hashOf(value), expires: expires(value)})
@@ -50,7 +54,7 @@ func (m *Missed) Take() (list []MissedTopic) {
 	return list
 }
 
-// miss adds a message to missedScope. It reports false if it replaces another one, or does not fit.
+// miss adds a message to missedScope. It reports false if it does not fit.
 func (k *knownTopics) miss(subject string, c crossing) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -60,7 +64,21 @@ func (k *knownTopics) miss(subject string, c crossing) bool {
 		return false
 	}
 	topics[subject] = c
-	k.touch(missedScope, subject, !again) // further ones are losses anyway, and must not wear the flash
+	k.touch(missedScope, subject, !again) // an outdated hash is only a doubt, so further ones need not wear the flash
 	k.saveSoon()
-	return !again
+	return true
+}
+
+// confirmMiss records that the peer lacks the value with that hash. It reports whether missedScope had the topic
+// with another one.
+func (k *knownTopics) confirmMiss(subject string, hash uint64) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c, ok := k.scopes[missedScope][subject]
+	if !ok || c.hash == hash {
+		return false
+	}
+	c.hash = hash
+	k.scopes[missedScope][subject] = c
+	return true
 }

@@ -164,9 +164,13 @@ func (r *Sync) scan(f *flow) error {
 		return err
 	}
 	changed := map[string]change{}
-	for subj := range r.missed.list(missedScope, func(subj string) bool { return strings.HasPrefix(subj, f.LocalPrefix) }) {
+	for subj, c := range r.missed.list(missedScope, func(subj string) bool { return strings.HasPrefix(subj, f.LocalPrefix) }) {
 		if topic := subj[len(f.LocalPrefix):]; r.maySend(f, topic) {
-			changed[topic] = change{cleared: true, mode: modeNew}
+			mode := byte(modeNew)
+			if c.hash == unknownHash {
+				mode = modeAgain
+			}
+			changed[topic] = change{cleared: true, mode: mode}
 		}
 	}
 	if r.known == nil {
@@ -309,9 +313,7 @@ func (r *Sync) onChange(f *flow, m *broker.Msg, sent bool) {
 	c := change{due: time.Now().Add(OfferAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
 		c.mode, c.lasting = modeAgain, !expires(&mqttsession.Message{Header: m.Header})
-		if r.missed.remove(missedScope, string(m.Subject)) { // this message has replaced it
-			f.Tally.LoseMissed()
-		}
+		r.missed.remove(missedScope, string(m.Subject)) // this message has replaced it
 	}
 	r.mu.Lock()
 	old, waits := f.changed[topic]
@@ -375,7 +377,7 @@ func (r *Sync) offerLater(f *flow, topic string, c change) {
 // offerAll offers the topics, and keeps those for later that the receiver has not settled.
 func (r *Sync) offerAll(f *flow, topics map[string]change) (err error) {
 	for list := range slices.Chunk(slices.Sorted(maps.Keys(topics)), maxOffer) {
-		if err = r.offer(f, list, topics); err != nil {
+		if err = r.offer(f, list, topics, true); err != nil {
 			break
 		}
 	}
@@ -389,8 +391,8 @@ func (r *Sync) offerAll(f *flow, topics map[string]change) (err error) {
 }
 
 // offer offers the listed topics, and sends the values that the receiver wants. It removes the settled
-// topics from open.
-func (r *Sync) offer(f *flow, list []string, open map[string]change) error {
+// topics from open. If the first offer shows that the receiver has missed a value, a second one says so.
+func (r *Sync) offer(f *flow, list []string, open map[string]change, first bool) error {
 	if !r.l.AwaitQueued() {
 		return context.Cause(r.s.Context())
 	}
@@ -440,7 +442,7 @@ func (r *Sync) offer(f *flow, list []string, open map[string]change) error {
 			settle(topic, cleared, 0)
 			continue
 		}
-		if r.isOwed(f, topic, v.hash) {
+		if c, ok := r.missed.get(missedScope, f.LocalPrefix+topic); ok && c.hash == v.hash {
 			mode = modeMissed
 		} else if mode == modeNew && v.expires {
 			mode = modeExpiring
@@ -462,28 +464,24 @@ func (r *Sync) offer(f *flow, list []string, open map[string]change) error {
 		return err
 	}
 	wanted := map[string]int{}
+	var missed []string
 	for i, topic := range topics {
 		switch answers[i] {
 		case answerDone:
 			settle(topic, have[topic].version, places[i])
 		case answerWant:
-			wanted[topic] = i
+			// The receiver also wants a value that it has, to renew its expiry.
+			if v := have[topic]; first && !v.expires && v.hash != cleared && r.missed.confirmMiss(f.LocalPrefix+topic, v.hash) {
+				missed = append(missed, topic)
+			} else {
+				wanted[topic] = i
+			}
 		}
 	}
-	return r.sendValues(f, wanted, open, settle)
-}
-
-// isOwed reports whether the peer has missed the present value of a topic. It counts a missed message that
-// another one has replaced.
-func (r *Sync) isOwed(f *flow, topic string, hash uint64) bool {
-	c, ok := r.missed.get(missedScope, f.LocalPrefix+topic)
-	if !ok || c.hash == hash {
-		return ok
+	if err := r.sendValues(f, wanted, open, settle); err != nil || len(missed) == 0 {
+		return err
 	}
-	if r.missed.remove(missedScope, f.LocalPrefix+topic) && (hash != cleared || !c.expires) {
-		f.Tally.LoseMissed()
-	}
-	return false
+	return r.offer(f, missed, open, false)
 }
 
 // placeOf returns the place after which the hub's values are newer than an edge's version of a topic. It notes
@@ -532,6 +530,9 @@ func (r *Sync) sendValues(f *flow, wanted map[string]int, open map[string]change
 		own, _ := cutWayBack(header)
 		if _, limit := r.l.Limits(); traffic.Exceeds(&broker.LeafMsg{Header: own, Data: data}, false, limit) {
 			f.Tally.Drop(traffic.DropTooLarge, time.Now())
+			if r.missed.remove(missedScope, f.LocalPrefix+topic) {
+				f.Tally.LoseMQTT()
+			}
 			settle(topic, version, unknownPlace)
 			return nil
 		}

@@ -77,7 +77,7 @@ func TestHubAnswersOffers(t *testing.T) {
 }
 
 func TestEdgeRemembersTopics(t *testing.T) {
-	meta, topic := parttest.Meta(t), crossing{7, 8, 9, true, true}
+	meta, topic := parttest.Meta(t), crossing{7, 8, 9, true, true, true}
 	known := NewEdge(nil, meta, discard).known
 	known.set("scope ", "alarm.fire", topic)
 	parttest.Equal(t, "the save", known.save(false), nil)
@@ -92,7 +92,7 @@ func TestMissedKeepsTheLastMessage(t *testing.T) {
 		m.Subject, m.Data = []byte("a"), []byte(data)
 		return old.Add(&m)
 	}
-	parttest.Equal(t, "added without a loss", []bool{add("1"), add("2")}, []bool{true, false})
+	parttest.Equal(t, "added without a loss", []bool{add("1"), add("2")}, []bool{true, true})
 	for _, topic := range old.Take() {
 		parttest.Equal(t, "adopted", next.Adopt(topic), true)
 	}

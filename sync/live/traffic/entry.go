@@ -3,6 +3,7 @@ package traffic
 import (
 	"sync/atomic"
 
+	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
@@ -38,6 +39,9 @@ type Entry struct {
 	LocalPrefix string // this end adds it to received subjects and strips it from sent ones; empty, or ends with a dot
 	Pattern     Pattern
 	Tally       *Tally
+	// Owe has a dropped state sent again; see [IsState]. It reports false if it cannot, and does not block. It is nil
+	// unless the entry keeps the peer's retained messages current.
+	Owe func(*broker.LeafMsg) bool
 
 	Crossed     atomic.Uint64               // the messages that this end has sent or received on the channel
 	Superseded  bool                        // the entry has left the link's table; the lock of the link's lanes guards it

@@ -25,6 +25,24 @@ func IsPromised(m *broker.LeafMsg, r *Route) bool {
 	return len(m.Header) > 0 && !m.Exported && len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
 }
 
+// IsState reports whether a promised message is a retained one, whose topic's current value follows if it does not
+// arrive. No queue group would get that value.
+func IsState(m *broker.LeafMsg, r *Route) bool {
+	if r.Entry == nil || r.Entry.Owe == nil || len(m.Groups) > 0 {
+		return false
+	}
+	retain, _ := wire.HeaderValue(m.Header, broker.HeaderRetain)
+	return string(retain) == "1"
+}
+
+// DropPromised reports the loss of a promised message that will not be sent, unless it is a state that can follow.
+func (r *Route) DropPromised(m *broker.LeafMsg) {
+	passing := r.Refused == "" || r.Refused == RefusedAway || r.Refused == RefusedClosed || r.Refused == DropClosed
+	if !passing || !IsState(m, r) || !r.Entry.Owe(m) {
+		r.Tally.LoseMQTT()
+	}
+}
+
 // ArrivesPromised is [IsPromised] for the receiver.
 func ArrivesPromised(f *frame.Message) bool {
 	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
