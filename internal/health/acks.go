@@ -1,0 +1,58 @@
+package health
+
+import "slices"
+
+// Ack is an operator's acknowledgement of an event, as it was reported then.
+type Ack struct {
+	Code Code `json:"code"`
+	// Object is zero for an event that an edge has reported, because the hub does not learn its object.
+	Object Object `json:"object,omitzero"`
+	Occurrences
+}
+
+// covers reports whether c has no occurrence that the operator has not seen. It asks for the same time,
+// not an earlier one: a count may restart, and a clock may go back.
+func (a Ack) covers(c Condition) bool {
+	return a.Code == c.Code && (a.Object == Object{} || a.Object == c.Object) &&
+		a.Last.Equal(c.Last) && c.Count <= a.Count && (a.AtLeast || !c.AtLeast)
+}
+
+// Acks is a list of acknowledgements, the oldest first.
+type Acks []Ack
+
+// maxEarlierAcks bounds the acknowledgements that [Acks.Add] keeps beside the new ones.
+const maxEarlierAcks = 256
+
+// Cover reports whether an event is acknowledged.
+func (as Acks) Cover(c Condition) bool {
+	return slices.ContainsFunc(as, func(a Ack) bool { return a.covers(c) }) && c.IsEvent()
+}
+
+// Apply turns the list's acknowledged events into notes, and returns the list.
+func (as Acks) Apply(l List) List {
+	for i := range l {
+		if as.Cover(l[i]) {
+			l[i].Severity, l[i].Acknowledged = Note, true
+		}
+	}
+	return l
+}
+
+// Add returns a new list that ends with more.
+func (as Acks) Add(more Acks) Acks {
+	earlier := slices.DeleteFunc(slices.Clone(as), func(a Ack) bool { return slices.Contains(more, a) })
+	return append(earlier[max(len(earlier)-maxEarlierAcks, 0):], more...)
+}
+
+// Acks returns an acknowledgement for each condition.
+func (l List) Acks() (as Acks) {
+	for _, c := range l {
+		as = append(as, Ack{c.Code, c.Object, c.Occurrences})
+	}
+	return as
+}
+
+// Events returns the events with this code, or all if it is empty.
+func (l List) Events(code Code) List {
+	return l.Filter(func(c Condition) bool { return c.IsEvent() && (code == "" || c.Code == code) })
+}

@@ -1,0 +1,40 @@
+package health
+
+import (
+	"slices"
+	"time"
+)
+
+// maxEvents bounds the objects that a journal tells apart. Further events count by kind alone.
+const maxEvents = 64
+
+// Journal has the events that no component counts durably itself, and the acknowledgements of all events.
+type Journal struct {
+	Events List `json:"events,omitempty"`
+	Acks   Acks `json:"acks,omitempty"`
+}
+
+// Record adds the occurrences of c to the event of its kind and object. That gets the text of c, and
+// becomes the last of the list.
+func (j *Journal) Record(c Condition) {
+	j.Events = slices.DeleteFunc(j.Events, func(e Condition) bool { return j.ended(e, c.Last) })
+	same := func(e Condition) bool { return e.Code == c.Code && e.Object == c.Object }
+	if len(j.Events) >= maxEvents && !slices.ContainsFunc(j.Events, same) {
+		c.Object = Object{}
+	}
+	if i := slices.IndexFunc(j.Events, same); i >= 0 {
+		c.Count, c.AtLeast = c.Count+j.Events[i].Count, c.AtLeast || j.Events[i].AtLeast
+		j.Events = slices.Delete(j.Events, i, i+1)
+	}
+	j.Events.Add(c)
+}
+
+// Conditions returns the events that have not ended.
+func (j *Journal) Conditions(now time.Time) List {
+	return j.Events.Filter(func(e Condition) bool { return !j.ended(e, now) })
+}
+
+// ended reports whether an event is over. An acknowledged one stays for its day, so that the hub hears of it.
+func (j *Journal) ended(e Condition, now time.Time) bool {
+	return e.Expired(now) || now.Sub(e.Last) > Day && j.Acks.Cover(e)
+}

@@ -1,0 +1,464 @@
+package health
+
+import "time"
+
+// This file is the table. docs/problems.md is generated from it.
+
+// settle lets an edge's exports, imports and copies resume after a link has come up.
+const settle = time.Minute
+
+// The store.
+var (
+	StoreGone = define(Kind{
+		Code: "store_gone", Severity: Severe, Traits: Readiness,
+		Title: "The store's directory is gone", Remedy: "Move it back before the next restart, or stop the publishers and restore a backup.",
+	})
+	DiskStalled = define(Kind{
+		Code: "disk_stalled", Severity: Severe, Traits: Readiness,
+		Title: "The disk does not answer", Remedy: "Check the disk. Nothing is acknowledged until it answers.",
+	})
+	DiskFull = define(Kind{
+		Code: "disk_full", Severity: Severe, Traits: Readiness | Link | Trial,
+		Title: "New messages are refused, because the disk is full", Remedy: "Free some space, or purge streams.",
+	})
+	DiskLow = define(Kind{
+		Code: "disk_low", Severity: Warning,
+		Title: "The disk is nearly full", Remedy: "Free some space before messages are refused.",
+	})
+	StoreLimit = define(Kind{
+		Code: "store_limit", Severity: Severe, Traits: Link | Trial,
+		Title: "New messages are refused, because the streams have reached their limit", Remedy: "Raise the limit, or delete or purge streams.",
+	})
+	AccountFull = define(Kind{
+		Code: "account_full", Severity: Severe,
+		Title: "An account's streams have reached its limit", Remedy: "Raise the account's limit, or delete or purge its streams.",
+	})
+	RestoreUnfinished = define(Kind{
+		Code: "restore_unfinished", Severity: Warning,
+		Title: "A restore or import of the store did not finish", Remedy: "Repeat it if streams are missing, and remove the leftover that `status` names.",
+	})
+)
+
+// Streams, mirrors and sources.
+var (
+	StreamOffline = define(Kind{
+		Code: "stream_offline", Severity: Severe, Traits: Readiness | Trial,
+		Title: "A stream is out of service", Remedy: "Wait for its repair, or follow the advice of `status`.",
+	})
+	StreamResting = define(Kind{
+		Code: "stream_resting", Severity: Warning, Traits: Trial,
+		Title: "A stream's account has no JetStream", Remedy: "Enable JetStream for the account again.",
+	})
+	StreamDamaged = define(Kind{
+		Code: "stream_damaged", Severity: Warning, Lasts: Day,
+		Title: "Damage on the disk has taken messages of a stream", Remedy: "Check the disk, and publish the messages again if you have them.",
+	})
+	StreamUnread = define(Kind{
+		Code: "stream_unread", Severity: Warning,
+		Title: "A mirror or source does not take the messages that are kept for it", Remedy: "Delete its consumer if the copy is gone, or create the copy again.",
+	})
+	CopyFailing = define(Kind{
+		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
+		Title: "A mirror or source does not copy", Remedy: "Mend the cause that `nats stream info` shows.",
+	})
+	CopyMissed = define(Kind{
+		Code: "copy_missed", Severity: Warning, Lasts: Day,
+		Title: "A mirror or source has missed messages", Remedy: "Raise the limits of its origin if the copy needs all messages.",
+	})
+	CopyRepeats = define(Kind{
+		Code: "copy_repeats", Severity: Warning, Lasts: Day,
+		Title: "A source may have copied messages twice", Remedy: "Look for repeats among the messages that it has copied since its origin was restored.",
+	})
+	CopyLost = define(Kind{
+		Code: "copy_lost", Severity: Warning, Lasts: Day,
+		Title: "A restored mirror or source has lost messages", Remedy: "Publish them again.",
+	})
+	ConsumerStopped = define(Kind{
+		Code: "consumer_stopped", Severity: Warning,
+		Title: "A consumer or schedule is stopped, because its creator lacks a right", Remedy: "Delete it, or grant the right again.",
+	})
+)
+
+// Configuration, certificates and clients.
+var (
+	ReloadRefused = define(Kind{
+		Code: "reload_refused", Severity: Warning,
+		Title: "The configuration has an error, so its reload failed", Remedy: "Correct the file and reload it, or the next start may fail.",
+	})
+	ConfigMistake = define(Kind{
+		Code: "config_mistake", Severity: Warning,
+		Title: "A setting is probably a mistake", Remedy: "Correct the setting that `status` names, and reload.",
+	})
+	CertificateExpired = define(Kind{
+		Code: "certificate_expired", Severity: Warning,
+		Title: "A certificate has expired, or is not valid yet", Remedy: "Renew it, or correct the machine's clock.",
+	})
+	CertificateExpiring = define(Kind{
+		Code: "certificate_expiring", Severity: Warning, Traits: Minor,
+		Title: "A certificate expires within 14 days", Remedy: "Renew it.",
+	})
+	CertificateFiles = define(Kind{
+		Code: "certificate_files", Severity: Warning,
+		Title: "The files of a certificate are unusable", Remedy: "Correct them, or the next start will fail.",
+	})
+	CredentialsExpired = define(Kind{
+		Code: "credentials_expired", Severity: Warning,
+		Title: "The link's credentials have expired", Remedy: "Put new credentials into the file, or correct the machine's clock.",
+	})
+	CredentialsExpiring = define(Kind{
+		Code: "credentials_expiring", Severity: Warning, Traits: Minor,
+		Title: "The link's credentials expire within 14 days", Remedy: "Put new credentials into the file.",
+	})
+	ClientsRefused = define(Kind{
+		Code: "clients_refused", Severity: Warning,
+		Title: "New clients are refused", Remedy: "Raise `max_connections`, or the open-file limit if that is lower.",
+	})
+	LameDuck = define(Kind{
+		Code: "lame_duck", Severity: Warning,
+		Title: "The program is about to stop, and refuses new clients", Remedy: "Start it again when it has stopped.",
+	})
+)
+
+// MQTT.
+var (
+	MQTTHeld = define(Kind{
+		Code: "mqtt_held", Severity: Warning,
+		Title: "MQTT messages wait for a stream that does not take them", Remedy: "Make room in the stream that `status` names, or bring it back.",
+	})
+	MQTTStalled = define(Kind{
+		Code: "mqtt_stalled", Severity: Warning,
+		Title: "An MQTT client repeats a message that is refused", Remedy: "Raise the limit that `status` names, or correct the client.",
+	})
+	MQTTLockedOut = define(Kind{
+		Code: "mqtt_locked_out", Severity: Warning,
+		Title: "An MQTT client is refused again and again", Remedy: "Mend the cause that `status` names.",
+	})
+	MQTTSharedID = define(Kind{
+		Code: "mqtt_shared_client_id", Severity: Warning,
+		Title: "Two MQTT devices keep taking one client ID", Remedy: "Give each device an ID of its own.",
+	})
+	MQTTLost = define(Kind{
+		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
+	})
+)
+
+// Connections to nats-servers.
+var (
+	RemoteDown = define(Kind{
+		Code: "remote_down", Severity: Warning, Traits: Trial,
+		Title: "A remote of `leafnodes` is not connected", Remedy: "Check that server, the network and the login.",
+	})
+	LeafTooLarge = define(Kind{
+		Code: "leaf_too_large", Severity: Warning,
+		Title: "A message was too large for a leaf node", Remedy: "Raise `max_payload` at both ends.",
+	})
+	LeafSubscriptions = define(Kind{
+		Code: "leaf_subscriptions", Severity: Warning,
+		Title: "A leaf node has too many subscriptions", Remedy: "Raise `max_subscriptions` at the accepting server, and subscribe again.",
+	})
+	LeafNamesakes = define(Kind{
+		Code: "leaf_namesakes", Severity: Warning,
+		Title: "Two leaf nodes have one name", Remedy: "Give each a `server_name` of its own.",
+	})
+	LeafDropping = define(Kind{
+		Code: "leaf_dropping", Severity: Warning,
+		Title: "A leaf node's connection has just ended with unsent messages", Remedy: "Check that server and the network, and copy with a stream what must arrive.",
+	})
+	LeafRepeats = define(Kind{
+		Code: "leaf_repeats", Severity: Warning,
+		Title: "Messages arrive twice, by the link and by a remote", Remedy: "Put their subjects into the remote's `deny_exports` and `deny_imports`.",
+	})
+	LeafExcluded = define(Kind{
+		Code: "leaf_excluded", Severity: Warning,
+		Title: "A server of a leaf cluster dials the wrong node", Remedy: "List all nodes of the hub in its remote.",
+	})
+)
+
+// An edge's link.
+var (
+	LinkDown = define(Kind{
+		Code: "link_down", Severity: Warning, After: settle, Traits: Link,
+		Title: "The edge is not linked", Remedy: "Check its power, its network and the hub's address.",
+	})
+	LinkRefused = define(Kind{
+		Code: "link_refused", Severity: Warning, After: settle, Traits: Link,
+		Title: "The link is refused", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
+	})
+	LinkNodeDown = define(Kind{
+		Code: "link_node_down", Severity: Warning, Traits: Link,
+		Title: "The edge's hub node is down, and it has reached no other", Remedy: "Start that node, and check that the edge can reach the others.",
+	})
+	LinkObstacle = define(Kind{
+		Code: "link_obstacle", Severity: Warning, After: settle, Traits: Link,
+		Title: "Work waits on the edge's path to the hub", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
+	})
+	LinkSetup = define(Kind{
+		Code: "link_setup", Severity: Warning, Traits: Link,
+		Title: "The link's settings keep it from its work", Remedy: "Correct the setting that `status` names, and reload.",
+	})
+	LinkRestarting = define(Kind{
+		Code: "link_restarting", Severity: Warning, After: settle,
+		Title: "The link restarts to apply a change", Remedy: "Check the disk if that lasts.",
+	})
+	StrangerRefused = define(Kind{
+		Code: "stranger_refused", Severity: Warning, Traits: Link | Minor,
+		Title: "The hub refuses an edge that it does not know", Remedy: "Invite it again if it is yours.",
+	})
+	RevokedBacklog = define(Kind{
+		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite it again, or keep its disk.",
+	})
+	RevokedDials = define(Kind{
+		Code: "revoked_dials", Severity: Note, Traits: Link,
+		Title: "A revoked device still dials", Remedy: "Switch it off if it is yours.",
+	})
+	BudgetUsed = define(Kind{
+		Code: "budget_used", Severity: Warning, After: settle, Traits: Link,
+		Title: "The monthly budget is used up", Remedy: "Raise it, or wait for the next month.",
+	})
+	ScheduleMissed = define(Kind{
+		Code: "schedule_missed", Severity: Warning, After: settle, Traits: Link,
+		Title: "Messages have waited through the hours of their schedule", Remedy: "Widen the schedule, or keep the edge linked then.",
+	})
+	ClockWrong = define(Kind{
+		Code: "clock_wrong", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "The edge's clock is wrong", Remedy: "Switch on time synchronisation there.",
+	})
+	HubClockWrong = define(Kind{
+		Code: "hub_clock_wrong", Severity: Warning, Traits: Link | Minor,
+		Title: "The hub's clock is wrong", Remedy: "Switch on time synchronisation at the hub.",
+	})
+	PlanUnapplied = define(Kind{
+		Code: "plan_unapplied", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "The edge has not applied its new plan", Remedy: "Run `edge plan` there, which says why.",
+	})
+	PlanMistake = define(Kind{
+		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "The edge's configuration does not suit its plan", Remedy: "Correct what `edge plan` names there.",
+	})
+	PlanDenied = define(Kind{
+		Code: "plan_denied", Severity: Note, Traits: Link,
+		Title: "The edge's owner refuses a part of its plan", Remedy: "Remove that part from the plan, or permit it there.",
+	})
+)
+
+// Exports.
+var (
+	ExportFailing = define(Kind{
+		Code: "export_failing", Severity: Warning, After: settle, Traits: Link,
+		Title: "An export is blocked", Remedy: "Mend the cause that `edge export ls` shows.",
+	})
+	ExportRefusing = define(Kind{
+		Code: "export_refusing", Severity: Severe, After: settle,
+		Title: "An export's stream refuses new messages", Remedy: "Raise the stream's limits, or let its backlog reach the hub.",
+	})
+	ExportSlow = define(Kind{
+		Code: "export_slow", Severity: Warning, After: settle, Traits: Link,
+		Title: "More messages come in than get out", Remedy: "Get a faster line, raise the link's rate, or export less.",
+	})
+	ExportQuiet = define(Kind{
+		Code: "export_quiet", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "No message has come within `expect`", Remedy: "Check the applications there, and their subjects.",
+	})
+	ExportBehind = define(Kind{
+		Code: "export_behind", Severity: Note, Traits: Link,
+		Title: "Messages are on the way", Remedy: "Check the line if this lasts.",
+	})
+	ExportLost = define(Kind{
+		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Messages were lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
+	})
+	ExportDamaged = define(Kind{
+		Code: "export_damaged", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Messages were lost on the hub's disk", Remedy: "Check the hub's disk.",
+	})
+	ExportRefused = define(Kind{
+		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Messages were refused", Remedy: "Check whether the export's stream is full, sealed or offline, or has a size limit.",
+	})
+	ExportSurplus = define(Kind{
+		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Messages may be stored twice", Remedy: "Look for duplicates in the hub's stream.",
+	})
+	StaleKeys = define(Kind{
+		Code: "stale_keys", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "The hub keeps removed keys", Remedy: "Purge them at the hub, and give a bucket with a TTL a marker TTL too.",
+	})
+	RuleSlow = define(Kind{
+		Code: "rule_slow", Severity: Warning, After: settle, Traits: Link,
+		Title: "A rule does not keep up with the readings", Remedy: "Check the edge's processor and its free space.",
+	})
+	RuleUnmatched = define(Kind{
+		Code: "rule_unmatched", Severity: Warning, After: settle, Traits: Link,
+		Title: "Readings lack a field of their rule", Remedy: "Correct the rule, or the publishers.",
+	})
+	ReadingsUnreadable = define(Kind{
+		Code: "readings_unreadable", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Readings were unreadable", Remedy: "Correct the rule, or the publishers.",
+	})
+)
+
+// Imports and live subjects.
+var (
+	ImportFailing = define(Kind{
+		Code: "import_failing", Severity: Warning, After: settle, Traits: Link,
+		Title: "An import is failing", Remedy: "Mend the cause that `status` names.",
+	})
+	ImportBehind = define(Kind{
+		Code: "import_behind", Severity: Note, Traits: Link,
+		Title: "An import is catching up", Remedy: "Check the line if this lasts.",
+	})
+	ImportUnready = define(Kind{
+		Code: "import_unready", Severity: Warning, After: settle,
+		Title: "An import does not know its subjects yet, so MQTT messages for it are not stored", Remedy: "Give the import a filter, or wait for the hub.",
+	})
+	ImportLost = define(Kind{
+		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "An import has lost unprocessed messages", Remedy: "Publish them again.",
+	})
+	ImportRepeats = define(Kind{
+		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "An import may bring processed messages again", Remedy: "Check for repeated work.",
+	})
+	LiveOff = define(Kind{
+		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
+		Title: "A live subject is off", Remedy: "Mend the cause that `status` names.",
+	})
+	LiveDropped = define(Kind{
+		Code: "live_dropped", Severity: Warning, Lasts: 15 * time.Minute, Traits: Link,
+		Title: "Live messages were dropped", Remedy: "Mend the cause that `status` names.",
+	})
+	DomainRefused = define(Kind{
+		Code: "domain_refused", Severity: Warning, After: settle, Traits: Link,
+		Title: "The hub cannot reach the edge's JetStream", Remedy: "Mend the cause that `status` names.",
+	})
+)
+
+// Upgrades.
+var (
+	Crashed = define(Kind{
+		Code: "crashed", Severity: Warning, Lasts: Day, Traits: Link | Minor,
+		Title: "The edge has crashed", Remedy: "Read its log with `hub edges logs NAME --kept`.",
+	})
+	UpgradeFailed = define(Kind{
+		Code: "upgrade_failed", Severity: Warning, Lasts: Day, Traits: Link | Minor,
+		Title: "An upgrade has failed, and the previous version runs", Remedy: "Read the reason in `hub edges upgrade`.",
+	})
+	ReleaseMissing = define(Kind{
+		Code: "release_missing", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "The edge runs a lower version than it had confirmed", Remedy: "Upgrade it again, or install that version's package.",
+	})
+	RollbackWaits = define(Kind{
+		Code: "rollback_waits", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "A trial has failed, and the previous version could not start", Remedy: "Do not restart the edge. Mend what `edge upgrade` shows there.",
+	})
+	RolloutStopped = define(Kind{
+		Code: "rollout_stopped", Severity: Warning,
+		Title: "The upgrade of the edges cannot continue", Remedy: "Follow the advice of `hub edges upgrade`.",
+	})
+)
+
+// The hub and its sinks.
+var (
+	EdgePortDown = define(Kind{
+		Code: "edge_port_down", Severity: Severe, Traits: Readiness,
+		Title: "The port for edges has failed", Remedy: "Restart the hub.",
+	})
+	SharedCause = define(Kind{
+		Code: "shared_cause", Severity: Warning,
+		Title: "Many edges have the same problem", Remedy: "Look at the hub and its network first.",
+	})
+	FleetUnsaved = define(Kind{
+		Code: "fleet_unsaved", Severity: Warning,
+		Title: "The hub cannot save its list of edges", Remedy: "Mend the cause that `hub edges` names.",
+	})
+	AccountUnused = define(Kind{
+		Code: "account_unused", Severity: Warning,
+		Title: "Edges export into an account without users", Remedy: "Give the account a user, or invite the edges with `--account`.",
+	})
+	NameContested = define(Kind{
+		Code: "name_contested", Severity: Warning,
+		Title: "Two edges or leaf nodes want one name or domain", Remedy: "Rename one of them.",
+	})
+	SinkFailing = define(Kind{
+		Code: "sink_failing", Severity: Warning,
+		Title: "A sink cannot write", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
+	})
+	SinkBehind = define(Kind{
+		Code: "sink_behind", Severity: Warning,
+		Title: "A sink is behind", Remedy: "Check the load of its destination and of the hub.",
+	})
+	SinkGap = define(Kind{
+		Code: "sink_gap", Severity: Warning, Lasts: Day,
+		Title: "A sink's destination lacks messages, or may lack them", Remedy: "Look up which in the sink's events, and publish them again.",
+	})
+	SinkRepeats = define(Kind{
+		Code: "sink_repeats", Severity: Warning, Lasts: Day,
+		Title: "A sink may have written messages twice", Remedy: "Look up which in the sink's events, and remove the doubles.",
+	})
+	SinkRestore = define(Kind{
+		Code: "sink_restore", Severity: Warning, Lasts: Day,
+		Title: "A sink's stream or destination has gone back", Remedy: "Compare the rows that the sink's events name.",
+	})
+	SinkRefused = define(Kind{
+		Code: "sink_refused", Severity: Warning, Lasts: Day,
+		Title: "A sink's table has refused values", Remedy: "Correct the table or the publishers. The rows have the messages in the column `raw`.",
+	})
+	SinkClock = define(Kind{
+		Code: "sink_clock", Severity: Warning, Lasts: Day,
+		Title: "An edge's rows have a wrong time", Remedy: "Correct the edge's clock.",
+	})
+)
+
+// Clusters and gateways.
+var (
+	NoLeader = define(Kind{
+		Code: "no_leader", Severity: Severe,
+		Title: "A stream or the cluster has no leader", Remedy: "Start the missing nodes. If they are gone for good, follow the advice of `status`.",
+	})
+	NodeUnready = define(Kind{
+		Code: "node_unready", Severity: Severe, Traits: Readiness,
+		Title: "This node is not a working member of its cluster", Remedy: "Follow the advice of `status`.",
+	})
+	NodeOffline = define(Kind{
+		Code: "node_offline", Severity: Warning,
+		Title: "A node is not connected, or does not answer", Remedy: "Start it and check the network, or run `hub remove` if it is gone for good.",
+	})
+	NodeUnwell = define(Kind{
+		Code: "node_unwell", Severity: Warning,
+		Title: "A node cannot do its part", Remedy: "Run `status` at that node.",
+	})
+	NodeLeaving = define(Kind{
+		Code: "node_leaving", Severity: Warning,
+		Title: "A node waits for others to take its replicas", Remedy: "Change the streams' placement if they cannot.",
+	})
+	ReplicaMissing = define(Kind{
+		Code: "replica_missing", Severity: Warning,
+		Title: "A stream lacks a working replica", Remedy: "Wait for its copy, add a node, or lower the stream's replicas.",
+	})
+	ReplicaStopped = define(Kind{
+		Code: "replica_stopped", Severity: Severe,
+		Title: "A replica has stopped", Remedy: "Follow the advice of `status`.",
+	})
+	GatewayDown = define(Kind{
+		Code: "gateway_down", Severity: Warning,
+		Title: "Another cluster is not connected", Remedy: "Check the network and `gateways`.",
+	})
+	GatewayConflict = define(Kind{
+		Code: "gateway_conflict", Severity: Warning,
+		Title: "The streams of two clusters conflict", Remedy: "Delete or change one of the streams.",
+	})
+	GatewayHolds = define(Kind{
+		Code: "gateway_holds", Severity: Severe,
+		Title: "MQTT messages wait for another cluster", Remedy: "Mend the cause that `status` names.",
+	})
+)
+
+// What this version cannot name.
+var (
+	Other = define(Kind{
+		Code: "other", Severity: Warning,
+		Title: "There is a further problem", Remedy: "Run `status` on that machine.",
+	})
+)
