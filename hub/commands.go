@@ -38,7 +38,7 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 	case admin.WhyCommand:
 		return e.why(request)
 	case EdgesCommand:
-		r, _ := e.node.Fleet()
+		r, _ := e.node.Overview()
 		return r, nil
 	case setCommand, setExpectCommand, setReduceCommand:
 		req := &SetRequest{}
@@ -46,6 +46,8 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 			return nil, err
 		}
 		return e.set(ctx, req)
+	case AckCommand:
+		return decoding(e.acknowledge)(ctx, name, request)
 	case HistoryCommand:
 		return decoding(e.history)(ctx, name, request)
 	case PlanCommand:
@@ -90,7 +92,7 @@ func commandWithoutEdges(n *app.Node, name string, request []byte) (any, error) 
 		return whyWithoutEdges(n, request)
 	}
 	if name == EdgesCommand {
-		if r, ok := n.Fleet(); ok { // other nodes accept edges
+		if r, ok := n.Overview(); ok { // other nodes accept edges
 			return r, nil
 		}
 	}

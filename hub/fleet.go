@@ -11,9 +11,6 @@ import (
 func (e edgeServer) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)
-	for i := range r.Hub.Streams {
-		r.Hub.Streams[i].Advice = r.DamageAdvice(&r.Hub.Streams[i])
-	}
 	e.markPending(&r)
 	e.addRollout(&r)
 	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))

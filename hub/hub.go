@@ -26,6 +26,7 @@ func hooks(n *app.Node) app.Hooks {
 		Command: func(_ context.Context, name string, request []byte) (any, error) {
 			return commandWithoutEdges(n, name, request)
 		},
+		SharedAcks:  func() app.AckStore { return sharedAcks(n) },
 		RemoteRoles: remoteRoles,
 		Started:     sinks.apply, Sinks: sinks.status, Reloaded: sinks.reloaded, Stop: sinks.stop,
 	}

@@ -18,6 +18,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/quic"
@@ -169,10 +170,10 @@ func closedLink(n *app.Node) *app.Link {
 	if len(joined) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("edges such as %s have joined this hub, but cannot connect: add the `edges` block and reload; if they have left for good, then revoke them", joined[0].Name)
+	closed := health.LinkSetup.New("edges such as %s have joined this hub, but cannot connect: add the `edges` block and reload; if they have left for good, then revoke them", joined[0].Name)
 	return &app.Link{
 		Describe: func(*admin.Status) {},
-		Problems: func() []admin.Trouble { return []admin.Trouble{{Text: text}} },
+		Problems: func() health.List { return health.List{closed} },
 		Close:    func(context.Context) error { return nil },
 	}
 }

@@ -43,7 +43,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	if member == nil {
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse,
+			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks,
 		}), n.Engine, e.Hub, e.whyHere}, nil
 	}
 	urls, _, err := e.urls(nil)
@@ -66,6 +66,7 @@ type edgeScope interface {
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
 	Forget(name string) (int, error)
+	Acknowledge(edges.AckRequest) (edges.AckResult, error)
 	Why(admin.WhyRequest) [][]admin.Path
 	Close()
 }

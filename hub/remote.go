@@ -12,6 +12,10 @@ var remoteRoles = map[string]admin.Role{
 	PlanCommand:    admin.Viewer,
 	HistoryCommand: admin.Viewer,
 
+	admin.StatusCommand: admin.Viewer,
+	admin.AckCommand:    admin.Admin,
+	AckCommand:          admin.Admin,
+
 	inviteCommand:       admin.Admin,
 	invitePlanCommand:   admin.Admin,
 	inviteExpectCommand: admin.Admin,

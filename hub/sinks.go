@@ -15,6 +15,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 )
 
@@ -92,9 +93,9 @@ func (s *sinks) status() (list []fleet.Sink) {
 			continue
 		}
 		c, text := &e.config, escape.Line(secret.MaskKeys(e.err.Error()))+"; then reload"
-		list = append(list, fleet.Sink{
-			Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: destinationLabel(c), Error: text, Summary: text, Problems: []string{text},
-		})
+		unstarted := fleet.Sink{Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: destinationLabel(c), Error: text, Summary: text}
+		unstarted.SetConditions(health.List{health.SinkFailing.New("%s", text)})
+		list = append(list, unstarted)
 	}
 	return list
 }

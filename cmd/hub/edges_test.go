@@ -42,9 +42,11 @@ func TestTable(t *testing.T) {
 1 silent, 1 behind, 1 in step
 EDGE     STATE       EXPORT          BEHIND           OLDEST  RATE  LEFT   LOST   DISK FREE  CLOCK   LINK  ROUND TRIP  VERSION  ADDRESS         LAST MESSAGE  TO DO
 store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               -             Call the shop: are the router and the machine switched on?
+                                                                                                                                                              Raise the limit for SALES: 1,000 messages have been dropped.
 store-2  behind 1 h  pos.> to SALES  1,200 (4.0 KiB)  1 h     11/s  2 min  -      1.0 GiB    +3 min  TCP   80ms        1.2      192.0.2.2:4711  -             Look at the export to SALES: it is sealed.
                      STOCK           -                -       -     -      -
-                                                                                                                                                              STOCK: the hub's stream is full
+                                                                                                                                                              Look at the export to STOCK: the hub's stream is full.
+                                                                                                                                                              Switch on time synchronisation there: its clock is 3 min ahead.
                                                                                                                                                               5 min ago: the network is down
 store-1  in step     SALES           -                -       2/s   -      -      5.0 GiB    -       -     41ms        1.2      192.0.2.1:4711  -             -
 `

@@ -30,6 +30,11 @@ each message once, in the edge's order, across outages of either side.
   hub status -c hub.conf                  show the status of the running server
   hub demo                                run a demo in which a leader is killed`,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
+			for _, c := range root.Commands() {
+				if c.Name() == "status" || c.Name() == "ack" {
+					withRemote(f, c)
+				}
+			}
 			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), exportCommand(f), demoCommand())
 			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},

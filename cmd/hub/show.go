@@ -93,7 +93,10 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 			continue
 		}
 		fmt.Fprintf(&text, "%s (%s): %s\n", e.Name, e.ID, state(now, e))
-		if e.Advice != "" {
+		for _, c := range e.Conditions {
+			fmt.Fprintln(&text, cli.ConditionText(c))
+		}
+		if e.Advice != "" && e.Conditions == nil { // the hub is older than 0.5
 			fmt.Fprintln(&text, e.Advice)
 		}
 		if e.Online && e.Carrier != "" {

@@ -20,7 +20,7 @@ func TestLedgers(t *testing.T) {
 		fleet.Edge{Name: "shop", ID: "U1", Online: true, Exports: []fleet.Export{sales}},
 		fleet.Edge{Name: "shop", ID: "U2", Online: true, Exports: []fleet.Export{{Stream: "OLD", To: "OLD"}}},
 	)
-	r.Edges[0].Advice = "Advice."
+	r.Edges[0].Conditions[0].Text = "Advice."
 	var b strings.Builder
 	if err := writeEdges(&b, r, selection{}); err != nil || !strings.Contains(b.String(), "  at least 830  ") || !strings.Contains(b.String(), ", 10 refused\n") {
 		t.Errorf("the table: %s%v", &b, err)
@@ -31,7 +31,7 @@ func TestLedgers(t *testing.T) {
 	}
 	want := `
 shop (U1): to check
-Advice.
+Advice. [export_refused]
 
 pos.> to SALES
   acknowledged                          at least 23,137

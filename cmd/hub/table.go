@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -23,13 +24,8 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	if r.Rollout != nil {
 		fmt.Fprintln(out, "upgrade to", r.Rollout.Summary())
 	}
-	for _, advice := range r.Advice {
-		fmt.Fprintln(out, advice)
-	}
-	for _, s := range r.Hub.Streams {
-		if s.Advice != "" {
-			fmt.Fprintln(out, s.Advice)
-		}
+	for _, text := range hubProblems(r) {
+		fmt.Fprintln(out, text)
 	}
 	if r.MoreStrangers > 0 {
 		fmt.Fprintf(out, "refused edges that have never linked and are not listed: %d\n", r.MoreStrangers)
@@ -95,37 +91,42 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge, rollout *fleet.Rollout
 	for i, x := range exports[1:] {
 		fmt.Fprintf(w, "\t\t%s\t\t\t\t\t\t\t%s\t\n", x, strings.TrimPrefix(last(i+1), "-"))
 	}
-	for _, text := range extraProblems(now, e) {
+	for _, text := range furtherLines(now, e) {
 		fmt.Fprintf(w, "%s%s\n", strings.Repeat("\t", 15), text)
 	}
 }
 
-// extraProblems returns an edge's current or most recent problems, except those that the advice for
-// the operator already mentions.
-func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
-	shown := e.Advice
-	add := func(label, problem string) {
-		if !strings.Contains(shown, strings.TrimSuffix(problem, ".")) { // every text contains an empty problem
-			list = append(list, label+": "+problem)
-			shown += problem
+// hubProblems returns the texts of the hub's own problems.
+func hubProblems(r *fleet.Report) (list []string) {
+	for _, c := range r.Conditions.Failing() {
+		list = append(list, c.Text)
+	}
+	if r.Conditions == nil { // the hub is well, or older than 0.5
+		list = r.Advice
+		for _, s := range r.Hub.Streams {
+			if s.Advice != "" {
+				list = append(list, s.Advice)
+			}
 		}
 	}
-	for i := range e.Exports {
-		add(e.Exports[i].Label(), e.Exports[i].Error)
+	return list
+}
+
+// furtherLines returns what follows an edge's advice: its other problems, the ledgers with recent events, and
+// the last error of a link that is not well.
+func furtherLines(now time.Time, e *fleet.Edge) (list []string) {
+	for i, c := range e.Conditions.Failing() {
+		if i > 0 && !c.Shared {
+			list = append(list, c.Text)
+		}
 	}
 	for i := range e.Exports {
 		if l := e.Exports[i].Counts(); e.Exports[i].Ledger != nil && l.Recent(now) {
 			list = append(list, e.Exports[i].Label()+": "+strings.Join(l.Details(), ", "))
 		}
 	}
-	for i := range e.Imports {
-		add("import "+e.Imports[i].Label(), e.Imports[i].Problem())
-	}
-	for i := range e.Live {
-		add(e.Live[i].Label(), e.Live[i].Problem())
-	}
-	add("domain", e.DomainRefused)
-	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && !strings.Contains(shown, strings.TrimSuffix(e.Errors[0].Text, ".")) {
+	shown := func(x fleet.Export) bool { return x.Error == e.Errors[0].Text }
+	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && !slices.ContainsFunc(e.Exports, shown) {
 		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
 	}
 	return list

@@ -20,19 +20,20 @@ groups:
           summary: "{{ $labels.instance }} does not serve all its streams"
           description: "Its /healthz?details=1 says what is wrong, and `status --check` what to do."
       # These two cover all that `status --check` reports, also that without a rule of its own.
+      # Programs before 0.5 have only petiole_problems.
       - alert: PetioleSevereProblem
-        expr: petiole_problems{level="severe"} > 0
+        expr: petiole_condition{severity="severe"} or on (job, instance) petiole_problems{level="severe"} > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses messages or does not deliver them"
+          summary: "{{ $labels.instance }} refuses messages or does not deliver them: {{ $labels.code }}"
           description: "`status --check` names cause and remedy."
       - alert: PetioleProblem
-        expr: petiole_problems{level="other"} > 0
+        expr: petiole_condition{severity="warning"} or on (job, instance) petiole_problems{level="other"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} problems"
+          summary: "{{ or $labels.edge $labels.instance }} has a problem: {{ $labels.code }}"
           description: "`status --check` names causes and remedies."
       - alert: PetioleStreamDown
         expr: petiole_stream_up == 0
@@ -153,16 +154,16 @@ groups:
           summary: "{{ $labels.edge }} does not import {{ $labels.stream }}"
           description: "`hub edges` and the page say why."
       - alert: PetioleMessagesLost
-        expr: increase(petiole_export_lost_messages_total[1h]) > 0 or increase(petiole_damaged_messages_total[1h]) > 0 or increase(petiole_stream_damaged_messages_total[1h]) > 0
+        expr: petiole_condition{code=~"export_lost|export_damaged|stream_damaged", severity!="note"}
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.edge $labels.instance }} has lost messages"
           description: "hub edges show NAME and the page name the cause."
       - alert: PetioleMessagesRefused
-        expr: increase(petiole_export_refused_messages_total[1h]) > 0
+        expr: petiole_condition{code="export_refused", severity!="note"}
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.edge }} has refused messages for {{ $labels.to }}"
+          summary: "{{ or $labels.edge $labels.instance }} has refused messages"
           description: "The edge had no room for them. Publishers that do not wait for an answer have lost them."
       - alert: PetioleSinkFailing
         expr: petiole_sink_failing == 1
@@ -178,16 +179,16 @@ groups:
           summary: "Sink {{ $labels.sink }} is over five minutes behind"
           description: "Check the load of the destination, and `hub status` at the stream's leader."
       - alert: PetioleSinkGapOrRestore
-        expr: petiole_sink_recent_events > 0
+        expr: petiole_condition{code=~"sink_(gap|repeats|restore|refused|clock)", severity!="note"}
         labels: { severity: critical }
         annotations:
-          summary: "Sink {{ $labels.sink }} has recorded a gap or a restore"
+          summary: "A sink of {{ $labels.instance }} has recorded an event: {{ $labels.code }}"
           description: "Its rows may be incomplete or repeated. `hub status` names the sequences."
       - alert: PetioleReadingsUnreadable
-        expr: delta(petiole_export_readings{outcome="unreadable"}[1h]) > 0
+        expr: petiole_condition{code="readings_unreadable", severity!="note"}
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.edge }} has readings that its rule cannot read, for {{ $labels.to }}"
+          summary: "{{ or $labels.edge $labels.instance }} has readings that its rule cannot read"
           description: "No result has them. hub edges show NAME names the last one and the reason."
       - alert: PetioleClockWrong
         expr: abs(petiole_edge_clock_offset_seconds) > 60

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/hub/group"
@@ -19,8 +18,8 @@ func (n *Node) Health() error {
 		return nil
 	}
 	problem, caughtUp := *n.member.problem.Load(), n.member.status().CaughtUp
-	if electing := caughtUp && strings.HasPrefix(problem, noMetaLeader); problem != "" && !electing {
-		return errors.New(problem)
+	if electing := caughtUp && errors.Is(problem, errLeaderless); problem != nil && !electing {
+		return problem
 	}
 	if !n.dir.own().Ready || !caughtUp {
 		return errCatchingUp
@@ -37,7 +36,7 @@ func (n *Node) Health() error {
 
 // Removed returns an error if the cluster has removed this node. It makes no remote calls.
 func (n *Node) Removed() error {
-	if n.host != nil && *n.member.problem.Load() == errRemoved.Error() {
+	if n.host != nil && errors.Is(*n.member.problem.Load(), errRemoved) {
 		return errRemoved
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,8 +34,8 @@ type membership struct {
 	n       *Node
 	disk    files
 	replica atomic.Pointer[metaReplica]
-	problem atomic.Pointer[string] // why the node is not ready
-	claimMu sync.Mutex             // serializes the calls of the method announce
+	problem atomic.Pointer[error] // why the node is not ready
+	claimMu sync.Mutex            // serializes the calls of the method announce
 	// restored is true if the node's previous replica of the meta group is missing or cannot be
 	// trusted (after a restore from a backup, for example), and the node has not caught up with the
 	// meta leader yet.
@@ -61,7 +62,7 @@ type membership struct {
 
 func openMembership(n *Node, disk files, id identity) (*membership, error) {
 	m := &membership{n: n, disk: disk, id: id, busy: make(chan struct{}, 1), waiting: time.Now()}
-	m.problem.Store(new(""))
+	m.problem.Store(new(error))
 	known := n.host.Replicas()
 	slices.SortFunc(known, func(a, b group.Known) int { return cmp.Compare(b.Group, a.Group) })
 	for _, k := range known {
@@ -184,13 +185,13 @@ func (m *membership) stopIfRemoved() {
 	}
 }
 
-// noMetaLeader is the prefix of the problem text of a node that knows no meta leader.
-const noMetaLeader = "the cluster has no meta leader"
+// errLeaderless is the problem of a node that knows no meta leader.
+var errLeaderless = errors.New("the cluster has no meta leader")
 
 // errNoMetaLeader returns the error that says that the cluster has no meta leader. The error
 // includes the remedy, if that is known.
 func (m *membership) errNoMetaLeader() error {
-	return errors.New(noMetaLeader + "; " + *cmp.Or(m.advice.Load(), new("`hub status` says what to do")))
+	return fmt.Errorf("%w; %s", errLeaderless, *cmp.Or(m.advice.Load(), new("`hub status` says what to do")))
 }
 
 var (
@@ -253,11 +254,8 @@ func (m *membership) advance() error {
 
 // setProblem records why the node is not ready, and logs that reason if it persists.
 func (m *membership) setProblem(err error) {
-	text := ""
-	if err != nil {
-		text = err.Error()
-	}
-	if *m.problem.Swap(&text) != text {
+	text := fmt.Sprint(err)
+	if fmt.Sprint(*m.problem.Swap(&err)) != text {
 		m.since = time.Now()
 	}
 	if err != nil && m.n.ctx.Err() == nil && !m.since.IsZero() && time.Since(m.since) >= gracePeriod {

@@ -15,6 +15,7 @@ import (
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/ops/admin"
 	"petiole/storage"
 	"petiole/storage/record"
 )
@@ -237,7 +238,7 @@ func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 		{group.Status{}, "behind []"},
 		{group.Status{SnapshotError: "no space"}, "on node b cannot be copied: no space"},
 		{group.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
-		{group.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored}"},
+		{group.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored replica_missing}"},
 	} {
 		v := survey{state: new(meta.State), leaders: map[meta.Key]string{s.Key(): "a"}, reports: map[string]report{}}
 		for node, st := range map[string]group.Status{"a": lead, "b": c.own} {
@@ -245,7 +246,7 @@ func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 			v.reports[node] = report{Groups: map[group.ID]group.Status{meta.FamilyOf(s.UID): st}}
 		}
 		state := v.describeStream(s).Replicas[1].State
-		if got := fmt.Sprintf("%s %v", state, v.mild); !strings.Contains(got, c.want) {
+		if got := fmt.Sprintf("%s %v", state, admin.TroublesOf(v.found)); !strings.Contains(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}

@@ -17,7 +17,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	led := func() bool { return n.MetaLeader() != "" }
-	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
+	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", errLeaderless, recoverCommand(meta.Key{}))
 	if !n.awaitFor(ctx, gracePeriod, led) {
 		return noLeader
 	}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -93,7 +94,10 @@ func (n *Node) failingCopies() (list []string) {
 }
 
 func (n *Node) report(family group.ID) report {
-	r := report{Node: n.o.Name, Rev: n.State().Rev, Disk: n.host.Health(), Problem: *n.member.problem.Load(), Groups: map[group.ID]group.Status{}}
+	r := report{Node: n.o.Name, Rev: n.State().Rev, Disk: n.host.Health(), Groups: map[group.ID]group.Status{}}
+	if err := *n.member.problem.Load(); err != nil && !errors.Is(err, errLeaderless) && !errors.Is(err, errDiverged) { // Groups shows those
+		r.Problem = err.Error()
+	}
 	if st := n.member.status(); st.Self != 0 {
 		r.Groups[group.Meta] = st
 	} else if index := n.State().Index; index > 0 {
@@ -109,7 +113,7 @@ func (n *Node) report(family group.ID) report {
 		} else if h.machine != nil {
 			r.Groups[h.family] = group.Status{Lost: true, Applied: h.machine.Saved()}
 		}
-		if h.trouble != "" {
+		if h.trouble != "" && !r.Groups[h.family].Diverged {
 			r.Troubles = append(r.Troubles, h.trouble)
 		}
 	}

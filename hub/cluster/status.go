@@ -8,6 +8,7 @@ import (
 	"petiole/hub/group"
 	"petiole/hub/meta"
 	"petiole/internal/access/accounts"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
@@ -20,15 +21,11 @@ type survey struct {
 	reports  map[string]report   // the nodes' reports, by node name
 	leaders  map[meta.Key]string // the leading node of each stream; the zero key stands for the meta group
 
-	severe, mild []admin.Trouble
+	found health.List
 }
 
-func (v *survey) trouble(severe bool, format string, args ...any) {
-	if t := (admin.Trouble{Severe: severe, Text: fmt.Sprintf(format, args...)}); severe {
-		v.severe = append(v.severe, t)
-	} else {
-		v.mild = append(v.mild, t)
-	}
+func (v *survey) trouble(code health.Code, format string, args ...any) {
+	v.found.Add(code.New(format, args...))
 }
 
 func (v *survey) online(node string) bool {
@@ -54,7 +51,7 @@ func (v *survey) status() admin.Replication {
 	}
 	out.Meta = v.describe(meta.Key{}, group.Meta, metaReplicas(v.state), len(v.state.Nodes))
 	if out.Founded && out.Meta.Leader == "" {
-		v.trouble(true, "the cluster has no meta leader, so streams cannot be created or changed; %s", v.remedy(meta.Key{}, &out.Meta))
+		v.trouble(health.NoLeader, "the cluster has no meta leader, so streams cannot be created or changed; %s", v.remedy(meta.Key{}, &out.Meta))
 	}
 	v.checkSnapshots("the metadata", group.Meta, &out.Meta)
 	v.checkDivergence("the metadata", &out.Meta)
@@ -73,49 +70,59 @@ func (v *survey) status() admin.Replication {
 			Replicas: replicas[n.Name], Leads: leads[n.Name],
 		}
 		if !m.Online {
-			v.trouble(false, "node %s is offline; start it, or run `hub remove %[1]s` if it is gone for good", n.Name)
+			v.trouble(health.NodeOffline, "node %s is offline; start it, or run `hub remove %[1]s` if it is gone for good", n.Name)
 		} else if n.Leaving {
-			v.trouble(false, "node %s is removed once other nodes have taken its %d replicas; if they cannot, change the streams' placement", n.Name, m.Replicas)
+			v.trouble(health.NodeLeaving, "node %s is removed once other nodes have taken its %d replicas; if they cannot, change the streams' placement", n.Name, m.Replicas)
 		}
 		out.Members = append(out.Members, m)
 	}
-	if out.Troubles = append(v.severe, v.mild...); v.removed {
-		out.Troubles = []admin.Trouble{{Severe: true, Text: fmt.Sprintf("node %s: %v", v.self, errRemoved)}}
+	if v.removed {
+		v.found = health.List{health.NodeUnready.New("node %s: %v", v.self, errRemoved)}
 	}
+	v.found.Sort()
+	out.Troubles = admin.TroublesOf(v.found)
 	return out
+}
+
+// foundBySurvey recognizes a divergence or a missing meta leader in the report of a node before 0.5. Later
+// nodes omit these, because the survey finds them in the states of the groups.
+func foundBySurvey(text string) bool {
+	return strings.HasSuffix(text, divergenceAdvice) || strings.HasPrefix(text, errLeaderless.Error())
 }
 
 func (v *survey) checkContact(c contact) {
 	r := v.reports[c.name]
 	switch {
 	case c.refusalReason != "":
-		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.refusalReason)
+		v.trouble(health.NodeUnwell, "node %s takes no part in JetStream: %s", c.name, c.refusalReason)
 	case v.silent(c.name):
-		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
-	case strings.HasSuffix(r.Problem, divergenceAdvice): // skipped here, because checkDivergence reports a diverged replica
-	case r.Problem != "" && !strings.HasPrefix(r.Problem, noMetaLeader) && (c.name == v.self || len(v.state.Nodes) > 0):
-		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
+		v.trouble(health.NodeOffline, "node %s is connected but does not answer; check its load and its log", c.name)
+	case r.Problem == "" || foundBySurvey(r.Problem):
+	case c.name == v.self:
+		v.trouble(health.NodeUnready, "node %s: %s", c.name, r.Problem)
+	case len(v.state.Nodes) > 0:
+		v.trouble(health.NodeUnwell, "node %s: %s", c.name, r.Problem)
 	}
 	if r.Disk.Full {
-		v.trouble(false, "the disk of node %s is full; free room there, or purge streams", c.name)
+		v.trouble(health.NodeUnwell, "the disk of node %s is full; free room there, or purge streams", c.name)
 	}
 	for _, limit := range r.Limits {
-		v.trouble(false, "replicas stay behind: %s", atLimit("node "+c.name, limit))
+		v.trouble(health.NodeUnwell, "replicas stay behind: %s", atLimit("node "+c.name, limit))
 	}
 	if r.Refusing != "" && c.name != v.self { // skip the local node, because another part of its status already reports that it has reached its limit
-		v.trouble(false, "messages are refused: %s", atLimit("node "+c.name, r.Refusing))
+		v.trouble(health.NodeUnwell, "messages are refused: %s", atLimit("node "+c.name, r.Refusing))
 	}
 	for _, text := range r.Copies {
 		if c.name != v.self { // the local node lists its own with its streams
-			v.trouble(false, "%s", text)
+			v.trouble(health.CopyFailing, "%s", text)
 		}
 	}
 	if r.Disk.Slow {
-		v.trouble(false, "the disk of node %s takes more than a second to sync; check the device", c.name)
+		v.trouble(health.NodeUnwell, "the disk of node %s takes more than a second to sync; check the device", c.name)
 	}
 	for _, text := range r.Troubles {
-		if !strings.HasSuffix(text, divergenceAdvice) {
-			v.trouble(true, "%s", text)
+		if !foundBySurvey(text) {
+			v.trouble(health.ReplicaStopped, "%s", text)
 		}
 	}
 }
@@ -125,22 +132,22 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 	g := v.describe(k, family, s.Replicas, s.Config.Replicas)
 	switch first := &g.Replicas[0]; {
 	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline && v.state.Node(first.Node) == nil:
-		v.trouble(true, "stream %s is offline, because its only node %s was removed; delete the stream, and restore it if you have a backup", k, first.Node)
+		v.trouble(health.StreamOffline, "stream %s is offline, because its only node %s was removed; delete the stream, and restore it if you have a backup", k, first.Node)
 	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline:
-		v.trouble(true, "stream %s is offline with its only node; start %s, or delete the stream", k, first.Node)
+		v.trouble(health.StreamOffline, "stream %s is offline with its only node; start %s, or delete the stream", k, first.Node)
 	case s.Group == 0 && g.Leader != "":
 		first.State = admin.ReplicaCurrent
 	case s.Group == 0 && first.State == admin.ReplicaUnknown:
 	case s.Group == 0:
 		first.State = admin.ReplicaLost // no reason is set here, because the node's own report lists it as a problem
 	case g.Leader == "":
-		v.trouble(true, "stream %s has no leader; %s", k, v.remedy(k, &g))
+		v.trouble(health.NoLeader, "stream %s has no leader; %s", k, v.remedy(k, &g))
 	case len(s.Nodes()) < s.Config.Replicas:
-		v.trouble(false, "stream %s has %d of %d replicas; add a node that suits its placement, or lower its replicas", k, len(s.Nodes()), s.Config.Replicas)
+		v.trouble(health.ReplicaMissing, "stream %s has %d of %d replicas; add a node that suits its placement, or lower its replicas", k, len(s.Nodes()), s.Config.Replicas)
 	}
 	for _, r := range g.Replicas {
 		if g.Leader != "" && (r.State == admin.ReplicaLost || r.State == admin.ReplicaDamaged) {
-			v.trouble(false, "the replica of stream %s on %s is %s, and is copied again%s", k, r.Node, r.State, causeOf(v.reports[r.Node].Groups[family]))
+			v.trouble(health.ReplicaMissing, "the replica of stream %s on %s is %s, and is copied again%s", k, r.Node, r.State, causeOf(v.reports[r.Node].Groups[family]))
 		}
 	}
 	v.checkSnapshots("stream "+k.String(), family, &g)
@@ -164,7 +171,7 @@ func causeOf(st group.Status) string {
 func (v *survey) checkSnapshots(label string, family group.ID, g *admin.Group) {
 	for _, r := range g.Replicas {
 		if why := v.reports[r.Node].Groups[family].SnapshotError; why != "" {
-			v.trouble(false, "the replica of %s on node %s cannot be copied: %s", label, r.Node, why)
+			v.trouble(health.ReplicaMissing, "the replica of %s on node %s cannot be copied: %s", label, r.Node, why)
 		}
 	}
 }
@@ -173,7 +180,7 @@ func (v *survey) checkSnapshots(label string, family group.ID, g *admin.Group) {
 func (v *survey) checkDivergence(label string, g *admin.Group) {
 	for _, r := range g.Replicas {
 		if r.State == admin.ReplicaDiverged {
-			v.trouble(true, "the replica of %s on node %s %s", label, r.Node, divergenceAdvice)
+			v.trouble(health.ReplicaStopped, "the replica of %s on node %s %s", label, r.Node, divergenceAdvice)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/waves"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
@@ -67,6 +68,7 @@ type state struct {
 	unused      map[string][]string   // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 	history     []Entry               // the encoded events, oldest first
+	acks        health.Acks
 	rollout     *waves.Rollout
 	superseded  chan struct{} // closed when another state takes the place of this one
 }
@@ -88,7 +90,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	}
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
-		replyKey: s.replyKey, history: applyHistory(s.history, changes), rollout: rollout, superseded: make(chan struct{}),
+		replyKey: s.replyKey, acks: s.acks, history: applyHistory(s.history, changes), rollout: rollout, superseded: make(chan struct{}),
 	}
 	for _, c := range changes {
 		var err error
@@ -98,6 +100,9 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.invitations, hash, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
+		} else if c.Key == acksKey {
+			next.acks = nil
+			_ = json.Unmarshal(c.Value, &next.acks) // without them, the events alarm again
 		} // entries with an unknown key prefix are ignored, because later versions may add new kinds
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", c.Key, err)

@@ -163,12 +163,18 @@ func (s *state) targets(now time.Time) (list []Target) {
 }
 
 func matching(all []Target, pattern string) []Target {
+	matches := Matcher(pattern, slices.ContainsFunc(all, func(t Target) bool { return t.Name == pattern }))
+	return slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return !matches(t.Name) })
+}
+
+// Matcher returns the test for a pattern of names. A * stands for any text, unless an edge has exactly that name.
+func Matcher(pattern string, isName bool) func(name string) bool {
 	expr := regexp.QuoteMeta(strings.ToValidUTF8(pattern, "\ufffd"))
-	if !slices.ContainsFunc(all, func(t Target) bool { return t.Name == pattern }) {
+	if !isName {
 		expr = strings.ReplaceAll(expr, `\*`, ".*")
 	}
 	re, err := regexp.Compile("^" + expr + "$")
-	return slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return err != nil || !re.MatchString(t.Name) })
+	return func(name string) bool { return err == nil && re.MatchString(name) }
 }
 
 // equal reports whether r and other have the same encoding.

@@ -34,6 +34,16 @@ func (m *Member) serveFleet() {
 		}
 		return tracker.Forget(name), nil
 	})
+	serveListener(m, serviceAcknowledge, func(ctx context.Context, l *Listener, req edges.AckRequest) (edges.AckResult, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return edges.AckResult{}, err
+		}
+		return tracker.Acknowledge(req)
+	})
+	serveListener(m, serviceAcks, func(_ context.Context, l *Listener, n fleet.AckNotice) (bool, error) {
+		return l.Hub.NotifyAcks(n), nil
+	})
 	serveListener(m, serviceMostUsed, func(ctx context.Context, l *Listener, h edges.Hardware) (fleet.Use, error) {
 		tracker, err := l.openTracker(ctx)
 		if err != nil {
@@ -72,6 +82,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Elsewhere: l.m.o.LinkedElsewhere, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
+		NotifyAcks:   func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
 		RemoteShares: l.m.remoteShares, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
@@ -172,6 +183,15 @@ func (l *Listener) Forget(name string) (int, error) {
 		return 0, fmt.Errorf("the cluster's list of edges is not available (%w): see `hub status`", err)
 	}
 	return n, nil
+}
+
+// Acknowledge is [edges.Tracker.Acknowledge] for the cluster.
+func (l *Listener) Acknowledge(req edges.AckRequest) (edges.AckResult, error) {
+	result, err := callOwner[edges.AckResult](l, serviceAcknowledge, req)
+	if err != nil {
+		err = fmt.Errorf("the cluster has not confirmed the acknowledgement (%w): try again when `hub status` shows all nodes with version 0.5 or later", err)
+	}
+	return result, err
 }
 
 // Measure is [edges.Measure] for the cluster. During a leader change a stream may be listed twice.

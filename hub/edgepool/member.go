@@ -45,6 +45,8 @@ const (
 	serviceShares      = "edges.shares"
 	serviceBacklogs    = "edges.backlogs"
 	serviceDamage      = "edges.damage"
+	serviceAcknowledge = "edges.acknowledge"
+	serviceAcks        = "edges.acks"
 	serviceUse         = "edges.use"
 	serviceMostUsed    = "edges.most-used"
 	serviceNode        = "edges.node"

@@ -56,6 +56,8 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 		e.mergeLedgers(now, last)
 		e.edge.Exports = last.Exports
 	}
+	rememberConditions(now, &e.edge, last)
+	e.edge.Reported = last.Reported
 	if e.edge.Online {
 		e.doubtLive()
 	}

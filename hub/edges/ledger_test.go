@@ -338,8 +338,10 @@ func TestDamageAtTheHub(t *testing.T) {
 			h.o.Measure = func([]fleet.Stream) []fleet.Stream { return []fleet.Stream{stream} }
 			h.pass(time.Minute, scanInterval)
 			r := h.report(h.now)
+			r.Hub.Streams = []fleet.Stream{stream}
+			r.Judge()
 			l := r.Edges[0].Exports[0].Counts()
-			if l.Lost[fleet.HubDamaged].Msgs != c.lost || l.Acknowledged() != 100 || r.Edges[0].Act != (c.lost > 0) || (r.DamageAdvice(&stream) == "") != (c.lost > 0) {
+			if l.Lost[fleet.HubDamaged].Msgs != c.lost || l.Acknowledged() != 100 || r.Edges[0].Act != (c.lost > 0) || (r.Hub.Streams[0].Advice == "") != (c.lost > 0) {
 				t.Errorf("%d edges, own %v: %+v, %+v", len(c.edges), c.own, l, r.Edges[0].Verdict)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
 
 // maxReplaced is the most replaced devices that an export's description lists individually. The
@@ -57,6 +58,8 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		e.show(x)
 	}
 	rememberLosses(now, &former.edge, &e.edge)
+	rememberConditions(now, &former.edge, &e.edge)
+	e.edge.Acks = former.edge.Acks.Add(e.edge.Acks)
 	e.edge.MostUsed = higherUse(e.edge.MostUsed, former.edge.MostUsed)
 	for to, damaged := range former.damage {
 		if damaged.Msgs > e.damage[to].Msgs {
@@ -69,7 +72,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 // justReplaced reports whether replaced hardware had the export within the last day. It may have lost
 // messages that no count shows.
 func justReplaced(now time.Time, x *fleet.Export) bool {
-	return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return now.Sub(m.Seen) < 24*time.Hour })
+	return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return now.Sub(m.Seen) < health.Day })
 }
 
 // show puts an export whose counts the hub has changed into the edge's list of exports, in place of

@@ -29,6 +29,7 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.confirmSaved()
 	b.notifyDamage(r.Edges)
 	b.notifyUse(now, r.Edges)
+	b.notifyAcks(r.Edges)
 	b.countImports(now)
 	if b.o.Buckets.Deleted() {
 		b.rewriteAll()
@@ -108,7 +109,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 		}
 		is := *c.is
 		is.History = trim(c.e.curve.Values())
-		is.Upgrade = is.Upgrade.WithoutDetail() // the hub's clients read the bucket
+		is.DropDetails() // the hub's clients read the bucket
 		doc, err := json.Marshal(&is)
 		if err != nil || pause > 0 && !b.budget.AllowN(now, min(len(doc), writeBurst)) {
 			break

@@ -55,6 +55,8 @@ type Options struct {
 	NotifyDamage func(fleet.DamageNotice) bool
 	// NotifyUse does the same for the count of a monthly budget.
 	NotifyUse func(fleet.UseNotice) bool
+	// NotifyAcks does the same for acknowledged events.
+	NotifyAcks func(fleet.AckNotice) bool
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
 	// Started is when the hub began to accept edges. Zero means now.
@@ -82,12 +84,13 @@ func idOf(e *fleet.Edge) id { return id{cmp.Or(e.Account, accounts.Global), e.ID
 
 // Tracker holds the last known state of a hub's edges. It is safe for concurrent use.
 type Tracker struct {
-	o       Options
-	log     *slog.Logger
-	started time.Time
-	budget  *rate.Limiter
-	cancel  context.CancelFunc
-	done    chan struct{}
+	o        Options
+	log      *slog.Logger
+	started  time.Time
+	budget   *rate.Limiter
+	cancel   context.CancelFunc
+	done     chan struct{}
+	ackCalls chan ackCall
 
 	writing       sync.Mutex           // held while the key-value buckets are written
 	failed        map[string]time.Time // when a write error was last logged, by account
@@ -95,6 +98,7 @@ type Tracker struct {
 	lastHeartbeat time.Time            // when the last heartbeat was written
 	nextCount     time.Time            // the earliest time at which to count what imports lack
 	sentDamage    map[id]sentDamage
+	sentAcks      map[id]sentAcks
 	sentUse       map[id]time.Time // the start of the connection on which an edge was told its count
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
@@ -123,6 +127,8 @@ func Open(o Options) *Tracker {
 				return
 			case now := <-tick.C:
 				b.scan(now, minWriteInterval)
+			case call := <-b.ackCalls:
+				call.result <- b.acknowledge(time.Now(), call.AckRequest)
 			}
 		}
 	}()
@@ -131,7 +137,7 @@ func Open(o Options) *Tracker {
 
 func newTracker(o Options, now time.Time) *Tracker {
 	b := &Tracker{
-		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
+		o: o, log: o.Log, started: now, done: make(chan struct{}), ackCalls: make(chan ackCall), budget: rate.NewLimiter(writeRate, writeBurst),
 		failed: map[string]time.Time{}, unsaved: map[string]outage{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
 	if b.log == nil {

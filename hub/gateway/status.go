@@ -5,18 +5,21 @@ import (
 	"maps"
 	"slices"
 
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
 // Status describes the connections to other clusters, and the conflicts between their streams.
 func (g *Gateway) Status() admin.Gateways {
 	st := g.connections()
+	var list health.List
 	for _, text := range g.conflicts() {
-		st.Troubles = append(st.Troubles, admin.Trouble{Text: text})
+		list.Add(health.GatewayConflict.New("%s", text))
 	}
 	for _, reason := range g.holdReasons() {
-		st.Troubles = append(st.Troubles, admin.Trouble{Severe: true, Text: holdsAll + ": " + reason})
+		list.Add(health.GatewayHolds.New("%s: %s", holdsAll, reason))
 	}
+	st.Troubles = admin.TroublesOf(list)
 	return st
 }
 

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/access/secret"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
@@ -17,7 +18,7 @@ const (
 	slowCall      = 10 * time.Second // a longer call of the destination shows as an error
 	errorPatience = time.Minute
 	lagPatience   = 5 * time.Minute // in addition to Limits.Every
-	eventLifetime = 24 * time.Hour
+	eventLifetime = health.Day
 )
 
 // progress is what a node knows about a sink. It does no I/O, so the status never waits for a
@@ -180,21 +181,40 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 		loss = fmt.Sprintf("; %s of the waiting messages have already left the stream: raise its limits", fleet.Number(n))
 	}
 	s.Summary = summarize(s, &pos.State, lag, every > 0) + loss
+	var conditions health.List
 	switch {
 	case s.Error != "" && (s.Overdue || now.Sub(failing) >= errorPatience):
-		s.Problems = append(s.Problems, fmt.Sprintf("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error+loss))
+		conditions.Add(health.SinkFailing.New("%s has been failing for %s: %s", s.Destination, fleet.Span(now.Sub(failing)), s.Error+loss))
 	case s.Overdue:
 		remedy := "check the load of the destination and of the hub"
 		if !s.Writer {
 			remedy = "see the status of the stream's leader"
 		}
-		s.Problems = append(s.Problems, fmt.Sprintf("%s is behind, with %s waiting for %s: %s", s.Destination, fleet.Number(s.Waiting), fleet.Span(lag), remedy))
+		conditions.Add(health.SinkBehind.New("%s is behind, with %s waiting for %s: %s", s.Destination, fleet.Number(s.Waiting), fleet.Span(lag), remedy))
 	}
 	for _, e := range pos.recent(now) {
 		text := escape.Line(e.Text)
 		s.Events = append(s.Events, fleet.SinkEvent{Time: e.Time, Kind: string(e.Kind), Text: text})
-		s.Problems = append(s.Problems, fmt.Sprintf("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text))
+		conditions.Add(e.Kind.code().New("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text).Occurred(e.Count, e.Time))
 	}
+	s.SetConditions(conditions)
+}
+
+// code returns the kind of condition that an event raises.
+func (k EventKind) code() health.Code {
+	switch k {
+	case Gap, PossibleGap, Missing:
+		return health.SinkGap
+	case Recopy, Repeats, Doubles:
+		return health.SinkRepeats
+	case Restore, Refill:
+		return health.SinkRestore
+	case Refused:
+		return health.SinkRefused
+	case Clock:
+		return health.SinkClock
+	}
+	return health.Other
 }
 
 // summarize returns [fleet.Sink.Summary].

@@ -97,7 +97,7 @@ func (n *Node) handOver(ctx context.Context) {
 
 // moveEdges hands this node's edges to the other nodes.
 func (n *Node) moveEdges(ctx context.Context) {
-	if edges := n.edges(); edges != nil {
+	if edges := n.Edges(); edges != nil {
 		ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 		defer cancel()
 		edges.MoveAway(ctx)

@@ -10,7 +10,7 @@ import (
 
 // Command runs a command as the admin socket does. The request is JSON.
 func (n *Node) Command(ctx context.Context, name string, request []byte) (any, error) {
-	if _, err := n.adminStatus(); err != nil {
+	if err := n.busy(); err != nil {
 		return nil, fmt.Errorf("%w: %w", admin.ErrBusy, err)
 	}
 	answer, err := n.runCommand(ctx, name, request)
@@ -30,13 +30,16 @@ func (e privateError) Unwrap() error { return e.error }
 func (privateError) Shareable() string { return "see the log there" }
 
 func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any, error) {
-	if name == admin.SessionsCommand || name == admin.RemoveSessionCommand {
+	switch name {
+	case admin.SessionsCommand, admin.RemoveSessionCommand:
 		return n.sessionCommand(ctx, name, request)
-	}
-	if name == dryrun.Command {
+	case admin.StatusCommand:
+		return n.remoteStatus(), nil
+	case admin.AckCommand:
+		return n.ackCommand(ctx, request)
+	case dryrun.Command:
 		return n.tryRule(ctx, request)
-	}
-	if name == ReloadCommand {
+	case ReloadCommand:
 		return n.reloadCommand(request)
 	}
 	if n.cluster != nil {
@@ -44,7 +47,7 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 			return command(ctx, name, request)
 		}
 	}
-	link := n.link.Load()
+	link, _ := n.awaitLink()
 	if link == nil && n.Config().Edges != nil { // a configuration reload is restarting the link to the edges, so wait until it has finished
 		n.changing.Lock()
 		link = n.link.Load()

@@ -1,14 +1,16 @@
 package app
 
 import (
-	"fmt"
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
+	"petiole/internal/ops/admin"
 )
 
 // Fleet returns the health of the edges, each with its state and advice for the operator. It
 // returns false if neither the node's link nor another node of its cluster reports on edges.
+// It omits the node's own conditions; see [Node.Overview].
 func (n *Node) Fleet() (r fleet.Report, ok bool) {
 	if link := n.link.Load(); link != nil && link.Fleet != nil {
 		r, ok = link.Fleet(), true
@@ -18,6 +20,7 @@ func (n *Node) Fleet() (r fleet.Report, ok bool) {
 	if !ok {
 		return fleet.Report{}, false
 	}
+	r.Acks = n.acks()
 	r.Judge()
 	return r, true
 }
@@ -40,40 +43,25 @@ func (n *Node) Sinks() []fleet.Sink {
 	return n.hooks.Sinks()
 }
 
-// Self describes this server, including its most serious problem.
+// Self describes this server, with the first reason why it does not serve. It asks no other node.
 func (n *Node) Self() fleet.Node {
-	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}
-	if e := n.edges(); e != nil && self.Trouble == "" {
-		if err := e.Err(); err != nil {
-			self.Trouble = err.Error()
-		}
+	var list health.List
+	if n.Engine != nil {
+		list = admin.StoreFaults(n.Engine).Conditions()
 	}
-	if n.cluster != nil && n.Engine != nil && self.Trouble == "" {
+	if e := n.Edges(); e != nil && e.Err() != nil {
+		list.Add(health.EdgePortDown.New("%v", e.Err()))
+	}
+	if n.cluster != nil && n.Engine != nil {
 		if err := n.cluster.Health(); err != nil {
-			self.Trouble = err.Error()
+			list.Add(health.NodeUnready.New("%v", err))
 		}
 	}
-	self.Well = self.Trouble == ""
+	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Well: len(list) == 0}
+	if !self.Well {
+		self.Trouble = list[0].Text
+	}
 	return self
-}
-
-// storeTrouble returns the store's most serious problem, or "".
-func (n *Node) storeTrouble() string {
-	if n.Engine == nil {
-		return ""
-	}
-	if err := n.Engine.CheckDir(); err != nil {
-		return err.Error()
-	}
-	switch offline, limit := n.Engine.OfflineStreams(), n.Engine.ExceededLimit(); {
-	case len(offline) > 0:
-		return fmt.Sprintf("stream %s is offline: %s", offline[0].Name, offline[0].Reason)
-	case n.Engine.Space().Full:
-		return "its disk is full: messages are refused until there is room"
-	case limit != "":
-		return "its streams have reached " + limit + ": messages are refused until it is raised"
-	}
-	return ""
 }
 
 // Started returns the time at which the node started.

@@ -29,7 +29,7 @@ type notifyingOperator struct {
 
 // Update implements [monitor.Operator].
 func (t notifyingOperator) Update(account string) error {
-	if edges := t.n.edges(); edges != nil {
+	if edges := t.n.Edges(); edges != nil {
 		defer edges.Notify(resolver.Topic, []byte(account))
 	}
 	return t.Operator.Update(account)

@@ -111,8 +111,8 @@ func (n *Node) stopLink(link *Link) error {
 	return link.Close(ctx)
 }
 
-// edges returns the edges that the link accepts, or nil if it accepts none.
-func (n *Node) edges() Edges {
+// Edges returns the edges that the link accepts, or nil if it accepts none.
+func (n *Node) Edges() Edges {
 	if link := n.link.Load(); link != nil {
 		return link.Edges
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
@@ -16,7 +17,7 @@ func TestStatusDuringARestartOfTheLink(t *testing.T) {
 	begin := func(*Node) (*Link, error) {
 		return &Link{
 			Describe: func(*admin.Status) {},
-			Problems: func() []admin.Trouble { return []admin.Trouble{{Text: "a fault of the link"}} },
+			Problems: func() health.List { return health.List{health.LinkSetup.New("a fault of the link")} },
 			Close: func(context.Context) error {
 				closing <- struct{}{}
 				<-proceed

@@ -30,7 +30,7 @@ func (n *Node) startMonitor(cfg *config.Config) {
 func (n *Node) source() monitor.Source {
 	src := monitor.Source{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
-		Cluster: n.cluster, Edges: func() monitor.Edges { return n.edges() }, Leafs: n.leafs, LeafConfig: n.leafVarz,
+		Cluster: n.cluster, Edges: func() monitor.Edges { return n.Edges() }, Leafs: n.leafs, LeafConfig: n.leafVarz,
 		JetStream: func() monitor.JetStreamConfig {
 			c := n.Config().JetStream
 			return monitor.JetStreamConfig{

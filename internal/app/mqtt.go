@@ -22,7 +22,6 @@ type mqttService struct {
 	server   *mqtt.Server
 	sessions mqttsession.Service
 	retained mqtt.RetainedStore
-	losses   *mqttLosses
 	loans    *mqttLoans
 	wills    chan struct{} // is closed when the stored wills may be published
 }
@@ -86,15 +85,14 @@ func (n *Node) startMQTT(c *config.MQTT) {
 	if c == nil {
 		return
 	}
-	losses := openMQTTLosses(n.Engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
-	loans := openMQTTLoans(n.Engine.Meta(), n.Log, losses)
-	server := mqtt.New(n.Broker, n.mqttOptions(c, losses, loans))
+	loans := openMQTTLoans(n.Engine.Meta(), n.Log, n.journal)
+	server := mqtt.New(n.Broker, n.mqttOptions(c, loans))
 	var retained mqtt.RetainedStore = n.Engine
 	if n.cluster != nil {
 		retained = n.cluster.MQTT()
 	}
 	server.UseRetained(retained)
-	m := &mqttService{server: server, retained: retained, losses: losses, loans: loans, wills: make(chan struct{})}
+	m := &mqttService{server: server, retained: retained, loans: loans, wills: make(chan struct{})}
 	n.watchGrants()
 	m.sessions = n.limitMQTT(c, m)
 	n.mqtt = m
@@ -112,16 +110,16 @@ func (n *Node) Retained() mqtt.RetainedStore {
 // reloadMQTT applies changed limits.
 func (n *Node) reloadMQTT(c *config.MQTT) {
 	if n.mqtt != nil {
-		n.mqtt.server.Reload(n.mqttOptions(c, n.mqtt.losses, n.mqtt.loans))
+		n.mqtt.server.Reload(n.mqttOptions(c, n.mqtt.loans))
 		n.limitMQTT(c, n.mqtt)
 	}
 }
 
-func (n *Node) mqttOptions(c *config.MQTT, losses *mqttLosses, loans *mqttLoans) mqtt.Options {
+func (n *Node) mqttOptions(c *config.MQTT, loans *mqttLoans) mqtt.Options {
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Lost: losses.add, Unsure: losses.doubtRoute, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
+		Version: "petiole version " + Version, Lost: n.journal.loseMQTT, Unsure: func() { n.journal.doubtMQTT("route") }, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle

@@ -34,12 +34,12 @@ type mqttLoans struct {
 }
 
 // openMQTTLoans reports the doubt if the last run has ended with loans.
-func openMQTTLoans(meta *metadb.DB, log *slog.Logger, losses *mqttLosses) *mqttLoans {
+func openMQTTLoans(meta *metadb.DB, log *slog.Logger, losses *journal) *mqttLoans {
 	l := &mqttLoans{meta: meta, log: log}
 	if _, err := meta.Get(mqttBucket, mqttLoanKey); err == nil {
 		log.Warn("acknowledged MQTT messages may have been lost: a member of a shared subscription had them when the server crashed; give all members persistent sessions")
-		losses.record("discarded", 0)
-		losses.save()
+		losses.doubtMQTT("discarded")
+		losses.flush()
 		l.saved = true
 		l.save()
 	}

@@ -45,7 +45,7 @@ func TestStopReturnsLoansAndCrashReportsThem(t *testing.T) {
 
 	n.mqtt.loans.add(1)
 	n.mqtt.loans.save()
-	openMQTTLoans(n.Engine.Meta(), slog.New(slog.DiscardHandler), n.mqtt.losses) // as the start after a crash does
+	openMQTTLoans(n.Engine.Meta(), slog.New(slog.DiscardHandler), n.journal) // as the start after a crash does
 	if loss := n.MQTTLoss(); loss == nil || !loss.AtLeast {
 		t.Errorf("after a crash the loss is %+v", loss)
 	}

@@ -30,12 +30,16 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	return page.New(page.Options{
 		Unready: n.unready, Login: login, Reloads: n.reloads.Load, Public: public, Local: local, Commands: commands, Rename: rename, Log: n.Log,
 		Report: func() (fleet.Report, bool) {
-			r, linked := n.Fleet()
-			if !linked {
-				r = fleet.Report{Time: time.Now(), Hub: n.describeStandalone(&streams)}
+			s := n.survey(n.mqttTotals())
+			r := s.report
+			if !s.linked {
+				r.Time, r.Hub = time.Now(), n.describeStandalone(&streams)
 			}
-			r.Hub.Sinks = n.Sinks()
-			return r, linked
+			r.Hub.Sinks = s.status.Sinks
+			for i := range r.Edges {
+				r.Edges[i].DropDetails()
+			}
+			return r, s.linked
 		},
 	})
 }

@@ -1,24 +1,24 @@
 package app
 
 import (
-	"fmt"
 	"os"
 	"slices"
 
+	"petiole/internal/config"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/ops/admin"
 )
 
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it.
-func (n *Node) problems() []admin.Trouble {
-	return slices.Concat(n.storeProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), renewalProblems(n.Config()), n.linkProblems())
+func (n *Node) problems() health.List {
+	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), renewalProblems(n.Config()), n.linkProblems())
 }
 
-func (n *Node) linkProblems() (list []admin.Trouble) {
+func (n *Node) linkProblems() (list health.List) {
 	for _, w := range n.Config().Warnings {
 		if w.NoLink {
-			list = append(list, admin.Trouble{Text: w.String()})
+			list.Add(health.LinkSetup.New("%s", w.String()))
 		}
 	}
 	if link := n.link.Load(); link != nil && link.Problems != nil {
@@ -28,64 +28,66 @@ func (n *Node) linkProblems() (list []admin.Trouble) {
 }
 
 // accountProblems lists the accounts whose own limits refuse messages or clients.
-func (n *Node) accountProblems() (list []admin.Trouble) {
+func (n *Node) accountProblems() (list health.List) {
 	if n.Engine != nil {
 		for _, name := range n.Engine.FullAccounts() {
-			text := fmt.Sprintf("messages are refused, because the streams of account %s have reached its limit: raise that, or delete or purge streams", name)
-			list = append(list, admin.Trouble{Severe: true, Text: text})
+			list.Add(health.AccountFull.New("messages are refused, because the streams of account %s have reached its limit: raise that, or delete or purge streams", name))
 		}
 	}
 	for _, name := range n.Broker.FullAccounts() {
-		list = append(list, admin.Trouble{Text: fmt.Sprintf("new clients of account %s are refused, because its limit is reached: raise its max_connections", name)})
+		list.Add(health.ClientsRefused.New("new clients of account %s are refused, because its limit is reached: raise its max_connections", name))
 	}
 	return list
 }
 
 // warnOfProblems logs and returns the texts of [Node.problems].
 func (n *Node) warnOfProblems() (warnings []string) {
-	for _, p := range n.problems() {
+	for _, p := range n.problems().Failing() {
 		n.Log.Warn("the status reports a problem", "problem", p.Text)
 		warnings = append(warnings, p.Text)
 	}
 	return warnings
 }
 
-func (n *Node) storeProblems() []admin.Trouble {
-	if n.Engine == nil {
-		return nil
+// diskProblems warns of a disk that will soon be full. The engine finds that only when it writes.
+func (n *Node) diskProblems() (list health.List) {
+	d := n.Disk()
+	keeps := slices.ContainsFunc(n.Config().Exports, func(x config.Export) bool { return x.Keep.Value() > 0 || x.Reduce != "" })
+	if !d.Full && d.Free >= 0 && d.Free < lowSpace(d.Size, keeps) {
+		list.Add(health.DiskLow.New("the disk has only %d MiB free, so messages will soon be refused: make room", d.Free>>20))
 	}
-	if err := n.Engine.CheckDir(); err != nil {
-		return []admin.Trouble{{Severe: true, Text: err.Error()}}
+	return list
+}
+
+// lowSpace returns the free bytes below which a disk is nearly full. If exports keep delivered messages, those
+// may fill the disk down to the engine's margin, and give way when the space is needed.
+func lowSpace(size int64, keeps bool) int64 {
+	most := int64(1 << 30)
+	if keeps {
+		most = space.Margin / 2
 	}
-	// The engine finds a full disk only when it writes.
-	if s := n.Engine.Space(); !s.Full && s.Free >= 0 && s.Free < space.LowWater {
-		return []admin.Trouble{{Text: fmt.Sprintf("the disk has only %d KiB free, so messages will soon be refused: make room", s.Free>>10)}}
-	}
-	return nil
+	return max(min(size/20, most), space.LowWater)
 }
 
 // leftoverProblems lists what an unfinished restore or import had left at the start, until it is removed.
-func (n *Node) leftoverProblems() (list []admin.Trouble) {
+func (n *Node) leftoverProblems() (list health.List) {
 	for _, l := range n.leftovers {
 		if _, err := os.Lstat(l.Path); err == nil {
-			list = append(list, admin.Trouble{Text: "a restore or import of the store did not finish: repeat it if streams are missing, and remove " + l.Path})
+			list.Add(health.RestoreUnfinished.New("a restore or import of the store did not finish: repeat it if streams are missing, and remove %s", l.Path))
 		}
 	}
 	return list
 }
 
 // portProblems lists the reasons why new clients cannot connect.
-func (n *Node) portProblems() (list []admin.Trouble) {
-	add := func(format string, args ...any) {
-		list = append(list, admin.Trouble{Text: fmt.Sprintf(format, args...)})
-	}
-	set := n.Broker.Settings()
-	if n.Broker.Lame() {
-		add("new clients are refused, because the program is in lame duck mode: start it again when it has stopped")
-	} else if n.Config().MaxConnections < 0 {
-		add("all clients are refused, because max_connections admits none: remove it, or raise it")
-	} else if set.MaxConn > 0 && n.Broker.Stats().Connections >= set.MaxConn {
-		add("new clients are refused, because the limit of %d is reached: raise max_connections, or the open-file limit if that is lower", set.MaxConn)
+func (n *Node) portProblems() (list health.List) {
+	switch limit := n.Broker.Settings().MaxConn; {
+	case n.Broker.Lame():
+		list.Add(health.LameDuck.New("new clients are refused, because the program is in lame duck mode: start it again when it has stopped"))
+	case n.Config().MaxConnections < 0:
+		list.Add(health.ClientsRefused.New("all clients are refused, because max_connections admits none: remove it, or raise it"))
+	case limit > 0 && n.Broker.Stats().Connections >= limit:
+		list.Add(health.ClientsRefused.New("new clients are refused, because the limit of %d is reached: raise max_connections, or the open-file limit if that is lower", limit))
 	}
 	return list
 }

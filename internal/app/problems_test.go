@@ -18,20 +18,20 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/ops/admin"
+	"petiole/internal/health"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/testkit/testwait"
 )
 
 // wantTrouble checks that the list has one problem with this text, or none if the text is empty.
-func wantTrouble(t *testing.T, list []admin.Trouble, text string) {
+func wantTrouble(t *testing.T, list health.List, text string) {
 	t.Helper()
 	if text == "" && len(list) > 0 || text != "" && (len(list) != 1 || !strings.Contains(list[0].Text, text)) {
 		t.Errorf("the problems are %v, want %q", list, text)
 	}
 }
 
-func troublesOf(n *Node) []admin.Trouble { return new(n.Status()).Troubles() }
+func troublesOf(n *Node) health.List { return n.Status().Conditions.Failing() }
 
 func TestCheckFailsWhileClientsAreRefused(t *testing.T) {
 	cert, key, _ := keyPair(t)
@@ -171,7 +171,7 @@ func TestLimitsOfAccountsAreProblems(t *testing.T) {
 		t.Fatal("the message is stored")
 	}
 	list := troublesOf(n)
-	if wantTrouble(t, list, "streams of account A have reached its limit"); len(list) > 0 && !list[0].Severe {
+	if wantTrouble(t, list, "streams of account A have reached its limit"); len(list) > 0 && list[0].Severity != health.Severe {
 		t.Error("refused messages are not severe")
 	}
 	raise(9000, 2)

@@ -4,30 +4,46 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"os"
 	"time"
 
+	"github.com/nats-io/jwt/v2"
+
+	"petiole/internal/access/secret"
 	"petiole/internal/config"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
-// certificateProblems lists the node's certificates that have expired or are not valid yet. Open
-// connections hide that until their next handshake.
-func (n *Node) certificateProblems() (list []admin.Trouble) {
+// certificateProblems lists the certificates and credentials that are not valid, or will soon expire.
+func (n *Node) certificateProblems() (list health.List) {
+	for _, e := range n.expiries() {
+		list = append(list, e.Conditions(time.Now())...)
+	}
+	return list
+}
+
+// credentialsExpiry reads the login of an edge's link, as the next connection will. The link itself reports a
+// file that it cannot use.
+func credentialsExpiry(cfg *config.Config) []admin.Expiry {
+	if cfg.Uplink == nil || cfg.Uplink.Credentials == "" {
+		return nil
+	}
+	token, _, _ := secret.Credentials(readRegular(cfg.Uplink.Credentials))
+	claims, err := jwt.DecodeUserClaims(token)
+	if err != nil || claims.Expires <= 0 || time.Unix(claims.Expires, 0).Year() > 9999 { // JSON has no later time
+		return nil
+	}
+	return []admin.Expiry{{Block: admin.Credentials, NotBefore: time.Unix(claims.IssuedAt, 0).UTC(), NotAfter: time.Unix(claims.Expires, 0).UTC()}}
+}
+
+// expiries lists the node's certificates and credentials.
+func (n *Node) expiries() []admin.Expiry {
+	list := credentialsExpiry(n.Config())
 	check := func(block string, c *x509.Certificate) {
-		var what string
-		switch now := time.Now(); {
-		case c == nil:
-			return
-		case now.After(c.NotAfter):
-			what = "expired on " + c.NotAfter.UTC().Format(time.DateOnly) + ": renew it"
-		case now.Before(c.NotBefore):
-			what = "is not valid before " + c.NotBefore.UTC().Format(time.RFC3339) + ": replace it"
-		default:
-			return
+		if c != nil {
+			list = append(list, admin.Expiry{Block: block, NotBefore: c.NotBefore, NotAfter: c.NotAfter})
 		}
-		list = append(list, admin.Trouble{Text: fmt.Sprintf("new connections may refuse the certificate of `%s`, which %s, or correct this machine's clock", block, what)})
 	}
 	served := func(block string, conf *tls.Config) {
 		if conf != nil {
@@ -80,10 +96,10 @@ func (n *Node) certificateProblems() (list []admin.Trouble) {
 
 // renewalProblems lists the TLS files that have become unusable. The previous certificates stay in use,
 // which hides that until the next start.
-func renewalProblems(cfg *config.Config) (list []admin.Trouble) {
+func renewalProblems(cfg *config.Config) (list health.List) {
 	check := func(block string, t *config.TLS) {
 		if err := t.CheckFiles(); err != nil {
-			list = append(list, admin.Trouble{Text: fmt.Sprintf("the next start would fail, so correct the files of `%s`: %v", block, err)})
+			list.Add(health.CertificateFiles.New("the next start would fail, so correct the files of `%s`: %v", block, err))
 		}
 	}
 	check("tls", cfg.TLS)
@@ -117,14 +133,19 @@ func renewalProblems(cfg *config.Config) (list []admin.Trouble) {
 
 // readCertificate returns the first certificate of a PEM file. If it finds none, it returns loaded.
 func readCertificate(path string, loaded *x509.Certificate) *x509.Certificate {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return loaded
-	}
-	text, _ := os.ReadFile(path) // an unreadable file has no certificate
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(readRegular(path)); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 			return c
 		}
 	}
 	return loaded
+}
+
+// readRegular returns a file's content, or nil. It leaves a pipe alone, because reading would wait for a writer.
+func readRegular(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	text, _ := os.ReadFile(path)
+	return text
 }

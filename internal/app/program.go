@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
@@ -38,7 +39,7 @@ func (p *Program) validate(cfg *config.Config) error {
 // Hooks are all that a program adds to a node, in the order of the node's life. Any field may be
 // nil. Errors carry exit codes; see [Exit].
 //
-// Run and Command may call [Node.Reconfigure]. Sinks runs at any time. The other functions run under
+// Run and Command may call [Node.Reconfigure]. Sinks and SharedAcks run at any time. The other functions run under
 // its lock already.
 type Hooks struct {
 	// Log returns a second handler for the node's log. Ended follows, even if the start fails.
@@ -60,6 +61,9 @@ type Hooks struct {
 	Started func()
 	// Sinks describes the node's sinks. It does not wait.
 	Sinks func() []fleet.Sink
+	// SharedAcks returns where a hub keeps acknowledgements with their history. If it returns nil, the node's
+	// journal keeps them. It does not wait.
+	SharedAcks func() AckStore
 	// Run runs in the background while [Serve] does.
 	Run func(context.Context)
 	// Command runs the admin commands that neither the node, its cluster nor its link takes.
@@ -83,7 +87,7 @@ type Link struct {
 	// Describe adds the link's state to a status.
 	Describe func(*admin.Status)
 	// Problems lists what is wrong with the link's set-up. It does not wait.
-	Problems func() []admin.Trouble
+	Problems func() health.List
 	// Fleet reports the health of edges. A hub reports all its edges, and an edge reports itself.
 	Fleet func() fleet.Report
 	// Orphans describes the consumers that these edges have left behind at a hub.

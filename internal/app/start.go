@@ -238,5 +238,6 @@ func (n *Node) openStore() error {
 		return StoreError(cfg.JetStream.StoreDir, err)
 	}
 	n.Engine = engine
+	n.journal = openJournal(engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
 	return n.refuseNodeStore()
 }

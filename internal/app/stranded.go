@@ -11,8 +11,8 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
 )
 
 // warnOfStrandedStreams logs and returns a warning for each account that has streams, but that no
@@ -78,7 +78,7 @@ func (n *Node) moveRemedy() string {
 // names an open invitation into the global account after all users have left that.
 //
 // An account needs no users if a sink, an importing edge or another cluster reads its streams.
-func strandedEdges(cfg *config.Config, r *fleet.Report) (list []admin.Trouble) {
+func strandedEdges(cfg *config.Config, r *fleet.Report) (list health.List) {
 	if r.Here != "" || cfg.Gateway != nil {
 		return nil
 	}
@@ -97,16 +97,16 @@ func strandedEdges(cfg *config.Config, r *fleet.Report) (list []admin.Trouble) {
 			continue
 		}
 		if edge, stream := unimported(edgesOf[account]); edge != "" {
-			list = append(list, admin.Trouble{Text: fmt.Sprintf("edge %s exports to stream %s of account %s, which has no users, so no client can read it: "+
-				"give that account a user, or revoke the edge and invite it with --account", edge, stream, account)})
+			list.Add(health.AccountUnused.New("edge %s exports to stream %s of account %s, which has no users, so no client can read it: "+
+				"give that account a user, or revoke the edge and invite it with --account", edge, stream, account))
 		}
 	}
 	open := slices.IndexFunc(r.Invitations, func(i fleet.Invitation) bool {
 		return cmp.Or(i.Account, accounts.Global) == accounts.Global && i.Expires.After(r.Time)
 	})
 	if open >= 0 && len(edgesOf[accounts.Global]) == 0 && unread(accounts.Global) {
-		list = append(list, admin.Trouble{Text: fmt.Sprintf("the invitation of %s leads into account %s, which has no users: invite it again with --account",
-			r.Invitations[open].Name, accounts.Global)})
+		list.Add(health.AccountUnused.New("the invitation of %s leads into account %s, which has no users: invite it again with --account",
+			r.Invitations[open].Name, accounts.Global))
 	}
 	return list
 }

@@ -6,9 +6,12 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/web"
@@ -29,13 +32,9 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	o := web.Options{
 		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
-		Private: func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
-		LinkProblems: func() (texts []string) {
-			for _, p := range n.linkProblems() {
-				texts = append(texts, p.Text)
-			}
-			return texts
-		},
+		Private:      func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
+		LinkProblems: n.linkProblems,
+		Conditions:   func() health.List { return shareable(n.survey(n.mqttTotals()).status.Conditions) },
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.unready(); err != nil {
 				return nil, err
@@ -82,9 +81,11 @@ func (n *Node) metricsSource(public bool) (*metrics.Source, error) {
 	if err := n.unready(); err != nil {
 		return nil, err
 	}
+	scraped := sync.OnceValue(func() *survey { return n.survey(n.mqttTotals()) }) // a scrape needs no list of sessions
 	return &metrics.Source{
-		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Fleet: n.Fleet, Public: public,
-		Status: func() admin.Status { return n.status(n.mqttTotals()) }, // a scrape needs no list of sessions
+		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Public: public,
+		Status: func() admin.Status { return scraped().status },
+		Fleet:  func() (fleet.Report, bool) { return scraped().report, scraped().linked },
 		Healthy: func() bool {
 			code, _, err := n.docs.Load().Health(nil)
 			return err == nil && code == http.StatusOK

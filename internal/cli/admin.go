@@ -28,6 +28,11 @@ const remoteTimeout = 2 * time.Minute
 
 // Ask returns the status of the running program that the flags identify.
 func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
+	if f.Remote != nil {
+		var st admin.Status
+		err := f.Do(cmd, admin.StatusCommand, nil, &st)
+		return st, err
+	}
 	path, err := f.SocketPath(cmd)
 	if err != nil {
 		return admin.Status{}, err

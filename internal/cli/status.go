@@ -15,6 +15,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/live"
 	"petiole/sync/transfer"
@@ -45,6 +46,7 @@ other problems, such as a silent edge.`,
 				return checkStatus(cmd.OutOrStdout(), &st, asJSON)
 			}
 			if asJSON {
+				st.Conditions = append(health.List{}, st.AllConditions()...)
 				return WriteJSON(cmd.OutOrStdout(), st)
 			}
 			return writeStatus(cmd.OutOrStdout(), &st)
@@ -267,12 +269,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		}
 	}
 	writeCluster(w, st)
-	for i, t := range st.Troubles() {
-		if i == 0 {
-			fmt.Fprintln(w, "\nPROBLEMS")
-		}
-		fmt.Fprintln(w, t.Text)
-	}
+	writeConditions(w, st)
 	return w.Flush()
 }
 

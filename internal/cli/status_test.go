@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
@@ -77,7 +78,7 @@ func TestClusterStatus(t *testing.T) {
 			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 3, Replicas: []admin.Replica{
 				{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
 			}}},
-			Troubles: []admin.Trouble{{Severe: true, Text: "no leader"}},
+			Troubles: []admin.Trouble{{Severe: true, Text: "no leader", Code: health.NoLeader}},
 		},
 	}
 	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node\n"
@@ -92,7 +93,7 @@ STREAM      LEADER  INDEX  REPLICAS
 SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), 1 missing
 
 PROBLEMS
-`+problems) {
+`+strings.NewReplacer("leader\n", "leader [no_leader]\n", "node\n", "node [gateway_down]\n").Replace(problems)) {
 		t.Errorf("%v\n%s", err, &out)
 	}
 	out.Reset()

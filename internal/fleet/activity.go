@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // Activity says when an export last got a message. An edge of an older version reports none of it.
@@ -42,6 +43,13 @@ func (a *Activity) LastText(now time.Time) string {
 		return "never"
 	}
 	return "-"
+}
+
+func (r *Report) quietConditions(e *Edge) (list health.List) {
+	if advice := r.quietAdvice(e); advice != "" {
+		list.Add(health.ExportQuiet.New("%s", advice))
+	}
+	return list
 }
 
 // quietAdvice returns the advice for a linked edge that has had no message for longer than expected,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.
@@ -16,6 +17,10 @@ type Report struct {
 	Here  string `json:"here,omitempty"`
 	Hub   Hub    `json:"hub"`
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
+	// Conditions has the hub's own problems. [Report.Judge] sets those that concern the fleet as a whole.
+	Conditions health.List `json:"conditions,omitempty"`
+	// Acks has the acknowledgements of the reporting program's own events.
+	Acks health.Acks `json:"-"`
 	// Advice has a sentence for each cause that many edges share. See [Verdict.Shared].
 	Advice []string `json:"advice,omitempty"`
 	// Unsaved says why the hub cannot save this list, if so. Advice repeats it.
@@ -67,7 +72,7 @@ type Stream struct {
 	// Reset is the part of Damaged that took the exports' positions with it. The edges notice that
 	// themselves: they send those messages again, or count them as lost.
 	Reset uint64 `json:"damaged_with_positions,omitempty"`
-	// Advice is the result of [Report.DamageAdvice], for the page.
+	// Advice says what to do about Damaged, unless an edge's condition does.
 	Advice string `json:"advice,omitempty"`
 }
 
@@ -173,6 +178,11 @@ type Edge struct {
 	// oldest first, and then the current number. A value is null if there was no contact with the
 	// edge.
 	History []*int64 `json:"history,omitempty"`
+
+	// Reported is the edge's own list of conditions. It is nil for an edge before 0.5.
+	Reported *Reported `json:"reported,omitempty"`
+	// Acks has the acknowledgements of the edge's events. Only a hub sets it.
+	Acks health.Acks `json:"acks,omitempty"`
 
 	Verdict
 }

@@ -1,12 +1,12 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // Import describes an edge's copy of one stream of the hub.
@@ -36,6 +36,8 @@ type Import struct {
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
 	// the hub's stream has removed them by its limits, was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
+	// LostAt and RepeatsAt are when Lost and Repeats last rose. They are zero at a hub.
+	LostAt, RepeatsAt time.Time `json:"-"`
 	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
 	LostHeard time.Time `json:"lost_heard,omitzero"`
 	// Kept is the number of messages that the edge has, and that the hub has lost to damage.
@@ -80,14 +82,30 @@ func (i *Import) State() string {
 	return "current"
 }
 
-// Problem says why the import needs an operator, or returns "".
+func (i *Import) object() health.Object { return health.Object{Type: "import", Name: i.Stream} }
+
+func (i *Import) condition(code health.Code, cause string) health.Condition {
+	return code.New("Look at its import of %s: %s.", i.Stream, sentence(cause)).Of(i.object()).Because(cause)
+}
+
+// Problem returns the import's error, or else what it has lost or may repeat, or "".
 func (i *Import) Problem() string {
-	if i.Error == "" && i.Lost == 0 && i.Repeats > 0 {
-		return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
-	}
-	if i.Error != "" || i.Lost == 0 {
+	switch {
+	case i.Error != "":
 		return i.Error
+	case i.Lost > 0:
+		return i.lossText()
+	case i.Repeats > 0:
+		return i.repeatsText()
 	}
+	return ""
+}
+
+func (i *Import) repeatsText() string {
+	return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
+}
+
+func (i *Import) lossText() string {
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
 	}
@@ -104,18 +122,27 @@ func (e *Edge) Import(stream string) *Import {
 	return nil
 }
 
-// importAdvice returns advice on an import that fails or has lost messages, or "". A failure comes
-// first, because a loss would hide it for a day.
-func (e *Edge) importAdvice() string {
-	i := slices.IndexFunc(e.Imports, func(im Import) bool { return im.Error != "" })
-	if i < 0 {
-		i = slices.IndexFunc(e.Imports, func(im Import) bool { return im.Problem() != "" })
+func (e *Edge) importFailures() (list health.List) {
+	for i := range e.Imports {
+		if im := &e.Imports[i]; im.Error != "" {
+			list.Add(im.condition(health.ImportFailing, im.Error))
+		}
 	}
-	if i < 0 {
-		return ""
+	return list
+}
+
+// importLosses lists the events of the imports. A linked edge ends their day itself.
+func (e *Edge) importLosses(now time.Time) (list health.List) {
+	for i := range e.Imports {
+		im := &e.Imports[i]
+		if im.Lost > 0 {
+			list.Add(im.condition(health.ImportLost, im.lossText()).Occurred(im.Lost, cmp.Or(im.LostHeard, im.LostAt)))
+		}
+		if im.Repeats > 0 {
+			list.Add(im.condition(health.ImportRepeats, im.repeatsText()).Occurred(im.Repeats, im.RepeatsAt))
+		}
 	}
-	im := &e.Imports[i]
-	return fmt.Sprintf("Look at its import of %s: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
+	return list.Filter(func(c health.Condition) bool { return e.Online || !c.Expired(now) })
 }
 
 // slowestImport returns the import that has lacked a message longest, if that is longer than

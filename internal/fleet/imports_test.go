@@ -11,7 +11,8 @@ func TestFailingImportComesBeforeLoss(t *testing.T) {
 		"of A: it was removed": {Imports: []Import{lost}},
 		"of B: no stream":      {Imports: []Import{lost, failing}},
 	} {
-		if got := e.importAdvice(); !strings.Contains(got, want) {
+		e.Online = true
+		if got := new(Report).judge(e, false, 0).Advice; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

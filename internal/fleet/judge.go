@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // State is the health of an edge.
@@ -36,23 +36,17 @@ type Verdict struct {
 	Shared bool `json:"shared,omitempty"`
 	// Rank orders edges by urgency. The lowest rank is the most urgent.
 	Rank int `json:"rank"`
+	// Conditions has all of the edge's problems, the worst first. The other fields follow from it.
+	Conditions health.List `json:"conditions,omitempty"`
 }
 
 const (
 	maxLag         = time.Minute     // an edge counts as behind if its messages wait longer than this
 	maxClockSkew   = time.Minute     // a larger offset between the clocks of edge and hub needs correcting
 	reconnectGrace = 2 * time.Minute // how long edges get to reconnect after the hub has started or lost a node
-	recentLoss     = 24 * time.Hour  // how long a loss needs an operator's attention
 )
 
-// The beginnings of advice that is about the hub.
-const (
-	hubClockAdvice = "Switch on time synchronisation at the hub: its clock is "
-	hubNodeAdvice  = "Look at node "
-)
-
-// Judge sets the state and advice of each edge in the report, and sorts the edges with the worst
-// first.
+// Judge finds the conditions of each edge and of the fleet, and sorts the edges with the worst first.
 func (r *Report) Judge() {
 	online := make(map[string]string) // maps each site (the first part of an edge's name) to one of its connected edges
 	for i := range r.Edges {
@@ -65,7 +59,7 @@ func (r *Report) Judge() {
 		e := &r.Edges[i]
 		e.Verdict = r.judge(e, site(e.Name) != "" && online[site(e.Name)] != "", off)
 	}
-	r.share()
+	r.judgeFleet()
 	r.sortEdges()
 }
 
@@ -127,155 +121,55 @@ func site(name string) string {
 	return s
 }
 
-func (e *Edge) refusedAdvice() string {
-	return fmt.Sprintf("Look at its link to the hub: %s.", strings.TrimSuffix(e.Refused, "."))
-}
-
 // judge returns the verdict on one edge. neighbours is true if an edge of the same site is
 // connected. off is how far the hub's clock is behind.
-func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
-	var since time.Time // time of the oldest overdue message
-	var behind []*Export
-	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Waiting > 0 && x.Paused == "" && r.Time.Sub(x.Oldest) > maxLag {
-			behind = append(behind, x)
-			if since.IsZero() || x.Oldest.Before(since) {
-				since = x.Oldest
-			}
-		}
-	}
-	slow := e.slowestImport(r.Time)
-	if slow != nil && slow.Error == "" && (since.IsZero() || slow.Oldest.Before(since)) {
-		since = slow.Oldest
-	}
-	missed, oldest := r.missedHours(e)
-	if missed != "" && (since.IsZero() || oldest.Before(since)) {
-		since = oldest
-	}
-	connected := func(rank int, format string, args ...any) Verdict {
-		v := Verdict{State: Behind, Since: since, Rank: rank, Act: rank < 4, Advice: fmt.Sprintf(format, args...)}
-		if len(behind) == 0 && since.IsZero() {
-			v.State = Check
-		}
-		return v
-	}
+func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) {
+	losses := e.losses(r.Time)
 	switch {
 	case !e.Revoked.IsZero():
-		return e.judgeRevoked(r.Time)
-	case e.Stranger: // an unknown edge that was refused ranks after the known edges that need help
-		return Verdict{State: Silent, Since: e.Seen, Rank: 3, Act: !e.BadLogin, Advice: e.refusedAdvice()}
+		v = Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Conditions: r.complete(e, e.revokedConditions(r.Time), losses)}
+	case e.Stranger: // it ranks after the known edges that need help
+		v = Verdict{State: Silent, Since: e.Seen, Rank: 3, Conditions: health.List{e.strangerCondition()}}
 	case !e.Online && r.Here == "" && r.awaits(e):
-		advice := e.lossAdvice(r.Time) // report lost messages even while the edge is expected to reconnect
-		return Verdict{State: Awaited, Rank: 5, Advice: advice, Act: advice != ""}
-	case !e.Online && e.Refused != "":
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
-	case !e.Online && r.Here != "" && e.Obstacle != "":
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: fmt.Sprintf("Look at its link to the hub: %s.", e.Obstacle)}
-	case !e.Online && r.Here != "":
-		advice := "Check that the hub runs, then the network cable and the router: the hub cannot be reached."
-		if e.lossAdvice(r.Time) == "" && !e.Disk.Full && e.Disk.Limit == "" {
-			advice += " Messages are kept here until then."
-		}
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
-	case !e.Online && e.Orphaned && slices.ContainsFunc(r.Hub.Nodes, func(n Node) bool { return n.Name == e.Node && !n.Well }):
-		advice := fmt.Sprintf(hubNodeAdvice+"%s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: advice}
-	case !e.Online && r.Rollout.onTrial(e.Name):
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Wait: it has restarted for an upgrade. If the new version does not link, the old one returns."}
-	case !e.Online && neighbours:
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check its power and network cable: its neighbours are in touch."}
-	case !e.Online:
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Call the shop: are the router and the machine switched on?"}
-	case e.Disk.Full:
-		return connected(0, "Free space on its disk: it is full, and new messages are refused.")
-	case e.Disk.Limit != "":
-		return connected(0, "Raise %s there: its streams have reached it, and new messages are refused.", e.Disk.Limit)
-	case e.Obstacle != "":
-		return connected(2, "Look at its link to the hub: %s.", e.Obstacle)
-	}
-	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Error != "" {
-			return connected(2, "Look at the export to %s: %s.", x.To, strings.TrimSuffix(x.Error, "."))
+		v = Verdict{State: Awaited, Rank: 5, Conditions: r.complete(e, losses)}
+	case !e.Online: // the missing link comes first, whatever else is wrong
+		v = Verdict{State: Silent, Since: e.Seen, Rank: 1}
+		v.Conditions = append(health.List{r.silence(e, neighbours, len(losses) > 0)}, r.complete(e, losses)...)
+	default:
+		b, blocks := r.backlogOf(e), e.blocks()
+		v = Verdict{State: InStep, Since: b.since, Rank: 6}
+		v.Conditions = r.complete(e, blocks, e.importFailures(), losses, b.conditions(e, r.Time, len(blocks) > 0), e.liveConditions(r.Time), e.copyConditions(),
+			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), e.clockConditions(off))
+		if len(b.exports) > 0 || !b.since.IsZero() {
+			v.State = Behind
 		}
 	}
-	if advice := strings.TrimSpace(e.budgetAdvice() + " " + e.lossAdvice(r.Time)); advice != "" { // the budget may cause the loss, and defeat its remedy
-		return connected(2, "%s", advice)
-	}
-	if i := slices.IndexFunc(behind, func(x *Export) bool { return x.Raw() && x.Leaves <= x.Comes }); i >= 0 {
-		return connected(2, "Check its processor and its free space: the rule for %s does not keep up with the readings.", behind[i].Target())
-	}
-	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {
-		if e.Budget != nil && e.Budget.Rate > 0 {
-			return connected(2, "Raise its rate of %v or export less: more comes in than gets out.", e.Budget.Rate)
-		}
-		return connected(2, "Get a faster line or export less: more comes in than gets out.")
-	}
-	if advice := cmp.Or(e.importAdvice(), e.liveAdvice(r.Time), missed); advice != "" {
-		return connected(2, "%s", advice)
-	}
-	if e.FailingCopy != "" {
-		return connected(2, "Look at its stream %s.", e.FailingCopy)
-	}
-	if p := e.Plan; p != nil && p.Reason != "" && (p.State != plan.Pending || r.Here != "") {
-		return connected(3, "Look at its new plan: %s.", strings.TrimSuffix(p.Reason, "."))
-	}
-	if p := e.Plan; p != nil && p.Warning != "" {
-		return connected(3, "Correct its configuration: %s.", p.Warning)
-	}
-	if advice := cmp.Or(e.Upgrade.advice(r.Time), e.crashAdvice(r.Time), r.quietAdvice(e)); advice != "" {
-		return connected(3, "%s", advice)
-	}
-	if (e.Clock - off).Abs() > maxClockSkew {
-		return connected(3, "Switch on time synchronisation there: its clock is %s.", offset(e.Clock-off))
-	}
-	if off != 0 {
-		return connected(3, hubClockAdvice+"%s.", offset(-off))
-	}
-	if len(behind) > 0 {
-		var left time.Duration
-		for _, x := range behind {
-			l, ok := x.Left()
-			switch {
-			case ok:
-			case e.Connected.IsZero() || r.Time.Sub(e.Connected) <= maxLag: // no transfer rate is known yet
-				return connected(4, "Nothing to do: it begins to catch up.")
-			default: // one large message may also take that long
-				return connected(4, "Check its rate, its line and its traffic of higher priority if this lasts: its export to %s does not advance.", x.Target())
-			}
-			left = max(left, l)
-		}
-		return connected(4, "Nothing to do: in step again in %s.", Span(left))
-	}
-	if slow != nil {
-		return connected(4, "Check its line if this lasts: its import of %s is catching up.", slow.Stream)
-	}
-	switch p := e.Plan; { // the edge's owner may delay the hub's plan or refuse parts of it, so neither raises an alarm
-	case p != nil && p.Reason != "":
-		return connected(4, "Ask its owner about its new plan: %s.", p.Reason)
-	case p != nil && len(p.Refused) > 0:
-		return connected(4, "Remove %q from its plan, or permit it there: %s.", p.Refused[0].Entry, p.Refused[0].Reason)
-	}
-	return Verdict{State: InStep, Rank: 6}
+	v.followWorst()
+	return v
 }
 
-// judgeRevoked returns the verdict on a revoked edge. Its losses need attention as those of any edge. So
-// does its backlog for a day, because that will not arrive by itself.
-func (e *Edge) judgeRevoked(now time.Time) Verdict {
-	var waiting uint64
-	for i := range e.Exports {
-		waiting += e.Exports[i].Waiting
+// followWorst completes the verdict from its worst condition. Of the notes, only those about the link count.
+func (v *Verdict) followWorst() {
+	i := slices.IndexFunc(v.Conditions, func(c health.Condition) bool { return c.Fails() || c.Code.Has(health.Link) && !c.IsEvent() })
+	if i < 0 {
+		return
 	}
-	v := Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Advice: e.lossAdvice(now)}
-	if waiting > 0 && !e.Moved && now.Sub(e.Revoked) < recentLoss {
-		v.Advice = fmt.Sprintf("Invite it again, or keep its disk: it is revoked, and %s not reached the hub.", plural(waiting, "message has", "messages have"))
+	worst := v.Conditions[i]
+	v.Advice, v.Act = worst.Text, worst.Fails()
+	if v.State == InStep {
+		v.State = Check
 	}
 	switch {
-	case v.Advice != "":
-		v.Rank, v.Act = 2, true
-	case e.Refused != "":
-		v.Advice = "A revoked device still dials, and the hub refuses it. Switch it off if it is yours."
+	case v.State == Silent, v.State == Awaited, v.State == Revoked && !v.Act:
+	case !v.Act:
+		v.Rank = 4
+	case worst.Severity == health.Severe:
+		v.Rank = 0
+	case worst.Code.Has(health.Minor):
+		v.Rank = 3
+	default:
+		v.Rank = 2
 	}
-	return v
 }
 
 // awaits reports whether the edge is expected to reconnect: it was connected when the hub or its

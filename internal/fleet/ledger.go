@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"slices"
 	"time"
+
+	"petiole/internal/health"
 )
 
 // Ledger counts what became of the messages of one export of one edge:
@@ -191,7 +193,7 @@ func (l *Ledger) Review(now time.Time) {
 		switch {
 		case ahead(c.Heard), ahead(c.Last) && c.Heard.IsZero():
 			c.Heard = Second(now)
-		case ahead(c.Last) && now.Sub(c.Heard) >= recentLoss:
+		case ahead(c.Last) && now.Sub(c.Heard) >= health.Day:
 			c.Last = c.Heard
 		case !ahead(c.Last) && c.Heard.Before(c.Last):
 			c.Heard = time.Time{}
@@ -224,7 +226,7 @@ const maxFuture = time.Hour
 // Recent reports whether the count rose within the last day, or the hub learned of a rise within
 // the last day. It also returns true if the time of the rise is unknown.
 func (c Count) Recent(now time.Time) bool {
-	recent := func(t time.Time) bool { return now.Sub(t) < recentLoss && t.Sub(now) < maxFuture }
+	recent := func(t time.Time) bool { return now.Sub(t) < health.Day && t.Sub(now) < maxFuture }
 	return c.Msgs > 0 && (c.Last.IsZero() || recent(c.Last) || recent(c.Heard))
 }
 

@@ -61,7 +61,7 @@ func TestAdviceAboutOneMessage(t *testing.T) {
 		} else {
 			x.Ledger.Lost[c].Add(1, now)
 		}
-		if advice := x.lossAdvice(now); !strings.Contains(advice, "1 message") || plural.MatchString(advice) {
+		if advice := x.losses(now)[0].Text; !strings.Contains(advice, "1 message") || plural.MatchString(advice) {
 			t.Errorf("cause %d: %s", c, advice)
 		}
 	}

@@ -2,14 +2,11 @@ package fleet
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"time"
-)
 
-// recentDrop is how long an edge is flagged after it has dropped a message on a live subject. It is
-// shorter than recentLoss, because such messages are not stored and have no delivery guarantee.
-const recentDrop = 15 * time.Minute
+	"petiole/internal/health"
+)
 
 // TooManyGroups is the one value of [Live.Refused] with which an entry still carries messages.
 const TooManyGroups = "its subscribers have more than 256 queue groups, or one with a name of hundreds of bytes, so some groups get nothing; split the entry, or use fewer groups"
@@ -78,26 +75,30 @@ func (l *Live) DroppedText() string {
 	return Number(l.Dropped)
 }
 
-// Dropping reports whether the entry has dropped a message recently.
+// Dropping reports whether the entry has dropped a message recently. That counts for less than a
+// day, because live messages are not stored and have no guarantee.
 func (l *Live) Dropping(now time.Time) bool {
-	return l.Dropped > 0 && now.Sub(l.DroppedLast) < recentDrop
+	return l.Dropped > 0 && now.Sub(l.DroppedLast) < health.LiveDropped.Kind().Lasts
 }
 
-// liveAdvice returns advice for the operator about the edge's live subjects and its domain, or "".
-// A refusal takes precedence over recently dropped messages.
-func (e *Edge) liveAdvice(now time.Time) string {
+// liveConditions judges the edge's live subjects and its domain. Refusals come before dropped messages.
+func (e *Edge) liveConditions(now time.Time) health.List {
+	var refusals, drops health.List
 	for i := range e.Live {
-		if l := &e.Live[i]; l.Problem() != "" {
-			return fmt.Sprintf("Look at its live traffic (%s): %s.", l.Label(), strings.TrimSuffix(l.Problem(), "."))
+		l := &e.Live[i]
+		if l.Problem() != "" {
+			refusals.Add(l.condition(health.LiveOff, l.Problem()))
+		}
+		if l.Dropping(now) {
+			drops.Add(l.condition(health.LiveDropped, l.DroppedText()+" dropped: "+l.DropReason).Occurred(l.Dropped, Second(l.DroppedLast)))
 		}
 	}
 	if e.DomainRefused != "" {
-		return fmt.Sprintf("Look at its JetStream domain: %s.", strings.TrimSuffix(e.DomainRefused, "."))
+		refusals.Add(health.DomainRefused.New("Look at its JetStream domain: %s.", sentence(e.DomainRefused)))
 	}
-	for i := range e.Live {
-		if l := &e.Live[i]; l.Dropping(now) {
-			return fmt.Sprintf("Look at its live traffic (%s): %s dropped: %s.", l.Label(), l.DroppedText(), strings.TrimSuffix(l.DropReason, "."))
-		}
-	}
-	return ""
+	return append(refusals, drops...)
+}
+
+func (l *Live) condition(code health.Code, cause string) health.Condition {
+	return code.New("Look at its live traffic (%s): %s.", l.Label(), sentence(cause)).Of(health.Object{Type: "live", Name: l.Label()})
 }

@@ -2,8 +2,9 @@ package fleet
 
 import (
 	"cmp"
-	"fmt"
 	"time"
+
+	"petiole/internal/health"
 )
 
 // LogRequest asks a hub for an edge's log.
@@ -51,16 +52,15 @@ func (c *Crashes) Later(other *Crashes) *Crashes {
 // RecentCrashes returns the number of crashes that need attention. They do for a day, unless another
 // version runs.
 func (e *Edge) RecentCrashes(now time.Time) int {
-	if c := e.Crashes; c != nil && c.Version == e.Version && now.Sub(c.Last) < recentLoss {
+	if c := e.Crashes; c != nil && c.Version == e.Version && now.Sub(c.Last) < health.Day {
 		return c.Count
 	}
 	return 0
 }
 
-func (e *Edge) crashAdvice(now time.Time) string {
-	n := e.RecentCrashes(now)
-	if n == 0 {
-		return ""
+func (e *Edge) crashConditions(now time.Time) (list health.List) {
+	if n := uint64(e.RecentCrashes(now)); n > 0 {
+		list.Add(health.Crashed.New("Read its log with `hub edges logs NAME --kept`: it has reported %s within a day.", plural(n, "crash", "crashes")).Occurred(n, e.Crashes.Last))
 	}
-	return fmt.Sprintf("Read its log with `hub edges logs NAME --kept`: it has reported %s within a day.", plural(uint64(n), "crash", "crashes"))
+	return list
 }

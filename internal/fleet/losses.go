@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"petiole/internal/health"
 )
 
 var causeTexts = [NumCauses]string{
@@ -47,52 +49,64 @@ func (l *Ledger) Details() []string {
 	return list
 }
 
-// lossAdvice returns the advice about lost messages for the first of the edge's exports that has
-// such advice.
-func (e *Edge) lossAdvice(now time.Time) string {
+// losses lists what has gone wrong with the edge's messages. It holds with and without a link.
+func (e *Edge) losses(now time.Time) (list health.List) {
 	for i := range e.Exports {
-		if advice := e.Exports[i].lossAdvice(now); advice != "" {
-			return advice
-		}
+		list = append(list, e.Exports[i].losses(now)...)
 	}
-	return e.MQTTLoss.Advice(now)
+	return slices.Concat(list, e.MQTTLoss.Conditions(now), e.importLosses(now))
 }
 
-// lossAdvice returns what to do about the export's latest loss or refusal of the last day, or "".
-func (x *Export) lossAdvice(now time.Time) string {
+func (x *Export) object() health.Object {
+	return health.Object{Type: "export", Name: x.Target()}
+}
+
+// losses lists the recent events in the export's ledger. The latest loss comes first. Events that have lost
+// nothing end with their export or rule.
+func (x *Export) losses(now time.Time) (list health.List) {
 	l := x.Counts()
-	cause, latest := Other, Count{}
-	for c, n := range l.Lost {
-		if n.Recent(now) && (latest.Msgs == 0 || n.Last.After(latest.Last)) {
-			cause, latest = Cause(c), n
+	add := func(n Count, c health.Condition) { list.Add(c.Of(x.object()).Occurred(n.Msgs, n.Last)) }
+	for cause, n := range l.Lost {
+		switch {
+		case !n.Recent(now):
+		case Cause(cause) == HubDamaged:
+			add(n, health.ExportDamaged.New("%s", damageAdvice(n.Msgs, x.To)))
+		default:
+			add(n, health.ExportLost.New("%s", x.lossAdvice(Cause(cause), n.Msgs)))
 		}
 	}
-	if latest.Msgs == 0 {
-		if l.Surplus.Recent(now) {
-			return fmt.Sprintf("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), plural(l.Surplus.Msgs, "message", "messages"))
-		}
-		if l.Refused.Recent(now) {
-			return fmt.Sprintf("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(l.Refused.Msgs, "message has", "messages have"))
-		}
-		if l.Stale.Recent(now) {
-			return fmt.Sprintf("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, plural(l.Stale.Msgs, "key", "keys"))
-		}
-		if l.Readings.Unreadable.Recent(now) {
-			return x.unreadableAdvice(&l.Readings)
-		}
-		return x.unmatchedAdvice(&l.Readings)
+	slices.SortStableFunc(list, func(a, b health.Condition) int { return b.Last.Compare(a.Last) })
+	if n := l.Surplus; n.Recent(now) {
+		add(n, health.ExportSurplus.New("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), plural(n.Msgs, "message", "messages")))
 	}
-	if advice := x.ruleLossAdvice(cause, latest.Msgs); advice != "" {
+	if n := l.Refused; n.Recent(now) && !x.Retired {
+		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(n.Msgs, "message has", "messages have")))
+	}
+	if n := l.Stale; n.Recent(now) {
+		add(n, health.StaleKeys.New("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, plural(n.Msgs, "key", "keys")))
+	}
+	if n := l.Readings.Unreadable; n.Recent(now) && !x.Retired && !l.Readings.LastUnreadable.FormerRule {
+		add(n, health.ReadingsUnreadable.New("%s", x.unreadableAdvice(&l.Readings)))
+	}
+	if fields := l.Readings.Unmatched; fields != "" && !x.Retired {
+		list.Add(health.RuleUnmatched.New("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), fields).Of(x.object()))
+	}
+	return list
+}
+
+// lossAdvice returns what to do about messages that the export has lost.
+func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
+	if advice := x.ruleLossAdvice(cause, msgs); advice != "" {
 		return advice
 	}
-	n := plural(latest.Msgs, "message", "messages")
+	n := plural(msgs, "message", "messages")
 	they, were := "they", "were"
-	if latest.Msgs == 1 {
+	if msgs == 1 {
 		they, were = "it", "was"
 	}
 	switch cause {
 	case Dropped:
-		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(latest.Msgs, "message has", "messages have"))
+		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(msgs, "message has", "messages have"))
 	case Deleted:
 		return fmt.Sprintf("Find out who purged or deleted %s at the edge, unless a restart has emptied it as a memory stream: %s had not reached the hub.", x.Label(), n)
 	case Damaged:
@@ -105,8 +119,6 @@ func (x *Export) lossAdvice(now time.Time) string {
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s. If keep is long enough, the edge has lost its copies, as by its own restore.", x.To, n)
 	case HubDeleted:
 		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
-	case HubDamaged:
-		return damageAdvice(latest.Msgs, x.To)
 	case StaleKeys:
 		return fmt.Sprintf("Look in %s at the hub for keys that the edge has deleted: %s expired or %s purged unsent.", x.To, n, were)
 	case EdgeRestored:
@@ -121,17 +133,26 @@ func damageAdvice(msgs uint64, stream string) string {
 	return fmt.Sprintf("Check the hub's disk: damage has taken %s of %s.", plural(msgs, "message", "messages"), stream)
 }
 
-// DamageAdvice returns what to do about a hub's stream that has lost messages within the last day.
-// It returns "" if there is no such loss, or if the advice for an edge names it.
-func (r *Report) DamageAdvice(s *Stream) string {
-	if !s.Damaged.Recent(r.Time) {
-		return ""
+// streamDamage lists the hub's streams that have recently lost messages, and sets their advice. It omits a
+// loss that an edge's condition names.
+func (r *Report) streamDamage() (list health.List) {
+	for i := range r.Hub.Streams {
+		s := &r.Hub.Streams[i]
+		s.Advice = ""
+		names := func(c health.Condition) bool {
+			return c.Code == health.ExportDamaged && c.Object.Name == s.Name && c.Count == s.Damaged.Msgs
+		}
+		if !s.Damaged.Recent(r.Time) || slices.ContainsFunc(r.Edges, func(e Edge) bool { return slices.ContainsFunc(e.Conditions, names) }) {
+			continue
+		}
+		c := health.StreamDamaged.New("%s", damageAdvice(s.Damaged.Msgs, s.Name))
+		c = c.Of(health.Object{Type: "stream", Account: s.Account, Name: s.Name}).Occurred(s.Damaged.Msgs, s.Damaged.Last)
+		if !r.Acks.Cover(c) {
+			s.Advice = c.Text
+		}
+		list.Add(c)
 	}
-	advice := damageAdvice(s.Damaged.Msgs, s.Name)
-	if slices.ContainsFunc(r.Edges, func(e Edge) bool { return e.Act && e.Advice == advice }) {
-		return ""
-	}
-	return advice
+	return r.Acks.Apply(list)
 }
 
 // plural formats n with the words that agree with it.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"petiole/internal/health"
 )
 
 // MQTTLoss counts the MQTT messages that a server has acknowledged and then dropped. The count begins again
@@ -18,7 +20,7 @@ type MQTTLoss struct {
 
 // Recent reports whether the loss still needs an operator's attention. l may be nil.
 func (l *MQTTLoss) Recent(now time.Time) bool {
-	return l != nil && (l.Msgs > 0 || l.AtLeast) && now.Sub(l.Last) < recentLoss
+	return l != nil && (l.Msgs > 0 || l.AtLeast) && now.Sub(l.Last) < health.Day
 }
 
 // Alike reports whether next adds little to l. Both may be nil.
@@ -57,4 +59,14 @@ func (l *MQTTLoss) Advice(now time.Time) string {
 		what += ", and more may have been lost at a restart or a failover"
 	}
 	return fmt.Sprintf("%s: %s.", cmp.Or(mqttRemedies[l.Cause], "Look for MQTT in its log"), what)
+}
+
+// Conditions returns a loss of the last day. l may be nil.
+func (l *MQTTLoss) Conditions(now time.Time) health.List {
+	if !l.Recent(now) {
+		return nil
+	}
+	c := health.MQTTLost.New("%s", l.Advice(now)).Occurred(l.Msgs, l.Last)
+	c.AtLeast = l.AtLeast
+	return health.List{c}
 }

@@ -41,6 +41,8 @@ type Readings struct {
 type Unreadable struct {
 	Seq    uint64 `json:"seq"`    // in the stream of readings
 	Reason string `json:"reason"` // goes to the hub, so it must not quote the reading
+	// FormerRule says that the rule has changed since.
+	FormerRule bool `json:"former_rule,omitempty"`
 }
 
 // Reduced returns how many readings the rule has handled.
@@ -128,14 +130,6 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
 	}
 	return advice
-}
-
-// unmatchedAdvice returns what to do about fields that the export's rule has never found, or "".
-func (x *Export) unmatchedAdvice(r *Readings) string {
-	if r.Unmatched == "" || x.Retired {
-		return ""
-	}
-	return fmt.Sprintf("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), r.Unmatched)
 }
 
 // ruleLossAdvice returns the advice for a loss that means something else with a rule, or "".

@@ -21,7 +21,7 @@ func TestAdviceForARulesLosses(t *testing.T) {
 		now, x, l := time.Now(), Export{Stream: c.stream, To: c.to}, Ledger{}
 		l.Lost[c.cause].Add(2, now)
 		x.SetLedger(l)
-		if got := x.lossAdvice(now); !strings.Contains(got, c.want) {
+		if got := x.losses(now)[0].Text; !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

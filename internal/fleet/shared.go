@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
+
+	"petiole/internal/health"
 )
 
 const (
@@ -14,53 +15,65 @@ const (
 	together = 2 * time.Minute
 )
 
-// share finds the causes that many edges have in common, and puts each into r.Advice once. The edges
-// must have their verdicts.
-func (r *Report) share() {
-	r.Advice = nil
+// judgeFleet sets the conditions of the fleet as a whole. The edges must have their verdicts.
+func (r *Report) judgeFleet() {
+	r.Conditions, r.Advice = nil, nil
 	if r.Unsaved != "" {
-		r.Advice = append(r.Advice, r.Unsaved)
+		r.Conditions.Add(health.FleetUnsaved.New("%s", r.Unsaved))
 	}
 	if r.Rollout != nil && r.Rollout.Trouble != "" {
-		r.Advice = append(r.Advice, r.Rollout.Trouble)
+		r.Conditions.Add(health.RolloutStopped.New("%s", r.Rollout.Trouble))
 	}
 	r.shareSilence()
+	r.shareCauses()
+	for _, c := range r.Conditions {
+		r.Advice = append(r.Advice, c.Text)
+	}
+	r.Conditions = append(r.Conditions, r.streamDamage()...)
+}
+
+// shareCauses adds one condition for each cause that many edges have in common.
+func (r *Report) shareCauses() {
 	groups := map[string][]*Edge{}
 	for i := range r.Edges {
-		if e := &r.Edges[i]; e.Act && !e.Shared && !e.Stranger {
-			groups[e.cause()] = append(groups[e.cause()], e)
+		e := &r.Edges[i]
+		for _, c := range e.Conditions {
+			if advice := sharedAdvice(c); advice != "" {
+				groups[advice] = append(groups[advice], e)
+			}
 		}
 	}
-	for _, cause := range slices.Sorted(maps.Keys(groups)) {
-		if group := groups[cause]; cause != "" && len(group) >= minShared {
-			for _, e := range group {
-				e.Shared = true
-			}
-			r.Advice = append(r.Advice, fmt.Sprintf("%s This affects %s edges, such as %s.", cause, Number(uint64(len(group))), group[0].Name))
+	for _, advice := range slices.Sorted(maps.Keys(groups)) {
+		group := slices.Compact(groups[advice])
+		if len(group) < minShared {
+			continue
 		}
+		for _, e := range group {
+			for i, c := range e.Conditions {
+				e.Conditions[i].Shared = c.Shared || sharedAdvice(c) == advice
+			}
+			e.Shared = e.Conditions[0].Shared
+		}
+		r.Conditions.Add(health.SharedCause.New("%s This affects %s edges, such as %s.", advice, Number(uint64(len(group))), group[0].Name))
 	}
 }
 
-// cause returns the advice that fits the edge's verdict if many edges have it, or "".
-func (e *Edge) cause() string {
-	if strings.HasPrefix(e.Advice, hubClockAdvice) || strings.HasPrefix(e.Advice, hubNodeAdvice) {
-		return e.Advice
-	}
-	if e.Obstacle != "" && strings.Contains(e.Advice, e.Obstacle) {
-		return fmt.Sprintf("Look at the links to the hub: %s.", e.Obstacle)
-	}
-	if !e.Online && e.Refused != "" {
-		return fmt.Sprintf("Look at why the hub refuses edges: %s.", strings.TrimSuffix(e.Refused, "."))
-	}
-	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Error != "" && strings.Contains(e.Advice, strings.TrimSuffix(x.Error, ".")) {
-			return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", x.Target(), strings.TrimSuffix(x.Error, "."))
-		}
-	}
-	for i := range e.Imports {
-		if im := &e.Imports[i]; im.Problem() != "" && e.Advice == e.importAdvice() {
-			return fmt.Sprintf("Look at the imports of the hub's stream %s. Each edge says: %s.", im.Stream, strings.TrimSuffix(im.Problem(), "."))
-		}
+// sharedAdvice returns the advice that fits an edge's condition if many edges have it. It returns "" unless
+// the cause is then likely to be at the hub.
+func sharedAdvice(c health.Condition) string {
+	switch cause := sentence(c.Cause); {
+	case !c.Fails():
+	case c.Code == health.HubClockWrong, c.Code == health.LinkNodeDown:
+		return c.Text
+	case cause == "":
+	case c.Code == health.LinkObstacle:
+		return fmt.Sprintf("Look at the links to the hub: %s.", cause)
+	case c.Code == health.LinkRefused:
+		return fmt.Sprintf("Look at why the hub refuses edges: %s.", cause)
+	case c.Code == health.ExportFailing:
+		return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", c.Object.Name, cause)
+	case c.Code == health.ImportFailing, c.Code == health.ImportLost, c.Code == health.ImportRepeats:
+		return fmt.Sprintf("Look at the imports of the hub's stream %s. Each edge says: %s.", c.Object.Name, cause)
 	}
 	return ""
 }
@@ -74,7 +87,7 @@ func (r *Report) shareSilence() {
 		switch e := &r.Edges[i]; {
 		case e.Online:
 			online++
-		case e.State == Silent && e.cause() == "":
+		case e.Conditions.Has(health.LinkDown):
 			silent = append(silent, e)
 			if e.Seen.After(last) {
 				last = e.Seen
@@ -88,6 +101,7 @@ func (r *Report) shareSilence() {
 	}
 	for _, e := range silent {
 		e.Shared, e.Advice = true, "Check the hub's network first: most edges fell silent together."
+		e.Conditions[0].Shared, e.Conditions[0].Text = true, e.Advice
 	}
-	r.Advice = append(r.Advice, fmt.Sprintf("Check the hub's own network, address, firewall and name: %s edges fell silent together.", Number(uint64(len(silent)))))
+	r.Conditions.Add(health.SharedCause.New("Check the hub's own network, address, firewall and name: %s edges fell silent together.", Number(uint64(len(silent)))))
 }

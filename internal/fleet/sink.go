@@ -1,6 +1,10 @@
 package fleet
 
-import "time"
+import (
+	"time"
+
+	"petiole/internal/health"
+)
 
 // Sink is what one node of a hub knows about a sink, which writes a stream into a table or a
 // directory. Its texts are safe for terminals, and contain no password.
@@ -28,7 +32,20 @@ type Sink struct {
 	Events []SinkEvent `json:"events,omitempty"`
 
 	Summary  string   `json:"summary"`            // the backlog, the totals and the error, in one line
-	Problems []string `json:"problems,omitempty"` // what fails `status --check`
+	Problems []string `json:"problems,omitempty"` // the texts of the failing Conditions
+
+	Conditions health.List `json:"-"`
+}
+
+// SetConditions sets Conditions and Problems.
+func (s *Sink) SetConditions(list health.List) {
+	s.Conditions, s.Problems = list, nil
+	for i, c := range list {
+		list[i].Object = health.Object{Type: "sink", Account: s.Account, Name: s.Name}
+		if c.Fails() {
+			s.Problems = append(s.Problems, c.Text)
+		}
+	}
 }
 
 // SinkEvent is a gap, a restore or another fact that readers of a sink's rows should know.

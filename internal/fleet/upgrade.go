@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"petiole/internal/health"
 )
 
 // UpgradeState is an edge's step in an upgrade from the hub.
@@ -52,19 +54,18 @@ type Upgrade struct {
 	Unserved bool      `json:"unserved,omitempty"` // at the hub: the edge waits, because its node lacks the release
 }
 
-// advice says what to do about a downgrade that was not ordered, or returns "". A rollback counts for
-// a day, as a loss does. At the hub the rollout reports it. u may be nil.
-func (u *Upgrade) advice(now time.Time) string {
+// conditions reports a downgrade that was not ordered. u may be nil.
+func (u *Upgrade) conditions(now time.Time) (list health.List) {
 	switch {
 	case u == nil:
 	case u.Missing != "":
-		return fmt.Sprintf("Upgrade it again, or install the package of %s: that release is missing, damaged or cannot start, so %s runs.", u.Missing, u.Running)
-	case withoutDetail(u.Reason) == RollbackWaits:
-		return "Do not restart it, but mend what `edge upgrade` shows there: " + RollbackWaits + "."
-	case u.State == UpgradeFailed && now.Sub(u.Failed).Abs() < 24*time.Hour:
-		return fmt.Sprintf("Tell the hub's operator that the upgrade to %s has failed: %s.", u.Version, withoutDetail(u.Reason))
+		list.Add(health.ReleaseMissing.New("Upgrade it again, or install the package of %s: that release is missing, damaged or cannot start, so %s runs.", u.Missing, u.Running))
+	case withoutDetail(u.Reason) == RollbackWaits: // the phrase is a constant of the link
+		list.Add(health.RollbackWaits.New("Do not restart it, but mend what `edge upgrade` shows there: %s.", RollbackWaits))
+	case u.State == UpgradeFailed && now.Sub(u.Failed).Abs() < health.Day:
+		list.Add(health.UpgradeFailed.New("Tell the hub's operator that the upgrade to %s has failed: %s.", u.Version, withoutDetail(u.Reason)).Occurred(1, u.Failed))
 	}
-	return ""
+	return list
 }
 
 // WithoutDetail returns a copy whose reason has no detail. u may be nil.

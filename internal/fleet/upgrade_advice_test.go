@@ -22,8 +22,8 @@ func TestSilentOnTrial(t *testing.T) {
 func TestRollbackCountsForADay(t *testing.T) {
 	u := &Upgrade{State: UpgradeFailed, Failed: time.Now()}
 	for age, want := range map[time.Duration]bool{time.Hour: true, 25 * time.Hour: false} {
-		if got := u.advice(u.Failed.Add(age)); (got != "") != want {
-			t.Errorf("after %v: %q", age, got)
+		if got := u.conditions(u.Failed.Add(age)); (len(got) > 0) != want {
+			t.Errorf("after %v: %v", age, got)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/escape"
-	"petiole/internal/ops/admin"
+	"petiole/internal/health"
 	"petiole/internal/subject"
 )
 
@@ -39,7 +39,7 @@ func (u *Uplink) stopConsumers(c *config.Config) {
 }
 
 // stoppedConsumers names the consumers that stopConsumers has stopped.
-func (u *Uplink) stoppedConsumers() (list []admin.Trouble) {
+func (u *Uplink) stoppedConsumers() (list health.List) {
 	var texts []string
 	for _, x := range u.node.Config().Exports {
 		a, _ := u.node.Broker.Lookup(cmp.Or(x.Account, accounts.Global))
@@ -54,7 +54,7 @@ func (u *Uplink) stoppedConsumers() (list []admin.Trouble) {
 	}
 	slices.Sort(texts)
 	for _, text := range slices.Compact(texts) {
-		list = append(list, admin.Trouble{Text: escape.Line(text)})
+		list.Add(health.ConsumerStopped.New("%s", escape.Line(text)))
 	}
 	return list
 }

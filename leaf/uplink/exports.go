@@ -3,7 +3,6 @@ package uplink
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"reflect"
 	"slices"
 	"sync"
@@ -11,8 +10,8 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
-	"petiole/internal/ops/admin"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )
@@ -35,19 +34,17 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 }
 
 // strandedExports names an export by subject, or a domain, in an account that no client can publish in.
-func strandedExports(c *config.Config) []admin.Trouble {
+func strandedExports(c *config.Config) health.List {
 	if c.PlanWarning() != "" { // the plan's status reports it
 		return nil
 	}
 	for _, e := range c.Exports {
 		if account := cmp.Or(e.Account, accounts.Global); e.Stream == "" && !c.Reachable(account) {
-			text := fmt.Sprintf("the export to %s takes nothing, because account %s has no users: give the export the `account` of its publishers", e.To, account)
-			return []admin.Trouble{{Text: text}}
+			return health.List{health.LinkSetup.New("the export to %s takes nothing, because account %s has no users: give the export the `account` of its publishers", e.To, account)}
 		}
 	}
 	if account := cmp.Or(c.Link.Account, accounts.Global); c.Link.UsesDomains() && !c.Reachable(account) {
-		text := fmt.Sprintf("manage and hub_api serve the account %s, which has no users: name the clients' account with `link { account }`", account)
-		return []admin.Trouble{{Text: text}}
+		return health.List{health.LinkSetup.New("manage and hub_api serve the account %s, which has no users: name the clients' account with `link { account }`", account)}
 	}
 	return nil
 }

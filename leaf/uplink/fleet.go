@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/sync/link"
 )
 
@@ -29,5 +30,20 @@ func (u *Uplink) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
 		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},
+	}
+}
+
+// conditionsForHub returns [link.EdgeOptions.Conditions]. A text becomes the detail if the hub may see it.
+func (u *Uplink) conditionsForHub() func() (health.List, bool) {
+	conditions := u.node.WatchConditions()
+	return func() (health.List, bool) {
+		list, ok := conditions()
+		for i, c := range list {
+			known := c.Code.Has(health.Link) && c.IsEvent() || c.Text == c.Code.Plain().Text // from the figures, or from the table
+			if !known {
+				list[i].Detail = logPolicy(u.node.Config()).Detail(c.Text)
+			}
+		}
+		return list, ok
 	}
 }

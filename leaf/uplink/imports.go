@@ -4,8 +4,8 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
-	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 	"petiole/sync/transfer"
 )
@@ -40,10 +40,10 @@ func (i importsEdge) close() {
 }
 
 // problems names the imports whose writes circle through a remote.
-func (i importsEdge) problems() (list []admin.Trouble) {
+func (i importsEdge) problems() (list health.List) {
 	for _, stream := range i.Echoing() {
-		list = append(list, admin.Trouble{Text: "a remote leads to the hub, which stores some writes to the import " + stream + " twice, so the remote's messages are not written for 10 minutes: " +
-			"remove the remote, or put the import's subjects into its deny_exports and deny_imports"})
+		list.Add(health.LeafRepeats.New("a remote leads to the hub, which stores some writes to the import %s twice, so the remote's messages are not written for 10 minutes: "+
+			"remove the remote, or put the import's subjects into its deny_exports and deny_imports", stream))
 	}
 	return list
 }

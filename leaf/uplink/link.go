@@ -14,6 +14,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/protocol/httpproxy"
 	"petiole/storage"
@@ -165,6 +166,8 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		MQTTLoss: u.node.MQTTLoss,
 		TCP:      &tcp.Carrier{Network: via, Count: meter.Count},
 		Log:      u.node.Log,
+
+		Conditions: u.conditionsForHub(), Acknowledge: u.node.AcceptAcks,
 	})
 	if err != nil {
 		meter.Close()
@@ -181,7 +184,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	u.link.Store(l)
 	return &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
-		Problems: func() []admin.Trouble {
+		Problems: func() health.List {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), imports.problems())
 		},
 		Review: live.Refresh, // a reload may have changed max_payload

@@ -6,20 +6,20 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
 	"petiole/internal/ops/upgrader"
+	"petiole/internal/retry"
+	"petiole/sync/feed"
 	"petiole/sync/transfer"
 )
 
 // backlogAge is the age from which waiting messages are a backlog. A busy stream always has younger ones.
 const backlogAge = 5 * time.Second
-
-// noRoom begins the error of an import that the hub's stream has outgrown.
-const noRoom = "the import has no room"
 
 // Health names the parts as earlier versions did, because a trial compares them with its fallback's.
 // Those that the hub, the budget, a schedule or an import's room holds back are no faults, because the fallback would wait too.
@@ -35,9 +35,12 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 		}
 	}
 	st, l := e.node.Status(), e.link.Load()
-	hubRefuses := func(text string) bool { return text != "" && l != nil && l.imports.HubRefuses(text) }
+	faulty := map[health.Object]bool{}
+	for _, c := range st.Conditions.With(health.Trial) {
+		faulty[c.Object] = true
+	}
 	cutOff := l != nil && l.meter.Fleet().StopsBulk() || e.plans.changedOnTrial.Load() // a copy of the hub's stream then names no cause
-	add("storing messages", st.JetStream.Space.Full || st.JetStream.Limit != "", false)
+	add("storing messages", faulty[health.Object{}], false)
 	d := st.JetStream.Damage
 	h.Damaged = d.Repairs+d.LostMsgs+d.Consumers+d.LostRecords+d.Positions > 0 // a quarantined stream is a fault of its own
 	for _, name := range slices.Sorted(maps.Keys(st.Listen)) {
@@ -50,18 +53,17 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 		add("live "+entry.String(), false, false)
 	}
 	for _, s := range st.JetStream.Streams {
-		add("stream "+s.Label(), s.State != "", false)
+		add("stream "+s.Label(), faulty[s.Object("")], false)
 		for _, c := range s.Copies {
-			external := strings.Contains(c.Origin, " at ") // a stream's name has no blank
-			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), c.Error != "", hubRefuses(c.Error) || strings.Contains(c.Error, noRoom) || external && cutOff)
+			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), faulty[s.Object(c.Origin)], feed.HeldBack(c.Cause) || c.External && cutOff)
 		}
 	}
 	for _, im := range st.Imports {
-		add("import "+im.Stream, im.Error != "", hubRefuses(im.Error) || im.Paused != "" || strings.Contains(im.Error, noRoom))
+		add("import "+im.Stream, im.Error != "", feed.HeldBack(im.Cause) || im.Paused != "") // without a link it has no condition, and does not work either
 	}
 	if st.LeafNodes != nil {
-		for i, r := range st.LeafNodes.Remotes {
-			add(fmt.Sprintf("remote %d of leafnodes", i+1), !r.Connected, false) // its URL may change with each attempt
+		for i := range st.LeafNodes.Remotes {
+			add(fmt.Sprintf("remote %d of leafnodes", i+1), faulty[admin.RemoteObject(i)], false)
 		}
 	}
 	if st.Hub == nil { // the link restarts
@@ -98,10 +100,7 @@ func (e upgradedEdge) waiting(age time.Duration) string {
 // pollUntil returns when done reports true, or ctx ends.
 func pollUntil(ctx context.Context, done func() bool) {
 	for ctx.Err() == nil && !done() {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-		}
+		retry.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

@@ -22,6 +22,8 @@ type reducerTotals struct {
 	Mixed    int64          `json:"mixed,omitempty"`  // likewise
 	// UnreadableAt is the arrival of the last unreadable reading, in Unix nanoseconds.
 	UnreadableAt int64 `json:"unreadable_at,omitempty"`
+	// Rule is the rule in force. It is empty once that has ended, and before 0.5.
+	Rule string `json:"rule,omitempty"`
 }
 
 func (r *Reduction) totals() reducerTotals {
@@ -36,6 +38,7 @@ func (r *Reduction) totals() reducerTotals {
 	t.Readings.LastUnreadable.Seq, t.Readings.LastUnreadable.Reason = c.LastUnreadable.Seq, c.LastUnreadable.Reason
 	if r.core != nil && !r.Ended {
 		t.Readings.Unmatched = display.Shorten(r.core.Unmatched(), 200) // it must fit a report
+		t.Rule = r.core.Rule().String()
 	}
 	return t
 }
@@ -56,6 +59,9 @@ func (t *reducerTotals) update(next reducerTotals) {
 		unreadable.Last = fleet.Second(time.Now())
 	} else if unreadable.Msgs > 0 {
 		unreadable.Last, unreadable.Heard = had.Last, had.Heard
+		if t.Readings.LastUnreadable.FormerRule || t.Rule != "" && t.Rule != next.Rule {
+			next.Readings.LastUnreadable.FormerRule = true
+		}
 	}
 	*t = next
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/retry"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
@@ -47,7 +47,7 @@ var errAgain = fmt.Errorf("the feed has ended: %w", context.Canceled)
 
 var errOldHub = unsuitable("the hub cannot serve imports yet: upgrade it")
 
-// unsuitableError is a fault of the hub or its stream that the edge finds. It counts as the hub's refusal.
+// unsuitableError is the hub's refusal, or a fault of the hub or its stream that the edge finds.
 type unsuitableError struct{ error }
 
 func unsuitable(format string, args ...any) error {
@@ -92,7 +92,6 @@ type Edge struct {
 	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
 	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
 	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
-	refusals sync.Map                            // the hub's reason for each copy that it refuses, by copyKey
 	chunks   chunkWatch
 	recent   recentWrites
 	retries  *rate.Limiter // see stoppedRetry
@@ -212,7 +211,6 @@ func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, erro
 	f := &edgeFeed{edge: e, req: req, state: state, isImport: isImport}
 	err := f.open(ctx)
 	if err == nil {
-		e.refusals.Delete(keyOf(req))
 		e.follow(req, false)
 		return f, nil
 	}
@@ -280,20 +278,17 @@ func (e *Edge) reopenFor(prefixes ...string) {
 func plain(err error) error {
 	if fe, ok := errors.AsType[*frame.Error](err); ok && fe.Code == frame.CodeMoved {
 		return errAgain
+	} else if ok && fe.Code.Refusal() {
+		return unsuitable("%s", fe.Text)
 	} else if ok {
 		return errors.New(fe.Text)
 	}
 	return err
 }
 
-// HubRefuses reports whether the error in the status of an import, mirror or source is a refusal by the hub.
-func (e *Edge) HubRefuses(text string) bool {
-	for _, reason := range e.refusals.Range {
-		if strings.Contains(text, reason.(string)) {
-			return true
-		}
-	}
-	return false
+// HeldBack reports whether the cause of a copy's error is the hub's refusal, or an import's lack of room.
+func HeldBack(cause error) bool {
+	return errors.As(cause, new(unsuitableError)) || service.LacksRoom(cause)
 }
 
 // Release implements [origin.Provider]. There is little to release, because the hub stores no state
@@ -301,7 +296,6 @@ func (e *Edge) HubRefuses(text string) bool {
 func (e *Edge) Release(_ context.Context, req *origin.Request) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.refusals.Delete(keyOf(req))
 	delete(e.followed, keyOf(req))
 	if state := e.copies[keyOf(req)]; state != nil {
 		state.forget()

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -60,12 +61,12 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		im := fleet.Import{
 			Stream: st.Stream, Filter: st.Filter, Current: st.State == Current, Building: st.State == Building,
 			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept,
-			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed,
+			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed, LostAt: st.LostAt, RepeatsAt: st.RepeatsAt,
 		}
 		if !im.Current {
 			im.Oldest = st.CurrentAt.Round(0)
 		}
-		if !strings.Contains(st.Error, session.ErrNoLink.Error()) { // the fleet view shows a missing link once, for the whole edge
+		if !errors.Is(st.Cause, session.ErrNoLink) { // the fleet view shows a missing link once, for the whole edge
 			im.Error = escape.Line(st.Error)
 		}
 		if st.Readable {

@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
@@ -398,10 +399,14 @@ type Status struct {
 	Repeats  uint64 `json:"repeats,omitempty"`  // see [api.ImportState]; shown for a day
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
+
+	// These fields do not leave the program.
+	Cause             error     `json:"-"` // why the feed fails, if Error says that
+	LostAt, RepeatsAt time.Time `json:"-"`
 }
 
 // lossShown is how long the status shows the messages that an import has lost.
-const lossShown = 24 * time.Hour
+const lossShown = health.Day
 
 // recentLoss returns the number of messages that the rebuilds of an import have lost within lossShown.
 func recentLoss(st *jetstream.Stream) uint64 {
@@ -426,7 +431,8 @@ func (e *Edge) Status() (list []Status) {
 			has := st.State()
 			list = append(list, Status{
 				Stream: st.Name(), State: Offline, Readable: true, Messages: has.Msgs, Bytes: has.Bytes, Through: has.Last, Lost: recentLoss(st),
-				Error: "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
+				LostAt: time.Unix(st.SharedConfig().Import.Local.LostAt, 0),
+				Error:  "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
 			})
 		}
 	}
@@ -482,7 +488,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	if st := cmp.Or(hidden, visible); st != nil {
 		c := st.Copies()[0]
 		if s.Lag = c.Lag; c.Error != nil {
-			s.Error = c.Error.Description
+			s.Error, s.Cause = c.Error.Description, c.Cause
 		}
 	}
 	if visible != nil {
@@ -497,12 +503,15 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		}
 		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
 		if local := visible.SharedConfig().Import.Local; time.Since(time.Unix(local.RepeatsAt, 0)).Abs() < lossShown {
-			s.Repeats = local.Repeats
+			s.Repeats, s.RepeatsAt = local.Repeats, time.Unix(local.RepeatsAt, 0)
+		}
+		if s.Lost > 0 {
+			s.LostAt = time.Unix(visible.SharedConfig().Import.Local.LostAt, 0)
 		}
 	}
 	switch s.CurrentAt = state.equalAt; {
 	case state.waits != nil:
-		s.Error = state.waits.Error()
+		s.Error, s.Cause = state.waits.Error(), state.waits
 	case hidden != nil || !usable:
 		s.State = Building
 	case s.Paused != "": // the edge does not hear of changes

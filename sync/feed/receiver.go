@@ -503,9 +503,6 @@ func (f *edgeFeed) fail(ctx context.Context, err error) {
 		f.state.retry.Next(minRetry, most)
 		f.refused = code != frame.CodeNone
 		f.edge.follow(f.req, f.refused && code != frame.CodeDenied)
-		if code.Refusal() || errors.As(err, new(unsuitableError)) {
-			f.edge.refusals.Store(keyOf(f.req), plain(err).Error())
-		}
 	}
 }
 

@@ -108,9 +108,9 @@ func (e *Edge) withRemovals(list []Status) []Status {
 			continue
 		}
 		if i := slices.IndexFunc(list, func(s Status) bool { return s.Stream == r.Stream }); i >= 0 {
-			list[i].Lost += r.Lost
+			list[i].Lost, list[i].LostAt = list[i].Lost+r.Lost, r.At
 		} else {
-			list = append(list, Status{Stream: r.Stream, State: Removed, Lost: r.Lost})
+			list = append(list, Status{Stream: r.Stream, State: Removed, Lost: r.Lost, LostAt: r.At})
 		}
 	}
 	return list

@@ -137,6 +137,8 @@ const (
 	FeatureInquiry uint64 = 1 << 25
 	// FeatureRules says that this end knows exports with a rule, and the reports about their readings.
 	FeatureRules uint64 = 1 << 26
+	// FeatureConditions says that the edge reports its conditions, and takes the hub's acknowledgements.
+	FeatureConditions uint64 = 1 << 30
 )
 
 // Type says what a frame holds.

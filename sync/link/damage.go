@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/budget"
+	"petiole/sync/report"
 )
 
 // topicDamage is the hub's notice of messages that it has lost to damage. Its data is
@@ -20,6 +21,11 @@ func (h *Hub) NotifyDamage(n fleet.DamageNotice) bool {
 // NotifyUse is NotifyDamage for the count of the monthly budget.
 func (h *Hub) NotifyUse(n fleet.UseNotice) bool {
 	return h.notifyEdge(login{n.Account, n.Edge}, budget.UseTopic, n.Use)
+}
+
+// NotifyAcks is NotifyDamage for acknowledged events.
+func (h *Hub) NotifyAcks(n fleet.AckNotice) bool {
+	return h.notifyEdge(login{n.Account, n.Edge}, report.AckTopic, n.Acks)
 }
 
 func (h *Hub) notifyEdge(edge login, topic string, document any) bool {

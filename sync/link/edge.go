@@ -18,6 +18,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
@@ -62,6 +63,9 @@ type EdgeOptions struct {
 	Origins func() map[string]bool
 	// Copies returns [fleet.Edge.FailingCopy], for reports to the hub. It may be nil.
 	Copies func() string
+	// Conditions and Acknowledge are as in [report.Options].
+	Conditions  func() (health.List, bool)
+	Acknowledge func(health.Acks)
 	// Budget describes the link's budget, for the status and for reports. It may be nil.
 	Budget func() *fleet.Budget
 	// Urgent reports whether a live entry or an import has high priority. It may be nil.
@@ -181,6 +185,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies,
+		Conditions: o.Conditions, Acknowledge: o.Acknowledge,
 	})
 	return e, nil
 }

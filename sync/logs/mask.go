@@ -35,12 +35,20 @@ type Policy struct {
 	Secrets []string
 }
 
+// Detail returns as much of a text as the hub may see, which may be nothing.
+func (p *Policy) Detail(text string) string {
+	if !p.Share || p.Strict {
+		return ""
+	}
+	return newMasker(p.Secrets).mask(text)
+}
+
 // Reason returns a constant phrase, with as much of the detail as the hub may see.
 func (p *Policy) Reason(phrase, detail string) string {
-	if !p.Share || p.Strict || detail == "" {
-		return phrase
+	if detail := p.Detail(detail); detail != "" {
+		return cut(phrase+": "+detail, maxLine)
 	}
-	return cut(phrase+": "+newMasker(p.Secrets).mask(detail), maxLine)
+	return phrase
 }
 
 // secretNames are the names of secrets, as in a configuration, a CONNECT or a header.

@@ -18,25 +18,29 @@ import (
 
 // Collector holds the latest reports that an edge has sent on one connection.
 type Collector struct {
-	mu      sync.Mutex
-	wire    frame.ReportDecoder
-	disk    *fleet.Disk
-	errors  []fleet.Error
-	live    []fleet.Live
-	imports []importReport
-	budget  *fleet.Budget
-	mqtt    *fleet.MQTTLoss
-	copies  string      // see fleet.Edge.FailingCopy
-	exports []*document // by export number minus 1; nil: not reported
-	clock   time.Time   // the edge's clock in its last report
-	zone    int
-	at      time.Time // when that report arrived
+	session *session.Session // nil before Attach
+
+	mu         sync.Mutex
+	conditions *fleet.Reported
+	wire       frame.ReportDecoder
+	disk       *fleet.Disk
+	errors     []fleet.Error
+	live       []fleet.Live
+	imports    []importReport
+	budget     *fleet.Budget
+	mqtt       *fleet.MQTTLoss
+	copies     string      // see fleet.Edge.FailingCopy
+	exports    []*document // by export number minus 1; nil: not reported
+	clock      time.Time   // the edge's clock in its last report
+	zone       int
+	at         time.Time // when that report arrived
 }
 
 // Attach registers the collector with a session.
 func (t *Collector) Attach(s *session.Session) {
+	t.session = s
 	s.Register(session.Service{
-		Feature: frame.FeatureReport, Options: frame.FeatureRules,
+		Feature: frame.FeatureReport, Options: frame.FeatureRules | frame.FeatureConditions, Prompt: []string{AckTopic},
 		Frames:   map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport},
 		Requests: map[string]session.Responder{topicFinish: func(context.Context, string, []byte) ([]byte, error) { return nil, nil }},
 	})
@@ -53,6 +57,10 @@ func (t *Collector) onReport(rest []byte) error {
 	}
 	var r document
 	if json.Unmarshal(doc, &r) != nil {
+		return nil
+	}
+	if r.Export == aboutConditions {
+		t.conditions = acceptConditions(r.Conditions)
 		return nil
 	}
 	if r.Export < 0 || r.Export > frame.MaxOffers {
@@ -112,7 +120,10 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.Clock, e.Budget = t.ahead(now, e.RTT), t.budget
-	e.Zone, e.FailingCopy = t.zone, t.copies
+	e.Zone, e.FailingCopy, e.Reported = t.zone, t.copies, t.conditions
+	if e.Reported == nil && t.session != nil && t.session.Has(frame.FeatureConditions) {
+		e.Reported = &fleet.Reported{Pending: true}
+	}
 	if t.disk != nil {
 		e.Disk = *t.disk
 	}

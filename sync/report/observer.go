@@ -10,6 +10,7 @@ import (
 	"petiole/internal/access/accounts"
 	secrets "petiole/internal/access/secret"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/replay"
@@ -72,16 +73,24 @@ type Options struct {
 	Step      time.Duration          // interval between observations
 	Ping      func() time.Duration   // interval between pings of an idle link
 	Linger    time.Duration          // see [transfer.SenderOptions]
+
+	// Conditions returns a new list of the edge's conditions, the worst first, or false if that is unknown.
+	// Their details go to the hub, and their texts do not. It may be nil.
+	Conditions func() (health.List, bool)
+	// Acknowledge takes the hub's acknowledgements. It must not block, and is required with Conditions.
+	Acknowledge func(health.Acks)
 }
 
 // Observer watches the edge's exports, and keeps its hub informed.
 type Observer struct {
 	opts    Options
 	session atomic.Pointer[session.Session] // the latest session
+	acked   atomic.Bool                     // an acknowledgement has come since the last look at the conditions
 
-	sending sync.Mutex       // guards the next three fields
+	sending sync.Mutex       // guards the next four fields
 	to      *session.Session // the session that has got the reports so far
 	rep     reporter
+	lookout lookout
 	wire    frame.Reporter
 
 	mu     sync.Mutex // guards what follows
@@ -97,11 +106,19 @@ func NewObserver(o Options) *Observer {
 // Attach registers the observer with a session, and sends the next reports there.
 func (o *Observer) Attach(s *session.Session) {
 	s.Register(session.Service{Feature: frame.FeatureReport, Options: frame.FeatureRules})
+	if o.opts.Conditions != nil {
+		s.Register(session.Service{Feature: frame.FeatureConditions, Notices: map[string]func([]byte){AckTopic: o.onAck}})
+	}
 	o.session.Store(s)
 }
 
 // Run observes until ctx ends.
 func (o *Observer) Run(ctx context.Context) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	if o.opts.Conditions != nil {
+		watching.Go(func() { o.watchConditions(ctx) })
+	}
 	step := o.opts.Step
 	tick := time.NewTicker(step)
 	defer tick.Stop()
@@ -146,7 +163,7 @@ func (o *Observer) Run(ctx context.Context) {
 				return nil
 			}
 			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
-			return rep.next(now, o.stateFor(s, now, false), along)
+			return o.withConditions(rep.next(now, o.stateFor(s, now, false), along), now, along)
 		})
 	}
 }
@@ -171,17 +188,22 @@ func (o *Observer) send(s *session.Session, choose func(*reporter) []*document) 
 	o.sending.Lock()
 	defer o.sending.Unlock()
 	if s != o.to {
-		o.to, o.rep, o.wire = s, reporter{}, frame.Reporter{}
+		o.to, o.rep, o.lookout, o.wire = s, reporter{}, lookout{}, frame.Reporter{}
 	}
 	list := choose(&o.rep)
+	o.write(list)
+	return len(list) > 0
+}
+
+// write sends documents to o.to. The caller holds o.sending.
+func (o *Observer) write(list []*document) {
 	for _, r := range list {
 		if doc := r.encode(); doc != nil {
 			report := o.wire.Append(nil, doc)
-			s.Window().Charge(window.Reports, len(report))
-			s.Send(func(b []byte) []byte { return append(b, report...) })
+			o.to.Window().Charge(window.Reports, len(report))
+			o.to.Send(func(b []byte) []byte { return append(b, report...) })
 		}
 	}
-	return len(list) > 0
 }
 
 // stateFor is state in the form that the session's hub knows.

@@ -24,6 +24,7 @@ func readingsChange(r0, r *document) int {
 	switch was, is := a.Readings.Unreadable, b.Readings.Unreadable; {
 	case r0.Status.Reduce != r.Status.Reduce, doubled(a.Stored, b.Stored),
 		doubled(was.Msgs, is.Msgs), is.Recent(r.at) && !was.Recent(r.at),
+		a.Readings.LastUnreadable.FormerRule != b.Readings.LastUnreadable.FormerRule,
 		a.Readings.Unmatched != b.Readings.Unmatched, closed && (b.Readings.Open == 0 || r.at.Sub(r0.at) >= maxRuleDelay),
 		opened, progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
 		return urgent

@@ -19,7 +19,7 @@ import (
 
 // document is a report about the edge itself or about one of its exports. A later one replaces it.
 type document struct {
-	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself.
+	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. See also aboutConditions.
 	Export int           `json:"n"`
 	Status *fleet.Export `json:"export,omitempty"`
 	// Sending is how many of the export's messages stored at the hub came from the stream that is
@@ -39,7 +39,9 @@ type document struct {
 	MQTTLoss    *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
 	FailingCopy string          `json:"failing_copy,omitempty"`
 
-	at time.Time // when the edge observed the export
+	Conditions []condition `json:"conditions,omitempty"`
+
+	at time.Time // when the edge observed the export or the conditions
 }
 
 // topicFinish is the request that follows an edge's last report. Its response is empty.
@@ -236,6 +238,8 @@ func (r *document) encode() []byte {
 			x := *r.Status
 			x.Reduce = display.Shorten(x.Reduce, len(x.Reduce)/2)
 			short.Status = &x
+		case len(r.Conditions) > 1:
+			short.Conditions = shorten(r.Conditions)
 		case len(r.Imports) > len(r.Live):
 			short.Imports = r.Imports[:len(r.Imports)-1]
 		case len(r.Live) > 0:

@@ -47,6 +47,16 @@ test('the verdict comes first, then the worst edge', async t => {
   for (const [act, colour] of colours) assert.equal(colour === accent, act);
 });
 
+test('both pages show every kind of condition', async t => {
+  const { edges: [{ conditions }] } = await (await fetch(url + 'kinds/fleet.json')).json();
+  assert.ok(conditions.length > 50);
+  for (const [path, headline] of [['kinds/#edge=Shop+Bath', '1 to check'], ['edge-kinds/', conditions[0].title]]) {
+    const page = await visit(t, path), all = await text(page, 'body');
+    assert.equal(await text(page, 'h1'), headline);
+    for (const { code, title } of conditions) assert.ok(all.includes(`${code}: ${title.replaceAll('`', '')}`), `${path} lacks ${code}`);
+  }
+});
+
 test('each trouble is told in plain words, to its end', async t => {
   for (const [path, headline, ...wanted] of [
     ['restored/', '1 silent, 1 behind', '1 more to check. 2 of 5 edges are in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],

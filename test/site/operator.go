@@ -8,8 +8,10 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/devices"
+	"petiole/hub/edges"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/leaf/uplink"
 )
@@ -45,6 +47,14 @@ func (m *Machine) Reload() error {
 func (m *Machine) Edges() (r fleet.Report, err error) {
 	err = m.Do(hub.EdgesCommand, nil, &r)
 	return r, err
+}
+
+// Ack does what `edge ack` and `hub ack` do.
+func (m *Machine) Ack(code health.Code) error { return m.Do(admin.AckCommand, code, &health.List{}) }
+
+// AckEdges does what `hub edges ack` does.
+func (m *Machine) AckEdges(pattern string, code health.Code) error {
+	return m.Do(hub.AckCommand, edges.AckRequest{Pattern: pattern, Code: code}, &edges.AckResult{})
 }
 
 // Set does what `hub edges set --force` does.

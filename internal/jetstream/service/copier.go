@@ -402,10 +402,13 @@ type CopyStatus struct {
 	api.StreamSourceInfo
 	// Lost is how many messages, at most, a recent restore of this stream has lost for good.
 	Lost           uint64
+	LostAt         time.Time
 	Position       command.CopyPosition
 	command.Misses // Recent and Repeats are 0 after a day without any
 	// Failing is for how long the driver has had an error.
 	Failing time.Duration
+	// Cause is the error that the field Error describes, or nil if the copy has stopped for good.
+	Cause error
 }
 
 // Label returns the origin stream's name for display, with its API prefix if the stream is in
@@ -437,20 +440,20 @@ func (c *Copier) StatusLocked(src *api.StreamSource) CopyStatus {
 	if d.feed != nil && d.feed.Alive() || d.err == nil && st.Active >= 0 && st.Active < d.heartbeat*5/4 {
 		st.Active = max(st.Active, 0) % time.Second
 	}
-	st.Lost = d.loss.recent()
+	st.Lost, st.LostAt = d.loss.recent(), d.loss.found
 	err := d.err
 	if err != nil {
 		st.Failing = time.Since(d.failedAt)
 	} else if d.feed != nil {
 		err = d.feed.Paused()
 	}
-	if err != nil {
+	if err != nil && st.Error == nil {
 		failed := api.ErrSourceConsumerSetupFailed
 		if d.mirror {
 			failed = api.ErrMirrorConsumerSetupFailed
 		}
 		refused, _ := errors.AsType[*api.Error](err)
-		st.Error = cmp.Or(st.Error, refused, failed.With("err", err))
+		st.Error, st.Cause = cmp.Or(refused, failed.With("err", err)), err
 	}
 	return st
 }

@@ -40,6 +40,9 @@ func (e *noRoomError) Error() string {
 		" to this edge's own: free some space, raise the limit, or filter the import"
 }
 
+// LacksRoom reports whether err says that an import cannot store its next message.
+func LacksRoom(err error) bool { return errors.As(err, new(*noRoomError)) }
+
 // OwnLimit names the limit that the link's settings give to one import.
 const OwnLimit = "max_bytes"
 

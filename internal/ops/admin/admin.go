@@ -21,10 +21,10 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/protocol/network"
 	"petiole/storage/vfs"
 	"petiole/sync/feed"
@@ -37,6 +37,12 @@ const SocketName = "admin.sock"
 
 // statusPath is the URL path of the status document.
 const statusPath = "/v1/status"
+
+// The commands about a program's own conditions.
+const (
+	StatusCommand = "status" // answers with the [Status]; it is for remote callers
+	AckCommand    = "ack"    // takes a [health.Code] or "", and answers with the acknowledged [health.List]
+)
 
 // Status is a running program's description of itself.
 type Status struct {
@@ -96,8 +102,13 @@ type Status struct {
 	Attention []Attention `json:"attention,omitempty"`
 	// HubAdvice names each cause that many edges share.
 	HubAdvice []string `json:"hub_advice,omitempty"`
-	// Problems holds the problems that no other field describes. [Status.Troubles] returns all.
+	// Problems holds the problems that no other field describes.
 	Problems []Trouble `json:"problems,omitempty"`
+	// Expiries lists the program's certificates, and an edge's credentials.
+	Expiries []Expiry `json:"expiries,omitempty"`
+	// Conditions has all problems and notes, the worst first. At a hub it includes those of the edges. It is
+	// nil before 0.5; see [Status.AllConditions].
+	Conditions health.List `json:"conditions"`
 }
 
 // Attention is an edge that needs an operator's action. A hub lists any of its edges, and an edge
@@ -145,126 +156,6 @@ func FromBroker(s broker.Stats) Broker {
 		SlowConsumers: s.SlowConsumers, StaleConns: s.StaleConns, AuthErrors: s.AuthErrors, ProtoErrors: s.ProtoErrors,
 	}
 }
-
-// JetStream summarises the store.
-type JetStream struct {
-	StoreDir     string        `json:"store_dir"`
-	SyncInterval time.Duration `json:"sync_interval_ns"` // time between syncs to disk; 0 means a sync before every acknowledgement
-	Streams      []Stream      `json:"streams"`
-	OpenStores   int           `json:"open_stores"` // streams whose files are open
-	Log          WAL           `json:"log"`
-	Written      Written       `json:"written"`
-	Damage       Damage        `json:"damage"`
-	Space        Space         `json:"space"`
-	// Limit names the configured limit that causes messages to be refused although the disk has
-	// space.
-	Limit string `json:"limit,omitempty"`
-}
-
-// Space describes the free space on the store's file system. Sizes are in bytes.
-type Space struct {
-	Full    bool      `json:"full"` // messages are refused until there is room
-	Since   time.Time `json:"since,omitzero"`
-	Reason  string    `json:"reason,omitempty"`
-	Free    int64     `json:"free"`    // free bytes; -1 if unknown
-	Ballast int64     `json:"ballast"` // size of the reserve file that is released when the disk is full; not part of Free
-}
-
-// WAL summarises the write-ahead log. Sizes are in bytes, and counters start at zero with the
-// program. Records divided by Syncs is the average number of records that shared a sync.
-type WAL struct {
-	Bytes    int64         `json:"bytes"`
-	Budget   int64         `json:"budget"`
-	Records  uint64        `json:"records"`
-	Batches  uint64        `json:"batches"`
-	Written  uint64        `json:"written"`
-	Syncs    uint64        `json:"syncs"`
-	LastSync time.Duration `json:"last_sync_ns"`
-	// Stalled is how long the current disk operation has been blocked. The field Waiting names that
-	// operation.
-	Stalled time.Duration `json:"stalled_ns,omitempty"`
-	Waiting string        `json:"stalled_op,omitempty"`
-}
-
-// Written counts the bytes that have been written to the store since its creation, across restarts.
-// The last writes of a killed process may be missing.
-type Written struct {
-	Since    time.Time `json:"since"`
-	Messages uint64    `json:"messages"` // bytes of messages in file-backed streams
-	Log      uint64    `json:"log"`      // bytes written to the write-ahead log
-	Files    uint64    `json:"files"`    // bytes written by checkpoints and compactions
-	// Amplification is (Log + Files) / Messages, or 0 if there are no messages.
-	Amplification float64 `json:"write_amplification"`
-}
-
-// Damage counts what was found damaged on disk since the start.
-type Damage struct {
-	Repairs     uint64 `json:"repairs"`      // stream files that were repaired
-	LostMsgs    uint64 `json:"lost_msgs"`    // messages lost in these repairs, which leave gaps
-	Consumers   uint64 `json:"consumers"`    // consumers that were recreated because their state was lost
-	Quarantines uint64 `json:"quarantines"`  // streams that could not be repaired
-	LostRecords uint64 `json:"lost_records"` // log records that were lost
-	Parked      uint64 `json:"parked"`       // damaged files and directories that were moved aside
-	Positions   uint64 `json:"positions"`    // positions of exports (how far the hub has acknowledged) that were restored from their spare copies
-}
-
-// Stream summarises the durable state of one stream.
-type Stream struct {
-	// Account owns the stream. It is empty for the global account.
-	Account string `json:"account,omitempty"`
-
-	Name  string `json:"name"`
-	Msgs  uint64 `json:"msgs"`
-	Bytes uint64 `json:"bytes"`
-	First uint64 `json:"first_seq"`
-	Last  uint64 `json:"last_seq"`
-
-	// State is "" for a stream in service, and "resting" if its account no longer has JetStream. A
-	// damaged stream is "repairing", "waiting" (for disk space to repair it) or "quarantined", and
-	// has no counts. Reason explains the state.
-	State  string `json:"state,omitempty"`
-	Reason string `json:"reason,omitempty"`
-	// LostMsgs counts the messages that were lost to damage.
-	LostMsgs uint64 `json:"lost_msgs,omitempty"`
-	// Compressed says that the stream has stored messages with compression on. Versions without
-	// compression refuse the store until it is deleted.
-	Compressed bool `json:"compressed,omitempty"`
-	// CompactionPostponed is the reason why the stream's files, which are mostly unused space, have
-	// not been compacted yet.
-	CompactionPostponed string `json:"compaction_postponed,omitempty"`
-	// Copies describes the stream's mirror or sources. Only its leader reports them.
-	Copies []Copy `json:"copies,omitempty"`
-	// Problems describes the copies of this stream that do not take its messages.
-	Problems []string `json:"problems,omitempty"`
-}
-
-// Copy describes the progress of a mirror or a source: how far a stream has copied its origin
-// stream.
-type Copy struct {
-	Kind    string `json:"kind"` // "mirror" or "source"
-	Origin  string `json:"origin"`
-	Through uint64 `json:"through"` // the last sequence of the origin stream that has been processed
-	Lag     uint64 `json:"lag"`     // messages still to be copied, as of the last contact with the origin
-	// Skipped counts the origin's messages that were not copied because this stream's settings
-	// rejected them, or took them for duplicates.
-	Skipped uint64 `json:"skipped,omitempty"`
-	// Missed counts the messages that the origin removed before they were copied.
-	// Unseen counts further ones that the copy may not have wanted, such as those outside its filter.
-	// Copies of buckets count none.
-	Missed uint64 `json:"missed,omitempty"`
-	Unseen uint64 `json:"unseen,omitempty"`
-	// RecentlyMissed is the part of Missed that counts as a trouble. It shows until a day has passed without a miss.
-	RecentlyMissed uint64 `json:"recently_missed,omitempty"`
-	// PossibleRepeats is how many messages, at most, a source has copied again after a restore of its origin. It shows for a day.
-	PossibleRepeats uint64 `json:"possible_repeats,omitempty"`
-	// Error says why copying makes no progress. It is empty while copying works.
-	Error string `json:"error,omitempty"`
-	// Lost is how many messages, at most, a restore of this stream has lost for good. It shows for a day.
-	Lost uint64 `json:"lost,omitempty"`
-}
-
-// Label names the stream, with its account if it has one.
-func (s *Stream) Label() string { return accounts.Label(s.Account, s.Name) }
 
 // Server serves the admin socket.
 type Server struct {

@@ -1,6 +1,10 @@
 package admin
 
-import "time"
+import (
+	"time"
+
+	"petiole/internal/health"
+)
 
 // Cluster describes a hub's connections to the other nodes of its cluster.
 type Cluster struct {
@@ -38,4 +42,27 @@ type MissingNode struct {
 	Reason string `json:"reason"`
 	// Discovered is true if the address was learned from other nodes, not from a configured route.
 	Discovered bool `json:"discovered,omitempty"`
+}
+
+// ClusterConditions lists what is wrong with replicas, routes and gateways.
+func (st *Status) ClusterConditions() (list health.List) {
+	if st.Replication != nil {
+		list = conditionsOf(st.Replication.Troubles)
+	}
+	if st.Cluster != nil {
+		for _, m := range st.Cluster.Missing {
+			remedy := "start it, or correct `routes`"
+			if m.Discovered {
+				remedy = "start it; if it has left for good, this ends in a minute"
+			}
+			list.Add(health.NodeOffline.New("no node is connected at %s (%s): %s", m.Addr, m.Reason, remedy))
+		}
+	}
+	if g := st.Gateways; g != nil {
+		for _, m := range g.Missing {
+			list.Add(health.GatewayDown.New("cluster %s is not connected (%s): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node", m.Cluster, m.Reason))
+		}
+		list = append(list, conditionsOf(g.Troubles)...)
+	}
+	return list
 }

@@ -1,6 +1,12 @@
 package admin
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"petiole/internal/escape"
+	"petiole/internal/health"
+)
 
 // LeafNodes describes the connections to nats-servers. Its counters cover the time since the start.
 type LeafNodes struct {
@@ -63,4 +69,53 @@ type ExcludedLeaf struct {
 	Name    string `json:"name"`
 	Account string `json:"account,omitempty"` // absent for the global account
 	Node    string `json:"node"`              // the node that serves its cluster
+}
+
+// Text says why the server is refused, and what to do.
+func (x ExcludedLeaf) Text() string {
+	return fmt.Sprintf("%s is refused: all servers of its cluster must join node %s; list all nodes in its remote", escape.Line(x.Name), x.Node)
+}
+
+// Text describes the remote and its connection.
+func (r *LeafRemote) Text() string {
+	text := escape.Line(r.URL)
+	if r.Account != "" {
+		text += " of account " + r.Account
+	}
+	switch {
+	case r.Connected:
+		return fmt.Sprintf("%s, connected for %s", text, time.Since(r.Since).Round(time.Second))
+	case r.Error != "":
+		return text + ", not connected: " + escape.Line(r.Error)
+	}
+	return text + ", not connected"
+}
+
+// RemoteObject identifies one of [LeafNodes.Remotes] by its index. Its URL may change with each attempt.
+func RemoteObject(i int) health.Object { return health.Object{Type: "remote", Name: fmt.Sprint(i + 1)} }
+
+func (l *LeafNodes) conditions() (list health.List) {
+	if l == nil {
+		return nil
+	}
+	add := func(code health.Code, name, format string) {
+		if name != "" {
+			list.Add(code.New(format, escape.Line(name)))
+		}
+	}
+	add(health.LeafTooLarge, l.TooLargeFor, "a message was too large for leaf node %s, which stalls a mirror or a consumer that needs it: raise max_payload at both ends")
+	add(health.LeafSubscriptions, l.TooManySubsWith, "subscriptions miss messages, because the leaf-node connection to %s has too many: raise max_subscriptions at the accepting server, and subscribe again")
+	add(health.LeafNamesakes, l.Namesakes, "two leaf nodes have the name %s, and keep disconnecting each other: give each a server_name of its own")
+	add(health.LeafDropping, l.LostFor, "messages were lost with the leaf-node connection to %s: check that server and the network, and copy with a stream what must arrive")
+	add(health.LeafRepeats, l.StoresTwice, "stream %s stores messages twice, from an edge's export and from its remote: put their subjects into the remote's deny_exports and deny_imports; the log names one")
+	add(health.LeafRepeats, l.SharedUpload, "the hub gets messages on %s from several edges, because a remote brings them to each: put these subjects into deny_imports of each edge's remote")
+	for _, x := range l.Excluded {
+		list.Add(health.LeafExcluded.New("leaf node %s", x.Text()))
+	}
+	for i := range l.Remotes {
+		if r := &l.Remotes[i]; !r.Connected {
+			list.Add(health.RemoteDown.New("remote %s", r.Text()).Of(RemoteObject(i)))
+		}
+	}
+	return list
 }

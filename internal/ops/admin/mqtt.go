@@ -1,9 +1,13 @@
 package admin
 
 import (
+	"fmt"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
+	"petiole/sync/feed"
 )
 
 // The commands for MQTT sessions. Both take a [SessionRequest].
@@ -71,4 +75,41 @@ type MQTTRefusal struct {
 	Subject  string    `json:"subject"`
 	Stream   string    `json:"stream,omitempty"` // the stream that has refused the message, if any
 	Reason   string    `json:"reason"`
+}
+
+// HeldText describes the messages that Held counts.
+func (m *MQTT) HeldText() string {
+	plural := "s"
+	if m.Held == 1 {
+		plural = ""
+	}
+	return fmt.Sprintf("%d MQTT message%s cannot be acknowledged until a stream has room or is back", m.Held, plural)
+}
+
+func (m *MQTT) conditions(imports []feed.Status) (list health.List) {
+	if m == nil {
+		return nil
+	}
+	if m.Held > 0 {
+		list.Add(health.MQTTHeld.New("%s; `status` names the last refusal", m.HeldText()))
+	}
+	add := func(code health.Code, r *MQTTRefusal, format string) {
+		if r != nil {
+			id := escape.Line(r.ClientID)
+			list.Add(code.New(format, id, escape.Line(r.Reason)).Of(health.Object{Type: "client", Account: r.Account, Name: id}))
+		}
+	}
+	add(health.MQTTStalled, m.Stalled, "MQTT client %s gets nothing through while it repeats a message that the server refuses: %s")
+	add(health.MQTTLockedOut, m.LockedOut, "MQTT client %s is refused: %s")
+	add(health.MQTTSharedID, m.SharedID, "two devices use the MQTT client ID %s, so each misses messages: %s; give each an ID of its own")
+	for i := range imports {
+		if im := &imports[i]; im.SubjectsUnknown {
+			list.Add(health.ImportUnready.New("import %s has not learned its subjects from the hub yet, so MQTT messages for it are acknowledged "+
+				"and not stored: give the import a filter, or wait for the hub", im.Stream).Of(health.Object{Type: "import", Name: im.Stream}))
+		}
+	}
+	if m.Loss != nil {
+		list = append(list, m.Loss.Conditions(m.Loss.Last).About("mqtt")...)
+	}
+	return list
 }

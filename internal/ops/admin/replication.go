@@ -129,9 +129,3 @@ const (
 	ReplicaDiverged ReplicaState = "diverged"
 	ReplicaUnknown  ReplicaState = "unknown" // neither its node nor its leader has answered
 )
-
-// Trouble is a problem of a running program.
-type Trouble struct {
-	Severe bool   `json:"severe"` // the problem causes messages to be refused or not delivered
-	Text   string `json:"text"`   // describes the cause and the remedy
-}

@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
+	"petiole/internal/access/accounts"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/ops/admin"
 )
 
-// health is the HEALTHZ document.
-type health struct {
+// healthz is the HEALTHZ document.
+type healthz struct {
 	Status string          `json:"status"`
 	Code   int             `json:"status_code,omitempty"` // as in HTTP
 	Error  string          `json:"error,omitempty"`
@@ -45,13 +47,13 @@ func (o *healthOptions) covers(account, stream string) bool {
 func (d *Documents) healthz(text []byte) (any, error) { return d.health(text) }
 
 // health checks the server, or an account, a stream or a consumer.
-func (d *Documents) health(text []byte) (*health, error) {
+func (d *Documents) health(text []byte) (*healthz, error) {
 	o, err := options[healthOptions](text)
 	if err != nil {
 		return nil, err
 	}
 	code, problems := d.problems(&o)
-	doc := &health{Status: "ok", Code: code}
+	doc := &healthz{Status: "ok", Code: code}
 	switch {
 	case len(problems) == 0:
 	case o.Details:
@@ -105,21 +107,16 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	return http.StatusNotFound, []healthProblem{p}
 }
 
-// down lists the conditions that stop the streams selected by o from working: a stalled or full
-// disk, a missing store directory, or a stream being offline.
+// down lists the conditions that stop the streams selected by o from working, in nats-server's form.
 func (d *Documents) down(o *healthOptions) (list []healthProblem) {
-	if stall := d.o.Engine.Stats().WAL.Stall; stall.Current > 0 {
-		return []healthProblem{{Type: "JETSTREAM", Error: fmt.Sprintf("JetStream takes no messages: the disk has not answered for %s (%s)", stall.Current.Round(time.Second), stall.Op)}}
-	}
-	if err := d.o.Engine.CheckDir(); err != nil {
-		list = append(list, healthProblem{Type: "JETSTREAM", Error: err.Error()})
-	}
-	if space := d.o.Engine.Space(); space.Full {
-		list = append(list, healthProblem{Type: "JETSTREAM", Error: "JetStream takes no messages: " + space.Reason})
-	}
-	for _, s := range d.o.Engine.OfflineStreams() {
-		if o.covers(s.Account, s.Name) {
-			list = append(list, healthProblem{Type: "STREAM", Account: s.Account, Stream: s.Name, Error: fmt.Sprintf("JetStream stream '%s > %s' is out of service: %s", s.Account, s.Name, s.Reason)})
+	for _, c := range admin.StoreFaults(d.o.Engine).Conditions().With(health.Readiness) {
+		switch account, stream := cmp.Or(c.Object.Account, accounts.Global), c.Object.Name; {
+		case stream == "" && c.Cause == "":
+			list = append(list, healthProblem{Type: "JETSTREAM", Error: c.Text})
+		case stream == "":
+			list = append(list, healthProblem{Type: "JETSTREAM", Error: "JetStream takes no messages: " + c.Cause})
+		case o.covers(account, stream):
+			list = append(list, healthProblem{Type: "STREAM", Account: account, Stream: stream, Error: fmt.Sprintf("JetStream stream '%s > %s' is out of service: %s", account, stream, c.Cause)})
 		}
 	}
 	return list

@@ -19,6 +19,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/protocol/network"
 )
@@ -49,7 +50,9 @@ type Options struct {
 	// may be nil.
 	Fleet func() (fleet.Report, bool)
 	// LinkProblems lists what is wrong with the link's set-up, for /healthz/exports. It may be nil.
-	LinkProblems func() []string
+	LinkProblems func() health.List
+	// Conditions returns those of the status, for /healthz/all. It may be nil.
+	Conditions func() health.List
 	// Guard returns a handler that passes requests with a valid login to full, whose response names
 	// the edges. Requests that need a login and have no credentials go to public. If Guard is nil,
 	// no login is needed.
@@ -149,11 +152,10 @@ func (s *Server) handler() http.Handler {
 		}
 	}
 	mux.HandleFunc("/healthz", count("/healthz", s.health))
-	exports := s.exports(true)
-	if s.o.Guard != nil {
-		exports = s.o.Guard(exports, s.exports(false))
+	mux.Handle("/healthz/exports", s.guarded(s.exports))
+	if s.o.Conditions != nil {
+		mux.Handle("/healthz/all", s.guarded(s.all))
 	}
-	mux.Handle("/healthz/exports", exports)
 	if s.o.Metrics != nil {
 		mux.Handle("/metrics", s.private(s.o.Metrics.ServeHTTP))
 	}
@@ -216,6 +218,7 @@ var links = []struct{ path, what string }{
 	{"accstatz", "Accounts' counters"},
 	{"subsz", "Subscriptions"},
 	{"healthz", "Health"},
+	{"healthz/all", "All problems"},
 	{"healthz/exports", "Exports"},
 	{"metrics", "Metrics for Prometheus"},
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/ops/monitor"
 )
 
@@ -98,7 +99,7 @@ func TestPage(t *testing.T) {
 }
 
 func TestExportsWithoutALink(t *testing.T) {
-	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, LinkProblems: func() []string { return []string{"no edges block"} }})
+	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, LinkProblems: func() health.List { return health.List{health.LinkSetup.New("no edges block")} }})
 	if code, body := get(t, s.URL()+"/healthz/exports"); code != http.StatusServiceUnavailable {
 		t.Errorf("%d %s", code, body)
 	}
@@ -108,7 +109,7 @@ func TestExportsWithoutALink(t *testing.T) {
 func TestExports(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, Fleet: func() (fleet.Report, bool) {
 		return fleet.Report{Edges: []fleet.Edge{
-			{Name: "one", Verdict: fleet.Verdict{State: fleet.Silent, Act: true, Advice: "Call."}}, {Name: "two", Verdict: fleet.Verdict{State: fleet.InStep}},
+			{Name: "one", Verdict: fleet.Verdict{State: fleet.Silent, Act: true, Conditions: health.List{health.LinkDown.New("Call.")}}}, {Name: "two", Verdict: fleet.Verdict{State: fleet.InStep}},
 		}}, true
 	}})
 	for query, want := range map[string]struct {

@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/ops/admin"
+	"petiole/internal/health"
 )
 
 // violation is a broken law.
@@ -54,6 +53,45 @@ func (c *company) judge() {
 	c.each(check)
 	c.sleep(15 * time.Second) // a message that arrives twice may come late
 	c.each(check)
+	c.insist("alarm the hub", c.hubKnows)
+	c.insist("end the alarms", c.acknowledged)
+}
+
+// hubKnows returns an error if a shop's check fails, and that of a node of its hub does not name it.
+func (c *company) hubKnows() error {
+	for _, shop := range c.shops {
+		for _, m := range c.hubs {
+			st, err := m.Status()
+			if err != nil {
+				return err
+			}
+			if !well(shop) && !slices.ContainsFunc(st.Conditions.Failing(), func(found health.Condition) bool { return found.Edge == shop.Name }) {
+				return hidden("the check of %s fails, and %s does not say so", shop.Name, m.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// unmended are the states whose causes a history may leave behind. A sound world does not mend them.
+var unmended = []health.Code{health.CopyFailing}
+
+// acknowledged acknowledges all events at the hub. It returns an error while any check fails all the same.
+func (c *company) acknowledged() error {
+	err := c.hub().AckEdges("*", "")
+	for _, m := range slices.Concat(c.hubs, c.far) {
+		err = errors.Join(err, m.Ack(""))
+	}
+	for _, m := range c.machines() {
+		st, failed := m.Status()
+		err = errors.Join(err, failed)
+		for _, t := range st.Troubles() {
+			if !slices.Contains(unmended, t.Code) {
+				err = errors.Join(err, fmt.Errorf("%s still reports %s: %s", m.Name, t.Code, t.Text))
+			}
+		}
+	}
+	return err
 }
 
 // linked returns an error unless each shop has a link and its latest plan.
@@ -85,8 +123,8 @@ func (c *company) replicated() error {
 		if err != nil {
 			return err
 		}
-		ofCopy := func(t admin.Trouble) bool { return strings.Contains(t.Text, " does not copy ") } // a mirror may have stopped for good
-		if troubles := slices.DeleteFunc(st.ClusterTroubles(), ofCopy); len(troubles) > 0 {
+		ofCopy := func(t health.Condition) bool { return t.Code == health.CopyFailing } // a mirror may have stopped for good
+		if troubles := slices.DeleteFunc(st.ClusterConditions(), ofCopy); len(troubles) > 0 {
 			return fmt.Errorf("%s: %v", m.Name, troubles)
 		}
 	}

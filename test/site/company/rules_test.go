@@ -30,6 +30,7 @@ type rules struct {
 	c       *company
 	options args
 	purged  map[*machine]time.Time // the shop's tallies from before then may be gone
+	edited  []*machine             // the shops whose rule an operator has set again
 
 	mu     sync.Mutex // guards the following, and the readings of each series
 	series []*series
@@ -105,6 +106,7 @@ func (r *rules) edit(a args) {
 	if a.yes("tokens") {
 		rule += " tokens=1,2"
 	}
+	r.edited = append(r.edited, r.c.machine(a["at"]))
 	r.setRule(r.c.machine(a["at"]), "TALLY", rule)
 }
 
@@ -343,6 +345,8 @@ func (r *rules) checkLosses(shop *machine, to string, o outcome) error {
 	lost, lostResults := readings.Lost.Total(), results.Lost.Total()
 	wentBack := r.c.ever(r.c.ends(shop), restored, replaced)
 	uncounted := wentBack && (lost.Unknown || lostResults.Unknown || lostResults.Msgs > 0) // a summary has many readings
+	// A change of the rule ends the alarm of its unreadable readings; see docs/problems.md.
+	corrected := slices.Contains(r.edited, shop) && readings.Readings.LastUnreadable.FormerRule
 	switch err := cmp.Or(err1, err2); {
 	case err != nil:
 		return err
@@ -352,7 +356,7 @@ func (r *rules) checkLosses(shop *machine, to string, o outcome) error {
 		return vanished("%s lacks %d readings of %s, but the ledgers say %v and %v", to, o.missing, shop.Name, readings.Details(), results.Details())
 	case !wentBack && (lost.Msgs > o.made-o.arrived || lostResults.Msgs > 0):
 		return doubled("%s has %+v of %s, but the ledgers say %v and %v", to, o, shop.Name, readings.Details(), results.Details())
-	case (lost.Msgs > 0 || o.unreadable > 0 && !wentBack) && well(r.c.ends(shop)...):
+	case (lost.Msgs > 0 || o.unreadable > 0 && !wentBack && !corrected) && well(r.c.ends(shop)...):
 		return hidden("each status is well, but %s has %+v of %s", to, o, shop.Name)
 	}
 	return nil

@@ -12,6 +12,9 @@ export class Locked extends Error {}
 // Unready is thrown while the server starts or stops.
 export class Unready extends Error {}
 
+// fails reports whether a condition fails the check.
+export const fails = condition => condition.severity !== 'note';
+
 // Go's zero time means that no time is set.
 const time = text => text && !text.startsWith('0001-') ? Date.parse(text) : 0;
 
@@ -19,7 +22,7 @@ function readEdge(edge) {
   const exports = (edge.exports || []).map(e => ({ ...e, oldest: time(e.oldest) }));
   const key = (edge.edge_id || edge.name) + (edge.account ? ' ' + edge.account : '');  // as in changes.go
   return {
-    ...edge, exports, key, seen: time(edge.seen), since: time(edge.since), history: edge.history || [],
+    ...edge, exports, key, seen: time(edge.seen), since: time(edge.since), history: edge.history || [], conditions: edge.conditions || [],
     errors: (edge.errors || []).map(error => ({ ...error, time: time(error.time) })),
     waiting: exports.reduce((sum, e) => sum + e.waiting_msgs, 0),
   };
@@ -37,6 +40,7 @@ export async function read() {
   const changed = told.edges.map(readEdge);
   for (const edge of changed) edges.set(edge.key, edge);
   told.invitations = (told.invitations || []).map(i => ({ ...i, expires: time(i.expires) }));
+  told.conditions ||= [];
   told.hub.started = time(told.hub.started);
   causes = told.causes || causes;
   next = told.next;

@@ -1,9 +1,10 @@
 // One edge: the same sections serve the panel at the hub and the page at the edge.
 import { chosen, link, named } from './address.js';
 import { upgradeOf, warnings } from './care.js';
-import { causes, edges, fleet, now } from './data.js';
+import { causes, edges, fails, fleet, now } from './data.js';
 import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
-import { day, minute, number, plural, size, span, states, when } from './words.js';
+import { conditionList } from './server.js';
+import { day, number, plural, size, span, states, when } from './words.js';
 
 // pace describes how the backlog of an export is changing.
 function pace(e, online) {
@@ -15,19 +16,20 @@ function pace(e, online) {
   return `${number(leaves)}/s, ${left > 365 * day ? 'more than a year' : span(left)} left`;
 }
 
-// recent reports whether a count has risen, or the hub has learned of that, within a day.
-const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day || now - Date.parse(count.heard) < day);
+// alarms reports whether one of these kinds fails the check for the named export or live entry.
+const alarms = (edge, name, ...codes) => edge.conditions.some(c => fails(c) && c.object?.name === name && codes.includes(c.code));
 
 // losses returns a line for each cause of loss, and one for refusals. An older edge reports only the sum.
-function losses({ ledger, lost_msgs: lost }) {
-  if (!ledger) return lost ? [html('div.act', `${plural(lost, 'message')} lost`)] : [];
-  const line = ({ msgs, last, heard, unknown }, what) => html(recent({ msgs, last, heard }) ? 'div.act' : 'div',
+function losses({ ledger, to, lost_msgs: lost }, edge) {
+  const tag = (...codes) => alarms(edge, to.replace(/\/raw$/, ''), ...codes) ? 'div.act' : 'div';
+  if (!ledger) return lost ? [html(tag('export_lost'), `${plural(lost, 'message')} lost`)] : [];
+  const line = ({ msgs, last, unknown }, what, ...codes) => html(msgs ? tag(...codes) : 'div',
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
-  return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
-    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : '',
-    ledger.readings?.unreadable ? line(ledger.readings.unreadable, 'unreadable for the rule') : '',
-    ledger.surplus ? line(ledger.surplus, 'stored twice') : '',
-    ledger.stale ? line(ledger.stale, 'removed without a delete marker, and stale at the hub') : ''];
+  return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`, 'export_lost', 'export_damaged')),
+    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged', 'export_refused') : '',
+    ledger.readings?.unreadable ? line(ledger.readings.unreadable, 'unreadable for the rule', 'readings_unreadable') : '',
+    ledger.surplus ? line(ledger.surplus, 'stored twice', 'export_surplus') : '',
+    ledger.stale ? line(ledger.stale, 'removed without a delete marker, and stale at the hub', 'stale_keys') : ''];
 }
 
 const paused = entry => entry.paused ? html('div.soft', `Paused: ${entry.paused}`) : '';
@@ -41,8 +43,8 @@ function reduced({ stored_msgs: done, acknowledged_msgs: all, readings = {} }) {
   return `${number(done)} of ${plural(all, 'reading')} reduced at the edge${parts.length ? ': ' + parts.join(', ') : ''}`;
 }
 
-function exported(e, online) {
-  const raw = e.to.endsWith('/raw');
+function exported(e, edge) {
+  const { online } = edge, raw = e.to.endsWith('/raw');
   const { waiting_msgs: waiting, ledger } = e, whole = !e.lost_msgs && !ledger?.lost;
   const state = waiting ? `${number(waiting)} waiting` : e.error ? 'blocked' : online && whole ? 'in step' : 'nothing waiting';
   const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error && !raw ? 'Everything is at the hub' : '';
@@ -51,7 +53,7 @@ function exported(e, online) {
     e.reduce ? html('div.soft', 'Rule: ', html('code', e.reduce)) : '',
     ledger ? html('div.soft', raw ? reduced(ledger) : `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
     e.last_message ? html('div.soft', `Last message: ${when(Date.parse(e.last_message))}`) : e.began ? html('div', 'It has never had a message') : '',
-    paused(e), e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
+    paused(e), e.error ? html('div', ...prose(e.error)) : '', ...losses(e, edge));
 }
 
 function imported(i, online) {
@@ -62,15 +64,13 @@ function imported(i, online) {
     paused(i), i.error ? html('div.act', ...prose(i.error)) : '');
 }
 
-// dropping reports whether a live entry has dropped a message within 15 minutes.
-const dropping = l => l.dropped_msgs && now - Date.parse(l.dropped_last) < 15 * minute;
-
-function live(l) {
+function live(l, edge) {
+  const dropping = alarms(edge, l.subject ? `${l.direction} ${l.subject}` : 'replies', 'live_dropped');
   const way = { up: 'to the hub', down: 'from the hub' }[l.direction] || 'from the hub, to all edges';
   const state = l.refused ? 'off' : l.waiting_msgs ? `${number(l.waiting_msgs)} waiting` : plural(l.msgs || 0, 'message');
   return html('li', pair(l.subject ? `${l.subject} ${way}` : 'Replies', state), l.prefix ? html('div.soft', `At the hub: ${l.prefix}.${l.subject}`) : '',
     l.refused || l.stopped_consumer ? html('div.act', ...prose(l.refused || l.stopped_consumer)) : '',
-    l.dropped_msgs ? html(dropping(l) ? 'div.act' : 'div', `${l.dropped_at_least ? 'At least ' : ''}${number(l.dropped_msgs)} dropped${l.dropped_last ? `, last ${when(Date.parse(l.dropped_last))}` : ''}: `, ...prose(l.drop_reason || '')) : '');
+    l.dropped_msgs ? html(dropping ? 'div.act' : 'div', `${l.dropped_at_least ? 'At least ' : ''}${number(l.dropped_msgs)} dropped${l.dropped_last ? `, last ${when(Date.parse(l.dropped_last))}` : ''}: `, ...prose(l.drop_reason || '')) : '');
 }
 
 // lasts estimates the time until the disk is full if nothing is exported; NaN if unknown.
@@ -117,9 +117,10 @@ function sections(edge) {
   if (!fleet.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
   return [
     figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${edge.online || fleet.here ? '' : ' when last heard'}`, edge.history),
-    section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge.online))) : html('p.soft', 'None')),
+    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions)) : '',
+    section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge))) : html('p.soft', 'None')),
     edge.imports ? section('Imports', html('ul', ...edge.imports.map(i => imported(i, edge.online)))) : '',
-    edge.live ? section('Live subjects', html('ul', ...edge.live.map(live))) : '',
+    edge.live ? section('Live subjects', html('ul', ...edge.live.map(l => live(l, edge)))) : '',
     section('Machine', machine(edge)),
     section('Last errors', errors.length ? html('ul', ...errors) : html('p.soft', 'None')),
     fleet.here ? '' : section('Kept warnings', warnings(edge)),
@@ -139,24 +140,11 @@ export function drawPanel() {
     html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.'))), ...sections(edge));
 }
 
-// trouble is the headline of an edge that is connected but has a problem.
-function trouble({ exports, disk, waiting, state, budget, imports = [], live: entries = [], domain_refused: noDomain }) {
-  const stuck = exports.reduce((sum, e) => sum + (e.error || e.retired ? e.waiting_msgs : 0), 0);
-  if (disk.full || disk.limit) return 'New messages are refused';
-  if (stuck) return `${plural(stuck, 'message')} cannot leave`;
-  if (exports.some(e => e.error)) return 'An export is blocked';
-  if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }) || Object.values(e.ledger?.lost || {}).some(recent))) return 'Messages were lost';
-  if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
-  if (exports.some(e => recent(e.ledger?.surplus))) return 'Messages were stored twice';
-  if (exports.some(e => recent(e.ledger?.stale))) return 'The hub keeps removed keys';
-  if (exports.some(e => recent(e.ledger?.readings?.unreadable))) return 'Readings were unreadable';
-  if (budget?.stops_bulk) return 'The monthly budget is used up';
-  if (imports.some(i => i.error)) return 'An import is failing';
-  if (entries.some(l => l.refused)) return 'A live subject is off';
-  if (noDomain) return 'The hub cannot reach this JetStream';
-  if (entries.some(dropping)) return 'Live messages were dropped';
-  if (!waiting && state === 'behind') return 'An import is catching up';
-  return waiting ? `${plural(waiting, 'message')} on the way` : 'Something to check';
+// headline names the worst condition of an edge that is connected.
+function headline({ conditions: [{ code, title }], exports, waiting }) {
+  const stuck = exports.reduce((sum, e) => sum + (e.error ? e.waiting_msgs : 0), 0);
+  if (code === 'export_failing' && stuck) return `${plural(stuck, 'message')} cannot leave`;
+  return code === 'export_behind' ? `${plural(waiting, 'message')} on the way` : title.replaceAll('`', '');
 }
 
 // The page at an edge addresses the person in front of the machine.
@@ -166,7 +154,7 @@ export function drawHere(edge) {
     announce(sign('silent', edge.act), (edge.refused ? 'Not linked to the hub' : 'No line to the hub') + (edge.seen ? ` for ${span(now - edge.seen)}` : ''), edge.advice || '',
       edge.waiting ? `${waiting} waiting here.` : '', room && !edge.disk.full ? `There is room for ${room > 365 * day ? 'more than a year' : span(room) + ' more'}.` : '');
   } else if (edge.state === 'step') announce(sign('step'), 'All is well', 'Messages from here reach the hub within a minute.');
-  else announce(sign(edge.state, edge.act), trouble(edge), edge.advice || '');
-  const [history, exports, ...others] = sections(edge);
-  $('here').replaceChildren(html('div.about', history, exports), html('div.about', ...others));
+  else announce(sign(edge.state, edge.act), headline(edge), edge.advice || '');
+  const [history, conditions, exports, ...others] = sections(edge);
+  $('here').replaceChildren(html('div.about', history, conditions, exports), html('div.about', ...others));
 }

@@ -1,5 +1,5 @@
 // The server itself: a hub with its nodes and streams, or a server without a link.
-import { edges, fleet, now } from './data.js';
+import { edges, fails, fleet, now } from './data.js';
 import { $, announce, html, prose, set, sign } from './draw.js';
 import { number, plural, size, span, when } from './words.js';
 
@@ -10,25 +10,27 @@ function table(title, heads, lines) {
 }
 
 const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
-const illSinks = () => (fleet.hub.sinks || []).filter(sink => sink.problems);
+const problems = () => fleet.conditions.filter(fails);
 const label = ({ account, name }) => account ? `${account}: ${name}` : name;
 
-export const hubIsIll = () => illNodes().length + illSinks().length > 0 || Boolean(fleet.rollout?.trouble);
+export const hubIsIll = () => illNodes().length + problems().length > 0;
 
 export function announceHub(...rest) {
-  const ill = illNodes(), sinks = illSinks();
-  if (!ill.length && !sinks.length) announce(sign('check', true), 'The upgrade needs you', '', ...rest);
-  else if (!ill.length) announce(sign('check', true), sinks.length > 1 ? `${sinks.length} sinks need you` : `Sink ${label(sinks[0])} needs you`, '', ...rest);
-  else announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
+  const ill = illNodes(), [worst] = problems();
+  if (ill.length) announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
+  else announce(sign('check', true), `${worst.object?.type === 'sink' ? `Sink ${label(worst.object)}` : worst.code === 'rollout_stopped' ? 'The upgrade' : fleet.hub.name} needs you`, '', ...rest);
 }
+
+const conditionLine = c => html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text));
+export const conditionList = list => html('ul', ...list.map(conditionLine));
 
 const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked' && edge.refused).length;
 
-// drawIll lists the nodes and sinks in trouble, and the causes that many edges share, below the verdict of any view.
+// drawIll lists the nodes in trouble and the server's own problems, below the verdict of any view.
 export function drawIll() {
-  $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
-    ...[...fleet.advice || [], ...(fleet.hub.streams || []).flatMap(stream => stream.advice || [])].map(text => html('li', html('strong.act', 'The hub'), ': ', ...prose(text))),
-    ...illSinks().flatMap(sink => sink.problems.map(text => html('li', html('strong.act', `Sink ${label(sink)}`), ': ', ...prose(text), '.'))),
+  const nodes = illNodes().filter(node => node.name !== fleet.hub.name || !problems().some(c => c.severity === 'severe'));
+  $('ill').replaceChildren(...nodes.map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
+    ...problems().map(conditionLine),
     dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }
@@ -50,9 +52,11 @@ export function drawServer() {
   if (hubIsIll()) announceHub(runs);
   else if (nodes.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, `The hub has been running for ${span(now - started)}.`);
   else announce(sign('step'), `${name} is well`, runs, fleet.alone ? 'It has no link: neither to a hub, nor for edges.' : '');
+  const notes = fleet.conditions.filter(c => !fails(c));
   $('hub').replaceChildren(
     table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
     table('Streams', ['Name', 'Messages', 'Size', 'Rate'],
       streams.map(s => [label(s), s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])),
-    fleet.hub.sinks ? html('section', html('h2.part', 'Sinks'), ...fleet.hub.sinks.map(sinkLine)) : '');
+    fleet.hub.sinks ? html('section', html('h2.part', 'Sinks'), ...fleet.hub.sinks.map(sinkLine)) : '',
+    notes.length ? html('section', html('h2.part', 'Notes'), conditionList(notes)) : '');
 }

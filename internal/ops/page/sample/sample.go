@@ -21,7 +21,7 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused"}
+var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
@@ -62,9 +62,11 @@ func New(name string) *Fleet {
 		r.Rollout = Rollout(r.Edges)
 	case "sinks":
 		r.Edges, r.Hub.Sinks = edges(8, nil), sinks()
-	case "edge-blocked", "edge-lost", "edge-refused":
+	case "edge-blocked", "edge-lost", "edge-refused", "edge-kinds":
 		r.Here = "Shop Bath"
 		r.Edges = []fleet.Edge{rare(r.Here, strings.NewReplacer("edge-", "", "refused", "shut out").Replace(name))}
+	case "kinds":
+		r.Edges = []fleet.Edge{rare("Shop Bath", name)}
 	case "alone":
 		r.Hub.Name, r.Hub.Nodes, f.alone = "store-42", r.Hub.Nodes[:1], true
 		r.Hub.Nodes[0].Name = r.Hub.Name
@@ -105,6 +107,9 @@ func (f *Fleet) Report(now time.Time) (fleet.Report, bool) {
 		r.Edges[i] = e
 	}
 	r.Judge()
+	for i := range r.Hub.Sinks {
+		r.Conditions = append(r.Conditions, r.Hub.Sinks[i].Conditions.About("sink "+r.Hub.Sinks[i].Name)...)
+	}
 	return r, !f.alone
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
 
 const (
@@ -27,6 +28,11 @@ func rare(name, kind string) fleet.Edge {
 		l.Lost[fleet.HubRestored].Add(800, Start.Add(-time.Hour))
 		l.Lost[fleet.EdgeRestored].Unknown = true
 		l.Refused.Add(37, Start.Add(-3*time.Hour))
+	case "kinds":
+		e.Reported = &fleet.Reported{}
+		for _, k := range health.Kinds() {
+			e.Reported.Conditions.Add(k.Code.Plain())
+		}
 	case "unknown":
 		return fleet.Edge{Name: name, ID: name, Address: e.Address, Seen: Start.Add(-4 * time.Minute), Refused: unknown, Disk: fleet.Disk{Free: -1}}
 	case "shut out":
@@ -55,11 +61,7 @@ func breakNodes(h *fleet.Hub) {
 
 // sinks returns a sink that fails, and one that works.
 func sinks() []fleet.Sink {
-	return []fleet.Sink{
-		{
-			Name: "SALES", Destination: "table <sales>", Summary: "1,450 waiting for 3 min; connection refused",
-			Problems: []string{"table <sales> has been failing for 3 min: connection refused"},
-		},
-		{Name: "archive", Destination: "directory /srv/sales", Summary: "nothing waiting, 52,000 written"},
-	}
+	failing := fleet.Sink{Name: "SALES", Destination: "table <sales>", Summary: "1,450 waiting for 3 min; connection refused"}
+	failing.SetConditions(health.List{health.SinkFailing.New("table <sales> has been failing for 3 min: connection refused")})
+	return []fleet.Sink{failing, {Name: "archive", Destination: "directory /srv/sales", Summary: "nothing waiting, 52,000 written"}}
 }

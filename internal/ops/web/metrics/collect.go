@@ -6,10 +6,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 )
@@ -44,6 +46,34 @@ func (s *scrape) problems(st *admin.Status) {
 	s.put("problems", bySeverity[true], "severe")
 	s.put("problems", bySeverity[false], "other")
 	s.put("config_reload_failed", boolValue(st.Refused != nil))
+	s.conditions(st.AllConditions())
+	first := map[string]time.Time{} // a block may have several certificates
+	for _, e := range st.Expiries {
+		if at, ok := first[e.Block]; !ok || e.NotAfter.Before(at) {
+			first[e.Block] = e.NotAfter
+		}
+	}
+	for block, at := range first {
+		s.put("expiry_timestamp_seconds", float64(at.Unix()), block)
+	}
+}
+
+// conditions counts the conditions. The worst come first, so the limit takes the names of the least.
+func (s *scrape) conditions(list health.List) {
+	counts := map[[3]string]float64{}
+	for _, c := range list {
+		switch {
+		case c.Edge == "":
+		case c.Code == health.StrangerRefused: // its name is untrusted
+			c.Edge = "(refused)"
+		case s.Public || len(counts) >= maxEdges:
+			c.Edge, c.Code = "(omitted)", c.Code.Kind().Code
+		}
+		counts[[3]string{string(c.Code), string(c.Severity), c.Edge}]++
+	}
+	for labels, n := range counts {
+		s.put("condition", n, labels[:]...)
+	}
 }
 
 // mqtt reports MQTT's clients and sessions.

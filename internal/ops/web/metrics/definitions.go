@@ -7,6 +7,8 @@ type definition struct{ name, labels, help string }
 var definitions = []definition{
 	{"build_info", "program version", "The program that runs; always 1."},
 	{"healthy", "", "1 if clients and all streams are served, as /healthz says."},
+	{"condition", "code severity edge", "Present problems and notes. The label edge is empty for the program's own. An acknowledged event is a note."},
+	{"expiry_timestamp_seconds", "block", "When the certificate or the credentials of a block of the configuration expire."},
 	{"problems", "level", "Problems that `status --check` reports: severe (exit code 2) or other (exit code 1)."},
 	{"config_reload_failed", "", "1 if the last reload of the configuration was refused."},
 

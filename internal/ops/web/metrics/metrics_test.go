@@ -21,6 +21,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/page/sample"
 	"petiole/internal/ops/web/metrics"
@@ -80,6 +81,8 @@ func source(t *testing.T) *metrics.Source {
 			st.Sinks = []fleet.Sink{{Name: "SALES", Committed: sample.Start, Waiting: 1450, Lag: 180, Error: "connection refused"}}
 			st.MQTT = &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}}
 			st.LeafNodes = &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}}
+			st.Conditions = health.List{health.SinkFailing.Plain(), health.SinkFailing.Plain()}
+			st.Expiries = []admin.Expiry{{Block: "tls", NotAfter: time.Unix(900, 0)}, {Block: "tls", NotAfter: time.Unix(700, 0)}}
 			self := n.Broker.Name()
 			st.Cluster = &admin.Cluster{}
 			st.Gateways = &admin.Gateways{Outbound: []admin.GatewayConn{{Cluster: "west", Dropped: 4}}}
@@ -135,6 +138,7 @@ func TestMetrics(t *testing.T) {
 	for name, want := range map[string]float64{
 		"petiole_rollout_needs_attention": 1, "petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
+		"petiole_condition": 2, "petiole_expiry_timestamp_seconds": 700,
 		"petiole_copy_missed_messages_total": 0, "petiole_copy_skipped_messages_total": 0,
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,

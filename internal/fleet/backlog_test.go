@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -16,8 +17,8 @@ func TestOutageHidesNoLoss(t *testing.T) {
 	for online, want := range map[bool]int{false: 2, true: 1} {
 		r := Report{Time: now, Here: "shop", Edges: []Edge{{Online: online, Exports: exports}}}
 		r.Judge()
-		further := r.FurtherLosses(&r.Edges[0])
-		all := r.Edges[0].Advice + strings.Join(further, " ")
+		further := r.Edges[0].Conditions[1:]
+		all := r.Edges[0].Advice + fmt.Sprint(further)
 		if len(further) != want || strings.Contains(all, "kept") || !strings.Contains(all, "7 messages") || !strings.Contains(all, "2 messages") {
 			t.Errorf("online %v: %s", online, all)
 		}

@@ -5,7 +5,38 @@ import (
 	"net/http"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
+
+// guarded returns a check that names problems only after the page's login.
+func (s *Server) guarded(check func(names bool) http.Handler) http.Handler {
+	if s.o.Guard == nil {
+		return check(true)
+	}
+	return s.o.Guard(check(true), check(false))
+}
+
+// all returns the health check that fails exactly when `status --check` does.
+func (s *Server) all(names bool) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if _, err := s.o.Documents(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		doc := struct {
+			Status     string      `json:"status"`
+			Conditions health.List `json:"conditions,omitempty"`
+		}{"ok", s.o.Conditions().Failing().WithoutDetails()}
+		code := http.StatusOK
+		if len(doc.Conditions) > 0 {
+			doc.Status, code = "unavailable", http.StatusServiceUnavailable
+		}
+		if !names {
+			doc.Conditions = nil
+		}
+		writeCheck(w, code, &doc)
+	})
+}
 
 // exportProblem describes an edge that needs an operator's action.
 type exportProblem struct {
@@ -49,18 +80,22 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 		if name != "" && e.Name != name {
 			continue
 		}
-		if known = true; e.Act {
-			doc.Errors = append(doc.Errors, exportProblem{"EXPORT", e.Name, e.State, e.Advice})
+		known = true
+		ofLink := func(c health.Condition) bool {
+			return c.Code.Has(health.Link) || c.Code == health.CopyFailing || c.Code == health.CopyMissed || c.Code == health.CopyRepeats
+		}
+		if list := e.Conditions.Failing().Filter(ofLink); len(list) > 0 {
+			doc.Errors = append(doc.Errors, exportProblem{"EXPORT", e.Name, e.State, list[0].Text})
 		}
 	}
 	for _, stream := range report.Hub.Streams {
-		if advice := report.DamageAdvice(&stream); advice != "" && name == "" {
-			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: advice})
+		if stream.Advice != "" && name == "" {
+			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: stream.Advice})
 		}
 	}
 	if s.o.LinkProblems != nil && (name == "" || name == report.Here) {
-		for _, text := range s.o.LinkProblems() {
-			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: text})
+		for _, c := range s.o.LinkProblems() {
+			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: c.Text})
 		}
 	}
 	switch {
@@ -73,8 +108,12 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 	if !names {
 		doc.Errors = nil
 	}
-	body, err := json.Marshal(&doc)
-	if err != nil { // not expected: the document holds only strings
+	writeCheck(w, code, &doc)
+}
+
+func writeCheck(w http.ResponseWriter, code int, doc any) {
+	body, err := json.Marshal(doc)
+	if err != nil {
 		refuse(w, err)
 		return
 	}

@@ -1,0 +1,34 @@
+package devices
+
+import (
+	"time"
+
+	"petiole/internal/health"
+	"petiole/internal/ops/admin"
+)
+
+// acksKey is the entry with the acknowledgements of the hub's own events. Older versions ignore it.
+const acksKey = "acks"
+
+// Acks returns the acknowledgements of the hub's own events.
+func (b *Registry) Acks() health.Acks { return b.state.Load().acks }
+
+// Acknowledge ends the alarms of the hub's own events on all nodes.
+func (b *Registry) Acknowledge(events health.List, by admin.Caller) error {
+	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+		return append(s.record(now, AckEvent(events, by)), entry(acksKey, s.acks.Add(events.Acks()))), nil
+	})
+}
+
+// AckEvent describes acknowledged events for the history.
+func AckEvent(events health.List, by admin.Caller) Event {
+	e := Event{By: by, Command: "ack"}
+	for _, c := range events {
+		if line := string(c.Code) + ": " + c.Text; c.Edge == "" {
+			e.Changes = append(e.Changes, line)
+		} else {
+			e.add(c.Edge, line)
+		}
+	}
+	return e
+}

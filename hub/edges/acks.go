@@ -1,0 +1,144 @@
+package edges
+
+import (
+	"slices"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/health"
+)
+
+// An edge's acknowledgements are in its record. So they are saved together with the counts that they cover.
+
+// AckRequest selects events of edges.
+type AckRequest struct {
+	Pattern string      `json:"pattern"`        // as in [devices.Matcher]
+	Code    health.Code `json:"code,omitempty"` // empty: all events
+}
+
+// AckResult says what an [AckRequest] has done.
+type AckResult struct {
+	Edges  int         `json:"edges"`  // how many have matched the pattern
+	Events health.List `json:"events"` // those that have failed the check until now
+	Left   health.List `json:"left"`   // the conditions of these edges that still fail it
+	// Unsaved says that the buckets have refused the write. The tracker repeats it while it runs.
+	Unsaved bool `json:"unsaved,omitempty"`
+}
+
+// ackCall passes a request to the tracker's goroutine, so that no write follows the tracker's end.
+type ackCall struct {
+	AckRequest
+	result chan AckResult
+}
+
+// Acknowledge ends the alarms of the reported events, and saves that.
+func (b *Tracker) Acknowledge(req AckRequest) (AckResult, error) {
+	call := ackCall{req, make(chan AckResult, 1)}
+	select {
+	case b.ackCalls <- call:
+		return <-call.result, nil
+	case <-b.done:
+		return AckResult{}, devices.ErrClosed
+	}
+}
+
+func (b *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
+	result, changed := b.addAcks(req, b.report(now).Edges)
+	if len(changed) > 0 {
+		b.flush(now)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	result.Unsaved = slices.ContainsFunc(changed, func(e *entry) bool { return e.wrote.IsZero() })
+	return result
+}
+
+// addAcks changes the entries in memory. It drops their acknowledgements of events that have ended.
+func (b *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
+	result.Events, result.Left = health.List{}, health.List{}
+	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range edges {
+		is := &edges[i]
+		e := b.edges[idOf(is)]
+		if e == nil || !matches(is.Name) {
+			continue
+		}
+		result.Edges++
+		events := slices.Concat(is.Conditions, is.Reported.List()).Events("")
+		acks := events.Filter(func(c health.Condition) bool { return req.Code == "" || c.Code == req.Code || is.Acks.Cover(c) }).Acks()
+		if slices.ContainsFunc(events.Events(req.Code), func(c health.Condition) bool { return !is.Acks.Cover(c) }) {
+			e.edge.Acks, e.wrote, changed = acks, time.Time{}, append(changed, e)
+		}
+		for _, c := range is.Conditions.Failing() {
+			c.Edge = is.Name
+			if acks.Cover(c) {
+				result.Events.Add(c)
+			} else {
+				result.Left.Add(c)
+			}
+		}
+	}
+	return result, changed
+}
+
+// rememberConditions dates the events that is reports by the hub's clock. It adds the losses that had shows,
+// until their day is over: an edge that was restored or replaced no longer reports them.
+func rememberConditions(now time.Time, had, is *fleet.Edge) {
+	earlier, list := had.Reported.List(), slices.Clone(is.Reported.List())
+	if is.Reported != nil && is.Reported.Pending && had.ID == is.ID {
+		list = slices.Clone(earlier)
+	}
+	for i, c := range list {
+		same := func(old health.Condition) bool {
+			return old.Code == c.Code && old.Last.Equal(c.Last) && old.Count == c.Count
+		}
+		if j := slices.IndexFunc(earlier, same); j >= 0 {
+			list[i].Heard = earlier[j].Heard
+		} else if c.IsEvent() {
+			list[i].Heard = fleet.Second(now)
+		}
+	}
+	kept := earlier.Filter(func(c health.Condition) bool {
+		return fleet.Outlasts(c, now) && !list.Has(c.Code) && !had.Acks.Cover(c)
+	})
+	if list = append(list, kept...); len(list) > 0 {
+		is.Reported = &fleet.Reported{Conditions: list[:min(len(list), maxReported)]}
+	}
+}
+
+// maxReported bounds an edge's reported and kept conditions.
+const maxReported = 64
+
+// sameKinds reports whether two descriptions of an edge have the same alarms.
+func sameKinds(a, b *fleet.Edge) bool {
+	return slices.EqualFunc(a.Conditions.Failing(), b.Conditions.Failing(), func(x, y health.Condition) bool { return x.Code == y.Code })
+}
+
+// sentAcks is the last notice of acknowledgements to an edge.
+type sentAcks struct {
+	connected time.Time
+	acks      health.Acks
+}
+
+// notifyAcks tells linked edges of the acknowledged events that still alarm there. The caller holds b.writing.
+func (b *Tracker) notifyAcks(edges []fleet.Edge) {
+	if b.o.NotifyAcks == nil {
+		return
+	}
+	sent := map[id]sentAcks{}
+	for i := range edges {
+		e := &edges[i]
+		acks := e.Reported.List().Filter(func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }).Acks()
+		if !e.Online || len(acks) == 0 {
+			continue
+		}
+		last := b.sentAcks[idOf(e)]
+		if last.connected.Equal(e.Connected) && slices.Equal(last.acks, acks) || b.o.NotifyAcks(fleet.AckNotice{Account: e.Account, Edge: e.ID, Acks: acks}) {
+			sent[idOf(e)] = sentAcks{e.Connected, acks}
+		}
+	}
+	b.sentAcks = sent
+}

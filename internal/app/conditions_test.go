@@ -1,0 +1,51 @@
+package app
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nkeys"
+
+	"petiole/internal/config"
+	"petiole/internal/jetstream/space"
+)
+
+func TestLowSpace(t *testing.T) {
+	for _, c := range []struct {
+		size  int64
+		keeps bool
+		want  int64
+	}{
+		{0, false, space.LowWater},
+		{400 << 20, false, 20 << 20},
+		{1 << 40, false, 1 << 30},
+		{1 << 40, true, 8 << 20},
+	} {
+		if got := lowSpace(c.size, c.keeps); got != c.want {
+			t.Errorf("%+v: %d", c, got)
+		}
+	}
+}
+
+func TestCredentialsExpiry(t *testing.T) {
+	account, _ := nkeys.CreateAccount()
+	user, _ := nkeys.CreateUser()
+	key, _ := user.PublicKey()
+	seed, _ := user.Seed()
+	cfg := &config.Config{Uplink: &config.Uplink{Credentials: filepath.Join(t.TempDir(), "shop.creds")}}
+	for expires, want := range map[int64]int{0: 0, 2_000_000_000: 1} {
+		claims := jwt.NewUserClaims(key)
+		claims.Expires = expires
+		token, _ := claims.Encode(account)
+		text, err := jwt.FormatUserConfig(token, seed)
+		if err := errors.Join(err, os.WriteFile(cfg.Uplink.Credentials, text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if got := credentialsExpiry(cfg); len(got) != want || want > 0 && got[0].NotAfter.Unix() != expires {
+			t.Errorf("expiring at %d: %+v", expires, got)
+		}
+	}
+}
