@@ -197,17 +197,20 @@ func countRolledBack(now time.Time, was, x *fleet.Export) {
 	if before := ownPart(was); was.Epoch != x.Epoch || x.Ledger.Taken() >= before.Ledger.Stored {
 		return
 	}
-	var carried fleet.Ledger
-	if was.Carried != nil {
-		carried = *was.Carried
-	}
 	var lost fleet.Ledger
 	lost.Lost[fleet.EdgeRestored].Add(unsentBeyond(was, x.Ledger.Taken()), now)
-	sum := was.Counts()
-	sum.Add(&lost)
-	carried.Add(&lost)
-	was.Carried = &carried
-	was.SetLedger(sum)
+	addCarried(was, lost)
+}
+
+// addCarried adds counts that only the hub knows to an export.
+func addCarried(x *fleet.Export, more fleet.Ledger) {
+	sum := x.Counts()
+	sum.Add(&more)
+	x.SetLedger(sum)
+	if x.Carried != nil {
+		more.Add(x.Carried)
+	}
+	x.Carried = &more
 }
 
 // noteReport records on which connection a rule's readings were last reported. An observation may be

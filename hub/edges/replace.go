@@ -48,13 +48,9 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		}
 		x := &e.exports[j]
 		x.Key = cmp.Or(x.Key, old.Key)
-		sum, carried := x.Counts(), l
-		if sum.Add(&l); x.Carried != nil {
-			carried.Add(x.Carried)
-		}
 		machines = slices.Concat(x.Replaced, machines, []fleet.Replaced{machine})
-		x.Carried, x.Replaced = &carried, machines[max(len(machines)-maxReplaced, 0):]
-		x.SetLedger(sum)
+		x.Replaced = machines[max(len(machines)-maxReplaced, 0):]
+		addCarried(x, l)
 		e.show(x)
 	}
 	rememberLosses(now, &former.edge, &e.edge)
@@ -114,13 +110,7 @@ func (e *entry) doubtExports() {
 		if x.Inferred || x.Counts().Lost[fleet.EdgeReplaced].Unknown {
 			continue
 		}
-		sum, carried := x.Counts(), doubt
-		sum.Add(&doubt)
-		if x.Carried != nil {
-			carried.Add(x.Carried)
-		}
-		x.Carried = &carried
-		x.SetLedger(sum)
+		addCarried(x, doubt)
 		e.show(x)
 	}
 }
