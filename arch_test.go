@@ -94,6 +94,7 @@ var never = []struct{ from, to, why string }{
 	{"internal/jetstream/service", "internal/jetstream/journal", "a service reaches the log only through ordering.Log"},
 	{"sync/session", "sync/auth", "a session runs the same for every login"},
 	{"sync/session", "sync/export", "services register with a session, which knows none of them"},
+	{"internal/app", "sync/live", "a node does not know its program's link"},
 	{"sync", "hub", "the edge links sync and must not carry the hub along"},
 	{"leaf", "hub", "what embeds an edge must not carry the hub along"},
 	{"internal", "leaf", "shared wiring must not carry the edge into the hub"},

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/why"
 	"petiole/internal/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live"
@@ -32,7 +33,7 @@ func whyWithoutEdges(n *app.Node, request []byte) ([]admin.Path, error) {
 	if q.Edge != "" {
 		return nil, usage("this hub accepts no edges, so it has none called %q", q.Edge)
 	}
-	return []admin.Path{{From: "published at the hub", Steps: append(app.Steps(x), sinksReached(n, x)...)}}, nil
+	return []admin.Path{{From: "published at the hub", Steps: append(why.Steps(x), sinksReached(n, x)...)}}, nil
 }
 
 // why runs [admin.WhyCommand]. For each edge, the explanation comes from the cluster node to
@@ -59,10 +60,10 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 	if q.Edge == "" || known[0].Account == q.Account {
 		links, arrivals = e.whyInAccount(q, cmp.Or(x.MappedTo, q.Subject), known)
 	}
-	rest := app.WithoutLeaves(x, q.Account)
+	rest := why.WithoutLeaves(x, q.Account)
 	for _, imported := range importedTo(x, q) {
 		steps, _ := e.whyInAccount(imported, imported.Subject, known)
-		links, rest = append(links, steps...), app.WithoutLeaves(rest, imported.Account)
+		links, rest = append(links, steps...), why.WithoutLeaves(rest, imported.Account)
 	}
 	if q.Edge != "" && len(links) == 0 {
 		links = []admin.Step{{To: "edge " + q.Edge, Detail: fmt.Sprintf("it belongs to account %s, and no import takes the message to it", cmp.Or(known[0].Account, accounts.Global))}}
@@ -71,7 +72,7 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 		links = append(slices.DeleteFunc(links, func(s admin.Step) bool { return s.Detail == live.Uncovered.Stopped }), copies...)
 	}
 	if len(links) == 0 {
-		links = []admin.Step{app.CrossingStep("edges", live.Uncovered)}
+		links = []admin.Step{why.CrossingStep("edges", live.Uncovered)}
 		links[0].Detail += e.inThisCluster()
 	}
 	if x.Verdict == broker.DroppedByMapping {
@@ -79,7 +80,7 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 	}
 	order := func(s admin.Step) string { return fmt.Sprint(s.Reached, s.To) } // sort the unreached destinations first, so that they stay visible among the hundreds of destinations of a broadcast
 	slices.SortStableFunc(links, func(a, b admin.Step) int { return cmp.Compare(order(a), order(b)) })
-	here := admin.Path{From: "published at the hub", Steps: slices.Concat(app.Steps(rest), sinksReached(e.node, x), links)}
+	here := admin.Path{From: "published at the hub", Steps: slices.Concat(why.Steps(rest), sinksReached(e.node, x), links)}
 	if q.Edge != "" && len(arrivals) > 0 {
 		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0], q.Subject), stoppedAtEdge(&known[0], q.Subject))
 	}
@@ -147,9 +148,9 @@ func pausedExports(edge *fleet.Edge, subj string) (steps []admin.Step) {
 		}
 		label := cmp.Or(strings.Join(x.Subjects, " "), x.Stream)
 		if x.Error != "" {
-			steps = append(steps, app.FailingExportStep(label, x.To, x.Error))
+			steps = append(steps, why.FailingExportStep(label, x.To, x.Error))
 		} else if x.Paused != "" {
-			steps = append(steps, app.PausedExportStep(label, x.To, x.Paused))
+			steps = append(steps, why.PausedExportStep(label, x.To, x.Paused))
 		}
 	}
 	return steps
@@ -191,7 +192,7 @@ func importSteps(known []fleet.Edge, x broker.Explanation, all bool) (steps []ad
 				continue
 			}
 			if all || im.Filter == "" || subject.Matches(im.Selection().Subject(), r.As) {
-				steps = append(steps, app.ImportStep("edge "+edge.Name, im, r.As, edge.Online))
+				steps = append(steps, why.ImportStep("edge "+edge.Name, im, r.As, edge.Online))
 			}
 		}
 	}
@@ -244,14 +245,14 @@ func (e edgeServer) whyHere(q admin.WhyRequest) []admin.Path {
 		if q.Edge != "" && name != q.Edge {
 			continue
 		}
-		down := l.Outgoing(cmp.Or(x.MappedTo, q.Subject), app.Offered(x, q.Account, name))
+		down := l.Outgoing(cmp.Or(x.MappedTo, q.Subject), why.Offered(x, q.Account, name))
 		if !l.Session().Has(frame.FeatureLive) && (q.Edge != "" || l.Identity().Rights().MayReceive(cmp.Or(x.MappedTo, q.Subject), "")) {
 			down = live.TooOld
 		}
 		if q.Edge != "" || down != live.Uncovered {
-			paths[0].Steps = append(paths[0].Steps, app.CrossingStep("edge "+name, toExportedStream(down, exports[l.Identity().EdgeID])))
+			paths[0].Steps = append(paths[0].Steps, why.CrossingStep("edge "+name, toExportedStream(down, exports[l.Identity().EdgeID])))
 		}
-		paths[0].Steps = append(paths[0].Steps, app.StoppedSteps("edge "+name, l.Stopped(), x, cmp.Or(x.MappedTo, q.Subject))...)
+		paths[0].Steps = append(paths[0].Steps, why.StoppedSteps("edge "+name, l.Stopped(), x, cmp.Or(x.MappedTo, q.Subject))...)
 		if q.Edge != "" && down != live.TooOld {
 			up, arrived := l.Incoming(q.Subject)
 			paths = append(paths, fromExportedStream("edge "+name, up, arrived, exports[l.Identity().EdgeID]))

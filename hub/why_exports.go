@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/why"
 	"petiole/internal/subject"
 	"petiole/sync/live"
 )
@@ -53,7 +53,7 @@ func toExportedStream(c live.Crossing, exports []fleet.Export) live.Crossing {
 func fromExportedStream(from string, c live.Crossing, arrived broker.Explanation, exports []fleet.Export) admin.Path {
 	x, sure := exportOf(exports, c.Subject)
 	if x == nil || c.Entry == "" {
-		return app.ArrivalPath(from, c, arrived)
+		return why.ArrivalPath(from, c, arrived)
 	}
 	for i := range arrived.Receivers {
 		switch r := &arrived.Receivers[i]; {
@@ -64,9 +64,9 @@ func fromExportedStream(from string, c live.Crossing, arrived broker.Explanation
 			r.Condition = "unless the edge's exported stream " + x.Stream + " stores it"
 		}
 	}
-	p := app.ArrivalPath(from, c, arrived)
+	p := why.ArrivalPath(from, c, arrived)
 	if sure && x.Raw() {
-		p.Steps = append(p.Steps, app.RuleStep(x.Target(), x.Reduce, c.Subject, x.Error))
+		p.Steps = append(p.Steps, why.RuleStep(x.Target(), x.Reduce, c.Subject, x.Error))
 	} else if sure && x.Paused == "" && x.Error == "" {
 		p.Steps = append(p.Steps, admin.Step{To: "export to " + x.To, Reached: true, Detail: "carries it from the edge's stream " + x.Stream})
 	}

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/why"
 	"petiole/internal/subject"
 )
 
@@ -32,7 +32,7 @@ func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, q
 	path := admin.Path{From: "exported by an edge"}
 	for _, to := range slices.Sorted(maps.Keys(chosen)) {
 		if x := chosen[to]; x.Reduce != "" {
-			path.Steps = append(path.Steps, app.RuleStep(to, x.Reduce, q.Subject, x.Error))
+			path.Steps = append(path.Steps, why.RuleStep(to, x.Reduce, q.Subject, x.Error))
 		}
 		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
 			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})

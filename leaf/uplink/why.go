@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
+	"petiole/internal/ops/why"
 	"petiole/internal/subject"
 	"petiole/sync/live"
 	"petiole/sync/transfer"
@@ -47,7 +48,7 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 			l = hub.live.Link()
 		}
 	}
-	offered, mapped := app.Offered(x, s.Account, "hub"), cmp.Or(x.MappedTo, q.Subject)
+	offered, mapped := why.Offered(x, s.Account, "hub"), cmp.Or(x.MappedTo, q.Subject)
 	if len(u.importsOf(s, mapped)) > 0 || strings.HasPrefix(mapped, api.HubAPIPrefix+".$KV.") { // the step of the import or of the link stands for the handler of writes
 		x.Receivers = slices.DeleteFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindHandler })
 	}
@@ -55,11 +56,11 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 	if hub != nil {
 		paused, x.Exported = hub.pausedExports(x) // the broker knows of exports only beside live entries
 	}
-	here := admin.Path{From: "published at this edge", Steps: append(app.Steps(app.WithoutLeaves(x, s.Account)), paused...)}
+	here := admin.Path{From: "published at this edge", Steps: append(why.Steps(why.WithoutLeaves(x, s.Account)), paused...)}
 	if linked := cmp.Or(s.Account, accounts.Global); cmp.Or(q.Account, accounts.Global) != linked {
 		up := admin.Step{To: "hub", Detail: "the link belongs to account " + linked}
-		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return app.IsLink(&r, linked) }); i >= 0 && l != nil {
-			up = app.CrossingStep("hub", u.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
+		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return why.IsLink(&r, linked) }); i >= 0 && l != nil {
+			up = why.CrossingStep("hub", u.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
 		}
 		here.Steps = append(here.Steps, up)
 		return []admin.Path{here}
@@ -79,10 +80,10 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		up.Stopped += ", so the hub gets it only by the export"
 	}
 	if x.Verdict != broker.DroppedByMapping {
-		here.Steps = append(here.Steps, app.CrossingStep("hub", up))
+		here.Steps = append(here.Steps, why.CrossingStep("hub", up))
 	}
 	if l != nil {
-		here.Steps = append(here.Steps, app.StoppedSteps("hub", l.Stopped(), x, mapped)...)
+		here.Steps = append(here.Steps, why.StoppedSteps("hub", l.Stopped(), x, mapped)...)
 	}
 	for _, im := range u.importsOf(s, mapped) {
 		stopped := off
@@ -92,12 +93,12 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		stopped = cmp.Or(hub.imports.WhyNoWrite(im.Selection(), mapped), stopped)
 		here.Steps = append(here.Steps, admin.Step{To: "import " + im.Stream, Reached: stopped == "", Detail: cmp.Or(stopped, "passes it to the hub's stream")})
 	}
-	there, imports := app.ArrivalPath("the hub", down, arrived), u.importsOf(s, q.Subject)
+	there, imports := why.ArrivalPath("the hub", down, arrived), u.importsOf(s, q.Subject)
 	if len(imports) > 0 && down == live.Uncovered {
 		there.Steps = nil
 	}
 	for i := range imports {
-		there.Steps = append(there.Steps, app.ImportStep("stream "+imports[i].Stream, &imports[i], q.Subject, connected))
+		there.Steps = append(there.Steps, why.ImportStep("stream "+imports[i].Stream, &imports[i], q.Subject, connected))
 	}
 	return []admin.Path{here, there}
 }
@@ -126,7 +127,7 @@ func (l *hubLink) pausedExports(x broker.Explanation) (steps []admin.Step, flows
 				steps, flows = append(steps, paused...), flows || paused == nil
 				continue
 			}
-			steps = append(steps, app.RuleStep(to, config.PlanOf(l.uplink.node.Config().Exports).RuleFor(to), r.As, l.failureOf(&e)))
+			steps = append(steps, why.RuleStep(to, config.PlanOf(l.uplink.node.Config().Exports).RuleFor(to), r.As, l.failureOf(&e)))
 			for _, results := range l.Selecting(r.Account, plan.ReducedStream(to), r.As) {
 				steps = append(steps, l.pauseOf(&results)...)
 			}
@@ -156,15 +157,15 @@ func (l *hubLink) pauseOf(e *transfer.Export) []admin.Step {
 	}
 	switch {
 	case e.Priority != plan.High && l.meter.Fleet().StopsBulk():
-		return []admin.Step{app.PausedExportStep(e.String(), e.To, fleet.Exhausted)}
+		return []admin.Step{why.PausedExportStep(e.String(), e.To, fleet.Exhausted)}
 	case !e.Schedule.Open(time.Now()):
-		return []admin.Step{app.PausedExportStep(e.String(), e.To, e.Schedule.Paused())}
+		return []admin.Step{why.PausedExportStep(e.String(), e.To, e.Schedule.Paused())}
 	case now.Paused == fleet.TooLarge:
-		return []admin.Step{app.PausedExportStep(e.String(), e.To, fleet.TooLarge)}
+		return []admin.Step{why.PausedExportStep(e.String(), e.To, fleet.TooLarge)}
 	case !st.Connected:
 		return []admin.Step{{To: "export to " + e.To, Detail: "the hub is not connected; the message waits at the edge"}}
 	case now.Failing && !now.Active:
-		return []admin.Step{app.FailingExportStep(e.String(), e.To, now.LastError)}
+		return []admin.Step{why.FailingExportStep(e.String(), e.To, now.LastError)}
 	}
 	return nil
 }
