@@ -259,6 +259,7 @@ func (n *Node) sessionCommand(ctx context.Context, name string, request []byte) 
 	case err != nil:
 		return nil, Exit(ExitUnavailable, err)
 	}
+	n.mqtt.server.Forget(account, q.ClientID)
 	n.Log.Info("an operator has removed an MQTT session", "account", account, "mqtt_client", q.ClientID)
 	return struct{}{}, nil
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/websocket"
 
 	"petiole/internal/broker"
+	"petiole/internal/health"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/ops/admin"
@@ -282,5 +283,9 @@ func TestStatusShowsMessagesThatAreTooLarge(t *testing.T) {
 	st := n.Status()
 	if troubles := fmt.Sprint(st.Troubles()); !strings.Contains(troubles, "MQTT client old gets nothing through") {
 		t.Errorf("the troubles are %s", troubles)
+	}
+	n.reloadMQTT(n.Config().MQTT)
+	if st := n.Status(); st.Conditions.Has(health.MQTTStalled) {
+		t.Errorf("after a reload the troubles are %v", st.Troubles())
 	}
 }

@@ -78,10 +78,10 @@ func (r *Report) reported(e *Edge) health.List {
 	return list
 }
 
-// Outlasts reports whether a hub keeps a condition that its edge no longer reports, as after a restore. The
+// Outlasts reports whether a hub keeps a loss that its edge no longer reports, as after a restore. The
 // events of the link need no keeping, because the hub's figures have them.
 func Outlasts(c health.Condition, now time.Time) bool {
-	return c.IsEvent() && !c.Code.Has(health.Link) && !c.Expired(now)
+	return c.Code.Kind().Lasts >= health.Day && !c.Code.Has(health.Link) && !c.Expired(now)
 }
 
 // copyConditions translates what an edge before 0.5 says about its mirrors and sources.

@@ -126,15 +126,15 @@ var (
 		Title: "MQTT messages wait for a stream that does not take them", Remedy: "Make room in the stream that `status` names, or bring it back.",
 	})
 	MQTTStalled = define(Kind{
-		Code: "mqtt_stalled", Severity: Warning,
+		Code: "mqtt_stalled", Severity: Warning, Lasts: 5 * time.Minute,
 		Title: "An MQTT client repeats a message that is refused", Remedy: "Raise the limit that `status` names, or correct the client.",
 	})
 	MQTTLockedOut = define(Kind{
-		Code: "mqtt_locked_out", Severity: Warning,
+		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,
 		Title: "An MQTT client is refused again and again", Remedy: "Mend the cause that `status` names.",
 	})
 	MQTTSharedID = define(Kind{
-		Code: "mqtt_shared_client_id", Severity: Warning,
+		Code: "mqtt_shared_client_id", Severity: Warning, Lasts: 5 * time.Minute,
 		Title: "Two MQTT devices keep taking one client ID", Remedy: "Give each device an ID of its own.",
 	})
 	MQTTLost = define(Kind{

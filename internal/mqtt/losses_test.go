@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
@@ -224,6 +225,8 @@ func TestRecurringRefusalIsReported(t *testing.T) {
 		w.open().Connect(asAdmin(lasting("a")))
 		w.equal("the client of another user", lockedOut(), "a")
 		w.dial(lasting("a"), true)
-		w.equal("the client after its success", lockedOut(), "")
+		w.equal("the client that is still refused", lockedOut(), "b")
+		w.node.server.Forget(accounts.Global, "b")
+		w.equal("the client after its removal", lockedOut(), "")
 	})
 }

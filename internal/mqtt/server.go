@@ -115,6 +115,7 @@ func (s *Server) Reload(o Options) {
 	o.MaxKeepAlive = min(o.MaxKeepAlive, most*time.Second)
 	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	s.opts.Store(&o)
+	s.forgetStalled()
 }
 
 // SessionOptions returns the options with which the sessions serve s. Call it after [Server.UseRetained],

@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -17,7 +18,7 @@ type Stats struct {
 	// Stalled is the latest packet of an MQTT 3 client that exceeded a limit. Its time is zero if there was none.
 	Stalled Refusal
 	// LockedOut is the latest CONNECT that could not get its session, if such refusals recur. Its time is zero if there
-	// was none, or that client has connected since.
+	// was none, or all those clients have connected since.
 	LockedOut Refusal
 	// SharedID is the latest takeover among devices that share a client ID. Its time is zero if there was none.
 	SharedID Refusal
@@ -73,12 +74,11 @@ type counters struct {
 	refused uint64
 	dropped map[Drop]uint64
 	last    Refusal
-	stalled Refusal
 	logged  map[string]time.Time // by text
 
-	sharedID    Refusal
-	lockedOut   Refusal
-	lastLockout time.Time // also of a refusal that has not recurred
+	sharedID           Refusal
+	stalled, lockedOut refusals
+	lastLockout        time.Time // also of a refusal that has not recurred
 }
 
 // Stats returns the server's counters.
@@ -90,8 +90,8 @@ func (s *Server) Stats() Stats {
 	n := &s.counters
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled
-	st.LockedOut, st.SharedID = n.lockedOut, n.sharedID
+	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled.latest()
+	st.LockedOut, st.SharedID = n.lockedOut.latest(), n.sharedID
 	for cause := range dropTexts {
 		st.Dropped[cause] = n.dropped[cause]
 	}
@@ -154,7 +154,7 @@ func (s *Server) noteStalled(r Refusal) {
 	n := &s.counters
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.stalled = r
+	n.stalled.add(r)
 }
 
 // noteSharedID records a takeover among devices that share a client ID.
@@ -174,7 +174,7 @@ func (s *Server) noteLockedOut(r Refusal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if r.Time.Sub(n.lastLockout) < recurWithin {
-		n.lockedOut = r
+		n.lockedOut.add(r)
 	}
 	n.lastLockout = r.Time
 }
@@ -184,9 +184,45 @@ func (s *Server) noteAdmitted(account, clientID string) {
 	n := &s.counters
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.lockedOut.Account == account && n.lockedOut.ClientID == clientID {
-		n.lockedOut = Refusal{}
+	n.lockedOut.remove(account, clientID)
+}
+
+// Forget ends the reports about a client whose session an operator has removed.
+func (s *Server) Forget(account, clientID string) {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lockedOut.remove(account, clientID)
+	n.stalled.remove(account, clientID)
+}
+
+// forgetStalled is for a reload, which may have raised the limits. Otherwise the clients stall again.
+func (s *Server) forgetStalled() {
+	n := &s.counters
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stalled = nil
+}
+
+// refusals has the last refusal of up to maxRefusals clients, the latest last.
+type refusals []Refusal
+
+const maxRefusals = 64
+
+func (l *refusals) add(r Refusal) {
+	l.remove(r.Account, r.ClientID)
+	*l = append((*l)[max(len(*l)+1-maxRefusals, 0):], r)
+}
+
+func (l *refusals) remove(account, clientID string) {
+	*l = slices.DeleteFunc(*l, func(r Refusal) bool { return r.Account == account && r.ClientID == clientID })
+}
+
+func (l *refusals) latest() Refusal {
+	if len(*l) == 0 {
+		return Refusal{}
 	}
+	return (*l)[len(*l)-1]
 }
 
 // countHeld records that delta more messages are held.

@@ -96,7 +96,7 @@ func (m *MQTT) conditions(imports []feed.Status) (list health.List) {
 	add := func(code health.Code, r *MQTTRefusal, format string) {
 		if r != nil {
 			id := escape.Line(r.ClientID)
-			list.Add(code.New(format, id, escape.Line(r.Reason)).Of(health.Object{Type: "client", Account: r.Account, Name: id}))
+			list.Add(code.New(format, id, escape.Line(r.Reason)).Of(health.Object{Type: "client", Account: r.Account, Name: id}).Occurred(0, r.Time))
 		}
 	}
 	add(health.MQTTStalled, m.Stalled, "MQTT client %s gets nothing through while it repeats a message that the server refuses: %s")
