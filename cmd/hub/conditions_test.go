@@ -78,7 +78,7 @@ func wantInViews(s *site.Site, m *site.Machine, c health.Condition, edge string)
 		var table strings.Builder
 		r, err := m.Edges()
 		s.Must("list the edges", errors.Join(err, writeEdges(&table, &r, selection{})))
-		right["hub edges"] = strings.Contains(table.String(), c.Text) == c.Fails()
+		right["hub edges"] = strings.Contains(table.String(), c.Title) == c.Fails()
 	}
 	for view, ok := range right {
 		if !ok {

@@ -112,7 +112,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.mergeImports(now, is)
 	rememberLosses(now, &e.edge, is)
 	rememberConditions(now, &e.edge, is)
-	is.Acks = e.edge.Acks
+	rememberAcks(&e.edge, is)
 	rememberRelease(&e.edge, is)
 	rememberCrashes(now, &e.edge, is)
 	rememberUse(now, &e.edge, is)

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/config"
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
@@ -41,6 +42,9 @@ At a hub, the events of edges need "hub edges ack". That also ends their alarm a
 			WriteConditions(cmd.OutOrStdout(), "Acknowledged:", events)
 			if len(events) == 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "The %s has no such event of its own to acknowledge.\n", f.kind())
+				if f.kind() == config.Hub {
+					fmt.Fprintln(cmd.OutOrStdout(), "Those of edges need `hub edges ack PATTERN`.")
+				}
 			}
 			return nil
 		},

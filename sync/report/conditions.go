@@ -136,6 +136,7 @@ func acceptConditions(received []condition) *fleet.Reported {
 			r.Code = health.Other
 		}
 		c := r.Code.Plain()
+		c.Text = strings.ReplaceAll(c.Text, "`status`", "`edge status`") // the hub's own has no details
 		if r.Code == health.Other && r.Count > 1 {
 			c.Text = fmt.Sprintf("There are %s further problems. %s", fleet.Number(r.Count), r.Code.Kind().Remedy)
 		}
