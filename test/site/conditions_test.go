@@ -199,11 +199,11 @@ func TestBytesOfACondition(t *testing.T) {
 			bytes := func() int64 { return p.Net.Bytes("plant", "hub") + p.Net.Bytes("hub", "plant") }
 			time.Sleep(time.Minute)
 			before := bytes()
-			for range 20 {
+			for range 60 {
 				eachMinute(p.edge)
 				time.Sleep(time.Minute)
 			}
-			return (bytes() - before) * 3 * 24 * 30
+			return (bytes() - before) * 24 * 30
 		}
 		idle := month(func(*site.Machine) {})
 		loseCopy(p.edge)
