@@ -1,6 +1,8 @@
 package main
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"petiole/hub/devices"
@@ -22,7 +24,8 @@ type rightsFlags struct {
 	monthly, maxBytes              parsedFlag[plan.Volume]
 	prefix, keep, onFull           string
 	origin, outbox, manage, hubAPI bool
-	noRetain                       bool
+	noRetain, protect, deliver     bool
+	window                         parsedFlag[plan.Duration]
 }
 
 func (r *rightsFlags) define(c *cobra.Command) {
@@ -36,6 +39,8 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.BoolVar(&r.noRetain, "no-retain", false, "do not keep the retained MQTT messages of this command's live subjects current at the other end")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
 	r.maxBytes.define(c, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
+	fl.BoolVar(&r.protect, "protect", false, "keep the edge's copies of this command's imports when the hub's stream goes back, or the edge is full")
+	fl.BoolVar(&r.deliver, "deliver", false, "publish the messages of this command's imports to the edge's subscribers, without the prefix")
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
 	r.schedule.define(c, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
@@ -45,6 +50,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	r.reduce.define(c, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
 	fl.BoolVar(&r.origin, "origin", false, "add headers at the hub that identify the source of each exported message")
 	fl.StringVar(&r.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	r.window.define(c, "duplicate-window", parseWindow, "`duration` for which the edge ignores a repeated Nats-Msg-Id on exported subjects, such as 2d; or none")
 	fl.StringVar(&r.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
 	fl.BoolVar(&r.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
 	fl.BoolVar(&r.manage, "manage", false, "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
@@ -105,7 +111,8 @@ func (r *rightsFlags) options(cmd *cobra.Command, e *devices.Edit) {
 	e.Origin, e.Outbox = ifGiven(cmd, "origin", &r.origin), ifGiven(cmd, "outbox", &r.outbox)
 	e.NoRetain = ifGiven(cmd, "no-retain", &r.noRetain)
 	e.Priority, e.Schedule, e.Rate, e.Monthly = r.priority.value, r.schedule.value, r.rate.value, r.monthly.value
-	e.MaxBytes, e.Reduce = r.maxBytes.value, r.reduce.value
+	e.MaxBytes, e.Reduce, e.DuplicateWindow = r.maxBytes.value, r.reduce.value, r.window.value
+	e.Protect, e.Deliver = ifGiven(cmd, "protect", &r.protect), ifGiven(cmd, "deliver", &r.deliver)
 }
 
 // ifGiven returns value if the flag is on the command line, and otherwise nil.
@@ -114,6 +121,14 @@ func ifGiven[T any](cmd *cobra.Command, flag string, value *T) *T {
 		return nil
 	}
 	return value
+}
+
+func parseWindow(text string) (plan.Duration, error) {
+	if strings.EqualFold(text, "none") {
+		return "", nil
+	}
+	d, err := plan.ParseDuration(text)
+	return plan.DurationOf(d), err
 }
 
 func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
@@ -130,7 +145,7 @@ func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
 // invitation converts the flags into the rights that an invitation gives to an edge.
 func (r *rightsFlags) invitation() (devices.Rights, error) {
 	out, err := r.entries()
-	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 {
+	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 && !r.deliver {
 		err = usage("--prefix applies to exports and live subjects: name those with --export, --up or --down")
 	}
 	out.Prefix, out.Manage, out.HubAPI = r.prefix, r.manage, r.hubAPI
@@ -138,10 +153,12 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	for k := range out.Exports {
 		x := &out.Exports[k]
 		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, plan.Duration(r.keep), plan.OnFull(r.onFull), r.outbox
-		x.Reduce = r.reduce.orZero()
+		x.Reduce, x.DuplicateWindow = r.reduce.orZero(), r.window.orZero()
 	}
 	for k := range out.Imports {
-		out.Imports[k].MaxBytes = r.maxBytes.orZero()
+		i := &out.Imports[k]
+		i.MaxBytes, i.Protect, i.Deliver = r.maxBytes.orZero(), r.protect, r.deliver
+		i.SetPrefix(r.prefix)
 	}
 	devices.SetPrefix(out.Live, r.prefix)
 	for k := range out.Live {

@@ -28,14 +28,18 @@ type Edit struct {
 	Outbox *bool   `json:"outbox,omitempty"`
 	Reduce *string `json:"reduce,omitempty"`
 
+	DuplicateWindow *plan.Duration `json:"duplicate_window,omitempty"`
+
 	// Priority applies to the exports, imports and live subjects in Entries.
 	Priority *plan.Priority `json:"priority,omitempty"`
 	// NoRetain applies to the live subjects in Entries.
 	NoRetain *bool `json:"no_retain,omitempty"`
 	// Schedule applies to the exports and imports in Entries.
 	Schedule *plan.Schedule `json:"schedule,omitempty"`
-	// MaxBytes applies to the imports in Entries.
+	// These apply to the imports in Entries.
 	MaxBytes *plan.Volume `json:"max_bytes,omitempty"`
+	Protect  *bool        `json:"protect,omitempty"`
+	Deliver  *bool        `json:"deliver,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`
@@ -205,7 +209,7 @@ func (e *Edit) add(r, given *Rights) {
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
 	for _, i := range given.Imports {
-		e.setImportOptions(&i, first(r.Imports, i.Conflicts))
+		e.setImportOptions(&i, first(r.Imports, i.Conflicts), given.Prefix)
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
 	before := r.Clone().Exports

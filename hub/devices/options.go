@@ -18,6 +18,7 @@ func (e *Edit) setExportOptions(x *plan.Export, former plan.Export) {
 	override(&x.Outbox, e.Outbox)
 	override(&x.Priority, e.Priority)
 	override(&x.Schedule, e.Schedule)
+	override(&x.DuplicateWindow, e.DuplicateWindow)
 }
 
 // commonOptions returns an export with the options that a and b share. It has the given prefix if theirs differ.
@@ -35,13 +36,20 @@ func (e *Edit) setLiveOptions(l *plan.Live, former plan.Live) {
 	setOption(&l.NoRetain, e.NoRetain, former.NoRetain)
 }
 
-func (e *Edit) setImportOptions(im *plan.Import, former plan.Import) {
-	if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil { // setting an option must not grant the whole stream
+// setImportOptions takes the prefix of the command, or else of the edge.
+func (e *Edit) setImportOptions(im *plan.Import, former plan.Import, prefix string) {
+	if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil || e.Protect != nil || e.Deliver != nil { // setting an option must not grant the whole stream
 		im.Filter = cmp.Or(im.Filter, former.Filter)
 	}
 	setOption(&im.Priority, e.Priority, former.Priority)
 	setOption(&im.Schedule, e.Schedule, former.Schedule)
 	setOption(&im.MaxBytes, e.MaxBytes, former.MaxBytes)
+	setOption(&im.Protect, e.Protect, former.Protect)
+	setOption(&im.Deliver, e.Deliver, former.Deliver)
+	if e.Prefix == nil && former.Deliver {
+		prefix = former.Prefix
+	}
+	im.SetPrefix(prefix)
 }
 
 // setOption gives an option the value of its flag. Without a flag, an empty option gets its former value.

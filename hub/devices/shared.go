@@ -60,6 +60,8 @@ type SharedOptions struct {
 	FieldsReady func() error
 	// RulesReady is like PlansReady for the rules of exports.
 	RulesReady func() error
+	// FleetReady is like PlansReady for all that release 0.5 has added.
+	FleetReady func() error
 	Log        *slog.Logger
 }
 

@@ -62,7 +62,7 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 		e.setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
 	}
 	for i, im := range given.Imports {
-		e.setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts))
+		e.setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts), given.Prefix)
 	}
 }
 

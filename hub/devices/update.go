@@ -198,6 +198,9 @@ func (b *Registry) plansReady() error {
 // fieldsReady is like plansReady for rights that give an import max_bytes, or the named edge a new
 // token or expectation. An older node would drop those when it edits the edge.
 func (b *Registry) fieldsReady(name string, before, next *Rights) error {
+	if setting := next.Beyond(plan.Version04); setting != "" {
+		return b.fleetReady(setting)
+	}
 	if b.replica == nil || b.replica.FieldsReady == nil {
 		return nil
 	}
@@ -213,6 +216,17 @@ func (b *Registry) fieldsReady(name string, before, next *Rights) error {
 		return nil
 	}
 	if err := b.replica.FieldsReady(); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return nil
+}
+
+// fleetReady is like plansReady for what release 0.5 has added. what names the addition.
+func (b *Registry) fleetReady(what string) error {
+	if b.replica == nil || b.replica.FleetReady == nil {
+		return nil
+	}
+	if err := b.replica.FleetReady(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil

@@ -117,6 +117,7 @@ func NewMember(o Options) (*Member, error) {
 		PlansReady:  func() error { return o.Cluster.State().Require(plansVersion) },
 		FieldsReady: func() error { return o.Cluster.State().Require(fieldsVersion) },
 		RulesReady:  func() error { return o.Cluster.State().Require(rulesVersion) },
+		FleetReady:  func() error { return o.Cluster.State().Require(fleetVersion) },
 	}); err != nil {
 		return nil, err
 	}

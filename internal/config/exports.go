@@ -27,6 +27,7 @@ func exportKeys(e *Export) []key {
 		{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
 		{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
 		{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: planDurationKey(&e.Keep, time.Second)},
+		{names: []string{"duplicate_window"}, accepts: `a duration such as "2d"`, set: planDurationKey(&e.DuplicateWindow, time.Second)},
 		{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey((*string)(&e.OnFull), string(plan.Reject), string(plan.DropOldest))},
 		{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
 		{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},

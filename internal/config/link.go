@@ -77,6 +77,9 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&i.Priority)},
 			scheduleKey(&i.Schedule),
 			{names: []string{"max_bytes"}, accepts: `a size such as "100MB" or "1GiB"`, set: parsedKey(&i.MaxBytes, plan.ParseSize)},
+			{names: []string{"protect"}, accepts: "true or false", set: boolKey(&i.Protect)},
+			{names: []string{"deliver"}, accepts: "true or false", set: boolKey(&i.Deliver)},
+			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&i.Prefix)},
 		}) {
 			return
 		}

@@ -139,6 +139,8 @@ type Edge struct {
 	Confirmed string `json:"confirmed_version,omitempty"`
 	// KnowsRules says that the edge's version can apply the rule of an export. Only a hub sets it.
 	KnowsRules bool `json:"knows_rules,omitempty"`
+	// PlanVersion says which settings of a plan the edge knew when it last linked. Only a hub sets it.
+	PlanVersion plan.Version `json:"plan_version,omitempty"`
 
 	Budget *Budget `json:"budget,omitempty"` // nil if the link has none
 	// MostUsed is the highest count that the edge has reported in its latest month. Only a hub sets it.

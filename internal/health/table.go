@@ -213,6 +213,18 @@ var (
 		Code: "revoked_dials", Severity: Note, Traits: Link,
 		Title: "A revoked device still dials", Remedy: "Switch it off if it is yours.",
 	})
+	RefusedDeviceRuns = define(Kind{
+		Code: "refused_device_runs", Severity: Warning, Traits: Link,
+		Title: "A revoked or replaced device still runs", Remedy: "Fetch its messages with `hub edges collect`, and switch it off.",
+	})
+	NameConflict = define(Kind{
+		Code: "name_conflict", Severity: Warning, Traits: Link,
+		Title: "A device has another edge's key, as after a copy of its disk", Remedy: "Follow the advice of `hub edges`. Its messages wait.",
+	})
+	StoreCopied = define(Kind{
+		Code: "store_copied", Severity: Warning, Traits: Link,
+		Title: "An edge's store runs on two machines", Remedy: "Run `edge storage reset` on the copy, and invite it under its own name.",
+	})
 	BudgetUsed = define(Kind{
 		Code: "budget_used", Severity: Warning, After: settle, Traits: Link,
 		Title: "The monthly budget is used up", Remedy: "Raise it, or wait for the next month.",
@@ -281,6 +293,18 @@ var (
 		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "Messages may be stored twice", Remedy: "Look for duplicates in the hub's stream.",
 	})
+	ExportEnded = define(Kind{
+		Code: "export_ended", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "A change has left subjects without an export", Remedy: "Run `hub fleet undo`, or `hub ack` if you meant that.",
+	})
+	ExportUnread = define(Kind{
+		Code: "export_unread", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "A change sends messages to a stream without readers", Remedy: "Run `hub fleet undo` or give the stream a reader, or run `hub ack` if you meant that.",
+	})
+	ExportNoSource = define(Kind{
+		Code: "export_no_source", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "An export names a stream that its edge does not have", Remedy: "Correct the export, or create the stream at the edge.",
+	})
 	StaleKeys = define(Kind{
 		Code: "stale_keys", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "The hub keeps removed keys", Remedy: "Purge them at the hub, and give a bucket with a TTL a marker TTL too.",
@@ -320,6 +344,34 @@ var (
 	ImportRepeats = define(Kind{
 		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "An import may bring processed messages again", Remedy: "Check for repeated work.",
+	})
+	ImportWentBack = define(Kind{
+		Code: "import_went_back", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "An imported stream has gone back at the hub, and the edges' copies with it", Remedy: "Load its current content again, and run `hub ack`.",
+	})
+	ImportHeld = define(Kind{
+		Code: "import_held", Severity: Warning, Traits: Link,
+		Title: "A protected import gets no changes, because the hub's stream has gone back", Remedy: "Load its current content again, and run `hub edges accept`.",
+	})
+	ImportEmptied = define(Kind{
+		Code: "import_emptied", Severity: Warning, Traits: Link,
+		Title: "A protected bucket has been emptied", Remedy: "Load its content again.",
+	})
+	DeliveryFailing = define(Kind{
+		Code: "delivery_failing", Severity: Warning, After: settle,
+		Title: "A stream's messages do not reach subscribers", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
+	})
+	DeliveryPaused = define(Kind{
+		Code: "delivery_paused", Severity: Warning,
+		Title: "Delivery has waited five minutes for a slow subscriber", Remedy: "Check the client that `status` names.",
+	})
+	DeliveryLost = define(Kind{
+		Code: "delivery_lost", Severity: Warning, Lasts: Day,
+		Title: "Stored messages were lost before their delivery", Remedy: "Publish them again, and mend the cause that `status` names.",
+	})
+	DeliveryLeft = define(Kind{
+		Code: "delivery_left", Severity: Warning,
+		Title: "`deliver` was removed, and its consumer has a backlog", Remedy: "Set `deliver` again, or delete the consumer.",
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,

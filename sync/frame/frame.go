@@ -139,6 +139,8 @@ const (
 	FeatureRules uint64 = 1 << 26
 	// FeatureConditions says that the edge reports its conditions, and takes the hub's acknowledgements.
 	FeatureConditions uint64 = 1 << 30
+	// FeaturePlan05 says that this end knows the settings that release 0.5 has added to plans.
+	FeaturePlan05 uint64 = 1 << 31
 )
 
 // Type says what a frame holds.

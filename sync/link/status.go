@@ -177,6 +177,6 @@ func (c *edgeConn) describe(now time.Time) fleet.Edge {
 	return fleet.Edge{
 		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.Conn().RemoteAddr().String(),
 		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
-		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules),
+		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules), PlanVersion: c.plan.Version(),
 	}
 }

@@ -52,6 +52,7 @@ type Edge struct {
 func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 	s.Register(session.Service{
 		Feature: frame.FeaturePlan,
+		Options: frame.FeaturePlan05,
 		Prompt:  []string{topic},
 		Notices: map[string]func([]byte){topic: func(data []byte) { offered(bytes.Clone(data)) }},
 		Welcomed: func() {
@@ -140,7 +141,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		return
 	}
 	h.s, h.id = s, id
-	s.Register(session.Service{Feature: frame.FeaturePlan, Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
+	s.Register(session.Service{Feature: frame.FeaturePlan, Options: frame.FeaturePlan05, Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
 }
 
 func (h *Hub) onStatus(data []byte) {
@@ -199,4 +200,12 @@ func (h *Hub) RuleState(x plan.Export) plan.RuleState {
 		return plan.RuleApplied
 	}
 	return state
+}
+
+// Version says which settings the edge knows.
+func (h *Hub) Version() plan.Version {
+	if h.s != nil && h.s.Has(frame.FeaturePlan05) {
+		return plan.Version05
+	}
+	return plan.Version04
 }

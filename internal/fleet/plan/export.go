@@ -11,6 +11,7 @@ import (
 // Export is an export that a hub configures. Its JSON is valid in an edge's configuration file.
 type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // selects messages by subject; set either this or Stream
+	Except   []string `json:"except,omitempty"`   // the parts of Subjects that it leaves out
 	Stream   string   `json:"stream,omitempty"`   // the stream at the edge
 	To       string   `json:"to"`                 // the stream at the hub
 	ExportSettings

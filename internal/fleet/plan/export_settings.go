@@ -20,6 +20,8 @@ type ExportSettings struct {
 	Priority Priority `json:"priority,omitempty"`
 	Schedule Schedule `json:"schedule,omitempty"`
 	Reduce   string   `json:"reduce,omitempty"` // a rule, by which the edge sends only changes or summaries
+	// DuplicateWindow is how long the capture stream remembers a Nats-Msg-Id.
+	DuplicateWindow Duration `json:"duplicate_window,omitempty"`
 }
 
 // OnFull says what a stream's limits do to messages that the hub does not have yet. The default is
@@ -35,8 +37,8 @@ const (
 // Validate checks that the settings are safe to store and to show. [Export.CheckRule] checks the rule,
 // and package config whether an edge can apply the values.
 func (s ExportSettings) Validate() error {
-	if !printable(s.Prefix) || !printable(string(s.Keep)) || !printable(string(s.OnFull)) {
-		return errors.New("its prefix, keep or on_full is too long or has control characters")
+	if !printable(s.Prefix) || !printable(string(s.Keep)) || !printable(string(s.OnFull)) || !printable(string(s.DuplicateWindow)) {
+		return errors.New("its prefix, keep, on_full or duplicate_window is too long or has control characters")
 	}
 	return errors.Join(s.Priority.validate(), s.Schedule.validate())
 }

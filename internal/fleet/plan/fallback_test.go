@@ -8,9 +8,8 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
-// An edge on trial applies and saves each plan, so its fallback must read them all. Version 0.4.0, the
-// oldest fallback, knows these settings. A release that adds one, or a new value of one, must refuse such
-// a plan during a trial as its fallback would, or raise the manifest's `from`.
+// Version 0.4.0, the oldest fallback of an edge on trial, knows these settings. [Plan.Beyond] must name each
+// other one, and each new value of one.
 func TestFallbackKnowsAllSettings(t *testing.T) {
 	for typ, want := range map[reflect.Type]string{
 		reflect.TypeFor[Plan]():      "Exports Imports Live Manage HubAPI Budget Changed",
@@ -22,7 +21,7 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 	} {
 		var names []string
 		for _, field := range reflect.VisibleFields(typ) {
-			if !field.Anonymous {
+			if !field.Anonymous && !isBeyond(typ, field) {
 				names = append(names, field.Name)
 			}
 		}
@@ -30,4 +29,26 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 			t.Errorf("%v has %s, and a fallback knows %s", typ, got, want)
 		}
 	}
+}
+
+// isBeyond reports whether a value in that field of an export or import makes a plan too new for 0.4.
+func isBeyond(typ reflect.Type, field reflect.StructField) bool {
+	entry := reflect.New(typ).Elem()
+	switch v := entry.FieldByIndex(field.Index); v.Kind() {
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.String:
+		v.SetString("x")
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+	default:
+	}
+	var p Plan
+	switch e := entry.Interface().(type) {
+	case Export:
+		p.Exports = []Export{e}
+	case Import:
+		p.Imports = []Import{e}
+	}
+	return p.Beyond(Version04) != ""
 }

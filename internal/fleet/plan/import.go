@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/subject"
 )
 
 // Prefixes of the names of the streams behind key-value buckets and object stores.
@@ -22,6 +23,9 @@ type Import struct {
 	Priority Priority `json:"priority,omitempty"`
 	Schedule Schedule `json:"schedule,omitempty"`
 	MaxBytes Volume   `json:"max_bytes,omitempty"` // the size at which the copy stops growing; 0: none
+	Protect  bool     `json:"protect,omitempty"`   // the copy does not follow a stream that has gone back, and is never given up
+	Deliver  bool     `json:"deliver,omitempty"`   // its messages also reach the edge's subscribers
+	Prefix   string   `json:"prefix,omitempty"`    // delivery removes it from the subjects that have it
 }
 
 // ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
@@ -55,6 +59,14 @@ func (i Import) Bound() string {
 	}
 	i.Filter = cmp.Or(i.Filter, ">")
 	return i.Subject()
+}
+
+// SetPrefix gives the import a prefix, if it delivers subjects that may have it.
+func (i *Import) SetPrefix(prefix string) {
+	i.Prefix = ""
+	if i.Deliver && prefix != "" && subject.Overlaps(i.Bound(), prefix+".>") {
+		i.Prefix = prefix
+	}
 }
 
 // Writable reports whether a publish to subj may go to the hub through an import. The subjects of

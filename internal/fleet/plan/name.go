@@ -58,9 +58,12 @@ func (p *Plan) Expand(name string) (*Plan, error) {
 		for k := range x.Subjects {
 			texts = append(texts, &x.Subjects[k])
 		}
+		for k := range x.Except {
+			texts = append(texts, &x.Except[k])
+		}
 	}
 	for i := range out.Imports {
-		texts = append(texts, &out.Imports[i].Stream, &out.Imports[i].Filter)
+		texts = append(texts, &out.Imports[i].Stream, &out.Imports[i].Filter, &out.Imports[i].Prefix)
 	}
 	for i := range out.Live {
 		l := &out.Live[i]
@@ -80,7 +83,8 @@ func (p *Plan) Clone() *Plan {
 	out := *p
 	out.Exports, out.Imports, out.Live = slices.Clone(p.Exports), slices.Clone(p.Imports), slices.Clone(p.Live)
 	for i := range out.Exports {
-		out.Exports[i].Subjects = slices.Clone(out.Exports[i].Subjects)
+		x := &out.Exports[i]
+		x.Subjects, x.Except = slices.Clone(x.Subjects), slices.Clone(x.Except)
 	}
 	return &out
 }

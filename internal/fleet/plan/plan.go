@@ -60,7 +60,7 @@ func (x Export) needsPlan() bool {
 			return true
 		}
 	}
-	return false
+	return len(x.Except) > 0
 }
 
 // BoundsImports reports whether an import has max_bytes.

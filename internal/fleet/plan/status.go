@@ -54,7 +54,7 @@ func (p *Plan) Lines() (lines []string) {
 	}
 	value := func(key, value string) string { return flag(key+" "+value, value != "") }
 	for _, x := range p.Exports {
-		var details []string
+		details := []string{value("except", strings.Join(x.Except, ","))}
 		for key, v := range x.Given() {
 			switch {
 			case v == true:
@@ -68,7 +68,8 @@ func (p *Plan) Lines() (lines []string) {
 		add("export "+x.String(), details...)
 	}
 	for _, i := range p.Imports {
-		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0))
+		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0),
+			flag("protect", i.Protect), flag("deliver", i.Deliver), value("prefix", i.Prefix))
 	}
 	for _, l := range p.Live {
 		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)), flag("no_retain", l.NoRetain))
