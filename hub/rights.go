@@ -51,11 +51,11 @@ func plainForms(pattern string) (forms []string) {
 	if !subject.Overlaps(pattern, api) {
 		return nil
 	}
-	request := strings.SplitN(guard.Intersect(pattern, api), ".", 4)[3]
+	request := strings.SplitN(subject.Intersect(pattern, api), ".", 4)[3]
 	forms = append(forms, guard.APIPrefix+request)
 	for _, writes := range []string{"$KV.>", "$OBJ.>"} {
 		if subject.Overlaps(request, writes) {
-			forms = append(forms, guard.Intersect(request, writes))
+			forms = append(forms, subject.Intersect(request, writes))
 		}
 	}
 	return forms

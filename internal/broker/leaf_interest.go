@@ -394,7 +394,7 @@ func (w *importWatch) changed(in Interest, present bool) {
 	if x.renames() {
 		in.Access = ""
 	} else {
-		subj = guard.Intersect(in.Subject, subj)
+		subj = subject.Intersect(in.Subject, subj)
 	}
 	if present {
 		delta = 1

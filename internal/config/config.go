@@ -343,6 +343,7 @@ type Uplink struct {
 type Export struct {
 	Stream   string   // the edge's stream; empty: a stream is found or created for Subjects
 	Subjects []string // may contain wildcards
+	Except   []string // the parts of Subjects that it leaves out
 	To       string   // the hub's stream
 	Account  string   // the account at the edge; empty: the global account
 	Expect   plan.Expect

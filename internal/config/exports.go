@@ -24,6 +24,7 @@ const (
 func exportKeys(e *Export) []key {
 	return []key{
 		{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Subjects)},
+		{names: []string{"except"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Except)},
 		{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
 		{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
 		{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: planDurationKey(&e.Keep, time.Second)},
@@ -39,6 +40,9 @@ func exportKeys(e *Export) []key {
 		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
 	}
 }
+
+// Set returns the subjects that the export selects. It is empty for the export of a stream.
+func (e *Export) Set() subject.Set { return subject.Set{Subjects: e.Subjects, Except: e.Except} }
 
 // exports decodes the edge's list of exports.
 func (c *Config) exports(d *decoder, v value, _ string) {
@@ -82,12 +86,18 @@ func (l *exportList) add(d *decoder, item value) {
 			return
 		}
 	}
-	if err := e.CheckRule(l.list); err != nil {
+	if d.passes(item, e.CheckRule(l.list)) {
+		l.list, l.named = append(l.list, e), append(l.named, own)
+	}
+}
+
+// passes reports whether err is nil. Otherwise it records the error, which has the form "cause; remedy".
+func (d *decoder) passes(item value, err error) bool {
+	if err != nil {
 		what, remedy, _ := strings.Cut(err.Error(), "; ")
 		d.fail(item, what, "", remedy)
-		return
 	}
-	l.list, l.named = append(l.list, e), append(l.named, own)
+	return err == nil
 }
 
 // export validates one export, without comparing it with the other exports.
@@ -104,7 +114,7 @@ func (d *decoder) export(item value, e *Export) bool {
 	case !ValidStreamName(e.To):
 		d.fail(item, show(e.To)+" cannot be a stream", acceptsStream, "")
 	default:
-		return d.capturable(item, e.Subjects)
+		return d.capturable(item, e.Subjects) && d.passes(item, e.planned().CheckExcept())
 	}
 	return false
 }
@@ -170,8 +180,8 @@ func (d *decoder) compatibleExport(item value, e, other *Export, named bool) boo
 		}
 		for _, s := range e.Subjects {
 			for _, o := range other.Subjects {
-				if subject.Overlaps(s, o) {
-					d.fail(item, fmt.Sprintf("subjects %s and %s of two exports overlap", show(o), show(s)), "", "keep them in only one export: a message goes to one stream of the hub")
+				if subject.Overlaps(s, o) && e.Set().Part(s).Overlaps(other.Set().Part(o)) {
+					d.fail(item, fmt.Sprintf("subjects %s and %s of two exports overlap", show(o), show(s)), "", "keep them in only one export: a message goes to one stream of the hub. `except` leaves a part out of the wider one")
 					return false
 				}
 			}

@@ -78,10 +78,16 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 			continue
 		}
 		invited.Subjects = slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool {
+			part := invited.Set().Part(subj)
+			if twin >= 0 && !joinable(part, own[twin].Set()) {
+				refuse(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration's differs in its exceptions", show(subj), invited.To),
+					"give both the same `except`, or remove that export from the configuration")
+				return true
+			}
 			for i, e := range own {
 				for _, other := range e.Subjects {
 					nested := subject.Subset(subj, other) || subject.Subset(other, subj)
-					if e.Account == invited.Account && subject.Overlaps(subj, other) && (i != twin || !nested) {
+					if e.Account == invited.Account && part.Overlaps(e.Set().Part(other)) && (i != twin || !nested) {
 						refuse(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration exports %s to %q", show(subj), invited.To, show(other), e.To),
 							"remove the overlapping subject from the configuration, or name all that is to be exported there")
 						return true
@@ -90,6 +96,9 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 			}
 			return false
 		})
+		if len(invited.Subjects) < len(exports[i].Subjects) {
+			invited.Except = invited.Set().Holes()
+		}
 		switch {
 		case twin >= 0:
 			c.Exports[twin].merge(&invited, warn)
@@ -100,14 +109,21 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 	return off
 }
 
+// joinable reports whether neither set takes what the other leaves out. One export can then have the
+// subjects and the exceptions of both.
+func joinable(a, b subject.Set) bool {
+	return !a.Overlaps(subject.SetOf(b.Holes()...)) && !b.Overlaps(subject.SetOf(a.Holes()...))
+}
+
 // merge combines e, a configured export, with an invitation's export that has the same target
 // stream at the hub. Their subjects must be disjoint, or one must contain the other. The
 // invitation's prefix and origin are kept. The configured retention settings win, except that
 // neither export may shorten the retention of subjects that only the other one names.
 func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
-	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return within(subj, e.Subjects) })
-	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })
-	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return within(subj, added) }))
+	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return subject.Within(subj, e.Subjects) })
+	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !subject.Within(subj, invited.Subjects) })
+	e.Except = slices.Compact(slices.Sorted(slices.Values(slices.Concat(e.Set().Holes(), invited.Set().Holes()))))
+	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return subject.Within(subj, added) }))
 	differs := func(key string, counts any) {
 		warn(fmt.Sprintf("the invitation and the configuration export to %q with a different %s; %s applies to both", e.To, key, show(fmt.Sprint(counts))),
 			"use the same in both, or export to another stream of the hub")
@@ -132,9 +148,4 @@ func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 		differs("on_full", "the default")
 	}
 	e.ExportSettings = merged
-}
-
-// within reports whether subj is a subset of one of the patterns.
-func within(subj string, patterns []string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
 }

@@ -296,7 +296,7 @@ func TestMistakes(t *testing.T) {
 				`FILE:6: exports[3]: ">" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
 				`FILE:7: exports[4]: subjects "stock.*" and "stock.a" overlap; keep the wider one`,
 				`FILE:8: exports[5]: "*.1" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
-				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; keep them in only one export: a message goes to one stream of the hub`,
+				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; keep them in only one export: a message goes to one stream of the hub. ` + "`except` leaves a part out of the wider one",
 				`FILE:10: exports[7]: subjects go to "SALES" twice; put all of them into one export`,
 				"FILE:11: exports[8]: subjects is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name what is to be exported",
 				`FILE:13: exports[10].keep: bad value "0d"; accepted: a duration such as "7d" or "12h"`,
@@ -431,7 +431,7 @@ func TestWhatIsAccepted(t *testing.T) {
 		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, because foo has no wildcard *",
 		"jetstream { cipher: x }":                  ": jetstream.cipher: not supported yet; encrypt the disk underneath",
 		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, compress_exports, enabled, domain, limits",
-		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, stream, to, keep, on_full, outbox, prefix, origin, priority, schedule, expect, reduce, account",
+		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, except, stream, to, keep, duplicate_window, on_full, outbox, prefix, origin, priority, schedule, expect, reduce, account",
 	} {
 		_, err := Load(write(t, "x.conf", text), Edge)
 		if err == nil || !strings.HasSuffix(err.Error(), want) {

@@ -129,7 +129,7 @@ func PlanOf(exports []Export) *plan.Plan {
 
 // planned returns the export as an entry of a plan.
 func (e *Export) planned() plan.Export {
-	return plan.Export{Subjects: e.Subjects, Stream: e.Stream, To: e.To, ExportSettings: e.ExportSettings}
+	return plan.Export{Subjects: e.Subjects, Except: e.Except, Stream: e.Stream, To: e.To, ExportSettings: e.ExportSettings}
 }
 
 // SamePlan reports whether two plans have the same effect. They may differ in their times, and in
@@ -181,7 +181,7 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	})
 	c.Warnings = append(c.Warnings, h.Choices.Warnings...)
 	for _, e := range h.Exports {
-		for _, s := range e.Subjects {
+		for _, s := range slices.Concat(e.Subjects, e.Except) {
 			c.warnOfPlan(h.File, "exports", input.CheckSubject(s))
 		}
 	}
@@ -262,7 +262,7 @@ func (c *Config) DenyLimits(account string, to []byte) bool {
 		return false
 	}
 	takes := func(e Export) bool {
-		return cmp.Or(e.Account, accounts.Global) == account && slices.ContainsFunc(e.Subjects, func(p string) bool { return subject.Matches(p, to) })
+		return cmp.Or(e.Account, accounts.Global) == account && subject.In(e.Set(), to)
 	}
 	own, _ := c.Own()
 	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes)

@@ -33,6 +33,9 @@ func ParseExports(list []plan.Export) ([]Export, error) {
 func blockOf(x plan.Export) map[string]any {
 	block := maps.Collect(x.Given())
 	block["subjects"], block["to"] = x.Subjects, x.To
+	if len(x.Except) > 0 {
+		block["except"] = x.Except
+	}
 	if x.Stream != "" {
 		block["stream"] = x.Stream
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
 )
 
 func reduceKey(to *string) key {
@@ -22,7 +21,7 @@ func (e *Export) CheckRule(others []Export) error {
 		return err
 	}
 	for _, o := range others {
-		shared := e.Stream != "" && e.Stream == o.Stream || subject.AnyOverlap(e.Subjects, o.Subjects)
+		shared := e.Stream != "" && e.Stream == o.Stream || e.Set().Overlaps(o.Set())
 		if shared && e.Account == o.Account && (e.Reduce != "" || o.Reduce != "") {
 			return fmt.Errorf("the export %q takes the same messages, and one of the two has a rule; keep one of them", o.planned())
 		}
@@ -32,5 +31,5 @@ func (e *Export) CheckRule(others []Export) error {
 
 // sameRule reports whether both exports apply one rule to the same messages, for the same stream.
 func (e *Export) sameRule(o Export) bool {
-	return e.Reduce != "" && e.Reduce == o.Reduce && e.Account == o.Account && e.To == o.To && e.Stream == o.Stream && slices.Equal(e.Subjects, o.Subjects)
+	return e.Reduce != "" && e.Reduce == o.Reduce && e.Account == o.Account && e.To == o.To && e.Stream == o.Stream && e.Set().Equal(o.Set())
 }

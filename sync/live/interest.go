@@ -252,5 +252,5 @@ func intersect(a, b string) (common string, ok bool) {
 	case subject.Subset(b, a):
 		return b, true
 	}
-	return guard.Intersect(a, b), true
+	return subject.Intersect(a, b), true
 }

@@ -50,28 +50,12 @@ func intersections(entries, filters []string, queue string) (list []string) {
 	for _, entry := range entries {
 		for _, f := range filters {
 			if pattern, _, ok := split(entry, queue); ok && subject.Overlaps(pattern, f) {
-				list = append(list, Intersect(pattern, f))
+				list = append(list, subject.Intersect(pattern, f))
 			}
 		}
 	}
 	slices.Sort(list)
 	return slices.Compact(list)
-}
-
-// Intersect returns the pattern of the subjects that two overlapping patterns both match.
-func Intersect(a, b string) string {
-	x, y := strings.Split(a, "."), strings.Split(b, ".")
-	for i := range min(len(x), len(y)) {
-		switch {
-		case x[i] == ">":
-			return strings.Join(append(x[:i], y[i:]...), ".")
-		case y[i] == ">":
-			return strings.Join(x, ".")
-		case x[i] == "*":
-			x[i] = y[i]
-		}
-	}
-	return strings.Join(x, ".")
 }
 
 // Accessible reports whether a permits a message that the subscription's filters match.

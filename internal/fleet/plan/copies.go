@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/access/guard"
 	"petiole/internal/subject"
 )
 
@@ -50,7 +49,7 @@ func (a Alias) String() string {
 func (a Alias) within(pattern string) (parts []string) {
 	for _, s := range readings(a.Subject, pattern) {
 		if subject.Overlaps(s, pattern) {
-			parts = append(parts, guard.Intersect(s, pattern))
+			parts = append(parts, subject.Intersect(s, pattern))
 		}
 	}
 	return parts

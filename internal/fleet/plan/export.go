@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"petiole/internal/subject"
@@ -20,13 +22,16 @@ type Export struct {
 // String returns the export as `hub invite --export` takes it, such as "pos.>=SALES".
 func (x Export) String() string { return x.Stream + strings.Join(x.Subjects, ",") + "=" + x.To }
 
+// Set returns the subjects that the export selects. It is empty for the export of a stream.
+func (x Export) Set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
+
 // Validate checks the export's names, and that its texts are safe to show. Package config checks
 // the rest when it reads the export.
 func (x Export) Validate() error {
 	if (x.Stream == "") == (len(x.Subjects) == 0) {
 		return errors.New("it needs either subjects or a stream")
 	}
-	if len(x.Subjects) > MaxEntries {
+	if max(len(x.Subjects), len(x.Except)) > MaxEntries {
 		return fmt.Errorf("it has more than %d subjects", MaxEntries)
 	}
 	if x.Stream != "" {
@@ -34,15 +39,33 @@ func (x Export) Validate() error {
 			return err
 		}
 	}
-	for _, s := range x.Subjects {
+	for _, s := range slices.Concat(x.Subjects, x.Except) {
 		if err := checkSubject(s); err != nil {
 			return err
 		}
 	}
-	if err := x.ExportSettings.Validate(); err != nil {
+	if err := cmp.Or(x.CheckExcept(), x.ExportSettings.Validate()); err != nil {
 		return err
 	}
 	return checkStream(x.To)
+}
+
+// CheckExcept checks that each exception takes a part of the subjects. All patterns must be valid.
+func (x Export) CheckExcept() error {
+	if x.Stream != "" && len(x.Except) > 0 {
+		return errors.New("a stream is exported whole; remove except, or export subjects")
+	}
+	for _, e := range x.Except {
+		if !subject.AnyOverlap(x.Subjects, []string{e}) {
+			return fmt.Errorf("the exception %q is no part of the export's subjects; correct or remove it", e)
+		}
+	}
+	for _, s := range x.Subjects {
+		if subject.Within(s, x.Except) {
+			return fmt.Errorf("except leaves nothing of %q; remove that subject, or narrow the exception", s)
+		}
+	}
+	return nil
 }
 
 // Conflicts reports whether the two exports read the same stream or overlapping subjects, or are
@@ -51,5 +74,5 @@ func (x Export) Conflicts(other Export) bool {
 	if x.Stream != "" || other.Stream != "" {
 		return x.Stream == other.Stream
 	}
-	return x.To == other.To || subject.AnyOverlap(x.Subjects, other.Subjects)
+	return x.To == other.To || x.Set().Overlaps(other.Set())
 }

@@ -78,7 +78,7 @@ func (p *Plan) RuleBypasses() (warnings []string) {
 			case x.Reduce == "" || !l.IsUp():
 			case x.Stream != "":
 				warn("the entry %q still carries the readings of %q, if that stream has its subjects", l)
-			case subject.AnyOverlap(x.Subjects, []string{l.Up}):
+			case x.Set().Overlaps(subject.SetOf(l.Up)):
 				warn("the entry %q still carries the readings of %q to subscribers at the hub", l)
 			}
 		}
