@@ -24,14 +24,14 @@ type survey struct {
 // survey asks all components, with mqtt as the status's part about MQTT.
 func (n *Node) survey(mqtt *admin.MQTT) *survey {
 	link, settled := n.awaitLink()
-	return n.surveyWith(link, settled, mqtt)
+	return n.surveyWith(link, settled, mqtt, renewalProblems(n.Config()))
 }
 
 // surveyWith is survey for a given link, which may be nil. settled is false while the link restarts.
-func (n *Node) surveyWith(link *Link, settled bool, mqtt *admin.MQTT) *survey {
+func (n *Node) surveyWith(link *Link, settled bool, mqtt *admin.MQTT, tlsFiles health.List) *survey {
 	s := &survey{status: n.describe(link, mqtt), acks: n.acks()}
 	s.report, s.linked = n.Fleet()
-	problems := slices.Concat(n.problems(), n.settingProblems(), n.journal.conditions(), fleetProblems(n.Config(), link, &s.report))
+	problems := slices.Concat(n.problems(s.status.Expiries, tlsFiles), n.settingProblems(), n.journal.conditions(), fleetProblems(n.Config(), link, &s.report))
 	if !settled {
 		problems.Add(health.LinkRestarting.New("the link restarts to apply a change, so its state is unknown: if that lasts, check the disk"))
 	}
@@ -113,29 +113,35 @@ func (n *Node) Overview() (r fleet.Report, linked bool) {
 	return s.report, s.linked
 }
 
-// surveyEvery is how often an edge asks all its components on behalf of its hub.
-const surveyEvery = 5 * time.Second
+// How often an edge asks all its components on behalf of its hub, and how often it then parses its TLS files.
+const surveyEvery, tlsFilesEvery = 5 * time.Second, time.Minute
 
 // WatchConditions returns a function that lists an edge's conditions for its hub, or returns false while
 // the node or its link starts or stops. Those of the link are always current. Calls must not overlap.
 func (n *Node) WatchConditions() func() (health.List, bool) {
 	var (
-		own   health.List
-		asked time.Time
+		own, tlsFiles health.List
+		asked, parsed time.Time
 	)
 	return func() (health.List, bool) {
 		link := n.link.Load() // a link that restarts waits for this call, which therefore must not wait for it
 		if link == nil || n.busy() != nil {
 			return nil, false
 		}
-		r, linked := n.Fleet()
-		if !linked || r.Here == "" {
+		if time.Since(parsed) >= tlsFilesEvery {
+			tlsFiles, parsed = renewalProblems(n.Config()), time.Now()
+		}
+		var r fleet.Report
+		if time.Since(asked) >= surveyEvery {
+			s := n.surveyWith(link, true, n.mqttTotals(), tlsFiles)
+			r, own, asked = s.report, s.own, time.Now()
+		} else {
+			r, _ = n.Fleet()
+			addOwn(&r, own)
+		}
+		if r.Here == "" {
 			return nil, false
 		}
-		if time.Since(asked) >= surveyEvery {
-			own, asked = n.surveyWith(link, true, n.mqttTotals()).own, time.Now()
-		}
-		addOwn(&r, own)
 		return r.Edges[0].Conditions, true
 	}
 }

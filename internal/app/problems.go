@@ -7,12 +7,13 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/ops/admin"
 )
 
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
-// includes the list, and a start or a reload warns of it.
-func (n *Node) problems() health.List {
-	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.certificateProblems(), renewalProblems(n.Config()), n.linkProblems())
+// includes the list, and a start or a reload warns of it. tlsFiles is the result of [renewalProblems].
+func (n *Node) problems(expiries []admin.Expiry, tlsFiles health.List) health.List {
+	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), certificateProblems(expiries), tlsFiles, n.linkProblems())
 }
 
 func (n *Node) linkProblems() (list health.List) {
@@ -42,7 +43,7 @@ func (n *Node) accountProblems() (list health.List) {
 
 // warnOfProblems logs and returns the texts of [Node.problems].
 func (n *Node) warnOfProblems() (warnings []string) {
-	for _, p := range n.problems().Failing() {
+	for _, p := range n.problems(n.expiries(), renewalProblems(n.Config())).Failing() {
 		n.Log.Warn("the status reports a problem", "problem", p.Text)
 		warnings = append(warnings, p.Text)
 	}

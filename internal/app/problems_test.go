@@ -121,9 +121,9 @@ func TestCertificatesBetweenServers(t *testing.T) {
 	} {
 		n.conf.Store(cfg)
 		expired.CertFile = ""
-		wantTrouble(t, n.certificateProblems(), "`"+block+" { tls }`, which expired")
+		wantTrouble(t, certificateProblems(n.expiries()), "`"+block+" { tls }`, which expired")
 		expired.CertFile = cert // a renewed file needs no reload
-		wantTrouble(t, n.certificateProblems(), "")
+		wantTrouble(t, certificateProblems(n.expiries()), "")
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 )
 
 // certificateProblems lists the certificates and credentials that are not valid, or will soon expire.
-func (n *Node) certificateProblems() (list health.List) {
-	for _, e := range n.expiries() {
+func certificateProblems(expiries []admin.Expiry) (list health.List) {
+	for _, e := range expiries {
 		list = append(list, e.Conditions(time.Now())...)
 	}
 	return list
