@@ -131,28 +131,8 @@ func sameKinds(a, b *fleet.Edge) bool {
 	return slices.EqualFunc(a.Conditions.Failing(), b.Conditions.Failing(), func(x, y health.Condition) bool { return x.Code == y.Code })
 }
 
-// sentAcks is the last notice of acknowledgements to an edge.
-type sentAcks struct {
-	connected time.Time
-	acks      health.Acks
-}
-
-// notifyAcks tells linked edges of the acknowledged events that still alarm there. The caller holds b.writing.
-func (b *Tracker) notifyAcks(edges []fleet.Edge) {
-	if b.o.NotifyAcks == nil {
-		return
-	}
-	sent := map[id]sentAcks{}
-	for i := range edges {
-		e := &edges[i]
-		acks := e.Reported.List().Filter(func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }).Acks()
-		if !e.Online || len(acks) == 0 {
-			continue
-		}
-		last := b.sentAcks[idOf(e)]
-		if last.connected.Equal(e.Connected) && slices.Equal(last.acks, acks) || b.o.NotifyAcks(fleet.AckNotice{Account: e.Account, Edge: e.ID, Acks: acks}) {
-			sent[idOf(e)] = sentAcks{e.Connected, acks}
-		}
-	}
-	b.sentAcks = sent
+// ackNotice names the acknowledged events that still alarm at a linked edge.
+func ackNotice(e *fleet.Edge) (_ fleet.AckNotice, due bool) {
+	acks := e.Reported.List().Filter(func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }).Acks()
+	return fleet.AckNotice{Account: e.Account, Edge: e.ID, Acks: acks}, e.Online && len(acks) > 0
 }

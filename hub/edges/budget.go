@@ -60,18 +60,7 @@ func forgotUse(now time.Time, e *fleet.Edge) bool {
 
 // notifyUse sends one notice on each connection of such an edge. The caller holds b.writing.
 func (b *Tracker) notifyUse(now time.Time, edges []fleet.Edge) {
-	if b.o.NotifyUse == nil {
-		return
-	}
-	sent := map[id]time.Time{}
-	for i := range edges {
-		e := &edges[i]
-		if !forgotUse(now, e) {
-			continue
-		}
-		if b.sentUse[idOf(e)].Equal(e.Connected) || b.o.NotifyUse(fleet.UseNotice{Account: e.Account, Edge: e.ID, Use: e.MostUsed}) {
-			sent[idOf(e)] = e.Connected
-		}
-	}
-	b.sentUse = sent
+	b.sentUse.send(edges, b.o.NotifyUse, func(e *fleet.Edge) (fleet.UseNotice, bool) {
+		return fleet.UseNotice{Account: e.Account, Edge: e.ID, Use: e.MostUsed}, forgotUse(now, e)
+	})
 }

@@ -3,7 +3,6 @@ package edges
 import (
 	"maps"
 	"slices"
-	"time"
 
 	"petiole/internal/fleet"
 )
@@ -108,32 +107,13 @@ func (e *entry) loadDamage() {
 	}
 }
 
-// sentDamage is the last notice of damage that an edge was sent. An older edge never confirms one,
-// so the same is not sent twice on a connection.
-type sentDamage struct {
-	connected time.Time
-	exports   map[string]uint64
-}
-
 // notifyDamage sends a notice to each connected edge whose counts of damage differ from those in the
 // report. The caller holds b.writing.
 func (b *Tracker) notifyDamage(edges []fleet.Edge) {
-	if b.o.NotifyDamage == nil {
-		return
-	}
-	sent := map[id]sentDamage{}
-	for i := range edges {
-		e := &edges[i]
+	b.sentDamage.send(edges, b.o.NotifyDamage, func(e *fleet.Edge) (fleet.DamageNotice, bool) {
 		news := b.damageNews(e)
-		if len(news) == 0 {
-			continue
-		}
-		last := b.sentDamage[idOf(e)]
-		if last.connected.Equal(e.Connected) && maps.Equal(last.exports, news) || b.o.NotifyDamage(fleet.DamageNotice{Account: e.Account, Edge: e.ID, Exports: news}) {
-			sent[idOf(e)] = sentDamage{e.Connected, news}
-		}
-	}
-	b.sentDamage = sent
+		return fleet.DamageNotice{Account: e.Account, Edge: e.ID, Exports: news}, len(news) > 0
+	})
 }
 
 // damageNews returns the counts of damage that a connected edge lacks, by the exports' keys.

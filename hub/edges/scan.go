@@ -29,7 +29,7 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.confirmSaved()
 	b.notifyDamage(r.Edges)
 	b.notifyUse(now, r.Edges)
-	b.notifyAcks(r.Edges)
+	b.sentAcks.send(r.Edges, b.o.NotifyAcks, ackNotice)
 	b.countImports(now)
 	if b.o.Buckets.Deleted() {
 		b.rewriteAll()

@@ -97,9 +97,9 @@ type Tracker struct {
 	refused       bool                 // a key-value bucket has refused a write since the last flush
 	lastHeartbeat time.Time            // when the last heartbeat was written
 	nextCount     time.Time            // the earliest time at which to count what imports lack
-	sentDamage    map[id]sentDamage
-	sentAcks      map[id]sentAcks
-	sentUse       map[id]time.Time // the start of the connection on which an edge was told its count
+	sentDamage    notices[fleet.DamageNotice]
+	sentAcks      notices[fleet.AckNotice]
+	sentUse       notices[fleet.UseNotice]
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	stopped time.Time  // when the hub was last known to be running before this start
