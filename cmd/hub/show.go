@@ -92,11 +92,11 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 			writePlan(&text, view, nil)
 			continue
 		}
-		fmt.Fprintf(&text, "%s (%s): %s\n", e.Name, e.ID, state(now, e))
+		fmt.Fprintf(&text, "%s (%s): %s\n", e.Title(), e.ID, state(now, e))
 		for _, c := range e.Conditions {
 			fmt.Fprintln(&text, cli.ConditionText(c))
 		}
-		if e.Advice != "" && e.Conditions == nil { // the hub is older than 0.5
+		if e.Advice != "" && e.Conditions == nil { // the edge is closed, or the hub is older than 0.5
 			fmt.Fprintln(&text, e.Advice)
 		}
 		if e.Online && e.Carrier != "" {

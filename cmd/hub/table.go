@@ -86,7 +86,7 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge, rollout *fleet.Rollout
 	if e.Shared {
 		advice = "See above."
 	}
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", e.Name, state(now, e), exports[0], diskText(&e.Disk), clockText(e.Clock),
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", e.Title(), state(now, e), exports[0], diskText(&e.Disk), clockText(e.Clock),
 		linkText(e), rtt, versionCell(rollout, e), cmp.Or(e.Address, "-"), last(0), advice)
 	for i, x := range exports[1:] {
 		fmt.Fprintf(w, "\t\t%s\t\t\t\t\t\t\t%s\t\n", x, strings.TrimPrefix(last(i+1), "-"))
@@ -126,7 +126,7 @@ func furtherLines(now time.Time, e *fleet.Edge) (list []string) {
 		}
 	}
 	shown := func(x fleet.Export) bool { return x.Error == e.Errors[0].Text }
-	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && !slices.ContainsFunc(e.Exports, shown) {
+	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && e.State != fleet.Closed && !slices.ContainsFunc(e.Exports, shown) {
 		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
 	}
 	return list
@@ -194,6 +194,7 @@ var states = []struct {
 	{fleet.Check, "to check"},
 	{fleet.Awaited, "awaited"},
 	{fleet.InStep, "in step"},
+	{fleet.Closed, "closed"},
 	{fleet.Revoked, "revoked"},
 }
 
@@ -206,6 +207,9 @@ func state(now time.Time, e *fleet.Edge) string {
 	}
 	if !e.Since.IsZero() && e.State != fleet.Check {
 		text += " " + fleet.Span(now.Sub(e.Since))
+	}
+	if e.Paused && e.State != fleet.Closed { // the advice for a closed edge says so
+		text += ", " + e.PauseText()
 	}
 	return text
 }

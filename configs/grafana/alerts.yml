@@ -98,7 +98,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} does not answer, and nothing is acknowledged"
           description: "Look at the disk and its cable; the kernel's log may name the fault."
       - alert: PetioleEdgeSilent
-        expr: petiole_edge_up == 0
+        expr: petiole_edge_up == 0 unless petiole_edge_closed == 1
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -140,7 +140,7 @@ groups:
           summary: "{{ $labels.edge }} has used {{ $value | humanizePercentage }} of its monthly budget"
           description: "Its exports and imports wait, unless they have high priority. `hub edges set --monthly` raises the budget."
       - alert: PetioleImportBehind
-        expr: (petiole_import_lag_seconds > 900 unless petiole_import_paused == 1) and on (instance, job, edge) petiole_edge_up == 1
+        expr: (petiole_import_lag_seconds > 900 unless petiole_import_paused == 1) and on (instance, job, edge) (petiole_edge_up == 1 unless petiole_edge_closed == 1)
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -61,7 +61,7 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	if e.edge.Online {
 		e.doubtLive()
 	}
-	e.edge.Online, e.edge.Absent = false, false
+	e.edge.Online, e.edge.Absent, e.edge.Stopped = false, false, last.Stopped
 	e.edge.Seen, e.edge.Connected, e.edge.Node = last.Seen, last.Connected, last.Node
 }
 

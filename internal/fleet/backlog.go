@@ -28,7 +28,7 @@ func (r *Report) backlogOf(e *Edge) (b backlog) {
 			waits(x.Oldest)
 		}
 	}
-	if im := e.slowestImport(r.Time); im != nil && im.Error == "" {
+	if im := e.slowestImport(r.Time); im != nil && im.Error == "" && !e.Paused {
 		b.slowest = im
 		waits(im.Oldest)
 	}

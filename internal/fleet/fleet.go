@@ -19,6 +19,8 @@ type Report struct {
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
 	// Conditions has the hub's own problems. [Report.Judge] sets those that concern the fleet as a whole.
 	Conditions health.List `json:"conditions,omitempty"`
+	// Harms has the conditions that changes of plans have caused. [Report.Judge] adds them to Conditions.
+	Harms health.List `json:"-"`
 	// Acks has the acknowledgements of the reporting program's own events.
 	Acks health.Acks `json:"-"`
 	// Advice has a sentence for each cause that many edges share. See [Verdict.Shared].
@@ -98,9 +100,13 @@ type Edge struct {
 	Address string `json:"addr,omitempty"`
 	Node    string `json:"node,omitempty"` // the cluster node to which the edge is or was connected
 
-	Online bool          `json:"online"`
-	Seen   time.Time     `json:"seen"` // time of the last contact, by the hub's clock
-	RTT    time.Duration `json:"rtt_ns"`
+	Profile // only a hub sets it
+
+	// Stopped says that the edge has ended its last link by a clean stop.
+	Stopped bool          `json:"stopped,omitempty"`
+	Online  bool          `json:"online"`
+	Seen    time.Time     `json:"seen"` // time of the last contact, by the hub's clock
+	RTT     time.Duration `json:"rtt_ns"`
 	// Carrier is "quic" or "tcp". CarrierReason says how and why the link uses TCP.
 	Carrier       string `json:"carrier,omitempty"`
 	CarrierReason string `json:"carrier_reason,omitempty"`
@@ -133,6 +139,8 @@ type Edge struct {
 	Plan *plan.Status `json:"plan,omitempty"`
 	// Upgrade is nil for an edge that has said nothing about upgrades from the hub.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
+	// SharesLog says that the edge's owner lets the hub read its log. An edge before 0.5 does not report that.
+	SharesLog bool `json:"shares_log,omitempty"`
 	// Crashes is nil unless the edge shares its log, and that has a crash. Only a hub sets it.
 	Crashes *Crashes `json:"crashes,omitempty"`
 	// Confirmed is the highest release from the hub that the edge has confirmed. Only a hub sets it.

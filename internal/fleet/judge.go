@@ -19,6 +19,7 @@ const (
 	Behind  State = "behind"  // messages have been waiting for more than a minute
 	Check   State = "check"   // the edge is not behind, but has a problem that needs checking
 	Awaited State = "awaited" // the edge is expected to reconnect, because the hub has just started or lost a node
+	Closed  State = "closed"  // the edge is not connected, and is paused or outside its hours
 	Revoked State = "revoked" // no longer admitted by the hub
 	InStep  State = "step"
 )
@@ -124,12 +125,14 @@ func site(name string) string {
 // judge returns the verdict on one edge. neighbours is true if an edge of the same site is
 // connected. off is how far the hub's clock is behind.
 func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) {
-	losses := e.losses(r.Time)
+	losses, closure := e.losses(r.Time), r.closure(e)
 	switch {
 	case !e.Revoked.IsZero():
 		v = Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Conditions: r.complete(e, e.revokedConditions(r.Time), losses)}
 	case e.Stranger: // it ranks after the known edges that need help
 		v = Verdict{State: Silent, Since: e.Seen, Rank: 3, Conditions: health.List{e.strangerCondition()}}
+	case closure != "":
+		v = Verdict{State: Closed, Since: e.Seen, Advice: closure, Rank: 6, Conditions: r.complete(e, losses)}
 	case !e.Online && r.Here == "" && r.awaits(e):
 		v = Verdict{State: Awaited, Rank: 5, Conditions: r.complete(e, losses)}
 	case !e.Online: // the missing link comes first, whatever else is wrong

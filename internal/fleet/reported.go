@@ -54,6 +54,7 @@ func (r *Report) complete(e *Edge, parts ...health.List) health.List {
 			list[i].Severity = c.Severity
 		}
 	}
+	list = slices.DeleteFunc(list, e.excused)
 	list.Sort()
 	return list
 }

@@ -35,7 +35,7 @@ func (r *Report) missedHours(e *Edge) (advice string, since time.Time) {
 	}
 	for i := range e.Imports {
 		switch im := &e.Imports[i]; {
-		case im.Lacks == 0:
+		case im.Lacks == 0, e.Paused:
 		case im.Through == 0 && im.Watched.After(im.Oldest): // older messages have waited only since the import exists
 			check("import of", im.Stream, im.Paused, im.Watched)
 		case im.Through > 0, !im.Watched.IsZero():

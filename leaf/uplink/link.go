@@ -157,6 +157,9 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Imports:  imports.Fleet,
 		Origins:  imports.Origins,
 		Copies:   imports.FailingCopy,
+
+		SharesLog: func() bool { return u.node.Config().Consent().Logs },
+
 		Budget:   meter.Fleet,
 		Urgent:   meter.Urgent,
 		Traffic:  meter.Traffic,

@@ -63,6 +63,8 @@ type EdgeOptions struct {
 	Origins func() map[string]bool
 	// Copies returns [fleet.Edge.FailingCopy], for reports to the hub. It may be nil.
 	Copies func() string
+	// SharesLog returns [fleet.Edge.SharesLog]. It may be nil.
+	SharesLog func() bool
 	// Conditions and Acknowledge are as in [report.Options].
 	Conditions  func() (health.List, bool)
 	Acknowledge func(health.Acks)
@@ -184,7 +186,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.observer = report.NewObserver(report.Options{
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
-		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies,
+		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies, SharesLog: o.SharesLog,
 		Conditions: o.Conditions, Acknowledge: o.Acknowledge,
 	})
 	return e, nil

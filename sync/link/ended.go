@@ -1,11 +1,14 @@
 package link
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
 )
 
 // The fleet's tracker polls the links, so it misses their last seconds, and all of a brief one. A hub
@@ -19,6 +22,8 @@ func (c *edgeConn) lastState() fleet.Edge {
 	now := time.Now()
 	e := c.describe(now.Round(0))
 	c.reports.Describe(&e, c.receiver, now)
+	bye := frame.ErrorOf(carrier.Explain(context.Cause(c.Context()), "", 0), frame.CodeNone)
+	e.Stopped = bye.Code == frame.CodeShutdown && bye.Text == goodbye("edge", false).Text
 	return e
 }
 

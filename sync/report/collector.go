@@ -29,7 +29,8 @@ type Collector struct {
 	imports    []importReport
 	budget     *fleet.Budget
 	mqtt       *fleet.MQTTLoss
-	copies     string      // see fleet.Edge.FailingCopy
+	copies     string // see fleet.Edge.FailingCopy
+	sharesLog  bool
 	exports    []*document // by export number minus 1; nil: not reported
 	clock      time.Time   // the edge's clock in its last report
 	zone       int
@@ -76,7 +77,7 @@ func (t *Collector) onReport(rest []byte) error {
 		t.zone = r.Zone % (24 * 60 * 60)
 		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		t.live, t.imports, t.budget = acceptLive(r.Live), acceptImports(r.Imports), acceptBudget(r.Budget)
-		t.mqtt, t.copies = r.MQTTLoss, display.Readable(r.FailingCopy)
+		t.mqtt, t.copies, t.sharesLog = r.MQTTLoss, display.Readable(r.FailingCopy), r.SharesLog
 		return nil
 	}
 	x := r.Status
@@ -120,7 +121,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.Clock, e.Budget = t.ahead(now, e.RTT), t.budget
-	e.Zone, e.FailingCopy, e.Reported = t.zone, t.copies, t.conditions
+	e.Zone, e.FailingCopy, e.Reported, e.SharesLog = t.zone, t.copies, t.conditions, t.sharesLog
 	if e.Reported == nil && t.session != nil && t.session.Has(frame.FeatureConditions) {
 		e.Reported = &fleet.Reported{Pending: true}
 	}

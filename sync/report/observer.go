@@ -67,6 +67,7 @@ type Options struct {
 	Live      func() []fleet.Live    // the live entries; may be nil
 	Imports   func() []fleet.Import  // may be nil
 	Copies    func() string          // see [fleet.Edge.FailingCopy]; may be nil
+	SharesLog func() bool            // may be nil
 	Budget    func() *fleet.Budget   // may be nil
 	MQTTLoss  func() *fleet.MQTTLoss // may be nil
 	LinkError func() fleet.Error     // the link's latest error; its text is empty if there was none
@@ -250,6 +251,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 	if o.opts.MQTTLoss != nil {
 		list[0].MQTTLoss = o.opts.MQTTLoss()
 	}
+	list[0].SharesLog = o.opts.SharesLog != nil && o.opts.SharesLog()
 	if o.opts.Copies != nil {
 		list[0].FailingCopy = bounded(o.opts.Copies())
 	}

@@ -38,6 +38,7 @@ type document struct {
 
 	MQTTLoss    *fleet.MQTTLoss `json:"mqtt_loss,omitempty"`
 	FailingCopy string          `json:"failing_copy,omitempty"`
+	SharesLog   bool            `json:"logs,omitempty"`
 
 	Conditions []condition `json:"conditions,omitempty"`
 
@@ -94,7 +95,7 @@ func (r *document) changeSince(r0 *document) int {
 		return urgent
 	}
 	switch {
-	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
+	case r.SharesLog != r0.SharesLog, r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
 		return urgent
 	case differs(float64(r0.Disk.Free), float64(r.Disk.Free), 20), r.Disk.Size != r0.Disk.Size,
 		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockRefresh:

@@ -11,12 +11,16 @@ import (
 type Expect struct {
 	Within time.Duration `json:"within_ns"`
 	Hours  Schedule      `json:"hours,omitempty"` // it applies only in these hours, by the edge's local time
+	Days   Days          `json:"days,omitempty"`  // and only if they begin on one of these days
 }
 
 // Validate checks that the expectation can be missed.
 func (e Expect) Validate() error {
 	if err := e.Hours.validate(); err != nil {
 		return err
+	}
+	if canonical, _ := ParseDays(string(e.Days)); canonical != e.Days {
+		return errors.New(`its days have to be like "Mon-Sat"`)
 	}
 	switch from, to, _ := e.Hours.minutes(); {
 	case e.Within < time.Second:
@@ -38,19 +42,33 @@ func (e Expect) String() string {
 	if e.Within%time.Hour == 0 {
 		text = strings.TrimSuffix(text, "0m")
 	}
-	return strings.TrimSpace(text + " " + string(e.Hours))
+	return strings.Join(strings.Fields(text+" "+string(e.Days)+" "+string(e.Hours)), " ")
+}
+
+// Applies reports whether now, in the edge's time zone, lies within the days and hours.
+func (e Expect) Applies(now time.Time) bool { return e.Hours.Open(now) && e.Days.has(e.dayStart(now)) }
+
+// dayStart returns when the hours last began, or without hours the day.
+func (e Expect) dayStart(now time.Time) time.Time {
+	from, _, _ := e.Hours.minutes() // 0 without hours
+	if 60*now.Hour()+now.Minute() < from {
+		now = now.AddDate(0, 0, -1)
+	}
+	return time.Date(now.Year(), now.Month(), now.Day(), 0, from, 0, 0, now.Location())
 }
 
 // Missed reports whether a silence since that time is too long. now is in the edge's time zone. Only
-// the time since the hours last began counts.
+// the time since the last closed hour or day counts.
 func (e Expect) Missed(since, now time.Time) bool {
-	if e.Within == 0 || since.IsZero() || !e.Hours.Open(now) {
+	if e.Within == 0 || since.IsZero() || now.Sub(since) < e.Within || !e.Applies(now) {
 		return false
 	}
-	silence := now.Sub(since)
-	if from, _, err := e.Hours.minutes(); err == nil {
-		open := (60*now.Hour() + now.Minute() - from + minutesPerDay) % minutesPerDay
-		silence = min(silence, time.Duration(open)*time.Minute+time.Duration(now.Second())*time.Second)
+	opened := e.dayStart(now)
+	for range 7 {
+		if before := opened.Add(-time.Minute); !e.Applies(before) {
+			return now.Sub(opened) >= e.Within
+		}
+		opened = opened.AddDate(0, 0, -1)
 	}
-	return silence >= e.Within
+	return true // it never closes
 }

@@ -4,7 +4,7 @@ import { upgradeOf, warnings } from './care.js';
 import { causes, edges, fails, fleet, now } from './data.js';
 import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
 import { conditionList } from './server.js';
-import { day, number, plural, size, span, states, when } from './words.js';
+import { day, fullName, number, plural, size, span, states, when } from './words.js';
 
 // pace describes how the backlog of an export is changing.
 function pace(e, online) {
@@ -136,7 +136,7 @@ export function drawPanel() {
   $('panel').hidden = !open;
   if (!open) return;
   const since = edge.since ? ` for ${span(now - edge.since)}, since ${when(edge.since)}` : '';
-  $('details').replaceChildren(html('div', set(html('h2', edge.name), { id: 'chosen' }),
+  $('details').replaceChildren(html('div', set(html('h2', fullName(edge)), { id: 'chosen' }),
     html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.'))), ...sections(edge));
 }
 

@@ -17,7 +17,7 @@ function go(changes) {
 // --- The verdict about all edges.
 function drawVerdict() {
   const all = [...edges.values()], count = state => all.filter(edge => edge.state === state).length;
-  const [silent, behind, check, awaited, step, revoked] = Object.keys(states).map(count), members = all.length - revoked;
+  const [silent, behind, check, awaited, step, closed, revoked] = Object.keys(states).map(count), members = all.length - revoked;
   const act = all.filter(edge => edge.act).length, alone = all.filter(edge => edge.state === 'behind' && !edge.act).length;
   const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 || members === 1 ? 'is' : 'are'} in step.`;
   const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : hubIsIll() ? '' : 'Nothing to do.';
@@ -37,6 +37,8 @@ function drawVerdict() {
       alone && `${number(alone)} ${alone === 1 ? 'catches up on its' : 'catch up on their'} own.`, check && `${number(check)} more to check.`, inStep);
   } else if (check) {
     announce(sign('check', act), `${number(check)} to check`, need, inStep);
+  } else if (closed) {
+    announce(sign(act ? 'check' : 'step', act), `${number(step)} in step, ${number(closed)} closed`, need);
   } else {
     announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
   }

@@ -2,7 +2,7 @@
 import { address, chosen, link, named } from './address.js';
 import { edges, now } from './data.js';
 import { $, curve, html, put, say, set, sign } from './draw.js';
-import { number, plural, span, states } from './words.js';
+import { fullName, number, plural, span, states } from './words.js';
 
 const rows = new Map();    // by key of the edge
 const placed = new Map();  // by key: the rank an edge had when the rows were last sorted
@@ -32,15 +32,15 @@ function makeRow(edge) {
 
 function fillRow(row, edge) {
   const [name, state, , waiting, history, advice] = row.cells, { act = false, rank } = edge;
-  put(name.firstChild, edge.name);
-  set(name, { title: edge.name });
+  put(name.firstChild, fullName(edge));
+  set(name, { title: fullName(edge) });
   if (row.dataset.state !== edge.state + rank) {
     row.dataset.state = edge.state + rank;
     for (const [kind, on] of Object.entries({ act, trouble: rank < 5, step: rank > 4 })) row.classList.toggle(kind, on);
     state.replaceChildren(sign(edge.state), states[edge.state] || edge.state);
   }
   put(waiting, edge.waiting ? (edge.online ? '' : '≥ ') + number(edge.waiting) : '');  // an offline edge may have collected more since its last report
-  say(advice, edge.advice || '');
+  say(advice, edge.advice || (edge.paused ? 'It is paused.' : ''));
   if (edge.history.length) history.replaceChildren(curve(edge.history, 22));
   passTime(row, edge);
 }
@@ -81,7 +81,7 @@ function place(from, count) {
 export function drawTable() {
   const at = address(), sort = at.get('sort') || 'worst', words = (at.get('q') || '').toLowerCase().split(/\s+/);
   const list = [...edges.values()].filter(edge => (at.get('state') ? edge.state === at.get('state') : edge.state !== 'revoked' || at.get('q'))
-    && words.every(word => `${edge.name} ${edge.addr || ''} ${edge.version || ''} ${edge.account || ''}`.toLowerCase().includes(word)));
+    && words.every(word => `${fullName(edge)} ${edge.addr || ''} ${edge.version || ''} ${edge.account || ''}`.toLowerCase().includes(word)));
   list.sort(orders[sort.replace('-', '')] || orders.worst);
   if (sort.startsWith('-')) list.reverse();
 

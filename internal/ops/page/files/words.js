@@ -2,7 +2,7 @@
 import { now } from './data.js';
 
 export const minute = 60e3, hour = 60 * minute, day = 24 * hour;
-export const states = { silent: 'Silent', behind: 'Behind', check: 'To check', awaited: 'Not back', step: 'In step', revoked: 'Revoked' };
+export const states = { silent: 'Silent', behind: 'Behind', check: 'To check', awaited: 'Not back', step: 'In step', closed: 'Closed', revoked: 'Revoked' };
 
 export const number = new Intl.NumberFormat('en', { maximumFractionDigits: 0 }).format;
 export const plural = (n, word) => `${number(n)} ${word}${n === 1 ? '' : 's'}`;
@@ -33,3 +33,5 @@ export function span(ms) {
 // Errors of the link end with their code, which is for logs.
 const codes = / \((?:none|protocol|too-large|version|auth|denied|superseded|shutdown|stale|order|diverged|storage|busy|internal|target|timeout|moved)\)(?=[.;,]|$)/g;
 export const untagged = text => text.replace(codes, '');
+
+export const fullName = edge => edge.label ? `${edge.name} (${edge.label})` : edge.name;

@@ -170,7 +170,7 @@ func (s *scrape) fleet(r *fleet.Report) {
 	for i := range r.Edges {
 		states[r.Edges[i].State]++
 	}
-	for _, state := range []fleet.State{fleet.InStep, fleet.Behind, fleet.Silent, fleet.Check, fleet.Awaited, fleet.Revoked} {
+	for _, state := range []fleet.State{fleet.InStep, fleet.Behind, fleet.Silent, fleet.Check, fleet.Awaited, fleet.Closed, fleet.Revoked} {
 		s.put("edges", float64(states[state]), string(state))
 	}
 	if r.Rollout != nil {
@@ -214,6 +214,7 @@ func (s *scrape) rollout(r *fleet.Rollout) {
 
 func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	s.put("edge_up", boolValue(e.Online), name)
+	s.put("edge_closed", boolValue(e.Paused || e.State == fleet.Closed), name)
 	s.put("edge_needs_attention", boolValue(e.Act), name)
 	if !e.Seen.IsZero() {
 		s.put("edge_last_seen_timestamp_seconds", float64(e.Seen.UnixMilli())/1000, name)

@@ -90,6 +90,7 @@ var definitions = []definition{
 	{"rollout_state", "version state", "1 for the state of the latest upgrade of edges."},
 	{"rollout_needs_attention", "version", "1 if that upgrade cannot continue without an operator."},
 	{"edge_up", "edge", "1 if edge and hub are connected."},
+	{"edge_closed", "edge", "1 if the edge is paused, or switched off outside its hours."},
 	{"edge_needs_attention", "edge", "1 if an operator has to act; the page and the status say how."},
 	{"edge_last_seen_timestamp_seconds", "edge", "Time of the last contact with the edge."},
 	{"edge_version", "edge version", "1 for the version that the edge ran at its last contact."},

@@ -1,0 +1,75 @@
+package fleet
+
+import (
+	"testing"
+	"time"
+
+	"petiole/internal/fleet/plan"
+)
+
+// onDay returns a time in the week that begins on Monday, 1 March.
+func onDay(day, hour, minute int) time.Time {
+	return time.Date(2027, 3, day, hour, minute, 0, 0, time.UTC)
+}
+
+func TestExpectFollowsDays(t *testing.T) {
+	for _, c := range []struct {
+		days   string
+		hours  plan.Schedule
+		now    time.Time
+		missed bool
+	}{
+		{"Mon-Sat", "08:00-20:00", onDay(6, 12, 0), true},
+		{"Mon-Sat", "08:00-20:00", onDay(7, 12, 0), false},
+		{"Mon-Sat", "08:00-20:00", onDay(8, 8, 59), false},
+		{"Mon-Sat", "08:00-20:00", onDay(8, 9, 0), true},
+		{"friday – sat", "22:00-04:00", onDay(7, 2, 0), true}, // Saturday's night
+		{"Fri,Sat", "22:00-04:00", onDay(5, 2, 0), false},
+		{"Mon-Fri", "", onDay(8, 0, 30), false},
+		{"Mon-Fri", "", onDay(9, 0, 30), true},
+		{"Sun-Thu", "", onDay(8, 0, 30), true},
+		{"Sun-Thu", "", onDay(5, 12, 0), false},
+		{"Mon-Sun", "", onDay(8, 0, 30), true},
+	} {
+		days, err := plan.ParseDays(c.days)
+		e := plan.Expect{Within: time.Hour, Hours: c.hours, Days: days}
+		if got := e.Missed(onDay(1, 0, 0), c.now); got != c.missed || err != nil || e.Validate() != nil {
+			t.Errorf("%v at %s: missed %v, %v", e, c.now.Format("Mon 15:04"), got, err)
+		}
+	}
+	for _, bad := range []string{"", "Mo-Sa", "Mon-", "Mon Tue", "weekdays"} {
+		if days, err := plan.ParseDays(bad); err == nil {
+			t.Errorf("%q gives %q", bad, days)
+		}
+	}
+}
+
+func TestClosedEdges(t *testing.T) {
+	sunday, monday, paused := onDay(7, 12, 0), onDay(8, 12, 0), Profile{Paused: true}
+	for name, c := range map[string]struct {
+		edge  Edge
+		now   time.Time
+		state State
+		act   bool
+	}{
+		"switched off":          {Edge{Stopped: true}, sunday, Closed, false},
+		"not switched on":       {Edge{Stopped: true}, monday, Silent, true},
+		"still night there":     {Edge{Stopped: true, Zone: -8 * 3600}, monday, Closed, false},
+		"a power cut":           {Edge{}, sunday, Silent, true},
+		"a backlog":             {Edge{Stopped: true, Exports: []Export{{Waiting: 1}}}, sunday, Silent, true},
+		"a fridge has no hours": {Edge{Stopped: true, Exports: []Export{{Activity: Activity{Expect: plan.Expect{Within: time.Hour}}}}}, sunday, Silent, true},
+		"paused":                {Edge{Profile: paused}, monday, Closed, false},
+		"paused and refused":    {Edge{Profile: paused, Refused: "no"}, monday, Silent, true},
+		"paused with a loss":    {Edge{Profile: paused, Exports: []Export{{Lost: 1, LostLast: monday}}}, monday, Closed, true},
+		"quiet":                 {Edge{Online: true}, monday, Check, true},
+		"paused, quiet, behind": {Edge{Online: true, Profile: paused, Imports: []Import{{Lacks: 1, Oldest: sunday}}}, monday, InStep, false},
+	} {
+		c.edge.Connected = onDay(1, 0, 0)
+		c.edge.Expect = map[string]plan.Expect{"": {Within: time.Hour, Days: "Mon-Sat", Hours: "08:00-20:00"}}
+		r := Report{Time: c.now, Edges: []Edge{c.edge}}
+		r.Judge()
+		if v := r.Edges[0].Verdict; v.State != c.state || v.Act != c.act {
+			t.Errorf("%s: %+v", name, v)
+		}
+	}
+}
