@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input"
 )
 
 // Welcome is the hub's response to an edge that joins.
@@ -31,7 +32,12 @@ var ErrExport = errors.New(`it has to be SUBJECTS=STREAM, such as "pos.>=SALES",
 
 // ParseExport parses "pos.>,stock.*=SALES", "READINGS=PLANT_READINGS" or "READINGS". The part
 // before "=" is taken as subjects if it has a dot or a wildcard, and otherwise as a stream's name.
+// In "topic iotgateway=KEP" it is an MQTT topic filter, which ends at the last "=".
 func ParseExport(text string) (Export, error) {
+	if at := strings.LastIndexByte(text, '='); strings.HasPrefix(text, input.TopicMark) && at > len(input.TopicMark) && at < len(text)-1 {
+		subjects, err := input.TopicSubjects(text[len(input.TopicMark):at])
+		return Export{Subjects: subjects, To: text[at+1:]}, err
+	}
 	from, to, two := strings.Cut(text, "=")
 	list := strings.FieldsFunc(from, func(r rune) bool { return r == ',' || r == ' ' })
 	subjects := strings.ContainsAny(from, ".*>") || len(list) > 1

@@ -54,7 +54,8 @@ func (p *Plan) Lines() (lines []string) {
 	}
 	value := func(key, value string) string { return flag(key+" "+value, value != "") }
 	for _, x := range p.Exports {
-		details := []string{value("except", strings.Join(x.Except, ","))}
+		likeStream := len(x.Subjects) == 1 && !strings.ContainsAny(x.Subjects[0], ".*>")
+		details := []string{flag("a subject", likeStream), value("except", strings.Join(x.Except, ","))}
 		for key, v := range x.Given() {
 			switch {
 			case v == true:
