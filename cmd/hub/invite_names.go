@@ -34,12 +34,14 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 	if len(file) > maxNamesFile {
 		return nil, usage("--names %s: the file has more than %s: keep only the column with the names", path, cli.Bytes(maxNamesFile))
 	}
-	names, above, err := invite.ReadNames(file)
+	names, how, err := invite.ReadNames(file)
 	if err != nil {
 		return nil, app.Exit(app.ExitData, fmt.Errorf("--names %s: %w", path, err))
 	}
-	if above > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`, or as a heading: %d\n", cmd.Root().Name(), above)
+	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": --names: ", []string{how.String()})
+	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": --names: warning: ", how.Doubts())
+	if how.Above > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`, or as a heading: %d\n", cmd.Root().Name(), how.Above)
 	}
 	for _, n := range names {
 		if what, remedy := input.Unseen(n.Name); what != "" {

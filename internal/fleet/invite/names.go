@@ -33,46 +33,49 @@ type row struct {
 
 // ReadNames reads edge names from a file with one name per line, or from a CSV file as spreadsheets
 // save it. A cell "name" marks the header row and selects the column; otherwise the first column is
-// used. above is the number of rows skipped before that header, or 1 for a heading such as "Store".
-// ReadNames does not validate the
-// names.
-func ReadNames(file []byte) (names []Name, above int, err error) {
+// used. ReadNames does not validate the names.
+func ReadNames(file []byte) (names []Name, how Layout, err error) {
 	text, err := plainText(file)
 	if err != nil {
-		return nil, 0, err
+		return nil, how, err
 	}
 	rows, separator, err := table(text)
 	if err != nil {
-		return nil, 0, err
+		return nil, how, err
 	}
-	column, columns := 0, false
-	if at, col := header(rows); at >= 0 {
-		column, columns, above, rows = col, len(rows[at].cells) > 1, at, rows[at+1:]
+	if at, column := header(rows); at >= 0 {
+		how, rows = Layout{Above: at, column: column, header: rows[at]}, rows[at+1:]
 	} else if len(rows) > 1 && isHeading(rows[0].cells[0]) && (rows[0].filled() > 1 || rows[1].filled() == 1) {
-		columns, above, rows = len(rows[0].cells) > 1, 1, rows[1:]
+		how, rows = Layout{Above: 1, header: rows[0]}, rows[1:]
 	}
-	if !columns {
+	how.rows = rows
+	if len(how.header.cells) < 2 {
 		if err := ambiguous(rows, separator); err != nil {
-			return nil, 0, err
+			return nil, how, err
 		}
 	}
 	for i, r := range rows {
-		var name string
-		if column < len(r.cells) {
-			name = strings.TrimSpace(r.cells[column])
-		}
+		name := r.cell(how.column)
 		switch {
 		case isHeader(name): // skip a repeated header, as in lists that were concatenated
 		case i == len(rows)-1 && r.filled() > 1 && strings.EqualFold(name, "total"):
-			return nil, 0, fmt.Errorf("line %d: %q may be a total, not an edge: remove the row", r.line, name)
+			return nil, how, fmt.Errorf("line %d: %q may be a total, not an edge: remove the row", r.line, name)
 		default:
 			names = append(names, Name{r.line, name})
 		}
 	}
 	if len(names) == 0 {
-		return nil, 0, errors.New("there are no names: write one on each line")
+		return nil, how, errors.New("there are no names: write one on each line")
 	}
-	return names, above, nil
+	return names, how, nil
+}
+
+// cell returns the text in a column, or "".
+func (r row) cell(column int) string {
+	if column >= len(r.cells) {
+		return ""
+	}
+	return strings.TrimSpace(r.cells[column])
 }
 
 // filled counts the cells that are not blank.

@@ -30,13 +30,36 @@ func TestReadNames(t *testing.T) {
 		"Name\n;\n":               "there are no names",
 		"":                        "there are no names",
 	} {
-		names, above, err := ReadNames([]byte(file))
+		names, how, err := ReadNames([]byte(file))
 		got := fmt.Sprint(names)
-		if above > 0 {
-			got += fmt.Sprint(" after ", above)
+		if how.Above > 0 {
+			got += fmt.Sprint(" after ", how.Above)
 		}
 		if err != nil && !strings.HasPrefix(err.Error(), want) || err == nil && got != want {
 			t.Errorf("%q: %s, %v; want %s", file, got, err, want)
+		}
+	}
+}
+
+func TestLayoutSaysWhatItGuessed(t *testing.T) {
+	for file, c := range map[string]struct {
+		says   string
+		doubts int
+	}{
+		"leeds\nyork":                     {"column 1, and skipped no line", 0},
+		"store-1,Leeds\nstore-2,York":     {"column 1, and skipped no line", 0},
+		"plant\nwarehouse\noffice":        {`line 1 ("plant")`, 0},
+		"No;Name\n1;leeds":                {`column 2, and skipped line 1 ("Name")`, 0},
+		"Name;Hostname\nAnn;leeds":        {`"Hostname" in column 2`, 1},
+		"No,Shop Name\n1,leeds\n2,york":   {`"Shop Name" in column 2`, 2},
+		"hostname\nleeds\nyork":           {`"hostname" in column 1`, 1},
+		"Filiale\nleeds\nyork":            {`"Filiale" counts as an edge`, 1},
+		"Ort;PLZ\nBonn;53111\nKiel;24103": {`"Ort" counts as an edge`, 1},
+		"# shops\nleeds\nyork":            {`"# shops" counts as an edge`, 1},
+	} {
+		_, how, err := ReadNames([]byte(file))
+		if got := fmt.Sprint(how, how.Doubts()); err != nil || !strings.Contains(got, c.says) || len(how.Doubts()) != c.doubts {
+			t.Errorf("%q: %s, %v", file, got, err)
 		}
 	}
 }
