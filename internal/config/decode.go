@@ -62,7 +62,8 @@ type decoder struct {
 	vars     map[string]string // the values of variables, as written
 	includes Includes
 
-	keepCommas bool // a comma never separates subjects
+	keepCommas   bool // a comma never separates subjects
+	placeholders bool // {name} and {n} count in all texts
 }
 
 func (d *decoder) fail(v value, what, accepts, remedy string) {

@@ -285,4 +285,13 @@ func (d *decoder) warnRepeat(key string, replaced, kept *node) {
 		what = fmt.Sprintf("is set on %s and again on line %d, and both count", earlier, kept.line)
 	}
 	d.warn(value{file: kept.file, line: kept.line, key: key}, what, "write it once, with all that it should hold")
+	// An appended list ends the work of the first one, also at a restart.
+	if slices.Contains([]string{"sinks", "deliver", "exports", "imports", "live"}, strings.ToLower(key)) && replaced.file == kept.file {
+		d.warnings[len(d.warnings)-1].Serious = slices.ContainsFunc(replaced.items, func(n *node) bool { return !slices.ContainsFunc(kept.items, n.same) })
+	}
+}
+
+// same reports whether two values are written alike.
+func (n *node) same(other *node) bool {
+	return n.key == other.key && n.text == other.text && slices.EqualFunc(n.items, other.items, (*node).same)
 }

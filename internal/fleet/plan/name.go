@@ -50,6 +50,11 @@ func Expand(text, name string) (string, error) {
 
 // Expand returns a deep copy of the plan for the edge with that name, without placeholders.
 func (p *Plan) Expand(name string) (*Plan, error) {
+	return p.Rewrite(func(text string) (string, error) { return Expand(text, name) })
+}
+
+// Rewrite returns a deep copy of the plan. It passes each text that may have placeholders through f.
+func (p *Plan) Rewrite(f func(string) (string, error)) (*Plan, error) {
 	out := p.Clone()
 	var texts []*string
 	for i := range out.Exports {
@@ -71,7 +76,7 @@ func (p *Plan) Expand(name string) (*Plan, error) {
 	}
 	for _, t := range texts {
 		var err error
-		if *t, err = Expand(*t, name); err != nil {
+		if *t, err = f(*t); err != nil {
 			return nil, err
 		}
 	}

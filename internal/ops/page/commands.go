@@ -23,7 +23,7 @@ type Commands struct {
 
 const (
 	uploadTimeout = 10 * time.Minute // for an admin's request, which may be a piece of a release
-	maxQuery      = 64 << 10         // maximum size of a viewer's request, in bytes
+	maxQuery      = 512 << 10        // maximum size of a viewer's request in bytes; it may have a fleet file
 )
 
 func (c *Commands) on() bool { return c != nil && c.On() }
