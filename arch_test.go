@@ -72,7 +72,7 @@ var layers = [][]string{
 	{"sync/live/writes", "sync/live/absent"},
 	{"sync/live", "internal/compat/leafnode"},
 	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/sink", "hub/waves", "hub/devices", "hub/edges", "hub/edgelogs", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
-	{"hub/meta", "hub/rollout", "hub/gateway"},
+	{"hub/meta", "hub/change", "hub/fleetfile", "hub/rollout", "hub/gateway"},
 	{"hub/cluster"},
 	{"hub/router", "hub/edgepool", "hub/mqttrelay"},
 	{"hub/node", "hub/simtest"},

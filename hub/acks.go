@@ -17,10 +17,14 @@ const AckCommand = "edge-ack"
 
 func (e edgeServer) acknowledge(ctx context.Context, req edges.AckRequest) (edges.AckResult, error) {
 	result, err := e.scope.Acknowledge(req)
-	switch {
+	if err != nil {
+		return result, err
+	}
+	harms, err := e.acknowledgeHarms(req)
+	switch result.Events = append(result.Events, harms...); {
 	case err != nil:
 		return result, err
-	case result.Edges == 0:
+	case result.Edges+len(harms) == 0:
 		return result, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
 	case len(result.Events) == 0:
 		return result, app.CheckAckCode(req.Code, nil)

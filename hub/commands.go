@@ -26,9 +26,13 @@ const (
 	invitePlanCommand   = "invite-plan"
 	inviteExpectCommand = "invite-expect"
 	inviteReduceCommand = "invite-reduce"
+	invite05Command     = "invite-0.5"
+	inviteDryRunCommand = "invite-dry-run"
 	setCommand          = "set"
 	setExpectCommand    = "set-expect"
 	setReduceCommand    = "set-reduce"
+	set05Command        = "set-0.5"
+	setDryRunCommand    = "set-dry-run"
 )
 
 // Command is [app.Link.Command].
@@ -40,8 +44,8 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 	case EdgesCommand:
 		r, _ := e.node.Overview()
 		return r, nil
-	case setCommand, setExpectCommand, setReduceCommand:
-		req := &SetRequest{}
+	case setCommand, setExpectCommand, setReduceCommand, set05Command, setDryRunCommand:
+		req := &SetRequest{Intent: Intent{DryRun: name == setDryRunCommand}}
 		if err := decodeRequest(request, req); err != nil {
 			return nil, err
 		}
@@ -56,12 +60,16 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 			return nil, err
 		}
 		return e.planOf(edge), nil
-	case inviteCommand, inviteExpectCommand, invitePlanCommand, inviteReduceCommand:
-		i := &InviteRequest{}
+	case inviteCommand, inviteExpectCommand, invitePlanCommand, inviteReduceCommand, invite05Command, inviteDryRunCommand:
+		i := &InviteRequest{Intent: Intent{DryRun: name == inviteDryRunCommand}}
 		if err := decodeRequest(request, i); err != nil {
 			return nil, err
 		}
 		return e.invite(ctx, i)
+	case FleetShowCommand, FleetDiffCommand, FleetApplyCommand, FleetUndoCommand, FleetUndoDryRunCommand:
+		return e.fleetCommand(ctx, name, request)
+	case LabelCommand, PauseCommand, ResumeCommand:
+		return e.editProfiles(ctx, name, request)
 	case upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeProgressCommand, UpgradeStopCommand, UpgradeResumeCommand:
 		return e.upgrade(ctx, name, request)
 	case LogsCommand:

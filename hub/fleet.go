@@ -3,6 +3,7 @@ package hub
 import (
 	"slices"
 
+	"petiole/hub/change"
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
 )
@@ -11,6 +12,7 @@ import (
 func (e edgeServer) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)
+	r.Harms = change.Conditions(e.alarmingHarms(&r))
 	e.markPending(&r)
 	e.addRollout(&r)
 	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))

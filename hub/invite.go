@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/hub/change"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
@@ -30,14 +31,21 @@ type InviteRequest struct {
 	Options        devices.Edit  `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
+	Intent
 
-	tokens *tokenChooser // set by the hub
-	by     admin.Caller  // likewise
+	tokens  *tokenChooser                    // set by the hub
+	by      admin.Caller                     // likewise
+	review  devices.Review                   // likewise
+	groupOf func(name string) *devices.Group // likewise; it returns nil if none matches
 }
 
 // Command returns the name of the admin command that takes i, and returns an [InviteResponse].
 func (i *InviteRequest) Command() string {
 	switch {
+	case i.DryRun:
+		return inviteDryRunCommand
+	case i.Options.Beyond04(), i.Expected != nil && i.Expected.Days != "":
+		return invite05Command
 	case i.HasRule():
 		return inviteReduceCommand
 	case i.Expected != nil:
@@ -54,7 +62,10 @@ type InviteResponse struct {
 	Guess  bool         `json:"urls_guessed"` // true if the URLs were taken from the machine's network interfaces, so edges may not be able to reach them
 	Tokens []Invitation `json:"invitations"`
 
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []string       `json:"warnings,omitempty"`
+	Harms    []devices.Harm `json:"harms,omitempty"`
+	// Plans says what a dry run would grant.
+	Plans []change.Summary `json:"plans,omitempty"`
 }
 
 // Invitation describes one issued invitation.
@@ -97,7 +108,8 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		}
 	}
 	i.tokens = e.newTokenChooser(i.Manage || mentions(i.Rights, "{name}"), i.ExportsOnly(), i.account(), append(slices.Clone(i.Names), invite.Name{Name: i.Name}))
-	i.by = admin.CallerOf(ctx)
+	r := &review{edgeServer: e, Intent: i.Intent}
+	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(ctx.Err), e.groupFinder()
 	var made []devices.Invited
 	switch {
 	case i.Replace:
@@ -107,8 +119,13 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 	default:
 		made, err = e.inviteNew(ctx, i)
 	}
-	if err != nil {
+	if err := withheldIsDone(err); err != nil {
 		return nil, err
+	}
+	out.Warnings, out.Harms = append(out.Warnings, i.warnings(ctx, r)...), r.harms()
+	if i.DryRun {
+		out.Tokens, out.Plans = []Invitation{}, grantsOf(r.Updates)
+		return out, nil
 	}
 	first := rand.N(max(len(nodes), 1))
 	for k, m := range made {
@@ -119,67 +136,20 @@ func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteRespon
 		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
 		out.Tokens = append(out.Tokens, Invitation{m.Name, t.String(), m.Expires, i.tokens.chosen[m.Name]})
 	}
-	out.Warnings = append(out.Warnings, e.accountWarnings(made)...)
-	out.Warnings = append(out.Warnings, e.planWarnings(made, i.Prefix)...)
-	out.Warnings = append(out.Warnings, e.invitedTargetWarnings(ctx, made)...)
-	if !i.Replace && len(made)+len(e.invited.List()) > 1 { // a replacement inherits these options
-		out.Warnings = append(out.Warnings, unnamedNotes(i.Exports...)...)
-	}
 	e.node.Log.Info("edges invited", "name", cmp.Or(i.Name, made[0].Name), "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
 	return out, nil
 }
 
-// accountWarnings names the accounts of new invitations that no client can reach. It asks the
-// registry, because an invitation may inherit its account.
-func (e edgeServer) accountWarnings(made []devices.Invited) (warnings []string) {
-	accountOf, seen := map[string]string{}, map[string]bool{}
-	for _, i := range e.invited.Unused() {
-		accountOf[i.Name] = cmp.Or(i.Account, accounts.Global)
-	}
-	for _, m := range made {
-		account, ok := accountOf[m.Name]
-		if ok && !seen[account] && !e.node.Config().Reachable(account) {
-			warnings = append(warnings, fmt.Sprintf("account %s has no users, so no client can read what %q sends: repeat the command with --account, or give that account a user", account, m.Name))
+// groupFinder returns a function that finds the stored group of a name, or nil.
+func (e edgeServer) groupFinder() func(name string) *devices.Group {
+	groups, all := e.invited.Fleet()
+	indexOf := devices.GroupFinder(groups, all)
+	return func(name string) *devices.Group {
+		if i := indexOf(name); i >= 0 {
+			return &groups[i]
 		}
-		seen[account] = true
+		return nil
 	}
-	return warnings
-}
-
-// planWarnings says what new invitations change for the edges that have joined before, and names
-// doubtful entries and a shared prefix once. prefix is the request's, with its placeholders.
-func (e edgeServer) planWarnings(made []devices.Invited, prefix string) (warnings []string) {
-	var shared []string
-	open, prefixes := map[string]devices.Rights{}, e.invited.PrefixUsers()
-	for _, i := range e.invited.Unused() {
-		open[i.Name] = i.Rights
-	}
-	for k, m := range made {
-		next, listed := open[m.Name]
-		d, unknown := e.invited.Device(m.Name)
-		if k == 0 {
-			warnings = append(warnings, next.Warnings(&d.Rights)...)
-		}
-		if listed && unknown == nil {
-			warnings = append(warnings, changeWarnings(m.Name, &d.Rights, &next)...)
-		}
-		if len(shared) == 0 {
-			shared = prefixes.Shared(prefix, m.Name, &next)
-		}
-	}
-	return append(warnings, shared...)
-}
-
-// changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
-// know its backlog at that time, so an export that ends is no error.
-func changeWarnings(name string, before, next *devices.Rights) (warnings []string) {
-	for _, line := range next.GrantsFrom(before) {
-		warnings = append(warnings, fmt.Sprintf("%q changes: %s", name, line))
-	}
-	for _, x := range devices.Ended(before.Exports, next.Exports) {
-		warnings = append(warnings, fmt.Sprintf("the export %q of %q ends or loses subjects; if the same store joins, the hub may never get the messages that wait there: to keep them, repeat the command with that export", x, name))
-	}
-	return warnings
 }
 
 // account returns the invitation's account as the registry stores it.
@@ -199,6 +169,7 @@ func beginWith(urls []string, first string) []string {
 
 // request returns the request that makes the device registry invite a new edge. An edge that was
 // revoked gets its former rights back, unless the invitation specifies others; see [devices.Edit.Readmit].
+// A new edge without entries gets those of its group.
 func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, error) {
 	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
 	if d, unknown := e.invited.Device(name); unknown == nil && r.Empty() {
@@ -209,8 +180,28 @@ func (e edgeServer) request(i *InviteRequest, name string) (devices.Request, err
 	} else if unknown == nil && err == nil && !d.Revoked.IsZero() {
 		r = i.Options.Readmit(d.Rights, r)
 		err = checkReinvited(&d, &r.Plan)
+	} else if g := i.groupOf(name); g != nil && i.Empty() {
+		return i.fromGroup(name, g)
 	}
 	return i.request(name, r), err
+}
+
+// fromGroup returns the request that invites an edge as if the command had named the group's entries.
+func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Request, error) {
+	if i.Account != "" && i.account() != g.Account {
+		return devices.Request{}, usage("the group of %q has another account: leave out --account, or name the edge's entries", name)
+	}
+	named := InviteRequest{Rights: g.Rights}
+	r, err := i.tokens.forGroup(g, g.ExportsOnly()).expand(name, &devices.Rights{Account: g.Account}, named.expandRights)
+	r.Prefix = r.FirstPrefix()
+	i.Options.SetSwitches(&r)
+	request := i.request(name, r)
+	request.UniqueToken = !g.ExportsOnly() && mentions(g.Rights, "{name}")
+	return request, err
+}
+
+func checkReinvited(d *devices.Device, next *plan.Plan) error {
+	return app.Exit(app.ExitUsage, change.CheckReinvited(d, next))
 }
 
 // request completes an edge's rights, and returns the registry's request to invite that edge.
@@ -220,11 +211,11 @@ func (i *InviteRequest) request(name string, r devices.Rights) devices.Request {
 	if len(i.Exports) > 0 {
 		streams = targets(r.Exports, name)
 	}
-	r.SetExpect(i.Expected, streams)
+	i.Options.SetExpect(&r, i.Expected, streams)
 	if r.Account == accounts.Global {
 		r.Account = ""
 	}
-	return devices.Request{By: i.by, Name: name, Rights: r, Valid: i.Valid, UniqueToken: !i.ExportsOnly() && mentions(i.Rights, "{name}")}
+	return devices.Request{By: i.by, Review: i.review, Name: name, Rights: r, Valid: i.Valid, UniqueToken: !i.ExportsOnly() && mentions(i.Rights, "{name}")}
 }
 
 func (e edgeServer) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.Invited, error) {
@@ -235,7 +226,7 @@ func (e edgeServer) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.
 	request := func(name string) (devices.Request, error) {
 		r, err := e.request(i, name)
 		err = cmp.Or(err, ctx.Err()) // stop if the caller has disconnected: it would never receive the invitations, which would still reserve the edges' names
-		if err == nil && len(name) != checked {
+		if err == nil && (len(name) != checked || i.Empty()) {
 			err = e.check(name, &r.Rights)
 			checked = len(name)
 		}
@@ -273,6 +264,7 @@ func (e edgeServer) replace(i *InviteRequest, out *InviteResponse) ([]devices.In
 	if err := cmp.Or(e.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
+	out.Warnings = append(out.Warnings, e.oldDeviceWarnings(&d)...)
 	made, err := e.invited.Replace(request)
 	return []devices.Invited{made}, err
 }
@@ -280,30 +272,12 @@ func (e edgeServer) replace(i *InviteRequest, out *InviteResponse) ([]devices.In
 // expandRights returns the rights for one edge, with {name} replaced by its name and {n} by its
 // number.
 func (i *InviteRequest) expandRights(name string) (devices.Rights, error) {
-	if !i.ExportsOnly() {
-		r, err := i.Expand(name)
-		return r, app.Exit(app.ExitUsage, err)
+	expand := i.Expand
+	if i.ExportsOnly() {
+		expand = i.ExpandVerbatim
 	}
-	// For an invitation that has only exports, replace {name} with the edge's name unchanged,
-	// instead of first converting the name into a subject token. Existing installations have
-	// streams and subjects that were named this way.
-	number := name[len(strings.TrimRight(name, "0123456789")):]
-	if number == "" && mentions(i.Rights, "{n}") {
-		return devices.Rights{}, usage("{n} needs --count, or a name that ends with a number, and %q does not: use {name}", name)
-	}
-	put := strings.NewReplacer("{name}", name, "{n}", number)
-	r := devices.Rights{Account: i.Account, Prefix: put.Replace(i.Prefix)}
-	for _, s := range i.Streams {
-		r.Streams = append(r.Streams, put.Replace(s))
-	}
-	for _, x := range i.Exports {
-		x.Stream, x.To, x.Prefix, x.Subjects = put.Replace(x.Stream), put.Replace(x.To), put.Replace(x.Prefix), slices.Clone(x.Subjects)
-		for k := range x.Subjects {
-			x.Subjects[k] = put.Replace(x.Subjects[k])
-		}
-		r.Exports = append(r.Exports, x)
-	}
-	return r, nil
+	r, err := expand(name)
+	return r, app.Exit(app.ExitUsage, err)
 }
 
 // CheckRights returns an error unless an edge can apply the plan in r. A plan is the configuration
@@ -341,10 +315,15 @@ func (e edgeServer) check(name string, r *devices.Rights) error {
 		}
 	}
 	if r.Empty() {
-		return usage("which streams of the hub may %s fill? Name them with --streams, or what is to be sent with --export, --up, --down or --import", name)
+		return usage("which streams of the hub may %s fill? Name them with --streams, or what is to be sent with --export, --up, --down or --import, or apply a fleet file with a group for it", name)
 	}
-	account := cmp.Or(r.Account, accounts.Global)
-	if r.Account == "" && e.node.Config().Operator != nil {
+	return e.checkAccount(r.Account)
+}
+
+// checkAccount returns an error unless edges can use an account. The global one is "".
+func (e edgeServer) checkAccount(given string) error {
+	account := cmp.Or(given, accounts.Global)
+	if given == "" && e.node.Config().Operator != nil {
 		return usage("in operator mode every stream belongs to an account: give its public key with --account")
 	}
 	if !e.node.Engine.Serves(account) {

@@ -26,7 +26,7 @@ func (e edgeServer) inviteListed(ctx context.Context, i *InviteRequest) ([]devic
 	if err == nil && !sample.Empty() {
 		err = e.check(sampleName, &sample.Rights)
 	}
-	if err != nil {
+	if err != nil && !i.Empty() { // without entries, each name has its own group
 		return nil, err
 	}
 	var (

@@ -43,7 +43,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	if member == nil {
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks,
+			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles,
 		}), n.Engine, e.Hub, e.whyHere}, nil
 	}
 	urls, _, err := e.urls(nil)
@@ -65,6 +65,7 @@ type edgeScope interface {
 	MostUsed(edges.Hardware) fleet.Use
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
+	Readers([]fleet.Stream) []edges.Reader
 	Forget(name string) (int, error)
 	Acknowledge(edges.AckRequest) (edges.AckResult, error)
 	Why(admin.WhyRequest) [][]admin.Path
@@ -88,4 +89,8 @@ func (s singleScope) Why(q admin.WhyRequest) [][]admin.Path { return [][]admin.P
 
 func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {
 	return edges.Measure(s.engine, streams)
+}
+
+func (s singleScope) Readers(streams []fleet.Stream) []edges.Reader {
+	return edges.Readers(s.engine, streams)
 }

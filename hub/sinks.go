@@ -60,8 +60,16 @@ func (s *sinks) apply() {
 
 // reloaded is [app.Hooks.Reloaded], which also runs if a stopping node refuses a reload.
 func (s *sinks) reloaded() {
-	if s.entries.Load() != nil {
-		s.apply()
+	if s.entries.Load() == nil {
+		return
+	}
+	var before []config.Sink
+	for _, e := range s.list() {
+		before = append(before, e.config)
+	}
+	s.apply()
+	if e, ok := s.node.Edges().(edgeServer); ok {
+		e.noteEndedSinks(before)
 	}
 }
 

@@ -40,6 +40,12 @@ func (e edgeServer) newTokenChooser(needed, raw bool, account string, listed []i
 	})}
 }
 
+// forGroup returns a chooser for the rights that a group gives. It shares its choices with c.
+func (c tokenChooser) forGroup(g *devices.Group, raw bool) *tokenChooser {
+	c.needed, c.raw = g.Manage || mentions(g.Rights, "{name}"), raw
+	return &c
+}
+
 // expand returns an edge's rights. build makes them from the word that {name} stands for. current
 // holds the edge's rights so far, or only its account.
 func (c *tokenChooser) expand(name string, current *devices.Rights, build func(word string) (devices.Rights, error)) (devices.Rights, error) {

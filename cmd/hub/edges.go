@@ -65,6 +65,7 @@ finds the running hub as "hub status" does, or on another machine with --hub.
 			return watchLoop(cmd.Context(), show)
 		},
 	}
+	c.AddCommand(profileCommands(f)...)
 	c.Flags().BoolVar(&which.behind, "behind", false, "only edges whose messages have waited for more than a minute")
 	c.Flags().BoolVar(&which.offline, "offline", false, "only edges that are not connected (with --behind: both kinds)")
 	c.Flags().StringVar(&which.stream, "import", "", "show what each edge lacks of this `stream`, such as KV_PRICES")

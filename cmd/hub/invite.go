@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
+	"petiole/hub/change"
+	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
@@ -38,7 +40,8 @@ func inviteCommand(f *cli.Flags) *cobra.Command {
   hub invite --names shops.csv --export 'pos.>=SALES' --prefix '{name}' > tokens
   hub invite store-42 --prefix '{name}' --up 'alarm.>' --down 'cmd.>' --import KV_CONFIG
 
-"hub edges set" changes these settings later.
+Without entries, the edge gets the plan of its group in the applied fleet file.
+"hub edges set" and "hub fleet apply" change these settings later.
 
 The printed command works once, by default for a day. It contains the hub's address
 and certificate fingerprint. Keep it as secret as a password until it is used.`,
@@ -124,6 +127,7 @@ func oneName(cmd *cobra.Command, args []string) error {
 
 func (i *inviteFlags) define(c *cobra.Command) {
 	i.given.define(c)
+	defineIntent(c, &i.Intent)
 	fl := c.Flags()
 	fl.StringVar(&i.Account, "account", "", "hub `account` that owns the streams")
 	i.Valid = 24 * time.Hour
@@ -141,15 +145,23 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	rights.Account = i.Account
 	i.Rights, i.Expected = rights, i.given.expect.value
-	i.given.options(cmd, &i.Options)
+	i.Options = i.given.options()
+	pauseBeforeHarm(cmd, &i.Intent, func() []devices.Harm {
+		var trial hub.InviteResponse
+		_ = f.Do(cmd, i.Command(), &i.InviteRequest, &trial) // the real request reports the error
+		return trial.Harms
+	})
 	var got hub.InviteResponse
 	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", append(rights.RuleBypasses(), got.Warnings...))
+	writeHarms(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.Harms))
+	writeOutcome(cmd, i.Intent, got.Harms, "correct the command and repeat it")
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
 		return cli.WriteJSON(cmd.OutOrStdout(), got)
 	}
+	writeChanges(cmd.OutOrStdout(), got.Plans)
 	if got.Guess {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: edges will look for this hub at %s; if they reach it elsewhere, say where with --url\n", strings.Join(got.URLs, ", "))
 	}

@@ -35,7 +35,7 @@ each message once, in the edge's order, across outages of either side.
 					withRemote(f, c)
 				}
 			}
-			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), exportCommand(f), demoCommand())
+			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), withRemote(f, fleetCommand(f)), exportCommand(f), demoCommand())
 			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},
 	}

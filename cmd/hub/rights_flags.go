@@ -15,24 +15,27 @@ import (
 type rightsFlags struct {
 	streams, up, down, broadcast, imports, publish, subscribe, read []string
 
-	exports                        exportFlag
-	priority                       parsedFlag[plan.Priority]
-	schedule                       parsedFlag[plan.Schedule]
-	reduce                         parsedFlag[string]
-	expect                         parsedFlag[plan.Expect]
-	rate                           parsedFlag[plan.Rate]
-	monthly, maxBytes              parsedFlag[plan.Volume]
-	prefix, keep, onFull           string
-	origin, outbox, manage, hubAPI bool
-	noRetain, protect, deliver     bool
-	window                         parsedFlag[plan.Duration]
+	exports                            exportFlag
+	priority                           parsedFlag[plan.Priority]
+	schedule                           parsedFlag[plan.Schedule]
+	reduce                             parsedFlag[string]
+	expect                             parsedFlag[plan.Expect]
+	rate                               parsedFlag[plan.Rate]
+	monthly, maxBytes                  parsedFlag[plan.Volume]
+	prefix, keep, onFull               string
+	origin, outbox, manage, hubAPI     bool
+	noRetain, protect, deliver, inside bool
+	window                             parsedFlag[plan.Duration]
+
+	order flagOrder
 }
 
 func (r *rightsFlags) define(c *cobra.Command) {
 	fl := c.Flags()
 	fl.SortFlags = false
 	fl.Var((*input.ListFlag)(&r.streams), "streams", "`streams` of the hub that the edge may fill; * matches any characters")
-	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, or one of its streams, to a stream of the hub; may be repeated")
+	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, one of its streams, or 'topic FILTER', to a stream of the hub; may be repeated")
+	fl.BoolVar(&r.inside, "inside", false, "take the subjects of --export out of a wider export, which goes on for the rest")
 	fl.Var((*input.ListFlag)(&r.up), "up", "`subjects` whose messages go from the edge to the hub as they are published")
 	fl.Var((*input.ListFlag)(&r.down), "down", "`subjects` whose messages go from the hub to the edge as they are published")
 	fl.Var((*input.ListFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
@@ -44,7 +47,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
 	r.schedule.define(c, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
-	r.expect.define(c, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h 08:00-20:00'; or none")
+	r.expect.define(c, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h Mon-Sat 08:00-20:00'; or none")
 	r.rate.define(c, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
 	r.monthly.define(c, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
 	r.reduce.define(c, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
@@ -58,10 +61,12 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.Var((*input.ListFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
 	fl.Var((*input.ListFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
-	for _, name := range []string{"prefix", "priority", "schedule", "expect", "max-bytes", "rate", "monthly", "keep", "on-full", "reduce"} {
-		f := fl.Lookup(name)
-		f.Value = &singleFlag{Value: f.Value}
-	}
+	r.order.watch(fl, r.counts)
+}
+
+// counts returns the number of entries that each flag has named so far.
+func (r *rightsFlags) counts() map[string]int {
+	return map[string]int{"export": len(r.exports), "import": len(r.imports), "up": len(r.up), "down": len(r.down), "broadcast": len(r.broadcast)}
 }
 
 // entries returns the plan entries (such as exports and imports) and the rights that the flags
@@ -73,6 +78,12 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	}
 	if r.reduce.value != nil && len(r.exports) == 0 {
 		return out, usage("--reduce applies to exports: name those with --export")
+	}
+	if (r.window.value != nil || r.inside) && len(r.exports) == 0 {
+		return out, usage("--duplicate-window and --inside apply to exports: name those with --export")
+	}
+	if (r.protect || r.deliver) && len(r.imports) == 0 {
+		return out, usage("--protect and --deliver apply to imports: name those with --import")
 	}
 	if r.priority.value != nil && len(r.exports)+len(r.imports)+len(r.up)+len(r.down)+len(r.broadcast) == 0 {
 		return out, usage("--priority applies to the entries of this command: name those with --export, --import, --up, --down or --broadcast")
@@ -104,20 +115,44 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 	return out, err
 }
 
-// options sets those options of e whose flags are on the command line.
-func (r *rightsFlags) options(cmd *cobra.Command, e *devices.Edit) {
-	e.Manage, e.HubAPI = ifGiven(cmd, "manage", &r.manage), ifGiven(cmd, "hub-api", &r.hubAPI)
-	e.Prefix, e.Keep, e.OnFull = ifGiven(cmd, "prefix", &r.prefix), ifGiven(cmd, "keep", &r.keep), ifGiven(cmd, "on-full", &r.onFull)
-	e.Origin, e.Outbox = ifGiven(cmd, "origin", &r.origin), ifGiven(cmd, "outbox", &r.outbox)
-	e.NoRetain = ifGiven(cmd, "no-retain", &r.noRetain)
+// options returns the options on the command line.
+func (r *rightsFlags) options() devices.Edit {
+	e := r.lastOptions()
+	e.PerExport, e.PerImport, e.PerLive = r.ownOptions("export"), r.ownOptions("import"), r.ownOptions("up", "down", "broadcast")
+	return e
+}
+
+// ownOptions returns the options of each entry of these flags, or nil if the entries do not differ in them.
+func (r *rightsFlags) ownOptions(flags ...string) (list []devices.Edit) {
+	for _, given := range r.order.byEntry(flags...) {
+		own, c := &rightsFlags{}, &cobra.Command{}
+		own.define(c)
+		for name, text := range given {
+			_ = c.Flags().Set(name, text) // the command has accepted it before
+		}
+		e := own.lastOptions()
+		e.Expect = own.expect.value
+		list = append(list, e)
+	}
+	return list
+}
+
+// lastOptions returns the last value of each option on the command line.
+func (r *rightsFlags) lastOptions() devices.Edit {
+	e := devices.Edit{Inside: r.inside}
+	e.Manage, e.HubAPI = ifGiven(r, "manage", &r.manage), ifGiven(r, "hub-api", &r.hubAPI)
+	e.Prefix, e.Keep, e.OnFull = ifGiven(r, "prefix", &r.prefix), ifGiven(r, "keep", &r.keep), ifGiven(r, "on-full", &r.onFull)
+	e.Origin, e.Outbox = ifGiven(r, "origin", &r.origin), ifGiven(r, "outbox", &r.outbox)
+	e.NoRetain = ifGiven(r, "no-retain", &r.noRetain)
 	e.Priority, e.Schedule, e.Rate, e.Monthly = r.priority.value, r.schedule.value, r.rate.value, r.monthly.value
 	e.MaxBytes, e.Reduce, e.DuplicateWindow = r.maxBytes.value, r.reduce.value, r.window.value
-	e.Protect, e.Deliver = ifGiven(cmd, "protect", &r.protect), ifGiven(cmd, "deliver", &r.deliver)
+	e.Protect, e.Deliver = ifGiven(r, "protect", &r.protect), ifGiven(r, "deliver", &r.deliver)
+	return e
 }
 
 // ifGiven returns value if the flag is on the command line, and otherwise nil.
-func ifGiven[T any](cmd *cobra.Command, flag string, value *T) *T {
-	if !cmd.Flags().Changed(flag) {
+func ifGiven[T any](r *rightsFlags, flag string, value *T) *T {
+	if len(r.order.values(flag)) == 0 {
 		return nil
 	}
 	return value
@@ -148,25 +183,8 @@ func (r *rightsFlags) invitation() (devices.Rights, error) {
 	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 && !r.deliver {
 		err = usage("--prefix applies to exports and live subjects: name those with --export, --up or --down")
 	}
-	out.Prefix, out.Manage, out.HubAPI = r.prefix, r.manage, r.hubAPI
-	out.Budget = plan.Budget{Rate: r.rate.orZero(), Monthly: r.monthly.orZero()}
-	for k := range out.Exports {
-		x := &out.Exports[k]
-		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = r.prefix, r.origin, plan.Duration(r.keep), plan.OnFull(r.onFull), r.outbox
-		x.Reduce, x.DuplicateWindow = r.reduce.orZero(), r.window.orZero()
-	}
-	for k := range out.Imports {
-		i := &out.Imports[k]
-		i.MaxBytes, i.Protect, i.Deliver = r.maxBytes.orZero(), r.protect, r.deliver
-		i.SetPrefix(r.prefix)
-	}
-	devices.SetPrefix(out.Live, r.prefix)
-	for k := range out.Live {
-		out.Live[k].NoRetain = r.noRetain
-	}
-	out.SetPriority(r.priority.orZero())
-	out.SetSchedule(r.schedule.orZero())
-	return out, err
+	options := r.options()
+	return options.Complete(out), err
 }
 
 // parsedFlag is the value of a flag that a function of package plan parses.
@@ -187,12 +205,4 @@ func (f *parsedFlag[T]) Set(text string) error {
 	v, err := f.parse(text)
 	f.value = &v
 	return err
-}
-
-// orZero returns the flag's value, or the zero value if the flag is not given.
-func (f *parsedFlag[T]) orZero() (v T) {
-	if f.value != nil {
-		v = *f.value
-	}
-	return v
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
+	"petiole/hub/change"
+	"petiole/hub/devices"
 	"petiole/internal/cli"
 	"petiole/internal/fleet/plan"
 )
@@ -15,9 +17,9 @@ import (
 // setCommand returns `hub edges set`.
 func setCommand(f *cli.Flags) *cobra.Command {
 	var (
-		flags  rightsFlags
-		req    hub.SetRequest
-		asJSON bool
+		flags          rightsFlags
+		req            hub.SetRequest
+		asJSON, remove bool
 	)
 	c := &cobra.Command{
 		Use:   "set NAME|PATTERN",
@@ -30,21 +32,26 @@ matches any characters. The command changes all that match, or none.
   hub edges set store-42 --export 'pos.>=SALES' --keep 7d
   hub edges set 'store-*' --export 'pos.>=HOURLY' --reduce 'every=1h fields=Total stats=sum'
   hub edges set 'store-*' --rate 64kbit/s --monthly 100MB
-  hub edges set 'store-*' --expect '1h 08:00-20:00'
+  hub edges set 'store-*' --expect '1h Mon-Sat 08:00-20:00'
+  hub edges set plant-7 --export 'plant.vib.>=VIB' --reduce every=1m --inside
   hub edges set store-42 --remove --down 'cmd.>'
+
+An option applies to all entries, unless each entry is followed by its own value.
+--dry-run says what would happen, and "hub fleet undo" takes a change back.
 
 Without --prefix a new entry gets the edge's prefix. Linked edges get the change at once,
 and others when they return. "hub edges show NAME" says whether an edge has applied it.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			e := &req.Edit
+			*e = flags.options()
+			e.Remove = remove
 			if !e.Remove {
 				flags.warn(cmd)
 			}
 			if e.Entries, err = flags.entries(); err != nil {
 				return err
 			}
-			flags.options(cmd, e)
 			switch {
 			case e.Reduce != nil && e.Remove:
 				return usage("--remove would end the whole export: leave out --reduce for that, or end only its rule with --reduce none")
@@ -55,13 +62,20 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			}
 			req.Pattern, req.Expect = args[0], flags.expect.value
 			if req.Expect != nil && e.Remove {
-				req.Expect = &plan.Expect{}
+				req.Expect, e.PerExport = &plan.Expect{}, nil
 			}
+			pauseBeforeHarm(cmd, &req.Intent, func() []devices.Harm {
+				var trial []hub.SetResult
+				_ = f.Do(cmd, req.Command(), &req, &trial) // the real request reports the error
+				return harmsOf(trial)
+			})
 			var results []hub.SetResult
 			if err := f.Do(cmd, req.Command(), &req, &results); err != nil {
 				return err
 			}
+			defer writeOutcome(cmd, req.Intent, harmsOf(results), "run `hub fleet undo`")
 			if asJSON {
+				writeHarms(cmd.ErrOrStderr(), "", change.Warnings(harmsOf(results)))
 				return cli.WriteJSON(cmd.OutOrStdout(), results)
 			}
 			for _, r := range results {
@@ -72,7 +86,8 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 		},
 	}
 	flags.define(c)
-	c.Flags().BoolVar(&req.Edit.Remove, "remove", false, "remove the named entries and rights")
+	defineIntent(c, &req.Intent)
+	c.Flags().BoolVar(&remove, "remove", false, "remove the named entries and rights")
 	c.Flags().BoolVar(&req.Force, "force", false, "end rules, and exports whose messages may still wait; give a rule to an older edge; send the plan even if it is unchanged")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
@@ -119,5 +134,13 @@ func writeResults(out io.Writer, results []hub.SetResult) {
 		}
 		cli.WriteLines(out, "", []string{names[0] + ": " + note})
 	}
+	writeHarms(out, "", change.Warnings(harmsOf(results)))
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
+}
+
+func harmsOf(results []hub.SetResult) (harms []devices.Harm) {
+	for _, r := range results {
+		harms = append(harms, r.Harms...)
+	}
+	return harms
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,19 +12,6 @@ import (
 	"petiole/internal/input"
 )
 
-// singleFlag records the values of a flag of which only the last one counts.
-type singleFlag struct {
-	pflag.Value
-	given []string
-}
-
-func (f *singleFlag) Set(text string) error {
-	if !slices.Contains(f.given, text) {
-		f.given = append(f.given, text)
-	}
-	return f.Value.Set(text)
-}
-
 // warn prints a line for each value of the flags that is almost surely a slip.
 func (r *rightsFlags) warn(cmd *cobra.Command) {
 	warn := func(flag string, slip *input.Slip) {
@@ -34,9 +20,10 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 		}
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if single, ok := f.Value.(*singleFlag); ok && len(single.given) > 1 {
+		_, isOption := entriesOf[f.Name]
+		if given := r.order.values(f.Name); isOption && len(given) > 1 && !r.order.paired(f.Name) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --%s is given as %q, and the last one counts for all entries; give entries with other options their own `hub edges set`\n",
-				cmd.Root().Name(), f.Name, single.given)
+				cmd.Root().Name(), f.Name, given)
 		}
 	})
 	subjects := func(flag string, items []string) {
@@ -79,7 +66,9 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	subjects("--subscribe", r.subscribe)
 	imports("--import", r.imports)
 	imports("--read", r.read)
-	warn("--prefix", input.CheckPrefix(r.prefix))
+	for _, prefix := range r.order.values("prefix") {
+		warn("--prefix", input.CheckPrefix(prefix))
+	}
 }
 
 // flagRemedy is [input.Slip.Remedy] for a flag, which has no syntax for every list.

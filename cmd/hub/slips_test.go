@@ -75,7 +75,8 @@ func TestFlagsAndFilesAgree(t *testing.T) {
 
 func TestFlagSlips(t *testing.T) {
 	for args, want := range map[string]string{
-		"--export|a.>=A|--keep|30d|--export|b.>=B|--keep|1h": `--keep is given as ["30d" "1h"]`,
+		"--keep|30d|--export|a.>=A|--keep|1h|--export|b.>=B": `--keep is given as ["30d" "1h"]`,
+		"--export|a.>=A|--keep|30d|--export|b.>=B|--keep|1h": "",
 		"--export|a.>=A|--keep|1h|--export|b.>=B|--keep|1h":  "",
 		"--subscribe|a.> b.>":                                "each of a.>, b.>",
 		"--subscribe|a.> workers":                            "",

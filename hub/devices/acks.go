@@ -1,6 +1,7 @@
 package devices
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/health"
@@ -16,7 +17,9 @@ func (b *Registry) Acks() health.Acks { return b.state.Load().acks }
 // Acknowledge ends the alarms of the hub's own events on all nodes.
 func (b *Registry) Acknowledge(events health.List, by admin.Caller) error {
 	return b.change(func(s *state, now time.Time) ([]Entry, error) {
-		return append(s.record(now, AckEvent(events, by)), entry(acksKey, s.acks.Add(events.Acks()))), nil
+		open := slices.DeleteFunc(s.fleet.allHarms(), func(h Harm) bool { return h.Among(events) })
+		changes := append(s.record(now, AckEvent(events, by)), s.fleet.setHarms(open)...)
+		return append(changes, entry(acksKey, s.acks.Add(events.Acks()))), nil
 	})
 }
 

@@ -136,6 +136,7 @@ type Request struct {
 	// edge use that token.
 	UniqueToken bool
 	By          admin.Caller // for the history
+	Review      Review       // the same for all requests of a call
 }
 
 // Invited describes a new invitation, including its secret.

@@ -15,6 +15,9 @@ type Edit struct {
 	// subjects and further rights. They may contain placeholders such as {name}.
 	Entries Rights `json:"entries"`
 	Remove  bool   `json:"remove,omitempty"`
+	// Inside makes a narrow export an exception of the wide one, which it would otherwise replace. With Remove,
+	// the wide one takes the subjects back.
+	Inside bool `json:"inside,omitempty"`
 
 	Manage *bool `json:"manage,omitempty"`
 	HubAPI *bool `json:"hub_api,omitempty"`
@@ -43,17 +46,26 @@ type Edit struct {
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`
+
+	// If one of these lists is not empty, it has all options of each entry of its kind, in the entries' order.
+	PerExport []Edit `json:"per_export,omitempty"`
+	PerImport []Edit `json:"per_import,omitempty"`
+	PerLive   []Edit `json:"per_live,omitempty"`
+	// Expect is set only in PerExport.
+	Expect *plan.Expect `json:"expect,omitempty"`
 }
 
 // given returns the edit's entries for the named edge, whose rights are r.
 func (e *Edit) given(name string, r *Rights) (Rights, error) {
-	given := e.Entries
-	override(&given.Prefix, e.Prefix)
-	given, err := given.Expand(name)
+	prefixed := e.withPrefixes(e.Entries)
+	given, err := prefixed.Expand(name)
 	if err != nil {
 		return given, err
 	}
-	SetPrefix(given.Live, given.Prefix)
+	inheritExceptions(given.Exports, r.Exports)
+	if e.Inside {
+		nest(given.Exports)
+	}
 	if e.Prefix == nil {
 		given.Prefix = r.DefaultPrefix()
 		r.lendPrefixes(given.Live)
@@ -77,6 +89,7 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	if e.Remove {
 		given.Streams = nil
 	}
+	trimExceptions(next.Exports)
 	next.dropEndedTargets(r.Exports, given.Streams)
 	next.PermitExports()
 	if !next.Same(&r.Plan) {
@@ -204,16 +217,20 @@ func (e *Edit) add(r, given *Rights) {
 	r.Extra.Publish.Allow = union(r.Extra.Publish.Allow, given.Extra.Publish.Allow)
 	r.Extra.Subscribe.Allow = union(r.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow)
 	r.Extra.Read = union(r.Extra.Read, given.Extra.Read)
-	for _, l := range given.Live {
-		e.setLiveOptions(&l, first(r.Live, l.Conflicts))
+	for k, l := range given.Live {
+		e.of(e.PerLive, k).setLiveOptions(&l, first(r.Live, l.Conflicts))
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
-	for _, i := range given.Imports {
-		e.setImportOptions(&i, first(r.Imports, i.Conflicts), given.Prefix)
+	for k, i := range given.Imports {
+		e.of(e.PerImport, k).setImportOptions(&i, first(r.Imports, i.Conflicts), given.Prefix)
 		r.Imports = replace(r.Imports, i, i.Conflicts)
 	}
+	e.addExports(r, given)
+}
+
+func (e *Edit) addExports(r, given *Rights) {
 	before := r.Clone().Exports
-	for _, named := range given.Exports {
+	for k, named := range given.Exports {
 		// If the export exists already, it keeps the options that the edit does not set, and those
 		// of its subjects that do not overlap the new ones.
 		same := sameExport(named)
@@ -222,22 +239,38 @@ func (e *Edit) add(r, given *Rights) {
 			x = r.Exports[i]
 		} else if former, ok := retargeted(before, given.Exports, &named, given.Prefix); ok {
 			x = former
-			x.Subjects = nil
-		}
-		replaced := func(s string) bool {
-			return slices.ContainsFunc(named.Subjects, func(n string) bool { return subject.Overlaps(n, s) })
+			x.Subjects, x.Except = nil, nil
 		}
 		x.To = named.To
-		x.Subjects = union(slices.DeleteFunc(slices.Clone(x.Subjects), func(s string) bool {
-			return replaced(s) && !slices.Contains(named.Subjects, s)
-		}), named.Subjects)
+		e.addSubjects(&x, named)
 		if e.Prefix != nil {
-			x.Prefix = given.Prefix
+			x.Prefix = named.Prefix
 		}
-		e.setExportOptions(&x, x)
-		override(&x.Reduce, e.Reduce)
-		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool { return !same(*other) && replaced(s) })
+		options := e.of(e.PerExport, k)
+		options.setExportOptions(&x, x)
+		override(&x.Reduce, options.Reduce)
+		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool {
+			if e.Inside {
+				return !same(*other) && slices.Contains(named.Subjects, s)
+			}
+			return !same(*other) && other.Set().Part(s).Overlaps(named.Set())
+		})
 	}
+	if e.Inside {
+		nest(r.Exports)
+	}
+}
+
+// addSubjects gives x the subjects of named. They replace those that they overlap.
+func (e *Edit) addSubjects(x *plan.Export, named plan.Export) {
+	for _, n := range named.Subjects {
+		drop(&x.Except, func(s string) bool { return subject.Subset(n, s) && (!e.Inside || s == n) })
+		if !e.Inside || !subject.Within(n, x.Subjects) {
+			drop(&x.Subjects, func(s string) bool { return subject.Overlaps(n, s) && !slices.Contains(named.Subjects, s) })
+			x.Subjects = union(x.Subjects, []string{n})
+		}
+	}
+	x.Except = union(x.Except, named.Except)
 }
 
 // sameExport matches the export that named edits: that of the same stream, or of subjects to the same target.
@@ -250,7 +283,7 @@ func sameExport(named plan.Export) func(plan.Export) bool {
 func retargeted(before, given []plan.Export, named *plan.Export, prefix string) (former plan.Export, ok bool) {
 	for _, x := range before {
 		switch {
-		case !subject.AnyOverlap(x.Subjects, named.Subjects):
+		case !x.Set().Overlaps(named.Set()):
 		case ok:
 			former = commonOptions(former, x, prefix)
 		default:
@@ -277,7 +310,7 @@ func takesWhole(exports []plan.Export, x plan.Export) bool {
 func dropSubjects(exports []plan.Export, unwanted func(*plan.Export, string) bool) []plan.Export {
 	for i := range exports {
 		x := &exports[i]
-		x.Subjects = slices.DeleteFunc(x.Subjects, func(s string) bool { return unwanted(x, s) })
+		drop(&x.Subjects, func(s string) bool { return unwanted(x, s) })
 	}
 	return slices.DeleteFunc(exports, func(x plan.Export) bool { return x.Stream == "" && len(x.Subjects) == 0 })
 }

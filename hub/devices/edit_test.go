@@ -132,7 +132,7 @@ func TestRuleMovesOnlyWithAllSubjects(t *testing.T) {
 // Subjects that go to another stream keep the options on which their exports agree.
 func TestRetargetKeepsOptions(t *testing.T) {
 	r := exports("logs.>,trace.>=LOGS", "debug.>=DEBUG")
-	r.SetSchedule("22:00-06:00")
+	r.Exports[0].Schedule, r.Exports[1].Schedule = "22:00-06:00", "22:00-06:00"
 	r.Exports[0].Priority = plan.Low
 	for given, want := range map[string]plan.Priority{"logs.>=NEW": plan.Low, "logs.>,debug.>=NEW": plan.Normal} {
 		next, err := (&Edit{Entries: exports(given)}).Apply("shop", r)

@@ -83,8 +83,9 @@ func (e *Event) factor() {
 	}
 }
 
-func (e *Event) encode() []byte {
-	text := entry("", e).Value
+// pack returns v as JSON, compressed if that is large.
+func pack(v any) []byte {
+	text := entry("", v).Value
 	if len(text) <= compressAbove {
 		return text
 	}
@@ -95,15 +96,16 @@ func (e *Event) encode() []byte {
 	return packed.Bytes()
 }
 
-func (e *Event) decode(value []byte) error {
+// unpack undoes pack for a struct.
+func unpack(value []byte, to any) error {
 	if bytes.HasPrefix(value, []byte("{")) {
-		return json.Unmarshal(value, e)
+		return json.Unmarshal(value, to)
 	}
 	r, err := gzip.NewReader(bytes.NewReader(value))
 	if err != nil {
 		return err
 	}
-	return json.NewDecoder(r).Decode(e)
+	return json.NewDecoder(r).Decode(to)
 }
 
 // ChangesFrom lists what r has lost and gained since before.
@@ -150,38 +152,46 @@ func (r *Rights) grants() (lines []string) {
 func (s *state) record(now time.Time, e Event) (changes []Entry) {
 	e.Time = now.UTC().Truncate(time.Millisecond)
 	e.factor()
-	value := e.encode()
+	value := pack(&e)
 	if len(value) > maxEvent && len(e.ByEdge) > 0 {
 		e.ByEdge, e.Changes = nil, append(e.Changes, "the changes of single edges were too many to keep")
-		value = e.encode()
+		value = pack(&e)
 	}
-	size := len(value)
-	for _, old := range slices.Backward(s.history) {
-		size += len(old.Key) + len(old.Value)
-		if size > maxHistory {
+	changes = evict(s.history, maxHistory-len(value))
+	if len(changes) > 0 {
+		e.Evicted = len(changes)
+		value = pack(&e)
+	}
+	return append(changes, Entry{nextKey(historyKey, s.history, now), value})
+}
+
+// evict returns the changes that remove the oldest entries of a log, until the others fit into room bytes.
+func evict(log []Entry, room int) (changes []Entry) {
+	for _, old := range slices.Backward(log) {
+		if room -= len(old.Key) + len(old.Value); room < 0 {
 			changes = append(changes, Entry{Key: old.Key})
 		}
 	}
-	if len(changes) > 0 {
-		e.Evicted = len(changes)
-		value = e.encode()
-	}
-	// The number is the time, so that the histories of hubs that form a cluster interleave. It rises
-	// even if the clock steps back.
-	number := max(now.UnixMicro(), 0)
-	if n := len(s.history); n > 0 {
-		last, _ := strconv.ParseInt(strings.TrimPrefix(s.history[n-1].Key, historyKey), 16, 64)
-		number = max(number, last+1)
-	}
-	return append(changes, Entry{fmt.Sprintf("%s%016x", historyKey, number), value})
+	return changes
 }
 
-// applyHistory returns the events after the changes, oldest first. It leaves them encoded, so a damaged
-// event cannot keep the registry from opening.
-func applyHistory(events, changes []Entry) []Entry {
+// nextKey returns the key of a log's next entry. Its number is the time, so that the logs of hubs that
+// form a cluster interleave. It rises even if the clock steps back.
+func nextKey(prefix string, log []Entry, now time.Time) string {
+	number := max(now.UnixMicro(), 0)
+	if n := len(log); n > 0 {
+		last, _ := strconv.ParseInt(strings.TrimPrefix(log[n-1].Key, prefix), 16, 64)
+		number = max(number, last+1)
+	}
+	return fmt.Sprintf("%s%016x", prefix, number)
+}
+
+// applyLog returns the entries with a key prefix after the changes, oldest first. It leaves them encoded, so
+// a damaged one cannot keep the registry from opening.
+func applyLog(prefix string, events, changes []Entry) []Entry {
 	changed := map[string][]byte{}
 	for _, c := range changes {
-		if strings.HasPrefix(c.Key, historyKey) {
+		if strings.HasPrefix(c.Key, prefix) {
 			changed[c.Key] = c.Value
 		}
 	}
@@ -222,7 +232,7 @@ func (b *Registry) History(edge string, limit int) History {
 	h := History{Events: []Event{}, Stale: !current}
 	for _, stored := range slices.Backward(b.state.Load().history) {
 		var e Event
-		if err := e.decode(stored.Value); err != nil {
+		if err := unpack(stored.Value, &e); err != nil {
 			h.Unreadable++
 			continue
 		}

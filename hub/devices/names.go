@@ -158,10 +158,10 @@ func coversInner(outer *names.Claim, pattern string, inner *names.Claim) bool {
 // PrefixUsers lists the edges that have exports or live entries with each prefix, by account and prefix.
 type PrefixUsers map[[2]string][]string
 
-// PrefixUsers returns those of this cluster's edges and open invitations.
-func (b *Registry) PrefixUsers() PrefixUsers {
+// PrefixUsersOf returns the users among the targets.
+func PrefixUsersOf(targets []Target) PrefixUsers {
 	users := PrefixUsers{}
-	for _, t := range b.Targets() {
+	for _, t := range targets {
 		for prefix := range t.prefixes(func(plan.Live) bool { return true }) {
 			k := [2]string{t.Account, prefix}
 			users[k] = append(users[k], t.Name)

@@ -9,6 +9,54 @@ import (
 // This file lists the options that an entry keeps through an edit or a replacement. former is the entry
 // that it continues, or zero. An export's prefix and rule are left to the callers, which treat them differently.
 
+// of returns the options of the entry with index i. own is PerExport, PerImport or PerLive.
+func (e *Edit) of(own []Edit, i int) *Edit {
+	if i < len(own) {
+		return &own[i]
+	}
+	return e
+}
+
+// withPrefixes returns a copy of the entries in which exports and live subjects have their prefixes.
+func (e *Edit) withPrefixes(r Rights) Rights {
+	r.Plan = *r.Clone()
+	override(&r.Prefix, e.Prefix)
+	for i := range r.Exports {
+		override(&r.Exports[i].Prefix, e.of(e.PerExport, i).Prefix)
+	}
+	for i := range r.Live {
+		SetPrefix(r.Live[i:i+1], *cmp.Or(e.of(e.PerLive, i).Prefix, &r.Prefix))
+	}
+	return r
+}
+
+// Complete returns the entries of a new invitation with the options of e.
+func (e *Edit) Complete(entries Rights) Rights {
+	r := e.withPrefixes(entries)
+	e.SetSwitches(&r)
+	e.inheritOptions(&r, &Rights{})
+	for i := range r.Exports {
+		override(&r.Exports[i].Reduce, e.of(e.PerExport, i).Reduce)
+	}
+	if e.Inside {
+		nest(r.Exports)
+	}
+	return r
+}
+
+// SetExpect is [Rights.SetExpect] for the targets of the edit's exports. One with an expectation of its own gets that.
+func (e *Edit) SetExpect(r *Rights, common *plan.Expect, targets []string) {
+	r.SetExpect(common, targets)
+	for i := range min(len(targets), len(e.PerExport)) {
+		r.SetExpect(e.PerExport[i].Expect, targets[i:i+1])
+	}
+}
+
+// Beyond04 reports whether a hub of release 0.4 would ignore a part of the edit.
+func (e *Edit) Beyond04() bool {
+	return e.Inside || e.DuplicateWindow != nil || e.Protect != nil || e.Deliver != nil || len(e.PerExport)+len(e.PerImport)+len(e.PerLive) > 0
+}
+
 func (e *Edit) setExportOptions(x *plan.Export, former plan.Export) {
 	former.Prefix, former.Reduce = "", ""
 	x.ExportSettings = x.Or(former.ExportSettings)

@@ -36,8 +36,9 @@ func (e *Edit) remove(r, given *Rights) (unmatched []string) {
 			note(drop(&r.Exports, func(x plan.Export) bool { return x.Stream == named.Stream && x.To == named.To }), "export "+named.String())
 		}
 		for _, s := range named.Subjects {
-			note(slices.ContainsFunc(r.Exports, func(x plan.Export) bool { return x.To == named.To && slices.Contains(x.Subjects, s) }), "export "+s+"="+named.To)
+			found := slices.ContainsFunc(r.Exports, func(x plan.Export) bool { return x.To == named.To && slices.Contains(x.Subjects, s) })
 			r.Exports = dropSubjects(r.Exports, func(x *plan.Export, has string) bool { return x.To == named.To && has == s })
+			note(e.Inside && endExceptions(r.Exports, s) || found, "export "+s+"="+named.To)
 		}
 	}
 	for _, s := range given.Streams {

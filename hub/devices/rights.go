@@ -57,12 +57,17 @@ func (r *Rights) PermitExports() {
 // Expand returns a deep copy of the rights, in which the placeholders are replaced with the values
 // for the named edge.
 func (r *Rights) Expand(name string) (Rights, error) {
-	p, err := r.Plan.Expand(name)
+	return r.Rewrite(func(text string) (string, error) { return plan.Expand(text, name) })
+}
+
+// Rewrite returns a deep copy of the rights without Token. It passes each text that may have placeholders through f.
+func (r *Rights) Rewrite(f func(string) (string, error)) (Rights, error) {
+	p, err := r.Plan.Rewrite(f)
 	if err != nil {
 		return Rights{}, err
 	}
 	one := func(text string) string {
-		text, failure := plan.Expand(text, name)
+		text, failure := f(text)
 		err = cmp.Or(err, failure)
 		return text
 	}
@@ -77,8 +82,29 @@ func (r *Rights) Expand(name string) (Rights, error) {
 	for _, i := range r.Extra.Read {
 		out.Extra.Read = append(out.Extra.Read, plan.Import{Stream: one(i.Stream), Filter: one(i.Filter)})
 	}
+	if len(r.Expect) > 0 {
+		out.Expect = map[string]plan.Expect{}
+		for to, e := range r.Expect {
+			out.Expect[one(to)] = e
+		}
+	}
 	return out, err
 }
+
+// ExpandVerbatim is [Rights.Expand] with the name unchanged, and not as a subject token. Invitations with only
+// exports take names so, and installations have streams and subjects that were named that way.
+func (r *Rights) ExpandVerbatim(name string) (Rights, error) {
+	number := NumberOf(name)
+	return r.Rewrite(func(text string) (string, error) {
+		if number == "" && strings.Contains(text, "{n}") {
+			return "", fmt.Errorf("{n} needs --count, or a name that ends with a number, and %q does not: use {name}", name)
+		}
+		return strings.ReplaceAll(strings.ReplaceAll(text, "{n}", number), "{name}", name), nil
+	})
+}
+
+// NumberOf returns the digits that end a name.
+func NumberOf(name string) string { return name[len(strings.TrimRight(name, "0123456789")):] }
 
 // Validate checks the fields Plan and Extra.
 func (r *Rights) Validate() error {
@@ -120,8 +146,9 @@ func (r *Rights) Lines() (lines []string) {
 func (r *Rights) InheritExpect(before []plan.Export, expected map[string]plan.Expect) {
 	for _, old := range before {
 		e, ok := expected[old.To]
+		excepted := subject.SetOf(first(r.Exports, sameExport(old)).Except...) // a part may be quiet while the whole is not
 		for _, x := range r.Exports {
-			if _, own := r.Expect[x.To]; ok && !own && x.Conflicts(old) {
+			if _, own := r.Expect[x.To]; ok && !own && x.Conflicts(old) && !excepted.Overlaps(x.Set()) {
 				r.SetExpect(&e, []string{x.To})
 			}
 		}
@@ -162,7 +189,7 @@ func (r *Rights) Warnings(before *Rights) []string {
 // unstoredEntries warns of each entry that brings down subjects of an export.
 func (r *Rights) unstoredEntries() (warnings []string) {
 	for _, l := range r.Live {
-		exported := func(x plan.Export) bool { return subject.AnyOverlap(x.Subjects, []string{l.Subject()}) }
+		exported := func(x plan.Export) bool { return x.Set().Overlaps(subject.SetOf(l.Subject())) }
 		if !l.IsUp() && slices.ContainsFunc(r.Exports, exported) {
 			warnings = append(warnings, fmt.Sprintf("%q overlaps an export, so on those subjects it reaches the edge's subscribers but no stream; to store it, use other subjects", l.String()))
 		}

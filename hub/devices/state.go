@@ -69,6 +69,7 @@ type state struct {
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 	history     []Entry               // the encoded events, oldest first
 	acks        health.Acks
+	fleet       fleetState
 	rollout     *waves.Rollout
 	superseded  chan struct{} // closed when another state takes the place of this one
 }
@@ -90,7 +91,8 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	}
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
-		replyKey: s.replyKey, acks: s.acks, history: applyHistory(s.history, changes), rollout: rollout, superseded: make(chan struct{}),
+		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
+		fleet: s.fleet.apply(changes),
 	}
 	for _, c := range changes {
 		var err error

@@ -46,6 +46,7 @@ func (e *Edit) Readmit(r, given Rights) Rights {
 
 // inheritOptions completes the given entries with the options that they have in r.
 func (e *Edit) inheritOptions(given, r *Rights) {
+	inheritExceptions(given.Exports, r.Exports)
 	for i := range given.Exports {
 		x, former := &given.Exports[i], plan.Export{ExportSettings: plan.ExportSettings{Prefix: r.DefaultPrefix()}}
 		if k := slices.IndexFunc(r.Exports, sameExport(*x)); k >= 0 {
@@ -56,13 +57,13 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 		if e.Prefix == nil {
 			x.Prefix = cmp.Or(x.Prefix, former.Prefix)
 		}
-		e.setExportOptions(x, former)
+		e.of(e.PerExport, i).setExportOptions(x, former)
 	}
 	for i, l := range given.Live {
-		e.setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
+		e.of(e.PerLive, i).setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
 	}
 	for i, im := range given.Imports {
-		e.setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts), given.Prefix)
+		e.of(e.PerImport, i).setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts), given.Prefix)
 	}
 }
 

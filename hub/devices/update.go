@@ -35,6 +35,7 @@ type Update struct {
 	// SpelledPrefix says that the operator has spelled out the prefix of the new entries. Such a prefix
 	// may lie within another edge's.
 	SpelledPrefix bool
+	Review        Review
 	By            admin.Caller // for the history
 }
 
@@ -56,71 +57,104 @@ type Updated struct {
 }
 
 // Update changes all matching edges and open invitations, or none. It returns them sorted by name.
-func (b *Registry) Update(u Update) (done []Updated, err error) {
-	err = b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (b *Registry) Update(u Update) ([]Updated, error) {
+	var p *Proposal
+	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
 		if err := b.plansReady(); err != nil {
 			return nil, err
 		}
-		done = nil
-		all := s.targets(now)
-		tokens, neighbors := tokensOf(all), b.neighbors(all)
-		var changes []Entry
+		p = &Proposal{Time: now, Targets: s.targets(now)}
+		chosen := matching(p.Targets, u.Pattern)
+		if len(chosen) == 0 {
+			return nil, fmt.Errorf("no invited edge and no open invitation matches %q: `hub edges` lists them; an edge with a login has its settings in its own file", u.Pattern)
+		}
 		event := Event{By: u.By, Command: "set", Pattern: u.Pattern}
 		if u.Renew {
 			event.Command = "set --force"
 		}
-		for _, t := range matching(all, u.Pattern) {
-			next, err := u.Edit(t)
-			if err == nil {
-				err = b.fieldsReady(t.Name, &t.Rights, &next)
-			}
-			if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
-				err = tokens.check(t.Name, &next, true)
-			}
-			if next.Token != t.Token {
-				tokens.add(&Target{Name: t.Name, Rights: next})
-			}
-			if err == nil && !u.SpelledPrefix {
-				err = neighbors.check(next.claim(t.Name), addedLive(t.Live, next.Live))
-			}
-			if err != nil {
-				return nil, fmt.Errorf("edge %q: %w", t.Name, err)
-			}
-			d := s.devices[t.Name]
-			if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
-				if t.Key != "" && next.Changed.Before(d.Joined) { // make the time of the change later than the time of the join, because Device.Outdated compares the two
-					next.Changed = d.Joined.UTC().Truncate(time.Millisecond)
-				}
-				next.Touch(now)
-			}
-			result := Updated{Target: t, Before: t.Rights, Changed: !next.equal(&t.Rights)}
-			result.Rights = next
-			done = append(done, result)
-			if result.Changed {
-				event.add(t.Name, next.ChangesFrom(&t.Rights)...)
-			}
-			switch i := s.invitations[t.hash]; {
-			case !result.Changed:
-			case t.hash != "":
-				i.Rights = next
-				changes = append(changes, entry(invitationKey+t.hash, i))
-			default:
-				d.Rights = next
-				changes = append(changes, entry(deviceKey+t.Name, d))
-			}
-		}
-		if len(done) == 0 {
-			return nil, fmt.Errorf("no invited edge and no open invitation matches %q: `hub edges` lists them; an edge with a login has its settings in its own file", u.Pattern)
-		}
-		if len(changes) > 0 {
-			changes = append(changes, s.record(now, event)...)
-		}
-		return changes, nil
+		return b.update(s, &u, p, chosen, event, s.fleet.groups)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return done, nil
+	return p.Updates, nil
+}
+
+// Apply is [Registry.Update] for all edges and open invitations. It stores the groups in the same change.
+func (b *Registry) Apply(groups []Group, u Update) error {
+	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+		p := &Proposal{Time: now, Targets: s.targets(now)}
+		changes, err := b.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, groups)
+		return changes, cmp.Or(err, b.fleetReady("a fleet file"))
+	})
+}
+
+// update edits the chosen targets, and adds them to p. It returns the changes that store them and the
+// groups, with their event, their harms and the step that undoes them.
+func (b *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, groups []Group) (changes []Entry, _ error) {
+	tokens, neighbors := tokensOf(p.Targets), b.neighbors(p.Targets)
+	for _, t := range chosen {
+		next, err := u.Edit(t)
+		if err == nil {
+			err = b.checkEdit(u, &t, &next, tokens, neighbors)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("edge %q: %w", t.Name, err)
+		}
+		if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
+			if joined := s.devices[t.Name].Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two
+				next.Changed = joined.UTC().Truncate(time.Millisecond)
+			}
+			next.Touch(p.Time)
+		}
+		result := Updated{Target: t, Before: t.Rights, Changed: !next.equal(&t.Rights)}
+		result.Rights = next
+		p.Updates = append(p.Updates, result)
+		if result.Changed {
+			event.add(t.Name, next.ChangesFrom(&t.Rights)...)
+			changes = append(changes, s.store(result.Target))
+		}
+	}
+	regrouped := !SameGroups(groups, s.fleet.groups)
+	if regrouped {
+		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(groups))}
+		changes = append(changes, Entry{groupsKey, pack(storedGroups{groups})})
+	}
+	harms, err := s.review(u.Review, p)
+	if err != nil || len(changes) == 0 {
+		return nil, err
+	}
+	if p.Undoes == nil {
+		changes = append(changes, s.saveStep(p, event, regrouped)...)
+	}
+	return slices.Concat(changes, harms, s.record(p.Time, event)), nil
+}
+
+// checkEdit returns an error if a target's next rights do not fit the cluster or the other edges.
+func (b *Registry) checkEdit(u *Update, t *Target, next *Rights, tokens tokens, neighbors *neighbors) error {
+	err := b.fieldsReady(t.Name, &t.Rights, next)
+	if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
+		err = tokens.check(t.Name, next, true)
+	}
+	if next.Token != t.Token {
+		tokens.add(&Target{Name: t.Name, Rights: *next})
+	}
+	if added := addedLive(t.Live, next.Live); err == nil && !u.SpelledPrefix && len(added) > 0 {
+		err = neighbors.check(next.claim(t.Name), added)
+	}
+	return err
+}
+
+// store returns the change that gives an edge or an invitation the rights in t.
+func (s *state) store(t Target) Entry {
+	if t.hash != "" {
+		i := s.invitations[t.hash]
+		i.Rights = t.Rights
+		return entry(invitationKey+t.hash, i)
+	}
+	d := s.devices[t.Name]
+	d.Rights = t.Rights
+	return entry(deviceKey+t.Name, d)
 }
 
 // addedLive returns the entries of after that carry other subjects than those of before.
@@ -201,6 +235,11 @@ func (b *Registry) fieldsReady(name string, before, next *Rights) error {
 	if setting := next.Beyond(plan.Version04); setting != "" {
 		return b.fleetReady(setting)
 	}
+	for _, e := range next.Expect {
+		if e.Days != "" {
+			return b.fleetReady("the days of --expect")
+		}
+	}
 	if b.replica == nil || b.replica.FieldsReady == nil {
 		return nil
 	}
@@ -238,7 +277,8 @@ func (b *Registry) newInvitations(s *state, now time.Time, command string, reque
 	all := s.targets(now)
 	taken, neighbors := tokensOf(all), b.neighbors(all)
 	changes = s.forget(now)
-	event := Event{Command: command}
+	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all}
+	var review Review
 	for _, r := range requests {
 		former, claim := s.devices[r.Name], r.claim(r.Name)
 		if !r.ExportsOnly() {
@@ -265,9 +305,11 @@ func (b *Registry) newInvitations(s *state, now time.Time, command string, reque
 		r.Touch(now)
 		i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
 		made = append(made, i)
-		event.By = r.By
+		event.By, review = r.By, r.Review
+		p.Updates = append(p.Updates, Updated{Target: *t, Before: former.Rights, Changed: true})
 		event.add(r.Name, s.describe(&r, now)...)
 		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: r.Name, Rights: r.Rights, Made: now, Expires: i.Expires})...)
 	}
-	return append(changes, s.record(now, event)...), made, nil
+	harms, err := s.review(review, p)
+	return slices.Concat(changes, harms, s.record(now, event)), made, err
 }

@@ -217,3 +217,6 @@ func fetchPage(ctx context.Context, s *edgeLink, q logs.Read) (page logs.Page, _
 	}
 	return page, nil
 }
+
+// HasLines reports whether this node keeps lines of a device. It does no I/O.
+func (k *Keeper) HasLines(device string) bool { return len(k.store.senders.paths(device)) > 0 }

@@ -60,6 +60,9 @@ func (m *Member) serveFleet() {
 	serve(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
 		return edges.Measure(m.o.Engine, list), nil
 	})
+	serve(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
+		return edges.Readers(m.o.Engine, list), nil
+	})
 	serve(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
 		return edges.Shares(m.o.Engine, list), nil
 	})
@@ -83,6 +86,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Elsewhere: l.m.o.LinkedElsewhere, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
 		NotifyAcks:   func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
+		Profiles:     l.m.Devices.Profiles,
 		RemoteShares: l.m.remoteShares, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
@@ -200,4 +204,12 @@ func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
 		measured = append(measured, led...)
 	}
 	return measured
+}
+
+// Readers is [edges.Readers] for the cluster. Nodes before 0.5 do not answer.
+func (l *Listener) Readers(streams []fleet.Stream) (list []edges.Reader) {
+	for _, led := range callAll[[]edges.Reader](l, serviceReaders, streams) {
+		list = append(list, led...)
+	}
+	return list
 }

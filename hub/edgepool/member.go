@@ -42,6 +42,7 @@ const (
 	serviceReport      = "edges.report"
 	serviceForget      = "edges.forget"
 	serviceStreams     = "edges.streams"
+	serviceReaders     = "edges.readers"
 	serviceShares      = "edges.shares"
 	serviceBacklogs    = "edges.backlogs"
 	serviceDamage      = "edges.damage"

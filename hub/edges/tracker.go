@@ -39,6 +39,8 @@ type Options struct {
 	Elsewhere func(account, device string) bool
 	// Devices returns the invited edges. It may be nil.
 	Devices func() []devices.Device
+	// Profiles returns the labels and pauses, by name. It may be nil.
+	Profiles func() map[string]fleet.Profile
 	// Created returns the creation time of a stream of the hub, or zero if it does not exist. If
 	// Created is nil, the tracker asks Engine.
 	Created func(account, stream string) time.Time
@@ -230,6 +232,9 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revoked, invited[idOf(e)].expect
+		if b.o.Profiles != nil {
+			e.Profile = b.o.Profiles()[e.Name].At(now)
+		}
 		_, here := invited[idOf(e)]
 		if !here {
 			e.Revoked = leftAccount(e, joined[e.ID])

@@ -178,3 +178,21 @@ func (g *Group) addEntries(c *Config) {
 		g.Plan.Live = append(g.Plan.Live, l)
 	}
 }
+
+type validator interface{ Validate() error }
+
+// expanded returns an import or a live entry as some edge would get it.
+func (d *decoder) expanded(entry validator) validator {
+	if !d.placeholders {
+		return entry
+	}
+	switch e := entry.(type) { // Expand cannot fail for this name
+	case plan.Import:
+		p, _ := (&plan.Plan{Imports: []plan.Import{e}}).Expand("edge-1")
+		return p.Imports[0]
+	case plan.Live:
+		p, _ := (&plan.Plan{Live: []plan.Live{e}}).Expand("edge-1")
+		return p.Live[0]
+	}
+	return entry
+}

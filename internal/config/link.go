@@ -105,7 +105,7 @@ func (d *decoder) cleanBlock(v value, keys []key) bool {
 // addEntry appends e, an entry of `live` or `imports`, to list if e is valid and does not conflict
 // with the earlier entries.
 func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
-	if err := e.Validate(); err != nil {
+	if err := d.expanded(e).Validate(); err != nil {
 		what, remedy, _ := strings.Cut(err.Error(), "; ")
 		d.fail(item, what, "", remedy)
 	} else if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {

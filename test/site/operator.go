@@ -57,9 +57,9 @@ func (m *Machine) AckEdges(pattern string, code health.Code) error {
 	return m.Do(hub.AckCommand, edges.AckRequest{Pattern: pattern, Code: code}, &edges.AckResult{})
 }
 
-// Set does what `hub edges set --force` does.
+// Set does what `hub edges set --force --yes` does.
 func (m *Machine) Set(pattern string, edit devices.Edit) error {
-	request := &hub.SetRequest{Pattern: pattern, Edit: edit, Force: true}
+	request := &hub.SetRequest{Pattern: pattern, Edit: edit, Force: true, Intent: hub.Intent{Yes: true}}
 	return m.Do(request.Command(), request, &[]hub.SetResult{})
 }
 

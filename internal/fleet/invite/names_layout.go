@@ -18,7 +18,7 @@ type Layout struct {
 
 func (l Layout) String() string {
 	if l.header.line == 0 {
-		return fmt.Sprintf("took column %d, and skipped no line as a header", l.column+1)
+		return fmt.Sprintf("took column %d, and found no header", l.column+1)
 	}
 	return fmt.Sprintf("took column %d, and skipped line %d (%.64q) as a header", l.column+1, l.header.line, l.header.cell(l.column))
 }

@@ -46,8 +46,8 @@ func TestLayoutSaysWhatItGuessed(t *testing.T) {
 		says   string
 		doubts int
 	}{
-		"leeds\nyork":                     {"column 1, and skipped no line", 0},
-		"store-1,Leeds\nstore-2,York":     {"column 1, and skipped no line", 0},
+		"leeds\nyork":                     {"column 1, and found no header", 0},
+		"store-1,Leeds\nstore-2,York":     {"column 1, and found no header", 0},
 		"plant\nwarehouse\noffice":        {`line 1 ("plant")`, 0},
 		"No;Name\n1;leeds":                {`column 2, and skipped line 1 ("Name")`, 0},
 		"Name;Hostname\nAnn;leeds":        {`"Hostname" in column 2`, 1},

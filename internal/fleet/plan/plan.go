@@ -68,29 +68,6 @@ func (p *Plan) BoundsImports() bool {
 	return slices.ContainsFunc(p.Imports, func(i Import) bool { return i.MaxBytes != 0 })
 }
 
-// SetSchedule gives all exports and imports that schedule.
-func (p *Plan) SetSchedule(s Schedule) {
-	for i := range p.Exports {
-		p.Exports[i].Schedule = s
-	}
-	for i := range p.Imports {
-		p.Imports[i].Schedule = s
-	}
-}
-
-// SetPriority gives all entries that priority.
-func (p *Plan) SetPriority(priority Priority) {
-	for i := range p.Exports {
-		p.Exports[i].Priority = priority
-	}
-	for i := range p.Imports {
-		p.Imports[i].Priority = priority
-	}
-	for i := range p.Live {
-		p.Live[i].Priority = priority
-	}
-}
-
 // Encode returns the plan as JSON. Equal plans give equal bytes.
 func (p *Plan) Encode() []byte {
 	utc := *p

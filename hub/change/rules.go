@@ -1,4 +1,4 @@
-package hub
+package change
 
 import (
 	"fmt"
@@ -91,34 +91,16 @@ func endsChanges(before *plan.Plan, x plan.Export) bool {
 	return was != "" && !plan.Summarises(was) && plan.Summarises(x.Reduce)
 }
 
-// checkReinvited returns an error if a new invitation for a known edge drops one of its rules.
-func checkReinvited(d *devices.Device, next *plan.Plan) error {
+// CheckReinvited returns an error if a new invitation for a known edge drops one of its rules.
+func CheckReinvited(d *devices.Device, next *plan.Plan) error {
 	if x, ok := endedRule(&d.Plan, next); ok {
-		return usage("the export %q of %s has a rule, which this invitation would end: repeat it with --reduce '%s', or leave out the entries and change them afterwards with `hub edges set`", x, d.Name, x.Reduce)
+		return fmt.Errorf("the export %q of %s has a rule, which this invitation would end: repeat it with --reduce '%s', or leave out the entries and change them afterwards with `hub edges set`", x, d.Name, x.Reduce)
 	}
 	return nil
 }
 
-// filledStreams remembers whether the hub's streams have messages. One command may ask for hundreds
-// of edges, and in a cluster each measurement takes a round trip.
-type filledStreams struct {
-	scope edgeScope
-	known map[fleet.Stream]bool
-}
-
-func (f *filledStreams) has(account, name string) bool {
-	key := fleet.Stream{Account: account, Name: name}
-	filled, ok := f.known[key]
-	if !ok {
-		filled = slices.ContainsFunc(f.scope.Measure([]fleet.Stream{key}), func(s fleet.Stream) bool { return s.Msgs > 0 })
-		f.known[key] = filled
-	}
-	return filled
-}
-
-// ruleNotes returns the warnings about the rules in an edge's new plan. all lists the hub's edges
-// before the change.
-func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) []string {
+// ruleNotes returns the warnings about the rules in an edge's new plan.
+func (j *judge) ruleNotes(u *devices.Updated) []string {
 	known := u.Before.RuleBypasses()
 	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
 	for _, x := range u.Exports {
@@ -128,23 +110,19 @@ func ruleNotes(u *devices.Updated, all []devices.Target, filled *filledStreams) 
 		if u.Key != "" && endsChanges(&u.Before.Plan, x) {
 			notes = append(notes, "the hub rejects the changes that its previous rule selects until the edge applies this plan, and counts them as lost")
 		}
-		if len(all) > 1 {
-			notes = append(notes, unnamedNotes(x)...)
+		if len(j.Targets) > 1 {
+			notes = append(notes, UnnamedNotes(x)...)
 		}
-		sends := func(summaries bool) bool {
-			return slices.ContainsFunc(all, func(t devices.Target) bool {
-				return t.Account == u.Account && slices.ContainsFunc(t.Exports, func(y plan.Export) bool { return y.To == x.To && plan.Summarises(y.Reduce) == summaries })
-			})
-		}
-		if filled.has(u.Account, x.To) && (sends(false) || !sends(true)) {
+		to := Stream{u.Account, x.To}
+		if j.Streams[to].Msgs > 0 && (j.senders[sending{to, false}] || !j.senders[sending{to, true}]) {
 			notes = append(notes, fmt.Sprintf("summaries will join the messages that %s already has; if its readers expect readings, export to a new stream", x.To))
 		}
 	}
 	return notes
 }
 
-// unnamedNotes warns of the exports whose summaries do not tell one edge from another.
-func unnamedNotes(exports ...plan.Export) (notes []string) {
+// UnnamedNotes warns of the exports whose summaries do not tell one edge from another.
+func UnnamedNotes(exports ...plan.Export) (notes []string) {
 	for _, x := range exports {
 		if plan.Summarises(x.Reduce) && x.Prefix == "" && !x.Origin {
 			notes = append(notes, fmt.Sprintf("the summaries in %s will not name their edge; if several edges have these subjects, add --origin or --prefix '{name}'", x.To))

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub"
+	"petiole/hub/change"
+	"petiole/internal/cli"
+	"petiole/internal/fleet/plan"
+)
+
+// profileCommands returns `hub edges label`, `pause` and `resume`.
+func profileCommands(f *cli.Flags) []*cobra.Command {
+	label := &cobra.Command{
+		Use:   "label NAME TEXT",
+		Short: "Give an edge a text that lists show beside its name",
+		Long: `Give an edge a text that lists and the page show beside its name. '' removes it.
+Use this when a shop is renamed: rows, subjects and commands keep the name.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return usage("%s takes an edge's name, and its label in quotes", cmd.CommandPath())
+			}
+			return nil
+		},
+	}
+	pause := &cobra.Command{
+		Use:   "pause NAME|PATTERN",
+		Short: "Raise no alarm for the silence of edges, as during a refit",
+		Long: `Raise no alarm while edges are offline, get no message within --expect, or lag behind an
+import. Their messages still flow, and losses still alarm. The pause ends at --until, or
+with "hub edges resume".`,
+		Args: oneName,
+	}
+	var until parsedFlag[time.Time]
+	until.define(pause, "until", parseUntil, "local `time` at which the pause ends, such as 2027-03-01 or '2027-03-01 08:00'; or a duration such as 14d")
+	resume := &cobra.Command{Use: "resume NAME|PATTERN", Short: "End the pause of edges", Args: oneName}
+	for c, name := range map[*cobra.Command]string{label: hub.LabelCommand, pause: hub.PauseCommand, resume: hub.ResumeCommand} {
+		c.Flags().Bool("json", false, "print JSON")
+		c.RunE = func(cmd *cobra.Command, args []string) error {
+			req := hub.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until.value, &time.Time{})}
+			var results []hub.ProfileResult
+			if err := f.Do(cmd, name, req, &results); err != nil {
+				return err
+			}
+			return writeProfiles(cmd, name, results)
+		}
+	}
+	return []*cobra.Command{label, pause, resume}
+}
+
+func writeProfiles(cmd *cobra.Command, command string, results []hub.ProfileResult) error {
+	if wantsJSON(cmd) {
+		return cli.WriteJSON(cmd.OutOrStdout(), results)
+	}
+	var names []string
+	var state string
+	for _, r := range results {
+		names, state = append(names, r.Name), cmp.Or(r.PauseText(), "not paused")
+		if command == hub.LabelCommand {
+			state = cmp.Or(r.Label, "no label")
+		}
+	}
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", change.Names(names), state)
+	return err
+}
+
+func parseUntil(text string) (time.Time, error) {
+	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", "2006-01-02T15:04", time.DateTime, time.RFC3339} {
+		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil && !t.IsZero() {
+			return t, nil
+		}
+	}
+	d, err := plan.ParseDuration(text)
+	if err != nil {
+		return time.Time{}, errors.New("accepted: 2027-03-01, '2027-03-01 08:00', or a duration such as 14d")
+	}
+	return time.Now().Add(d), nil
+}

@@ -1,0 +1,189 @@
+// Package change says what a change of edges' plans will do. It is pure: the hub gathers the [Facts], and
+// `set`, `invite`, `replace`, `apply` and `undo` share the judgement.
+package change
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+)
+
+// Stream names a stream of the hub. The global account is "".
+type Stream struct{ Account, Name string }
+
+// Use is what the hub knows about a stream. The zero value describes one that does not exist.
+type Use struct {
+	Msgs    uint64
+	Reader  string // one of its readers, such as "the table sales"; empty if it has none
+	Sink    bool   // its messages reach a sink
+	Unknown bool   // its leader has not answered
+}
+
+// Facts are what a judgement needs beyond the registry.
+type Facts struct {
+	Reports map[string]*fleet.Edge // by device key
+	Streams map[Stream]Use         // those that [StreamsOf] lists
+}
+
+// Effect is what a change does to one edge or invitation.
+type Effect struct {
+	Unable error // why the edge cannot take the change
+	Risk   error // why the change needs --force
+	Notes  []string
+	Harms  []devices.Harm
+	// Doubts become harms only if the edge confirms them after it has joined.
+	Doubts []devices.Harm
+}
+
+// judge holds the indexes that keep a judgement linear in the number of edges.
+type judge struct {
+	*devices.Proposal
+	Facts
+	senders map[sending]bool
+	read    map[string][]plan.Export // by account: the distinct sources that go to streams with readers
+}
+
+// sending is a stream that gets summaries, or other messages.
+type sending struct {
+	Stream
+	summaries bool
+}
+
+// Consequences returns the effect of each of the proposal's updates.
+func Consequences(p *devices.Proposal, f Facts) []Effect {
+	j := newJudge(p, f)
+	effects := make([]Effect, len(p.Updates))
+	for i := range p.Updates {
+		u, e := &p.Updates[i], &effects[i]
+		report := f.Reports[u.Key]
+		if u.Key != "" {
+			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), risk(u, report)
+		}
+		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
+		unsourced, doubts := j.unsourced(u)
+		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), unsourced), doubts
+	}
+	return effects
+}
+
+func newJudge(p *devices.Proposal, f Facts) *judge {
+	j := &judge{Proposal: p, Facts: f, senders: map[sending]bool{}, read: map[string][]plan.Export{}}
+	listed := map[[3]string]bool{}
+	for i := range p.Targets {
+		t := &p.Targets[i]
+		for _, x := range t.Exports {
+			to, source := Stream{t.Account, x.To}, [3]string{t.Account, x.Stream, x.Set().String()}
+			j.senders[sending{to, plan.Summarises(x.Reduce)}] = true
+			if f.Streams[to].Reader != "" && !listed[source] {
+				j.read[t.Account], listed[source] = append(j.read[t.Account], x), true
+			}
+		}
+	}
+	return j
+}
+
+// StreamsOf lists the streams that the harms concern, and those that the targets fill.
+func StreamsOf(harms []devices.Harm, targets ...devices.Target) map[Stream]Use {
+	streams := map[Stream]Use{}
+	for i := range harms {
+		if h := &harms[i]; h.Code == health.ExportUnread {
+			streams[Stream{h.Account, h.Export.To}] = Use{}
+		}
+	}
+	for i := range targets {
+		for _, x := range targets[i].Exports {
+			streams[Stream{targets[i].Account, x.To}] = Use{}
+		}
+	}
+	return streams
+}
+
+// CheckVersion returns an error if the edge would reject its next plan for a setting that it does not know.
+// report may be nil. An edge that rejects its present plan too can be corrected step by step.
+func CheckVersion(before, next *plan.Plan, report *fleet.Edge) error {
+	if report == nil || before.Beyond(report.PlanVersion) != "" {
+		return nil
+	}
+	if setting := next.Beyond(report.PlanVersion); setting != "" {
+		return fmt.Errorf("its version did not know `%s` when it last linked, and would reject the whole plan: upgrade it to 0.5 first", setting)
+	}
+	return nil
+}
+
+// risk returns why the change of a joined edge needs --force, or nil.
+func risk(u *devices.Updated, report *fleet.Edge) error {
+	if err := checkRules(&u.Before.Plan, &u.Plan, report); err != nil {
+		return err
+	}
+	for _, x := range devices.Ended(u.Before.Exports, u.Exports) {
+		if why := backlog(report, x); why != "" {
+			return fmt.Errorf("the export %q would end or lose subjects, but %s; nothing is changed: wait, or add --force, and the hub may not get those messages", x, why)
+		}
+	}
+	return nil
+}
+
+// deliveryNotes warns if an edge without a link is to begin delivering an import.
+func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
+	for _, im := range u.Imports {
+		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream && b.Deliver })
+		if im.Deliver && !had && u.Key != "" && (report == nil || !report.Online) {
+			notes = append(notes, fmt.Sprintf("it is offline, so its subscribers will miss what %s gets before it has linked again", im.Stream))
+		}
+	}
+	return notes
+}
+
+// undoNotes says where the messages stay that the undone change has diverted.
+func (j *judge) undoNotes(u *devices.Updated) (notes []string) {
+	for _, x := range u.Before.Exports {
+		if j.Undoes != nil && u.Key != "" && !covered(x, exportsTo(u.Exports, x.To)) {
+			notes = append(notes, fmt.Sprintf("no message is moved: what it has sent to %s stays in that stream", x.To))
+		}
+	}
+	return notes
+}
+
+// abandoned returns a note for each import of edge e that has unprocessed messages, and that the
+// edge's next plan lacks. e may be nil.
+func abandoned(e *fleet.Edge, next []plan.Import) (notes []string) {
+	if e == nil {
+		return nil
+	}
+	for _, im := range e.Imports {
+		if im.Pending > 0 && !slices.ContainsFunc(next, func(n plan.Import) bool { return n.Stream == im.Stream }) {
+			notes = append(notes, fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; messages still pending for them: %s", im.Stream, fleet.Number(im.Pending)))
+		}
+	}
+	return notes
+}
+
+// backlog returns a text that says why edge e may still have unsent messages for export x, or "" if
+// it has none. e may be nil.
+func backlog(e *fleet.Edge, x plan.Export) string {
+	if e == nil || !e.Online {
+		return "the edge is not linked, so its backlog is unknown"
+	}
+	var waiting uint64
+	reported := false
+	for i := range e.Exports {
+		if y := &e.Exports[i]; y.Target() == x.To {
+			waiting, reported = waiting+y.Waiting, reported || !y.Inferred
+		}
+	}
+	refused := e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, func(r plan.Refusal) bool { return r.Entry == "export "+x.String() })
+	switch {
+	case waiting > 0:
+		return fmt.Sprintf("%s of its messages still wait", fleet.Number(waiting))
+	case refused && !reported:
+	case !reported:
+		return "the edge has not reported its backlog"
+	case e.Budget.StopsLive():
+		return "the edge's monthly budget is used up and delays its reports, so its backlog is unknown"
+	}
+	return ""
+}

@@ -1,0 +1,73 @@
+package change
+
+import (
+	"slices"
+
+	"petiole/hub/devices"
+)
+
+// Groups returns groups that give each edge what it has. Those of the edges that match no stored group, or
+// differ from theirs, come first; own is their number.
+func Groups(stored []devices.Group, all []devices.Target) (groups []devices.Group, own int) {
+	groupOf := devices.GroupFinder(stored, all)
+	var loose []*devices.Target
+	isLoose := map[string]bool{}
+	for i := range all {
+		t := &all[i]
+		replacement := i > 0 && all[i-1].Name == t.Name
+		if k := groupOf(t.Name); !replacement && (k < 0 || !stored[k].Fits(t)) {
+			loose, isLoose[t.Name] = append(loose, t), true
+		}
+	}
+	templates := map[string]devices.Group{}
+	for _, c := range classify(len(loose), func(i int) (forms []string) {
+		for _, g := range templatesOf(loose[i]) {
+			form := g.Meaning()
+			forms, templates[form] = append(forms, form), g
+		}
+		return forms
+	}) {
+		g := templates[c.form]
+		for _, i := range c.items {
+			g.Edges = append(g.Edges, loose[i].Name)
+		}
+		groups = append(groups, g)
+	}
+	slices.Reverse(groups) // the largest comes last, where "*" may replace its names
+	own = len(groups)
+	for _, g := range stored {
+		if g.Edges = slices.DeleteFunc(slices.Clone(g.Edges), func(name string) bool { return isLoose[name] }); len(g.Edges) > 0 {
+			groups = append(groups, g)
+		}
+	}
+	return groups, own
+}
+
+// templatesOf returns the groups that fit a target: with {name}, with {n} too, and without placeholders.
+func templatesOf(t *devices.Target) (groups []devices.Group) {
+	essence := t.Essence()
+	for _, form := range []int{1, 2} {
+		r, _ := essence.Rewrite(func(text string) (string, error) { return textForms(text, t.Word())[form], nil })
+		if g := (devices.Group{Rights: r}); g.Fits(t) {
+			groups = append(groups, g)
+		}
+	}
+	return append(groups, devices.Group{Rights: essence})
+}
+
+// ErasesDifference reports whether an update undoes something in which the edge differs from its group.
+func ErasesDifference(u *devices.Updated, g *devices.Group) bool {
+	before := &devices.Target{Name: u.Name, Rights: u.Before}
+	base, err := g.For(before, before.Word())
+	if err != nil {
+		return false
+	}
+	group, has, next := base.Terms(), before.Terms(), u.Terms()
+	in := func(terms []string, term string) bool {
+		_, found := slices.BinarySearch(terms, term)
+		return found
+	}
+	return slices.ContainsFunc(slices.Concat(group, has), func(term string) bool {
+		return in(has, term) != in(group, term) && in(has, term) != in(next, term)
+	})
+}

@@ -1,0 +1,207 @@
+package change
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/subject"
+)
+
+func (j *judge) harm(code health.Code, u *devices.Updated, x plan.Export) devices.Harm {
+	x.ExportSettings = plan.ExportSettings{}
+	report := j.Reports[u.Key]
+	return devices.Harm{Code: code, Edge: u.Name, Account: u.Account, Export: x, Time: j.Time, Offline: u.Key != "" && (report == nil || !report.Online)}
+}
+
+// ended finds the subjects and streams that lose their export.
+func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
+	for _, x := range u.Before.Exports {
+		if left, ok := uncovered(x, u.Exports); ok && !lacksSource(j.Reports[u.Key], x) {
+			harms = append(harms, j.harm(health.ExportEnded, u, left))
+		}
+	}
+	return harms
+}
+
+// unread finds the messages that will go to a stream without readers, although the edge or others send
+// such messages to one with readers.
+func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
+	for _, y := range u.Exports {
+		to := j.Streams[Stream{u.Account, y.To}]
+		added, ok := uncovered(y, exportsTo(u.Before.Exports, y.To))
+		if u.Account != u.Before.Account {
+			added, ok = y, true
+		}
+		if !ok || to.Reader != "" || to.Unknown {
+			continue
+		}
+		h := j.harm(health.ExportUnread, u, added)
+		h.Had = to.Msgs
+		if h.From, h.Reader = j.readAmong(u.Before.Account, u.Before.Exports, added); h.From == "" && j.Undoes == nil {
+			h.From, h.Reader = j.readAmong(u.Account, j.read[u.Account], added)
+			h.Others = true
+		}
+		if h.From != "" {
+			harms = append(harms, h)
+		}
+	}
+	return harms
+}
+
+// readAmong returns a stream with readers to which one of the exports sends messages of x.
+func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) (stream, reader string) {
+	for i := range exports {
+		if other := &exports[i]; overlap(*other, x) {
+			if reader := j.Streams[Stream{account, other.To}].Reader; reader != "" {
+				return other.To, reader
+			}
+		}
+	}
+	return "", ""
+}
+
+// unsourced finds the new exports of streams that the edge has never reported. An invited edge has reported
+// nothing, so only a name that looks like a topic is a harm at once.
+func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
+	for _, x := range u.Exports {
+		keyed := strings.HasPrefix(x.Stream, plan.BucketPrefix) || strings.HasPrefix(x.Stream, "OBJ_")
+		switch h := j.harm(health.ExportNoSource, u, x); {
+		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
+		case u.Key != "", !keyed && strings.ContainsFunc(x.Stream, unicode.IsLower):
+			harms = append(harms, h)
+		default:
+			doubts = append(doubts, h)
+		}
+	}
+	return harms, doubts
+}
+
+// hasStream reports whether the edge has shown that it has a stream. e may be nil.
+func hasStream(e *fleet.Edge, name string) bool {
+	return e != nil && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
+		counts := x.Counts()
+		return reads(&x, name) && (x.Accepted || x.Inferred || !x.LastMessage.IsZero() || counts.Acknowledged() > 0)
+	})
+}
+
+// reads reports whether an export reads the named stream, in any account of its edge.
+func reads(x *fleet.Export, stream string) bool {
+	return x.Stream[strings.LastIndexByte(x.Stream, '/')+1:] == stream
+}
+
+// lacksSource reports whether the edge runs the export of a stream, but has shown no such stream. e may be nil.
+func lacksSource(e *fleet.Edge, x plan.Export) bool {
+	runs := func(y fleet.Export) bool { return reads(&y, x.Stream) && !y.Retired && y.Error == "" }
+	return e != nil && x.Stream != "" && slices.ContainsFunc(e.Exports, runs) && !hasStream(e, x.Stream)
+}
+
+// answerTime is how long a linked edge gets to offer a new export.
+const answerTime = 30 * time.Second
+
+// Open returns the stored harms that are not mended, and those of them that alarm now.
+func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time) (open, alarming []devices.Harm) {
+	byName := map[string][]*devices.Target{}
+	for i := range targets {
+		byName[targets[i].Name] = append(byName[targets[i].Name], &targets[i])
+	}
+	for _, h := range harms {
+		some := func(has func(t *devices.Target, e *fleet.Edge) bool) bool {
+			return slices.ContainsFunc(byName[h.Edge], func(t *devices.Target) bool { return has(t, f.Reports[t.Key]) })
+		}
+		to := Stream{h.Account, h.Export.To}
+		lasts, alarms := false, true
+		switch use := f.Streams[to]; {
+		case h.Edge == "":
+			lasts = !use.Sink && (use.Msgs > h.Had || Filled(to, targets, f))
+		case h.Code == health.ExportEnded:
+			lasts = some(func(t *devices.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
+		case h.Code == health.ExportUnread:
+			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }))
+			alarms = !use.Unknown // it may have been mended long ago
+		case h.Code == health.ExportNoSource:
+			lasts = some(func(t *devices.Target, e *fleet.Edge) bool {
+				return covered(h.Export, t.Exports) && !hasStream(e, h.Export.Stream)
+			})
+			alarms = now.Sub(h.Time) >= answerTime && some(func(_ *devices.Target, e *fleet.Edge) bool {
+				return lacksSource(e, h.Export) && e.Seen.Sub(e.Connected) >= answerTime
+			})
+		}
+		if lasts {
+			open = append(open, h)
+		}
+		if lasts && alarms {
+			alarming = append(alarming, h)
+		}
+	}
+	return open, alarming
+}
+
+// diverts reports whether the edge's plan sends messages of x to its target, or an earlier plan still does. e may be nil.
+func diverts(t *devices.Target, e *fleet.Edge, x plan.Export) bool {
+	planned := exportsTo(t.Exports, x.To)
+	return slices.ContainsFunc(planned, func(y plan.Export) bool { return overlap(x, y) }) || len(planned) == 0 && e != nil && fills(e, x.To)
+}
+
+func fills(e *fleet.Edge, to string) bool {
+	return slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.To == to && !x.Retired })
+}
+
+// Filled reports whether any edge exports to a stream.
+func Filled(s Stream, targets []devices.Target, f Facts) bool {
+	for _, e := range f.Reports {
+		if cmp.Or(e.Account, accounts.Global) == cmp.Or(s.Account, accounts.Global) && e.Revoked.IsZero() && fills(e, s.Name) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(targets, func(t devices.Target) bool { return t.Account == s.Account && len(exportsTo(t.Exports, s.Name)) > 0 })
+}
+
+func exportsTo(exports []plan.Export, to string) []plan.Export {
+	return slices.DeleteFunc(slices.Clone(exports), func(x plan.Export) bool { return x.To != to })
+}
+
+// overlap reports whether two exports have messages in common.
+func overlap(x, y plan.Export) bool {
+	return x.Stream == y.Stream && (x.Stream != "" || x.Set().Overlaps(y.Set()))
+}
+
+// covered reports whether the exports together take all messages of x.
+func covered(x plan.Export, exports []plan.Export) bool {
+	_, left := uncovered(x, exports)
+	return !left
+}
+
+// uncovered returns the part of x that none of the exports takes, or more. It returns false if there is none.
+func uncovered(x plan.Export, exports []plan.Export) (plan.Export, bool) {
+	if x.Stream != "" {
+		return x, !slices.ContainsFunc(exports, x.Conflicts)
+	}
+	var left []string
+	for todo := slices.Clone(x.Subjects); len(todo) > 0; todo = todo[1:] {
+		s := todo[0]
+		i := slices.IndexFunc(exports, func(y plan.Export) bool { return subject.Within(s, y.Subjects) && !subject.Within(s, y.Except) })
+		switch {
+		case subject.Within(s, x.Except):
+		case i < 0:
+			left = append(left, s)
+		default: // each hole is narrower than s, so the loop ends
+			todo = append(todo, exports[i].Set().Part(s).Except...)
+		}
+	}
+	holes := x.Set().Part(left...).Except
+	for _, y := range exports {
+		if len(y.Except) == 0 {
+			holes = append(holes, subject.Intersection(left, y.Subjects)...)
+		}
+	}
+	x.Subjects, x.Except = left, subject.Set{Subjects: left, Except: holes}.Holes()
+	return x, len(left) > 0
+}

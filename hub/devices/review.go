@@ -1,0 +1,43 @@
+package devices
+
+import (
+	"slices"
+	"time"
+)
+
+// Proposal is a change of rights that the registry has checked, but not yet stored.
+type Proposal struct {
+	Time    time.Time
+	Updates []Updated // for an invitation, Before has the rights of the name's device, if it has one
+
+	// These describe the registry before the change.
+	Targets []Target
+	Groups  []Group
+	Harms   []Harm
+
+	Undoes *Step // set for [Registry.Undo]
+}
+
+// Review judges a proposal. It returns all harms that are to be stored, or an error that cancels the change. It
+// is called again if another node has changed the registry. A nil Review accepts everything.
+type Review func(*Proposal) ([]Harm, error)
+
+// review completes p, and returns the changes that store its harms.
+func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
+	if judge == nil {
+		return nil, nil
+	}
+	p.Groups, p.Harms = s.fleet.groups, s.fleet.allHarms()
+	harms, err := judge(p)
+	return s.fleet.setHarms(harms), err
+}
+
+// After returns the edges and open invitations as the change would leave them.
+func (p *Proposal) After() (all []Target) {
+	updated := map[[2]string]bool{}
+	for i := range p.Updates {
+		t := p.Updates[i].Target
+		all, updated[[2]string{t.Name, t.Key}] = append(all, t), true
+	}
+	return append(slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return updated[[2]string{t.Name, t.Key}] }), all...)
+}

@@ -1,0 +1,71 @@
+package fleetfile
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petiole/hub/devices"
+)
+
+func read(t *testing.T, text string) (File, error) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "f")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f, warnings, err := Read(path)
+	if len(warnings) > 0 {
+		t.Errorf("warnings: %v", warnings)
+	}
+	return f, err
+}
+
+func TestSampleAsEditorsSaveIt(t *testing.T) {
+	file, err := os.ReadFile("../../configs/fleet.conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+	sample := strings.Replace(string(file), "# account:", "account:", 1)
+	want, err := read(t, sample)
+	if err != nil || len(want.Groups) != 3 || want.Groups[0].Budget.Monthly != 100e6 || want.Groups[1].Live[1].Prefix != "{name}" {
+		t.Fatalf("%+v, %v", want, err)
+	}
+	for name, text := range map[string]string{
+		"Notepad":       "\ufeff" + strings.ReplaceAll(sample, "\n", "\r\n"),
+		"tabs":          strings.ReplaceAll(sample, "  ", "\t"),
+		"no final line": strings.TrimSpace(sample),
+		"printed":       Format(want.Groups, 1),
+	} {
+		if got, err := read(t, text); err != nil || !devices.SameGroups(got.Groups, want.Groups) {
+			t.Errorf("%s: %v\n%s", name, err, Format(got.Groups, 0))
+		}
+	}
+	for n := range len(strings.TrimSpace(sample)) {
+		if sample[n] == '\n' || sample[n] == '}' {
+			if _, err := read(t, sample[:n]); err == nil {
+				t.Errorf("a file that is cut after %q is accepted", sample[max(n-30, 0):n])
+			}
+		}
+	}
+}
+
+func TestMistakesNameTheirLine(t *testing.T) {
+	for group, want := range map[string]string{
+		`edges: [a], exports: [A], exports: [B]`:               "f:2: exports: is set on line 2 too; write it once",
+		`edges: [a], export: [A]`:                              `f:2: groups[0].export: unknown key; did you mean "exports"?`,
+		`exports: [A]`:                                         "f:2: groups[0]: edges is missing",
+		`edges: [“*”]`:                                         "f:2: is enclosed in typographic quotes",
+		"edges: [\"K\xf6ln\"]":                                 "f:2: holds characters that are not in UTF-8",
+		`edges: [a], exports: [$sale]`:                         "f:2: variable reference for 'sale'",
+		`edges: [a], expect: "1h Mo-Sa"`:                       "it has an unknown day",
+		`edges: [a], link { deny: x }`:                         "f:2: groups[0].link.deny: unknown key",
+		`edges: [a], exports: [{ stream: A, account: B }]`:     "f:2: groups[0]: an export has `account`",
+		"edges: [a] }]\nexpect: \"1h\"\nothers: [{ edges: [b]": "f:3: expect: is neither `groups` nor a variable in use",
+	} {
+		if _, err := read(t, "groups: [\n{ "+group+" }\n]\n"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", group, err, want)
+		}
+	}
+}

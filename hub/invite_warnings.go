@@ -1,0 +1,84 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"petiole/hub/change"
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+)
+
+// warnings says what new invitations change for the edges that have joined before. It names doubtful entries,
+// a shared prefix and a difference from the group for one edge only.
+func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []string) {
+	var shared, differing, targets []string
+	prefixes, groupNotes, targetNotes := devices.PrefixUsersOf(r.After()), r.groupNotes(), r.targetNotes(ctx)
+	seen := map[string]bool{}
+	for k := range r.Updates {
+		u := &r.Updates[k]
+		if account := cmp.Or(u.Account, accounts.Global); !seen[account] {
+			if seen[account] = true; !r.node.Config().Reachable(account) {
+				warnings = append(warnings, fmt.Sprintf("account %s has no users, so no client can read what %q sends: repeat the command with --account, or give that account a user", account, u.Name))
+			}
+		}
+		if k == 0 {
+			warnings = append(warnings, u.Warnings(&u.Before)...)
+		}
+		if _, unknown := r.invited.Device(u.Name); unknown == nil {
+			warnings = append(warnings, changeWarnings(u.Name, &u.Before, &u.Rights)...)
+		}
+		if len(shared) == 0 {
+			shared = prefixes.Shared(i.Prefix, u.Name, &u.Rights)
+		}
+		if notes := groupNotes(u); len(differing) == 0 && len(notes) > 0 {
+			differing = []string{fmt.Sprintf("%q: %s", u.Name, notes[0])}
+		}
+		targets = append(targets, targetNotes(&u.Rights, &devices.Rights{})...)
+	}
+	slices.Sort(targets)
+	warnings = slices.Concat(warnings, shared, differing, slices.Compact(targets))
+	if !i.Replace && len(r.Updates)+len(r.invited.List()) > 1 { // a replacement inherits these options
+		warnings = append(warnings, change.UnnamedNotes(i.Exports...)...)
+	}
+	return warnings
+}
+
+// changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
+// know its backlog at that time, so an export that ends is no error.
+func changeWarnings(name string, before, next *devices.Rights) (warnings []string) {
+	for _, line := range next.GrantsFrom(before) {
+		warnings = append(warnings, fmt.Sprintf("%q changes: %s", name, line))
+	}
+	for _, x := range devices.Ended(before.Exports, next.Exports) {
+		warnings = append(warnings, fmt.Sprintf("the export %q of %q ends or loses subjects; if the same store joins, the hub may never get the messages that wait there: to keep them, repeat the command with that export", x, name))
+	}
+	return warnings
+}
+
+// oldDeviceWarnings names what stays in the store of a replaced device: its messages, and what its owner has allowed.
+func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
+	old := cmp.Or(reportsByKey(e.scope.Report().Edges)[d.Key], &fleet.Edge{})
+	if old.Online {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
+	}
+	if old.SharesLog || old.Reported == nil && e.logs.HasLines(d.Key) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))
+	}
+	if old.Upgrade != nil && old.Upgrade.State != fleet.UpgradeOff {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed upgrades: run `edge allow --upgrades KEY` on the new one", d.Name))
+	}
+	return warnings
+}
+
+// grantsOf lists all that invitations grant.
+func grantsOf(invitations []devices.Updated) []change.Summary {
+	var single []change.Summary
+	for i := range invitations {
+		single = append(single, about(&invitations[i], invitations[i].GrantsFrom(&devices.Rights{})...))
+	}
+	return change.Summarise(single)
+}
