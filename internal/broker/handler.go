@@ -156,6 +156,9 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		}
 		return takes && s.term != setRetainedTerm
 	}
+	if p.storedFrom() != nil && s.subject != "" { // the handlers of sets and of retained messages have no subject
+		return false
+	}
 	if s.forStream && string(p.subj) == callout.Subject {
 		return false // streams must not store auth callout requests: they contain passwords, and any user of the account could read them
 	}

@@ -97,7 +97,7 @@ func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
 	case term == setRetainedTerm:
 		return asksToRetain(p.hdr) && p.isPublication() && !p.src.retainedElsewhere()
 	}
-	return (anyQoS || p.src.receipt != nil || hasQoS(p.hdr)) && p.isPublication()
+	return (anyQoS || p.src.receipt != nil && p.storedFrom() == nil || hasQoS(p.hdr)) && p.isPublication()
 }
 
 // headerQoS holds the QoS of an MQTT message, unless that is 0.

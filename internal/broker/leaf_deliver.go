@@ -202,6 +202,8 @@ func (s *LeafSubscription) refusal(p *Publisher) string {
 		}
 	}
 	switch {
+	case p.storedFrom().is(l):
+		return refusedReturn
 	case s.closed.Load() && (!s.retired.Load() || l.closed.Load()):
 		return refusedEnded
 	case s.only != "" && s.only != text(p.to):

@@ -40,7 +40,7 @@ func (l *Leaf) toRetain(m *message) *message {
 // Published reports whether m has come from the leaf.
 func (l *Leaf) Published(m *Msg) bool {
 	r := m.pub.parent.leaves
-	return r != nil && r.from == l
+	return r != nil && r.from == l || m.pub.parent.storedFrom().is(l)
 }
 
 // WatchRetained calls fn for each message on subj that is to be retained here, on any node. The watch is no

@@ -6,7 +6,7 @@ import (
 )
 
 // A note is extra data that one server attaches to a message for the next server. Only traced
-// messages, messages with a receipt, and responses whose latency is measured have one. Clients cannot
+// or stored messages, those with a receipt, and responses whose latency is measured have one. Clients cannot
 // write notes, so notes can be trusted, unlike headers.
 
 // NotePeer is a peer that reports its server name, and whether it understands the extra data in
@@ -27,6 +27,7 @@ type note struct {
 	Trace     *traceNote   `json:"trace,omitempty"`
 	Responder *requester   `json:"responder,omitempty"`
 	Receipt   *receiptNote `json:"receipt,omitempty"`
+	Stored    *LinkEnd     `json:"stored,omitempty"`
 }
 
 // traceNote holds what the next server needs to continue a message trace. Each server publishes its
@@ -55,13 +56,13 @@ const (
 
 // wantsNote reports whether the current message may need a [Forwarded.Note].
 func (p *Publisher) wantsNote() bool {
-	return p.src.trace != nil || p.src.receipt != nil || isMeasured(p.to)
+	return p.src.trace != nil || p.src.receipt != nil || p.storedFrom() != nil || isMeasured(p.to)
 }
 
 // noteFor returns the [Forwarded.Note] to send to the peer with the current message, or nil. If the
 // message is traced, it also records the forwarding in the trace.
 func (p *Publisher) noteFor(peer Peer, parts []remotePart) []byte {
-	var n note
+	n := note{Stored: p.storedFrom()}
 	if r := p.src.receipt; r != nil {
 		n.Receipt = r.noteFor(parts)
 	}
@@ -96,6 +97,7 @@ func (p *Publisher) noteFor(peer Peer, parts []remotePart) []byte {
 func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	var n note
 	_ = json.Unmarshal(m.Note, &n) // ignore errors: only servers write notes, so it is well-formed
+	src.stored = n.Stored
 	if n.Responder != nil {
 		src.sender = &ClientInfo{Account: p.acc.name, responder: n.Responder}
 	}

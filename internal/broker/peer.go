@@ -220,7 +220,7 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 // deliver records that the peer is to get the message. The message is sent only after routing has
 // finished, so that the peer gets it once even if several of its subscriptions match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
-	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil {
+	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil || p.storedFrom() != nil && IsLeaderGroup(s.group) {
 		return false
 	}
 	if s.setTerm != 0 && !p.setTakes(s.setTerm, s.group != "" && isQueueTerm(s.setTerm)) { // older servers do not announce connected sessions

@@ -40,7 +40,8 @@ type Receipt struct {
 
 	patient atomic.Int32 // the parts that have a time limit of their own; see Part.Remote
 
-	relayed bool // the receipt stands for one on another node; Only then lists its streams even if it is empty
+	internalOnly bool // only internal streams take the message; see Publisher.PublishStored
+	relayed      bool // the receipt stands for one on another node; Only then lists its streams even if it is empty
 
 	served []StreamID // the shared subscriptions, by account, whose copy went to a client or a leaf of this server
 
@@ -157,6 +158,9 @@ func (m *Msg) receipt() *Receipt {
 
 // concerns reports whether this attempt includes t.
 func (r *Receipt) concerns(t target) bool {
+	if r.internalOnly && t.subject != "" {
+		return false
+	}
 	return len(r.Only) == 0 && !r.relayed || slices.ContainsFunc(r.Only, func(l Lack) bool { return t.same(target{l.Stream, l.subject}) })
 }
 

@@ -308,6 +308,16 @@ func (o *outbox) sendAhead(d *delivery) bool {
 	}, o.c.client.Context().Done())
 }
 
+// Behind implements [broker.QueueingProtocol].
+func (c *conn) Behind() (behind bool, moved time.Time) {
+	c.outbox.mu.Lock()
+	defer c.outbox.mu.Unlock()
+	return c.outbox.bytes > slowFrom, c.outbox.moved
+}
+
+// ClientID implements [broker.QueueingProtocol].
+func (c *conn) ClientID() string { return c.id }
+
 // Await implements [broker.Backlog].
 func (o *outbox) Await(w broker.Wait) {
 	o.mu.Lock()
