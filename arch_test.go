@@ -61,6 +61,7 @@ var layers = [][]string{
 	{"internal/jetstream/service"},
 	{"internal/jetstream/backup", "internal/jetstream/imports"},
 	{"internal/jetstream"},
+	{"internal/jetstream/deliverer"},
 	{"sync/export", "sync/replay", "sync/carrier", "sync/internal", "internal/testkit/simnet/simcarrier"},
 	{"sync/window"},
 	{"sync/auth", "sync/session"},

@@ -297,6 +297,9 @@ func (m *Machine) Reset(seq uint64) (cmd []byte, resetSeq uint64, err *api.Error
 	refuse := func(why string) ([]byte, uint64, *api.Error) {
 		return nil, 0, api.ErrConsumerInvalidReset.With("err", why)
 	}
+	if m.cfg.ForDeliverer() && !m.Starved() {
+		return refuse("it belongs to deliver; delete it to skip its backlog")
+	}
 	if seq == 0 && m.Starved() { // this tells a mirror or source that names the consumer why it gets nothing
 		return nil, 0, api.ErrImportIncomplete
 	}

@@ -18,6 +18,10 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 	if !m.live || m.paused {
 		return false
 	}
+	if m.cfg.ForDeliverer() {
+		m.dismiss("409 Consumer belongs to deliver")
+		return false
+	}
 	if m.Starved() {
 		m.dismiss("409 " + api.ImportIncomplete)
 		return false

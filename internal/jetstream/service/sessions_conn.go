@@ -35,6 +35,8 @@ type sessionConn struct {
 	waits   bool        // the client waits for Ready
 	lazy    bool        // an update may be waiting for the next commit
 	direct  direct      // QoS 0 messages of shared subscriptions
+	taken   uint64      // see deservesPause
+	takenAt time.Time
 }
 
 // fail tells the client to close. The caller holds the lock.

@@ -1,0 +1,238 @@
+package deliverer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/health"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/retry"
+)
+
+// The least and the longest pause after a failure.
+const minRetry, maxRetry = 20 * time.Millisecond, time.Second
+
+// deliverer serves one stream.
+type deliverer struct {
+	set  *Set
+	id   broker.StreamID
+	spec atomic.Pointer[Spec]
+	stop context.CancelFunc
+	wake lifecycle.Signal
+
+	failing, paused, differs obstacle
+
+	// These fields belong to the goroutine of run.
+	acc     *broker.Account
+	pub     *broker.Publisher
+	stream  *jetstream.Stream // nil while this node has none
+	unwatch func()
+	room    service.Room // the latest answer
+	term    term
+}
+
+// term is what a deliverer knows while one leader serves one consumer.
+type term struct {
+	cursor       service.Cursor
+	tally, saved tally
+	// unfinished is the batch whose messages subscribers may have had. It must not be published afresh.
+	unfinished *batch
+}
+
+// tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
+type tally struct {
+	Missing uint64 `json:"missing"` // the part of [service.Page.Missing] that precedes the start, or is reported
+	Expired uint64 `json:"expired,omitempty"`
+	Lost    uint64 `json:"lost,omitempty"`
+}
+
+func tallyOf(info *api.ConsumerInfo) (t tally) {
+	_ = json.Unmarshal([]byte(info.Config.Metadata[api.MetaDeliver]), &t) // a client's edit causes at worst a false report
+	return t
+}
+
+func (t tally) String() string {
+	doc, _ := json.Marshal(t) // cannot fail
+	return string(doc)
+}
+
+func (d *deliverer) run(ctx context.Context) {
+	e := d.set.o.Engine
+	d.acc, d.room = e.BrokerAccount(d.id.Account), fullRoom()
+	d.pub = d.acc.NewPublisher()
+	defer e.WatchStreams(d.wake.Wake)()
+	defer d.follow(nil)
+	var pause retry.Backoff
+	for ctx.Err() == nil {
+		st, _ := e.StreamOf(d.id.Account, d.id.Name)
+		d.follow(st)
+		more, err := d.step(ctx, d.spec.Load())
+		if err != nil {
+			d.failing.set(err.Error())
+			retry.Sleep(ctx, pause.Next(minRetry, maxRetry))
+			continue
+		}
+		pause = 0
+		if d.failing.set(""); !more {
+			d.paused.set("")
+			retry.SleepOrWake(ctx, reviewEvery, d.wake)
+		}
+	}
+}
+
+// reviewEvery is how often an idle deliverer looks for changes that send no signal, such as a cancelled handover.
+const reviewEvery = 5 * time.Second
+
+// follow watches st, which may be nil. Repairs, snapshots and an import's rebuild replace a stream.
+func (d *deliverer) follow(st *jetstream.Stream) {
+	if st == d.stream {
+		return
+	}
+	if d.stream != nil {
+		d.unwatch()
+	}
+	if d.stream, d.term = st, (term{}); st != nil {
+		role, applied := st.WatchRole(d.wake.Wake), st.WatchApplied(d.wake.Wake)
+		d.unwatch = func() { role(); applied() }
+	}
+}
+
+// unsuitable returns why a stream can have no deliverer, or nil.
+func unsuitable(spec *Spec, cfg *api.StreamConfig) error {
+	switch {
+	case cfg.Storage == api.MemoryStorage:
+		return errors.New("a memory stream forgets what it has delivered: create it with file storage")
+	case cfg.Retention == api.WorkQueuePolicy:
+		return errors.New("delivery would take the messages of a work queue from its workers: create it with limits retention")
+	case spec.isImport() && cfg.Import == nil:
+		return errors.New("this edge has a stream of its own with that name: delete it")
+	}
+	return nil
+}
+
+// attach prepares d.term, and creates the consumer if necessary. It returns nil if this node has nothing to do.
+func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
+	st := d.stream
+	if st == nil || unsuitable(spec, st.SharedConfig()) != nil {
+		return nil, nil
+	}
+	info := st.DeliverInfo()
+	if info == nil && st.Leading() {
+		after, ok, err := d.set.starts.find(spec, st)
+		if err != nil || !ok {
+			return nil, err
+		}
+		if err := st.CreateDeliverConsumer(after, tally{Missing: after - min(after, st.Unused())}.String()); err != nil {
+			return nil, err
+		}
+		d.set.o.Log.Info("a stream's messages reach subscribers from now on", "account", d.id.Account, "stream", d.id.Name, "after_seq", after)
+		info = st.DeliverInfo()
+	}
+	if info == nil {
+		return nil, nil
+	}
+	identity := st.Identity()
+	_ = d.set.starts.edit(d.id, func(s *start) { s.Used, s.Of = true, identity }) // a full disk must not stop the delivery
+	if !st.Leading() {
+		return nil, nil
+	}
+	cursor, err := st.DeliverCursor()
+	if cursor != d.term.cursor {
+		d.term = term{cursor: cursor, tally: tallyOf(info), saved: tallyOf(info)}
+	}
+	return info, err
+}
+
+// step delivers at most one batch, and reports whether another may follow at once.
+func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error) {
+	if info, err := d.attach(spec); info == nil || err != nil || spec.Check(d.stream.SharedConfig()) != nil { // the status shows a refusal
+		d.differs.set("")
+		return false, err
+	}
+	t := &d.term
+	defer d.saveTally()
+	if t.unfinished == nil {
+		if t.unfinished, more, err = d.next(ctx, spec); t.unfinished == nil {
+			return more, err
+		}
+	}
+	b := t.unfinished
+	if err := d.publish(ctx, spec, b); err != nil {
+		return false, err
+	}
+	d.count(b)
+	if err := t.cursor.Pass(b.stored); err != nil {
+		return false, err
+	}
+	t.unfinished = nil
+	return true, nil
+}
+
+// next returns the next batch, if the subscribers have room for it. more says whether messages wait.
+func (d *deliverer) next(ctx context.Context, spec *Spec) (_ *batch, more bool, _ error) {
+	t, limits := &d.term, d.room
+	page, err := t.cursor.Peek(limits.Msgs, limits.Bytes)
+	if err != nil {
+		return nil, false, err
+	}
+	if !spec.isImport() { // an import counts for all its consumers
+		d.lose(page.Missing-min(page.Missing, t.tally.Missing), lostToLimits)
+		t.tally.Missing = page.Missing
+	}
+	if len(page.Msgs) == 0 {
+		if d.differs.get().cause != "" {
+			err = d.askRoom(ctx, spec, nil)
+		}
+		return nil, false, err
+	}
+	b := d.newBatch(spec, page)
+	if err := d.awaitRoom(ctx, spec, b.subjects()); err != nil || d.room.Slow != "" || d.room.Msgs < limits.Msgs || d.room.Bytes < limits.Bytes {
+		return nil, true, err
+	}
+	return b, true, nil
+}
+
+// The causes of losses, each with its remedy.
+const (
+	lostToLimits = "the stream has removed them first; raise its limits"
+	lostToClock  = "their Message Expiry has passed by a clock that cannot be trusted; switch on time synchronisation"
+	lostToDeny   = "the edge's `link { deny }` forbids their subjects; narrow the import's filter"
+	lostReserved = "their subjects are reserved for servers; choose others"
+)
+
+// count adds a finished batch to the tally. A second call adds nothing.
+func (d *deliverer) count(b *batch) {
+	lost := map[string]uint64{}
+	for i := range b.items {
+		if it := &b.items[i]; it.lost != "" {
+			lost[it.lost]++
+		} else if it.expired {
+			d.term.tally.Expired++
+		}
+	}
+	b.items = nil
+	for cause, n := range lost {
+		d.lose(n, cause)
+	}
+}
+
+// lose reports a loss before the consumer records it. A crash in between reports it twice.
+func (d *deliverer) lose(n uint64, cause string) {
+	if n > 0 {
+		d.term.tally.Lost += n
+		d.set.o.Lost(condition(health.DeliveryLost, d.id, "has lost messages before their delivery: %s", cause).Occurred(n, time.Now()))
+	}
+}
+
+func (d *deliverer) saveTally() {
+	if t := &d.term; t.tally != t.saved && d.stream.SetDeliverNote(t.tally.String()) == nil { // or else the next step does
+		t.saved = t.tally
+	}
+}

@@ -1,0 +1,92 @@
+package deliverer
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/history"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
+	"petiole/storage"
+)
+
+// selects returns the subject of m without the prefix, and where m has come from. ok is false if m is not for subscribers.
+func (s *Spec) selects(m *storage.Message) (local string, from broker.LinkEnd, ok bool) {
+	if !slices.ContainsFunc(s.Subjects, func(pattern string) bool { return subject.Matches(pattern, m.Subject) }) {
+		return "", from, false
+	}
+	edge, _ := wire.HeaderValue(m.Header, command.HeaderEdge)
+	if _, copied := wire.HeaderValue(m.Header, command.HeaderCopied); copied {
+		edge = nil
+	}
+	if !s.isImport() {
+		return m.Subject, broker.LinkEnd{Edge: string(edge)}, true
+	}
+	return strings.TrimPrefix(m.Subject, s.Prefix+"."), broker.LinkEnd{Hub: true}, string(edge) != s.Edge
+}
+
+// epochOf returns the epoch in which the stream has stored a sequence, and that epoch's last sequence.
+func epochOf(l history.List, seq uint64) (id, through uint64) {
+	through = math.MaxUint64
+	for i, e := range slices.Backward(l) {
+		if e.Last < seq || i == 0 {
+			return e.ID, through
+		}
+		through = min(through, e.Last)
+	}
+	return 0, through
+}
+
+// firstStored returns when the first stream on its way has stored m.
+func firstStored(m *storage.Message) time.Time {
+	value, _ := wire.HeaderValue(m.Header, command.HeaderTime)
+	_, copied := wire.HeaderValue(m.Header, command.HeaderCopied)
+	if t, err := time.Parse(time.RFC3339Nano, string(value)); err == nil && !copied {
+		return t
+	}
+	return time.Unix(0, m.Time)
+}
+
+// appendHeader appends the header with which subscribers get m at the given time. It has what remains of the Message
+// Expiry, and nothing that instructs a server.
+func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expired bool) {
+	const first = "NATS/1.0\r\n"
+	b := append(dst, first...)
+	for key, value := range wire.Headers(m.Header) {
+		if string(key) == mqttsession.HeaderExpiry {
+			seconds, err := strconv.ParseUint(string(value), 10, 32)
+			if err != nil {
+				continue
+			}
+			age := uint64(max(now.Sub(firstStored(m)), 0) / time.Second)
+			if age >= max(seconds, 1) {
+				return dst, true
+			}
+			value = strconv.AppendUint(nil, seconds-age, 10)
+		}
+		if isContent(key) {
+			b = append(append(append(append(b, key...), ": "...), value...), "\r\n"...)
+		}
+	}
+	if len(b) == len(dst)+len(first) {
+		return b[:len(dst)], false
+	}
+	return append(b, "\r\n"...), false
+}
+
+// isContent reports whether a header is meant for subscribers.
+func isContent(key []byte) bool {
+	switch string(key) {
+	case mqttsession.HeaderQoS, mqttsession.HeaderExpiry, broker.HeaderRetain, broker.HeaderUntrusted,
+		"Nmqtt-Format", "Nmqtt-Content-Type", "Nmqtt-Response", "Nmqtt-Correlation", "Nmqtt-Prop", "Nats-Msg-Id":
+		return true
+	}
+	return !bytes.HasPrefix(key, []byte("Nats-")) && !bytes.HasPrefix(key, []byte("Nmqtt-"))
+}

@@ -1,0 +1,92 @@
+package deliverer
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/retry"
+)
+
+// Query asks a node whether its subscribers have room for a batch.
+type Query struct {
+	Stream   broker.StreamID     `json:"stream"`
+	Subjects map[string][]string `json:"subjects"` // of the batch, by account
+}
+
+// Answer is a node's response to a [Query].
+type Answer struct {
+	service.Room
+	Node     string   `json:"node"`
+	Queues   []string `json:"queues,omitempty"`   // the accounts whose sessions it covers
+	Delivers []string `json:"delivers,omitempty"` // the node's own [Spec.Subjects] for the stream
+	Replica  bool     `json:"replica,omitempty"`  // the node has the stream
+}
+
+// fullRoom returns the limits of the largest batch. Its messages share one sync.
+func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
+
+func narrow(a, b service.Room) service.Room {
+	return service.Room{Slow: cmp.Or(a.Slow, b.Slow), Msgs: min(a.Msgs, b.Msgs), Bytes: min(a.Bytes, b.Bytes)}
+}
+
+// AnswerForClients is [Set.Answer] for a node without JetStream.
+func AnswerForClients(b *broker.Server, q *Query) Answer {
+	a := Answer{Room: fullRoom(), Node: b.Name()}
+	for account, subjects := range q.Subjects {
+		if acc, _ := b.Lookup(account); acc != nil && a.Slow == "" {
+			a.Slow = acc.SlowSubscriber(subjects, service.StuckAfter)
+		}
+	}
+	return a
+}
+
+// Answer judges this node's clients, and the sessions whose queues it leads.
+func (s *Set) Answer(q *Query) Answer {
+	a := AnswerForClients(s.o.Broker, q)
+	for account, subjects := range q.Subjects {
+		if room, ok := s.o.Engine.SessionRoom(account, subjects); ok {
+			a.Room, a.Queues = narrow(room, a.Room), append(a.Queues, account)
+		}
+	}
+	_, a.Replica = s.o.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
+	if d := s.find(q.Stream); d != nil {
+		a.Delivers = d.spec.Load().Subjects
+	}
+	return a
+}
+
+// askRoom sets d.room from the answers of all nodes.
+func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) error {
+	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects)}
+	room, differs := d.set.Answer(q).Room, ""
+	if spec.AskNodes != nil {
+		answers, err := spec.AskNodes(ctx, q)
+		if err != nil {
+			return err
+		}
+		for _, a := range answers {
+			if room = narrow(room, a.Room); a.Replica && !slices.Equal(a.Delivers, spec.Subjects) {
+				differs = a.Node
+			}
+		}
+	}
+	d.room = room
+	d.paused.set(room.Slow)
+	d.differs.set(differs)
+	return nil
+}
+
+// awaitRoom repeats askRoom while a subscriber is slow. It gives up after a second, because the stream may have changed.
+func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string) error {
+	var pause retry.Backoff
+	for began := time.Now(); ; {
+		err := d.askRoom(ctx, spec, subjects)
+		if err != nil || d.room.Slow == "" || time.Since(began) > time.Second || !retry.Sleep(ctx, pause.Next(2*time.Millisecond, 100*time.Millisecond)) {
+			return err
+		}
+	}
+}

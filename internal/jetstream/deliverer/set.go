@@ -1,0 +1,150 @@
+// Package deliverer takes the messages of a stream to subscribers, sessions and retained messages. It serves a
+// hub's `deliver`, and that of an edge's imports.
+//
+// A deliverer runs at its stream's leader. It reads a batch through a durable consumer, publishes each message with a
+// [broker.Receipt], and moves the consumer when the receipts are complete. After a crash it repeats the batch, and the
+// sessions' queue ignores what it has.
+//
+//	set.go        starts and stops the deliverers of a node
+//	start.go      decides where a new one begins
+//	deliverer.go  follows the stream, and counts what it loses
+//	room.go       waits for slow subscribers
+//	batch.go      publishes, and tries again
+//	message.go    turns a stored message into a publication
+//	status.go     describes them
+package deliverer
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/health"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// Options are the parts of a node that its deliverers use. All are required.
+type Options struct {
+	Broker *broker.Server
+	Engine *jetstream.Engine
+	Now    func() time.Time // the engine's clock
+	// Lost records a loss. It returns when that is durable, if the disk allows.
+	Lost func(health.Condition)
+	Log  *slog.Logger
+}
+
+// Spec describes one deliverer. Its functions may run on any goroutine.
+type Spec struct {
+	Stream   broker.StreamID
+	Subjects []string // select stored messages
+	Prefix   string   // is removed from the subjects that have it
+	// Edge is this edge's name at its hub if the stream is an import, and empty at a hub.
+	Edge string
+
+	// Check returns why a stream with that configuration must not be delivered now, or nil.
+	Check func(*api.StreamConfig) error
+	// Denies reports whether the sender may not reach a subject. It may be nil.
+	Denies func(subj []byte) bool
+	// Confine returns the header with a mark if the sender may not use its Response Topic.
+	Confine func(header []byte) []byte
+	// Misdated reports whether the age of a message from that edge cannot be trusted. It is nil at an edge, because
+	// only the hub compares clocks.
+	Misdated func(edge string, stamped time.Time) bool
+	// AskNodes returns the result of [Set.Answer] at the other nodes. It is nil without a cluster.
+	AskNodes func(context.Context, *Query) ([]Answer, error)
+}
+
+func (s *Spec) isImport() bool { return s.Edge != "" }
+
+// Set runs the deliverers of a node.
+type Set struct {
+	o       Options
+	starts  *starts
+	running sync.WaitGroup
+
+	mu     sync.Mutex
+	active []*deliverer                      // in the order of their specs; replaced, never modified
+	ended  map[broker.StreamID]chan struct{} // is closed when the stream's latest deliverer has returned
+	closed bool
+}
+
+// NewSet returns a set without deliverers.
+func NewSet(o Options) *Set {
+	return &Set{o: o, starts: &starts{meta: o.Engine.Meta()}, ended: map[broker.StreamID]chan struct{}{}}
+}
+
+// Apply makes the deliverers those of specs, from their next batches on. Calls must not overlap.
+func (s *Set) Apply(specs []Spec) {
+	if err := s.starts.keep(specs, s.o.Engine); err != nil {
+		s.o.Log.Warn("the start of `deliver` is not saved yet", "err", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return
+	}
+	unwanted := map[broker.StreamID]*deliverer{}
+	for _, d := range s.active {
+		unwanted[d.id] = d
+	}
+	s.active = nil
+	for _, spec := range specs {
+		d := unwanted[spec.Stream]
+		if d == nil {
+			d = s.startLocked(&spec)
+		}
+		delete(unwanted, spec.Stream)
+		d.spec.Store(&spec)
+		d.wake.Wake()
+		s.active = append(s.active, d)
+	}
+	for _, d := range unwanted {
+		d.stop()
+	}
+}
+
+func (s *Set) startLocked(spec *Spec) *deliverer {
+	ctx, stop := context.WithCancel(context.Background())
+	d := &deliverer{set: s, id: spec.Stream, stop: stop, wake: lifecycle.NewSignal()}
+	d.spec.Store(spec)
+	previous, ended := s.ended[d.id], make(chan struct{})
+	s.ended[d.id] = ended
+	s.running.Go(func() {
+		defer close(ended)
+		if previous != nil {
+			<-previous
+		}
+		d.run(ctx)
+	})
+	return d
+}
+
+func (s *Set) list() []*deliverer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.active
+}
+
+func (s *Set) find(id broker.StreamID) *deliverer {
+	for _, d := range s.list() {
+		if d.id == id {
+			return d
+		}
+	}
+	return nil
+}
+
+// Close stops the deliverers. Each finishes the messages under way, so that a clean stop repeats none.
+func (s *Set) Close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	for _, d := range s.list() {
+		d.stop()
+	}
+	s.running.Wait()
+}

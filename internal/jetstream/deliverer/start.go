@@ -1,0 +1,140 @@
+package deliverer
+
+import (
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/storage"
+	"petiole/storage/metadb"
+)
+
+// start says where a deliverer begins. The node saves it, because the stream or the link may come much later.
+type start struct {
+	Stream broker.StreamID `json:"stream"`
+	Since  time.Time       `json:"since"` // when the node learned of `deliver`
+	// Fixed says that After is the end of the hub's stream at that time. At a hub, Of is that stream's identity.
+	Fixed bool   `json:"fixed,omitempty"`
+	After uint64 `json:"after,omitempty"`
+	Of    string `json:"of,omitempty"`
+	// Absent says that the hub has told this edge that it lacks the stream.
+	Absent bool `json:"absent,omitempty"`
+	// Used says that the stream has had the consumer. If that is deleted, the next one begins at the end.
+	Used bool `json:"used,omitempty"`
+}
+
+// atHub returns the sequence after which a new consumer of a hub's stream begins.
+func (s *start) atHub(st *jetstream.Stream) uint64 {
+	switch known := s.Of == st.Identity(); {
+	case known && !s.Used:
+		return min(s.After, st.State().Last)
+	case !known && !st.Created().Before(s.Since) && len(st.Lineage().Restores) == 0:
+		return max(st.SharedConfig().FirstSeq, 1) - 1
+	}
+	return st.State().Last
+}
+
+// The place of the starts in the meta database.
+const startsBucket, startsKey = "deliver", "starts"
+
+// starts keeps the start of each deliverer.
+type starts struct {
+	meta    *metadb.DB
+	granted sync.Map // by stream: the hub's last sequence in the latest grant of this run
+
+	mu          sync.Mutex // is held while the list is saved
+	loaded      bool
+	list, saved []start
+}
+
+// update lets change edit the list, and saves it if it differs. After an error the next call saves it.
+func (ss *starts) update(change func()) error {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if !ss.loaded {
+		doc, err := ss.meta.Get(startsBucket, startsKey)
+		if err != nil && !errors.Is(err, storage.ErrNotFound) {
+			return err
+		}
+		_ = json.Unmarshal(doc, &ss.saved) // without a record, deliverers begin at the end
+		ss.list, ss.loaded = slices.Clone(ss.saved), true
+	}
+	if change(); slices.Equal(ss.list, ss.saved) {
+		return nil
+	}
+	doc, _ := json.Marshal(ss.list) // cannot fail: the times are the present, or come from JSON
+	err := ss.meta.Put(startsBucket, metadb.KV{Key: startsKey, Value: doc})
+	if err == nil {
+		ss.saved = slices.Clone(ss.list)
+	}
+	return err
+}
+
+func (ss *starts) ensureLocked(id broker.StreamID) (s *start, isNew bool) {
+	if i := slices.IndexFunc(ss.list, func(s start) bool { return s.Stream == id }); i >= 0 {
+		return &ss.list[i], false
+	}
+	ss.list = append(ss.list, start{Stream: id, Since: time.Now()})
+	return &ss.list[len(ss.list)-1], true
+}
+
+// edit is update for one start.
+func (ss *starts) edit(id broker.StreamID, change func(*start)) error {
+	return ss.update(func() {
+		s, _ := ss.ensureLocked(id)
+		change(s)
+	})
+}
+
+// keep adds the starts of new deliverers, and forgets those of removed ones.
+func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
+	return ss.update(func() {
+		ss.list = slices.DeleteFunc(ss.list, func(s start) bool {
+			return !slices.ContainsFunc(specs, func(spec Spec) bool { return spec.Stream == s.Stream })
+		})
+		for _, spec := range specs {
+			s, isNew := ss.ensureLocked(spec.Stream)
+			if st, ok := e.StreamOf(s.Stream.Account, s.Stream.Name); isNew && ok && st.Leading() && !spec.isImport() {
+				s.Fixed, s.After, s.Of = true, st.State().Last, st.Identity()
+			}
+		}
+	})
+}
+
+// find returns the sequence after which a new consumer of st begins. ok is false while an import awaits its hub.
+func (ss *starts) find(spec *Spec, st *jetstream.Stream) (after uint64, ok bool, err error) {
+	var s start
+	err = ss.edit(spec.Stream, func(saved *start) { s = *saved })
+	if !spec.isImport() {
+		return s.atHub(st), true, err
+	}
+	if last, ok := ss.granted.Load(spec.Stream); ok && s.Used {
+		return max(last.(uint64), st.State().Last), true, err
+	}
+	return s.After, s.Fixed && !s.Used, err
+}
+
+// Granted notes that the hub has answered an import that delivers, and that its stream ends at last. The import must
+// store no message before Granted has succeeded.
+func (s *Set) Granted(id broker.StreamID, last uint64, restored bool) error {
+	s.starts.granted.Store(id, last)
+	err := s.starts.edit(id, func(s *start) {
+		if !s.Fixed && (!s.Absent || restored) {
+			s.After = last
+		}
+		s.Fixed = true
+	})
+	if d := s.find(id); d != nil {
+		d.wake.Wake()
+	}
+	return err
+}
+
+// Absent notes that the hub lacks the stream of an import that delivers. All its messages will then be new.
+func (s *Set) Absent(id broker.StreamID) {
+	_ = s.starts.edit(id, func(s *start) { s.Absent = true }) // the import asks again
+}

@@ -1,0 +1,55 @@
+package service
+
+import (
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/mqttsession"
+)
+
+const (
+	// StuckAfter is how long a deliverer waits for a connected subscriber that takes nothing.
+	StuckAfter = 10 * time.Second
+	// goneAfter is how long it waits for a session after its disconnection, a start or a change of leader.
+	goneAfter = time.Minute
+	// batchShare is the fraction of a queue's limits that one batch may fill. Several deliverers may feed one session.
+	batchShare = 16
+)
+
+// Room says what subscribers can take from a deliverer now.
+type Room struct {
+	Slow  string `json:"slow,omitempty"` // names the one to wait for
+	Msgs  int    `json:"msgs"`           // the limits of a batch
+	Bytes uint64 `json:"bytes"`
+}
+
+// Room judges the sessions that subscribe to the subjects.
+func (q *Sessions) Room(subjects []string) Room {
+	q.r.Lock()
+	defer q.r.Unlock()
+	cfg := q.r.Config()
+	room := Room{Msgs: max(mqttsession.MaxQueued(cfg)/batchShare, 1), Bytes: max(uint64(cfg.MaxBytes)/batchShare, 1)}
+	if q.env.Space.Full.Load() && q.r.Store.State().Msgs > 0 { // each new message would displace an old one
+		room.Slow = "the queue of MQTT on a full disk"
+	}
+	for s, full := range q.m.Readers(subjects) {
+		if q.deservesPause(s, full) && room.Slow == "" { // visit all, so that the times of stuck ones run together
+			room.Slow = fmt.Sprintf("MQTT client %q", s.ClientID)
+		}
+	}
+	return room
+}
+
+// deservesPause reports whether a session is behind, and likely to catch up. The caller holds the lock.
+func (q *Sessions) deservesPause(s *mqttsession.Session, full bool) bool {
+	c := q.conns[s.ClientID]
+	switch {
+	case c == nil:
+		return full && (s.Connected || min(time.Since(q.began), time.Duration(q.now()-s.ClosedAt)) < goneAfter)
+	case !full:
+		return c.direct.bytes > directBehind && time.Since(c.direct.moved) < StuckAfter
+	case c.taken != s.Taken():
+		c.taken, c.takenAt = s.Taken(), time.Now()
+	}
+	return time.Since(c.takenAt) < StuckAfter
+}
