@@ -67,6 +67,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	case err != nil:
 		return app.StoreError(c.JetStream.StoreDir, err)
 	}
+	serveRoom(n, m.node)
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
 		n.Engine.RequireOrigin(feedsSink(n, nil))

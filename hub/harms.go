@@ -37,6 +37,9 @@ func (e edgeServer) measure(streams map[change.Stream]change.Use, targets []devi
 	for s, reader := range e.sunk(e.node.Config().Sinks) {
 		add(s, reader, true)
 	}
+	for _, d := range e.node.Config().Deliver {
+		add(change.Stream{Account: d.Account, Name: d.Stream}, "`deliver`", false)
+	}
 	readers := e.scope.Readers(list)
 	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range readers {

@@ -19,7 +19,7 @@ func Program() app.Program {
 
 func hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
-	sinks, kept := &sinks{node: n}, new(keptForRestart)
+	sinks, deliveries, kept := &sinks{node: n}, &deliveries{node: n}, new(keptForRestart)
 	return app.Hooks{
 		Cluster:   newClusterMember(n.Config()),
 		StartLink: func() (*app.Link, error) { return startLink(n, kept) },
@@ -28,7 +28,10 @@ func hooks(n *app.Node) app.Hooks {
 		},
 		SharedAcks:  func() app.AckStore { return sharedAcks(n) },
 		RemoteRoles: remoteRoles,
-		Started:     sinks.apply, Sinks: sinks.status, Reloaded: sinks.reloaded, Stop: sinks.stop,
+		Started:     func() { deliveries.apply(); sinks.apply() },
+		Sinks:       sinks.status,
+		Reloaded:    func() { sinks.reloaded(); deliveries.apply() },
+		Stop:        func() { deliveries.stop(); sinks.stop() },
 	}
 }
 

@@ -306,7 +306,7 @@ func (e edgeServer) checkDomain(name string) error {
 
 // check validates the rights and the account of an edge that is to be invited.
 func (e edgeServer) check(name string, r *devices.Rights) error {
-	if err := CheckRights(r); err != nil {
+	if err := cmp.Or(CheckRights(r), e.checkImportDeliveries(r)); err != nil {
 		return err
 	}
 	if r.Manage {

@@ -107,7 +107,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
-		Sink:       edges.Guard(sink),
+		Sink:       answerableSink{edges.Guard(sink), n, liveHub},
 		Login:      credentials,
 		Rights:     edgeRights(n.Config, invitedToken(invited, n.Names)),
 		Devices:    invited.Edges(),

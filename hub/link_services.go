@@ -31,6 +31,9 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 		Broker: n.Broker, Log: n.Log, Meta: n.Engine.Meta(), Names: n.Names,
 		Retained: n.Retained(), MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink,
 		Invited: invitedToken(invited, n.Names), Replaced: invited.Replaced, SharesToken: invited.SharesToken, Key: invited.ReplyKey,
+		Delivers: func(account, stream, pattern string) bool {
+			return n.Config().Deliver.Overlaps(account, stream, pattern)
+		},
 		Revoked: func(key string) bool {
 			name, _ := invited.Revoked(key)
 			return name != ""

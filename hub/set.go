@@ -97,7 +97,7 @@ func (e edgeServer) set(ctx context.Context, req *SetRequest) ([]SetResult, erro
 
 // checkNext returns an error unless a target can have these rights.
 func (e edgeServer) checkNext(t *devices.Target, next *devices.Rights) error {
-	if err := CheckRights(next); err != nil || !next.Manage || t.Manage {
+	if err := cmp.Or(CheckRights(next), e.checkImportDeliveries(next)); err != nil || !next.Manage || t.Manage {
 		return err
 	}
 	return e.checkDomain(next.TokenOf(t.Name))

@@ -20,6 +20,9 @@ func feedsSink(n *app.Node, running []sinkEntry) func(*jetstream.Stream) bool {
 			known = append(known, sink.Memo{Account: c.Account, Stream: c.Stream})
 		}
 	}
+	for _, c := range n.Config().Deliver { // a deliverer needs the edge's name and time too
+		known = append(known, sink.Memo{Account: c.Account, Stream: c.Stream})
+	}
 	return func(st *jetstream.Stream) bool {
 		inAccount := func(m sink.Memo) bool { return cmp.Or(m.Account, accounts.Global) == st.Account() }
 		fed := func(m sink.Memo) bool { return inAccount(m) && slices.Contains(m.Feeders, st.Name()) }

@@ -85,7 +85,7 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0], q.Subject), stoppedAtEdge(&known[0], q.Subject))
 	}
 	sinksOf := func(stream string) []admin.Step { return sinkSteps(e.node, q.Account, stream) }
-	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, sinksOf, q)), nil
+	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, sinksOf, e.node.Deliverers.Status(), q)), nil
 }
 
 // named returns the edges with the requested name. It prefers those of the publisher's account.

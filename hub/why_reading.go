@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/why"
 	"petiole/internal/subject"
@@ -14,7 +15,7 @@ import (
 
 // exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
 // nil if no export by subject takes them.
-func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, q admin.WhyRequest) []admin.Path {
+func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, delivered []deliverer.Status, q admin.WhyRequest) []admin.Path {
 	chosen := map[string]fleet.Export{} // by stream; one that works, if there is any
 	for i := range known {
 		for _, x := range known[i].Exports {
@@ -26,6 +27,11 @@ func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, q
 			}
 		}
 	}
+	for _, d := range delivered { // also if its edges export whole streams, or have not linked yet
+		if _, ok := chosen[d.Stream]; !ok && d.Account == q.Account && why.DeliverSteps(&d, q.Subject) != nil {
+			chosen[d.Stream] = fleet.Export{}
+		}
+	}
 	if len(chosen) == 0 {
 		return nil
 	}
@@ -34,11 +40,25 @@ func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, q
 		if x := chosen[to]; x.Reduce != "" {
 			path.Steps = append(path.Steps, why.RuleStep(to, x.Reduce, q.Subject, x.Error))
 		}
-		path.Steps = append(path.Steps, admin.Step{To: "subscribers", Detail: fmt.Sprintf(
-			"an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or give the stream a republish", to)})
+		path.Steps = append(path.Steps, subscriberSteps(delivered, to, q)...)
 		path.Steps = append(path.Steps, sinksOf(to)...)
 	}
 	return []admin.Path{path}
+}
+
+// subscriberSteps says whether the hub's subscribers get a message that an export has stored in a stream.
+func subscriberSteps(delivered []deliverer.Status, stream string, q admin.WhyRequest) []admin.Step {
+	detail := fmt.Sprintf("an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or add the stream to `deliver`", stream)
+	for _, d := range delivered {
+		if d.Account != q.Account || d.Stream != stream {
+			continue
+		}
+		if steps := why.DeliverSteps(&d, q.Subject); steps != nil {
+			return steps
+		}
+		detail = fmt.Sprintf("stream %s delivers only %s; name the subject with the export's prefix, or add it to `deliver`", stream, strings.Join(d.Subjects, " "))
+	}
+	return []admin.Step{{To: "subscribers", Detail: detail}}
 }
 
 // mayExport reports whether one of an export's patterns matches subj, or what follows a prefix in it.

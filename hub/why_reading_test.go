@@ -13,7 +13,7 @@ func TestWhySaysHowToReadExports(t *testing.T) {
 	for q, exported := range map[admin.WhyRequest]bool{
 		{Subject: "pos.1"}: true, {Subject: "store-42.pos.1"}: true, {Subject: "stock.1"}: false, {Subject: "pos.1", Account: "OTHER"}: false,
 	} {
-		paths := exportPaths([]fleet.Edge{shop, shop}, func(string) []admin.Step { return nil }, q)
+		paths := exportPaths([]fleet.Edge{shop, shop}, func(string) []admin.Step { return nil }, nil, q)
 		if exported != (len(paths) == 1) || exported && (len(paths[0].Steps) != 1 || !strings.Contains(paths[0].Steps[0].Detail, "nats sub --stream SALES")) {
 			t.Errorf("%+v: %+v", q, paths)
 		}

@@ -19,6 +19,7 @@ type entry struct {
 	damage  map[string]fleet.Count // the edge's messages that the hub has lost to damage, by the hub's stream
 	omitted map[string]time.Time   // since when the connected edge has omitted an import, by stream
 	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
+	awaited map[string]Backlog     // see loseRemoved
 	// unoffered says since when the connected edge has had no accepted offer, by the hub's stream.
 	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.

@@ -153,10 +153,14 @@ func (b *Tracker) countImports(now time.Time) {
 		backlogs[backlog.Position] = backlog
 	}
 	b.nextCount = now.Add(countPause * time.Since(start))
+	delivers := b.delivering()
 	b.eachUncounted(func(e *entry, im *fleet.Import, p Position) {
 		backlog, ok := backlogs[p]
 		if !ok {
 			return
+		}
+		if im.Filter != "" && delivers.has(e, im) {
+			e.loseRemoved(now, im, backlog)
 		}
 		// A newer value may have replaced the oldest message that the import lacks. So keep the
 		// earlier time until the import advances.

@@ -91,6 +91,7 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 			continue
 		}
 		if former != nil && !former.gone && !former.edge.Online {
+			former.loseUndelivered(now, b.delivering())
 			next.inherit(now, former)
 			former.gone = true
 		}

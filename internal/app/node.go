@@ -14,6 +14,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
@@ -27,6 +28,8 @@ type Node struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil if JetStream is off
 	Names  *names.Directory  // decides which edge or leaf node has a name
+	// Deliverers take stored messages to subscribers. The program says which. It is nil if JetStream is off.
+	Deliverers *deliverer.Set
 
 	program    Program
 	hooks      Hooks

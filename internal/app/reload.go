@@ -122,6 +122,7 @@ var settings = []setting{
 		return &e
 	}},
 	{"sinks", applied, func(c *config.Config) any { return c.Sinks }},
+	{"deliver", applied, func(c *config.Config) any { return c.Deliver }},
 	{"edges.admins and viewers", applied, func(c *config.Config) any { return c.Staff() }},
 	{"edges.jwt_rights", applied, func(c *config.Config) any { return c.Edges != nil && c.Edges.JWTRights }},
 	{"edges.users", applied, func(c *config.Config) any { // this entry detects only changes to the users' rights

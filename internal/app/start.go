@@ -239,5 +239,6 @@ func (n *Node) openStore() error {
 	}
 	n.Engine = engine
 	n.journal = openJournal(engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
+	n.Deliverers = n.newDeliverers()
 	return n.refuseNodeStore()
 }

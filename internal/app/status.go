@@ -66,6 +66,7 @@ func (n *Node) describe(link *Link, mqtt *admin.MQTT) admin.Status {
 		link.Describe(&st)
 	}
 	st.Sinks, st.NameConflicts = n.Sinks(), n.Names.Conflicts()
+	st.Deliver = n.Deliverers.Status()
 	n.describePorts(&st)
 	n.surveyCluster(&st)
 	return st

@@ -20,6 +20,7 @@ func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()
 	n.leaving.Store(&began)
+	n.stopDeliverers()
 	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
 	n.closeHTTP()                    // close HTTP before the components that it reports on
 	// Wait for any configuration reload or plan from the hub that is being applied, because either

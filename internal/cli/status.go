@@ -153,6 +153,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	} else {
 		row("jetstream", "off")
 	}
+	for _, d := range st.Deliver {
+		row("deliver "+accounts.Label(d.Account, d.Stream), "%s: %s", strings.Join(d.Subjects, " "), d.Summary)
+	}
 	for i := range st.Sinks {
 		s := &st.Sinks[i]
 		row("sink "+accounts.Label(s.Account, s.Name), "%s: %s", s.Destination, s.Summary)

@@ -105,13 +105,14 @@ type Config struct {
 	LameDuck        time.Duration // lame_duck_duration: the period over which clients are disconnected
 	LameDuckGrace   time.Duration // lame_duck_grace_period: the delay before the first client is disconnected
 
-	Uplink  *Uplink  // hub (edge only); nil: the edge works alone
-	Exports []Export // exports (edge only)
-	Edges   *Edges   // edges (hub only); nil: no edge can connect
-	Sinks   []Sink   // sinks (hub only)
-	Cluster *Cluster // cluster (hub only); nil: a single hub
-	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
-	Tags    []string // server_tags, in lower case; they decide on which nodes streams are placed
+	Uplink  *Uplink    // hub (edge only); nil: the edge works alone
+	Exports []Export   // exports (edge only)
+	Edges   *Edges     // edges (hub only); nil: no edge can connect
+	Sinks   []Sink     // sinks (hub only)
+	Deliver Deliveries // deliver (hub only)
+	Cluster *Cluster   // cluster (hub only); nil: a single hub
+	Gateway *Gateway   // gateway (hub only); nil: no other cluster can connect
+	Tags    []string   // server_tags, in lower case; they decide on which nodes streams are placed
 
 	Link plan.Local // live, imports, link (edge only)
 	Plan *plan.Plan // the plan (link settings sent by the hub) that the edge has accepted; nil if there is none

@@ -222,7 +222,7 @@ func (d *decoder) block(v value, keys []key) bool {
 
 // ownBlocks are the top-level blocks and lists that nats-server lacks. Its files may use these names
 // for variables.
-var ownBlocks = []string{"hub", "exports", "imports", "live", "link", "edges", "sinks"}
+var ownBlocks = []string{"hub", "exports", "imports", "live", "link", "edges", "sinks", "deliver"}
 
 // onlyVariable reports whether a top-level variable with the name of a key is not also that key.
 func onlyVariable(name string, raw any) bool {

@@ -160,6 +160,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: commaLists(&c.Exports, c.exports), only: only(Edge)},
 		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
 		{names: []string{"sinks"}, accepts: "a list of " + acceptsSink, set: c.sinks, only: only(Hub)},
+		{names: []string{"deliver"}, accepts: "a list of " + acceptsDelivery, set: c.deliver, only: only(Hub)},
 		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
@@ -658,6 +659,9 @@ func (d *decoder) checkLink(c *Config, at func(string) value) {
 	for _, e := range c.Exports {
 		check(at("exports"), e.Account, "its streams are not served")
 	}
+	for _, x := range c.Deliver {
+		check(at("deliver"), x.Account, "it has nothing to deliver")
+	}
 	for i := range c.Sinks {
 		check(at("sinks"), c.Sinks[i].Account, "its sinks have nothing to write")
 	}
@@ -746,6 +750,13 @@ func (d *decoder) check(c *Config) {
 				Remedy: "the only connection types here are " + strings.Join(served, ", ") + ": add one to allowed_connection_types",
 			})
 		}
+	}
+	if len(c.Deliver) > 0 && !c.JetStream.Enabled {
+		d.fail(at("deliver"), "it reads a stream of JetStream, which is off", "", "turn `jetstream` on, or remove `deliver` from this node")
+	}
+	if err := plan.CheckDeliveries(c.Link.Imports, c.Link.Live...); err != nil {
+		what, remedy, _ := strings.Cut(err.Error(), "; ")
+		d.fail(at("live"), what, "", remedy)
 	}
 	if len(c.Sinks) > 0 && !c.JetStream.Enabled {
 		d.fail(at("sinks"), "a sink reads a stream of JetStream, which is off", "", "turn `jetstream` on, or remove `sinks` from this node")

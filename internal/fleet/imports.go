@@ -109,7 +109,7 @@ func (i *Import) lossText() string {
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
 	}
-	return fmt.Sprintf("the hub's stream has reached its limits or was restored, recreated or damaged, or the import was filtered, removed or damaged, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
+	return fmt.Sprintf("the hub's stream has reached its limits or was restored, recreated or damaged, or the import was filtered, removed or damaged, or the hardware was replaced, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
 }
 
 // Import returns the edge's import of a stream, or nil.

@@ -58,7 +58,7 @@ func (u *Uplink) Hooks() app.Hooks {
 		MayBeDenied: func(stored []byte) bool { return u.copies.current.Load().Stored(stored) },
 		HoldWrites:  u.holdImportWrites,
 		StartLink:   u.startLink,
-		Started:     u.upgrades.start,
+		Started:     u.started,
 		Run:         u.joinAtStart,
 		Command:     u.command,
 		CheckReload: u.upgrades.checkReload,
@@ -95,6 +95,11 @@ func (u *Uplink) command(ctx context.Context, name string, request []byte) (answ
 		return answer, err
 	}
 	return nil, app.UnknownCommand(name)
+}
+
+func (u *Uplink) started() {
+	u.startDeliverers()
+	u.upgrades.start()
 }
 
 func (u *Uplink) stop() {

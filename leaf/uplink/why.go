@@ -94,12 +94,14 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		here.Steps = append(here.Steps, admin.Step{To: "import " + im.Stream, Reached: stopped == "", Detail: cmp.Or(stopped, "passes it to the hub's stream")})
 	}
 	there, imports := why.ArrivalPath("the hub", down, arrived), u.importsOf(s, q.Subject)
-	if len(imports) > 0 && down == live.Uncovered {
+	delivered := u.deliverSteps(q.Subject)
+	if len(imports)+len(delivered) > 0 && down == live.Uncovered {
 		there.Steps = nil
 	}
 	for i := range imports {
 		there.Steps = append(there.Steps, why.ImportStep("stream "+imports[i].Stream, &imports[i], q.Subject, connected))
 	}
+	there.Steps = append(there.Steps, delivered...)
 	return []admin.Path{here, there}
 }
 

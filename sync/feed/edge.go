@@ -18,6 +18,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
@@ -69,6 +70,8 @@ type EdgeOptions struct {
 	Unsaved Removals
 	// Exports are the link's exports; see [Edge.Circles].
 	Exports []Export
+	// Deliverers learn where the hub's streams end. Only imports that deliver need them.
+	Deliverers *deliverer.Set
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
 	ServerID string
 	Log      *slog.Logger

@@ -160,7 +160,7 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 		if i < 0 {
 			delete(e.imports, name)
 		}
-		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Imports[i]) || f.priority != s.Imports[i].Priority || !s.Imports[i].Schedule.Open(time.Now())) {
+		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Imports[i]) || f.priority != s.Imports[i].Priority || f.delivers != s.Imports[i].Deliver || !s.Imports[i].Schedule.Open(time.Now())) {
 			f.end(errAgain)
 		}
 	}
@@ -223,6 +223,7 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	im, ok := listed(e.settings, f.stream)
 	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
 		e.importOf(w.Stream).feed, f.priority, w.Priority = f, im.Priority, im.Priority
+		f.delivers = im.Deliver
 	}
 	changed := e.changed
 	e.mu.Unlock()

@@ -52,6 +52,7 @@ type edgeFeed struct {
 	stream   *jetstream.Stream
 	isImport bool
 	priority plan.Priority
+	delivers bool
 
 	// These fields are set before the feed is requested from the hub.
 	link  *edgeSession
@@ -139,7 +140,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	select {
 	case f.lane = <-f.lanes:
 	case <-f.ctx.Done():
-		return context.Cause(f.ctx)
+		return f.noteRefusal(context.Cause(f.ctx))
 	}
 	t, content, err := f.read()
 	if err != nil {
@@ -155,6 +156,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
 	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
 	f.extent = g.Extent
+	if err := f.noteGrant(g); err != nil {
+		return err
+	}
 	if g.Ingests {
 		req.ReportIngests()
 	}

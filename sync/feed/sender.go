@@ -155,10 +155,10 @@ func (h *Hub) missing(req *request) error {
 	}
 	for _, bucket := range []string{"KV_" + req.Stream, "OBJ_" + req.Stream} {
 		if _, ok := h.o.Engine.StreamOf(req.Account, bucket); ok || h.o.Cluster != nil && h.o.Cluster.Leader(req.Account, bucket) != "" {
-			return frame.Errorf(frame.CodeTarget, "the hub has no stream %q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
+			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
 		}
 	}
-	return frame.Errorf(frame.CodeTarget, "the hub has no stream %q: create it there", req.Stream)
+	return frame.Errorf(frame.CodeTarget, noStream+"%q: create it there", req.Stream)
 }
 
 // confirmLeader waits until a majority has confirmed that this node leads the stream. A deposed

@@ -66,6 +66,8 @@ type HubOptions struct {
 	// RightsOf returns the rights of the invited edge that has or had a device key for which match is true.
 	// A revoked edge has empty ones. It returns nil if there is no such edge, must not block, and may be nil.
 	RightsOf func(match func(key string) bool) *plan.Rights
+	// Delivers reports whether the hub delivers a subject of pattern from that stream. It may be nil.
+	Delivers func(account, stream, pattern string) bool
 
 	without uint64 // feature bits that this end does not offer, like an older version
 }
@@ -168,7 +170,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 	counter := h.absent.CounterOf(deviceOf(id))
 	l.mqtt.leaders = h.leaders
 	l.attachMQTT(counter, &h.flights)
-	l.mqtt.retained = h.retained.Attach(s, retainedLink{l}, counter.Missed(), id.Rights, func() { h.fetchOwed(l) })
+	l.mqtt.retained = h.retained.Attach(s, retainedLink{l}, counter.Missed(), id.Name, id.Rights, func() { h.fetchOwed(l) })
 }
 
 // onNotice handles the edge's setup notices: the one that starts live traffic, and those that add
@@ -319,7 +321,7 @@ func (l *Link) judge() {
 		if e.broken == brokenOverfull && l.hasRoom() {
 			e.broken = ""
 		}
-		refused := e.broken
+		refused := cmp.Or(e.broken, l.doubled(e.Live))
 		err := l.id.Rights().CheckLive(e.Live)
 		e.narrowed = err != nil && l.inGrace(e)
 		if err == nil {

@@ -104,6 +104,7 @@ type Link struct {
 	heldAt             string                     // see farewell.Node
 	removed            []*entry                   // the latest entries that were removed, oldest first
 	lingering          []*broker.LeafSubscription // the subscriptions of removed entries; see edit.go
+	exports            []plan.Export              // at a hub, see Hub.NoteExports
 	edits              []notice                   // at a hub, the notices of an edit that is not complete
 	tallies            traffic.Tallies            // nil at an edge
 	last               uint64                     // the highest channel number given to a live subject so far

@@ -16,9 +16,9 @@ import (
 
 const headerResponse = "Nmqtt-Response"
 
-// confineResponse marks the peer's message if the peer may not use its Response Topic. A stream keeps no
+// ConfineResponse marks the peer's message if the peer may not use its Response Topic. A stream keeps no
 // reply subject, so a responder at this end would otherwise publish there for the peer.
-func (l *Link) confineResponse(hdr []byte) []byte {
+func ConfineResponse(hdr []byte, mayAim func(subj []byte) bool) []byte {
 	if !bytes.Contains(hdr, []byte(headerResponse)) {
 		return hdr
 	}
@@ -26,22 +26,29 @@ func (l *Link) confineResponse(hdr []byte) []byte {
 		if string(key) != headerResponse {
 			continue
 		}
-		if subj := responseSubject(value); subj == nil || !l.mayAim(subj) {
+		if subj := responseSubject(value); subj == nil || !mayAim(subj) {
 			return wire.WithHeader(nil, wire.WithoutHeader(nil, hdr, broker.HeaderUntrusted), broker.HeaderUntrusted, "1")
 		}
 	}
 	return hdr
 }
 
-// mayAim reports whether the peer may choose subj for a response. At an edge that takes a live entry, unless
-// a plan could add any entry.
+func (l *Link) confineResponse(hdr []byte) []byte { return ConfineResponse(hdr, l.mayAim) }
+
+// mayAim reports whether the peer may choose subj for a response.
 func (l *Link) mayAim(subj []byte) bool {
 	if l.id != nil {
 		return l.id.Rights().MayPublish(string(subj))
 	}
-	s, mapped := l.Settings(), []byte(l.account.Mapped(string(subj)))
+	return HubMayAim(l.Settings(), l.copies(), l.account, subj)
+}
+
+// HubMayAim reports whether the hub may choose subj for a response at an edge. That takes a live entry, unless a plan
+// could add any entry.
+func HubMayAim(s *plan.Settings, copies *plan.Copies, acc *broker.Account, subj []byte) bool {
+	mapped := []byte(acc.Mapped(string(subj)))
 	return s.Unrestricted || slices.ContainsFunc(s.Live, func(e plan.Live) bool {
-		return plan.Matches(e.Subject(), subj) && !s.Withholds(e, mapped) && (!s.Limits(e) || !l.copies().LeadsToDenied(mapped))
+		return plan.Matches(e.Subject(), subj) && !s.Withholds(e, mapped) && (!s.Limits(e) || !copies.LeadsToDenied(mapped))
 	})
 }
 

@@ -95,7 +95,7 @@ func (i Import) Validate() error {
 			return err
 		}
 	}
-	return errors.Join(i.Priority.validate(), i.Schedule.validate())
+	return errors.Join(i.Priority.validate(), i.Schedule.validate(), i.validateDelivery())
 }
 
 // Conflicts reports whether both imports name the same stream.

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -109,7 +110,7 @@ func Merge(own *Local, p *Plan) *Settings {
 			permitted(l.String(), "the edge's account has a remote in `leafnodes`, so messages could circle or arrive twice")
 			continue
 		}
-		if !slices.Contains(own.Live, l) && permitted(l.String(), own.denies(l.Subject(), Overlaps)) && permitted(l.String(), conflict(l, own.Live)) {
+		if !slices.Contains(own.Live, l) && permitted(l.String(), own.denies(l.Subject(), Overlaps)) && permitted(l.String(), cmp.Or(conflict(l, own.Live), own.doubles(l))) {
 			s.Live, s.PlannedLive = append(s.Live, l), append(s.PlannedLive, l)
 		}
 	}

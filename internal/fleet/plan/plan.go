@@ -131,6 +131,9 @@ func (p *Plan) Validate() error {
 			}
 		}
 	}
+	if err := CheckDeliveries(p.Imports, p.Live...); err != nil {
+		return err
+	}
 	if len(p.Encode()) > MaxSize {
 		return errTooLarge
 	}

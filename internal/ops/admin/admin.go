@@ -25,6 +25,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
+	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/protocol/network"
 	"petiole/storage/vfs"
 	"petiole/sync/feed"
@@ -89,6 +90,8 @@ type Status struct {
 	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
 	// Sinks describes the tables and directories into which a hub writes streams.
 	Sinks []fleet.Sink `json:"sinks,omitempty"`
+	// Deliver describes the streams and imports whose messages reach subscribers.
+	Deliver []deliverer.Status `json:"deliver,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

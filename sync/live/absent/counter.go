@@ -127,6 +127,9 @@ func (a *Counter) start(acc *broker.Account, peer Record, l Link) {
 			if l != nil && l.Holds() {
 				return
 			}
+			if from := m.StoredFrom(); from.Hub || edge != nil && from.Edge == edge.Name { // it would not return
+				return
+			}
 			t := in.Tally
 			if edge == nil {
 				t = a.tallyFor(m.Subject)

@@ -58,8 +58,8 @@ func (h *Hub) Save() error { return h.topics.save(true) }
 
 // Attach registers a Sync with an edge's session. rights returns the edge's present rights. The Sync calls
 // prepare before its first request, and that may block. Attach returns nil if the hub has no store.
-func (h *Hub) Attach(s *session.Session, l Link, missed *Missed, rights func() *plan.Rights, prepare func()) *Sync {
-	return attach(&Sync{s: s, l: l, log: h.o.Log, store: h.o.Store, hub: h, missed: missed.topics, edgeRights: rights, prepare: prepare})
+func (h *Hub) Attach(s *session.Session, l Link, missed *Missed, name string, rights func() *plan.Rights, prepare func()) *Sync {
+	return attach(&Sync{s: s, l: l, log: h.o.Log, store: h.o.Store, hub: h, missed: missed.topics, edgeName: name, edgeRights: rights, prepare: prepare})
 }
 
 // dateAfter is how long date waits for further clearings. It usually ends before they are saved.

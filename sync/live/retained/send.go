@@ -397,12 +397,12 @@ func (r *Sync) offer(f *flow, list []string, open map[string]change, first bool)
 		return context.Cause(r.s.Context())
 	}
 	type value struct {
-		hash, version    uint64
-		fromHub, expires bool
+		hash, version     uint64
+		fromPeer, expires bool
 	}
 	have := map[string]value{}
 	if err := r.each(f.local(list), func(m *mqttsession.RetainedMessage) error {
-		have[m.Subject[len(f.LocalPrefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromHub(m), expires(&m.Message)}
+		have[m.Subject[len(f.LocalPrefix):]] = value{hashOf(&m.Message), versionOf(m), r.isFromPeer(m), expires(&m.Message)}
 		return nil
 	}); err != nil {
 		return err
@@ -447,7 +447,7 @@ func (r *Sync) offer(f *flow, list []string, open map[string]change, first bool)
 		} else if mode == modeNew && v.expires {
 			mode = modeExpiring
 		}
-		if v.fromHub {
+		if v.fromPeer {
 			settle(topic, cleared, 0)
 			continue
 		}
@@ -544,7 +544,7 @@ func (r *Sync) sendValues(f *flow, wanted map[string]int, open map[string]change
 	}
 	if err := r.each(f.local(slices.Collect(maps.Keys(wanted))), func(m *mqttsession.RetainedMessage) error {
 		topic := m.Subject[len(f.LocalPrefix):]
-		if r.isFromHub(m) { // it has come since the offer
+		if r.isFromPeer(m) { // it has come since the offer
 			delete(wanted, topic)
 			settle(topic, cleared, 0)
 			return nil

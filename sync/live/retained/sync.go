@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
@@ -32,8 +33,9 @@ type Sync struct {
 	edge  *Edge
 	known *knownTopics
 
-	// These fields are nil at an edge; see [Hub.Attach].
+	// These fields are empty at an edge; see [Hub.Attach].
 	hub        *Hub
+	edgeName   string
 	edgeRights func() *plan.Rights
 	prepare    func()
 
@@ -294,8 +296,13 @@ func (r *Sync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) e
 	return nil
 }
 
-// isFromHub reports whether an edge's value has come down. Such a value never goes up again.
-func (r *Sync) isFromHub(m *mqttsession.RetainedMessage) bool {
+// isFromPeer reports whether a value has come down to this edge, or the hub has delivered it from this edge's export.
+// Such a value never goes back.
+func (r *Sync) isFromPeer(m *mqttsession.RetainedMessage) bool {
+	if r.known == nil {
+		edge, exported := wire.HeaderValue(m.Header, command.HeaderEdge)
+		return exported && string(edge) == r.edgeName
+	}
 	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
-	return marked && r.known != nil
+	return marked
 }

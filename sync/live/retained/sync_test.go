@@ -50,7 +50,7 @@ func TestHubAnswersOffers(t *testing.T) {
 		h := NewHub(HubOptions{Store: values{{Message: ours, Place: 5}}, Log: discard, Stopped: func() bool { return false }})
 		h.AddClearing(acc.Name(), "cleared")
 		g := gate{leaf: acc.NewLeaf(broker.LeafOptions{})}
-		r := h.Attach(parttest.Session(t, io.Discard), g, NewMissed(nil, "", ""), nil, nil)
+		r := h.Attach(parttest.Session(t, io.Discard), g, NewMissed(nil, "", ""), "", nil, nil)
 		for _, c := range []struct {
 			topic       string
 			mode        byte

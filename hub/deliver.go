@@ -1,0 +1,170 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/retry"
+	"petiole/internal/subject"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/live"
+	"petiole/sync/transfer"
+)
+
+// deliverVersion is the version of the cluster protocol that introduced `deliver`. An older node would store a delivered
+// message in its streams, and send it back to its edge.
+const deliverVersion = 5
+
+// reviewExportsEvery is how often a hub with `deliver` compares the edges' live entries with their reported exports.
+const reviewExportsEvery = 5 * time.Second
+
+// deliveries applies a node's `deliver`. The node's lock orders its calls.
+type deliveries struct {
+	node    *app.Node
+	stopped bool
+	cancel  context.CancelFunc // ends reviewExports; nil until that runs
+	running sync.WaitGroup
+}
+
+func (d *deliveries) apply() {
+	n := d.node
+	if n.Engine == nil || d.stopped {
+		return
+	}
+	var specs []deliverer.Spec
+	for _, c := range n.Config().Deliver {
+		specs = append(specs, deliverSpec(n, c))
+	}
+	n.Deliverers.Apply(specs)
+	if len(specs) > 0 && d.cancel == nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		d.cancel = cancel
+		d.running.Go(func() { d.reviewExports(ctx) })
+	}
+}
+
+func (d *deliveries) reviewExports(ctx context.Context) {
+	for retry.Sleep(ctx, reviewExportsEvery) {
+		if e, ok := d.node.Edges().(edgeServer); ok {
+			e.live.NoteExports(e.Hub.Fleet(time.Now()))
+		}
+	}
+}
+
+func (d *deliveries) stop() {
+	if d.stopped = true; d.cancel != nil {
+		d.cancel()
+	}
+	d.running.Wait()
+}
+
+func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
+	spec := deliverer.Spec{
+		Stream: broker.StreamID{Account: cmp.Or(c.Account, accounts.Global), Name: c.Stream}, Subjects: c.Subjects,
+		Check: func(cfg *api.StreamConfig) error { return checkDelivery(n, c, cfg) },
+		// The right to export is no right to make the hub's clients publish.
+		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
+		Misdated: (&edgeClocks{node: n, account: c.Account}).misdated,
+	}
+	if member := clusterNode(n); member != nil {
+		spec.AskNodes = func(ctx context.Context, q *deliverer.Query) ([]deliverer.Answer, error) {
+			return askRoom(ctx, member, q)
+		}
+	}
+	return spec
+}
+
+func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error {
+	const twice = "so subscribers would get two copies"
+	switch {
+	case subject.AnyOverlap(cfg.Subjects, c.Subjects):
+		return fmt.Errorf("it captures the delivered subjects itself, %s: give it other subjects, because exports need none", twice)
+	case cfg.RePublish != nil && subject.AnyOverlap([]string{cfg.RePublish.Destination}, c.Subjects):
+		return fmt.Errorf("it republishes on the delivered subjects, %s: remove its republish", twice)
+	}
+	if member := clusterNode(n); member != nil {
+		return member.Cluster.State().Require(deliverVersion)
+	}
+	return nil
+}
+
+// checkImportDeliveries refuses the imports of a plan that the edge would not deliver.
+func (e edgeServer) checkImportDeliveries(r *devices.Rights) error {
+	for _, im := range r.Imports {
+		cfg := streamConfig(e.node, cmp.Or(r.Account, accounts.Global), im.Stream)
+		if !im.Deliver || cfg == nil {
+			continue
+		}
+		if cfg.Storage == api.MemoryStorage {
+			return usage("the memory stream %s loses its messages at a restart, so it cannot be delivered; create it with file storage", im.Stream)
+		}
+		if err := im.CheckDelivery(cfg.Subjects, r.Live); err != nil {
+			return usage("%v", err)
+		}
+	}
+	return nil
+}
+
+// answerableSink opens a delivered export once live messages can reach its edge. A subscriber may answer the first message
+// of a backlog at once, as a Sparkplug host asks for a rebirth.
+type answerableSink struct {
+	transfer.Sink
+	node *app.Node
+	live *live.Hub
+}
+
+// answerableWithin limits that wait.
+const answerableWithin = 3 * time.Second
+
+// Open implements [transfer.Sink].
+func (s answerableSink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+	if s.node.Config().Deliver.Overlaps(id.Account, o.To, ">") {
+		ctx, cancel := context.WithTimeout(ctx, answerableWithin)
+		defer cancel()
+		s.live.AwaitInterest(ctx, id)
+		if member := clusterNode(s.node); member != nil {
+			_ = member.Mesh.Settle(ctx) // a silent node must not stop the export
+		}
+	}
+	return s.Sink.Open(ctx, id, o)
+}
+
+// edgeClocks judges the timestamps of an account's edges for one deliverer.
+type edgeClocks struct {
+	node    *app.Node
+	account string
+	asked   time.Time
+	wrong   map[string]bool // by the edge's name
+}
+
+// misdated is [deliverer.Spec.Misdated].
+func (c *edgeClocks) misdated(edge string, stamped time.Time) bool {
+	if time.Since(c.asked) > time.Second {
+		report, _ := c.node.Fleet()
+		c.asked, c.wrong = time.Now(), map[string]bool{}
+		for i := range report.Edges {
+			if e := &report.Edges[i]; e.Account == c.account && e.Conditions.Has(health.ClockWrong, health.HubClockWrong) {
+				c.wrong[e.Name] = true
+			}
+		}
+	}
+	var invited devices.Device // stays zero for an edge with a login
+	if member := clusterNode(c.node); member != nil {
+		invited, _ = member.Edges.Devices.Device(edge)
+	} else if e, ok := c.node.Edges().(edgeServer); ok {
+		invited, _ = e.invited.Device(edge)
+	}
+	return c.wrong[edge] || stamped.Before(invited.Joined)
+}

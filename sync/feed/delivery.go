@@ -1,0 +1,30 @@
+package feed
+
+import (
+	"strings"
+
+	"petiole/internal/broker"
+)
+
+// noStream begins the hub's refusal of a stream that does not exist. No release has a code for that alone.
+const noStream = "the hub has no stream "
+
+// noteGrant tells the deliverer of an import where the hub's stream ends.
+func (f *edgeFeed) noteGrant(g *grant) error {
+	if !f.delivers {
+		return nil
+	}
+	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored)
+}
+
+// noteRefusal tells it that the hub lacks the stream, if err says so. It returns err.
+func (f *edgeFeed) noteRefusal(err error) error {
+	if f.delivers && strings.Contains(err.Error(), noStream) {
+		f.edge.o.Deliverers.Absent(f.streamID())
+	}
+	return err
+}
+
+func (f *edgeFeed) streamID() broker.StreamID {
+	return broker.StreamID{Account: f.stream.Account(), Name: f.req.Config.Name}
+}

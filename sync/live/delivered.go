@@ -1,0 +1,89 @@
+package live
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/retry"
+	"petiole/internal/subject"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+)
+
+// This file fits an edge's live entries to the exports that its hub delivers.
+
+// NoteExports takes the exports that connected edges have reported. The hub knows those of an edge's own file in no other way.
+func (h *Hub) NoteExports(edges []fleet.Edge) {
+	reported := map[string][]plan.Export{}
+	for i := range edges {
+		for _, x := range edges[i].Exports {
+			if !x.Retired && !x.Inferred && x.Reduce == "" {
+				reported[edges[i].ID] = append(reported[edges[i].ID], plan.Export{Subjects: x.Subjects, To: x.To})
+			}
+		}
+	}
+	same := func(a, b plan.Export) bool { return a.To == b.To && slices.Equal(a.Subjects, b.Subjects) }
+	for _, l := range h.all() {
+		l.work.Lock()
+		if now := reported[l.id.EdgeID]; !slices.EqualFunc(now, l.exports, same) {
+			l.exports = now
+			l.refresh()
+		}
+		l.work.Unlock()
+	}
+}
+
+// doubled returns the reason to refuse an entry, or "". The caller holds l.work.
+func (l *Link) doubled(e plan.Live) string {
+	if l.hub.o.Delivers == nil || !e.IsUp() {
+		return ""
+	}
+	var planned []plan.Export
+	if g := l.id.Grant(); g != nil && g.Plan != nil {
+		planned = g.Plan.Exports
+	}
+	exports := slices.Clone(planned)
+	for _, x := range l.exports {
+		if l.id.MayWrite(x.To) && !slices.ContainsFunc(planned, func(p plan.Export) bool { return p.To == x.To }) {
+			x.Prefix = e.Prefix // reports name none
+			exports = append(exports, x)
+		}
+	}
+	for _, x := range exports {
+		if x.Prefix != e.Prefix || plan.Summarises(x.Reduce) {
+			continue
+		}
+		if len(x.Subjects) == 0 { // only the edge knows the subjects of a whole stream
+			x.Subjects = []string{">"}
+		}
+		for _, both := range subject.Intersection(x.Subjects, []string{e.Up}) {
+			if !subject.Within(both, x.Except) && l.hub.o.Delivers(l.id.Account, x.To, e.ToHub(both)) {
+				return fmt.Sprintf("the hub delivers %s from the export to %s, so subscribers would get two copies; remove the entry, or narrow it", e.ToHub(both), x.To)
+			}
+		}
+	}
+	return ""
+}
+
+// AwaitInterest waits until the hub knows an edge's subscriptions on the entries that lead to it, or ctx ends.
+func (h *Hub) AwaitInterest(ctx context.Context, id *auth.Identity) {
+	for !h.knowsInterest(id) && retry.Sleep(ctx, 10*time.Millisecond) {
+	}
+}
+
+func (h *Hub) knowsInterest(id *auth.Identity) bool {
+	h.mu.Lock()
+	l := h.links[id]
+	h.mu.Unlock()
+	if l == nil || !l.s.Has(frame.FeatureLive) {
+		return l != nil
+	}
+	l.work.Lock()
+	defer l.work.Unlock()
+	g := id.Grant()
+	return l.knowsInterest() && (len(l.entries) > 0 || g == nil || g.Plan == nil || len(g.Plan.Live) == 0)
+}
