@@ -164,6 +164,9 @@ var invented = []bug{
 	failing("uncheckedtag", "sync/live", "TestAcknowledgementTags"),
 	failing("statusfromlink", "sync/live", "TestLinkNeverSaysNoResponders"),
 	failing("seennotimer", "sync/live", "TestBulkOnAFastLine"),
+	failing("delivernoreceipt", "test/site/deliver", "TestLaw"),
+	failing("delivernoproducer", "test/site/deliver", "TestLaw"),
+	failing("deliveroneproducer", "test/site/deliver", "TestLaw"),
 }
 
 // failing returns a mutant that must make the given Go test fail. The test is run repeatedly,
