@@ -51,6 +51,7 @@ rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
 rig sinks 240 -rounds 1 -cases kills,hub,database,gaps "${programs[@]}" # go test has the like of the others
+rig story 400 "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 

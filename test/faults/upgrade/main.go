@@ -17,6 +17,8 @@
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
 // upgrades three nodes of that release one by one: they serve MQTT only when all are new.
 //
+// "0.2 commands" to "0.4 commands" compare what a script sees of both hubs, and start a fleet file from the old registry.
+//
 // The case "rules" starts from the last release without rules. It mixes old and new programs around an
 // export with a rule, and searches the hub's store for the readings after each step.
 //
@@ -81,6 +83,9 @@ func allCases() (list []testCase) {
 		{"rules", v03.release(), func(ctx context.Context, s setup) error { return runRules(ctx, s.old.Programs, s.now, s.dir) }},
 		{"compression", v03.release(), func(ctx context.Context, s setup) error { return runCompression(ctx, s.old.Programs, s.now, s.dir) }},
 	}...)
+	for _, r := range releases[1:] {
+		list = append(list, testCase{r.version.String() + " commands", r, runCommands})
+	}
 	for _, w := range ways {
 		list = append(list, testCase{latest.String() + " " + w.name, latest.release(), w.run})
 	}
