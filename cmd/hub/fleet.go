@@ -64,6 +64,7 @@ type fleetCall struct {
 	*cli.Flags
 	req    hub.FleetRequest
 	result hub.FleetResult
+	asked  bool // a person has seen the change
 }
 
 func fleetDiffCommand(f *cli.Flags) *cobra.Command {
@@ -147,7 +148,10 @@ func (c *fleetCall) send(cmd *cobra.Command, command string) error {
 	if wantsJSON(cmd) {
 		return cli.WriteJSON(cmd.OutOrStdout(), c.result)
 	}
-	writeFleetResult(cmd.OutOrStdout(), &c.result)
+	if !c.asked || !c.result.Done {
+		writeFleetResult(cmd.OutOrStdout(), &c.result)
+	}
+	writeFleetCounts(cmd.OutOrStdout(), &c.result)
 	return nil
 }
 
@@ -164,7 +168,7 @@ func (c *fleetCall) change(cmd *cobra.Command, command, dryRun string) error {
 	case c.req.Yes || wantsJSON(cmd) || !atTerminal() || !confirmed(cmd):
 		return errors.New("nothing is changed: if you mean the harm, add --yes")
 	}
-	c.req.Yes, c.req.Step, c.result = true, c.result.Undoes, hub.FleetResult{}
+	c.asked, c.req.Yes, c.req.Step, c.result = true, true, c.result.Undoes, hub.FleetResult{}
 	return c.change(cmd, command, dryRun)
 }
 
@@ -175,13 +179,18 @@ func confirmed(cmd *cobra.Command) bool {
 	return answer == "y" || answer == "yes"
 }
 
+// maxListed is how many edges a remark names.
+const maxListed = 12
+
 func writeFleetResult(out io.Writer, r *hub.FleetResult) {
 	if r.Undoes != nil {
 		fmt.Fprintln(out, "undo of the", r.Undoes)
 	}
 	writeChanges(out, r.Changes)
 	remarks := func(kind string, list []change.Summary) {
-		writeSome(out, list, func(s change.Summary) { cli.WriteLines(out, kind+" "+change.Names(s.Edges)+": ", s.Lines) })
+		writeSome(out, list, func(s change.Summary) {
+			cli.WriteLines(out, kind+" "+change.NamesUpTo(maxListed, s.Edges)+": ", s.Lines)
+		})
 	}
 	if len(r.Unmatched) > 0 {
 		remarks("unmatched", []change.Summary{{Edges: r.Unmatched, Lines: []string{"in no group, and left alone"}}})
@@ -191,7 +200,10 @@ func writeFleetResult(out io.Writer, r *hub.FleetResult) {
 	cli.WriteLines(out, "", r.Warnings[:min(len(r.Warnings), maxKinds)])
 	writeHarms(out, "", r.Harms)
 	remarks("refused for", r.Refusals)
+}
 
+// writeFleetCounts prints nothing for a diff without a change.
+func writeFleetCounts(out io.Writer, r *hub.FleetResult) {
 	changed := map[string]bool{}
 	for _, s := range r.Changes {
 		for _, name := range s.Edges {

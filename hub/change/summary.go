@@ -100,8 +100,10 @@ func Summarise(single []Summary) []Summary {
 }
 
 // Names returns "leeds, york", or "12 edges (bath, ely, hull, ...)".
-func Names(edges []string) string {
-	const most = 3
+func Names(edges []string) string { return NamesUpTo(3, edges) }
+
+// NamesUpTo is [Names] with another limit.
+func NamesUpTo(most int, edges []string) string {
 	if len(edges) <= most {
 		return strings.Join(edges, ", ")
 	}

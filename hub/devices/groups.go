@@ -77,12 +77,16 @@ func (t *Target) Verbatim() bool {
 // For returns the rights that the group gives a target. It keeps the target's spelling of what does not change.
 // word is [Target.Word], or a new token.
 func (g *Group) For(t *Target, word string) (next Rights, err error) {
+	has := t.Meaning()
+	if plan.HasPlaceholder(has) && g.Meaning() == has { // release 0.2 took {name} literally
+		return t.Rights, nil
+	}
 	if word == t.Name && t.Verbatim() {
 		next, err = g.ExpandVerbatim(word)
 	} else {
 		next, err = g.Expand(word)
 	}
-	if err != nil || next.Meaning() == t.Meaning() {
+	if err != nil || next.Meaning() == has {
 		return t.Rights, err
 	}
 	for i := range next.Exports {

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input/lazyregexp"
 )
 
 // Group is one group of a fleet file. Its texts may have {name} and {n}.
@@ -29,6 +30,9 @@ const maxFleetFile = 2 << 20
 
 const acceptsGroups = `a list of { edges: ["store-*"], exports: [...], ... }`
 
+// pastedBlank matches a no-break space outside quotes and comments.
+var pastedBlank = lazyregexp.New(`^(?:[^#"]|"[^"]*")*\x{a0}`)
+
 // LoadFleet reads a fleet file. Every error is an *[Error].
 func LoadFleet(path string) (groups []Group, warnings []*Problem, _ error) {
 	text, problem := readFleetFile(path)
@@ -37,6 +41,9 @@ func LoadFleet(path string) (groups []Group, warnings []*Problem, _ error) {
 		tree, problem = parse(path, text)
 	}
 	if problem != nil {
+		if line, _ := findLine(problem.File, problem.Line, pastedBlank()); line > 0 {
+			problem.Line, problem.What, problem.Remedy = line, "the line has a no-break space, as pasted text may", "replace it with a blank"
+		}
 		return nil, nil, &Error{Problems: []*Problem{problem}}
 	}
 	d, top := &decoder{program: Edge, placeholders: true}, value{raw: tree, file: path}
