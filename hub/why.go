@@ -143,7 +143,7 @@ func (e edgeServer) whyInAccount(q admin.WhyRequest, subj string, known []fleet.
 func pausedExports(edge *fleet.Edge, subj string) (steps []admin.Step) {
 	for i := range edge.Exports {
 		x := &edge.Exports[i]
-		if len(x.Subjects) > 0 && !mayExport(x.Subjects, subj) { // only the edge knows the subjects of an exported stream
+		if len(x.Subjects) > 0 && !mayExport(x.Set(), subj) { // only the edge knows the subjects of an exported stream
 			continue
 		}
 		label := cmp.Or(strings.Join(x.Subjects, " "), x.Stream)

@@ -2,7 +2,6 @@ package hub
 
 import (
 	"path"
-	"slices"
 	"strings"
 
 	"petiole/internal/broker"
@@ -21,15 +20,15 @@ import (
 // sure, the export is one of a whole stream, whose subjects only the edge knows.
 func exportOf(exports []fleet.Export, subj string) (x *fleet.Export, sure bool) {
 	for i := range exports {
-		subjects := exports[i].Subjects
+		set := exports[i].Set()
 		// The name of a stream in a named account has the form ACCOUNT/STREAM.
-		if bucket, ok := strings.CutPrefix(path.Base(exports[i].Stream), plan.BucketPrefix); ok && len(subjects) == 0 {
-			subjects = []string{"$KV." + bucket + ".>"}
+		if bucket, ok := strings.CutPrefix(path.Base(exports[i].Stream), plan.BucketPrefix); ok && len(set.Subjects) == 0 {
+			set = subject.SetOf("$KV." + bucket + ".>")
 		}
-		if slices.ContainsFunc(subjects, func(pattern string) bool { return subject.Matches(pattern, subj) }) {
+		if subject.In(set, subj) {
 			return &exports[i], true
 		}
-		if len(subjects) == 0 && x == nil && path.Base(exports[i].Stream) != plan.ReducedStream(exports[i].To) {
+		if len(set.Subjects) == 0 && x == nil && path.Base(exports[i].Stream) != plan.ReducedStream(exports[i].To) {
 			x = &exports[i]
 		}
 	}

@@ -19,7 +19,7 @@ func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, d
 	chosen := map[string]fleet.Export{} // by stream; one that works, if there is any
 	for i := range known {
 		for _, x := range known[i].Exports {
-			if known[i].Account != q.Account || x.Retired || !mayExport(x.Subjects, q.Subject) {
+			if known[i].Account != q.Account || x.Retired || !mayExport(x.Set(), q.Subject) {
 				continue
 			}
 			if other, ok := chosen[x.Target()]; !ok || other.Error != "" {
@@ -61,11 +61,11 @@ func subscriberSteps(delivered []deliverer.Status, stream string, q admin.WhyReq
 	return []admin.Step{{To: "subscribers", Detail: detail}}
 }
 
-// mayExport reports whether one of an export's patterns matches subj, or what follows a prefix in it.
+// mayExport reports whether an export's set has subj, or what follows a prefix in it.
 // Reports do not name an export's prefix.
-func mayExport(patterns []string, subj string) bool {
+func mayExport(set subject.Set, subj string) bool {
 	for more := true; more; _, subj, more = strings.Cut(subj, ".") {
-		if slices.ContainsFunc(patterns, func(p string) bool { return subject.Matches(p, subj) }) {
+		if subject.In(set, subj) {
 			return true
 		}
 	}

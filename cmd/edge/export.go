@@ -12,7 +12,6 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/sync/transfer"
 )
@@ -57,10 +56,16 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	return "-"
 }
 
-// ledgerNote appends the causes of losses and the number of refused messages to an export's note.
-// The LOST column shows only the total.
-func ledgerNote(note string, l *fleet.Ledger) string {
-	parts := l.Details()
+// withDetails appends to an export's note the causes of losses, the number of refused messages, and the
+// settings that have no column.
+func withDetails(note string, e *transfer.ExportStatus) string {
+	parts := e.Ledger.Details()
+	if len(e.Except) > 0 {
+		parts = append(parts, "except "+strings.Join(e.Except, " "))
+	}
+	if e.Duplicates != nil {
+		parts = append(parts, e.Duplicates.String())
+	}
 	if note != "-" || len(parts) == 0 {
 		parts = slices.Insert(parts, 0, note)
 	}
@@ -113,7 +118,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 				if e.LagMsgs > 0 {
 					oldest = e.LagAge.Round(time.Second).String()
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), e.LastText(time.Now()), ledgerNote(exportNote(&st, &e), &e.Ledger))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), e.LastText(time.Now()), withDetails(exportNote(&st, &e), &e))
 			}
 			return w.Flush()
 		},

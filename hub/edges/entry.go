@@ -239,7 +239,7 @@ func alike(a, b fleet.Export) bool {
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
 		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
 		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
-		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && slices.Equal(a.Subjects, b.Subjects)
+		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Set().Equal(b.Set())
 }
 
 // sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,

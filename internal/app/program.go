@@ -71,7 +71,7 @@ type Hooks struct {
 	// RemoteRoles lists the commands that the HTTP listener takes, each with the lowest role that may send it.
 	RemoteRoles map[string]admin.Role
 	// CheckReload may refuse a valid configuration file before a reload applies it.
-	CheckReload func() error
+	CheckReload func(next *config.Config) error
 	// Reloaded runs after each reload, also if the node has refused its file.
 	Reloaded func()
 	// Stop runs at a stop, after the last change of the configuration.

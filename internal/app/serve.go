@@ -319,7 +319,7 @@ func (n *Node) reloadWithResult(load func() (*config.Config, error)) (*ReloadRes
 	defer n.changing.Unlock()
 	next, err := loadInTime(load)
 	if err == nil && n.hooks.CheckReload != nil {
-		err = n.hooks.CheckReload()
+		err = n.hooks.CheckReload(next)
 	}
 	var changed []string
 	if err == nil {

@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/access/callout"
 	"petiole/internal/subject"
@@ -16,8 +17,9 @@ type Expectation struct {
 	stream string
 	queue  bool
 	atHub  bool
-	reason string         // see Lack.Reason
-	remote *remoteCapture // nil unless the stream is in another cluster
+	reason string                   // see Lack.Reason
+	remote *remoteCapture           // nil unless the stream is in another cluster
+	except atomic.Pointer[[]string] // see Select
 
 	mu       sync.Mutex
 	subjects []string
@@ -58,6 +60,18 @@ func (x *Expectation) Set(subjects []string) {
 	x.subjects = subjects
 }
 
+// Select is [Expectation.Set] for subjects with exceptions.
+func (x *Expectation) Select(set subject.Set) {
+	x.except.Store(&set.Except)
+	x.Set(set.Subjects)
+}
+
+// leavesOut reports whether subj is one of the exceptions.
+func (x *Expectation) leavesOut(subj []byte) bool {
+	except := x.except.Load()
+	return except != nil && subject.MatchesAny(*except, subj)
+}
+
 // places returns the index entries for the subjects that are not in the sorted list except.
 func (x *Expectation) places(subjects, except []string) (list []subject.Place[*Expectation]) {
 	for _, s := range subjects {
@@ -80,7 +94,7 @@ func (a *Account) checkExpected(m *message, queueServed bool) {
 	index.MatchBytes(m.to, &found)
 	for _, named := range [...]bool{true, false} { // a stream's name explains more than an export does
 		for _, x := range found.Plain {
-			if x.remote != nil || named != (x.stream != "") || x.queue && queueServed {
+			if x.remote != nil || named != (x.stream != "") || x.queue && queueServed || x.leavesOut(m.to) {
 				continue
 			}
 			t := target{stream: StreamID{a.name, x.stream}}

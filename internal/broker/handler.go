@@ -130,11 +130,7 @@ func (a *Account) rehandle(subs []*Subscription, subjects []string, queue string
 			in = append(in, subject.Place[destination]{Subject: subj, Queue: queue, V: s})
 		}
 	}
-	a.index.Exchange(out, in)
-	a.own.Add(int64(len(in) - len(out)))
-	for _, p := range append(out, in...) {
-		a.changed(p.Subject, true)
-	}
+	a.exchange(out, in)
 	return now, nil
 }
 

@@ -140,5 +140,5 @@ func (a *Account) expectsStream(subj []byte) bool {
 	if index := a.expected.Load(); index != nil {
 		index.MatchBytes(subj, &found)
 	}
-	return slices.ContainsFunc(found.Plain, func(x *Expectation) bool { return !x.queue })
+	return slices.ContainsFunc(found.Plain, func(x *Expectation) bool { return !x.queue && !x.leavesOut(subj) })
 }

@@ -1,12 +1,37 @@
 package broker
 
-// Replace atomically replaces the handler registrations in subs with new ones that pass the given
-// subjects to h. Unlike [Account.Rehandle] it reuses none of the old registrations, because they
-// may have another handler. Each message is handled exactly once.
-func (a *Account) Replace(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
-	var term uint64 // use a new term, because rehandle reuses registrations whose term is the same
-	for _, sub := range subs {
-		term = max(term, sub.term+1)
+import "petiole/internal/subject"
+
+// StreamHandler is the handler of a stream, with its subjects. They must be valid.
+type StreamHandler struct {
+	Subjects []string
+	Handler  Handler
+}
+
+// Replace atomically replaces the registrations in old with those of the streams, and returns the new
+// ones of each stream. Unlike [Account.Rehandle] it reuses none, because they may have another handler.
+// A message reaches either the old handlers or the new ones.
+func (a *Account) Replace(old []*Subscription, streams ...StreamHandler) [][]*Subscription {
+	subs := make([][]*Subscription, len(streams))
+	var out, in []subject.Place[destination]
+	for _, sub := range old {
+		out = append(out, subject.Place[destination]{Subject: sub.subject, Queue: sub.queue, V: sub})
 	}
-	return a.rehandle(subs, subjects, "", term, h)
+	for i, s := range streams {
+		for _, subj := range s.Subjects {
+			sub := &Subscription{place: place{acc: a, subject: subj}, handler: s.Handler, forStream: true}
+			subs[i], in = append(subs[i], sub), append(in, subject.Place[destination]{Subject: subj, V: sub})
+		}
+	}
+	a.exchange(out, in)
+	return subs
+}
+
+// exchange removes and adds registrations of handlers in one step.
+func (a *Account) exchange(out, in []subject.Place[destination]) {
+	a.index.Exchange(out, in)
+	a.own.Add(int64(len(in) - len(out)))
+	for _, p := range append(out, in...) {
+		a.changed(p.Subject, true)
+	}
 }

@@ -287,6 +287,9 @@ func toAccount(name string) string {
 // exportText describes the state of an export in one line.
 func exportText(e *transfer.ExportStatus, now time.Time) string {
 	text := "to " + e.To
+	if len(e.Except) > 0 {
+		text = "except " + strings.Join(e.Except, " ") + " " + text
+	}
 	if len(e.Subjects) > 0 && e.Stream != "" {
 		text += " by stream " + e.Stream
 	}

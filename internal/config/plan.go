@@ -262,7 +262,8 @@ func (c *Config) DenyLimits(account string, to []byte) bool {
 		return false
 	}
 	takes := func(e Export) bool {
-		return cmp.Or(e.Account, accounts.Global) == account && subject.In(e.Set(), to)
+		// to may be an export's own pattern, which an exception such as "a.*" must not hide.
+		return cmp.Or(e.Account, accounts.Global) == account && subject.MatchesAny(e.Subjects, to) && !subject.Within(string(to), e.Except)
 	}
 	own, _ := c.Own()
 	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes)

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
+	"petiole/internal/subject"
 )
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.
@@ -208,6 +209,7 @@ type Link struct {
 type Export struct {
 	Stream   string   `json:"stream"`             // the stream at the edge
 	Subjects []string `json:"subjects,omitempty"` // set if the export selects by subject
+	Except   []string `json:"except,omitempty"`   // the parts of Subjects that it leaves out
 	To       string   `json:"to"`                 // the stream at the hub
 	Reduce   string   `json:"reduce,omitempty"`   // the rule, if [Export.Raw]
 
@@ -274,6 +276,9 @@ type Export struct {
 	// report. It may include resent messages that the report still counts as lost.
 	SinceReport uint64 `json:"-"`
 }
+
+// Set returns the subjects that the export selects. It is empty for the export of a stream.
+func (x *Export) Set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
 
 // Disk describes the file system of an edge's store.
 type Disk struct {

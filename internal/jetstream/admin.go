@@ -155,7 +155,7 @@ func (a *admin) tryCreate(acc *tenant.Account, name string, cfg *api.StreamConfi
 
 // checkOverlap refuses subjects that overlap those of another stream in the account.
 func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
-	if !a.subjects.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Subjects) {
+	if !a.subjects.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Intake()) {
 		return api.ErrStreamSubjectOverlap
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -63,10 +64,13 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 	}
 	d.Refuses = true
 	acc := a.accounts.Get(d.ID().Account)
-	for _, subj := range d.Record.Config.Subjects {
+	intake := d.Record.Config.Intake()
+	for _, subj := range intake.Subjects {
 		sub, err := acc.Handle(subj, func(m *broker.Msg) {
 			switch {
 			case string(m.Subject) == callout.Subject: // ignore auth callout requests, which no stream stores; see [broker.Account.Rehandle]
+				m.Decline()
+			case subject.MatchesAny(intake.Except, m.Target()):
 				m.Decline()
 			case !m.Capture(d.Record.Name, true, func(m *broker.Msg) (bool, bool) { return a.isExported(d.ID(), m.Subject) }):
 			default:

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/imports"
+	"petiole/internal/subject"
 )
 
 // This file connects package imports to the engine.
@@ -45,7 +46,7 @@ func (a importStreams) All(yield func(imports.Stream) bool) {
 	}
 }
 
-func (a importStreams) Subjects(yield func(catalog.ID, []string) bool) { a.streams.subjects(yield) }
+func (a importStreams) Subjects(yield func(catalog.ID, subject.Set) bool) { a.streams.subjects(yield) }
 
 func (a importStreams) Lookup(id catalog.ID) (imports.Stream, *api.Error) {
 	s, offline := a.streams.lookup(id)

@@ -7,6 +7,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/subject"
 )
 
 // expectations tells the broker which subjects a stream must store before a receipt may succeed; see
@@ -16,8 +17,8 @@ type expectations struct {
 	accounts *tenant.Registry
 
 	mu      sync.Mutex
-	streams map[uint64]expectedStream      // by group ID
-	exports map[string]*broker.Expectation // by account
+	streams map[uint64]expectedStream // by group ID
+	exports []*broker.Expectation
 }
 
 type expectedStream struct {
@@ -26,7 +27,7 @@ type expectedStream struct {
 }
 
 func newExpectations(accounts *tenant.Registry) *expectations {
-	return &expectations{accounts: accounts, streams: map[uint64]expectedStream{}, exports: map[string]*broker.Expectation{}}
+	return &expectations{accounts: accounts, streams: map[uint64]expectedStream{}}
 }
 
 // onRecord is the catalog's callback. rec is nil if the stream is removed.
@@ -36,7 +37,7 @@ func (x *expectations) onRecord(group uint64, rec *catalog.Record) {
 	old, had := x.streams[group]
 	if had && rec != nil && old.id == rec.ID() {
 		if !mqttsession.IsQueue(&rec.Config) {
-			old.Set(rec.Config.Subjects)
+			old.Select(rec.Config.Intake())
 		}
 		return
 	}
@@ -46,7 +47,7 @@ func (x *expectations) onRecord(group uint64, rec *catalog.Record) {
 		x.streams[group] = expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectQueue(rec.Name)}
 	case len(rec.Config.Subjects) > 0:
 		s := expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectStream(rec.Name)}
-		s.Set(rec.Config.Subjects)
+		s.Select(rec.Config.Intake())
 		x.streams[group] = s
 	}
 	if had {
@@ -56,16 +57,20 @@ func (x *expectations) onRecord(group uint64, rec *catalog.Record) {
 
 // ExpectExports sets the subjects of the configured exports, by account. A receipt for a message on
 // one of them fails while no stream stores it.
-func (e *Engine) ExpectExports(subjects map[string][]string) {
+func (e *Engine) ExpectExports(subjects map[string][]subject.Set) {
 	x := e.expected
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for account := range subjects {
-		if x.exports[account] == nil {
-			x.exports[account] = x.accounts.Get(account).ExpectExports()
+	old := x.exports
+	x.exports = nil
+	for account, sets := range subjects {
+		for _, set := range sets {
+			expected := x.accounts.Get(account).ExpectExports()
+			expected.Select(set)
+			x.exports = append(x.exports, expected)
 		}
 	}
-	for account, expected := range x.exports {
-		expected.Set(subjects[account])
+	for _, expected := range old { // they end last, so that no subject is unexpected in between
+		expected.Set(nil)
 	}
 }

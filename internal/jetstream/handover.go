@@ -10,7 +10,6 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/subject"
 )
 
 // A capture stream is one that the edge creates to store an export's subjects while no other stream
@@ -29,6 +28,8 @@ import (
 type Plan struct {
 	Donors []*Stream      // the capture streams (see Placer) that must give up subjects, because the new configuration overlaps them
 	Holds  []command.Hold // the exports' retention holds, which the stream must have before it takes over the donors' subjects
+
+	partOf rearrangement // nil outside Placer.Rearrange
 }
 
 // Planner returns the plan for a configuration, or an error to refuse it. It may read streams, but
@@ -40,14 +41,17 @@ func (e *Engine) OnSubjects(p Planner) { e.admin.planner.Store(&p) }
 
 // Placer creates and changes capture streams, which store an export's subjects while no other
 // stream does.
-type Placer struct{ a *admin }
+type Placer struct {
+	a      *admin
+	partOf rearrangement // nil outside Rearrange
+}
 
 // Place runs fn while no client creates or updates a stream, so fn never sees subjects in the
 // middle of a move between two streams.
 func (e *Engine) Place(fn func(Placer)) {
 	e.admin.placing.Lock()
 	defer e.admin.placing.Unlock()
-	fn(Placer{e.admin})
+	fn(Placer{a: e.admin})
 }
 
 // Create creates a stream. The stream takes over subjects from the plan's donors, and gets the
@@ -57,7 +61,7 @@ func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Strea
 	if !acc.Enabled() {
 		return nil, api.ErrNotEnabledForAccount
 	}
-	s, _, err := p.a.createLocal(acc, cfg, plan.planner)
+	s, _, err := p.a.createLocal(acc, cfg, p.planner(plan))
 	return s, err
 }
 
@@ -66,10 +70,13 @@ func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Strea
 func (p Placer) Reconfigure(s *Stream, change func(*api.StreamConfig), plan Plan) error {
 	p.a.mu.Lock()
 	defer p.a.mu.Unlock()
-	return p.a.reconfigureLocked(s, change, plan.planner)
+	return p.a.reconfigureLocked(s, change, p.planner(plan))
 }
 
-func (p Plan) planner(string, *api.StreamConfig) (Plan, error) { return p, nil }
+func (p Placer) planner(plan Plan) Planner {
+	plan.partOf = p.partOf
+	return func(string, *api.StreamConfig) (Plan, error) { return plan, nil }
+}
 
 // NoSubjects returns the placeholder subject list for a capture stream (see [Placer]) that is to
 // store no more messages.
@@ -113,7 +120,7 @@ func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Pl
 	}
 	for id, taken := range a.streams.subjects {
 		gives := slices.ContainsFunc(h.Donors, func(s *Stream) bool { return s.replica.ID == id })
-		if id.Account == acc.Name() && id.Name != cfg.Name && !gives && subject.AnyOverlap(taken, cfg.Subjects) {
+		if id.Account == acc.Name() && id.Name != cfg.Name && !gives && taken.Overlaps(cfg.Intake()) {
 			return nil, api.ErrStreamSubjectOverlap
 		}
 	}
@@ -141,18 +148,20 @@ type donation struct {
 // run moves the subjects from the capture streams to the stream that configure creates or changes.
 // If configure fails, the capture streams get their subjects back.
 func (h *handover) run(configure func() error) error {
-	if len(h.Donors) == 0 && len(h.Holds) == 0 {
+	a, id := h.a, catalog.ID{Account: h.acc.Name(), Name: h.cfg.Name}
+	switch {
+	case h.partOf != nil:
+		h.partOf.add(id)
+		return a.withoutSubscribing(id, configure)
+	case len(h.Donors) == 0 && len(h.Holds) == 0:
 		return configure()
 	}
-	a, id := h.a, catalog.ID{Account: h.acc.Name(), Name: h.cfg.Name}
 	gifts, err := h.collect()
 	if err == nil {
 		err = a.checkOverlap(h.acc, h.cfg)
 	}
 	if err == nil {
-		a.heir.Store(&id)
-		err = configure()
-		a.heir.Store(nil)
+		err = a.withoutSubscribing(id, configure)
 	}
 	if err == nil || len(gifts) > 0 { // otherwise nothing has changed, and the signal would make an export retry at once
 		defer a.watchers.changed()
@@ -174,7 +183,19 @@ func (h *handover) run(configure func() error) error {
 	for _, g := range gifts {
 		g.intake.Forward(heir)
 	}
-	if err := a.order.Commit(); err != nil { // wait until the capture streams have stored their last messages, so that exports see them
+	return a.awaitStored()
+}
+
+// withoutSubscribing creates or changes a stream, and leaves its subscriptions as they are.
+func (a *admin) withoutSubscribing(id catalog.ID, configure func() error) error {
+	a.heir.Store(&id)
+	defer a.heir.Store(nil)
+	return configure()
+}
+
+// awaitStored waits until the capture streams have stored their last messages, so that exports see them.
+func (a *admin) awaitStored() error {
+	if err := a.order.Commit(); err != nil {
 		return err
 	}
 	return a.order.Sync()
@@ -188,12 +209,12 @@ func (h *handover) collect() (gifts []donation, _ error) {
 		if svc == nil {
 			return gifts, api.ErrStreamSubjectOverlap
 		}
-		had := s.Config().Subjects
-		kept := slices.DeleteFunc(slices.Clone(had), func(subj string) bool { return subject.AnyOverlap([]string{subj}, h.cfg.Subjects) })
+		had := s.SharedConfig().Intake()
+		kept := slices.DeleteFunc(slices.Clone(had.Subjects), func(subj string) bool { return had.Part(subj).Overlaps(h.cfg.Intake()) })
 		if len(kept) == 0 {
 			kept = NoSubjects(s.Name())
 		}
-		gifts = append(gifts, donation{s, svc.Intake, had, svc.Intake.Detach(kept)})
+		gifts = append(gifts, donation{s, svc.Intake, had.Subjects, svc.Intake.Detach(kept)})
 		if err := h.a.reconfigureLocked(s, func(cfg *api.StreamConfig) { cfg.Subjects = kept }, nil); err != nil {
 			return gifts, err
 		}
@@ -205,9 +226,9 @@ func (h *handover) collect() (gifts []donation, _ error) {
 func (h *handover) giveBack(gifts []donation) (err error) {
 	for _, g := range gifts {
 		id := g.from.replica.ID
-		h.a.heir.Store(&id)
-		undone := h.a.reconfigureLocked(g.from, func(cfg *api.StreamConfig) { cfg.Subjects = g.had }, nil)
-		h.a.heir.Store(nil)
+		undone := h.a.withoutSubscribing(id, func() error {
+			return h.a.reconfigureLocked(g.from, func(cfg *api.StreamConfig) { cfg.Subjects = g.had }, nil)
+		})
 		_, back := h.inherit(id, g.subs)
 		err = errors.Join(err, undone, back)
 	}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/subject"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -197,7 +198,7 @@ func TestMissingInterestIsNoSuccess(t *testing.T) {
 	})
 	runInBubble(t, "export", func(t *testing.T) {
 		p := startPlant(t, t.TempDir())
-		p.e.ExpectExports(map[string][]string{"LINE": {"s.>", "t"}})
+		p.e.ExpectExports(map[string][]subject.Set{"LINE": {subject.SetOf("s.>", "t")}})
 		first := p.lack(p.send("s.1", "first", &broker.Receipt{}), "LINE/ later")
 		capture := p.create("LINE", api.StreamConfig{Name: "EXPORT", Subjects: []string{"s.>"}, Metadata: map[string]string{api.MetaExport: "HUB"}})
 		second := p.lack(p.send("s.1", "second", &broker.Receipt{Skip: []broker.StreamID{first[0].Stream}}), "LINE/EXPORT later")

@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"fmt"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -45,6 +46,15 @@ func (s *Stream) markDelivery(h *command.Hold) {
 	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
 		svc.Expiry.LogClocks()
 	}
+}
+
+// DuplicateSpan returns the stream's duplicate window, and how much of it the remembered IDs cover.
+func (s *Stream) DuplicateSpan() (window, span time.Duration) {
+	window = s.SharedConfig().Duplicates
+	if svc := s.serving(); svc != nil {
+		return window, svc.Intake.DuplicateSpan()
+	}
+	return window, window
 }
 
 // PendingSubjects calls fn for each subject that has a message with a sequence above after. fn must

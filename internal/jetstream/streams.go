@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/subject"
 )
 
 // streamSet finds streams by name. The applier adds and removes local streams. A replicated stream
@@ -154,15 +155,15 @@ func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair
 }
 
 // subjects yields the subjects of all streams, online and offline.
-func (set *streamSet) subjects(yield func(catalog.ID, []string) bool) {
+func (set *streamSet) subjects(yield func(catalog.ID, subject.Set) bool) {
 	online, offline := set.snapshot()
 	for id, s := range online {
-		if !yield(id, s.replica.Config().Subjects) {
+		if !yield(id, s.replica.Config().Intake()) {
 			return
 		}
 	}
 	for id, d := range offline {
-		if !yield(id, d.Record.Config.Subjects) {
+		if !yield(id, d.Record.Config.Intake()) {
 			return
 		}
 	}

@@ -23,23 +23,23 @@ type subjectIndex struct {
 func indexKey(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
 
 // claim reports whether the stream may take the subjects. If so, it adds them to the index.
-func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) bool {
+func (c *subjectIndex) claim(set *streamSet, id catalog.ID, wanted subject.Set) bool {
 	// Also rebuild the index after a repair, which may have restored a stream's earlier subjects.
 	if restores := set.restores.Load(); c.index == nil || c.index.Len() > c.limit || restores != c.restores {
 		c.index, c.restores = new(subject.Index[struct{}]), restores
 		for other, taken := range set.subjects {
-			c.add(other.Account, taken)
+			c.add(other.Account, taken.Subjects)
 		}
 		c.limit = 2 * c.index.Len()
 	}
-	if slices.ContainsFunc(subjects, func(s string) bool { return c.index.Overlaps(indexKey(id.Account, s)) }) {
+	if slices.ContainsFunc(wanted.Subjects, func(s string) bool { return c.index.Overlaps(indexKey(id.Account, s)) }) {
 		for other, taken := range set.subjects {
-			if other.Account == id.Account && other != id && subject.AnyOverlap(taken, subjects) {
+			if other.Account == id.Account && other != id && taken.Overlaps(wanted) {
 				return false
 			}
 		}
 	}
-	c.add(id.Account, subjects)
+	c.add(id.Account, wanted.Subjects)
 	return true
 }
 

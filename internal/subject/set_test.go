@@ -2,6 +2,7 @@ package subject
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -26,4 +27,15 @@ func TestSetAgreesWithItsMembers(t *testing.T) {
 			t.Fatalf("the whole as a part is %v", part)
 		}
 	})
+}
+
+func TestIntersection(t *testing.T) {
+	for pair, want := range map[[2]string]string{
+		{"a.>", "a.b.*"}: "a.b.*", {"a.b.*", "a.>"}: "a.b.*", {"*.b", "a.*"}: "a.b", {"*.>", "a.*.c"}: "a.*.c", {"a.*", ">"}: "a.*",
+		{"*.b.>", "a.>"}: "a.b.>", {"a", "b"}: "", {"a b", "*"}: "a b",
+	} {
+		if got := strings.Join(Intersection(strings.Fields(pair[0]), strings.Fields(pair[1])), " "); got != want {
+			t.Errorf("%q: %q, want %q", pair, got, want)
+		}
+	}
 }

@@ -21,12 +21,12 @@ func (u *Uplink) stopConsumers(c *config.Config) {
 	if u.node.Engine == nil {
 		return
 	}
-	exported := map[string][]string{} // by account
+	exported := map[string][]subject.Set{} // by account
 	for _, x := range c.Exports {
 		account := cmp.Or(x.Account, accounts.Global)
-		exported[account] = append(exported[account], x.Subjects...)
+		exported[account] = append(exported[account], x.Set())
 		if st, ok := u.node.Engine.StreamOf(account, x.Stream); ok {
-			exported[account] = append(exported[account], st.Config().Subjects...)
+			exported[account] = append(exported[account], st.SharedConfig().Intake())
 		}
 	}
 	if c.LinkSettings().Manage {
@@ -34,7 +34,7 @@ func (u *Uplink) stopConsumers(c *config.Config) {
 	}
 	unknown := c.HubUnknown != "" || u.checkOwnFile(c) != nil // and so are the exports
 	u.node.Broker.StopConsumers(func(account string, p broker.PushConsumer) bool {
-		return p.MadeByHub() && (unknown || subject.AnyOverlap([]string{p.To}, exported[account]))
+		return p.MadeByHub() && (unknown || slices.ContainsFunc(exported[account], subject.SetOf(p.To).Overlaps))
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 // An export with a rule becomes two.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
-		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
+		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, Except: e.Except, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
 		if e.Reduce != "" {
 			results, readings := x.Split()
 			list, x = append(list, results), readings
@@ -90,6 +90,17 @@ func (u *Uplink) settleExports(c *config.Config) {
 		}
 		export.Settle(u.node.Engine, choices, byName(exports), u.node.Log)
 	}
+}
+
+// checkExceptions refuses the configuration next if its `except` would stop an export. If one is
+// stopped already, other changes must still get through.
+func (u *Uplink) checkExceptions(next *config.Config) error {
+	_, before := exportsOf(u.node.Config())
+	if u.node.Engine == nil || export.CheckExceptions(u.node.Engine, before) != nil {
+		return nil
+	}
+	_, after := exportsOf(next)
+	return export.CheckExceptions(u.node.Engine, after)
 }
 
 // prepareExports sets up the exports' streams at a start, so that they store even the first message

@@ -210,7 +210,7 @@ func (u *Uplink) applyPlan(p *plan.Plan) error {
 		}
 		return store.copyExports(plan.Merge(&cur.Link, p).Exports, true)
 	}
-	if err := u.sameHub(cur); err != nil {
+	if err := cmp.Or(u.sameHub(cur), u.checkPlan(p)); err != nil {
 		return err
 	}
 	var err error
@@ -226,6 +226,21 @@ func (u *Uplink) applyPlan(p *plan.Plan) error {
 		_ = save(cur.Plan) // try to restore the previous plan; if that fails too, the next start runs with the new plan
 	}
 	return err
+}
+
+// checkPlan returns an error if a valid plan does not fit the edge's streams.
+func (u *Uplink) checkPlan(p *plan.Plan) error {
+	next := *u.node.Config()
+	h, err := storeOf(&next, nil).read()
+	if h == nil {
+		return err
+	}
+	h.Plan = p
+	if h.Exports, err = config.ParseExports(p.Exports); err != nil {
+		return err
+	}
+	next.SetJoined(h)
+	return u.checkExceptions(&next)
 }
 
 // rereadStore rereads and applies the files in the store that describe the joined hub. It runs within

@@ -166,8 +166,8 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 }
 
 // withPlan returns the contents of joined.conf: head, the two comment lines, and a copy of the
-// plan's exports. Their rules stay in the copy: a release without rules then refuses the file and has
-// no link, where it would otherwise send the readings.
+// plan's exports. Their rules and exceptions stay in the copy: a release without them then refuses the file and has
+// no link, where it would otherwise send what must stay.
 func withPlan(head string, choices config.Choices, exports []plan.Export) []byte {
 	head = strings.TrimRight(head, "\n") + "\n"
 	if len(choices.Deny) > 0 {
@@ -175,7 +175,8 @@ func withPlan(head string, choices config.Choices, exports []plan.Export) []byte
 	}
 	exports = slices.Clone(exports)
 	for i := range exports {
-		exports[i].Outbox, exports[i].Priority, exports[i].Schedule = false, plan.Normal, "" // omit these keys, because releases without plans refuse them
+		x := &exports[i]
+		x.Outbox, x.Priority, x.Schedule, x.DuplicateWindow = false, plan.Normal, "", "" // earlier releases refuse these keys
 	}
 	return []byte(head + followsPlan + invite.ExportsConfig(exports))
 }

@@ -7,6 +7,7 @@
 package uplink
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -61,7 +62,7 @@ func (u *Uplink) Hooks() app.Hooks {
 		Started:     u.started,
 		Run:         u.joinAtStart,
 		Command:     u.command,
-		CheckReload: u.upgrades.checkReload,
+		CheckReload: u.checkReload,
 		Reloaded:    u.reloaded,
 		Stop:        u.stop,
 		Ended:       u.logs.Close,
@@ -114,4 +115,8 @@ func (u *Uplink) reloaded() {
 	u.publishSettings()
 	u.linkIfComplete()
 	u.reviewPlan() // the new configuration may permit more or less of the hub's plan
+}
+
+func (u *Uplink) checkReload(next *config.Config) error {
+	return cmp.Or(u.upgrades.checkReload(), u.checkExceptions(next))
 }

@@ -73,7 +73,7 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 	}
 	refusedInPlan(&up, s, mapped, "up")
 	refusedInPlan(&down, s, q.Subject, "down", "broadcast")
-	stored := slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindStream })
+	stored := slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindStream && r.Refused != api.ReasonExcepted })
 	if up == live.Uncovered && !stored {
 		up.Stopped += ", and no export takes it"
 	} else if up == live.Uncovered && x.Exported {

@@ -34,7 +34,7 @@ import (
 
 const (
 	version  = 1
-	newest   = VersionCompress // the highest version of a value; see KV.Version
+	newest   = VersionCapture // the highest version of a value; see KV.Version
 	overhead = 5
 )
 
@@ -47,6 +47,10 @@ const VersionReduce = 6
 // VersionCompress is the version of the values that mark streams with compressed messages. An older
 // program cannot read their files.
 const VersionCompress = 7
+
+// VersionCapture is the version of capture streams with exceptions or a bounded duplicate window. An older
+// program would store messages twice, or keep IDs without a bound.
+const VersionCapture = 8
 
 // KV is one entry to put. A nil Value deletes the key; an empty one does not.
 type KV struct {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -21,6 +20,7 @@ import (
 type SubjectExport struct {
 	Account  string   // account of the messages; empty: the global account
 	Subjects []string // must not overlap each other
+	Except   []string // the parts of Subjects that it leaves out
 	To       string   // stream at the hub; unique among the account's subject exports
 	plan.ExportSettings
 	// Results says that the export names a derived stream, which exists only for it.
@@ -59,23 +59,23 @@ type Finder interface {
 type local struct {
 	name     string
 	subjects []string
+	except   []string
 	of       string // if the edge created this stream for an export, that export's hub stream; empty if a client created it
 	mapped   bool   // the stream has a subject transform
 }
 
-// covers reports whether s was created by a client and stores all messages that match subj, without
-// transforming their subjects.
-func (s *local) covers(subj string) bool { return s.of == "" && !s.mapped && within(subj, s.subjects) }
+func (s *local) intake() subject.Set { return subject.Set{Subjects: s.subjects, Except: s.except} }
 
-// blocks reports whether s was created by a client and stores messages that match subj, but does not
-// cover it. No stream can then supply subj to an export.
-func (s *local) blocks(subj string) bool {
-	return s.of == "" && !s.covers(subj) && subject.AnyOverlap([]string{subj}, s.subjects)
+// covers reports whether s was created by a client and stores all messages of set, without
+// transforming their subjects. No such stream can supply a set with exceptions.
+func (s *local) covers(set subject.Set) bool {
+	return s.of == "" && !s.mapped && len(set.Except) == 0 && s.intake().Covers(set)
 }
 
-// within reports whether subj is a subset of one of the patterns.
-func within(subj string, patterns []string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
+// blocks reports whether s was created by a client and stores messages of set, but does not
+// cover it. No stream can then supply set to an export.
+func (s *local) blocks(set subject.Set) bool {
+	return s.of == "" && !s.covers(set) && s.intake().Overlaps(set)
 }
 
 // part holds the subjects of an export that come from one stream.
@@ -85,11 +85,11 @@ type part struct {
 }
 
 // split groups an export's subjects by the stream that stores them. The groups are ordered by where
-// their first subject appears in subjects.
-func split(subjects []string, streams []local) (parts []part) {
-	for _, subj := range subjects {
-		name := ""
-		if i := slices.IndexFunc(streams, func(s local) bool { return s.covers(subj) }); i >= 0 {
+// their first subject appears in set.
+func split(set subject.Set, streams []local) (parts []part) {
+	for _, subj := range set.Subjects {
+		name, one := "", set.Part(subj)
+		if i := slices.IndexFunc(streams, func(s local) bool { return s.covers(one) }); i >= 0 {
 			name = streams[i].name
 		}
 		i := slices.IndexFunc(parts, func(p part) bool { return p.stream == name })
@@ -110,14 +110,14 @@ type site struct {
 }
 
 // survey finds the capture stream of the export to the hub stream named to, and the other streams
-// that overlap subjects. claimed reports whether a subject export to a given hub stream is
+// that overlap set. claimed reports whether a subject export to a given hub stream is
 // configured.
-func survey(to string, subjects []string, streams []local, claimed func(to string) bool) (at site) {
+func survey(to string, set subject.Set, streams []local, claimed func(to string) bool) (at site) {
 	for i := range streams {
 		switch s := &streams[i]; {
 		case s.of == to && at.own == nil:
 			at.own = s
-		case !subject.AnyOverlap(s.subjects, subjects):
+		case !s.intake().Overlaps(set):
 		case s.of != "" && !claimed(s.of):
 			at.donors = append(at.donors, s.name)
 		default:
@@ -171,7 +171,7 @@ func Parts(e *jetstream.Engine, c *SubjectExport) (groups [][]string) {
 	if len(c.Subjects) == 1 {
 		return [][]string{c.Subjects}
 	}
-	for _, p := range split(c.Subjects, locals(e, c.account())) {
+	for _, p := range split(c.Set(), locals(e, c.account())) {
 		groups = append(groups, p.subjects)
 	}
 	return groups
@@ -189,7 +189,7 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	}
 	s.e.Place(func(p jetstream.Placer) {
 		streams := locals(s.e, c.account())
-		parts := split(c.Subjects, streams)
+		parts := split(c.Set(), streams)
 		if i := slices.IndexFunc(parts, func(p part) bool { return p.subjects[0] == first }); i >= 0 {
 			found, err = s.place(p, c, parts[i], streams)
 		}
@@ -308,27 +308,33 @@ func locals(e *jetstream.Engine, account string) (list []local) {
 }
 
 func localOf(cfg *api.StreamConfig) local {
-	return local{cfg.Name, cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
+	return local{cfg.Name, cfg.Subjects, cfg.Intake().Except, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
 }
 
 // capture creates or reconfigures the stream that the edge maintains for an export, so that it
 // stores the subjects. It takes them from other capture streams, unless claimed protects those.
 func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string, streams []local, claimed func(to string) bool) (found Location, _ error) {
-	account := c.account()
-	at := survey(c.To, subjects, streams, claimed)
+	account, set, window := c.account(), c.Set().Part(subjects...), c.DuplicateWindow.Value()
+	at := survey(c.To, set, streams, claimed)
 	if at.own != nil {
 		found.Stream = at.own.name
 	}
 	if found.Overlaps = at.overlaps; len(at.overlaps) > 0 {
-		return found, nil // leave the capture stream unchanged
+		return found, checkExceptions(set, streams) // leave the capture stream unchanged
+	}
+	fit := func(cfg *api.StreamConfig) {
+		cfg.MaxAge = 0 // older versions used it for the export's Keep
+		cfg.SetMetadata(api.MetaExport, c.To)
+		cfg.SetIntake(set)
+		cfg.SetBoundedWindow(window)
 	}
 	plan := jetstream.Plan{Donors: s.online(account, at.donors)}
 	if at.own != nil {
 		st, ok := s.e.StreamOf(account, found.Stream)
-		if !ok || slices.Equal(at.own.subjects, subjects) && st.Config().MaxAge == 0 {
+		if !ok || at.own.intake().Equal(set) && st.Config().MaxAge == 0 && st.SharedConfig().BoundedWindow() == window {
 			return found, nil
 		}
-		if err := p.Reconfigure(st, func(cfg *api.StreamConfig) { fit(cfg, c.To, subjects) }, plan); err != nil {
+		if err := p.Reconfigure(st, fit, plan); err != nil {
 			return found, fmt.Errorf("stream %s cannot take %v: %w", found.Stream, subjects, err)
 		}
 		return found, nil
@@ -338,7 +344,7 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 	for i := 2; slices.ContainsFunc(streams, func(s local) bool { return s.name == cfg.Name }); i++ {
 		cfg.Name = fmt.Sprint(base, "_", i)
 	}
-	fit(&cfg, c.To, subjects)
+	fit(&cfg)
 	plan.Holds = []Hold{c.Hold(&found)}
 	if _, err := p.Create(account, &cfg, plan); err != nil {
 		return found, fmt.Errorf("cannot create a stream for %v: %w", subjects, err)
@@ -357,16 +363,6 @@ func (s locator) online(account string, names []string) (list []*jetstream.Strea
 	return list
 }
 
-// fit sets cfg up as the stream that stores an export's subjects. It clears the maximum age, which
-// older versions used to implement the export's Keep setting.
-func fit(cfg *api.StreamConfig, to string, subjects []string) {
-	cfg.Subjects, cfg.MaxAge = subjects, 0
-	meta := map[string]string{}
-	maps.Copy(meta, cfg.Metadata)
-	meta[jetstream.MetaExport] = to
-	cfg.Metadata = meta
-}
-
 // guard refuses a client's configuration if it would keep messages from an export.
 func (s locator) guard(account string, next local) error {
 	streams := locals(s.e, account)
@@ -378,16 +374,20 @@ func (s locator) guard(account string, next local) error {
 	for _, c := range s.choices {
 		for _, subj := range c.Subjects {
 			// An export that is blocked already says so, and its streams must stay editable.
-			if c.account() == account && next.blocks(subj) && !slices.ContainsFunc(streams, func(o local) bool { return o.blocks(subj) }) {
-				return partialError("the export to "+c.To, subj)
+			if one := c.Set().Part(subj); c.account() == account && next.blocks(one) && !slices.ContainsFunc(streams, func(o local) bool { return o.blocks(one) }) {
+				return partialError("the export to "+c.To, one)
 			}
 		}
 	}
 	return nil
 }
 
-func partialError(holder, subj string) error {
-	return overlapError("%s captures %q for the hub; take all of that subject, without a transform, or change the export", holder, subj)
+// partialError refuses a stream that blocks one subject of an export.
+func partialError(holder string, one subject.Set) error {
+	if len(one.Except) > 0 {
+		return overlapError("%s captures %q for the hub, and no other stream can leave a part out; use other subjects, or change the export", holder, one)
+	}
+	return overlapError("%s captures %q for the hub; take all of that subject, without a transform, or change the export", holder, one)
 }
 
 func overlapError(format string, args ...any) error {
@@ -402,10 +402,13 @@ func overlapError(format string, args ...any) error {
 func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
 	heir := localOf(cfg)
 	wanted := func(c SubjectExport) bool {
-		return c.account() == account && subject.AnyOverlap(c.Subjects, cfg.Subjects)
+		return c.account() == account && c.Set().Overlaps(heir.intake())
 	}
-	if heir.of != "" && cfg.MaxAge != 0 { // fit would clear it
+	if heir.of != "" && cfg.MaxAge != 0 { // capture would clear it
 		return plan, api.ErrStreamInvalidConfig.With("err", "a capture stream has no max_age; the export's `keep` says how long it keeps messages")
+	}
+	if st, ok := s.e.StreamOf(account, cfg.Name); ok && st.SharedConfig().BoundedWindow() != cfg.BoundedWindow() {
+		return plan, api.ErrStreamInvalidConfig.With("err", "the export's `duplicate_window` sets this stream's; keep it, or change the export")
 	}
 	if heir.of != "" {
 		return plan, s.guard(account, heir)
@@ -414,13 +417,13 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 		return plan, nil
 	}
 	for _, st := range s.e.StreamsOf(account) {
-		subjects := st.Config().Subjects
-		if captureOf(st) == "" || st.Name() == cfg.Name || !subject.AnyOverlap(subjects, cfg.Subjects) {
+		set := st.SharedConfig().Intake()
+		if captureOf(st) == "" || st.Name() == cfg.Name || !set.Overlaps(heir.intake()) {
 			continue
 		}
-		for _, subj := range subjects {
-			if heir.blocks(subj) { // a capture stream gives a subject up whole
-				return plan, partialError(st.Name(), subj)
+		for _, subj := range set.Subjects {
+			if one := set.Part(subj); heir.blocks(one) { // a capture stream gives a subject up whole
+				return plan, partialError(st.Name(), one)
 			}
 		}
 		plan.Donors = append(plan.Donors, st)
@@ -430,7 +433,7 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 	}
 	st, exists := s.e.StreamOf(account, cfg.Name)
 	for _, c := range s.choices {
-		found := Location{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(subj) })}
+		found := Location{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(c.Set().Part(subj)) })}
 		if c.account() != account || len(found.Only) == 0 || s.named(account, cfg.Name, c.To) {
 			continue
 		}

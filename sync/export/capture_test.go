@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"petiole/internal/subject"
 )
 
 // Each subject of an export is read from the existing stream that stores it, or else from a stream
@@ -22,7 +24,7 @@ func TestSplit(t *testing.T) {
 		"one has part of one":     {[]local{{name: "TILL", subjects: []string{"pos.1.*"}}}, []part{{"", pos}}},
 		"made for another export": {[]local{{name: "EXPORT_ORDERS", subjects: pos, of: "ORDERS"}}, []part{{"", pos}}},
 	} {
-		if got := split(pos, c.streams); !reflect.DeepEqual(got, c.want) {
+		if got := split(subject.SetOf(pos...), c.streams); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
@@ -36,20 +38,9 @@ func TestSurvey(t *testing.T) {
 		{name: "EXPORT_ORDERS", subjects: []string{"pos.3"}, of: "ORDERS"},
 		{name: "EXPORT_SALES", subjects: []string{"y"}, of: "SALES"},
 	}
-	got := survey("SALES", []string{"pos.>"}, streams, func(to string) bool { return to != "OLD" })
+	got := survey("SALES", subject.SetOf("pos.>"), streams, func(to string) bool { return to != "OLD" })
 	if want := (site{&streams[4], []string{"EXPORT_OLD"}, []string{"TILL", "EXPORT_ORDERS"}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
-	}
-}
-
-func TestIntersection(t *testing.T) {
-	for pair, want := range map[[2]string]string{
-		{"a.>", "a.b.*"}: "a.b.*", {"a.b.*", "a.>"}: "a.b.*", {"*.b", "a.*"}: "a.b", {"*.>", "a.*.c"}: "a.*.c", {"a.*", ">"}: "a.*",
-		{"*.b.>", "a.>"}: "a.b.>", {"a", "b"}: "", {"a b", "*"}: "a b",
-	} {
-		if got := strings.Join(intersection(strings.Fields(pair[0]), strings.Fields(pair[1])), " "); got != want {
-			t.Errorf("%q: %q, want %q", pair, got, want)
-		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/subject"
 	"petiole/storage"
 )
 
@@ -41,7 +42,7 @@ func (s locator) checkDenied(c *SubjectExport, found *Location) error {
 func checkSubjects(st *jetstream.Stream, only []string, own *plan.Local) error {
 	denied := ""
 	st.PendingSubjects(0, func(subj string) {
-		if denied == "" && (only == nil || within(subj, only)) && own.Withholds([]byte(subj)) {
+		if denied == "" && (only == nil || subject.Within(subj, only)) && own.Withholds([]byte(subj)) {
 			denied = strings.Clone(subj)
 		}
 	})

@@ -35,12 +35,18 @@ func closed(st *jetstream.Stream) bool {
 	return captureOf(st) != "" && slices.Equal(st.Config().Subjects, jetstream.NoSubjects(st.Name()))
 }
 
-// closeCapture makes a stream that was created for an export stop accepting messages.
+// closeCapture makes a stream that was created for an export stop accepting messages. It also drops
+// the settings that would keep an older program from the store.
 func closeCapture(st *jetstream.Stream) error {
-	if closed(st) {
+	none := subject.SetOf(jetstream.NoSubjects(st.Name())...)
+	if cfg := st.SharedConfig(); cfg.Intake().Equal(none) && cfg.BoundedWindow() == 0 {
 		return nil
 	}
-	if err := st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = jetstream.NoSubjects(st.Name()) }); err != nil {
+	err := st.Reconfigure(func(cfg *api.StreamConfig) {
+		cfg.SetIntake(none)
+		cfg.SetBoundedWindow(0)
+	})
+	if err != nil {
 		return fmt.Errorf("cannot close capture stream %s: %w", st.Name(), err)
 	}
 	return nil
@@ -99,7 +105,7 @@ func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 		return s.gone(st, h)
 	}
 	whole := len(h.Subjects) == 0 && captureOf(st) == ""
-	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !within(subj, s.choices[i].Subjects) })
+	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !s.choices[i].Set().Covers(subject.SetOf(subj)) })
 }
 
 // catchUp updates the holds (the rules that keep unsent messages) of exports that have given up
@@ -131,7 +137,7 @@ func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	holds := slices.DeleteFunc(st.Holds(), func(h Hold) bool { return !s.yields(st, &h) })
 	through := st.State().Last
 	for _, subj := range subjects {
-		i := slices.IndexFunc(holds, func(h Hold) bool { return len(h.Subjects) == 0 || within(subj, h.Subjects) })
+		i := slices.IndexFunc(holds, func(h Hold) bool { return len(h.Subjects) == 0 || subject.Within(subj, h.Subjects) })
 		if i < 0 {
 			return start
 		}
@@ -149,7 +155,7 @@ func (s locator) inherit(p jetstream.Placer, states StateStore, log *slog.Logger
 	for i := range s.choices {
 		c := &s.choices[i]
 		streams := locals(s.e, c.account())
-		for _, of := range split(c.Subjects, streams) {
+		for _, of := range split(c.Set(), streams) {
 			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
 				if h, held := holdFor(st, c.To); !held || !s.yields(st, &h) {
 					if !held {
@@ -218,7 +224,7 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 		if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
 			return err
 		}
-		taken = append(taken, heirs[i].Subjects...)
+		taken = append(taken, heirs[i].patternsIn(st)...)
 		log.Info("captured messages go to the export that names their subjects now", "now_to", heir.To, "messages", n)
 	}
 	if len(taken) == 0 {
@@ -242,7 +248,7 @@ func (s locator) rulesIn(st *jetstream.Stream, h *Hold) (rules []SubjectExport) 
 		if !plan.IsRawRow(c.To) || c.To == h.To || c.account() != st.Account() || s.named(st.Account(), st.Name(), h.To) {
 			continue
 		}
-		if (selection{subjects: shareOf(&c, h)}).count(st, h.Through) > 0 {
+		if (selection{subjects: shareOf(&c, st, h)}).count(st, h.Through) > 0 {
 			rules = append(rules, c)
 		}
 	}
@@ -281,18 +287,18 @@ func (s locator) checkSeparated(c *SubjectExport, stream string) error {
 	return nil
 }
 
-// shareOf returns the subjects of c that h covers.
-func shareOf(c *SubjectExport, h *Hold) []string {
+// shareOf returns the subjects of c in st that h covers.
+func shareOf(c *SubjectExport, st *jetstream.Stream, h *Hold) []string {
 	if len(h.Subjects) == 0 {
-		return c.Subjects
+		return c.patternsIn(st)
 	}
-	return intersection(c.Subjects, h.Subjects)
+	return subject.Intersection(c.patternsIn(st), h.Subjects)
 }
 
 // heir returns the hold that lets export c take over the unsent messages on its subjects from a
 // removed export's hold, and the number of those messages.
 func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states StateStore) (heir Hold, n uint64) {
-	share := shareOf(c, old)
+	share := shareOf(c, st, old)
 	if c.account() != st.Account() || len(share) == 0 || s.named(st.Account(), st.Name(), c.To) {
 		return heir, 0
 	}
@@ -304,7 +310,7 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 	heir.Through = old.Through
 	if have, held := holdFor(st, c.To); held {
 		heir.Through = min(heir.Through, have.Through)
-		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), func(subj string) bool { return within(subj, have.Subjects) }))
+		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), func(subj string) bool { return subject.Within(subj, have.Subjects) }))
 	}
 	return heir, n
 }
@@ -314,7 +320,10 @@ func markHandedOver(st *jetstream.Stream) error {
 	if of == "" || strings.HasSuffix(of, handedOver) {
 		return nil
 	}
-	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+handedOver, cfg.Subjects) })
+	return st.Reconfigure(func(cfg *api.StreamConfig) {
+		cfg.MaxAge = 0 // see capture
+		cfg.SetMetadata(api.MetaExport, of+handedOver)
+	})
 }
 
 // remainder returns subject patterns that match the unsent messages kept by h, except those on the
@@ -322,7 +331,7 @@ func markHandedOver(st *jetstream.Stream) error {
 func remainder(st *jetstream.Stream, h *Hold, taken []string) []string {
 	rest := map[string]bool{}
 	st.PendingSubjects(h.Through, func(subj string) {
-		if !within(subj, taken) && (len(h.Subjects) == 0 || within(subj, h.Subjects)) {
+		if !subject.Within(subj, taken) && (len(h.Subjects) == 0 || subject.Within(subj, h.Subjects)) {
 			rest[widen(subj, h.Subjects, taken)] = true
 		}
 	})
@@ -336,36 +345,11 @@ func widen(subj string, bounds, avoid []string) string {
 		if r != '.' {
 			continue
 		}
-		if p := subj[:i+1] + ">"; !subject.AnyOverlap([]string{p}, avoid) && (len(bounds) == 0 || within(p, bounds)) {
+		if p := subj[:i+1] + ">"; !subject.AnyOverlap([]string{p}, avoid) && (len(bounds) == 0 || subject.Within(p, bounds)) {
 			return p
 		}
 	}
 	return strings.Clone(subj)
-}
-
-// intersection returns patterns for the subjects that both lists match.
-func intersection(a, b []string) (both []string) {
-	for _, x := range a {
-		for _, y := range b {
-			if subject.Overlaps(x, y) {
-				both = append(both, narrower(strings.Split(x, "."), strings.Split(y, ".")))
-			}
-		}
-	}
-	return both
-}
-
-// narrower intersects the tokens of two patterns that overlap. It changes x.
-func narrower(x, y []string) string {
-	for i := range min(len(x), len(y)) {
-		switch {
-		case x[i] == ">":
-			return strings.Join(append(x[:i], y[i:]...), ".")
-		case x[i] == "*" && y[i] != ">":
-			x[i] = y[i]
-		}
-	}
-	return strings.Join(x, ".")
 }
 
 // passed counts the messages that the export of h will never send, because it was already beyond
@@ -375,7 +359,7 @@ func (s selection) passed(h *Hold, src Tallier, after uint64) uint64 {
 	if h.Through <= after {
 		return 0
 	}
-	both := selection{subjects: intersection(h.Subjects, s.subjects)}
+	both := selection{subjects: subject.Intersection(h.Subjects, s.subjects)}
 	n := both.count(src, after)
 	return n - min(n, both.count(src, h.Through))
 }

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/subject"
 	"petiole/storage"
 )
 
@@ -106,7 +107,7 @@ type span struct {
 }
 
 func (s span) has(m *storage.Message) bool {
-	return m.Seq <= s.Through && (s.Only == nil || within(m.Subject, s.Only)) && (s.Except == nil || !within(m.Subject, s.Except))
+	return m.Seq <= s.Through && (s.Only == nil || subject.Within(m.Subject, s.Only)) && (s.Except == nil || !subject.Within(m.Subject, s.Except))
 }
 
 func (s span) equal(o span) bool {

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/subject"
 	"petiole/sync/frame"
 )
 
@@ -238,7 +239,7 @@ var errBackupUnsettled = errors.New("the readings wait for the link, because thi
 // rule began. only lists their subjects, or is nil. The rule would otherwise begin after the sequence after.
 func (x *Ledger) sentRaw(src Source, only []string, after uint64) (uint64, error) {
 	for _, l := range x.all.restoredBacklogs() {
-		covers := l.Subjects == nil || only != nil && !slices.ContainsFunc(only, func(subj string) bool { return !within(subj, l.Subjects) })
+		covers := l.Subjects == nil || only != nil && !slices.ContainsFunc(only, func(subj string) bool { return !subject.Within(subj, l.Subjects) })
 		if l.UID != uidOf(src) || plan.RawRow(l.To) != x.record.To || l.End <= after || !covers {
 			continue
 		}

@@ -21,9 +21,9 @@ import (
 // a later export.
 func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog.Logger) {
 	s := locator{engine{e}, choices, named}
-	subjects := map[string][]string{}
+	subjects := map[string][]subject.Set{}
 	for _, c := range choices {
-		subjects[c.account()] = append(subjects[c.account()], c.Subjects...)
+		subjects[c.account()] = append(subjects[c.account()], c.Set())
 	}
 	e.ExpectExports(subjects)
 	e.Place(func(p jetstream.Placer) {
@@ -34,21 +34,20 @@ func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog
 
 func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	states := Meta(s.e.Meta()).(meta)
-	defer states.Close() // nothing was written lazily, so an error of Close does not matter
+	defer states.Close()   // nothing was written lazily, so an error of Close does not matter
+	s.passSubjects(p, log) // from now on no rule's reading enters another export's backlog
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
 		s.separateReadings(st, states, log)
 	}
-	s.narrowCaptures(log)
-	s.passSubjects(p, log)
-	s.releaseSubjects(log)
+	s.passSubjects(p, log) // those of the streams that separateReadings has retired
 	s.inherit(p, states, log)
 	chosen := map[[3]string]bool{}
 	find := func() (again bool) {
 		for i := range s.choices {
 			c := &s.choices[i]
 			streams := locals(s.e, c.account())
-			for _, of := range split(c.Subjects, streams) {
+			for _, of := range split(c.Set(), streams) {
 				s.warnNarrowed(c, of, log)
 				found, err := s.place(p, c, of, streams)
 				if err != nil { // the exporter retries and reports the error
@@ -80,74 +79,58 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	}
 }
 
-// othersOf returns the subjects of the account's exports, except the export to the hub stream named
-// to.
-func (s locator) othersOf(account, to string) (subjects []string) {
-	for _, c := range s.choices {
-		if c.To != to && c.account() == account {
-			subjects = append(subjects, c.Subjects...)
-		}
-	}
-	return subjects
-}
-
-// narrowCaptures prepares the capture streams that must give subjects to other exports. A handover
-// takes a donor's subject whole, so each subject is first cut into the parts that exports name.
-func (s locator) narrowCaptures(log *slog.Logger) {
-	for _, st := range s.e.Streams() {
-		of, had := captureOf(st), st.Config().Subjects
-		if of == "" || closed(st) || !subject.AnyOverlap(had, s.othersOf(st.Account(), of)) {
-			continue
-		}
-		if parts := intersection(had, s.othersOf(st.Account(), "")); !slices.Equal(parts, had) {
-			if err := st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = parts }); err != nil { // not fatal: the exports capture the subjects later
-				log.Debug("a capture stream keeps subjects that no export names", "stream", label(st), "err", err)
-			}
-		}
-	}
-}
-
-// passSubjects moves subjects between the capture streams of different exports by handovers, so
-// that a stream stores each of them at every moment. A stream that both takes and gives subjects
-// keeps the latter until their new stream takes them.
+// passSubjects moves subjects between the capture streams of different exports, so that exactly one
+// stream stores each of them at every moment.
 func (s locator) passSubjects(p jetstream.Placer, log *slog.Logger) {
-	anyDonor := func(string) bool { return false }
-	for i := range s.choices {
-		c := &s.choices[i]
-		streams := locals(s.e, c.account())
-		for _, of := range split(c.Subjects, streams) {
-			at := survey(c.To, of.subjects, streams, anyDonor)
-			if of.stream != "" || len(at.donors) == 0 {
-				continue
-			}
-			if at.own != nil {
-				of.subjects = append(of.subjects, intersection(at.own.subjects, s.othersOf(c.account(), c.To))...)
-			}
-			if _, err := s.capture(p, c, of.subjects, streams, anyDonor); err != nil { // not fatal: the export captures the subjects after releaseSubjects
-				log.Debug("an export's subjects are not captured yet", "to", c.To, "err", err)
-			}
-		}
+	donors := slices.DeleteFunc(s.e.Streams(), func(st *jetstream.Stream) bool { return !s.hasOthersSubjects(st) })
+	if len(donors) == 0 {
+		return
 	}
-}
-
-// releaseSubjects removes from each export's own stream the subjects that belong to other exports,
-// and that those could not take over.
-func (s locator) releaseSubjects(log *slog.Logger) {
-	for i := range s.choices {
-		c := &s.choices[i]
-		for _, st := range s.e.StreamsOf(c.account()) {
-			if captureOf(st) != c.To || !subject.AnyOverlap(s.othersOf(c.account(), c.To), st.Config().Subjects) {
-				continue
-			}
-			err := st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, c.To, c.Subjects) })
-			if err != nil { // another stream has the subjects that this one needs
-				err = closeCapture(st)
-			}
-			if err != nil {
+	err := p.Rearrange(func(p jetstream.Placer) {
+		for _, st := range donors {
+			if err := p.Reconfigure(st, func(cfg *api.StreamConfig) { cfg.SetIntake(s.ownSubjects(st)) }, jetstream.Plan{}); err != nil {
 				log.Warn("a capture stream cannot release subjects that another export names", "stream", label(st), "err", err)
 			}
 		}
+		for i := range s.choices {
+			if err := s.captureReleased(p, &s.choices[i]); err != nil { // the exporter retries and reports the error
+				log.Debug("an export's subjects are not captured yet", "to", s.choices[i].To, "err", err)
+			}
+		}
+	})
+	if err != nil {
+		log.Warn("the capture streams have not stored their last messages yet", "err", err)
 	}
+}
+
+// hasOthersSubjects reports whether st is a capture stream that takes subjects of another export.
+func (s locator) hasOthersSubjects(st *jetstream.Stream) bool {
+	of, set := captureOf(st), st.SharedConfig().Intake()
+	return of != "" && !closed(st) && slices.ContainsFunc(s.choices, func(c SubjectExport) bool {
+		return c.To != of && c.account() == st.Account() && c.Set().Overlaps(set)
+	})
+}
+
+// ownSubjects returns those subjects of a capture stream that its export still selects.
+func (s locator) ownSubjects(st *jetstream.Stream) subject.Set {
+	have := st.SharedConfig().Intake()
+	for _, c := range s.choices {
+		if c.To == captureOf(st) && c.account() == st.Account() && c.Set().Overlaps(have) {
+			return common(have, c.Set())
+		}
+	}
+	return subject.SetOf(jetstream.NoSubjects(st.Name())...)
+}
+
+// captureReleased gives the export's capture stream its subjects, unless another stream still has some.
+func (s locator) captureReleased(p jetstream.Placer, c *SubjectExport) (err error) {
+	streams := locals(s.e, c.account())
+	for _, of := range split(c.Set(), streams) {
+		if of.stream == "" {
+			_, err = s.capture(p, c, of.subjects, streams, func(string) bool { return true })
+		}
+	}
+	return err
 }
 
 func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st.Name()) }

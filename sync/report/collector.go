@@ -94,6 +94,9 @@ func (t *Collector) onReport(rest []byte) error {
 		x.Ledger.Readings.Unmatched = display.Readable(x.Ledger.Readings.Unmatched)
 		x.SetLedger(*x.Ledger)
 	}
+	for i := range x.Except {
+		x.Except[i] = display.Printable(x.Except[i])
+	}
 	for i := range x.Subjects {
 		x.Subjects[i] = display.Printable(x.Subjects[i])
 	}

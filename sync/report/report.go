@@ -106,7 +106,7 @@ func (r *document) changeSince(r0 *document) int {
 
 func exportChange(a, b *fleet.Export) int {
 	switch {
-	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !slices.Equal(a.Subjects, b.Subjects),
+	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !a.Set().Equal(b.Set()),
 		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
 		return urgent
 	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:
@@ -227,9 +227,13 @@ func (r *document) encode() []byte {
 		}
 		short := *r
 		switch {
-		case r.Status != nil && len(r.Status.Subjects) > 0:
+		case r.Status != nil && len(r.Status.Subjects)+len(r.Status.Except) > 0:
 			x := *r.Status
-			x.Subjects = x.Subjects[:len(x.Subjects)/2]
+			if len(x.Except) > 0 {
+				x.Except = x.Except[:len(x.Except)/2]
+			} else {
+				x.Subjects = x.Subjects[:len(x.Subjects)/2]
+			}
 			short.Status = &x
 		case r.Status != nil && r.Status.Error != "":
 			x := *r.Status

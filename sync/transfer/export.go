@@ -8,14 +8,16 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
 	"petiole/sync/export"
 )
 
 // Export selects the messages that go to the hub, by local stream or by subjects.
 type Export struct {
-	Account  string      // account of the messages; empty: the global account
-	Stream   string      // local stream; empty for an export by subject
-	Subjects []string    // see export.SubjectExport
+	Account  string   // account of the messages; empty: the global account
+	Stream   string   // local stream; empty for an export by subject
+	Subjects []string // see export.SubjectExport
+	Except   []string
 	To       string      // stream in the login's account at the hub (default: the same name)
 	Expect   plan.Expect // only reported
 	plan.ExportSettings
@@ -34,8 +36,10 @@ func exportLabel(account, stream string, subjects []string) string {
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) BySubject() (export.SubjectExport, bool) {
-	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results}, len(x.Subjects) > 0
+	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results}, len(x.Subjects) > 0
 }
+
+func (x *Export) set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
 
 // same reports whether both exports have the same source and destination.
 func (x *Export) same(y *Export) bool {

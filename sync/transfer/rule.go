@@ -27,7 +27,7 @@ func (x Export) Split() (results, readings Export) {
 // OfResults returns the export that sends the derived stream for x's destination.
 func (x Export) OfResults() Export {
 	x.To = cmp.Or(x.To, x.Stream)
-	x.Stream, x.Subjects, x.Results = plan.ReducedStream(x.To), nil, true
+	x.Stream, x.Subjects, x.Except, x.Results = plan.ReducedStream(x.To), nil, nil, true
 	x.Outbox, x.Reduce, x.Expect = false, "", plan.Expect{} // these concern the readings
 	return x
 }
@@ -75,8 +75,8 @@ func (s *Sender) ruleFor(x *Export) string {
 // at the hub, or else one that takes all of the rule's readings.
 func Heirs(exports []Export) export.HeirOf {
 	return func(ended export.Spec) (heir export.SubjectExport, found bool) {
-		takes := func(pattern string) bool {
-			return len(ended.Subjects) == 1 && subject.Subset(ended.Subjects[0], pattern)
+		takes := func(x *Export) bool {
+			return len(ended.Subjects) == 1 && subject.Within(ended.Subjects[0], x.Subjects) && !subject.Within(ended.Subjects[0], x.Except)
 		}
 		for _, x := range exports {
 			x.To, _ = plan.CutRawRow(x.To)
@@ -85,7 +85,7 @@ func Heirs(exports []Export) export.HeirOf {
 			case cmp.Or(x.Account, accounts.Global) != ended.Account:
 			case results.To == ended.To:
 				return results, true
-			case x.Stream != "" && x.Stream == ended.Stream, slices.ContainsFunc(x.Subjects, takes):
+			case x.Stream != "" && x.Stream == ended.Stream, takes(&x):
 				heir, found = results, true
 			}
 		}

@@ -132,7 +132,7 @@ func (s *Sender) selects(account, stream string, subj []byte) (selected, sent bo
 
 func (x *Export) selects(account, stream string, subj []byte) bool {
 	return cmp.Or(x.Account, accounts.Global) == account &&
-		(x.Stream == stream || slices.ContainsFunc(x.Subjects, func(p string) bool { return subject.Matches(p, subj) }))
+		(x.Stream == stream || subject.In(x.set(), subj))
 }
 
 // Selecting returns the exports that send the messages that the stream stores on the subject.

@@ -18,6 +18,7 @@ type ExportStatus struct {
 	Stream  string `json:"stream"`
 	// Subjects are the subjects of an export by subject. Stream is then their current stream.
 	Subjects []string `json:"subjects,omitempty"`
+	Except   []string `json:"except,omitempty"` // the parts of Subjects that it leaves out
 	// Overlaps lists the streams that block the export by covering only part of a subject.
 	Overlaps    []string `json:"overlaps,omitempty"`
 	To          string   `json:"to"`
@@ -49,6 +50,8 @@ type ExportStatus struct {
 	Paused        string    `json:"paused,omitempty"` // as in [fleet.Export]
 	// Advice names something that works as configured, but may not be what the operator wants.
 	Advice string `json:"advice,omitempty"`
+	// Duplicates is nil unless the export has duplicate_window.
+	Duplicates *Duplicates `json:"duplicates,omitempty"`
 	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
 	Ledger fleet.Ledger `json:"ledger"`
 	fleet.Activity
@@ -76,7 +79,7 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	x.mu.Lock()
 	src := x.src
 	st := ExportStatus{
-		Account: x.conf.Account, Stream: cmp.Or(x.conf.Stream, x.found.Stream), Subjects: x.conf.Subjects, Overlaps: x.found.Overlaps,
+		Account: x.conf.Account, Stream: cmp.Or(x.conf.Stream, x.found.Stream), Subjects: x.conf.Subjects, Except: x.conf.set().Holes(), Overlaps: x.found.Overlaps,
 		To: x.conf.To, Active: x.active, Through: x.through, Paused: x.paused,
 		Incarnation: frame.Generation(x.state.Incarnation), Base: x.state.Base, Regressions: x.state.Regressions,
 		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
@@ -101,6 +104,7 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	}
 	have := src.DurableState()
 	st.First, st.Last, st.Advice = have.First, have.Last, x.advice(src, st.Through)
+	st.Duplicates = x.duplicates(src)
 	return st
 }
 

@@ -182,8 +182,10 @@ const (
 	RuleOverruled                  // the edge's own configuration has refused it
 )
 
-// RuleID identifies an export together with the kind of its rule.
-func (x Export) RuleID() string { return HashOf(fmt.Append(nil, x.String(), Summarises(x.Reduce))) }
+// RuleID identifies an export together with its exceptions and the kind of its rule.
+func (x Export) RuleID() string {
+	return HashOf(fmt.Append(nil, x.String(), Summarises(x.Reduce), strings.Join(x.Except, " ")))
+}
 
 // RuleStates returns the state of each rule, by [Export.RuleID], at an edge that runs the plan except
 // for the refused parts. p may be nil.

@@ -60,10 +60,6 @@ func (c *StreamConfig) BucketFrom(source string) {
 	c.Discard, c.AllowRollup, c.AllowDirect = DiscardNew, true, true
 }
 
-// MetaExport is the metadata key that marks a capture stream, which the edge creates to store an
-// export's subjects. Its value names the hub's stream.
-const MetaExport = "petiole.export"
-
 // MetaIngest is a metadata key. The value "true" marks a stream that only edges write to, and that
 // therefore needs no subjects.
 const MetaIngest = "petiole.ingest"

@@ -10,7 +10,6 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
@@ -97,11 +96,9 @@ func (r *Record) conflict(o *Record) string {
 	if r.Name == o.Name {
 		return "one of that name"
 	}
-	for _, a := range r.Config.Subjects {
-		for _, b := range o.Config.Subjects {
-			if subject.Overlaps(a, b) {
-				return fmt.Sprintf("stream %s, which takes messages on %q as well", o.Name, b)
-			}
+	for _, subj := range o.Config.Subjects {
+		if r.Config.Intake().Overlaps(o.Config.Intake().Part(subj)) {
+			return fmt.Sprintf("stream %s, which takes messages on %q as well", o.Name, subj)
 		}
 	}
 	return ""

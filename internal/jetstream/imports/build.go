@@ -55,11 +55,11 @@ func (ip *Importer) predecessor(account string, cfg *api.StreamConfig) (Stream, 
 	case old != nil:
 		return old, nil
 	}
-	for id, subjects := range ip.o.Streams.Subjects {
+	for id, taken := range ip.o.Streams.Subjects {
 		if s, _ := ip.o.Streams.Lookup(id); s != nil && s.Replica().Config().Metadata[api.MetaExport] != "" {
 			continue // an export's stream may come before or after the import
 		}
-		if id.Account == account && slices.ContainsFunc(subjects, func(own string) bool { return sharesSubjects(cfg, own) }) {
+		if id.Account == account && slices.ContainsFunc(taken.Subjects, func(own string) bool { return sharesSubjects(cfg, own) }) {
 			return nil, fmt.Errorf("this edge's stream %q has the same subjects, so the import waits: change that stream at the edge, or filter the import", id.Name)
 		}
 	}

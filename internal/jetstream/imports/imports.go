@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/subject"
 )
 
 // Stream is one of the engine's online streams.
@@ -38,7 +39,7 @@ type Streams interface {
 	// All yields the online streams.
 	All(yield func(Stream) bool)
 	// Subjects yields the subjects of all streams, online and offline.
-	Subjects(yield func(catalog.ID, []string) bool)
+	Subjects(yield func(catalog.ID, subject.Set) bool)
 	// Lookup returns an online stream, the error for an offline one, or neither.
 	Lookup(catalog.ID) (Stream, *api.Error)
 	// Create creates a hidden import within the account's limits. On a full disk it takes the file of

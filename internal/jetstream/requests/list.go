@@ -18,14 +18,14 @@ func Selects(filter string, cfg *api.StreamConfig) bool {
 	if filter == "" {
 		return true
 	}
-	subjects := cfg.Subjects
+	set := cfg.Intake()
 	if cfg.Import != nil {
-		subjects = cfg.ImportedSubjects()
+		set.Subjects = cfg.ImportedSubjects()
 	}
-	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a key-value bucket or object store that only edges write to has no subjects, but clients look it up by subject
-		subjects = []string{home + ">"}
+	if home := cfg.Bucket(); len(set.Subjects) == 0 && home != "" { // a key-value bucket or object store that only edges write to has no subjects, but clients look it up by subject
+		set.Subjects = []string{home + ">"}
 	}
-	return subject.Valid(filter) && subject.AnyOverlap(subjects, []string{filter})
+	return subject.Valid(filter) && set.Overlaps(subject.SetOf(filter))
 }
 
 // maxDeleted limits the number of deleted sequences in a response. The limit is needed because an

@@ -26,8 +26,8 @@ func CreateStream(name string, body []byte, find Lookup) (*api.StreamConfig, err
 	if cfg.MirrorDirect && cfg.Mirror == nil {
 		return nil, Invalid("stream has no mirror but does have mirror direct")
 	}
-	if cfg.Metadata[api.MetaExport] != "" && find(name) == nil { // a copy of a capture stream's configuration makes an ordinary stream
-		delete(cfg.Metadata, api.MetaExport)
+	if cfg.IsCapture() && find(name) == nil { // a copy of a capture stream's configuration makes an ordinary stream
+		cfg.DropCaptureMetadata()
 	}
 	delete(cfg.Metadata, api.MetaDerived)
 	if find(name) == nil {
@@ -68,7 +68,7 @@ func UpdateStream(name string, body []byte) (*api.StreamConfigRequest, error) {
 }
 
 // KeepMetadata returns a client's update with the server's own metadata that it omits, because those
-// keys decide how the stream works. A client cannot set or change [api.MetaExport]. An exported
+// keys decide how the stream works. A client cannot set or change those of a capture stream. An exported
 // bucket keeps its settings too. old may be nil. Call it before [Normalize].
 func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	if old == nil {
@@ -77,7 +77,7 @@ func KeepMetadata(old, update *api.StreamConfig) *api.StreamConfig {
 	cfg := *update
 	cfg.Metadata = map[string]string{}
 	maps.Copy(cfg.Metadata, update.Metadata)
-	delete(cfg.Metadata, api.MetaExport)
+	cfg.DropCaptureMetadata()
 	delete(cfg.Metadata, api.MetaDerived)
 	for key, value := range old.Metadata {
 		if _, given := cfg.Metadata[key]; !given && strings.HasPrefix(key, "petiole.") {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 )
 
@@ -16,7 +17,8 @@ import (
 type handover struct {
 	possible atomic.Bool  // a handover can happen; set only for capture streams, so that other streams need not take mu
 	mu       sync.RWMutex // publishers hold the read lock until their message is proposed
-	heir     *Intake
+	heirs    []*Intake
+	subjects atomic.Pointer[subject.Set] // as configured; nil once the service has ended
 }
 
 // Detach gives up and returns the stream's subscriptions whose subjects are not in kept. They keep
@@ -44,19 +46,57 @@ func (in *Intake) Inherit(detached []*broker.Subscription) error {
 	if in.closed {
 		return in.refusal
 	}
-	subs, err := in.acc.Replace(slices.Concat(in.subs, detached), in.r.Machine.Config().Subjects, in.onPublish)
-	if err == nil {
-		in.subs = subs
-	}
-	return err
+	in.subs = in.acc.Replace(slices.Concat(in.subs, detached), in.handler())[0]
+	return nil
 }
 
-// Forward makes this stream pass messages that still arrive on its former subjects to heir, the
-// stream that has taken them over. It returns once all earlier messages are proposed.
-func (in *Intake) Forward(heir *Intake) {
+// Switch makes streams of one account subscribe to their configured subjects, all in one step. Their
+// configurations must not change meanwhile.
+func Switch(intakes []*Intake) {
+	if len(intakes) == 0 {
+		return
+	}
+	var old []*broker.Subscription
+	var handlers []broker.StreamHandler
+	for _, in := range intakes {
+		old, handlers = append(old, in.Detach(nil)...), append(handlers, in.handler())
+	}
+	for i, subs := range intakes[0].acc.Replace(old, handlers...) {
+		intakes[i].adopt(subs)
+		intakes[i].Forward(intakes...)
+	}
+}
+
+func (in *Intake) adopt(subs []*broker.Subscription) {
+	in.r.Lock()
+	defer in.r.Unlock()
+	if in.subs = subs; in.closed {
+		in.unsubscribe()
+	}
+}
+
+// handler returns the handler for the stream's present configuration. It keeps these exceptions, so that
+// they change in the same step as the subscriptions.
+func (in *Intake) handler() broker.StreamHandler {
+	set := in.r.Config().Intake()
+	return broker.StreamHandler{Subjects: set.Subjects, Handler: func(m *broker.Msg) {
+		if !subject.MatchesAny(set.Except, m.Target()) {
+			in.onPublish(m)
+			return
+		}
+		m.Decline()
+		if t := m.Trace(); t != nil {
+			t.Stream(in.r.ID.Name, "", false, api.ReasonExcepted)
+		}
+	}}
+}
+
+// Forward makes this stream pass messages that still arrive on its former subjects to that one of the
+// heirs which has taken them over. It returns once all earlier messages are proposed.
+func (in *Intake) Forward(heirs ...*Intake) {
 	in.handover.mu.Lock()
 	defer in.handover.mu.Unlock()
-	in.handover.heir = heir
+	in.handover.heirs = heirs
 }
 
 // unlessForwarded calls propose and returns nil. If another stream has taken over the
@@ -64,8 +104,12 @@ func (in *Intake) Forward(heir *Intake) {
 func (in *Intake) unlessForwarded(subj []byte, propose func()) *Intake {
 	in.handover.mu.RLock()
 	defer in.handover.mu.RUnlock()
-	if heir := in.handover.heir; heir != nil && !in.takes(subj) && heir.takes(subj) {
-		return heir
+	if len(in.handover.heirs) > 0 && !in.takes(subj) {
+		for _, heir := range in.handover.heirs {
+			if heir.takes(subj) {
+				return heir
+			}
+		}
 	}
 	propose()
 	return nil
@@ -73,5 +117,6 @@ func (in *Intake) unlessForwarded(subj []byte, propose func()) *Intake {
 
 // takes reports whether the subject matches the stream's configured subjects.
 func (in *Intake) takes(subj []byte) bool {
-	return slices.ContainsFunc(in.r.Config().Subjects, func(pattern string) bool { return subject.Matches(pattern, string(subj)) })
+	set := in.handover.subjects.Load()
+	return set != nil && subject.In(*set, subj)
 }

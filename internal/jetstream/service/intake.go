@@ -48,11 +48,17 @@ func newIntake(t *term, ages *ages) *Intake {
 // subscribe replaces the stream's subscriptions with ones for its configured subjects. It does so
 // atomically, so that no publish is missed in between. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
-	in.handover.possible.Store(in.r.Machine.Config().Metadata[api.MetaExport] != "")
+	cfg := in.r.Machine.Config()
+	in.handover.possible.Store(cfg.IsCapture())
+	in.handover.subjects.Store(new(cfg.Intake()))
 	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // the stream is taking over another stream's subjects, and Inherit will subscribe when that is done
 		return nil
 	}
-	if in.subs, err = in.acc.ResubscribeLeader(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
+	if cfg.IsCapture() && !in.acc.Clustered() { // its exceptions may have changed
+		in.subs = in.acc.Replace(in.subs, in.handler())[0]
+		return nil
+	}
+	if in.subs, err = in.acc.ResubscribeLeader(in.subs, cfg.Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil
@@ -67,6 +73,11 @@ func rank(created time.Time, term uint64) uint64 { return uint64(created.Unix())
 func (in *Intake) close() {
 	in.atomic.Close()
 	in.fast.Close()
+	in.handover.subjects.Store(nil)
+	in.unsubscribe()
+}
+
+func (in *Intake) unsubscribe() {
 	for _, sub := range in.subs {
 		sub.Close()
 	}
@@ -262,6 +273,13 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 		in.acc.PublishBytes(reply, nil, nil, in.acc.WithDomain(api.AppendPubAck(nil, in.r.ID.Name, seq, true)))
 	}
 	return ok
+}
+
+// DuplicateSpan is [stream.Machine.DuplicateSpan] for the present time.
+func (in *Intake) DuplicateSpan() time.Duration {
+	in.r.Lock()
+	defer in.r.Unlock()
+	return in.r.Machine.DuplicateSpan(in.ages.steady(in.env.Clock.Now()))
 }
 
 // admit blocks until the memtables and the log are within their size limits. It also opens the

@@ -18,7 +18,6 @@ package service
 import (
 	"log/slog"
 	"reflect"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -282,7 +281,7 @@ func (s *Service) reconfigure() error {
 	}
 	// Notify the exports of changes that concern them: they select streams by subject, and how they
 	// keep messages depends on the retention policy. A rule reads no copy, and `link { deny }` follows renamed messages.
-	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || !reflect.DeepEqual(old.SubjectTransform, cfg.SubjectTransform) ||
+	if !old.Intake().Equal(cfg.Intake()) || old.Retention != cfg.Retention || !reflect.DeepEqual(old.SubjectTransform, cfg.SubjectTransform) ||
 		!reflect.DeepEqual(old.Origins(), cfg.Origins()) || !reflect.DeepEqual(old.RePublish, cfg.RePublish) {
 		s.env.Async.Add(0, s.env.StreamsChanged)
 	}

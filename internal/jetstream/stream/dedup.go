@@ -5,13 +5,22 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
 // maxID is the length in bytes of the longest message ID that is stored unhashed.
 const maxID = 256
+
+// A bounded window keeps all IDs for unboundedSpan, and beyond that only the newest maxBoundedIDs. The
+// stream's configuration turns the bound on, so a replay needs no [Rules] for it. Other values would.
+const (
+	unboundedSpan = 2 * time.Minute
+	maxBoundedIDs = 1 << 16
+)
 
 // dedupID returns the form of a message ID that is used in the duplicate window and in the store's
 // keys. Store keys must be short, so a long ID is hashed.
@@ -39,9 +48,10 @@ type dedup struct {
 	at, wall int64
 	ticked   bool // at and wall changed since the last checkpoint
 
-	byID  map[string]uint64 // id → sequence
-	queue []ddEntry         // ordered by time; starts at head
-	head  int
+	byID    map[string]uint64 // id → index in queue, plus shifted
+	queue   []ddEntry         // ordered by time; starts at head
+	head    int
+	shifted uint64 // how far the entries have moved towards the start of queue
 	// fresh is the index in queue of the first entry that no checkpoint has saved. Earlier entries
 	// have a key in the store, which must be deleted when they expire.
 	fresh   int
@@ -55,8 +65,8 @@ func (d *dedup) load(saved []ddEntry) {
 		return cmp.Or(cmp.Compare(a.time, b.time), cmp.Compare(a.seq, b.seq))
 	})
 	d.queue, d.fresh = saved, len(saved)
-	for _, e := range saved {
-		d.byID[e.id] = e.seq
+	for i, e := range saved {
+		d.byID[e.id] = uint64(i)
 	}
 	if n := len(saved); n > 0 && saved[n-1].time > d.at { // the window's saved clock (KeyWindow) was lost, so use the newest entry's time
 		d.at, d.wall = saved[n-1].time, saved[n-1].time
@@ -71,22 +81,39 @@ func (d *dedup) tick(steady, wall int64) {
 	}
 }
 
+// index returns the place of an ID in the queue.
+func (d *dedup) index(id string) (int, bool) {
+	n, ok := d.byID[id]
+	return int(n - d.shifted), ok
+}
+
 func (d *dedup) lookup(id string) (uint64, bool) {
-	seq, ok := d.byID[id]
-	return seq, ok
+	if i, ok := d.index(id); ok {
+		return d.queue[i].seq, true
+	}
+	return 0, false
 }
 
 func (d *dedup) add(id string, seq uint64, time int64) {
 	if _, ok := d.byID[id]; ok { // possible only if deduplication is off
 		return
 	}
-	d.byID[id] = seq
+	d.byID[id] = d.shifted + uint64(len(d.queue))
 	d.queue = append(d.queue, ddEntry{id: id, seq: seq, time: time})
 }
 
-// prune forgets the message IDs that were stored at or before the steady clock time t.
-func (d *dedup) prune(t int64) {
-	for d.head < len(d.queue) && d.queue[d.head].time <= t {
+// expired reports whether the queue's entry i has left the window at the steady clock time now.
+func (d *dedup) expired(i int, now int64, cfg *api.StreamConfig) bool {
+	window := cfg.Duplicates
+	if len(d.queue)-i > maxBoundedIDs && cfg.BoundedWindow() > 0 {
+		window = min(window, unboundedSpan)
+	}
+	return d.queue[i].time <= now-int64(window)
+}
+
+// prune forgets the message IDs that have left the window.
+func (d *dedup) prune(cfg *api.StreamConfig) {
+	for d.head < len(d.queue) && d.expired(d.head, d.at, cfg) {
 		e := &d.queue[d.head]
 		delete(d.byID, e.id)
 		if d.head < d.fresh {
@@ -101,6 +128,7 @@ func (d *dedup) prune(t int64) {
 		clear(d.queue[n:])
 		d.queue = d.queue[:n]
 		d.fresh -= d.head
+		d.shifted += uint64(d.head)
 		d.head = 0
 	}
 }
@@ -135,11 +163,18 @@ func (m *Machine) Known(header []byte, steady int64) (uint64, bool) {
 	if !ok || len(id) == 0 || m.cfg.Duplicates <= 0 {
 		return 0, false
 	}
-	key := dedupID(string(id))
-	seq, ok := m.ids.lookup(key)
-	if !ok {
+	i, ok := m.ids.index(dedupID(string(id)))
+	if !ok || m.ids.expired(i, steady, &m.cfg) {
 		return 0, false
 	}
-	in := slices.IndexFunc(m.ids.queue[m.ids.head:], func(e ddEntry) bool { return e.id == key && e.time > steady-int64(m.cfg.Duplicates) })
-	return seq, in >= 0
+	return m.ids.queue[i].seq, true
+}
+
+// DuplicateSpan returns how far back the stream recognizes repeats at the given steady clock time.
+func (m *Machine) DuplicateSpan(steady int64) time.Duration {
+	oldest := len(m.ids.queue) - maxBoundedIDs
+	if oldest < m.ids.head || m.cfg.BoundedWindow() == 0 {
+		return m.cfg.Duplicates
+	}
+	return min(m.cfg.Duplicates, max(unboundedSpan, time.Duration(steady-m.ids.queue[oldest].time)))
 }

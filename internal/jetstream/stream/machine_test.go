@@ -689,8 +689,8 @@ func check(t *rapid.T, a, b *Machine) {
 	if !maps.Equal(a.ended.batches, b.ended.batches) {
 		t.Fatalf("ended batches %v and %v", a.ended.batches, b.ended.batches)
 	}
-	if !maps.Equal(a.ids.byID, b.ids.byID) {
-		t.Fatalf("message ids %v and %v", a.ids.byID, b.ids.byID)
+	if !maps.Equal(windowOf(a), windowOf(b)) {
+		t.Fatalf("message ids %v and %v", windowOf(a), windowOf(b))
 	}
 	if x, y := a.store.State(), b.store.State(); x != y {
 		t.Fatalf("states %+v and %+v", x, y)

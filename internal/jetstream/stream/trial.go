@@ -27,6 +27,6 @@ func (m *Machine) original(p *prepared) (seq uint64, known bool) {
 		return m.Known(p.cmd.Header, p.cmd.Steady)
 	}
 	m.ids.tick(p.cmd.Steady, p.cmd.Time)
-	m.ids.prune(m.ids.at - int64(m.cfg.Duplicates))
+	m.ids.prune(&m.cfg)
 	return m.ids.lookup(dedupID(p.h.msgID))
 }

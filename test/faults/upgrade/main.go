@@ -25,6 +25,8 @@
 // The case "compression" starts from the same release. That must refuse a store while it has compressed
 // messages, and open it after decompression. A new node beside old ones must be able to go back.
 //
+// In the case "captures", 0.4 must refuse a store only while an export has except or duplicate_window.
+//
 // The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
@@ -82,6 +84,7 @@ func allCases() (list []testCase) {
 		{"cluster", v02.release(), func(ctx context.Context, s setup) error { return runCluster(ctx, s.old.Hub, s.now.Hub, s.dir) }},
 		{"rules", v03.release(), func(ctx context.Context, s setup) error { return runRules(ctx, s.old.Programs, s.now, s.dir) }},
 		{"compression", v03.release(), func(ctx context.Context, s setup) error { return runCompression(ctx, s.old.Programs, s.now, s.dir) }},
+		{"captures", v04.release(), runCaptures},
 	}...)
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})

@@ -1,0 +1,54 @@
+package export
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/subject"
+)
+
+// Only a capture stream can leave subjects out, because it does so before it stores a message. Holds and
+// filters list what they take.
+
+// Set returns the subjects that the export selects.
+func (c *SubjectExport) Set() subject.Set { return subject.Set{Subjects: c.Subjects, Except: c.Except} }
+
+// CheckExceptions returns an error if a client's stream has a subject of which an export leaves a part out.
+func CheckExceptions(e *jetstream.Engine, choices []SubjectExport) error {
+	for _, c := range choices {
+		if len(c.Except) == 0 {
+			continue
+		}
+		if err := checkExceptions(c.Set(), locals(e, c.account())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkExceptions(set subject.Set, streams []local) error {
+	for _, subj := range set.Subjects {
+		for _, s := range streams {
+			if s.covers(subject.SetOf(subj)) && s.blocks(set.Part(subj)) {
+				return fmt.Errorf("stream %s stores %q, and `except` works only in a stream that the edge creates: "+
+					"list the export's subjects without `except`, or take that subject out of the stream", s.name, subj)
+			}
+		}
+	}
+	return nil
+}
+
+// patternsIn returns patterns without exceptions that select the export's messages among those that st has now.
+func (c *SubjectExport) patternsIn(st *jetstream.Stream) []string {
+	if len(c.Except) == 0 {
+		return c.Subjects
+	}
+	return remainder(st, &Hold{Subjects: c.Subjects}, c.Except)
+}
+
+// common returns the subjects that are in both sets.
+func common(a, b subject.Set) subject.Set {
+	both := subject.Set{Subjects: subject.Intersection(a.Subjects, b.Subjects), Except: slices.Concat(a.Except, b.Except)}
+	return both.Part(slices.DeleteFunc(both.Subjects, func(p string) bool { return subject.Within(p, both.Except) })...)
+}
