@@ -3,6 +3,7 @@ package postgres
 import (
 	"os"
 	"regexp"
+	"time"
 
 	"petiole/hub/sink"
 )
@@ -12,8 +13,14 @@ func testManual(f fixture) {
 	manual, err := os.ReadFile("../../../docs/sinks.md")
 	must(f, err)
 	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole", "")
+	withClock := func(seq uint64, ahead time.Duration, clock string) sink.Row {
+		r := row(seq, `{"Quantity":1,"UnitPrice":1}`)
+		r.Time, r.Headers = r.Stored.Add(ahead), []byte(`{"Edge-Clock":"`+clock+`"}`)
+		return r
+	}
 	must(f, f.writer(Options{Schema: "manual", Table: "sales"}).openAndWrite(
 		row(1, `{"Quantity":6,"UnitPrice":2.55}`), row(2, `{"Quantity":"-1","UnitPrice":"0.30"}`), row(3, `{"Quantity":"six"}`), row(4, "\xff"),
+		withClock(5, 24*time.Hour, "2010-12-01T08:20:00.123456789Z"), withClock(6, 0, "1970-01-01T00:00:00Z"), withClock(7, time.Second, "noon"),
 	))
 	summary := func(seq uint64, id, rest string) sink.Row {
 		r := row(seq, `{"start":"2010-12-01T08:00:00Z",`+rest+`}`)
@@ -31,5 +38,5 @@ func testManual(f fixture) {
 	for _, block := range regexp.MustCompile("(?s)```sql(.*?)```").FindAllSubmatch(manual, -1) {
 		script += string(block[1])
 	}
-	f.sql(script+"SELECT readings, total, mean::float, lowest, highest FROM hourly_totals", "|2010-12-01 08:00:00+00|15.00|2\n4|16|4|1|10")
+	f.sql(script+"SELECT readings, total, mean::float, lowest, highest FROM hourly_totals", "|2010-12-01 08:00:00+00|18.00|2\n4|16|4|1|10")
 }

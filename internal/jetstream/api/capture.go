@@ -18,6 +18,9 @@ const (
 	MetaBounded = "petiole.bounded_window"
 )
 
+// HeaderClock holds the edge's clock, in messages whose timestamp is stuck ahead of it.
+const HeaderClock = "Edge-Clock"
+
 // ReasonExcepted is what a trace says about a message that a capture stream leaves out.
 const ReasonExcepted = "its export leaves the subject out with `except`"
 

@@ -32,6 +32,7 @@ type Intake struct {
 	leftOutAt atomic.Int64  // time of the last warning about such rejected messages, Unix nanoseconds
 
 	handover handover
+	lastTime atomic.Int64 // the stream's latest timestamp
 
 	// Guarded by the lock.
 	subs    []*broker.Subscription
@@ -40,6 +41,7 @@ type Intake struct {
 
 func newIntake(t *term, ages *ages) *Intake {
 	s := &Intake{term: t, ages: ages}
+	s.lastTime.Store(t.r.Store.State().LastTime)
 	s.fast = batch.NewFast(t.r.ID.Name, &t.env.Batches.fast, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
 	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.checkSpace, s.batchAbandoned)
 	return s
@@ -239,6 +241,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	p, rec := proposal.NewPublish(in.acc, reply), recordPool.Get().(*record)
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
+	header = in.withClock(header, data, now)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	err := in.order.Propose(in.r.Group, p, rec[:]...)
 	if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {

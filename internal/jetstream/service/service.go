@@ -292,6 +292,7 @@ func (s *Service) reconfigure() error {
 // applied.
 func (s *Service) SettleLocked() {
 	st := s.r.MeasureLocked()
+	s.Intake.lastTime.Store(st.LastTime)
 	if cfg := s.r.Config(); st.Last > s.Delivery.pumped.Last && s.env.Reclaimer != nil && !s.r.CountsAsMemory && !cfg.IsMQTT() && cfg.Import == nil {
 		s.env.Reclaimer.Overrun(s.r)
 	}

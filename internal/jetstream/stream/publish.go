@@ -163,6 +163,11 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 // stores them.
 func (m *Machine) rewrites() bool { return m.cfg.AllowMsgCounter || m.cfg.AllowMsgSchedules }
 
+// Fits reports whether a message is within the limits of its size.
+func Fits(cfg *api.StreamConfig, header, data []byte) bool {
+	return len(header) <= maxHeader && (cfg.MaxMsgSize < 0 || len(header)+len(data) <= int(cfg.MaxMsgSize))
+}
+
 // checkSize returns an error if a message that the machine has built is too large.
 func (m *Machine) checkSize(msg *storage.Message) *api.Error {
 	switch most := int(m.cfg.MaxMsgSize); {
