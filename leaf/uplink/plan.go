@@ -61,6 +61,7 @@ func (u *Uplink) planService(c *config.Config) func(*session.Session) {
 	k := &u.plans
 	k.once.Do(func() {
 		st := appliedStatus(c)
+		k.service.SetVersion(u.upgrades.planVersion())
 		k.service.SetStatus(st)
 		if st.Warning != "" {
 			u.node.Log.Warn(planWarning, "warning", st.Warning)
@@ -122,11 +123,12 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 	if !c.Joined() {
 		return plan.Status{State: plan.Refused, Reason: app.ErrStopping.Error()}
 	}
-	st := appliedStatus(c)
+	st, version := appliedStatus(c), u.upgrades.planVersion()
+	k.service.SetVersion(version)
 	var unsaved *plan.Plan
 	if data := u.currentOffer(c); data != nil {
 		var p *plan.Plan
-		p, st = judgePlan(c, data, accepted)
+		p, st = judgePlan(c, data, accepted, version)
 		if p != nil && u.upgrades.onTrial() {
 			k.changedOnTrial.Store(true) // the plan cannot wait, because the hub has changed the edge's rights
 		}
@@ -161,7 +163,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 
 // judgePlan decides whether the edge accepts an encoded plan. It returns the status to report to
 // the hub, and the decoded plan if that has to be applied.
-func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan.Status) {
+func judgePlan(c *config.Config, data []byte, accepted string, version plan.Version) (*plan.Plan, plan.Status) {
 	st := plan.Status{ID: plan.HashOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
 	switch {
@@ -169,6 +171,8 @@ func judgePlan(c *config.Config, data []byte, accepted string) (*plan.Plan, plan
 		st.State, st.Reason = plan.TooNew, err.Error()
 	case err != nil:
 		st.State, st.Reason = plan.Refused, escape.Line(err.Error())
+	case p.Beyond(version) != "":
+		st.State, st.Reason = plan.TooNew, "the edge is on trial, and its previous version does not know `"+p.Beyond(version)+"`; it takes the plan after the upgrade"
 	case c.Plan != nil && config.SamePlan(p, c.Plan):
 		if p.Changed.After(c.Plan.Changed) {
 			return p, st

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/launcher"
 	"petiole/internal/ops/upgrader"
+	"petiole/storage/metadb"
 	"petiole/sync/session"
 	"petiole/sync/upgrade"
 )
@@ -82,6 +83,15 @@ func (g *upgrades) review() {
 }
 
 func (g *upgrades) onTrial() bool { return g.upgrader != nil && g.upgrader.OnTrial() }
+
+// planVersion says which settings the edge takes. On trial those are its fallback's, because a rollback
+// must find a plan that it can read. The store format tells which release the fallback is.
+func (g *upgrades) planVersion() plan.Version {
+	if g.onTrial() && g.process.Trial().Fallback.Formats.Store < metadb.VersionCapture {
+		return plan.Version04
+	}
+	return plan.Version05
+}
 
 func (g *upgrades) checkReload() error {
 	if g.upgrader == nil {
@@ -170,4 +180,5 @@ func (e upgradedEdge) Confirmed() {
 		e.node.Log.Warn("cannot switch to this version's store formats; the next start does", "error", err)
 	}
 	e.plans.changedOnTrial.Store(false)
+	e.reviewPlan() // it may have been too new
 }

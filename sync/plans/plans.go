@@ -36,6 +36,8 @@ const (
 type response struct {
 	plan.Status
 	Rules map[string]plan.RuleState `json:"rules,omitempty"`
+	// Version rises above that of the link's features when the edge's trial ends.
+	Version plan.Version `json:"version,omitempty"`
 }
 
 // Edge is the edge's end of the exchange of plans. It outlives connections, and is safe for
@@ -44,6 +46,7 @@ type Edge struct {
 	mu      sync.Mutex
 	status  plan.Status
 	rules   map[string]plan.RuleState
+	version plan.Version
 	session *session.Session // nil unless the edge is connected to a hub that supports plans
 }
 
@@ -52,7 +55,7 @@ type Edge struct {
 func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 	s.Register(session.Service{
 		Feature: frame.FeaturePlan,
-		Options: frame.FeaturePlan05,
+		Options: e.options(),
 		Prompt:  []string{topic},
 		Notices: map[string]func([]byte){topic: func(data []byte) { offered(bytes.Clone(data)) }},
 		Welcomed: func() {
@@ -71,6 +74,25 @@ func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 			}
 		},
 	})
+}
+
+func (e *Edge) options() uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.version < plan.Version05 {
+		return 0
+	}
+	return frame.FeaturePlan05
+}
+
+// SetVersion says which settings the edge takes, and sends a change to the hub. It must not decrease.
+func (e *Edge) SetVersion(v plan.Version) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if v != e.version {
+		e.version = v
+		e.send()
+	}
 }
 
 // Status returns the edge's response to the hub's latest plan.
@@ -104,7 +126,7 @@ func (e *Edge) SetRules(rules map[string]plan.RuleState) {
 
 func (e *Edge) send() {
 	if e.session != nil {
-		data, _ := json.Marshal(response{bounded(e.status), e.rules}) // strings and numbers always encode
+		data, _ := json.Marshal(response{bounded(e.status), e.rules, e.version}) // strings and numbers always encode
 		e.session.Notify(topic, data)
 	}
 }
@@ -129,10 +151,11 @@ type Hub struct {
 	s  *session.Session // nil unless the edge was invited
 	id *auth.Identity
 
-	mu     sync.Mutex
-	status *plan.Status // the edge's latest response to a plan; nil until the edge has sent one
-	rules  map[string]plan.RuleState
-	sent   string // the hash of the last plan sent on this connection
+	mu      sync.Mutex
+	status  *plan.Status // the edge's latest response to a plan; nil until the edge has sent one
+	rules   map[string]plan.RuleState
+	version plan.Version
+	sent    string // the hash of the last plan sent on this connection
 }
 
 // Attach registers the service with the session of an invited edge. Other edges have no plan.
@@ -150,7 +173,7 @@ func (h *Hub) onStatus(data []byte) {
 		return // ignore an unreadable status: it may come from a later version of the edge
 	}
 	h.mu.Lock()
-	h.status, h.rules = new(bounded(r.Status)), r.Rules
+	h.status, h.rules, h.version = new(bounded(r.Status)), r.Rules, r.Version
 	h.mu.Unlock()
 	h.offer()
 }
@@ -207,5 +230,7 @@ func (h *Hub) Version() plan.Version {
 	if h.s != nil && h.s.Has(frame.FeaturePlan05) {
 		return plan.Version05
 	}
-	return plan.Version04
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return min(max(h.version, plan.Version04), plan.Version05)
 }
