@@ -22,11 +22,11 @@ func (h *Hub) NoteExports(edges []fleet.Edge) {
 	for i := range edges {
 		for _, x := range edges[i].Exports {
 			if !x.Retired && !x.Inferred && x.Reduce == "" {
-				reported[edges[i].ID] = append(reported[edges[i].ID], plan.Export{Subjects: x.Subjects, To: x.To})
+				reported[edges[i].ID] = append(reported[edges[i].ID], plan.Export{Subjects: x.Subjects, Except: x.Except, To: x.To})
 			}
 		}
 	}
-	same := func(a, b plan.Export) bool { return a.To == b.To && slices.Equal(a.Subjects, b.Subjects) }
+	same := func(a, b plan.Export) bool { return a.To == b.To && a.Set().Equal(b.Set()) }
 	for _, l := range h.all() {
 		l.work.Lock()
 		if now := reported[l.id.EdgeID]; !slices.EqualFunc(now, l.exports, same) {
