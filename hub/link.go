@@ -64,7 +64,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: a hub stores exports in JetStream, which is off: turn jetstream on"))
 	}
 	lc := linkConfig(c, n.Broker)
-	lc.Clustered = clusterNode(n) != nil
+	lc.Clustered, lc.Advertises = clusterNode(n) != nil, advertises(c.Edges)
 	var credentials func(context.Context, *auth.JWTLogin) (*auth.Grant, error)
 	if c.Operator != nil {
 		credentials = edgeLogin(n)

@@ -41,6 +41,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	n := e.node
 	member := clusterNode(n)
 	if member == nil {
+		e.advertise()
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles,

@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+
+	"petiole/internal/config"
 )
 
 // urls returns the URLs at which edges reach this node: the given ones, else the advertised ones,
@@ -42,6 +44,22 @@ func (e edgeServer) urls(given []string) (urls []string, guess bool, err error) 
 		urls = append(urls, "quic://"+net.JoinHostPort(ip, port))
 	}
 	return urls, true, nil
+}
+
+// advertises reports whether a single hub tells its edges where to find it.
+func advertises(c *config.Edges) bool { return len(c.Advertise) > 0 && !c.NoAdvertise }
+
+// advertise sends the addresses of a single hub to its edges.
+func (e edgeServer) advertise() {
+	if !advertises(e.node.Config().Edges) {
+		return
+	}
+	urls, _, err := e.urls(nil)
+	if err != nil { // hubs before 0.5 start with such a file
+		e.node.Log.Warn("edges do not learn this hub's addresses; correct `advertise` in `edges`, and reload", "error", err)
+		return
+	}
+	e.SetNodes(urls)
 }
 
 // maxAddresses is the maximum number of interface addresses that a hub puts into a token.

@@ -120,8 +120,10 @@ const (
 	FeatureReport uint64 = 1 << 9
 	// FeatureAnnotate says that the hub applies an Offer's Prefix and Origin.
 	FeatureAnnotate uint64 = 1 << 10
-	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
+	// FeatureNodes says that the hub names its addresses. Without FeatureSingle it is a cluster, and may send CodeMoved.
 	FeatureNodes uint64 = 1 << 11
+	// FeatureSingle says that all those addresses lead to one server, so a fail-over would gain nothing.
+	FeatureSingle uint64 = 1 << 32
 	// FeatureFeed allows feeds, which copy the hub's streams to the edge; frame types 0x40 to 0x4f
 	// belong to it.
 	FeatureFeed uint64 = 1 << 12

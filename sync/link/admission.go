@@ -116,6 +116,8 @@ func (c *edgeConn) attachServices() {
 	own.Requests = map[string]session.Responder{topicObstacles: c.onInquiry}
 	if h.conf.Clustered {
 		own.Options |= frame.FeatureNodes | frame.FeatureMove
+	} else if h.conf.Advertises { // without FeatureNodes, an edge erases the addresses that it has learned
+		own.Options |= frame.FeatureNodes | frame.FeatureSingle
 	}
 	if h.opts.Respond != nil {
 		own.Requests[session.AnyTopic] = func(ctx context.Context, topic string, data []byte) ([]byte, error) {

@@ -109,5 +109,7 @@ type HubConfig struct {
 	MaxEdges int
 	// Clustered says that the hub is one node of several; see [Hub.SetNodes] and [Hub.MergeKeyring].
 	Clustered bool
-	Timing    Timing
+	// Advertises says that a single hub calls [Hub.SetNodes].
+	Advertises bool
+	Timing     Timing
 }

@@ -11,6 +11,7 @@ import (
 
 // A node of a cluster sends its edges the URLs of all nodes, on connecting and when they change.
 // The edge stores them, so that it finds the hub after a restart while its configured node is down.
+// A single hub sends the addresses that it advertises, so that it can move.
 
 // topicNodes is the notice with the URLs, separated by blanks.
 const topicNodes = "nodes"
@@ -21,7 +22,7 @@ const nodesKey = "/hub nodes"
 // maxLearned bounds the URLs that an edge learns.
 const maxLearned = 32
 
-// SetNodes sets the URLs of the cluster's nodes. The hub sends them to all edges, now and when they
+// SetNodes sets the URLs of the hub's nodes. The hub sends them to all edges, now and when they
 // connect.
 func (h *Hub) SetNodes(urls []string) {
 	notice := []byte(strings.Join(urls, " "))

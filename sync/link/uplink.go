@@ -33,7 +33,7 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 	s := &uplink{Session: session.New(ctx, d.Conn, session.Edge), e: e, d: d, began: time.Now()}
 	s.watchdog.warned = make(chan struct{}, 1)
 	s.Register(session.Service{
-		Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureNodes | frame.FeatureMove | frame.FeatureObstacles,
+		Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureNodes | frame.FeatureSingle | frame.FeatureMove | frame.FeatureObstacles,
 		Notices: map[string]func([]byte){
 			topicNodes:             func(data []byte) { e.learnNodes(strings.Fields(string(data))) },
 			topicObstacles:         s.watchdog.onWarning,
@@ -145,7 +145,7 @@ func (s *uplink) onWelcome() {
 	}
 	e.log.Info("link to hub is up", attrs...)
 	close(up)
-	if !s.clustered() && !s.d.t.learned {
+	if !s.Has(frame.FeatureNodes) && !s.d.t.learned {
 		e.learnNodes(nil)
 	}
 }
@@ -167,7 +167,7 @@ func (e *Edge) learnCertificates(pins []byte) {
 // returns what the previous connection found.
 func (s *uplink) clustered() bool {
 	if s.IsReady() {
-		return s.Has(frame.FeatureNodes)
+		return s.Has(frame.FeatureNodes) && !s.Has(frame.FeatureSingle)
 	}
 	return s.e.clustered
 }
