@@ -12,7 +12,7 @@ import (
 // code makes the clone wait, or the two would displace each other in a tight loop.
 var errTakenOver = &frame.Error{
 	Code: frame.CodeBusy,
-	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
+	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, run `edge storage reset` on each clone",
 }
 
 // fence waits until no earlier batch can change the export's stored position any more. Batches of

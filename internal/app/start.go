@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -197,7 +198,7 @@ func (n *Node) openStore() error {
 	if storagetool.HasNATSStreams(cfg.JetStream.StoreDir) {
 		n.Log.Warn("store_dir has streams of nats-server, which are not served; choose another store_dir, and copy them with `storage import`", "store_dir", cfg.JetStream.StoreDir)
 	}
-	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
+	if err := cmp.Or(storagetool.CheckReset(cfg.JetStream.StoreDir), storagetool.CheckEntries(cfg.JetStream.StoreDir)); err != nil {
 		return Exit(ExitCannotStore, err)
 	}
 	if cfg.Uplink != nil || cfg.HubUnknown != "" { // consumers deliver as soon as the engine is open, and the uplink judges them later

@@ -15,6 +15,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/broker"
+	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/ops/storagetool"
@@ -23,17 +24,22 @@ import (
 
 // storageCommand returns the parent of the commands that work on a store.
 func storageCommand(f *Flags) *cobra.Command {
+	names := "stat, verify, dump, salvage, compact, move, backup, restore or import"
 	c := &cobra.Command{
 		Use:   "storage",
 		Short: "Inspect, repair or back up the store",
 		Long: `Inspect, repair or back up the store. Pass the same -c or -sd as to the program, and
 stop it for all commands but backup. stat, verify, dump and backup do not change the store.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: stat, verify, dump, salvage, compact, move, backup, restore or import", cmd.CommandPath()))
+			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: %s", cmd.CommandPath(), names))
 		},
 	}
 	c.AddCommand(storageStat(f), storageVerify(f), storageDump(f),
 		storageSalvage(f), storageCompact(f), storageMove(f), storageBackup(f), storageRestore(f), storageImport(f))
+	if f.kind() == config.Edge {
+		c.AddCommand(storageReset(f))
+		names += "; or reset, for a new edge"
+	}
 	return c
 }
 
@@ -55,18 +61,24 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 	}
 	s, err := storagetool.Open(dir)
 	printLeftovers(cmd, storagetool.Leftovers(dir))
-	switch {
-	case errors.Is(err, storage.ErrLocked):
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.CommandName(f.kind())))
-	case errors.Is(err, storagetool.ErrNoStore):
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
-	case err != nil:
-		return app.Exit(app.ExitCannotStore, err)
+	if err != nil {
+		return f.openError(dir, err)
 	}
 	defer s.Close() // ignore the error: Close only releases the lock
 	s.Program = f.kind().String()
 	cmd.SetOut(output{cmd.OutOrStdout()})
 	return storageError(fn(s))
+}
+
+// openError adds the remedy and the exit code to the reason why a store does not open.
+func (f *Flags) openError(dir string, err error) error {
+	switch {
+	case errors.Is(err, storage.ErrLocked):
+		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.CommandName(f.kind())))
+	case errors.Is(err, storagetool.ErrNoStore):
+		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
+	}
+	return app.Exit(app.ExitCannotStore, err)
 }
 
 // output wraps a command's output, so that a write error is not reported as a storage failure.
@@ -95,7 +107,7 @@ func storageError(err error) error {
 		return err
 	case errors.Is(err, storagetool.ErrNotBackup), errors.Is(err, storagetool.ErrBadBackup), errors.Is(err, storagetool.ErrDamaged),
 		errors.Is(err, storagetool.ErrNoBackup), errors.Is(err, storagetool.ErrOtherProgram), errors.Is(err, context.Canceled),
-		errors.Is(err, storagetool.ErrUnsettled), errors.Is(err, catalog.ErrNotMoved):
+		errors.Is(err, storagetool.ErrUnsettled), errors.Is(err, catalog.ErrNotMoved), errors.Is(err, storagetool.ErrNotReset):
 		return app.Exit(app.ExitFailure, err)
 	case errors.Is(err, storagetool.ErrNoStream):
 		return app.Exit(app.ExitUsage, err)

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/storagetool"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/frame"
@@ -45,6 +46,9 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 	dir, store := cfg.JetStream.StoreDir, storeOf(cfg, m.Disk)
 	if err := m.Disk.MkdirAll(dir); err != nil {
 		return nil, app.StoreError(dir, err)
+	}
+	if err := storagetool.CheckReset(dir); err != nil {
+		return nil, app.Exit(app.ExitCannotStore, err)
 	}
 	device, err := auth.LoadDevice(dir, nil, log)
 	if errors.Is(err, fs.ErrPermission) {

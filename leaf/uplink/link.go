@@ -174,6 +174,9 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	})
 	if err != nil {
 		meter.Close()
+		if errors.Is(err, export.ErrNewOwner) {
+			return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
+		}
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("hub: %w", err))
 	}
 	unmeter := u.followSettings(meter.Set)

@@ -127,6 +127,8 @@ type State struct {
 	// Ceded is the latest range of sequences that other exports sent while this one was not
 	// configured. It is zero if there is none.
 	Ceded storage.Span
+	// Foreign is zero unless the store was another edge's. It is stored under a key of its own.
+	Foreign Foreign
 }
 
 // Prior holds the fields that identify a hub's position.

@@ -69,7 +69,7 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 			l.Renewals++
 		}
 		x.noteForgotten(l, hub, d)
-		resent := x.resentToCopy(l, hub, d)
+		resent := max(x.resentToCopy(l, hub, d), foreignBacklog(l, d))
 		empty := !known && len(hub.Others) == 0
 		r.enter(account, empty)
 		cause := r.causeAtHub(hub, known)

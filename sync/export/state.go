@@ -40,8 +40,9 @@ func (s *State) Acknowledged() uint64 {
 
 // Skip returns the first sequence from next on that other exports have not sent in this one's place.
 // A hub that lacks earlier messages gets the later ones too, except those in s.Reduced: a duplicate is
-// better than a loss.
+// better than a loss. But no hub gets what the store's former owner has delivered.
 func (s *State) Skip(next uint64) uint64 {
+	next = max(next, s.Foreign.Delivered+1)
 	if s.Ceded.First <= next && next <= s.Ceded.Last {
 		return s.Ceded.Last + 1
 	}

@@ -177,6 +177,9 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	e.loadNodes()
 	e.loadKeepAlives()
+	if err := e.owner().TakeOver(o.Sources, o.States, e.log); err != nil {
+		return nil, err
+	}
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
 		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger,
 		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, Log: e.log,
@@ -376,7 +379,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 		t.sentAway = now
 	}
 	if code == frame.CodeSuperseded {
-		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, auth.DeviceFile)
+		err = fmt.Errorf("%w; if this edge has been cloned, run `edge storage reset` on each clone, and invite it under its own name", err)
 	}
 	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {
 		e.refused(fe.Text)

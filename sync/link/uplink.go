@@ -119,6 +119,7 @@ func (e *Edge) hello(conn carrier.Conn, features uint64) ([]byte, error) {
 
 func (s *uplink) onWelcome() {
 	e, w, reason := s.e, s.Welcome(), s.carrierReason()
+	e.saveOwner()
 	e.mu.Lock()
 	st := &e.status
 	st.Connected, st.Since, st.URL = true, time.Now(), s.d.t.url
@@ -158,6 +159,7 @@ func (e *Edge) learnCertificates(pins []byte) {
 	if err := e.trust.Learn(pins); err != nil {
 		e.log.Debug("the hub's certificates are not stored", "error", err)
 	}
+	e.saveOwner()
 	if e.pins != nil {
 		e.pins(e.trust.Fingerprints())
 	}

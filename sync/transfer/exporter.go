@@ -131,6 +131,9 @@ func (x *exporter) load() (export.Source, error) {
 	if fresh {
 		st = x.begin(src)
 	}
+	if err := st.LoadForeign(x.sender.opts.States, x.conf.To); err != nil {
+		return nil, err
+	}
 	if st.Only = x.only(); st.Only != nil {
 		st.MultiHub = true // other exports may share the stream, so its history of incarnations may refer to another hub stream
 	}

@@ -164,6 +164,8 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	}
 	if old := before.Uplink; old != nil && old.Name != w.Name {
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine was %q and is now %q, also for its waiting messages. To undo that, invite %[1]q again, and join with that token\n", old.Name, w.Name)
+		fmt.Fprintf(cmd.ErrOrStderr(), "edge: back up the hub now: after a restore of an older backup, this edge must join again, and messages may arrive twice. "+
+			"If this disk is a copy and %q still runs with the same key, the hub refuses that machine, and `hub edges` says what to do\n", old.Name)
 	}
 	if off := time.Since(w.Time); off.Abs() > time.Minute {
 		is := "behind"

@@ -25,7 +25,8 @@ func warnOfRejoin(cmd *cobra.Command, name string) {
 		return
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "This machine has already joined as %q. With another edge's token it becomes that edge,\n"+
-		"and sends its waiting messages under that name. To change nothing, press Ctrl-C within %v.\n", name, rejoinPause)
+		"and sends its waiting messages under that name. A copied disk needs `edge storage reset` first.\n"+
+		"To change nothing, press Ctrl-C within %v.\n", name, rejoinPause)
 	time.Sleep(rejoinPause)
 }
 
