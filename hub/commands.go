@@ -84,6 +84,8 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 			return nil, err
 		}
 		return e.revoke(edge, admin.CallerOf(ctx))
+	case CollectCommand:
+		return decoding(e.collect)(ctx, name, request)
 	case ForgetCommand:
 		var edge string
 		if err := decodeRequest(request, &edge); err != nil {

@@ -15,7 +15,10 @@ func (e edgeServer) Fleet() fleet.Report {
 	r.Harms = change.Conditions(e.alarmingHarms(&r))
 	e.markPending(&r)
 	e.addRollout(&r)
-	addRefused(&r, e.markRevoked(e.scope.RefusedEdges()))
+	strays, forgotten := e.invited.Strays()
+	e.addStrays(&r, strays)
+	refused := slices.DeleteFunc(e.scope.RefusedEdges(), func(edge fleet.Edge) bool { return slices.Contains(forgotten, edge.ID) })
+	addRefused(&r, e.markRevoked(refused))
 	for _, i := range e.invited.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
 	}

@@ -36,6 +36,7 @@ var remoteRoles = map[string]admin.Role{
 	setCommand:          admin.Admin,
 	setExpectCommand:    admin.Admin,
 	setReduceCommand:    admin.Admin,
+	CollectCommand:      admin.Admin,
 	RevokeCommand:       admin.Admin,
 	ForgetCommand:       admin.Admin,
 

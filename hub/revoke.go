@@ -3,6 +3,7 @@ package hub
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"petiole/hub/devices"
 	"petiole/internal/ops/admin"
@@ -40,7 +41,7 @@ type Revocation struct {
 	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
 }
 
-// forget removes the offline edges with this name from the hub's list.
+// forget removes the offline edges and the strays with this name from the hub's list.
 func (e edgeServer) forget(name string, by admin.Caller) error {
 	event := devices.Event{By: by, Command: "forget", Pattern: name, Edges: []string{name}}
 	for _, edge := range e.scope.Report().Edges {
@@ -51,16 +52,21 @@ func (e edgeServer) forget(name string, by admin.Caller) error {
 			event.Changes = append(event.Changes, forgottenKey+edge.ID)
 		}
 	}
+	strays, _ := e.invited.Strays()
+	strays = slices.DeleteFunc(strays, func(m devices.Stray) bool { return name != m.Name && name != m.Key && name != distinctName(m) })
+	for _, m := range strays {
+		event.Edges[0], event.Changes = m.Name, append(event.Changes, fmt.Sprintf("- %s of %s", m.Code, m.Key))
+	}
 	n, err := e.scope.Forget(name)
 	if err != nil {
 		return err
 	}
-	if n == 0 {
+	if n+len(strays) == 0 {
 		return fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
 	}
 	e.node.Log.Info("edge forgotten", "name", name)
-	if err := e.invited.Record(event); err != nil {
-		return fmt.Errorf("the edge is forgotten, but the history may not say so: %w", err)
+	if err := e.invited.Forget(strays, event); err != nil {
+		return fmt.Errorf("the edge is forgotten, but its alarm may stay, and the history may not say so: %w", err)
 	}
 	return nil
 }

@@ -13,7 +13,10 @@ func forgetCommand(f *cli.Flags) *cobra.Command {
 		Short: "Forget an edge that is not coming back",
 		Long: `Remove an edge that is offline and not coming back from the list, so that it no longer
 needs attention. If several edges share a name, NAME may be the device key. The edge's
-messages stay at the hub. Its access is not revoked: if it reconnects, it is listed again.`,
+messages stay at the hub. Its access is not revoked: if it reconnects, it is listed again.
+
+The command also ends the alarm of a copied store, or of a name that conflicts, until that
+machine dials again. A revoked or replaced device that still dials raises no further alarm.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}

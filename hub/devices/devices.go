@@ -13,13 +13,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
 
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/names"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/ops/admin"
 	"petiole/sync/frame"
 )
@@ -38,9 +38,10 @@ type Registry struct {
 	replica *replica         // set in a cluster
 	names   *names.Directory // nil before Announce
 	now     func() time.Time
-	writing sync.Mutex // held while a change of the registry is computed and saved
-	closed  bool       // guarded by writing
+	writing lifecycle.Lock // held while a change of the registry is computed and saved
+	closed  bool           // guarded by writing
 	state   atomic.Pointer[state]
+	hellos  helloBatch
 }
 
 // Open reads the registry from store.
@@ -210,7 +211,7 @@ func (b *Registry) Replace(r Request) (Invited, error) {
 	return made, err
 }
 
-// Revoke bans an edge, and withdraws the invitations for its name. It is idempotent.
+// Revoke bans an edge, ends its collection, and withdraws the invitations for its name. It is idempotent.
 func (b *Registry) Revoke(name string, by admin.Caller) error {
 	return b.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
@@ -219,9 +220,12 @@ func (b *Registry) Revoke(name string, by admin.Caller) error {
 			event.add(name, "- invitation")
 		}
 		d, ok := s.devices[name]
+		changed := d.endCollection(&event, now)
 		if ok && d.Revoked.IsZero() {
 			event.add(name, "- device "+d.Key)
-			d.Revoked = now
+			d.Revoked, changed = now, true
+		}
+		if changed {
 			changes = append(changes, entry(deviceKey+name, d))
 		}
 		if !ok && len(changes) == 0 {
@@ -295,7 +299,7 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		if again {
 			return nil, nil
 		}
-		return s.join(hash, key, now), nil
+		return s.join(hash, key, b.keepsNamed(), now), nil
 	})
 	if err != nil {
 		return nil, err
@@ -324,17 +328,19 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 // new invitation.
 const revokedRetry = 3600
 
-// Find returns the device with this public key. If the device is revoked or replaced, it returns
-// the error to send to the edge. Both results are nil for an unknown key.
-func (b *Registry) Find(key string) (*Device, error) {
-	s := b.state.Load()
+// Find returns the device with this public key. If the device is revoked or replaced, and is not
+// being collected, it returns the error to send to the edge. Both results are nil for an unknown key.
+func (b *Registry) Find(key string) (*Device, error) { return b.state.Load().find(key, b.now()) }
+
+func (s *state) find(key string, now time.Time) (*Device, error) {
 	d, ok := s.devices[s.names[key]]
 	switch {
 	case !ok:
 		return nil, nil
+	case d.collects(key, now):
 	case d.Key != key:
 		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
-			"another device has taken the place of this one as %q on %s; what is stored here stays here", d.Name, day(d.Joined))}
+			"another device has taken the place of this one as %q on %s; what is stored here stays here, unless `hub edges collect` fetches it", d.Name, day(d.Joined))}
 	case !d.Revoked.IsZero():
 		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
 			"the hub has shut out this edge, %q, on %s; it goes on without, and keeps its messages. To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join`", d.Name, day(d.Revoked))}

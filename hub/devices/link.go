@@ -3,6 +3,7 @@ package devices
 import (
 	"encoding/json"
 
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -13,11 +14,19 @@ func (b *Registry) Edges() auth.Devices { return edges{b} }
 type edges struct{ b *Registry }
 
 // Find implements [auth.Devices].
-func (e edges) Find(key string) (*auth.Invited, error) {
-	d, err := e.b.Find(key)
+func (e edges) Find(key string) (*auth.Invited, error) { return e.find(auth.Hello{Key: key}) }
+
+// Admit implements [auth.Devices].
+func (e edges) Admit(h auth.Hello) (*auth.Invited, error) {
+	defer e.b.noteHello(h)
+	return e.find(h)
+}
+
+func (e edges) find(h auth.Hello) (*auth.Invited, error) {
+	d, err := e.b.state.Load().admit(h, e.b.now())
 	if d == nil { // catch up with the cluster and look again, because the device may have just joined at another node
 		current := e.b.catchUp()
-		switch d, err = e.b.Find(key); {
+		switch d, err = e.b.state.Load().admit(h, e.b.now()); {
 		case d != nil || current:
 		case err == nil:
 			return nil, frame.ErrIsolated
@@ -28,10 +37,15 @@ func (e edges) Find(key string) (*auth.Invited, error) {
 	if d == nil || err != nil {
 		return nil, err
 	}
-	return &auth.Invited{
+	i := &auth.Invited{
 		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
 		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
-	}, nil
+	}
+	if !d.holds(h.Key) {
+		i.Plan, i.CollectUntil = d.collectedPlan(), d.Collection.Until
+		i.Rights, i.Outdated = i.Plan.Rights(plan.Rights{Read: d.Extra.Read}), false
+	}
+	return i, nil
 }
 
 // Join implements [auth.Devices].

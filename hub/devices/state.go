@@ -24,6 +24,9 @@ type Device struct {
 	Revoked time.Time `json:"revoked,omitzero"` // when the device was revoked; zero if it is not
 	// Former lists the public keys of the devices that this one has replaced, the latest first.
 	Former []string `json:"former,omitempty"`
+	// Named says that the device knows itself by Name, so a hello with another name comes from another store.
+	Named      bool       `json:"named,omitempty"`
+	Collection Collection `json:"collection,omitzero"`
 }
 
 // maxFormer is how many public keys of replaced devices are kept for one edge, so that those
@@ -66,6 +69,7 @@ type state struct {
 	invitations map[string]Invitation // by the hash of their secret
 	names       map[string]string     // device names by public key, including the keys of replaced devices
 	unused      map[string][]string   // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
+	strays      map[string]Stray      // by [Stray.id]
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 	history     []Entry               // the encoded events, oldest first
 	acks        health.Acks
@@ -75,7 +79,7 @@ type state struct {
 }
 
 func emptyState() *state {
-	return &state{devices: map[string]Device{}, invitations: map[string]Invitation{}, rollout: &waves.Rollout{}}
+	return &state{devices: map[string]Device{}, invitations: map[string]Invitation{}, strays: map[string]Stray{}, rollout: &waves.Rollout{}}
 }
 
 func entry(key string, v any) Entry {
@@ -92,7 +96,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
 		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
-		fleet: s.fleet.apply(changes),
+		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays),
 	}
 	for _, c := range changes {
 		var err error
@@ -100,6 +104,8 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.devices, name, c.Value)
 		} else if hash, ok := strings.CutPrefix(c.Key, invitationKey); ok {
 			err = set(next.invitations, hash, c.Value)
+		} else if id, ok := strings.CutPrefix(c.Key, strayKey); ok {
+			err = set(next.strays, id, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
 		} else if c.Key == acksKey {
@@ -168,31 +174,38 @@ func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	return changes
 }
 
-// join returns the changes that record a device's use of a valid invitation.
-func (s *state) join(hash, key string, now time.Time) []Entry {
+// join returns the changes that record a device's use of a valid invitation. named is [Device.Named].
+func (s *state) join(hash, key string, named bool, now time.Time) []Entry {
 	i := s.invitations[hash]
 	i.Used, i.Key = now, key
 	before := s.devices[i.Name]
-	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former}
+	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Collection: before.collectionAfter(key, now)}
 	if before.Key != "" && before.Key != key {
 		d.Former = append([]string{before.Key}, d.Former...)
 	}
 	d.Former = slices.DeleteFunc(slices.Clone(d.Former), func(k string) bool { return k == key })
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
-	changes := []Entry{entry(invitationKey+hash, i), entry(deviceKey+d.Name, d)}
-	if other, ok := s.devices[s.names[key]]; ok && other.Key == key && other.Name != d.Name {
+	changes := append(s.dropMendedStrays(key, d.Name), entry(invitationKey+hash, i), entry(deviceKey+d.Name, d))
+	other, ok := s.devices[s.names[key]]
+	if !ok || other.Name == d.Name {
+		return changes
+	}
+	other.Former = slices.DeleteFunc(slices.Clone(other.Former), func(k string) bool { return k == key }) // a key has one name
+	if other.Collection.Key == key {
+		other.Collection = Collection{}
+	}
+	if other.Key == key {
 		// This device was registered under another name before. That name is now left without a
 		// device.
 		other.Key = ""
 		if other.Revoked.IsZero() {
 			other.Revoked = now
 		}
-		changes = append(changes, entry(deviceKey+other.Name, other))
 		event := Event{By: admin.Caller{User: other.Name}, Command: "join"}
 		renamed := fmt.Sprintf("the device of %q has joined as %q", other.Name, d.Name)
 		event.add(other.Name, renamed)
 		event.add(d.Name, renamed)
 		changes = append(changes, s.record(now, event)...)
 	}
-	return changes
+	return append(changes, entry(deviceKey+other.Name, other))
 }

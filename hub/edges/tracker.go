@@ -218,12 +218,13 @@ func (b *Tracker) Report() fleet.Report {
 func (b *Tracker) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
-	invited, replaced := b.devices()
+	invited, replaced := b.devices(now)
 	joined := joinedByKey(invited, replaced)
 	b.mu.Lock()
 	b.observe(now, links, replaced)
 	r.Unsaved = b.unsavedAdvice()
 	b.inheritReplaced(now, replaced)
+	b.separateCollected(invited)
 	b.forgetVisitors(invited)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
@@ -231,7 +232,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	b.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]
-		e.Revoked, e.Expect = invited[idOf(e)].revoked, invited[idOf(e)].expect
+		e.Revoked, e.Expect = invited[idOf(e)].revokedAt(e), invited[idOf(e)].expect
 		if b.o.Profiles != nil {
 			e.Profile = b.o.Profiles()[e.Name].At(now)
 		}
@@ -301,19 +302,25 @@ type standing struct {
 	expect  map[string]plan.Expect
 	id      id
 	joined  time.Time
+
+	collected *collection // nil unless only a collection admits the device
 }
 
 // devices returns the standing of each invited edge, and which devices have replaced which.
 // A replaced edge stays listed until its successor has connected, so that a
 // site never drops out of the list.
-func (b *Tracker) devices() (invited map[id]standing, replaced []replacement) {
+func (b *Tracker) devices(now time.Time) (invited map[id]standing, replaced []replacement) {
 	if b.o.Devices == nil {
 		return nil, nil
 	}
 	invited = map[id]standing{}
 	for _, d := range b.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		invited[next] = standing{d.Revoked, d.Expect, next, d.Joined}
+		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, id: next, joined: d.Joined}
+		if d.Collecting(now) {
+			old := collectedStanding(&d, next)
+			invited[old.id] = old
+		}
 		for _, key := range d.Former {
 			replaced = append(replaced, replacement{id{next.account, key}, next})
 		}

@@ -143,7 +143,7 @@ func (t *target) register() []*target {
 	t.writers = s.writers[t.stream]
 	twin := t.writers.add(t.req)
 	s.mu.Unlock()
-	if twin != "" {
+	if twin != "" && !t.req.Invited { // an invited edge shares its name with its collected computer
 		s.log.Warn("two edges of one name fill the same stream: give each a server_name of its own, or a stream",
 			"name", t.req.Name, "stream", t.req.label(), "edge", edge, "other", twin)
 	}

@@ -209,7 +209,7 @@ func (d *Driver) expireTrials(ctx context.Context) {
 
 func (d *Driver) admitted(key string) bool {
 	device, _ := d.o.Registry.Find(key)
-	return device != nil
+	return device != nil && device.Key == key && device.Revoked.IsZero()
 }
 
 // semaphore is a lock that may be held during waits and I/O.

@@ -126,6 +126,8 @@ type Edge struct {
 	// Stranger is true for an edge that was refused and has never connected successfully. Its name
 	// is unverified.
 	Stranger bool `json:"stranger,omitempty"`
+	// Stray says why a machine with a known key cannot deliver. Only the hub's registry knows that.
+	Stray *health.Condition `json:"-"`
 	// BadLogin is true if Stranger is true and the reason was invalid credentials.
 	BadLogin bool `json:"bad_login,omitempty"`
 	// Orphaned is true if the hub node that the edge was connected to has stopped since the last

@@ -40,6 +40,9 @@ func (r *Report) silence(e *Edge, neighbours, hasLost bool) health.Condition {
 
 // strangerCondition describes an unknown edge. Anyone can send a wrong login, so that raises no alarm.
 func (e *Edge) strangerCondition() health.Condition {
+	if e.Stray != nil {
+		return *e.Stray
+	}
 	c := linkCondition(health.StrangerRefused, e.Refused)
 	if e.BadLogin {
 		return c.AsNote()
@@ -58,7 +61,7 @@ func (e *Edge) revokedConditions(now time.Time) (list health.List) {
 	if waiting > 0 && !e.Moved && !backlog.Expired(now) {
 		list.Add(backlog)
 	}
-	if e.Refused != "" {
+	if e.Refused != "" && e.Stray == nil {
 		list.Add(health.RevokedDials.New("A revoked device still dials, and the hub refuses it. Switch it off if it is yours."))
 	}
 	return list

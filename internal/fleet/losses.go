@@ -124,7 +124,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	case EdgeRestored:
 		return fmt.Sprintf("Keep the disk from before the restore, or publish again: the backup lacks %s for %s that never reached the hub.", n, x.To)
 	case EdgeReplaced:
-		return fmt.Sprintf("Keep the old machine's disk: it has %s for %s that never reached the hub.", n, x.To)
+		return fmt.Sprintf("Keep the old machine's disk: it has %s for %s that never reached the hub. `hub edges collect` lets it deliver.", n, x.To)
 	}
 	return fmt.Sprintf("Read the edge's log: %s for %s %s lost.", n, x.To, were)
 }

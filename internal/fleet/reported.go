@@ -41,6 +41,9 @@ func (r *Report) complete(e *Edge, parts ...health.List) health.List {
 		acks = r.Acks
 	}
 	found := acks.Apply(slices.Concat(parts...))
+	if e.Stray != nil {
+		found.Add(*e.Stray)
+	}
 	failing, list := found.Failing(), found
 	for _, c := range acks.Apply(r.reported(e)) {
 		i := slices.IndexFunc(found, func(f health.Condition) bool { return f.Code == c.Code })

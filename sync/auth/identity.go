@@ -134,7 +134,8 @@ type Grant struct {
 	Plan     *plan.Plan
 	Outdated bool
 
-	exports []invite.Export // the invitation's exports
+	exports   []invite.Export // the invitation's exports
+	collected bool            // see [Identity.Collected]
 }
 
 // Invited is an edge's entry in the hub's registry.
@@ -152,14 +153,23 @@ type Invited struct {
 	// Outdated says that Plan has settings that an edge would lack if its version is too old to
 	// receive plans from the hub.
 	Outdated bool
+	// CollectUntil is set for a replaced or revoked device that may still deliver its messages.
+	CollectUntil time.Time
 }
 
 func (i *Invited) grant() *Grant {
-	may := &Identity{Streams: i.Streams}
+	may, collected := &Identity{Streams: i.Streams}, !i.CollectUntil.IsZero()
+	withheld := func(stream string) bool { return collected && plan.HasKeys(stream) }
 	return &Grant{
 		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated, Token: i.Token,
-		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.MayWriteByName(stream) },
+		Expires: i.CollectUntil, collected: collected,
+		MayWrite: func(stream string) (bool, bool) {
+			return may.MayWrite(stream) && !withheld(stream), may.MayWriteByName(stream)
+		},
 		Remedy: func(stream string) string {
+			if withheld(stream) {
+				return "an old computer exports no buckets, so put its keys at the new one"
+			}
 			return fmt.Sprintf("permit it at the hub with `hub edges set '%s' --streams '%s'`", i.Name, stream)
 		},
 	}
@@ -189,6 +199,12 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 
 // Invited reports whether the edge has its rights from an invitation.
 func (id *Identity) Invited() bool { return id.invited }
+
+// Collected reports whether the device is replaced or revoked, and may only export and import.
+func (id *Identity) Collected() bool {
+	g := id.grant.Load()
+	return g != nil && g.collected
+}
 
 // applyGrant sets the identity of an invited edge from g.
 func (id *Identity) applyGrant(g *Grant) {

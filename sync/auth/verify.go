@@ -16,6 +16,7 @@ import (
 	secrets "petiole/internal/access/secret"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
+	"petiole/sync/internal/display"
 )
 
 // User may connect with a password.
@@ -51,6 +52,13 @@ type JWTLogin struct {
 	Decision any
 }
 
+// Hello is what an edge says about itself when it logs in with its device key.
+type Hello struct {
+	Key, Name     string // only the key is verified
+	Addr, Version string
+	TakesPlans    bool // then Name is the one under which the edge has joined
+}
+
 // Devices is a hub's registry of invited edges.
 type Devices interface {
 	// Find returns the invited edge with that device key, or nil if the key is unknown. An error
@@ -58,6 +66,8 @@ type Devices interface {
 	// [frame.ErrIsolated] says that this node is cut off from its cluster, so other nodes may know
 	// the key.
 	Find(edge string) (*Invited, error)
+	// Admit is Find for a new link. It also refuses a name that is not the key's, and remembers a refusal.
+	Admit(Hello) (*Invited, error)
 	// Join redeems the invitation with that secret for the edge, and returns the response for the
 	// edge. The registration is durable when Join returns.
 	Join(edge, secret string) (welcome []byte, err error)
@@ -161,7 +171,7 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 		}
 		id.User, id.jwt = h.NKey, &JWTLogin{JWT: h.JWT, Key: h.NKey, Nonce: string(in), Signature: base64.RawURLEncoding.EncodeToString(h.NKeySig), Addr: addr}
 	case frame.AuthDevice:
-		if g, err := v.invited(h.EdgeID); err != nil { // a revocation overrides the configured nkeys
+		if g, err := v.admit(h, addr); err != nil { // a revocation overrides the configured nkeys
 			fe := frame.ErrorOf(err, frame.CodeAuth)
 			if fe.Revoked { // the hub lists a revoked device that still dials
 				return id, fe, fe.Text
@@ -262,6 +272,22 @@ func (v *Verifier) invited(edge string) (*Grant, error) {
 		return nil, nil
 	}
 	i, err := v.devices.Find(edge)
+	return v.grantOf(edge, i, err)
+}
+
+// admit is invited for a hello.
+func (v *Verifier) admit(h *frame.Hello, addr string) (*Grant, error) {
+	if v.devices == nil {
+		return nil, nil
+	}
+	i, err := v.devices.Admit(Hello{
+		Key: h.EdgeID, Name: h.Name, Addr: addr, Version: display.Printable(h.Software), TakesPlans: h.Features&frame.FeaturePlan != 0,
+	})
+	return v.grantOf(h.EdgeID, i, err)
+}
+
+// grantOf converts the registry's answer.
+func (v *Verifier) grantOf(edge string, i *Invited, err error) (*Grant, error) {
 	if errors.Is(err, frame.ErrIsolated) {
 		if _, listed := v.nkeys[edge]; listed {
 			return nil, nil

@@ -39,6 +39,7 @@ type edgeConn struct {
 
 	number      uint64    // unique number of the connection; see Connection.ID
 	limits      Limits    // the limits at the time of the welcome
+	collected   bool      // [auth.Identity.Collected] at that time
 	turn        int       // see turns; set by register
 	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
 	askedToMove time.Time // when the hub last asked this edge to move to another node; under the hub's lock
@@ -99,6 +100,9 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 		}
 	}
 	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
+	if own := display.Printable(c.hello.Name); own != c.id.Name {
+		h.log.Warn("an edge has another name than its key has here; its messages get the hub's name, so check that its disk is not a copy", "edge", c.id.EdgeID, "name", c.id.Name, "own_name", own)
+	}
 	c.announce("")
 	c.Start(ctl)
 	h.wg.Go(func() {
@@ -188,8 +192,11 @@ func (c *edgeConn) close() {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
 	}
 	if byEdge && frame.CodeOf(explained) == frame.CodeSuperseded {
-		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: stop that copy, or give it its own device key and stream",
+		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: run `edge storage reset` on the copy",
 			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
+		if h.opts.Copied != nil {
+			defer h.opts.Copied(c.id) // last, because it may wait for the cluster
+		}
 	}
 	h.log.Info("edge disconnected", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "reason", reason)
 	h.unregister(c)
@@ -314,6 +321,7 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	if c.limits, refusal = h.admits(ctx, c); refusal != nil {
 		return ctl, nil, refusal
 	}
+	c.collected = id.Collected()
 	c.attachServices()
 	w := &frame.Welcome{
 		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & c.Features(),
@@ -345,9 +353,12 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 	if c.Context().Err() != nil { // the edge disconnected before the decision; this is no refusal
 		return limits, fe
 	}
-	reason := hubReason(fe, err.Error())
+	if fe.Revoked { // the hub closes an open link; only a hello shows that the device still runs
+		return limits, fe
+	}
+	reason := err.Error()
 	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", reason)
-	c.recordRefusal(c.id, reason, badLogin, revokedWait(fe))
+	c.recordRefusal(c.id, reason, badLogin, 0)
 	return limits, fe
 }
 
@@ -378,6 +389,9 @@ func (h *Hub) Review(of ...string) {
 	wg.Wait()
 }
 
+// errCollected ends a link whose services no longer fit its device.
+var errCollected = &frame.Error{Code: frame.CodeShutdown, Text: "the hub has changed which computer serves this edge; it connects again"}
+
 // review closes the connection if the edge is no longer authorized, and ends its exports to streams
 // that it may no longer write.
 func (h *Hub) review(c *edgeConn) {
@@ -392,6 +406,9 @@ func (h *Hub) review(c *edgeConn) {
 	limits, fe := h.admits(ctx, c)
 	if fe == nil && limits.Payload != c.limits.Payload {
 		fe = errPayloadChanged
+	}
+	if fe == nil && c.id.Collected() != c.collected {
+		fe = errCollected
 	}
 	if fe != nil {
 		c.Cancel(fe)

@@ -58,6 +58,8 @@ type HubOptions struct {
 	// Obstacles returns what keeps this node from serving those streams of an account. Without streams
 	// it must not wait. It is nil for a single hub.
 	Obstacles func(ctx context.Context, account string, streams []string) Obstacles
+	// Copied is called when an edge has left because a copy of its store exports too. It may be nil.
+	Copied func(*auth.Identity)
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
 	Observe func(*Connection)
 	Carrier carrier.Carrier // nil: QUIC

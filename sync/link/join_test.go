@@ -40,6 +40,8 @@ func (b *book) Find(edge string) (*auth.Invited, error) {
 	return &who, nil
 }
 
+func (b *book) Admit(h auth.Hello) (*auth.Invited, error) { return b.Find(h.Key) }
+
 func (b *book) Join(edge, secret string) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

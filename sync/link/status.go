@@ -70,6 +70,7 @@ type EdgeConn struct {
 
 	Carrier       string `json:"carrier"`
 	CarrierReason string `json:"carrier_reason,omitempty"`
+	Collected     bool   `json:"collected,omitempty"` // it is the old computer of its edge
 }
 
 // Status returns a snapshot.
@@ -97,7 +98,7 @@ func (h *Hub) Status() HubStatus {
 		st.Edges = append(st.Edges, EdgeConn{
 			EdgeID: c.id.EdgeID, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software,
 			Addr: c.Conn().RemoteAddr().String(), Since: c.since, RTT: c.Conn().Stats().RTT, Exports: c.receiver.Status(now),
-			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(),
+			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Collected: c.collected,
 		})
 	}
 	st.findNamesakes()
@@ -116,7 +117,7 @@ func (st *HubStatus) findNamesakes() {
 			x := &e.Exports[j]
 			p := place{e.Name, e.Account, x.To}
 			switch other := first[p]; {
-			case e.Name == "":
+			case e.Name == "", e.Collected:
 			case other == nil:
 				first[p], id[p] = x, e.EdgeID
 			case id[p] != e.EdgeID:

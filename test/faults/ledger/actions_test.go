@@ -165,9 +165,7 @@ func (r *run) atEdge() fleet.Edge {
 
 // atHub returns the edge as the hub reports it.
 func (r *run) atHub() *fleet.Edge {
-	list := slices.DeleteFunc(must(r.hub.Edges()).Edges, func(e fleet.Edge) bool { // the hub refuses a replaced device whose connection it still had
-		return r.replaced && e.Stranger && !e.Revoked.IsZero()
-	})
+	list := must(r.hub.Edges()).Edges
 	if len(list) != 1 {
 		failf("the hub lists %d edges", len(list))
 	}

@@ -1,0 +1,161 @@
+package devices
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/ops/admin"
+)
+
+// collectFor is how long a collection lasts, from the command or from a later swap.
+const collectFor = 7 * 24 * time.Hour
+
+// Collection lets a replaced or revoked device export and import for a while.
+type Collection struct {
+	Key   string    `json:"edge_id"`
+	Until time.Time `json:"until"`
+}
+
+// holds reports whether the device with that key is the edge's present one, and is not revoked.
+func (d *Device) holds(key string) bool { return d.Key == key && d.Revoked.IsZero() }
+
+// collects reports whether only a collection admits the device with that key.
+func (d *Device) collects(key string, now time.Time) bool {
+	return d.Collection.Key == key && now.Before(d.Collection.Until) && !d.holds(key)
+}
+
+// Collecting reports whether d.Collection is in force.
+func (d *Device) Collecting(now time.Time) bool { return d.collects(d.Collection.Key, now) }
+
+// collectionAfter returns the edge's collection once the device with that key has joined.
+func (d *Device) collectionAfter(key string, now time.Time) Collection {
+	switch c := d.Collection; {
+	case c.Key == key || !now.Before(c.Until):
+		return Collection{}
+	case d.holds(c.Key):
+		return Collection{c.Key, now.Add(collectFor)}
+	default:
+		return c
+	}
+}
+
+// collectedPlan returns the part of the plan that two machines can run at once. The old one must not answer
+// the shop's requests, or overwrite the keys of the new one.
+func (d *Device) collectedPlan() *plan.Plan {
+	exports := slices.DeleteFunc(slices.Clone(d.Exports), func(x plan.Export) bool { return plan.HasKeys(x.Stream) || plan.HasKeys(x.To) })
+	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Changed: d.Changed}
+}
+
+// CollectRequest begins or ends a collection.
+type CollectRequest struct {
+	Edge string `json:"edge"` // a name or a device key
+	End  bool   `json:"end,omitempty"`
+}
+
+// Collected says what a [CollectRequest] has done.
+type Collected struct {
+	Name string `json:"name"`
+	Collection
+	Pending bool `json:"pending,omitempty"` // the device is not replaced yet
+	Ended   bool `json:"ended,omitempty"`
+}
+
+// Collect begins or ends the collection of an edge's old device.
+func (b *Registry) Collect(r CollectRequest, by admin.Caller) (done Collected, err error) {
+	err = b.change(func(s *state, now time.Time) ([]Entry, error) {
+		d, ok := s.devices[r.Edge]
+		if !ok {
+			d, ok = s.devices[s.names[r.Edge]]
+		}
+		if !ok {
+			return nil, unknown(r.Edge)
+		}
+		err := b.fleetReady("collect")
+		if err != nil {
+			return nil, err
+		}
+		event := Event{By: by, Command: "collect"}
+		if r.End {
+			done = Collected{Name: d.Name, Collection: Collection{d.Collection.Key, now}, Ended: true}
+			if !d.endCollection(&event, now) {
+				return nil, fmt.Errorf("no computer of %q is being collected: `hub edges history` shows when that has ended", d.Name)
+			}
+		} else {
+			if d.Collection, err = s.newCollection(&d, r.Edge, now); err != nil {
+				return nil, err
+			}
+			done = Collected{Name: d.Name, Collection: d.Collection, Pending: d.holds(d.Collection.Key)}
+			event.add(d.Name, "+ collection of "+done.Key+" until "+day(done.Until))
+		}
+		return append(s.record(now, event), entry(deviceKey+d.Name, d)), nil
+	})
+	return done, err
+}
+
+// endCollection reports whether there was one, and adds its end to the event.
+func (d *Device) endCollection(event *Event, now time.Time) bool {
+	c := d.Collection
+	d.Collection = Collection{}
+	if now.Before(c.Until) {
+		event.add(d.Name, "- collection of "+c.Key)
+	}
+	return now.Before(c.Until)
+}
+
+// newCollection returns the collection of the device that edge stands for, as d's name or as a key.
+func (s *state) newCollection(d *Device, edge string, now time.Time) (Collection, error) {
+	c := Collection{edge, now.Add(collectFor)}
+	if edge == d.Name {
+		c.Key = s.oldDevice(d, now)
+	}
+	switch {
+	case c.Key == "":
+		return c, fmt.Errorf("%q has no old computer that dials, or that was replaced in the last seven days: for a swap, run `hub edges replace` first; "+
+			"otherwise start the old computer, or give its device key in place of the name", d.Name)
+	case d.Collecting(now) && d.Collection.Key != c.Key:
+		return c, fmt.Errorf("another computer of %q is being collected until %s: end that first with --end", d.Name, day(d.Collection.Until))
+	}
+	if swap := s.invitedUntil(d.Name); d.holds(c.Key) && swap.After(c.Until) {
+		c.Until = swap
+	}
+	return c, nil
+}
+
+// invitedUntil returns when the unused invitations for a name expire, or zero.
+func (s *state) invitedUntil(name string) (until time.Time) {
+	for _, hash := range s.unused[name] {
+		if i := s.invitations[hash]; i.Expires.After(until) {
+			until = i.Expires
+		}
+	}
+	return until
+}
+
+// oldDevice returns the key that a collection means by an edge's name, or "". It must not be that of a
+// computer which was stolen long ago.
+func (s *state) oldDevice(d *Device, now time.Time) string {
+	switch {
+	case !d.Revoked.IsZero() || len(d.Former) == 0 || s.invitedUntil(d.Name).After(now):
+		return d.Key
+	case d.Collecting(now):
+		return d.Collection.Key
+	}
+	key := d.Former[0]
+	m := s.strays[Stray{Code: health.RefusedDeviceRuns, Key: key, Name: d.Name}.id()]
+	if s.names[key] == d.Name && !m.Forgotten && (m.runs(now) || now.Sub(d.Joined) < collectFor) {
+		return key
+	}
+	return ""
+}
+
+// CollectAs returns the name of a device's edge if a collection takes that for the device, and else the key.
+func (b *Registry) CollectAs(key string) string {
+	s := b.state.Load()
+	if d := s.devices[s.names[key]]; s.oldDevice(&d, b.now()) == key {
+		return d.Name
+	}
+	return key
+}

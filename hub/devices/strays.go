@@ -1,0 +1,124 @@
+package devices
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/health"
+)
+
+// Stray is a machine that has an edge's key, and cannot deliver its messages. It may dial only once an
+// hour. So the registry remembers it, for all nodes and through restarts.
+type Stray struct {
+	Code    health.Code `json:"code"` // RefusedDeviceRuns, NameConflict or StoreCopied
+	Key     string      `json:"edge_id"`
+	Name    string      `json:"name"` // in a conflict, the one that the machine claims
+	Addr    string      `json:"addr,omitempty"`
+	Version string      `json:"version,omitempty"`
+	First   time.Time   `json:"first,omitzero"`
+	Last    time.Time   `json:"last,omitzero"`
+	// Forgotten says that the operator has given up a revoked or replaced device. It raises no more alarms.
+	Forgotten bool `json:"forgotten,omitempty"`
+}
+
+// strayKey is the key prefix of strays. Older versions ignore these entries.
+const strayKey = "stray/"
+
+const (
+	strayLasts = 2 * time.Hour   // after its last dial
+	strayPause = 5 * time.Minute // between two writes of one stray
+	// conflictAfter is how long a conflict must last. A renamed edge may dial once more under its old name.
+	conflictAfter = 30 * time.Second
+	maxStrays     = 4096
+)
+
+func (m Stray) id() string { return string(m.Code) + "/" + m.Key + "/" + m.Name }
+
+func (m Stray) runs(now time.Time) bool { return now.Sub(m.Last).Abs() < strayLasts }
+
+func (m Stray) confirmed() bool {
+	return m.Code != health.NameConflict || m.Last.Sub(m.First) >= conflictAfter
+}
+
+// seeStray returns the change that records a dial, if one is due.
+func (s *state) seeStray(m Stray, now time.Time) []Entry {
+	before, known := s.strays[m.id()]
+	m.First, m.Last, m.Forgotten = now, now, before.Forgotten
+	if before.runs(now) {
+		m.First = before.First
+	}
+	if now.Sub(before.Last).Abs() < strayPause && m.confirmed() == before.confirmed() || !known && s.crowded(now) {
+		return nil
+	}
+	return []Entry{entry(strayKey+m.id(), m)}
+}
+
+// crowded reports whether the registry has no room for another stray.
+func (s *state) crowded(now time.Time) bool {
+	return len(s.strays) >= maxStrays && len(s.dropEndedStrays(now)) == 0
+}
+
+func (s *state) dropStrays(matches func(Stray) bool) (changes []Entry) {
+	for id, m := range s.strays {
+		if matches(m) {
+			changes = append(changes, Entry{Key: strayKey + id})
+		}
+	}
+	return changes
+}
+
+func (s *state) dropEndedStrays(now time.Time) []Entry {
+	return s.dropStrays(func(m Stray) bool { return !m.runs(now) && (!m.Forgotten || s.names[m.Key] == "") })
+}
+
+// dropMendedStrays ends the alarms that a join mends. Other copies of that key are still refused.
+func (s *state) dropMendedStrays(key, name string) []Entry {
+	return s.dropStrays(func(m Stray) bool {
+		if m.Code != health.NameConflict {
+			return m.Key == key
+		}
+		return m.Name == name || m.Key == key && s.names[key] == name
+	})
+}
+
+// Strays returns the machines that have dialed within the last two hours, and the keys of the forgotten ones.
+func (b *Registry) Strays() (running []Stray, forgotten []string) {
+	s, now := b.state.Load(), b.now()
+	for _, id := range slices.Sorted(maps.Keys(s.strays)) {
+		m := s.strays[id]
+		if m.Forgotten {
+			forgotten = append(forgotten, m.Key)
+		}
+		if m.runs(now) && m.confirmed() {
+			running = append(running, m)
+		}
+	}
+	return running, forgotten
+}
+
+// NameOf returns the name of the edge that has or had a device key, or "".
+func (b *Registry) NameOf(key string) string { return b.state.Load().names[key] }
+
+// NoteStray records a machine that the hub has admitted, but that cannot deliver.
+func (b *Registry) NoteStray(m Stray) error {
+	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+		return append(s.dropEndedStrays(now), s.seeStray(m, now)...), nil
+	})
+}
+
+// Forget ends the alarms of strays, and records the event. Only a revoked or replaced device stays
+// forgotten when it dials again: it may be stolen, and never stop.
+func (b *Registry) Forget(strays []Stray, event Event) error {
+	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+		changes := s.record(now, event)
+		for _, m := range strays {
+			change := Entry{Key: strayKey + m.id()}
+			if m.Code == health.RefusedDeviceRuns {
+				change = entry(change.Key, Stray{Code: m.Code, Key: m.Key, Name: m.Name, Forgotten: true})
+			}
+			changes = append(changes, change)
+		}
+		return changes, nil
+	})
+}

@@ -1,0 +1,69 @@
+package edges
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+)
+
+// A collected device has a row of its own. Its counts pass to the new device when the collection ends.
+
+// collection describes such a device.
+type collection struct {
+	name      string // of its row
+	successor id
+	succeeded bool // the successor has a row; until then this one stands for the shop
+}
+
+// collectedStanding returns the standing of the device that d collects. next is d's present device.
+func collectedStanding(d *devices.Device, next id) standing {
+	c := &collection{name: d.Name, successor: next}
+	if d.Collection.Key != d.Key {
+		c.name += " (old)" // metrics and alerts keep the plain name for the new device
+	}
+	return standing{revoked: cmp.Or(d.Revoked, d.Joined), id: id{next.account, d.Collection.Key}, joined: d.Joined, collected: c}
+}
+
+// revokedAt returns [fleet.Edge.Revoked]. A collected device may be switched off once it has delivered.
+func (s standing) revokedAt(e *fleet.Edge) time.Time {
+	if s.collected != nil && (e.Online || !s.collected.succeeded || slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.Waiting > 0 })) {
+		return time.Time{}
+	}
+	return s.revoked
+}
+
+// separateCollected names the rows of collected devices, and takes their counts out of their successors'.
+func (b *Tracker) separateCollected(invited map[id]standing) {
+	for at, s := range invited {
+		e := b.edges[at]
+		if s.collected == nil || e == nil || e.gone {
+			continue
+		}
+		next := b.edges[s.collected.successor]
+		e.edge.Name, s.collected.succeeded = s.collected.name, next != nil
+		reported := slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return !x.Inferred })
+		if next != nil && reported {
+			next.disinherit(at.device)
+		}
+	}
+}
+
+// disinherit undoes [entry.inherit] for a device that reports its counts itself again.
+func (e *entry) disinherit(device string) {
+	for j := range e.exports {
+		x := &e.exports[j]
+		i := slices.IndexFunc(x.Replaced, func(m fleet.Replaced) bool { return m.ID == device })
+		if i < 0 || x.Carried == nil {
+			continue
+		}
+		part := &x.Replaced[i].Ledger
+		x.SetLedger(without(x.Counts(), part))
+		x.Carried = new(without(*x.Carried, part))
+		x.Replaced = slices.Delete(slices.Clone(x.Replaced), i, i+1) // earlier reports share the slice
+		e.show(x)
+		e.wrote = time.Time{} // force a write
+	}
+}
