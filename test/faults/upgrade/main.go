@@ -12,6 +12,7 @@
 // These cases start from 0.1, or from -from. The cases whose names begin with a version start from that
 // release. "0.4 cluster" upgrades three filled nodes one by one, while an edge exports to them.
 // "0.1 restores" to "0.4 restores" restore each end, with that release before, after or beside this checkout.
+// "0.2 names" to "0.4 names" keep that edge while its hub stalls, moves, and meets a copy of its key.
 //
 // The case "plans" starts from the last release without plans. Its edge joins its hub, both are
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
@@ -94,6 +95,9 @@ func allCases() (list []testCase) {
 	}
 	for _, r := range releases {
 		list = append(list, testCase{r.version.String() + " restores", r, runRestores})
+		if r.version >= v02 {
+			list = append(list, testCase{r.version.String() + " names", r, runNames})
+		}
 	}
 	return append(list, testCase{latest.String() + " cluster", latest.release(), runFilledCluster})
 }
