@@ -127,6 +127,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Carrier: c.Link.Carrier,
 		Proxy:   proxyOf(c.Link.Proxy, u.node.Log),
 		Name:    u.nameAtHub(id),
+		JoinID:  c.Uplink.JoinID,
 		Auth:    auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
 		TLS:     auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 

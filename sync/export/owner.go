@@ -31,6 +31,7 @@ type Owner struct {
 	Hub  []string `json:"hub"` // the fingerprints of its certificates, or else its URLs
 	Key  string   `json:"key"`
 	Name string   `json:"name"`
+	Join string   `json:"join,omitempty"` // differs for each invitation that the edge uses
 }
 
 // loadOwner returns the zero value if the record is missing or damaged. Exports then send all that they have.
@@ -119,14 +120,17 @@ func (s *State) LoadForeign(states StateStore, to string) error {
 	return err
 }
 
-// TakeOver makes the exports start after the former owner's messages, with new ledgers. It does nothing
-// unless o is another edge of the same hub. Call it before [OpenLedgers].
+// TakeOver prepares the store for a link as o. If that is another edge of the same hub, the exports start
+// after the former owner's messages, with new ledgers. Call it before [OpenLedgers].
 func (o Owner) TakeOver(sources Sources, states StateStore, log *slog.Logger) error {
-	former := loadOwner(states)
+	former, store := loadOwner(states), &ledgerStore{states: states, log: log}
+	if o.Join != former.Join {
+		endRuns(sources, store)
+	}
 	if !o.succeeds(former) {
 		return nil
 	}
-	err := disown(sources, &ledgerStore{states: states, log: log})
+	err := disown(sources, store)
 	if err == nil {
 		err = o.Save(states) // last, so that the next start repeats an unfinished change
 	}
@@ -135,6 +139,25 @@ func (o Owner) TakeOver(sources Sources, states StateStore, log *slog.Logger) er
 	}
 	log.Warn("this store comes from another edge, so exports leave out what that has delivered", "former", former.Name)
 	return nil
+}
+
+// endRuns ends the incarnations of this process, as a restart would. A copy may have used the key before
+// this edge joined again, and must not count as one that still runs.
+func endRuns(sources Sources, store *ledgerStore) {
+	for _, spec := range store.index() {
+		for _, l := range store.read(&spec).Streams {
+			src, ok := sources.Stream(spec.Account, l.Stream)
+			if !ok {
+				continue
+			}
+			for _, r := range src.Runs() {
+				if r.Sent != nil && r.Last == Running {
+					r = Run{Incarnation: r.Incarnation, Acked: r.Sent.Acknowledge(r.Acked), Last: src.DurableState().Last}
+					_ = src.NoteRuns(r) // after an error, an export that meets a copy asks for a restart
+				}
+			}
+		}
+	}
 }
 
 // disown records what the exports have delivered, and then empties their ledgers. Buckets are sent whole.

@@ -36,8 +36,9 @@ type EdgeConfig struct {
 	Proxy *httpproxy.Proxy
 	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it from the path.
 	KeepAlive time.Duration
-	// Name is the edge's server name, for display at the hub.
+	// Name is the name under which the edge has joined, or else its server name.
 	Name    string
+	JoinID  string // tells one join from another; may be empty
 	Auth    auth.Login
 	TLS     auth.ClientTLS
 	Exports []transfer.Export

@@ -220,6 +220,30 @@ func TestShop_CopyJoinsAsAnother(t *testing.T) {
 	})
 }
 
+// The original has delivered since the copy was made, and is never restarted.
+func TestShop_CopyJoinsWhileTheOriginalRuns(t *testing.T) {
+	runRetailers(t, func(r *retailer) {
+		leeds := r.open("leeds")
+		ripon := r.clone(leeds, "ripon")
+		leeds.Start()
+		r.sell(leeds, "leeds")
+		r.wantWell(leeds)
+		r.Cut(leeds, r.hubs...)
+		ripon.Start()
+		r.join(ripon, "ripon")
+		r.Net.Heal()
+		r.sell(ripon, "ripon")
+		r.sell(leeds, "leeds")
+		r.wantAlarm(health.NameConflict, "a copy of its disk")
+
+		r.Must("reset", resetStore(ripon, storagetool.ResetOptions{}))
+		ripon.Start()
+		r.Must("join", ripon.Join(r.replacement("ripon")))
+		r.join(leeds, "leeds")
+		r.wantWell(leeds, ripon)
+	})
+}
+
 func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 	runRetailers(t, func(r *retailer) {
 		leeds := r.open("leeds")
