@@ -60,6 +60,8 @@ type Site struct {
 	SyncInterval time.Duration
 	// Permissions is the content of the hub's `permissions` block for EdgeUser; default none.
 	Permissions string
+	// HubMore has further lines of the hub's configuration.
+	HubMore string
 	// Read lists the hub's streams that EdgeUser may read. If it has any, the edge links to the hub
 	// even without exports.
 	Read []string
@@ -113,7 +115,7 @@ func (s *Site) WriteHubConfig() error {
 	_, err := WriteFile(s.Dir, "hub.conf", fmt.Sprintf(`listen: %q
 server_name: rig-hub
 jetstream { store_dir: %q, sync_interval: always }
-%s`, s.HubAddr, s.HubStore, s.edgesBlock(s.LinkAddr)))
+%s`, s.HubAddr, s.HubStore, s.edgesBlock(s.LinkAddr)+s.HubMore))
 	return err
 }
 

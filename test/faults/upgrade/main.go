@@ -13,6 +13,7 @@
 // release. "0.4 cluster" upgrades three filled nodes one by one, while an edge exports to them.
 // "0.1 restores" to "0.4 restores" restore each end, with that release before, after or beside this checkout.
 // "0.2 names" to "0.4 names" keep that edge while its hub stalls, moves, and meets a copy of its key.
+// "0.1 deliver" to "0.4 deliver" export from that release's edge to a hub with `deliver`.
 //
 // The case "plans" starts from the last release without plans. Its edge joins its hub, both are
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
@@ -94,7 +95,7 @@ func allCases() (list []testCase) {
 		list = append(list, testCase{latest.String() + " " + w.name, latest.release(), w.run})
 	}
 	for _, r := range releases {
-		list = append(list, testCase{r.version.String() + " restores", r, runRestores})
+		list = append(list, testCase{r.version.String() + " restores", r, runRestores}, testCase{r.version.String() + " deliver", r, runDeliver})
 		if r.version >= v02 {
 			list = append(list, testCase{r.version.String() + " names", r, runNames})
 		}

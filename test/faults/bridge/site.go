@@ -1,0 +1,115 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testkit/udprelay"
+	"petiole/test/faults/rig"
+)
+
+// server is an edge or a hub with an MQTT port.
+type server struct {
+	*rig.Process
+	program, conf, addr, mqttPort string
+}
+
+func newServer(dir, name, program string, maxQueued int, more string) (*server, error) {
+	port, err1 := rig.FreePort()
+	mqtt, err2 := rig.FreePort()
+	conf, err3 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d }\n%s\n",
+		rig.Addr(port), filepath.Join(dir, name), rig.Addr(mqtt), maxQueued, more))
+	return &server{program: program, conf: conf, addr: rig.Addr(port), mqttPort: strconv.Itoa(mqtt)}, errors.Join(err1, err2, err3)
+}
+
+func (s *server) start() (err error) {
+	if s.Process, err = rig.Start(filepath.Base(s.program), s.conf+".log", s.program, "-c", s.conf); err != nil {
+		return err
+	}
+	return rig.WaitReady(s.Process, s.addr, rig.StartTimeout)
+}
+
+// command repeats a command until its output matches pattern, and returns the last group of the match.
+func (s *server) command(ctx context.Context, pattern string, args ...string) (found string, err error) {
+	err = rig.Retry(ctx, func(ctx context.Context) error {
+		out, err := exec.CommandContext(ctx, s.program, append(args, "-c", s.conf)...).CombinedOutput()
+		match := regexp.MustCompile(pattern).FindStringSubmatch(string(out))
+		if err != nil || match == nil {
+			return fmt.Errorf("`%s` does not say %q: %v\n%s", strings.Join(args, " "), pattern, err, out)
+		}
+		found = match[len(match)-1]
+		return nil
+	})
+	return found, err
+}
+
+// site is a hub, an invited edge and the line between them.
+type site struct {
+	hub, edge *server
+	line      *udprelay.Relay
+}
+
+func (s *site) open(ctx context.Context, dir string, p rig.Programs, maxQueued int) error {
+	port, err := rig.FreeUDPPort()
+	if err := errors.Join(err, os.MkdirAll(dir, 0o755)); err != nil {
+		return err
+	}
+	var errs [3]error
+	s.line, errs[0] = udprelay.New(rig.Addr(port))
+	s.hub, errs[1] = newServer(dir, "hub", p.Hub, maxQueued, fmt.Sprintf("edges { listen: %q }\n", rig.Addr(port))+`deliver: [{ stream: DATA, subjects: "*.data.>" }]`)
+	s.edge, errs[2] = newServer(dir, "edge", p.Edge, maxQueued, "link { carrier: quic }")
+	if err := errors.Join(errs[:]...); err != nil {
+		return err
+	}
+	if err := errors.Join(s.hub.start(), s.createCommands(ctx)); err != nil {
+		return err
+	}
+	token, err := s.hub.command(ctx, `edge join (\S+)`, "invite", "plant", "--url", s.line.Addr(),
+		"--prefix", "{name}", "--export", "data.>=DATA", "--import", "CMD:{name}.cmd.>", "--deliver")
+	if err != nil {
+		return err
+	}
+	_, err = s.edge.command(ctx, "", "join", token)
+	if err := errors.Join(err, s.edge.start()); err != nil {
+		return err
+	}
+	_, err = s.edge.command(ctx, `deliver CMD.* 0 waiting`, "status")
+	return err
+}
+
+func (s *site) createCommands(ctx context.Context) error {
+	nc, err := nats.Connect(s.hub.addr, nats.Timeout(rig.StartTimeout))
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err == nil {
+		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "CMD", Subjects: []string{"*.cmd.>"}, NoAck: true, MaxAge: 7 * 24 * time.Hour})
+	}
+	return err
+}
+
+func (s *site) close() {
+	for _, v := range []*server{s.edge, s.hub} {
+		if v != nil && v.Process != nil {
+			v.Kill()
+		}
+	}
+	if s.line != nil {
+		_ = s.line.Close()
+	}
+}
