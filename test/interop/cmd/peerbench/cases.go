@@ -69,6 +69,7 @@ func cases() []benchCase {
 		// Also measure nats-server without compression. By default it compresses leaf node
 		// connections, as Petiole's link does, and that costs it about 2 MB for each connection.
 		{name: caseEdges + "-plain", hop: hopCrowd, most: 2, conf: "compression: off"},
+		{name: caseBridge},
 		{name: "core-request", run: benchRequest},
 		{name: "core-subs", run: benchSubs},
 		{name: "js-sync-always", syncAlways: true, run: benchSyncPublish},

@@ -46,6 +46,7 @@ type options struct {
 	accounts   int
 	edges      int
 	backlog    int
+	bridged    int
 	shops      int
 	rows       int
 	backup     int // megabytes
@@ -90,6 +91,7 @@ func parse(args []string) (options, error) {
 	fs.IntVar(&o.shops, "shops", 100, "how many edges have a backlog in the case "+caseDrain)
 	fs.IntVar(&o.rows, "rows", 20_000, "how many rows wait at each of them")
 	fs.IntVar(&o.backlog, "backlog", 500_000, "how many messages wait at the edge in the cases "+prefixReplay+"*")
+	fs.IntVar(&o.bridged, "bridged", 200_000, "how many messages wait at the edge in the case "+caseBridge)
 	fs.IntVar(&o.backup, "backup", 1000, "`megabytes` in the stream of the cases js-backup and js-restore")
 	fs.StringVar(&o.csv, "csv", "", "`file` or directory whose lines are the messages of the cases "+caseCompressed+" and "+prefixReplay+"*-rows (default: the sample messages)")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
@@ -119,8 +121,8 @@ func parse(args []string) (options, error) {
 	if o.steal < 0 {
 		return o, errors.New("-steal must not be negative")
 	}
-	if o.messages < 1000 || o.backlog < 1000 {
-		return o, errors.New("-messages and -backlog must be at least 1000")
+	if o.messages < 1000 || o.backlog < 1000 || o.bridged < 1000 {
+		return o, errors.New("-messages, -backlog and -bridged must be at least 1000")
 	}
 	if o.edges < 1 || o.shops < 1 || o.rows < 1 {
 		return o, errors.New("-edges, -shops and -rows must be at least 1")
@@ -229,6 +231,9 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 		if c.mqtt && slices.Contains(order, peerNATS) {
 			order = append(order, peerMosquitto)
 		}
+		if at := slices.Index(order, peerNATS); at >= 0 && c.name == caseBridge {
+			order[at] = peerMosquitto
+		}
 		if i%2 == 1 {
 			slices.Reverse(order)
 		}
@@ -305,7 +310,7 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 	}
 	err := p.Missing(ctx, dir)
 	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool {
-		return (c.replicated || c.hop != "" || c.replay != nil) && o.run.MatchString(c.name)
+		return (c.replicated || c.hop != "" || c.replay != nil || c.name == caseBridge) && o.run.MatchString(c.name)
 	}) {
 		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
 		err = own.Missing(ctx, dir, true)

@@ -162,6 +162,9 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+	if c.name == caseBridge {
+		return runBridge(ctx, peer, binary, dir, o)
+	}
 	if c.name == caseDrain {
 		return runDrain(ctx, c.replay, peer, binary, dir, o)
 	}

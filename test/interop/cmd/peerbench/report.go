@@ -91,7 +91,7 @@ func (f *figures) ratio() (ratio float64, ok bool) {
 		return 0, false
 	}
 	n, p := f.peers[peerNATS], f.peers[peerPetiole]
-	if m := f.peers[peerMosquitto]; len(m) > 0 && len(n) > 0 && (median(m) > median(n)) == (f.Better == "more") {
+	if m := f.peers[peerMosquitto]; len(m) > 0 && (len(n) == 0 || (median(m) > median(n)) == (f.Better == "more")) {
 		n = m
 	}
 	if len(n) == 0 || len(p) == 0 || median(n) == 0 {

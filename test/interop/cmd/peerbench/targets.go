@@ -39,6 +39,7 @@ func targets() []target {
 		{name: prefixReplay + "quic-rows", metric: "rate", min: 10},
 		{name: prefixReplay + "tcp-rows", metric: "rate", min: 10},
 		{name: caseDrain, metric: "rate", min: 5},
+		{name: caseBridge, metric: "rate", min: 2},
 		{name: prefixReplay + "tcp", metric: "rate", min: 10},
 		{name: "link-request", metric: "p50", max: 1.3},
 		{name: caseEdges, metric: metricAnon, max: 0.5},

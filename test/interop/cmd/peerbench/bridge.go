@@ -1,0 +1,119 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/user"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/mqtt/packet"
+	"petiole/test/faults/rig"
+)
+
+// caseBridge is the case in which a backlog at QoS 1 reaches a persistent subscriber of the hub after an outage. Two
+// bridged mosquittos take nats-server's place. They keep the backlog in memory, and sync nothing meanwhile.
+const caseBridge = "mqtt-bridge"
+
+// runBridge is like runOnce for that case. The clock starts at the first message, so no pause between dials counts.
+func runBridge(ctx context.Context, peer, binary, dir string, o *options) (_ []metric, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
+	defer cancel()
+	hub, edge, err := newBridge(peer, binary, dir, o)
+	if err != nil {
+		return nil, err
+	}
+	end := func() { edge.kill(); hub.kill() }
+	defer end()
+	defer context.AfterFunc(ctx, end)()
+	const size = 128
+	one := mqtttest.Message{Topic: mqttTopic, QoS: 1, Payload: strings.Repeat("x", size)}.Encode(packet.V311)
+	l := &mqttLoad{qos: 1, one: one, idAt: len(one) - size - 2, got: make([]atomic.Int64, 1)}
+	if err := l.storeBacklog(ctx, hub, edge, o.bridged); err != nil {
+		return nil, err
+	}
+	sub, err := hub.startWithSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	memory := watchMemory(hub.proc)
+	ended, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	l.ended = ended
+	go func() { abort(l.receive(sub, &l.got[0])) }()
+	l.pace(l.sent.Load())
+	began := time.Now()
+	l.pace(1)
+	took := time.Since(began)
+	err = errors.Join(memory.stop(), context.Cause(ended), edge.stop(), hub.stop())
+	return []metric{rate("rate", o.bridged, took), {metricPeak, "MiB", "less", memory.most()}}, err
+}
+
+func (e *env) startWithSession(ctx context.Context) (*mqttConn, error) {
+	if err := e.start(); err != nil {
+		return nil, err
+	}
+	return e.dialMQTT(ctx, mqtttest.Connect{ClientID: "office", Resume: true})
+}
+
+// storeBacklog gives the hub its subscriber, stops it, and publishes n messages at the edge.
+func (l *mqttLoad) storeBacklog(ctx context.Context, hub, edge *env, n int) error {
+	sub, err := hub.startWithSession(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(sub.request(mqtttest.Subscribe(packet.V311, 1, nil, mqtttest.Filter{Filter: mqttTopic, Options: 1})), hub.stop()); err != nil {
+		return err
+	}
+	pub, err := edge.startWithSession(ctx)
+	const window = 250
+	for l.sent.Store(int64(n)); n > 0 && err == nil; n -= window {
+		chunk := bytes.Repeat(l.one, min(n, window))
+		for i := range min(n, window) {
+			chunk[i*len(l.one)+l.idAt+1] = byte(i + 1)
+		}
+		if _, err = pub.Write(chunk); err == nil {
+			_, err = io.CopyN(io.Discard, pub.in, int64(4*min(n, window)))
+		}
+	}
+	return err
+}
+
+// newBridge configures both ends.
+func newBridge(peer, binary, dir string, o *options) (hub, edge *env, _ error) {
+	l, err1 := newLinkEnd(peer, dir)
+	me, err2 := user.Current()
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, nil, err
+	}
+	configure := func(name, binary, petiole, mosquitto string) (*env, error) {
+		ports := &env{peer: peer}
+		conf, err1 := ports.withMQTT(petiole)
+		e, err2 := newLinked(peer, binary, dir, name, conf, o)
+		err := errors.Join(err1, err2)
+		if err != nil {
+			return nil, err
+		}
+		if e.mqttAddr = ports.mqttAddr; peer == peerMosquitto {
+			_, err = rig.WriteFile(e.dir, confName, fmt.Sprintf("user %s\npersistence true\npersistence_location %s/\n%s%s", me.Username, e.dir, conf, mosquitto))
+		}
+		return e, err
+	}
+	hubBinary := binary
+	if l.streams = "BENCH"; peer == peerPetiole {
+		hubBinary = o.hub
+	}
+	hub, err := configure("hub", hubBinary, l.hubConf(peer, "")+`deliver: [{ stream: BENCH, subjects: "bench.>" }]`, "")
+	if err != nil {
+		return nil, nil, err
+	}
+	edge, err = configure("edge", binary,
+		fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nexports: [{ subjects: \"bench.>\", to: BENCH }]", l.addr, linkUser, linkPassword, l.pin),
+		fmt.Sprintf("connection hub\naddress %s\nrestart_timeout 2\ntopic bench/# out 1\n", hub.mqttAddr))
+	return hub, edge, err
+}
