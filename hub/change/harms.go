@@ -72,10 +72,9 @@ func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) 
 // nothing, so only a name that looks like a topic is a harm at once.
 func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
 	for _, x := range u.Exports {
-		keyed := strings.HasPrefix(x.Stream, plan.BucketPrefix) || strings.HasPrefix(x.Stream, "OBJ_")
 		switch h := j.harm(health.ExportNoSource, u, x); {
 		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
-		case u.Key != "", !keyed && strings.ContainsFunc(x.Stream, unicode.IsLower):
+		case u.Key != "", !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
 			harms = append(harms, h)
 		default:
 			doubts = append(doubts, h)

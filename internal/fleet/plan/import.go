@@ -15,6 +15,11 @@ const (
 	objectPrefix = "OBJ_"
 )
 
+// HasKeys reports whether the stream of that name is a bucket or an object store.
+func HasKeys(stream string) bool {
+	return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, objectPrefix)
+}
+
 // Import is a stream of the hub that the edge keeps a copy of, under the same name.
 type Import struct {
 	Stream string `json:"stream"` // "KV_CONFIG" for the bucket CONFIG

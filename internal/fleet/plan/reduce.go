@@ -83,17 +83,12 @@ func (p *Plan) RuleBypasses() (warnings []string) {
 			}
 		}
 		for _, y := range p.Exports {
-			if Reveals(x.Reduce, y.Reduce) && x.Stream+y.Stream != "" && !keyed(y.Stream) {
+			if Reveals(x.Reduce, y.Reduce) && x.Stream+y.Stream != "" && !HasKeys(y.Stream) {
 				warn("the export %q still sends the readings of %q, if the edge stores them in its stream", y)
 			}
 		}
 	}
 	return warnings
-}
-
-// keyed reports whether a stream is a bucket or an object store.
-func keyed(stream string) bool {
-	return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, "OBJ_")
 }
 
 func countRules(exports []Export) (n int) {
@@ -136,7 +131,7 @@ func (x Export) validateRule() error {
 		return errors.New("its rule has control characters")
 	case len(x.Subjects) > 1:
 		return errors.New("a rule takes one subject pattern or one stream; use a wildcard, or give each pattern a stream of its own at the hub")
-	case keyed(x.Stream), keyed(x.To), subject.AnyOverlap(x.Subjects, []string{"$KV.>", "$O.>"}):
+	case HasKeys(x.Stream), HasKeys(x.To), subject.AnyOverlap(x.Subjects, []string{"$KV.>", "$O.>"}):
 		return errors.New("a rule cannot read or fill a bucket or an object store; export that without a rule")
 	case len(x.To) > maxRuleTarget:
 		return fmt.Errorf("with a rule, the name of the hub's stream has at most %d bytes; shorten it", maxRuleTarget)
