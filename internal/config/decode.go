@@ -228,7 +228,7 @@ var ownBlocks = []string{"hub", "exports", "imports", "live", "link", "edges", "
 func onlyVariable(name string, raw any) bool {
 	_, isText := raw.(string)
 	lower := strings.ToLower(name)
-	return slices.Contains(ownBlocks, lower) && (name != lower || isText && name == "hub")
+	return slices.Contains(ownBlocks, lower) && (name != lower || isText && name == "hub" || name == "deliver") // a file for 0.4 may have that variable
 }
 
 // find looks a key up; nats-server's keys are case-insensitive.

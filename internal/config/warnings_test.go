@@ -164,6 +164,7 @@ func TestVariablesWithNamesOfKeys(t *testing.T) {
 		`hub = "nats-leaf://h:7422", leafnodes { remotes: [{ url: $hub }] }`,
 		"IMPORTS = [{ stream: { account: A, subject: o } }], accounts { A { exports: [{ stream: o }] }, B { imports: $IMPORTS } }",
 		"EXPORTS = [{ stream: o }], accounts { A { exports: $EXPORTS } }",
+		"deliver = { publish: a }, authorization { users: [{ user: u, password: p, permissions: $deliver }] }",
 	} {
 		if c, err := Load(write(t, "x.conf", text), Edge); err != nil || c.JetStream.Enabled {
 			t.Errorf("%s: %v, %+v", text, err, c)
