@@ -53,7 +53,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	m.app = n
 	c := n.Config()
 	o := node.OptionsFrom(c, n.Log)
-	o.Broker, o.Engine, o.Names = n.Broker, n.Engine, n.Names
+	o.Broker, o.Engine, o.Names, o.RecordEvent = n.Broker, n.Engine, n.Names, n.RecordEvent
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = n.Machine().Disk, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Network, o.Mesh.Interest, o.Mesh.Software = n.Machine().Network, m.interest, app.Version
 	o.Mesh.Find = func(account string) {

@@ -50,6 +50,8 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 			return nil, err
 		}
 		return e.set(ctx, req)
+	case AcceptCommand:
+		return decoding(e.accept)(ctx, name, request)
 	case AckCommand:
 		return decoding(e.acknowledge)(ctx, name, request)
 	case HistoryCommand:

@@ -83,7 +83,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	if liveHub == nil {
 		liveHub = newLive(n, invited)
 	}
-	feeds := newFeeds(n)
+	feeds := newFeeds(n, invited)
 	upgrades := newRollout(n, invited)
 	describe := func(id *auth.Identity, e *fleet.Edge) {
 		upgrades.Describe(id, e)

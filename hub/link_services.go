@@ -97,11 +97,11 @@ func invitedToken(invited *devices.Registry, known *names.Directory) func(accoun
 }
 
 // newFeeds returns the service through which edges read the hub's streams.
-func newFeeds(n *app.Node) *feed.Hub {
+func newFeeds(n *app.Node, invited *devices.Registry) *feed.Hub {
 	if member := clusterNode(n); member != nil {
 		return member.Edges.Feeds
 	}
-	return feed.NewHub(feed.HubOptions{Engine: n.Engine, Log: n.Log})
+	return feed.NewHub(feed.HubOptions{Engine: n.Engine, Accepted: invited, RecordEvent: n.RecordEvent, Log: n.Log})
 }
 
 // announceLink returns the service that tells other clusters of an edge's link.

@@ -15,6 +15,7 @@ var remoteRoles = map[string]admin.Role{
 	admin.StatusCommand: admin.Viewer,
 	admin.AckCommand:    admin.Admin,
 	AckCommand:          admin.Admin,
+	AcceptCommand:       admin.Admin,
 
 	FleetShowCommand:       admin.Viewer,
 	FleetDiffCommand:       admin.Viewer,

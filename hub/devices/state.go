@@ -74,6 +74,7 @@ type state struct {
 	history     []Entry               // the encoded events, oldest first
 	acks        health.Acks
 	fleet       fleetState
+	accepted    []accepted
 	rollout     *waves.Rollout
 	superseded  chan struct{} // closed when another state takes the place of this one
 }
@@ -96,7 +97,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
 		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
-		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays),
+		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), accepted: s.accepted,
 	}
 	for _, c := range changes {
 		var err error
@@ -108,6 +109,8 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.strays, id, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
+		} else if c.Key == acceptedKey {
+			next.accepted = decodeAccepted(c.Value)
 		} else if c.Key == acksKey {
 			next.acks = nil
 			_ = json.Unmarshal(c.Value, &next.acks) // without them, the events alarm again

@@ -28,6 +28,7 @@ import (
 	"petiole/hub/ingest"
 	"petiole/hub/mesh"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/sync/feed"
 )
@@ -80,7 +81,9 @@ type Options struct {
 	CallCluster func(ctx context.Context, cluster, service string, req []byte) ([]byte, error)
 	// LinkedElsewhere is [edges.Options.Elsewhere].
 	LinkedElsewhere func(account, device string) bool
-	Log             *slog.Logger
+	// RecordEvent is [feed.HubOptions.RecordEvent].
+	RecordEvent func(health.Condition)
+	Log         *slog.Logger
 }
 
 // Member is the part of a cluster node that stores and serves data for edges. It survives reloads
@@ -124,7 +127,7 @@ func NewMember(o Options) (*Member, error) {
 	}
 	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
-	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Log: o.Log})
+	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
 	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
 	m.serveFleet()
 	m.serveWhy()

@@ -20,6 +20,7 @@ import (
 	"petiole/hub/router"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/names"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/sync/live"
 )
@@ -31,6 +32,8 @@ type Options struct {
 	Engine *jetstream.Engine // nil: the node has no JetStream
 	Names  *names.Directory  // nil: the node makes one
 	Log    *slog.Logger
+	// RecordEvent is [edgepool.Options.RecordEvent].
+	RecordEvent func(health.Condition)
 
 	// Mesh configures the routes to the other nodes. Its field Interest must be the one that the
 	// broker reports its subscriptions to. If its field Listen is empty, the node is a cluster by
@@ -94,7 +97,8 @@ func New(o Options) (*Node, error) {
 			return n.Gateway.Call(ctx, cluster, service, req)
 		}
 		n.Edges, err = edgepool.NewMember(edgepool.Options{
-			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, CallCluster: callCluster, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere, Log: o.Cluster.Log,
+			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, CallCluster: callCluster, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere,
+			RecordEvent: o.RecordEvent, Log: o.Cluster.Log,
 		})
 		if err != nil {
 			return nil, errors.Join(err, c.Close())

@@ -47,6 +47,10 @@ type Import struct {
 	// Repeats is the number of processed messages that a restore has removed within the last day, and that the
 	// hub's stream may get again from its sources or from exports.
 	Repeats uint64 `json:"repeats_msgs,omitempty"`
+	// Held is true while a protected import does not follow a stream that has gone back. Error has the remedy.
+	Held bool `json:"held,omitempty"`
+	// Emptied is true while a protected bucket that has had values has none.
+	Emptied bool `json:"emptied,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
 }
@@ -65,11 +69,13 @@ func (i *Import) Lag(now time.Time) time.Duration {
 	return max(now.Sub(i.Oldest), 0)
 }
 
-// State returns "removed", "failing", "paused", "building", "behind" or "current".
+// State returns "removed", "held", "failing", "paused", "building", "behind" or "current".
 func (i *Import) State() string {
 	switch {
 	case i.Removed:
 		return "removed"
+	case i.Held:
+		return "held"
 	case i.Error != "":
 		return "failing"
 	case i.Paused != "":
@@ -93,6 +99,8 @@ func (i *Import) Problem() string {
 	switch {
 	case i.Error != "":
 		return i.Error
+	case i.Emptied:
+		return emptiedText
 	case i.Lost > 0:
 		return i.lossText()
 	case i.Repeats > 0:
@@ -100,6 +108,8 @@ func (i *Import) Problem() string {
 	}
 	return ""
 }
+
+const emptiedText = "the hub's bucket was emptied, and the protected copy has followed; load its content again at the hub"
 
 func (i *Import) repeatsText() string {
 	return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
@@ -124,8 +134,13 @@ func (e *Edge) Import(stream string) *Import {
 
 func (e *Edge) importFailures() (list health.List) {
 	for i := range e.Imports {
-		if im := &e.Imports[i]; im.Error != "" {
+		switch im := &e.Imports[i]; {
+		case im.Held:
+			list.Add(im.condition(health.ImportHeld, im.Error))
+		case im.Error != "":
 			list.Add(im.condition(health.ImportFailing, im.Error))
+		case im.Emptied:
+			list.Add(im.condition(health.ImportEmptied, emptiedText))
 		}
 	}
 	return list

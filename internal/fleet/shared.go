@@ -72,7 +72,7 @@ func sharedAdvice(c health.Condition) string {
 		return fmt.Sprintf("Look at why the hub refuses edges: %s.", cause)
 	case c.Code == health.ExportFailing:
 		return fmt.Sprintf("Look at the exports to the hub's stream %s. Each edge says: %s.", c.Object.Name, cause)
-	case c.Code == health.ImportFailing, c.Code == health.ImportLost, c.Code == health.ImportRepeats:
+	case slices.Contains([]health.Code{health.ImportFailing, health.ImportHeld, health.ImportEmptied, health.ImportLost, health.ImportRepeats}, c.Code):
 		return fmt.Sprintf("Look at the imports of the hub's stream %s. Each edge says: %s.", c.Object.Name, cause)
 	}
 	return ""

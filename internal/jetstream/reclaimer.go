@@ -117,7 +117,7 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 			list = append(list, victim{s, svc.Expiry, spareKind(s), oldest})
 		} else if !own {
 			continue
-		} else if s.replica.Config().Import != nil && s.State().Msgs > 0 {
+		} else if mayGiveUp(s) && s.State().Msgs > 0 {
 			list = append(list, rc.importVictim(s))
 		} else if oldest, ok := svc.Expiry.Spare(true); ok && !onlyCopies {
 			list = append(list, victim{s, svc.Expiry, unsent, oldest})

@@ -14,11 +14,17 @@ import (
 // minDiskGain is the size below which an import's file is not worth giving up on a full disk.
 const minDiskGain = 1 << 20
 
+// mayGiveUp reports whether s is an import whose messages may be evicted.
+func mayGiveUp(s *Stream) bool {
+	cfg := s.replica.Config()
+	return cfg.Import != nil && !cfg.Protected()
+}
+
 // GiveWay implements [service.Reclaimer].
 func (rc *reclaimer) GiveWay(r *replica.Replica, msgs, whole uint64, next int64) error {
 	replaced, _ := rc.importer.Replaced(r).(streamParts)
 	old := replaced.s
-	if old == nil || old.serving() == nil {
+	if old == nil || old.serving() == nil || !mayGiveUp(old) {
 		return nil
 	}
 	had, has := old.State(), r.Store.State()
@@ -55,7 +61,7 @@ func (e *Engine) BoundImport(s *Stream, most uint64) {
 	s.replica.Lock() // a record stores a key's new value before it removes the old one
 	size := s.State().Bytes
 	s.replica.Unlock()
-	if size > most {
+	if size > most && mayGiveUp(s) {
 		v := e.reclaimer.importVictim(s)
 		v.evict(size - most)
 	}
@@ -64,7 +70,7 @@ func (e *Engine) BoundImport(s *Stream, most uint64) {
 // releaseFile makes an outdated import give up its file, on a disk that has no room even to begin its
 // rebuild. It reports whether it has. A file that is too small to let the rebuild grow stays.
 func (rc *reclaimer) releaseFile(old *Stream) bool {
-	if rc.fileSize(old.replica) <= space.Margin {
+	if !mayGiveUp(old) || rc.fileSize(old.replica) <= space.Margin {
 		return false
 	}
 	v := rc.importVictim(old)
@@ -81,7 +87,7 @@ func (rc *reclaimer) importVictims() (list []victim) {
 		return nil
 	}
 	for _, s := range rc.streams.all() {
-		if s.replica.Config().Import != nil && s.serving() != nil && s.State().Msgs > 0 {
+		if mayGiveUp(s) && s.serving() != nil && s.State().Msgs > 0 {
 			list = append(list, rc.importVictim(s))
 		}
 	}

@@ -51,6 +51,8 @@ var errOldHub = unsuitable("the hub cannot serve imports yet: upgrade it")
 // unsuitableError is the hub's refusal, or a fault of the hub or its stream that the edge finds.
 type unsuitableError struct{ error }
 
+func (e unsuitableError) Unwrap() error { return e.error }
+
 func unsuitable(format string, args ...any) error {
 	return unsuitableError{fmt.Errorf(format, args...)}
 }

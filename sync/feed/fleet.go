@@ -60,7 +60,7 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 	for _, st := range e.Status() {
 		im := fleet.Import{
 			Stream: st.Stream, Filter: st.Filter, Current: st.State == Current, Building: st.State == Building,
-			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept,
+			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept, Held: st.Held, Emptied: st.Emptied,
 			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed, LostAt: st.LostAt, RepeatsAt: st.RepeatsAt,
 		}
 		if !im.Current {

@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
@@ -31,7 +32,10 @@ const maxFeeds = plan.MaxEntries
 type HubOptions struct {
 	Engine  *jetstream.Engine
 	Cluster Cluster // nil for a single hub
-	Log     *slog.Logger
+	// Accepted releases protected imports, and RecordEvent reports other imports that go back. Both may be nil.
+	Accepted    AcceptanceStore
+	RecordEvent func(health.Condition)
+	Log         *slog.Logger
 
 	// Tests lower these limits.
 	minBatch, maxBatch int
@@ -41,7 +45,8 @@ type HubOptions struct {
 // Hub serves the feeds of a hub, or of one node of a cluster. It has goroutines only while feeds are
 // open, and they end with their connections.
 type Hub struct {
-	o HubOptions
+	o        HubOptions
+	setbacks setbacks
 
 	mu      sync.Mutex
 	sources map[*jetstream.Stream]*source
@@ -53,7 +58,16 @@ type Hub struct {
 func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	o.minBatch, o.maxBatch, o.maxListed = cmp.Or(o.minBatch, minBatch), cmp.Or(o.maxBatch, maxBatch), cmp.Or(o.maxListed, maxListed)
-	return &Hub{o: o, sources: map[*jetstream.Stream]*source{}, edges: map[*auth.Identity]*hubSession{}, routed: map[*route]struct{}{}}
+	if o.Accepted == nil {
+		o.Accepted = noAcceptances{}
+	}
+	if o.RecordEvent == nil {
+		o.RecordEvent = func(health.Condition) {}
+	}
+	return &Hub{
+		o: o, setbacks: setbacks{streams: map[health.Object]*setback{}},
+		sources: map[*jetstream.Stream]*source{}, edges: map[*auth.Identity]*hubSession{}, routed: map[*route]struct{}{},
+	}
 }
 
 func (h *Hub) acquire(st *jetstream.Stream) *source {
@@ -196,7 +210,7 @@ func (e *hubSession) onWant(content []byte) error {
 	if !e.mayConsume(w) {
 		w.Consumer = ""
 	}
-	req := &request{want: *w, Account: e.account(), Pack: e.s.Has(frame.FeatureS2)}
+	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2)}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{

@@ -3,6 +3,7 @@ package feed
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,10 +32,11 @@ type importState struct {
 	equalAt time.Time // when the field equal was last true; zero if it has not been true since the link started
 	// arriving is set while a frame of the feed is arriving. On a slow line a large message takes
 	// minutes, and the import lacks it meanwhile.
-	arriving bool
-	kept     uint64 // see Status.Kept
-	expired  expiredMark
-	echoAt   time.Time // when a write last returned through a remote
+	arriving  bool
+	kept      uint64 // see Status.Kept
+	expired   expiredMark
+	emptiness emptiness
+	echoAt    time.Time // when a write last returned through a remote
 }
 
 // importOf returns the state of the import of a stream. The caller holds mu.
@@ -160,11 +162,16 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 		if i < 0 {
 			delete(e.imports, name)
 		}
-		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Imports[i]) || f.priority != s.Imports[i].Priority || f.delivers != s.Imports[i].Deliver || !s.Imports[i].Schedule.Open(time.Now())) {
+		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Imports[i]) || !f.suits(s.Imports[i])) {
 			f.end(errAgain)
 		}
 	}
 	return ok
+}
+
+// suits reports whether an open feed may go on under the import's present settings.
+func (f *edgeFeed) suits(im plan.Import) bool {
+	return f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver && im.Schedule.Open(time.Now())
 }
 
 // streams returns two streams of an import: the one that is still being built and is hidden from
@@ -187,6 +194,9 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 			continue
 		}
 		checked = e.markDamage(st) && checked
+		if st == visible {
+			checked = st.Import().SetProtected(im.Protect) == nil && checked
+		}
 		if im.MaxBytes > 0 {
 			e.o.Engine.BoundImport(st, uint64(im.MaxBytes))
 		}
@@ -214,16 +224,20 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	return err == nil && checked
 }
 
-// admit registers f as the open feed of its import, and sets the priority in the request w. If f's
+// admit registers f as the open feed of its import, and completes the request w. If f's
 // stream is outdated, a replacement is being built or the import's schedule is closed, admit
 // instead waits until that may have changed, and returns errAgain.
 func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
-	hidden, _ := e.streams(f.stream.Account(), w.Stream)
+	hidden, visible := e.streams(f.stream.Account(), w.Stream)
+	shown := shownPosition(visible)
 	e.mu.Lock()
 	im, ok := listed(e.settings, f.stream)
 	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
 		e.importOf(w.Stream).feed, f.priority, w.Priority = f, im.Priority, im.Priority
 		f.delivers = im.Deliver
+		if f.protect = im.Protect; f.protect {
+			w.Protected = shown
+		}
 	}
 	changed := e.changed
 	e.mu.Unlock()
@@ -398,6 +412,8 @@ type Status struct {
 	Kept     uint64 `json:"kept,omitempty"`
 	Withheld uint64 `json:"withheld,omitempty"` // see [api.ImportState]
 	Repeats  uint64 `json:"repeats,omitempty"`  // see [api.ImportState]; shown for a day
+	Held     bool   `json:"held,omitempty"`     // see [fleet.Import]
+	Emptied  bool   `json:"emptied,omitempty"`  // see [fleet.Import]
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 
@@ -485,11 +501,12 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	if visible != nil {
 		st := visible.State()
 		s.Readable, s.Messages, s.Bytes, s.Through = true, st.Msgs, st.Bytes, st.Last
+		s.Emptied = e.emptied(visible)
 	}
 	if st := cmp.Or(hidden, visible); st != nil {
 		c := st.Copies()[0]
 		if s.Lag = c.Lag; c.Error != nil {
-			s.Error, s.Cause = c.Error.Description, c.Cause
+			s.Error, s.Cause, s.Held = c.Error.Description, c.Cause, errors.Is(c.Cause, errHeld)
 		}
 	}
 	if visible != nil {

@@ -53,6 +53,7 @@ type edgeFeed struct {
 	isImport bool
 	priority plan.Priority
 	delivers bool
+	protect  bool
 
 	// These fields are set before the feed is requested from the hub.
 	link  *edgeSession
@@ -93,10 +94,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	src, pos := req.Source, req.Position
 	w := &want{
 		Stream: src.Name, Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
-		Origin: pos.Origin, Through: pos.Through, Epoch: pos.Epoch, Version: pos.Version, RemovalsOnly: req.RemovalsOnly,
+		position: positionOf(pos), RemovalsOnly: req.RemovalsOnly,
 	}
 	f.newest, f.through = pos.Newest, pos.Through
-	w.NewestSeq, w.NewestTime = pos.Newest.Seq, pos.Newest.Time
 	if !f.isImport {
 		if settings, _, _ := e.state(); settings.HubAPI {
 			w.Consumer = req.ConsumerName()
@@ -151,6 +151,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	}
 	g, epochs, err := decodeGrant(content, known)
 	if err != nil {
+		return err
+	}
+	if err := f.awaitAcceptance(w, g); err != nil {
 		return err
 	}
 	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
@@ -348,7 +351,7 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 }
 
 // keepsOldValues reports whether a bucket without room ignores the hub's removals. They would cost it
-// keys, and the hub's bucket would still not fit.
+// keys, and either it is protected, or the hub's bucket would still not fit.
 func (f *edgeFeed) keepsOldValues() bool {
 	c, st := f.batch, f.stream.State()
 	if !f.req.RemovalsOnly || c.pending == 0 || st.Msgs == 0 || f.stream.Hidden() || !f.stream.SharedConfig().ImportsBucket() {
@@ -358,7 +361,7 @@ func (f *edgeFeed) keepsOldValues() bool {
 	if f.req.Source.FilterSubject != "" {
 		size = min(size, (c.count+c.pending)*(st.Bytes/st.Msgs))
 	}
-	return int64(size)-int64(st.Bytes) > f.req.Room()
+	return f.protect || int64(size)-int64(st.Bytes) > f.req.Room()
 }
 
 // markPartial records in the import that b removes old values before their successors have arrived.

@@ -41,6 +41,7 @@ var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has a
 type request struct {
 	want
 	Account string `json:"account"`
+	Edge    string `json:"edge,omitempty"` // the edge's name
 	Pack    bool   `json:"pack,omitempty"` // the edge accepts compressed frames
 	// MaxBatch keeps the batches small enough for the edge's monthly budget, in bytes; 0: no limit.
 	MaxBatch int `json:"max_batch,omitempty"`
@@ -158,7 +159,11 @@ func (h *Hub) missing(req *request) error {
 			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
 		}
 	}
-	return frame.Errorf(frame.CodeTarget, noStream+"%q: create it there", req.Stream)
+	remedy := "create it there"
+	if req.Import && req.Through > 0 && req.Protected == nil {
+		remedy = "restore it, or create it there; a new stream empties the edges' copies, so first save their content, or set `--protect`"
+	}
+	return frame.Errorf(frame.CodeTarget, noStream+"%q: %s", req.Stream, remedy)
 }
 
 // confirmLeader waits until a majority has confirmed that this node leads the stream. A deposed
@@ -176,7 +181,7 @@ func confirmLeader(ctx context.Context, st *jetstream.Stream) error {
 }
 
 // open answers the edge's request with a grant frame, and reports whether batches of messages will
-// follow.
+// follow. It blocks while it holds a protected import.
 func (s *sender) open(ctx context.Context) (bool, error) {
 	if err := confirmLeader(ctx, s.stream); err != nil {
 		return false, err
@@ -187,11 +192,14 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("stream %q: %w", w.Stream, err)
 	}
 	g := &grant{Origin: s.stream.Identity(), Last: st.Last, Ingests: !w.Import && s.stream.Ingests()}
-	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && w.Origin == g.Origin && lostAll(w.Through, s.stream.Lost(0), &st)
+	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && s.importContinues(&w.position, epochs, &st)
 	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
 		if err := s.stream.Refilling(command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}); err != nil {
 			return false, frame.Errorf(frame.CodeTarget, "at the hub, %v", err)
 		}
+	}
+	if g.Verdict, err = s.judge(epochs, &st); err != nil {
+		return false, err
 	}
 	g.Created, g.Restored = s.stream.Created().UnixNano(), len(s.stream.Lineage().Restores) > 0
 	g.Refills = w.Building && (s.stream.SharedConfig().IsCopy() || len(s.stream.Positions()) > 0)
@@ -220,7 +228,9 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	s.stored.Store(s.query.after)
-	err = s.grant(g)
+	if err = s.grant(g); err == nil && g.Verdict == verdictHold {
+		return false, s.hold(ctx)
+	}
 	return g.Valid && s.granted.Retention == api.LimitsPolicy, err
 }
 

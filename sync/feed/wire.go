@@ -63,20 +63,30 @@ type want struct {
 	// RemovalsOnly asks for batches without messages, which treat Through as the stream's end.
 	RemovalsOnly bool `json:"removals_only,omitempty"`
 
-	// Origin, Through, Epoch and Version say how far the edge has already copied the stream; see
-	// [command.CopyPosition].
-	Origin  string `json:"origin,omitempty"`
-	Through uint64 `json:"through,omitempty"`
-	Epoch   uint64 `json:"epoch,omitempty"`
-	Version uint64 `json:"version,omitempty"`
-	Known   uint64 `json:"known,omitempty"` // ID of the newest epoch of the stream that the edge knows; the hub sends only later ones
-	// NewestSeq and NewestTime identify the last message that the edge has copied.
-	NewestSeq  uint64 `json:"newest_seq,omitempty"`
-	NewestTime int64  `json:"newest_time,omitempty"`
+	position
+	// Protected is the position of the copy that clients see, if the import has `protect`. During a
+	// rebuild that is another stream than the one which the feed fills.
+	Protected *position `json:"protected,omitempty"`
+	Known     uint64    `json:"known,omitempty"` // ID of the newest epoch of the stream that the edge knows; the hub sends only later ones
 	// If the edge has copied nothing yet (Origin is empty), the feed starts at StartSeq or
 	// StartTime.
 	StartSeq  uint64     `json:"start_seq,omitempty"`
 	StartTime *time.Time `json:"start_time,omitempty"`
+}
+
+// position says how far an edge has copied a stream; see [command.CopyPosition].
+type position struct {
+	Origin  string `json:"origin,omitempty"`
+	Through uint64 `json:"through,omitempty"`
+	Epoch   uint64 `json:"epoch,omitempty"`
+	Version uint64 `json:"version,omitempty"`
+	// NewestSeq and NewestTime identify the last message that the edge has copied.
+	NewestSeq  uint64 `json:"newest_seq,omitempty"`
+	NewestTime int64  `json:"newest_time,omitempty"`
+}
+
+func positionOf(p command.CopyPosition) position {
+	return position{Origin: p.Origin, Through: p.Through, Epoch: p.Epoch, Version: p.Version, NewestSeq: p.Newest.Seq, NewestTime: p.Newest.Time}
 }
 
 func decodeWant(b []byte) (*want, error) {
@@ -91,9 +101,10 @@ func decodeWant(b []byte) (*want, error) {
 // grant is the hub's response to a request for a feed, and describes the hub's stream. Batches
 // follow only if Valid says that the edge can continue from its position.
 type grant struct {
-	Origin string           `json:"origin"`
-	Config api.StreamConfig `json:"config"`
-	Valid  bool             `json:"valid"`
+	Origin  string           `json:"origin"`
+	Config  api.StreamConfig `json:"config"`
+	Valid   bool             `json:"valid"`
+	Verdict verdict          `json:"verdict,omitempty"`
 	// Epochs holds encoded epochs of the stream; see [command.Epoch]. If More is set, the edge
 	// appends them to its own list. Otherwise they replace that list.
 	Epochs []byte `json:"epochs,omitempty"`

@@ -27,18 +27,20 @@ type importReport struct {
 	Kept     uint64 `json:"kept,omitempty"`
 	Withheld uint64 `json:"withheld,omitempty"`
 	Repeats  uint64 `json:"repeats,omitempty"`
+	Held     bool   `json:"held,omitempty"`
+	Emptied  bool   `json:"emptied,omitempty"`
 }
 
-// stalled reports whether the import fails, is paused, or has lost or may repeat messages.
+// stalled reports whether the import fails, is paused or emptied, or has lost or may repeat messages.
 func (r *importReport) stalled() bool {
-	return r.Error != "" || r.Paused != "" || r.Lost > 0 || r.Repeats > 0
+	return r.Error != "" || r.Paused != "" || r.Lost > 0 || r.Repeats > 0 || r.Emptied
 }
 
 // reportImports returns the imports that need a report, the stalled ones first.
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied}); r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 || r.Kept > 0 || r.Withheld > 0 {
 			pending = append(pending, r)
@@ -54,7 +56,7 @@ func importsChange(was, is []importReport) int {
 	stalled := func(list []importReport) (streams []string) {
 		for _, r := range list {
 			if r.stalled() {
-				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", bits.Len64(r.Lost), r.Removed, r.Repeats))
+				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", bits.Len64(r.Lost), r.Removed, r.Repeats, r.Held, r.Emptied))
 			}
 		}
 		return streams
@@ -91,9 +93,9 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		if r.Removed { // the hub may still list the last feed
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
-		im.Kept, im.Withheld, im.Repeats = r.Kept, r.Withheld, r.Repeats
+		im.Kept, im.Withheld, im.Repeats, im.Emptied = r.Kept, r.Withheld, r.Repeats, r.Emptied
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
-			im.Error, im.Current = r.Error, false
+			im.Error, im.Held, im.Current = r.Error, r.Held, false
 		}
 	}
 }

@@ -57,6 +57,10 @@ type ImportState struct {
 	// GaveUp is set once the import has removed its oldest messages to make room. It takes no more
 	// batches, and a rebuild replaces it.
 	GaveUp bool `json:"gave_up,omitempty"`
+	// Protected is the import's `protect`. It is stored, because it must hold while no link runs.
+	Protected bool `json:"protected,omitempty"`
+	// HadMessages is set if the import has replaced a protected one that had messages.
+	HadMessages bool `json:"had_messages,omitempty"`
 	// Partial is set while the import has removed old values whose successors have not arrived.
 	Partial bool `json:"partial,omitempty"`
 	// Damaged is set once the import has lost messages to damage. A rebuild replaces it.
@@ -158,6 +162,12 @@ type ConsumerProgress struct {
 	Created int64    `json:"created"` // tells the consumer from a later one of its name
 	Next    uint64   `json:"next"`
 	Waiting []uint64 `json:"waiting,omitempty"` // ascending
+}
+
+// Protected reports whether the stream is an import that must not give up messages. One that has begun to
+// do so may go on, because its rebuild may need the room.
+func (c *StreamConfig) Protected() bool {
+	return c.Import != nil && c.Import.Local.Protected && !c.GaveUp()
 }
 
 // GaveUp reports whether the stream is an import that has given up messages; see [ImportState].

@@ -38,6 +38,14 @@ func (s *Import) SetPartial(partial bool) error {
 	return s.update(func(cfg *api.StreamConfig) { cfg.Import.Local.Partial = partial })
 }
 
+// SetProtected records the import's `protect`.
+func (s *Import) SetProtected(protected bool) error {
+	if s.replica.Config().Import.Local.Protected == protected {
+		return nil
+	}
+	return s.update(func(cfg *api.StreamConfig) { cfg.Import.Local.Protected = protected })
+}
+
 // update lets change edit a copy of the import's configuration, and stores the result.
 func (s *Import) update(change func(*api.StreamConfig)) error {
 	s.stream.ConsumersLock().Lock()

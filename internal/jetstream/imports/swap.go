@@ -139,6 +139,7 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 			local.Repeats, local.RepeatsAt = repeats, time.Now().Unix()
 		}
 	}
+	local.HadMessages = local.Protected && (local.HadMessages || old.replica.Store.State().Msgs > 0)
 	local.Forks = s.forksAfter(old, c, local.Identity)
 	if lost > 0 {
 		local.AddLost(lost, time.Now())

@@ -24,6 +24,8 @@
 // The case "rules" starts from the last release without rules. It mixes old and new programs around an
 // export with a rule, and searches the hub's store for the readings after each step.
 //
+// "0.3 imports" and "0.4 imports" restore the hub under an imported bucket, with and without `protect`.
+//
 // The case "compression" starts from the same release. That must refuse a store while it has compressed
 // messages, and open it after decompression. A new node beside old ones must be able to go back.
 //
@@ -98,6 +100,9 @@ func allCases() (list []testCase) {
 		list = append(list, testCase{r.version.String() + " restores", r, runRestores}, testCase{r.version.String() + " deliver", r, runDeliver})
 		if r.version >= v02 {
 			list = append(list, testCase{r.version.String() + " names", r, runNames})
+		}
+		if r.version >= v03 {
+			list = append(list, testCase{r.version.String() + " imports", r, runImports})
 		}
 	}
 	return append(list, testCase{latest.String() + " cluster", latest.release(), runFilledCluster})

@@ -1,0 +1,100 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
+)
+
+// This file is the edge's part of `protect`.
+
+// errHeld begins the error of a protected import whose stream has gone back at the hub.
+var errHeld = errors.New("the hub's stream was restored or recreated, so the protected copy stays as it is, and gets no changes")
+
+// shownPosition returns the position of the import that clients see, or nil if there is none. visible may be nil.
+func shownPosition(visible *jetstream.Stream) *position {
+	if visible == nil || visible.SharedConfig().Import == nil {
+		return nil
+	}
+	return new(positionOf(visible.CopyPosition(visible.SharedConfig().Mirror)))
+}
+
+// awaitAcceptance returns nil if the import may follow the grant. Otherwise it waits for the feed's end.
+// The hub ends the feed at an acceptance, and the edge when `protect` ends.
+func (f *edgeFeed) awaitAcceptance(w *want, g *grant) error {
+	var remedy string
+	switch {
+	case w.Protected == nil:
+		return nil
+	case g.Verdict == verdictHold:
+		remedy = fmt.Sprintf("run `hub edges accept '*' --import %s`", w.Stream)
+	case g.Verdict == "" && !g.Valid && !w.Building:
+		remedy = "switch `protect` off for a moment, because a hub before 0.5 cannot accept it"
+	default:
+		return nil
+	}
+	f.edge.o.Log.Warn("a protected import gets no changes, because the hub's stream was restored or recreated", "stream", w.Stream)
+	f.req.Report(unsuitable("%w: load the current content at the hub, and then %s", errHeld, remedy))
+	<-f.ctx.Done()
+	return context.Cause(f.ctx)
+}
+
+// emptiness is the result of [lacksValues] for one state of a stream.
+type emptiness struct {
+	uid     [16]byte
+	version uint64
+	empty   bool
+}
+
+// emptied reports whether st is a protected bucket that has had values, and has none now.
+func (e *Edge) emptied(st *jetstream.Stream) bool {
+	cfg, state := st.SharedConfig(), st.State()
+	if !cfg.Protected() || !cfg.ImportsBucket() || !cfg.Import.Local.HadMessages && st.CopyPosition(cfg.Mirror).Newest.Seq == 0 {
+		return false
+	}
+	now := emptiness{uid: st.UID(), version: command.Version(&state)}
+	e.mu.Lock()
+	cached := &e.importOf(cfg.Name).emptiness
+	known := *cached
+	e.mu.Unlock()
+	if known.uid == now.uid && known.version == now.version {
+		return known.empty
+	}
+	if st.View(func(store storage.Store, _ sync.Locker) error {
+		now.empty = lacksValues(store)
+		return nil
+	}) == nil {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		*cached = now
+	}
+	return now.empty
+}
+
+// lacksValues reports whether a bucket has no messages but those of deleted keys.
+func lacksValues(store storage.Store) bool {
+	isValue := func(m storage.Message) bool {
+		op, _ := wire.HeaderValue(m.Header, "KV-Operation")
+		_, expired := wire.HeaderValue(m.Header, "Nats-Marker-Reason")
+		return string(op) != "DEL" && string(op) != "PURGE" && !expired
+	}
+	if m, err := store.Load(store.State().Last); err == nil && isValue(m) {
+		return false
+	}
+	var latest []uint64
+	store.Subjects("", func(_ string, s storage.SubjectState) bool {
+		latest = append(latest, s.Last)
+		return true
+	})
+	return !slices.ContainsFunc(latest, func(seq uint64) bool {
+		m, err := store.Load(seq)
+		return err != nil || isValue(m) // a new value may just have replaced it
+	})
+}
