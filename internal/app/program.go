@@ -51,6 +51,8 @@ type Hooks struct {
 	// MayBeDenied reports whether a stream may have a message under this subject that was published on one
 	// that the edge's `link { deny }` forbids.
 	MayBeDenied func(stored []byte) bool
+	// BeforeCopy is called before a stream's schedule copies a message, which may precede Prepare. It may block.
+	BeforeCopy func(account, stream, source, target string)
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
 	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())

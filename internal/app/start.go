@@ -220,6 +220,7 @@ func (n *Node) openStore() error {
 		},
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
+		BeforeCopy:      n.hooks.BeforeCopy,
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {
 			c := n.Config()
 			renamed := func(subj []byte) bool { return string(subj) != string(to) && n.hooks.MayBeDenied(subj) }

@@ -194,6 +194,7 @@ func (c *Config) SetJoined(h *JoinedHub) {
 		}
 		c.warnOfDenials(h)
 	}
+	c.warnOfOwnEntries(h.File)
 	var permitted []Export
 	for i, e := range h.Exports {
 		if len(plan.Merge(&c.Link, PlanOf(h.Exports[i:i+1])).Exports) == 0 {
@@ -234,6 +235,18 @@ func (c *Config) warnOfDenials(h *JoinedHub) {
 		}
 		if what != "" && !slices.Contains(c.Link.Deny, meant) {
 			c.Warnings = append(c.Warnings, &Problem{File: h.File, Key: "link.deny", What: fmt.Sprintf("%q %s", d, what), Remedy: fmt.Sprintf("deny %q", meant)})
+		}
+	}
+}
+
+// warnOfOwnEntries adds a warning for each of the edge's own live entries that overlaps its `link { deny }`.
+func (c *Config) warnOfOwnEntries(file string) {
+	for _, l := range c.Link.Live {
+		if c.Link.Overrules(l) {
+			c.Warnings = append(c.Warnings, &Problem{
+				File: file, Key: "link.deny", What: fmt.Sprintf("limits only the hub's plan, so the edge's own live entry %q carries denied subjects", l.String()),
+				Remedy: "narrow that entry if they must not cross",
+			})
 		}
 	}
 }

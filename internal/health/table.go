@@ -373,6 +373,10 @@ var (
 		Code: "delivery_left", Severity: Warning,
 		Title: "`deliver` was removed, and its consumer has a backlog", Remedy: "Set `deliver` again, or delete the consumer.",
 	})
+	LiveDenied = define(Kind{
+		Code: "live_denied", Severity: Note,
+		Title: "The edge's `deny` stops some subjects of a live entry, which may carry copies of denied messages", Remedy: "Follow the advice of `edge status`, which names them.",
+	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
 		Title: "A live subject is off", Remedy: "Mend the cause that `status` names.",

@@ -64,6 +64,9 @@ func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, 
 // WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
 func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
 
+// AwaitApplied waits until the local streams have stored all that was proposed to them.
+func (e *Engine) AwaitApplied() error { return e.order.Commit() }
+
 // ReviewStreams calls the functions of [Engine.WatchStreams], for a change elsewhere that affects what they decide.
 func (e *Engine) ReviewStreams() { e.watchers.changed() }
 

@@ -51,6 +51,8 @@ type Options struct {
 
 	// Withholds is [service.Env.Withholds]. It is an option, because consumers deliver as soon as the engine is open.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
+	// BeforeCopy is [service.Env.BeforeCopy].
+	BeforeCopy func(account, stream, source, target string)
 
 	ServerName func() string
 	Version    string

@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/mqtt"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
@@ -22,13 +24,20 @@ import (
 type deniedCopies struct {
 	current atomic.Pointer[plan.Copies]
 	queued  atomic.Bool // a goroutine is about to call updateCopies
+	stopped atomic.Bool
 
-	mu     sync.Mutex // orders the updates
-	logged []plan.Alias
+	mu        lifecycle.Lock // orders the updates, and is held during their writes
+	logged    health.List
+	deposits  *deposits
+	scheduled scheduledCopies
+	sweepDue  bool // a timer will call sweepDeposits
 }
 
 // watchCopies follows the changes of accounts and streams, as long as the node runs.
 func (u *Uplink) watchCopies() {
+	u.copies.mu.Lock()
+	u.copies.deposits = loadDeposits(u.node.Engine, u.node.Log)
+	u.copies.mu.Unlock()
 	u.node.Broker.OnAccounts(u.reviewCopies)
 	u.node.Engine.WatchStreams(func() {
 		if len(u.node.Config().Link.Deny) > 0 && !u.copies.queued.Swap(true) {
@@ -51,35 +60,81 @@ func (u *Uplink) reviewCopies() {
 	}
 }
 
-// updateCopies also logs the new aliases that the plan's live entries no longer carry.
-func (u *Uplink) updateCopies() {
+// updateCopies finds the copies under the present configuration, saves their deposits, and returns them.
+func (u *Uplink) updateCopies() *plan.Copies {
 	d := &u.copies
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := u.node.Config()
-	copies := u.findCopies(c)
+	return u.updateCopiesLocked()
+}
+
+func (u *Uplink) updateCopiesLocked() *plan.Copies {
+	d, c := &u.copies, u.node.Config()
+	if !c.Joined() || len(c.Link.Deny) == 0 { // the deposits stay saved, because the edge may have started without its file
+		d.current.Store(nil)
+		d.logged = nil
+		return nil
+	}
+	copies := plan.FindCopies(c.Link.Deny, cmp.Or(c.Link.Account, accounts.Global), append(u.copySteps(c), d.scheduled.steps()...), d.deposits.list...)
 	d.current.Store(copies)
-	logged := d.logged
-	if d.logged = nil; copies == nil {
+	if waits := d.deposits.set(copies.Deposits()); (waits || len(d.scheduled) > 0) && !d.sweepDue {
+		d.sweepDue = true
+		time.AfterFunc(d.deposits.untilSweep(), u.sweepDeposits)
+	}
+	limited := u.limitedEntries()
+	for _, note := range limited {
+		if !slices.Contains(d.logged, note) {
+			u.node.Log.Warn("`link { deny }` keeps some messages of a live entry from the hub", "entry", note.Object.Name, "reason", note.Cause)
+		}
+	}
+	d.logged = limited
+	return copies
+}
+
+// sweepDeposits releases the aliases that have neither a cause nor messages any more.
+func (u *Uplink) sweepDeposits() {
+	d := &u.copies
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.sweepDue = false; d.stopped.Load() {
 		return
 	}
-	entries := c.LinkSettings().PlannedLive
-	for _, a := range copies.Arriving() {
-		i := slices.IndexFunc(entries, func(l plan.Live) bool { return l.IsUp() && a.Overlaps(l.Subject()) })
-		if i < 0 {
-			continue
-		}
-		if d.logged = append(d.logged, a); !slices.Contains(logged, a) {
-			u.node.Log.Warn("`link { deny }` keeps some messages of a live entry from the hub; give the copies other subjects", "entry", entries[i].String(), "reason", a.String())
-		}
+	before := d.deposits.list
+	d.deposits.sweep()
+	d.scheduled.expire()
+	if u.updateCopiesLocked(); !slices.Equal(before, d.deposits.list) {
+		u.node.Engine.ReviewStreams()
 	}
 }
 
-// findCopies reads the node's present accounts and streams.
-func (u *Uplink) findCopies(c *config.Config) *plan.Copies {
-	if !c.Joined() || len(c.Link.Deny) == 0 {
+// maxLimitedEntries bounds the result of limitedEntries, because a circle has thousands of aliases.
+const maxLimitedEntries = 16
+
+// limitedEntries returns a note for each alias that overlaps a live entry of the plan.
+func (u *Uplink) limitedEntries() (list health.List) {
+	aliases := u.copies.current.Load().Arriving()
+	if len(aliases) == 0 {
 		return nil
 	}
+	for _, l := range u.node.Config().LinkSettings().PlannedLive {
+		for _, a := range aliases {
+			if !l.IsUp() || !a.Overlaps(l.Subject()) || len(list) == maxLimitedEntries {
+				continue
+			}
+			remedy := "give the copies other subjects"
+			if a.Ended {
+				remedy = "clear the retained messages there, and purge the copies from streams that republish there"
+			}
+			cause := a.String() + "; " + remedy
+			list.Add(health.LiveDenied.New("`link { deny }` keeps messages on %.256q from the live entry %q: %s", a.Subject, l.String(), cause).
+				Of(health.Object{Type: "live", Name: l.String(), Part: a.Subject}).Because(cause))
+		}
+	}
+	return list
+}
+
+// copySteps reads the node's present accounts and streams.
+func (u *Uplink) copySteps(c *config.Config) []plan.Step {
 	var steps []plan.Step
 	for _, name := range u.node.Broker.Accounts() {
 		_, o := u.node.Broker.Lookup(name)
@@ -100,7 +155,7 @@ func (u *Uplink) findCopies(c *config.Config) *plan.Copies {
 			steps = append(steps, streamSteps(st, streams)...)
 		}
 	}
-	return plan.FindCopies(c.Link.Deny, cmp.Or(c.Link.Account, accounts.Global), steps)
+	return steps
 }
 
 // renaming returns the step of a subject transform. Without a valid destination the messages keep their subjects.
@@ -198,7 +253,7 @@ func originsOf(account string, src *api.StreamSource, all []*jetstream.Stream) (
 func (u *Uplink) denierOf(x *export.SubjectExport) func() (*plan.Local, *plan.Copies) {
 	return func() (*plan.Local, *plan.Copies) {
 		if c := u.node.Config(); c.DenyLimits(cmp.Or(x.Account, accounts.Global), []byte(x.Subjects[0])) {
-			return &c.Link, u.findCopies(c)
+			return &c.Link, u.updateCopies()
 		}
 		return nil, nil
 	}

@@ -57,6 +57,7 @@ func (u *Uplink) Hooks() app.Hooks {
 		Log:         u.recordLog,
 		Prepare:     u.prepare,
 		MayBeDenied: func(stored []byte) bool { return u.copies.current.Load().Stored(stored) },
+		BeforeCopy:  u.noteScheduledCopy,
 		HoldWrites:  u.holdImportWrites,
 		StartLink:   u.startLink,
 		Started:     u.started,
@@ -104,6 +105,7 @@ func (u *Uplink) started() {
 }
 
 func (u *Uplink) stop() {
+	u.copies.stopped.Store(true)
 	u.plans.stopRetry()
 	u.upgrades.stop()
 }

@@ -18,7 +18,7 @@ import (
 
 // checkDenied returns an error if c would send a denied message. A capture stream is sent whole, and a
 // former stream with its former subjects, so both may have more than c names today. A renamed message
-// looks like any other, so the export waits as long as the stream can get one.
+// looks like any other, so the export waits as long as the stream can get or have one.
 func (s locator) checkDenied(c *SubjectExport, found *Location) error {
 	st, ok := s.e.StreamOf(c.account(), found.Stream)
 	if !ok || c.Denier == nil {
@@ -29,8 +29,10 @@ func (s locator) checkDenied(c *SubjectExport, found *Location) error {
 	if sent == nil {
 		sent = []string{">"}
 	}
-	if a, ok := copies.InStream(c.account(), found.Stream, sent); ok {
-		return fmt.Errorf("%s in stream %s, so all its messages wait: stop their publishers, purge that subject from the stream, and then give the copies other subjects; or change `link { deny }`", a, found.Stream)
+	if a, ok := copies.InStream(c.account(), found.Stream, sent); ok && a.Ended {
+		return fmt.Errorf("%s in stream %s, so all its messages wait: purge that subject from the stream, and its originals from the streams that feed it; or change `link { deny }`", a, found.Stream)
+	} else if ok {
+		return fmt.Errorf("%s in stream %s, so all its messages wait: give the copies other subjects, and then purge that subject from the stream; or change `link { deny }`", a, found.Stream)
 	}
 	if own == nil || found.Only != nil && !found.Draining {
 		return nil

@@ -36,12 +36,16 @@ type Alias struct {
 	Subject string
 	Denied  string // the item of `link { deny }`
 	Cause   string // of the first step that has changed the subject; empty if none has
+	Ended   bool   // the cause is gone, and only stored copies remain
 
 	glob  bool
 	shown bool // each message names the denied subject in a header, and is checked by that
 }
 
 func (a Alias) String() string {
+	if a.Ended {
+		return fmt.Sprintf("%s may have left messages of the denied %.256q on %.256q", a.Cause, a.Denied, a.Subject)
+	}
 	return fmt.Sprintf("%s can bring messages of the denied %.256q to %.256q", a.Cause, a.Denied, a.Subject)
 }
 
@@ -65,18 +69,19 @@ func overlapsAlias[S subject.Chars](a Alias, pattern S) bool {
 // Copies says where an edge's own server takes denied messages, and which subjects it turns into denied ones.
 // It is immutable. A nil Copies has none.
 type Copies struct {
-	own     Local // has only Deny
-	link    Place
-	steps   map[Place][]Step // by From
-	aliases map[Place][]Alias
+	own      Local // has only Deny
+	link     Place
+	steps    map[Place][]Step // by From
+	aliases  map[Place][]Alias
+	deposits []Deposit
 
 	published, stored []Alias  // those of the link's account that no header reveals, and those of all streams
 	inlets            []string // the subjects of the link's account of which some lead to denied ones
 }
 
-// FindCopies follows the denied subjects through the steps. account is the link's. It returns nil if no
-// step renames a denied subject, or renames another subject to one.
-func FindCopies(deny []string, account string, steps []Step) *Copies {
+// FindCopies follows the denied subjects through the steps. account is the link's, and earlier has the
+// deposits that may still have messages. It returns nil if there is no alias, and no step leads to a denied subject.
+func FindCopies(deny []string, account string, steps []Step, earlier ...Deposit) *Copies {
 	c := &Copies{own: Local{Deny: deny}, link: Place{Account: account}, steps: map[Place][]Step{}}
 	for _, s := range steps {
 		c.steps[s.From] = append(c.steps[s.From], s)
@@ -101,7 +106,7 @@ func FindCopies(deny []string, account string, steps []Step) *Copies {
 			}
 		}
 	}
-	if c.aliases = w.finish(); len(c.aliases) == 0 && !enters {
+	if c.finish(w, earlier, steps); len(c.aliases) == 0 && !enters {
 		return nil
 	}
 	for place, list := range c.aliases {
@@ -164,12 +169,8 @@ func (c *Copies) LeadsToDenied(subj []byte) bool {
 func (c *Copies) reachesDenied(pattern string, first []Step) bool {
 	w := c.newWalk()
 	w.take(first, Alias{Subject: pattern}, 0)
-	for _, list := range w.finish() {
-		if slices.ContainsFunc(list, func(a Alias) bool { return c.own.denies(a.Subject, subject.Overlaps) != "" }) {
-			return true
-		}
-	}
-	return false
+	w.run()
+	return slices.ContainsFunc(w.renamed(), func(v visit) bool { return c.own.denies(v.alias.Subject, subject.Overlaps) != "" })
 }
 
 // exactSteps is the length of a path after which a step counts with all its subjects. That ends the walk
@@ -179,8 +180,9 @@ const exactSteps = 12
 // walk is a breadth-first search along the steps.
 type walk struct {
 	steps map[Place][]Step
-	seen  map[visit]bool // without depth
+	seen  map[visit]bool // without depth and Ended
 	queue []visit
+	taken int // the visits of queue whose steps have been taken
 }
 
 type visit struct {
@@ -196,7 +198,8 @@ func (c *Copies) newWalk() *walk { return &walk{steps: c.steps, seen: map[visit]
 
 func (w *walk) add(place Place, a Alias, depth int) {
 	a.glob = IsGlob(a.Subject)
-	if key := (visit{place: place, alias: a}); !w.seen[key] {
+	key := visit{place: place, alias: a}
+	if key.alias.Ended = false; !w.seen[key] {
 		w.seen[key] = true
 		w.queue = append(w.queue, visit{place, a, depth})
 	}
@@ -209,7 +212,7 @@ func (w *walk) take(steps []Step, a Alias, depth int) {
 			continue
 		}
 		for _, part := range a.within(s.Source) {
-			next := Alias{Subject: part, Denied: a.Denied, Cause: a.Cause, shown: a.shown && s.Into.Stream == ""}
+			next := Alias{Subject: part, Denied: a.Denied, Cause: a.Cause, Ended: a.Ended, shown: a.shown && s.Into.Stream == ""}
 			if s.Image != nil {
 				if depth >= exactSteps || len(w.seen) >= maxExactVisits {
 					part = s.Source
@@ -226,15 +229,15 @@ func (w *walk) take(steps []Step, a Alias, depth int) {
 	}
 }
 
-// finish returns what has arrived at each place under another subject.
-func (w *walk) finish() map[Place][]Alias {
-	renamed := map[Place][]Alias{}
-	for i := 0; i < len(w.queue); i++ {
-		v := w.queue[i]
-		if v.alias.Cause != "" {
-			renamed[v.place] = append(renamed[v.place], v.alias)
-		}
+// run takes steps until nothing new arrives.
+func (w *walk) run() {
+	for ; w.taken < len(w.queue); w.taken++ {
+		v := w.queue[w.taken]
 		w.take(w.steps[v.place], v.alias, v.depth)
 	}
-	return renamed
+}
+
+// renamed ends the walk, and returns what has arrived under another subject.
+func (w *walk) renamed() []visit {
+	return slices.DeleteFunc(w.queue, func(v visit) bool { return v.alias.Cause == "" })
 }

@@ -53,3 +53,38 @@ func TestCopiesInACircle(t *testing.T) {
 		t.Error("the aliases are wrong")
 	}
 }
+
+func TestDepositsOutlastTheirCause(t *testing.T) {
+	rename := Step{Into: Place{Stream: "A"}, Source: "hr.>", Cause: "the transform", Image: func(p string) string { return "x." + p }}
+	source := Step{From: Place{Stream: "A"}, Into: Place{Stream: "B"}, Source: ">"}
+	earlier := FindCopies([]string{"hr.>"}, "", []Step{rename}).Deposits()
+	for name, c := range map[string]struct {
+		deny  string
+		steps []Step
+		want  string
+	}{
+		"unchanged":              {"hr.>", []Step{rename}, "A x.hr.>;"},
+		"cause removed":          {"hr.>", nil, "A x.hr.> ended;"},
+		"then a source is added": {"hr.>", []Step{source}, "A x.hr.> ended;B x.hr.> ended;"},
+		"deny narrowed":          {"hr.pay", []Step{rename}, "A x.hr.pay;"},
+		"narrowed after removal": {"hr.pay", nil, "A x.hr.> ended;"},
+		"no longer denied":       {"it.>", nil, ""},
+	} {
+		got := ""
+		for _, d := range FindCopies([]string{c.deny}, "", c.steps, earlier...).Deposits() {
+			got += d.Stream + " " + d.Subject + map[bool]string{true: " ended"}[d.Ended] + ";"
+		}
+		if got != c.want {
+			t.Errorf("%s: the deposits are %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestDepositsInACircleDoNotGrow(t *testing.T) {
+	deny, stream := []string{"hr.>"}, Place{Stream: "A"}
+	steps := []Step{{From: stream, Into: stream, Source: ">", Image: func(p string) string { return "a." + p }}}
+	first := FindCopies(deny, "", steps, Deposit{Stream: "A", Subject: "x", Denied: "hr.>", Cause: "a mapping"}).Deposits()
+	if again := FindCopies(deny, "", steps, first...).Deposits(); len(first) < 2 || len(again) != len(first) {
+		t.Errorf("%d deposits have become %d", len(first), len(again))
+	}
+}

@@ -185,6 +185,9 @@ func (own *Local) Withholds(stored ...[]byte) bool {
 	})
 }
 
+// Overrules reports whether the edge's own live entry l carries subjects of Deny, which limits only plans.
+func (own *Local) Overrules(l Live) bool { return own.denies(l.Subject(), Overlaps) != "" }
+
 // Refuses reports whether the plan has an import of the stream that the edge's owner denies.
 func (s *Settings) Refuses(stream string) bool {
 	return slices.ContainsFunc(s.denied, Import{Stream: stream}.Conflicts)

@@ -75,6 +75,11 @@ func (s *Scheduler) round() bool {
 		return false
 	}
 	list, size := s.due(), 0
+	for _, f := range list {
+		if f.Due.Source != "" && s.env.BeforeCopy != nil {
+			s.env.BeforeCopy(s.r.ID.Account, s.r.ID.Name, f.Due.Source, f.Due.Stored)
+		}
+	}
 	for i := range list {
 		if size += list[i].Size; s.intake.checkSpace(size) != nil {
 			if list = list[:i]; i == 0 {

@@ -85,6 +85,8 @@ type Env struct {
 	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
+	// BeforeCopy is called before a schedule copies a message to another subject. It may block, and may be nil.
+	BeforeCopy func(account, stream, source, target string)
 	// RestoredSteps returns a stream's [command.Lineage.Steps] in the backup that the whole store comes from, if any.
 	RestoredSteps func(storage.GroupID) map[string]uint64
 }

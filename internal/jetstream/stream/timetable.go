@@ -317,6 +317,7 @@ const (
 type Firing struct {
 	command.Fire
 	Size int // about how many bytes the record will store
+	Due  Due
 }
 
 // Due describes a schedule that is about to fire.
@@ -372,7 +373,7 @@ func (ss *Schedules) plan(a *appointment, now [2]int64, withholds func(Due) bool
 		t.set(a, [2]int64{never, now[byAge] + int64(unreadableDelay)})
 		return f, false
 	}
-	f.Fire = command.Fire{Time: wall, Aged: now[byAge], Schedule: a.seq, Previous: a.fired}
+	f.Due, f.Fire = due, command.Fire{Time: wall, Aged: now[byAge], Schedule: a.seq, Previous: a.fired}
 	if s.pattern.Kind != cron.Once {
 		was := wall // the due time, from which an interval continues without drifting
 		if s.pattern.Kind == cron.Interval {
