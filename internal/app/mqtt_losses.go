@@ -55,7 +55,7 @@ func (n *Node) LostAtLink() {
 // UnsureAtLink records that the link may have lost acknowledged messages, and cannot count them.
 func (n *Node) UnsureAtLink() {
 	if n.mqtt != nil {
-		n.Log.Warn("acknowledged MQTT messages may have been lost: they were on the link when this end or the other stopped, a route to an edge's node broke, or the sessions lost their leader; export or import the subjects that must arrive")
+		n.Log.Warn("acknowledged MQTT messages may have been lost: they were on the link when this end or the other stopped, a route to an edge's node broke, or the sessions lost their leader; use `deliver` for the subjects that must arrive")
 		n.journal.doubtMQTT("link")
 	}
 }

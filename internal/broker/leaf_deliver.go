@@ -2,9 +2,11 @@ package broker
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
@@ -26,6 +28,8 @@ type LeafMsg struct {
 	// Exported is set if the message was stored at the edge by a stream that is exported to the
 	// hub. No stream of the link's account then stores it, because that gets it through the export.
 	Exported bool
+	// ForSession is set if a persistent MQTT session or a shared subscription at the hub wants the message.
+	ForSession bool
 	// Foreign is set if the message is marked with [Forwarded.MarkForeign].
 	Foreign bool
 	// Paced is set for a delivery whose consumer pauses while the leaf is congested.
@@ -71,7 +75,7 @@ func (m *LeafMsg) Keep() *LeafMsg {
 	if r := m.owner; r == nil || m != &r.msg {
 		kept = m.clone()
 	} else {
-		if r.kept == nil || len(r.kept.Reply) != len(m.Reply) || len(r.kept.Header) != len(m.Header) || r.kept.Exported != m.Exported {
+		if r.kept == nil || len(r.kept.Reply) != len(m.Reply) || len(r.kept.Header) != len(m.Header) || r.kept.Exported != m.Exported || r.kept.ForSession != m.ForSession {
 			r.kept = m.clone()
 		}
 		kept = r.kept
@@ -146,9 +150,10 @@ type leafRouting struct {
 
 // leafCopy records that one leaf is to get the current message, and for which queue groups.
 type leafCopy struct {
-	leaf   *Leaf
-	groups []string
-	plain  bool // the copy is also for subscribers outside of groups
+	leaf    *Leaf
+	groups  []string
+	plain   bool // the copy is also for subscribers outside of groups
+	session bool // see LeafMsg.ForSession
 }
 
 // heldForHub is a copy of a message that is to be sent to the hub, but came through an import. It
@@ -238,7 +243,9 @@ func (s *LeafSubscription) deliver(p *Publisher) bool {
 	if p.skipSlow && s.backlog(p.to) != nil {
 		return false
 	}
-	if c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue); queue != "" {
+	c, queue := p.ensureLeaves().copyFor(s.leaf), QueueName(s.queue)
+	c.session = c.session || s.leaf.traits.toHub && (s.isStandby() || strings.HasPrefix(queue, topic.SharePrefix))
+	if queue != "" {
 		c.groups = append(c.groups, queue)
 		if !s.IsSpare() {
 			p.noteServed(queue)
@@ -284,6 +291,7 @@ func (p *Publisher) sendToLeaves() {
 		if !c.leaf.traits.usesMQTTCopies {
 			m.Header = forLinks
 		}
+		m.ForSession = c.session
 		m.Paced = len(m.To) > 0 && len(r.copies) == 1 && hasOneReceiver(p.cache.Lookup(m.To))
 		m.Groups, m.GroupsOnly = c.groups, !c.plain && p.acc.Clustered() && c.leaf.hasPlain(p.cache.Lookup(p.to))
 		c.leaf.o.Kind.send(p, c.leaf, m)

@@ -134,17 +134,23 @@ type AbsentLeaf struct {
 }
 
 // NewAbsentLeaf returns a leaf without subscriptions, which the caller must close. uplink is set for
-// an [Uplink]. missed is called for each message that the leaf would have got, unless an export or an
+// an [Uplink]. missed is called for each message that the leaf would have got, unless an
 // import's write takes it to the hub. missed must not block, or keep m.
 func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool)) *AbsentLeaf {
 	if uplink {
 		a.srv.uplinks.Add(1) // streams then say whether they export a message
 	}
 	return &AbsentLeaf{uplink: uplink, set: a.NewHandlerSet(func(m *Msg) {
-		if r := m.pub.parent.first().leaves; r == nil || !r.exported && !r.claimed {
+		if r := m.pub.parent.first().leaves; r == nil || !r.claimed {
 			missed(m, a.srv.wantsRetain(m.Header) && !m.pub.parent.src.retainedElsewhere())
 		}
 	})}
+}
+
+// Exported tells the handler of an [AbsentLeaf] whether a stream exports m to the hub.
+func (m *Msg) Exported() bool {
+	r := m.pub.parent.first().leaves
+	return r != nil && r.exported
 }
 
 // Subscribe adds a subscription. It ignores an invalid subject.

@@ -34,7 +34,7 @@ func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 // mqttRemedies has what to do for each cause.
 var mqttRemedies = map[string]string{
 	"queue_full": "Remove the MQTT sessions of clients that are gone, or raise mqtt.max_queued or mqtt.max_queue_store",
-	"link":       "Export or import the live subjects whose MQTT messages must arrive",
+	"link":       "Use `deliver` in place of the live entries whose MQTT messages must arrive",
 	"route":      "Check its routes and gateways, and give MQTT subscribers persistent sessions",
 	"discarded":  "See in its log why MQTT messages were discarded",
 	"denied":     "Check the permissions of the MQTT publishers",

@@ -29,6 +29,9 @@ const FeatureLiveChanges uint64 = 1 << 20
 // FeatureStandby says that an end understands [Interest.Standby] and [Interest.Access].
 const FeatureStandby uint64 = 1 << 29
 
+// FeatureSessions says that a hub also announces [Interest.Standby] for the persistent sessions that are connected.
+const FeatureSessions uint64 = 1 << 35
+
 // InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
 type InterestOp uint8
 

@@ -158,6 +158,7 @@ func (l *Link) watch(e *entry) {
 	}
 	a := &announcer{channel: e.Channel, prefix: e.LocalPrefix, pattern: e.Subject(), within: within, broadcast: e.Broadcast != "", maxMembers: traffic.MaxMembers, high: e.Priority == plan.High}
 	a.tellsStandby, a.tellsCrowded = l.s.Has(frame.FeatureStandby), l.s.Has(frame.FeatureLiveChanges)
+	a.tellsSessions = l.id != nil && l.s.Has(frame.FeatureSessions)
 	if !l.s.Has(frame.FeatureLiveChanges) {
 		a.maxMembers = traffic.MaxSubjects
 	}

@@ -22,9 +22,10 @@ type announcer struct {
 	broadcast bool
 	high      bool // the entry has high priority
 
-	maxMembers   int  // older peers take fewer
-	tellsStandby bool // the peer tells absent sessions from subscribers, and knows their access
-	tellsCrowded bool // the peer knows traffic.ChannelCrowded
+	maxMembers    int  // older peers take fewer
+	tellsStandby  bool // the peer tells absent sessions from subscribers, and knows their access
+	tellsSessions bool // the peer exports, and so must know whether a subscriber is a persistent session
+	tellsCrowded  bool // the peer knows traffic.ChannelCrowded
 
 	plain, members interestSet
 	standby        interestSet             // like plain, for MQTT sessions, which may be away
@@ -223,6 +224,9 @@ func (a *announcer) appendChanges(dst []frame.Interest) []frame.Interest {
 		connected, open := item, item
 		connected.Standby, open.Access = false, ""
 		wider := item.Standby && has(connected) || item.Access != "" && (has(open) || has(broker.Interest{Subject: item.Subject, Queue: item.Queue}))
+		if item.Standby && a.tellsSessions {
+			wider = item.Access != "" && has(open)
+		}
 		return a.pinned[item] > 0 || has(item) && !wider
 	}
 	for _, items := range []map[broker.Interest]int{plain, standby, members, a.pinned} {

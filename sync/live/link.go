@@ -136,7 +136,7 @@ func newLink(s *session.Session, t *traffic.Tally, memory *lanes.Memory, log *sl
 func (l *Link) service(onNotice func(*notice) error) session.Service {
 	return session.Service{
 		Feature: frame.FeatureLive,
-		Options: (frame.FeatureLiveChanges | frame.FeatureStandby) &^ l.without,
+		Options: (frame.FeatureLiveChanges | frame.FeatureStandby | frame.FeatureSessions) &^ l.without,
 		Frames:  map[frame.Type]func([]byte) error{frame.TypeInterest: l.onInterest},
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeLiveLane: l.read},
 

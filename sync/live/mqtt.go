@@ -1,9 +1,12 @@
 package live
 
 import (
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	mqtttopic "petiole/internal/mqtt/topic"
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/flight"
@@ -81,14 +84,16 @@ func (l *Link) successor() (next *Link, holding bool) {
 
 // noteForSessions is called before a live message is published.
 func (l *Link) noteForSessions(f *frame.Message) {
-	if l.mqtt.leaders == nil || !traffic.ArrivesPromised(f) {
-		return
-	}
-	wanted := false
-	l.interest.inspect(f.Channel, func(a *announcer) { wanted = a.standby.count+a.standby.long+a.members.count > 0 })
-	if wanted {
+	if l.mqtt.leaders != nil && traffic.ArrivesPromised(f) && l.mayHaveSession(f) {
 		l.mqtt.leaders.Watch(l.account.Name())
 	}
+}
+
+// mayHaveSession reports whether a persistent session at this end may want a message of the peer.
+func (l *Link) mayHaveSession(f *frame.Message) (has bool) {
+	shared := !f.Exported || slices.ContainsFunc(f.Groups, func(g string) bool { return strings.HasPrefix(g, mqtttopic.SharePrefix) })
+	l.interest.inspect(f.Channel, func(a *announcer) { has = a.standby.count+a.standby.long > 0 || shared && a.members.count > 0 })
+	return has
 }
 
 const (

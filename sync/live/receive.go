@@ -161,7 +161,9 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 // the acknowledgement.
 func (c *codec) drop(t *traffic.Tally, f *frame.Message, m *broker.LeafMsg, reason string) {
 	t.Drop(reason, time.Now())
-	t.LoseArrived(f)
+	if traffic.ArrivesPromised(f) && (!f.Exported || c.l.mayHaveSession(f)) {
+		t.LoseMQTT()
+	}
 	if (reason == c.badHeader || reason == dropExported) && f.Request && traffic.HasPrefix(m.Reply, c.l.replyPrefix) {
 		c.l.refuseRequest(nil, m.Reply, reason)
 	}

@@ -64,7 +64,7 @@ func (l *Link) finish(ctx context.Context) {
 	l.stopAccepting()
 	drained := inherited && l.lanes.AwaitWriters(ctx)
 	if !drained {
-		l.log.Warn("live messages still waited for the line at the stop; export the subjects whose messages must not be lost", "to", l.peerName())
+		l.log.Warn("live messages still waited for the line at the stop; use `deliver` for subjects that must arrive", "to", l.peerName())
 	}
 	if drained && l.s.Has(frame.FeatureLiveChanges) {
 		l.sayFarewell(ctx, stopTopic)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -83,13 +82,22 @@ type flow struct {
 	lastNew atomic.Int64  // the time of the latest of those
 }
 
-// follows reports whether a retained message will reach the subscribers when the link is back, and arranges
-// that. A later value may take its place. No queue group gets it.
-func (a *Counter) follows(in *Interest, m *broker.Msg) bool {
-	shared := slices.ContainsFunc(in.Items, func(item broker.Interest) bool {
-		return item.Queue != "" && plan.Matches(item.Subject, m.Subject) && guard.Accessible(guard.ParseAccess(item.Access), m.Subject)
-	})
-	return in.Retains && !shared && a.missed.Add(m)
+// loses reports whether the peer's subscribers miss m for good. A retained message follows when the link is back,
+// unless a queue group wanted it, and loses arranges that. A later value may take its place.
+//
+// An export serves the hub's streams, but no subscriber. Only a persistent session expects to get it all the same.
+func (a *Counter) loses(in *Interest, m *broker.Msg, retained bool) bool {
+	var shared, persistent bool
+	for _, item := range in.Items {
+		if (item.Queue != "" || item.Standby) && plan.Matches(item.Subject, m.Subject) && guard.Accessible(guard.ParseAccess(item.Access), m.Subject) {
+			shared, persistent = shared || item.Queue != "", persistent || item.Standby
+		}
+	}
+	isState := retained && in.Retains && !shared
+	if m.Exported() {
+		return persistent && !isState // the comparison of values brings a state; as an owed one, streams would store it again
+	}
+	return !isState || !a.missed.Add(m)
 }
 
 // collect moves the flows' drops to a.unseen. The caller holds a.mu.
@@ -136,7 +144,7 @@ func (a *Counter) start(acc *broker.Account, peer Record, l Link) {
 			} else if _, ok := f.live.ToEdge(string(m.Subject)); !ok || !a.linked.Load() && linked() || guard.Matches(edge.Deny, m.Subject, "") {
 				t = nil
 			}
-			if t == nil || retained && a.follows(&in, m) {
+			if t == nil || !a.loses(&in, m, retained) {
 				return
 			}
 			if edge != nil && !open {

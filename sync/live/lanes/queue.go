@@ -32,7 +32,7 @@ const (
 // Reasons for dropping a queued message.
 const (
 	DropFull    = "more was waiting than the line carries in 5 s; publish less, or to fewer live subjects"
-	DropExpired = "it waited 5 s for the line; export the subject if its messages must not be lost"
+	DropExpired = "it waited 5 s for the line; use `deliver` for subjects that must arrive"
 	DropStopped = "the link's monthly budget is used up; raise `monthly`, or give the entry `priority: high`"
 )
 

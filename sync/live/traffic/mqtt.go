@@ -11,7 +11,7 @@ import (
 )
 
 // DropMissed is the reason that [Tally.LoseMissed] gives.
-const DropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; export or import subjects that must arrive"
+const DropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; use `deliver` for subjects that must arrive"
 
 // isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
 func isAcknowledged(header []byte) bool {
@@ -20,9 +20,10 @@ func isAcknowledged(header []byte) bool {
 }
 
 // IsPromised reports whether the link alone carries a message that MQTT has acknowledged. A delivery or an answer
-// only repeats the header of such a message.
+// only repeats the header of such a message. An export does not carry it to the hub's sessions.
 func IsPromised(m *broker.LeafMsg, r *Route) bool {
-	return len(m.Header) > 0 && !m.Exported && len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
+	return len(m.Header) > 0 && (!m.Exported || m.ForSession && !IsState(m, r)) &&
+		len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
 }
 
 // IsState reports whether a promised message is a retained one, whose topic's current value follows if it does not
@@ -43,20 +44,13 @@ func (r *Route) DropPromised(m *broker.LeafMsg) {
 	}
 }
 
-// ArrivesPromised is [IsPromised] for the receiver.
+// ArrivesPromised is [IsPromised] for the receiver, which must check for sessions if the message is exported.
 func ArrivesPromised(f *frame.Message) bool {
-	return f.Channel >= FirstEntry && !f.Exported && len(f.Shown) == 0 && isAcknowledged(f.Header)
+	return f.Channel >= FirstEntry && len(f.Shown) == 0 && isAcknowledged(f.Header)
 }
 
 // LoseMissed counts a message that an absent peer has missed for good.
 func (t *Tally) LoseMissed() {
 	t.LoseMQTT()
 	t.Drop(DropMissed, time.Now())
-}
-
-// LoseArrived reports a loss if a message that this end refuses was acknowledged at the other one.
-func (t *Tally) LoseArrived(f *frame.Message) {
-	if ArrivesPromised(f) {
-		t.LoseMQTT()
-	}
 }

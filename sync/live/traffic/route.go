@@ -42,7 +42,7 @@ const (
 )
 
 // DropClosed is the reason for the messages that end with their connection.
-const DropClosed = "the connection ended; export the subject if its messages must not be lost"
+const DropClosed = "the connection ended; use `deliver` for subjects that must arrive"
 
 // Crossing describes what a link does with a message.
 type Crossing struct {
