@@ -112,7 +112,7 @@ func (p *Publisher) deliverBeyondClients(e *subject.Entry[destination], to []byt
 }
 
 // skipsGroup reports whether the named queue group must not get the message, because the leaf that
-// published it did not list that group. Other nodes deliver only to the groups that this node lists
+// published it did not list that group, or has served it. Other nodes deliver only to the groups that this node lists
 // when it forwards the message, so they skip the group too.
 func (p *Publisher) skipsGroup(name string) bool {
 	if IsLeaderGroup(name) {
@@ -122,7 +122,7 @@ func (p *Publisher) skipsGroup(name string) bool {
 	if first := p.first().leaves; p.src.via == viaStreamImport && first != nil && first.from != nil && (!p.src.renamed || first.from.traits.knowsRenamedGroups) {
 		r = first
 	}
-	return r != nil && r.limited && !slices.Contains(r.groups, name) && !isStandIn(name)
+	return r != nil && (r.limited && !slices.Contains(r.groups, name) || slices.Contains(r.served, name)) && !isStandIn(name)
 }
 
 // deliverMember gives the message to one member of g, a queue group whose members are in this

@@ -37,6 +37,8 @@ type LeafMsg struct {
 
 	// AllGroups makes [LeafBatch.Publish] deliver to every queue group, whatever Groups says.
 	AllGroups bool
+	// Served lists the exceptions to AllGroups: the groups that have got the message at the sending side.
+	Served []string `json:"-"`
 	// Answer tells [LeafBatch.Publish] that the message is a response: this server sent its subject
 	// to the leaf as a reply subject. The message then needs no permission, and reaches every queue
 	// group.
@@ -140,6 +142,7 @@ type leafRouting struct {
 	// The remaining fields apply only in this publisher's own account.
 	limited  bool     // only the queue groups listed in the field groups get the message
 	groups   []string // the queue groups that get the message if the field limited is set
+	served   []string // see LeafMsg.Served
 	copies   []leafCopy
 	refusers []*Leaf   // the leaf nodes that have been told of their refusal of the message
 	slots    []int32   // for each Leaf.slot, the index of that leaf's entry in the field copies; see copyFor

@@ -92,7 +92,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 
 	msg := message{source{sender: &l.o.Client, request: m.Request, trace: t}, m.Target(), m.Subject, m.Reply, m.Header, m.Data}
-	allGroups := m.AllGroups || m.Answer
+	allGroups, served := m.AllGroups || m.Answer, m.Served
 	if own.maps != nil && len(m.To) == 0 {
 		to, keep := p.applyMappings(own.maps, m.Subject, t)
 		if !keep {
@@ -102,7 +102,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 			if m.Denies != nil && m.Denies(to) {
 				return DeniedSubject
 			}
-			msg.to, msg.subj, allGroups = to, to, true
+			msg.to, msg.subj, allGroups, served = to, to, true, nil
 		}
 	}
 	perms := l.perms.Load()
@@ -132,7 +132,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		}
 	}
 
-	msg.src.groupsOnly = m.GroupsOnly
+	msg.src.groupsOnly, r.served = m.GroupsOnly, served
 	r.from, r.viaExport, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
 	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses
@@ -152,7 +152,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	if len(r.unserved) > 0 {
 		r.reportUnserved(p.acc)
 	}
-	r.from, r.limited, r.groups = nil, false, nil
+	r.from, r.limited, r.groups, r.served = nil, false, nil, nil
 	r.noStream, r.viaExport, r.unstorable = false, false, false
 	switch live := m.route == nil; { // not a retained value
 	case r.declined:

@@ -18,7 +18,7 @@ import (
 )
 
 // An MQTT client's write to an import is acknowledged when the hub's stream has it. The message crosses on
-// traffic.ChannelConfirmed. Its only queue group holds a number, under which the hub answers, and its producer.
+// traffic.ChannelConfirmed. Its first queue group holds a number, under which the hub answers, and its producer.
 
 // Topic is the topic of the hub's answers.
 const Topic = "written"
@@ -64,7 +64,7 @@ func writeConfirmed(c *Conn, m *broker.Msg) {
 		part.Fail(broker.Unavailable, RefusedUnreachable)
 		return
 	}
-	msg := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}
+	msg := newWrite(m)
 	older := !c.s.Has(frame.FeatureConfirm)
 	if older && (len(m.Reply) > 0 || c.link.Leaf() == nil) { // the responder needs the reply subject, or the write is refused
 		settleWrite(part, m.Subject, c.sendWrite(msg, traffic.ChannelWrite))
@@ -82,7 +82,11 @@ func writeConfirmed(c *Conn, m *broker.Msg) {
 		channel = traffic.ChannelWrite
 		c.askForPubAck(msg, number, name, p)
 	} else {
-		msg.Groups = []string{fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)}
+		first := fmt.Sprintf(writeFormat, number, w.Again, name, p.Epoch, p.Seq, p.FloorEpoch, p.FloorSeq)
+		if len(msg.Groups) > 0 {
+			first += "/" // the hub joins the groups, and the next one may begin with a digit
+		}
+		msg.Groups = slices.Insert(msg.Groups, 0, first)
 	}
 	if refused := c.sendWrite(msg, channel); refused != "" {
 		settleWrite(c.edge.confirmed.take(number), m.Subject, refused)

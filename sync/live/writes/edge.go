@@ -143,7 +143,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	case lost:
 		reason = cmp.Or(c.link.RefusesWrite(m.Subject), "an earlier chunk of the object was refused; put the object again")
 	default:
-		reason = c.sendWrite(&broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, traffic.ChannelWrite)
+		reason = c.sendWrite(newWrite(m), traffic.ChannelWrite)
 	}
 	if reason != "" {
 		e.mu.Lock()
@@ -154,6 +154,24 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	}
 	m.NoteUpload()
 	return true
+}
+
+// maxServedBytes bounds the names of the groups in a write. Further groups get it at both ends.
+const maxServedBytes = 4 << 10
+
+// newWrite returns m as it crosses the link. The groups of a write are those that the hub must leave out,
+// because the edge has served them. A hub before 0.5 ignores them.
+func newWrite(m *broker.Msg) *broker.LeafMsg {
+	w, size := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, 0
+	if !plan.Writable(m.Subject) { // a request to the API
+		return w
+	}
+	for _, group := range m.GroupsServedHere() {
+		if size += len(group); size <= maxServedBytes && len(w.Groups) < traffic.MaxGroups {
+			w.Groups = append(w.Groups, group)
+		}
+	}
+	return w
 }
 
 // GoesUpWithPrefix reports whether a live entry with a prefix takes subj, which is then no write.

@@ -29,7 +29,7 @@ func noRightTo(subj []byte) string {
 // Decode fills m from an edge's write to an import. It returns the reason to refuse the write,
 // or "".
 func Decode(r *plan.Rights, f *frame.Message, m *broker.LeafMsg) (refused string) {
-	m.Subject, m.AllGroups = f.Subject, true
+	m.Subject, m.AllGroups, m.Groups, m.Served = f.Subject, true, nil, f.Groups
 	if !subject.ValidPublished(f.Subject) || !plan.Writable(f.Subject) || !f.Request || len(f.Shown) > 0 {
 		return "the subject is reserved, so it takes no writes through an import"
 	}
@@ -69,7 +69,7 @@ func (r Receiver) Store(b *broker.LeafBatch, f *frame.Message, m *broker.LeafMsg
 		answer(broker.Rejected, refused)
 		return
 	}
-	m.Groups = nil
+	m.Served = f.Groups[1:]
 	switch v := b.Write(m, w, func(lack *broker.Lack) {
 		if lack == nil {
 			answer(0, "")
