@@ -104,9 +104,12 @@ func newFeeds(n *app.Node, invited *devices.Registry) *feed.Hub {
 	return feed.NewHub(feed.HubOptions{Engine: n.Engine, Accepted: invited, RecordEvent: n.RecordEvent, Log: n.Log})
 }
 
-// announceLink returns the service that tells other clusters of an edge's link.
+// announceLink returns the service that tells all nodes and clusters of an edge's link.
 func announceLink(n *app.Node) func(*session.Session, *auth.Identity) {
 	return func(s *session.Session, id *auth.Identity) {
+		s.Register(session.Service{Start: func() {
+			context.AfterFunc(s.Context(), n.Names.Link(cmp.Or(id.Account, accounts.Global), id.Token(), id.EdgeID).Release)
+		}})
 		if member := clusterNode(n); member != nil {
 			member.AnnounceLink(s, id)
 		}

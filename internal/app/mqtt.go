@@ -119,7 +119,8 @@ func (n *Node) mqttOptions(c *config.MQTT, loans *mqttLoans) mqtt.Options {
 	o := mqtt.Options{
 		AckWait: c.AckWait, MaxAckPending: c.MaxAckPending, ReceiveMaximum: c.ReceiveMaximum, MaxTopicAliases: c.MaxTopicAliases,
 		MaxKeepAlive: c.MaxKeepAlive, Timeout: c.Timeout, SessionExpiry: c.SessionExpiry, RejectQoS2: c.RejectQoS2, DowngradeQoS2: c.DowngradeQoS2,
-		Version: "petiole version " + Version, Lost: n.journal.loseMQTT, Unsure: func() { n.journal.doubtMQTT("route") }, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
+		Version: "petiole version " + Version, Links: n.Names,
+		Lost: n.journal.loseMQTT, Unsure: func() { n.journal.doubtMQTT("route") }, Lent: loans.add, Grants: mqttGrants{n.operator}, Log: n.Log,
 	}
 	if n.cluster != nil {
 		o.Settle = n.cluster.MQTT().Settle

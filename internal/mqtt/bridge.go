@@ -36,7 +36,9 @@ func (c *conn) bridgeStatus() (values []statusValue) {
 	}
 	page, _ := (*store).ReadRetained(c.acc.Name(), mqttsession.RetainedQuery{Subjects: []string{bridgeStates}, Max: most}) // the next update tries again
 	for _, m := range page.Messages {
-		values = append(values, statusValue{m.Subject, string(m.Data)})
+		if !c.isEdgeState(m.Subject) {
+			values = append(values, statusValue{m.Subject, string(m.Data)})
+		}
 	}
 	return values
 }

@@ -47,6 +47,8 @@ type Options struct {
 	DowngradeQoS2 bool
 	// Version is the message on $SYS/broker/version.
 	Version string
+	// Links, if set, adds the edges to $SYS/broker/connection/.
+	Links Links
 	// Settle, if set, waits until the other nodes of a cluster know a client's new subscriptions.
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.

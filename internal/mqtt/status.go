@@ -58,6 +58,9 @@ func (c *conn) statusDelivery(sub *subscription, v statusValue) *delivery {
 
 // sendStatus sends a new subscription the current values, as if they were retained.
 func (c *conn) sendStatus(sub *subscription) {
+	if sub.links != nil {
+		sub.links.retained.Wake()
+	}
 	for _, v := range c.currentStatus().values {
 		if d := c.statusDelivery(sub, v); d != nil && !c.outbox.sendAhead(d) {
 			return

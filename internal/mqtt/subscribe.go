@@ -27,6 +27,7 @@ type subscription struct {
 	liveFrom atomic.Uint64
 	unstored atomic.Pointer[[]*wire.Event] // see conn.findUnstored
 	places   []*broker.ConnSubscription    // its entries in the subject index; they belong to the read loop
+	links    *linkWatch                    // nil unless it gets the states of links
 }
 
 // terms returns the subscription's options and its identifier, which is 0 if it has none.
@@ -41,6 +42,9 @@ func (s *subscription) setTerms(options packet.Options, id uint32) {
 
 func (s *subscription) close() {
 	s.ended.Store(true)
+	if s.links != nil {
+		s.links.stop()
+	}
 	for _, place := range s.places {
 		place.Close()
 	}
@@ -169,6 +173,7 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 	if c.subs[text] == nil {
 		c.filterBytes += len(text)
 		if topic.BrokerStatus(f.Subject) {
+			sub.links = c.watchLinks(sub)
 			c.refreshStatus(sub, nil)
 		}
 	}

@@ -7,6 +7,7 @@
 //	claim.go       the rules, without state
 //	directory.go   one node's claims, and the leases of its connections
 //	exchange.go    the changes that nodes send each other
+//	links.go       which edges are linked
 //	saved.go       the claims that outlast a restart
 package names
 

@@ -46,6 +46,7 @@ type Directory struct {
 	onInvited func(names []string)
 	sweeper   *time.Timer
 	closed    bool
+	links     linkStates
 	feed
 	saver
 }
@@ -53,7 +54,7 @@ type Directory struct {
 // New returns an empty directory for a node of the named cluster.
 func New(cluster string) *Directory {
 	return &Directory{
-		cluster: cluster, epoch: rand.Uint64() | 1,
+		cluster: cluster, epoch: rand.Uint64() | 1, links: linkStates{uninvited: map[key]bool{}},
 		entries: map[entryID]*entry{}, byName: map[key][]*entry{}, contested: map[key]bool{}, touched: map[key]struct{}{},
 	}
 }
@@ -131,6 +132,7 @@ func (d *Directory) touch(e *entry) {
 	if e.Kind == Invited && e.Cluster != d.cluster {
 		d.invited = append(d.invited, e.Name)
 	}
+	d.noteLinks(e)
 	d.publish(e)
 	d.saveSoon(e)
 }

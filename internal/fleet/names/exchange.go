@@ -72,6 +72,14 @@ func (d *Directory) publish(e *entry) {
 	}
 }
 
+// nextChange returns a channel that publish closes.
+func (d *Directory) nextChange() <-chan struct{} {
+	if d.wake == nil {
+		d.wake = make(chan struct{})
+	}
+	return d.wake
+}
+
 // prune forgets the deletions once they outnumber the claims.
 func (d *Directory) prune() {
 	if d.tombstones > minTombstones && 2*d.tombstones > len(d.entries) {
@@ -99,10 +107,7 @@ func (d *Directory) changesAfter(scope Scope, after Cursor) (*Changes, <-chan st
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if after.Epoch == d.epoch && after.Seq >= d.latest[scope] {
-		if d.wake == nil {
-			d.wake = make(chan struct{})
-		}
-		return nil, d.wake
+		return nil, d.nextChange()
 	}
 	c := &Changes{Cursor: Cursor{d.epoch, d.seq}, Reset: after.Epoch != d.epoch || after.Seq < d.floor, Put: map[string]Claim{}}
 	for id, e := range d.entries {

@@ -273,3 +273,25 @@ func TestDeletionsAreBounded(t *testing.T) {
 		t.Errorf("%d entries remain, and the reader has %d names", len(d.entries), len(reader.byName))
 	}
 }
+
+func TestLinks(t *testing.T) {
+	d := New("hub")
+	defer d.Close()
+	want := func(states string) {
+		t.Helper()
+		if got, _ := d.Links("A"); fmt.Sprint(got) != states {
+			t.Errorf("the states are %v, want %s", got, states)
+		}
+	}
+	d.SetInvited([]Claim{{Account: "A", Name: "leeds", Kind: Invited, Holder: "L"}})
+	namesake, before, after := d.Link("A", "leeds", "X"), d.Link("A", "york", "Y"), d.Link("A", "york", "Y")
+	before.Release()
+	want("map[leeds:false york:true]")
+	namesake.Release()
+	after.Release()
+	leeds := d.Link("A", "leeds", "L")
+	want("map[leeds:true york:false]")
+	d.SetInvited(nil)
+	leeds.Release()
+	want("map[york:false]")
+}
