@@ -54,7 +54,7 @@ func (e edgeServer) strayCondition(m devices.Stray) health.Condition {
 	case m.Forgotten:
 		return health.RevokedDials.Plain()
 	case admitted != nil:
-		return m.Code.New("The old computer may deliver now, but dials only once an hour. Wait for that, or restart its edge.")
+		return m.Code.New("The old computer may deliver now, but may dial only once an hour. Wait for that, or restart its edge.")
 	}
 	return m.Code.New("A revoked device still dials, and the messages that it takes do not arrive. If it is yours, run `hub edges collect '%s'`, and switch it off once it has delivered. "+
 		"Otherwise run `hub edges forget %s`.", e.invited.CollectAs(m.Key), m.Key)

@@ -328,6 +328,12 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 // new invitation.
 const revokedRetry = 3600
 
+// replacedRetry is revokedRetry for a device that was replaced that long ago. It begins short, because the
+// operator may yet collect the device.
+func replacedRetry(ago time.Duration) uint32 {
+	return uint32(min(max(ago.Seconds()/10, 15), revokedRetry))
+}
+
 // Find returns the device with this public key. If the device is revoked or replaced, and is not
 // being collected, it returns the error to send to the edge. Both results are nil for an unknown key.
 func (b *Registry) Find(key string) (*Device, error) { return b.state.Load().find(key, b.now()) }
@@ -339,7 +345,7 @@ func (s *state) find(key string, now time.Time) (*Device, error) {
 		return nil, nil
 	case d.collects(key, now):
 	case d.Key != key:
-		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
+		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: replacedRetry(now.Sub(d.Joined)), Revoked: true, Text: fmt.Sprintf(
 			"another device has taken the place of this one as %q on %s; what is stored here stays here, unless `hub edges collect` fetches it", d.Name, day(d.Joined))}
 	case !d.Revoked.IsZero():
 		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(

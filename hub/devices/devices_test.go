@@ -338,3 +338,11 @@ func TestMeta(t *testing.T) {
 		t.Errorf("%+v, was %+v", got, want)
 	}
 }
+
+func TestReplacedDeviceDialsEverMoreRarely(t *testing.T) {
+	for ago, want := range map[time.Duration]uint32{-time.Hour: 15, 0: 15, time.Hour: 360, 1000 * time.Hour: 3600} {
+		if got := replacedRetry(ago); got != want {
+			t.Errorf("%v after its replacement it waits %d s, want %d", ago, got, want)
+		}
+	}
+}
