@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"petiole/test/faults/rig"
 )
@@ -23,6 +24,7 @@ func runFilledCluster(ctx context.Context, s setup) error {
 		if err != nil {
 			return fmt.Errorf("fill the old cluster: %w", err)
 		}
+		isNew := map[*rig.Node]bool{}
 		for _, step := range []struct {
 			name    string
 			node    int
@@ -39,6 +41,9 @@ func runFilledCluster(ctx context.Context, s setup) error {
 			err := r.restartNode(ctx, c, n)
 			if err == nil {
 				err = errors.Join(r.settle(ctx, step.name), c.Verify(ctx), awaitView(ctx, n.URL(), before))
+			}
+			if isNew[n] = step.program == s.now.Hub; err == nil && isNew[n] {
+				err = checkNewCommands(ctx, c, n, slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return !isNew[n] }))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w\nthe node's log is in %s", step.name, err, c.Dir)

@@ -169,3 +169,27 @@ func checkFleetFile(ctx context.Context, site *rig.Site) error {
 	}
 	return err
 }
+
+// checkNewCommands demands that a new node refuses what an old one would drop, while the cluster has such a node.
+func checkNewCommands(ctx context.Context, c *rig.Cluster, n *rig.Node, mixed bool) error {
+	file, err := rig.WriteFile(c.Dir, "fleet.conf", "groups: [{ edges: [none], exports: [A] }]")
+	for _, args := range [][]string{
+		{"invite", "a", "--import", "CMD", "--deliver"},
+		{"invite", "b", "--export", "b.>=B", "--expect", "1h Mon-Sat"},
+		{"edges", "pause", "*"},
+		{"fleet", "apply", file},
+		{"fleet", "undo"},
+	} {
+		err = errors.Join(err, rig.Retry(ctx, func(ctx context.Context) error {
+			_, err := rig.Output(ctx, c.Program, append(args, "-c", c.Config(n))...)
+			if !mixed {
+				return err
+			}
+			if !strings.Contains(fmt.Sprint(err), "upgrade or remove") {
+				return errors.Join(fmt.Errorf("%q is not refused beside an old node", args), err)
+			}
+			return nil
+		}))
+	}
+	return err
+}
