@@ -40,13 +40,10 @@ func (e edgeServer) acknowledge(ctx context.Context, req edges.AckRequest) (edge
 	return result, nil
 }
 
-// sharedAcks is [app.Hooks.SharedAcks]. A single hub has a registry only while it accepts edges.
+// sharedAcks is [app.Hooks.SharedAcks].
 func sharedAcks(n *app.Node) app.AckStore {
-	if member := clusterNode(n); member != nil && member.Edges != nil {
-		return ackStore{member.Edges.Devices}
-	}
-	if e, ok := n.Edges().(edgeServer); ok {
-		return ackStore{e.invited}
+	if registry := registryOf(n); registry != nil {
+		return ackStore{registry}
 	}
 	return nil
 }

@@ -77,6 +77,7 @@ func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
 		// The right to export is no right to make the hub's clients publish.
 		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
 		Misdated: (&edgeClocks{node: n, account: c.Account}).misdated,
+		Mismatch: (&subjectCheck{node: n, Delivery: c}).mismatch,
 	}
 	if member := clusterNode(n); member != nil {
 		spec.AskNodes = func(ctx context.Context, q *deliverer.Query) ([]deliverer.Answer, error) {
@@ -103,6 +104,9 @@ func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error 
 // checkImportDeliveries refuses the imports of a plan that the edge would not deliver.
 func (e edgeServer) checkImportDeliveries(r *devices.Rights) error {
 	for _, im := range r.Imports {
+		if slip := config.FilterSlip(im); im.Deliver && slip != nil {
+			return usage("the import of %s would deliver nothing: %s; %s", im.Stream, slip.What(), slip.Remedy())
+		}
 		cfg := streamConfig(e.node, cmp.Or(r.Account, accounts.Global), im.Stream)
 		if !im.Deliver || cfg == nil {
 			continue
@@ -161,10 +165,8 @@ func (c *edgeClocks) misdated(edge string, stamped time.Time) bool {
 		}
 	}
 	var invited devices.Device // stays zero for an edge with a login
-	if member := clusterNode(c.node); member != nil {
-		invited, _ = member.Edges.Devices.Device(edge)
-	} else if e, ok := c.node.Edges().(edgeServer); ok {
-		invited, _ = e.invited.Device(edge)
+	if registry := registryOf(c.node); registry != nil {
+		invited, _ = registry.Device(edge)
 	}
 	return c.wrong[edge] || stamped.Before(invited.Joined)
 }

@@ -35,6 +35,17 @@ func openStores(n *app.Node, invited *devices.Registry) (*ingest.Sink, *devices.
 	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Log: n.Log}), invited, nil
 }
 
+// registryOf returns the registry of invited edges, or nil. A single hub has one only while it accepts edges.
+func registryOf(n *app.Node) *devices.Registry {
+	if member := clusterNode(n); member != nil && member.Edges != nil {
+		return member.Edges.Devices
+	}
+	if e, ok := n.Edges().(edgeServer); ok {
+		return e.invited
+	}
+	return nil
+}
+
 // openScope returns the [edgeScope] through which the hub keeps track of its edges. The hub
 // must already be listening.
 func (e edgeServer) openScope() (edgeScope, error) {

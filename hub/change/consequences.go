@@ -3,6 +3,7 @@
 package change
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
+	"petiole/internal/subject"
 )
 
 // Stream names a stream of the hub. The global account is "".
@@ -63,6 +65,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		if u.Key != "" {
 			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), risk(u, report)
 		}
+		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u))
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
 		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), unsourced), doubts
@@ -122,6 +125,19 @@ func risk(u *devices.Updated, report *fleet.Edge) error {
 	for _, x := range devices.Ended(u.Before.Exports, u.Exports) {
 		if why := backlog(report, x); why != "" {
 			return fmt.Errorf("the export %q would end or lose subjects, but %s; nothing is changed: wait, or add --force, and the hub may not get those messages", x, why)
+		}
+	}
+	return nil
+}
+
+// narrowedDelivery returns an error if an import's new filter ends the delivery of subjects. Its author may
+// mean to add a second filter, and what the import passes over is never delivered.
+func narrowedDelivery(u *devices.Updated) error {
+	for _, before := range u.Before.Imports {
+		for _, next := range u.Imports {
+			if before.Conflicts(next) && before.Deliver && next.Deliver && !subject.Subset(before.Bound(), next.Bound()) {
+				return fmt.Errorf("an import has one filter, so %q would end the delivery of %s; nothing is changed: give a filter that covers both, use a second stream, or add --force", next.String(), before.Bound())
+			}
 		}
 	}
 	return nil

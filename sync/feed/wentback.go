@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/escape"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -140,6 +141,10 @@ func (b *setbacks) add(req *request, uid [16]byte) (_ health.Condition, news boo
 	if more := len(s.edges) - maxNamedEdges; more > 0 {
 		edges += fmt.Sprintf(" and %d more", more)
 	}
-	return health.ImportWentBack.New("stream %s was restored or recreated, and its copies at these edges have gone back with it: %s. Load its current content again, and run `hub ack`; "+
-		"an import with `--protect` would keep its copy", accounts.Label(stream.Account, stream.Name), edges).Of(stream).Occurred(1, time.Now()), true
+	remedy := "Load its current content again"
+	if !plan.HasKeys(stream.Name) { // a second copy of a command would run again
+		remedy = "Publish again what those edges still need and may have missed"
+	}
+	return health.ImportWentBack.New("stream %s was restored or recreated, and its copies at these edges have gone back with it: %s. %s, and run `hub ack`; "+
+		"an import with `--protect` would keep its copy", accounts.Label(stream.Account, stream.Name), edges, remedy).Of(stream).Occurred(1, time.Now()), true
 }

@@ -193,10 +193,28 @@ func (d *deliverer) next(ctx context.Context, spec *Spec) (_ *batch, more bool, 
 		return nil, false, err
 	}
 	b := d.newBatch(spec, page)
+	if err := d.mismatch(spec, b); err != nil {
+		return nil, false, err
+	}
 	if err := d.awaitRoom(ctx, spec, b.subjects()); err != nil || d.room.Slow != "" || d.room.Msgs < limits.Msgs || d.room.Bytes < limits.Bytes {
 		return nil, true, err
 	}
 	return b, true, nil
+}
+
+// mismatch returns the error of [Spec.Mismatch] if no waiting message is for subscribers.
+func (d *deliverer) mismatch(spec *Spec, b *batch) error {
+	if len(b.items) > 0 || spec.Mismatch == nil {
+		return nil
+	}
+	err := spec.Mismatch(b.stored[0].Subject)
+	if err == nil {
+		return nil
+	}
+	if matching, _ := d.stream.Pending(spec.Subjects, b.stored[0].Seq-1); matching > 0 {
+		return nil
+	}
+	return err
 }
 
 // The causes of losses, each with its remedy.

@@ -47,6 +47,9 @@ type Spec struct {
 
 	// Check returns why a stream with that configuration must not be delivered now, or nil.
 	Check func(*api.StreamConfig) error
+	// Mismatch returns why Subjects seem to be a mistake, given a stored subject that they miss, or nil. The deliverer then
+	// passes no message until one matches. It may be nil.
+	Mismatch func(missed string) error
 	// Denies reports whether the sender may not reach a subject. It may be nil.
 	Denies func(subj []byte) bool
 	// Confine returns the header with a mark if the sender may not use its Response Topic.

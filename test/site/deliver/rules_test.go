@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -261,6 +262,38 @@ func TestNodeWithoutDeliverIsReported(t *testing.T) {
 		w.shows(leader, health.DeliveryFailing, "give all nodes the same")
 		w.reload(withDeliver, w.hubs...)
 		w.well()
+	})
+}
+
+func TestMistypedSubjectsLoseNothing(t *testing.T) {
+	eachHub(t, func(w *world) {
+		w.join(recipe())
+		sub := w.listen(w.hub, "plant.data.>")
+		for _, typo := range []string{"data.>", "*.dta.>"} {
+			w.reload(strings.Replace(withDeliver, "*.data.>", typo, 1), w.hubs...)
+			sent := w.up.send(3)
+			w.shows(w.leader("DATA"), health.DeliveryFailing, "no export fits")
+			w.reload(withDeliver, w.hubs...)
+			w.well()
+			w.equal("the hub", heard(sub), sent)
+		}
+		w.reload(strings.Replace(withDeliver, "*.data.>", "*.data.rare", 1), w.hubs...)
+		w.up.send(3)
+		time.Sleep(time.Minute)
+		w.well()
+	})
+}
+
+func TestSecondFilterIsRefused(t *testing.T) {
+	run(t, 1, 1, func(w *world) {
+		w.join(recipe())
+		for _, c := range [][2]string{{"plant.sync.>", "would end the delivery of plant.cmd.>"}, {"plant.sync.>,plant.cmd.>", "cannot have several"}, {"plant.>", "<nil>"}} {
+			req := hub.SetRequest{Pattern: "*"}
+			req.Edit.Entries.Imports = []plan.Import{{Stream: "CMD", Filter: c[0]}}
+			if err := w.hub.Do(req.Command(), req, &[]hub.SetResult{}); !strings.Contains(fmt.Sprint(err), c[1]) {
+				w.T.Errorf("%s: %v", c[0], err)
+			}
+		}
 	})
 }
 

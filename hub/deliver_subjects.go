@@ -1,0 +1,63 @@
+package hub
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/subject"
+)
+
+// subjectCheck finds a `deliver` whose subjects no export can reach, as when they lack the edges' prefix. A stream may
+// have other subjects too, so a missed message alone proves nothing. Only its deliverer calls it.
+type subjectCheck struct {
+	config.Delivery
+	node *app.Node
+
+	asked            time.Time
+	planned, reached bool // some plan exports to the stream, and to the subjects
+}
+
+// mismatch is [deliverer.Spec.Mismatch].
+func (c *subjectCheck) mismatch(missed string) error {
+	if time.Since(c.asked) > time.Second {
+		c.readPlans()
+	}
+	if c.reached || !c.planned && !c.differsInPrefix(missed) {
+		return nil
+	}
+	return fmt.Errorf("no export fits its `subjects` (%s), so messages such as those on %.100q wait: write the subjects as the hub stores them, with the edges' prefix, and reload",
+		strings.Join(c.Subjects, ", "), missed)
+}
+
+func (c *subjectCheck) readPlans() {
+	c.asked, c.planned, c.reached = time.Now(), false, false
+	registry, cfg := registryOf(c.node), streamConfig(c.node, cmp.Or(c.Account, accounts.Global), c.Stream)
+	if registry == nil || cfg == nil || cfg.SubjectTransform != nil {
+		return
+	}
+	for _, t := range registry.Targets() {
+		for _, x := range t.Exports {
+			if t.Account != c.Account || x.To != c.Stream {
+				continue
+			}
+			if c.planned = true; x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
+				x.Subjects = []string{">"}
+			}
+			for _, s := range x.Subjects {
+				c.reached = c.reached || subject.AnyOverlap(c.Subjects, []string{strings.TrimPrefix(x.Prefix+"."+s, ".")})
+			}
+		}
+	}
+}
+
+// differsInPrefix reports whether a subject would match with another prefix. Edges with a login have no plan.
+func (c *subjectCheck) differsInPrefix(missed string) bool {
+	return mayExport(subject.SetOf(c.Subjects...), missed) ||
+		slices.ContainsFunc(c.Subjects, func(pattern string) bool { return subject.Matches(strings.TrimPrefix(pattern, "*."), missed) })
+}
