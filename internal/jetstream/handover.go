@@ -148,13 +148,13 @@ type donation struct {
 // run moves the subjects from the capture streams to the stream that configure creates or changes.
 // If configure fails, the capture streams get their subjects back.
 func (h *handover) run(configure func() error) error {
+	if h.partOf == nil && len(h.Donors) == 0 && len(h.Holds) == 0 { // the zero value too
+		return configure()
+	}
 	a, id := h.a, catalog.ID{Account: h.acc.Name(), Name: h.cfg.Name}
-	switch {
-	case h.partOf != nil:
+	if h.partOf != nil {
 		h.partOf.add(id)
 		return a.withoutSubscribing(id, configure)
-	case len(h.Donors) == 0 && len(h.Holds) == 0:
-		return configure()
 	}
 	gifts, err := h.collect()
 	if err == nil {
