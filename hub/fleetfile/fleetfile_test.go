@@ -53,9 +53,9 @@ func TestSampleAsEditorsSaveIt(t *testing.T) {
 
 func TestMistakesNameTheirLine(t *testing.T) {
 	for group, want := range map[string]string{
-		`edges: [a], exports: [A], exports: [B]`:                             "f:2: exports: is set on line 2 too; write it once",
-		`edges: [a], export: [A]`:                                            `f:2: groups[0].export: unknown key; did you mean "exports"?`,
-		"edges\u00a0: [a], exports\u00a0=\u00a0{\u00a0stream:\u00a0A\u00a0}": "f:2: the line has a no-break space",
+		`edges: [a], exports: [A], exports: [B]`:        "f:2: exports: is set on line 2 too; write it once",
+		`edges: [a], export: [A]`:                       `f:2: groups[0].export: unknown key; did you mean "exports"?`,
+		"edges: [a], exports: [{ stream: \"A\"\u00a0}]": "f:2: the line has a no-break space",
 		`exports: [A]`:                                         "f:2: groups[0]: edges is missing",
 		`edges: [“*”]`:                                         "f:2: is enclosed in typographic quotes",
 		"edges: [\"K\xf6ln\"]":                                 "f:2: holds characters that are not in UTF-8",
