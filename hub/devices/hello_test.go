@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
 )
@@ -50,6 +51,26 @@ func TestNamesAreEnforcedAfterOneAgreement(t *testing.T) {
 		wantStrays(t, b, 1)
 		time.Sleep(time.Second)
 		wantStrays(t, b, 0)
+	})
+}
+
+func TestRenamedDeviceIsNoCopyAtFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := open(t, &memory{entries: []Entry{entry(deviceKey+"york", Device{Name: "york", Key: "U1"}), entry(deviceKey+"ely", Device{Name: "ely", Key: "U2"})}})
+		token, err := b.Replace(Request{Name: "ely", Valid: time.Hour})
+		if err == nil {
+			_, err = b.Join("U1", token.Secret.String())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for want := range 2 {
+			if err := b.NoteStray(Stray{Code: health.StoreCopied, Key: "U1", Name: "ely"}); err != nil {
+				t.Fatal(err)
+			}
+			wantStrays(t, b, want)
+			time.Sleep(conflictAfter)
+		}
 	})
 }
 

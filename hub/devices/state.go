@@ -26,6 +26,7 @@ type Device struct {
 	Former []string `json:"former,omitempty"`
 	// Named says that the device knows itself by Name, so a hello with another name comes from another store.
 	Named      bool       `json:"named,omitempty"`
+	Renamed    bool       `json:"renamed,omitempty"` // its key had another name before it joined
 	Collection Collection `json:"collection,omitzero"`
 }
 
@@ -188,9 +189,10 @@ func (s *state) join(hash, key string, named bool, now time.Time) []Entry {
 	}
 	d.Former = slices.DeleteFunc(slices.Clone(d.Former), func(k string) bool { return k == key })
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
+	other, known := s.devices[s.names[key]]
+	d.Renamed = known && other.Name != d.Name
 	changes := append(s.dropMendedStrays(key, d.Name), entry(invitationKey+hash, i), entry(deviceKey+d.Name, d))
-	other, ok := s.devices[s.names[key]]
-	if !ok || other.Name == d.Name {
+	if !d.Renamed {
 		return changes
 	}
 	other.Former = slices.DeleteFunc(slices.Clone(other.Former), func(k string) bool { return k == key }) // a key has one name

@@ -103,6 +103,11 @@ func (b *Registry) NameOf(key string) string { return b.state.Load().names[key] 
 // NoteStray records a machine that the hub has admitted, but that cannot deliver.
 func (b *Registry) NoteStray(m Stray) error {
 	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+		// An original that takes its name back may dial before it has read its new join file. It then sees the
+		// traces of the copy once more.
+		if d := s.devices[m.Name]; d.Renamed && now.Sub(d.Joined).Abs() < conflictAfter {
+			return nil, nil
+		}
 		return append(s.dropEndedStrays(now), s.seeStray(m, now)...), nil
 	})
 }
