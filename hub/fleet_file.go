@@ -182,6 +182,9 @@ func (c *fleetChange) decide() error {
 	storedGroupOf := devices.GroupFinder(c.Groups, c.Targets)
 	for i := range c.Updates {
 		u, e := &c.Updates[i], &c.effects[i]
+		if c.Undoes == nil {
+			e.Risk = cmp.Or(e.Risk, change.EndedImport(u))
+		}
 		switch {
 		case !u.Changed:
 			continue
@@ -190,7 +193,7 @@ func (c *fleetChange) decide() error {
 		case e.Risk != nil && !c.req.Force:
 			c.refusals = append(c.refusals, about(u, e.Risk.Error()))
 		}
-		if k := storedGroupOf(u.Name); c.Undoes == nil && !c.req.Overwrite && k >= 0 && change.ErasesDifference(u, &c.Groups[k]) {
+		if k := storedGroupOf(u.Name); c.Undoes == nil && !c.req.Overwrite && k >= 0 && !c.Lags(u) && change.ErasesDifference(u, &c.Groups[k]) {
 			c.refusals = append(c.refusals, about(u, "it differs from its group, and the file would erase that: take its plan from `hub fleet show`, or add --overwrite"))
 		}
 	}

@@ -143,6 +143,22 @@ func narrowedDelivery(u *devices.Updated) error {
 	return nil
 }
 
+// EndedImport returns an error if a joined edge loses an import that it depends on, or part of a protected
+// one. A file ends an import by a mere omission.
+func EndedImport(u *devices.Updated) error {
+	for _, before := range u.Before.Imports {
+		i := slices.IndexFunc(u.Imports, before.Conflicts)
+		switch {
+		case u.Key == "":
+		case before.Protect && (i < 0 || !subject.Subset(before.Bound(), u.Imports[i].Bound())):
+			return fmt.Errorf("it would delete its protected copy of %s, or part of it: keep the import in the file, or add --force", before.String())
+		case before.Deliver && (i < 0 || !u.Imports[i].Deliver):
+			return fmt.Errorf("its subscribers would no longer get %s: keep the import and its `deliver` in the file, or add --force", before.String())
+		}
+	}
+	return nil
+}
+
 // deliveryNotes warns if an edge without a link is to begin delivering an import.
 func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 	for _, im := range u.Imports {

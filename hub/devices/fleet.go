@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 )
 
 // Keys that versions before 0.5 ignore.
@@ -19,6 +20,7 @@ const (
 // entry counts as absent.
 type fleetState struct {
 	groups   []Group
+	laggards laggards
 	undo     []Entry // the encoded steps, oldest first
 	profiles map[string]fleet.Profile
 	harms    map[string][]Harm
@@ -26,11 +28,37 @@ type fleetState struct {
 
 // storedGroups is the value of groupsKey.
 type storedGroups struct {
-	Groups []Group `json:"groups"`
+	Groups   []Group  `json:"groups"`
+	Laggards laggards `json:"laggards,omitempty"`
+}
+
+// laggards are the devices that differ from their group only because it has changed without them: they were
+// revoked, or too old. Each name has the digest of its rights.
+type laggards map[string]string
+
+func (l laggards) has(name string, r *Rights) bool { return l[name] != "" && l[name] == termsDigest(r) }
+
+// termsDigest leaves out what only an invitation says.
+func termsDigest(r *Rights) string { return plan.HashOf([]byte(strings.Join(r.Terms(), "\n"))) }
+
+// laggardsAfter returns the laggards once an event has stored these groups.
+func (s *state) laggardsAfter(e *Event, groups []Group, all []Target) laggards {
+	formerOf, groupOf, next := GroupFinder(s.fleet.groups, all), GroupFinder(groups, all), laggards{}
+	for name, d := range s.devices {
+		t := &Target{Name: name, Key: d.Key, Rights: d.Rights}
+		_, changed := e.ByEdge[name]
+		if k := groupOf(name); changed || k < 0 || groups[k].Fits(t) {
+			continue
+		}
+		if k := formerOf(name); k < 0 || s.fleet.groups[k].Fits(t) || s.fleet.laggards.has(name, &d.Rights) {
+			next[name] = termsDigest(&d.Rights)
+		}
+	}
+	return next
 }
 
 func (f fleetState) apply(changes []Entry) fleetState {
-	next := fleetState{f.groups, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
+	next := fleetState{f.groups, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
 	maps.Copy(next.profiles, f.profiles)
 	maps.Copy(next.harms, f.harms)
 	for _, c := range changes {
@@ -41,7 +69,7 @@ func (f fleetState) apply(changes []Entry) fleetState {
 		} else if c.Key == groupsKey {
 			var stored storedGroups
 			_ = unpack(c.Value, &stored)
-			next.groups = stored.Groups
+			next.groups, next.laggards = stored.Groups, stored.Laggards
 		}
 	}
 	return next

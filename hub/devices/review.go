@@ -11,9 +11,10 @@ type Proposal struct {
 	Updates []Updated // for an invitation, Before has the rights of the name's device, if it has one
 
 	// These describe the registry before the change.
-	Targets []Target
-	Groups  []Group
-	Harms   []Harm
+	Targets  []Target
+	Groups   []Group
+	Harms    []Harm
+	laggards laggards
 
 	Undoes *Step // set for [Registry.Undo]
 }
@@ -27,7 +28,7 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 	if judge == nil {
 		return nil, nil
 	}
-	p.Groups, p.Harms = s.fleet.groups, s.fleet.allHarms()
+	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
 	harms, err := judge(p)
 	return s.fleet.setHarms(harms), err
 }
@@ -41,3 +42,6 @@ func (p *Proposal) After() (all []Target) {
 	}
 	return append(slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return updated[[2]string{t.Name, t.Key}] }), all...)
 }
+
+// Lags reports whether the edge has missed a change of its group, and nobody has edited it.
+func (p *Proposal) Lags(u *Updated) bool { return p.laggards.has(u.Name, &u.Before) }

@@ -55,7 +55,7 @@ func (r Rights) digest() string {
 func (s *state) saveStep(p *Proposal, e Event, regrouped bool) []Entry {
 	step := savedStep{Step: Step{p.Time, e.By, e.Command, e.Pattern}, Edges: map[string][]formerRights{}}
 	if regrouped {
-		step.Groups = &storedGroups{s.fleet.groups}
+		step.Groups = &storedGroups{Groups: s.fleet.groups}
 	}
 	matters := regrouped // a plan that is only sent again leaves nothing to undo
 	for i := range p.Updates {

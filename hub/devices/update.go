@@ -118,7 +118,7 @@ func (b *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 	regrouped := !SameGroups(groups, s.fleet.groups)
 	if regrouped {
 		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(groups))}
-		changes = append(changes, Entry{groupsKey, pack(storedGroups{groups})})
+		changes = append(changes, Entry{groupsKey, pack(storedGroups{groups, s.laggardsAfter(&event, groups, p.Targets)})})
 	}
 	harms, err := s.review(u.Review, p)
 	if err != nil || len(changes) == 0 {
