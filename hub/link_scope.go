@@ -55,7 +55,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 		e.advertise()
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles,
+			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles, RecordEvent: n.RecordEvent,
 		}), n.Engine, e.Hub, e.whyHere}, nil
 	}
 	urls, _, err := e.urls(nil)

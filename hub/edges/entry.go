@@ -26,6 +26,7 @@ type entry struct {
 	reportedLost map[string]uint64
 	// closedAt has the edge's messages in the target of a removed export when they were compared, by the row's key.
 	closedAt map[string]uint64
+	gap      gap // zero unless the entry was read from a record
 	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
 	reportedOn map[string]time.Time
 	// firstLink is the start of the edge's first connection. It is zero if the entry comes from the bucket.

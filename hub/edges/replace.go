@@ -92,12 +92,22 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 		}
 		if former != nil && !former.gone && !former.edge.Online {
 			former.loseUndelivered(now, b.delivering())
+			b.reportUnfetched(now, former)
 			next.inherit(now, former)
 			former.gone = true
 		}
 		if !next.firstLink.IsZero() && next.edge.Connected.Equal(next.firstLink) {
 			next.doubtExports()
 		}
+	}
+}
+
+// reportUnfetched raises an event if a device is replaced that has not linked since the hub was restored.
+// No ledger knows what it delivered after the backup.
+func (b *Tracker) reportUnfetched(now time.Time, former *entry) {
+	if e := &former.edge; b.o.RecordEvent != nil && len(former.exports) > 0 && e.Seen.Before(b.o.Engine.HotRestoredAt()) {
+		b.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored, so the hub lacks what it sent after the backup: "+
+			"run `hub edges collect` for that edge, start the device, and run `hub ack`", e.Name).Of(health.Object{Type: "edge", Account: e.Account, Name: e.Name}).Occurred(1, now))
 	}
 }
 

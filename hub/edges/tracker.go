@@ -18,6 +18,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 )
 
@@ -59,6 +60,8 @@ type Options struct {
 	NotifyUse func(fleet.UseNotice) bool
 	// NotifyAcks does the same for acknowledged events.
 	NotifyAcks func(fleet.AckNotice) bool
+	// RecordEvent counts an event of the hub. It must not block, and may be nil.
+	RecordEvent func(health.Condition)
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
 	// Started is when the hub began to accept edges. Zero means now.

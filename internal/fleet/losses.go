@@ -100,6 +100,9 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 		return advice
 	}
 	n := plural(msgs, "message", "messages")
+	if x.Retired && x.Missing > 0 && (cause == HubRestored || cause == HubDeleted) {
+		return fmt.Sprintf("Export to %s again, and the edge sends what it has kept: since a restore or a deletion, the hub lacks %s of that ended export.", x.To, n)
+	}
 	they, were := "they", "were"
 	if msgs == 1 {
 		they, were = "it", "was"

@@ -179,7 +179,7 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 		}
 	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
 		st.State, st.Reason = plan.Refused, fmt.Sprintf(plan.ReasonOlder+" of %s, as after a restore of the hub; "+
-			"repeat the lost changes with `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
+			"repeat the lost changes with `hub fleet apply` or `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
 		st.State, st.Reason = plan.Pending, "it waits for `edge plan accept` at the edge"
 	default:

@@ -352,6 +352,76 @@ func TestShop_RestoreAcrossARename(t *testing.T) {
 	})
 }
 
+func TestShop_RestoreAcrossAnEndedExport(t *testing.T) {
+	runRetailers(t, func(r *retailer) {
+		pc := r.open("ely")
+		restore := r.backUpHubs()
+		exportTo := func(to string) {
+			x := plan.Export{Subjects: []string{"pos.>"}, To: to}
+			r.Must("export to "+to, r.anyNode().Set("ely", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}))
+			time.Sleep(time.Minute)
+		}
+		exportTo("SALE")
+		_, err := r.jetStream(pc).Publish("pos.sale", nil)
+		r.Must("sell", err)
+		time.Sleep(time.Minute)
+		exportTo("SALES")
+		restore()
+		r.wantAlarm(health.ExportLost, "Export to SALE again")
+		exportTo("SALE")
+		_, err = r.jetStream(r.hubs[0]).GetMsg("SALE", 1)
+		r.Must("find the sale", err)
+	})
+}
+
+func TestShop_RestoreAcrossASwap(t *testing.T) {
+	runRetailer(t, []string{"hub"}, func(r *retailer) {
+		old, next := r.open("york"), r.Edge("", "spare")
+		backup, err := r.hubs[0].Backup()
+		r.Must("back up", err)
+		r.sell(old, "york")
+		r.wantWell(old)
+		old.Stop()
+		r.Must("join", next.Join(r.replacement("york")))
+		r.restartHubs(func(_ int, m *site.Machine) { m.Restore(backup) })
+		r.Must("join again", next.Join(r.replacement("york")))
+		r.wantAlarm(health.ExportLost, "`hub edges collect`")
+		r.collect(devices.CollectRequest{Edge: "york"})
+		old.Start()
+		r.wantList("york (old): step 10/0", "york: step 0/0")
+		r.ackRestore()
+		r.wantWell(old, next)
+	})
+}
+
+// A revoked shop misses a change of its group. A later file omits the prices.
+func TestShop_FollowsTheFleetFile(t *testing.T) {
+	runRetailer(t, []string{"hub"}, func(r *retailer) {
+		pc := r.open("ely")
+		var view hub.FleetView
+		r.Must("show", r.hubs[0].Do(hub.FleetShowCommand, struct{}{}, &view))
+		apply := func(refusal string, imports ...plan.Import) {
+			r.T.Helper()
+			var req hub.FleetRequest
+			var result hub.FleetResult
+			req.Groups, view.Groups[0].Imports = view.Groups, imports
+			r.Must("apply", r.hubs[0].Do(hub.FleetApplyCommand, req, &result))
+			if result.Done != (refusal == "") || !strings.Contains(fmt.Sprint(result.Refusals), refusal) {
+				r.T.Fatalf("%+v; want the refusal %q", result, refusal)
+			}
+		}
+		prices, commands := plan.Import{Stream: "KV_PRICES", Protect: true}, plan.Import{Stream: "CMD", Deliver: true}
+		apply("")
+		r.Must("revoke", r.hubs[0].Do(hub.RevokeCommand, "ely", &hub.Revocation{}))
+		apply("", prices)
+		apply("", prices, commands)
+		r.join(pc, "ely")
+		apply("", prices, commands)
+		apply("protected copy of KV_PRICES", commands)
+		apply("no longer get CMD", prices)
+	})
+}
+
 func TestShop_PlannedSwap(t *testing.T) {
 	runRetailers(t, func(r *retailer) {
 		old, next := r.open("york"), r.Edge("", "spare")

@@ -10,7 +10,7 @@ import (
 
 const (
 	hubFull = `stream "SALES" of the hub is full: raise its limits, or remove messages from it (storage)`
-	unknown = "the hub does not know its device key, as after a restore from an older backup; invite it with `hub invite`, and run the printed command at the edge"
+	unknown = "the hub does not know its device key, as after a restore from an older backup; invite it with `hub invite`, or with `hub edges replace` if the hub lists its name, and run the printed command at the edge"
 	shutOut = "the hub has shut out this edge, \"Shop Bath\", on 2026-03-10 09:00 UTC; it goes on without, and keeps its messages. " +
 		"To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join` (auth)"
 )
