@@ -52,6 +52,7 @@ rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
 rig sinks 240 -rounds 1 -cases kills,hub,database,gaps "${programs[@]}" # go test has the like of the others
 rig story 400 "${programs[@]}"
+rig bridge 400 "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 
