@@ -141,6 +141,6 @@ with_race() {
 
 # rigs NAME...: runs the short form of these fault rigs, or groups of rigs.
 rigs() {
-	need mkfs.ext4 mkfs.xfs strace ip tinyproxy initdb
+	need mkfs.ext4 mkfs.xfs strace ip tinyproxy initdb mosquitto_pub
 	env -u GOGC test/faults/short.sh "$@"
 }

@@ -52,7 +52,7 @@ rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
 rig sinks 240 -rounds 1 -cases kills,hub,database,gaps "${programs[@]}" # go test has the like of the others
 rig story 400 "${programs[@]}"
-rig bridge 400 "${programs[@]}"
+rig bridge 400 -cases once "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 
@@ -70,6 +70,7 @@ group=mutants rig mutants 1800
 group=quiet rig quiet 300 -short "${programs[@]}"
 group=lines rig lines 240 -short "${programs[@]}"
 group=scale rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
+group=scale rig bridge 600 -cases backlog -backlog 100000 "${programs[@]}" # large enough to fill the fixed buffers
 
 group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
