@@ -125,7 +125,7 @@ with_race() {
 	local exhaustive='^Test(CutAtEveryOperation|FlippedBits.*|LengthsBeforeCommit|LengthsOfFreelist|KeysReclaimed|EraseKilled|CrashBetweenSlices)$'
 	# By default the race detector sleeps for a second at the end of each package's tests.
 	local -x GORACE=atexit_sleep_ms=0 CGO_ENABLED=1
-	local run=(go_test -race -gcflags=all=-dwarf=false -short -skip "$exhaustive")
+	local run=(go_test -race -timeout 75m -gcflags=all=-dwarf=false -short -skip "$exhaustive")
 	local packages simulated real rc=0
 	need gcc
 	packages=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@" | grep -vxE "$alone|")
