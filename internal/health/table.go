@@ -113,6 +113,10 @@ var (
 		Code: "clients_refused", Severity: Warning,
 		Title: "New clients are refused", Remedy: "Raise `max_connections`, or the open-file limit if that is lower.",
 	})
+	SenderThrottled = define(Kind{
+		Code: "sender_throttled", Severity: Warning,
+		Title: "A sender has exceeded its publish limit for five minutes", Remedy: "Correct the device that `status` names, or raise its rate in `publish_limits`.",
+	})
 	LameDuck = define(Kind{
 		Code: "lame_duck", Severity: Warning,
 		Title: "The program is about to stop, and refuses new clients", Remedy: "Start it again when it has stopped.",
