@@ -32,6 +32,14 @@ type streamID struct{ account, name string }
 // catalog lists the streams of one cluster.
 type catalog map[streamID]Stream
 
+func catalogOf(streams []Stream) catalog {
+	c := make(catalog, len(streams))
+	for _, s := range streams {
+		c[streamID{s.Account, s.Name}] = s
+	}
+	return c
+}
+
 // catalogChange is the JSON content of a peering.TypeCatalog frame.
 type catalogChange struct {
 	Reset  bool     `json:"reset,omitempty"` // Put lists all of the cluster's streams, and replaces the earlier list
@@ -59,10 +67,7 @@ func diff(old, now catalog) catalogChange {
 // SetCatalog tells the other clusters which streams this cluster has. Only the changes are sent.
 // Before the first call, the other clusters keep the list that they already have.
 func (g *Gateway) SetCatalog(streams []Stream) {
-	now := make(catalog, len(streams))
-	for _, s := range streams {
-		now[streamID{s.Account, s.Name}] = s
-	}
+	now := catalogOf(streams)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	change := diff(g.catalog, now)
@@ -77,8 +82,10 @@ func (g *Gateway) SetCatalog(streams []Stream) {
 }
 
 func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
+	defer g.saved.changed.Wake()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	r.heard = true
 	if change.Reset || r.catalog == nil {
 		for _, s := range r.catalog {
 			r.captures.setStream(s, false)
@@ -104,7 +111,7 @@ func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
 		id := streamID{s.Account, s.Name}
 		_, here := g.catalog[id]
-		if _, there := r.catalog[id]; here && there && !s.PerCluster {
+		if _, there := r.catalog[id]; here && there && r.heard && !s.PerCluster {
 			g.log.Error("a stream exists in two clusters, and each uses its own: save the messages of one, then delete it",
 				"account", s.Account, "stream", s.Name, "other_cluster", r.Name)
 		}
@@ -119,13 +126,13 @@ func (g *Gateway) Complete() bool {
 	return len(*g.connected.Load()) >= len(g.remotes)
 }
 
-// Unheard returns a cluster whose streams this node does not know, because that cluster has been
+// Unheard returns a cluster whose streams this node may not know, because that cluster has been
 // unreachable since the node started. It returns "" if there is none.
 func (g *Gateway) Unheard() (cluster string) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for _, r := range g.remotes {
-		if r.catalog == nil && g.byName(r.Name) == nil {
+		if !r.heard && g.byName(r.Name) == nil {
 			cluster = max(cluster, r.Name)
 		}
 	}
@@ -148,15 +155,15 @@ func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {
 
 // Streams lists an account's streams in other clusters, sorted by name and cluster.
 func (g *Gateway) Streams(account string) []RemoteStream {
-	return g.remoteStreams(func(a string) bool { return a == account })
+	return g.remoteStreams(func(_ *remote, a string) bool { return a == account })
 }
 
-func (g *Gateway) remoteStreams(wanted func(account string) bool) (list []RemoteStream) {
+func (g *Gateway) remoteStreams(wanted func(r *remote, account string) bool) (list []RemoteStream) {
 	g.mu.RLock()
 	for _, r := range g.remotes {
 		connected := g.byName(r.Name) != nil
 		for _, s := range r.catalog {
-			if wanted(s.Account) {
+			if wanted(r, s.Account) {
 				list = append(list, RemoteStream{s, r.Name, connected})
 			}
 		}
@@ -174,7 +181,7 @@ func (g *Gateway) conflicts() (texts []string) {
 	g.mu.RLock()
 	own := slices.Collect(maps.Values(g.catalog))
 	g.mu.RUnlock()
-	for _, theirs := range g.remoteStreams(func(string) bool { return true }) {
+	for _, theirs := range g.remoteStreams(func(r *remote, _ string) bool { return r.heard }) {
 		for _, ours := range own {
 			switch {
 			case ours.Account != theirs.Account, ours.PerCluster:

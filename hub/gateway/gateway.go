@@ -29,6 +29,7 @@ import (
 	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
+	"petiole/storage/metadb"
 )
 
 // Options configure a node's gateway. Broker, Interest, Cluster, Name, ID and Listen are required.
@@ -36,6 +37,8 @@ type Options struct {
 	Broker   *broker.Server
 	Interest *mesh.Interest // the subscriptions of the broker and of its cluster
 	Mesh     *mesh.Mesh     // not started yet; nil if the node has no routes
+	Joiner   *Joiner        // nil if the node accepts no tunnels
+	Meta     *metadb.DB     // keeps the other clusters' catalogs; nil if the node has no store
 	Cluster  string
 	Name, ID string // this node's name and id; the id is new at each start
 	Software string // the program's version, for display only
@@ -94,6 +97,7 @@ type Gateway struct {
 	wg          sync.WaitGroup
 	wake        chan struct{} // wakes the gossip goroutine
 	unknown     sync.Map      // for each unknown account name, the time at which the gateway last tried to load the account
+	saved       savedCatalogs
 
 	known     context.Context // ends when all other clusters have confirmed once, or with ctx
 	markKnown context.CancelFunc
@@ -134,6 +138,7 @@ func New(o Options) *Gateway {
 			g.addRemote(&remote{Remote: r, configured: true})
 		}
 	}
+	g.loadCatalogs()
 	o.Broker.SetGateways(g.byToken)
 	if o.Mesh != nil {
 		o.Mesh.Serve(gossipService, g.onSiblingGossip)
@@ -152,6 +157,9 @@ func (g *Gateway) Start() error {
 	g.running = true
 	g.wg.Go(func() { g.endpoint.Accept(g.ctx, g.admit) })
 	g.wg.Go(g.gossip)
+	if g.o.Meta != nil {
+		g.wg.Go(g.keepCatalogs)
+	}
 	if len(g.unknownClusters()) == 0 {
 		g.markKnown()
 	}

@@ -32,6 +32,8 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 		err = peering.Refuse("both nodes belong to cluster %q: correct `gateway { name }` or the `urls` in `gateways`", h.Cluster)
 	case !g.allows(h.Cluster):
 		err = peering.Refuse("cluster %q has `reject_unknown_cluster`: add %q to its `gateways`", g.o.Cluster, h.Cluster)
+	case h.Service == tunnelService && g.o.Joiner != nil:
+		return g.hello(), func() { g.serveTunnel(c, h) }, nil
 	case h.Reached > len(g.directory(g.peers()).Siblings):
 		err = &peering.Refusal{Code: "no better", Text: "this node reaches no more nodes"}
 	}

@@ -17,9 +17,10 @@ type outbound struct {
 	link
 	*peering.Sender
 	remote *remote
-	token  string      // the subject token that stands for the other cluster in reply subjects that cross a gateway
-	ready  atomic.Bool // the other cluster's initial list of subscriptions is installed, so messages may be sent to that cluster
-	reply  []byte      // buffer for mapReply; guarded by the outbox's lock
+	target peering.Target // how the node was dialled
+	token  string         // the subject token that stands for the other cluster in reply subjects that cross a gateway
+	ready  atomic.Bool    // the other cluster's initial list of subscriptions is installed, so messages may be sent to that cluster
+	reply  []byte         // buffer for mapReply; guarded by the outbox's lock
 
 	receipts peering.Receipts
 
@@ -29,9 +30,9 @@ type outbound struct {
 	finder  *peering.Finder
 }
 
-func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outbound {
+func newOutbound(g *Gateway, r *remote, to peering.Target, c *peering.Conn, h *peering.Hello) *outbound {
 	o := &outbound{
-		link: newLink(g, c, h), remote: r, token: peering.Token(r.Name),
+		link: newLink(g, c, h), remote: r, target: to, token: peering.Token(r.Name),
 		initial: map[peering.Key]int{}, finder: peering.NewFinder(g.o.Find),
 	}
 	o.Sender = peering.NewSender(o.ctx, peering.SenderOptions{

@@ -29,6 +29,7 @@ type remote struct {
 	seen    time.Time // when the cluster was last connected to this node or to any other node
 	trouble string    // why the cluster is not connected
 	catalog catalog
+	heard   bool // the cluster has sent its catalog since this node started; a saved one may be outdated
 }
 
 // forgetAfter is how long a discovered cluster and its list of streams are remembered after the
@@ -133,7 +134,7 @@ func (g *Gateway) dial(ctx context.Context, r *remote, to peering.Target, reache
 		c.Close()
 		return nil, peering.Refuse("the node at %s belongs to cluster %q: correct `name` or `urls` in `gateways`", c.Remote(), h.Cluster)
 	}
-	return newOutbound(g, r, c, h), nil
+	return newOutbound(g, r, to, c, h), nil
 }
 
 // targets lists the configured and the discovered addresses of a cluster.

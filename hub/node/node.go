@@ -114,8 +114,9 @@ func New(o Options) (*Node, error) {
 			},
 		})
 	}
+	joiner := n.newJoiner(o)
 	if o.Gateway != nil {
-		o.Gateway.Mesh = n.Mesh
+		o.Gateway.Mesh, o.Gateway.Joiner = n.Mesh, joiner
 		n.Gateway = gateway.New(*o.Gateway)
 		n.Gateway.ServeConfirmations(n.confirmCaptures)
 		edgepool.ServeShares(n.Mesh, n.Gateway.Serve)
@@ -157,6 +158,9 @@ func (o Options) withDefaults() Options {
 		}
 		if g.Find == nil {
 			g.Find = m.Find
+		}
+		if o.Engine != nil {
+			g.Meta = o.Engine.Meta()
 		}
 		o.Gateway = &g
 	}

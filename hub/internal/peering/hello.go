@@ -31,8 +31,10 @@ const (
 	CapAccess
 	// CapMarks means that the node answers a frame of TypeMark.
 	CapMarks
+	// CapTunnels means that the node's gateway accepts a hello with [Hello.Service].
+	CapTunnels
 
-	allCaps = CapFlow | CapResume | CapNotes | CapReceipts | CapAccess | CapMarks
+	allCaps = CapFlow | CapResume | CapNotes | CapReceipts | CapAccess | CapMarks | CapTunnels
 )
 
 // Hello is the handshake frame, which is the first frame that each end of a connection sends.
@@ -55,7 +57,7 @@ type Hello struct {
 	// this many nodes of its own cluster, itself included.
 	Reached int `json:"reached,omitempty"`
 
-	// The following fields are used only on routes, not on gateways.
+	// The following fields are used only on routes, except for Service.
 	Lane         int      `json:"lane,omitempty"`
 	Session      string   `json:"session,omitempty"` // a secret chosen by the dialling node, with which further connections of the same session authenticate
 	Service      string   `json:"service,omitempty"` // the service that a byte-stream connection is for
