@@ -509,6 +509,22 @@ var (
 		Code: "gateway_conflict", Severity: Warning,
 		Title: "The streams of two clusters conflict", Remedy: "Delete or change one of the streams.",
 	})
+	MoveWaits = define(Kind{
+		Code: "move_waits", Severity: Warning,
+		Title: "A stream's move to another cluster makes no progress", Remedy: "Mend the cause that `status` names, or cancel the move.",
+	})
+	MoveHalted = define(Kind{
+		Code: "move_halted", Severity: Severe,
+		Title: "A stream is halted, because its new cluster has not confirmed the move", Remedy: "Connect the clusters. If one is gone for good, follow the advice of `status`.",
+	})
+	MoveFailed = define(Kind{
+		Code: "move_failed", Severity: Warning, Lasts: Day,
+		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Mend the cause that `status` names, and move the stream again.",
+	})
+	MoveDropped = define(Kind{
+		Code: "move_dropped", Severity: Warning, Lasts: Day,
+		Title: "Messages were dropped while their stream moved", Remedy: "Publish them again, and let publishers wait for acknowledgements.",
+	})
 	GatewayHolds = define(Kind{
 		Code: "gateway_holds", Severity: Severe,
 		Title: "MQTT messages wait for another cluster", Remedy: "Mend the cause that `status` names.",
