@@ -6,8 +6,8 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// echoEvery is the number of bytes after which a node asks for an echo, while a consumer delivers to an
-// edge of the other node. At most twice as many are under way.
+// echoEvery is the number of bytes after which a node asks for an echo, while a consumer delivers to a
+// leaf of the other node. At most twice as many are under way.
 const echoEvery = 1 << 20
 
 // window tracks how far the other node has read the messages lane. An older node gets no request for an

@@ -52,8 +52,8 @@ type Pauser interface {
 	SlowReader(account, subject string) Backlog
 }
 
-// Windowed is a peer that limits the deliveries which are under way to its edges. A route is much faster
-// than an edge's line, so its buffers would fill the edge's queue before a [Pauser] could report that.
+// Windowed is a peer that limits the deliveries which are under way to its leaves. A route is much faster
+// than a leaf's line, so its buffers would fill the leaf's queue before a [Pauser] could report that.
 type Windowed interface {
 	// WindowFull returns nil if a consumer may go on. Otherwise it returns a channel that is closed when
 	// the peer has caught up.

@@ -33,8 +33,8 @@ const (
 	setStandbyTerm   = 5 // see Leaf.SubscribeInterest
 )
 
-// LinkTerm is the term with which a node announces the other subscriptions of an edge. It belongs to no
-// set; see [Windowed].
+// LinkTerm is the term with which a node announces the other subscriptions of an edge or a leaf node. It
+// belongs to no set; see [Windowed] and [LeafNode.Isolated].
 const LinkTerm = 6
 
 func isQueueTerm(term uint64) bool { return term == setMemberTerm || term == setConnectedTerm }

@@ -119,11 +119,16 @@ type interestTable struct {
 	watchers []*interestWatcher
 }
 
-// holder counts how many subscriptions one leaf has to one subject and queue group. All receivers
-// that are not leaves are counted together, in a holder whose leaf is nil.
+// subscriber says whose interest a subscription is. The zero value stands for all receivers that are not leaves.
+type subscriber struct {
+	leaf    *Leaf // a leaf of this node
+	farLeaf bool  // any leaf of another node of the cluster
+}
+
+// holder counts how many subscriptions one subscriber has to one subject and queue group.
 type holder struct {
-	leaf *Leaf
-	n    int
+	subscriber
+	n int
 }
 
 // interestWatcher is one registered callback that is told when a subject in an interestTable gains
@@ -157,9 +162,9 @@ func (a audience) includes(w *interestWatcher) bool {
 // to.
 type receiverInterest struct {
 	Interest
-	leaf     *Leaf // the leaf that subscribed, if any
-	indirect bool  // the interest comes from a mapping or an import, not from a subscription
-	renamed  bool  // that import renames subjects, so the interest may be wider than its subscribers'
+	subscriber
+	indirect bool // the interest comes from a mapping or an import, not from a subscription
+	renamed  bool // that import renames subjects, so the interest may be wider than its subscribers'
 }
 
 // interestOf returns the subject and queue group that the receiver d listens to. ok is false if d
@@ -175,7 +180,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	case *Subscription:
 		at = &d.place
 	case *PeerSubscription:
-		at = &d.place
+		at, in.farLeaf = &d.place, d.gateway == nil && !IsLeaderGroup(d.group) && (d.term == LinkTerm || d.term == setStandbyTerm)
 	case *LeafSubscription:
 		at, in.leaf = &d.place, d.leaf
 	case *responseName:
@@ -207,9 +212,9 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	}
 	holders := t.holders[in.Interest]
 	before := audienceOf(holders)
-	i := slices.IndexFunc(holders, func(h holder) bool { return h.leaf == in.leaf })
+	i := slices.IndexFunc(holders, func(h holder) bool { return h.subscriber == in.subscriber })
 	if i < 0 {
-		i, holders = len(holders), append(holders, holder{leaf: in.leaf})
+		i, holders = len(holders), append(holders, holder{subscriber: in.subscriber})
 	}
 	holders[i].n += delta
 	if holders[i].n == 0 {
@@ -222,7 +227,7 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 	}
 	if t.counted {
 		for _, w := range t.watchers {
-			if w.leaf.learns(in.Subject, in.leaf) {
+			if w.leaf.learns(in.Subject, in.subscriber) {
 				w.count(in.Interest, delta)
 			}
 		}
@@ -343,7 +348,7 @@ func (t *interestTable) join(w *interestWatcher) bool {
 func (w *interestWatcher) countHolders(in Interest, holders []holder) {
 	n := 0
 	for _, h := range holders {
-		if w.leaf.learns(in.Subject, h.leaf) {
+		if w.leaf.learns(in.Subject, h.subscriber) {
 			n += h.n
 		}
 	}

@@ -26,7 +26,6 @@ type leafTraits struct {
 
 	toHub              bool // the other end is this edge's hub, to which exports go too
 	hasClientID        bool // NewLeaf keeps a client ID that is set
-	usesLinkTerm       bool // other nodes learn its plain subscriptions with [LinkTerm]
 	pausesAllConsumers bool // its backlog pauses a consumer even if the consumer has other receivers
 	knowsRenamedGroups bool // it chooses among the queue groups of an importing account even if the import renames subjects
 	marksAnswers       bool // a stream's answer from it is never a [LeafMsg.Request]
@@ -34,8 +33,8 @@ type leafTraits struct {
 }
 
 var (
-	downlinkTraits = leafTraits{receiver: KindLeaf, usesLinkTerm: true, marksAnswers: true}
-	uplinkTraits   = leafTraits{receiver: KindLeaf, usesLinkTerm: true, marksAnswers: true, toHub: true}
+	downlinkTraits = leafTraits{receiver: KindLeaf, marksAnswers: true}
+	uplinkTraits   = leafTraits{receiver: KindLeaf, marksAnswers: true, toHub: true}
 	leafNodeTraits = leafTraits{
 		receiver: KindLeafNode, hasClientID: true, pausesAllConsumers: true, knowsRenamedGroups: true, usesMQTTCopies: true,
 	}

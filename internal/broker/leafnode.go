@@ -24,7 +24,7 @@ type LeafNode struct {
 	ServerID string
 	// Spoke is set if the other end is this server's hub. Hubs do not learn each other's interest.
 	Spoke bool
-	// Isolated keeps the interest of all other leaves from this one.
+	// Isolated keeps the interest of all other leaves of the cluster from this one.
 	Isolated bool
 	// Rights are what the other end may publish. The caller matches them with the subject on the wire.
 	// The broker asks them if a message affects more than its own subject.
@@ -89,22 +89,19 @@ func (n *LeafNode) returnsTo(s *LeafSubscription, from *Leaf, p *Publisher) bool
 	return n.Spoke && other.Spoke && (n.sameCluster(other) || n.ServerID == other.ServerID) && (s.queue == "" || p.src.via != viaStreamImport)
 }
 
-// learns reports whether the leaf node l is told of a subscription to subj. by is the leaf that has
-// subscribed, or nil.
-func (l *Leaf) learns(subj string, by *Leaf) bool {
-	if by == nil {
-		return true
-	}
+// learns reports whether the leaf node l is told of a subscription to subj.
+func (l *Leaf) learns(subj string, by subscriber) bool {
 	n := l.o.Kind.(*LeafNode)
-	other, isNode := by.o.Kind.(*LeafNode)
-	switch {
-	case by == l, isNode && n.sameCluster(other):
-		return false
-	case strings.HasPrefix(subj, guard.LoopPrefix):
-		return true
+	detectsLoops := strings.HasPrefix(subj, guard.LoopPrefix)
+	if by.leaf == nil {
+		return !by.farLeaf || !n.Isolated || detectsLoops
 	}
-	toHub := by.traits.toHub || isNode && other.Spoke
-	return !n.Isolated && (!n.Spoke || !toHub)
+	other, isNode := by.leaf.o.Kind.(*LeafNode)
+	if by.leaf == l || isNode && n.sameCluster(other) {
+		return false
+	}
+	toHub := by.leaf.traits.toHub || isNode && other.Spoke
+	return detectsLoops || !n.Isolated && (!n.Spoke || !toHub)
 }
 
 // WatchAll is [Leaf.Watch] for a [LeafNode]. It covers all subjects, and reports by how many

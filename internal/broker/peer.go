@@ -98,7 +98,7 @@ func (a *Account) reportInterest(p subject.Place[destination], x *access, delta 
 		c.Term = s.term
 	case *LeafSubscription:
 		c.Term = s.term
-		if s.term == 0 && s.leaf.traits.usesLinkTerm && !IsLeaderGroup(s.queue) {
+		if s.term == 0 && !IsLeaderGroup(s.queue) {
 			c.Term = LinkTerm
 		}
 	}
