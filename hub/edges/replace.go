@@ -102,15 +102,6 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	}
 }
 
-// reportUnfetched raises an event if a device is replaced that has not linked since the hub was restored.
-// No ledger knows what it delivered after the backup.
-func (b *Tracker) reportUnfetched(now time.Time, former *entry) {
-	if e := &former.edge; b.o.RecordEvent != nil && len(former.exports) > 0 && e.Seen.Before(b.o.Engine.HotRestoredAt()) {
-		b.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored, so the hub lacks what it sent after the backup: "+
-			"run `hub edges collect` for that edge, start the device, and run `hub ack`", e.Name).Of(health.Object{Type: "edge", Account: e.Account, Name: e.Name}).Occurred(1, now))
-	}
-}
-
 // doubtExports gives an unknown loss to the exports with which new hardware starts. The old hardware may
 // have had them, although the hub has never got its report, or has crashed before it saved that.
 func (e *entry) doubtExports() {

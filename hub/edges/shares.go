@@ -361,37 +361,6 @@ func (e *entry) closeRemoved(now time.Time, x *fleet.Export, s *Share) {
 	e.show(new(removedRow(x)))
 }
 
-// gap is the time from the hub's last heartbeat to its start. It was down then, or has forgotten it by a restore.
-type gap struct{ from, to time.Time }
-
-func (g gap) contains(t time.Time) bool { return !g.from.IsZero() && t.After(g.from) && t.Before(g.to) }
-
-// reopenRemoved takes the edge's last counts of its removed exports, and has closeRemoved compare them. A
-// restored hub knows only those of its backup, and its streams agree with them.
-func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
-	for i := range former {
-		j := indexOf(e.exports, &former[i])
-		if j < 0 && e.gap.contains(former[i].LastMessage) && !former[i].Raw() { // the backup is older than the export
-			e.exports = append(e.exports, former[i])
-			e.exports[len(e.exports)-1].Accepted = true
-		}
-		if j < 0 || e.exports[j].Epoch != former[i].Epoch {
-			continue
-		}
-		x, stored := &e.exports[j], former[i].Counts().Stored
-		known := ownPart(x).Ledger.Stored + x.Missing
-		had, closed := e.closedAt[x.Key]
-		if stored <= known || !x.Accepted && (!closed || stored <= had) {
-			continue
-		}
-		withdrawMissing(now, x)
-		l := x.Counts()
-		l.Stored += stored - known
-		x.SetLedger(l)
-		x.Accepted = true
-	}
-}
-
 // withdrawMissing undoes countOwnMissing for an edge that has returned. The edge sends those messages
 // again, or counts them itself.
 func withdrawMissing(now time.Time, x *fleet.Export) {

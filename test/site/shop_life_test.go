@@ -375,15 +375,33 @@ func TestShop_RestoreAcrossAnEndedExport(t *testing.T) {
 }
 
 func TestShop_RestoreAcrossASwap(t *testing.T) {
+	restoreAcrossASwap(t, func(r *retailer, m *site.Machine) func() {
+		backup, err := m.Backup()
+		r.Must("back up", err)
+		return func() { m.Restore(backup) }
+	})
+}
+
+func TestShop_DiskImageAcrossASwap(t *testing.T) {
+	restoreAcrossASwap(t, func(_ *retailer, m *site.Machine) func() {
+		time.Sleep(2 * time.Minute) // the image has a heartbeat
+		image := m.Snapshot()
+		return func() {
+			time.Sleep(15 * time.Minute)
+			m.ReplaceDisk(image)
+		}
+	})
+}
+
+func restoreAcrossASwap(t *testing.T, save func(*retailer, *site.Machine) (restore func())) {
 	runRetailer(t, []string{"hub"}, func(r *retailer) {
 		old, next := r.open("york"), r.Edge("", "spare")
-		backup, err := r.hubs[0].Backup()
-		r.Must("back up", err)
+		restore := save(r, r.hubs[0])
 		r.sell(old, "york")
 		r.wantWell(old)
 		old.Stop()
 		r.Must("join", next.Join(r.replacement("york")))
-		r.restartHubs(func(_ int, m *site.Machine) { m.Restore(backup) })
+		r.restartHubs(func(int, *site.Machine) { restore() })
 		r.Must("join again", next.Join(r.replacement("york")))
 		r.wantAlarm(health.ExportLost, "`hub edges collect`")
 		r.collect(devices.CollectRequest{Edge: "york"})
