@@ -183,7 +183,7 @@ func (c *fleetChange) decide() error {
 	for i := range c.Updates {
 		u, e := &c.Updates[i], &c.effects[i]
 		if c.Undoes == nil {
-			e.Risk = cmp.Or(e.Risk, change.EndedImport(u))
+			e.Risk = cmp.Or(e.Risk, e.Omission)
 		}
 		switch {
 		case !u.Changed:

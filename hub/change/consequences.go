@@ -35,8 +35,10 @@ type Facts struct {
 type Effect struct {
 	Unable error // why the edge cannot take the change
 	Risk   error // why the change needs --force
-	Notes  []string
-	Harms  []devices.Harm
+	// Omission says why the change needs --force if a file makes it, which ends an import by leaving it out.
+	Omission error
+	Notes    []string
+	Harms    []devices.Harm
 	// Doubts become harms only if the edge confirms them after it has joined.
 	Doubts []devices.Harm
 }
@@ -65,7 +67,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		if u.Key != "" {
 			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), risk(u, report)
 		}
-		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u))
+		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
 		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), unsourced), doubts
@@ -143,9 +145,9 @@ func narrowedDelivery(u *devices.Updated) error {
 	return nil
 }
 
-// EndedImport returns an error if a joined edge loses an import that it depends on, or part of a protected
-// one. A file ends an import by a mere omission.
-func EndedImport(u *devices.Updated) error {
+// endedImport returns an error if a joined edge loses an import that it depends on, or part of a protected
+// one.
+func endedImport(u *devices.Updated) error {
 	for _, before := range u.Before.Imports {
 		i := slices.IndexFunc(u.Imports, before.Conflicts)
 		switch {
