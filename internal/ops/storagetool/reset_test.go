@@ -79,7 +79,7 @@ func TestReset_RefusesALinkedLog(t *testing.T) {
 	dir := edgeStore(t)
 	must(0, os.Remove(filepath.Join(dir, "wal")))
 	if err := os.Symlink(t.TempDir(), filepath.Join(dir, "wal")); err != nil {
-		t.Skip(err)
+		t.Skipf("needs symbolic links: %v", err)
 	}
 	if _, err := Reset(dir, ResetOptions{Force: true, Delete: true}); !errors.Is(err, ErrNotReset) || entriesOf(dir) != len(resetEntries) {
 		t.Errorf("%v, and %d entries are left", err, entriesOf(dir))
