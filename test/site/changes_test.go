@@ -154,7 +154,7 @@ func withoutTimes(results []hub.SetResult) string {
 
 func TestRandomChanges(t *testing.T) {
 	names := []string{"shop-1", "shop-2", "a", "Köln 3", "berlin.mitte", "東京"}
-	for seed := range effort.Pick[uint64](2, 12) {
+	for seed := range effort.Pick[uint64](1, 12) {
 		site.Run(t, seed, func(s *site.Site) {
 			p := planner{s, s.Hubs("", "hub")[0]}
 			for _, name := range names {

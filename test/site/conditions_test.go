@@ -13,6 +13,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
+	"petiole/internal/testkit/effort"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs/simfs"
 	"petiole/test/site"
@@ -53,6 +54,9 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 	for code, happen := range map[string]func(*site.Machine){"mqtt_lost": func(m *site.Machine) { m.Node().LostAtLink() }, "copy_lost": loseCopy} {
 		for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
 			t.Run(fmt.Sprint(code, nodes), func(t *testing.T) {
+				if code == "mqtt_lost" && len(nodes) > 1 {
+					effort.Long(t)
+				}
 				site.Run(t, 1, func(s *site.Site) {
 					hubs, shop := s.Hubs("", nodes...), s.Edge("mqtt { port: 1883 }", "shop")
 					all, office := append(slices.Clone(hubs), shop), hubs[len(hubs)-1]

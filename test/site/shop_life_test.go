@@ -19,6 +19,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/ops/storagetool"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/simdisk"
 	"petiole/sync/auth"
 	"petiole/test/site"
@@ -42,10 +43,13 @@ func runRetailer(t *testing.T, nodes []string, script func(*retailer)) {
 	})
 }
 
-// runRetailers runs script with a single hub, and with a cluster.
+// runRetailers runs script with a single hub, and in its full form with a cluster too.
 func runRetailers(t *testing.T, script func(*retailer)) {
 	t.Run("single", func(t *testing.T) { runRetailer(t, []string{"hub"}, script) })
-	t.Run("cluster", func(t *testing.T) { runRetailer(t, []string{"a", "b", "c"}, script) })
+	t.Run("cluster", func(t *testing.T) {
+		effort.Long(t)
+		runRetailer(t, []string{"a", "b", "c"}, script)
+	})
 }
 
 func (r *retailer) anyNode() *site.Machine { return r.hubs[r.Rand.IntN(len(r.hubs))] }
