@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 
 	"petiole/hub/internal/peering"
@@ -17,6 +19,13 @@ func (g *Gateway) Clusters() []string {
 		names = append(names, o.hello.Cluster)
 	}
 	return names
+}
+
+// Known returns the names of all other clusters, connected or not, sorted.
+func (g *Gateway) Known() []string {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return slices.Sorted(maps.Keys(g.remotes))
 }
 
 // byName returns the connection to a cluster, or nil.

@@ -39,6 +39,9 @@ func (r *Router) elsewhere(account, stream string) string {
 	return name
 }
 
+// Home is like Elsewhere, but does not wait.
+func (r *Router) Home(account, stream string) string { return r.elsewhere(account, stream) }
+
 // anyHome returns the other cluster that should get a message if this cluster has no JetStream. It
 // prefers the cluster that has the stream, then one that has streams of the account, then any.
 func (r *Router) anyHome(account, stream string, m *broker.Msg) string {
@@ -63,8 +66,8 @@ func (r *Router) remoteStreams(account string) []gateway.RemoteStream {
 
 // place returns nil if this cluster should create the stream. Otherwise it forwards the request to
 // the cluster that already has a stream of that name, or to the one that the stream's placement
-// names. If forwarding fails, it refuses the request.
-func (r *request) place(cfg *api.StreamConfig) error {
+// selects. If forwarding fails, it refuses the request.
+func (r *request) place(ctx context.Context, cfg *api.StreamConfig) error {
 	if r.o.Gateway == nil || r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name) != nil {
 		return nil
 	}
@@ -75,8 +78,11 @@ func (r *request) place(cfg *api.StreamConfig) error {
 		return api.ErrStreamNameExist
 	}
 	p := cfg.Placement
-	if p == nil || p.Cluster == "" || p.Cluster == r.o.Name {
+	if p == nil || p.Cluster == r.o.Name {
 		return nil
+	}
+	if p.Cluster == "" {
+		return r.placeByTags(ctx, cfg)
 	}
 	if r.acc.toCluster(p.Cluster, r.msg) {
 		return errForwarded

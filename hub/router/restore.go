@@ -27,7 +27,7 @@ func (r *request) streamRestore(ctx context.Context) (any, error) {
 	if r.elsewhere(r.acc.Name(), r.Stream) != "" {
 		return nil, api.ErrStreamNameExistRestoreFailed
 	}
-	if err := r.place(cfg); err != nil {
+	if err := r.place(ctx, cfg); err != nil {
 		return nil, err
 	}
 	if err := r.sync(ctx); err != nil {

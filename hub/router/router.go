@@ -73,6 +73,7 @@ func New(o Options) *Router {
 		o.Engine.Join(engineCluster{o.Cluster, r})
 		o.Mesh.Serve(serviceLed, service(r.describeLed))
 		o.Mesh.Serve(serviceDescribe, service(r.describeForGateway))
+		o.Mesh.Serve(serviceTagged, service(r.countTagged))
 		o.Mesh.Serve(serviceUsage, service(r.localUsage))
 		o.Mesh.Serve(serviceCatalog, service(r.listCatalog))
 	}
@@ -84,6 +85,7 @@ func New(o Options) *Router {
 	if o.Gateway != nil {
 		r.startCatalog()
 		o.Gateway.OnGone(func(name string) { r.pulls.abort(hop{cluster: name}) })
+		o.Gateway.Serve(serviceTagged, service(r.countTagged))
 		o.Gateway.Serve(serviceDescribe, service(r.describeForGateway))
 	}
 	o.Broker.EachAccount(r.registerAccount)

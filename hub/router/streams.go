@@ -19,7 +19,7 @@ func (r *request) streamCreate(ctx context.Context) (any, error) {
 	if err := requests.CheckCreate(cfg); err != nil {
 		return nil, err
 	}
-	if err := r.place(cfg); err != nil {
+	if err := r.place(ctx, cfg); err != nil {
 		return nil, err
 	}
 	if err := r.sync(ctx); err != nil {
