@@ -57,11 +57,12 @@ type capture struct {
 	broker.Capture
 }
 
-// captures holds what one other cluster captures. It is nil without [Options.Receipts].
+// captures holds what one other cluster captures. Without [Options.Receipts] it has only streams, which
+// confirm the writes to edges' imports.
 type captures struct {
 	g       *Gateway
 	cluster string
-	known   bool // the cluster has confirmed at least once; guarded by Gateway.mu
+	known   bool // the cluster has confirmed at least once, or need not; guarded by Gateway.mu
 
 	mu        sync.Mutex
 	expected  map[capture]*broker.Expectation
@@ -72,30 +73,30 @@ type captures struct {
 
 // addRemote adds another cluster. The caller holds g.mu.
 func (g *Gateway) addRemote(r *remote) {
-	if g.remotes[r.Name] = r; g.o.Receipts {
-		r.captures = &captures{g: g, cluster: r.Name, expected: map[capture]*broker.Expectation{}, withdrawn: map[capture]uint64{}}
-		r.captures.standIns = map[capture]*broker.AbsentLeaf{}
-		g.expectUnknown()
+	r.captures = &captures{
+		g: g, cluster: r.Name, known: !g.o.Receipts,
+		expected: map[capture]*broker.Expectation{}, withdrawn: map[capture]uint64{}, standIns: map[capture]*broker.AbsentLeaf{},
 	}
+	g.remotes[r.Name] = r
+	g.expectUnknown()
 }
 
 // removeRemote forgets another cluster. The caller holds g.mu.
 func (g *Gateway) removeRemote(r *remote) {
-	if delete(g.remotes, r.Name); r.captures != nil {
-		r.captures.mu.Lock()
-		defer r.captures.mu.Unlock()
-		for k, x := range r.captures.expected {
-			x.Set(nil)
-			r.captures.endStandIn(k)
-		}
-		g.expectUnknown()
+	delete(g.remotes, r.Name)
+	r.captures.mu.Lock()
+	defer r.captures.mu.Unlock()
+	for k, x := range r.captures.expected {
+		x.Set(nil)
+		r.captures.endStandIn(k)
 	}
+	g.expectUnknown()
 }
 
 // unknownClusters lists the clusters that have never confirmed. The caller holds g.mu.
 func (g *Gateway) unknownClusters() (names []string) {
 	for name, r := range g.remotes {
-		if r.captures != nil && !r.captures.known {
+		if !r.captures.known {
 			names = append(names, name)
 		}
 	}
@@ -169,7 +170,7 @@ func (c *captures) Connected() bool {
 
 // set records that the cluster has announced or withdrawn a capture.
 func (c *captures) set(k capture, announced bool) {
-	if c == nil || !subject.Valid(k.Subject) {
+	if k.Queue && !c.g.o.Receipts || !subject.Valid(k.Subject) {
 		return
 	}
 	c.mu.Lock()
@@ -220,7 +221,7 @@ func queueFilter(account, subj, group string) capture {
 // confirm asks the cluster for a confirmation when o has connected, and then whenever captures are
 // withdrawn, until o ends.
 func (c *captures) confirm(o *outbound) {
-	for first := true; ; {
+	for first := c.g.o.Receipts; ; {
 		c.mu.Lock()
 		round, due := c.round, first || len(c.withdrawn) > 0
 		c.round++

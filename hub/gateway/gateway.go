@@ -49,7 +49,8 @@ type Options struct {
 	Remotes   []Remote     // the other clusters to connect to; an entry that names this cluster is skipped
 	// RejectUnknown makes the gateway neither accept nor dial clusters that Remotes does not list.
 	RejectUnknown bool
-	// Receipts makes the receipts of this node's MQTT clients wait for the streams of other clusters.
+	// Receipts makes the receipts of this node's MQTT clients wait for the sessions of other clusters, and
+	// for clusters whose streams are unknown.
 	Receipts bool
 
 	// User and Password are the login that connecting nodes must present, unless both are empty.

@@ -129,9 +129,7 @@ func (o *outbound) activate() error {
 	}
 	o.initial = nil
 	o.g.markConnected(o)
-	if c := o.remote.captures; c != nil {
-		o.g.wg.Go(func() { c.confirm(o) })
-	}
+	o.g.wg.Go(func() { o.remote.captures.confirm(o) })
 	o.g.log.Info("another cluster is connected", "cluster", o.hello.Cluster, "node", o.hello.Name, "addr", o.conn.Remote(), "version", o.hello.Software)
 	return nil
 }
