@@ -74,7 +74,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 		return nil, app.Exit(app.ExitStorage, err)
 	}
 	var countOlder func(link.Seniority) int
-	var obstacles func(context.Context, string, []string) link.Obstacles
+	var obstacles func(context.Context, *auth.Identity, []string) link.Obstacles
 	if lc.Clustered {
 		countOlder, obstacles = clusterNode(n).Edges.CountOlder, clusterNode(n).Edges.Obstacles
 	}

@@ -322,13 +322,13 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 			return ok
 		}
 		south.Await("south knows SALES", func() bool { return known(south, "SALES") })
-		if w := south.Nodes[0].Node.Edges.TargetWarning(t.Context(), "$G", "SALES"); !strings.Contains(w, `lives in cluster "north"`) {
+		if w := south.Nodes[0].Node.Edges.TargetWarning(t.Context(), "$G", "SALES"); w != "" {
 			t.Errorf("the warning for a new export is %q", w)
 		}
 		second := south.edge("second", 0)
 		second.add(1)
 		south.Await("the export waits", func() bool {
-			return strings.Contains(second.Status().Exports[0].LastError, `lives in cluster "north"`)
+			return strings.Contains(second.Status().Exports[0].LastError, `lives in cluster "north", and only a right that names it without a wildcard`)
 		})
 		south.Await("both keep a bucket", func() bool { return known(south, edges.Stream) && known(north, edges.Stream) })
 		for _, r := range []*rig{north, south} {
@@ -337,6 +337,12 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 			}
 		}
 		first.Close()
+		for stream, refused := range map[string]bool{"SALES": true, "OTHER": false} {
+			err := north.Nodes[1].Node.Edges.CheckMove(t.Context(), "$G", stream)
+			if refused != strings.Contains(fmt.Sprint(err), `edge "first" uses stream SALES by a wildcard right`) {
+				t.Errorf("a move of %s: %v", stream, err)
+			}
+		}
 		if err := north.Nodes[0].Node.Cluster.DeleteStream(t.Context(), "$G", "SALES"); err != nil {
 			t.Fatal(err)
 		}

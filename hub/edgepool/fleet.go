@@ -63,6 +63,9 @@ func (m *Member) serveFleet() {
 	serve(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
 		return edges.Readers(m.o.Engine, list), nil
 	})
+	serve(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]edges.Outline, error) {
+		return edges.Outlines(m.o.Engine, list), nil
+	})
 	serve(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
 		return edges.Shares(m.o.Engine, list), nil
 	})
@@ -88,7 +91,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 		RecordEvent:  l.m.o.RecordEvent,
 		NotifyAcks:   func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
 		Profiles:     l.m.Devices.Profiles,
-		RemoteShares: l.m.remoteShares, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
+		RemoteShares: l.m.remoteShares, RemoteCreated: l.m.remoteCreated, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
 
@@ -117,14 +120,11 @@ func (l *Listener) created(account, stream string) time.Time {
 }
 
 // shares is [edges.Shares] for the cluster.
-func (l *Listener) shares(senders []edges.Sender) (list []edges.Share) {
-	for _, led := range callAll[[]edges.Share](l, serviceShares, senders) {
-		list = append(list, led...)
-	}
-	return list
+func (l *Listener) shares(senders []edges.Sender) []edges.Share {
+	return joined(callAll[[]edges.Share](l, serviceShares, senders))
 }
 
-// count is [edges.Count] for the cluster. It asks each stream's leader.
+// count is [edges.Count] for all clusters. It asks each stream's leader.
 func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
 	byLeader := map[string][]edges.Position{}
 	for _, p := range positions {
@@ -138,7 +138,7 @@ func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
 		cancel()
 		list = append(list, backlogs...)
 	}
-	return list
+	return append(list, l.m.remoteCount(positions)...)
 }
 
 // Report returns the health of the edges of all nodes. If the node that runs the tracker does not
@@ -199,18 +199,17 @@ func (l *Listener) Acknowledge(req edges.AckRequest) (edges.AckResult, error) {
 	return result, err
 }
 
-// Measure is [edges.Measure] for the cluster. During a leader change a stream may be listed twice.
-func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
-	for _, led := range callAll[[]fleet.Stream](l, serviceStreams, streams) {
-		measured = append(measured, led...)
-	}
-	return measured
+// Measure is [edges.Measure] for all clusters. During a leader change a stream may be listed twice.
+func (l *Listener) Measure(streams []fleet.Stream) []fleet.Stream {
+	return askLeaders[fleet.Stream](l, serviceStreams, streams)
 }
 
-// Readers is [edges.Readers] for the cluster. Nodes before 0.5 do not answer.
-func (l *Listener) Readers(streams []fleet.Stream) (list []edges.Reader) {
-	for _, led := range callAll[[]edges.Reader](l, serviceReaders, streams) {
-		list = append(list, led...)
-	}
-	return list
+// Readers is [edges.Readers] for all clusters. Nodes before 0.5 do not answer.
+func (l *Listener) Readers(streams []fleet.Stream) []edges.Reader {
+	return askLeaders[edges.Reader](l, serviceReaders, streams)
+}
+
+// Outlines is [edges.Outlines] for all clusters. Nodes before 0.5 do not answer.
+func (l *Listener) Outlines(streams []fleet.Stream) []edges.Outline {
+	return askLeaders[edges.Outline](l, serviceOutlines, streams)
 }

@@ -29,10 +29,10 @@ func (l leaders) Locate(ctx context.Context, account, stream string) (string, er
 }
 
 func (l leaders) Elsewhere(ctx context.Context, account, stream string) (string, error) {
-	return l.Home(ctx, account, stream)
+	return l.Regions.AwaitHome(ctx, account, stream)
 }
 
-func (l leaders) Unheard() string { return l.Options.Unheard() }
+func (l leaders) Unheard() string { return l.Regions.Unheard() }
 
 func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error) {
 	normal, refused := requests.NormalizeClustered(&cfg)

@@ -2,6 +2,7 @@
 //
 //	exports          go to their stream's leader                    leaders.go, hub/ingest
 //	imports          come from their stream's leader                leaders.go, sync/feed
+//	other clusters   serve both through the gateway                 far.go, far_streams.go
 //	invited edges    are values in the meta state                   devices.go, hub/devices
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
 //	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/edges
@@ -25,6 +26,7 @@ import (
 	"petiole/hub/cluster"
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
+	"petiole/hub/gateway"
 	"petiole/hub/ingest"
 	"petiole/hub/mesh"
 	"petiole/internal/fleet"
@@ -44,6 +46,7 @@ const (
 	serviceForget      = "edges.forget"
 	serviceStreams     = "edges.streams"
 	serviceReaders     = "edges.readers"
+	serviceOutlines    = "edges.outlines"
 	serviceShares      = "edges.shares"
 	serviceBacklogs    = "edges.backlogs"
 	serviceDamage      = "edges.damage"
@@ -73,12 +76,7 @@ type Options struct {
 	Engine  *jetstream.Engine
 	Cluster *cluster.Node
 	Mesh    *mesh.Mesh
-	// Home returns the other cluster that has a stream, or ""; see [ingest.Cluster.Elsewhere].
-	Home func(ctx context.Context, account, stream string) (string, error)
-	// Unheard is [ingest.Cluster.Unheard].
-	Unheard func() string
-	// CallCluster calls a service of another cluster. It is needed if Home may return one.
-	CallCluster func(ctx context.Context, cluster, service string, req []byte) ([]byte, error)
+	Regions Regions
 	// LinkedElsewhere is [edges.Options.Elsewhere].
 	LinkedElsewhere func(account, device string) bool
 	// RecordEvent is [feed.HubOptions.RecordEvent].
@@ -95,6 +93,7 @@ type Member struct {
 
 	o        Options
 	work     *workers
+	far      farStreams
 	listener atomic.Pointer[Listener]
 	logs     atomic.Pointer[edgelogs.Keeper]
 
@@ -127,8 +126,10 @@ func NewMember(o Options) (*Member, error) {
 	}
 	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
+	gateway.Accept(o.Mesh, serviceExports, m.Sink.Serve)
 	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
 	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
+	gateway.Accept(o.Mesh, serviceFeed, m.Feeds.Serve)
 	m.serveFleet()
 	m.serveWhy()
 	m.serveLogs()
@@ -238,11 +239,16 @@ func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (
 	})
 }
 
-// call calls a service that serve has registered.
-func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, req any) (resp A, err error) {
+// caller reaches the nodes of this cluster, or other clusters.
+type caller interface {
+	Call(ctx context.Context, to, service string, req []byte) ([]byte, error)
+}
+
+// call calls a service whose request and response are JSON.
+func call[A any](ctx context.Context, via caller, to, service string, req any) (resp A, err error) {
 	doc, err := json.Marshal(req)
 	if err == nil {
-		doc, err = m.Call(ctx, node, service, doc)
+		doc, err = via.Call(ctx, to, service, doc)
 	}
 	if err == nil {
 		err = json.Unmarshal(doc, &resp)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -16,14 +17,13 @@ import (
 const obstacleTimeout = 2 * time.Second
 
 // Obstacles implements [link.HubOptions.Obstacles].
-func (m *Member) Obstacles(ctx context.Context, account string, streams []string) (o link.Obstacles) {
+func (m *Member) Obstacles(ctx context.Context, id *auth.Identity, streams []string) (o link.Obstacles) {
 	if m.o.Cluster.MetaLeader() == "" {
 		return link.Obstacles{Count: len(streams) + 2, Text: frame.ErrIsolated.Error()}
 	}
-	account = cmp.Or(account, accounts.Global)
 	reached := map[string]bool{"": false, m.o.Mesh.Name(): true}
 	for _, stream := range streams {
-		if text := m.obstacle(ctx, account, stream, reached); text != "" {
+		if text := m.obstacle(ctx, id, stream, reached); text != "" {
 			o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
 		}
 	}
@@ -62,15 +62,20 @@ func (all survey) findUnreached(self string, before survey) {
 
 // obstacle returns why this node cannot serve a stream, or "". reached remembers the nodes that it has
 // tried. A stream that exists nowhere has no obstacle, because no other node would do better.
-func (m *Member) obstacle(ctx context.Context, account, stream string, reached map[string]bool) string {
+func (m *Member) obstacle(ctx context.Context, id *auth.Identity, stream string, reached map[string]bool) string {
 	ctx, cancel := context.WithTimeout(ctx, obstacleTimeout)
 	defer cancel()
+	account := cmp.Or(id.Account, accounts.Global)
 	leader, exists := m.o.Cluster.Leader(account, stream)
 	if !exists {
-		if home, err := m.o.Home(ctx, account, stream); err == nil && home != "" {
-			return fmt.Sprintf("stream %q lives in cluster %q: let the edge reach that cluster, or use a stream of this one", stream, home)
+		switch home, err := m.o.Regions.AwaitHome(ctx, account, stream); {
+		case err != nil || home == "":
+			return ""
+		case id.NamesExport(stream) || id.NamesImport(stream):
+			return m.probeHome(ctx, home, account, stream)
+		default:
+			return fmt.Sprintf("stream %q lives in cluster %q, which no wildcard right reaches: name the stream in the edge's rights, or let the edge reach that cluster", stream, home)
 		}
-		return ""
 	}
 	if _, tried := reached[leader]; !tried {
 		conn, err := m.o.Mesh.Dial(ctx, leader, serviceFeed)

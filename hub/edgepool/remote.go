@@ -27,7 +27,7 @@ func RemoteReport(m *mesh.Mesh) (fleet.Report, bool) {
 	}
 	r.Hub.Streams = edges.Streams(r.Edges, func(streams []fleet.Stream) []fleet.Stream {
 		nodes := append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...)
-		return slices.Concat(slices.Collect(maps.Values(callEach[[]fleet.Stream](m, nodes, serviceStreams, streams)))...)
+		return joined(callEach[[]fleet.Stream](m, nodes, serviceStreams, streams))
 	})
 	return r, true
 }

@@ -214,7 +214,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
 	case is.Online != had.Online, is.Absent != had.Absent, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, !sameKinds(is, had), is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.PlanVersion != had.PlanVersion, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
 		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()), had.Crashes.Later(is.Crashes) != had.Crashes,
-		is.Stopped != had.Stopped, is.SharesLog != had.SharesLog, is.Label != had.Label, is.PauseText() != had.PauseText(),
+		!slices.Equal(is.Wildcards, had.Wildcards), is.Stopped != had.Stopped, is.SharesLog != had.SharesLog, is.Label != had.Label, is.PauseText() != had.PauseText(),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
 		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon:
 		if since < pause {

@@ -124,11 +124,11 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 			}
 			p := Position{id.account, im.Stream, im.Selection().Subject(), im.Through}
 			if !e.edge.Online {
-				if created := b.created(id.account, im.Stream); created.IsZero() { // the stream is deleted
+				if created, restored, exists := b.lifeOf(id.account, im.Stream); !exists {
 					im.Current = false
 				} else if created.After(e.edge.Seen) { // the edge has an earlier stream of that name
 					p.Through = 0
-				} else if b.o.Engine.RestoredAt().After(e.edge.Seen) { // the edge may have changes that the backup lacks
+				} else if restored.After(e.edge.Seen) { // the edge may have changes that the backup lacks
 					im.Current = false
 				}
 			}
@@ -198,6 +198,17 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 		}
 	}
 	return how
+}
+
+// lifeOf returns when a stream of any cluster was created and restored. An unknown time is zero.
+func (b *Tracker) lifeOf(account, stream string) (created, restored time.Time, exists bool) {
+	if created = b.created(account, stream); created.IsZero() && b.o.RemoteCreated != nil {
+		if created, exists = b.o.RemoteCreated(account, stream); exists {
+			return created, time.Time{}, true
+		}
+		created = b.created(account, stream) // it may have moved here meanwhile
+	}
+	return created, b.o.Engine.RestoredAt(), !created.IsZero()
 }
 
 // created calls [Options.Created], or its default.

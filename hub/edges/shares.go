@@ -95,6 +95,9 @@ func (b *Tracker) measureShares(now time.Time) {
 	suspects := b.soleFillers()
 	for key, e := range suspects {
 		senders = append(senders, e.senders(key.Name)...)
+		if e.hasFilled(key.Name) {
+			expected = append(expected, e.senders(key.Name)...)
+		}
 	}
 	b.mu.Unlock()
 	if len(senders) == 0 {
@@ -104,17 +107,16 @@ func (b *Tracker) measureShares(now time.Time) {
 	for _, s := range b.o.Shares(senders) {
 		shares[s.Sender] = s
 	}
-	gone := b.sharesOfDeleted(expected, shares)
+	for _, s := range b.sharesOfDeleted(expected, shares) {
+		s.remote = true
+		shares[s.Sender] = s
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for key, e := range suspects {
 		if sentAll(e.senders(key.Name), shares) {
 			e.setDamage(key.Name, b.damaged[key].Damaged)
 		}
-	}
-	for _, s := range gone {
-		s.remote = true
-		shares[s.Sender] = s
 	}
 	for _, e := range b.edges {
 		for _, from := range e.replacedSenders() {
@@ -135,8 +137,8 @@ func (b *Tracker) measureShares(now time.Time) {
 	}
 }
 
-// sharesOfDeleted returns the shares of those senders whose streams were deleted. They are empty, unless
-// the stream was restored in another cluster. found has the shares in the streams that have responded.
+// sharesOfDeleted returns the shares of those senders whose streams this cluster lacks. They are empty, unless
+// another cluster has the stream. found has the shares in the streams that have responded.
 func (b *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (list []Share) {
 	senders = slices.DeleteFunc(senders, func(from Sender) bool {
 		_, ok := found[from]
@@ -162,7 +164,7 @@ func sentAll(senders []Sender, shares map[Sender]Share) bool {
 	var own, total uint64
 	for _, from := range senders {
 		s, ok := shares[from]
-		if !ok {
+		if deleted := s.remote && s.Total == 0; !ok || deleted {
 			return false
 		}
 		own, total = own+s.Msgs, max(total, s.Total)

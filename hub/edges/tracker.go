@@ -45,6 +45,9 @@ type Options struct {
 	// Created returns the creation time of a stream of the hub, or zero if it does not exist. If
 	// Created is nil, the tracker asks Engine.
 	Created func(account, stream string) time.Time
+	// RemoteCreated is Created for a stream of another cluster. Its time may be unknown, and then is zero. It must
+	// not block, and is nil on a single hub.
+	RemoteCreated func(account, stream string) (_ time.Time, exists bool)
 	// Shares is [Shares] for all streams of the hub. If it is nil, the tracker asks Engine.
 	Shares func([]Sender) []Share
 	// RemoteShares is Shares for streams that this cluster lacks. A share is empty if no other cluster has

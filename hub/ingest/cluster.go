@@ -1,6 +1,7 @@
 package ingest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,11 @@ type Cluster interface {
 	// Dial connects to another node, which passes its end of the connection to [Sink.Serve]. The
 	// connection closes when that node goes down.
 	Dial(ctx context.Context, node string) (net.Conn, error)
+	// Home is like Elsewhere, but does not wait.
+	Home(account, stream string) (cluster string)
+	// DialHome is Dial for a stream's leader in the cluster home. The connection also closes when that leader
+	// changes. The errors are for the edge.
+	DialHome(ctx context.Context, home, account, stream string) (net.Conn, error)
 }
 
 const (
@@ -65,11 +71,11 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 	defer cancel()
 	for search.Err() == nil {
 		var w writer
-		node, err := s.locate(search, r, from)
-		if err == nil && node == s.o.Cluster.Name() {
+		to, err := s.locate(search, r, from)
+		if err == nil && to.node == s.o.Cluster.Name() {
 			w, err = s.openLed(ctx, r)
 		} else if err == nil {
-			w, err = s.relayTo(node).open(ctx, r)
+			w, err = s.relayTo(to).open(ctx, r)
 		}
 		if err == nil || !transient(err) {
 			return w, err
@@ -86,52 +92,41 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 		"stream %q of the hub has no leader: start the nodes that hold it; `hub status` names them", r.label())}
 }
 
-// sighting says when an export last found its stream in another cluster.
-type sighting struct {
-	cluster string
-	at      time.Time
+// locate returns the leader of the export's stream. It creates the stream if no cluster has it.
+func (s *Sink) locate(ctx context.Context, r *request, from string) (leader, error) {
+	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
+	if errors.Is(err, api.ErrStreamNotFound) {
+		switch home, err := s.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
+		case err != nil:
+			return leader{}, err
+		case home != "":
+			s.sight(r, home)
+			return leader{home: home, account: r.Account, stream: r.To}, s.checkCrossing(r, home)
+		}
+		refused := s.create(ctx, r, from)
+		if node, err = s.o.Cluster.Locate(ctx, r.Account, r.To); err != nil { // it may also have moved here meanwhile
+			err = cmp.Or(refused, err)
+		}
+	}
+	if err == nil {
+		s.sight(r, "")
+	}
+	return leader{node: node}, err
 }
 
-// nameReserved is how long after that the export does not create the stream. A restore begins with a
-// deletion, and an edge that keeps offering would take the name at once.
-const nameReserved = time.Hour
-
-// locate returns the leader of the export's stream. It creates the stream if necessary.
-func (s *Sink) locate(ctx context.Context, r *request, from string) (string, error) {
-	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
-	if !errors.Is(err, api.ErrStreamNotFound) {
-		return node, err
-	}
-	name := [2]string{r.Account, r.To}
-	switch home, err := s.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
-	case err != nil:
-		return "", err
-	case home != "": // another cluster has the stream; creating one here would hide it from this cluster's clients
-		s.elsewhere.Store(name, sighting{home, time.Now()})
-		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q lives in cluster %q, and an edge fills only streams of its own cluster: export to another stream, or link the edge to %[2]q", r.label(), home)}
-	}
-	if found, ok := s.elsewhere.Load(name); ok && time.Since(found.(sighting).at) < nameReserved {
-		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q was in cluster %q within the last hour, and may be restored there: wait, or create it in this cluster", r.label(), found.(sighting).cluster)}
-	}
-	s.elsewhere.Delete(name)
-	if cluster := s.o.Cluster.Unheard(); cluster != "" && r.started { // the edge would take a new stream for the loss of its own
-		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q may live in cluster %q, which has not answered since this node started: wait for that cluster, or create the stream in this one", r.label(), cluster)}
+func (s *Sink) create(ctx context.Context, r *request, from string) error {
+	if err := s.checkNameFree(r); err != nil {
+		return err
 	}
 	cfg, err := s.template(r.To, from)
 	if err != nil {
-		return "", err
+		return err
 	}
 	created, err := s.o.Cluster.Create(ctx, r.Account, cfg)
-	if err != nil {
-		return "", err
-	}
-	if created {
+	if created && err == nil {
 		s.logCreated(r)
 	}
-	return s.o.Cluster.Locate(ctx, r.Account, r.To)
+	return err
 }
 
 // openLed opens an export on a stream that this node is expected to lead.

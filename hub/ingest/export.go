@@ -33,13 +33,16 @@ type request struct {
 	// is empty if the edge may write to such a stream.
 	IfOwn string `json:"if_own,omitempty"`
 	First uint64 `json:"first,omitempty"` // the first sequence that the edge's stream holds
+	Far   bool   `json:"far,omitempty"`   // the edge belongs to another cluster than the stream
 
-	started bool // some hub has accepted the export before; only the edge's node needs this
+	// Only the edge's node has these.
+	id      *auth.Identity
+	started bool // some hub has accepted the export before
 }
 
 func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, From: o.Stream, Invited: id.Invited(), First: o.First}
-	r.started = o.Incarnation > 1
+	r.id, r.started = id, o.Incarnation > 1
 	if !id.MayWriteByName(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
 			o.To, id.User, id.Remedy(o.To))

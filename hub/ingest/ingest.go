@@ -78,7 +78,7 @@ type Sink struct {
 	running sync.WaitGroup // the goroutines of the connections that relay exports to other nodes
 
 	mu     sync.Mutex
-	relays map[string]*relay               // the connections that relay exports to other nodes, by node name
+	relays map[leader]*relay               // the connections that relay exports to other nodes
 	open   map[string]map[*target]struct{} // the open exports, by the edge's device key
 
 	writers map[*jetstream.Stream]*writers // the same exports by stream; guarded by mu
@@ -97,7 +97,7 @@ func New(o Options) *Sink {
 	if o.Patience <= 0 {
 		o.Patience = DefaultPatience
 	}
-	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[string]*relay{}}
+	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[leader]*relay{}}
 	s.writers = map[*jetstream.Stream]*writers{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.log == nil {

@@ -1,44 +1,66 @@
 package ingest
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/jetstream/command"
 	"petiole/sync/frame"
 )
 
+// leader is the other end of a relay: a node of this cluster, or the node that leads one stream in another.
+type leader struct {
+	node                  string
+	home, account, stream string
+}
+
 // relay is a connection to another node. It carries the exports of this node's edges to the streams
 // that the other node leads.
 type relay struct {
-	sink  *Sink
-	node  string
-	wire  *wire
-	total *budget
+	sink    *Sink
+	to      leader
+	wire    *wire
+	total   *budget
+	refusal atomic.Pointer[frame.Error] // why another cluster was not reached
 
 	mu      sync.Mutex
 	lastID  uint32
 	exports map[uint32]*relayed
 }
 
-// relayTo returns the relay to a node. A new one connects in the background.
-func (s *Sink) relayTo(node string) *relay {
+// relayTo returns the relay to a leader. A new one connects in the background.
+func (s *Sink) relayTo(to leader) *relay {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.relays[node]
-	if r == nil || r.wire.ctx.Err() != nil {
-		r = &relay{sink: s, node: node, wire: newWire(s.ctx), total: newBudget(s.o.Total / 4), exports: map[uint32]*relayed{}}
-		s.relays[node] = r
-		if s.ctx.Err() == nil {
-			s.running.Go(r.run)
-		}
+	if r := s.relays[to]; r != nil && r.wire.ctx.Err() == nil {
+		return r
+	}
+	maps.DeleteFunc(s.relays, func(_ leader, r *relay) bool { return r.wire.ctx.Err() != nil })
+	r := &relay{sink: s, to: to, wire: newWire(s.ctx), total: s.budgetLocked(to), exports: map[uint32]*relayed{}}
+	s.relays[to] = r
+	if s.ctx.Err() == nil {
+		s.running.Go(r.run)
 	}
 	return r
+}
+
+// budgetLocked returns the budget of a new relay. All relays to one other cluster share theirs.
+func (s *Sink) budgetLocked(to leader) *budget {
+	for other, r := range s.relays {
+		if to.home != "" && other.home == to.home {
+			return r.total
+		}
+	}
+	return newBudget(s.o.Total / 4)
 }
 
 // Reroute ends the exports that this node relays to another node, if that node no longer leads
@@ -59,13 +81,22 @@ func (s *Sink) Reroute() {
 
 func (r *relay) run() {
 	defer r.wire.cancel()
-	ctx, cancel := context.WithTimeout(r.wire.ctx, stallTimeout)
-	conn, err := r.sink.o.Cluster.Dial(ctx, r.node)
-	cancel()
+	conn, err := r.dial()
 	if err == nil {
 		err = r.wire.run(conn, r.handle)
+	} else if fe, ok := errors.AsType[*frame.Error](err); ok {
+		r.refusal.Store(fe)
 	}
-	r.sink.log.Debug("the connection for exports to another node has ended", "node", r.node, "error", err)
+	r.sink.log.Debug("the connection for exports to another node has ended", "to", cmp.Or(r.to.node, r.to.home), "error", err)
+}
+
+func (r *relay) dial() (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(r.wire.ctx, stallTimeout)
+	defer cancel()
+	if r.to.home != "" {
+		return r.sink.o.Cluster.DialHome(ctx, r.to.home, r.to.account, r.to.stream)
+	}
+	return r.sink.o.Cluster.Dial(ctx, r.to.node)
 }
 
 // handle processes a frame from the leader.
@@ -126,7 +157,9 @@ type pendingBatch struct {
 
 // open opens an export, and returns when the leader has responded. The export lasts until ctx ends.
 func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
-	doc, err := json.Marshal(req)
+	sent := *req
+	sent.Far = r.to.home != ""
+	doc, err := json.Marshal(&sent)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +170,7 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 	r.exports[x.id] = x
 	r.mu.Unlock()
 	r.wire.send((&frame.Request{ID: x.id, Topic: relayVersion, Data: doc}).Append)
-	unwatch := context.AfterFunc(r.wire.ctx, func() { x.end(errMoved) })
+	unwatch := context.AfterFunc(r.wire.ctx, func() { x.end(cmp.Or(r.refusal.Load(), errMoved)) })
 	context.AfterFunc(x.ctx, func() {
 		unwatch()
 		x.close()
@@ -153,7 +186,8 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 }
 
 func (x *relayed) checkLeader() {
-	if x.relay.sink.o.Cluster.Leader(x.req.Account, x.req.To) != x.relay.node {
+	c, to := x.relay.sink.o.Cluster, x.relay.to
+	if c.Leader(x.req.Account, x.req.To) != to.node || c.Home(x.req.Account, x.req.To) != to.home {
 		x.end(errMoved)
 	}
 }
@@ -174,6 +208,12 @@ func (x *relayed) charge(size int64) int64 {
 
 // write implements writer.
 func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) error {
+	if home := x.relay.to.home; home != "" {
+		if err := x.relay.sink.checkCrossing(x.req, home); err != nil {
+			x.end(err)
+			return err
+		}
+	}
 	size := sizeOf(in)
 	charge := x.charge(size)
 	if err := takeBoth(x.ctx, x.own, x.relay.total, charge, size); err != nil {
@@ -223,6 +263,9 @@ func (x *relayed) failPending() {
 // close cleans up after the export has ended.
 func (x *relayed) close() {
 	r := x.relay
+	if r.to.home != "" {
+		r.sink.sight(x.req, r.to.home)
+	}
 	r.mu.Lock()
 	delete(r.exports, x.id)
 	r.mu.Unlock()

@@ -123,9 +123,8 @@ func (t *target) intrudes(cfg *api.StreamConfig) bool {
 	return cfg.Metadata[api.MetaIngest] != "true" && t.stream.Lives(t.req.Edge) == 0 && t.stream.Own()
 }
 
-func (t *target) revoked() bool {
-	return t.req.Invited && t.sink.o.Revoked != nil && t.sink.o.Revoked(t.req.Edge)
-}
+// revoked leaves an edge of another cluster to that cluster, which may have invited it after this one revoked it.
+func (t *target) revoked() bool { return !t.req.Far && t.sink.revoked(t.req) }
 
 // register adds the target to the sink's open exports until it has stopped, and returns all open
 // exports of the same edge.

@@ -90,14 +90,8 @@ func New(o Options) (*Node, error) {
 		}
 	})
 	if o.Engine != nil { // create the edgepool.Member before the router, because the member may still have to reconfigure the streams of a former single hub
-		home := func(ctx context.Context, account, stream string) (string, error) {
-			return n.router.Elsewhere(ctx, account, stream)
-		}
-		callCluster := func(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
-			return n.Gateway.Call(ctx, cluster, service, req)
-		}
 		n.Edges, err = edgepool.NewMember(edgepool.Options{
-			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, CallCluster: callCluster, Unheard: n.unheard, LinkedElsewhere: n.linkedElsewhere,
+			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Regions: regions{n}, LinkedElsewhere: n.linkedElsewhere,
 			RecordEvent: o.RecordEvent, Log: o.Cluster.Log,
 		})
 		if err != nil {
@@ -106,7 +100,7 @@ func New(o Options) (*Node, error) {
 		n.Edges.Devices.Announce(n.Names)
 		n.MQTT = mqttrelay.New(mqttrelay.Options{
 			Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Log: o.Cluster.Log,
-			SettleGateways: func(ctx context.Context) { n.router.SettleGateways(ctx) },
+			SettleGateways: n.SettleGateways,
 			AwaitGateways: func(ctx context.Context) {
 				if n.Gateway != nil {
 					n.Gateway.AwaitCaptures(ctx)
@@ -119,7 +113,7 @@ func New(o Options) (*Node, error) {
 		o.Gateway.Mesh, o.Gateway.Joiner = n.Mesh, joiner
 		n.Gateway = gateway.New(*o.Gateway)
 		n.Gateway.ServeConfirmations(n.confirmCaptures)
-		edgepool.ServeShares(n.Mesh, n.Gateway.Serve)
+		edgepool.ServeClusters(n.Mesh, n.Gateway)
 	}
 	n.router = router.New(router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
@@ -132,14 +126,6 @@ func New(o Options) (*Node, error) {
 		n.Edges.Start()
 	}
 	return n, nil
-}
-
-// unheard is [gateway.Gateway.Unheard] for a node that may have no gateway.
-func (n *Node) unheard() string {
-	if n.Gateway == nil {
-		return ""
-	}
-	return n.Gateway.Unheard()
 }
 
 func (o Options) withDefaults() Options {

@@ -152,6 +152,9 @@ type Edge struct {
 	KnowsRules bool `json:"knows_rules,omitempty"`
 	// PlanVersion says which settings of a plan the edge knew when it last linked. Only a hub sets it.
 	PlanVersion plan.Version `json:"plan_version,omitempty"`
+	// Wildcards lists the hub's streams that the edge exports to or imports only by a wildcard right. It would not
+	// reach them in another cluster. Only a cluster sets it.
+	Wildcards []string `json:"wildcard_streams,omitempty"`
 
 	Budget *Budget `json:"budget,omitempty"` // nil if the link has none
 	// MostUsed is the highest count that the edge has reported in its latest month. Only a hub sets it.

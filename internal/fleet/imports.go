@@ -33,6 +33,8 @@ type Import struct {
 	Pending uint64 `json:"pending_msgs,omitempty"`
 	Error   string `json:"error,omitempty"`  // why the import makes no progress
 	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
+	// Stale says why the hub's stream, a mirror or one with sources, may itself lack messages. Only a hub sets it.
+	Stale string `json:"stale,omitempty"`
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
 	// the hub's stream has removed them by its limits, was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
@@ -69,7 +71,7 @@ func (i *Import) Lag(now time.Time) time.Duration {
 	return max(now.Sub(i.Oldest), 0)
 }
 
-// State returns "removed", "held", "failing", "paused", "building", "behind" or "current".
+// State returns "removed", "held", "failing", "paused", "building", "behind", "stale" or "current".
 func (i *Import) State() string {
 	switch {
 	case i.Removed:
@@ -84,6 +86,8 @@ func (i *Import) State() string {
 		return "building"
 	case !i.Current:
 		return "behind"
+	case i.Stale != "":
+		return "stale"
 	}
 	return "current"
 }
@@ -94,7 +98,7 @@ func (i *Import) condition(code health.Code, cause string) health.Condition {
 	return code.New("Look at its import of %s: %s.", i.Stream, sentence(cause)).Of(i.object()).Because(cause)
 }
 
-// Problem returns the import's error, or else what it has lost or may repeat, or "".
+// Problem returns the import's error, or else what it has lost or may repeat, or why it is stale, or "".
 func (i *Import) Problem() string {
 	switch {
 	case i.Error != "":
@@ -106,7 +110,7 @@ func (i *Import) Problem() string {
 	case i.Repeats > 0:
 		return i.repeatsText()
 	}
-	return ""
+	return i.Stale
 }
 
 const emptiedText = "the hub's bucket was emptied, and the protected copy has followed; load its content again at the hub"

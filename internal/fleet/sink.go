@@ -14,6 +14,8 @@ type Sink struct {
 	Stream      string `json:"stream"`
 	Destination string `json:"destination"` // such as "table sales"
 	Writer      bool   `json:"writer"`      // this node leads the stream; other nodes only watch
+	// Home is the other cluster that has the stream. The sink then idles here.
+	Home string `json:"stream_cluster,omitempty"`
 
 	// Committed is the time of the last commit. It is zero until this node has read a position.
 	// Sequence and the totals are unknown until then, and Waiting counts from the last position that the node remembers.

@@ -210,7 +210,7 @@ func (e *hubSession) onWant(content []byte) error {
 	if !e.mayConsume(w) {
 		w.Consumer = ""
 	}
-	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2)}
+	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2), id: e.id}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{

@@ -32,6 +32,11 @@ type Cluster interface {
 	// Dial connects to another node, which passes its end of the connection to [Hub.Serve]. The
 	// connection closes when that node goes down.
 	Dial(ctx context.Context, node string) (net.Conn, error)
+	// Home is like Elsewhere, but does not wait.
+	Home(account, stream string) (cluster string)
+	// DialHome is Dial for a stream's leader in the cluster home. The connection also closes when that leader
+	// changes. The errors are for the edge.
+	DialHome(ctx context.Context, home, account, stream string) (net.Conn, error)
 }
 
 // If the edge's node does not lead the stream, it relays the feed from the leader. Each relayed
@@ -50,7 +55,8 @@ const leaderTimeout = 5 * time.Second
 // leader changes.
 type route struct {
 	req  *request
-	node string
+	node string // empty if another cluster has the stream
+	home string // that cluster
 	end  context.CancelCauseFunc
 }
 
@@ -60,11 +66,11 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 	if c == nil {
 		return h.lead(ctx, req, in, out)
 	}
-	node, err := h.locate(ctx, req)
+	node, home, err := h.locate(ctx, req)
 	if err != nil {
 		return err
 	}
-	r := &route{req: req, node: node}
+	r := &route{req: req, node: node, home: home}
 	ctx, r.end = context.WithCancelCause(ctx)
 	defer r.end(nil)
 	h.mu.Lock()
@@ -78,6 +84,9 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 	if h.checkLeader(r); node == c.Name() { // check the leader once more: a Reroute just before r was registered would have missed this feed
 		return h.lead(ctx, req, in, out)
 	}
+	if home != "" {
+		return h.relayFar(ctx, home, *req, in, out)
+	}
 	dial, cancel := context.WithTimeout(ctx, leaderTimeout)
 	conn, err := c.Dial(dial, node)
 	if cancel(); err != nil {
@@ -86,20 +95,22 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 	return relay(ctx, conn, req, in, out)
 }
 
-func (h *Hub) locate(ctx context.Context, req *request) (string, error) {
+// locate returns the node that leads a feed's stream, or else the other cluster that has the stream.
+func (h *Hub) locate(ctx context.Context, req *request) (node, home string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	node, err := h.o.Cluster.Locate(ctx, req.Account, req.Stream)
-	switch {
-	case err == nil:
-		return node, nil
-	case !errors.Is(err, api.ErrStreamNotFound):
-		return "", frame.Errorf(frame.CodeStorage, "the hub's stream %q has no leader: start the nodes that hold it; `hub status` names them", req.Stream)
+	for range 2 { // the stream may move to this cluster between the two questions
+		switch node, err = h.o.Cluster.Locate(ctx, req.Account, req.Stream); {
+		case err == nil:
+			return node, "", nil
+		case !errors.Is(err, api.ErrStreamNotFound):
+			return "", "", frame.Errorf(frame.CodeStorage, "the hub's stream %q has no leader: start the nodes that hold it; `hub status` names them", req.Stream)
+		}
+		if home, err = h.o.Cluster.Elsewhere(ctx, req.Account, req.Stream); err == nil && home != "" {
+			return "", home, nil
+		}
 	}
-	if home, err := h.o.Cluster.Elsewhere(ctx, req.Account, req.Stream); err == nil && home != "" {
-		return "", frame.Errorf(frame.CodeTarget, "stream %q lives in cluster %q, and an edge reads only streams of its own cluster: mirror it into this one", req.Stream, home)
-	}
-	return "", h.missing(req)
+	return "", "", h.missing(req)
 }
 
 // Reroute ends the feeds whose streams have a different leader now, or none. This is needed because
@@ -115,7 +126,8 @@ func (h *Hub) Reroute() {
 }
 
 func (h *Hub) checkLeader(r *route) {
-	if h.o.Cluster.Leader(r.req.Account, r.req.Stream) != r.node {
+	c := h.o.Cluster
+	if c.Leader(r.req.Account, r.req.Stream) != r.node || c.Home(r.req.Account, r.req.Stream) != r.home {
 		r.end(errMoved)
 	}
 }

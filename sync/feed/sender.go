@@ -17,6 +17,7 @@ import (
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/subject"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
@@ -45,6 +46,10 @@ type request struct {
 	Pack    bool   `json:"pack,omitempty"` // the edge accepts compressed frames
 	// MaxBatch keeps the batches small enough for the edge's monthly budget, in bytes; 0: no limit.
 	MaxBatch int `json:"max_batch,omitempty"`
+	// Far is set if the edge belongs to another cluster than the stream.
+	Far *farEdge `json:"far,omitempty"`
+
+	id *auth.Identity // only the edge's node has it; nil for the hub's own request
 }
 
 // progress says up to which sequence the edge has confirmed a feed's messages, and how many it
@@ -155,7 +160,7 @@ func (h *Hub) missing(req *request) error {
 		return frame.Errorf(frame.CodeStorage, "the hub's stream %q is offline: see `hub status`", req.Stream)
 	}
 	for _, bucket := range []string{"KV_" + req.Stream, "OBJ_" + req.Stream} {
-		if _, ok := h.o.Engine.StreamOf(req.Account, bucket); ok || h.o.Cluster != nil && h.o.Cluster.Leader(req.Account, bucket) != "" {
+		if _, ok := h.o.Engine.StreamOf(req.Account, bucket); ok || h.o.Cluster != nil && cmp.Or(h.o.Cluster.Leader(req.Account, bucket), h.o.Cluster.Home(req.Account, bucket)) != "" {
 			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
 		}
 	}

@@ -78,7 +78,7 @@ func (s *sender) wentBack(p *position, epochs history.List, st *storage.State) (
 
 // accepted reports whether an operator has let an import at p follow the stream.
 func (s *sender) accepted(p *position, epochs history.List, st *storage.State) bool {
-	return slices.ContainsFunc(s.hub.o.Accepted.Acceptances(s.req.Account, s.req.Stream, s.req.Edge), func(a Acceptance) bool {
+	return slices.ContainsFunc(s.hub.acceptances(s.req), func(a Acceptance) bool {
 		return a.covers(p, s.stream.Identity(), epochs, st)
 	})
 }

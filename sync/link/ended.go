@@ -22,6 +22,7 @@ func (c *edgeConn) lastState() fleet.Edge {
 	now := time.Now()
 	e := c.describe(now.Round(0))
 	c.reports.Describe(&e, c.receiver, now)
+	e.Wildcards = c.wildcards(&e)
 	bye := frame.ErrorOf(carrier.Explain(context.Cause(c.Context()), "", 0), frame.CodeNone)
 	e.Stopped = bye.Code == frame.CodeShutdown && bye.Text == goodbye("edge", false).Text
 	return e

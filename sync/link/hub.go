@@ -55,9 +55,9 @@ type HubOptions struct {
 	// CountOlder returns the sum of [Hub.CountOlder] over all nodes of the cluster. It is nil for a
 	// single hub.
 	CountOlder func(Seniority) int
-	// Obstacles returns what keeps this node from serving those streams of an account. Without streams
-	// it must not wait. It is nil for a single hub.
-	Obstacles func(ctx context.Context, account string, streams []string) Obstacles
+	// Obstacles returns what keeps this node from serving those streams to an edge. Without streams
+	// it must not wait, and id may be nil. It is nil for a single hub.
+	Obstacles func(ctx context.Context, id *auth.Identity, streams []string) Obstacles
 	// Copied is called when an edge has left because a copy of its store exports too. It may be nil.
 	Copied func(*auth.Identity)
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.

@@ -42,7 +42,7 @@ func (c *edgeConn) onInquiry(ctx context.Context, _ string, data []byte) ([]byte
 	}
 	var found Obstacles
 	if find := c.h.opts.Obstacles; find != nil {
-		found = find(ctx, c.id.Account, slices.DeleteFunc(streams[:min(len(streams), maxInquired)], func(s string) bool { return !c.mayUse(s) }))
+		found = find(ctx, c.id, slices.DeleteFunc(streams[:min(len(streams), maxInquired)], func(s string) bool { return !c.mayUse(s) }))
 	}
 	c.patrolled.found.Store(&found)
 	return json.Marshal(found)
@@ -118,7 +118,7 @@ func (h *Hub) patrol() {
 		case <-tick.C:
 		}
 		cutOff++
-		if h.opts.Obstacles == nil || h.opts.Obstacles(h.ctx, "", nil).Count == 0 {
+		if h.opts.Obstacles == nil || h.opts.Obstacles(h.ctx, nil, nil).Count == 0 {
 			cutOff = 0
 		}
 		for _, c := range h.conns() {

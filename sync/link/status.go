@@ -169,6 +169,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 			h.opts.Describe(c.id, e)
 		}
 		c.reports.Describe(e, c.receiver, now)
+		e.Wildcards = c.wildcards(e)
 	}
 	return list
 }

@@ -131,7 +131,7 @@ func TestCutOffNode(t *testing.T) {
 			c.start(t, c.newHub(t, func(o *HubOptions) {
 				o.Config = h.conf
 				o.Config.Listen = h.Addr().String()
-				o.Obstacles = func(context.Context, string, []string) (o Obstacles) {
+				o.Obstacles = func(context.Context, *auth.Identity, []string) (o Obstacles) {
 					if cut[i].Load() {
 						o = Obstacles{Count: 1, Text: "it is cut off"}
 					}
