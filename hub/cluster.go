@@ -68,6 +68,9 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 		return app.StoreError(c.JetStream.StoreDir, err)
 	}
 	serveRoom(n, m.node)
+	if m.node.Gateway != nil {
+		serveFleet(n, m.node.Gateway)
+	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
 		n.Engine.RequireOrigin(feedsSink(n, nil))

@@ -13,7 +13,7 @@ import (
 
 // The admin commands of a hub that accepts edges, with their request and response.
 const (
-	EdgesCommand  = "edges"     // nothing; [fleet.Report]
+	EdgesCommand  = "edges"     // nothing; [EdgeList]
 	PlanCommand   = "edge-plan" // an edge's name; [PlanView], or null
 	RevokeCommand = "revoke"    // an edge's name; [Revocation]
 	ForgetCommand = "forget"    // an edge's name; nothing
@@ -42,8 +42,10 @@ func (e edgeServer) Command(ctx context.Context, name string, request []byte) (a
 	case admin.WhyCommand:
 		return e.why(request)
 	case EdgesCommand:
-		r, _ := e.node.Overview()
-		return r, nil
+		list, _ := listEdges(ctx, e.node)
+		return list, nil
+	case OtherClustersCommand:
+		return decoding(e.otherClusters)(ctx, name, request)
 	case setCommand, setExpectCommand, setReduceCommand, set05Command, setDryRunCommand:
 		req := &SetRequest{Intent: Intent{DryRun: name == setDryRunCommand}}
 		if err := decodeRequest(request, req); err != nil {
@@ -104,8 +106,8 @@ func commandWithoutEdges(n *app.Node, name string, request []byte) (any, error) 
 		return whyWithoutEdges(n, request)
 	}
 	if name == EdgesCommand {
-		if r, ok := n.Overview(); ok { // other nodes accept edges
-			return r, nil
+		if list, ok := listEdges(context.Background(), n); ok { // other nodes accept edges
+			return list, nil
 		}
 	}
 	return nil, app.Exit(app.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/devices"
+	"petiole/hub/edges"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/broker"
@@ -107,18 +108,32 @@ func (e edgeServer) checkImportDeliveries(r *devices.Rights) error {
 		if slip := config.FilterSlip(im); im.Deliver && slip != nil {
 			return usage("the import of %s would deliver nothing: %s; %s", im.Stream, slip.What(), slip.Remedy())
 		}
-		cfg := streamConfig(e.node, cmp.Or(r.Account, accounts.Global), im.Stream)
-		if !im.Deliver || cfg == nil {
+		if !im.Deliver {
 			continue
 		}
-		if cfg.Storage == api.MemoryStorage {
+		stream, known := outlineOf(e.node, cmp.Or(r.Account, accounts.Global), im.Stream)
+		if !known {
+			continue
+		}
+		if stream.Memory {
 			return usage("the memory stream %s loses its messages at a restart, so it cannot be delivered; create it with file storage", im.Stream)
 		}
-		if err := im.CheckDelivery(cfg.Subjects, r.Live); err != nil {
+		if err := im.CheckDelivery(stream.Subjects, r.Live); err != nil {
 			return usage("%v", err)
 		}
 	}
 	return nil
+}
+
+// outlineOf returns the subjects and the storage of a stream in any cluster.
+func outlineOf(n *app.Node, account, stream string) (_ edges.Outline, known bool) {
+	if cfg := streamConfig(n, account, stream); cfg != nil {
+		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage}, true
+	}
+	if member := clusterNode(n); member != nil {
+		return member.Edges.FarOutline(account, stream)
+	}
+	return edges.Outline{}, false
 }
 
 // answerableSink opens a delivered export once live messages can reach its edge. A subscriber may answer the first message
@@ -140,6 +155,9 @@ func (s answerableSink) Open(ctx context.Context, id *auth.Identity, o *frame.Of
 		s.live.AwaitInterest(ctx, id)
 		if member := clusterNode(s.node); member != nil {
 			_ = member.Mesh.Settle(ctx) // a silent node must not stop the export
+			if homeOf(s.node, id.Account, o.To) != "" {
+				member.SettleGateways(ctx)
+			}
 		}
 	}
 	return s.Sink.Open(ctx, id, o)

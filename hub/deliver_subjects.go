@@ -28,7 +28,8 @@ func (c *subjectCheck) mismatch(missed string) error {
 	if time.Since(c.asked) > time.Second {
 		c.readPlans()
 	}
-	if c.reached || !c.planned && !c.differsInPrefix(missed) {
+	knowsAll := c.planned && c.node.Config().Gateway == nil // other clusters have plans of their own
+	if c.reached || !knowsAll && !c.differsInPrefix(missed) {
 		return nil
 	}
 	return fmt.Errorf("no export fits its `subjects` (%s), so messages such as those on %.100q wait: write the subjects as the hub stores them, with the edges' prefix, and reload",

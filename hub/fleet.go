@@ -12,6 +12,7 @@ import (
 func (e edgeServer) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)
+	edges.MarkStale(r.Edges, e.scope.Outlines)
 	r.Harms = change.Conditions(e.alarmingHarms(&r))
 	e.markPending(&r)
 	e.addRollout(&r)

@@ -15,7 +15,8 @@ import (
 	"petiole/internal/health"
 )
 
-// measure fills in the use of each stream. The targets' imports count as readers.
+// measure fills in the use of each stream. The targets' imports count as readers. A stream of another cluster
+// stays unknown, because that cluster may have further sinks and imports.
 func (e edgeServer) measure(streams map[change.Stream]change.Use, targets []devices.Target) {
 	if len(streams) == 0 {
 		return
@@ -23,10 +24,10 @@ func (e edgeServer) measure(streams map[change.Stream]change.Use, targets []devi
 	var list []fleet.Stream
 	for s := range streams {
 		list = append(list, fleet.Stream{Account: s.Account, Name: s.Name})
-		streams[s] = change.Use{Unknown: streamConfig(e.node, cmp.Or(s.Account, accounts.Global), s.Name) != nil}
+		streams[s] = change.Use{Unknown: streamConfig(e.node, cmp.Or(s.Account, accounts.Global), s.Name) != nil || homeOf(e.node, s.Account, s.Name) != ""}
 	}
 	for _, s := range e.scope.Measure(list) {
-		streams[change.Stream{Account: s.Account, Name: s.Name}] = change.Use{Msgs: s.Msgs}
+		streams[change.Stream{Account: s.Account, Name: s.Name}] = change.Use{Msgs: s.Msgs, Unknown: homeOf(e.node, s.Account, s.Name) != ""}
 	}
 	add := func(s change.Stream, reader string, sink bool) {
 		if use, wanted := streams[s]; wanted && use.Reader == "" {
@@ -97,7 +98,7 @@ func (e edgeServer) noteEndedSinks(before []config.Sink) {
 	had, has := e.sunk(before), e.sunk(e.node.Config().Sinks)
 	ended := map[change.Stream]change.Use{}
 	for s := range had {
-		if has[s] == "" {
+		if has[s] == "" && homeOf(e.node, s.Account, s.Name) == "" { // an idle sink has read nothing
 			ended[s] = change.Use{}
 		}
 	}

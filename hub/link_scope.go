@@ -78,6 +78,7 @@ type edgeScope interface {
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
 	Readers([]fleet.Stream) []edges.Reader
+	Outlines([]fleet.Stream) []edges.Outline
 	Forget(name string) (int, error)
 	Acknowledge(edges.AckRequest) (edges.AckResult, error)
 	Why(admin.WhyRequest) [][]admin.Path
@@ -105,4 +106,8 @@ func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {
 
 func (s singleScope) Readers(streams []fleet.Stream) []edges.Reader {
 	return edges.Readers(s.engine, streams)
+}
+
+func (s singleScope) Outlines(streams []fleet.Stream) []edges.Outline {
+	return edges.Outlines(s.engine, streams)
 }

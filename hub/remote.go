@@ -12,6 +12,8 @@ var remoteRoles = map[string]admin.Role{
 	PlanCommand:    admin.Viewer,
 	HistoryCommand: admin.Viewer,
 
+	OtherClustersCommand: admin.Viewer,
+
 	admin.StatusCommand: admin.Viewer,
 	admin.AckCommand:    admin.Admin,
 	AckCommand:          admin.Admin,

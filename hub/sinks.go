@@ -119,7 +119,7 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 		Config: func(account, name string) *api.StreamConfig { return streamConfig(n, account, name) },
 	}
 	if member := clusterNode(n); member != nil {
-		o.Cluster = member.Cluster
+		o.Cluster, o.Home = member.Cluster, func() string { return homeOf(n, c.Account, c.Stream) }
 	}
 	return sink.Start(o), nil
 }

@@ -55,6 +55,7 @@ func (e edgeServer) why(request []byte) ([]admin.Path, error) {
 	if err != nil {
 		return nil, err
 	}
+	nameFarStreams(e.node, x.Receivers)
 	var links []admin.Step
 	var arrivals []admin.Path
 	if q.Edge == "" || known[0].Account == q.Account {
@@ -180,7 +181,7 @@ func (e edgeServer) inThisCluster() string {
 func importSteps(known []fleet.Edge, x broker.Explanation, all bool) (steps []admin.Step) {
 	for _, r := range x.Receivers {
 		stream := r.Name
-		if r.Kind == broker.KindNode {
+		if r.Kind == broker.KindNode || r.Kind == broker.KindCluster {
 			stream = r.Leader
 		} else if r.Kind != broker.KindStream {
 			continue

@@ -40,24 +40,25 @@ func edgesCommand(f *cli.Flags) *cobra.Command {
 		Short: "Show the health of all edges, worst first",
 		Long: `Show every edge that has ever linked, worst first: whether it is connected, the size and
 age of each export's backlog, what each import lacks, and what to do about it. The command
-finds the running hub as "hub status" does, or on another machine with --hub.
+finds the running hub as "hub status" does, or on another machine with --hub. The edges
+of other clusters follow in tables of their own.
 
 "hub edges --import KV_PRICES" shows which edges have all of that stream.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
 			show := func() error {
-				var r fleet.Report
+				var r hub.EdgeList
 				if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &r); err != nil {
 					return err
 				}
 				if asJSON {
-					r.Edges = which.of(r.Edges)
+					which.selectEdges(&r)
 					return cli.WriteJSON(out, r)
 				}
 				if watch {
 					clearScreen(out)
 				}
-				return writeEdges(out, &r, which)
+				return writeClusters(out, &r, which)
 			}
 			if !watch {
 				return show()
@@ -72,6 +73,9 @@ finds the running hub as "hub status" does, or on another machine with --hub.
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
 	c.AddCommand(showCommand(f), ackCommand(f), acceptCommand(f), logsCommand(f), setCommand(f), upgradeCommand(f), revokeCommand(f), replaceCommand(f), collectCommand(f), forgetCommand(f), historyCommand(f))
+	for _, sub := range c.Commands() {
+		nameOtherClusters(f, sub, firstArgument)
+	}
 	return c
 }
 

@@ -33,11 +33,11 @@ Each loss is listed under its cause, and refused publishes beside the sum. NAME 
 be a device key, where several edges have one name.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var r fleet.Report
-			if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &r); err != nil {
+			var all hub.EdgeList
+			if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &all); err != nil {
 				return err
 			}
-			r.Edges = slices.DeleteFunc(r.Edges, func(e fleet.Edge) bool { return e.Name != args[0] && e.ID != args[0] })
+			r := reportOn(&all, args[0])
 			name := args[0]
 			if len(r.Edges) > 0 {
 				name = r.Edges[0].Name

@@ -47,7 +47,7 @@ func writeImports(out io.Writer, now time.Time, edges []fleet.Edge, stream strin
 		case e.Stranger || e.State == fleet.Revoked:
 		case im == nil || im.Removed:
 			without = append(without, e)
-		case im.Current:
+		case im.Current && im.Stale == "":
 			current = append(current, e)
 		default:
 			lacking = append(lacking, e)

@@ -43,7 +43,7 @@ type Cluster interface {
 	RequireArrivals() error
 }
 
-// Options configure a sink. Only Account and Cluster may be zero.
+// Options configure a sink. Only Account, Cluster and Home may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -55,13 +55,16 @@ type Options struct {
 
 	Engine  *jetstream.Engine
 	Cluster Cluster
+	// Home returns the other cluster that has the stream, or "".
+	Home func() string
 	// Config returns the configuration of a stream on any node, or nil.
 	Config func(account, stream string) *api.StreamConfig
 	Now    func() time.Time
 	Log    *slog.Logger
 }
 
-// Sink writes a stream while this node leads it, and otherwise watches the position.
+// Sink writes a stream while this node leads it, and otherwise watches the position. It idles while another
+// cluster has the stream.
 type Sink struct {
 	o        Options
 	account  string        // as the engine names it
@@ -134,6 +137,10 @@ func (s *Sink) Reloaded() {
 func (s *Sink) Status() fleet.Sink {
 	s.sample()
 	st := fleet.Sink{Name: escape.Line(s.o.Name), Account: s.o.Account, Stream: s.o.Stream, Destination: escape.Line(s.o.Label)}
+	if st.Home = escape.Line(s.home()); st.Home != "" {
+		st.Summary = fmt.Sprintf("idle, because the stream lives in cluster %s, and only the sinks there write it", st.Home)
+		return st
+	}
 	s.progress.describe(&st, s.every)
 	return st
 }
@@ -148,6 +155,13 @@ func (s *Sink) stopped() bool {
 	default:
 		return false
 	}
+}
+
+func (s *Sink) home() string {
+	if s.o.Home == nil {
+		return ""
+	}
+	return s.o.Home()
 }
 
 // led returns the stream if this node leads it, or nil.
@@ -203,6 +217,9 @@ func (s *Sink) run(ctx context.Context) {
 				s.report(err)
 			}
 			pause = s.backoff.Next(minRetry, maxRetry)
+		} else if s.home() != "" { // this cluster may not even reach the destination
+			s.unwritten, pause = nil, pollInterval
+			s.report(nil)
 		} else {
 			s.unwritten = nil
 			err := s.watch(ctx)
@@ -262,9 +279,9 @@ func (s *Sink) watch(ctx context.Context) error {
 	leader, exists := s.leader()
 	const remedy = "see its status, give all nodes the same `sinks`, and let them share any directory"
 	switch {
+	case !exists && s.home() != "": // it has just moved
 	case !exists:
-		return fmt.Errorf("there is no stream %s here: create it, let an edge export to it, or correct `stream` and `account`; "+
-			"if another cluster has it, move the sink there", accounts.Label(s.o.Account, s.o.Stream))
+		return fmt.Errorf("there is no stream %s here: create it, let an edge export to it, or correct `stream` and `account`", accounts.Label(s.o.Account, s.o.Stream))
 	case leader == "":
 		return fmt.Errorf("stream %s is out of service or has no leader: the status says why", s.o.Stream)
 	case !pos.exists():

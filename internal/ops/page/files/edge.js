@@ -57,11 +57,11 @@ function exported(e, edge) {
 }
 
 function imported(i, online) {
-  const state = i.removed ? 'removed' : i.held ? 'held' : i.error ? 'failing' : i.lacks_msgs ? `lacks ${plural(i.lacks_msgs, 'message')}` : i.paused ? 'paused' : i.current ? 'current' : i.building ? 'building' : online ? 'catching up' : 'no line';
+  const state = i.removed ? 'removed' : i.held ? 'held' : i.error ? 'failing' : i.lacks_msgs ? `lacks ${plural(i.lacks_msgs, 'message')}` : i.paused ? 'paused' : i.current ? (i.stale ? 'stale' : 'current') : i.building ? 'building' : online ? 'catching up' : 'no line';
   return html('li', pair(i.filter ? `${i.stream}:${i.filter}` : i.stream, state),
     !i.current && i.oldest ? html('div.soft', `Last current: ${when(Date.parse(i.oldest))}`) : '',
     i.pending_msgs ? html('div.soft', `${number(i.pending_msgs)} pending for its consumers${online || fleet.here ? '' : ' when last heard'}`) : '',
-    paused(i), i.error ? html('div.act', ...prose(i.error)) : '');
+    paused(i), i.error || i.stale ? html('div.act', ...prose(i.error || i.stale)) : '');
 }
 
 function live(l, edge) {

@@ -1,0 +1,2 @@
+// Package regions tests that the edges of two clusters use each other's streams, as docs/regions.md says.
+package regions
