@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"petiole/hub/devices"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
@@ -45,20 +46,27 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 			warn(flag, config.FilterSlip(i))
 		}
 	}
-	for _, x := range r.exports {
+	options := r.options()
+	completed := options.Complete(devices.Rights{Plan: plan.Plan{Exports: r.exports}})
+	for i, x := range r.exports {
+		if len(completed.Exports[i].Subjects) < len(x.Subjects) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --export: %s\n", cmd.Root().Name(), plan.OmittedParent(x.Parent()))
+		}
+		stream("--export", x.To)
+	}
+	for _, x := range withoutTopics(r.order, "export", r.exports) {
 		subjects("--export", x.Subjects)
 		if list := strings.Join(x.Subjects, ","); len(x.Subjects) > 1 && !strings.ContainsAny(list, ".*>") {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --export: %q is a list of subjects, not of streams; to export streams, repeat the flag for each\n", cmd.Root().Name(), list)
 		}
 		warn("--export", input.CheckSubject(x.Stream)) // "plant/#" has no dot, so it counts as a stream
-		stream("--export", x.To)
 	}
 	for _, name := range r.streams {
 		stream("--streams", name)
 	}
-	subjects("--up", r.up)
-	subjects("--down", r.down)
-	subjects("--broadcast", r.broadcast)
+	subjects("--up", withoutTopics(r.order, "up", r.up))
+	subjects("--down", withoutTopics(r.order, "down", r.down))
+	subjects("--broadcast", withoutTopics(r.order, "broadcast", r.broadcast))
 	subjects("--publish", r.publish)
 	for _, typed := range r.publish {
 		warn("--publish", input.CheckHubRight(typed))
@@ -69,6 +77,20 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	for _, prefix := range r.order.values("prefix") {
 		warn("--prefix", input.CheckPrefix(prefix))
 	}
+}
+
+// withoutTopics returns those entries of a flag that do not come from "topic FILTER", which has no slips.
+func withoutTopics[E any](order flagOrder, flag string, entries []E) (typed []E) {
+	for _, f := range order {
+		if f.name != flag {
+			continue
+		}
+		if _, isTopic := input.CutTopic(f.text); !isTopic {
+			typed = append(typed, entries[:f.entries]...)
+		}
+		entries = entries[f.entries:]
+	}
+	return typed
 }
 
 // flagRemedy is [input.Slip.Remedy] for a flag, which has no syntax for every list.

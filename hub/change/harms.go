@@ -24,6 +24,9 @@ func (j *judge) harm(code health.Code, u *devices.Updated, x plan.Export) device
 // ended finds the subjects and streams that lose their export.
 func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
 	for _, x := range u.Before.Exports {
+		if u.RuleFor(x.To) != "" && x.Parent() != "" { // the command has said that the new rule omits it
+			x.Subjects = []string{x.Parent() + ".>"}
+		}
 		if left, ok := uncovered(x, u.Exports); ok && !lacksSource(j.Reports[u.Key], x) {
 			harms = append(harms, j.harm(health.ExportEnded, u, left))
 		}

@@ -249,6 +249,9 @@ func (e *Edit) addExports(r, given *Rights) {
 		options := e.of(e.PerExport, k)
 		options.setExportOptions(&x, x)
 		override(&x.Reduce, options.Reduce)
+		if named.Parent() != "" && x.OmitParent() != "" {
+			named.Subjects = x.Subjects // another export may keep the parent
+		}
 		r.Exports = dropSubjects(replace(r.Exports, x, same), func(other *plan.Export, s string) bool {
 			if e.Inside {
 				return !same(*other) && slices.Contains(named.Subjects, s)

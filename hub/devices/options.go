@@ -37,6 +37,7 @@ func (e *Edit) Complete(entries Rights) Rights {
 	e.inheritOptions(&r, &Rights{})
 	for i := range r.Exports {
 		override(&r.Exports[i].Reduce, e.of(e.PerExport, i).Reduce)
+		r.Exports[i].OmitParent()
 	}
 	if e.Inside {
 		nest(r.Exports)

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/input"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/ops/admin"
 )
@@ -31,7 +32,8 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 	c := &cobra.Command{
 		Use:   use,
 		Short: "Show where a message on a subject goes, and what stops it",
-		Long:  "Show where a message goes, and which entry, import, domain, right or link state stops it. No message is sent.\n\n" + long,
+		Long: "Show where a message goes, and which entry, import, domain, right or link state stops it. No message is sent.\n\n" + long +
+			"\nFor an MQTT topic, write 'topic Hall 1/door'.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args) > most {
 				return app.Exit(app.ExitUsage, fmt.Errorf("name one subject: %s %s", cmd.Root().Name(), use))
@@ -42,11 +44,17 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 			if q.Subject = args[0]; len(args) > 1 {
 				q.Edge = args[1]
 			}
+			name, isTopic := input.CutTopic(q.Subject)
+			if isTopic && !topic.ValidName([]byte(name)) {
+				return app.Exit(app.ExitUsage, fmt.Errorf("%q is not the topic of a message: name one without + and #, such as 'topic plant/door'", name))
+			} else if isTopic {
+				q.Subject = string(topic.AppendSubject(nil, name))
+			}
 			var paths []admin.Path
 			if err := f.Do(cmd, admin.WhyCommand, q, &paths); err != nil {
 				return err
 			}
-			if strings.Contains(q.Subject, "/") && topic.ValidName([]byte(q.Subject)) {
+			if !isTopic && strings.Contains(q.Subject, "/") && topic.ValidName([]byte(q.Subject)) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s: %q is read as a NATS subject; for the MQTT topic, ask about %q\n", f.kind(), q.Subject, topic.AppendSubject(nil, q.Subject))
 			}
 			if asJSON {

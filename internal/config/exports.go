@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -72,6 +73,7 @@ func (l *exportList) add(d *decoder, item value) {
 	} else if !d.block(item, exportKeys(&e)) {
 		return
 	}
+	d.omitParents(item, &e)
 	d.checkPlaceholders(item, &e)
 	d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To)), "")
 	own := e.To != ""
@@ -89,6 +91,19 @@ func (l *exportList) add(d *decoder, item value) {
 	if d.passes(item, e.CheckRule(l.list)) {
 		l.list, l.named = append(l.list, e), append(l.named, own)
 	}
+}
+
+// omitParents removes the "a" of "topic a/#" where it would make the export invalid: beside a rule's
+// pattern, and as an exception that is no part of the subjects.
+func (d *decoder) omitParents(item value, e *Export) {
+	x := e.planned()
+	if parent := x.OmitParent(); parent != "" {
+		e.Subjects = x.Subjects
+		d.warn(item, plan.OmittedParent(parent), fmt.Sprintf("write %q to say so, and export the parent by itself if devices use it", x.Subjects[0]))
+	}
+	e.Except = slices.DeleteFunc(slices.Clone(e.Except), func(s string) bool {
+		return slices.Contains(x.Except, s+".>") && !subject.AnyOverlap(e.Subjects, []string{s})
+	})
 }
 
 // passes reports whether err is nil. Otherwise it records the error, which has the form "cause; remedy".

@@ -50,6 +50,18 @@ func streamListKey(to *[]string, valid func(string) bool) func(*decoder, value, 
 	}
 }
 
+// topic adds the subjects of a value to a list, if it has the form "topic FILTER". It reports whether it has.
+func (d *decoder) topic(v value, to *[]string) bool {
+	text, _ := v.raw.(string)
+	filter, ok := input.CutTopic(text)
+	if ok {
+		subjects, err := input.TopicSubjects(filter)
+		d.passes(v, err)
+		*to = append(*to, subjects...)
+	}
+	return ok
+}
+
 // split returns the subjects in a value of an export or a live entry.
 func (d *decoder) split(v value, text string) []string {
 	subjects := []string{text}
@@ -66,6 +78,9 @@ func (d *decoder) split(v value, text string) []string {
 func exportSubjectsKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
+			if d.topic(item, to) {
+				return
+			}
 			text, ok := d.text(item)
 			subjects := d.split(item, text)
 			if !ok || !allValid(subjects) {
@@ -82,7 +97,9 @@ func exportSubjectsKey(to *[]string) func(*decoder, value, string) {
 func liveSubjectsKey(to *string, list *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		nonEmpty(to)(d, v, accepts)
-		*list = d.split(v, *to)
+		if !d.topic(v, list) {
+			*list = d.split(v, *to)
+		}
 	}
 }
 
@@ -95,6 +112,9 @@ func allValid(subjects []string) bool {
 func denyKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
+			if d.topic(item, to) {
+				return
+			}
 			text, ok := d.text(item)
 			subjects := input.Subjects(text)
 			if !ok || !allValid(subjects) {

@@ -3,6 +3,7 @@ package input
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"petiole/internal/mqtt/topic"
 )
@@ -22,4 +23,27 @@ func TopicSubjects(filter string) ([]string, error) {
 	default:
 		return []string{f.Subject}, nil
 	}
+}
+
+// CutTopic returns the filter in "topic FILTER", and whether text has that form. Commas and blanks
+// belong to the filter.
+func CutTopic(text string) (filter string, ok bool) { return strings.CutPrefix(text, TopicMark) }
+
+// SubjectsFlag is a [ListFlag] that also takes "topic FILTER", and collects its subjects.
+type SubjectsFlag []string
+
+func (*SubjectsFlag) String() string { return "" }
+
+// Type names the kind of value in a help text.
+func (*SubjectsFlag) Type() string { return "strings" }
+
+// Set adds the subjects of one occurrence of the flag.
+func (l *SubjectsFlag) Set(text string) error {
+	filter, ok := CutTopic(text)
+	if !ok {
+		return (*ListFlag)(l).Set(text)
+	}
+	subjects, err := TopicSubjects(filter)
+	*l = append(*l, subjects...)
+	return err
 }

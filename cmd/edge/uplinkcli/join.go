@@ -92,7 +92,7 @@ last two later. Where UDP is blocked, the command uses TCP.`,
 		},
 	}
 	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
-	c.Flags().Var((*input.ListFlag)(&choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>'")
+	c.Flags().Var((*input.SubjectsFlag)(&choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>' or 'topic hr/#'")
 	c.Flags().BoolVar(&ifNew, "if-new", false, "if this edge has a hub already, only check that the other flags are in force; for scripts that run at each start")
 	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
 	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")

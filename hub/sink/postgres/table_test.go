@@ -48,6 +48,7 @@ func TestServer(t *testing.T) {
 		{"manual", testManual},
 		{"logins", testLogins},
 		{"tls", testTLS},
+		{"topics", testTopicOf},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(fixture{t, server}) })
 	}
