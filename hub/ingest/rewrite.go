@@ -13,7 +13,7 @@ import (
 // or -1.
 func (x *export) firstRewritten(msgs []command.IngestMsg) int {
 	for i := range msgs {
-		if m := &msgs[i]; m.Header != nil && hasReserved(*m) || x.objects.changes(m.Subject) || x.rejects(m) {
+		if m := &msgs[i]; m.Header != nil && reserved.In(m.Header) || x.objects.changes(m.Subject) || x.rejects(m) {
 			return i
 		}
 	}
@@ -28,9 +28,7 @@ func (x *export) rejects(m *command.IngestMsg) bool {
 // rewrite removes a message's reserved headers. If the message describes an object of an object
 // store, it also gives the object the name that it has at the hub.
 func (x *export) rewrite(m *command.IngestMsg) {
-	if hasReserved(*m) {
-		m.Header = withoutReserved(m.Header)
-	}
+	m.Header = reserved.Strip(m.Header)
 	if x.objects.changes(m.Subject) {
 		m.Subject, m.Data = x.objects.apply(m.Subject, m.Data)
 	}

@@ -2,7 +2,6 @@ package mqtt
 
 import (
 	"bytes"
-	"net/url"
 	"strconv"
 
 	"petiole/internal/broker"
@@ -77,20 +76,20 @@ func appendNumber(b []byte, key string, n uint32) []byte {
 }
 
 func appendText(b []byte, key string, value []byte) []byte {
-	return append(appendEscaped(append(append(b, key...), ": "...), value, '%'), "\r\n"...)
+	return append(wire.AppendEscaped(append(append(b, key...), ": "...), value, '%'), "\r\n"...)
 }
 
 func appendUser(b, name, value []byte) []byte {
 	if plainHeader(name, value) {
 		return append(append(append(append(b, name...), ": "...), value...), "\r\n"...)
 	}
-	b = append(appendEscaped(append(b, headerProp+": "...), name, '='), '=')
-	return append(appendEscaped(b, value, '%'), "\r\n"...)
+	b = append(wire.AppendEscaped(append(b, headerProp+": "...), name, '='), '=')
+	return append(wire.AppendEscaped(b, value, '%'), "\r\n"...)
 }
 
 // plainHeader reports whether a user property survives as a header, and means nothing to a server or a client library.
 func plainHeader(name, value []byte) bool {
-	if len(name) == 0 || hasPrefixFold(name, headerPrefix) || hasPrefixFold(name, "Nats-") || hasPrefixFold(name, "Petiole-") {
+	if len(name) == 0 || wire.HasPrefixFold(name, headerPrefix) || wire.HasPrefixFold(name, "Nats-") || wire.HasPrefixFold(name, "Petiole-") {
 		return false
 	}
 	if string(name) == "Status" || string(name) == "KV-Operation" { // libraries would see a control message, or a deleted key
@@ -107,34 +106,6 @@ func plainHeader(name, value []byte) bool {
 		}
 	}
 	return len(bytes.TrimSpace(value)) == len(value)
-}
-
-func hasPrefixFold(s []byte, prefix string) bool {
-	return len(s) >= len(prefix) && bytes.EqualFold(s[:len(prefix)], []byte(prefix))
-}
-
-// appendEscaped percent-encodes "%", the byte also, everything but printable ASCII, and a space at
-// either end, which readers of headers would trim.
-func appendEscaped(b, s []byte, also byte) []byte {
-	const hex = "0123456789ABCDEF"
-	for i, c := range s {
-		if c < ' ' || c > '~' || c == '%' || c == also || c == ' ' && (i == 0 || i == len(s)-1) {
-			b = append(b, '%', hex[c>>4], hex[c&15])
-		} else {
-			b = append(b, c)
-		}
-	}
-	return b
-}
-
-// unescape reverses appendEscaped. It returns text that is not percent-encoded unchanged.
-func unescape(s []byte) []byte {
-	if bytes.IndexByte(s, '%') >= 0 {
-		if text, err := url.PathUnescape(string(s)); err == nil {
-			return []byte(text)
-		}
-	}
-	return s
 }
 
 // headerQoS returns the QoS of the message with this header block.
@@ -179,24 +150,24 @@ func (m *message) readHeader(header []byte) (response []byte) {
 				m.props = m.props.AppendInt(packet.PayloadFormat, uint32(n))
 			}
 		case headerContentType:
-			if value = unescape(value); validString(value) && first(packet.ContentType) {
+			if value = wire.Unescape(value); validString(value) && first(packet.ContentType) {
 				m.props = m.props.AppendBytes(packet.ContentType, value)
 			}
 		case headerCorrelation:
-			if value = unescape(value); len(value) <= packet.MaxString && first(packet.CorrelationData) {
+			if value = wire.Unescape(value); len(value) <= packet.MaxString && first(packet.CorrelationData) {
 				m.props = m.props.AppendBytes(packet.CorrelationData, value)
 			}
 		case headerResponse:
-			if value = unescape(value); topic.ValidName(value) && first(packet.ResponseTopic) {
+			if value = wire.Unescape(value); topic.ValidName(value) && first(packet.ResponseTopic) {
 				response = value
 			}
 		case broker.HeaderUntrusted:
 			first(untrusted)
 		case headerProp:
 			name, value, _ := bytes.Cut(value, []byte("="))
-			m.addUser(unescape(name), unescape(value))
+			m.addUser(wire.Unescape(name), wire.Unescape(value))
 		default:
-			if !hasPrefixFold(key, headerPrefix) {
+			if !wire.HasPrefixFold(key, headerPrefix) {
 				m.addUser(key, value)
 			}
 		}

@@ -58,7 +58,7 @@ func TestPropertiesSurviveAsHeaders(t *testing.T) {
 		}
 		header := appendHeader(nil, &packet.Packet{Properties: props}, "")
 		for key := range wire.Headers(header) {
-			if hasPrefixFold(key, "Nats-") {
+			if wire.HasPrefixFold(key, "Nats-") {
 				t.Fatalf("a property became the header %s", key)
 			}
 		}

@@ -51,7 +51,7 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 		return nil, breach(packet.NotAuthorized, "the client may not publish its will to %q: %v", m.Subject, verdict)
 	}
 	delay, _ := w.Properties.Int(packet.WillDelay)
-	source := appendEscaped(append(appendEscaped(nil, []byte(c.id), ' '), ' '), []byte(written), ' ')
+	source := wire.AppendEscaped(append(wire.AppendEscaped(nil, []byte(c.id), ' '), ' '), []byte(written), ' ')
 	header := append(appendText(nil, willUser, []byte(owner(c.client.Info()))), wire.WithHeader(nil, m.Header, willSource, string(source))...)
 	c.willWritten = written
 	return &mqttsession.Will{
@@ -72,7 +72,7 @@ func cutAuthor(header []byte) (a willAuthor, block []byte) {
 		block = wire.WithoutHeader(nil, block, willSource)
 	}
 	id, written, _ := bytes.Cut(source, []byte(" "))
-	return willAuthor{string(unescape(user)), string(unescape(id)), string(unescape(written))}, block
+	return willAuthor{string(wire.Unescape(user)), string(wire.Unescape(id)), string(wire.Unescape(written))}, block
 }
 
 // permitsWill reports whether p, which may be nil, permits a will that a mapping leads from written to subject.

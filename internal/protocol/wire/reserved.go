@@ -1,0 +1,44 @@
+package wire
+
+import "bytes"
+
+// Reserved reports whether a header line, without outer blanks, is one that only a server may write.
+// Some clients ignore blanks around keys, or end lines at a bare CR, so its methods do too.
+type Reserved func(line []byte) bool
+
+// HasPrefixFold reports whether line begins with prefix, in any case.
+func HasPrefixFold(line []byte, prefix string) bool {
+	return len(line) >= len(prefix) && bytes.EqualFold(line[:len(prefix)], []byte(prefix))
+}
+
+// In reports whether a header block has a reserved line.
+func (r Reserved) In(header []byte) bool {
+	for line := range bytes.Lines(header) {
+		for part := range bytes.SplitSeq(line, []byte("\r")) {
+			if r(bytes.TrimSpace(part)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Strip returns a header block without the reserved lines, or nil if nothing else remains. It returns
+// header itself if that has none, and never modifies it.
+func (r Reserved) Strip(header []byte) (kept []byte) {
+	if !r.In(header) {
+		return header
+	}
+	const version = headerLine + "\r\n"
+	for line := range bytes.Lines(header) {
+		if !r.In(line) {
+			kept = append(kept, line...)
+		} else if kept == nil { // the first line itself is reserved
+			kept = []byte(version)
+		}
+	}
+	if string(kept) == version+"\r\n" {
+		return nil
+	}
+	return kept
+}
