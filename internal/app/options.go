@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/broker/sender"
 	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
@@ -35,6 +36,8 @@ func brokerOptions(c *config.Config) broker.Options {
 		NoHeaders:      c.NoHeaders,
 		NoStall:        c.NoStall,
 		ProxyProtocol:  c.ProxyProtocol,
+		SenderHeaders:  c.SenderHeaders,
+		PublishLimits:  sender.Limits(c.PublishLimits),
 		PingInterval:   c.PingInterval,
 		MaxPingsOut:    c.PingMax,
 		WriteDeadline:  c.WriteDeadline,

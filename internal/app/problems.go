@@ -13,7 +13,8 @@ import (
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it. tlsFiles is the result of [renewalProblems].
 func (n *Node) problems(expiries []admin.Expiry, tlsFiles health.List) health.List {
-	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions())
+	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.senderProblems(),
+		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions())
 }
 
 func (n *Node) linkProblems() (list health.List) {

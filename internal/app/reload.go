@@ -195,6 +195,8 @@ var settings = []setting{
 	{"max_sub_tokens", applied, func(c *config.Config) any { return c.MaxSubTokens }},
 	{"no_header_support", applied, func(c *config.Config) any { return c.NoHeaders }},
 	{"no_fast_producer_stall", applied, func(c *config.Config) any { return c.NoStall }},
+	{"sender_headers", applied, func(c *config.Config) any { return c.SenderHeaders }},
+	{"publish_limits", applied, func(c *config.Config) any { return c.PublishLimits }},
 	{"proxy_protocol", applied, func(c *config.Config) any { return c.ProxyProtocol }},
 	{"max_pending", applied, func(c *config.Config) any { return c.MaxPending }},
 	{"ping_interval", applied, func(c *config.Config) any { return c.PingInterval }},

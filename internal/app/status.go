@@ -50,6 +50,7 @@ func (n *Node) describe(link *Link, mqtt *admin.MQTT) admin.Status {
 		ConfigFile: FullPath(n.Config().Path),
 		Refused:    n.refused.Load(),
 		Broker:     admin.FromBroker(n.Broker.Stats()),
+		Senders:    n.largestSenders(),
 		MQTT:       mqtt,
 		Expiries:   n.expiries(),
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/broker/sender"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/protocol/network"
 	"petiole/internal/subject/transform"
@@ -80,6 +81,11 @@ type Options struct {
 	// ProxyProtocol accepts a PROXY header, version 1 or 2, at the start of a connection, and takes
 	// the client's address from it. Any host that can reach the server can then claim any address.
 	ProxyProtocol bool
+	// SenderHeaders names the sender in each client's message, and removes such headers from all that
+	// clients and leaves publish.
+	SenderHeaders bool
+	// PublishLimits slow down the clients that publish too much, except in the system account.
+	PublishLimits sender.Limits
 
 	PingInterval  time.Duration // time between PINGs to a client; default 2 min
 	MaxPingsOut   int           // unanswered PINGs before the connection is stale; default 2
@@ -243,5 +249,6 @@ type ClientInfo struct {
 	leaf  bool          // the client is a leaf of this server
 	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool
+	anonymous bool       // see auth.isAnonymous
 	responder *requester // describes a responding client on another server, as that server reported it; for latency reports
 }

@@ -87,6 +87,9 @@ type client struct {
 	// tracesExternal is set if the account traces messages that have a sampled traceparent header.
 	tracesExternal bool
 	lim            wire.Limits
+	sending        sending
+
+	readAt time.Duration // when the current input was read, by the clock of Server.senders
 
 	closing  atomic.Bool // the connection is closing, and further input is discarded
 	parsing  atomic.Bool // the read loop is processing input, not reading
@@ -174,7 +177,7 @@ func (c *client) readLoop() error {
 			n = 0
 		}
 		if n > 0 {
-			c.activity.Store(time.Now().UnixNano())
+			c.noteActivity()
 			c.spoke.Store(true)
 			c.parsing.Store(true)
 			in.w += n
@@ -255,6 +258,13 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 		}
 		switch ev.Op {
 		case wire.OpPub:
+			if c.sending.limited && !c.spend(ev) {
+				c.countIn(msgs, size)
+				msgs, size = 0, 0
+				if c.endBatch(); !c.pause(costOf(ev)) {
+					break
+				}
+			}
 			msgs++
 			size += uint64(len(ev.Header) + len(ev.Data))
 			c.onPub(ev)
@@ -302,6 +312,7 @@ func (c *client) countIn(msgs, size uint64) {
 		c.inBytes.Add(size)
 		c.acc.inMsgs.Add(msgs)
 		c.acc.inBytes.Add(size)
+		c.usage().Add(c.readAt, msgs, size)
 	}
 }
 
@@ -315,6 +326,7 @@ func (c *client) applySettings(set *settings) {
 		payload = minLimit(payload, adm.MaxPayload)
 	}
 	c.lim = wire.Limits{ControlLine: set.MaxControlLine, Payload: max(payload, 0)}
+	c.sending.follow(set, c.info.Load())
 }
 
 // maxSubs returns the client's subscription limit. 0 is unlimited, and a negative value allows
@@ -348,6 +360,7 @@ func (c *client) endBatch() {
 // that it had published to, an ever longer chain of closed clients would escape garbage collection.
 func (c *client) forget() {
 	c.pub.forget()
+	c.sending.end()
 	c.out.mu.Lock()
 	c.out.by = nil
 	c.out.mu.Unlock()

@@ -35,6 +35,7 @@ type connectArg struct {
 	NewAccount bool   `json:"new_account"`
 
 	mqttClient, mqttVersion string // from the CONNECT of an MQTT client
+	mqttAssigned            bool   // see Credentials.Assigned
 }
 
 // connectChecked lists fields of CONNECT that this server ignores, but that must have the right
@@ -190,6 +191,7 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 		c.pub.cache.Forget()
 	}
 	info.Account, info.Admission = user.account(), adm
+	info.anonymous = c.listener(set).auth.isAnonymous(id, user)
 	info.Name, info.Lang, info.Version = arg.Name, arg.Lang, arg.Version
 	info.MQTTClient, info.MQTTVersion = arg.mqttClient, arg.mqttVersion
 	info.Headers = arg.Headers && !set.NoHeaders

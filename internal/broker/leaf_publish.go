@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/broker/sender"
 	"petiole/internal/subject"
 )
 
@@ -116,6 +117,9 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 	}
 	if len(m.Reply) > 0 && !l.o.Kind.mayUseReply(perms, m.Reply) {
 		return DeniedReply
+	}
+	if set.SenderHeaders {
+		msg.hdr = sender.Strip(msg.hdr)
 	}
 	if wantsTrace(msg.hdr) { // message tracing does not continue across a link, so disable the header
 		msg.hdr = WithoutTrace(msg.hdr)

@@ -74,6 +74,8 @@ type Admission struct {
 	// [GlobalAccount] with all permissions.
 	User    *User
 	Expires time.Time // when the connection is closed; zero means never
+	// Nameless is set if the name of User is only a placeholder for a token.
+	Nameless bool
 
 	// These limits apply in addition to those of the server and the account; see [AccountOptions].
 	MaxSubs, MaxPayload int

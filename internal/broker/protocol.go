@@ -97,14 +97,17 @@ func (c *client) speakMQTT() {
 
 // parse is client.parse for the connection's protocol.
 func (k *Conn) parse(buf []byte) (used, need int) {
-	c := k.c
-	c.refresh()
+	k.c.refresh()
 	k.batch(true)
 	used, need = k.proto.Parse(buf)
 	k.batch(false)
-	c.countIn(k.inMsgs, k.inBytes)
-	k.inMsgs, k.inBytes = 0, 0
+	k.countIn()
 	return used, need
+}
+
+func (k *Conn) countIn() {
+	k.c.countIn(k.inMsgs, k.inBytes)
+	k.inMsgs, k.inBytes = 0, 0
 }
 
 // batch begins or ends a period in which [Conn.Send] leaves flushing to the read loop.
@@ -131,6 +134,7 @@ func (k *Conn) Wait(fn func()) {
 type Credentials struct {
 	User, Password string
 	ClientID       string
+	Assigned       bool   // the server has chosen ClientID
 	Version        string // "3.1", "3.1.1" or "5"
 }
 
@@ -142,6 +146,7 @@ func (k *Conn) Login(cred Credentials, rest []byte) bool {
 		return false
 	}
 	arg := &connectArg{User: cred.User, Pass: cred.Password, Token: cred.Password, Headers: true, mqttClient: cred.ClientID, mqttVersion: cred.Version}
+	arg.mqttAssigned = cred.Assigned
 	if strings.HasPrefix(cred.Password, "eyJ") { // every JWT begins with these characters
 		arg.JWT = cred.Password
 	}

@@ -10,6 +10,11 @@ func (c *client) onPub(ev *wire.Event) {
 		return
 	}
 	v := c.checkPublish(ev)
+	if c.sending.stamps && len(ev.Header)+len(ev.Data) > c.lim.Payload {
+		c.log.Warn("a message exceeds max_payload with its sender's headers; raise max_payload", "addr", c.addr())
+		c.fail(wire.ErrMaxPayload)
+		return
+	}
 	if c.pedantic && v.entry != nil && v.entry.Note&noteLiteral == 0 && v.trace == nil {
 		c.sendErrSoon(wire.ErrPublishSubject.Error()) // only a warning: the message is still published
 	}

@@ -54,7 +54,8 @@ func publishViolation(subj string) string {
 	return "Permissions Violation for Publish to " + strconv.Quote(subj)
 }
 
-// checkPublish decides what happens to the client's message m. A mapping replaces m.Subject.
+// checkPublish decides what happens to the client's message m. A mapping replaces m.Subject,
+// and [Options.SenderHeaders] replaces m.Header.
 func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	if m.HasHdr && c.wantsTrace(m.Header) {
 		v.trace, v.outcome = c.newTrace(m, len(m.Header)+len(m.Data))
@@ -93,6 +94,9 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 		v.outcome = deniedReply
 	default:
 		v.outcome, v.request = accepted, permitted || c.srv.serverReply(m.Subject)
+		if c.sending.stamps {
+			m.Header = c.stamped(m)
+		}
 	}
 	return v
 }

@@ -60,7 +60,7 @@ func (s *Server) Reload(opts Options) error {
 	// accepted under the new settings.
 	s.reload.Lock()
 	s.mu.Lock()
-	s.set.Store(set)
+	defer s.set.Swap(set).retire() // wakes the paused clients, once they have their new permissions
 	s.applyAccounts(set)
 	clients := s.admitted()
 	s.mu.Unlock()

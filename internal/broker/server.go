@@ -25,6 +25,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/pending"
 	"petiole/internal/access/secret"
+	"petiole/internal/broker/sender"
 	"petiole/internal/protocol/websocket"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/retry"
@@ -92,6 +93,7 @@ type Server struct {
 	remoteConns atomic.Pointer[RemoteConns]
 
 	consumerGate consumerGate
+	senders      *sender.Table
 
 	leafSlots  leafSlots
 	uplinks    atomic.Int32 // number of open leaves of the kind Uplink
@@ -127,7 +129,7 @@ func New(opts Options) (*Server, error) {
 		id: id, key: kp, name: set.ServerName, interest: opts.Interest, beforeAccept: opts.BeforeAccept, log: set.Log, start: time.Now(),
 		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), cyclic: make(map[*Account]bool),
 		stallFrom: min(stallFrom, set.MaxPending/4), stallMax: stallMax, stuckAfter: stuckAfter,
-		upgrading: make(map[*client]func()), upgrades: newUpgrades(set.MaxConn),
+		upgrading: make(map[*client]func()), upgrades: newUpgrades(set.MaxConn), senders: sender.NewTable(),
 		handshakes: map[string]*rate{ConnStandard: {}, ConnWebSocket: {}, ConnMQTT: {}},
 	}
 	s.set.Store(set)

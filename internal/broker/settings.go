@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"net"
@@ -20,6 +21,9 @@ type settings struct {
 
 	advertHost string // the host and port from Options.Advertise
 	advertPort int
+
+	inForce context.Context // ends when a reload has replaced the settings
+	retire  context.CancelFunc
 }
 
 func newSettings(opts Options) (*settings, error) {
@@ -78,5 +82,6 @@ func newSettings(opts Options) (*settings, error) {
 	if set.accounts, err = newAccounts(o); err != nil {
 		return nil, err
 	}
+	set.inForce, set.retire = context.WithCancel(context.Background())
 	return set, nil
 }

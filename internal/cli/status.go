@@ -95,6 +95,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("http", "off: %s", st.HTTPError)
 	}
 	row("messages", "%d in (%s), %d out (%s)", st.Broker.InMsgs, Bytes(st.Broker.InBytes), st.Broker.OutMsgs, Bytes(st.Broker.OutBytes))
+	for _, s := range st.Senders {
+		row("sender", "%s", senderText(s))
+	}
 	if st.Broker.SlowConsumers > 0 {
 		row("slow consumers", "%d disconnected", st.Broker.SlowConsumers)
 	}

@@ -80,6 +80,9 @@ type Config struct {
 	NoStall       bool // no_fast_producer_stall: drop messages for a slow client instead of stalling publishers
 	ProxyProtocol bool // proxy_protocol: a proxy may pass on the client's address
 
+	SenderHeaders bool          // sender_headers
+	PublishLimits PublishLimits // publish_limits
+
 	Mappings []transform.Mapping // mappings: rewrite the subjects that clients publish to
 
 	Auth     Authorization // authorization

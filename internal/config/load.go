@@ -105,6 +105,8 @@ func topKeys(c *Config) []key {
 		{names: []string{"no_header_support"}, accepts: "true or false", set: boolKey(&c.NoHeaders)},
 		{names: []string{"no_fast_producer_stall"}, accepts: "true or false", set: boolKey(&c.NoStall)},
 		{names: []string{"proxy_protocol"}, accepts: "true or false", set: boolKey(&c.ProxyProtocol)},
+		{names: []string{"sender_headers"}, accepts: "true or false", set: boolKey(&c.SenderHeaders)},
+		{names: []string{"publish_limits"}, accepts: "a block { default, users }", set: c.PublishLimits.decode},
 		{names: []string{"max_pending"}, accepts: "bytes, such as 64MB", set: intKey(&c.MaxPending, 1, math.MaxInt64)},
 		{names: []string{"ping_interval"}, accepts: `a duration such as "2m", or seconds`, set: durationKey(&c.PingInterval, time.Millisecond)},
 		{names: []string{"ping_max"}, accepts: "a number of pings, at least 1", set: intKey(&c.PingMax, 1, math.MaxInt32)},

@@ -28,6 +28,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 		c.id = rand.Text()[:23] // every server must accept an ID of this length
 	}
 	cred := broker.Credentials{User: string(fields.Username), Password: string(fields.Password), ClientID: c.id, Version: c.version.String()}
+	cred.Assigned = len(fields.ClientID) == 0
 	if !c.client.Login(cred, rest) {
 		return nil
 	}

@@ -26,6 +26,11 @@ func (c *conn) onPublish(p *packet.Packet) error {
 			return err
 		}
 	}
+	if size := len(p.Topic) + len(p.Properties) + len(p.Payload); !c.client.Spend(size) {
+		if c.endRead(); !c.client.Pause(size) {
+			return nil
+		}
+	}
 	if p.QoS == 2 && c.stored != nil {
 		return c.stored.publishQoS2(p)
 	}
@@ -83,7 +88,7 @@ func (c *conn) compose(p *packet.Packet) (*wire.Event, error) {
 	if n := max(len(d.Subject), len(d.Reply)); n > limits.ControlLine {
 		return nil, breach(packet.TopicNameInvalid, "a topic maps to a subject of %d bytes; raise max_control_line from %d", n, limits.ControlLine)
 	}
-	if n := len(d.Header) + len(d.Data); n > limits.Payload && !c.withinAnnounced(p, n) {
+	if n := c.client.SizeOf(&d.Event); n > limits.Payload && !c.withinAnnounced(p, n) {
 		return nil, breach(packet.PacketTooLarge, "a message has %d bytes with its headers; raise max_payload from %d", n, limits.Payload)
 	}
 	return &d.Event, nil

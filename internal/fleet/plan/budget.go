@@ -66,6 +66,15 @@ func decimal(n int64) string {
 
 // ParseRate parses a rate such as "64kbit/s", "64 kbps" or "8 kB/s". "none" gives 0.
 func ParseRate(text string) (Rate, error) {
+	r, err := ParseAnyRate(text)
+	if err != nil {
+		return 0, err
+	}
+	return r, Budget{Rate: r}.Validate()
+}
+
+// ParseAnyRate is like ParseRate, but also accepts a rate that is too low for a link.
+func ParseAnyRate(text string) (Rate, error) {
 	n, unit, err := parseAmount(text)
 	if err != nil || n == 0 {
 		return 0, err
@@ -78,8 +87,7 @@ func ParseRate(text string) (Rate, error) {
 	default:
 		return 0, errors.New(`it does not say whether bits or bytes per second are meant; write "64kbit/s" or "8kB/s"`)
 	}
-	r := Rate(max(1, min(math.Round(n), 2*maxAmount)))
-	return r, Budget{Rate: r}.Validate()
+	return Rate(max(1, min(math.Round(n), 2*maxAmount))), nil
 }
 
 // perSecond reports whether the rest of a unit means "per second".

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/broker/sender"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
@@ -84,7 +85,7 @@ func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expi
 // isContent reports whether a header is meant for subscribers.
 func isContent(key []byte) bool {
 	switch string(key) {
-	case mqttsession.HeaderQoS, mqttsession.HeaderExpiry, broker.HeaderRetain, broker.HeaderUntrusted,
+	case mqttsession.HeaderQoS, mqttsession.HeaderExpiry, broker.HeaderRetain, broker.HeaderUntrusted, sender.HeaderUser, sender.HeaderClient,
 		"Nmqtt-Format", "Nmqtt-Content-Type", "Nmqtt-Response", "Nmqtt-Correlation", "Nmqtt-Prop", "Nats-Msg-Id":
 		return true
 	}

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/broker/sender"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -64,6 +65,8 @@ type Status struct {
 	WebSocket  *WebSocket    `json:"websocket,omitempty"` // absent without such a port
 	MQTT       *MQTT         `json:"mqtt,omitempty"`      // absent if MQTT is off
 	LeafNodes  *LeafNodes    `json:"leafnodes,omitempty"` // absent without a port for leaf nodes or remotes
+	// Senders lists the last minute's three largest senders, the largest first.
+	Senders []sender.Report `json:"senders,omitempty"`
 	// ConfigWarnings lists the settings in force that have no effect or may be mistakes.
 	ConfigWarnings []string `json:"config_warnings,omitempty"`
 	// Listen holds the address that each listener is bound to: clients, websocket, mqtt, leafnodes

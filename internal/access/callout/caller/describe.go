@@ -43,11 +43,14 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 	return as
 }
 
+// tokenName is shown for a client that has only a token.
+const tokenName = "[REDACTED]"
+
 // displayName returns the name shown for a client with these credentials.
 func displayName(c *jwt.ConnectOptions) string {
 	name := cmp.Or(c.Nkey, c.Username)
 	if name == "" && c.Token != "" {
-		return "[REDACTED]"
+		return tokenName
 	}
 	return name
 }

@@ -83,6 +83,7 @@ func (q *loginQuery) place(said *grant) (*broker.Admission, error) {
 	// this one login, so it identifies nothing.
 	adm.Source, adm.JWT, adm.Label, adm.Tags = said, "", "", nil
 	adm.User.Name, adm.User.NKey = cmp.Or(said.user.Name, said.called), ""
+	adm.Nameless = adm.User.Name == tokenName
 	// A service that builds the user JWT by hand may leave its limits at zero, which would allow
 	// nothing. So such limits are ignored below.
 	if said.user.IssuerAccount == "" {
