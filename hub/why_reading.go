@@ -64,6 +64,9 @@ func subscriberSteps(delivered []deliverer.Status, stream string, q admin.WhyReq
 // mayExport reports whether an export's set has subj, or what follows a prefix in it.
 // Reports do not name an export's prefix.
 func mayExport(set subject.Set, subj string) bool {
+	if set.Yields() && subject.Internal(subj) {
+		return subject.In(set, subj)
+	}
 	for more := true; more; _, subj, more = strings.Cut(subj, ".") {
 		if subject.In(set, subj) {
 			return true

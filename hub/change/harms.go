@@ -37,9 +37,10 @@ func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
 // unread finds the messages that will go to a stream without readers, although the edge or others send
 // such messages to one with readers.
 func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
-	for _, y := range u.Exports {
+	before := withYielded(u.Before.Exports)
+	for _, y := range withYielded(u.Exports) {
 		to := j.Streams[Stream{u.Account, y.To}]
-		added, ok := uncovered(y, exportsTo(u.Before.Exports, y.To))
+		added, ok := uncovered(y, exportsTo(before, y.To))
 		if u.Account != u.Before.Account {
 			added, ok = y, true
 		}
@@ -48,7 +49,7 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 		}
 		h := j.harm(health.ExportUnread, u, added)
 		h.Had = to.Msgs
-		if h.From, h.Reader = j.readAmong(u.Before.Account, u.Before.Exports, added); h.From == "" && j.Undoes == nil {
+		if h.From, h.Reader = j.readAmong(u.Before.Account, before, added); h.From == "" && j.Undoes == nil {
 			h.From, h.Reader = j.readAmong(u.Account, j.read[u.Account], added)
 			h.Others = true
 		}
@@ -57,6 +58,18 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 		}
 	}
 	return harms
+}
+
+// withYielded returns a copy in which each leading wildcard excepts the whole subjects that it leaves to other exports.
+func withYielded(exports []plan.Export) []plan.Export {
+	exports = slices.Clone(exports)
+	for i := range exports {
+		for x, k := &exports[i], 0; k < len(exports) && x.Set().Yields(); k++ {
+			whole := slices.DeleteFunc(slices.Clone(exports[k].Subjects), func(s string) bool { return !x.Set().Names(s) })
+			x.Except = x.Set().YieldTo(whole).Except
+		}
+	}
+	return exports
 }
 
 // readAmong returns a stream with readers to which one of the exports sends messages of x.
@@ -148,7 +161,7 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 
 // diverts reports whether the edge's plan sends messages of x to its target, or an earlier plan still does. e may be nil.
 func diverts(t *devices.Target, e *fleet.Edge, x plan.Export) bool {
-	planned := exportsTo(t.Exports, x.To)
+	planned := exportsTo(withYielded(t.Exports), x.To)
 	return slices.ContainsFunc(planned, func(y plan.Export) bool { return overlap(x, y) }) || len(planned) == 0 && e != nil && fills(e, x.To)
 }
 
@@ -170,9 +183,13 @@ func exportsTo(exports []plan.Export, to string) []plan.Export {
 	return slices.DeleteFunc(slices.Clone(exports), func(x plan.Export) bool { return x.To != to })
 }
 
-// overlap reports whether two exports have messages in common.
+// overlap reports whether two exports have messages in common. A leading wildcard crosses nearly every
+// subject, so it counts only for one that it takes whole.
 func overlap(x, y plan.Export) bool {
-	return x.Stream == y.Stream && (x.Stream != "" || x.Set().Overlaps(y.Set()))
+	if x.Stream != "" || y.Stream != "" {
+		return x.Stream == y.Stream
+	}
+	return x.Set().Contests(y.Set()) || slices.ContainsFunc(x.Subjects, y.Set().Names) || slices.ContainsFunc(y.Subjects, x.Set().Names)
 }
 
 // covered reports whether the exports together take all messages of x.
@@ -189,7 +206,7 @@ func uncovered(x plan.Export, exports []plan.Export) (plan.Export, bool) {
 	var left []string
 	for todo := slices.Clone(x.Subjects); len(todo) > 0; todo = todo[1:] {
 		s := todo[0]
-		i := slices.IndexFunc(exports, func(y plan.Export) bool { return subject.Within(s, y.Subjects) && !subject.Within(s, y.Except) })
+		i := slices.IndexFunc(exports, func(y plan.Export) bool { return y.Set().Names(s) })
 		switch {
 		case subject.Within(s, x.Except):
 		case i < 0:
@@ -201,7 +218,8 @@ func uncovered(x plan.Export, exports []plan.Export) (plan.Export, bool) {
 	holes := x.Set().Part(left...).Except
 	for _, y := range exports {
 		if len(y.Except) == 0 {
-			holes = append(holes, subject.Intersection(left, y.Subjects)...)
+			both := subject.Intersection(left, y.Subjects)
+			holes = append(holes, slices.DeleteFunc(both, func(s string) bool { return !y.Set().Names(s) })...)
 		}
 	}
 	x.Subjects, x.Except = left, subject.Set{Subjects: left, Except: holes}.Holes()

@@ -292,7 +292,7 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		if again {
 			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
-		w = &invite.Welcome{Name: i.Name, Exports: i.Exports, Time: now, Plan: string(i.Encode())}
+		w = &invite.Welcome{Name: i.Name, Exports: i.fallbackExports(), Time: now, Plan: string(i.Encode())}
 		if token := i.TokenOf(i.Name); token != i.Name && i.UsesToken(i.Name) {
 			w.NameToken = token
 		}

@@ -256,7 +256,7 @@ func (e *Edit) addExports(r, given *Rights) {
 			if e.Inside {
 				return !same(*other) && slices.Contains(named.Subjects, s)
 			}
-			return !same(*other) && other.Set().Part(s).Overlaps(named.Set())
+			return !same(*other) && other.Set().Part(s).Contests(named.Set())
 		})
 	}
 	if e.Inside {
@@ -269,11 +269,18 @@ func (e *Edit) addSubjects(x *plan.Export, named plan.Export) {
 	for _, n := range named.Subjects {
 		drop(&x.Except, func(s string) bool { return subject.Subset(n, s) && (!e.Inside || s == n) })
 		if !e.Inside || !subject.Within(n, x.Subjects) {
-			drop(&x.Subjects, func(s string) bool { return subject.Overlaps(n, s) && !slices.Contains(named.Subjects, s) })
+			drop(&x.Subjects, func(s string) bool { return replaces(n, s) && !slices.Contains(named.Subjects, s) })
 			x.Subjects = union(x.Subjects, []string{n})
 		}
 	}
 	x.Except = union(x.Except, named.Except)
+}
+
+// replaces reports whether a new subject takes the place of an old one in the same export. A leading
+// wildcard and a literal first token do so only if one has all subjects of the other.
+func replaces(next, old string) bool {
+	a, b := subject.Captured([]string{next}, nil), subject.Captured([]string{old}, nil)
+	return a.Contests(b) || a.Names(old) || b.Names(next)
 }
 
 // sameExport matches the export that named edits: that of the same stream, or of subjects to the same target.
@@ -286,7 +293,7 @@ func sameExport(named plan.Export) func(plan.Export) bool {
 func retargeted(before, given []plan.Export, named *plan.Export, prefix string) (former plan.Export, ok bool) {
 	for _, x := range before {
 		switch {
-		case !x.Set().Overlaps(named.Set()):
+		case !x.Set().Contests(named.Set()):
 		case ok:
 			former = commonOptions(former, x, prefix)
 		default:
@@ -303,7 +310,7 @@ func retargeted(before, given []plan.Export, named *plan.Export, prefix string) 
 func takesWhole(exports []plan.Export, x plan.Export) bool {
 	return !slices.ContainsFunc(x.Subjects, func(s string) bool {
 		return !slices.ContainsFunc(exports, func(y plan.Export) bool {
-			return slices.ContainsFunc(y.Subjects, func(wider string) bool { return subject.Subset(s, wider) })
+			return subject.Captured(y.Subjects, nil).Names(s)
 		})
 	})
 }

@@ -29,6 +29,9 @@ func inheritExceptions(named, before []plan.Export) {
 		x := &named[i]
 		for _, former := range before {
 			for _, s := range x.Subjects {
+				if one := x.Set().Part(s); former.To != x.To && one.Overlaps(former.Set()) && !one.Contests(former.Set()) {
+					continue // one of the two yields, and both go on
+				}
 				if part := former.Set().Part(s); !subject.Within(s, former.Except) {
 					x.Except = union(x.Except, part.Except)
 				}

@@ -182,14 +182,17 @@ func (r *Rights) SetExpect(e *plan.Expect, streams []string) {
 
 // Warnings describes the entries that may not do what the operator means, unless before has them too.
 func (r *Rights) Warnings(before *Rights) []string {
-	known := append(before.doubledPrefixes(), before.unstoredEntries()...)
-	return slices.DeleteFunc(append(r.doubledPrefixes(), r.unstoredEntries()...), func(w string) bool { return slices.Contains(known, w) })
+	all := func(r *Rights) []string {
+		return slices.Concat(r.doubledPrefixes(), r.unstoredEntries(), r.wildcardWarnings())
+	}
+	known := all(before)
+	return slices.DeleteFunc(all(r), func(w string) bool { return slices.Contains(known, w) })
 }
 
 // unstoredEntries warns of each entry that brings down subjects of an export.
 func (r *Rights) unstoredEntries() (warnings []string) {
 	for _, l := range r.Live {
-		exported := func(x plan.Export) bool { return x.Set().Overlaps(subject.SetOf(l.Subject())) }
+		exported := func(x plan.Export) bool { return x.Set().Contests(subject.SetOf(l.Subject())) }
 		if !l.IsUp() && slices.ContainsFunc(r.Exports, exported) {
 			warnings = append(warnings, fmt.Sprintf("%q overlaps an export, so on those subjects it reaches the edge's subscribers but no stream; to store it, use other subjects", l.String()))
 		}

@@ -119,7 +119,7 @@ func (n *Node) unacknowledged(ctx context.Context, account string) (list []strin
 func (n *Node) exportTargets(account string, subj []byte) (list []string) {
 	for exports := n.Config().Exports; len(exports) > 0; exports = exports[1:] {
 		x := &exports[0]
-		selects := len(x.Subjects) == 0 || subject.In(x.Set(), subj)
+		selects := len(x.Subjects) == 0 || subject.In(x.SetAmong(n.Config().Exports), subj)
 		if selects && cmp.Or(x.Account, broker.GlobalAccount) == account && (x.Stream == "" || n.streamTakes(account, x.Stream, string(subj))) {
 			list = append(list, cmp.Or(x.To, x.Stream))
 		}
@@ -132,7 +132,7 @@ func (n *Node) copyTargets(account string, subj []byte) (list []string) {
 	const maxDepth = 4 // ends a cycle of sources
 	for exports := n.Config().Exports; len(exports) > 0 && n.Engine != nil; exports = exports[1:] {
 		x := &exports[0]
-		selects := len(x.Subjects) == 0 || subject.In(x.Set(), subj)
+		selects := len(x.Subjects) == 0 || subject.In(x.SetAmong(n.Config().Exports), subj)
 		if selects && cmp.Or(x.Account, broker.GlobalAccount) == account && n.streamCopies(account, x.Stream, subj, maxDepth) {
 			list = append(list, cmp.Or(x.To, x.Stream))
 		}

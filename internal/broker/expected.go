@@ -17,9 +17,9 @@ type Expectation struct {
 	stream string
 	queue  bool
 	atHub  bool
-	reason string                   // see Lack.Reason
-	remote *remoteCapture           // nil unless the stream is in another cluster
-	except atomic.Pointer[[]string] // see Select
+	reason string                      // see Lack.Reason
+	remote *remoteCapture              // nil unless the stream is in another cluster
+	set    atomic.Pointer[subject.Set] // see Select
 
 	mu       sync.Mutex
 	subjects []string
@@ -62,14 +62,14 @@ func (x *Expectation) Set(subjects []string) {
 
 // Select is [Expectation.Set] for subjects with exceptions.
 func (x *Expectation) Select(set subject.Set) {
-	x.except.Store(&set.Except)
+	x.set.Store(&set)
 	x.Set(set.Subjects)
 }
 
 // leavesOut reports whether subj is one of the exceptions.
 func (x *Expectation) leavesOut(subj []byte) bool {
-	except := x.except.Load()
-	return except != nil && subject.MatchesAny(*except, subj)
+	set := x.set.Load()
+	return set != nil && subject.LeftOut(*set, subj)
 }
 
 // places returns the index entries for the subjects that are not in the sorted list except.

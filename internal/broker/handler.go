@@ -48,6 +48,7 @@ type Subscription struct {
 	place
 	handler   Handler
 	forStream bool        // the handler belongs to a stream, and so also gets messages with the header Nats-Trace-Only
+	yields    bool        // see StreamHandler.Yields
 	forWrites bool        // see HandleWrites
 	local     bool        // the handler is not announced to other nodes; see nodeLocal
 	busy      atomic.Bool // see SetBusy
@@ -158,7 +159,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	if s.forStream && string(p.subj) == callout.Subject {
 		return false // streams must not store auth callout requests: they contain passwords, and any user of the account could read them
 	}
-	if s.forStream && p.skipsStreams() {
+	if s.yields && !p.isPublication() || s.forStream && p.skipsStreams() {
 		return false
 	}
 	if p.depth >= maxDepth {

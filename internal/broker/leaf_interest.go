@@ -3,7 +3,6 @@ package broker
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"petiole/internal/access/guard"
@@ -178,6 +177,9 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 	case *clientSub:
 		at = &d.place
 	case *Subscription:
+		if d.yields {
+			return in, false
+		}
 		at = &d.place
 	case *PeerSubscription:
 		at, in.farLeaf = &d.place, d.gateway == nil && !IsLeaderGroup(d.group) && (d.term == LinkTerm || d.term == setStandbyTerm)
@@ -201,7 +203,7 @@ func interestOf(d destination) (in receiverInterest, ok bool) {
 // notifies each watcher from whose point of view the subject gains its first receiver or loses its
 // last.
 func (t *interestTable) add(in receiverInterest, delta int) {
-	if t.imported && in.indirect || !t.imported && !t.counted && guard.Internal(in.Subject) && beginsWithWildcard(t.filter) {
+	if t.imported && in.indirect || !t.imported && !t.counted && guard.Internal(in.Subject) && subject.LeadingWildcard(t.filter) {
 		return
 	}
 	if in.renamed && !t.counted { // a link would send a group's message to an edge whose members do not want it
@@ -238,11 +240,6 @@ func (t *interestTable) add(in receiverInterest, delta int) {
 			}
 		}
 	}
-}
-
-func beginsWithWildcard(filter string) bool {
-	first, _, _ := strings.Cut(filter, ".")
-	return first == "*" || first == ">"
 }
 
 // add reports that receivers of a subject were added or removed. It passes

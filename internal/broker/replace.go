@@ -6,6 +6,14 @@ import "petiole/internal/subject"
 type StreamHandler struct {
 	Subjects []string
 	Handler  Handler
+	// Yields makes a leading wildcard take no consumer's deliveries. It does not count as a subscriber of
+	// [subject.Internal] subjects, so it keeps no inbox alive, and leaves do not learn of it.
+	Yields bool
+}
+
+func yields(d destination) bool {
+	s, ok := d.(*Subscription)
+	return ok && s.yields
 }
 
 // Replace atomically replaces the registrations in old with those of the streams, and returns the new
@@ -20,6 +28,9 @@ func (a *Account) Replace(old []*Subscription, streams ...StreamHandler) [][]*Su
 	for i, s := range streams {
 		for _, subj := range s.Subjects {
 			sub := &Subscription{place: place{acc: a, subject: subj}, handler: s.Handler, forStream: true}
+			if sub.yields = s.Yields && subject.LeadingWildcard(subj); sub.yields {
+				a.index.SkipInternal(yields)
+			}
 			subs[i], in = append(subs[i], sub), append(in, subject.Place[destination]{Subject: subj, V: sub})
 		}
 	}

@@ -43,7 +43,18 @@ func exportKeys(e *Export) []key {
 }
 
 // Set returns the subjects that the export selects. It is empty for the export of a stream.
-func (e *Export) Set() subject.Set { return subject.Set{Subjects: e.Subjects, Except: e.Except} }
+func (e *Export) Set() subject.Set { return subject.Captured(e.Subjects, e.Except) }
+
+// SetAmong is [Export.Set] without the subjects that a leading wildcard leaves to its account's other exports.
+func (e *Export) SetAmong(exports []Export) subject.Set {
+	set := e.Set()
+	for i := 0; i < len(exports) && set.Yields(); i++ {
+		if exports[i].Account == e.Account {
+			set = set.YieldTo(exports[i].Subjects)
+		}
+	}
+	return set
+}
 
 // exports decodes the edge's list of exports.
 func (c *Config) exports(d *decoder, v value, _ string) {
@@ -160,15 +171,23 @@ func prefixKey(to *string) func(*decoder, value, string) {
 // server's API.
 func (d *decoder) capturable(item value, subjects []string) bool {
 	for i, s := range subjects {
+		one := subject.Captured([]string{s}, nil)
+		if s == ">" && !d.placeholders { // for a fleet file, the hub warns when it adds the export
+			d.warn(item, plan.AnswersRequests, "if clients send requests here, leave their subjects out with `except`")
+		}
 		for _, space := range guard.ServerSpaces {
-			if subject.Overlaps(s, space) {
+			if one.Overlaps(subject.SetOf(space)) {
 				d.fail(item, fmt.Sprintf("%s would capture requests to the server, such as %s", show(s), show(space)), "", "begin the subject with a word of your own, such as \"pos.>\"")
 				return false
 			}
 		}
 		for _, other := range subjects[:i] {
-			if subject.Overlaps(s, other) {
-				d.fail(item, fmt.Sprintf("subjects %s and %s overlap", show(other), show(s)), "", "keep the wider one")
+			if one.Overlaps(one.Part(other)) {
+				remedy := "keep the wider one"
+				if !one.Contests(one.Part(other)) {
+					remedy = "export the one with the leading wildcard to another stream of the hub"
+				}
+				d.fail(item, fmt.Sprintf("subjects %s and %s overlap", show(other), show(s)), "", remedy)
 				return false
 			}
 		}
@@ -195,7 +214,7 @@ func (d *decoder) compatibleExport(item value, e, other *Export, named bool) boo
 		}
 		for _, s := range e.Subjects {
 			for _, o := range other.Subjects {
-				if subject.Overlaps(s, o) && e.Set().Part(s).Overlaps(other.Set().Part(o)) {
+				if subject.Overlaps(s, o) && e.Set().Part(s).Contests(other.Set().Part(o)) {
 					d.fail(item, fmt.Sprintf("subjects %s and %s of two exports overlap", show(o), show(s)), "", "keep them in only one export: a message goes to one stream of the hub. `except` leaves a part out of the wider one")
 					return false
 				}

@@ -87,7 +87,11 @@ func (c *Config) Join(file string, up *Uplink, exports []Export) (off []plan.Ref
 			for i, e := range own {
 				for _, other := range e.Subjects {
 					nested := subject.Subset(subj, other) || subject.Subset(other, subj)
-					if e.Account == invited.Account && part.Overlaps(e.Set().Part(other)) && (i != twin || !nested) {
+					clashes := part.Contests(e.Set().Part(other))
+					if i == twin {
+						clashes = !nested && part.Overlaps(e.Set().Part(other))
+					}
+					if e.Account == invited.Account && clashes {
 						refuse(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration exports %s to %q", show(subj), invited.To, show(other), e.To),
 							"remove the overlapping subject from the configuration, or name all that is to be exported there")
 						return true
@@ -120,10 +124,11 @@ func joinable(a, b subject.Set) bool {
 // invitation's prefix and origin are kept. The configured retention settings win, except that
 // neither export may shorten the retention of subjects that only the other one names.
 func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
-	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return subject.Within(subj, e.Subjects) })
-	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !subject.Within(subj, invited.Subjects) })
+	within := func(subj string, list []string) bool { return subject.Captured(list, nil).Names(subj) }
+	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return within(subj, e.Subjects) })
+	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })
 	e.Except = slices.Compact(slices.Sorted(slices.Values(slices.Concat(e.Set().Holes(), invited.Set().Holes()))))
-	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return subject.Within(subj, added) }))
+	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return within(subj, added) }))
 	differs := func(key string, counts any) {
 		warn(fmt.Sprintf("the invitation and the configuration export to %q with a different %s; %s applies to both", e.To, key, show(fmt.Sprint(counts))),
 			"use the same in both, or export to another stream of the hub")

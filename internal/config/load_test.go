@@ -289,13 +289,13 @@ func TestMistakes(t *testing.T) {
 		{
 			name: "exports by subject",
 			text: "jetstream: true\nexports: [\n  {subjects: \"pos.>\", to: SALES}\n  {subjects: [a, b]}\n  {subjects: a, stream: A, to: A}\n" +
-				"  {subjects: \">\", to: ALL}\n  {subjects: [\"stock.*\", stock.a], to: A}\n  {subjects: [x, \"*.1\"], to: B}\n  {subjects: [x, pos.1], to: B}\n  {subjects: x, to: SALES}\n  {to: A}\n  {stream: S, keep: 1d}\n  {subjects: y, to: Y, keep: \"0d\", on_full: wait, prefix: \"a.*\"}\n]\n",
+				"  {subjects: \"$JS.>\", to: ALL}\n  {subjects: [\"stock.*\", stock.a], to: A}\n  {subjects: [x, \"$JS.1\"], to: B}\n  {subjects: [x, pos.1], to: B}\n  {subjects: x, to: SALES}\n  {to: A}\n  {stream: S, keep: 1d}\n  {subjects: y, to: Y, keep: \"0d\", on_full: wait, prefix: \"a.*\"}\n]\n",
 			want: []string{
 				"FILE:4: exports[1]: to is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name the stream of the hub that gets the messages",
 				"FILE:5: exports[2]: names subjects and a stream; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; keep one of them: a stream for the subjects is found or created automatically",
-				`FILE:6: exports[3]: ">" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
+				`FILE:6: exports[3]: "$JS.>" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
 				`FILE:7: exports[4]: subjects "stock.*" and "stock.a" overlap; keep the wider one`,
-				`FILE:8: exports[5]: "*.1" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
+				`FILE:8: exports[5]: "$JS.1" would capture requests to the server, such as "$JS.>"; begin the subject with a word of your own, such as "pos.>"`,
 				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; keep them in only one export: a message goes to one stream of the hub. ` + "`except` leaves a part out of the wider one",
 				`FILE:10: exports[7]: subjects go to "SALES" twice; put all of them into one export`,
 				"FILE:11: exports[8]: subjects is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name what is to be exported",

@@ -15,7 +15,6 @@ import (
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
-	"petiole/internal/subject"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].
@@ -276,7 +275,7 @@ func (c *Config) DenyLimits(account string, to []byte) bool {
 	}
 	takes := func(e Export) bool {
 		// to may be an export's own pattern, which an exception such as "a.*" must not hide.
-		return cmp.Or(e.Account, accounts.Global) == account && subject.MatchesAny(e.Subjects, to) && !subject.Within(string(to), e.Except)
+		return cmp.Or(e.Account, accounts.Global) == account && e.SetAmong(c.Exports).Names(string(to))
 	}
 	own, _ := c.Own()
 	return slices.ContainsFunc(c.Exports, takes) && !slices.ContainsFunc(own, takes)

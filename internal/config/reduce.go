@@ -21,7 +21,7 @@ func (e *Export) CheckRule(others []Export) error {
 		return err
 	}
 	for _, o := range others {
-		shared := e.Stream != "" && e.Stream == o.Stream || e.Set().Overlaps(o.Set())
+		shared := e.Stream != "" && e.Stream == o.Stream || e.Set().Contests(o.Set())
 		if shared && e.Account == o.Account && (e.Reduce != "" || o.Reduce != "") {
 			return fmt.Errorf("the export %q takes the same messages, and one of the two has a rule; keep one of them", o.planned())
 		}

@@ -283,7 +283,7 @@ type Export struct {
 }
 
 // Set returns the subjects that the export selects. It is empty for the export of a stream.
-func (x *Export) Set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
+func (x *Export) Set() subject.Set { return subject.Captured(x.Subjects, x.Except) }
 
 // Disk describes the file system of an edge's store.
 type Disk struct {

@@ -70,7 +70,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 			switch {
 			case string(m.Subject) == callout.Subject: // ignore auth callout requests, which no stream stores; see [broker.Account.Rehandle]
 				m.Decline()
-			case subject.MatchesAny(intake.Except, m.Target()):
+			case subject.LeftOut(intake, m.Target()):
 				m.Decline()
 			case !m.Capture(d.Record.Name, true, func(m *broker.Msg) (bool, bool) { return a.isExported(d.ID(), m.Subject) }):
 			default:

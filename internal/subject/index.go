@@ -28,9 +28,10 @@ type Index[V comparable] struct {
 	// a [Cache] shares lookups between subjects that differ only there.
 	Private func(subject string) bool
 
-	mu   sync.RWMutex
-	root level[V]
-	n    int
+	mu            sync.RWMutex
+	root          level[V]
+	n             int
+	skipsInternal func(V) bool // see SkipInternal
 
 	// Counters of changes to the index, by which caches detect stale results. gens has one counter
 	// for each slot that a subject's first token can hash to. wild counts changes of subjects whose
@@ -411,11 +412,26 @@ func (x *Index[V]) Match(subject string, r *Result[V]) {
 
 // match is [level.match] for the whole index. The caller holds x.mu.
 func (x *Index[V]) match(subject string, r *Result[V]) (found bool) {
-	if x.Private == nil || !x.Private(subject) {
+	switch {
+	case x.Private != nil && x.Private(subject):
+		literalsOnly := level[V]{lit: x.root.lit}
+		return literalsOnly.match(subject, r)
+	case x.skipsInternal == nil || !Internal(subject):
 		return x.root.match(subject, r)
+	case r == nil:
+		r = new(Result[V])
 	}
-	literalsOnly := level[V]{lit: x.root.lit}
-	return literalsOnly.match(subject, r)
+	x.root.match(subject, r)
+	r.Plain = slices.DeleteFunc(r.Plain, x.skipsInternal)
+	return !r.Empty()
+}
+
+// SkipInternal hides [Internal] subjects from the subscriptions for which skips returns true. Call it before
+// you add the first of them. They must have no queue group.
+func (x *Index[V]) SkipInternal(skips func(V) bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.skipsInternal = skips
 }
 
 // MatchBytes is [Index.Match] for bytes; subject is not kept.

@@ -12,6 +12,8 @@ import (
 type Set struct {
 	Subjects []string
 	Except   []string
+	// SkipsInternal makes a leading wildcard in Subjects match no [Internal] subject; see [Captured].
+	SkipsInternal bool
 }
 
 // SetOf returns a set without exceptions.
@@ -19,7 +21,19 @@ func SetOf(patterns ...string) Set { return Set{Subjects: patterns} }
 
 // In reports whether the literal subject lit is in the set.
 func In[L Chars](s Set, lit L) bool {
-	return MatchesAny(s.Subjects, lit) && !MatchesAny(s.Except, lit)
+	return MatchesAny(s.Subjects, lit) && !LeftOut(s, lit)
+}
+
+// LeftOut reports whether the set lacks the literal subject lit, although one of its Subjects matches it.
+func LeftOut[L Chars](s Set, lit L) bool {
+	spells := func(p string) bool { return !LeadingWildcard(p) && Matches(p, lit) }
+	return MatchesAny(s.Except, lit) || s.SkipsInternal && Internal(lit) && !slices.ContainsFunc(s.Subjects, spells)
+}
+
+// Names reports whether pattern lies within one of the set's Subjects, and within no exception.
+func (s Set) Names(pattern string) bool {
+	has := func(p string) bool { return Subset(pattern, p) && !(s.skipsFor(p) && Internal(pattern)) }
+	return slices.ContainsFunc(s.Subjects, has) && !Within(pattern, s.Except)
 }
 
 // MatchesAny reports whether one of the patterns matches the literal subject lit.
@@ -40,13 +54,13 @@ func Within(pattern string, list []string) bool {
 // Overlaps reports whether some subject is in both sets.
 func (s Set) Overlaps(o Set) bool {
 	return slices.ContainsFunc(Intersection(s.Subjects, o.Subjects), func(p string) bool {
-		return !Within(p, s.Except) && !Within(p, o.Except)
+		return s.Names(p) && o.Names(p)
 	})
 }
 
 // Covers reports whether every subject of o is in s.
 func (s Set) Covers(o Set) bool {
-	outside := func(p string) bool { return !Within(p, s.Subjects) && !Within(p, o.Except) }
+	outside := func(p string) bool { return (!s.Names(p) || s.skipsFor(p) && !o.SkipsInternal) && !Within(p, o.Except) }
 	return !slices.ContainsFunc(o.Subjects, outside) && !o.Overlaps(SetOf(s.Except...))
 }
 
@@ -59,7 +73,9 @@ func (s Set) Holes() []string {
 
 // Part returns the set of the given patterns, with the exceptions of s cut to fit them.
 func (s Set) Part(patterns ...string) Set {
-	return Set{patterns, Set{patterns, s.Except}.Holes()}
+	s.Subjects = patterns
+	s.Except = s.Holes()
+	return s
 }
 
 // Equal reports whether both sets have the same patterns in the same order.

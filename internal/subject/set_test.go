@@ -15,8 +15,8 @@ func TestSetAgreesWithItsMembers(t *testing.T) {
 		literals = append(literals, literals[i]+".a", literals[i]+".b", literals[i]+".c")
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		s := Set{patterns.Draw(t, "s"), patterns.Draw(t, "s except")}
-		o := Set{patterns.Draw(t, "o"), patterns.Draw(t, "o except")}
+		s := Set{Subjects: patterns.Draw(t, "s"), Except: patterns.Draw(t, "s except")}
+		o := Set{Subjects: patterns.Draw(t, "o"), Except: patterns.Draw(t, "o except")}
 		if want := slices.ContainsFunc(literals, func(l string) bool { return In(s, l) && In(o, l) }); s.Overlaps(o) != want {
 			t.Fatalf("Overlaps is %v", !want)
 		}

@@ -20,7 +20,7 @@ import (
 // An export with a rule becomes two.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
-		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, Except: e.Except, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
+		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, Except: e.SetAmong(c.Exports).Except, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
 		if e.Reduce != "" {
 			results, readings := x.Split()
 			list, x = append(list, results), readings

@@ -143,7 +143,7 @@ func TestPlan(t *testing.T) {
 		"sets link":         {plan: planAt(2021, `,"link":{"plan":"accept","deny":[]}`), state: plan.TooNew, running: joined},
 		"sets an account":   {plan: export(`{"stream":"A","to":"B","account":"SYS"}`), state: plan.TooNew, running: joined},
 		"a line break":      {plan: export(`{"stream":"A","to":"B","keep":"1d\"}]\nhub: {"}`), state: plan.Refused, running: joined},
-		"captures the API":  {plan: export(`{"subjects":[">"],"to":"B"}`), state: plan.Refused, running: joined},
+		"captures the API":  {plan: export(`{"subjects":["$JS.>"],"to":"B"}`), state: plan.Refused, running: joined},
 		"no JSON":           {plan: "include x.conf", state: plan.Refused, running: joined},
 		"quotes, variables": {plan: export(`{"stream":"A\",account:\"X","to":"$HOME"}`), state: plan.Applied, running: `:A",account:"X=$HOME`, links: 1},
 	} {

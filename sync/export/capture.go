@@ -64,12 +64,14 @@ type local struct {
 	mapped   bool   // the stream has a subject transform
 }
 
-func (s *local) intake() subject.Set { return subject.Set{Subjects: s.subjects, Except: s.except} }
+func (s *local) intake() subject.Set {
+	return subject.Set{Subjects: s.subjects, Except: s.except, SkipsInternal: s.of != ""}
+}
 
 // covers reports whether s was created by a client and stores all messages of set, without
-// transforming their subjects. No such stream can supply a set with exceptions.
+// transforming their subjects. No such stream can supply a set with exceptions or a leading wildcard.
 func (s *local) covers(set subject.Set) bool {
-	return s.of == "" && !s.mapped && len(set.Except) == 0 && s.intake().Covers(set)
+	return s.of == "" && !s.mapped && len(set.Except) == 0 && !set.Yields() && s.intake().Covers(set)
 }
 
 // blocks reports whether s was created by a client and stores messages of set, but does not
@@ -308,7 +310,8 @@ func locals(e *jetstream.Engine, account string) (list []local) {
 }
 
 func localOf(cfg *api.StreamConfig) local {
-	return local{cfg.Name, cfg.Subjects, cfg.Intake().Except, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
+	set := cfg.Intake()
+	return local{cfg.Name, set.Subjects, set.Except, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
 }
 
 // capture creates or reconfigures the stream that the edge maintains for an export, so that it
@@ -384,6 +387,9 @@ func (s locator) guard(account string, next local) error {
 
 // partialError refuses a stream that blocks one subject of an export.
 func partialError(holder string, one subject.Set) error {
+	if one.Yields() {
+		return overlapError("%s captures %q for the hub; first give the stream's subjects an export of their own, or leave them out with `except`", holder, one)
+	}
 	if len(one.Except) > 0 {
 		return overlapError("%s captures %q for the hub, and no other stream can leave a part out; use other subjects, or change the export", holder, one)
 	}

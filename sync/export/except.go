@@ -12,7 +12,7 @@ import (
 // filters list what they take.
 
 // Set returns the subjects that the export selects.
-func (c *SubjectExport) Set() subject.Set { return subject.Set{Subjects: c.Subjects, Except: c.Except} }
+func (c *SubjectExport) Set() subject.Set { return subject.Captured(c.Subjects, c.Except) }
 
 // CheckExceptions returns an error if a client's stream has a subject of which an export leaves a part out.
 func CheckExceptions(e *jetstream.Engine, choices []SubjectExport) error {
@@ -30,7 +30,7 @@ func CheckExceptions(e *jetstream.Engine, choices []SubjectExport) error {
 func checkExceptions(set subject.Set, streams []local) error {
 	for _, subj := range set.Subjects {
 		for _, s := range streams {
-			if s.covers(subject.SetOf(subj)) && s.blocks(set.Part(subj)) {
+			if s.covers(subject.Captured([]string{subj}, nil)) && s.blocks(set.Part(subj)) {
 				return fmt.Errorf("stream %s stores %q, and `except` works only in a stream that the edge creates: "+
 					"list the export's subjects without `except`, or take that subject out of the stream", s.name, subj)
 			}
@@ -41,14 +41,21 @@ func checkExceptions(set subject.Set, streams []local) error {
 
 // patternsIn returns patterns without exceptions that select the export's messages among those that st has now.
 func (c *SubjectExport) patternsIn(st *jetstream.Stream) []string {
-	if len(c.Except) == 0 {
+	if len(c.Except) == 0 && !c.Set().Yields() {
 		return c.Subjects
 	}
-	return remainder(st, &Hold{Subjects: c.Subjects}, c.Except)
+	return slices.DeleteFunc(remainder(st, &Hold{Subjects: c.Subjects}, c.Except), func(p string) bool { return !c.Set().Names(p) })
 }
 
 // common returns the subjects that are in both sets.
 func common(a, b subject.Set) subject.Set {
-	both := subject.Set{Subjects: subject.Intersection(a.Subjects, b.Subjects), Except: slices.Concat(a.Except, b.Except)}
-	return both.Part(slices.DeleteFunc(both.Subjects, func(p string) bool { return subject.Within(p, both.Except) })...)
+	both := subject.Captured(nil, slices.Concat(a.Except, b.Except))
+	for _, x := range a.Subjects {
+		for _, y := range b.Subjects {
+			if a.Part(x).Overlaps(b.Part(y)) {
+				both.Subjects = append(both.Subjects, subject.Intersect(x, y))
+			}
+		}
+	}
+	return both.Part(both.Subjects...)
 }

@@ -39,7 +39,7 @@ func closed(st *jetstream.Stream) bool {
 // the settings that would keep an older program from the store.
 func closeCapture(st *jetstream.Stream) error {
 	none := subject.SetOf(jetstream.NoSubjects(st.Name())...)
-	if cfg := st.SharedConfig(); cfg.Intake().Equal(none) && cfg.BoundedWindow() == 0 {
+	if cfg := st.SharedConfig(); cfg.Intake().Equal(subject.Set{}) && cfg.BoundedWindow() == 0 {
 		return nil
 	}
 	err := st.Reconfigure(func(cfg *api.StreamConfig) {

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/retry"
+	"petiole/internal/subject"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/session"
@@ -96,7 +97,7 @@ type Edge struct {
 	cancels  []func()                            // end the registrations with the engine
 	writes   map[writeRoute]*broker.Subscription // only the goroutine that runs manage uses it, while that runs
 	awaited  *broker.Expectation                 // see NewImportSubjects; nil without any. It belongs to the same goroutine
-	reserved atomic.Pointer[[]string]            // the subjects that the edge's own streams keep from these handlers
+	reserved atomic.Pointer[[]subject.Set]       // the subjects that the edge's own streams keep from these handlers
 	chunks   chunkWatch
 	recent   recentWrites
 	retries  *rate.Limiter // see stoppedRetry

@@ -24,13 +24,17 @@ type writeRoute struct {
 
 // ownSubjects returns the subjects of the edge's own streams in the link's account. They take no
 // writes to imports.
-func ownSubjects(s *plan.Settings, streams []*jetstream.Stream) (own []string) {
+func ownSubjects(s *plan.Settings, streams []*jetstream.Stream) (own []subject.Set) {
 	for _, st := range streams {
 		if st.Account() == accountOf(s) {
-			own = append(own, st.SharedConfig().Subjects...)
+			own = append(own, st.SharedConfig().Intake())
 		}
 	}
 	return own
+}
+
+func inAny[S subject.Chars](sets []subject.Set, subj S) bool {
+	return slices.ContainsFunc(sets, func(s subject.Set) bool { return subject.In(s, subj) })
 }
 
 func anyMatches[S subject.Chars](patterns []string, subj S) bool {
@@ -134,7 +138,7 @@ func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
 		return "the hub has added the subject since the owner accepted the import; name the import in the edge's own `imports` to permit it"
 	case !plan.Writable([]byte(subj)):
 		return "the subject is reserved"
-	case anyMatches(ownSubjects(settings, e.o.Engine.Streams()), subj):
+	case inAny(ownSubjects(settings, e.o.Engine.Streams()), subj):
 		return "a stream of this edge has the subject"
 	}
 	return ""
@@ -225,7 +229,7 @@ func (e *Edge) guarded(m *broker.Msg) *broker.Msg {
 func (e *Edge) asWrite(r writeRoute, m *broker.Msg) *broker.Msg {
 	switch {
 	case r.subject == viaHub+r.bound:
-	case !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || anyMatches(*e.reserved.Load(), m.Subject):
+	case !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || inAny(*e.reserved.Load(), m.Subject):
 		return nil
 	case !m.HasReceipt() && m.GoesToHub(): // only the link can confirm a write
 		return nil
@@ -244,8 +248,8 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 	account, awaited := NewImportSubjects(s, e.o.Engine) // first, so that an import that appears now is in one of the lists
 	streams := e.o.Engine.Streams()
 	routes := writeRoutes(s, streams)
-	reserved := slices.DeleteFunc(ownSubjects(s, streams), func(own string) bool {
-		return !slices.ContainsFunc(routes, func(r writeRoute) bool { return subject.Overlaps(r.subject, own) })
+	reserved := slices.DeleteFunc(ownSubjects(s, streams), func(own subject.Set) bool {
+		return !slices.ContainsFunc(routes, func(r writeRoute) bool { return own.Overlaps(subject.SetOf(r.subject)) })
 	})
 	e.reserved.Store(&reserved)
 	for _, r := range routes {

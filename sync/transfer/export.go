@@ -39,7 +39,7 @@ func (x *Export) BySubject() (export.SubjectExport, bool) {
 	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results}, len(x.Subjects) > 0
 }
 
-func (x *Export) set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
+func (x *Export) set() subject.Set { return subject.Captured(x.Subjects, x.Except) }
 
 // same reports whether both exports have the same source and destination.
 func (x *Export) same(y *Export) bool {
@@ -117,16 +117,19 @@ func (x *exporter) take(found *export.Location) {
 	x.found = *found
 	x.mu.Unlock()
 	if news && len(found.Overlaps) > 0 {
-		x.sender.log.Warn("a stream overlaps an export", "subjects", x.conf.String(), "to", x.conf.To, "reason", overlap(found.Overlaps, found.Stream))
+		x.sender.log.Warn("a stream overlaps an export", "subjects", x.conf.String(), "to", x.conf.To, "reason", x.conf.overlap(found.Overlaps, found.Stream))
 	}
 }
 
 // overlap returns the error text for streams that store only a part of the exported subjects. made
 // names the stream that the edge has already created for the export, if any.
-func overlap(streams []string, made string) string {
+func (x *Export) overlap(streams []string, made string) string {
 	what := "the export waits"
 	if made != "" {
 		what = "the export continues with its previous subjects"
+	}
+	if x.set().Yields() {
+		return fmt.Sprintf("%s: stream %s has some of its subjects; give that stream's subjects an export of their own, or leave them out with `except`", what, strings.Join(streams, ", "))
 	}
 	return fmt.Sprintf("%s: stream %s covers only part of its subjects; export that stream by name and remove its subjects from this export, or let one stream cover them all",
 		what, strings.Join(streams, ", "))

@@ -50,7 +50,8 @@ func (c *Receiver) checkBatch(o *frame.Offer, b *frame.Batch) *frame.Error {
 
 // hasReadings reports whether the batch may have a reading that the rule of x withholds.
 func (c *Receiver) hasReadings(x plan.Export, o *frame.Offer, b *frame.Batch) bool {
-	selected := func(m frame.Msg) bool { return subject.In(x.Set(), m.Subject) }
+	set := x.SetAmong(c.planned())
+	selected := func(m frame.Msg) bool { return subject.In(set, m.Subject) }
 	if !offersResults(o) {
 		return x.Stream == o.Stream || slices.ContainsFunc(b.Msgs, selected)
 	}

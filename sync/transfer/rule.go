@@ -9,7 +9,6 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/retry"
-	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -76,7 +75,7 @@ func (s *Sender) ruleFor(x *Export) string {
 func Heirs(exports []Export) export.HeirOf {
 	return func(ended export.Spec) (heir export.SubjectExport, found bool) {
 		takes := func(x *Export) bool {
-			return len(ended.Subjects) == 1 && subject.Within(ended.Subjects[0], x.Subjects) && !subject.Within(ended.Subjects[0], x.Except)
+			return len(ended.Subjects) == 1 && x.set().Names(ended.Subjects[0])
 		}
 		for _, x := range exports {
 			x.To, _ = plan.CutRawRow(x.To)

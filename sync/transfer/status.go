@@ -98,7 +98,7 @@ func (x *exporter) status(now time.Time) ExportStatus {
 	}
 	if src == nil {
 		if len(st.Overlaps) > 0 {
-			st.Failing, st.LastError = true, overlap(st.Overlaps, "")
+			st.Failing, st.LastError = true, x.conf.overlap(st.Overlaps, "")
 		}
 		return st
 	}

@@ -66,7 +66,7 @@ const (
 
 // Internal reports whether a subject begins with "$" or "_". Every reserved subject does, and so
 // does an inbox.
-func Internal[S subject.Chars](s S) bool { return len(s) > 0 && (s[0] == '$' || s[0] == '_') }
+func Internal[S subject.Chars](s S) bool { return subject.Internal(s) }
 
 // Classify returns the class of a subject. A wildcard counts as an ordinary token. Classify does not
 // look behind the prefix of a link or a gateway; see [Inner].

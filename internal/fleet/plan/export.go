@@ -23,7 +23,19 @@ type Export struct {
 func (x Export) String() string { return x.Stream + strings.Join(x.Subjects, ",") + "=" + x.To }
 
 // Set returns the subjects that the export selects. It is empty for the export of a stream.
-func (x Export) Set() subject.Set { return subject.Set{Subjects: x.Subjects, Except: x.Except} }
+func (x Export) Set() subject.Set { return subject.Captured(x.Subjects, x.Except) }
+
+// SetAmong is [Export.Set] without the subjects that a leading wildcard leaves to the edge's other exports.
+func (x Export) SetAmong(exports []Export) subject.Set {
+	set := x.Set()
+	for i := range exports {
+		set = set.YieldTo(exports[i].Subjects)
+	}
+	return set
+}
+
+// AnswersRequests is the warning for an export of ">".
+const AnswersRequests = `">" captures NATS requests too, and its stream will answer them with an acknowledgement`
 
 // Validate checks the export's names, and that its texts are safe to show. Package config checks
 // the rest when it reads the export.
@@ -68,11 +80,11 @@ func (x Export) CheckExcept() error {
 	return nil
 }
 
-// Conflicts reports whether the two exports read the same stream or overlapping subjects, or are
+// Conflicts reports whether the two exports read the same stream or contest subjects, or are
 // both exports by subject to the same hub stream.
 func (x Export) Conflicts(other Export) bool {
 	if x.Stream != "" || other.Stream != "" {
 		return x.Stream == other.Stream
 	}
-	return x.To == other.To || x.Set().Overlaps(other.Set())
+	return x.To == other.To || x.Set().Contests(other.Set())
 }

@@ -247,10 +247,11 @@ func (own *Local) deniesExport(x Export) string {
 		}
 	}
 	for _, s := range x.Subjects {
+		overlaps := Overlaps
 		if strings.HasPrefix(s, "_") {
-			s = ">"
+			s, overlaps = ">", subject.Overlaps
 		}
-		if reason := own.denies(s, subject.Overlaps); reason != "" {
+		if reason := own.denies(s, overlaps); reason != "" {
 			return reason
 		}
 	}

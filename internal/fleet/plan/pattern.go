@@ -15,19 +15,15 @@ import (
 // A leading wildcard in a live entry matches no subject that begins with "$" or "_". Otherwise ">"
 // would carry the server's APIs and every client's inbox. The functions here apply that rule.
 
-func leadingWildcard(pattern string) bool {
-	return pattern == ">" || pattern == "*" || strings.HasPrefix(pattern, "*.")
-}
-
 // Matches reports whether the pattern of a live entry matches a published subject.
 func Matches[S subject.Chars](pattern string, subj S) bool {
-	return (!guard.Internal(subj) || !leadingWildcard(pattern)) && subject.Matches(pattern, subj)
+	return (!guard.Internal(subj) || !subject.LeadingWildcard(pattern)) && subject.Matches(pattern, subj)
 }
 
 // Overlaps reports whether some subject matches both the pattern of a live entry and a
 // subscription's subject.
 func Overlaps(pattern, subscribed string) bool {
-	return (!guard.Internal(subscribed) || !leadingWildcard(pattern)) && subject.Overlaps(pattern, subscribed)
+	return (!guard.Internal(subscribed) || !subject.LeadingWildcard(pattern)) && subject.Overlaps(pattern, subscribed)
 }
 
 // entriesOverlap reports whether some subject matches the patterns of two live entries.

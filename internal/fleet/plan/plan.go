@@ -60,7 +60,7 @@ func (x Export) needsPlan() bool {
 			return true
 		}
 	}
-	return len(x.Except) > 0
+	return len(x.Except) > 0 || x.Set().Yields()
 }
 
 // BoundsImports reports whether an import has max_bytes.

@@ -131,7 +131,7 @@ func (x Export) validateRule() error {
 		return errors.New("its rule has control characters")
 	case len(x.Subjects) > 1:
 		return errors.New("a rule takes one subject pattern or one stream; use a wildcard, or give each pattern a stream of its own at the hub")
-	case HasKeys(x.Stream), HasKeys(x.To), subject.AnyOverlap(x.Subjects, []string{"$KV.>", "$O.>"}):
+	case HasKeys(x.Stream), HasKeys(x.To), x.Set().Overlaps(subject.SetOf("$KV.>", "$O.>")):
 		return errors.New("a rule cannot read or fill a bucket or an object store; export that without a rule")
 	case len(x.To) > maxRuleTarget:
 		return fmt.Errorf("with a rule, the name of the hub's stream has at most %d bytes; shorten it", maxRuleTarget)

@@ -85,7 +85,7 @@ func (p *Permission) covers(s, queue string, isPattern bool) bool {
 	}
 	live := false
 	for i, pattern := range p.Live {
-		live = live || (!guard.Internal(s) || !leadingWildcard(pattern)) && listed(p.Live[i:i+1], s, queue)
+		live = live || (!guard.Internal(s) || !subject.LeadingWildcard(pattern)) && listed(p.Live[i:i+1], s, queue)
 	}
 	return (live || listed(p.Allow, s, queue)) && !listed(p.Deny, s, queue)
 }

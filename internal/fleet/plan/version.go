@@ -18,6 +18,8 @@ func (p *Plan) Beyond(v Version) string {
 		switch {
 		case len(x.Except) > 0:
 			return "except"
+		case x.Set().Yields():
+			return "leading wildcards"
 		case x.DuplicateWindow != "":
 			return "duplicate_window"
 		}

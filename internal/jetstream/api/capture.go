@@ -22,15 +22,21 @@ const (
 const HeaderClock = "Edge-Clock"
 
 // ReasonExcepted is what a trace says about a message that a capture stream leaves out.
-const ReasonExcepted = "its export leaves the subject out with `except`"
+const ReasonExcepted = "its export leaves the subject out, by `except` or for another export"
 
 // IsCapture reports whether the stream is a capture stream.
 func (c *StreamConfig) IsCapture() bool { return c.Metadata[MetaExport] != "" }
 
 // Intake returns the subjects whose messages the stream takes.
 func (c *StreamConfig) Intake() subject.Set {
-	set := subject.SetOf(c.Subjects...)
-	if except := c.Metadata[MetaExcept]; except != "" && c.IsCapture() {
+	if !c.IsCapture() {
+		return subject.SetOf(c.Subjects...)
+	}
+	set := subject.Captured(c.Subjects, nil)
+	if len(c.Subjects) == 1 && c.Subjects[0] == c.Name { // the placeholder of a closed one must not overlap ">"
+		set.Subjects = nil
+	}
+	if except := c.Metadata[MetaExcept]; except != "" {
 		set.Except = strings.Split(except, " ")
 	}
 	return set

@@ -49,6 +49,7 @@ type Record struct {
 // older programs that would mishandle the stream:
 //
 //   - A program without exceptions and bounded windows would capture messages twice, and keep too many IDs.
+//     With a leading wildcard it would capture requests to the server.
 //   - A program without rules would send the readings that a derived stream replaces.
 //   - A program without schedules and counters would not fire the former, and would break the latter.
 //   - A program that cannot restore backups would keep the stream of an unfinished restore.
@@ -59,7 +60,7 @@ type Record struct {
 //   - A program without replication would serve a replica as if it were the only one.
 func (r *Record) version() byte {
 	switch {
-	case len(r.Config.Intake().Except) > 0, r.Config.BoundedWindow() > 0:
+	case len(r.Config.Intake().Except) > 0, r.Config.Intake().Yields(), r.Config.BoundedWindow() > 0:
 		return metadb.VersionCapture
 	case r.Config.IsDerived():
 		return metadb.VersionReduce

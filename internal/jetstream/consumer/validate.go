@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"math/big"
-	"slices"
 	"strings"
 	"time"
 
@@ -296,7 +295,7 @@ func validatePush(cfg *api.ConsumerConfig, stream *api.StreamConfig) *api.Error 
 
 // Cycles reports whether the stream would capture the consumer's own deliveries.
 func Cycles(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {
-	return cfg.Push() && slices.ContainsFunc(stream.Subjects, func(s string) bool { return subject.Matches(s, cfg.DeliverSubject) })
+	return cfg.Push() && subject.In(stream.Intake(), cfg.DeliverSubject)
 }
 
 func validatePull(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *api.Error {

@@ -250,16 +250,17 @@ func normalizeSchedules(cfg *api.StreamConfig) *api.Error {
 }
 
 func checkSubjects(cfg *api.StreamConfig) *api.Error {
+	set := subject.Set{SkipsInternal: cfg.IsCapture()}
 	for i, subj := range cfg.Subjects {
 		if !subject.Valid(subj) {
 			return Invalid("invalid subject")
 		}
 		for _, other := range cfg.Subjects[i+1:] {
-			if subject.Overlaps(subj, other) {
+			if subject.Overlaps(subj, other) && set.Part(subj).Overlaps(set.Part(other)) {
 				return Invalid("subject %q overlaps with %q", subj, other)
 			}
 		}
-		if cfg.NoAck {
+		if cfg.NoAck || set.Part(subj).Yields() {
 			continue
 		}
 		if subj == ">" {

@@ -79,8 +79,8 @@ func (in *Intake) adopt(subs []*broker.Subscription) {
 // they change in the same step as the subscriptions.
 func (in *Intake) handler() broker.StreamHandler {
 	set := in.r.Config().Intake()
-	return broker.StreamHandler{Subjects: set.Subjects, Handler: func(m *broker.Msg) {
-		if !subject.MatchesAny(set.Except, m.Target()) {
+	return broker.StreamHandler{Subjects: set.Subjects, Yields: set.Yields(), Handler: func(m *broker.Msg) {
+		if !subject.LeftOut(set, m.Target()) {
 			in.onPublish(m)
 			return
 		}

@@ -60,7 +60,11 @@ func (in *Intake) subscribe() (err error) {
 		in.subs = in.acc.Replace(in.subs, in.handler())[0]
 		return nil
 	}
-	if in.subs, err = in.acc.ResubscribeLeader(in.subs, cfg.Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
+	handler := broker.Handler(in.onPublish)
+	if cfg.Intake().Yields() { // an edge's snapshot, restored in a cluster, must not answer requests to the server
+		handler = in.handler().Handler
+	}
+	if in.subs, err = in.acc.ResubscribeLeader(in.subs, cfg.Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), handler); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil
