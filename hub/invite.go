@@ -77,7 +77,7 @@ type Invitation struct {
 }
 
 // MaxInvited is the maximum number of edges in one request.
-const MaxInvited = 10000
+const MaxInvited = invite.MaxNames
 
 // invite issues the requested invitations.
 func (e edgeServer) invite(ctx context.Context, i *InviteRequest) (*InviteResponse, error) {

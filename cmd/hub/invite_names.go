@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -35,6 +36,9 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 		return nil, usage("--names %s: the file has more than %s: keep only the column with the names", path, cli.Bytes(maxNamesFile))
 	}
 	names, how, err := invite.ReadNames(file)
+	if errors.Is(err, invite.ErrTooManyNames) {
+		return nil, usage("--names: %w", err)
+	}
 	if err != nil {
 		return nil, app.Exit(app.ExitData, fmt.Errorf("--names %s: %w", path, err))
 	}

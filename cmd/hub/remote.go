@@ -48,7 +48,7 @@ func newTransport(trust *tls.Config) *http.Transport {
 
 // do is [cli.Flags.Remote].
 func (h *remoteHub) do(ctx context.Context, name string, request, answer any) error {
-	body, err := json.Marshal(request)
+	body, err := admin.EncodeRequest(request)
 	if err != nil {
 		return err
 	}

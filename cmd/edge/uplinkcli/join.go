@@ -107,14 +107,8 @@ func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, 
 	switch {
 	case text != "" && file != "":
 		return nil, app.Exit(app.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
-	case file == "-":
-		b, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 1<<20))
-		if err != nil {
-			return nil, fmt.Errorf("read the token: %w", err)
-		}
-		text = string(b)
 	case file != "":
-		b, err := os.ReadFile(file)
+		b, err := readTokenFile(file, cmd.InOrStdin())
 		if err != nil {
 			return nil, app.Exit(app.ExitUsage, fmt.Errorf("--token-file: %w", err))
 		}
@@ -286,4 +280,22 @@ func AddJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
 	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == cli.UnusedStoreDir })
 	uplink.AddJoinedHub(cfg)
+}
+
+// readTokenFile reads the named file, or in for "-".
+func readTokenFile(name string, in io.Reader) ([]byte, error) {
+	const limit = 1 << 20
+	if name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer file.Close()
+		in = file
+	}
+	text, err := io.ReadAll(io.LimitReader(in, limit+1))
+	if len(text) > limit {
+		return nil, errors.New("the file has more than 1 MiB: keep only this edge's token in it")
+	}
+	return text, err
 }

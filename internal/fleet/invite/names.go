@@ -19,6 +19,17 @@ import (
 // equally well, the one listed first is chosen, because it is less likely to occur within a cell.
 const separators = "\t;,|"
 
+const (
+	// MaxNames is the most edges that one command invites.
+	MaxNames = 10000
+	// maxRows leaves room for titles and repeated headers. The hub counts the names exactly.
+	maxRows = MaxNames + 1000
+	maxLine = 64 << 10 // bytes
+)
+
+// ErrTooManyNames reports a list that [ReadNames] has not read to its end.
+var ErrTooManyNames = fmt.Errorf("the list has more than %d names, and the hub invites %[1]d at a time: split it", MaxNames)
+
 // Name is an edge's name in a list.
 type Name struct {
 	Line int    `json:"line"`
@@ -122,9 +133,14 @@ func plainText(file []byte) (string, error) {
 		return "", errors.New("this is a spreadsheet's own format: save it as CSV UTF-8")
 	}
 	text = strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(strings.TrimSuffix(text, "\x1a"))
-	for i, line := range strings.Split(text, "\n") {
+	number := 0
+	for line := range strings.Lines(text) {
+		number++
 		if !utf8.ValidString(line) || strings.Contains(line, "\x00") {
-			return "", fmt.Errorf("line %d: the text is not UTF-8: save the file as CSV UTF-8", i+1)
+			return "", fmt.Errorf("line %d: the text is not UTF-8: save the file as CSV UTF-8", number)
+		}
+		if len(line) > maxLine {
+			return "", fmt.Errorf("line %d has more than %d KiB: write one name on each line", number, maxLine>>10)
 		}
 	}
 	return codeFence().ReplaceAllString(text, ""), nil
@@ -174,6 +190,8 @@ func split(text string, separator rune) (rows []row, _ error) {
 			return rows, fmt.Errorf("line %d: a double quote is out of place: put the whole cell in double quotes, and write those inside it twice", bad.StartLine)
 		case err != nil:
 			return rows, err
+		case len(rows) > maxRows:
+			return rows, ErrTooManyNames
 		case strings.TrimSpace(strings.Trim(strings.Join(cells, ""), separators)) != "":
 			line, _ := r.FieldPos(0)
 			rows = append(rows, row{line, cells})

@@ -63,3 +63,15 @@ func TestLayoutSaysWhatItGuessed(t *testing.T) {
 		}
 	}
 }
+
+func TestLimitsOfNames(t *testing.T) {
+	for want, file := range map[string]string{
+		"<nil>":                       "name\n" + strings.Repeat("a\n", MaxNames),
+		"more than 10000 names":       strings.Repeat("a\n", 2*MaxNames),
+		"line 2 has more than 64 KiB": "a\n" + strings.Repeat("a,", maxLine),
+	} {
+		if _, _, err := ReadNames([]byte(file)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

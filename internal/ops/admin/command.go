@@ -53,6 +53,12 @@ func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
 // ServeCommand runs the command that r's path value "name" names, and sends its answer.
 func ServeCommand(w http.ResponseWriter, r *http.Request, by Caller, log *slog.Logger, run Command) {
 	request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxCommand))
+	if large, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusBadRequest)
+		_ = json.NewEncoder(w).Encode(errLargeRequest(large.Limit)) // the caller may be gone
+		return
+	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -77,11 +83,25 @@ func ServeCommand(w http.ResponseWriter, r *http.Request, by Caller, log *slog.L
 	}
 }
 
+func errLargeRequest(limit int64) *CommandError {
+	return &CommandError{Exit: 1, Text: fmt.Sprintf("the command has not run, because its request has more than %d KiB: split its input", limit>>10)}
+}
+
+// EncodeRequest returns the body of a command. It refuses one that the program would cut off, because
+// the caller could not tell then whether the command has run.
+func EncodeRequest(request any) ([]byte, error) {
+	body, err := json.Marshal(request)
+	if len(body) > maxCommand {
+		return nil, errLargeRequest(maxCommand)
+	}
+	return body, err
+}
+
 // Do sends a command to the program at the socket, and decodes the response into answer.
 // The error is a [*CommandError] if the command failed. It wraps [ErrNotRunning] or [ErrBusy] if
 // the program could not take the command.
 func (at Socket) Do(ctx context.Context, name string, request, answer any) error {
-	b, err := json.Marshal(request)
+	b, err := EncodeRequest(request)
 	if err != nil {
 		return err
 	}
