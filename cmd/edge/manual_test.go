@@ -14,7 +14,12 @@ func TestManualTriesRules(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the examples need a Unix shell")
 	}
-	page, err := os.ReadFile("../../docs/summaries.md")
+	tryExamples(t, "summaries.md")
+	tryExamples(t, "readings.md")
+}
+
+func tryExamples(t *testing.T, name string) {
+	page, err := os.ReadFile("../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -114,7 +114,11 @@ func CheckVersion(before, next *plan.Plan, report *fleet.Edge) error {
 		return nil
 	}
 	if setting := next.Beyond(report.PlanVersion); setting != "" {
-		return fmt.Errorf("its version did not know `%s` when it last linked, and would reject the whole plan: upgrade it to 0.5 first", setting)
+		var implied string
+		if setting == "read" {
+			implied = "; every rule with new syntax, such as shifts or a deadband in percent, has `read`"
+		}
+		return fmt.Errorf("its version did not know `%s` when it last linked, and would reject the whole plan: upgrade it to 0.5 first%s", setting, implied)
 	}
 	return nil
 }

@@ -37,8 +37,9 @@ func (n *Node) tryRule(ctx context.Context, request []byte) (any, error) {
 	}
 	run, last := dryrun.New(r, q.Show), s.State().Last
 	err = s.RangeApplied(1, func(m storage.Message) bool {
-		if subject.Matches(filter, m.Subject) && (r.Changes || !stream.IsControl(m.Header, m.Data)) { // as the export does
-			run.Add(reduce.Reading{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
+		control := stream.IsControl(m.Header, m.Data)
+		if subject.Matches(filter, m.Subject) && (r.Changes || !control) { // as the export does
+			run.Add(reduce.Reading{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data, Control: control})
 		}
 		return m.Seq < last && ctx.Err() == nil
 	})
@@ -47,7 +48,7 @@ func (n *Node) tryRule(ctx context.Context, request []byte) (any, error) {
 	}
 	report := run.Finish()
 	if report.Readings.Msgs == 0 {
-		return nil, Exit(ExitData, fmt.Errorf("stream %s holds no message on %q; publish some, or try a file with --csv", q.Stream, filter))
+		return nil, Exit(ExitData, fmt.Errorf("stream %s holds no message on %q; publish some, or try a file with --csv or --jsonl", q.Stream, filter))
 	}
 	return report, nil
 }

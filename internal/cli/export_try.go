@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,15 +17,13 @@ import (
 	"petiole/internal/ops/dryrun"
 )
 
-// maxCSV limits a file, which is read into memory.
-const maxCSV = 128 << 20
-
 // tryFlags are the flags of `export try`.
 type tryFlags struct {
-	files   []string
-	csv     dryrun.CSV
-	request dryrun.Request
-	asJSON  bool
+	files      []string
+	recordings []string
+	csv        dryrun.CSV
+	request    dryrun.Request
+	asJSON     bool
 }
 
 // ExportTryCommand returns `export try`, which shows what a rule would send.
@@ -31,18 +31,24 @@ func ExportTryCommand(f *Flags) *cobra.Command {
 	var t tryFlags
 	c := &cobra.Command{
 		Use:   "try RULE",
-		Short: "Show what a rule would send of a CSV file or a stream, and what it saves",
+		Short: "Show what a rule would send of a file or a stream, and what it saves",
 		Long: fmt.Sprintf(`Show what an export with this rule would send, and what it saves. Nothing is sent or changed.
 
   %[1]s export try 'changes deadband=2 heartbeat=1h' --csv temps.csv --time timestamp --value temp
   %[1]s export try 'every=1h fields=Total stats=sum time=InvoiceDate' --csv sales.csv
+  %[1]s export try 'changes read=kepware deadband=1%%' --jsonl recorded.jsonl
   %[1]s export try 'every=15m fields=temp' --stream READINGS --subject 'plant.*.oven'
 
-A rule has one of two forms. docs/summaries.md explains the words.
+With --jsonl, each line is a message as mosquitto_sub -F %%j prints it, or has this form:
 
-  changes [deadband=2] [heartbeat=1h] [fields=a,b.c]
-  every=1h [fields=a,b.c] [stats=min,max,mean,sum,first,last] [time=FIELD] [wait=1m]
-           [by=FIELD] [tokens=1,2] [zone=Europe/Berlin]`, f.kind()),
+  {"subject":"plant.m1","time":"2027-02-09T09:00:00Z","payload":"21.5"}
+
+A rule has changes, every, or both. docs/summaries.md and docs/readings.md explain the words.
+
+  changes  [deadband=1%%,temp:2] [heartbeat=1h]
+  every=1h [stats=min,max,mean,sum,first,last,increase] [time=FIELD] [wait=1m] [hold=2h]
+           [tokens=1,2] [zone=Europe/Berlin]; shifts=06:00,14:00,22:00 may replace every
+  either   [fields=a,b.c] [by=FIELD] [read=json|kepware|opcua|senml|list:ARRAY,NAME,VALUE]`, f.kind()),
 		Args: cobra.ArbitraryArgs, // a rule without quotes arrives as several
 		RunE: func(cmd *cobra.Command, args []string) error {
 			report, err := t.run(cmd, f, args)
@@ -54,7 +60,7 @@ A rule has one of two forms. docs/summaries.md explains the words.
 			} else {
 				writeDryRun(cmd.OutOrStdout(), report)
 			}
-			if report.Ledger.Unreadable == report.Readings.Msgs {
+			if report.Ledger.Unreadable == report.Readings.Msgs && report.Results.Msgs == 0 {
 				return app.Exit(app.ExitData, errors.New("the rule can read none of the readings, so it would send nothing"))
 			}
 			return err
@@ -68,9 +74,10 @@ A rule has one of two forms. docs/summaries.md explains the words.
 	flags.StringVar(&t.csv.Zone, "time-zone", "", "`zone` of the --time column (default: UTC, or the rule's zone for its time field)")
 	flags.StringVar(&t.csv.Decimal, "decimal", "", "decimal `mark`, if the file leaves it open: point or comma")
 	flags.StringVar(&t.csv.Dates, "dates", "", "`form` of dates, if the file leaves it open: dmy, mdy or ymd")
+	flags.StringArrayVar(&t.recordings, "jsonl", nil, "`file` with a recorded message on each line, or - for standard input; may be repeated")
 	flags.StringVar(&t.request.Stream, "stream", "", "`name` of a stream of the running program")
 	flags.StringVar(&t.request.Account, "account", "", "the stream's `account`, if several have that name")
-	flags.StringVar(&t.csv.Subject, "subject", "", "`subject` of the rows, such as plant.{COLUMN}.temp; with --stream, a filter")
+	flags.StringVar(&t.csv.Subject, "subject", "", "`subject` of the rows, such as plant.{COLUMN}.temp; with --jsonl or --stream, a filter")
 	flags.UintVar(&t.request.Show, "show", 5, "`number` of results to print")
 	flags.BoolVar(&t.asJSON, "json", false, "print JSON")
 	return c
@@ -89,53 +96,82 @@ func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Rep
 		t.request.Rule, t.request.Filter = r.String(), t.csv.Subject
 		return &report, f.DoContext(cmd.Context(), cmd, dryrun.Command, t.request, &report)
 	}
-	run, err := dryrun.NewFiles(r, t.csv, t.request.Show)
+	var run fileRun
+	if t.recordings != nil {
+		run, err = dryrun.NewRecording(r, t.csv.Subject, t.request.Show)
+	} else {
+		run, err = dryrun.NewFiles(r, t.csv, t.request.Show)
+	}
 	if err != nil {
 		return nil, app.Exit(app.ExitUsage, err)
 	}
-	for _, name := range t.files {
-		data, err := readCSV(name, cmd.InOrStdin())
-		if err != nil {
+	for _, name := range slices.Concat(t.files, t.recordings) {
+		if err := readInto(run, name, cmd.InOrStdin()); err != nil {
 			return nil, app.Exit(app.ExitData, err)
 		}
-		if err := run.Read(name, data); err != nil {
-			return nil, app.Exit(app.ExitData, fmt.Errorf("%s: %w", name, err))
-		}
 	}
-	return run.Finish(), nil
+	report := run.Finish()
+	if report.Readings.Msgs == 0 {
+		return nil, app.Exit(app.ExitData, fmt.Errorf("the recording has no message on %q; record for longer, or check --subject", cmp.Or(t.csv.Subject, ">")))
+	}
+	return report, nil
 }
 
 func (t *tryFlags) check(args []string) error {
 	for _, arg := range args {
-		if strings.HasSuffix(strings.ToLower(arg), ".csv") && !strings.Contains(arg, "=") {
-			return fmt.Errorf("write --csv before each file, also before %q", arg)
+		for _, format := range []string{"csv", "jsonl"} {
+			if strings.HasSuffix(strings.ToLower(arg), "."+format) && !strings.Contains(arg, "=") {
+				return fmt.Errorf("write --%s before each file, also before %q", format, arg)
+			}
 		}
 	}
-	switch {
-	case (t.files == nil) == (t.request.Stream == ""):
-		return errors.New("name the readings with either --csv FILE or --stream NAME")
+	switch sources := min(1, len(t.files)) + min(1, len(t.recordings)) + min(1, len(t.request.Stream)); {
+	case sources != 1:
+		return errors.New("name the readings with one of --csv FILE, --jsonl FILE and --stream NAME")
 	case t.files == nil && t.csv != dryrun.CSV{Subject: t.csv.Subject}:
-		return errors.New("--time, --value, --time-zone, --decimal and --dates are for --csv; for a stream, write fields= and time= in the rule")
-	case t.files != nil && t.request.Account != "":
+		return errors.New("--time, --value, --time-zone, --decimal and --dates are for --csv; otherwise write fields= and time= in the rule")
+	case t.request.Stream == "" && t.request.Account != "":
 		return errors.New("--account is for --stream")
 	}
 	return nil
 }
 
-func readCSV(name string, in io.Reader) ([]byte, error) {
+// fileRun is a dry run on files of one format.
+type fileRun interface {
+	Read(name string, in io.Reader) error
+	Finish() *dryrun.Report
+}
+
+// readInto gives run the named file, or in for "-".
+func readInto(run fileRun, name string, in io.Reader) error {
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		defer file.Close()
 		in = file
 	}
-	data, err := io.ReadAll(io.LimitReader(in, maxCSV+1))
-	if len(data) > maxCSV {
-		return nil, fmt.Errorf("%s has more than %s; split it, and repeat --csv", name, Bytes(maxCSV))
+	if err := run.Read(name, in); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	return data, err
+	return nil
+}
+
+// outcomes returns the terms of the sum of readings.
+func outcomes(l dryrun.Ledger) string {
+	var terms, beside string
+	changes := l.Sent+l.Unchanged > 0
+	if l.Summarised > 0 || !changes {
+		terms, beside = fmt.Sprintf("%d summarised + ", l.Summarised), fmt.Sprintf("; %d late, %d partial summaries", l.Late, l.Partial)
+	}
+	if changes {
+		terms += fmt.Sprintf("%d sent + %d unchanged + ", l.Sent, l.Unchanged)
+	}
+	if l.Skipped > 0 {
+		terms += fmt.Sprintf("%d skipped + ", l.Skipped)
+	}
+	return fmt.Sprintf("%s%d unreadable%s", terms, l.Unreadable, beside)
 }
 
 func writeDryRun(out io.Writer, r *dryrun.Report) {
@@ -152,11 +188,7 @@ func writeDryRun(out io.Writer, r *dryrun.Report) {
 		fmt.Fprintf(out, "%-10s%s\n", label, escape.Line(fmt.Sprintf(format, args...)))
 	}
 	row("rule", "%s", r.Rule)
-	if l := r.Ledger; l.Sent > 0 {
-		row("readings", "%d = %d sent + %d unchanged + %d unreadable", r.Readings.Msgs, l.Sent, l.Unchanged, l.Unreadable)
-	} else {
-		row("readings", "%d = %d summarised + %d unreadable; %d late, %d partial summaries", r.Readings.Msgs, l.Summarised, l.Unreadable, l.Late, l.Partial)
-	}
+	row("readings", "%d = %s", r.Readings.Msgs, outcomes(r.Ledger))
 	if r.Results.Msgs > 0 {
 		row("sends", "%s, %s instead of %s", count(r.Results.Msgs, "message"), Bytes(r.Results.Bytes), Bytes(r.Readings.Bytes))
 		row("that is", "%s, before compression", r.Saving())

@@ -3,10 +3,12 @@ package fleet
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/health"
 )
 
@@ -57,7 +59,11 @@ func (r *Report) quietConditions(e *Edge) (list health.List) {
 func (r *Report) quietAdvice(e *Edge) string {
 	now := r.localTime(e)
 	advice := func(what string, since time.Time, expect plan.Expect) string {
-		return fmt.Sprintf("Check the applications there, and their subjects: %s had no message for %s, and expects one within %v.", what, Span(now.Sub(since)), expect)
+		text := fmt.Sprintf("Check the applications there, and their subjects: %s had no message for %s, and expects one within %v.", what, Span(now.Sub(since)), expect)
+		if slices.ContainsFunc(e.Exports, func(x Export) bool { return !rule.IsStrict(x.Reduce) && x.Counts().Readings.Skipped > 0 }) {
+			text += " Messages that a rule skips do not count, so check their fields too."
+		}
+		return text
 	}
 	newest := e.LiveQuiet
 	var began time.Time              // when the first of the exports without a message began

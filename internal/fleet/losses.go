@@ -89,7 +89,7 @@ func (x *Export) losses(now time.Time) (list health.List) {
 		add(n, health.ReadingsUnreadable.New("%s", x.unreadableAdvice(&l.Readings)))
 	}
 	if fields := l.Readings.Unmatched; fields != "" && !x.Retired {
-		list.Add(health.RuleUnmatched.New("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), fields).Of(x.object()))
+		list.Add(health.RuleUnmatched.New("%s", x.unmatchedAdvice(fields)).Of(x.object()))
 	}
 	return list
 }

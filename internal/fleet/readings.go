@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 )
 
 // ReadingsInterval is how often an edge reports the progress of a rule to its hub.
@@ -22,13 +23,13 @@ type Readings struct {
 	Open       uint64 `json:"open_msgs,omitempty"`       // in windows that are still open
 	Sent       uint64 `json:"sent_msgs,omitempty"`       // passed on as changes
 	Unchanged  uint64 `json:"unchanged_msgs,omitempty"`
-	Skipped    uint64 `json:"skipped_msgs,omitempty"` // reduced by a former rule, or only an order to the server
+	Skipped    uint64 `json:"skipped_msgs,omitempty"` // without news for the rule, reduced by a former one, or only an order to the server
 	Unreadable Count  `json:"unreadable,omitzero"`
 
 	// Late readings and Partial summaries stand beside the sum.
 	Late    uint64 `json:"late_msgs,omitempty"`
 	Partial uint64 `json:"partial_summaries,omitempty"`
-	// Untracked counts the part of Sent that was not compared, because the rule has too many subjects.
+	// Untracked counts the readings that were sent without a comparison, because the rule has too many keys.
 	Untracked uint64 `json:"untracked_msgs,omitempty"`
 
 	// Unmatched lists the rule's fields that it has never found, or lately without a number, in quotes.
@@ -128,6 +129,18 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: %s unreadable.", x.Target(), x.Label(), plural(r.Unreadable.Msgs, "reading was", "readings were"))
 	if last := r.LastUnreadable; last.Seq > 0 {
 		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
+	}
+	if r.LastUnreadable.Reason == rule.NoFields {
+		advice += " " + rule.PartialUpdates
+	}
+	return advice
+}
+
+// unmatchedAdvice returns what to do about [Readings.Unmatched].
+func (x *Export) unmatchedAdvice(fields string) string {
+	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), fields)
+	if strings.HasPrefix(x.Reduce, "changes") && rule.IsStrict(x.Reduce) { // it may take a partial update for a rename
+		advice += " " + rule.PartialUpdates
 	}
 	return advice
 }

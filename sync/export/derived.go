@@ -176,7 +176,7 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 		err = r.finishBackup(streams)
 	case restored:
 		err = r.write(context.Background(), r.take(), service.IntoReserve)
-	case r.core == nil || r.BackupEnds != nil || r.core.Rule().Changes:
+	case r.core == nil || r.BackupEnds != nil || r.core.Rule().Every == 0:
 	case ends || r.core.Rule().String() != rule.Text || slices.ContainsFunc(r.Positions, givesUp):
 		err = r.redoLostRecord(streams)
 	}

@@ -249,7 +249,7 @@ func (x *Ledger) View() View {
 func (x *Ledger) view() View {
 	r := x.record
 	v := View{Spec: r.Spec, Retired: r.retired, Unreported: r.Unreported != 0}
-	v.LastMessage, v.Began = r.Latest.times()
+	v.LastMessage, v.Began = r.Reducer.withoutSkipped(r.Latest).times()
 	if x.first {
 		v.Counts, v.Key, v.Epoch, v.Restore = r.Rest, r.key(), r.Epoch, r.Restore
 	}

@@ -32,7 +32,11 @@ const (
 	// has no room.
 	largeRecord = 1 << 20
 	smallRecord = 64 << 10
+	// fullResults is the number of results at which a record is full.
+	fullResults = 4096
 )
+
+const _ = uint(command.MaxReducedMsgs - fullResults - reduce.MaxResults) // the results of one more message fit
 
 // Reduction applies a rule to readings, and stores the results and its state in a derived stream.
 // After an error other than [ErrNoRoom] it must be opened again. It is not safe for concurrent use.
@@ -165,7 +169,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	}
 	r.ledger, r.small, r.audience, r.opened = ledger, small, conf.Audience, time.Now()
 	r.noteRegrouping(conf, wanted.Tokens != nil)
-	known, restore := ledger.reduction(wanted.Changes)
+	known, restore := ledger.reduction(wanted.Every == 0)
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {
 		if r.core.Rule().String() != wanted.String() {
@@ -204,7 +208,7 @@ func (r *Reduction) Full() bool {
 	if r.small {
 		limit = smallRecord
 	}
-	return r.reset || r.refused != nil || r.core.Size() >= limit || r.core.Results() >= command.MaxReducedMsgs/2 || r.bytes >= maxUncommitted
+	return r.reset || r.refused != nil || r.core.Size() >= limit || r.core.Results() >= fullResults || r.bytes >= maxUncommitted
 }
 
 // Dirty reports whether there is something to commit.

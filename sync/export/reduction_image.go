@@ -40,7 +40,7 @@ func (r *Reduction) noticeImage() (answered bool) {
 	if (wentBack || answered) && (r.Unchecked || r.Starts != nil) {
 		r.Unchecked, r.Starts, r.changed = false, nil, true
 	}
-	if d.Renewals == r.Doubts.Renewals || r.core.Rule().Changes { // forgetLost acts for such a rule
+	if d.Renewals == r.Doubts.Renewals || r.core.Rule().Every == 0 { // forgetLost acts for such a rule
 		return answered
 	}
 	if wentBack && r.BackupEnds == nil {
@@ -52,8 +52,7 @@ func (r *Reduction) noticeImage() (answered bool) {
 
 // remembers reports whether earlier readings decide what becomes of the next one.
 func (r *Reduction) remembers() bool {
-	c := r.core.Counts()
-	return c.Open > 0 || r.core.Rule().Changes && c.Sent > 0
+	return r.core.Keys() > 0 || r.core.Rule().Changes && r.core.Counts().Sent > 0
 }
 
 // noteStart records where the readings of this run begin, before clients connect. After a crash they would

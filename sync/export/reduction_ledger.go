@@ -1,12 +1,14 @@
 package export
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/sync/internal/display"
 )
 
@@ -24,6 +26,8 @@ type reducerTotals struct {
 	UnreadableAt int64 `json:"unreadable_at,omitempty"`
 	// Rule is the rule in force. It is empty once that has ended, and before 0.5.
 	Rule string `json:"rule,omitempty"`
+	// SkipsSince is when a rule with "read" began to skip every message, in Unix seconds, or 0.
+	SkipsSince int64 `json:"skips_since,omitempty"`
 }
 
 func (r *Reduction) totals() reducerTotals {
@@ -63,7 +67,22 @@ func (t *reducerTotals) update(next reducerTotals) {
 			next.Readings.LastUnreadable.FormerRule = true
 		}
 	}
+	if was, is := &t.Readings, &next.Readings; !rule.IsStrict(next.Rule) && is.Reduced()-is.Skipped == was.Reduced()-was.Skipped {
+		next.SkipsSince = t.SkipsSince
+		if is.Skipped > was.Skipped {
+			next.SkipsSince = cmp.Or(t.SkipsSince, time.Now().Unix())
+		}
+	}
 	*t = next
+}
+
+// withoutSkipped corrects the time of the export's last message. Skipped ones must not satisfy `expect`,
+// because nothing else shows that a device has renamed its fields.
+func (t *reducerTotals) withoutSkipped(l latest) latest {
+	if t.SkipsSince != 0 {
+		l.Time = min(l.Time, t.SkipsSince)
+	}
+	return l
 }
 
 // review is [fleet.Ledger.Review].

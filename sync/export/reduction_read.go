@@ -72,7 +72,8 @@ func (r *Reduction) Follow(src Source, only []string) error {
 	}
 	r.changed = r.changed || !known || !slices.Equal(p.Only, only)
 	if !r.answered {
-		r.Unfinished = max(r.Unfinished, r.core.Counts().Open+heldBetween(src, only, p.Through, src.Opened()))
+		open := max(r.core.Counts().Open, uint64(r.core.Windows())) // tags and holds have more windows than messages
+		r.Unfinished = max(r.Unfinished, open+heldBetween(src, only, p.Through, src.Opened()))
 	}
 	p.Only = only
 	r.putFirst(p)
@@ -150,10 +151,13 @@ func (r *Reduction) forgetLost() bool {
 	if time.Since(r.retried) < retryRejected {
 		d.Rejected = r.Doubts.Rejected
 	}
+	if r.core.Rule().Every > 0 { // noticeImage must see a renewal, to close the windows too
+		d.Renewals = r.Doubts.Renewals
+	}
 	if r.Audience == r.audience && (d == r.Doubts || !sending || through < r.forgotAt) {
 		return true
 	}
-	if !r.closeEarly() {
+	if !r.repeat(r.core.ForgetLast) {
 		return false
 	}
 	if d.Rejected != r.Doubts.Rejected {
@@ -198,10 +202,10 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 				stopped = true
 				return false
 			}
-			if r.skips(&m) {
+			if control := stream.IsControl(m.Header, m.Data); r.skips(&m, control) {
 				r.core.Skip()
 			} else {
-				r.core.Add(reduce.Reading{Stream: uid, Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data})
+				r.core.Add(reduce.Reading{Stream: uid, Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data, Control: control})
 			}
 			p.Msgs++
 			r.msgs, r.bytes = r.msgs+1, r.bytes+m.Size()
@@ -241,8 +245,8 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 
 // skips reports whether m must not count as a reading. A rule of changes passes the server's own
 // messages on, as any export does.
-func (r *Reduction) skips(m *storage.Message) bool {
-	return slices.ContainsFunc(r.Positions[0].Done, func(s span) bool { return s.has(m) }) || !r.core.Rule().Changes && stream.IsControl(m.Header, m.Data)
+func (r *Reduction) skips(m *storage.Message, control bool) bool {
+	return slices.ContainsFunc(r.Positions[0].Done, func(s span) bool { return s.has(m) }) || !r.core.Rule().Changes && control
 }
 
 // Horizon returns a recent time before which every reading is durable. The caller passes it to
@@ -260,18 +264,17 @@ func (r *Reduction) UntilDue() (time.Duration, bool) {
 
 // CloseDue closes the windows that are due at a time. It reports false if the record became full first.
 func (r *Reduction) CloseDue(at int64) bool {
-	for !r.Full() {
-		if !r.core.CloseDue(at) {
-			return true
-		}
-	}
-	return false
+	return r.repeat(func() bool { return r.core.CloseDue(at) })
 }
 
-// closeEarly closes all windows as partial. It reports false if the record became full first.
-func (r *Reduction) closeEarly() bool {
+// closeEarly closes all windows as partial, and forgets last values and bases. It reports false if the
+// record became full first.
+func (r *Reduction) closeEarly() bool { return r.repeat(r.core.CloseEarly) }
+
+// repeat calls step until that has nothing left to do. It reports false if the record became full first.
+func (r *Reduction) repeat(step func() bool) bool {
 	for !r.Full() {
-		if !r.core.CloseEarly() {
+		if !step() {
 			return true
 		}
 	}

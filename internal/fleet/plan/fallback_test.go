@@ -17,7 +17,7 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 		reflect.TypeFor[Import]():    "Stream Filter Priority Schedule MaxBytes",
 		reflect.TypeFor[Live]():      "Up Down Broadcast Prefix Priority NoRetain",
 		reflect.TypeFor[Budget]():    "Rate Monthly",
-		reflect.TypeFor[rule.Rule](): "Fields Changes Deadband Heartbeat Every Stats Time Wait By Tokens Zone",
+		reflect.TypeFor[rule.Rule](): "Fields By Changes Deadband Heartbeat Every Stats Time Wait Tokens Zone",
 	} {
 		var names []string
 		for _, field := range reflect.VisibleFields(typ) {
@@ -33,6 +33,11 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 
 // isBeyond reports whether a value in that field of an export or import makes a plan too new for 0.4.
 func isBeyond(typ reflect.Type, field reflect.StructField) bool {
+	if typ == reflect.TypeFor[rule.Rule]() {
+		word := map[string]string{"Read": "read=json", "Layout": "read=list:a,b,c", "Shifts": "shifts=06:00", "Hold": "hold=1h"}[field.Name]
+		text, _ := ParseRule("every=1d " + word)
+		return (&Plan{Exports: []Export{{ExportSettings: ExportSettings{Reduce: text}}}}).Beyond(Version04) == "read"
+	}
 	entry := reflect.New(typ).Elem()
 	switch v := entry.FieldByIndex(field.Index); v.Kind() {
 	case reflect.Bool:

@@ -1,5 +1,7 @@
 package plan
 
+import "petiole/internal/fleet/reduce/rule"
+
 // Version says which settings a program knows. An edge rejects a whole plan for one unknown setting.
 type Version int
 
@@ -16,6 +18,8 @@ func (p *Plan) Beyond(v Version) string {
 	}
 	for _, x := range p.Exports {
 		switch {
+		case !rule.IsStrict(x.Reduce):
+			return "read"
 		case len(x.Except) > 0:
 			return "except"
 		case x.Set().Yields():

@@ -2,6 +2,7 @@ package reduce
 
 import (
 	"bytes"
+	"math"
 	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
@@ -12,10 +13,11 @@ const year1991, year2200 = 662_688_000, 7_258_118_400 // Unix seconds
 
 // calendar divides time into the periods of windows.
 type calendar struct {
-	every time.Duration
-	zone  *time.Location
+	every  time.Duration
+	shifts []time.Duration
+	zone   *time.Location
 
-	dayStart, dayEnd int64 // the day that was last asked for
+	start, end int64 // the day or shift that was last asked for
 }
 
 // longest returns an upper bound of a period's length. One zone moves its clocks by two hours.
@@ -29,14 +31,44 @@ func (c *calendar) period(t int64) (start, end int64) {
 		start = t - (wall%every+every)%every
 		return start, start + every
 	}
-	if t < c.dayStart || t >= c.dayEnd {
-		midnight := at.Add(offset(at, c.zone)).Truncate(rule.Day)
-		if next := midnight.Add(rule.Day); !at.Before(resolve(next, c.zone)) {
-			midnight = next // the zone's clocks went back across midnight
-		}
-		c.dayStart, c.dayEnd = resolve(midnight, c.zone).UnixNano(), resolve(midnight.Add(rule.Day), c.zone).UnixNano()
+	switch {
+	case c.start <= t && t < c.end:
+	case c.shifts != nil:
+		c.start, c.end = c.shift(at)
+	default:
+		c.start, c.end = c.day(at)
 	}
-	return c.dayStart, c.dayEnd
+	return c.start, c.end
+}
+
+// midnight returns the local date of at, as UTC.
+func (c *calendar) midnight(at time.Time) time.Time {
+	return at.Add(offset(at, c.zone)).Truncate(rule.Day)
+}
+
+func (c *calendar) day(at time.Time) (start, end int64) {
+	midnight := c.midnight(at)
+	if next := midnight.Add(rule.Day); !at.Before(resolve(next, c.zone)) {
+		midnight = next // the zone's clocks went back across midnight
+	}
+	return resolve(midnight, c.zone).UnixNano(), resolve(midnight.Add(rule.Day), c.zone).UnixNano()
+}
+
+// shift returns the nearest changes of shift around at. It tries those of five days, because a zone
+// that moves its clocks can reorder them, or skip a date.
+func (c *calendar) shift(at time.Time) (start, end int64) {
+	start, end = math.MinInt64, math.MaxInt64
+	midnight := c.midnight(at)
+	for day := -2 * rule.Day; day <= 2*rule.Day; day += rule.Day {
+		for _, begins := range c.shifts {
+			if cut := resolve(midnight.Add(day+begins), c.zone); cut.After(at) {
+				end = min(end, cut.UnixNano())
+			} else {
+				start = max(start, cut.UnixNano())
+			}
+		}
+	}
+	return start, end
 }
 
 func (c *calendar) format(b []byte, t int64) []byte {

@@ -37,6 +37,10 @@ func TestPeriods(t *testing.T) {
 		{"every=1d zone=America/Havana", "2020-03-08T01:00:00-04:00", "2020-03-09T00:00:00-04:00"}, // no midnight
 		{"every=1d zone=America/Havana", "2020-11-01T00:00:00-04:00", "2020-11-02T00:00:00-05:00"}, // two midnights
 		{"every=1d zone=America/St_Johns", "2010-11-07T00:00:00-02:30", "2010-11-08T00:00:00-03:30"},
+		{"shifts=06:00,14:00,22:00 zone=Europe/Berlin", "2027-10-30T22:00:00+02:00", "2027-10-31T06:00:00+01:00"},
+		{"shifts=02:30,06:00 zone=Europe/Berlin", "2027-10-31T02:30:00+02:00", "2027-10-31T06:00:00+01:00"}, // repeated
+		{"shifts=02:45,03:00 zone=Europe/Berlin", "2027-03-28T03:00:00+02:00", "2027-03-28T03:45:00+02:00"}, // skipped, and so later
+		{"shifts=06:00", "2027-02-09T06:00:00Z", "2027-02-10T06:00:00Z"},
 		{"every=1d zone=Pacific/Apia", "2011-12-29T00:00:00-10:00", "2011-12-31T00:00:00+14:00"},
 	} {
 		from, _ := time.Parse(time.RFC3339, c.start)

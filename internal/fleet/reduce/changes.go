@@ -3,7 +3,6 @@ package reduce
 import (
 	"bytes"
 	"crypto/sha256"
-	"slices"
 	"strings"
 
 	"petiole/internal/fleet/reduce/decimal"
@@ -14,7 +13,7 @@ import (
 // gateway that polls one subject too many would always push out the subject that comes next.
 const admitEvery = 16
 
-// lastSent is what a subject's next reading is compared with.
+// lastSent is what the next reading of a subject and key is compared with.
 type lastSent struct {
 	arrival int64
 	samples []sample // one for each field
@@ -25,14 +24,13 @@ type lastSent struct {
 type sample struct {
 	isNumber bool
 	number   decimal.Number
-	digest   [16]byte // zero for a missing field and for null
+	digest   [16]byte // zero for a missing field, and with a strict rule for null
 }
 
 // sampleOf reads a JSON string as a number only for a deadband, because it may hold a version or an ID.
 // Even then "0E17" is a hexadecimal code, unlike "1.2E+01".
-func (r *Reducer) sampleOf(value []byte) sample {
-	isCode := bytes.ContainsAny(value, "eE") && !bytes.ContainsAny(value, ".+-")
-	if value[0] == '"' && (isCode || r.rule.Deadband == decimal.Number{}) {
+func sampleOf(value []byte, band rule.Band) sample {
+	if bytes.HasPrefix(value, []byte(`"`)) && (band.IsZero() || bytes.ContainsAny(value, "eE") && !bytes.ContainsAny(value, ".+-")) {
 		return digestOf(value)
 	}
 	if n, ok := number(value); ok {
@@ -46,93 +44,79 @@ func digestOf(value []byte) sample {
 	return sample{digest: [16]byte(digest[:])}
 }
 
-// sendIfChanged applies a rule with "changes". It returns why the reading is unreadable, or "".
-func (r *Reducer) sendIfChanged(m *Reading) (reason string) {
-	var buf [rule.MaxFields]sample
-	samples := buf[:r.width()]
-	present, isObject := r.takeSamples(samples, m.Data)
-
-	r.key = append(r.key[:0], m.Subject...)
-	if len(r.key) > maxGroup {
-		digest := sha256.Sum256(r.key)
-		r.key = append(append(r.key[:0], ' '), digest[:]...) // no subject has a blank
+// isNews reports whether a rule with "read" must send a reading, and then remembers its present fields.
+// bands has one for each field.
+func (r *Reducer) isNews(m *Reading, o *observation, bands []rule.Band) bool {
+	r.key = sourceKey(r.key, m.Subject, o.key)
+	e, isNew := r.findLast()
+	if e == nil {
+		return true
 	}
-	e := r.table.byKey[string(r.key)]
-	if e == nil && len(r.table.queue) >= r.maxKeys {
+	var samples [rule.MaxFields]sample
+	news := r.heartbeatDue(e.arrival, m.Arrival)
+	for i, f := range o.fields {
+		switch {
+		case !f.present:
+			samples[i] = e.samples[i]
+		case r.rule.Read == rule.JSON && r.rule.Fields == nil:
+			samples[i] = sampleOfWhole(f.text, bands[i])
+		default:
+			samples[i] = sampleOf(f.text, bands[i])
+		}
+		news = news || !e.samples[i].covers(samples[i], bands[i])
+	}
+	if news {
+		r.remember(e, isNew, samples[:], m.Arrival)
+	}
+	return news
+}
+
+// findLast returns the last values under r.key, or nil if the table has no room for them.
+func (r *Reducer) findLast() (e *entry, isNew bool) {
+	if e := r.lasts.byKey[string(r.key)]; e != nil {
+		return e, false
+	}
+	if r.isFull(&r.lasts) {
 		r.counts.Untracked++
 		if r.counts.Untracked%admitEvery != 1 {
-			r.send(m)
-			return ""
+			return nil, false
 		}
+		r.ForgetLast()
 	}
-	switch {
-	case e == nil:
-		e = &entry{}
-		r.insert(e)
-	case r.heartbeatDue(e.arrival, m.Arrival) || !slices.EqualFunc(samples, e.samples, r.alike):
+	e = &entry{lastSent: lastSent{samples: make([]sample, r.width())}}
+	r.insert(&r.lasts, e)
+	return e, true
+}
+
+// remember records the values of a reading that is sent.
+func (r *Reducer) remember(e *entry, isNew bool, samples []sample, arrival int64) {
+	if !isNew {
 		r.serial++
-		r.table.reorder(e, r.serial)
-	case isObject && present == 0:
-		return noFields // a mistyped field must not look like a steady value
-	default:
-		if isObject {
-			r.noteShape(e, present, m.Data)
-		}
-		if e.shape.renamed != 0 {
-			r.noteSpoilt(uint64(e.shape.renamed))
-		}
-		r.counts.Unchanged++
-		return ""
+		r.lasts.reorder(e, r.serial)
 	}
-	e.arrival, e.samples = m.Arrival, append(e.samples[:0], samples...)
-	r.table.touch(e)
-	if isObject {
-		r.noteShape(e, present, m.Data)
-	}
-	r.send(m)
-	return ""
+	e.arrival = arrival
+	copy(e.samples, samples)
+	r.lasts.touch(e)
 }
 
-func (r *Reducer) send(m *Reading) {
-	r.counts.Sent++
-	r.emit(Result{strings.Clone(m.Subject), bytes.Clone(m.Header), bytes.Clone(m.Data), m.Time, m.Seq})
-}
-
-// takeSamples fills samples. If it has compared fields, it returns a bit for each that is present. A payload
-// that is no JSON object is compared whole, so that a device's "ERR" gets through.
-func (r *Reducer) takeSamples(samples []sample, payload []byte) (present uint8, isObject bool) {
-	p, isObject := r.picker.pick(trim(payload))
-	r.match(anySlot, true)
-	if r.rule.Fields == nil || !isObject {
-		samples[0] = r.sampleOfWhole(payload)
-		return 0, false
-	}
-	for i := range samples {
-		if p[i] != nil {
-			present |= 1 << i
-		}
-		if !isNull(p[i]) {
-			samples[i] = r.sampleOf(p[i])
-		}
-	}
-	r.matched |= uint64(present)
-	return present, true
+// send emits a change with the subject, the headers and the timestamp of m.
+func (r *Reducer) send(m *Reading, data []byte, out *outcome) {
+	out.sent = true
+	r.emit(Result{strings.Clone(m.Subject), bytes.Clone(m.Header), bytes.Clone(data), m.Time, m.Seq})
 }
 
 // sampleOfWhole reads a payload as a number only for a deadband. Binary data may look like a number,
 // or like blanks, and each of its bytes counts.
-func (r *Reducer) sampleOfWhole(payload []byte) sample {
-	if n, ok := number(trim(payload)); ok && r.rule.Deadband != (decimal.Number{}) {
+func sampleOfWhole(payload []byte, band rule.Band) sample {
+	if n, ok := number(trim(payload)); ok && !band.IsZero() {
 		return sample{isNumber: true, number: n}
 	}
 	return digestOf(payload)
 }
 
-func (r *Reducer) alike(a, b sample) bool {
-	if a.isNumber && b.isNumber {
-		return a.number.Within(r.rule.Deadband, b.number)
-	}
-	return a == b
+// covers reports whether next is no change from s.
+func (s sample) covers(next sample, band rule.Band) bool {
+	return s == next || s.isNumber && next.isNumber && band.Covers(s.number, next.number)
 }
 
 // heartbeatDue also holds if the clock has gone back by the heartbeat's length.

@@ -6,6 +6,8 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"strconv"
+
+	"petiole/internal/fleet/reduce/rule"
 )
 
 // The headers of a summary. They do not begin with "Petiole-", because a hub removes those.
@@ -13,6 +15,7 @@ const (
 	// IDHeader names a window by its first reading. Only a restored edge sends one ID twice.
 	IDHeader = "Summary-Id"
 	// LastHeader has the sequence of the last reading, if other messages lie between the readings.
+	// A summary of tags always has it, because one message may repeat a tag.
 	LastHeader = "Summary-Last"
 
 	headerStart = "NATS/1.0\r\n" + IDHeader + ": "
@@ -35,9 +38,9 @@ func (r *Reducer) identify(m *Reading) summaryID {
 	return summaryID(digest[:])
 }
 
-func (w *window) header() []byte {
+func (w *window) header(format rule.Format) []byte {
 	b := base64.RawURLEncoding.AppendEncode([]byte(headerStart), w.summary[:])
-	if w.lastSeq != w.seq+w.count-1 {
+	if w.count > 0 && (format.HasTags() || w.lastSeq != w.seq+w.count-1) {
 		b = strconv.AppendUint(append(b, "\r\n"+LastHeader+": "...), w.lastSeq, 10)
 	}
 	return append(b, "\r\n\r\n"...)

@@ -6,14 +6,18 @@
 package reduce
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/fleet/reduce/rule"
 )
 
 const (
-	// MaxKeys is the most open windows or remembered subjects of one reducer.
+	// MaxKeys is the most open windows of one reducer, and likewise the most last values and bases.
 	MaxKeys = 10_000
+	// MaxResults is the most results of one message, besides the windows that are due. Each of its tags
+	// may push a window out of a full table.
+	MaxResults = MaxTags + 1
 	// TickLag is how far a driver's timer stays behind the clock. A reading that already has its
 	// timestamp can then still reach its window.
 	TickLag = 2 * time.Second
@@ -29,9 +33,10 @@ type Reading struct {
 	Arrival      int64 // see [Reducer.Arrival]
 	Subject      string
 	Header, Data []byte
+	Control      bool // it is an order to the server, which a rule of both kinds must not summarise
 }
 
-// Result is a message to send: a copy of a reading, or a summary.
+// Result is a message to send: a copy of a reading, its changed tags, or a summary.
 type Result struct {
 	Subject      string
 	Header, Data []byte
@@ -39,11 +44,11 @@ type Result struct {
 	Seq          uint64 // the reading, or the first one of the window
 }
 
-// Counts says what became of the readings. Each is in exactly one of the first six.
+// Counts says what became of the messages. Each is in exactly one of the first six.
 type Counts struct {
 	Summarised, Open, Sent, Unchanged, Skipped, Unreadable uint64
 
-	Late           uint64 // readings that arrived outside their window's time
+	Late           uint64 // messages with a reading that arrived outside its window's time
 	Partial        uint64 // summaries that closed early
 	Untracked      uint64 // changes that were sent without a comparison, because the table was full
 	LastUnreadable Unreadable
@@ -62,15 +67,18 @@ type Unreadable struct {
 }
 
 const (
-	notNumber = "it is not a number, and the rule names no fields"
-	notObject = "it is not a JSON object"
-	noFields  = "it has none of the rule's fields"
-	noNumber  = "none of the rule's fields holds a number"
-	noTime    = "it lacks the rule's time field"
-	badTime   = "its time field holds no RFC 3339 time from 1970 to 2199, and no Unix time from 1991 on"
-	badKey    = "the field to group by holds an object or an array"
-	fewTokens = "its subject has fewer tokens than the rule names"
-	longGroup = "its subject and key have more than 256 bytes"
+	notNumber  = "it is not a number, and the rule names no fields"
+	notObject  = "it is not a JSON object"
+	noFields   = rule.NoFields
+	noNumber   = "none of the rule's fields holds a number"
+	noTime     = "it lacks the rule's time field"
+	badTime    = "its time field holds no RFC 3339 time from 1970 to 2199, and no Unix time from 1991 on"
+	badKey     = "the field to group by holds an object or an array"
+	fewTokens  = "its subject has fewer tokens than the rule names"
+	longGroup  = "its subject and key have more than 256 bytes"
+	brokenJSON = "its JSON is broken"
+	manyTags   = "it has more than 10,000 tags"
+	badName    = "the name of one of its tags is an object or an array, or has more than 256 bytes"
 )
 
 // Reducer applies a rule. It is not safe for concurrent use.
@@ -79,17 +87,21 @@ type Reducer struct {
 	rule     *rule.Rule
 	picker   picker
 	calendar calendar
-	table    table
-	maxKeys  int
+	bands    []rule.Band // one for each field
 
-	// What the next batch holds, besides the table's changes.
+	windows, lasts, counters table
+	maxKeys                  int // of each table
+
+	// What the next batch holds, besides the tables' changes.
 	results     []Result
 	resultBytes int
 	dirty       bool
 
 	packed []*entry // the windows of the last batch, until Share
 
-	key, text []byte // scratch space
+	// Scratch space.
+	key, text []byte
+	tags      []tag
 }
 
 // New returns a reducer that has taken no reading.
@@ -99,7 +111,10 @@ func New(r *rule.Rule) *Reducer { return Resume(r, Counts{}) }
 // delete that state, and report the readings of its open windows as lost.
 func Resume(r *rule.Rule, c Counts) *Reducer {
 	c.Open = 0
-	next := &Reducer{head: head{counts: c}, table: table{byKey: map[string]*entry{}}, maxKeys: MaxKeys}
+	next := &Reducer{head: head{counts: c}, maxKeys: MaxKeys}
+	for kind, t := range next.tables() {
+		t.kind, t.byKey = entryKind(kind), map[string]*entry{}
+	}
 	next.SetRule(r)
 	return next
 }
@@ -117,7 +132,14 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	}
 	r.rule, r.ruleText, r.dirty = next, next.String(), true
 	r.matched, r.spoilt = 0, 0
-	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, zone: next.Zone}
+	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, shifts: next.Shifts, zone: next.Zone}
+	r.bands = slices.Repeat([]rule.Band{next.Deadband.Default}, r.width())
+	for i, path := range next.Fields {
+		r.bands[i] = next.Deadband.For([]byte(path.Name()))
+	}
+	for _, t := range r.tables() {
+		t.maxValue = r.maxValue(t.kind)
+	}
 }
 
 // MarkRestored gives all later windows new IDs. A restored stream uses sequences again, and even
@@ -150,16 +172,18 @@ func (r *Reducer) Add(m Reading) {
 	if since := m.Arrival - r.spoiltAt; max(since, -since) >= int64(rule.Day) {
 		r.spoilt = 0
 	}
-	var reason string
-	if r.rule.Changes {
-		reason = r.sendIfChanged(&m)
-	} else {
-		reason = r.addToWindow(&m)
+	var out outcome
+	switch {
+	case r.rule.Read.HasTags():
+		r.addTags(&m, &out)
+	case r.rule.Read == rule.JSON:
+		r.addJSON(&m, &out)
+	case r.rule.Changes:
+		r.compareStrictly(&m, &out)
+	default:
+		r.summariseStrictly(&m, &out)
 	}
-	if reason != "" {
-		r.counts.Unreadable++
-		r.counts.LastUnreadable = Unreadable{m.Seq, m.Arrival, reason}
-	}
+	r.count(&m, &out)
 }
 
 // Skip counts a message that is not this rule's to reduce.
@@ -170,10 +194,10 @@ func (r *Reducer) Skip() {
 
 // NextDue returns when the next window closes, if one is open.
 func (r *Reducer) NextDue() (int64, bool) {
-	if r.rule.Changes || len(r.table.queue) == 0 {
+	if r.Windows() == 0 {
 		return 0, false
 	}
-	return r.table.first().due, true
+	return r.windows.first().due, true
 }
 
 // CloseDue closes one window if one is due, and reports whether it did. If the clock has gone far
@@ -182,43 +206,54 @@ func (r *Reducer) CloseDue(now int64) bool {
 	due, open := r.NextDue()
 	switch {
 	case open && due <= now:
-		r.closeWindow(r.table.first(), due, false)
-	case open && r.table.lastDue > now+int64(r.calendar.longest()+2*r.rule.Wait+time.Minute):
-		r.closeWindow(r.table.first(), now, true)
+		r.closeWindow(r.windows.first(), due, false)
+	case open && r.windows.lastDue > now+int64(r.longestOpen()+time.Minute):
+		r.closeWindow(r.windows.first(), now, true)
 	default:
 		return false
 	}
 	return true
 }
 
-// CloseEarly closes the window that is due first as partial, or forgets the subject that was sent
-// longest ago. It returns false if none is left.
+// CloseEarly closes the window that is due first as partial, or else forgets the last values or the
+// bases of one key. It returns false if nothing is left.
 func (r *Reducer) CloseEarly() bool {
-	switch {
-	case len(r.table.queue) == 0:
-		return false
-	case r.rule.Changes:
-		r.table.remove(r.table.first())
-		r.dirty = true
-	default:
-		r.closeWindow(r.table.first(), r.lastArrival, true)
+	if r.Windows() == 0 {
+		return r.ForgetLast() || r.forget(&r.counters)
 	}
+	r.closeWindow(r.windows.first(), r.lastArrival, true)
 	return true
 }
 
-// insert adds e under r.key. If the table is full, another entry gives way. Among windows of one
-// period that is mostly the newest, for the reason of admitEvery.
-func (r *Reducer) insert(e *entry) {
-	switch {
-	case len(r.table.queue) < r.maxKeys:
-	case r.rule.Changes || r.table.first().end < e.end || r.counts.Partial%admitEvery == 0:
-		r.CloseEarly()
-	default:
-		r.closeWindow(r.table.newest, r.lastArrival, true)
+// ForgetLast forgets the last values that were sent longest ago. It returns false if none are left.
+func (r *Reducer) ForgetLast() bool { return r.forget(&r.lasts) }
+
+func (r *Reducer) forget(t *table) bool {
+	if len(t.queue) == 0 {
+		return false
 	}
+	t.remove(t.first())
+	r.dirty = true
+	return true
+}
+
+// Windows returns the number of open windows.
+func (r *Reducer) Windows() int { return len(r.windows.queue) }
+
+// Keys returns the number of open windows, last values and bases.
+func (r *Reducer) Keys() int { return r.Windows() + len(r.lasts.queue) + len(r.counters.queue) }
+
+func (r *Reducer) tables() [3]*table {
+	return [...]*table{windowEntry: &r.windows, lastEntry: &r.lasts, counterEntry: &r.counters}
+}
+
+func (r *Reducer) isFull(t *table) bool { return len(t.queue) >= r.maxKeys }
+
+// insert adds e under r.key to a table that has room.
+func (r *Reducer) insert(t *table, e *entry) {
 	r.serial++
 	e.key, e.id, e.order = string(r.key), r.serial, r.serial
-	r.table.push(e)
+	t.push(e)
 }
 
 func (r *Reducer) emit(result Result) {

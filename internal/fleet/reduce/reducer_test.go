@@ -251,7 +251,7 @@ func TestKeyText(t *testing.T) {
 	for value, want := range map[string]string{
 		`"UK\u0000\u0000"`: "UK", `"a\u0000b"`: "a␀b", "\"M\xfcller ä\"": "Müller ä", `7.0`: "7", `1e30`: "1e30", `"007"`: "007",
 	} {
-		if got := string(keyText([]byte(value))); got != want {
+		if got := string(keyText(Repair([]byte(value)))); got != want {
 			t.Errorf("%q gives %q, want %q", value, got, want)
 		}
 	}
@@ -363,20 +363,21 @@ var randomRules = []string{
 	"every=5m fields=v",
 	"every=10m fields=v,k time=t by=k tokens=1 stats=min,max,mean,sum,first,last",
 	"every=1d fields=v time=t stats=sum zone=Asia/Kolkata",
+	"changes deadband=50%,k:0 heartbeat=10m fields=v,k by=k",
+	"shifts=00:30,02:00 fields=v,k time=t tokens=1 stats=increase",
+	"every=1m fields=v hold=5m",
+	"every=1m read=kepware time=tag wait=2s stats=last,increase",
+	"changes read=kepware deadband=20 every=5m hold=7m stats=increase",
 }
 
 func TestCrashesAndTimersChangeNoByte(t *testing.T) {
-	for seed := range uint64(24) {
-		rng, text := rand.New(rand.NewPCG(seed, 0)), randomRules[seed%4]
+	for seed := range uint64(4 * len(randomRules)) {
+		rng, text := rand.New(rand.NewPCG(seed, 0)), randomRules[int(seed)%len(randomRules)]
 		calm, rough := newDriver(t, text), newDriver(t, text)
-		calm.maxKeys, rough.maxKeys = 1+int(seed/2), 1+int(seed/2)
-		var readings []Reading
-		now := epoch
-		for i := range uint64(500) {
-			now += rng.Int64N(3) * int64(30*time.Second)
-			data := fmt.Appendf(nil, `{"v":%.2f,"k":%d,"t":%d}`, rng.NormFloat64()*30, rng.IntN(2), now+int64(rng.NormFloat64()*3e11))
-			readings = append(readings, Reading{Seq: i + 1, Time: now, Arrival: now, Subject: fmt.Sprint("s.", rng.IntN(5)), Data: data[rng.IntN(20)/19:]})
-			calm.Add(readings[i])
+		calm.maxKeys, rough.maxKeys = 1+int(seed/3), 1+int(seed/3)
+		readings := randomReadings(rng, 500)
+		for _, m := range readings {
+			calm.Add(m)
 		}
 		rough.commit()
 		for next := uint64(0); next < uint64(len(readings)); {
@@ -404,13 +405,17 @@ func TestCrashesAndTimersChangeNoByte(t *testing.T) {
 func FuzzLoad(f *testing.F) {
 	for _, text := range randomRules {
 		d := newDriver(f, text)
-		d.add(0, "a", `{"v":1,"k":"x","t":1e9}`)
+		d.add(0, "a", `{"v":1,"k":"x","t":1e9,"values":[{"id":"x","v":1}]}`)
 		b := d.Take()
 		if _, err := Load(b.Head, maps.All(d.state)); !errors.Is(err, ErrDamaged) {
 			f.Errorf("a missing entry gives %v", err)
 		}
-		f.Add(b.Head, b.Changes[0].Key, b.Changes[0].Value)
-		f.Add(b.Head, b.Changes[0].Key, b.Changes[0].Value[1:])
+		d.entries = 1
+		for _, c := range b.Changes {
+			f.Add(d.encode(), c.Key, c.Value)
+			f.Add(d.encode(), c.Key, c.Value[1:])
+			d.counts.Open = 0 // the window comes first
+		}
 	}
 	f.Fuzz(func(t *testing.T, head []byte, key string, value []byte) {
 		d := &driver{t: t, state: map[string][]byte{key: value}}
@@ -448,7 +453,7 @@ func FuzzPayload(f *testing.F) {
 		if uint64(len(d.sent))+d.Counts().Unreadable != 1 || len(d.sent) == 1 && !json.Valid(d.sent[0].Data) {
 			t.Fatalf("%+v, %+v", d.sent, d.Counts())
 		}
-		payload := trim([]byte(data))
+		payload := Repair([]byte(data))
 		found, ok := d.picker.pick(payload)
 		if want := json.Valid(payload) && payload[0] == '{'; ok != want && len(payload) < 2*maxDepth {
 			t.Fatalf("taken as an object: %v", ok)

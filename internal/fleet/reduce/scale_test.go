@@ -21,10 +21,16 @@ func liveHeap() int64 {
 // The worst case has the longest subjects and numbers, all fields and all statistics, and more
 // subjects than fit. The bound covers the reducer and the stored form, which the stream keeps.
 func TestMemoryIsBounded(t *testing.T) {
-	data := strings.ReplaceAll(`{"a":N,"b":N,"c":N,"d":N,"e":N,"f":N,"g":N,"h":N}`, "N", "99999999999999999999")
-	for _, text := range []string{"every=1d stats=min,max,mean,sum,first,last", "changes"} {
+	data := strings.ReplaceAll(`{"a":N,"b":N,"c":N,"d":N,"e":N,"f":N,"g":N,"h":N,"tags":[{"n":"","v":N}]}`, "N", "99999999999999999999")
+	const fields, stats = " fields=a,b,c,d,e,f,g,h", " stats=min,max,mean,sum,first,last"
+	for text, tables := range map[string]int{
+		"every=1d" + stats + fields:         1,
+		"every=1d hold=7d" + stats + fields: 1,
+		"changes" + fields:                  1,
+		"changes read=list:tags,n,v every=1d hold=7d" + stats + ",increase": 3,
+	} {
 		before := liveHeap()
-		d := newDriver(t, text+" fields=a,b,c,d,e,f,g,h")
+		d := newDriver(t, text)
 		for i := range MaxKeys + 2000 {
 			d.add(23*time.Hour, fmt.Sprintf("%0256d", i), data)
 		}
@@ -34,7 +40,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		d.restart()
 		most := max(running, liveHeap()-before)
 		t.Logf("%s: %.1f MB", d.Rule(), float64(most)/1e6)
-		if effort.Idle() && most > 25e6 || len(d.state) != MaxKeys {
+		if effort.Idle() && most > 25e6 || len(d.state) != tables*MaxKeys {
 			t.Errorf("%s: %d bytes for %d keys", text, most, len(d.state))
 		}
 	}
@@ -115,6 +121,33 @@ func BenchmarkJSON(b *testing.B) {
 						r.Take()
 					}
 				}
+			})
+		}
+	}
+}
+
+// A gateway polls 10,000 tags, and sends 100 in each message. Every fifth round changes them.
+func BenchmarkTags(b *testing.B) {
+	const perMessage = 100
+	for _, format := range tagFormats {
+		var payloads [][]byte
+		for round := range 10 {
+			for first := 0; first < MaxKeys; first += perMessage {
+				payloads = append(payloads, []byte(tagMessage(format, first, first+perMessage, 1000+round+round/5*100)))
+			}
+		}
+		for _, text := range []string{"changes deadband=1%", "every=1m", "changes deadband=1% every=1m stats=mean,increase hold=1h"} {
+			b.Run(format+"/"+text, func(b *testing.B) {
+				b.ReportAllocs()
+				r := New(parse(b, text+" read="+format))
+				for i := 0; b.Loop(); i++ {
+					now := epoch + int64(i)*int64(10*time.Millisecond)
+					r.Add(Reading{Seq: uint64(i), Time: now, Arrival: now, Subject: "iotgateway", Data: payloads[i%len(payloads)]})
+					if r.Size() >= 1<<20 {
+						r.Take()
+					}
+				}
+				b.ReportMetric(float64(b.N*perMessage)/b.Elapsed().Seconds(), "tags/s")
 			})
 		}
 	}

@@ -23,6 +23,29 @@ func scanObject(text []byte, visit func(name, value []byte)) bool {
 	return s.object(visit) && s.at == len(text)
 }
 
+// scanRecords calls visit for each member of the objects in an array, and end after each object. It
+// reports whether text is one JSON array.
+func scanRecords(text []byte, visit func(name, value []byte), end func()) bool {
+	s := scanner{text: text}
+	return s.list('[', ']', func() bool {
+		if s.peek() != '{' {
+			return s.value()
+		}
+		ok := s.object(visit)
+		end()
+		return ok
+	}) && s.at == len(text)
+}
+
+// IsCompound reports whether text begins like a JSON object or array.
+func IsCompound(text []byte) bool { return len(text) > 0 && (text[0] == '{' || text[0] == '[') }
+
+// isBroken reports whether text only begins like one.
+func isBroken(text []byte) bool {
+	s := scanner{text: text}
+	return IsCompound(text) && (!s.value() || s.at < len(text))
+}
+
 func (s *scanner) peek() byte {
 	if s.at < len(s.text) {
 		return s.text[s.at]
@@ -69,27 +92,39 @@ func (s *scanner) list(opening, closing byte, item func() bool) bool {
 	return s.accept(closing)
 }
 
+// members reads an object. value must read the value of the named member.
+func (s *scanner) members(value func(name []byte) bool) bool {
+	return s.list('{', '}', func() bool {
+		name, ok := s.name()
+		return ok && value(name)
+	})
+}
+
 func (s *scanner) object(visit func(name, value []byte)) bool {
 	return s.list('{', '}', func() bool {
+		name, ok := s.name()
 		start := s.at
-		plain, ok := s.quoted()
-		name := s.text[start:s.at]
-		if !ok || !s.mark(':') {
-			return false
+		ok = ok && s.value()
+		if ok && visit != nil {
+			visit(name, s.text[start:s.at])
 		}
-		s.skipBlanks()
-		start = s.at
-		switch {
-		case !s.value():
-			return false
-		case visit == nil:
-		case plain:
-			visit(name[1:len(name)-1], s.text[start:s.at])
-		default:
-			visit(unquote(name), s.text[start:s.at])
-		}
-		return true
+		return ok
 	})
+}
+
+// name reads up to the value of a member.
+func (s *scanner) name() (name []byte, ok bool) {
+	start := s.at
+	plain, ok := s.quoted()
+	name = s.text[start:s.at]
+	if !ok || !s.mark(':') {
+		return nil, false
+	}
+	s.skipBlanks()
+	if plain {
+		return name[1 : len(name)-1], true
+	}
+	return unquote(name), true
 }
 
 func (s *scanner) value() bool {

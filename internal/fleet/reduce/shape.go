@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
-// shape lets a rule of changes notice that a subject has renamed one of its fields. The rule would
+// shape lets a strict rule of changes notice that a subject has renamed one of its fields. The rule would
 // withhold each change of that field. A missing field alone proves nothing, because it may be optional.
 // So a field counts as renamed if it vanishes while the reading gains a member that the rule does not name.
 type shape struct {
@@ -35,7 +35,7 @@ const _ = uint8(1<<rule.MaxFields - 1) // a bit for each field fits
 
 // noteShape records which fields a subject's reading has.
 func (r *Reducer) noteShape(e *entry, present uint8, payload []byte) {
-	s, before, others := &e.shape, e.shape, r.picker.others(trim(payload))
+	s, before, others := &e.shape, e.shape, r.picker.others(payload)
 	returned := s.renamed & present
 	s.renamed, s.optional = s.renamed&^returned, s.optional|returned
 	r.spoilt &^= uint64(returned) // another subject that lacks the field sets the bit again
@@ -44,7 +44,7 @@ func (r *Reducer) noteShape(e *entry, present uint8, payload []byte) {
 	}
 	s.present, s.others = present, others
 	if *s != before {
-		r.table.touch(e)
+		r.lasts.touch(e)
 	}
 }
 

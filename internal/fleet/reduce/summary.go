@@ -3,6 +3,7 @@ package reduce
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,27 +12,39 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 )
 
+// soleField names the field of a tag, and of a rule without fields.
+const soleField = "value"
+
 // closeWindow sends the summary of an open window.
 func (r *Reducer) closeWindow(e *entry, now int64, partial bool) {
-	r.table.remove(e)
+	r.windows.remove(e)
 	r.unpack(e)
 	g, _ := parseKey(e.key) // Load has checked it
-	r.counts.Open -= e.count
-	r.counts.Summarised += e.count
+	r.counts.Open -= e.msgs
+	r.counts.Summarised += e.msgs
+	r.dirty = true
+	if r.rule.Hold > 0 {
+		r.settleHolds(e, g.start, partial)
+	}
+	if !slices.ContainsFunc(e.fields, aggregate.hasData) {
+		return
+	}
 	if partial {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
-	r.emit(Result{Subject: g.subject, Header: e.header(), Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
+	r.emit(Result{Subject: g.subject, Header: e.header(r.rule.Read), Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
 }
 
 // appendSummary writes the JSON itself, so that its bytes do not depend on the version of Go.
 func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []byte {
 	b = r.calendar.format(append(b, `{"start":"`...), g.start)
-	b = r.calendar.format(append(b, `","end":"`...), w.end)
-	b = strconv.AppendUint(append(b, `","seq":`...), w.seq, 10)
+	b = append(r.calendar.format(append(b, `","end":"`...), w.end), '"')
+	if w.count > 0 {
+		b = strconv.AppendUint(append(b, `,"seq":`...), w.seq, 10)
+	}
 	switch {
-	case r.rule.By == nil:
+	case r.rule.By == nil && !r.rule.Read.HasTags():
 	case g.kind == byText:
 		b = AppendString(append(b, `,"key":`...), g.by)
 	case g.kind == byBool:
@@ -48,11 +61,11 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 	}
 	b = append(b, `,"fields":{`...)
 	for i := range w.fields {
-		name := "value"
+		name := soleField
 		if r.rule.Fields != nil {
 			name = r.rule.Fields[i].Name()
 		}
-		if a := &w.fields[i]; a.count > 0 {
+		if a := &w.fields[i]; a.hasData() {
 			b = append(AppendString(b, name), ':')
 			b = append(a.appendStats(b, r.rule, g.start), ',')
 		}
@@ -60,8 +73,13 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 	return append(bytes.TrimSuffix(b, []byte(",")), "}}"...)
 }
 
+func (a aggregate) hasData() bool { return a.count > 0 || a.held.covered > 0 }
+
 func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64) []byte {
 	stats := r.Stats
+	if a.count == 0 {
+		stats = 0
+	}
 	// With a time field, late readings can put any summary of a window first or last.
 	when := func(stat rule.Stats, label string, at int64) {
 		if stats&stat != 0 && r.Time != nil {
@@ -84,6 +102,12 @@ func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64) []byte {
 	when(rule.First, `,"first_at":"`, a.firstAt)
 	exact(rule.Last, `,"last":`, a.last.Sum())
 	when(rule.Last, `,"last_at":"`, a.lastAt)
+	if stats&rule.Increase != 0 {
+		b = a.growth.appendStats(b)
+	}
+	if r.Hold > 0 {
+		b = a.held.appendStats(b)
+	}
 	return append(b, '}')
 }
 

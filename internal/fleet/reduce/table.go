@@ -2,7 +2,7 @@ package reduce
 
 import "container/heap"
 
-// entry is an open window, or the last reading that was sent for a subject.
+// entry is an open window, or the last values or the bases of a subject and key. Its table says which.
 type entry struct {
 	key string
 	id  uint64 // its name in the stored state; short, so that a deletion is small
@@ -11,15 +11,28 @@ type entry struct {
 	due   int64
 	order uint64
 
-	window   // with "every"
-	lastSent // with "changes"
+	window          // with "every"
+	lastSent        // with "changes"
+	bases    []base // with stats=increase; one for each field
 
 	index                    int // in the queue
 	changed, stored, removed bool
 }
 
-// table holds the entries, and tracks which of them the next batch must store.
+func (e *entry) leavesBefore(o *entry) bool {
+	return e.due < o.due || e.due == o.due && e.order < o.order
+}
+
+// entryKind says what a table holds. The values are stored.
+type entryKind byte
+
+const windowEntry, lastEntry, counterEntry entryKind = 0, 1, 2
+
+// table holds the entries of one kind, and tracks which of them the next batch must store.
 type table struct {
+	kind     entryKind
+	maxValue int // bounds the stored form of an entry, without its key
+
 	byKey   map[string]*entry
 	queue   queue
 	lastDue int64  // the greatest due in the queue
@@ -69,7 +82,7 @@ func (t *table) touch(e *entry) {
 	if !e.changed {
 		e.changed = true
 		t.changed = append(t.changed, e)
-		t.changedBytes += e.maxEncoded()
+		t.changedBytes += t.maxEncoded(e)
 	}
 }
 
@@ -78,9 +91,7 @@ type queue []*entry
 
 func (q queue) Len() int { return len(q) }
 
-func (q queue) Less(i, j int) bool {
-	return q[i].due < q[j].due || q[i].due == q[j].due && q[i].order < q[j].order
-}
+func (q queue) Less(i, j int) bool { return q[i].leavesBefore(q[j]) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]

@@ -1,21 +1,22 @@
 package reduce
 
 import (
-	"bytes"
-	"encoding/binary"
-	"unicode/utf8"
+	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
-	"petiole/internal/subject"
 )
+
+// minLateWait lets a device's backlog share its windows, however short the rule's wait is.
+const minLateWait = time.Minute
 
 // window adds up the readings of one group and period. The entry's key names both.
 type window struct {
 	end          int64
 	summary      summaryID
 	seq, lastSeq uint64
-	count, late  uint64
+	count, late  uint64 // readings
+	msgs         uint64 // the messages that count as open until it closes
 
 	// A window has its statistics in one of two forms; see [Reducer.Share].
 	fields []aggregate
@@ -28,11 +29,14 @@ type aggregate struct {
 	sum                   decimal.Sum
 	min, max, first, last decimal.Number
 	firstAt, lastAt       int64 // since the window's start
+
+	growth growth // with stats=increase
+	held   held   // with "hold"
 }
 
 func (a *aggregate) add(n decimal.Number, at int64) {
 	if a.count == 0 {
-		*a = aggregate{min: n, max: n, first: n, firstAt: at, lastAt: at}
+		a.min, a.max, a.first, a.firstAt, a.lastAt = n, n, n, at, at
 	}
 	a.count++
 	a.sum = a.sum.Plus(n)
@@ -50,182 +54,96 @@ func (a *aggregate) add(n decimal.Number, at int64) {
 	}
 }
 
-// observation is what a window needs of a reading.
-type observation struct {
-	time     int64
-	by       []byte // as JSON
-	numbers  [rule.MaxFields]decimal.Number
-	isNumber [rule.MaxFields]bool
-	isSpoilt [rule.MaxFields]bool // the field has another value than a number or null
-}
-
 // width returns the number of values that the rule takes from a reading.
 func (r *Reducer) width() int { return max(1, len(r.rule.Fields)) }
 
-// addToWindow applies a rule with "every". It returns why the reading is unreadable, or "".
-func (r *Reducer) addToWindow(m *Reading) (reason string) {
-	o, reason := r.observe(m)
-	if reason != "" {
-		return reason
-	}
+// summarise gives a reading to its window. Without a number it can only end holds.
+func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	start, end := r.calendar.period(o.time)
-	r.key, reason = r.windowKey(r.key, start, m.Subject, o.by)
+	var reason string
+	r.key, reason = r.windowKey(r.key, start, m.Subject, o.key)
 	if reason != "" {
-		return reason
+		if o.hasNumber() {
+			out.unreadable = reason
+		}
+		return
 	}
 	wait := int64(r.rule.Wait)
 	late := m.Arrival < start-wait || m.Arrival >= end+wait
-	e := r.table.byKey[string(r.key)]
+	e := r.windows.byKey[string(r.key)]
+	if !o.hasNumber() && (e == nil || r.rule.Hold == 0) {
+		return
+	}
 	if e == nil {
-		e = &entry{due: end + wait, window: window{end: end, summary: r.identify(m), seq: m.Seq, fields: make([]aggregate, r.width())}}
-		if late || m.Arrival-o.time > wait {
-			// The window stays open for its remaining length, so a device's wrong clock gives whole
-			// windows. The time is set once, so a stopped clock cannot keep it open.
-			e.due += m.Arrival - o.time
-		}
-		r.insert(e)
+		e = r.openWindow(r.identify(m), end, r.closingTime(m.Arrival, o.time, end, late))
 	}
 	r.unpack(e)
-	r.match(bySlot, o.by != nil)
-	e.lastSeq = m.Seq
-	e.count++
-	r.counts.Open++
+	r.windows.touch(e)
+	if r.rule.Hold > 0 {
+		r.hold(o, &e.window, start)
+	}
+	if !o.hasNumber() {
+		return
+	}
+	e.add(m.Seq, o, start, late)
+	if r.rule.Stats&rule.Increase != 0 {
+		r.countSteps(m, o, &e.window)
+	}
+	out.late = out.late || late
+	if out.window == nil || out.window.removed || out.window.leavesBefore(e) {
+		out.window = e
+	}
+}
+
+func (w *window) add(seq uint64, o *observation, start int64, late bool) {
+	if w.count == 0 {
+		w.seq = seq
+	}
+	w.lastSeq = seq
+	w.count++
 	if late {
-		e.late++
-		r.counts.Late++
+		w.late++
 	}
-	for i := range e.fields {
-		r.match(i, o.isNumber[i])
-		if o.isNumber[i] {
-			e.fields[i].add(o.numbers[i], o.time-start)
-		} else if o.isSpoilt[i] {
-			r.noteSpoilt(1 << i)
+	for i, f := range o.fields {
+		if f.isNumber {
+			w.fields[i].add(f.number, o.time-start)
 		}
 	}
-	r.table.touch(e)
-	return ""
 }
 
-func (r *Reducer) observe(m *Reading) (o observation, reason string) {
-	o.time = m.Arrival
-	payload := trim(m.Data)
-	if r.rule.Fields == nil {
-		o.numbers[0], o.isNumber[0] = number(payload)
-		if !o.isNumber[0] {
-			return o, notNumber
-		}
-		return o, ""
+// closingTime returns when a window closes, given its first reading. The time is set once, so a device's
+// stopped clock cannot keep the window open.
+func (r *Reducer) closingTime(arrival, dated, end int64, late bool) int64 {
+	switch wait := int64(r.rule.Wait); {
+	case r.rule.Read == rule.Strict && (late || arrival-dated > wait):
+		return arrival + end - dated + wait // its remaining length, so a wrong clock gives whole windows
+	case late:
+		return arrival + max(wait, int64(minLateWait))
+	default:
+		return end + wait
 	}
-	p, isObject := r.picker.pick(payload)
-	if !isObject {
-		return o, notObject
-	}
-	o.by = p[bySlot]
-	for i := range r.rule.Fields {
-		o.numbers[i], o.isNumber[i] = number(p[i])
-		o.isSpoilt[i] = !o.isNumber[i] && !isNull(p[i])
-	}
-	switch {
-	case !p.hasFields():
-		return o, noFields
-	case o.isNumber == [rule.MaxFields]bool{}:
-		return o, noNumber
-	case r.rule.Time == nil:
-		return o, ""
-	case p[timeSlot] == nil:
-		return o, noTime
-	}
-	t, ok := ParseTime(unquote(p[timeSlot]), r.rule.Zone)
-	if !ok {
-		return o, badTime
-	}
-	o.time = t
-	return o, ""
 }
 
-// A window's key has its start (8 bytes), the length of its subject (2), the kind of its "by" value
-// (1), the subject, and that value's text.
-const (
-	keyHeader = 11
-
-	byNull, byBool, byText byte = 0, 1, 2
-)
-
-// windowKey builds a key in buf, or says why the reading has none.
-func (r *Reducer) windowKey(buf []byte, start int64, subj string, by []byte) (key []byte, reason string) {
-	key = append(binary.BigEndian.AppendUint64(buf[:0], uint64(start)), 0, 0, byNull)
-	if r.rule.Tokens == nil {
-		key = append(key, subj...)
+// longestOpen returns an upper bound of the time from a window's first reading to its close.
+func (r *Reducer) longestOpen() time.Duration {
+	longest := r.calendar.longest() + 2*r.rule.Wait
+	if r.rule.Read != rule.Strict && r.rule.Time != nil {
+		return max(longest, minLateWait)
 	}
-	for i, n := range r.rule.Tokens {
-		token := subject.Token(subj, n-1)
-		if token == "" {
-			return key, fewTokens
-		}
-		if i > 0 {
-			key = append(key, '.')
-		}
-		key = append(key, token...)
-	}
-	binary.BigEndian.PutUint16(key[8:], uint16(len(key)-keyHeader))
-	var text []byte
-	switch {
-	case isNull(by):
-	case by[0] == '{' || by[0] == '[':
-		return key, badKey
-	case by[0] == 't' || by[0] == 'f':
-		key[10], text = byBool, by
-	default: // 7 and "7" are one group
-		key[10], text = byText, keyText(by)
-	}
-	if len(key)-keyHeader+len(text) > maxGroup {
-		return key, longGroup
-	}
-	return append(key, text...), ""
+	return longest
 }
 
-// keyText returns the text of a JSON string or number, in a form that any database stores. It reads
-// bytes that are not UTF-8 as Latin-1, which keeps them apart.
-func keyText(value []byte) []byte {
-	if value[0] != '"' {
-		if n, ok := decimal.Parse(value); ok { // 7.0 is 7
-			return n.Sum().Format(nil)
-		}
-		return value
+// openWindow adds a window under r.key. If the table is full, another one gives way. Among windows of
+// one period that is mostly the newest, for the reason of admitEvery.
+func (r *Reducer) openWindow(id summaryID, end, due int64) *entry {
+	switch t := &r.windows; {
+	case !r.isFull(t):
+	case t.first().end < end || r.counts.Partial%admitEvery == 0:
+		r.closeWindow(t.first(), r.lastArrival, true)
+	default:
+		r.closeWindow(t.newest, r.lastArrival, true)
 	}
-	if !utf8.Valid(value) {
-		var valid []byte
-		for len(value) > 0 {
-			c, size := utf8.DecodeRune(value)
-			if size == 1 {
-				c = rune(value[0])
-			}
-			valid, value = utf8.AppendRune(valid, c), value[size:]
-		}
-		value = valid
-	}
-	text := bytes.TrimRight(unquote(value), "\x00")
-	if bytes.IndexByte(text, 0) >= 0 { // PostgreSQL refuses NUL
-		text = bytes.ReplaceAll(text, []byte{0}, []byte("\u2400"))
-	}
-	return text
-}
-
-// group is a window's key, taken apart.
-type group struct {
-	start       int64
-	subject, by string
-	kind        byte
-}
-
-func parseKey(key string) (g group, ok bool) {
-	if len(key) < keyHeader {
-		return g, false
-	}
-	header, rest := []byte(key[:keyHeader]), key[keyHeader:]
-	length := int(binary.BigEndian.Uint16(header[8:]))
-	if length > len(rest) {
-		return g, false
-	}
-	return group{int64(binary.BigEndian.Uint64(header)), rest[:length], rest[length:], header[10]}, true
+	e := &entry{due: due, window: window{end: end, summary: id, fields: make([]aggregate, r.width())}}
+	r.insert(&r.windows, e)
+	return e
 }

@@ -4,6 +4,7 @@ package sheet
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/csv"
 	"errors"
@@ -35,12 +36,19 @@ type Sheet struct {
 }
 
 // Open finds the table in a file. Its header is the row that has most of the wanted columns.
-func Open(data []byte, wanted []string) (*Sheet, error) {
-	s := &Sheet{}
+func Open(in io.Reader, wanted []string) (*Sheet, error) {
+	data, err := readAll(in)
+	if err != nil {
+		return nil, err
+	}
+	s := &Sheet{separator: ','}
 	if err := s.decode(data); err != nil {
 		return nil, err
 	}
 	s.findHeader(wanted)
+	if err := s.checkLengths(); err != nil {
+		return nil, cmp.Or(s.checkQuotes(), err)
+	}
 	switch {
 	case s.Header == nil:
 		return nil, errors.New("the file is empty")
@@ -98,6 +106,7 @@ func (s *Sheet) findHeader(wanted []string) {
 			if line > maxTitleRows && best != nil {
 				break
 			}
+			cells = cells[:min(len(cells), maxColumns+1)] // enough to refuse it
 			score := []int{0, 0}
 			for _, name := range wanted {
 				score[0] += min(1, len(matches(cells, name, fold)))
@@ -114,18 +123,15 @@ func (s *Sheet) findHeader(wanted []string) {
 	}
 }
 
-func (s *Sheet) reader(separator rune) *csv.Reader {
-	r := csv.NewReader(strings.NewReader(s.text))
-	r.Comma, r.FieldsPerRecord, r.TrimLeadingSpace = separator, -1, separator != '\t'
-	return r
-}
-
 // checkQuotes refuses an unclosed quote, which would swallow rows. It allows one as in: 12" pizza.
 func (s *Sheet) checkQuotes() error {
 	for r := s.reader(s.separator); ; {
 		_, err := r.Read()
 		if errors.Is(err, io.EOF) {
 			return nil
+		}
+		if errors.Is(err, errLongRow) {
+			return err
 		}
 		if e, ok := errors.AsType[*csv.ParseError](err); ok && errors.Is(e, csv.ErrQuote) && e.Line >= s.headerLine {
 			return fmt.Errorf("line %d has a cell that begins with a double quote, but does not end with one", e.StartLine)
@@ -137,7 +143,7 @@ func (s *Sheet) checkQuotes() error {
 func (s *Sheet) records(separator rune) iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
 		r := s.reader(separator)
-		r.LazyQuotes = true // so the only error is the end
+		r.LazyQuotes = true // so the only errors are the end and a long row
 		for cells, err := r.Read(); err == nil; cells, err = r.Read() {
 			for i := range cells {
 				cells[i] = strings.TrimSpace(cells[i])

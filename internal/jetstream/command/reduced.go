@@ -10,7 +10,7 @@ import (
 const KindReduced Kind = 111
 
 // MaxReducedMsgs is the highest number of messages in a [Reduced].
-const MaxReducedMsgs = 1 << 13
+const MaxReducedMsgs = 1 << 14
 
 // Reduced stores the results of an export's rule and the changes to its reducer's state, atomically.
 type Reduced struct {

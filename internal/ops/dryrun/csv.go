@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/input/sheet"
 	"petiole/internal/subject"
@@ -72,11 +71,13 @@ func NewFiles(r *rule.Rule, o CSV, show uint) (*Files, error) {
 
 func (o *CSV) check(r *rule.Rule) error {
 	switch {
+	case r.Read.HasTags():
+		return fmt.Errorf("read=%s needs whole messages, not rows; record some, and use --jsonl FILE", r.Read)
 	case o.Value != "" && r.Fields != nil:
 		return errors.New("with --value a row is a bare number, which has no fields; leave out --value, or fields=")
-	case o.Value == "" && r.Fields == nil && (!r.Changes || r.Deadband != decimal.Number{}):
+	case o.Value == "" && r.Fields == nil && needsNumbers(r):
 		return errors.New("name the column of the numbers: --value COLUMN if devices send bare numbers, or fields=COLUMN in the rule if they send JSON")
-	case o.Time == "" && (!r.Changes || r.Heartbeat > 0):
+	case o.Time == "" && needsArrivals(r):
 		return errors.New("the rule depends on when readings arrive; name that column with --time COLUMN")
 	case o.Decimal != "" && decimals[o.Decimal] == nil:
 		return errors.New("--decimal takes point or comma")

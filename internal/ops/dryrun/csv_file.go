@@ -5,12 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"unicode"
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/input/sheet"
 )
 
@@ -41,9 +43,9 @@ func (o *oddCells) add(line int, cell string) {
 }
 
 // Read takes the rows of a file. A row arrives at the latest time so far, as it would in a stream.
-func (fs *Files) Read(name string, data []byte) error {
+func (fs *Files) Read(name string, in io.Reader) error {
 	f := &file{Files: fs, name: name, column: map[string]int{}}
-	if err := f.open(data); err != nil {
+	if err := f.open(in); err != nil {
 		return err
 	}
 	for line, cells := range f.sheet.Rows() {
@@ -54,8 +56,8 @@ func (fs *Files) Read(name string, data []byte) error {
 	return f.judge()
 }
 
-func (f *file) open(data []byte) (err error) {
-	f.sheet, err = sheet.Open(data, f.wanted)
+func (f *file) open(in io.Reader) (err error) {
+	f.sheet, err = sheet.Open(in, f.wanted)
 	if err != nil {
 		return err
 	}
@@ -113,7 +115,7 @@ func (f *file) addRow(line int, cells []string) error {
 		cell := &cells[f.column[name]]
 		if n := f.number(*cell); n != "" {
 			*cell = n
-		} else if !isNumber(*cell) {
+		} else if !f.canUse(*cell) {
 			f.noNumbers.add(line, *cell)
 		}
 	}
@@ -121,6 +123,15 @@ func (f *file) addRow(line int, cells []string) error {
 	m := reduce.Reading{Seq: f.report.Readings.Msgs + 1, Time: f.clock, Subject: f.subject(cells), Data: f.payload(cells)}
 	f.add(m, f.name+", line", uint64(line))
 	return nil
+}
+
+// canUse reports whether the rule reads a cell as a number or a boolean.
+func (f *file) canUse(cell string) bool {
+	if f.reducer.Rule().Read == rule.Strict {
+		return isNumber(cell)
+	}
+	_, ok := reduce.NumberOrBoolean([]byte(cell))
+	return ok
 }
 
 func isNumber(cell string) bool {
@@ -179,7 +190,7 @@ func (f *file) judge() error {
 	}
 	note("rows left out because they have no time", f.untimed)
 	note("rows out of order, which arrive at the latest time before them", f.early)
-	if !r.Changes || r.Deadband != (decimal.Number{}) {
+	if needsNumbers(r) {
 		note("cells that hold no number", f.noNumbers)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -11,6 +12,10 @@ import (
 )
 
 func try(text string, o CSV, data string) (*Report, error) {
+	return tryReader(text, o, strings.NewReader(data))
+}
+
+func tryReader(text string, o CSV, in io.Reader) (*Report, error) {
 	r, err := rule.Parse(text)
 	if err != nil {
 		return nil, err
@@ -19,7 +24,7 @@ func try(text string, o CSV, data string) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = run.Read("f", []byte(data))
+	err = run.Read("f", in)
 	return run.Finish(), err
 }
 
@@ -75,6 +80,9 @@ func TestOddFilesAreNamed(t *testing.T) {
 		{data: "t,v\n13:00,1\n", want: `"13:00" in line 2, which is no date and time`},
 		{data: plain + "sum,7\n", want: `have no time: 1, first "sum" in line 4`},
 		{data: plain + "2024-02-01,5 kg\n", want: `hold no number: 1, first "5 kg" in line 4`},
+		{rule: "changes read=senml", data: plain, want: "use --jsonl"},
+		{rule: "changes every=1h fields=v", data: plain, want: "--time COLUMN"},
+		{rule: "every=1h hold=1m", options: CSV{Time: "t", Value: "v"}, data: "t,v\n2024-01-03,ON\n", want: `"integral":60}}}}] []`},
 		{rule: "every=1h", data: plain, want: "--value COLUMN"},
 		{rule: "every=1h fields=v", data: plain, want: "--time COLUMN"},
 		{rule: "every=1h fields=v", options: CSV{Time: "t"}, data: "t,v\n2024-01-03,1\n2024-01-02,1\n2024-01-01,1\n", want: "oldest first"},

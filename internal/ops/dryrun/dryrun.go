@@ -1,5 +1,5 @@
 // Package dryrun shows what an export's rule would send, for `export try`. It runs the same reducer
-// as an export, on a stream's messages or on the rows of a CSV file.
+// as an export, on a stream's messages, on recorded ones, or on the rows of a CSV file.
 package dryrun
 
 import (
@@ -11,7 +11,6 @@ import (
 	"math"
 
 	"petiole/internal/fleet/reduce"
-	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
 )
 
@@ -57,6 +56,7 @@ type Ledger struct {
 	Summarised uint64 `json:"summarised"`
 	Sent       uint64 `json:"sent"`
 	Unchanged  uint64 `json:"unchanged"`
+	Skipped    uint64 `json:"skipped"`
 	Unreadable uint64 `json:"unreadable"`
 	Late       uint64 `json:"late"`
 	Partial    uint64 `json:"partial"`
@@ -102,12 +102,28 @@ func (r *Run) Add(m reduce.Reading) { r.add(m, "sequence", m.Seq) }
 func (r *Run) add(m reduce.Reading, unit string, number uint64) {
 	before := r.reducer.Counts().Unreadable
 	m.Arrival = m.Time
+	r.closeDue(m.Arrival)
 	r.reducer.Add(m)
 	if c := r.reducer.Counts(); before == 0 && c.Unreadable > 0 {
 		r.note("the first unreadable reading is at %s %d: %s", unit, number, c.LastUnreadable.Reason)
+		if c.LastUnreadable.Reason == rule.NoFields {
+			r.note("%s", rule.PartialUpdates)
+		}
 	}
 	r.report.Readings.add(m.Subject, m.Header, m.Data)
 	r.objects = r.objects || bytes.HasPrefix(m.Data, []byte("{"))
+	r.collectMany()
+}
+
+// closeDue lets the clock run. Held values may give millions of summaries meanwhile.
+func (r *Run) closeDue(now int64) {
+	for r.reducer.CloseDue(now) {
+		r.collectMany()
+	}
+}
+
+// collectMany collects the results once they take much memory.
+func (r *Run) collectMany() {
 	if r.reducer.Results() > 0 && r.reducer.Size() >= 1<<20 {
 		r.collect()
 	}
@@ -129,19 +145,18 @@ func (r *Run) collect() {
 
 // Finish closes the open windows as time would, and returns the report.
 func (r *Run) Finish() *Report {
-	for r.reducer.CloseDue(math.MaxInt64) {
-	}
+	r.closeDue(math.MaxInt64)
 	r.collect()
 	c, applied := r.reducer.Counts(), r.reducer.Rule()
-	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Unreadable, c.Late, c.Partial}
+	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Skipped, c.Unreadable, c.Late, c.Partial}
 	r.report.SHA256 = hex.EncodeToString(r.digest.Sum(nil))
 	if fields := r.reducer.Unmatched(); fields != "" {
 		r.note("readings lack a usable value in %s", fields)
 	}
 	if c.Untracked > 0 {
-		r.note("there are more than %d subjects, so %d readings were sent without a comparison; divide them among several rules", reduce.MaxKeys, c.Untracked)
+		r.note("there are more than %d subjects or keys, so %d readings were sent without a comparison; divide them among several rules", reduce.MaxKeys, c.Untracked)
 	}
-	if r.objects && applied.Fields == nil && applied.Deadband != (decimal.Number{}) {
+	if r.objects && applied.Fields == nil && !applied.Read.HasTags() && !applied.Deadband.IsZero() {
 		r.note("the deadband does not apply to whole JSON objects; name their numbers with fields=")
 	}
 	if c.Partial > 0 {
@@ -152,3 +167,9 @@ func (r *Run) Finish() *Report {
 	}
 	return &r.report
 }
+
+// needsNumbers reports whether a rule does more with values than to compare their bytes.
+func needsNumbers(r *rule.Rule) bool { return r.Every > 0 || !r.Deadband.IsZero() }
+
+// needsArrivals reports whether a rule's results depend on when messages arrive.
+func needsArrivals(r *rule.Rule) bool { return r.Every > 0 || r.Heartbeat > 0 || r.Read.HasTags() }

@@ -173,12 +173,18 @@ func RuleStep(to, text, subj, failure string) admin.Step {
 	if failure != "" {
 		return admin.Step{To: "export to " + to, Detail: failure}
 	}
-	if r, err := rule.Parse(text); err == nil && len(r.Tokens) > 0 && slices.Max(r.Tokens) > subject.NumTokens(subj) {
+	r, err := rule.Parse(text)
+	if err == nil && len(r.Tokens) > 0 && slices.Max(r.Tokens) > subject.NumTokens(subj) {
 		return admin.Step{To: "export to " + to, Detail: "its rule '" + text + "' cannot read it, because the subject has too few tokens"}
 	}
 	sends := "sends it to the hub only if it is a change, or a heartbeat is due"
+	if err == nil && r.Read.HasTags() {
+		sends = "sends to the hub only those of its tags that have changed, or whose heartbeat is due"
+	}
 	if plan.Summarises(text) {
 		sends = "sends only summaries to the hub; the message stays at the edge"
+	} else if err == nil && r.Every > 0 {
+		sends += "; it also sends summaries"
 	}
 	return admin.Step{To: "export to " + to, Reached: true, Detail: "its rule '" + text + "' " + sends}
 }

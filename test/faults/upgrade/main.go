@@ -31,6 +31,8 @@
 //
 // In the case "captures", 0.4 must refuse a store only while an export has except or duplicate_window.
 //
+// In the case "readings", 0.4 must refuse the state of a rule with "read", and keep it.
+//
 // The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
@@ -89,6 +91,7 @@ func allCases() (list []testCase) {
 		{"rules", v03.release(), func(ctx context.Context, s setup) error { return runRules(ctx, s.old.Programs, s.now, s.dir) }},
 		{"compression", v03.release(), func(ctx context.Context, s setup) error { return runCompression(ctx, s.old.Programs, s.now, s.dir) }},
 		{"captures", v04.release(), runCaptures},
+		{"readings", v04.release(), runReadings},
 	}...)
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"math"
 	"math/big"
 	"math/bits"
 
@@ -43,7 +44,7 @@ func Parse(text []byte) (Number, bool) {
 	digits := bytes.TrimLeft(append(append(buf[:0], whole...), fraction...), "0")
 	n, ok := scale(digits, len(digits)-len(fraction)+exponent+places)
 	if negative {
-		n = Number{}.minus(n)
+		n = n.Negated()
 	}
 	return n, ok
 }
@@ -89,12 +90,11 @@ func scale(digits []byte, width int) (n Number, ok bool) {
 	if width > maxDigits {
 		return n, false
 	}
-	for i := range width {
-		carry, lo := bits.Mul64(n.lo, 10)
-		n = Number{n.hi*10 + carry, lo}
-		if i < len(digits) {
-			n = n.plus(uint64(digits[i] - '0'))
-		}
+	for _, c := range digits[:min(width, len(digits))] {
+		n = n.times(10).plus(uint64(c - '0'))
+	}
+	for zeros := width - len(digits); zeros > 0; zeros -= places {
+		n = n.times(uint64(math.Pow10(min(zeros, places)))) // these powers are exact
 	}
 	if width < len(digits) {
 		half := bytes.Compare(bytes.TrimRight(digits[width:], "0"), []byte("5"))
@@ -108,6 +108,11 @@ func scale(digits []byte, width int) (n Number, ok bool) {
 func (n Number) plus(units uint64) Number {
 	lo, carry := bits.Add64(n.lo, units, 0)
 	return Number{n.hi + carry, lo}
+}
+
+func (n Number) times(factor uint64) Number {
+	carry, lo := bits.Mul64(n.lo, factor)
+	return Number{n.hi*factor + carry, lo}
 }
 
 func (n Number) minus(m Number) Number {

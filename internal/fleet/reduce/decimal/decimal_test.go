@@ -54,6 +54,17 @@ func FuzzArithmeticEqualsBig(f *testing.F) {
 		if a.Compare(b) != x.Cmp(y) || a.Within(two, b) != (r.Abs(r.Sub(x, y)).Cmp(big.NewRat(2, 1)) <= 0) {
 			t.Errorf("%v and %v compare wrongly", a, b)
 		}
+		for _, percent := range []Number{{}, two, Whole(100), Whole(200), a.Abs()} {
+			allowed := reference(percent.String())
+			allowed.Abs(allowed.Mul(allowed, y)).Quo(allowed, big.NewRat(100, 1))
+			if a.WithinPercent(percent, b) != (r.Abs(r.Sub(x, y)).Cmp(allowed) <= 0) {
+				t.Errorf("%v and %v compare wrongly within %v%%", a, b, percent)
+			}
+		}
+		r.Mul(y, big.NewRat(86_399_999, 1)).Add(r, x).Quo(r, big.NewRat(1000, 1))
+		if got, want := string(a.Sum().PlusTimes(b, 86_399_999).FormatThousandth(nil)), strings.TrimSuffix(strings.TrimRight(r.FloatString(places+3), "0"), "."); got != want {
+			t.Errorf("integral %s, want %s", got, want)
+		}
 		sum := a.Sum().Plus(b).Plus(a)
 		r.Add(r.Add(x, y), x)
 		if got, want := string(sum.Format(nil)), strings.TrimSuffix(strings.TrimRight(r.FloatString(places), "0"), "."); got != want {

@@ -11,14 +11,14 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/input/spelling"
 	"petiole/internal/jetstream/cron"
 )
 
 const (
-	maxText  = 1024 // bytes
-	maxToken = 32
+	maxText   = 1024 // bytes
+	maxToken  = 32
+	maxShifts = 12
 )
 
 // ErrTooNew reports a word that this version does not know. In a rule that a user typed it is a
@@ -37,11 +37,14 @@ var words = []word{
 	{"deadband", "0.5", []string{"changes"}, (*Rule).setDeadband},
 	{"heartbeat", "1h", []string{"changes"}, (*Rule).setHeartbeat},
 	{"every", "1h", nil, (*Rule).setEvery},
+	{"read", "json", nil, (*Rule).setRead},
+	{"shifts", "06:00,14:00,22:00", nil, (*Rule).setShifts},
+	{"hold", "2h", []string{"every"}, (*Rule).setHold},
 	{"fields", "temp,motor.rpm", nil, (*Rule).setFields},
 	{"stats", "min,max,sum", []string{"every"}, (*Rule).setStats},
-	{"time", "timestamp", []string{"every", "fields"}, func(r *Rule, v string) error { return setPath(&r.Time, v) }},
+	{"time", "timestamp", []string{"every"}, func(r *Rule, v string) error { return setPath(&r.Time, v) }},
 	{"wait", "5m", []string{"every", "time"}, (*Rule).setWait},
-	{"by", "country", []string{"every", "fields"}, func(r *Rule, v string) error { return setPath(&r.By, v) }},
+	{"by", "country", nil, func(r *Rule, v string) error { return setPath(&r.By, v) }},
 	{"tokens", "1,2", []string{"every"}, (*Rule).setTokens},
 	{"zone", "Europe/Berlin", []string{"every"}, (*Rule).setZone},
 }
@@ -52,6 +55,7 @@ var synonyms = map[string]string{
 	"window": "every", "period": "every", "interval": "every", "group": "by", "groupby": "by", "group_by": "by",
 	"tz": "zone", "timezone": "zone", "timestamp": "time", "grace": "wait", "delay": "wait",
 	"threshold": "deadband", "delta": "deadband", "tolerance": "deadband", "dedup": "changes",
+	"format": "read", "counter": "increase",
 }
 
 func (w word) usage() string { return strings.TrimSuffix(w.name+"="+w.example, "=") }
@@ -96,11 +100,11 @@ func Parse(text string) (*Rule, error) {
 		}
 		seen[w.name] = true
 	}
-	if r.Time != nil && !seen["wait"] {
-		r.Wait = defaultWait
+	if err := r.combine(seen); err != nil {
+		return nil, err
 	}
 	// The canonical text must parse too, and it can be the longer one.
-	if err := cmp.Or(checkTogether(seen), checkText(r.String())); err != nil {
+	if err := checkText(r.String()); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -119,27 +123,6 @@ func checkText(text string) error {
 		if unicode.In(c, unicode.Cc, unicode.Cf) && !unicode.In(c, unicode.White_Space, unicode.Join_Control) {
 			return fmt.Errorf("the rule has the invisible character %U; remove it", c)
 		}
-	}
-	return nil
-}
-
-func checkTogether(seen map[string]bool) error {
-	if seen["changes"] && seen["every"] {
-		return errors.New(`a rule has "changes" or "every", not both; to send an unchanged reading now and then, write "changes heartbeat=1h"`)
-	}
-	for _, w := range words {
-		for _, name := range w.needs {
-			if seen[w.name] && !seen[name] {
-				needed, _ := find(name)
-				if needed.example == "" {
-					return fmt.Errorf("%q works only with %q", w.name, name)
-				}
-				return fmt.Errorf("%q works only with %q, such as %s", w.name, name, needed.usage())
-			}
-		}
-	}
-	if !seen["changes"] && !seen["every"] {
-		return errors.New(`a rule needs "changes" or "every", such as "changes deadband=2" or "every=1h"`)
 	}
 	return nil
 }
@@ -172,15 +155,6 @@ func unknown(typed string, known []string) error {
 	return fmt.Errorf("%w %q; did you mean %q?", ErrTooNew, typed, near)
 }
 
-func (r *Rule) setDeadband(value string) error {
-	n, ok := decimal.Parse([]byte(value))
-	if !ok || n.Negative() {
-		return errors.New("accepted: a number such as 2 or 0.5, not negative, without a unit or a percent sign")
-	}
-	r.Deadband = n
-	return nil
-}
-
 func (r *Rule) setHeartbeat(value string) (err error) {
 	r.Heartbeat, err = parseDuration(value, time.Second, 366*Day)
 	return err
@@ -194,8 +168,26 @@ func (r *Rule) setWait(value string) (err error) {
 func (r *Rule) setEvery(value string) (err error) {
 	r.Every, err = parseDuration(value, time.Second, Day)
 	if err != nil || r.Every != Day && time.Hour%r.Every != 0 {
-		return errors.New("accepted: 1d, or whole seconds that divide an hour, such as 10s, 5m, 15m or 1h")
+		return errors.New("accepted: 1d, or whole seconds that divide an hour, such as 10s, 5m, 15m or 1h; for other parts of a day, write shifts=06:00,14:00,22:00")
 	}
+	return nil
+}
+
+func (r *Rule) setHold(value string) (err error) {
+	r.Hold, err = parseDuration(value, time.Second, 7*Day)
+	return err
+}
+
+func (r *Rule) setShifts(value string) error {
+	for _, item := range items(value) {
+		t, err := time.Parse(shiftLayout, item)
+		start := t.Sub(t.Truncate(Day))
+		if err != nil || slices.Contains(r.Shifts, start) || len(r.Shifts) == maxShifts {
+			return fmt.Errorf("accepted: up to %d times from 00:00 to 23:59 at which shifts begin, each once, such as shifts=06:00,14:00,22:00", maxShifts)
+		}
+		r.Shifts = append(r.Shifts, start)
+	}
+	slices.Sort(r.Shifts)
 	return nil
 }
 

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"petiole/internal/fleet/reduce/decimal"
 )
 
 const (
@@ -21,22 +19,27 @@ const (
 
 	defaultWait  = time.Minute
 	defaultStats = Min | Max | Mean
+	shiftLayout  = "15:04"
 )
 
-// Rule is a parsed rule. Either Changes or Every is set.
+// Rule is a parsed rule. Changes or Every is set, or both.
 type Rule struct {
-	Fields []Path // none: the whole payload
+	Read   Format
+	Layout Layout // of List and Kepware
+	Fields []Path // none: the whole payload, or a tag's value
+	By     Path
 
 	Changes   bool
-	Deadband  decimal.Number
+	Deadband  Deadband
 	Heartbeat time.Duration // 0: none
 
 	Every  time.Duration
+	Shifts []time.Duration // the local times that divide a day, in order
 	Stats  Stats
-	Time   Path          // nil: a reading's time is its arrival
+	Time   Path          // nil: a reading's time is its arrival. With tags, any path means their own time
 	Wait   time.Duration // 0 without Time
-	By     Path
-	Tokens []int // counted from 1
+	Hold   time.Duration // 0: none
+	Tokens []int         // counted from 1
 	Zone   *time.Location
 }
 
@@ -51,9 +54,10 @@ const (
 	Sum
 	First
 	Last
+	Increase
 )
 
-var statNames = []string{"min", "max", "mean", "sum", "first", "last"}
+var statNames = []string{"min", "max", "mean", "sum", "first", "last", "increase"}
 
 func (s Stats) String() string {
 	var names []string
@@ -65,7 +69,9 @@ func (s Stats) String() string {
 	return strings.Join(names, ",")
 }
 
-// String returns the canonical text. Its words have a fixed order, and defaults are left out.
+// String returns the canonical text. Its words have a fixed order, and defaults are left out. The first
+// says whether readings leave the edge. The second is "read", so that version 0.4 finds an unknown word
+// before any value that it would take for damage.
 func (r *Rule) String() string {
 	var words []string
 	add := func(set bool, word string) {
@@ -74,11 +80,15 @@ func (r *Rule) String() string {
 		}
 	}
 	add(r.Changes, "changes")
-	add(r.Deadband != decimal.Number{}, "deadband="+r.Deadband.String())
+	add(!r.Changes, "every="+formatDuration(r.Every))
+	add(r.Read != Strict, "read="+r.readText())
+	add(!r.Deadband.IsZero(), "deadband="+r.Deadband.String())
 	add(r.Heartbeat > 0, "heartbeat="+formatDuration(r.Heartbeat))
-	add(r.Every > 0, "every="+formatDuration(r.Every))
+	add(r.Changes && r.Every > 0, "every="+formatDuration(r.Every))
+	add(r.Shifts != nil, "shifts="+join(r.Shifts, func(d time.Duration) string { return time.Time{}.Add(d).Format(shiftLayout) }, ","))
 	add(r.Fields != nil, "fields="+join(r.Fields, Path.String, ","))
 	add(r.Stats != defaultStats, "stats="+r.Stats.String())
+	add(r.Hold > 0, "hold="+formatDuration(r.Hold))
 	add(r.Time != nil, "time="+r.Time.String())
 	add(r.Time != nil && r.Wait != defaultWait, "wait="+formatDuration(r.Wait))
 	add(r.By != nil, "by="+r.By.String())

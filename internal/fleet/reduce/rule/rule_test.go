@@ -16,6 +16,18 @@ var canonical = map[string]string{
 	"changes deadband=0": "changes",
 	`zone=utc stats=mean,MAX,min every=24h wait=60s time=t fields="a"`: "every=1d fields=a time=t",
 	"every=90s zone=local wait=0 time=t fields=b,a tokens=2,1":         "every=90s fields=b,a time=t wait=0s tokens=2,1 zone=Local",
+
+	"every=1h fields=v time=tag":                       "",
+	"every=1h read=list:.,n,a.v,t time=tag":            "",
+	`changes read=opcua deadband=ns=2;s=a:1,"b, c":2%`: "",
+	"read=Kepware changes":                             "changes read=kepware",
+	"changes by=id fields=v":                           "changes read=json fields=v by=id",
+	"changes deadband=1.0%":                            "changes read=json deadband=1%",
+	"changes fields=a:0.b deadband=a:0.b:0,2":          "changes read=json deadband=2,a:0.b:0 fields=a:0.b",
+	"every=1h changes deadband=2":                      "changes read=json deadband=2 every=1h",
+	"shifts=22:00,6:00,00:00":                          "every=1d read=json shifts=00:00,06:00,22:00",
+	"every=1h stats=increase,min":                      "every=1h read=json stats=min,increase",
+	"every=1s hold=1000s":                              "every=1s read=json hold=1000s",
 }
 
 var refused = map[string]string{
@@ -34,7 +46,6 @@ var refused = map[string]string{
 	"every=2h":                         "divide an hour",
 	"every=0s":                         "divide an hour",
 	"every=1h every=1d":                "twice",
-	"every=1h changes":                 "not both",
 	"every=1h deadband=2":              `"deadband" works only with "changes"`,
 	"every=1h time=ts":                 `"time" works only with "fields"`,
 	"every=1h wait=1m":                 `"wait" works only with "time"`,
@@ -48,13 +59,35 @@ var refused = map[string]string{
 	"every=1h zone=Berlin":             "unknown time zone",
 	"every=1h zone=localtime":          "unknown time zone",
 	"changes=2":                        "takes no value",
-	"changes deadband=5%":              "percent sign",
 	"changes deadband=-1":              "not negative",
 	"changes heartbeat=1500ms":         "whole seconds",
 	`changes fields="a`:                "not closed",
 	"changes fields=a\u200b":           "U+200B",
 	"changes fields=a,b,c,d,e,f,g,h,i": "at most 8 fields",
 	strings.Repeat("x", maxText+1):     "at most 1024 bytes",
+
+	"changes read=kepwear":              `unknown word "kepwear"`,
+	"changes read=list:a,b":             "ARRAY,NAME,VALUE",
+	"changes read=json:a":               "only list",
+	"changes read=senml fields=value":   "leave out",
+	"changes read=opcua by=id":          "leave out",
+	"every=1h read=kepware time=t":      "time=tag",
+	"every=1h by=k":                     `"by" works only with "fields"`,
+	"changes deadband=0,5":              "decimals with a point",
+	"changes deadband=2kg":              "without a unit",
+	"changes fields=a deadband=b:1":     "none of the rule's fields",
+	"changes fields=a deadband=a:1,a:2": "twice",
+	"changes every=1h tokens=1":         "keeps its subject",
+	"changes hold=1h":                   `only with "every"`,
+	"every=1h hold=1h tokens=1":         `not work with "tokens"`,
+	"every=1h hold=1h fields=v time=t":  `not work with "time"`,
+	"every=1d hold=8d":                  "to 7d",
+	"every=1s hold=1001s":               "1000 windows",
+	"every=1h shifts=06:00":             "divides a day",
+	"shifts=24:00":                      "to 23:59",
+	"shifts=06:00,6:00":                 "each once",
+
+	"shifts=1:00,2:00,3:00,4:00,5:00,6:00,7:00,8:00,9:00,10:00,11:00,12:00,13:00": "up to 12",
 }
 
 func TestCanonical(t *testing.T) {
@@ -94,6 +127,9 @@ func FuzzCanonicalIsStable(f *testing.F) {
 		first, err := Canonical(text)
 		if err != nil {
 			return
+		}
+		if r, _ := Parse(text); IsStrict(first) != (r.Read == Strict) {
+			t.Errorf("%q has the format %q", first, r.Read)
 		}
 		if second, err := Canonical(first); second != first {
 			t.Errorf("%q gives %q, and then %q, %v", text, first, second, err)

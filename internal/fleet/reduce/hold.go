@@ -1,0 +1,90 @@
+package reduce
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/reduce/decimal"
+)
+
+// held weights one field of a window by time. Its times are milliseconds since the window's start.
+type held struct {
+	covered  uint64
+	integral decimal.Sum // value × milliseconds
+
+	// The value holds for this time, which is not added yet, and may reach beyond the window.
+	value       decimal.Number
+	from, until int64
+}
+
+func millis(nanos int64) int64 { return time.Duration(nanos).Milliseconds() }
+
+// advance adds the time up to now. If the clock has gone back, no time counts twice.
+func (h *held) advance(now int64) {
+	if span := min(now, h.until) - h.from; span > 0 {
+		h.covered += uint64(span)
+		h.integral = h.integral.PlusTimes(h.value, uint64(span))
+	}
+	h.from = max(h.from, now)
+}
+
+func (h *held) holds() bool { return h.until > h.from }
+
+// hold ends the holds of a reading's present fields, and begins those of its numbers.
+func (r *Reducer) hold(o *observation, w *window, start int64) {
+	now := millis(o.time - start)
+	for i, f := range o.fields {
+		if !f.present {
+			continue
+		}
+		h := &w.fields[i].held
+		h.advance(now)
+		h.value, h.until = decimal.Number{}, now
+		if f.isNumber {
+			h.value, h.until = f.number, now+r.rule.Hold.Milliseconds()
+		}
+	}
+}
+
+// settleHolds adds the remaining time of a closing window. A partial one ends at the last arrival,
+// because only that is the same when a restored edge closes it again.
+func (r *Reducer) settleHolds(e *entry, start int64, partial bool) {
+	end := e.end
+	if partial {
+		end = min(end, r.lastArrival)
+	}
+	for i := range e.fields {
+		e.fields[i].held.advance(millis(end - start))
+	}
+	if !partial && slices.ContainsFunc(e.fields, func(a aggregate) bool { return a.held.holds() }) {
+		r.carryHolds(e)
+	}
+}
+
+// carryHolds opens the window after a closed one, for the values that still hold.
+func (r *Reducer) carryHolds(closed *entry) {
+	start, end := r.calendar.period(closed.end)
+	r.key = append(r.key[:0], closed.key...)
+	binary.BigEndian.PutUint64(r.key, uint64(start))
+	next := r.windows.byKey[string(r.key)] // it is open already only if the clock has gone back
+	if next == nil {
+		id := sha256.Sum256(closed.summary[:])
+		next = r.openWindow(summaryID(id[:]), end, end)
+	}
+	r.unpack(next)
+	from := millis(closed.end - start) // not 0 only where a zone moves its clocks by half an hour
+	for i := range closed.fields {
+		if was, h := &closed.fields[i].held, &next.fields[i].held; was.holds() {
+			h.advance(from)
+			h.value, h.until = was.value, from+was.until-was.from
+		}
+	}
+	r.windows.touch(next)
+}
+
+func (h *held) appendStats(b []byte) []byte {
+	b = decimal.Whole(h.covered).Sum().FormatThousandth(append(b, `,"seconds":`...))
+	return h.integral.FormatThousandth(append(b, `,"integral":`...))
+}

@@ -1,0 +1,158 @@
+package reduce
+
+import (
+	"slices"
+
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+)
+
+// observation is one reading of a message: its fields, or one of its tags.
+type observation struct {
+	key    groupKey
+	time   int64 // selects the window
+	fields []field
+}
+
+// field is the value of one of the rule's fields.
+type field struct {
+	present bool
+	text    []byte
+
+	number   decimal.Number // for summaries
+	isNumber bool
+}
+
+func (o *observation) hasValue() bool {
+	return slices.ContainsFunc(o.fields, func(f field) bool { return f.present })
+}
+
+func (o *observation) hasNumber() bool {
+	return slices.ContainsFunc(o.fields, func(f field) bool { return f.isNumber })
+}
+
+// outcome collects what became of a message's readings.
+type outcome struct {
+	unreadable      string // the reason
+	window          *entry // the one of its windows that closes last
+	sent, unchanged bool
+	late            bool
+}
+
+// count enters a message into the ledger, by the first outcome that applies.
+func (r *Reducer) count(m *Reading, out *outcome) {
+	switch c := &r.counts; {
+	case out.unreadable != "":
+		c.Unreadable++
+		c.LastUnreadable = Unreadable{m.Seq, m.Arrival, out.unreadable}
+	case out.window != nil:
+		c.Open++
+		out.window.msgs++
+	case out.sent:
+		c.Sent++
+	case out.unchanged:
+		c.Unchanged++
+	default:
+		c.Skipped++
+	}
+	if out.late {
+		r.counts.Late++
+	}
+}
+
+// summarises reports whether the rule's windows take the readings of m.
+func (r *Reducer) summarises(m *Reading) bool { return r.rule.Every > 0 && !m.Control }
+
+// addJSON applies a rule with read=json.
+func (r *Reducer) addJSON(m *Reading, out *outcome) {
+	r.match(anySlot, true)
+	payload, p, isObject := r.picker.pickRepaired(m.Data)
+	var fields [rule.MaxFields]field
+	o := observation{keyOf(p[bySlot]), m.Arrival, fields[:r.width()]}
+	switch {
+	case !isObject && len(r.picker) > 0 && isBroken(payload):
+		out.unreadable = brokenJSON
+		return
+	case o.key.kind == byInvalid:
+		out.unreadable = badKey
+		return
+	}
+	r.match(bySlot, p[bySlot] != nil)
+	for i := range o.fields {
+		switch {
+		case r.rule.Fields == nil:
+			o.fields[i] = r.fieldOf(i, payload)
+		case !isObject: // such as a device's "ERR"
+			o.fields[i] = field{present: true, text: payload}
+		case p[i] != nil:
+			o.fields[i] = r.fieldOf(i, p[i])
+		}
+	}
+	if r.rule.Changes && o.hasValue() {
+		out.unchanged = !r.isNews(m, &o, r.bands)
+		if !out.unchanged {
+			r.send(m, m.Data, out)
+		}
+	}
+	if !r.summarises(m) {
+		return
+	}
+	if r.rule.Time != nil && (o.hasNumber() || !isNull(p[timeSlot])) {
+		o.time, out.unreadable = r.timeOf(p[timeSlot])
+	}
+	if out.unreadable == "" {
+		r.summarise(m, &o, out)
+	}
+}
+
+// addTags applies a rule whose format has tags.
+func (r *Reducer) addTags(m *Reading, out *outcome) {
+	reader := tagReader{arrival: m.Arrival, zone: r.rule.Zone, tags: r.tags[:0]}
+	out.unreadable = reader.read(r.rule, m.Data)
+	r.match(anySlot, true)
+	r.match(tagSlot, len(reader.tags) > 0)
+	var changed []byte
+	for _, t := range reader.tags {
+		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}}
+		if r.rule.Time != nil {
+			o.time = t.time
+		}
+		switch {
+		case !r.rule.Changes:
+		case r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name)}):
+			changed = t.appendTo(changed)
+		default:
+			out.unchanged = true
+		}
+		if r.summarises(m) {
+			r.summarise(m, &o, out)
+		}
+	}
+	if changed != nil {
+		r.send(m, append(changed, tagsEnd...), out)
+	}
+	r.tags = reader.tags
+	clear(r.tags) // they refer to the message
+}
+
+// fieldOf reads the value of the field in a slot, and notes whether the rule can use it.
+func (r *Reducer) fieldOf(slot int, value []byte) field {
+	f := field{present: true, text: value}
+	if r.rule.Every > 0 {
+		f.number, f.isNumber = NumberOrBoolean(value)
+	}
+	r.match(slot, f.isNumber || r.rule.Changes)
+	return f
+}
+
+// timeOf reads the rule's time field, or says why the message is unreadable.
+func (r *Reducer) timeOf(value []byte) (t int64, reason string) {
+	t, ok := ParseTime(unquote(value), r.rule.Zone)
+	switch {
+	case value == nil:
+		return 0, noTime
+	case !ok:
+		return 0, badTime
+	}
+	return t, ""
+}

@@ -1,0 +1,91 @@
+package rule
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// maxHeldWindows limits the summaries that one reading can cause.
+const maxHeldWindows = 1000
+
+// combine adds what the rule's words imply, and checks that they fit together. seen has their names.
+func (r *Rule) combine(seen map[string]bool) error {
+	if r.Shifts != nil && !seen["every"] {
+		r.Every, seen["every"] = Day, true
+	}
+	if r.Time != nil && !seen["wait"] {
+		r.Wait = defaultWait
+	}
+	if r.Read == Strict && r.needsRead() {
+		r.Read = JSON
+	}
+	return cmp.Or(checkNeeds(seen), r.checkFields(), r.checkWindows())
+}
+
+// needsRead reports whether the rule has syntax that version 0.4 lacks.
+func (r *Rule) needsRead() bool {
+	return r.Changes && (r.By != nil || r.Every > 0) || r.Deadband.Default.Percent || r.Deadband.names != nil ||
+		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0
+}
+
+func checkNeeds(seen map[string]bool) error {
+	for _, w := range words {
+		for _, name := range w.needs {
+			if seen[w.name] && !seen[name] {
+				return errNeeds(w.name, name)
+			}
+		}
+	}
+	if !seen["changes"] && !seen["every"] {
+		return errors.New(`a rule needs "changes" or "every", such as "changes deadband=2" or "every=1h"`)
+	}
+	return nil
+}
+
+func errNeeds(name, other string) error {
+	needed, _ := find(other)
+	if needed.example == "" {
+		return fmt.Errorf("%q works only with %q", name, other)
+	}
+	return fmt.Errorf("%q works only with %q, such as %s", name, other, needed.usage())
+}
+
+// checkFields checks the words that name parts of a payload.
+func (r *Rule) checkFields() error {
+	switch tags := r.Read.HasTags(); {
+	case tags && (r.Fields != nil || r.By != nil):
+		return fmt.Errorf(`with read=%s, a tag's name is its key, and its one field is "value"; leave out "fields" and "by"`, r.Read)
+	case tags && r.Time != nil && r.Time.Name() != "tag":
+		return fmt.Errorf(`with read=%s, write time=tag for the time of each tag, or leave out "time" for its arrival`, r.Read)
+	case tags:
+		return nil
+	case r.Fields == nil && r.Time != nil:
+		return errNeeds("time", "fields")
+	case r.Fields == nil && r.By != nil && r.Every > 0:
+		return errNeeds("by", "fields")
+	}
+	for _, name := range r.Deadband.names {
+		if !slices.ContainsFunc(r.Fields, func(p Path) bool { return p.Name() == name }) {
+			return fmt.Errorf("the deadband names %q, which is none of the rule's fields; correct it, or add it to fields=", name)
+		}
+	}
+	return nil
+}
+
+func (r *Rule) checkWindows() error {
+	switch {
+	case r.Shifts != nil && r.Every != Day:
+		return errors.New(`"shifts" divides a day; leave out "every"`)
+	case r.Changes && r.Tokens != nil:
+		return errors.New(`"tokens" does not work with "changes", because a change keeps its subject; leave one of them out`)
+	case r.Hold > 0 && r.Time != nil:
+		return errors.New(`"hold" does not work with "time", because a value holds from its arrival; leave one of them out`)
+	case r.Hold > 0 && r.Tokens != nil:
+		return errors.New(`"hold" does not work with "tokens", because each subject holds its own value; leave one of them out`)
+	case r.Hold > maxHeldWindows*r.Every:
+		return fmt.Errorf(`"hold" may span at most %d windows; write hold=%s, or a longer "every"`, maxHeldWindows, formatDuration(maxHeldWindows*r.Every))
+	}
+	return nil
+}

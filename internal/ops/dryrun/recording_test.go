@@ -1,0 +1,77 @@
+package dryrun
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"petiole/internal/fleet/reduce/rule"
+)
+
+func tryRecording(text, filter string, in io.Reader) (*Report, error) {
+	r, err := rule.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	run, err := NewRecording(r, filter, 5)
+	if err != nil {
+		return nil, err
+	}
+	err = run.Read("f", in)
+	return run.Finish(), err
+}
+
+var recordings = []struct {
+	rule, filter string
+	data, want   string // want is part of the error, or else of the report
+}{
+	{"every=1h hold=2h", "", `{"subject":"a","time":"2027-02-09T08:45:00Z","payload":"true"}`, `11:00:00Z","count":0,"fields":{"value":{"count":0,"seconds":2700,`},
+	{"every=1h", "", `{"tst":"2027-02-09T09:45:00.123456Z+0100","topic":"Hall 1/door","qos":0,"retain":0,"payloadlen":1,"payload":"1"}`, `{Hall/201.door {"start":"2027-02-09T08:00`},
+	{"every=1h", "", `{"tst":"2027-02-09T03:45:00.123456-0500","topic":"a","payload":"1"}`, `{a {"start":"2027-02-09T08:00`},
+	{"every=1h fields=v", "", `{"tst":1802160000,"topic":"a","payload":{"v":1}}`, `{a {"start":"2027-02-09T08:00`},
+	{"changes", "", "\ufeff{\"topic\":\"a\",\"payload\":\"\xb0C\"}\r\n\r\n{\"topic\":\"a\",\"payload\":null}", `[{a °C} {a }]`},
+	{"changes", "b.*", `{"subject":"a","payload":"1"}` + "\n" + `{"subject":"b.c","payload":"2"}`, `[{b.c 2}]`},
+	{"changes", "", `{"subject":"a","time":2e9,"payload":"1"}` + "\n" + `{"subject":"a","time":1e9,"payload":"2"}`, `out of order, which arrive at the latest time before them: 1, first "a" in line 2`},
+	{"every=1h fields=v", "", `{"subject":"a","time":1e9,"payload":"{}"}`, "add read=json"},
+	{"every=1h", "", `{"subject":"a","payload":"1"}`, `line 1: it has no "time"`},
+	{"changes", "", `{"subject":"a b","payload":"1"}`, `no valid "subject"`},
+	{"changes", "", `{"subject":"a","data":"1"}`, `no "payload"`},
+	{"changes", "", "\n[", "line 2: it is not the JSON object"},
+}
+
+func TestRecordings(t *testing.T) {
+	for _, c := range recordings {
+		if got := fmt.Sprint(tryRecording(c.rule, c.filter, strings.NewReader(c.data))); !strings.Contains(got, c.want) {
+			t.Errorf("%s gives %s\nwant %s", c.data, got, c.want)
+		}
+	}
+}
+
+func FuzzRecording(f *testing.F) {
+	for _, c := range recordings {
+		f.Add(c.data)
+	}
+	f.Fuzz(func(t *testing.T, data string) {
+		r, _ := tryRecording("changes every=1h hold=2h", "", strings.NewReader(data))
+		if l := r.Ledger; l.Summarised+l.Sent+l.Unchanged+l.Skipped+l.Unreadable != r.Readings.Msgs {
+			t.Errorf("%+v of %d messages", l, r.Readings.Msgs)
+		}
+	})
+}
+
+func TestLongLineIsNotReadToItsEnd(t *testing.T) {
+	line := strings.Repeat("1,", 5<<20)
+	in := strings.NewReader(line)
+	if _, err := tryRecording("changes", "", in); !strings.Contains(fmt.Sprint(err), "line 1 has more than 8 MiB") || in.Len() < 1<<20 {
+		t.Errorf("a recording: %v, with %d bytes left", err, in.Len())
+	}
+	in.Reset(line)
+	if _, err := tryReader("changes", CSV{}, in); !strings.Contains(fmt.Sprint(err), "a row has more than 1 MiB") || in.Len() < 8<<20 {
+		t.Errorf("a CSV file: %v, with %d bytes left", err, in.Len())
+	}
+	spread := plain + strings.Repeat(`"`+strings.Repeat("x", 1000)+"\n\",", 2000)
+	if _, err := try(hourlySum, CSV{}, spread); !strings.Contains(fmt.Sprint(err), "a row has more than 1 MiB") {
+		t.Errorf("a row of many lines: %v", err)
+	}
+}
