@@ -93,17 +93,18 @@ type Counts struct {
 
 // Row is one message. Its strings are valid UTF-8 without NUL.
 type Row struct {
-	Time    time.Time // when the edge stored the message, if known, otherwise Stored; in UTC
-	ID      [16]byte  // the same each time that an edge sends this message
-	Edge    string    // empty if unknown
-	Subject string
-	Payload []byte // the exact bytes; may be empty
-	JSON    bool   // jsonb accepts Payload, so it belongs in data, not in raw
-	Headers []byte // a JSON object that jsonb accepts, or nil
-	Seq     uint64
-	Stored  time.Time // in UTC
-	Place   Place     // is not stored
-	summary bool      // a rule has made the message from several readings
+	Time     time.Time // when the edge stored the message, if known, otherwise Stored; in UTC
+	ID       [16]byte  // the same each time that an edge sends this message
+	Edge     string    // empty if unknown
+	Subject  string
+	Payload  []byte // the exact bytes; may be empty
+	JSON     bool   // jsonb accepts Payload, so it belongs in data, not in raw
+	Repaired []byte // for data, if jsonb accepts Payload only after a repair; raw has Payload then
+	Headers  []byte // a JSON object that jsonb accepts, or nil
+	Seq      uint64
+	Stored   time.Time // in UTC
+	Place    Place     // is not stored
+	summary  bool      // a rule has made the message from several readings
 }
 
 // Place says where a message got its ID: in a stream of an edge, or, if Edge is empty, in the sink's.
@@ -122,7 +123,7 @@ const rowOverhead = 192
 
 // Size estimates the row's bytes.
 func (r *Row) Size() int {
-	return rowOverhead + len(r.Edge) + len(r.Subject) + len(r.Payload) + len(r.Headers)
+	return rowOverhead + len(r.Edge) + len(r.Subject) + len(r.Payload) + len(r.Repaired) + len(r.Headers)
 }
 
 // EventKind says what an [Event] reports.

@@ -36,6 +36,11 @@ func NewRow(m *storage.Message) Row {
 		Payload: bytes.Clone(m.Data), JSON: fitsJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
 		summary: reduce.IsSummary(m.Header),
 	}
+	if !r.JSON {
+		if text := reduce.Repair(r.Payload); reduce.IsCompound(text) && fitsJSONB(text) { // binary data may look like a number
+			r.Repaired = text
+		}
+	}
 	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
 	if t, err := time.Parse(time.RFC3339Nano, string(from.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
 		r.Time = t.UTC()
@@ -46,6 +51,14 @@ func NewRow(m *storage.Message) Row {
 		r.Place = Place{Edge: r.Edge, Stream: text(from.stream), Seq: seq, Time: r.Time.UnixNano(), source: text(from.source), relayed: from.laterSource != nil}
 	}
 	return r
+}
+
+// Data returns the JSON for the column data, or nil.
+func (r *Row) Data() []byte {
+	if r.JSON {
+		return r.Payload
+	}
+	return r.Repaired
 }
 
 // idOf returns a message's ID. Destinations store it, so the algorithm must never change.

@@ -135,3 +135,13 @@ func BenchmarkNewRow(b *testing.B) {
 		NewRow(m)
 	}
 }
+
+func TestOnlyObjectsAndArraysAreRepaired(t *testing.T) {
+	for payload, want := range map[string]string{
+		"{\"a\":2}\x00": `{"a":2}`, "\ufeff[NaN,\"\xb0\"]": `[null,"°"]`, " {} ": "", "1\x00": "", "nan": "", `[nan,"\u0000"]`: "", "{nan": "",
+	} {
+		if r := NewRow(&storage.Message{Data: []byte(payload)}); string(r.Repaired) != want || string(r.Payload) != payload {
+			t.Errorf("%q gives %q and %q, want %q", payload, r.Payload, r.Repaired, want)
+		}
+	}
+}

@@ -68,7 +68,7 @@ func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 	r.Token = newToken(commits + 1)
 	r.Repeated += uint64(len(b.Rows) - len(rows))
 	for _, row := range rows {
-		if row.JSON {
+		if row.Data() != nil {
 			r.Written++
 		} else {
 			r.Raw++

@@ -463,9 +463,10 @@ func TestRealFiles(t *testing.T) {
 		{Time: morning, ID: [16]byte{1}, Edge: `O"Hara`, Subject: `a.>\x00`, Payload: []byte("{\n\"id\": 1.50}"), JSON: true, Headers: []byte(`{"K":"v"}`), Stored: morning},
 		{ID: [16]byte{2}, Payload: bytes.Repeat([]byte{0xff}, 3*bufferSize)},
 		{ID: [16]byte{3}},
+		{ID: [16]byte{4}, Payload: []byte("[]\x00"), Repaired: []byte("[]")},
 	}
 	must(t, w.commit(rows))
-	name := filepath.Join(dir, "2010-12-01", "0000000001-1-3.jsonl.gz")
+	name := filepath.Join(dir, "2010-12-01", "0000000001-1-4.jsonl.gz")
 	zipped, err := os.ReadFile(name)
 	must(t, err)
 	lines := strings.Split(string(unzip(t, zipped)), "\n")
@@ -474,6 +475,7 @@ func TestRealFiles(t *testing.T) {
 			`"data":{"id":1.50},"raw":null,"headers":{"K":"v"},"seq":1,"stored":"2010-12-01T08:26:00.000000Z"}`,
 		`"edge":null,"subject":"","data":null,"raw":"////`,
 		`"data":null,"raw":"","headers":null`,
+		`"data":[],"raw":"W10A"`,
 	} {
 		if !strings.Contains(lines[i], want) {
 			t.Errorf("got %.300s, want %s", lines[i], want)
@@ -488,7 +490,7 @@ func TestRealFiles(t *testing.T) {
 	}
 	w.restore(0)
 	must(t, w.commit(rows))
-	if w.position.Counts != (sink.Counts{Written: 1, Raw: 2, Repeated: 3}) {
+	if w.position.Counts != (sink.Counts{Written: 2, Raw: 2, Repeated: 4}) {
 		t.Error(w.position.Counts)
 	}
 }

@@ -50,16 +50,15 @@ func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]form, dataOID uint
 			a.edge.addBytes([]byte(r.Edge))
 		}
 		a.subject.addBytes([]byte(r.Subject))
-		switch {
-		case !r.JSON:
-			a.data.addNull()
+		if data := r.Data(); data != nil && dataOID == textOID {
+			a.data.addBytes(data)
+		} else {
+			a.data.addJSONB(data)
+		}
+		if r.JSON {
+			a.raw.addNull()
+		} else {
 			a.raw.addBytes(r.Payload)
-		case dataOID == textOID:
-			a.data.addBytes(r.Payload)
-			a.raw.addNull()
-		default:
-			a.data.addJSONB(r.Payload)
-			a.raw.addNull()
 		}
 		a.headers.addJSONB(r.Headers)
 		a.seq.addBigint(r.Seq)

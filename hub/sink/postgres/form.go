@@ -24,7 +24,7 @@ const maxWrapped = 255
 
 // next returns the form to try after the server has refused r in f.
 func (f form) next(r *sink.Row) form {
-	if f == plainForm && r.JSON {
+	if f == plainForm && r.Data() != nil {
 		return rawForm
 	}
 	return wrappedForm
@@ -35,7 +35,7 @@ func (f form) apply(r *sink.Row) *sink.Row {
 		return r
 	}
 	out := *r
-	out.JSON = false
+	out.JSON, out.Repaired = false, nil
 	if f == wrappedForm {
 		out.Edge, out.Subject = fmt.Sprintf("%.*s", maxWrapped, r.Edge), fmt.Sprintf("%.*s", maxWrapped, r.Subject)
 		whole := map[string]string{"Petiole-Edge": r.Edge, "Petiole-Subject": r.Subject, "Petiole-Headers": string(r.Headers)}

@@ -76,7 +76,7 @@ WITH locked AS (
 	FROM {positions} p WHERE name = $10 AND token = $11 AND ($13 OR ` + intact + `) FOR UPDATE
 ), inserted AS (` + insertRows + `
 	WHERE EXISTS (SELECT FROM locked)` + skipRepeats + `
-	RETURNING time, id, raw IS NOT NULL AS is_raw
+	RETURNING time, id, raw IS NOT NULL AND data IS NULL AS is_raw
 ), reported AS (
 	INSERT INTO {events} (name, time, kind, first, last, count, text)
 	SELECT $10, e.* FROM locked, json_to_recordset($12) AS e(time timestamptz, kind text, first numeric, last numeric, count numeric, text text)

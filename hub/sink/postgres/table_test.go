@@ -44,6 +44,8 @@ func TestServer(t *testing.T) {
 		{"rights", testRights},
 		{"schemas", testSchemas},
 		{"hang", testHang},
+		{"repairs", testRepairs},
+		{"recipes", testRecipes},
 		{"jsonb", testJSONB},
 		{"manual", testManual},
 		{"logins", testLogins},
