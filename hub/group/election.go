@@ -69,7 +69,7 @@ func (g *Group) Campaign() {
 // only voter, or was the last candidate.
 func (g *Group) firstElection() {
 	voters, hard := g.conf().Voters, g.store.hard
-	first := len(voters) > 0 && voters[0] == uint64(g.self) && (hard.term == 1 || len(voters) == 1)
+	first := len(voters) > 0 && voters[0] == uint64(g.self) && (hard.term == firstTerm(g.id, len(voters), g.store.base.index) || len(voters) == 1)
 	if (first || hard.vote == uint64(g.self)) && g.damage == nil {
 		g.campaignIn(0)
 	}

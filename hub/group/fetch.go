@@ -36,6 +36,7 @@ type snapshots struct {
 	installed                         uint64            // the state machine's applied index in the last installed snapshot
 	generation                        uint64            // a counter that changes whenever the state machine's state is damaged or replaced
 	hold                              hold
+	tails                             []*Tail
 }
 
 // receivedSnapshot is a downloaded snapshot with its Raft metadata.

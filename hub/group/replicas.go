@@ -17,9 +17,10 @@ import (
 const recoveryLead = 1 << 16
 
 // firstTerm returns the term in which a group is founded. The low 16 bits of a stream's group id
-// are its generation, which starts at 1 and rises with each recovery.
-func firstTerm(id ID, voters int) uint64 {
-	if life := uint64(uint16(id)); life > 1 && voters == 1 && !id.IsMeta() {
+// are its generation, which starts at 1 and rises with each recovery and each move to another cluster.
+// Several voters continue an earlier generation only if they begin above index 1.
+func firstTerm(id ID, voters int, index uint64) uint64 {
+	if life := uint64(uint16(id)); life > 1 && (voters == 1 || index > 1) && !id.IsMeta() {
 		return 1 + (life-1)*recoveryLead
 	}
 	return 1
@@ -81,7 +82,7 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 		return fmt.Errorf("create group %d: the voters %v must be distinct and include %v", id, voters, self)
 	}
 	base := entryID{max(index, 1), 1}
-	s := store{restartPoint: restartPoint{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters)), commit: base.index}, before: base}
+	s := store{restartPoint: restartPoint{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters), index), commit: base.index}, before: base}
 	if index > 1 {
 		s.floor = index
 	}

@@ -160,7 +160,7 @@ func (g *Group) oldest() storage.LSN {
 // forget frees the memory of entries that the state machine has saved, if all members have them or
 // if half of Options.Budget has been written since.
 func (g *Group) forget() {
-	index, now := g.unheld(g.store.base.index), g.h.stamp.Load()
+	index, now := g.untailed(g.unheld(g.store.base.index)), g.h.stamp.Load()
 	if g.raft != nil {
 		index = min(index, g.applied)
 	}
