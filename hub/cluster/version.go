@@ -67,6 +67,8 @@ func commandVersion(head []byte) int {
 		return scheduleVersion
 	case k == command.KindArrived:
 		return arrivalVersion
+	case k == command.KindMove:
+		return meta.MoveVersion
 	case k == command.KindLoad:
 		return recoveryVersion
 	default:

@@ -37,6 +37,7 @@ type Command struct {
 	Recover      *Recover    `json:",omitempty"`
 	OrderRemoval *Tombstone  `json:"Condemn,omitempty"` // orders a node to remove a deleted stream that a restored backup has brought back
 	CopyRemoved  *Tombstone  `json:"Bury,omitempty"`    // reports that a node has removed its copy of a stream, which deletes the tombstone
+	Move         *MoveStep   `json:",omitempty"`
 	Put          []Change    `json:",omitempty"`
 	Repair       bool        `json:",omitempty"` // moves or adds replicas where needed; see [State.NeedsRepair]
 	Rebalance    bool        `json:",omitempty"` // evens out the nodes' numbers of replicas

@@ -104,6 +104,8 @@ func (t *step) run(c *Command) Result {
 		return Result{Stale: !t.orderRemoval(c.OrderRemoval)}
 	case c.CopyRemoved != nil:
 		return Result{Stale: !t.dropTombstone(c.CopyRemoved)}
+	case c.Move != nil:
+		return t.moveStep(c.Move)
 	case c.Put != nil:
 		return t.put(c.Put)
 	case c.Repair:

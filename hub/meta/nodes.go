@@ -77,6 +77,9 @@ func (t *step) drain(c *Drain) *api.Error {
 	if old == nil {
 		return api.ErrClusterServerNotMember
 	}
+	if m := t.moveOn(old.Name); m != nil && c.On {
+		return m.Refusal()
+	}
 	n := *old
 	n.Draining, n.Leaving = c.On, n.Leaving && c.On
 	t.storeNode(n)
@@ -88,6 +91,9 @@ func (t *step) remove(c *Remove) *api.Error {
 	old := t.Peer(c.Peer)
 	if old == nil {
 		return api.ErrClusterServerNotMember
+	}
+	if m := t.moveOn(old.Name); m != nil && t.view.online(old.Name) {
+		return m.Refusal()
 	}
 	if !t.dispensable(t.view, old) {
 		return refusal("without %s the cluster has no majority online; first start or remove the nodes that are offline", old.Name)

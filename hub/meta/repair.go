@@ -37,6 +37,9 @@ func (t *step) repair() {
 // repaired returns the nodes on which a stream should have replicas after a repair.
 func (s *State) repaired(v View, st *Stream) []string {
 	present := st.Nodes()
+	if s.Move(st.Key()).Running() {
+		return present
+	}
 	if !slices.ContainsFunc(st.Replicas, func(r Replica) bool { return v.online(r.Node) }) {
 		return present // change nothing, because no replica is online that a new one could be copied from
 	}
@@ -65,7 +68,7 @@ func (t *step) rebalance() (moved int) {
 	for _, local := range []bool{false, true} {
 		for s := range t.All() {
 			offline := slices.ContainsFunc(s.Nodes(), func(name string) bool { return !t.view.online(name) })
-			if (s.Group == 0) != local || !s.Settled || offline {
+			if (s.Group == 0) != local || !s.Settled || offline || t.Move(s.Key()).Running() {
 				continue
 			}
 			for t.moveToIdlest(t.streams.get(s.Key().path())) {

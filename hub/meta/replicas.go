@@ -21,10 +21,7 @@ func (t *step) assign(s *Stream, nodes []string) {
 	if sameSet(s.Nodes(), nodes) {
 		return
 	}
-	if s.Group == 0 { // an unreplicated stream first becomes a Raft group of one, which the new replicas then join
-		s.Replicas[0] = t.newReplica(s.Replicas[0].Node)
-		s.Group, s.Founders = FamilyOf(s.UID)+1, s.Voters()
-	}
+	t.replicate(s)
 	for _, name := range nodes {
 		if s.On(name) == nil {
 			s.Replicas = append(s.Replicas, t.newReplica(name))
@@ -34,6 +31,15 @@ func (t *step) assign(s *Stream, nodes []string) {
 		s.Replicas[i].Leaving = !slices.Contains(nodes, s.Replicas[i].Node)
 	}
 	s.MembersRev, s.Settled = t.Rev, false
+}
+
+// replicate turns an unreplicated stream into a Raft group of one, which replicas can join and copies can follow.
+func (t *step) replicate(s *Stream) {
+	if s.Group == 0 {
+		s.Replicas[0] = t.newReplica(s.Replicas[0].Node)
+		s.Group, s.Founders = FamilyOf(s.UID)+1, s.Voters()
+		s.MembersRev, s.Settled = t.Rev, false
+	}
 }
 
 func sameSet(a, b []string) bool {
@@ -54,6 +60,9 @@ func (t *step) removePeer(c *RemovePeer) *api.Error {
 	old := t.streams.get(c.path())
 	if old == nil {
 		return api.ErrStreamNotFound
+	}
+	if err := t.Move(c.Key).Refusal(); err != nil {
+		return err
 	}
 	n := t.Peer(c.Peer)
 	if n == nil || !slices.Contains(old.Nodes(), n.Name) {
@@ -108,7 +117,22 @@ func (t *step) settle(c *Settle) bool {
 	return true
 }
 
+// RecoveryRefusal refuses to recover a stream that another cluster may serve: the recovery could lose its halt.
+func (s *State) RecoveryRefusal(k Key, uid [16]byte) *api.Error {
+	if m := s.Move(k); m.Running() || m.In(Left) || s.Elsewhere(k, uid) {
+		return refusal("stream %s is in a move, and cluster %s may serve it; first run `%s`", k, m.Cluster, RecoverCommand(k, "--take"))
+	}
+	return nil
+}
+
 func (t *step) recover(c *Recover) *api.Error {
+	if err := t.RecoveryRefusal(c.Key(), c.UID); err != nil {
+		return err
+	}
+	return t.refound(c)
+}
+
+func (t *step) refound(c *Recover) *api.Error {
 	old := t.Stream(c.Account, c.Config.Name)
 	switch {
 	case t.Node(c.Node) == nil:
@@ -126,8 +150,7 @@ func (t *step) recover(c *Recover) *api.Error {
 	if old.ConfigRev > t.Recovered { // apply the listed configuration to the recovered copy, which may have an older configuration but cannot have a newer one
 		t.setConfig(s, &old.Config)
 	}
-	generation := max(old.Group&generationMask, c.Group&generationMask)
-	s.Group = FamilyOf(s.UID) + generation%generationMask + 1
+	s.Group, s.FoundedAt = nextGroup(s.UID, max(old.Group&generationMask, c.Group&generationMask)), 0
 	s.Replicas = []Replica{t.newReplica(c.Node)}
 	s.Founders, s.Blank = s.Voters(), false
 	nodes := t.mover(t.view, old).fill([]string{c.Node}, s.Config.Replicas)

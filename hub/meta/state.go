@@ -43,6 +43,7 @@ type State struct {
 
 	streams    *tree[*Stream]
 	tombstones *tree[*Tombstone]
+	moves      *tree[*Move]
 	values     *tree[Value]
 	results    recent[*Result] // the results of recent commands, by command ID
 	deleted    recent[bool]    // the UIDs of deleted streams, in hex
@@ -139,6 +140,10 @@ type Stream struct {
 	// That copy may be missing only if Blank is set, which means that the stream starts empty.
 	Founders []group.ReplicaID `json:",omitempty"`
 	Blank    bool              `json:",omitempty"`
+	// FoundedAt is set if the founders start from copies of another cluster's replicas. It is their log index.
+	FoundedAt uint64 `json:",omitempty"`
+	// Moves is the number of the stream's last completed move between clusters, or 0.
+	Moves uint64 `json:",omitempty"`
 	// Replicas has at most one entry for each node. The first entry is the intended leader.
 	Replicas []Replica
 	// MembersRev is the revision at which Replicas last changed. Settled means that those replicas

@@ -53,6 +53,9 @@ func (t *step) create(c *Create) Result {
 		}
 		return Result{}
 	}
+	if t.Move(c.Key()).In(Arriving, Left) {
+		return Result{Err: api.ErrStreamNameExist}
+	}
 	if t.overlaps(c.Account, &c.Config) {
 		return Result{Err: api.ErrStreamSubjectOverlap}
 	}
@@ -93,10 +96,12 @@ func (t *step) postdate(s *Stream) {
 func (t *step) adopt(c *Adopt) Result {
 	old := t.Stream(c.Account, c.Config.Name)
 	switch {
-	case t.Node(c.Node) == nil, t.hasTombstone(c.Node, &c.Spec):
+	case t.Node(c.Node) == nil, t.hasTombstone(c.Node, &c.Spec), t.Elsewhere(c.Key(), c.UID):
 		return Result{Stale: true}
 	case old != nil && old.UID == c.UID && old.On(c.Node) != nil:
 		return Result{}
+	case t.Move(c.Key()).In(Preparing, Arriving, Left):
+		return Result{Err: api.ErrStreamNameExist}
 	case old != nil && (old.Group != 0 || old.On(c.Node) == nil):
 		// An existing entry may be replaced only if it is an unreplicated stream on the same node.
 		// Any other entry describes a different stream with the same name.
@@ -117,7 +122,7 @@ func (t *step) update(c *Update) *api.Error {
 	if old == nil {
 		return api.ErrStreamNotFound
 	}
-	if err := cmp.Or(requests.CheckOrigins(cfg, t.Configs(c.Account)), requests.CheckUpdate(&old.Config, cfg)); err != nil {
+	if err := cmp.Or(t.Move(old.Key()).Refusal(), requests.CheckOrigins(cfg, t.Configs(c.Account)), requests.CheckUpdate(&old.Config, cfg)); err != nil {
 		return err
 	}
 	cfg.FirstSeq, cfg.Replicas = old.Config.FirstSeq, cmp.Or(cfg.Replicas, old.Config.Replicas)
@@ -190,6 +195,11 @@ func (t *step) delete(c *Delete) *api.Error {
 		doomed = slices.Collect(t.Streams(c.Account))
 	} else if doomed[0] == nil {
 		return api.ErrStreamNotFound
+	}
+	for _, s := range doomed {
+		if err := t.Move(s.Key()).Refusal(); err != nil {
+			return err
+		}
 	}
 	for _, s := range doomed {
 		t.drop(s)

@@ -51,6 +51,7 @@ type Subscription struct {
 	yields    bool        // see StreamHandler.Yields
 	forWrites bool        // see HandleWrites
 	local     bool        // the handler is not announced to other nodes; see nodeLocal
+	hidden    bool        // other servers do not learn of the handler, but it takes their messages; see HideLeader
 	busy      atomic.Bool // see SetBusy
 	set       *HandlerSet // the set whose handler runs in place of the field handler, or nil
 	term      uint64      // for SubscribeLeader: the subscription with the highest term gets the message

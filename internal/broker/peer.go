@@ -92,7 +92,7 @@ func (a *Account) reportInterest(p subject.Place[destination], x *access, delta 
 	case *PeerSubscription, *importRoute: // these are not reported to other servers, because every server has its own import routes and peers
 		return
 	case *Subscription:
-		if s.local {
+		if s.local || s.hidden {
 			return
 		}
 		c.Term = s.term

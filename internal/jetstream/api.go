@@ -73,6 +73,7 @@ var operations = requests.Operations[handler]{
 	"STREAM.MSG.DELETE":        logged(api.TypeMsgDelete, 1, (*request).msgDelete),
 	"STREAM.SNAPSHOT":          logged(api.TypeStreamSnapshot, 1, (*request).streamSnapshot),
 	"STREAM.RESTORE":           logged(api.TypeStreamRestore, 1, (*request).streamRestore),
+	"STREAM.CANCEL_MOVE":       inline(api.TypeStreamCancelMove, 1, clusterOp),
 	"STREAM.PEER.REMOVE":       inline(api.TypeStreamPeerRemove, 1, clusterOp),
 	"STREAM.PEER.EVACUATE":     inline(api.TypePeerEvacuate, 1, clusterOp),
 	"STREAM.LEADER.STEPDOWN":   inline(api.TypeStreamStepDown, 1, clusterOp),

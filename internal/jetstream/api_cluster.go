@@ -150,6 +150,7 @@ const (
 	Pull
 	Ack
 	FlowReply
+	Held // a publish that follows its moving stream; see Hold
 )
 
 // Target describes what a message on one of the [Subjects] asks for. Its strings share memory with
@@ -165,6 +166,10 @@ type Target struct {
 
 // TargetOf classifies a message. It allocates only for a Request.
 func TargetOf(m *broker.Msg) Target {
+	if IsHeld(m) {
+		stream, _ := splitHeld(m)
+		return Target{Kind: Held, Stream: stream}
+	}
 	subject := view(m.Subject)
 	if stream, _, _, ok := consumer.ParseAck(subject); ok {
 		return Target{Kind: Ack, Stream: stream}
@@ -202,10 +207,13 @@ func (e *Engine) Serve(acc *tenant.Account, m *broker.Msg) { e.frontend.serve(ac
 // Offer passes a pull request, an acknowledgement or a flow control reply to its consumer on this
 // node. If no consumer takes the message, Offer reports false and, unlike Serve, sends nothing to
 // the client.
+// It passes a held publish to its stream in the same way.
 func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
 	switch kind {
 	case Pull:
 		return e.frontend.pull(acc, string(m.Subject[len(nextPrefix):]), m)
+	case Held:
+		return e.frontend.publishHeld(acc.Name(), m)
 	case Ack:
 		return e.frontend.ack(acc, m)
 	}

@@ -26,6 +26,11 @@ func (r *request) msgDelete() (any, error) {
 	if err := r.expectedHistory(s); err != nil {
 		return nil, err
 	}
+	if !req.NoErase { // the copies of a move have no log, and so cannot complete an erasure
+		if c := r.clusterInfo(s); c != nil && c.Desired != nil {
+			return nil, api.MoveInProgress(s.Name())
+		}
+	}
 	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase}).AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {
 		return nil, err

@@ -16,18 +16,20 @@ import (
 type expectations struct {
 	accounts *tenant.Registry
 
-	mu      sync.Mutex
-	streams map[uint64]expectedStream // by group ID
-	exports []*broker.Expectation
+	mu        sync.Mutex
+	streams   map[uint64]expectedStream // by group ID
+	exports   []*broker.Expectation
+	elsewhere map[catalog.ID]bool // see Engine.SetElsewhere
 }
 
 type expectedStream struct {
 	id catalog.ID
 	*broker.Expectation
+	subjects subject.Set
 }
 
 func newExpectations(accounts *tenant.Registry) *expectations {
-	return &expectations{accounts: accounts, streams: map[uint64]expectedStream{}}
+	return &expectations{accounts: accounts, streams: map[uint64]expectedStream{}, elsewhere: map[catalog.ID]bool{}}
 }
 
 // onRecord is the catalog's callback. rec is nil if the stream is removed.
@@ -37,21 +39,43 @@ func (x *expectations) onRecord(group uint64, rec *catalog.Record) {
 	old, had := x.streams[group]
 	if had && rec != nil && old.id == rec.ID() {
 		if !mqttsession.IsQueue(&rec.Config) {
-			old.Select(rec.Config.Intake())
+			old.subjects = rec.Config.Intake()
+			x.selectLocked(group, old)
 		}
 		return
 	}
 	switch delete(x.streams, group); {
 	case rec == nil:
 	case mqttsession.IsQueue(&rec.Config):
-		x.streams[group] = expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectQueue(rec.Name)}
+		x.streams[group] = expectedStream{id: rec.ID(), Expectation: x.accounts.Get(rec.ID().Account).ExpectQueue(rec.Name)}
 	case len(rec.Config.Subjects) > 0:
-		s := expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectStream(rec.Name)}
-		s.Select(rec.Config.Intake())
-		x.streams[group] = s
+		x.selectLocked(group, expectedStream{rec.ID(), x.accounts.Get(rec.ID().Account).ExpectStream(rec.Name), rec.Config.Intake()})
 	}
 	if had {
 		old.Set(nil)
+	}
+}
+
+func (x *expectations) selectLocked(group uint64, s expectedStream) {
+	x.streams[group] = s
+	if x.elsewhere[s.id] {
+		s.Set(nil)
+	} else {
+		s.Select(s.subjects)
+	}
+}
+
+func (x *expectations) setElsewhere(id catalog.ID, elsewhere bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.elsewhere[id] == elsewhere {
+		return
+	}
+	x.elsewhere[id] = elsewhere
+	for group, s := range x.streams {
+		if s.id == id {
+			x.selectLocked(group, s)
+		}
 	}
 }
 

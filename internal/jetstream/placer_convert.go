@@ -92,6 +92,7 @@ func (p *placer) prepare(s *Stream) error {
 // quiesce stops serving the stream, waits until its proposals are applied, and holds back its later
 // log records. These are steps 1 and 2 of the conversion to a replica.
 func (p *placer) quiesce(s *Stream) (err error) {
+	s.withdraw()
 	s.endService(func(svc *service.Service) {
 		err = s.replica.Consumers.Keep()
 		svc.ResignLocked()

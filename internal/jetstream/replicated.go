@@ -11,6 +11,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
@@ -36,6 +37,9 @@ type Replicated struct {
 	erasing  atomic.Bool // set if the replica's Raft log, which is being removed, has an unapplied command to erase a message
 
 	salvageLoss atomic.Uint64
+
+	lead   atomic.Uint64  // the term between Lead and Follow, or 0; a halted stream has a leader, but no service
+	moving lifecycle.Lock // held during CommitMove
 
 	answers *proposal.Answers             // responses to the entry being applied; only Apply uses it
 	digest  atomic.Pointer[digestRequest] // the pending request for a hash of the state; see DigestAt
@@ -118,7 +122,8 @@ func (r *Replicated) Lose(tag any, fate replication.Fate) {
 // Lead implements [replication.Machine].
 func (r *Replicated) Lead(term uint64) {
 	g := r.current.Load()
-	if g.err() != nil || r.env.life.Stopping() {
+	r.lead.Store(term)
+	if g.err() != nil || r.env.life.Stopping() || g.stream.replica.Move().Halted() {
 		return
 	}
 	order := ordering.NewTerm(r.member.attached(), term, &r.env.kicks)
@@ -171,6 +176,7 @@ func (r *Replicated) Resume() {
 
 // Follow implements [replication.Machine].
 func (r *Replicated) Follow() {
+	r.lead.Store(0)
 	r.member.endTerm()
 	if s := r.current.Load().stream; s != nil {
 		s.Follow()

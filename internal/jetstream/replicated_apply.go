@@ -67,10 +67,14 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 		r.answers = &proposal.Answers{Replies: s.acc.NewReplies()}
 	}
 	defer r.answers.Flush()
+	halted := s.replica.Move().Halted()
 	if n, err := r.applyCommands(g, e); err != nil {
 		return n, err
 	}
 	s.replica.Durable.Set(s.State())
+	if s.replica.Move().Halted() != halted {
+		r.followHalt(g)
+	}
 	bytes, largest := 0, 0
 	for _, cmd := range e.Commands {
 		bytes, largest = bytes+len(cmd), max(largest, len(cmd))
@@ -83,6 +87,12 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 // commands share one Raft index, so no checkpoint may fall between them.
 func (r *Replicated) applyCommands(g *generation, e *replication.Entry) (int, error) {
 	s := g.stream
+	var skipped []any
+	defer func() {
+		for _, tag := range skipped {
+			proposal.Lose(tag, proposal.NotTaken)
+		}
+	}()
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	if s.stopped {
@@ -90,6 +100,13 @@ func (r *Replicated) applyCommands(g *generation, e *replication.Entry) (int, er
 	}
 	svc, erasures := s.activeLocked(), s.replica.ErasuresLocked().Len()
 	for i, cmd := range e.Commands {
+		if s.replica.Move().Halted() && command.KindOf(cmd) != command.KindMove { // another cluster may have taken the stream without it
+			s.replica.SkipLocked(storage.LSN(e.Index))
+			if e.Tags != nil {
+				skipped = append(skipped, e.Tags[i])
+			}
+			continue
+		}
 		var res proposal.Result
 		if err := applyRecord(s.replica, svc, &wal.Record{LSN: storage.LSN(e.Index), Data: cmd}, r.answers, &res); err != nil {
 			return i, err

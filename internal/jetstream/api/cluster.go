@@ -26,6 +26,8 @@ type ClusterInfo struct {
 	Leader      string      `json:"leader,omitempty"`
 	LeaderSince *time.Time  `json:"leader_since,omitempty"`
 	Replicas    []*PeerInfo `json:"replicas,omitempty"` // without the leader, sorted by name
+
+	Desired *DesiredCluster `json:"desired,omitempty"` // set while the stream moves to another cluster
 }
 
 // PeerInfo describes a follower as its leader sees it.

@@ -114,6 +114,7 @@ var (
 	ErrStreamMaxStreamBytesExceeded               = &Error{400, 10122, "stream max bytes exceeds account limit max stream bytes"}
 	ErrStreamMoveAndScale                         = &Error{400, 10123, "can not move and scale a stream in a single update"}
 	ErrStreamMoveInProgress                       = &Error{400, 10124, "stream move already in progress"}
+	ErrStreamMoveNotInProgress                    = &Error{400, 10129, "stream move not in progress"}
 	ErrConsumerMaxRequestBatchExceeded            = &Error{400, 10125, "consumer max request batch exceeds server limit of {limit}"}
 	ErrConsumerReplicasExceedsStream              = &Error{400, 10126, "consumer config replica count exceeds parent stream"}
 	ErrConsumerNameContainsPathSeparators         = &Error{400, 10127, "Consumer name can not contain path separators"}

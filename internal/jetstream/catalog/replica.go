@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )
@@ -25,6 +26,8 @@ type ReplicaIdentity struct {
 	// Rules is the version of the state machine's behaviour (see stream.Rules) by which all
 	// replicas apply their entries.
 	Rules uint8 `json:"rules"`
+	// Move is the state of the stream's latest move to another cluster.
+	Move command.MoveState `json:"move,omitzero"`
 }
 
 // Encode returns the value of KeyReplica.

@@ -106,7 +106,7 @@ func Time(b []byte) (int64, bool) {
 // error wraps storage.ErrFormat: the record has passed its checksum, so a newer version must have
 // written it.
 func Unknown(k Kind, group string) error {
-	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd && !IsSession(k) && k != KindFire && k != KindLoad && k != KindReduced {
+	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd && !IsSession(k) && k != KindFire && k != KindLoad && k != KindReduced && k != KindMove {
 		return fmt.Errorf("a command in the log is of kind %d, which is none of %s: %w", k, group, storage.ErrFormat)
 	}
 	return fmt.Errorf("%w: kind %d is not %s", ErrMalformed, k, group)

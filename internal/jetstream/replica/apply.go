@@ -31,13 +31,18 @@ func (r *Replica) Begin(lsn storage.LSN) {
 	}
 }
 
+// SkipLocked counts a committed record as applied, without its effect.
+func (r *Replica) SkipLocked(lsn storage.LSN) {
+	r.applied = lsn
+	if r.dirtyFrom == 0 {
+		r.dirtyFrom = lsn
+	}
+}
+
 // ApplyLocked applies a committed record. It writes the outcome to res because a Result is too
 // large to return for every message. After applying a batch of records, call MeasureLocked once.
 func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
-	r.applied = rec.LSN
-	if r.dirtyFrom == 0 {
-		r.dirtyFrom = rec.LSN
-	}
+	r.SkipLocked(rec.LSN)
 	err := r.execute(rec.Data, res)
 	if err == nil && r.env.Strict {
 		err = r.Damage()
@@ -60,6 +65,9 @@ func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 		refused, err := r.Consumers.apply(cmd)
 		*res = stream.Result{Kind: kind, Refused: refused}
 		return err
+	}
+	if command.KindOf(cmd) == command.KindMove {
+		return r.executeMove(cmd, res)
 	}
 	if command.IsSession(command.KindOf(cmd)) {
 		return r.executeSession(cmd, res)

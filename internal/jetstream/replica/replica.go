@@ -99,9 +99,10 @@ type Replica struct {
 	applied      storage.LSN
 	dirtyFrom    storage.LSN // the first applied record that no finished or running checkpoint covers; 0: none
 	frozen       frozenSet
-	identity     *catalog.ReplicaIdentity // nil for a local stream
-	accountDirty bool                     // the account name is not checkpointed yet
-	torn         bool                     // a record failed halfway, so this state must never be saved
+	identity     *catalog.ReplicaIdentity          // nil for a local stream
+	move         atomic.Pointer[command.MoveState] // that of identity, for readers without the lock
+	accountDirty bool                              // the account name is not checkpointed yet
+	torn         bool                              // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // stored keys whose values pass their checksum but cannot be decoded
 	spilled      *spillFile   // the file of records saved while the stream was offline, until a checkpoint contains them; nil: none

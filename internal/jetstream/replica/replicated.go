@@ -24,7 +24,10 @@ var ErrReplicated = errors.New("the stream's files belong to a replicated stream
 // A store that has no checkpoint yet has no replica identity either, and gets it with the first
 // checkpoint.
 func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
-	switch r.identity, err = catalog.ReadReplicaIdentity(r.Store); {
+	if r.identity, err = catalog.ReadReplicaIdentity(r.Store); r.identity != nil {
+		r.move.Store(&r.identity.Move)
+	}
+	switch {
 	case err != nil:
 		return err
 	case r.identity != nil && !r.Replicated:

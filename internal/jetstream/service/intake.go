@@ -32,6 +32,7 @@ type Intake struct {
 	leftOutAt atomic.Int64  // time of the last warning about such rejected messages, Unix nanoseconds
 
 	handover handover
+	gate     gate
 	lastTime atomic.Int64 // the stream's latest timestamp
 
 	// Guarded by the lock.
@@ -64,7 +65,7 @@ func (in *Intake) subscribe() (err error) {
 	if cfg.Intake().Yields() { // an edge's snapshot, restored in a cluster, must not answer requests to the server
 		handler = in.handler().Handler
 	}
-	if in.subs, err = in.acc.ResubscribeLeader(in.subs, cfg.Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), handler); err != nil {
+	if in.subs, err = in.acc.ResubscribeLeader(in.subs, cfg.Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.gated(handler)); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil

@@ -563,6 +563,9 @@ func (m *Machine) Touch() {
 	m.ids.ticked = m.ids.at != 0
 }
 
+// TouchConfig makes the next Changes return the configuration and the UID.
+func (m *Machine) TouchConfig() { m.dirtyConfig = true }
+
 // Unreadable returns the keys that New skipped because they did not decode, although their
 // checksums were valid.
 func (m *Machine) Unreadable() []string { return m.unreadable }

@@ -185,6 +185,12 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.Reduced
 		err = c.Decode(b)
 		return "reduced", fmt.Sprintf("step %d results %d keys %d reset %t", c.Step, len(c.Msgs), len(c.State), c.Reset), err
+	case command.KindMove:
+		var c command.Move
+		if err = c.Decode(b); err != nil {
+			return "move", "", err
+		}
+		return "move", fmt.Sprintf("%v number %d index %d", c.Op, c.Number, c.Index), nil
 	case command.KindEpoch:
 		var c command.Epoch
 		err = c.Decode(b)
