@@ -43,6 +43,8 @@ func (m *clusterMember) Command(name string) admin.Command {
 		return decoding(m.rebalance)
 	case RemoveCommand:
 		return decoding(m.remove)
+	case RecoverMoveCommand:
+		return decoding(m.recoverMove)
 	case RecoverCommand:
 		return decoding(m.recover)
 	}

@@ -42,6 +42,11 @@ func (m *clusterMember) recover(ctx context.Context, req RecoverRequest) (list [
 	if _, err := req.of(now); err != nil && !m.stores(req.StreamFilter) {
 		return nil, err
 	}
+	if req.Stream != "" && !stranded(&now.Meta) {
+		if err := m.node.Cluster.State().RecoveryRefusal(streamKey(req.Account, req.Stream), [16]byte{}); err != nil {
+			return nil, explain(err)
+		}
+	}
 	if stranded(&now.Meta) {
 		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
 			return list, nil

@@ -9,11 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
+	"petiole/internal/app"
 	"petiole/internal/cli"
 )
 
 func recoverCommand(f *cli.Flags) *cobra.Command {
 	var req hub.RecoverRequest
+	var take, discard bool
 	c := &cobra.Command{
 		Use:   "recover [STREAM]",
 		Short: "Continue from this node's replicas after the majority is permanently lost",
@@ -24,9 +26,16 @@ A damaged copy gets the messages that it cannot read from the connected nodes.
 
 Acknowledged messages that only the missing nodes have are lost, even if those nodes return.
 If they can be started, start them instead. They must not be running behind a network
-fault, or there will be two clusters. Without --force the command only shows its plan.`,
+fault, or there will be two clusters. Without --force the command only shows its plan.
+
+With --take, STREAM continues in this cluster although its move between clusters is not
+complete. The other cluster must be off for good, and not merely cut off. With --discard,
+this cluster removes the copies that it has kept of a stream of another cluster.`,
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if take || discard {
+				return recoverMove(cmd, f, hub.RecoverMoveRequest{RecoverRequest: req, Discard: discard})
+			}
 			var list []hub.Recovery
 			if err := askCluster(cmd, f, hub.RecoverCommand, req, &list); err != nil {
 				return err
@@ -36,7 +45,26 @@ fault, or there will be two clusters. Without --force the command only shows its
 	}
 	accountFlag(c, &req.StreamFilter)
 	c.Flags().BoolVar(&req.Force, "force", false, "recover, and give up what only the missing nodes have")
+	c.Flags().BoolVar(&take, "take", false, "continue a moving STREAM in this cluster")
+	c.Flags().BoolVar(&discard, "discard", false, "remove this cluster's copies of a STREAM that another cluster has")
+	c.MarkFlagsMutuallyExclusive("take", "discard")
 	return c
+}
+
+func recoverMove(cmd *cobra.Command, f *cli.Flags, req hub.RecoverMoveRequest) error {
+	if req.Stream == "" {
+		return app.Exit(app.ExitUsage, errors.New("--take and --discard need the name of a stream"))
+	}
+	var effect string
+	if err := askCluster(cmd, f, hub.RecoverMoveCommand, req, &effect); err != nil {
+		return err
+	}
+	if !req.Force {
+		fmt.Fprintln(cmd.OutOrStdout(), "plan for", effect)
+		return errors.New("nothing is changed; read `hub recover --help`, and repeat with --force")
+	}
+	fmt.Fprintln(cmd.OutOrStdout(), effect)
+	return nil
 }
 
 // writeRecoveries prints the outcome. It returns nil if no group is left without a majority.

@@ -46,9 +46,10 @@ func (r *reconciler) fenceReplica(s *observation) {
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
 	switch {
 	case h.group == nil || h.fenced:
-	case superseded || r.n.member.removalSeen.Load():
+	case superseded || s.elsewhere && s.me != nil || r.n.member.removalSeen.Load():
 		h.group.Stop()
 		r.edit(s.key, func(h *localCopy) { h.fenced = true })
+	case s.elsewhere: // a saved meta state may be from before the stream came here, so the replica only stays in standby
 	case h.standby && s.stateUsable && (s.stream != nil && s.stream.UID == s.uid || !s.deleted):
 		h.group.Standby(false)
 		r.edit(s.key, func(h *localCopy) { h.standby = false })

@@ -55,10 +55,10 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 		return fmt.Errorf("the replica of stream %s stays behind: %s", s.Key(), atLimit("this node", limitKey(&s.Config)))
 	case s.Group == 0 && h.local, st.CaughtUp && fullVoter(mine, st):
 		return nil
-	case n.founding(s, mine), n.movingIn(s, mine, st):
+	case n.founding(s, mine), n.movingIn(s, mine, st), time.Since(h.arrived) < gracePeriod:
 		return nil
 	case n.leaderOf(s) == "":
-		return fmt.Errorf("stream %s has no leader; `hub status` says whether to start nodes or to run `%s`", s.Key(), recoverCommand(s.Key()))
+		return fmt.Errorf("stream %s has no leader; `hub status` says whether to start nodes or to run `%s`", s.Key(), meta.RecoverCommand(s.Key()))
 	}
 	return fmt.Errorf("the replica of stream %s is catching up", s.Key())
 }

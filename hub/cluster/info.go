@@ -19,7 +19,7 @@ func (n *Node) Info(account, name string) *api.ClusterInfo {
 	if s == nil {
 		return nil
 	}
-	info := &api.ClusterInfo{Name: n.o.Cluster, Leader: n.leaderOf(s)}
+	info := &api.ClusterInfo{Name: n.o.Cluster, Leader: n.leaderOf(s), Desired: n.desired(state.Move(s.Key()), s)}
 	if s.Group == 0 {
 		return info
 	}

@@ -23,13 +23,15 @@ type localCopy struct {
 	// to do so. The removal must finish even if the meta state withdraws the order.
 	removalOrder *meta.Tombstone
 
+	inbound   *Inbound  // the latest connection that has filled the copy of an arriving stream, or nil
 	since     time.Time // when this node began to lead
 	confirmed uint64    // the last Raft term of the stream in which this node, as the stream's leader, has caught up with the meta state
 	salvaged  time.Time
-	fenced    bool   // the copy may be outdated, so the unreplicated stream is suspended or the Raft replica is stopped
-	standby   bool   // the Raft replica may vote, but may not serve clients yet
-	conflict  bool   // the cluster has refused to add this unreplicated stream to the meta state
-	trouble   string // cause and remedy of the current problem, or ""
+	arrived   time.Time // when inbound last changed; a group is founded on the copy right afterwards
+	fenced    bool      // the copy may be outdated, so the unreplicated stream is suspended or the Raft replica is stopped
+	standby   bool      // the Raft replica may vote, but may not serve clients yet
+	conflict  bool      // the cluster has refused to add this unreplicated stream to the meta state
+	trouble   string    // cause and remedy of the current problem, or ""
 }
 
 // inventory lists the node's streams and Raft logs, and reports to the directory which streams the

@@ -68,6 +68,7 @@ type Node struct {
 	dir     *directory
 	machine *machine
 	net     transport
+	moves   func() []MoveProgress   // see ReportMoves
 	remote  map[string]accountUsage // the other nodes' storage usage, as last passed to this node's accounts; only shareUsage uses it
 
 	// These fields are nil without an engine.
@@ -105,6 +106,7 @@ func Open(o Options) (*Node, error) {
 	n.markReady = sync.OnceFunc(func() { close(n.ready) })
 	n.dir = newDirectory(o.Name, o.protocol.version, n.changes.raise)
 	n.net.dir = n.dir
+	n.moves = func() []MoveProgress { return nil }
 	disk := files{o.FS, o.Dir, o.OnFail}
 	n.machine = newMachine(disk, o.protocol.version, n.stateChanged)
 	if o.Engine == nil {

@@ -5,6 +5,7 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
+	"petiole/internal/jetstream/command"
 )
 
 // kind classifies what the engine stores under a stream name.
@@ -31,6 +32,13 @@ type facts struct {
 	deleted bool // the meta state lists the stream with this UID as deleted
 	drifted bool // the stream's configuration differs from the one in the meta state
 
+	// These facts concern moves between clusters.
+	move      *meta.Move // may be nil
+	arriving  bool       // this node is to copy the stream from another cluster
+	elsewhere bool       // the stream of this node's copy belongs to another cluster
+	halt      command.MoveState
+	applied   uint64 // the log index of an undamaged state machine
+
 	// These facts come from the node's Raft groups. log is the group ID of the stream's newest Raft
 	// log on this node, and older is that of an older log; each is 0 if there is no such log. The
 	// status is that of the newest log.
@@ -52,6 +60,8 @@ const (
 	nothingToDo     action = "rest"
 	pause           action = "pause"    // wait for another node or a repair
 	unlistedReplica action = "stray"    // the node has a replica that the meta state does not describe
+	keptCopy        action = "kept"     // the stream has moved to another cluster, and this copy may have other messages
+	strayHalt       action = "halted"   // the stream is halted for a move that the meta state does not know
 	copyMissing     action = "gone"     // the node should have the only copy, and has none
 	diverged        action = "diverged" // the replica's log contradicts its leader's; it is kept, because it may have the only copy of acknowledged messages
 
@@ -59,6 +69,7 @@ const (
 	removeCopy    action = "bury"           // remove this node's copy of the stream, as the meta state orders with a tombstone, and report the removal
 	createLocal   action = "create local"   // create an empty local stream
 	createMachine action = "create machine" // create an empty state machine
+	createCopy    action = "create copy"    // create an empty state machine for an arriving stream
 	replicate     action = "replicate"      // turn the local stream into a replicated state machine
 	createLog     action = "found log"      // create the Raft log for one of a new group's first replicas
 	recoverLog    action = "recover log"    // move the log's entries into the recovered group
@@ -77,6 +88,7 @@ const (
 	reportCreated    action = "settle"  // report that the unreplicated stream has been created on this node
 
 	// Steps of a stream's leader.
+	lift          action = "lift"      // end the halt of a stream that this cluster has taken
 	catchUpMeta   action = "refresh"   // catch up with the meta state
 	configure     action = "configure" // make the stream's configuration match the meta state
 	changeMembers action = "steer"     // change the Raft group's members to the replicas that the meta state lists, and report when that is done
@@ -91,6 +103,12 @@ func plan(f *facts) action {
 	switch {
 	case f.tombstone != nil:
 		return removeCopy
+	case f.arriving && f.kind == absent:
+		return createCopy
+	case f.arriving:
+		return nothingToDo
+	case f.elsewhere:
+		return keptCopy
 	case foreign && f.deleted && (f.kind == replicated || s != nil):
 		return requestRemoval // ask the meta leader to order the removal of the deleted stream; but an unreplicated stream whose name is free is kept, as on a single hub
 	case foreign:
@@ -154,6 +172,8 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	neverCreated := mine.Born > f.me.Since && f.status.Self != mine.ID
 	founder := neverCreated && slices.Contains(s.Founders, mine.ID)
 	switch {
+	case founder && s.FoundedAt != 0 && (f.log != 0 || f.applied != s.FoundedAt || f.halt.Index != s.FoundedAt):
+		return whenLed(f, replace) // the copy is not the one that was given, so it joins as a new replica
 	case founder && f.kind == local:
 		return replicate
 	case founder && f.kind == absent && s.Blank:
@@ -206,6 +226,12 @@ func planMember(f *facts) action {
 		return recoverSurvivor
 	case !st.Serving:
 		return nothingToDo
+	case f.halt.Halted() && f.halt.Number <= s.Moves:
+		return lift
+	case f.halt.Halted() && !f.move.Running() && !f.confirmed:
+		return catchUpMeta
+	case f.halt.Halted() && !f.move.Running():
+		return strayHalt
 	case s.Pending || f.drifted:
 		return configure
 	case (!s.Settled || !hasVoters(st, s.Voters())) && !f.confirmed:

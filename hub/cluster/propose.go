@@ -126,7 +126,7 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (res
 		return metaResponse{Index: n.State().Index}, err
 	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
 		return resp, errUntrusted // a node may ask for admission only under its own name and identity, so it cannot displace another connected node
-	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
+	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance, c.Move != nil && c.Move.Op == meta.MoveArrive:
 		if err := n.await(ctx, n.noneArriving); err != nil {
 			return resp, err
 		}

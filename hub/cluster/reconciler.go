@@ -118,6 +118,9 @@ func (r *reconciler) allKeys() (keys []meta.Key) {
 			keys = append(keys, s.Key())
 		}
 	}
+	for m := range state.Moves() {
+		keys = append(keys, m.Key)
+	}
 	for k := range r.all() {
 		keys = append(keys, k)
 	}
@@ -178,6 +181,7 @@ func (r *reconciler) observe(k meta.Key) *observation {
 	}
 	r.observeEngine(s)
 	s.uid, s.deleted, s.spec.Config = s.spec.UID, state.Deleted(s.spec.UID), listed(s.spec.Config)
+	r.observeMove(s)
 	if s.stream == nil {
 		return s
 	}
@@ -236,7 +240,11 @@ var errLater = errors.New("not yet")
 func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
-		err := r.fence(s)
+		if s.copy.inbound != nil && !s.arriving {
+			r.replaceInbound(k, nil)
+			continue
+		}
+		err := errors.Join(r.fenceMove(s), r.fence(s))
 		if s.me == nil { // the meta state may be outdated, so take no step; but retry later if the copy is suspended, because a repair may let it serve before the node has caught up
 			return err != nil || r.get(k).fenced
 		}

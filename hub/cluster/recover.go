@@ -17,7 +17,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	led := func() bool { return n.MetaLeader() != "" }
-	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", errLeaderless, recoverCommand(meta.Key{}))
+	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", errLeaderless, meta.RecoverCommand(meta.Key{}))
 	if !n.awaitFor(ctx, gracePeriod, led) {
 		return noLeader
 	}
@@ -38,6 +38,8 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	switch {
 	case s.me == nil:
 		return api.ErrClusterNotAvail
+	case s.state.RecoveryRefusal(k, s.uid) != nil:
+		return s.state.RecoveryRefusal(k, s.uid)
 	case healthy:
 		return refusal("stream %s needs no recovery: %s leads it", k, leader)
 	case s.kind == absent && s.stream == nil:

@@ -23,6 +23,7 @@ type report struct {
 	Groups   map[group.ID]group.Status // replica statuses by [meta.Family] of the group ID; a replica that is stopped as outdated or has no Raft log counts as lost
 	Limits   []string                  `json:",omitempty"` // the names of the storage limits (configuration options) that make this node's replicas lag
 	Refusing string                    `json:",omitempty"` // the name of the storage limit (configuration option) that makes the node refuse messages
+	Moves    []MoveProgress            `json:",omitempty"`
 	Problem  string                    // why the node is not a ready member
 	Troubles []string                  // the problems of the node's streams
 	Copies   []string                  `json:",omitempty"` // the problems of the mirrors and sources that the node leads
@@ -48,7 +49,7 @@ const allFamilies group.ID = 0
 func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
-	v := &survey{self: n.o.Name, reports: map[string]report{}}
+	v := &survey{self: n.o.Name, cluster: n.o.Cluster, reports: map[string]report{}}
 	for _, r := range n.reports(ctx, family) {
 		v.reports[r.Node] = r
 	}
@@ -118,7 +119,7 @@ func (n *Node) report(family group.ID) report {
 		}
 	}
 	if family == allFamilies {
-		r.Copies = n.failingCopies()
+		r.Copies, r.Moves = n.failingCopies(), n.moves()
 	}
 	slices.Sort(r.Troubles)
 	r.Limits = slices.Compact(slices.Sorted(slices.Values(r.Limits)))

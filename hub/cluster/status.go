@@ -15,6 +15,7 @@ import (
 // survey holds all inputs of the cluster status.
 type survey struct {
 	self     string
+	cluster  string
 	removed  bool // this node was removed from the cluster, so its meta state is outdated and the members do not respond to it
 	state    *meta.State
 	contacts []contact
@@ -76,6 +77,7 @@ func (v *survey) status() admin.Replication {
 		}
 		out.Members = append(out.Members, m)
 	}
+	out.Moves = v.describeMoves()
 	if v.removed {
 		v.found = health.List{health.NodeUnready.New("node %s: %v", v.self, errRemoved)}
 	}
@@ -270,11 +272,11 @@ func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 			best = r
 		}
 	}
-	last := fmt.Sprintf("run `%s` on %s, which has the newest log", recoverCommand(k), best.Node)
+	last := fmt.Sprintf("run `%s` on %s, which has the newest log", meta.RecoverCommand(k), best.Node)
 	switch {
 	case best.Node != "":
 	case k.Name == "":
-		last = fmt.Sprintf("run `%s`", recoverCommand(k))
+		last = fmt.Sprintf("run `%s`", meta.RecoverCommand(k))
 	default:
 		last = "restore a backup, or delete the stream"
 	}
@@ -289,14 +291,4 @@ func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 		return fmt.Sprintf("start %s; if that is impossible, %s", strings.Join(offline, " and "), last)
 	}
 	return "too many replicas are lost; " + last
-}
-
-func recoverCommand(k meta.Key) string {
-	switch {
-	case k.Name == "":
-		return "hub recover"
-	case k.Account == accounts.Global:
-		return "hub recover " + k.Name
-	}
-	return fmt.Sprintf("hub recover --account %s %s", k.Account, k.Name)
 }

@@ -28,11 +28,19 @@ func (r *reconciler) take(a action, s *observation) error {
 		return nil
 	case unlistedReplica:
 		return fmt.Errorf("the cluster does not list this replica, as after a loss of its metadata; "+
-			"to keep using it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
+			"to keep using it run `%s` there, otherwise give the node an empty store", meta.RecoverCommand(s.key))
 	case copyMissing:
 		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
 	case diverged:
 		return errors.New("the replica " + divergenceAdvice)
+	case keptCopy:
+		return errKept(s)
+	case strayHalt:
+		return fmt.Errorf("it is halted for a move that the cluster has forgotten; if no other cluster serves it, run `%s` there", meta.RecoverCommand(s.key, "--take"))
+	case createCopy:
+		return r.createCopy(s)
+	case lift:
+		return r.lift(s)
 	case removeCopy:
 		return r.removeCopy(s)
 	case createLocal:
@@ -156,10 +164,16 @@ func (r *reconciler) makeLog(a action, s *observation) error {
 			r.edit(s.key, func(h *localCopy) { h.former = s.log })
 		}
 		return host.Recover(s.log, id, self)
-	case len(s.stream.Founders) > 1:
+	case len(s.stream.Founders) > 1 && s.stream.FoundedAt == 0:
 		return host.Create(id, self, s.stream.Founders, 1)
 	}
-	index, err := salvaged(s.copy.machine)
+	index, err := s.stream.FoundedAt, error(nil)
+	if index == 0 {
+		index, err = salvaged(s.copy.machine)
+	}
+	if err == nil && s.move != nil { // no log has the entries of a copy
+		err = s.copy.machine.Save()
+	}
 	if err != nil {
 		return err
 	}

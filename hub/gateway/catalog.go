@@ -18,6 +18,12 @@ type Stream struct {
 	Subjects []string `json:"subjects,omitempty"`
 	// PerCluster marks a stream that each cluster keeps for itself under the same name.
 	PerCluster bool `json:"per_cluster,omitempty"`
+	// UID is the stream's identity in hex. It is empty before 0.5.
+	UID string `json:"uid,omitempty"`
+	// Moves is the number of the stream's last completed move between clusters.
+	Moves uint64 `json:"moves,omitempty"`
+	// Home is set if the stream has left the announcing cluster, and names its new one.
+	Home string `json:"home,omitempty"`
 }
 
 // RemoteStream is a stream of another cluster.
@@ -52,7 +58,7 @@ type catalogChange struct {
 func diff(old, now catalog) catalogChange {
 	change := catalogChange{Reset: old == nil}
 	for id, s := range now {
-		if was, ok := old[id]; !ok || !slices.Equal(was.Subjects, s.Subjects) {
+		if was, ok := old[id]; !ok || !was.equal(s) {
 			change.Put = append(change.Put, s)
 		}
 	}
@@ -110,8 +116,8 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
 		id := streamID{s.Account, s.Name}
-		_, here := g.catalog[id]
-		if _, there := r.catalog[id]; here && there && r.heard && !s.PerCluster {
+		ours, here := g.catalog[id]
+		if theirs, there := r.catalog[id]; here && there && r.heard && !s.PerCluster && !succeeds(ours, theirs) {
 			g.log.Error("a stream exists in two clusters, and each uses its own: save the messages of one, then delete it",
 				"account", s.Account, "stream", s.Name, "other_cluster", r.Name)
 		}
@@ -139,32 +145,26 @@ func (g *Gateway) Unheard() (cluster string) {
 	return cluster
 }
 
-// Locate returns the other cluster that has a stream. That cluster may be disconnected. If several
-// have the stream, it returns the first by name, so that an acknowledgement goes to the cluster
-// that delivered the message.
+// Locate returns the cluster of the stream that [Gateway.Find] returns.
 func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	for _, r := range g.remotes {
-		if _, has := r.catalog[streamID{account, name}]; has && (!ok || r.Name < cluster) {
-			cluster, ok = r.Name, true
-		}
-	}
-	return cluster, ok
+	s, ok := g.Find(account, name)
+	return s.Cluster, ok
 }
 
 // Streams lists an account's streams in other clusters, sorted by name and cluster.
 func (g *Gateway) Streams(account string) []RemoteStream {
-	return g.remoteStreams(func(_ *remote, a string) bool { return a == account })
+	return g.remoteStreams(func(_ *remote, s Stream) bool { return s.Account == account })
 }
 
-func (g *Gateway) remoteStreams(wanted func(r *remote, account string) bool) (list []RemoteStream) {
+func (g *Gateway) remoteStreams(wanted func(*remote, Stream) bool) (list []RemoteStream) {
 	g.mu.RLock()
 	for _, r := range g.remotes {
-		connected := g.byName(r.Name) != nil
-		for _, s := range r.catalog {
-			if wanted(r, s.Account) {
-				list = append(list, RemoteStream{s, r.Name, connected})
+		for _, entry := range r.catalog {
+			if !wanted(r, entry) {
+				continue
+			}
+			if s, elsewhere := g.resolve(r, entry); elsewhere {
+				list = append(list, s)
 			}
 		}
 	}
@@ -181,10 +181,10 @@ func (g *Gateway) conflicts() (texts []string) {
 	g.mu.RLock()
 	own := slices.Collect(maps.Values(g.catalog))
 	g.mu.RUnlock()
-	for _, theirs := range g.remoteStreams(func(r *remote, _ string) bool { return r.heard }) {
+	for _, theirs := range g.remoteStreams(func(r *remote, _ Stream) bool { return r.heard }) {
 		for _, ours := range own {
 			switch {
-			case ours.Account != theirs.Account, ours.PerCluster:
+			case ours.Account != theirs.Account, ours.PerCluster, succeeds(ours, theirs.Stream):
 			case ours.Name == theirs.Name:
 				texts = append(texts, fmt.Sprintf("stream %q of account %q exists in cluster %q as well, and each cluster uses its own: save the messages of one, then delete it",
 					ours.Name, ours.Account, theirs.Cluster))

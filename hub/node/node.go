@@ -16,6 +16,7 @@ import (
 	"petiole/hub/edgepool"
 	"petiole/hub/gateway"
 	"petiole/hub/mesh"
+	"petiole/hub/mover"
 	"petiole/hub/mqttrelay"
 	"petiole/hub/router"
 	"petiole/internal/broker"
@@ -34,6 +35,8 @@ type Options struct {
 	Log    *slog.Logger
 	// RecordEvent is [edgepool.Options.RecordEvent].
 	RecordEvent func(health.Condition)
+	// Readers is [mover.Options.Readers].
+	Readers mover.Readers
 
 	// Mesh configures the routes to the other nodes. Its field Interest must be the one that the
 	// broker reports its subscriptions to. If its field Listen is empty, the node is a cluster by
@@ -50,6 +53,7 @@ type Node struct {
 	Gateway *gateway.Gateway // nil without Options.Gateway
 	Edges   *edgepool.Member // nil without JetStream
 	MQTT    *mqttrelay.Relay // nil without JetStream
+	Mover   *mover.Mover     // nil without Options.Gateway
 	Leafs   *Leafs
 	Names   *names.Directory
 
@@ -117,7 +121,15 @@ func New(o Options) (*Node, error) {
 	}
 	n.router = router.New(router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
+		RecordEvent: o.RecordEvent,
 	})
+	if n.Gateway != nil {
+		n.Mover = mover.New(mover.Options{
+			Name: o.Mesh.Cluster, Cluster: c, Mesh: n.Mesh, Gateway: n.Gateway, Router: n.router,
+			Readers: o.Readers, CheckEdges: n.Edges.CheckMove, RecordEvent: o.RecordEvent, Log: o.Cluster.Log,
+		})
+		n.router.SetMover(n.Mover)
+	}
 	n.conns = startConnCounter(o.Mesh.ID, o.Broker, n.Mesh, n.Gateway)
 	n.claims = startNameExchange(n.Names, n.Mesh, n.Gateway)
 	n.Leafs = newLeafs(n.Mesh, o.Engine)
@@ -179,6 +191,7 @@ func (n *Node) Start() error {
 		if err := n.Gateway.Start(); err != nil {
 			return fmt.Errorf("%w: %w", ErrGateway, err)
 		}
+		n.Mover.Start()
 	}
 	return nil
 }
@@ -198,6 +211,10 @@ func (n *Node) Close() error {
 	n.claims.close()
 	n.Leafs.close()
 	n.router.Stop()
+	if n.Mover != nil {
+		n.Mover.Stop()
+		defer n.Mover.Wait()
+	}
 	if n.Edges != nil {
 		n.Edges.Close()
 	}

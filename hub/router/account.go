@@ -58,13 +58,20 @@ func (r *Router) registerAccount(b *broker.Account) {
 		a.tenant, handle = r.o.Engine.Tenants().Add(b), a.handle
 	}
 	domain := r.o.Broker.Settings().Domain
-	handleOwn := broker.Requests(func(m *broker.Msg) {
+	handleRequest := broker.Requests(func(m *broker.Msg) {
 		if jetstream.ForeignAck(m, domain) {
 			m.Decline()
 		} else {
 			handle(m)
 		}
 	})
+	handleOwn := func(m *broker.Msg) {
+		if jetstream.IsHeld(m) {
+			handle(m)
+		} else {
+			handleRequest(m)
+		}
+	}
 	for _, subject := range jetstream.Subjects() {
 		_, _ = b.Handle(subject, handleOwn) // cannot fail: the subjects are valid
 	}
@@ -85,10 +92,10 @@ func (a *account) handle(m *broker.Msg) {
 		a.refuse(m, errSystemOnly)
 	case own && (op.scope == anyNode || m.Hops&admitted != 0):
 		a.start(op, m)
-	case m.Hops&admitted != 0:
+	case m.Hops&admitted != 0 && t.Kind != jetstream.Held:
 		a.r.o.Engine.Serve(a.tenant, m)
-	case m.Hops&offered != 0:
-		m.Hops &^= offered
+	case m.Hops&(offered|admitted) != 0:
+		m.Hops &^= offered | admitted
 		a.offer(&t, m)
 	default:
 		a.route(&t, m)
@@ -167,8 +174,9 @@ func (a *account) reroute(m *broker.Msg) bool {
 // isFlow reports whether a kind of message drives a consumer: pull requests, acknowledgements and
 // flow-control replies. This package calls them flows. They are served without a majority
 // confirming the leadership.
+// Held publishes count as flows too.
 func isFlow(k jetstream.Kind) bool {
-	return k == jetstream.Pull || k == jetstream.Ack || k == jetstream.FlowReply
+	return k == jetstream.Pull || k == jetstream.Ack || k == jetstream.FlowReply || k == jetstream.Held
 }
 
 // shared reports whether an import delivers the message to another account as well.
@@ -210,7 +218,7 @@ func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 
 // toCluster forwards a message to another cluster, and reports whether it was sent.
 func (a *account) toCluster(name string, m *broker.Msg) bool {
-	if name == "" || a.r.o.Gateway == nil || broker.CrossedGateway(m.Reply) || !a.r.o.Gateway.Direct(name, a.Name(), m) {
+	if name == "" || a.r.o.Gateway == nil || !a.r.mayCross(a.Name(), m) || !a.r.o.Gateway.Direct(name, a.Name(), m) {
 		return false
 	}
 	if jetstream.TargetOf(m).Kind == jetstream.Pull {
@@ -223,7 +231,7 @@ func (a *account) toCluster(name string, m *broker.Msg) bool {
 // JetStream. It always picks the same node, so that the messages stay in order.
 func (a *account) relay(m *broker.Msg) {
 	t, next := jetstream.TargetOf(m), m
-	if t.Kind == jetstream.Ack && a.shared(m) || a.Asks(string(m.Subject)) {
+	if t.Kind == jetstream.Ack && a.shared(m) || t.Kind != jetstream.Held && a.Asks(string(m.Subject)) {
 		next = withoutStatus(m)
 	}
 	for _, node := range a.r.o.Cluster.Members() {
@@ -243,6 +251,8 @@ func (a *account) refuse(m *broker.Msg, why *api.Error) {
 		a.r.o.Engine.RefuseAbsent(a.tenant, m, &t)
 	case t.Kind == jetstream.Request:
 		a.r.o.Engine.Respond(a.tenant, m, &t, nil, why)
+	case t.Kind == jetstream.Held:
+		a.refuseHeld(t.Stream, m)
 	case t.Kind == jetstream.Pull && why == errNoLeader:
 		pullAgain(a.Account, string(m.Reply))
 	default:

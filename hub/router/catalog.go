@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/edges"
 	"petiole/hub/gateway"
 	"petiole/internal/jetstream/lifecycle"
 )
@@ -102,6 +101,7 @@ func (r *Router) RefreshCatalog(ctx context.Context, want uint64) (err error) {
 	var list listing
 	if q := (&catalogQuery{Have: r.catalog.have(), Want: want}); r.o.Engine != nil {
 		list, err = r.listCatalog(ctx, q)
+		r.updateHolds()
 	} else {
 		list, err = call[listing](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceCatalog, q)
 	}
@@ -139,13 +139,12 @@ func (r *Router) listCatalog(ctx context.Context, q *catalogQuery) (listing, err
 	state := r.o.Cluster.State()
 	list := listing{Index: state.Index}
 	if state.Index > q.Have {
+		list.Streams = departed(state)
 		for s := range state.All() {
 			if s.Config.IsMQTT() { // each cluster has its own, and serves no other cluster's requests for them
 				continue
 			}
-			list.Streams = append(list.Streams, gateway.Stream{
-				Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: edges.IsBucket(&s.Config),
-			})
+			list.Streams = append(list.Streams, announced(s))
 		}
 	}
 	return list, nil

@@ -7,15 +7,16 @@ import (
 	"slices"
 
 	"petiole/hub/gateway"
+	"petiole/hub/meta"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 )
 
 // home returns the other cluster that should get a message for a stream, or "". This cluster's own
-// stream takes precedence, and a request crosses at most one gateway.
+// stream takes precedence.
 func (r *Router) home(account, stream string, m *broker.Msg) string {
-	if broker.CrossedGateway(m.Reply) {
+	if !r.mayCross(account, m) {
 		return ""
 	}
 	return r.elsewhere(account, stream)
@@ -32,8 +33,12 @@ func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string,
 
 // elsewhere is like Elsewhere, but does not wait for the other clusters' lists of streams.
 func (r *Router) elsewhere(account, stream string) string {
-	if r.o.Gateway == nil || r.o.Cluster.State().Stream(account, stream) != nil {
+	state := r.o.Cluster.State()
+	if r.o.Gateway == nil || state.Stream(account, stream) != nil {
 		return ""
+	}
+	if m := state.Move(meta.Key{Account: account, Name: stream}); m.In(meta.Left, meta.Arriving) { // the catalogs may lag
+		return m.Cluster
 	}
 	name, _ := r.o.Gateway.Locate(account, stream)
 	return name

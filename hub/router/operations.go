@@ -33,6 +33,7 @@ var operations = map[string]operation{
 	"STREAM.RESTORE":           {anyNode, (*request).streamRestore},
 	"STREAM.UPDATE":            {atLeader, (*request).streamUpdate},
 	"STREAM.DELETE":            {anyNode, (*request).streamDelete},
+	"STREAM.CANCEL_MOVE":       {anyNode, (*request).cancelMove},
 	"STREAM.PEER.REMOVE":       {anyNode, (*request).peerRemove},
 	"STREAM.PEER.EVACUATE":     {anyNode, (*request).peerRemove}, // same as PEER.REMOVE, which also keeps the replica until its replacement is ready
 	"STREAM.LEADER.STEPDOWN":   {atLeader, (*request).streamStepDown},

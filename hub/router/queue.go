@@ -56,6 +56,9 @@ func (e *entry) due() bool {
 type queueKey struct{ stream, origin string }
 
 func (a *account) keyOf(t *jetstream.Target, m *broker.Msg) queueKey {
+	if t.Kind == jetstream.Held { // it names no client, and must not crowd out acknowledgements
+		return queueKey{stream: t.Stream}
+	}
 	return queueKey{t.Stream, cmp.Or(m.Client.Server, a.r.self)}
 }
 
@@ -170,7 +173,7 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	switch absent := errors.Is(err, api.ErrStreamNotFound); {
 	case absent && q.a.r.elsewhere(q.a.Name(), q.stream) == "":
 		return api.ErrStreamNotFound
-	case broker.CrossedGateway(e.msg.Reply) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
+	case !q.a.r.mayCross(q.a.Name(), e.msg) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
 		return api.ErrStreamOffline // the stream is in yet another cluster, and a request may not cross a second gateway
 	case errors.Is(err, api.ErrNotEnabledForAccount):
 		return api.ErrNotEnabledForAccount

@@ -20,7 +20,9 @@ import (
 	"petiole/hub/cluster"
 	"petiole/hub/gateway"
 	"petiole/hub/mesh"
+	"petiole/hub/mover"
 	"petiole/internal/broker"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/retry"
@@ -52,6 +54,8 @@ type Options struct {
 	Name    string            // the cluster's name
 	// Find, if set, loads an account that no client of this node has used. It may block.
 	Find func(account string)
+	// RecordEvent, if set, counts an event for the check.
+	RecordEvent func(health.Condition)
 }
 
 // Router routes the JetStream messages of one node.
@@ -62,7 +66,9 @@ type Router struct {
 	life     *lifecycle.Group
 	accounts sync.Map // maps each *broker.Account to its *account
 	pulls    pulls
-	catalog  *catalog // nil without gateways
+	catalog  *catalog     // nil without gateways
+	mover    *mover.Mover // likewise
+	holds    holds
 }
 
 // New takes over the JetStream subjects in all accounts. Call it before the broker, the mesh and
@@ -83,12 +89,14 @@ func New(o Options) *Router {
 		}
 	})
 	if o.Gateway != nil {
-		r.startCatalog()
 		o.Gateway.OnGone(func(name string) { r.pulls.abort(hop{cluster: name}) })
 		o.Gateway.Serve(serviceTagged, service(r.countTagged))
 		o.Gateway.Serve(serviceDescribe, service(r.describeForGateway))
 	}
 	o.Broker.EachAccount(r.registerAccount)
+	if o.Gateway != nil {
+		r.startCatalog() // its holds need the accounts
+	}
 	return r
 }
 

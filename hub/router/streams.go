@@ -66,6 +66,13 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if err := r.checkRemoteSubjects(cfg); err != nil {
 		return nil, err
 	}
+	listed := r.o.Cluster.State().Stream(r.acc.Name(), r.Stream)
+	switch to, err := r.destination(ctx, listed, cfg); {
+	case err != nil:
+		return nil, err
+	case to != "":
+		return r.streamMove(ctx, s, listed, cfg, to)
+	}
 	if err := r.o.Cluster.UpdateStream(ctx, r.acc.Name(), cfg); err != nil {
 		return nil, err
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/access/accounts"
+	"petiole/internal/escape"
 	"petiole/internal/ops/admin"
 )
 
@@ -23,12 +25,27 @@ func writeCluster(w io.Writer, st *admin.Status) {
 		for i := range r.Streams {
 			writeGroup(w, &r.Streams[i])
 		}
+		writeMoves(w, r.Moves)
 	}
 	if g := st.Gateways; g != nil && len(g.Outbound) > 0 {
 		fmt.Fprintln(w, "\nGATEWAY\tSENT\tDROPPED\tCONNECTION")
 		for _, c := range g.Outbound {
 			fmt.Fprintf(w, "%s\t%d (%s)\t%d\tnode %s at %s\n", c.Cluster, c.OutMsgs, Bytes(c.OutBytes), c.Dropped, c.Node, connectionText(c.Addr, c.Since, c.RTT))
 		}
+	}
+}
+
+func writeMoves(w io.Writer, moves []admin.Move) {
+	if len(moves) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, m := range moves {
+		stage := m.Stage
+		if stage == admin.MoveCopying {
+			total := Bytes(m.Bytes)
+			stage += ", " + strings.TrimSuffix(Bytes(m.Copied), total[strings.IndexByte(total, ' '):]) + " of " + total
+		}
+		fmt.Fprintln(w, escape.Line(fmt.Sprintf("%s moves from %s to %s: %s", accounts.Label(m.Account, m.Name), m.From, m.To, stage)))
 	}
 }
 

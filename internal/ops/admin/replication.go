@@ -17,11 +17,31 @@ type Replication struct {
 	// Meta is the group that replicates the list of nodes and streams.
 	Meta    Group   `json:"meta"`
 	Streams []Group `json:"streams"` // sorted by account and name; includes unreplicated streams
+	// Moves lists the streams that move from or to this cluster.
+	Moves []Move `json:"moves,omitempty"`
 	// Log is this node's log, which all its replicas share.
 	Log ReplicaLog `json:"log"`
 	// Troubles lists the problems, severe ones first.
 	Troubles []Trouble `json:"troubles,omitempty"`
 }
+
+// Move describes a stream's running move between clusters.
+type Move struct {
+	Account string `json:"account,omitempty"` // empty for the global account
+	Name    string `json:"name"`
+	From    string `json:"from"`
+	To      string `json:"to"`
+	Stage   string `json:"stage"`
+	Copied  uint64 `json:"copied"` // an estimate for the slowest copy
+	Bytes   uint64 `json:"bytes"`
+}
+
+// The stages of a [Move].
+const (
+	MoveWaiting = "waiting"
+	MoveCopying = "copying"
+	MoveHalted  = "handing over"
+)
 
 // ReplicaLog describes a node's replicated log.
 type ReplicaLog struct {

@@ -1,0 +1,140 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/hub/mover"
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
+	"petiole/internal/access/secret"
+	"petiole/internal/app"
+	"petiole/internal/config"
+)
+
+// RecoverMoveCommand is the admin command for [RecoverMoveRequest]. Its response is a sentence about the effect.
+const RecoverMoveCommand = "recover-move"
+
+// RecoverMoveRequest takes a stream whose move between clusters cannot go on, or with Discard removes this
+// cluster's copies of it. Without Force it only plans.
+type RecoverMoveRequest struct {
+	RecoverRequest
+	Discard bool `json:"discard"`
+}
+
+func (m *clusterMember) recoverMove(ctx context.Context, req RecoverMoveRequest) (string, error) {
+	if m.node.Mover == nil {
+		return "", errors.New("this node has no `gateway` block: put it back until the stream is recovered")
+	}
+	if err := m.sync(ctx); err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	k, plan := streamKey(req.Account, req.Stream), m.node.Mover.PlanTake
+	if req.Discard {
+		plan = m.node.Mover.PlanDiscard
+	}
+	r, err := plan(ctx, k)
+	if err == nil && req.Force {
+		err = r.Run(ctx)
+	}
+	if err != nil {
+		return "", explain(err)
+	}
+	return fmt.Sprintf("%s: %s", k, r.Effect), nil
+}
+
+// streamReaders implements [mover.Readers] with a node's `sinks` and `deliver`.
+type streamReaders struct{ node *app.Node }
+
+// peekTimeout leaves time to refuse an edit before its client gives up.
+const peekTimeout = 3 * time.Second
+
+func streamKey(account, stream string) meta.Key {
+	return meta.Key{Account: cmp.Or(account, accounts.Global), Name: stream}
+}
+
+func (r streamReaders) Leaving(ctx context.Context, k meta.Key) (list []mover.Reader, _ error) {
+	for _, c := range r.node.Config().Deliver {
+		if err := r.checkOrigins(k, streamKey(c.Account, c.Stream), "`deliver`"); err != nil {
+			return nil, err
+		}
+		if streamKey(c.Account, c.Stream) == k {
+			list = append(list, mover.Reader{})
+		}
+	}
+	for _, c := range r.node.Config().Sinks {
+		if err := r.checkOrigins(k, streamKey(c.Account, c.Stream), "sink "+c.Name); err != nil {
+			return nil, err
+		}
+		if streamKey(c.Account, c.Stream) != k {
+			continue
+		}
+		pos, err := r.peek(ctx, &c)
+		if err != nil {
+			return nil, fmt.Errorf("the position of sink %s cannot be read: %w; try again when the sink works", c.Name, err)
+		}
+		list = append(list, mover.Reader{Sink: c.Name, Sequence: pos.Sequence, Time: pos.Time})
+	}
+	return list, nil
+}
+
+// checkOrigins refuses to separate the stream of a reader from its origins. They add origin headers only for a
+// reader in their own cluster.
+func (r streamReaders) checkOrigins(moving, read meta.Key, reader string) error {
+	state := clusterNode(r.node).Cluster.State()
+	together := slices.DeleteFunc(feeders(r.node, read.Account, read.Name), func(name string) bool { return state.Stream(read.Account, name) == nil })
+	if moving.Account == read.Account && len(together) > 1 && slices.Contains(together, moving.Name) {
+		return fmt.Errorf("%s needs the streams %s in one cluster; let it read each origin directly, or leave them here", reader, strings.Join(together, ", "))
+	}
+	return nil
+}
+
+func (r streamReaders) Arriving(ctx context.Context, k meta.Key, want mover.Reader) error {
+	cfg := r.node.Config()
+	if want.Sink == "" {
+		if !cfg.Deliver.Overlaps(k.Account, k.Name, ">") {
+			return errors.New("does not deliver it; give both clusters the same `deliver`, and reload")
+		}
+		return nil
+	}
+	const remedy = "give both clusters the same `sinks`, with the same table or a shared directory, and reload"
+	i := slices.IndexFunc(cfg.Sinks, func(c config.Sink) bool { return c.Name == want.Sink && streamKey(c.Account, c.Stream) == k })
+	if i < 0 {
+		return fmt.Errorf("lacks sink %s; %s", want.Sink, remedy)
+	}
+	pos, err := r.peek(ctx, &cfg.Sinks[i])
+	if err == nil && (pos.Sequence < want.Sequence || pos.Time.Before(want.Time)) {
+		err = errors.New("its destination has an older one")
+	}
+	if err != nil {
+		return fmt.Errorf("does not read the position of sink %s: %w; %s", want.Sink, err, remedy)
+	}
+	return nil
+}
+
+// peek reads a sink's position. Its error goes to a client, so the destination's own stays in the log.
+func (r streamReaders) peek(ctx context.Context, c *config.Sink) (pos sink.Position, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
+	defer cancel()
+	to, err := newDestination(c, r.node.Machine())
+	if err == nil {
+		defer to.Close()
+		pos, err = to.Peek(ctx)
+	}
+	switch {
+	case err != nil:
+		r.node.Log.Warn("a stream cannot move, because its sink's position cannot be read", "sink", c.Name, "err", secret.MaskKeys(err.Error()))
+		return pos, errors.New("the node's log has the error")
+	case pos.Stream != c.Stream:
+		return pos, errors.New("its destination has none for this stream")
+	}
+	return pos, nil
+}
