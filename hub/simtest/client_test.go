@@ -24,11 +24,13 @@ const requestTimeout = 1500 * time.Millisecond
 // another node.
 type client struct {
 	*rand.Rand
-	w    *world
-	conn net.Conn
-	in   *bufio.Reader
-	at   string // the node that it is connected to
-	sid  string // the subscription id for the replies to the current requests; late replies to earlier requests are dropped
+	w        *world
+	machines []*machine // those that it connects to
+	timeout  time.Duration
+	conn     net.Conn
+	in       *bufio.Reader
+	at       string // the node that it is connected to
+	sid      string // the subscription id for the replies to the current requests; late replies to earlier requests are dropped
 }
 
 type message struct {
@@ -65,7 +67,7 @@ func (m message) decode(out any) error {
 }
 
 func (w *world) newClient() *client {
-	return &client{w: w, Rand: rand.New(rand.NewPCG(w.Uint64(), 0))}
+	return &client{w: w, machines: w.machines, timeout: requestTimeout, Rand: rand.New(rand.NewPCG(w.Uint64(), 0))}
 }
 
 // rest sleeps for a random time whose average is d.
@@ -94,7 +96,7 @@ func (c *client) send(msgs ...message) (err error) {
 	}
 	out := fmt.Appendf(nil, "UNSUB %s\r\n", c.sid)
 	if c.conn == nil {
-		c.at = c.w.machines[c.IntN(len(c.w.machines))].name
+		c.at = c.machines[c.IntN(len(c.machines))].name
 		dialer := simnet.Dialer{Host: c.w.net.Host("clients"), Timeout: 100 * time.Millisecond}
 		if c.conn, err = dialer.Dial("tcp", c.at+clientPort); err != nil {
 			return c.failed(err)
@@ -112,7 +114,7 @@ func (c *client) send(msgs ...message) (err error) {
 		}
 		out = fmt.Appendf(out, "%s%s\r\n", m.header, m.data)
 	}
-	c.conn.SetDeadline(time.Now().Add(requestTimeout))
+	c.conn.SetDeadline(time.Now().Add(c.timeout))
 	_, err = c.conn.Write(out)
 	return c.failed(err)
 }

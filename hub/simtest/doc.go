@@ -27,6 +27,9 @@
 // TestMQTT has other clients: MQTT publishers and subscribers with persistent sessions, which move
 // between the nodes. It takes the same flags.
 //
+// The tests named TestMove… have several clusters, and move streams between them. They cut power or the
+// gateway right after a chosen step. With PETIOLE_FULL=1 they try each fault after each step, and -first varies the seed.
+//
 // A seed does not decide the order of goroutines or Raft's timeouts, so a failure may need several
 // tries. -logs keeps the whole log of each failed run. With -tally FILE an interrupted command
 // continues where it stopped, and adds up its counts.

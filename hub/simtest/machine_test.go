@@ -13,18 +13,19 @@ import (
 
 // machine is a computer that runs a node. Most faults do nothing while it is down.
 type machine struct {
-	w      *world
-	name   string
-	disk   *simdisk.Disk
-	proc   *process      // nil while it is down
-	clock  time.Duration // how far the machine's wall clock is ahead
-	harmed bool          // the machine's disk has lost data that was synced
+	w       *world
+	name    string
+	cluster string
+	disk    *simdisk.Disk
+	proc    *process      // nil while it is down
+	clock   time.Duration // how far the machine's wall clock is ahead
+	harmed  bool          // the machine's disk has lost data that was synced
 }
 
 func (w *world) newMachine(name, dir string) *machine {
 	w.must("make a store directory", os.Mkdir(dir, 0o700))
 	w.net.Host(name)
-	return &machine{w: w, name: name, disk: simdisk.New(dir, w.Uint64(), w.Uint64())}
+	return &machine{w: w, name: name, cluster: "sim", disk: simdisk.New(dir, w.Uint64(), w.Uint64())}
 }
 
 // suffers reports whether the machine is up, so that a fault can be applied to it. If so, it also

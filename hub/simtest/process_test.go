@@ -40,12 +40,13 @@ const (
 
 // process is one lifetime of a node's program, from its start until it exits or is killed.
 type process struct {
-	w      *world
-	name   string
-	host   *simnet.Host
-	disk   *simdisk.Disk
-	clock  time.Duration
-	harmed bool
+	w       *world
+	name    string
+	cluster string
+	host    *simnet.Host
+	disk    *simdisk.Disk
+	clock   time.Duration
+	harmed  bool
 
 	broker    *broker.Server
 	engine    *jetstream.Engine
@@ -61,14 +62,14 @@ type process struct {
 }
 
 func (m *machine) newProcess() *process {
-	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: m.clock, harmed: m.harmed}
+	return &process{w: m.w, name: m.name, cluster: m.cluster, host: m.w.net.Host(m.name), disk: m.disk, clock: m.clock, harmed: m.harmed}
 }
 
 func (p *process) start() (err error) {
 	w, log, interest := p.w, p.logger(), mesh.NewInterest()
 	p.disk.Logs.SetHook(p.hook)
 	p.broker, err = broker.New(broker.Options{
-		ServerName: p.name, Cluster: "sim", NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
+		ServerName: p.name, Cluster: p.cluster, NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
 		AfterRead: func() { p.engine.AfterRead() },
 	})
 	if err != nil {
@@ -83,17 +84,21 @@ func (p *process) start() (err error) {
 		return err
 	}
 	var routes []mesh.Route
-	for _, m := range w.machines {
+	for _, m := range w.in(p.cluster) {
 		routes = append(routes, mesh.Route{Addr: m.name + meshPort})
 	}
-	p.node, err = node.New(node.Options{
+	o := node.Options{
 		Broker: p.broker, Engine: p.engine, Log: log,
-		Mesh: mesh.Options{Interest: interest, Cluster: "sim", Network: p.host, Listen: meshPort, Routes: routes},
+		Mesh: mesh.Options{Interest: interest, Cluster: p.cluster, Network: p.host, Listen: meshPort, Routes: routes},
 		Cluster: cluster.Options{
-			FS: p.disk, Dir: filepath.Join(p.disk.Dir, "cluster"), Nodes: names(w.machines), OnFail: p.onFail,
+			FS: p.disk, Dir: filepath.Join(p.disk.Dir, "cluster"), Nodes: names(w.in(p.cluster)), OnFail: p.onFail,
 			Host: group.Options{Budget: 256 << 10 << (w.seed % 3), SegmentSize: 64 << 10},
 		},
-	})
+	}
+	if w.regions != nil {
+		w.regions.join(p, &o)
+	}
+	p.node, err = node.New(o)
 	if err != nil {
 		return err
 	}
@@ -140,6 +145,9 @@ func (p *process) Write(line []byte) (int, error) {
 	has := func(text string) bool { return bytes.Contains(line, []byte(text)) }
 	if !p.dead.Load() && (!has(`DEBUG msg="raft: `) || has("became leader") || has("switched to")) {
 		p.w.logf("%s %s", p.name, strings.ReplaceAll(strings.TrimSpace(string(line)), p.disk.Dir, ""))
+	}
+	if has(moveLine) && !p.dead.Load() {
+		p.w.regions.stepLogged(string(line))
 	}
 	if has("please report") && !p.dead.Load() {
 		p.w.violate("node %s asks for a bug report", p.name)
@@ -290,6 +298,9 @@ func (m *machine) operate() {
 
 // describe logs the node's view of the cluster.
 func (m *machine) describe() {
+	if m.proc == nil {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	status := m.proc.node.Cluster.Status(ctx)
@@ -311,6 +322,10 @@ func (m *machine) describe() {
 // compare checks that a stream has the given number of identical replicas. An empty name means the
 // meta group.
 func (w *world) compare(stream string, replicas int) error {
+	return w.compareAt(w.shuffled()[0], stream, replicas)
+}
+
+func (w *world) compareAt(asked *machine, stream string, replicas int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	account := broker.GlobalAccount
@@ -322,7 +337,7 @@ func (w *world) compare(stream string, replicas int) error {
 			return fmt.Errorf("health of %s: %w", m.name, err)
 		}
 	}
-	all, err := w.shuffled()[0].proc.node.Cluster.Digests(ctx, account, stream)
+	all, err := asked.proc.node.Cluster.Digests(ctx, account, stream)
 	if err != nil || max(len(all), 1) != replicas { // an unreplicated stream has no digest
 		return fmt.Errorf("%d digests of %d: %v", len(all), replicas, err)
 	}

@@ -27,6 +27,9 @@ type plan struct {
 
 	mqtt         bool // the nodes serve MQTT, and the script brings its own streams and clients
 	mqttReplicas int  // mqtt.stream_replicas
+
+	clusters []string // each node's cluster, if there are several
+	regions  *regions // nil for one cluster; otherwise the script brings its own streams
 }
 
 // world is the state of one simulation. Only the goroutine that runs the test's script may use its
@@ -67,18 +70,22 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 	// synctest does not detect a deadlock on mutexes, so a timer that runs in real time ends a
 	// stuck test.
 	defer time.AfterFunc(*flagStuck, func() { w.hang("the run") }).Stop()
-	synctest.Test(t, func(*testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w.t = t // its clean-ups run in the bubble
 		began := time.Now()
 		w.net, w.steps = simnet.New(), make(chan string)
 		w.net.SetDelay(100 * time.Microsecond << w.IntN(6))
 		var wg sync.WaitGroup
 		wg.Go(func() { // run the script on its own goroutine, because a violated invariant ends that goroutine
-			for _, name := range []string{"a", "b", "c", "d", "e"}[:p.nodes] {
+			for i, name := range []string{"a", "b", "c", "d", "e", "f", "g"}[:p.nodes] {
 				w.machines = append(w.machines, w.newMachine(name, filepath.Join(dir, name)))
+				if p.regions != nil {
+					w.machines[i].cluster = p.clusters[i]
+				}
 			}
 			w.heal()
 			w.disturbFounding()
-			if !p.mqtt {
+			if !p.mqtt && p.regions == nil {
 				w.createStreams()
 			}
 			script(w)
