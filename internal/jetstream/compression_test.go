@@ -45,7 +45,7 @@ func TestCompressionSwitches(t *testing.T) {
 		fallback.Store = metadb.VersionCompress - 1
 		r := newBackupRig(t, t.TempDir(), func(o *Options) { o.Limit = formats.NewLimit(fallback) })
 		must(r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression}))
-		must(r.e.EnsureStream(api.StreamConfig{Name: "E", Subjects: []string{"E"}, Metadata: map[string]string{MetaExport: "SALES"}}))
+		must(r.e.EnsureStream(api.StreamConfig{Name: "E", Subjects: []string{"E", "e.>"}, Metadata: map[string]string{MetaExport: "SALES"}}))
 		group := must2(r.e.Stream("S")).replica.Group
 		for _, step := range []struct {
 			name                string
