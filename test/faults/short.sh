@@ -56,6 +56,7 @@ rig bridge 400 -cases once "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 
+rig regions 400 -cases shops "${programs[@]}"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
@@ -71,6 +72,10 @@ group=quiet rig quiet 300 -short "${programs[@]}"
 group=lines rig lines 240 -short "${programs[@]}"
 group=scale rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
 group=scale rig bridge 600 -cases backlog -backlog 100000 "${programs[@]}" # large enough to fill the fixed buffers
+
+group=moves # with NATS_SERVER, that program is measured too
+rig regions 300 -cases pause -megabytes 10 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
+rig regions 1500 -cases pause -megabytes 1000 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 
 group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"

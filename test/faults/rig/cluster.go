@@ -20,7 +20,8 @@ import (
 type Cluster struct {
 	Name         string
 	Dir, Program string
-	SyncAlways   bool // makes the nodes sync before each acknowledgement, which nats-server does only if sync_interval says so
+	SyncAlways   bool   // makes the nodes sync before each acknowledgement, which nats-server does only if sync_interval says so
+	More         string // further keys of the cluster block
 	Nodes        []*Node
 }
 
@@ -84,7 +85,7 @@ func (c *Cluster) configuration(n *Node) string {
 	}
 	text := fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s\n%s }\n", n.Addr, n.Name, n.Store, sync, n.JetStream)
 	if len(c.Nodes) > 1 {
-		text += fmt.Sprintf("cluster { name: %s, listen: %q, routes: [%s] }\n", c.Name, n.RouteAddr, strings.Join(routes, ", "))
+		text += fmt.Sprintf("cluster { name: %s, listen: %q, routes: [%s]\n%s }\n", c.Name, n.RouteAddr, strings.Join(routes, ", "), c.More)
 	}
 	return text + n.More + "\n"
 }

@@ -33,6 +33,8 @@
 //
 // In the case "readings", 0.4 must refuse the state of a rule with "read", and keep it.
 //
+// The case "regions" upgrades three clusters of 0.4 node by node, while an edge of 0.4 uses another cluster's streams.
+//
 // The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
@@ -92,6 +94,7 @@ func allCases() (list []testCase) {
 		{"compression", v03.release(), func(ctx context.Context, s setup) error { return runCompression(ctx, s.old.Programs, s.now, s.dir) }},
 		{"captures", v04.release(), runCaptures},
 		{"readings", v04.release(), runReadings},
+		{"regions", v04.release(), runRegions},
 	}...)
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})
