@@ -69,7 +69,7 @@ func TestCutAndRestartCreateNoSecondStream(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.wantRow(w.south, "stored 3, waiting 2, lost 0.", ledger)
 		w.wantPrice("2.00", rome)
-		if _, err := w.connect(w.south.Machine).js.AddStream(&nats.StreamConfig{Name: prices}); err != nats.ErrStreamNameAlreadyInUse {
+		if _, err := w.south.js().AddStream(&nats.StreamConfig{Name: prices}); err != nats.ErrStreamNameAlreadyInUse {
 			t.Errorf("a second bucket: %v", err)
 		}
 		w.Net.Heal()
@@ -127,7 +127,7 @@ func TestListCountsForAnOfflineShop(t *testing.T) {
 		w.shows("the streams", "Name:SALES Msgs:3", func() any { return w.list(w.south).Hub.Streams })
 		w.setPrice("2.10")
 		w.wantRow(w.south, "behind, lacks 1", importState)
-		w.Must("delete", w.north.js.DeleteStream("SALES"))
+		w.Must("delete", w.north.js().DeleteStream("SALES"))
 		w.wantRow(w.south, "stored 0, waiting 0, lost 3.", ledger)
 	})
 }
@@ -136,7 +136,7 @@ func TestEdgesOwnClusterAcceptsARecreatedBucket(t *testing.T) {
 	run(t, 1, func(w *world) {
 		rome := w.open(w.south, "rome", "", shopRights())
 		w.wantPrice("2.00", rome)
-		w.Must("delete", w.north.js.DeleteStream(prices))
+		w.Must("delete", w.north.js().DeleteStream(prices))
 		w.addPrices()
 		w.setPrice("1.00")
 		w.wantRow(w.south, "held", importState)
@@ -171,7 +171,7 @@ func TestWritesToAFarImportAreStoredOnce(t *testing.T) {
 		if reason := mqtttest.Dial(w.T, conn, packet.V5, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "jobs/a", QoS: 1}); reason != packet.Success {
 			t.Errorf("the MQTT client gets %v", reason)
 		}
-		if ack, err := rome.js.Publish("jobs.b", nil); err != nil || ack.Sequence != 2 {
+		if ack, err := rome.js().Publish("jobs.b", nil); err != nil || ack.Sequence != 2 {
 			t.Errorf("the NATS client gets %+v, %v", ack, err)
 		}
 		w.shows("why", `by the import "JOBS"`, func() any {
@@ -185,8 +185,7 @@ func TestWritesToAFarImportAreStoredOnce(t *testing.T) {
 func TestDeliverCrossesInBothDirections(t *testing.T) {
 	run(t, 1, func(w *world) {
 		for _, r := range []*region{w.north, w.south} {
-			r.Configure(w.settings(r)+`deliver: [{ stream: SALES, subjects: "pos.>" }]`, "")
-			w.Must("reload", r.Reload())
+			w.reload(r, w.settings(r)+`deliver: [{ stream: SALES, subjects: "pos.>" }]`)
 		}
 		w.addStream(w.north, nats.StreamConfig{Name: "CMD", Subjects: []string{"rome.cmd.>"}})
 		w.addStream(w.north, nats.StreamConfig{Name: "RAM", Storage: nats.MemoryStorage})
@@ -196,14 +195,14 @@ func TestDeliverCrossesInBothDirections(t *testing.T) {
 		rights.Imports = []plan.Import{{Stream: "CMD", Filter: "rome.cmd.>", Deliver: true, Prefix: "rome"}}
 		rome := w.open(w.south, "rome", "", rights)
 		var subs []*nats.Subscription
-		for at, subject := range map[client]string{w.north.client: "pos.>", w.south.client: "pos.>", rome: "cmd.>"} {
+		for at, subject := range map[*client]string{w.north.client: "pos.>", w.south.client: "pos.>", rome: "cmd.>"} {
 			sub, err := w.Connect(at.Machine).SubscribeSync(subject)
 			w.Must("subscribe", err)
 			subs = append(subs, sub)
 		}
 		w.wantWell(rome)
 		w.sell(1, rome)
-		w.Must("command", errorOf(w.south.js.Publish("rome.cmd.open", nil)))
+		w.Must("command", errorOf(w.south.js().Publish("rome.cmd.open", nil)))
 		w.wantWell(rome)
 		for _, sub := range subs {
 			if n, _, _ := sub.Pending(); n != 1 {

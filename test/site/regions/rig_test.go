@@ -16,6 +16,7 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/devices"
+	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/storetest"
@@ -37,13 +38,25 @@ type world struct {
 type region struct {
 	name  string
 	nodes []*site.Machine
-	client
+	*client
 }
 
-// client is connected to one machine.
+// client uses one machine.
 type client struct {
 	*site.Machine
-	js nats.JetStreamContext
+	site *site.Site
+	node *app.Node // the run of the program that nc is connected to
+	nc   *nats.Conn
+}
+
+// js connects again after a restart. nats.go would hold a mutex for that, which stops the simulated clock.
+func (c *client) js() nats.JetStreamContext {
+	if c.node != c.Node() {
+		c.node, c.nc = c.Node(), c.site.Connect(c.Machine, nats.NoReconnect())
+	}
+	js, err := c.nc.JetStream()
+	c.site.Must("use JetStream", err)
+	return js
 }
 
 func run(t *testing.T, nodes int, script func(*world)) {
@@ -55,7 +68,7 @@ func run(t *testing.T, nodes int, script func(*world)) {
 				m.Configure(w.settings(r), "")
 				m.Start()
 			}
-			r.client = w.connect(r.nodes[0])
+			r.client = &client{Machine: r.nodes[0], site: s}
 		}
 		w.addStream(w.north, nats.StreamConfig{Name: "SALES"})
 		w.addPrices()
@@ -81,27 +94,21 @@ func (w *world) settings(of *region) string {
 		of.name, strings.Join(gateways, ", "), w.archive)
 }
 
-func (w *world) connect(m *site.Machine) client {
-	js, err := w.Connect(m).JetStream()
-	w.Must("use JetStream", err)
-	return client{m, js}
-}
-
 func errorOf[T any](_ T, err error) error { return err }
 
 func (w *world) addStream(r *region, cfg nats.StreamConfig) {
 	cfg.Replicas = len(r.nodes)
-	w.Await("add "+cfg.Name, func() error { return errorOf(r.js.AddStream(&cfg)) })
+	w.Await("add "+cfg.Name, func() error { return errorOf(r.js().AddStream(&cfg)) })
 }
 
 func (w *world) addPrices() {
 	w.Await("add the bucket", func() error {
-		return errorOf(w.north.js.CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES", Replicas: len(w.north.nodes)}))
+		return errorOf(w.north.js().CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES", Replicas: len(w.north.nodes)}))
 	})
 }
 
 func (w *world) setPrice(price string) {
-	w.Await("set the price", func() error { return errorOf(w.north.js.Publish("$KV.PRICES.tea", []byte(price))) })
+	w.Await("set the price", func() error { return errorOf(w.north.js().Publish("$KV.PRICES.tea", []byte(price))) })
 }
 
 func (w *world) cutGateway() {
@@ -117,10 +124,10 @@ func shopRights() devices.Rights {
 	}}
 }
 
-func (w *world) open(r *region, name, settings string, rights devices.Rights) client {
+func (w *world) open(r *region, name, settings string, rights devices.Rights) *client {
 	shop := w.Edge(settings, name)
 	w.join(r, shop, rights)
-	return w.connect(shop)
+	return &client{Machine: shop, site: w.Site}
 }
 
 func (w *world) join(r *region, shop *site.Machine, rights devices.Rights) {
@@ -133,11 +140,11 @@ func (w *world) join(r *region, shop *site.Machine, rights devices.Rights) {
 	})
 }
 
-func (w *world) sell(n int, shops ...client) {
+func (w *world) sell(n int, shops ...*client) {
 	for range n {
 		for _, shop := range shops {
 			sale := fmt.Sprint(len(w.sold))
-			w.Await("sell", func() error { return errorOf(shop.js.Publish("pos.till", []byte(sale), nats.MsgId(sale))) })
+			w.Await("sell", func() error { return errorOf(shop.js().Publish("pos.till", []byte(sale), nats.MsgId(sale))) })
 			w.sold = append(w.sold, shop.Name+" "+sale)
 		}
 	}
@@ -181,11 +188,11 @@ func (w *world) rows() (rows []string) {
 	return rows
 }
 
-func (w *world) wantPrice(want string, shops ...client) {
+func (w *world) wantPrice(want string, shops ...*client) {
 	w.T.Helper()
 	for _, shop := range shops {
 		w.shows("the price at "+shop.Name, want, func() any {
-			m, err := shop.js.GetLastMsg(prices, "$KV.PRICES.tea")
+			m, err := shop.js().GetLastMsg(prices, "$KV.PRICES.tea")
 			if err != nil {
 				return err
 			}
@@ -220,7 +227,7 @@ func ledger(x fleet.Export, _ fleet.Import) any {
 }
 
 // wantWell waits until the checks of all nodes and of the shops pass. An event would last for a day.
-func (w *world) wantWell(shops ...client) {
+func (w *world) wantWell(shops ...*client) {
 	w.T.Helper()
 	time.Sleep(5 * time.Second) // the edges report, and the trackers scan
 	machines := slices.Concat(w.north.nodes, w.south.nodes)
