@@ -198,7 +198,5 @@ func (t *step) discard(m *Move) {
 		stone := &Tombstone{Node: n.Name, Key: m.Key, UID: m.UID, Rev: t.Rev}
 		t.tombstones = t.tombstones.with(stone.path(), stone)
 	}
-	if m.In(Arriving) {
-		m.Phase = Over
-	}
+	m.Phase = Over
 }

@@ -2,9 +2,11 @@ package mover
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"petiole/hub/gateway"
+	"petiole/hub/internal/peering"
 	"petiole/hub/meta"
 	"petiole/internal/retry"
 )
@@ -51,7 +53,14 @@ func (m *Mover) spread(ctx context.Context, req *request) error {
 	for _, p := range m.o.Mesh.Peers() {
 		nodes = append(nodes, p.Name)
 	}
-	_, err := askAll(ctx, m.askNode, nodes, request{Op: opLearn, Cluster: req.Cluster})
+	learn := func(ctx context.Context, node string, req request) (response, error) {
+		res, err := m.askNode(ctx, node, req)
+		if errors.Is(err, peering.ErrNoService) { // the node has no gateway, or is older and has no JetStream
+			return res, nil
+		}
+		return res, err
+	}
+	_, err := askAll(ctx, learn, nodes, request{Op: opLearn, Cluster: req.Cluster})
 	return err
 }
 

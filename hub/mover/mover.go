@@ -194,7 +194,7 @@ func (m *Mover) progress() (list []cluster.MoveProgress) {
 
 // record commits a step in the meta state. A stale step is no error, because the next one follows from the state.
 func (m *Mover) record(ctx context.Context, c meta.MoveStep) error {
-	stale, err := m.o.Cluster.StepMove(ctx, c)
+	stale, err := m.o.Cluster.StepMove(context.WithoutCancel(ctx), c) // the step itself ends the task that takes it
 	if err == nil && !stale {
 		m.logStep(c.MoveID, string(c.Op))
 	}

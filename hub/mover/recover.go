@@ -72,7 +72,7 @@ func (m *Mover) planTakeBack(mv *meta.Move, seize meta.MoveStep) *Recovery {
 			case err != nil:
 				return refuse("cluster %s is connected, but does not answer (%v); mend it, or turn all its nodes off", mv.Cluster, err)
 			case res.Differs:
-				return refuse("cluster %s is connected, and has taken stream %s; start the stream's nodes in both clusters, or run `%s` here",
+				return refuse("cluster %s is connected, and has taken stream %s; if it serves the stream, run `%s` here; otherwise turn all its nodes off, and repeat this command",
 					mv.Cluster, mv.Key, meta.RecoverCommand(mv.Key, "--discard"))
 			}
 			return m.force(ctx, seize)

@@ -77,8 +77,8 @@ func (m *Mover) checkReaders(ctx context.Context, req *request) error {
 	return nil
 }
 
-// take lists a given stream, and waits until it serves. It reports whether a recovery has replaced the group that
-// was founded on the copies.
+// take lists a given stream, and waits until it serves. It reports whether the group that was founded on the
+// copies is gone, by a recovery or a deletion.
 func (m *Mover) take(ctx context.Context, req *request) (differs bool, _ error) {
 	if err := m.record(ctx, meta.MoveStep{Op: meta.MoveTake, MoveID: req.MoveID, Index: req.Index}); err != nil {
 		return false, err
@@ -90,8 +90,8 @@ func (m *Mover) take(ctx context.Context, req *request) (differs bool, _ error) 
 		return true, nil
 	}
 	leader, err := m.o.Cluster.AwaitLeader(ctx, req.Account, req.Name)
-	if errors.Is(err, api.ErrStreamNotFound) { // a client may have deleted it since
-		return !m.o.Cluster.State().Deleted(req.UID), nil
+	if errors.Is(err, api.ErrStreamNotFound) { // an operator may have deleted it because its copies were lost
+		return true, nil
 	}
 	if err == nil {
 		_, err = m.askNode(ctx, leader, request{Op: opServing, MoveID: req.MoveID})

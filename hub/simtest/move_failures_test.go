@@ -254,3 +254,43 @@ func TestMoveFencesARestoredSource(t *testing.T) {
 		})
 	}
 }
+
+// The source keeps its replica until the target serves.
+func TestMoveOutlastsTheLossOfAllCopies(t *testing.T) {
+	acrossRegions(t, plan{}, []int{1, 3}, func(r *regions) {
+		r.cutAfter("give")
+		for _, m := range r.in(south) {
+			if m.proc.node.Cluster.CopyOf(keyOf("SALES")) != nil {
+				m.wipe()
+			}
+		}
+		r.heal()
+		r.until("the take", func() bool { return r.logged("step=take") > 0 })
+		r.watch(10*time.Second, 0)
+		take := func(*client) error { return overrule(r.machines[0].proc.node.Mover.PlanTake) }
+		r.refused("take", take(nil), api.ErrRaftGeneral, "turn all its nodes off")
+		for _, m := range r.in(south) {
+			m.kill()
+		}
+		r.await("taking", take)
+		r.heal()
+		r.until("the fence", func() bool { return r.logged("step=supersede") > 0 })
+		r.must("catch up", r.in(south)[0].proc.node.Cluster.Sync(context.Background()))
+		r.must("discard", overrule(r.in(south)[0].proc.node.Mover.PlanDiscard))
+		r.audit(north)
+	})
+}
+
+// A node may start with a saved meta state from before the take, and with a log from after it.
+func TestMoveOutlastsAnOldMetaState(t *testing.T) {
+	acrossRegions(t, plan{}, []int{3, 3}, func(r *regions) {
+		r.cutAfter("accepted")
+		time.Sleep(2500 * time.Millisecond) // the nodes save the arrival
+		left := r.after("leave", func() { r.in(south)[0].proc.end(true) })
+		r.heal()
+		left()
+		r.in(south)[0].powerCut()
+		r.heal()
+		r.audit(south)
+	})
+}
