@@ -49,7 +49,11 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 		}
 		h := j.harm(health.ExportUnread, u, added)
 		h.Had = to.Msgs
-		if h.From, h.Reader = j.readAmong(u.Before.Account, before, added); h.From == "" && j.Undoes == nil {
+		h.From, h.Reader = j.readAmong(u.Before.Account, before, added)
+		if h.From == "" {
+			j.findCrossing(&h, &u.Before)
+		}
+		if h.From == "" && j.Undoes == nil {
 			h.From, h.Reader = j.readAmong(u.Account, j.read[u.Account], added)
 			h.Others = true
 		}
@@ -58,6 +62,18 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 		}
 	}
 	return harms
+}
+
+// findCrossing narrows h to the subjects that it takes from a leading wildcard with readers, if there are any.
+// So "hall.>" takes "hall.door" from "*.door".
+func (j *judge) findCrossing(h *devices.Harm, before *devices.Rights) {
+	for _, w := range before.Exports {
+		had, reader := w.SetAmong(before.Exports), j.Streams[Stream{before.Account, w.To}].Reader
+		if taken := had.YieldTo(h.Export.Subjects).Except[len(had.Except):]; len(taken) > 0 && reader != "" {
+			h.Export.Subjects, h.Export.Except, h.From, h.Reader = taken, nil, w.To, reader
+			return
+		}
+	}
 }
 
 // withYielded returns a copy in which each leading wildcard excepts the whole subjects that it leaves to other exports.

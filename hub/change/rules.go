@@ -7,6 +7,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/subject"
 )
 
@@ -104,6 +105,9 @@ func (j *judge) ruleNotes(u *devices.Updated) []string {
 	known := u.Before.RuleBypasses()
 	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
 	for _, x := range u.Exports {
+		if was := u.Before.RuleFor(x.To); u.Key != "" && x.Reduce != "" && x.Reduce != was {
+			notes = append(notes, forgottenNotes(was, x.To)...)
+		}
 		if !plan.Summarises(x.Reduce) || plan.Summarises(u.Before.RuleFor(x.To)) {
 			continue
 		}
@@ -117,6 +121,21 @@ func (j *judge) ruleNotes(u *devices.Updated) []string {
 		if j.Streams[to].Msgs > 0 && (j.senders[sending{to, false}] || !j.senders[sending{to, true}]) {
 			notes = append(notes, fmt.Sprintf("summaries will join the messages that %s already has; if its readers expect readings, export to a new stream", x.To))
 		}
+	}
+	return notes
+}
+
+// forgottenNotes says which totals an edit of a rule makes too low.
+func forgottenNotes(former, to string) (notes []string) {
+	r, err := rule.Parse(former)
+	if err != nil { // the export had no rule
+		return nil
+	}
+	if r.Hold > 0 {
+		notes = append(notes, fmt.Sprintf("the edit ends the holds for %s, so run time does not count between the last message before it and each device's next value: let the devices repeat their state", to))
+	}
+	if r.Stats&rule.Increase != 0 {
+		notes = append(notes, fmt.Sprintf("the edit forgets the counters for %s, so each loses the step to its next reading", to))
 	}
 	return notes
 }

@@ -21,7 +21,9 @@ func TestHarmsOfLeadingWildcards(t *testing.T) {
 	for _, c := range []struct{ before, after, want string }{
 		{"plant.>=READ", "plant.>=READ *.events.rpc=NEW", ""},
 		{"plant.>=READ", "plant.>=READ >=NEW", ""},
-		{"*.events.rpc=READ", "*.events.rpc=READ plant.>=NEW", ""},
+		{"*.events.rpc=READ", "*.events.rpc=READ plant.>=NEW", "export_unread plant.events.rpc=NEW"},
+		{"*.door=READ hall.>=OLD", "*.door=READ hall.>=NEW", ""},
+		{"*.door=READ", "*.door=READ hall.temp=NEW", ""},
 		{">=READ", ">=READ plant.>=NEW", "export_unread plant.>=NEW"},
 		{"plant.>=READ >=NEW", ">=NEW", "export_unread plant.>=NEW"},
 		{"$own.>=READ", ">=READ", "export_ended $own.>=READ"},
