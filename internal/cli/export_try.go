@@ -14,6 +14,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/escape"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/input"
 	"petiole/internal/ops/dryrun"
 )
 
@@ -77,7 +78,7 @@ A rule has changes, every, or both. docs/summaries.md and docs/readings.md expla
 	flags.StringArrayVar(&t.recordings, "jsonl", nil, "`file` with a recorded message on each line, or - for standard input; may be repeated")
 	flags.StringVar(&t.request.Stream, "stream", "", "`name` of a stream of the running program")
 	flags.StringVar(&t.request.Account, "account", "", "the stream's `account`, if several have that name")
-	flags.StringVar(&t.csv.Subject, "subject", "", "`subject` of the rows, such as plant.{COLUMN}.temp; with --jsonl or --stream, a filter")
+	flags.StringVar(&t.csv.Subject, "subject", "", "`subject` of the rows, such as plant.{COLUMN}.temp; with --jsonl or --stream, a filter or 'topic FILTER'")
 	flags.UintVar(&t.request.Show, "show", 5, "`number` of results to print")
 	flags.BoolVar(&t.asJSON, "json", false, "print JSON")
 	return c
@@ -90,6 +91,13 @@ func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Rep
 	r, err := rule.Parse(strings.Join(args, " "))
 	if err != nil {
 		return nil, app.Exit(app.ExitUsage, err)
+	}
+	if filter, ok := input.CutTopic(t.csv.Subject); ok {
+		subjects, err := input.TopicSubjects(filter)
+		if err != nil {
+			return nil, app.Exit(app.ExitUsage, fmt.Errorf("--subject: %w", err))
+		}
+		t.csv.Subject = subjects[0] // without the parent, as in the rule's export
 	}
 	if t.request.Stream != "" {
 		var report dryrun.Report

@@ -109,8 +109,7 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 func (r *Reducer) addTags(m *Reading, out *outcome) {
 	reader := tagReader{arrival: m.Arrival, zone: r.rule.Zone, tags: r.tags[:0]}
 	out.unreadable = reader.read(r.rule, m.Data)
-	r.match(anySlot, true)
-	r.match(tagSlot, len(reader.tags) > 0)
+	r.noteTags(m.Subject, &reader)
 	var changed []byte
 	for _, t := range reader.tags {
 		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}}

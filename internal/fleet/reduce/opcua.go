@@ -12,6 +12,7 @@ const firstUncertain = 1 << 30
 
 // uaObject has what matters of any object in the JSON encoding of OPC UA PubSub. A missing member is nil.
 type uaObject struct {
+	publisher                                []byte // of a network message or a data set
 	payload, writerID, writerName, timestamp []byte // of a data set
 	value, sourceTimestamp                   []byte // of a data value
 	bad                                      bool   // its status is uncertain or bad
@@ -19,6 +20,8 @@ type uaObject struct {
 
 func (o *uaObject) take(name, value []byte) {
 	switch string(name) {
+	case "PublisherId":
+		o.publisher = value
 	case "Payload":
 		o.payload = value
 	case "DataSetWriterId":
@@ -54,6 +57,7 @@ func (t *tagReader) readOPCUA(s *scanner) bool {
 		return s.value()
 	}
 	var o uaObject
+	first := len(t.tags)
 	ok := s.members(func(name []byte) bool {
 		if string(name) == "Messages" {
 			return t.readOPCUA(s)
@@ -65,6 +69,9 @@ func (t *tagReader) readOPCUA(s *scanner) bool {
 	})
 	if ok && o.payload != nil {
 		t.readDataSet(&o)
+	}
+	if o.publisher != nil && len(t.tags) > first {
+		t.published = append(t.published, publication{o.publisher, t.tags[first].name})
 	}
 	return ok
 }

@@ -92,6 +92,10 @@ type Reducer struct {
 	windows, lasts, counters table
 	maxKeys                  int // of each table
 
+	// These only find mistakes, and are not stored.
+	publishers publishers
+	unseen     map[string]bool // see UnseenTags
+
 	// What the next batch holds, besides the tables' changes.
 	results     []Result
 	resultBytes int
@@ -132,6 +136,12 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	}
 	r.rule, r.ruleText, r.dirty = next, next.String(), true
 	r.matched, r.spoilt = 0, 0
+	r.publishers, r.unseen = publishers{}, map[string]bool{}
+	if next.Read.HasTags() {
+		for _, name := range next.Deadband.Names() {
+			r.unseen[name] = true
+		}
+	}
 	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, shifts: next.Shifts, zone: next.Zone}
 	r.bands = slices.Repeat([]rule.Band{next.Deadband.Default}, r.width())
 	for i, path := range next.Fields {

@@ -26,6 +26,10 @@ type tagReader struct {
 	tags    []tag
 	badName bool // a tag was left out for its name
 
+	// These are for [Reducer.noteTags].
+	hasValue, hasTime, oddQuality bool
+	published                     []publication
+
 	lastTime struct { // the tags of one poll mostly share their time
 		text []byte
 		at   int64
@@ -59,12 +63,13 @@ func (t *tagReader) scan(r *rule.Rule, payload []byte) (ok bool) {
 		s := scanner{text: payload}
 		ok = t.readOPCUA(&s) && s.at == len(payload)
 	case rule.SenML:
+		t.hasTime = true // a record without one means the present
 		ok = t.readSenML(payload)
 	default:
 		ok = t.readList(payload, &r.Layout)
 	}
 	if !ok {
-		t.tags, t.badName = nil, false
+		*t = tagReader{arrival: t.arrival, zone: t.zone}
 	}
 	return ok
 }
@@ -101,6 +106,7 @@ func (t *tagReader) timeOr(value []byte, fallback int64) int64 {
 		last.at, last.ok = ParseTime(unquote(value), t.zone)
 	}
 	if last.ok {
+		t.hasTime = true
 		return last.at
 	}
 	return fallback
@@ -123,8 +129,13 @@ func (t *tagReader) readList(payload []byte, l *rule.Layout) bool {
 		if !ok || isNull(p[name]) {
 			return
 		}
-		if string(p[good]) == "false" {
+		t.hasValue = t.hasValue || p[value] != nil
+		switch string(p[good]) {
+		case "", null, "true":
+		case "false":
 			p[value] = nil
+		default:
+			t.oddQuality = true
 		}
 		at := common
 		if !isNull(p[stamp]) {

@@ -1,6 +1,8 @@
 package reduce
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -9,9 +11,12 @@ import (
 
 // These bits of the head's matched and spoilt follow those of the slots.
 const (
-	anySlot     = slots + iota // matched: the rule has searched a message
-	tagSlot                    // matched: the format has given a tag
-	counterSlot                // spoilt: there was no room for a counter's base
+	anySlot       = slots + iota // matched: the rule has searched a message
+	tagSlot                      // matched: the format has given a tag
+	counterSlot                  // spoilt: there was no room for a counter's base
+	valueSlot                    // matched: an element of a list has had the path of its value
+	goodSlot                     // spoilt: the quality of such an element was no boolean
+	publisherSlot                // spoilt: see [publishers]
 )
 
 // match notes whether a reading has had the field in a slot.
@@ -33,10 +38,13 @@ func (r *Reducer) noteSpoilt(fields uint64) {
 // The text completes the phrase "readings lack a usable value in".
 func (r *Reducer) Unmatched() string {
 	lacks := func(slot int) bool { return r.matched != 0 && (r.matched&^r.spoilt)&(1<<slot) == 0 }
+	spoilt := func(slot int) bool { return r.spoilt&(1<<slot) != 0 }
 	var names []string
 	switch {
 	case r.rule.Read.HasTags() && lacks(tagSlot):
-		names = append(names, "the format "+strconv.Quote(string(r.rule.Read))+", which has found no tag")
+		return "the format " + strconv.Quote(string(r.rule.Read)) + ", which has found no tag"
+	case r.rule.Layout.Value != nil && lacks(valueSlot):
+		names = append(names, strconv.Quote(r.rule.Layout.Value.Name()))
 	case r.rule.Read != rule.Strict && r.rule.Fields == nil && lacks(0):
 		names = append(names, strconv.Quote(soleField))
 	}
@@ -45,8 +53,44 @@ func (r *Reducer) Unmatched() string {
 			names = append(names, strconv.Quote(t.path.Name()))
 		}
 	}
-	if r.spoilt&(1<<counterSlot) != 0 {
+	if r.rule.Read.HasTags() && r.rule.Time != nil && lacks(timeSlot) {
+		names = append(names, "the time of their tags")
+	}
+	if spoilt(goodSlot) {
+		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which must be true or false")
+	}
+	if spoilt(publisherSlot) {
+		names = append(names, `"DataSetWriterId", which two publishers of one topic share`)
+	}
+	if spoilt(counterSlot) {
 		names = append(names, "the counters beyond a rule's limit of 10,000")
 	}
 	return strings.Join(names, ", ")
 }
+
+// noteTags records what the tags of a message say about the rule.
+func (r *Reducer) noteTags(subj string, t *tagReader) {
+	r.match(anySlot, true)
+	if len(t.tags) == 0 {
+		return
+	}
+	r.match(tagSlot, true)
+	r.match(valueSlot, t.hasValue)
+	r.match(timeSlot, t.hasTime)
+	if t.oddQuality {
+		r.noteSpoilt(1 << goodSlot)
+	}
+	for _, p := range t.published {
+		r.key = sourceKey(r.key, subj, groupKey{byText, p.firstTag})
+		if r.publishers.takeTurns(r.key, p.publisher) {
+			r.noteSpoilt(1 << publisherSlot)
+		}
+	}
+	for i := 0; i < len(t.tags) && len(r.unseen) > 0; i++ {
+		delete(r.unseen, string(t.tags[i].name))
+	}
+}
+
+// UnseenTags lists the tags in the rule's deadband that no message has had since the reducer was made. That fails
+// no check, because a gateway may send a fault code only when it changes.
+func (r *Reducer) UnseenTags() []string { return slices.Sorted(maps.Keys(r.unseen)) }

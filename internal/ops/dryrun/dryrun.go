@@ -153,6 +153,9 @@ func (r *Run) Finish() *Report {
 	if fields := r.reducer.Unmatched(); fields != "" {
 		r.note("readings lack a usable value in %s", fields)
 	}
+	if tags := r.reducer.UnseenTags(); len(tags) > 0 {
+		r.note("no message has the tags %q, which the deadband names; check their spelling", tags)
+	}
 	if c.Untracked > 0 {
 		r.note("there are more than %d subjects or keys, so %d readings were sent without a comparison; divide them among several rules", reduce.MaxKeys, c.Untracked)
 	}

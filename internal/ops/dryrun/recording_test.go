@@ -22,6 +22,17 @@ func tryRecording(text, filter string, in io.Reader) (*Report, error) {
 	return run.Finish(), err
 }
 
+func messages(payloads ...string) (lines string) {
+	for _, p := range payloads {
+		lines += fmt.Sprintf(`{"subject":"a","time":1e9,"payload":%q}`+"\n", p)
+	}
+	return lines
+}
+
+func plc(publisher string, writer int) string {
+	return fmt.Sprintf(`{"Messages":[{"DataSetWriterId":%d,"Payload":{"Parts":1}}],"PublisherId":%q}`, writer, publisher)
+}
+
 var recordings = []struct {
 	rule, filter string
 	data, want   string // want is part of the error, or else of the report
@@ -34,6 +45,12 @@ var recordings = []struct {
 	{"changes", "b.*", `{"subject":"a","payload":"1"}` + "\n" + `{"subject":"b.c","payload":"2"}`, `[{b.c 2}]`},
 	{"changes", "", `{"subject":"a","time":2e9,"payload":"1"}` + "\n" + `{"subject":"a","time":1e9,"payload":"2"}`, `out of order, which arrive at the latest time before them: 1, first "a" in line 2`},
 	{"every=1h fields=v", "", `{"subject":"a","time":1e9,"payload":"{}"}`, "add read=json"},
+	{"changes read=list:.,n,w", "", messages(`[{"n":"A","v":1}]`), `[readings lack a usable value in "w"]`},
+	{"every=1h read=list:.,n,v,ts time=tag", "", messages(`[{"n":"A","v":1,"t":1e9}]`), `[readings lack a usable value in the time of their tags]`},
+	{"changes read=list:.,n,v,t,q", "", messages(`[{"n":"A","v":1,"q":0}]`), `[readings lack a usable value in "q", which must be true or false]`},
+	{"changes read=list:.,n,v deadband=A:1,Cod:0", "", messages(`[{"n":"A","v":1},{"n":"Code","v":1}]`), `[no message has the tags ["Cod"],`},
+	{"changes read=opcua", "", messages(plc("a", 1), plc("b", 1), plc("a", 1)), "which two publishers of one topic share"},
+	{"changes read=opcua", "", messages(plc("a", 1), plc("b", 2), plc("a", 1), plc("new", 1), plc("new", 1)), "] []}"},
 	{"every=1h", "", `{"subject":"a","payload":"1"}`, `line 1: it has no "time"`},
 	{"changes", "", `{"subject":"a b","payload":"1"}`, `no valid "subject"`},
 	{"changes", "", `{"subject":"a","data":"1"}`, `no "payload"`},

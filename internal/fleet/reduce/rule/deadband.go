@@ -44,6 +44,9 @@ type Deadband struct {
 // IsZero reports whether the rule has no deadband.
 func (d *Deadband) IsZero() bool { return d.Default.IsZero() && d.names == nil }
 
+// Names returns the fields or tags that have their own band.
+func (d *Deadband) Names() []string { return slices.Clone(d.names) }
+
 // For returns the band of a field or a tag.
 func (d *Deadband) For(name []byte) Band {
 	if b, ok := d.byName[string(name)]; ok {
