@@ -24,10 +24,11 @@ import (
 // clusterMember makes a running hub, an [app.Node], part of its cluster. It implements [app.Cluster].
 type clusterMember struct {
 	interest *mesh.Interest
-	app      *app.Node   // nil before Open
-	node     *node.Node  // nil before Open
-	started  atomic.Bool // set once the listeners have their addresses
-	unshare  func()      // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
+	app      *app.Node    // nil before Open
+	node     *node.Node   // nil before Open
+	idle     *idleReaders // nil without a gateway
+	started  atomic.Bool  // set once the listeners have their addresses
+	unshare  func()       // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
 }
 
 // newClusterMember returns the hub's implementation of [app.Cluster], or nil for a single server.
@@ -71,6 +72,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	serveRoom(n, m.node)
 	if m.node.Gateway != nil {
 		serveFleet(n, m.node.Gateway)
+		m.idle = newIdleReaders(n, m.node)
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
@@ -98,6 +100,7 @@ func (m *clusterMember) Start() error {
 		m.app.Log.Info("this hub is part of a cluster", "name", c.ClusterName(), "listen", m.node.Mesh.Addr().String(), "routes", len(c.Cluster.Routes))
 	}
 	if c.Gateway != nil {
+		m.idle.start()
 		m.app.Log.Info("Listening for gateways connections on " + app.BoundAddr(c.Gateway.Host, m.node.Gateway.Addr()))
 		m.app.Log.Info("this hub connects to other clusters", "name", c.ClusterName(), "listen", m.node.Gateway.Addr().String(), "gateways", len(c.Gateway.Remotes))
 	}
@@ -127,6 +130,9 @@ func (m *clusterMember) Leave(ctx context.Context) error { return m.node.Leave(c
 func (m *clusterMember) Close() error {
 	if m.node == nil {
 		return nil
+	}
+	if m.idle != nil {
+		m.idle.stop()
 	}
 	if m.unshare != nil {
 		m.unshare()
@@ -164,6 +170,7 @@ func (m *clusterMember) Gateways() *admin.Gateways {
 		return nil
 	}
 	st := m.node.Gateway.Status()
+	st.Troubles = append(st.Troubles, admin.TroublesOf(m.idle.conditions())...)
 	return &st
 }
 
