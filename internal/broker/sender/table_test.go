@@ -27,9 +27,9 @@ func TestTableStaysSmall(t *testing.T) {
 
 func TestUsageCoversTheLastMinute(t *testing.T) {
 	var u Usage
-	want := func(second time.Duration, f Figures) {
+	want := func(second int, f Figures) {
 		t.Helper()
-		if got := u.report(ID{}, second*time.Second).Figures; got != f {
+		if got := u.report(ID{}, time.Duration(second)*time.Second).Figures; got != f {
 			t.Errorf("got %+v, want %+v", got, f)
 		}
 	}
