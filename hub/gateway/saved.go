@@ -42,6 +42,23 @@ func (g *Gateway) loadCatalogs() {
 	}
 }
 
+// LostStreams returns the saved streams of the clusters that are no longer configured. Call it before the
+// gateway starts, which forgets them.
+func LostStreams(db *metadb.DB, configured []Remote) (lost []RemoteStream) {
+	_ = db.ForEach(savedBucket, "", func(cluster string, doc []byte) error { // loadCatalogs logs the error
+		if slices.ContainsFunc(configured, func(r Remote) bool { return r.Name == cluster }) {
+			return nil
+		}
+		var streams []Stream
+		err := json.Unmarshal(doc, &streams)
+		for _, s := range streams {
+			lost = append(lost, RemoteStream{Stream: s, Cluster: cluster})
+		}
+		return err
+	})
+	return lost
+}
+
 // keepCatalogs saves the catalogs after each change, and when the gateway closes.
 func (g *Gateway) keepCatalogs() {
 	for failing := false; ; {

@@ -31,7 +31,7 @@ func (s *Sink) revoked(r *request) bool {
 // sighting says when an export last found its stream in another cluster.
 type sighting struct {
 	cluster string
-	at      time.Time
+	at      time.Time // zero if that cluster was removed
 }
 
 // nameReserved is how long after that the export does not create the stream. A restore begins with a
@@ -47,11 +47,21 @@ func (s *Sink) sight(r *request, home string) {
 	}
 }
 
+// Reserve keeps exports from creating a stream of a removed cluster. That ends once an export has found the stream.
+func (s *Sink) Reserve(account, stream, cluster string) {
+	s.elsewhere.Store([2]string{account, stream}, sighting{cluster: cluster})
+}
+
 // checkNameFree returns an error if a stream that no cluster lists may still belong to another one.
 func (s *Sink) checkNameFree(r *request) error {
-	if found, ok := s.elsewhere.Load([2]string{r.Account, r.To}); ok && time.Since(found.(sighting).at) < nameReserved {
+	found, _ := s.elsewhere.Load([2]string{r.Account, r.To})
+	switch seen, ok := found.(sighting); {
+	case ok && seen.at.IsZero():
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q was in cluster %q within the last hour, and may be restored there: wait, or create it in either cluster", r.label(), found.(sighting).cluster)}
+			"stream %q was in cluster %q, which was removed from `gateways`: restore the stream, or create it with `nats stream add`", r.label(), seen.cluster)}
+	case ok && time.Since(seen.at) < nameReserved:
+		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"stream %q was in cluster %q within the last hour, and may be restored there: wait, or create it in either cluster", r.label(), seen.cluster)}
 	}
 	if cluster := s.o.Cluster.Unheard(); cluster != "" && r.started { // the edge would take a new stream for the loss of its own
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(

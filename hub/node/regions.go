@@ -13,6 +13,17 @@ func (n *Node) Home(account, stream string) string { return n.router.Home(accoun
 // SettleGateways waits briefly until the connected clusters know this cluster's streams and interest.
 func (n *Node) SettleGateways(ctx context.Context) { n.router.SettleGateways(ctx) }
 
+// reserveLost keeps edges from creating the streams of a removed cluster before an operator can restore them.
+func (n *Node) reserveLost(o Options) {
+	var configured []gateway.Remote
+	if o.Gateway != nil {
+		configured = o.Gateway.Remotes
+	}
+	for _, s := range gateway.LostStreams(o.Engine.Meta(), configured) {
+		n.Edges.Sink.Reserve(s.Account, s.Name, s.Cluster)
+	}
+}
+
 // regions implements [edgepool.Regions]. The node gets its router and its gateway after its member.
 type regions struct{ *Node }
 
