@@ -3,7 +3,10 @@ package router
 import (
 	"context"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"reflect"
+	"strings"
 
 	"petiole/hub/edges"
 	"petiole/hub/gateway"
@@ -39,13 +42,24 @@ func (r *request) streamMove(ctx context.Context, s *jetstream.Stream, listed *m
 	info := s.Info() // now, because a small stream may be gone before the response
 	info.Config.Placement, info.Cluster = cfg.Placement, r.o.Cluster.Info(r.acc.Name(), r.Stream)
 	if err := r.mover.Begin(ctx, listed, cfg, to); err != nil {
-		return nil, err
+		return nil, r.explainPlacement(err, cfg.Placement)
 	}
 	if now := r.o.Cluster.Info(r.acc.Name(), r.Stream); now != nil && info.Cluster != nil {
 		info.Cluster.Desired = now.Desired
 	}
 	r.acc.tenant.StreamAction(api.StreamUpdatedSubject, r.Stream, api.ActionModified)
 	return &api.StreamCreateResponse{StreamInfo: info}, nil
+}
+
+// explainPlacement adds the remedy if an edit's cluster and tags disagree. Clients keep the one that is not edited.
+func (r *Router) explainPlacement(err error, p *api.Placement) error {
+	refusal, ok := errors.AsType[*api.Error](err)
+	if !ok || r.mover == nil || p == nil || p.Cluster == "" || !strings.Contains(refusal.Description, "tags not matched") {
+		return err
+	}
+	explained := *refusal
+	explained.Description += fmt.Sprintf(" in cluster %q; to move the stream, give both the new --cluster and its --tag", p.Cluster)
+	return &explained
 }
 
 func (r *request) cancelMove(ctx context.Context) (any, error) {

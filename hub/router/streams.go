@@ -74,7 +74,7 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 		return r.streamMove(ctx, s, listed, cfg, to)
 	}
 	if err := r.o.Cluster.UpdateStream(ctx, r.acc.Name(), cfg); err != nil {
-		return nil, err
+		return nil, r.explainPlacement(err, cfg.Placement)
 	}
 	r.o.Engine.WarnWithoutEffect(r.acc.Name(), cfg)
 	r.acc.tenant.StreamAction(api.StreamUpdatedSubject, r.Stream, api.ActionModified)

@@ -30,7 +30,7 @@ const (
 var (
 	// errEnded ends a writer without a fault: the sink stops, or this node no longer leads the stream.
 	errEnded     = errors.New("the writer has ended")
-	errSecondHub = errors.New("another hub writes there, so this one has stopped: give each hub a table or a directory of its own, then reload")
+	errSecondHub = errors.New("another hub writes there, so this one has stopped: give each hub a table or a directory of its own, or delete one stream if two clusters have its name; then reload")
 )
 
 // CheckStream returns an error unless a sink can write such a stream. A sink counts each missing

@@ -79,7 +79,7 @@ func (d *deliverer) status() Status {
 	if !ok {
 		s.Summary = "the stream does not exist yet"
 		if spec.AskNodes != nil {
-			s.Summary += ", or is on other nodes"
+			s.Summary += ", or is on other nodes or in another cluster"
 		}
 		return s
 	}
