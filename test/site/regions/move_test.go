@@ -177,3 +177,24 @@ func TestMoveStrandsNoEdgeAndNoReader(t *testing.T) {
 		}
 	})
 }
+
+func TestMoveKeepsToMaxFile(t *testing.T) {
+	run(t, 1, func(w *world) {
+		w.south.Stop()
+		w.south.Configure(w.settings(w.south), "max_file: 1MB")
+		w.south.Start()
+		w.addStream(w.north, nats.StreamConfig{Name: "LARGE"})
+		for range 3 {
+			w.Must("publish", errorOf(w.north.js().Publish("LARGE", make([]byte, 500_000))))
+		}
+		w.wantWell()
+		refusal := w.requestMove("LARGE", w.south) // the move may fail before the edit returns, or afterwards
+		w.shows("the cause", "make room there", func() any {
+			st, _ := w.north.Status()
+			return fmt.Sprint(refusal, st.Conditions.Failing())
+		})
+		if ack, err := w.north.js().Publish("LARGE", nil); err != nil || ack.Sequence != 4 {
+			t.Errorf("after the failed move: %+v, %v", ack, err)
+		}
+	})
+}
