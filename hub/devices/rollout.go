@@ -51,9 +51,9 @@ func applyRollout(r *waves.Rollout, entries []Entry) (*waves.Rollout, error) {
 	return r.Apply(c), nil
 }
 
-func rolloutEntries(c waves.Change) (entries []Entry) {
+func (s *state) rolloutEntries(c waves.Change, now time.Time) (entries []Entry) {
 	if c.Order != nil {
-		entries = append(entries, entry(orderKey, c.Order))
+		entries = append(entries, entry(orderKey, s.rollout.Stamped(*c.Order, now)))
 	}
 	for key, t := range c.Trials {
 		if t == nil {
@@ -106,7 +106,7 @@ func (b *Registry) StartRollout(by admin.Caller, o waves.Order) error {
 		if o.Hours != "" {
 			event.Changes = append(event.Changes, "at "+string(o.Hours))
 		}
-		return append(rolloutEntries(s.rollout.Start(o)), s.record(now, event)...), nil
+		return append(s.rolloutEntries(s.rollout.Start(o), now), s.record(now, event)...), nil
 	})
 }
 
@@ -132,7 +132,7 @@ func (b *Registry) steerRollout(by admin.Caller, command string, decide func(*wa
 		}
 		names, _ := s.matchingNames(r.Pattern, now) // all may be revoked by now
 		event := Event{By: by, Command: command, Pattern: r.Pattern, Edges: names, Changes: []string{"to " + r.Manifest.Version}}
-		return append(rolloutEntries(c), s.record(now, event)...), nil
+		return append(s.rolloutEntries(c, now), s.record(now, event)...), nil
 	})
 }
 
@@ -142,9 +142,9 @@ func (b *Registry) AdvanceRollout(ctx context.Context, decide func(*waves.Rollou
 	entries := func(s *state, now time.Time) ([]Entry, error) {
 		c = decide(s.rollout, now)
 		if event := results(c); len(event.Changes) > 0 {
-			return append(rolloutEntries(c), s.record(now, event)...), nil
+			return append(s.rolloutEntries(c, now), s.record(now, event)...), nil
 		}
-		return rolloutEntries(c), nil
+		return s.rolloutEntries(c, now), nil
 	}
 	if b.replica != nil {
 		err = b.changeShared(ctx, entries)

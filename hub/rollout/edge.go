@@ -57,6 +57,7 @@ func (e *linkedEdge) run(ctx context.Context) {
 	e.catchUp(ctx)
 	for ctx.Err() == nil {
 		r, changed := e.d.o.Registry.Rollout()
+		e.link.SetStamp(r.Stamp) // before any turn, so that an edge which is ready can still refuse
 		stock, st := e.d.stock.Load(), e.status()
 		var err error
 		switch {
@@ -84,7 +85,7 @@ func (e *linkedEdge) run(ctx context.Context) {
 // catchUp keeps a node that lags from replacing the order that the edge has from another node.
 func (e *linkedEdge) catchUp(ctx context.Context) {
 	registry := e.d.o.Registry
-	if r, _ := registry.Rollout(); e.link.Has() == "" || e.link.Has() == r.ID {
+	if r, _ := registry.Rollout(); (e.link.Has() == "" || e.link.Has() == r.ID) && e.link.Stamp() <= r.Stamp {
 		return
 	}
 	for !registry.SyncRollout() && retry.Sleep(ctx, retryPause) {

@@ -112,6 +112,10 @@ func (d *Driver) Progress(seen []fleet.Edge) *fleet.Rollout {
 	if cause := d.shortage(r, edges); cause != "" && r.Halt == "" && p.Waiting > 0 {
 		p.Trouble = fmt.Sprintf("The upgrade to %s waits: %s. Repeat `%s`, or give it up with --stop.", p.Version, cause, command(r.Order))
 	}
+	if i := slices.IndexFunc(p.Edges, func(e fleet.RolloutEdge) bool { return e.Reason == upgrade.Outdated }); i >= 0 && r.Halt == "" {
+		p.Trouble = fmt.Sprintf("The upgrade to %s may have been stopped: %s has seen a later start or stop, as after the hub's return from a disk image. "+
+			"Give it up with --stop, or repeat `%s`.", p.Version, p.Edges[i].Name, command(r.Order))
+	}
 	return p
 }
 

@@ -55,6 +55,13 @@ func (r *Rollout) halted(halt fleet.RolloutState) *Order {
 	return &o
 }
 
+// Stamped returns the order that replaces r's, with its stamp. That follows the clock, because a mere count
+// would repeat itself at a restored hub.
+func (r *Rollout) Stamped(o Order, now time.Time) Order {
+	o.Stamp = max(r.Stamp+1, now.UnixMilli())
+	return o
+}
+
 // Wants reports whether the edge should have the order now.
 func (r *Rollout) Wants(e Edge) bool {
 	switch e.State {

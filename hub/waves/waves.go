@@ -36,6 +36,9 @@ type Order struct {
 	Started  time.Time        `json:"started"`
 	// Halt is [fleet.RolloutPaused] or [fleet.RolloutStopped] while no trial may begin.
 	Halt fleet.RolloutState `json:"halt,omitempty"`
+	// Stamp rises with each change of the order. Edges keep the highest, and so recognize a hub that has
+	// forgotten a change. It is 0 if a node of 0.4 has written the order.
+	Stamp int64 `json:"stamp,omitempty"`
 }
 
 // Trial is an edge's latest turn.

@@ -33,7 +33,7 @@ type edgeLink struct {
 }
 
 // Attach registers the service with a session. budget returns the link's budget, or nil. ordered gets
-// each new order, and the current one again on each connection. It must not block.
+// each new order, and the current one again on each connection and with each new stamp. It must not block.
 func (e *Edge) Attach(s *session.Session, budget func() *fleet.Budget, ordered func(Order)) {
 	l := &edgeLink{Session: s, budget: budget}
 	s.Register(session.Service{
@@ -48,6 +48,11 @@ func (e *Edge) Attach(s *session.Session, budget func() *fleet.Budget, ordered f
 			e.order = o
 			e.mu.Unlock()
 			ordered(o)
+		}, stampTopic: func(data []byte) {
+			var stamp int64
+			if json.Unmarshal(data, &stamp) == nil {
+				ordered(e.restamp(stamp))
+			}
 		}, haltTopic: func(data []byte) {
 			l.halted.Store(string(data) == "true")
 		}},
@@ -73,6 +78,14 @@ func (e *Edge) Attach(s *session.Session, budget func() *fleet.Budget, ordered f
 			}
 		},
 	})
+}
+
+// restamp changes the stamp of the current order, and returns that order.
+func (e *Edge) restamp(stamp int64) Order {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.order.Stamp = stamp
+	return e.order
 }
 
 // connect begins to use a connection, and returns the current order.
@@ -151,7 +164,7 @@ func (e *Edge) update(change func(*fleet.Upgrade)) {
 // send queues the status for the hub. The caller holds mu.
 func (e *Edge) send() {
 	if e.link != nil {
-		e.link.Notify(topic, encode(report{bounded(e.status), e.order.ID}))
+		e.link.Notify(topic, encode(report{bounded(e.status), e.order.ID, e.order.Stamp}))
 	}
 }
 

@@ -34,6 +34,7 @@ type Hub struct {
 	status   *fleet.Upgrade // nil until the edge has sent one
 	has      string         // the ID of the order that the edge has
 	halted   bool           // as the edge knows it
+	stamp    int64          // likewise
 	fetchID  uint64         // of the latest download
 	endFetch context.CancelFunc
 }
@@ -62,7 +63,7 @@ func (h *Hub) onReport(data []byte, drive func(*Hub)) {
 		if r.State == fleet.UpgradeOff && r.Missing == "" && !h.onTrial {
 			return
 		}
-		h.has = r.Has // later reports may cross an order
+		h.has, h.stamp = r.Has, r.Stamp // later reports may cross an order
 		h.s.Go(func() error {
 			drive(h)
 			return nil
@@ -92,12 +93,29 @@ func (h *Hub) Has() string {
 	return h.has
 }
 
+// Stamp returns the last stamp that the edge has received, or 0.
+func (h *Hub) Stamp() int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.stamp
+}
+
+// SetStamp sends the stamp for the edge's present order and for later ones, unless the edge has it.
+func (h *Hub) SetStamp(stamp int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.stamp != stamp {
+		h.stamp = stamp
+		h.s.Notify(stampTopic, encode(stamp))
+	}
+}
+
 // Order sends an order, unless the edge has it.
 func (h *Hub) Order(o Order) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.has != o.ID {
-		h.has = o.ID
+		h.has, o.Stamp = o.ID, h.stamp
 		h.s.Notify(topic, encode(o))
 	}
 }

@@ -26,24 +26,33 @@ const (
 	fetchTopic = "upgrade.fetch" // the edge's fetchRequest
 	endTopic   = "upgrade.end"   // the edge's notice that it no longer reads the lane
 	haltTopic  = "upgrade.halt"  // the hub's notice of whether the rollout is halted
+	stampTopic = "upgrade.stamp" // the hub's notice of a new [Order.Stamp]
 	probeTopic = "upgrade.probe" // the hub's empty request
 	goTopic    = "upgrade.go"    // the hub's request with the order's ID
 )
 
 // topics all follow from an operator's command, and must keep their order.
-var topics = []string{topic, fetchTopic, endTopic, haltTopic, probeTopic, goTopic}
+var topics = []string{topic, fetchTopic, endTopic, haltTopic, stampTopic, probeTopic, goTopic}
 
-// Order asks an edge to upgrade. The zero value withdraws the last order.
+// Order asks an edge to upgrade. One without an ID withdraws the last order.
 type Order struct {
 	ID       string `json:"id,omitempty"`       // new each time that the operator gives the command
 	Manifest []byte `json:"manifest,omitempty"` // signed; the edge must verify it
 	Hours    string `json:"hours,omitempty"`    // local hours for the restart, as in "02:00-05:00"
+	// Stamp rises whenever a rollout starts, stops or resumes. An edge gets it even without an order.
+	// A hub of 0.4 sends none.
+	Stamp int64 `json:"stamp,omitempty"`
 }
+
+// Outdated is an edge's reason to refuse an order whose stamp is lower than one that it has seen.
+// The hub recognizes the phrase, so it must not change.
+const Outdated = "it has seen a later start or stop of a rollout than the hub knows"
 
 // report is the edge's notice.
 type report struct {
 	fleet.Upgrade
-	Has string `json:"has,omitempty"` // the ID of the order that the running program has received
+	Has   string `json:"has,omitempty"`   // the ID of the order that the running program has received
+	Stamp int64  `json:"stamp,omitempty"` // the last one that it has received
 }
 
 // fetchRequest asks for the rest of a program. The hub opens a lane, whose first frame has the ID.

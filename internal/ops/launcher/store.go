@@ -26,6 +26,7 @@ const (
 	runningFile = "running"         // see [Process.BeginRun]
 	crashesFile = "crashes"         // see [crashes]
 	versionFile = "release.version" // the highest confirmed version; it lies beside Dir, so backups have it
+	stampFile   = "release.stamp"   // the highest stamp of the hub's orders; it lies beside Dir too
 
 	maxRecord = 4 << 20
 )
@@ -85,6 +86,17 @@ func (s Store) Version() (version string) {
 		return ""
 	}
 	return version
+}
+
+// SaveStamp records the highest stamp of the hub's orders.
+func (s Store) SaveStamp(stamp int64) error {
+	return s.writeRecord(filepath.Join(s.Root, stampFile), stamp)
+}
+
+// Stamp returns what SaveStamp has recorded, or 0.
+func (s Store) Stamp() (stamp int64, _ error) {
+	err := s.readRecord(filepath.Join(s.Root, stampFile), &stamp)
+	return stamp, err
 }
 
 // Prune removes all files but the state, those of its confirmed release and the named ones.

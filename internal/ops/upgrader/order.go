@@ -81,6 +81,9 @@ func (u *Upgrader) judge(order upgrade.Order, keys []string) (up launcher.Upgrad
 	if err != nil {
 		return up, "", refusal{Phrase: err.Error()}
 	}
+	if u.outdated() {
+		return up, "", refusal{Phrase: upgrade.Outdated}
+	}
 	if highest := u.Store.Version(); release.Compare(m.Version, highest) < 0 {
 		return up, "", refusal{Phrase: "version " + highest + " has written its store; send that or a higher one"}
 	}

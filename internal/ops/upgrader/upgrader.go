@@ -104,6 +104,7 @@ type Upgrader struct {
 	obstacle string
 	fallback *launcher.Release // of this process's trial; nil is the installed program
 	onTrial  atomic.Bool
+	stamp    highestStamp
 	accepts  chan acceptance
 	state    launcher.State // belongs to Run
 	edited   string         // the order whose trial an edit of the configuration has prevented; belongs to Run
@@ -122,6 +123,7 @@ func New(o Options) *Upgrader {
 	u.onTrial.Store(o.Process.Trial() != nil)
 	u.state, _ = o.Store.Load() // the launcher has reported the error
 	u.fallback = u.state.Confirmed
+	u.loadStamp()
 	if u.obstacle == "" && !u.OnTrial() {
 		tried := u.state.Upgrade.Step == launcher.Tried
 		u.endTrial()
@@ -169,6 +171,13 @@ func (u *Upgrader) warnLeftovers(err error) {
 
 // Run works until ctx ends or the edge restarts.
 func (u *Upgrader) Run(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	var saver sync.WaitGroup
+	defer saver.Wait()
+	defer cancel()
+	if u.obstacle == "" {
+		saver.Go(func() { u.saveStamps(ctx) })
+	}
 	if u.OnTrial() && !u.runTrial(ctx) {
 		return
 	}
@@ -210,10 +219,18 @@ func (u *Upgrader) drain(ctx context.Context, limit time.Duration) bool {
 func (u *Upgrader) Order(o upgrade.Order) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if o.ID != u.order.ID || o.Hours != u.order.Hours {
-		u.order = o
+	if o.ID != u.order.ID || o.Hours != u.order.Hours || u.stamp.outdates(o) != u.stamp.outdates(u.order) {
 		u.interrupt()
 	}
+	u.order = o
+	u.stamp.raise(o.Stamp)
+}
+
+// outdated judges the order's latest stamp, which may change while Run follows the order.
+func (u *Upgrader) outdated() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.stamp.outdates(u.order)
 }
 
 // Review judges the order again, after a change of the configuration.
