@@ -105,6 +105,10 @@ func parseURL(url string, n network.Network) (*pgconn.Config, error) {
 	params["application_name"] = cmp.Or(params["application_name"], "petiole")
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout)
 	c.MaxProtocolMessageBodyLen = maxAnswer
+	verifyLikeLibpq(c.TLSConfig)
+	for _, other := range c.Fallbacks {
+		verifyLikeLibpq(other.TLSConfig)
+	}
 	c.LookupFunc = n.LookupHost
 	c.DialFunc = func(ctx context.Context, family, addr string) (net.Conn, error) {
 		if family == "unix" {

@@ -92,11 +92,11 @@ func testLogins(f fixture) {
 	must(f, w.open())
 }
 
-// certificate returns a file with a self-signed certificate for ip, and its key.
-func (f fixture) certificate(ip string) string {
+// certificate returns a file with a self-signed certificate that has ip as its Common Name, and its key.
+func (f fixture) certificate(ip string, alternatives ...net.IP) string {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(f, err)
-	template := &x509.Certificate{NotBefore: morning, NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.ParseIP(ip)}}
+	template := &x509.Certificate{NotBefore: morning, NotAfter: time.Now().Add(time.Hour), IPAddresses: alternatives}
 	template.Subject.CommonName = ip
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	must(f, err)
@@ -111,6 +111,7 @@ func (f fixture) certificate(ip string) string {
 func testTLS(f fixture) {
 	mode := f.server.URL("shop") + "?sslmode="
 	wantError(f, f.login(mode+"require"), "ssl = on")
+	wantError(f, f.login(mode+"prefer&channel_binding=require"), "change the URL's channel_binding")
 	onlyTLS, err := f.server.WriteFile("hba", []byte("local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n"))
 	must(f, err)
 	serve := func(cert string) {
@@ -118,7 +119,7 @@ func testTLS(f fixture) {
 		wantError(f, f.login(mode+"prefer"), "connection refused", "check that PostgreSQL runs")
 		must(f, f.server.Start("fsync=off", "ssl=on", "ssl_cert_file="+cert, "ssl_key_file="+cert, "hba_file="+onlyTLS))
 	}
-	right, other := f.certificate("127.0.0.1"), f.certificate("127.0.0.2")
+	right, other := f.certificate("127.0.0.1", net.IPv4(127, 0, 0, 1)), f.certificate("127.0.0.2", net.IPv4(127, 0, 0, 2))
 	serve(right)
 	for _, m := range []string{"allow", "prefer", "require&channel_binding=require", "verify-full&sslrootcert=" + right} {
 		must(f, f.login(mode+m))
@@ -128,7 +129,36 @@ func testTLS(f fixture) {
 	for _, m := range []string{"allow", "prefer"} {
 		wantError(f, f.login(strings.Replace(mode, "@", "x@", 1)+m), "password authentication failed", "PGPASSFILE")
 	}
+	wantError(f, f.login(mode+"require&sslcertmode=require"), "ssl_ca_file")
+	onlyCommonName := f.certificate("127.0.0.1")
+	serve(onlyCommonName)
+	must(f, f.login(mode+"verify-full&sslrootcert="+onlyCommonName))
+	wantError(f, f.login(mode+"verify-full&sslrootcert="+other), "unknown authority")
 	serve(other)
 	must(f, f.login(mode+"verify-ca&sslrootcert="+other))
 	wantError(f, f.login(mode+"verify-full&sslrootcert="+other), "127.0.0.2", "as its certificate does")
+}
+
+func TestCommonName(t *testing.T) {
+	for i, c := range []struct {
+		host, commonName string
+		cert, ca         x509.Certificate
+		want             bool
+	}{
+		{host: "db.test", commonName: "DB.test", want: true},
+		{host: "db.a.test", commonName: "*.a.test", want: true},
+		{host: "db.b.a.test", commonName: "*.a.test"},
+		{host: "db.test", commonName: "other.test"},
+		{host: "db.test"},
+		{host: "db.test", commonName: "db.test", cert: x509.Certificate{DNSNames: []string{"other.test"}}},
+		{host: "db.test", commonName: "db.test", cert: x509.Certificate{IPAddresses: []net.IP{net.IPv6loopback}}, want: true},
+		{host: "db.test", commonName: "db.test", ca: x509.Certificate{PermittedDNSDomains: []string{"other.test"}}},
+		{host: "127.0.0.1", commonName: "127.0.0.1", cert: x509.Certificate{IPAddresses: []net.IP{net.IPv6loopback}}},
+		{host: "127.0.0.1", cert: x509.Certificate{DNSNames: []string{"127.0.0.1"}}, want: true},
+	} {
+		c.cert.Subject.CommonName = c.commonName
+		if err := verifyHost([]*x509.Certificate{&c.cert, &c.ca}, c.host); (err == nil) != c.want {
+			t.Errorf("case %d, %s with %q: %v", i, c.host, c.commonName, err)
+		}
+	}
 }

@@ -138,6 +138,9 @@ func (e explainedError) Unwrap() error { return e.cause }
 // localAddress differs at each retry, so the log would repeat the error.
 var localAddress = lazyregexp.New(`( tcp )\S+->`)
 
+// unfitCertificate matches Go's refusals of certificates that libpq may accept.
+var unfitCertificate = lazyregexp.New(`insecure algorithm|failed to parse certificate|subjectAltName`)
+
 // explain puts cause and remedy on one line.
 func (t *Table) explain(err error) error {
 	text := localAddress().ReplaceAllString(inPlainWords(err), "$1")
@@ -231,6 +234,14 @@ func (t *Table) remedy(err error) string {
 		return "the sink tries fewer rows; if this lasts, raise the user's statement_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, ""):
 		return "see the database's log"
+	case strings.Contains(err.Error(), "x509: certificate has expired"):
+		return "renew the server's certificate, or correct the hub's clock"
+	case unfitCertificate().MatchString(err.Error()):
+		return "give the server a new certificate, with SHA-256, a positive serial number and its host in subjectAltName"
+	case strings.Contains(err.Error(), "channel binding"):
+		return "use TLS and let pg_hba.conf demand scram-sha-256, or change the URL's channel_binding"
+	case strings.Contains(err.Error(), "sslcertmode"):
+		return "set ssl_ca_file at the server and give sslcert and sslkey, or change the URL's sslcertmode"
 	case strings.Contains(err.Error(), "x509: "):
 		return "name the server's CA with sslrootcert, and the host as its certificate does"
 	case timedOut(err) && !connecting:
@@ -239,6 +250,8 @@ func (t *Table) remedy(err error) string {
 		return "let pg_hba.conf demand that method, or change the URL's require_auth"
 	case !unreachable && strings.HasSuffix(err.Error(), "refused TLS connection"): // no later attempt got further
 		return "set ssl = on at the server, or change the URL's sslmode"
+	case connecting && strings.Contains(err.Error(), "tls: "):
+		return "see the database's log; the server must offer TLS 1.2 or later with ECDHE, and trust the CA of any sslcert"
 	case connecting || unreachable || errors.Is(err, io.ErrUnexpectedEOF):
 		return "check that PostgreSQL runs at the URL's host and port"
 	}
