@@ -92,6 +92,18 @@ func testLogins(f fixture) {
 	must(f, w.open())
 }
 
+func testPasswords(f fixture) {
+	set := func(password string) { f.sql("ALTER USER petiole PASSWORD '"+password+"'", "") }
+	defer set(pgtest.Password)
+	// PostgreSQL leaves the last one unchanged, because SASLprep forbids the emoji.
+	for _, password := range []string{"120m²", "Größe", "ﬁ\u00a0Ａ", "a\u00adb\u200bc", "²😀"} {
+		set(password)
+		good := strings.Replace(f.server.URL("shop"), pgtest.Password, url.QueryEscape(password), 1)
+		must(f, f.login(good))
+		wantError(f, f.login(strings.Replace(good, "@", "x@", 1)), "password authentication failed")
+	}
+}
+
 // certificate returns a file with a self-signed certificate that has ip as its Common Name, and its key.
 func (f fixture) certificate(ip string, alternatives ...net.IP) string {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -49,6 +49,7 @@ func TestServer(t *testing.T) {
 		{"jsonb", testJSONB},
 		{"manual", testManual},
 		{"logins", testLogins},
+		{"passwords", testPasswords},
 		{"tls", testTLS},
 		{"topics", testTopicOf},
 	} {
