@@ -48,6 +48,15 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
+func TestReadOnlyPathsNameTheSandbox(t *testing.T) {
+	cause := &fs.PathError{Op: "open", Path: "/d/f", Err: syscall.EROFS}
+	for _, err := range []error{StoreError("/d", cause), fileError("-l", "log_file", "/d/f", cause)} {
+		if !strings.Contains(err.Error(), "ReadWritePaths") {
+			t.Error(err)
+		}
+	}
+}
+
 // TestManualListsExitCodes compares the table in docs/operating.md with the exit codes.
 func TestManualListsExitCodes(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "operating.md"))

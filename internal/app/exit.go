@@ -71,12 +71,17 @@ func ExitCode(err error) int {
 // or the disk has then failed, and no setting or lack of room is the cause.
 func IsCrash(err error) bool { return ExitCode(err) == ExitStorage && !vfs.IsNoSpace(err) }
 
+// readOnlyRemedy names systemd first, because the packages' units make nearly all directories read-only.
+const readOnlyRemedy = "under systemd add the directory to the unit's ReadWritePaths; otherwise mount it for writing"
+
 // StoreError explains why the store directory dir could not be opened.
 func StoreError(dir string, err error) error {
 	switch {
 	case errors.Is(err, storage.ErrLocked):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it, or choose another directory with -sd", dir, storage.ErrLocked))
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+	case errors.Is(err, syscall.EROFS):
+		return Exit(ExitCannotStore, fmt.Errorf("cannot write to store directory %s: %s, or choose another directory with -sd (%w)", dir, readOnlyRemedy, err))
+	case errors.Is(err, fs.ErrPermission):
 		return Exit(ExitCannotStore, fmt.Errorf("cannot write to store directory %s: let this user write there, or choose another directory with -sd (%w)", dir, err))
 	case errors.Is(err, fs.ErrNotExist):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s cannot be created: choose another one with -sd (%w)", dir, err))
@@ -105,6 +110,8 @@ func fileError(flag, key, path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		remedy = "the directory must exist"
+	case errors.Is(err, syscall.EROFS):
+		remedy = readOnlyRemedy
 	case errors.Is(err, fs.ErrPermission):
 		remedy = "let this user write there, or choose another one"
 	}
