@@ -145,9 +145,12 @@ func install(t *testing.T) {
 	connect(t, 4223)
 	listens(t, "127.0.0.1:8222")
 	listens(t, "127.0.0.1:8223")
+	edge.checkReloads(t, "edge")
+	hub.checkReloads(t, "hub")
 	for _, s := range []*service{edge, hub} {
 		s.stop(t)
 	}
+	reloadWithoutJetStream(t)
 	startWithoutPage(t, "edge", "127.0.0.1:8222")
 	startWithoutPage(t, "hub", "127.0.0.1:8223")
 
