@@ -166,6 +166,33 @@ func install(t *testing.T) {
 	command(t, "test", "!", "-e", "/etc/petiole/edge.conf")
 	command(t, "petiole-hub", "check") // the hub's installation must still work
 	dpkg("-i "+deb("edge"), ` start .*petiole-edge\.service`, `restart`)
+
+	for _, text := range []string{formerDefault, formerDefault + "# ours\n"} {
+		dpkg("-P petiole-edge", ``, `start`)
+		dpkg("-i "+formerPackage(t), ``, `start`)
+		configure(t, "edge", text)
+		// Some machines answer dpkg's question in /etc/dpkg.
+		dpkg("--refuse-confold,confdef,confnew -i "+deb("edge"), `try-restart`, `preset|stop|disable`)
+		if got := command(t, "sh", "-c", "cat /etc/petiole/edge.conf*"); got != text {
+			t.Errorf("an upgrade has changed the configuration %q to %q", text, got)
+		}
+	}
+}
+
+const formerDefault = "listen: 127.0.0.1:4222\n"
+
+// formerPackage builds a package whose configuration belongs to dpkg, as it did up to 0.4.
+func formerPackage(t *testing.T) string {
+	t.Helper()
+	for name, text := range map[string]string{
+		"DEBIAN/control":        "Package: petiole-edge\nVersion: 0.3.0\nArchitecture: amd64\nMaintainer: Petiole\nDescription: former\n",
+		"DEBIAN/conffiles":      "/etc/petiole/edge.conf\n",
+		"etc/petiole/edge.conf": formerDefault,
+	} {
+		replaceFile(t, "/tmp/former/"+name, text, 0o644)
+	}
+	command(t, "dpkg-deb", "-Znone", "-b", "/tmp/former")
+	return "/tmp/former.deb"
 }
 
 // listens checks that a TCP listener is bound to an address that matches addr.
@@ -176,8 +203,7 @@ func listens(t *testing.T, addr string) {
 	}
 }
 
-// startWithoutPage starts a service while the port of its page is taken. An upgrade can cause that,
-// because it replaces a configuration that was never edited.
+// startWithoutPage starts a service while the port of its page is taken.
 func startWithoutPage(t *testing.T, role, addr string) {
 	t.Helper()
 	other, err := net.Listen("tcp", addr)

@@ -96,7 +96,10 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 				// Only root and the service's group may read the configuration, because it may
 				// contain passwords.
 				content(files.TypeDir, "", "/etc/petiole", "root", "petiole", 0o750),
-				content(files.TypeConfigNoReplace, filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
+				// postinst copies the default where no configuration exists. A package manager would replace
+				// its own file, or ask. RPM must still know the path, or it removes an earlier package's file.
+				file(filepath.Join(r.source, "packaging", "linux", p.role+".conf"), "/usr/share/"+p.name+"/"+p.role+".conf", 0o644),
+				content(files.TypeRPMGhost, "", "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
 				content(files.TypeDir, "", store, "petiole", "petiole", 0o750),
 				content(files.TypeDir, "", store+"/"+p.role, "petiole", "petiole", 0o750),
 			}...),
