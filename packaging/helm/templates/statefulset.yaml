@@ -11,7 +11,8 @@ spec:
   serviceName: {{ .Release.Name }}-pods
   # No node becomes ready alone, so all start at once. An update still takes one at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without the partition, a deleted pod may return with the values from before an unfinished update.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels:
       {{- include "petiole.selector" . | nindent 6 }}

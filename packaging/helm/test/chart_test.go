@@ -57,6 +57,9 @@ func TestUpgrade(t *testing.T) {
 		t.Error("the same values give other objects")
 	}
 	was, is := first.set.Spec, render(t, "hub", hubValues, allValues).set.Spec
+	if is.UpdateStrategy.RollingUpdate == nil {
+		t.Error("without rollingUpdate, a deleted pod may return with the old values")
+	}
 	is.Template, is.Replicas = was.Template, was.Replicas
 	if !reflect.DeepEqual(was, is) {
 		t.Error("an upgrade changes immutable fields of the StatefulSet")
