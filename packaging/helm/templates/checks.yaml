@@ -65,3 +65,25 @@
     {{- fail "config.authorization.users is empty, so any client could connect without a login: add a user, or remove the key" }}
   {{- end }}
 {{- end }}
+
+{{- /* Unless the server applies a change, Helm merges ports by their number, which TCP and UDP share here. */}}
+{{- $edges := printf "%s-edges" .Release.Name }}
+{{- with and .Release.IsUpgrade (eq .Values.role "hub") (lookup "v1" "Service" .Release.Namespace $edges) }}
+  {{- $want := $.Values.hub.service }}
+  {{- $hasUDP := false }}
+  {{- $moved := false }}
+  {{- range .spec.ports }}
+    {{- if has .name (list "edges-tcp" "edges-udp") }}
+      {{- $hasUDP = or $hasUDP (eq .protocol "UDP") }}
+      {{- $moved = or $moved (ne (int .port) (int $want.port)) (and $want.nodePort (ne (int .nodePort) (int $want.nodePort))) }}
+    {{- end }}
+  {{- end }}
+  {{- $serverSide := false }}
+  {{- range .metadata.managedFields }}
+    {{- $serverSide = or $serverSide (and (eq .manager "helm") (eq .operation "Apply")) }}
+  {{- end }}
+  {{- $merges := or (not $serverSide) (hasPrefix "v3." $.Capabilities.HelmVersion.Version) }}
+  {{- if and $merges (or (ne $hasUDP $want.udp) (and $hasUDP $moved)) }}
+    {{- fail (printf "Helm cannot change ports that share a number: run `kubectl -n %s delete service %s`, and repeat the upgrade. The load balancer may get a new address" $.Release.Namespace $edges) }}
+  {{- end }}
+{{- end }}
