@@ -50,7 +50,7 @@ func TestExitCodes(t *testing.T) {
 
 func TestReadOnlyPathsNameTheSandbox(t *testing.T) {
 	cause := &fs.PathError{Op: "open", Path: "/d/f", Err: syscall.EROFS}
-	for _, err := range []error{StoreError("/d", cause), fileError("-l", "log_file", "/d/f", cause)} {
+	for _, err := range []error{StoreError("/d", cause), resolverError("/d", cause), fileError("-l", "log_file", "/d/f", cause)} {
 		if !strings.Contains(err.Error(), "ReadWritePaths") {
 			t.Error(err)
 		}

@@ -95,6 +95,14 @@ func StoreError(dir string, err error) error {
 	return Exit(ExitStorage, fmt.Errorf("cannot open store directory %s: %w", dir, err))
 }
 
+// resolverError explains why the directory of account JWTs could not be opened.
+func resolverError(dir string, err error) error {
+	if errors.Is(err, syscall.EROFS) {
+		err = fmt.Errorf("%w; %s", err, readOnlyRemedy)
+	}
+	return Exit(ExitCannotStore, fmt.Errorf("resolver: open directory %s: %w", dir, err))
+}
+
 // fileError explains why the file or directory that a setting names cannot be written. flag and key
 // are the setting's names on the command line and in the configuration file.
 func fileError(flag, key, path string, err error) error {

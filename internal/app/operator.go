@@ -74,7 +74,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 		}
 		dir, err := resolver.OpenDir(r.Dir, resolver.DirOptions{Limit: r.Limit, Deletion: how, Log: n.Log})
 		if err != nil {
-			return Exit(ExitCannotStore, fmt.Errorf("resolver: open directory %s: %w", r.Dir, err))
+			return resolverError(r.Dir, err)
 		}
 		from = dir
 		keep(dir)
@@ -84,7 +84,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 			Serves: func(key string) bool { return op.Registry != nil && op.Serves(key) }, // Registry is nil while resolver_preload is being stored
 		})
 		if err != nil {
-			return Exit(ExitCannotStore, fmt.Errorf("resolver: open directory %s: %w", r.Dir, err))
+			return resolverError(r.Dir, err)
 		}
 		from, op.cache, op.claims.Cache = cache, cache, true
 		keep(cache.Dir)
