@@ -118,3 +118,38 @@ func TestGuardedEndpointsHaveNoCORS(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultPortKeepsForeignPagesOut(t *testing.T) {
+	n, _, _ := startNode(t, `listen: "127.0.0.1:-1", http: "127.0.0.1:-1", authorization { user: u, password: p }`)
+	n.closeHTTP()
+	cfg := *n.Config()
+	cfg.HTTP.Optional = true // http_default takes no random port
+	if err := n.serveHTTP(&cfg); err != nil {
+		t.Fatal(err)
+	}
+	get := func(path, host, user string, want int) {
+		t.Helper()
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.httpURL()+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Host = host
+		if user != "" {
+			req.SetBasicAuth(user, "p")
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if origins := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != want || origins != "" {
+			t.Errorf("%s%s: status %d, origins %q, want %d and none", host, path, resp.StatusCode, origins, want)
+		}
+	}
+	for _, path := range []string{"/varz", "/connz", "/subscriptionsz", "/jsz", "/accountz", "/leafz", "/metrics", "/fleet.json"} {
+		get(path, "localhost:8222", "", http.StatusOK)
+		get(path, "news.example:8222", "", http.StatusUnauthorized)
+		get(path, "proxy.example", "u", http.StatusOK)
+	}
+	get("/healthz", "proxy.example", "", http.StatusOK)
+}

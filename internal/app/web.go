@@ -14,6 +14,7 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/ops/page"
 	"petiole/internal/ops/web"
 	"petiole/internal/ops/web/metrics"
 )
@@ -42,6 +43,9 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 			return n.docs.Load(), nil
 		},
 	}
+	if cfg.HTTP.Optional && onLoopback(host) {
+		o.Foreign = hasForeignHost
+	}
 	if cfg.HTTP.TLSPort != 0 {
 		port, setting = cfg.HTTP.TLSPort, "-ms"
 		o.TLS = func() *tls.Config {
@@ -62,6 +66,10 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	}
 	return nil
 }
+
+// hasForeignHost reports whether a request may come from a page whose name was made to resolve to this
+// machine. Browsers always send a name; simple scripts may not.
+func hasForeignHost(r *http.Request) bool { return r.Host != "" && !page.NamesLoopback(r) }
 
 // httpHost returns the host of the HTTP listener, which defaults to the host for clients.
 func httpHost(cfg *config.Config) string {

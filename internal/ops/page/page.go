@@ -217,6 +217,11 @@ func local(r *http.Request) bool {
 			return false
 		}
 	}
+	return NamesLoopback(r)
+}
+
+// NamesLoopback reports whether a request's Host header is a name or an address of loopback.
+func NamesLoopback(r *http.Request) bool {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

@@ -155,7 +155,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 		writeJSON(w, http.StatusOK, body)
 		return
 	}
-	writePublicJSON(w, http.StatusOK, body)
+	s.writePublicJSON(w, http.StatusOK, body)
 }
 
 // health serves /healthz. It reports the result in the HTTP status code as well as in the body.
@@ -163,7 +163,7 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	docs, err := s.o.Documents()
 	if err != nil {
 		body, _ := json.Marshal(map[string]string{"status": "unavailable", "error": err.Error()}) // encoding strings cannot fail
-		writePublicJSON(w, http.StatusServiceUnavailable, body)
+		s.writePublicJSON(w, http.StatusServiceUnavailable, body)
 		return
 	}
 	opts, err := options(r.URL.Query(), healthParams)
@@ -180,16 +180,19 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	writePublicJSON(w, code, body)
+	s.writePublicJSON(w, code, body)
 }
 
 func refuse(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusBadRequest)
 }
 
-// writePublicJSON sends JSON that pages of any origin may read, as nats-server does.
-func writePublicJSON(w http.ResponseWriter, code int, body []byte) {
-	w.Header().Set("Access-Control-Allow-Origin", "*")
+// writePublicJSON sends JSON that pages of any origin may read, as nats-server does, if the owner has
+// asked for the port.
+func (s *Server) writePublicJSON(w http.ResponseWriter, code int, body []byte) {
+	if s.o.Foreign == nil {
+		w.Header().Set("Access-Control-Allow-Origin", "*")
+	}
 	writeJSON(w, code, body)
 }
 

@@ -59,6 +59,9 @@ type Options struct {
 	Guard func(full, public http.Handler) http.Handler
 	// Private reports whether nats-server's documents and all metrics need Guard's login too. It may be nil.
 	Private func() bool
+	// Foreign is set for a port that the owner has not asked for. No page of another origin may then read
+	// a response, and the requests that it reports need the login, as under Private.
+	Foreign func(*http.Request) bool
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
 	Program string // the program's name, which is shown in the list of endpoints
@@ -181,21 +184,23 @@ func (s *Server) handler() http.Handler {
 	})
 }
 
-// private applies [Options.Private] to a handler.
+// private applies [Options.Private] and [Options.Foreign] to a handler.
 func (s *Server) private(open http.HandlerFunc) http.HandlerFunc {
-	if s.o.Private == nil {
-		return open
-	}
-	guarded := s.o.Guard(open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
-		http.Error(w, "this hub has admins or viewers, so its monitoring endpoints need a login: send the page's user and password", http.StatusUnauthorized)
-	}))
 	return func(w http.ResponseWriter, r *http.Request) {
-		if s.o.Private() {
-			guarded.ServeHTTP(w, r)
-		} else {
+		var refusal string
+		switch {
+		case s.o.Private != nil && s.o.Private():
+			refusal = "this hub has admins or viewers, so its monitoring endpoints need a login: send the page's user and password"
+		case s.o.Foreign != nil && s.o.Foreign(r):
+			refusal = "under this host name the port of `http_default` needs a login: use 127.0.0.1, send the page's user and password, or set `http` and restart"
+		default:
 			open(w, r)
+			return
 		}
+		s.o.Guard(open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
+			http.Error(w, refusal, http.StatusUnauthorized)
+		})).ServeHTTP(w, r)
 	}
 }
 
