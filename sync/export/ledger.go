@@ -188,6 +188,8 @@ type View struct {
 	// Sending is how many of the messages in Counts.Stored came from the stream that is being sent.
 	// It is nil if no stream is being sent.
 	Sending *uint64
+	// Through is the position after which messages count as waiting, in the stream that the exporter reads.
+	Through uint64
 	// Queued is how many of the messages in Counts.Waiting are in streams other than the one that
 	// the exporter reads.
 	Queued     uint64
@@ -266,6 +268,9 @@ func (x *Ledger) view() View {
 			v.Vanished, v.InMemory = time.Unix(l.Vanished, 0), l.Memory
 		}
 		v.Provisional, v.LastStream = v.Provisional || x.first && l.doubtful(), l.Stream
+		if own {
+			v.Through = l.Through
+		}
 		if own && l.sending && !plan.IsRawRow(r.To) {
 			v.Sending = &counts.Stored
 		} else if !own {

@@ -65,6 +65,7 @@ type exporter struct {
 	// damaged counts the sequences in gaps whose messages are damaged.
 	damaged    uint64
 	through    uint64 // the hub's last known position
+	recalled   bool   // through comes from the disk, and no hub has answered since
 	err        string // the last failure
 	errTime    time.Time
 	failing    bool // the failure in err still applies: the export has not resumed, and the connection has not ended
@@ -144,7 +145,7 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	x.mu.Lock()
 	x.state, x.loaded, x.held = st, true, holdState{}
-	x.through = st.Skip(st.Acknowledged()+1) - 1
+	x.through, x.recalled = st.Skip(st.Acknowledged()+1)-1, !fresh
 	x.dirty = fresh || adopted
 	if x.dirty {
 		x.need++
@@ -443,7 +444,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if len(d.Runs) > 0 {
 		x.need++
 	}
-	x.through = d.Next - 1
+	x.through, x.recalled = d.Next-1, false
 	told := x.errLogged
 	x.mu.Unlock()
 	x.ledger.Resume(cmp.Or(s.Welcome().Account, accounts.Global), &a.Position, a.Known, &d)

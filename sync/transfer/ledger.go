@@ -92,7 +92,7 @@ func (s *Sender) Status(now time.Time) []ExportStatus {
 	for i, row := range rows {
 		v := row.View()
 		if i < len(s.exports) {
-			list[i] = s.exports[i].status(now)
+			list[i] = s.exports[i].status(now, v.Through)
 		} else {
 			list[i] = retired(&v, now)
 		}

@@ -74,8 +74,8 @@ func (s *ExportStatus) Lost() uint64 { return s.Ledger.Lost.Total().Msgs }
 // Label returns the export's configured subjects or stream.
 func (s *ExportStatus) Label() string { return exportLabel(s.Account, s.Stream, s.Subjects) }
 
-// status returns a snapshot without the ledger.
-func (x *exporter) status(now time.Time) ExportStatus {
+// status returns a snapshot without the ledger. counted is the ledger's position.
+func (x *exporter) status(now time.Time, counted uint64) ExportStatus {
 	x.mu.Lock()
 	src := x.src
 	st := ExportStatus{
@@ -83,6 +83,9 @@ func (x *exporter) status(now time.Time) ExportStatus {
 		To: x.conf.To, Active: x.active, Through: x.through, Paused: x.paused,
 		Incarnation: frame.Generation(x.state.Incarnation), Base: x.state.Base, Regressions: x.state.Regressions,
 		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
+	}
+	if x.recalled && x.conf.Reduce == "" { // the exporter does not sync its position, so a power cut sets it back further
+		st.Through = max(st.Through, counted)
 	}
 	if x.win != nil {
 		st.InFlight, _ = x.win.InFlight()
