@@ -125,6 +125,7 @@ var direct = []string{
 	"golang.org/x/net", // netutil.LimitListener
 	"golang.org/x/sys",
 	"golang.org/x/term",
+	"golang.org/x/text", // NFKC for PostgreSQL's passwords; pgconn links it anyway
 	"golang.org/x/time",
 	"pgregory.net/rapid", // used only by tests
 }
