@@ -73,7 +73,7 @@ func (g *Gateway) SetForeign(fn func(account, cluster string, subject []byte) bo
 
 // Serve registers a service for other clusters. Call it before Start.
 func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster string, req []byte) ([]byte, error)) {
-	g.services[service] = fn
+	g.services.Add(service, fn)
 }
 
 // Call calls a service on one node of another cluster. The response arrives after that node's list

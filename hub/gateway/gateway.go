@@ -126,7 +126,7 @@ func New(o Options) *Gateway {
 		o.MaxPending = 32 << 20
 	}
 	g := &Gateway{
-		o: o, log: e.Log, endpoint: e, services: peering.Services{}, wake: make(chan struct{}, 1),
+		o: o, log: e.Log, endpoint: e, wake: make(chan struct{}, 1),
 		replyPrefix: broker.ReplyPrefix + peering.Token(o.Cluster) + "." + peering.Token(o.Name) + ".",
 		remotes:     map[string]*remote{}, inbound: map[*inbound]struct{}{}, siblings: map[string]string{},
 	}

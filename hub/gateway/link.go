@@ -25,7 +25,7 @@ type link struct {
 func newLink(g *Gateway, c *peering.Conn, h *peering.Hello) link {
 	l := link{g: g, conn: c, hello: h, since: time.Now(), out: peering.NewOutbox(), view: []string{h.Addr}}
 	l.ctx, l.end = context.WithCancelCause(g.ctx)
-	l.calls = peering.NewCalls(l.ctx, l.out, h.Cluster, g.services, nil)
+	l.calls = peering.NewCalls(l.ctx, l.out, h.Cluster, &g.services, nil)
 	return l
 }
 

@@ -41,7 +41,7 @@ func (m *Mesh) OnIdle(fn func()) { m.onIdle = fn }
 // Serve registers a service. Calls run concurrently, in no order, and may retain req. ctx has the
 // caller's deadline, and ends when the caller cancels or disconnects.
 func (m *Mesh) Serve(service string, fn func(ctx context.Context, from string, req []byte) ([]byte, error)) {
-	m.services[service] = fn
+	m.services.Add(service, fn)
 }
 
 // Call calls a service on a node, which may be this one. Request and response each arrive after all

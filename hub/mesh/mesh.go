@@ -141,7 +141,9 @@ func New(o Options) *Mesh {
 	}
 	o.Broker.PaceInterest(o.Interest.await)
 	o.Broker.AnswerReceipts(m.answerReceipt)
-	m.services = peering.Services{tiesService: m.serveTies, splitService: m.split, dialService: m.dialBack}
+	m.Serve(tiesService, m.serveTies)
+	m.Serve(splitService, m.split)
+	m.Serve(dialService, m.dialBack)
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m

@@ -82,7 +82,7 @@ func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.T
 	for i := range n.out {
 		n.out[i] = peering.NewOutbox()
 	}
-	n.calls = peering.NewCalls(n.ctx, n.out[calls], h.Name, m.services, n.reported)
+	n.calls = peering.NewCalls(n.ctx, n.out[calls], h.Name, &m.services, n.reported)
 	n.Sender = peering.NewSender(n.ctx, peering.SenderOptions{
 		Out: n.out[messages], Traffic: &n.sent, Dropped: n.dropped, MaxPending: m.o.MaxPending, Beat: m.o.Timing.Beat,
 		Deadline: m.o.Broker.WriteDeadline, Dropping: n.dropping,

@@ -31,8 +31,11 @@ func (e *RemoteError) Error() string { return e.Text }
 // or disconnects.
 type Service func(ctx context.Context, from string, req []byte) ([]byte, error)
 
-// Services are the services of a node, by name.
-type Services map[string]Service
+// Services are the services of a node, by name. A node may call itself while it still adds some.
+type Services struct{ byName sync.Map }
+
+// Add registers a service.
+func (s *Services) Add(name string, serve Service) { s.byName.Store(name, serve) }
 
 // response is the result of a call.
 type response struct {
@@ -48,15 +51,15 @@ const (
 	abandoned // the service failed after its context had ended
 )
 
-func (s Services) run(ctx context.Context, from, name string, req []byte) response {
+func (s *Services) run(ctx context.Context, from, name string, req []byte) response {
 	if name == barrierService {
 		return response{}
 	}
-	serve := s[name]
-	if serve == nil {
+	serve, ok := s.byName.Load(name)
+	if !ok {
 		return response{noService, []byte(name)}
 	}
-	body, err := serve(ctx, from, req)
+	body, err := serve.(Service)(ctx, from, req)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return response{abandoned, []byte(err.Error())}
@@ -82,7 +85,7 @@ func (a response) result() ([]byte, error) {
 
 // Call calls one of this node's own services. It returns the same kinds of errors as a call to
 // another node.
-func (s Services) Call(ctx context.Context, from, name string, req []byte) ([]byte, error) {
+func (s *Services) Call(ctx context.Context, from, name string, req []byte) ([]byte, error) {
 	a := s.run(ctx, from, name, bytes.Clone(req))
 	if a.status == abandoned && ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())
@@ -98,7 +101,7 @@ type Calls struct {
 	life     context.Context
 	out      *Outbox
 	peer     string
-	services Services
+	services *Services
 	open     func() <-chan struct{}
 	wg       sync.WaitGroup
 
@@ -111,7 +114,7 @@ type Calls struct {
 // NewCalls returns the Calls of a connection. The context in the argument life must end when the
 // connection does. If the function open is not nil, incoming calls wait until the channel that it
 // returns is closed.
-func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
+func NewCalls(life context.Context, out *Outbox, peer string, services *Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
 		waiting: map[uint64]chan response{}, serving: map[uint64]context.CancelFunc{},
