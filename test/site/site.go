@@ -107,7 +107,7 @@ func (s *Site) Cut(m *Machine, others ...*Machine) {
 // [Site.Cut] does not affect.
 func (s *Site) Connect(m *Machine, options ...nats.Option) *nats.Conn {
 	s.T.Helper()
-	dialer := simnet.Dialer{Host: s.Net.Host(m.Name + "-clients"), Timeout: nats.DefaultTimeout}
+	dialer := simnet.Dialer{Host: s.Net.Host(m.Name + "-clients"), Timeout: nats.DefaultTimeout, FailIfOff: true}
 	own := []nats.Option{nats.SetCustomDialer(dialer), nats.SkipHostLookup(), nats.MaxReconnects(-1)}
 	nc, err := nats.Connect(m.Name, append(own, options...)...)
 	s.Must("connect to "+m.Name, err)

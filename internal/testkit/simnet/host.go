@@ -109,6 +109,10 @@ func (h *Host) Listen(address string) (net.Listener, error) {
 // Dial connects to "name:port" or "ip:port", which takes a round trip. It waits while traffic
 // between the hosts is blocked by [Network.Cut], or the other host is powered off.
 func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return h.dial(ctx, address, false)
+}
+
+func (h *Host) dial(ctx context.Context, address string, failIfOff bool) (net.Conn, error) {
 	name, port, err := splitAddress(address)
 	if err != nil {
 		return nil, opError("dial", err)
@@ -119,7 +123,7 @@ func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	to, err := h.reachLocked(ctx, name)
+	to, err := h.reachLocked(ctx, name, failIfOff)
 	if err != nil {
 		return nil, opError("dial", err)
 	}
@@ -148,7 +152,7 @@ func (h *Host) connectLocked(l *listener) (net.Conn, error) {
 }
 
 // reachLocked waits until the named host can answer a connection request, and returns that host.
-func (h *Host) reachLocked(ctx context.Context, name string) (*Host, error) {
+func (h *Host) reachLocked(ctx context.Context, name string, failIfOff bool) (*Host, error) {
 	n, began := h.net, time.Now()
 	for {
 		to, until := n.hosts[name], began.Add(connectTimeout)
@@ -157,7 +161,7 @@ func (h *Host) reachLocked(ctx context.Context, name string) (*Host, error) {
 			return nil, syscall.ENETDOWN
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case to == nil:
+		case to == nil, failIfOff && to.silent:
 			return nil, syscall.EHOSTUNREACH
 		case passed(until):
 			return nil, os.ErrDeadlineExceeded
@@ -175,6 +179,9 @@ func (h *Host) reachLocked(ctx context.Context, name string) (*Host, error) {
 type Dialer struct {
 	Host    *Host
 	Timeout time.Duration // timeout for connecting; 0 means two minutes
+	// FailIfOff does not wait for a host that is powered off. nats.go holds a mutex while it dials. A goroutine
+	// that waits for that mutex stops the simulated clock, so the dial would never time out.
+	FailIfOff bool
 }
 
 // Dial calls [Host.Dial]. It ignores its first argument, the name of the network.
@@ -185,7 +192,7 @@ func (d Dialer) Dial(_, address string) (net.Conn, error) {
 		ctx, cancel = context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
 	}
-	return d.Host.Dial(ctx, address)
+	return d.Host.dial(ctx, address, d.FailIfOff)
 }
 
 type listener struct {
