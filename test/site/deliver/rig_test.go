@@ -55,8 +55,8 @@ func run(t *testing.T, seed uint64, nodes int, script func(*world)) {
 	site.Run(t, seed, func(s *site.Site) {
 		w := &world{Site: s, hubs: s.Hubs(withDeliver, []string{"a", "b", "c"}[:nodes]...), edge: s.Edge(withMQTT, "plant")}
 		w.hub = w.hubs[0]
-		w.up = &flow{w: w, stream: "DATA", subject: "data.a", filter: "plant/data/#", from: w.jetStream(w.edge), to: w.hubs}
-		w.down = &flow{w: w, stream: "CMD", subject: "plant.cmd.a", filter: "cmd/#", from: w.jetStream(w.hub), to: []*site.Machine{w.edge}}
+		w.up = &flow{w: w, stream: "DATA", subject: "data.a", filter: "plant/data/#", origins: []*site.Machine{w.edge}, to: w.hubs}
+		w.down = &flow{w: w, stream: "CMD", subject: "plant.cmd.a", filter: "cmd/#", from: w.jetStream(w.hub), origins: w.hubs, to: []*site.Machine{w.edge}}
 		defer func() {
 			for _, s := range w.sessions {
 				s.leave()
@@ -204,7 +204,7 @@ type flow struct {
 	w                       *world
 	stream, subject, filter string
 	from                    nats.JetStreamContext
-	to                      []*site.Machine
+	origins, to             []*site.Machine
 	size                    int // of a payload, at least
 	sent                    int
 }
@@ -212,6 +212,12 @@ type flow struct {
 // send publishes n messages with further headers, and returns their numbers when all are acknowledged.
 func (f *flow) send(n int, headers ...string) (numbers []int) {
 	f.w.T.Helper()
+	// A client that reconnects holds a mutex meanwhile. To wait for that would stop the simulated clock.
+	running := slices.IndexFunc(f.origins, func(m *site.Machine) bool { return m.Node() != nil })
+	nc := f.w.Connect(f.origins[running], nats.NoReconnect())
+	defer nc.Close()
+	js, err := nc.JetStream()
+	f.w.Must("use JetStream", err)
 	for range n {
 		f.sent++
 		m := &nats.Msg{Subject: f.subject, Data: fmt.Appendf(nil, "%*d", f.size, f.sent), Header: nats.Header{"Nmqtt-Pub": {"2"}}}
@@ -219,7 +225,7 @@ func (f *flow) send(n int, headers ...string) (numbers []int) {
 			m.Header.Set(pair[0], pair[1])
 		}
 		f.w.Await("publish on "+f.subject, func() error {
-			_, err := f.from.PublishMsg(m, nats.MsgId(strconv.Itoa(f.sent)))
+			_, err := js.PublishMsg(m, nats.MsgId(strconv.Itoa(f.sent)))
 			return err
 		})
 		numbers = append(numbers, f.sent)
