@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -55,13 +54,9 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 		return err
 	}
 	defer nc.Close()
-	device, err := disk.Device()
-	if err != nil {
-		return err
-	}
 	var minutes []int64 // bytes written to the device in each minute
 	for i := range cardBefore + max(o.count/4, 5) {
-		before, err := taken(device)
+		before, err := disk.Written()
 		if err != nil {
 			return err
 		}
@@ -77,7 +72,7 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 		if err := wait(ctx, next); err != nil {
 			return err
 		}
-		after, err := taken(device)
+		after, err := disk.Written()
 		if err != nil {
 			return err
 		}
@@ -99,17 +94,4 @@ func wait(ctx context.Context, c <-chan time.Time) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// taken returns the bytes written to a device, given as "major:minor".
-func taken(device string) (int64, error) {
-	b, err := os.ReadFile("/sys/dev/block/" + device + "/stat")
-	if err != nil {
-		return 0, err
-	}
-	var f [7]int64 // the fields of the device's stat file; see Documentation/block/stat.rst in Linux
-	if _, err := fmt.Sscan(string(b), &f[0], &f[1], &f[2], &f[3], &f[4], &f[5], &f[6]); err != nil {
-		return 0, fmt.Errorf("%q of device %s: %w", b, device, err)
-	}
-	return f[6] * 512, nil
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"petiole/test/faults/rig"
@@ -30,7 +29,7 @@ func (o options) disk(ctx context.Context, s *rig.Site) error {
 	}
 	var half time.Time
 	measure := func() (float64, error) {
-		before, err := written(s.Edge)
+		before, err := s.Edge.IO("write_bytes")
 		if err != nil {
 			return 0, err
 		}
@@ -49,7 +48,7 @@ func (o options) disk(ctx context.Context, s *rig.Site) error {
 				return 0, ctx.Err()
 			}
 		}
-		after, err := written(s.Edge)
+		after, err := s.Edge.IO("write_bytes")
 		return float64(after-before) / float64(o.count) / 1024, err
 	}
 	with, err := measure()
@@ -71,17 +70,3 @@ func (o options) disk(ctx context.Context, s *rig.Site) error {
 // diskLimit is the most that the edge may write to disk per message, in KiB. A message dirties one
 // page of the log, but the kernel may count that page's whole folio of up to 64 KiB.
 const diskLimit = 72
-
-// written returns the bytes that the process has written to disk (proc_pid_io(5)).
-func written(p *rig.Process) (int64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.PID()))
-	if err != nil {
-		return 0, fmt.Errorf("read what %s has written: %w", p.Name(), err)
-	}
-	_, rest, _ := strings.Cut(string(b), "\nwrite_bytes: ")
-	var n int64
-	if _, err := fmt.Sscan(rest, &n); err != nil {
-		return 0, fmt.Errorf("/proc/%d/io has no write_bytes: %w", p.PID(), err)
-	}
-	return n, nil
-}

@@ -149,6 +149,23 @@ func (d *Disk) Device() (string, error) {
 	return fmt.Sprintf("%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev))), nil //nolint:unconvert // of 32 bits elsewhere
 }
 
+// Written returns the bytes that the block device has been given to write.
+func (d *Disk) Written() (int64, error) {
+	device, err := d.Device()
+	if err != nil {
+		return 0, err
+	}
+	b, err := os.ReadFile("/sys/dev/block/" + device + "/stat")
+	if err != nil {
+		return 0, err
+	}
+	var f [7]int64 // the fields of the device's stat file; see Documentation/block/stat.rst in Linux
+	if _, err := fmt.Sscan(string(b), &f[0], &f[1], &f[2], &f[3], &f[4], &f[5], &f[6]); err != nil {
+		return 0, fmt.Errorf("%q of device %s: %w", b, device, err)
+	}
+	return f[6] * 512, nil
+}
+
 // Tool runs a system program. If the program fails, the error includes its output.
 func Tool(name string, args ...string) error {
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {

@@ -281,3 +281,19 @@ func (p *Process) Usage() (Usage, error) {
 	u.Anon = kib << 10
 	return u, nil
 }
+
+// IO reads a counter of /proc/PID/io (proc_pid_io(5)).
+func (p *Process) IO(counter string) (int64, error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.PID()))
+	if err != nil {
+		return 0, fmt.Errorf("read what %s has read and written: %w", p.Name(), err)
+	}
+	for line := range strings.Lines(string(b)) {
+		if name, value, _ := strings.Cut(strings.TrimSpace(line), ": "); name == counter {
+			var n int64
+			_, err := fmt.Sscan(value, &n)
+			return n, err
+		}
+	}
+	return 0, fmt.Errorf("/proc/%d/io has no %s", p.PID(), counter)
+}

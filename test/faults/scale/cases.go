@@ -253,8 +253,8 @@ func (b *bench) stored(ctx context.Context) error {
 		if err := b.holds(ctx, "SMALL", uint64(b.o.msgs)); err != nil {
 			return err
 		}
-		read, err1 := processIO(b.site.Edge, "read_bytes")
-		rchar, err2 := processIO(b.site.Edge, "rchar")
+		read, err1 := b.site.Edge.IO("read_bytes")
+		rchar, err2 := b.site.Edge.IO("rchar")
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
@@ -567,11 +567,11 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := sleep(ctx, 15*time.Second); err != nil {
 		return err
 	}
-	before, err := processIO(b.site.Edge, "write_bytes")
+	before, err := b.site.Edge.IO("write_bytes")
 	if err != nil {
 		return err
 	}
-	hub, err := processIO(b.site.Hub, "write_bytes")
+	hub, err := b.site.Hub.IO("write_bytes")
 	if err != nil {
 		return err
 	}
@@ -582,11 +582,11 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := sleep(ctx, time.Duration(b.o.seconds)*time.Second); err != nil {
 		return err
 	}
-	after, err := processIO(b.site.Edge, "write_bytes")
+	after, err := b.site.Edge.IO("write_bytes")
 	if err != nil {
 		return err
 	}
-	hubAfter, err := processIO(b.site.Hub, "write_bytes")
+	hubAfter, err := b.site.Hub.IO("write_bytes")
 	if err != nil {
 		return err
 	}

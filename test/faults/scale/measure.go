@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -87,22 +86,6 @@ func (m *monitor) take() peak {
 func (m *monitor) close() {
 	close(m.stop)
 	<-m.done
-}
-
-// processIO reads a counter of /proc/PID/io (proc_pid_io(5)).
-func processIO(p *rig.Process, counter string) (int64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.PID()))
-	if err != nil {
-		return 0, fmt.Errorf("read what %s has read and written: %w", p.Name(), err)
-	}
-	for line := range strings.Lines(string(b)) {
-		if name, value, _ := strings.Cut(strings.TrimSpace(line), ": "); name == counter {
-			var n int64
-			_, err := fmt.Sscan(value, &n)
-			return n, err
-		}
-	}
-	return 0, fmt.Errorf("/proc/%d/io has no %s", p.PID(), counter)
 }
 
 // onDisk returns the disk space that the files under dir occupy, in bytes.
