@@ -57,8 +57,8 @@ type CompactOptions struct {
 	Decompress bool
 	// Free returns the free bytes on a directory's file system (default: vfs.OS.Free).
 	Free func(dir string) (int64, error)
-
-	step func() // tests only: called after each batch of messages is copied
+	// Progress, if set, is called after each slice, with the size of the messages copied so far.
+	Progress func(bytes uint64)
 }
 
 // CompactReport describes the result of a compaction.
@@ -317,8 +317,8 @@ func (c *compaction) run() error {
 		if err != nil {
 			return err
 		}
-		if c.o.step != nil {
-			c.o.step()
+		if c.o.Progress != nil {
+			c.o.Progress(c.bytes)
 		}
 		if end {
 			return vfs.Pin(c.ctx, c.s.disk.path, c.finish)

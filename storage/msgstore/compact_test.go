@@ -40,7 +40,7 @@ func TestCompactNotesSparse(t *testing.T) {
 	checkpoint(t, s, 1)
 	want := map[uint64]string{}
 	slices := 0
-	r, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, step: func() {
+	r, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, Progress: func(uint64) {
 		if slices++; slices != 6 {
 			return
 		}

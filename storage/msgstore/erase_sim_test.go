@@ -109,7 +109,7 @@ func eraseKilled(t *testing.T, seed uint64) {
 		work()
 		switch rng.IntN(5) {
 		case 0:
-			if _, err := s.Compact(context.Background(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, step: func() {
+			if _, err := s.Compact(context.Background(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, Progress: func(uint64) {
 				if rng.IntN(3) == 0 {
 					work()
 				}

@@ -108,7 +108,7 @@ func TestEraseWhileCompacting(t *testing.T) {
 			lsn++
 			checkpoint(t, s, lsn)
 			steps := 0
-			if _, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, step: func() {
+			if _, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1, SliceBytes: 200_000, Progress: func(uint64) {
 				if steps++; steps == at {
 					if _, err := s.Remove(seq); err != nil {
 						t.Fatal(err)

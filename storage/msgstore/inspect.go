@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -88,6 +89,11 @@ func Rebuilt(err error) bool { return errors.Is(err, errDamagedIndex) }
 // identifies the damage that the next start repairs. Verify returns an error if nothing can be read
 // at all.
 func Verify(dir string, found func(error)) (Info, error) {
+	return VerifyWithProgress(dir, found, func(_, _ uint64) {})
+}
+
+// VerifyWithProgress is like [Verify], and keeps reporting how many bytes of the messages it has read.
+func VerifyWithProgress(dir string, found func(error), progress func(done, total uint64)) (Info, error) {
 	ds, err := openReadOnly(dir, false)
 	if err != nil {
 		return Info{}, err
@@ -95,7 +101,7 @@ func Verify(dir string, found func(error)) (Info, error) {
 	info, err := ds.inspect()
 	if err == nil {
 		ds.verifyHighWater(info, found)
-		ds.verify(found)
+		ds.verify(found, progress)
 	}
 	boltfile.Check(ds.db, found)
 	return info, errors.Join(err, ds.close())
@@ -130,26 +136,34 @@ func (ds *diskStore) verifyHighWater(info Info, found func(error)) {
 	}
 }
 
-// verification collects the data that Verify cross-checks.
+// verification collects the data that Verify cross-checks. It keeps nothing for each message, because
+// a stream may be far larger than the memory.
 type verification struct {
-	ds    *diskStore
-	found func(error)
-	st    storage.State
-	notes deletions
-	subs  map[string]*memtable.Subject // the stored subject summaries
-	seqs  []uint64                     // sequences of intact messages, ascending
-	ids   []uint64                     // subject ID of each message in the field seqs; 0 if unknown
-	lost  uint64                       // number of damaged or missing messages
+	ds       *diskStore
+	found    func(error)
+	progress func(done, total uint64)
+	st       storage.State
+	notes    deletions
+	subs     map[string]*memtable.Subject // the stored subject summaries
+	sums     map[string]*subjectSum       // what the intact messages add up to
+	seed     maphash.Seed
+	lost     uint64 // number of damaged or missing messages
 	// lostBitmaps is set if deletion bitmaps are damaged, so that it is unknown which messages should
 	// exist.
 	lostBitmaps bool
 	whole       bool // all values were readable, so totals can be compared
 }
 
-func (ds *diskStore) verify(found func(error)) {
+// subjectSum describes the messages of one subject.
+type subjectSum struct {
+	memtable.Subject
+	fingerprint uint64 // the sum of the hashes of their sequences
+}
+
+func (ds *diskStore) verify(found func(error), progress func(done, total uint64)) {
 	v := &verification{
-		ds: ds, found: found, whole: true,
-		subs: map[string]*memtable.Subject{},
+		ds: ds, found: found, progress: progress, whole: true,
+		subs: map[string]*memtable.Subject{}, sums: map[string]*subjectSum{}, seed: maphash.MakeSeed(),
 	}
 	// Run each check in its own transaction. An invalid page aborts a transaction, and the other
 	// checks must still run.
@@ -223,11 +237,15 @@ func (r *damageRun) end() {
 	r.n, r.cause = 0, nil
 }
 
+// exists is false for a message that is deleted, or that an unfinished checkpoint has left.
+func (v *verification) exists(seq uint64) bool {
+	return v.st.First <= seq && seq <= v.st.Last && !v.notes.has(seq)
+}
+
 // messages reads all messages, and compares them with the stored counters of the store and of each
 // subject.
 func (v *verification) messages(tx *bbolt.Tx) error {
-	ds, st := v.ds, v.st
-	sums := map[string]*memtable.Subject{}
+	ds, st, sums := v.ds, v.st, v.sums
 	var msgs, bytes uint64
 	expect := st.First // the next sequence that must be present or deleted
 	run := damageRun{ds: ds, found: v.found}
@@ -248,8 +266,8 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		}
 	}
 	message := func(m storage.Message, err error) {
-		if m.Seq < st.First || m.Seq > st.Last || v.notes.has(m.Seq) {
-			return // ignore a message that is deleted, or that an unfinished checkpoint left
+		if !v.exists(m.Seq) {
+			return
 		}
 		if m.Seq < expect {
 			v.found(ds.corrupt(m.Seq, errors.New("it is out of order")))
@@ -268,18 +286,13 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		bytes += m.Size()
 		sum := sums[m.Subject]
 		if sum == nil {
-			name := strings.Clone(m.Subject)
-			sum = &memtable.Subject{Name: name, First: m.Seq}
-			sums[name] = sum
+			sum = &subjectSum{Subject: memtable.Subject{First: m.Seq}}
+			sums[strings.Clone(m.Subject)] = sum
 		}
 		sum.Msgs++
 		sum.Bytes += m.Size()
 		sum.Last = m.Seq
-		id := uint64(0)
-		if s := v.subs[m.Subject]; s != nil {
-			id = s.ID
-		}
-		v.seqs, v.ids = append(v.seqs, m.Seq), append(v.ids, id)
+		sum.fingerprint += maphash.Comparable(v.seed, m.Seq)
 	}
 	c := tx.Bucket(bucketMsgs).Cursor()
 	last := uint64(0) // last sequence of the previous chunk
@@ -303,6 +316,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		for i := range ck.n {
 			message(ck.message(ds.msgs, i))
 		}
+		v.progress(bytes, st.Bytes)
 	}
 	missing(st.Last + 1)
 	if !v.whole || v.lost > 0 {
@@ -332,44 +346,76 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 
 // postings checks that the subject index lists every message under its subject.
 func (v *verification) postings(tx *bbolt.Tx) error {
-	posted := map[uint64]uint64{} // messages found, by subject
-	last := map[uint64]uint64{}
-	intact := true
+	fingerprints := map[uint64]uint64{} // by subject ID
+	v.eachPosting(tx, func(id, seq uint64) { fingerprints[id] += maphash.Comparable(v.seed, seq) })
+	if !v.whole || v.lost > 0 {
+		return nil
+	}
+	differing := map[uint64]*memtable.Subject{}
+	for name, s := range v.subs {
+		if fingerprints[s.ID] != v.sums[name].fingerprint {
+			differing[s.ID] = s
+		}
+	}
+	if len(differing) == 0 {
+		return nil
+	}
+	// An entry too many is no damage, so look up the messages of these subjects.
+	posted := map[uint64]uint64{}
+	msgs := tx.Bucket(bucketMsgs).Cursor()
+	v.eachPosting(tx, func(id, seq uint64) {
+		if s := differing[id]; s != nil && v.hasSubject(msgs, seq, s.Name) {
+			posted[id]++
+		}
+	})
+	for id, s := range differing {
+		if posted[id] != s.Msgs {
+			v.index("index of subject %q leads to %d of its %d messages", s.Name, posted[id], s.Msgs)
+		}
+	}
+	return nil
+}
+
+// eachPosting calls fn once for each existing message that the index lists under a subject's ID.
+func (v *verification) eachPosting(tx *bbolt.Tx, fn func(id, seq uint64)) {
 	b := &block{c: tx.Bucket(bucketPost).Cursor()}
 	var seqs []uint64
+	var last uint64 // the index may list a sequence twice
 	for b.k, b.v = b.c.First(); b.k != nil; b.k, b.v = b.c.Next() {
 		if len(b.k) != 16 {
 			v.index("index of subjects: %v", errLayout)
-			intact = false
 			continue
 		}
-		b.id = binary.BigEndian.Uint64(b.k)
+		if id := binary.BigEndian.Uint64(b.k); id != b.id {
+			b.id, last = id, 0
+		}
 		var err error
 		if seqs, err = v.ds.posts(b, seqs[:0]); err != nil {
-			intact = false
 			v.whole = false
 			v.found(fmt.Errorf("%w: %w", errDamagedIndex, err))
 			continue
 		}
 		for _, seq := range seqs {
-			if seq <= last[b.id] && last[b.id] != 0 {
-				continue // the index lists this sequence twice; count it only once
+			if seq > last && v.exists(seq) {
+				fn(b.id, seq)
 			}
-			last[b.id] = seq
-			if i, ok := slices.BinarySearch(v.seqs, seq); ok && v.ids[i] == b.id {
-				posted[b.id]++
-			}
+			last = max(last, seq)
 		}
 	}
-	if !intact || !v.whole || v.lost > 0 {
-		return nil
+}
+
+// hasSubject reports whether the file has the message seq, with that subject.
+func (v *verification) hasSubject(msgs *bbolt.Cursor, seq uint64, subject string) bool {
+	ck, err := v.ds.openChunk(seekChunk(msgs, seq))
+	if err != nil {
+		return false
 	}
-	for name, s := range v.subs {
-		if posted[s.ID] != s.Msgs {
-			v.index("index of subject %q leads to %d of its %d messages", name, posted[s.ID], s.Msgs)
-		}
+	i, ok := ck.find(seq)
+	if !ok {
+		return false
 	}
-	return nil
+	m, err := ck.message(v.ds.msgs, i)
+	return err == nil && m.Subject == subject
 }
 
 func (v *verification) kvs(tx *bbolt.Tx) error {
