@@ -32,7 +32,9 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list []hub.Comparison
+			stop := cli.ShowWaiting(cmd, "the nodes read their replicas")
 			err := askCluster(cmd, f, hub.VerifyCommand, req, &list)
+			stop()
 			switch {
 			case err != nil:
 			case asJSON:

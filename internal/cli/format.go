@@ -58,6 +58,10 @@ func IsTerminal(out io.Writer) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
+// TerminalVariable is 1 if root has given the command at a terminal. A release that the launcher runs for
+// root sees only pipes.
+const TerminalVariable = "PETIOLE_TERMINAL"
+
 // WriteLines prints indented lines of untrusted text.
 func WriteLines(out io.Writer, indent string, lines []string) {
 	for _, line := range lines {

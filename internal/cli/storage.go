@@ -230,7 +230,10 @@ func storageVerify(f *Flags) *cobra.Command {
 Nothing is changed. The exit code is 0 if nothing is damaged and 1 otherwise.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.withStore(cmd, func(s *storagetool.Store) error {
+				line := showProgress(cmd)
+				s.Progress = line.show
 				r, err := s.Verify()
+				line.clear()
 				if err != nil {
 					return err
 				}

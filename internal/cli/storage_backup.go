@@ -51,7 +51,10 @@ A backup holds the device key: protect it as you protect the store.`,
 				defer stop()
 				printLeftovers(cmd, storagetool.Leftovers(to))
 			}
+			line := showProgress(cmd)
+			o.Progress = line.show
 			m, err := f.backup(ctx, cmd, to, o)
+			line.clear()
 			if err != nil {
 				return err
 			}
@@ -138,7 +141,7 @@ func (f *Flags) backup(ctx context.Context, cmd *cobra.Command, to string, o sto
 		return m, storageError(err)
 	}
 	err := f.withStore(cmd, func(s *storagetool.Store) (err error) {
-		o.Program, o.Owner = app.Version, f.kind().String()
+		o.Program, o.Owner, s.Progress = app.Version, f.kind().String(), o.Progress
 		if m, err = s.Backup(ctx, to, o); errors.Is(err, storagetool.ErrDamaged) {
 			err = fmt.Errorf("%w; or copy it as it is with --damaged", err)
 		}

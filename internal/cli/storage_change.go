@@ -44,7 +44,10 @@ not be repaired.`,
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				o.Log = slog.New(slog.DiscardHandler) // discard the log, because the printed report has the same information
+				line := showProgress(cmd)
+				s.Progress = line.show
 				done, err := s.Salvage(ctx, o)
+				line.clear()
 				if err != nil {
 					return err
 				}
@@ -177,7 +180,10 @@ of their contents. The running program does the same automatically.`,
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
+				line := showProgress(cmd)
+				s.Progress = line.show
 				done, err := s.Compact(ctx, o)
+				line.clear()
 				if err != nil {
 					return err
 				}
@@ -258,7 +264,9 @@ and continues from the last point that both agree on.`,
 			defer stop()
 			// A forged backup's window and list of files may take 120 MiB. Garbage must not double that.
 			defer debug.SetGCPercent(debug.SetGCPercent(20))
-			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.kind().String()})
+			line := showProgress(cmd)
+			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.kind().String(), Progress: line.show})
+			line.clear()
 			if err != nil {
 				return storageError(err)
 			}

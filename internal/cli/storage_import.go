@@ -48,11 +48,16 @@ before it is put in place, so a failed import leaves nothing behind.`,
 			printLeftovers(cmd, storagetool.Leftovers(dir))
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
+			line := showProgress(cmd)
 			r, err := storagetool.ImportNATS(ctx, from, dir, storagetool.ImportOptions{
 				Domain: cfg.JetStream.Domain, SkipInvalid: skipInvalid,
-				Progress:  importProgress(cmd.ErrOrStderr()),
-				Verifying: func() { fmt.Fprintln(cmd.ErrOrStderr(), "verifying the new store") },
+				Progress: importProgress(cmd.ErrOrStderr()),
+				Verifying: func() storagetool.Progress {
+					fmt.Fprintln(cmd.ErrOrStderr(), "verifying the new store")
+					return line.show
+				},
 			})
+			line.clear()
 			if invalid, ok := errors.AsType[*storagetool.InvalidError](err); ok {
 				for _, entry := range invalid.Entries {
 					fmt.Fprintln(cmd.ErrOrStderr(), "invalid:", escape.Line(entry))

@@ -19,12 +19,9 @@ import (
 	"petiole/internal/ops/storagetool"
 )
 
-// terminalVariable is 1 if root has given the command at a terminal. The release itself sees only pipes.
-const terminalVariable = "PETIOLE_TERMINAL"
-
 // atTerminal reports whether a person watches the command, and can interrupt it.
 func atTerminal() bool {
-	return os.Getenv(terminalVariable) == "1" || cli.IsTerminal(os.Stdin) && cli.IsTerminal(os.Stderr)
+	return os.Getenv(cli.TerminalVariable) == "1" || cli.IsTerminal(os.Stdin) && cli.IsTerminal(os.Stderr)
 }
 
 // rootCommand is a command of root's that a release runs as its owner. The launcher reads and writes
@@ -55,7 +52,7 @@ func (c rootCommand) run() int {
 	context.AfterFunc(ctx, stop) // a second signal kills both processes
 	env := c.environment()
 	if atTerminal() {
-		env = append(env, terminalVariable+"=1")
+		env = append(env, cli.TerminalVariable+"=1")
 	}
 	code, err := c.program.RunAsOwner(ctx, args, env, stdin, os.Stdout, os.Stderr)
 	if err != nil {

@@ -45,6 +45,8 @@ type BackupOptions struct {
 	// Owner names the program that the store belongs to, "edge" or "hub". Backup uses this value
 	// only if the store's files do not reveal the program.
 	Owner string
+	// Progress follows the copying.
+	Progress Progress
 }
 
 // Backup copies the store to the path to, which must not exist. The backup appears there only when
@@ -69,7 +71,7 @@ func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manife
 		}
 		return fail(fmt.Errorf("%w: %s: %s%s; %s", ErrDamaged, d.File, d.Problem, more, d.Remedy))
 	}
-	files, err := s.backupFiles()
+	files, size, err := s.backupFiles()
 	if err != nil {
 		return fail(err)
 	}
@@ -80,7 +82,7 @@ func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manife
 	if slices.Contains(files, deviceKey) {
 		m.Owner = "edge" // the store has a device key file, which only an edge creates
 	}
-	if err := writeBackup(to, o, m, func(w backupWriter) error { return s.copyFiles(ctx, w, m, files) }); err != nil {
+	if err := writeBackup(ctx, to, o, m, size, func(w backupWriter) error { return s.copyFiles(w, m, files) }); err != nil {
 		return fail(err)
 	}
 	return m, nil

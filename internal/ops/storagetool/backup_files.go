@@ -1,7 +1,6 @@
 package storagetool
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,10 +15,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// backupFiles returns the names of the files that a store is made of, sorted.
-func (s *Store) backupFiles() ([]string, error) {
-	var files []string
-	err := s.walk(func(name string, fi fs.FileInfo) error {
+// backupFiles returns the names of the files that a store is made of, sorted, and their total size.
+func (s *Store) backupFiles() (files []string, size int64, err error) {
+	err = s.walk(func(name string, fi fs.FileInfo) error {
 		switch {
 		case dirLeftOut(name) && fi.IsDir():
 			return fs.SkipDir
@@ -27,12 +25,12 @@ func (s *Store) backupFiles() ([]string, error) {
 			// Skip sockets: the program recreates them when it starts.
 		case leftOut(name):
 		default:
-			files = append(files, name)
+			files, size = append(files, name), size+fi.Size()
 		}
 		return nil
 	})
 	slices.Sort(files)
-	return files, err
+	return files, size, err
 }
 
 // dirLeftOut reports whether the store's directory of that name is left out of backups: it holds
@@ -54,11 +52,8 @@ func leftOut(name string) bool {
 	return base == "LOCK" || base == "ballast" || strings.Contains(base, ".damaged-") || slices.Contains([]string{".compact", ".repair", ".fresh", ".salvaged"}, path.Ext(base))
 }
 
-func (s *Store) copyFiles(ctx context.Context, w backupWriter, m *Manifest, files []string) error {
+func (s *Store) copyFiles(w backupWriter, m *Manifest, files []string) error {
 	for _, name := range files {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 		f, err := os.Open(filepath.Join(s.dir, filepath.FromSlash(name)))
 		if err != nil {
 			return err

@@ -427,7 +427,7 @@ func TestRestoreIsBoundedAndPrivate(t *testing.T) {
 	}
 	store := filepath.Join(base, "store")
 	nothing := func(string, int64, io.Reader) (string, error) { return "", nil }
-	if _, err := readBackup(t.Context(), large, false, nothing); !errors.Is(err, ErrBadBackup) {
+	if _, err := readBackup(t.Context(), large, false, unmetered, nothing); !errors.Is(err, ErrBadBackup) {
 		t.Errorf("a file that is longer than its manifest says is found only when it is written: %v", err)
 	}
 	if _, err := Restore(t.Context(), large, store, RestoreOptions{}); !errors.Is(err, ErrBadBackup) {

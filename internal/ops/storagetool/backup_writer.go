@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -21,8 +22,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// writeBackup writes a backup with the files that the callback adds to the writer and to m.
-func writeBackup(to string, o BackupOptions, m *Manifest, files func(backupWriter) error) (err error) {
+// writeBackup writes a backup with the files that the callback adds to the writer and to m. size is
+// their total, or 0 if that is unknown.
+func writeBackup(ctx context.Context, to string, o BackupOptions, m *Manifest, size int64, files func(backupWriter) error) (err error) {
 	tmp := to + partialMark + random()
 	var w backupWriter
 	switch {
@@ -39,7 +41,7 @@ func writeBackup(to string, o BackupOptions, m *Manifest, files func(backupWrite
 	head := backupHead{Petiole: headText, Format: backupFormat}
 	head.CRC32C = head.sum()
 	if err = addDocument(w, headName, head, m.Created); err == nil {
-		err = files(w)
+		err = files(meteredWriter{w, o.Progress.meter(ctx, "copying", size)})
 	}
 	if err == nil {
 		err = m.checkLimits()
@@ -92,6 +94,15 @@ type backupWriter interface {
 	add(name string, size int64, mode fs.FileMode, at time.Time, r io.Reader) error
 	close() error
 	abort()
+}
+
+type meteredWriter struct {
+	backupWriter
+	meter meter
+}
+
+func (w meteredWriter) add(name string, size int64, mode fs.FileMode, at time.Time, r io.Reader) error {
+	return w.backupWriter.add(name, size, mode, at, w.meter(r))
 }
 
 type tarWriter struct {

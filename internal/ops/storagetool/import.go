@@ -47,8 +47,8 @@ type ImportOptions struct {
 	SkipInvalid bool
 	// Progress, if set, is called before each stream and for each megabyte of its messages.
 	Progress func(ImportProgress)
-	// Verifying, if set, is called when all streams are copied.
-	Verifying func()
+	// Verifying, if set, is called when all streams are copied. Its result follows their verification.
+	Verifying func() Progress
 }
 
 // ImportProgress says how far an import is.
@@ -103,10 +103,11 @@ func ImportNATS(ctx context.Context, from, dir string, o ImportOptions) (*Import
 		if len(report.Skipped) > 0 && !o.SkipInvalid {
 			return &InvalidError{report.Skipped}
 		}
+		var progress Progress
 		if o.Verifying != nil {
-			o.Verifying()
+			progress = o.Verifying()
 		}
-		if err := report.compare(tmp); err != nil {
+		if err := report.compare(tmp, progress); err != nil {
 			return err
 		}
 		return errors.Join(ctx.Err(), source.checkUnchanged())
@@ -365,12 +366,13 @@ func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account str
 }
 
 // compare verifies the closed store in dir, and takes the counts from its files.
-func (r *ImportReport) compare(dir string) error {
+func (r *ImportReport) compare(dir string, progress Progress) error {
 	s, err := Open(dir)
 	if err != nil {
 		return err
 	}
 	defer s.Close() // ignore the error: Close only releases the lock
+	s.Progress = progress
 	verified, err := s.Verify()
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ func RelayBackup(ctx context.Context, dir, to string, o BackupOptions, source fu
 	m := &Manifest{Created: time.Now().UTC().Truncate(time.Second)}
 	err := checkDestination(dir, to, o)
 	if err == nil {
-		err = writeBackup(to, o, m, func(w backupWriter) error {
+		err = writeBackup(ctx, to, o, m, 0, func(w backupWriter) error {
 			from, pipe := io.Pipe()
 			ended := make(chan error, 1)
 			go func() {

@@ -3,6 +3,7 @@ package storagetool
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -32,7 +33,8 @@ type RestoreOptions struct {
 	// Program is the program that will use the store, "edge" or "hub". A backup of the other
 	// program's store is refused with ErrOtherProgram. If Program is empty, both kinds are
 	// accepted.
-	Program string
+	Program  string
+	Progress Progress
 }
 
 // Restored describes a backup that was restored. Manifest.Files is empty, because a forged list could
@@ -52,7 +54,7 @@ type Restored struct {
 func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Restored, err error) {
 	if dir, err = realPath(dir); err == nil {
 		err = createStore(dir, func(tmp string) (err error) {
-			m, err = restoreTo(ctx, from, tmp)
+			m, err = restoreTo(ctx, from, tmp, o.Progress)
 			if err == nil && m.Owner != "" && o.Program != "" && m.Owner != o.Program {
 				err = fmt.Errorf("%w: it was made of the store of %s; restore it with `%s storage restore`", ErrOtherProgram, m.Owner, m.Owner)
 			}
@@ -68,7 +70,7 @@ func Restore(ctx context.Context, from, dir string, o RestoreOptions) (m *Restor
 	return m, nil
 }
 
-func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
+func restoreTo(ctx context.Context, from, tmp string, progress Progress) (*Restored, error) {
 	fi, err := os.Stat(from)
 	if err != nil && from == "-" {
 		return nil, errNotRereadable
@@ -87,7 +89,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	// disk.
 	free, unknown := vfs.OS.Free(tmp)
 	var need int64
-	if _, err := readBackup(ctx, from, fi.IsDir(), func(_ string, size int64, _ io.Reader) (string, error) {
+	if _, err := readBackup(ctx, from, fi.IsDir(), progress.meter(ctx, "checking the backup", fi.Size()), func(_ string, size int64, _ io.Reader) (string, error) {
 		need += min(size, math.MaxInt64-need)
 		if unknown == nil && need > free { // refuse before the file is read
 			return "", &roomError{tmp, need, free}
@@ -97,11 +99,12 @@ func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 		return nil, err
 	}
 	w := &dirWriter{root: tmp, inherit: true}
-	m, err := readBackup(ctx, from, fi.IsDir(), func(name string, size int64, data io.Reader) (string, error) {
+	unpacking := progress.meter(ctx, "unpacking", need)
+	m, err := readBackup(ctx, from, fi.IsDir(), unmetered, func(name string, size int64, data io.Reader) (string, error) {
 		h := sha256.New()
 		// Ignore the permissions recorded in the backup. As in a new store, only the files' owner
 		// may read them.
-		err := w.add(name, size, 0o600, time.Time{}, io.TeeReader(data, h))
+		err := w.add(name, size, 0o600, time.Time{}, io.TeeReader(unpacking(data), h))
 		return hex.EncodeToString(h.Sum(nil)), err
 	})
 	if err == nil {
@@ -117,6 +120,7 @@ func restoreTo(ctx context.Context, from, tmp string) (*Restored, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadBackup, err)
 	}
+	s.Progress = progress
 	report, err := s.Verify()
 	if errors.Is(err, storage.ErrFormat) {
 		err = fmt.Errorf("%w; install version %.40q, which made the backup", err, m.Program)
@@ -148,20 +152,21 @@ func (e *roomError) Error() string {
 func (e *roomError) Unwrap() error { return syscall.ENOSPC }
 
 // readBackup calls put for each file in a backup, and compares the files' names and lengths with
-// the backup's manifest. If put returns a SHA-256, readBackup compares that too.
-func readBackup(ctx context.Context, from string, isDir bool, put func(name string, size int64, data io.Reader) (sum string, err error)) (*Restored, error) {
+// the backup's manifest. If put returns a SHA-256, readBackup compares that too. archive meters the
+// compressed file.
+func readBackup(ctx context.Context, from string, isDir bool, archive meter, put func(name string, size int64, data io.Reader) (sum string, err error)) (*Restored, error) {
 	var r backupReader
 	var err error
 	if isDir {
 		r, err = newDirReader(from)
 	} else {
-		r, err = newTarReader(from)
+		r, err = newTarReader(from, archive)
 	}
 	if err != nil {
 		return nil, err
 	}
 	m, err := unpack(ctx, r, put)
-	err = errors.Join(err, r.close())
+	err = errors.Join(cmp.Or(ctx.Err(), err), r.close()) // an interrupted read is no damage
 	if errors.Is(err, ErrNotBackup) {
 		return nil, fmt.Errorf("%s is %w", from, err)
 	}
@@ -311,12 +316,12 @@ type tarReader struct {
 	tr *tar.Reader
 }
 
-func newTarReader(name string) (*tarReader, error) {
+func newTarReader(name string, m meter) (*tarReader, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	z, err := zstd.NewReader(bufio.NewReaderSize(f, 1<<20), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderConcurrency(1))
+	z, err := zstd.NewReader(bufio.NewReaderSize(m(f), 1<<20), zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderConcurrency(1))
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}

@@ -54,7 +54,11 @@ func (r Running) Send(w io.Writer) error {
 		return err
 	}
 	defer img.Close()
-	head, err := json.Marshal(imageHead{m, len(img.Files)})
+	var size int64
+	for _, f := range img.Files {
+		size += f.Size
+	}
+	head, err := json.Marshal(imageHead{m, len(img.Files), size})
 	if err != nil {
 		return err
 	}
@@ -80,6 +84,7 @@ func (r Running) Send(w io.Writer) error {
 type imageHead struct {
 	Manifest *Manifest `json:"manifest"`
 	Files    int       `json:"files"` // the number of files that follow
+	Bytes    int64     `json:"bytes"` // their total size; 0 from an older program
 }
 
 // BackupRunning is like [Store.Backup] for the image that [Running.Send] has written to from. It
@@ -99,7 +104,7 @@ func BackupRunning(ctx context.Context, from io.Reader, to string, o BackupOptio
 	}
 	err := checkDestination(m.StoreDir, to, o)
 	if err == nil {
-		err = writeBackup(to, o, m, func(w backupWriter) error { return copyImage(ctx, w, m, tr, head.Files) })
+		err = writeBackup(ctx, to, o, m, head.Bytes, func(w backupWriter) error { return copyImage(w, m, tr, head.Files) })
 	}
 	if err != nil {
 		return nil, fmt.Errorf("back up %s to %s: %w", m.StoreDir, to, err)
@@ -108,11 +113,8 @@ func BackupRunning(ctx context.Context, from io.Reader, to string, o BackupOptio
 }
 
 // copyImage adds the next n files of tr to the backup.
-func copyImage(ctx context.Context, w backupWriter, m *Manifest, tr *tar.Reader, n int) error {
+func copyImage(w backupWriter, m *Manifest, tr *tar.Reader, n int) error {
 	for range n {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			return io.ErrUnexpectedEOF

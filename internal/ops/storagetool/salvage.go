@@ -116,7 +116,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 			return out, err
 		}
 		v := Salvaged{Stream: d.name, Group: uint64(d.group)}
-		_, err := msgstore.Verify(d.path, func(err error) {
+		_, err := s.verifyFile(d.name, d.path, func(err error) {
 			if !msgstore.Rebuilt(err) {
 				v.Found++
 			}
@@ -144,6 +144,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 			out = append(out, v)
 			continue
 		}
+		s.Progress.step("repairing " + d.name)
 		record := func(lost []storage.Span) []storage.KV { return loss.Salvaged(lost, time.Now()) }
 		r, err := msgstore.Salvage(d.path, msgstore.SalvageOptions{LogFrom: oldest, Log: o.Log, Record: record})
 		switch {
@@ -274,6 +275,8 @@ func (s *Store) compact(ctx context.Context, d directory, how CompactOptions) (c
 		c.Problem, c.Remedy = fmt.Sprintf("%v: its new file needs %d KiB more than the file system has", msgstore.ErrPostponed, (lacks+1023)>>10), remedyRoom
 		return c, nil
 	}
+	report := s.Progress.step("compacting " + d.name)
+	o.Progress = func(bytes uint64) { report(bytes, uint64(c.Waste.Live)) }
 	r, err := st.Compact(ctx, o)
 	switch {
 	case err == nil:

@@ -31,6 +31,8 @@ var ErrNoStore = errors.New("not a store directory")
 type Store struct {
 	// Program is the program name to show in suggested commands; "edge" if empty.
 	Program string
+	// Progress follows the reading of the streams' files.
+	Progress Progress
 
 	dir  string
 	lock io.Closer // nil if the directory has no lock file, as in a copied store

@@ -80,7 +80,7 @@ func (s *Store) Verify() (*Report, error) {
 			}
 			continue
 		}
-		info, err := msgstore.Verify(s.path(rec.Dir), func(err error) {
+		info, err := s.verifyFile(rec.Name, s.path(rec.Dir), func(err error) {
 			var stale *msgstore.StaleError
 			if errors.As(err, &stale) && !stale.Foreign && oldest != 0 && oldest <= stale.Applied+1 {
 				r.Notes = append(r.Notes, fmt.Sprintf("%s is older than it has been; the log goes on where it ends, and brings it up to date.", stale.File))
@@ -112,6 +112,10 @@ func (s *Store) Verify() (*Report, error) {
 		}
 	}
 	return r, s.verifyClusterLog(r)
+}
+
+func (s *Store) verifyFile(stream, dir string, found func(error)) (msgstore.Info, error) {
+	return msgstore.VerifyWithProgress(dir, found, s.Progress.step("verifying "+stream))
 }
 
 // BeyondSalvage returns the damage that salvaging stream files cannot repair.

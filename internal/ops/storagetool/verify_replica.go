@@ -8,7 +8,6 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/storage"
-	"petiole/storage/msgstore"
 	"petiole/storage/wal"
 )
 
@@ -18,7 +17,7 @@ const remedyReplica = "check the disk, then start the node: it fetches a copy fr
 // because a replica's records are in the cluster's log.
 func (s *Store) verifyReplica(r *Report, rec catalog.Stream) error {
 	defer r.replaceRemedies(len(r.Damage))
-	info, err := msgstore.Verify(s.path(rec.Dir), func(err error) { r.add(rec.Name, s.file(rec), err) })
+	info, err := s.verifyFile(rec.Name, s.path(rec.Dir), func(err error) { r.add(rec.Name, s.file(rec), err) })
 	switch {
 	case err == nil:
 		r.Streams++
