@@ -19,7 +19,7 @@ func (r *Router) home(account, stream string, m *broker.Msg) string {
 	if !r.mayCross(account, m) {
 		return ""
 	}
-	return r.elsewhere(account, stream)
+	return r.Home(account, stream)
 }
 
 // Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "". On a
@@ -28,11 +28,11 @@ func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string,
 	if err := r.awaitCatalogs(ctx, account, stream); err != nil {
 		return "", err
 	}
-	return r.elsewhere(account, stream), nil
+	return r.Home(account, stream), nil
 }
 
-// elsewhere is like Elsewhere, but does not wait for the other clusters' lists of streams.
-func (r *Router) elsewhere(account, stream string) string {
+// Home is like Elsewhere, but does not wait for the other clusters' lists of streams.
+func (r *Router) Home(account, stream string) string {
 	state := r.o.Cluster.State()
 	if r.o.Gateway == nil || state.Stream(account, stream) != nil {
 		return ""
@@ -43,9 +43,6 @@ func (r *Router) elsewhere(account, stream string) string {
 	name, _ := r.o.Gateway.Locate(account, stream)
 	return name
 }
-
-// Home is like Elsewhere, but does not wait.
-func (r *Router) Home(account, stream string) string { return r.elsewhere(account, stream) }
 
 // anyHome returns the other cluster that should get a message if this cluster has no JetStream. It
 // prefers the cluster that has the stream, then one that has streams of the account, then any.

@@ -56,7 +56,7 @@ func (r *Router) updateHolds() {
 // hold takes a publish that has found no leader. Its publisher may hold a stream's lock, so it calls no engine.
 func (a *account) hold(m *broker.Msg) {
 	t := jetstream.TargetOf(m)
-	if waiting, _ := a.waiting(a.keyOf(&t, m)); !waiting && a.toCluster(a.r.elsewhere(a.Name(), t.Stream), m) {
+	if waiting, _ := a.waiting(a.keyOf(&t, m)); !waiting && a.toCluster(a.r.Home(a.Name(), t.Stream), m) {
 		return
 	}
 	if err := a.enqueue(&t, m, true); err != nil {

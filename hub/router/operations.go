@@ -132,7 +132,7 @@ func (r *Router) sync(ctx context.Context) error {
 // with the meta group. If the stream belongs to another cluster, it forwards the request there
 // instead.
 func (r *request) here(ctx context.Context) error {
-	switch home := r.elsewhere(r.acc.Name(), r.Stream); {
+	switch home := r.Home(r.acc.Name(), r.Stream); {
 	case home == "":
 		return r.sync(ctx)
 	case r.acc.toCluster(home, r.msg):

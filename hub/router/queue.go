@@ -171,9 +171,9 @@ func (q *queue) run() {
 func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	var refusal *api.Error
 	switch absent := errors.Is(err, api.ErrStreamNotFound); {
-	case absent && q.a.r.elsewhere(q.a.Name(), q.stream) == "":
+	case absent && q.a.r.Home(q.a.Name(), q.stream) == "":
 		return api.ErrStreamNotFound
-	case !q.a.r.mayCross(q.a.Name(), e.msg) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
+	case !q.a.r.mayCross(q.a.Name(), e.msg) && q.a.r.Home(q.a.Name(), q.stream) != "":
 		return api.ErrStreamOffline // the stream is in yet another cluster, and a request may not cross a second gateway
 	case errors.Is(err, api.ErrNotEnabledForAccount):
 		return api.ErrNotEnabledForAccount

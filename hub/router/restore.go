@@ -24,7 +24,7 @@ func (r *request) streamRestore(ctx context.Context) (any, error) {
 	if refused != nil {
 		return nil, refused
 	}
-	if r.elsewhere(r.acc.Name(), r.Stream) != "" {
+	if r.Home(r.acc.Name(), r.Stream) != "" {
 		return nil, api.ErrStreamNameExistRestoreFailed
 	}
 	if err := r.place(ctx, cfg); err != nil {
