@@ -28,6 +28,17 @@ func measure(w *world, rows int) {
 	if got := w.sql("SELECT count(*) FROM sales"); got != strconv.Itoa(w.sold) {
 		w.must(fmt.Errorf("the table has %s rows, not %d", got, w.sold))
 	}
+	w.copyRows()
+}
+
+// copyRows times the table's peer: psql's \copy of the same rows into an equal table, over TCP like the sink.
+func (w *world) copyRows() {
+	w.sql("\\copy sales TO rows.txt\nCREATE TABLE copied (LIKE sales INCLUDING ALL); GRANT INSERT ON copied TO PUBLIC; CHECKPOINT")
+	database, begun := w.server.CPU(), time.Now()
+	_, err := w.server.SQL(w.server.URL(w.database), `\copy copied FROM rows.txt`)
+	w.must(err)
+	fmt.Printf("sinks: psql's \\copy: %.0f rows/s; processor time for a row: database %.1f µs\n",
+		float64(w.sold)/time.Since(begun).Seconds(), float64((w.server.CPU()-database).Microseconds())/float64(w.sold))
 }
 
 func (w *world) drain(sink string, rows int) {
