@@ -17,20 +17,21 @@ export work
 trap 'rm -rf "$work"' EXIT
 wanted=("$@")
 
-# main NAME:MINUTES...: runs the sections that the command line names, or all, one after the other.
-# It goes on after a failure, so that one run reports them all.
+# main NAME:MINUTES... [-- NAME:MINUTES...]: runs the sections that the command line names, or else all
+# before the --. It goes on after a failure, so that one run reports them all.
 main() {
-	local names=("${@%:*}") name each
+	local all="${*%:*}" name each
+	local names=${all/ -- / } usual=${all% -- *}
 	for name in "${wanted[@]}"; do
-		if [[ " ${names[*]} " != *" $name "* ]]; then
-			echo "$0 has no section $name; it has: ${names[*]}" >&2
+		if [[ " $names " != *" $name "* ]]; then
+			echo "$0 has no section $name; it has: $names" >&2
 			return 2
 		fi
 	done
 	export -f $(compgen -A function)
 	go version
 	for each in "$@"; do
-		if [[ " ${wanted[*]:-${names[*]}} " == *" ${each%:*} "* ]]; then
+		if [[ " ${wanted[*]:-$usual} " == *" ${each%:*} "* ]]; then
 			section "${each%:*}" "${each#*:}"
 		fi
 	done
@@ -79,7 +80,7 @@ summary() {
 need() {
 	local -A from=(
 		[gcc]='gcc libc6-dev' [mkfs.ext4]=e2fsprogs [mkfs.xfs]=xfsprogs [ip]=iproute2 [tinyproxy]=tinyproxy-bin
-		[mosquitto_pub]=mosquitto-clients [initdb]=postgresql
+		[mosquitto_pub]=mosquitto-clients [initdb]=postgresql [qemu-system-x86_64]=qemu-system-x86 [qemu-arm]=qemu-user
 	)
 	local program missing='' postgres
 	postgres=$(printf ':%s' /usr/lib/postgresql/*/bin)
@@ -91,6 +92,11 @@ need() {
 		apt-get update -qq
 		DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends $missing >/dev/null
 	fi
+}
+
+# need_guest installs what test/machines/guest needs.
+need_guest() {
+	need qemu-system-x86_64 mmdebstrap mkfs.ext4 ip
 }
 
 # modules prints the directory of each Go module.
