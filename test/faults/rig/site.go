@@ -3,6 +3,7 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -65,6 +66,8 @@ type Site struct {
 	// Read lists the hub's streams that EdgeUser may read. If it has any, the edge links to the hub
 	// even without exports.
 	Read []string
+	// StartTimeout replaces the constant of that name, for emulated programs.
+	StartTimeout time.Duration
 
 	EdgeAddr, HubAddr string // the addresses at which edge and hub listen for clients
 	LinkAddr          string // the hub's UDP port for edges
@@ -179,7 +182,7 @@ func (s *Site) StartHub() (err error) {
 	if s.Hub, err = s.start("hub", s.Programs.Hub, s.HubAddr); err != nil {
 		return err
 	}
-	return s.Hub.awaitLog("hub is ready", StartTimeout) // the socket opens earlier, but refuses commands until this line
+	return s.Hub.awaitLog("hub is ready", cmp.Or(s.StartTimeout, StartTimeout)) // the socket opens earlier, but refuses commands until this line
 }
 
 func (s *Site) start(name, path, addr string) (*Process, error) {
@@ -187,7 +190,7 @@ func (s *Site) start(name, path, addr string) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := WaitReady(p, addr, StartTimeout); err != nil {
+	if err := WaitReady(p, addr, cmp.Or(s.StartTimeout, StartTimeout)); err != nil {
 		p.Kill()
 		return nil, err
 	}

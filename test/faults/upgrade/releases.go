@@ -3,11 +3,9 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
@@ -61,7 +59,7 @@ func (r *released) build(ctx context.Context, cache string) error {
 		if *path != "" {
 			continue
 		}
-		commit, err := resolve(ctx, r.commit)
+		commit, err := rig.Resolve(ctx, r.commit)
 		if err != nil {
 			return err
 		}
@@ -74,7 +72,7 @@ func (r *released) build(ctx context.Context, cache string) error {
 			continue
 		}
 		source := filepath.Join(dir, "source")
-		if err := unpack(ctx, commit, source); err != nil {
+		if err := rig.Unpack(ctx, commit, source); err != nil {
 			return err
 		}
 		if err := rig.Build(ctx, source, "./cmd/"+name, *path); err != nil {
@@ -82,48 +80,4 @@ func (r *released) build(ctx context.Context, cache string) error {
 		}
 	}
 	return nil
-}
-
-// resolve returns a commit's full hash. It fetches the history that a shallow clone lacks.
-func resolve(ctx context.Context, commit string) (string, error) {
-	if _, err := git(ctx, "cat-file", "-e", commit+"^{commit}"); err != nil {
-		if _, err := git(ctx, "fetch", "--quiet", "--unshallow"); err != nil {
-			return "", fmt.Errorf("the history of this clone has no commit %s: %w", commit, err)
-		}
-	}
-	hash, err := git(ctx, "rev-parse", "--verify", commit+"^{commit}")
-	return string(bytes.TrimSpace(hash)), err
-}
-
-// unpack writes the source of a commit to dir.
-func unpack(ctx context.Context, commit, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	source, err := git(ctx, "archive", "--format=tar", commit)
-	if err != nil {
-		return err
-	}
-	tar := exec.CommandContext(ctx, "tar", "-x", "-C", dir)
-	tar.Stdin = bytes.NewReader(source)
-	if out, err := tar.CombinedOutput(); err != nil {
-		return fmt.Errorf("unpack the source of %s: %w\n%s", commit, err, out)
-	}
-	return nil
-}
-
-// git runs a command in this repository, and returns its output.
-func git(ctx context.Context, args ...string) ([]byte, error) {
-	root, err := rig.ModuleRoot()
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.CommandContext(ctx, "git", append([]string{"-C", root}, args...)...)
-	var text bytes.Buffer
-	cmd.Stderr = &text
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("git %s: %w\n%s", args[0], err, text.String())
-	}
-	return out, err
 }
