@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"unsafe"
 
 	"go.etcd.io/bbolt"
 
@@ -57,7 +56,7 @@ type openDB struct {
 	// used only within read transactions, and closing the database waits for those.
 	file     *os.File
 	fileOnce sync.Once
-	aheadEnd atomic.Int64 // end offset of the last read-ahead
+	ahead    windows
 	// stuck is set if a transaction could not be rolled back. No other can begin, and the database
 	// cannot be closed.
 	stuck atomic.Bool
@@ -248,34 +247,6 @@ func (ds *diskStore) chunkKey(k []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(k), nil
 }
 
-const (
-	// aheadMin is the fewest messages that a read must request to count as sequential and trigger
-	// read-ahead.
-	aheadMin = 64
-	// aheadBytes is the size of one read-ahead.
-	aheadBytes = 2 << 20
-)
-
-// prefetch starts read-ahead of the part of the file after v, a value in the memory map. bbolt
-// disables the kernel's read-ahead, but consecutive messages are usually adjacent in the file.
-func (ds *diskStore) prefetch(v []byte) {
-	ds.fileOnce.Do(func() { ds.file, _ = os.Open(ds.path) }) // ignore an error, because reading works without read-ahead
-	if ds.file == nil {
-		return
-	}
-	at := int64(uintptr(unsafe.Pointer(&v[0])) - ds.db.Info().Data)
-	end := ds.aheadEnd.Load()
-	if at >= end-aheadBytes-aheadBytes/2 && at < end-aheadBytes/2 {
-		return // read-ahead of this part of the file has already been requested
-	}
-	from := at
-	if at < end && at >= end-aheadBytes/2 {
-		from = end
-	}
-	ds.aheadEnd.Store(from + aheadBytes)
-	readAhead(ds.file, from, aheadBytes)
-}
-
 // read copies the records of the messages in [from, to] from the file into out. It stops at max
 // records or maxBytes bytes, but copies the first record whatever its size. It uses buf if they fit.
 func (ds *diskStore) read(from, to uint64, max, maxBytes int, out *rawRecords, buf []byte) (through uint64, err error) {
@@ -300,8 +271,8 @@ func (ds *diskStore) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, o
 		if isTail(v) {
 			continue
 		}
-		if len(out.rs) == 0 && max >= aheadMin && len(v) > 0 {
-			ds.prefetch(v)
+		if max >= aheadMin {
+			ds.prefetch(tx, k, v)
 		}
 		ck, err := ds.readChunk(k, v)
 		if err != nil {

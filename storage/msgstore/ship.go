@@ -136,9 +136,7 @@ func (sh *sender) read(tx *bbolt.Tx) error {
 			if ck, err = ds.openChunk(k, v); err != nil {
 				return ds.corrupt(sh.next, err)
 			}
-			if len(sh.records.rs) == 0 {
-				ds.prefetch(v)
-			}
+			ds.prefetch(tx, k, v)
 		}
 		i, ok := ck.find(sh.next)
 		if !ok {
