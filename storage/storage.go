@@ -17,6 +17,7 @@
 package storage
 
 import (
+	"context"
 	"errors"
 
 	"petiole/storage/vfs"
@@ -179,6 +180,12 @@ type Store interface {
 	Subjects(pattern string, fn func(subject string, s SubjectState) bool)
 	// NumPending counts the messages at or after seq that f selects.
 	NumPending(f Filter, seq uint64) uint64
+	// CountsQuickly reports whether NumPending has so little to do that the writer can wait for it.
+	CountsQuickly(f Filter, seq uint64) bool
+	// Count is like NumPending, but exact although the writer goes on. The number follows the store's
+	// changes until finish returns it. Call finish exactly once. ok is false if ctx has ended, or if a
+	// full purge or a repair has spoilt the count.
+	Count(ctx context.Context, f Filter, seq uint64) (finish func() (n uint64, ok bool))
 	// NumIn counts the messages in spans that f selects. The spans must be in ascending order.
 	NumIn(f Filter, spans []Span) uint64
 	// Gaps returns the sequences in [from, to] that lie between the first and the last message and

@@ -139,7 +139,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	if r.changesImport(op.Type) {
 		return
 	}
-	if op.Inline {
+	if op.Inline && !r.awaitsCount(op.Type) {
 		res, err := op.Serve(r)
 		r.finish(op.Type, res, err)
 		return

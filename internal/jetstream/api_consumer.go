@@ -76,7 +76,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	}
 	fresh := change.Old == nil
 	if same && !cfg.Sourcing {
-		return r.putDoc(s, name)
+		return r.putDoc(s, svc, name)
 	}
 	if err := imports.MissingFor(s.replica, cfg); err != nil && (fresh || cfg.ForCopy()) {
 		return nil, err
@@ -107,7 +107,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 		x := s.Extent()
 		r.responseHeader = wire.WithHeader(nil, r.responseHeader, api.HeaderExtent, fmt.Sprint(x.Next, x.Overflow))
 	}
-	return r.putDoc(s, name)
+	return r.putDoc(s, svc, name)
 }
 
 // admitCopy validates and adapts the configuration of a consumer through which a mirror or a source
@@ -230,10 +230,10 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 
 // putDoc returns the response to a request that creates or updates a consumer. If the consumer is
 // paused, it also publishes a pause advisory.
-func (r *request) putDoc(s *Stream, name string) (any, error) {
-	info := r.describe(s, name)
-	if info == nil {
-		return nil, api.ErrConsumerNotFound
+func (r *request) putDoc(s *Stream, svc *service.Service, name string) (any, error) {
+	info, err := r.describe(s, svc, name)
+	if err != nil {
+		return nil, err
 	}
 	if info.Paused {
 		r.acc.AnnouncePause(s.Name(), name, info.Config.PauseUntil)
@@ -241,22 +241,27 @@ func (r *request) putDoc(s *Stream, name string) (any, error) {
 	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
 }
 
-// consumerDoc returns the response to a consumer info request.
-func (r *request) consumerDoc(s *Stream, name string) (any, error) {
-	info := r.describe(s, name)
+// describe returns a consumer's info including its cluster info, once its messages have been counted.
+func (r *request) describe(s *Stream, svc *service.Service, name string) (*api.ConsumerInfo, error) {
+	if err := svc.Delivery.AwaitCount(name); err != nil {
+		return nil, err
+	}
+	info := s.consumerInfo(name)
 	if info == nil {
 		return nil, api.ErrConsumerNotFound
 	}
-	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
+	info.Cluster = consumerCluster(s, info.Config, r.clusterInfo(s))
+	return info, nil
 }
 
-// describe returns a consumer's info including its cluster info, or nil for an unknown name.
-func (r *request) describe(s *Stream, name string) *api.ConsumerInfo {
-	info := s.consumerInfo(name)
-	if info != nil {
-		info.Cluster = consumerCluster(s, info.Config, r.clusterInfo(s))
+// awaitsCount reports whether a request of that type may have to wait until a consumer's messages are
+// counted. It must then leave the read loop, which may carry publishes too.
+func (r *request) awaitsCount(typ string) bool {
+	if typ != api.TypeConsumerInfo && typ != api.TypeConsumerList {
+		return false
 	}
-	return info
+	_, svc, err := r.served()
+	return err == nil && svc.Delivery.Counting()
 }
 
 func (s *Stream) consumerInfo(name string) *api.ConsumerInfo {
@@ -269,11 +274,12 @@ func (r *request) consumerInfo() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
-	s, _, err := r.consumer()
+	s, svc, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
-	return r.consumerDoc(s, r.args[1])
+	info, err := r.describe(s, svc, r.args[1])
+	return &api.ConsumerInfoResponse{ConsumerInfo: info}, err
 }
 
 func (r *request) consumerNames() (any, error) {
@@ -301,7 +307,10 @@ func (r *request) consumerList() (any, error) {
 	if err := requests.DecodeOptions(r.data, &req); err != nil {
 		return nil, err
 	}
-	s, err := r.stream()
+	s, svc, err := r.served()
+	if err == nil {
+		err = svc.Delivery.AwaitCount("")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -421,9 +430,9 @@ func (r *request) consumerReset() (any, error) {
 	}
 	r.applied = true
 	svc.Sweeper.AwaitSweep()
-	info := r.describe(s, r.args[1])
-	if info == nil {
-		return nil, api.ErrConsumerNotFound
+	info, err := r.describe(s, svc, r.args[1])
+	if err != nil {
+		return nil, err
 	}
 	return &api.ConsumerResetResponse{ConsumerInfo: info, ResetSeq: seq}, nil
 }

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -14,7 +15,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// interruptedSearch is a store that calls a function in the middle of its next search of subjects.
+// interruptedSearch is a store that calls a function in the middle of its next search of subjects,
+// or before its next count returns.
 type interruptedSearch struct {
 	*msgstore.Store
 	meanwhile *atomic.Pointer[func()]
@@ -27,6 +29,14 @@ func (s interruptedSearch) Subjects(pattern string, fn func(string, storage.Subj
 		}
 		return fn(subject, st)
 	})
+}
+
+func (s interruptedSearch) Count(ctx context.Context, filter storage.Filter, seq uint64) func() (uint64, bool) {
+	finish := s.Store.Count(ctx, filter, seq)
+	if f := s.meanwhile.Swap(nil); f != nil {
+		(*f)()
+	}
+	return finish
 }
 
 // A stream stores and removes messages while a new consumer is still searching the stream's many

@@ -5,6 +5,7 @@ package storetest
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -219,6 +220,9 @@ func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, 
 		if m.Seq >= seq && f.Match(m.Subject) {
 			matching = append(matching, m)
 		}
+	}
+	if got, ok := s.Count(context.Background(), f, seq)(); !ok || got != uint64(len(matching)) {
+		t.Fatalf("Count(%q, %d) = %d, %v, want %d", f.Patterns, seq, got, ok, len(matching))
 	}
 	if got, want := s.NumPending(f, seq), uint64(len(matching)); got != want {
 		t.Fatalf("NumPending(%q, %d) = %d, want %d", f.Patterns, seq, got, want)

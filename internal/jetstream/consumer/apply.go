@@ -287,7 +287,7 @@ func (m *Machine) applyReset(seq uint64) {
 		m.fcID, m.fcSize, m.out, m.maxOut = "", 0, 0, fcStart
 	}
 	if m.live {
-		m.recount()
+		m.recount(countUnknown)
 	}
 }
 

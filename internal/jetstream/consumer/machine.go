@@ -121,6 +121,8 @@ type Machine struct {
 	pauseCheckAt int64
 	pinUntil     int64
 	inherited    inheritance
+	count        countState                        // of npc
+	defers       func(storage.Filter, uint64) bool // see DeferCounts; may be nil
 
 	// Buffers and counters that are reused. In their names, "run" means one call of the method
 	// deliver.
@@ -283,16 +285,12 @@ func (m *Machine) start(lasts *Lasts) uint64 {
 // Start prepares the machine to serve clients. It drops references to removed messages, counts the
 // undelivered ones and sets the timers. Call it once, after replay or right after New. Then call
 // Pump, and call Tick no later than Deadline.
-func (m *Machine) Start(now time.Time) { m.StartFrom(nil, now) }
-
-// StartFrom is like Start, but takes the number of undelivered messages from b, unless that is nil.
-// It ignores a b that was counted for another filter or start position.
-func (m *Machine) StartFrom(b *Backlog, now time.Time) {
+func (m *Machine) Start(now time.Time) {
 	m.live = true
 	m.idle = now.UnixNano()
 	m.rewindTimes(now.UnixNano())
 	m.reconcile(everySeq)
-	m.recountFrom(b)
+	m.recount(countUnknown)
 	m.schedule()
 	m.pause(now)
 	// The messages in m.unsettled are acknowledged according to the checkpoint, but the log has
@@ -333,22 +331,6 @@ func (m *Machine) rewindTimes(now int64) {
 func (m *Machine) followClock(t int64) {
 	if max(m.lastDlv, m.lastAck)-t > int64(time.Minute) {
 		m.rewindTimes(t)
-	}
-}
-
-// recount counts the undelivered messages.
-func (m *Machine) recount() { m.recountFrom(nil) }
-
-func (m *Machine) recountFrom(b *Backlog) {
-	st := m.env.Messages.State()
-	m.npf = st.Last
-	m.npc = int64(m.skip.len())
-	if from := m.backlogFrom(); from <= st.Last {
-		n, ok := b.count(m.env.Messages, m.filter, from)
-		if !ok {
-			n = m.env.Messages.NumPending(m.filter, from)
-		}
-		m.npc += int64(n)
 	}
 }
 
@@ -437,7 +419,7 @@ func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 	}
 	m.pause(now)
 	if refiltered {
-		m.recount()
+		m.recount(countUnknown)
 	}
 }
 

@@ -31,7 +31,7 @@ func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	case !m.live:
 		return
 	case m.npf >= first || m.sseq > first: // some of the messages are already counted, or lie before the consumer's position
-		m.recount()
+		m.recount(countUnknown)
 		return
 	}
 	m.npc += n
@@ -120,17 +120,6 @@ func (m *Machine) purged(span storage.Span) {
 		// passed.
 		m.lastS = max(m.lastS, st.First-1)
 		m.floorS = max(m.floorS, st.First-1)
-	}
-}
-
-// Recount counts the consumer's undelivered messages again. The stream calls it to keep that count
-// current during a long removal of messages, because consumers are notified of the removal only at
-// its end.
-func (m *Machine) Recount() {
-	if m.live {
-		before := m.npc
-		m.recount()
-		m.removed += max(before-m.npc, 0)
 	}
 }
 

@@ -30,7 +30,7 @@ func (m *Machine) Pass(now time.Time, msgs []storage.Message) {
 	}
 	m.dirty = true
 	m.flush(t)
-	m.recount()
+	m.recount(countUnknown)
 }
 
 // Unpassed counts the messages that Peek would find.

@@ -235,7 +235,7 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 	if full() {
 		m.prune(t, false, true)
 	}
-	if r.NoWait {
+	if r.NoWait && (m.count == counted || m.paused) { // otherwise Pump answers after the count
 		have := uint64(max(m.npc, 0)) + uint64(m.rdq.len())
 		if have > 0 {
 			m.prune(t, false, true)

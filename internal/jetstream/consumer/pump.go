@@ -15,7 +15,7 @@ import (
 // it after messages are appended, and after the methods that ask for it.
 func (m *Machine) Pump(now time.Time) (more bool) {
 	m.hold = 0
-	if !m.live || m.paused {
+	if !m.live || m.paused || m.count != counted {
 		return false
 	}
 	if m.cfg.ForDeliverer() {

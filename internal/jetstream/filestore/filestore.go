@@ -363,6 +363,29 @@ func (f *Store) NumPending(filter storage.Filter, seq uint64) uint64 {
 	return st.NumPending(filter, seq)
 }
 
+// CountsQuickly implements storage.Store.
+func (f *Store) CountsQuickly(filter storage.Filter, seq uint64) bool {
+	st, err := f.Acquire()
+	if err != nil {
+		return true
+	}
+	defer f.Release()
+	return st.CountsQuickly(filter, seq)
+}
+
+// Count implements storage.Store. Like NumPending, it finds nothing in a file that does not open.
+func (f *Store) Count(ctx context.Context, filter storage.Filter, seq uint64) func() (uint64, bool) {
+	st, err := f.Acquire()
+	if err != nil {
+		return func() (uint64, bool) { return 0, true }
+	}
+	finish := st.Count(ctx, filter, seq)
+	return func() (uint64, bool) {
+		defer f.Release()
+		return finish()
+	}
+}
+
 // NumIn implements storage.Store.
 func (f *Store) NumIn(filter storage.Filter, spans []storage.Span) uint64 {
 	if len(spans) == 0 {

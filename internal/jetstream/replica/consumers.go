@@ -41,10 +41,9 @@ type Consumers struct {
 	deleted  map[string]struct{} // names of consumers with saved state that were deleted since the last checkpoint
 	acked    []uint64            // sequences acknowledged by the command being applied
 	sweep    sweep
-	observer Observer          // nil unless this node serves the stream's clients
-	lasts    *consumer.Lasts   // precomputed list of last messages for the consumer being created; see WithLasts
-	backlog  *consumer.Backlog // count of pending messages for a consumer about to be created; see Track
-	matches  *matchSet         // nil unless a filtered import reads the stream
+	observer Observer        // nil unless this node serves the stream's clients
+	lasts    *consumer.Lasts // precomputed list of last messages for the consumer being created; see WithLasts
+	matches  *matchSet       // nil unless a filtered import reads the stream
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No consumer's
 	// saved state refers to messages from that sequence on, so the consumers need not be notified
@@ -214,23 +213,6 @@ func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
 	cs.lasts = lasts
 	defer func() { cs.lasts = nil }()
 	apply()
-}
-
-// Track reports the stream's changes to b, which counts the pending messages of a consumer that is
-// about to be created. Track(nil) ends that.
-func (cs *Consumers) Track(b *consumer.Backlog) {
-	cs.backlog = b
-	cs.observe()
-}
-
-// Backlog returns the count of pending messages that was passed to Track, or nil. It also returns
-// nil for a work queue that keeps consumed messages for an export, because the count would wrongly
-// include these messages.
-func (cs *Consumers) Backlog() *consumer.Backlog {
-	if cs.backlog == nil || len(cs.m.Holds().ConsumedIn(0)) > 0 {
-		return nil
-	}
-	return cs.backlog
 }
 
 // Draft returns the initial snapshot of a new consumer, for use in a ConsumerState command.

@@ -49,10 +49,10 @@ func (cs *Consumers) Detach() {
 }
 
 // observe makes the stream's state machine report stored and removed messages to cs, but only while
-// there are consumers, or Track or CountMatches is active.
+// there are consumers, or CountMatches is active.
 func (cs *Consumers) observe() {
 	cs.unseenFrom = 0
-	if len(cs.byName) == 0 && cs.backlog == nil && cs.matches == nil {
+	if len(cs.byName) == 0 && cs.matches == nil {
 		cs.m.Observe(nil)
 		return
 	}
@@ -67,9 +67,6 @@ func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer =
 // Appended notifies the consumers that the stream has stored a message.
 func (cs *Consumers) Appended(seq uint64, subject string) {
 	cs.matches.add(subject, 1)
-	if cs.backlog != nil {
-		cs.backlog.Changed(subject)
-	}
 	if cs.unseenFrom == 0 {
 		cs.unseenFrom = seq
 	}
@@ -85,9 +82,6 @@ func (cs *Consumers) Appended(seq uint64, subject string) {
 // Removed notifies the consumers that the stream has removed a message.
 func (cs *Consumers) Removed(seq uint64, subject string) {
 	cs.matches.add(subject, -1)
-	if cs.backlog != nil {
-		cs.backlog.Changed(subject)
-	}
 	if cs.observer != nil {
 		cs.observer.Removed(seq, subject)
 	}
@@ -103,9 +97,6 @@ func (cs *Consumers) Removed(seq uint64, subject string) {
 
 // Purged notifies the consumers that the stream has removed an unspecified set of messages.
 func (cs *Consumers) Purged() {
-	if cs.backlog != nil {
-		cs.backlog.Invalidate()
-	}
 	if cs.observer != nil {
 		cs.observer.Purged()
 	}
@@ -121,9 +112,6 @@ func (cs *Consumers) Purged() {
 // that serve clients need this, to update their pending counts.
 func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
 	cs.matches.rangeRemoving(cs.store, name, span)
-	if cs.backlog != nil {
-		cs.backlog.RangeRemoving(cs.store, name, span)
-	}
 	if cs.observer != nil {
 		cs.observer.RangeRemoving(name, span)
 	}

@@ -50,8 +50,16 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
+	return q.withoutConsumed(f, seq, q.Store.NumPending(f, seq))
+}
+
+// WithoutConsumed turns n, the store's result of NumPending, into the number that consumers see.
+func (cs *Consumers) WithoutConsumed(f storage.Filter, seq, n uint64) uint64 {
+	return workQueueView{cs.store, cs.m}.withoutConsumed(f, seq, n)
+}
+
+func (q workQueueView) withoutConsumed(f storage.Filter, seq, n uint64) uint64 {
 	consumed := q.m.Holds().ConsumedIn(seq) // this list can be long: it has up to one range for every two messages
-	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {
 		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})
 	}

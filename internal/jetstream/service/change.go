@@ -30,8 +30,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	lasts, done := d.searchAhead(name, cfg)
-	defer done()
+	lasts := d.searchAhead(name, cfg)
 	if logged {
 		// Write the consumer to the log as a snapshot that includes the list of each subject's last
 		// message. No replica then has to search for these messages while it applies the record.
@@ -80,34 +79,18 @@ const (
 	maxLoggedLasts = 8 << 20
 )
 
-// searchAhead finds the subjects that match a consumer's filter before the consumer is created or
-// updated. It searches without the lock, so that other streams do not wait. For a new
-// last-per-subject consumer that needs it, it returns the list of each subject's last message. The
-// caller calls done once the consumer exists.
-func (d *Delivery) searchAhead(name string, cfg *api.ConsumerConfig) (lasts *consumer.Lasts, done func()) {
-	store, done := d.r.Store, func() {}
-	if cfg.DeliverPolicy == api.DeliverNew || store.State().Subjects <= manySubjects {
-		return nil, done
+// searchAhead does the search for a new consumer's start without the lock, so that other streams do
+// not wait. For a last-per-subject consumer that needs it, it returns the list of each subject's last
+// message.
+func (d *Delivery) searchAhead(name string, cfg *api.ConsumerConfig) *consumer.Lasts {
+	switch store := d.r.Store; {
+	case store.State().Subjects <= manySubjects || d.consumer(name) != nil:
+	case consumer.NeedsLasts(cfg, d.r.Config()):
+		return consumer.FindLasts(store, cfg.Filters())
+	case cfg.DeliverPolicy == api.DeliverLast:
+		store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0) // called only so that the store caches the subjects that match the filter
 	}
-	if d.consumer(name) == nil {
-		if consumer.NeedsLasts(cfg, d.r.Config()) {
-			return consumer.FindLasts(store, cfg.Filters()), done
-		}
-		if b := consumer.NewBacklog(store, cfg, d.r.Config()); b != nil {
-			d.locked(func() { d.r.Consumers.Track(b) })
-			b.Search(store)
-			d.locked(b.Complete)
-			return nil, func() { d.locked(func() { d.r.Consumers.Track(nil) }) }
-		}
-	}
-	store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0) // called only so that the store caches the subjects that match the filter
-	return nil, done
-}
-
-func (d *Delivery) locked(f func()) {
-	d.r.Lock()
-	defer d.r.Unlock()
-	f()
+	return nil
 }
 
 // Delete deletes a consumer. If created is not zero, the consumer's creation time must match.

@@ -30,8 +30,7 @@ type Delivery struct {
 	ready   readyConsumers
 	pumped  storage.State // the stream's state when the delivery goroutine was last woken
 
-	countedAt time.Time     // when the consumers' pending messages were last recounted
-	countTime time.Duration // duration of the last recount
+	counts counts
 }
 
 // liveConsumer is a consumer that serves clients.
@@ -47,6 +46,7 @@ type liveConsumer struct {
 	outbox       *outbox         // holds back deliveries until their log record is applied; nil until a delivery has to wait
 	withheld     *outboxBatch    // deliveries that may be sent only after the consumer's next log record is applied
 
+	counted    chan struct{} // closed at the end of a slow count; nil if none is queued
 	tally      *tally
 	countedSeq uint64 // last stream sequence included in the consumer's count of undelivered messages
 	countedN   int64  // the value of tally.n, the shared count for the consumer's filter, when countedSeq was set

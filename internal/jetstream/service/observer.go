@@ -1,8 +1,6 @@
 package service
 
 import (
-	"time"
-
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/replica"
@@ -68,7 +66,8 @@ func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
-	c.m.StartFrom(d.r.Consumers.Backlog(), d.env.Clock.Moment())
+	c.m.DeferCounts(func(f storage.Filter, from uint64) bool { return d.deferCount(c, f, from) })
+	c.m.Start(d.env.Clock.Moment())
 	d.joinTally(c)
 	if !d.pumping {
 		d.pumping = true
@@ -166,19 +165,4 @@ func (d *Delivery) settle(st storage.State) {
 		d.pumped = st
 		d.wakePump(nil)
 	}
-}
-
-// recount refreshes the consumers' counts of undelivered messages while many messages are being
-// removed. It spaces its work so that counting takes at most 2 % of the elapsed time. It does
-// nothing if the stream has more than NotifyEach consumers. The caller holds the lock.
-func (d *Delivery) recount() {
-	if len(d.consumers) > NotifyEach || time.Since(d.countedAt) < 50*d.countTime {
-		return
-	}
-	began := time.Now()
-	for _, c := range d.consumers {
-		c.m.Recount()
-	}
-	d.countedAt = time.Now()
-	d.countTime = d.countedAt.Sub(began)
 }

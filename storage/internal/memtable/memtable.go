@@ -120,8 +120,9 @@ type Table struct {
 	front        []Meta // cached metadata of the oldest messages on disk; only the table's writer uses it
 	frontThrough uint64
 
-	runs    runCache
-	matches matchCache
+	runs     runCache
+	matches  matchCache
+	counters counters
 }
 
 // New returns an empty table. disk must be an empty disk store, or nil to keep everything in
@@ -256,6 +257,7 @@ func (t *Table) append(m *storage.Message) (uint64, error) {
 	s.msgs++
 	s.bytes += size
 	s.recent = append(s.recent, seq)
+	t.counters.note(s, seq, 1)
 	if t.msgs == 0 {
 		t.first, t.firstTime = seq, m.Time
 	}
@@ -327,15 +329,16 @@ func (t *Table) removeOf(s *subj, seq uint64) (size uint64, err error) {
 	}
 	t.msgs--
 	t.bytes -= min(size, t.bytes)
-	t.unlink(seq)
+	t.unlink(s, seq)
 	if err := t.settleFirst(); err != nil || s == nil {
 		return size, err
 	}
 	return size, t.settle(s, seq)
 }
 
-// unlink removes the existing sequence seq, whether it is in memory or on disk.
-func (t *Table) unlink(seq uint64) {
+// unlink removes the existing sequence seq of the subject s, whether it is in memory or on disk.
+func (t *Table) unlink(s *subj, seq uint64) {
+	t.counters.note(s, seq, -1)
 	if seq >= t.active.base {
 		t.active.remove(seq)
 	} else if seq != t.first {
@@ -745,6 +748,7 @@ func (t *Table) purgeAll() uint64 {
 	t.msgs, t.bytes, t.live = 0, 0, 0
 	t.first, t.firstTime = t.last+1, 0
 	t.gaps = gapSet{}
+	t.counters.invalidate()
 	t.subjects = make(map[string]*subj)
 	t.lookups = lookupCache{}
 	t.complete, t.names = true, nil // the subjects on disk are purged too, so no lookup needs the disk store
@@ -771,7 +775,7 @@ func (t *Table) purgeSubject(s *subj) (uint64, error) {
 	t.bytes -= min(s.bytes, t.bytes)
 	for _, q := range seqs {
 		t.msgs--
-		t.unlink(q)
+		t.unlink(s, q)
 	}
 	s.msgs = 0
 	if err := t.settle(s, s.last); err != nil {

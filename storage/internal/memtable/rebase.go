@@ -88,6 +88,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	t.complete, t.broken, t.damage, t.hidden = fresh.complete, nil, nil, nil
 	t.absent, t.lookups = fresh.absent, lookupCache{}
 	t.names = nil // drop the Bloom filter: it may lack subjects that the rebuilt store has
+	t.counters.invalidate()
 	t.evictions++
 	t.listGen++
 	t.nextID = max(t.nextID, fresh.nextID)

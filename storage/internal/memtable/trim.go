@@ -72,7 +72,7 @@ func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 	t.bytes -= min(s.bytes-stay, t.bytes)
 	for _, q := range seqs {
 		t.msgs--
-		t.unlink(q)
+		t.unlink(s, q)
 	}
 	s.msgs, s.bytes, s.first = rest, stay, next
 	if err := t.settle(s, 0); err != nil {

@@ -71,14 +71,18 @@ func (b *bench) counts(ctx context.Context, s *server, st jetstream.StreamState)
 	return nil
 }
 
-// countHalf creates or updates the consumer that starts in the middle.
+// countHalf creates or updates the consumer that starts in the middle, and takes a message.
 func (s *server) countHalf(ctx context.Context, filter string, st jetstream.StreamState) error {
 	c, err := s.sales.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{
 		Durable: "half", FilterSubject: filter, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: st.LastSeq / 2,
 	})
-	if err == nil && c.CachedInfo().NumPending == 0 {
+	if err != nil {
+		return err
+	}
+	if c.CachedInfo().NumPending == 0 {
 		return errors.New("the response came before the count")
 	}
+	_, err = c.Next()
 	return err
 }
 
