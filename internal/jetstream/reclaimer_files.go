@@ -156,7 +156,7 @@ func (rc *reclaimer) compactNow(r *replica.Replica, w msgstore.Waste) (postponed
 	defer rc.compacting.urgent()()
 	spare := int64(0)
 	if rc.space.Full.Load() && (w.Live == 0 || rc.mostlyFree(r)) { // any other stream may depend on its free pages
-		spare = w.FreePages
+		spare = w.FreePages + w.Unfreed
 	}
 	if !rc.space.CanProvide(w.Least() - spare) {
 		return false, nil
@@ -194,13 +194,20 @@ func (rc *reclaimer) reuse(r *replica.Replica, n int) error {
 	if r.Replicated || r.Memory || r.Repairing() || rc.fileSize(r) < reusable || !errors.Is(rc.space.Tight(), syscall.ENOSPC) {
 		return nil
 	}
-	if w, _ := r.Waste(); w.FreePages < reusable && !rc.mostlyFree(r) { // a checkpoint would not free enough either
+	if w, _ := r.Waste(); w.FreePages+w.Unfreed < reusable && !rc.mostlyFree(r) { // a checkpoint would not free enough either
 		return nil
 	}
 	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil {
 		return err
 	}
-	if w, err := r.Waste(); err == nil && r.Holds() == 0 && w.Free >= reusable+2*int64(n) {
+	need := reusable + 2*int64(n)
+	if w, _ := r.Waste(); w.Unfreed > 0 {
+		err := r.File().Peek(func(m filestore.Maintainable) error { return m.Reclaim(need) })
+		if err != nil {
+			return rc.repairer.contain(r, err)
+		}
+	}
+	if w, err := r.Waste(); err == nil && r.Holds() == 0 && w.Free >= need {
 		rc.spared = r
 	}
 	return nil

@@ -104,7 +104,7 @@ func (env *replicatedEnv) reserve(claim *space.Reservation, old *generation, wri
 		return err
 	}
 	fits := func() bool { return claim.Renew(written, more) == nil }
-	if w, _ := old.stream.replica.Waste(); w.FreePages < more+space.MinBallast/4 {
+	if w, _ := old.stream.replica.Waste(); w.FreePages+w.Unfreed < more+space.MinBallast/4 {
 		return err
 	}
 	released := old.stream.replica.File().With(func(b filestore.Backing) error {

@@ -419,7 +419,7 @@ func (s *Store) Checkpoint() error {
 	}
 	// Commit one more transaction, so that both of bbolt's meta pages lead to the checkpointed data
 	// and losing one loses nothing. That transaction also reclaims the space of deleted messages.
-	r := s.reclaimer()
+	r := s.reclaimer(f.Count(), f.Bytes())
 	err := r.slice()
 	if !stillWritable(err) {
 		return fail(err)

@@ -82,6 +82,8 @@ type Waste struct {
 	Free int64 `json:"free"` // free pages, and the space after the last used page
 	// FreePages is the part of Free that was written once, and so takes disk space; see [Store.Release].
 	FreePages int64 `json:"-"`
+	// Unfreed estimates the part of Used that holds only deleted messages; see [Store.Reclaim].
+	Unfreed int64 `json:"-"`
 	// Stored estimates what Live takes on disk. It is smaller only in a file with compressed chunks.
 	Stored int64 `json:"-"`
 	// After estimates the length of the file after compacting.
@@ -130,6 +132,7 @@ func (s *Store) Waste() (Waste, error) {
 	w.Used = max(min(int64(m.HighWater)*size, w.File)-w.FreePages, 0)
 	w.Stored = ds.stored(w.Live, w.Used)
 	w.estimate(st, s.compacted.Load())
+	s.estimateUnfreed(&w, st)
 	return w, nil
 }
 
@@ -327,7 +330,7 @@ func (c *compaction) run() error {
 			return err
 		}
 		switch copied += int64(n); {
-		case copied > 4*patience:
+		case c.w.total > 4*patience: // unlike copied, this leaves out the deleted messages
 			return fmt.Errorf("%w: messages arrive faster than they can be copied", ErrPostponed)
 		case copied > patience:
 			c.limit.SetLimit(rate.Inf)

@@ -27,16 +27,18 @@ type diskStore struct {
 	// take it recursively.
 	mu sync.RWMutex
 	*openDB
-	uid    [16]byte
-	store  sealer
-	msgs   sealer
-	subj   sealer
-	post   sealer
-	gone   sealer
-	kv     sealer
-	failed atomic.Bool
-	slice  int   // sliceBytes, except in tests
-	fresh  int64 // freshBytes, except in tests
+	uid       [16]byte
+	store     sealer
+	msgs      sealer
+	subj      sealer
+	post      sealer
+	gone      sealer
+	kv        sealer
+	failed    atomic.Bool
+	slice     int   // sliceBytes, except in tests
+	fresh     int64 // freshBytes, except in tests
+	reserve   int64 // reserveBytes, except in tests
+	maxSparse int   // maxSparse, except in tests
 	// cut is the lowest sequence that readers of the subject index must ignore, because an
 	// unfinished checkpoint wrote it and all higher ones (see subjects.go). It is 0 if nothing must
 	// be ignored.
@@ -65,7 +67,7 @@ type openDB struct {
 var _ memtable.DiskStore = (*diskStore)(nil)
 
 func newDiskStore(path string, db *bbolt.DB) *diskStore {
-	return &diskStore{path: path, openDB: &openDB{db: db}, slice: sliceBytes, fresh: freshBytes}
+	return &diskStore{path: path, openDB: &openDB{db: db}, slice: sliceBytes, fresh: freshBytes, reserve: reserveBytes, maxSparse: maxSparse}
 }
 
 func (ds *diskStore) seals(uid [16]byte) {

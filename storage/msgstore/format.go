@@ -25,7 +25,8 @@ import (
 //	        "state"                numbers, see encodeState
 //	        "kvtotal"              uvarint, in strict stores: see complete.go
 //	        "sparse"               uvarint deltas: bases of the chunks that may be
-//	                               mostly deleted, if any; see reclaim.go
+//	                               mostly deleted, if any; see sparse.go
+//	        "unswept"              likewise the two ends of a range of such chunks
 //	        "staged"               three uvarints: numbers of the stagings begun, done
 //	                               and cleaned up, see subjects.go
 //	msgs    base u64 BE            several messages: a chunk, see chunk.go; after a
@@ -78,6 +79,7 @@ var (
 	keyIdentity = []byte("identity")
 	keyFile     = []byte("file")
 	keyState    = []byte("state")
+	keyUnswept  = []byte("unswept")
 	keySparse   = []byte("sparse")
 	keyTotal    = []byte("kvtotal")
 	keyStaged   = []byte("staged")

@@ -3,6 +3,7 @@ package msgstore
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -14,8 +15,11 @@ import (
 // The space of deleted messages is reclaimed after the checkpoint that deletes them, in separate
 // transactions that do not change the file's logical content. Chunks below the first message are
 // dropped. A chunk in which less than half is still needed is rewritten, and merged with neighbours
-// that are equally empty. The checkpoint stores the list of chunks to examine under the key
-// "sparse", so that the list survives a crash.
+// that are equally empty. sparse.go keeps track of the chunks to examine.
+//
+// bbolt writes its whole list of free pages with every commit. Freeing gigabytes would so take
+// quadratic work, and slow all later commits. A checkpoint therefore frees only what the next ones
+// need. The other chunks stay until their turn comes, or until a compaction leaves them behind.
 
 const (
 	// reclaimChunks is the maximum number of chunks that one transaction examines.
@@ -23,6 +27,11 @@ const (
 	// reclaimBytes is the most that one transaction writes while reclaiming space. It may exceed
 	// this by one chunk.
 	reclaimBytes = 1 << 20
+	// reclaimSlices is the number of transactions that even a small checkpoint may spend on reclaiming.
+	reclaimSlices = 16
+	// reserveBytes is the free space that a checkpoint makes in the file, if enough has been deleted.
+	// It takes the largest checkpoint.
+	reserveBytes = 64 << 20
 )
 
 // liveness answers whether a message exists, according to the state and the deletion bitmaps in the
@@ -75,75 +84,6 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 	return i == len(l.spans) || l.spans[i].First > seq, nil
 }
 
-// readSparse returns the stored list of chunks that have lost messages, and so may be worth
-// rewriting.
-func (ds *diskStore) readSparse(tx *bbolt.Tx) (keys []uint64, err error) {
-	v := tx.Bucket(bucketStore).Get(keySparse)
-	if v == nil {
-		return nil, nil
-	}
-	c, err := ds.store.open(keySparse, v)
-	if err == nil {
-		keys, err = decodePosts(c, 0, nil)
-	}
-	if err != nil {
-		err = ds.corruptIndex("list of sparse chunks", err)
-	}
-	return keys, err
-}
-
-func (ds *diskStore) putSparse(tx *bbolt.Tx, keys []uint64) error {
-	b := tx.Bucket(bucketStore)
-	if len(keys) == 0 {
-		return b.Delete(keySparse)
-	}
-	return b.Put(keySparse, ds.store.finish(keySparse, appendPosts(make([]byte, overhead, overhead+4*len(keys)), 0, keys)))
-}
-
-// noteSparse adds the chunks that f removes messages from to the stored list of chunks that may be
-// worth rewriting.
-func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
-	removed := slices.Clone(f.Removed())
-	if len(removed) == 0 {
-		return nil
-	}
-	slices.Sort(removed)
-	keys, err := ds.readSparse(tx)
-	if err != nil {
-		keys = nil // ignore a damaged list: without it, some space is just not reclaimed
-	}
-	had := len(keys)
-	c := tx.Bucket(bucketMsgs).Cursor()
-	first := f.State().First
-	through := uint64(0) // last sequence of the previous chunk
-	for _, seq := range removed {
-		if seq < first || seq <= through {
-			continue
-		}
-		k, v := seekChunk(c, seq)
-		if k == nil {
-			break
-		}
-		base, err := ds.chunkKey(k)
-		if err != nil {
-			return err
-		}
-		ck, err := parseChunk(ds.msgs, k, v)
-		if err != nil {
-			through = seq // skip the damaged chunk
-			continue
-		}
-		if through = max(seq, ck.last()); ck.last() >= seq {
-			keys = append(keys, base)
-		}
-	}
-	if len(keys) == had {
-		return nil
-	}
-	slices.Sort(keys)
-	return ds.putSparse(tx, slices.Compact(keys))
-}
-
 // reclaimer reclaims space, one transaction at a time.
 type reclaimer struct {
 	ds   *diskStore
@@ -151,6 +91,11 @@ type reclaimer struct {
 	more bool // another transaction is needed to finish reclaiming
 	// limit is how many chunks the next transaction examines. It is below reclaimChunks after a lack of space.
 	limit int
+	// scale multiplies the size of a transaction, so that a long list of free pages is a small part of it.
+	scale int
+	want  int64 // bytes that remain to be freed
+	freed int64 // by the current transaction
+	left  int   // transactions of full size that may follow
 
 	puts  []entry
 	drops [][]byte
@@ -162,7 +107,24 @@ type entry struct {
 	v   []byte
 }
 
-func (s *Store) reclaimer() *reclaimer { return &reclaimer{ds: s.disk, limit: reclaimChunks} }
+// reclaimer plans the reclaiming after a checkpoint that has added msgs messages of that many bytes.
+// It frees as much again even if the reserve is full, because the free pages may be too scattered for use.
+func (s *Store) reclaimer(msgs int, bytes int64) *reclaimer {
+	ds := s.disk
+	r := &reclaimer{ds: ds, limit: reclaimChunks, scale: 1, want: math.MaxInt64, left: math.MaxInt}
+	if ds.reclaimsLazily(lengthOf(ds.path)) {
+		w, _ := s.Waste() // after an error, assume no free pages
+		r.want = max(ds.reserve-w.FreePages, bytes)
+		r.left = reclaimSlices + msgs/reclaimChunks + int(bytes/reclaimBytes)
+	}
+	return r
+}
+
+// reclaimsLazily reports whether a file of that length may keep deleted chunks. Where address space
+// limits files, their free pages are few, and decide whether messages are accepted.
+func (ds *diskStore) reclaimsLazily(length int64) bool {
+	return length > ds.reserve && ds.mapping.limit == 0
+}
 
 // slice reclaims as much space as one transaction allows. It commits the transaction even if there
 // is nothing to reclaim. A transaction needs new pages for those that it changes. So on a full disk it
@@ -173,7 +135,12 @@ func (r *reclaimer) slice() error {
 		err := r.ds.update(r.run)
 		r.mem.reset()
 		if err == nil {
-			r.limit = min(2*r.limit, reclaimChunks)
+			if r.limit >= reclaimChunks {
+				r.left--
+			}
+			r.want -= r.freed
+			r.more = r.more && r.want > 0 && r.left > 0
+			r.limit = min(2*r.limit, r.scale*reclaimChunks)
 		}
 		if !isNoSpace(err) || len(r.drops) <= 1 || r.limit == 1 {
 			return err
@@ -184,7 +151,7 @@ func (r *reclaimer) slice() error {
 
 func (r *reclaimer) run(tx *bbolt.Tx) error {
 	ds := r.ds
-	r.puts, r.drops, r.bytes = r.puts[:0], r.drops[:0], 0
+	r.puts, r.drops, r.bytes, r.freed = r.puts[:0], r.drops[:0], 0, 0
 	live, err := ds.liveness(tx)
 	if err != nil {
 		return err
@@ -194,9 +161,11 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	if err := r.front(b, live); err != nil {
 		return err
 	}
-	keys, err := ds.readSparse(tx)
-	if err != nil {
-		return tx.Bucket(bucketStore).Delete(keySparse) // drop a damaged list: without it, some space is just not reclaimed
+	keys := ds.readKeys(tx, keySparse)
+	if len(keys) == 0 && r.freed < r.want {
+		if keys, err = ds.takeUnswept(tx, live.st.First, r.limit); err != nil {
+			return err
+		}
 	}
 	left, err := r.sparse(b, live, keys)
 	if err != nil {
@@ -213,19 +182,24 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 			return err
 		}
 	}
-	if len(left) > 0 {
-		r.more = true
-	}
-	if len(left) == len(keys) {
+	if len(left) > 0 && len(left) == len(keys) { // enough was freed before the list's turn
 		return nil
 	}
-	return ds.putSparse(tx, left)
+	err = ds.putSparse(tx, left)
+	r.more = r.more || hasSparse(tx)
+	return err
+}
+
+// drop marks a chunk for deletion.
+func (r *reclaimer) drop(k, v []byte) {
+	r.drops = append(r.drops, append(r.mem.take(8), k...))
+	r.freed += int64(len(v))
 }
 
 // front marks for deletion the chunks whose messages all lie below the store's first sequence.
 func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 	c := b.Cursor()
-	for k, v := c.First(); k != nil; {
+	for k, v := c.First(); k != nil && r.freed < r.want; {
 		if _, err := r.ds.chunkKey(k); err != nil {
 			return err
 		}
@@ -245,7 +219,8 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 		} else if ck, err := parseChunk(r.ds.msgs, k, v); err != nil || ck.last() >= live.st.First {
 			return nil
 		}
-		r.drops = append(r.drops, append(r.mem.take(8), k...))
+		r.ds.prefetch(b.Tx(), k, v)
+		r.drop(k, v)
 		k, v = next, nv
 	}
 	return nil
@@ -261,7 +236,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 	seen := 0
 	var k, v []byte
 	for i, key := range keys {
-		if seen >= r.limit || r.bytes >= reclaimBytes {
+		if seen >= r.limit || r.bytes >= r.scale*reclaimBytes || r.freed >= r.want {
 			left = keys[i:]
 			break
 		}
@@ -296,7 +271,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 		if !mostlyDeleted(&p.z, &ck, len(v), idx) {
 			flush()
 		} else {
-			r.drops = append(r.drops, append(r.mem.take(8), k...))
+			r.drop(k, v)
 			for _, i := range idx {
 				if err := p.move(ck.seq(i), ck.record(i), ck.compressed()); err != nil {
 					return nil, err
@@ -337,5 +312,6 @@ func (r *reclaimer) chunkBase(seq uint64) (uint64, error) { return seq, nil }
 func (r *reclaimer) putChunk(base, _ uint64, v []byte) error {
 	r.puts = append(r.puts, entry{base, v})
 	r.bytes += len(v)
+	r.freed -= int64(len(v))
 	return nil
 }

@@ -14,6 +14,9 @@ import (
 // where files cannot have holes.
 func (s *Store) Release(enough func() bool) error {
 	err := s.Install()
+	if w, _ := s.Waste(); err == nil && w.Unfreed > 0 {
+		err = s.Reclaim(w.Need())
+	}
 	if err == nil {
 		err = s.retireOlderMeta()
 	}
@@ -33,12 +36,17 @@ func (s *Store) Release(enough func() bool) error {
 
 // retireOlderMeta commits an empty transaction, so that both meta pages list the last one's pages as free.
 func (s *Store) retireOlderMeta() error {
+	return s.betweenCheckpoints(func() error { return s.disk.update(func(*bbolt.Tx) error { return nil }) })
+}
+
+// betweenCheckpoints calls commit, which writes a transaction that leaves the file's content as it is.
+func (s *Store) betweenCheckpoints(commit func() error) error {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
 	if err := s.writable(); err != nil {
 		return err
 	}
-	err := s.disk.update(func(*bbolt.Tx) error { return nil })
+	err := commit()
 	if err == nil {
 		err = s.writeHighWater()
 	}

@@ -22,6 +22,10 @@ func TestCrashes(t *testing.T) {
 		if n%2 == 0 {
 			o.Compress = mostly()
 		}
-		return Open(dir, o)
+		s, err := Open(dir, o)
+		if err == nil && n%5 < 2 {
+			s.disk.reserve, s.disk.maxSparse = int64(n%5)*8*pageSize, 0 // as after a large removal
+		}
+		return s, err
 	})
 }

@@ -529,6 +529,7 @@ type Maintainable interface {
 	Install() error
 	Ship(ctx context.Context, conn io.ReadWriter, settings []byte) (storage.LSN, error)
 	Waste() (msgstore.Waste, error)
+	Reclaim(free int64) error
 	Displaced(incoming, free int64) (int64, error)
 	Compact(ctx context.Context, o msgstore.CompactOptions) (msgstore.CompactReport, error)
 	Release(enough func() bool) error

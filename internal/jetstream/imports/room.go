@@ -100,7 +100,7 @@ func (ip *Importer) diskRoom(r *replica.Replica, want, part, kept int64) int64 {
 	}
 	if room < want {
 		w, _ := r.Waste() // a file that cannot be measured counts as having no free pages
-		room = max(room, 0) + max(w.Free-unsaved-unsaved/4, 0)
+		room = max(room, 0) + max(w.Free+w.Unfreed-unsaved-unsaved/4, 0)
 	}
 	return room
 }

@@ -75,6 +75,9 @@ func (f Frozen) Count() int {
 	return n
 }
 
+// Bytes returns about the size of those messages.
+func (f Frozen) Bytes() int64 { return f.s.bytes - int64(len(f.s.removed))*removedCost }
+
 // Cursor iterates over the messages that a checkpoint must add to the disk store, in sequence
 // order.
 type Cursor struct {
