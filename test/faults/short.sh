@@ -77,6 +77,10 @@ group=moves # with NATS_SERVER, that program is measured too
 rig regions 300 -cases pause -megabytes 10 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 rig regions 1500 -cases pause -megabytes 1000 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 
+group=large
+rig large 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
+rig large 1500 -cases stream -megabytes 10000 "${programs[@]}"
+
 group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
