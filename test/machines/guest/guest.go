@@ -43,6 +43,9 @@ type Config struct {
 	Dir      string // for its disks and console.log
 	MemoryMB int    // 2048 by default
 	CPUs     int    // 1 by default
+	// SlowClock makes a busy guest's clock count instructions, so that a slow host causes no timeouts in
+	// the guest. The clock falls behind the host's.
+	SlowClock bool
 }
 
 // Guest is a virtual machine. Only Run may be called concurrently.
@@ -112,14 +115,18 @@ func (g *Guest) Boot(ctx context.Context) error {
 
 // flags returns QEMU's arguments. The host's page cache outlives QEMU, so the disks need no syncs.
 func (g *Guest) flags() []string {
-	return append(strings.Fields(`-accel tcg -cpu Westmere -nodefaults -no-reboot -display none -serial stdio -device virtio-rng-pci
+	clock, args := "", kernelArgs
+	if g.cfg.SlowClock {
+		clock, args = "-icount shift=2 ", args+" highres=off" // 4 ns for each instruction, and fewer timer interrupts
+	}
+	return append(strings.Fields(clock+`-accel tcg -cpu Westmere -nodefaults -no-reboot -display none -serial stdio -device virtio-rng-pci
 		-drive file=root.img,format=raw,cache=unsafe,if=none,id=root -device nvme,drive=root,serial=root
 		-drive file=transfer.img,format=raw,readonly=on,if=virtio
 		-drive file=spare.img,format=raw,cache=unsafe,if=virtio
 		-chardev socket,id=agent,fd=3 -device virtio-serial -device virtserialport,chardev=agent,name=org.qemu.guest_agent.0
 		-nic tap,model=virtio-net-pci,script=no,downscript=no,ifname=`+tap),
 		"-m", strconv.Itoa(cmp.Or(g.cfg.MemoryMB, 2048)), "-smp", strconv.Itoa(cmp.Or(g.cfg.CPUs, 1)),
-		"-kernel", g.cfg.Image.kernel(), "-append", kernelArgs)
+		"-kernel", g.cfg.Image.kernel(), "-append", args)
 }
 
 // Run runs a script with bash -e as root, and returns all that it prints. An error includes that too.
