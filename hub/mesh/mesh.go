@@ -103,6 +103,7 @@ type Mesh struct {
 	onIdle    func()
 	services  peering.Services
 	acceptors map[string]func(from string, c net.Conn)
+	lasting   map[string]bool // the services of AcceptLasting
 	watchers  []func(p Peer, up bool)
 
 	up   atomic.Pointer[map[string]*node] // the nodes that are up, by name; the map is replaced under mu
@@ -136,7 +137,8 @@ func New(o Options) *Mesh {
 	}
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
-		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
+		lasting: map[string]bool{},
+		nodes:   map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
 		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)

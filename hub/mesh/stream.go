@@ -24,8 +24,23 @@ type ticket struct {
 // fn runs on its own goroutine and must close c.
 func (m *Mesh) Accept(service string, fn func(from string, c net.Conn)) { m.acceptors[service] = fn }
 
+// AcceptLasting is like Accept, but the service's connections stay open while the other node counts as
+// down. So they outlast a pause, and both ends must notice a dead node themselves.
+func (m *Mesh) AcceptLasting(service string, fn func(from string, c net.Conn)) {
+	m.acceptors[service], m.lasting[service] = fn, true
+}
+
+// stream turns c into a byte stream of a service. up ends when the other node goes down.
+func (m *Mesh) stream(up context.Context, c *peering.Conn, service string) net.Conn {
+	if m.lasting[service] {
+		return c.Stream(m.ctx)
+	}
+	return c.Stream(up)
+}
+
 // Dial opens a byte stream: a separate, authenticated connection to a service on a node, which may
-// be this one. ctx limits only the dialling. The connection is closed when the node goes down.
+// be this one. ctx limits only the dialling. The connection is closed when the node goes down,
+// unless this node has registered the service with AcceptLasting.
 func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error) {
 	if node == m.o.Name {
 		return m.dialSelf(service)
@@ -86,7 +101,7 @@ func (n *node) dialStream(ctx, up context.Context, service, ticket string) (net.
 	if err != nil {
 		return nil, fmt.Errorf("connect to node %q: %w", n.hello.Name, err)
 	}
-	return c.Stream(up), nil
+	return n.m.stream(up, c, service), nil
 }
 
 // dialBack dials the byte-stream connection that the other node has requested through dialService.
@@ -114,7 +129,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 	if h.Ticket == "" {
 		accept, err := n.m.acceptor(h.Service)
 		return func() {
-			if conn := c.Stream(p.ctx); n.await(p.reported) {
+			if conn := n.m.stream(p.ctx, c, h.Service); n.await(p.reported) {
 				accept(n.hello.Name, conn)
 			}
 		}, err
@@ -124,7 +139,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 		return nil, n.m.refusal(codeGone, "the request for the stream has ended")
 	}
 	return func() {
-		t, conn := v.(*ticket), c.Stream(p.ctx)
+		t, conn := v.(*ticket), n.m.stream(p.ctx, c, h.Service)
 		select {
 		case t.conn <- conn:
 		case <-t.done:
