@@ -133,7 +133,7 @@ func (r *reconciler) replaceInbound(k meta.Key, next *Inbound) {
 // Fits returns an error unless the node has room for the copy, with at least size bytes.
 func (in *Inbound) Fits(size uint64) error {
 	limit, used := in.quota.quota.Bounds(in.quota.memory)
-	switch growth := max(int64(size)-sizeOf(in.Replicated), 0); {
+	switch growth := max(int64(size)-in.Size(), 0); {
 	case limit > 0 && used+growth > limit:
 		return fmt.Errorf("%w: its streams would take %d bytes, and its %s is %d", group.ErrQuota, used+growth, in.quota.name, limit)
 	case in.quota.n.o.Engine.Full():

@@ -76,7 +76,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
 	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
-	own := sizeOf(q.machine)
+	own := q.machine.Size()
 	if err != nil { // the source's size is unknown (older versions do not report it), so assume the size of this replica
 		size = own
 	}
@@ -96,17 +96,9 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	}, nil
 }
 
-// sizeOf returns the bytes of a replica that count against its node's limit.
-func sizeOf(m *jetstream.Replicated) int64 {
-	if s := m.Stream(); s != nil {
-		return int64(s.State().Bytes)
-	}
-	return 0
-}
-
 func (n *Node) serveSize(_ context.Context, _ string, k meta.Key) (int64, error) {
 	if m := n.local.get(k).machine; m != nil {
-		return sizeOf(m), nil
+		return m.Size(), nil
 	}
 	return 0, group.ErrNotFound
 }

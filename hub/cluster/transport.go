@@ -63,7 +63,7 @@ func (t *transport) receive(h *group.Host) {
 		}
 	})
 	t.mesh.Load().OnIdle(h.Idle)
-	t.mesh.Load().Accept(snapshotService, func(from string, c net.Conn) {
+	t.mesh.Load().AcceptLasting(snapshotService, func(from string, c net.Conn) {
 		if number, ok := t.dir.routes.Load().numbers[from]; ok {
 			h.ServeSnapshot(number, c)
 		} else {

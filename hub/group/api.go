@@ -63,7 +63,8 @@ type Transport interface {
 	// Send copies a frame for the other node's [Host.Receive], or drops it. It is called with locks
 	// held, and must neither block nor call a host.
 	Send(to NodeID, lane Lane, frame []byte)
-	// Dial connects to the other node's [Host.ServeSnapshot].
+	// Dial connects to the other node's [Host.ServeSnapshot]. The connection should outlast a pause of
+	// either node, because the hosts end it themselves.
 	Dial(ctx context.Context, to NodeID) (net.Conn, error)
 }
 
@@ -75,7 +76,7 @@ const RestoredFile = "restored"
 // Options configures a host. FS, Dir and Transport are required.
 type Options struct {
 	FS        vfs.FS
-	Dir       string // the host keeps all its files in Dir/log
+	Dir       string // the host keeps its files in Dir/log and Dir/archive
 	Transport Transport
 	Log       *slog.Logger
 	// OnFail is called once, on a goroutine of its own, when a write or sync has failed.
@@ -153,8 +154,12 @@ type Status struct {
 	// does after Join. The replica votes, but serves no clients.
 	Damaged bool
 	Cause   string // why the replica is lost or damaged
-	// Fetching means that a snapshot is being requested, downloaded or installed.
+	// Fetching means that a snapshot or a backfill is being requested, downloaded or installed.
 	Fetching bool `json:",omitempty"`
+	// Copy is the progress of that transfer, once it has begun.
+	Copy Progress `json:",omitzero"`
+	// Behind is for how long CaughtUp has been false.
+	Behind time.Duration `json:",omitempty"`
 	// Changing means that the group has learners or a joint configuration, or that this leader has
 	// not yet completed [Group.SetMembers].
 	Changing bool
@@ -163,6 +168,9 @@ type Status struct {
 	Entering bool
 	Members  []Member // sorted by id; empty between Join and the first snapshot
 }
+
+// Progress counts the bytes of a transfer. Total is an estimate.
+type Progress struct{ Done, Total int64 }
 
 // Member describes a replica in a [Status]. On a follower only Replica and Voter are meaningful.
 type Member struct {
@@ -178,8 +186,9 @@ type Member struct {
 
 // Health describes the host's disk.
 type Health struct {
-	Full     bool // the log or the state machines lack disk space
-	Slow     bool // a recent sync took more than a second
-	LogBytes int64
-	Syncs    uint64
+	Full         bool // the log or the state machines lack disk space
+	Slow         bool // a recent sync took more than a second
+	LogBytes     int64
+	ArchiveBytes int64 // the entries that are kept for lagging replicas of other nodes
+	Syncs        uint64
 }

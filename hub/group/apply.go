@@ -57,9 +57,10 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 		g.damage = errJoined
 	case err != nil:
 		g.setDamage(err)
-	case applied > s.last() && s.flags&replicaRecovered != 0:
+	case applied > s.last() && s.flags&replicaRecovered != 0 && len(members(s.conf)) == 1 && !s.changesMembers(s.base.index, s.last()):
 		// After a recovery, the state machine may have applied more than what remains of its log.
-		// So let the log continue from the state machine's index.
+		// So let the log continue from the state machine's index. Once the group has other members,
+		// the cause is an interrupted transfer instead.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
 		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
@@ -160,7 +161,7 @@ func (g *Group) nextJob() func(*Group) {
 // follower serves no reads, so it need not wake a worker for each small entry.
 func (g *Group) defersApply() bool {
 	follows := g.role == raft.StateFollower && g.lead != 0 && g.leading == 0 && len(g.submitted) == 0
-	return follows && !g.id.IsMeta() && g.applied >= g.released &&
+	return follows && !g.id.IsMeta() && len(g.missed.slots) == 0 && g.applied >= g.released &&
 		g.store.weight(g.applied, g.appliable) < min(applyThreshold, g.h.o.Budget/16)
 }
 
@@ -189,6 +190,9 @@ func (g *Group) takeJob() func(*Group) {
 // be passed to the state machine now.
 func (g *Group) due() []slot {
 	span := g.store.span(g.applied, g.appliable)
+	if len(span) == 0 {
+		span = g.missed.span(g.applied, g.missed.last())
+	}
 	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.fromLaterLeader(span[0].entry) {
 		return nil
 	}
@@ -245,7 +249,7 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 		if s.sum-span[0].sum > limit || g.fromLaterLeader(s.entry) {
 			break
 		}
-		e := replication.Entry{Index: s.entry.GetIndex()}
+		e := replication.Entry{Index: s.entry.GetIndex(), Backlog: len(g.missed.slots) > 0}
 		if e.Commands, err = commands(s.entry); err != nil {
 			return entries, count, size, fmt.Errorf("entry %d: %w", e.Index, err)
 		}

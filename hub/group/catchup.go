@@ -20,6 +20,7 @@ type catchUp struct {
 	newest  uint64 // the highest commit index that a leader has sent
 	goal    uint64 // the commit index that the replica is trying to reach: an earlier value of newest, or 0
 	beats   int
+	behind  int64 // the ticks since reached was last true
 	// goalSet is the tick at which goal was set. heard is the tick of the last message from a
 	// leader.
 	goalSet, heard int64
@@ -53,5 +54,7 @@ func (g *Group) tickCatchUp(now int64) {
 	case now-c.goalSet > lagTicks:
 		c.reached = false
 	}
-	g.catchUp.ever = g.catchUp.ever || g.catchUp.reached
+	if g.catchUp.behind++; g.catchUp.reached {
+		g.catchUp.ever, g.catchUp.behind = true, 0
+	}
 }

@@ -20,6 +20,7 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 			return context.Cause(ctx)
 		}
 	}
+	g.drive(func() { g.retention.dropped = max(g.retention.dropped, index) })
 	return g.h.Erase(ctx)
 }
 
@@ -66,7 +67,11 @@ func (h *Host) erase(ctx context.Context, upTo storage.LSN) (done bool, err erro
 		return false, err
 	}
 	cut := h.wal.Newest()
-	if err := h.trim(round{cut: cut, force: cut}); err != nil {
+	r := round{cut: cut, force: cut}
+	if more, err := h.retain(r); more || err != nil {
+		return false, err
+	}
+	if err := h.trim(r); err != nil {
 		return false, err
 	}
 	err = h.wal.ClearSpares(pace)

@@ -10,14 +10,18 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"petiole/internal/varint"
 	"petiole/storage/replication"
 	"petiole/storage/vfs"
 )
 
-// sourceTicks is how many ticks the sender of a snapshot may be silent before the receiver gives
-// up.
-const sourceTicks = 30
+// A transfer ends when the other node has been silent for too many ticks. The receiver turns to another
+// source after sourceTicks, if that loses little work. In other cases both ends wait for transferTicks.
+const (
+	sourceTicks   = 30
+	transferTicks = 300
+)
+
+var errRefused = errors.New("the node refuses")
 
 // roomTicks is the longest delay before a snapshot that failed for lack of space is fetched again.
 // It is also the least time between two warnings about that.
@@ -35,6 +39,9 @@ type snapshots struct {
 	received                          *receivedSnapshot // a downloaded snapshot that waits to be installed or is being installed, or nil
 	installed                         uint64            // the state machine's applied index in the last installed snapshot
 	generation                        uint64            // a counter that changes whenever the state machine's state is damaged or replaced
+	missed                            store             // the entries of a backfill that the state machine gets next; they are not in the log
+	backfilled                        Progress
+	retention                         retention
 	hold                              hold
 	tails                             []*Tail
 }
@@ -42,13 +49,15 @@ type snapshots struct {
 // receivedSnapshot is a downloaded snapshot with its Raft metadata.
 type receivedSnapshot struct {
 	replication.Snapshot
-	id   entryID
-	term uint64 // the current term of the replica that sent the snapshot
-	conf *pb.ConfState
+	trailer
 }
 
 func (g *Group) tickSnapshots() {
-	if g.fetching && g.source.silence.Load() > sourceTicks {
+	patience := int64(sourceTicks)
+	if g.snapshotProgress().Total >= g.h.smallState() {
+		patience = transferTicks
+	}
+	if g.fetching && g.source.silence.Load() > patience {
 		g.cancelFetch()
 	}
 	if g.damage == nil && g.detached() {
@@ -64,12 +73,19 @@ func (g *Group) tickSnapshots() {
 	}
 }
 
+func (g *Group) snapshotProgress() (p Progress) {
+	if m, ok := g.machine.(replication.Sizer); ok && g.fetching {
+		p.Done, p.Total = m.Received()
+	}
+	return p
+}
+
 // outOfRoom reports whether the replica has no space for its next entry. Either it has reached its
 // quota, or the log is full and cannot be trimmed because the state machine cannot save.
 func (g *Group) outOfRoom() bool { return g.blocked || len(g.unwritten) > 0 && g.saveAfter != 0 }
 
-// fetch starts to download a snapshot in the background. The snapshot's index must be at least the
-// argument need. Any member can supply it, because a state machine holds only committed entries.
+// fetch starts a backfill or the download of a snapshot, in the background. Either must reach the
+// index need. Any member can supply it, because a state machine holds only committed entries.
 // Each member is tried twice, the leader first.
 func (g *Group) fetch(need uint64) {
 	if g.fetching || g.h.now.Load() < g.fetchAfter {
@@ -87,16 +103,17 @@ func (g *Group) fetch(need uint64) {
 	if len(sources) == 0 {
 		return
 	}
-	source, need := sources[g.failures/2%len(sources)], max(need, g.store.base.index)
+	first := g.failures / 2 % len(sources)
+	sources, need = slices.Concat(sources[first:], sources[:first]), max(need, g.store.base.index)
 	ctx, cancel := context.WithCancel(g.ctx)
-	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(source.Node()), cancel
+	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(sources[0].Node()), cancel
 	g.fetchBegan = g.h.now.Load()
 	g.tasks++
 	go func() {
 		defer cancel()
-		a, err := g.download(ctx, source, need)
+		a, err := g.download(ctx, sources, need)
 		g.endTask(func() {
-			if g.received = a; err != nil {
+			if g.received = a; a == nil {
 				g.endFetch(err)
 			}
 		})
@@ -107,7 +124,7 @@ func (g *Group) endFetch(err error) {
 	if g.unreserve != nil {
 		g.unreserve()
 	}
-	g.fetching, g.received, g.unreserve = false, nil, nil
+	g.fetching, g.received, g.unreserve, g.backfilled = false, nil, nil, Progress{}
 	if err == nil {
 		g.failures, g.warnAfter, g.refusedUntil, g.fetchError = 0, 0, 0, ""
 		return
@@ -140,6 +157,8 @@ func (g *Group) awaitRoom(err error) {
 		if !g.blocked {                            // make sure that the replica counts as full until after the next attempt to download a snapshot
 			g.refusedUntil = g.fetchAfter + 2*electionTicks
 		}
+	} else {
+		g.h.starved.Store(true)
 	}
 	if g.failures++; now >= g.warnAfter {
 		g.warnAfter = now + roomTicks
@@ -147,15 +166,19 @@ func (g *Group) awaitRoom(err error) {
 	}
 }
 
-// download fetches a snapshot from the replica that source names. The snapshot's index must be at
-// least the argument need. download runs without the group's mutex.
-func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*receivedSnapshot, error) {
+// download fetches a snapshot from the first source, or returns none after a backfill. It runs without
+// the mutex.
+func (g *Group) download(ctx context.Context, sources []ReplicaID, need uint64) (*receivedSnapshot, error) {
 	if !g.id.IsMeta() {
 		if !g.h.fetches.acquire(ctx) {
 			return nil, ctx.Err()
 		}
 		defer g.h.fetches.release()
 	}
+	if err := g.backfill(ctx, sources, need); !errors.Is(err, errNoBackfill) {
+		return nil, err
+	}
+	source := sources[0]
 	if g.quota != nil { // quota is set before Start, so it needs no lock
 		release, err := g.quota.Reserve(ctx, source.Node())
 		if err != nil {
@@ -163,45 +186,58 @@ func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*r
 		}
 		g.drive(func() { g.unreserve = release })
 	}
-	conn, err := g.h.o.Transport.Dial(ctx, source.Node())
+	c, hangUp, err := g.request(ctx, source, wireVersion, need)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	c := &chunks{conn: conn}
-	if err := c.send(appendUints(nil, wireVersion, uint64(g.id), uint64(source), uint64(g.self), need)); err != nil {
-		return nil, err
-	}
-	if refusal, err := c.next(); err != nil {
-		return nil, err
-	} else if len(refusal) > 0 {
-		return nil, fmt.Errorf("the node refuses: %s", refusal)
-	}
+	defer hangUp()
 	a := &receivedSnapshot{}
-	if a.Snapshot, err = g.machine.Receive(ctx, c); err != nil {
+	if a.Snapshot, err = g.machine.Receive(ctx, &c.c); err != nil {
 		return nil, err
 	}
-	if err := a.readTrailer(c, g.self); err != nil {
+	if err := a.readTrailer(&c.c, g.self); err != nil {
 		return nil, errors.Join(err, a.Discard())
 	}
 	return a, nil
+}
+
+// request takes the mutex, connects to a source, and waits until that accepts a transfer. The
+// connection ends with ctx, or with hangUp.
+func (g *Group) request(ctx context.Context, source ReplicaID, version uint64, indexes ...uint64) (_ *CopyConn, hangUp func(), _ error) {
+	g.drive(func() { g.source, g.backfilled = g.h.peers.get(source.Node()), Progress{} })
+	conn, err := g.h.o.Transport.Dial(ctx, source.Node())
+	if err != nil {
+		return nil, nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	hangUp = func() {
+		stop()
+		conn.Close()
+	}
+	var refusal []byte
+	c, head := NewCopyConn(conn), appendUints(nil, version, uint64(g.id), uint64(source), uint64(g.self))
+	if err = c.c.send(appendUints(head, indexes...)); err == nil {
+		refusal, err = c.c.next()
+	}
+	if len(refusal) > 0 {
+		err = fmt.Errorf("%w: %s", errRefused, refusal)
+	}
+	if err != nil {
+		hangUp()
+		return nil, nil, err
+	}
+	return c, hangUp, nil
 }
 
 func (a *receivedSnapshot) readTrailer(c *chunks, self ReplicaID) error {
 	if _, err := io.Copy(io.Discard, c); err != nil {
 		return err
 	}
-	trailer, err := c.next()
-	if err != nil {
-		return err
+	b, err := c.next()
+	if err == nil {
+		a.trailer, err = decodeTrailer(b, self)
 	}
-	d := varint.NewReader(trailer)
-	a.id, a.term, a.conf = entryID{d.Uint(), d.Uint()}, d.Uint(), readConf(&d)
-	if !d.Failed() && !slices.Contains(members(a.conf), uint64(self)) {
-		return errors.New("this replica is no longer a member")
-	}
-	return readErr(&d)
+	return err
 }
 
 // install installs a received snapshot. It runs on a worker. The state machine installs the
@@ -247,23 +283,28 @@ func (g *Group) install() {
 // restore makes the log continue after an installed snapshot.
 func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
-	g.damage, g.blocked, g.applied, g.installed = nil, false, a.id.index, index
-	g.saveAfter = 0
+	g.damage, g.blocked, g.applied = nil, false, a.id.index
 	if index < g.store.floor {
 		g.store.floor = index
 		g.saveRestartPoint()
 	}
-	if a.id.index <= g.commit {
+	g.continueAfter(a.trailer, index)
+}
+
+// continueAfter tells raft that the state machine has durably reached the entry that t names. saved is
+// the machine's own index.
+func (g *Group) continueAfter(t trailer, saved uint64) {
+	if g.installed, g.saveAfter = saved, 0; t.id.index <= g.commit {
 		return
 	}
 	// Raft acknowledges the snapshot to the sender named in the message. Name the leader as sender
 	// only if its term is not older than that of the snapshot's source. Otherwise the leader's log
 	// may lack the snapshot's index.
 	var sender uint64
-	if g.term >= a.term {
+	if g.term >= t.term {
 		sender = uint64(g.lead)
 	}
 	_ = g.raft.Step(&pb.Message{ // never fails
-		Type: pb.MsgSnap.Enum(), From: &sender, Term: new(max(g.term, a.term)), Snapshot: raftSnapshot(a.id, a.conf),
+		Type: pb.MsgSnap.Enum(), From: &sender, Term: new(max(g.term, t.term)), Snapshot: raftSnapshot(t.id, t.conf),
 	})
 }

@@ -46,6 +46,7 @@ type Host struct {
 	ended   map[storage.GroupID]storage.LSN // the LSN of the last record of each removed or replaced replica, until the log is trimmed past it
 	closing bool
 
+	archive  archive
 	checksum replicaChecksum
 	peers    peers
 	workers  workers
@@ -63,6 +64,7 @@ type Host struct {
 	unsynced atomic.Int64 // bytes that were appended to the log and are not synced yet
 	appended atomic.Bool  // records have been appended since the log was last asked to sync
 	logFull  atomic.Bool
+	starved  atomic.Bool // a snapshot has found no space, so the archive must give up its own
 }
 
 // Open recovers the replicas in o.Dir. Each one is inactive until [Group.Start].
@@ -81,7 +83,12 @@ func Open(o Options) (*Host, error) {
 	h.workers.wake.L = &h.workers.mu
 	h.stalled.added, h.changes.added = make(chan struct{}, 1), make(chan struct{}, 1)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	var err error
+	h.archive.fs, h.archive.dir = o.FS, filepath.Join(o.Dir, "archive")
+	err := h.archive.load()
+	if err != nil {
+		h.cancel()
+		return nil, fmt.Errorf("%w; it is safe to delete %s", err, h.archive.dir)
+	}
 	h.wal, err = wal.Open(wal.Options{
 		FS: o.FS, Dir: filepath.Join(o.Dir, "log"), SegmentSize: o.SegmentSize, KeepFree: o.KeepFree, Log: o.Log,
 		Messages: func([]byte) int { return 1 }, OnCommit: h.onSync, OnSpace: h.logFull.Store, OnFail: h.onFail,
@@ -235,7 +242,7 @@ func (h *Host) Replicas() []Known {
 // Health describes the host's disk.
 func (h *Host) Health() Health {
 	c := h.peers.own.Load()
-	return Health{Full: c&nodeFull != 0, Slow: c&nodeSlow != 0, LogBytes: h.wal.Size(), Syncs: h.wal.Stats().Syncs}
+	return Health{Full: c&nodeFull != 0, Slow: c&nodeSlow != 0, LogBytes: h.wal.Size(), ArchiveBytes: h.archive.size.Load(), Syncs: h.wal.Stats().Syncs}
 }
 
 // flush sends the Raft messages that the groups have queued, and starts a sync of the records that

@@ -151,6 +151,10 @@ func (r *register) Save() (err error) {
 	return err
 }
 
+func (r *register) Size() int64 { return r.c.stateSize.Load() }
+
+func (*register) Received() (done, total int64) { return 0, 0 }
+
 func (r *register) Ship(_ context.Context, w io.ReadWriter) (uint64, error) {
 	s := r.state()
 	r.event("ship")

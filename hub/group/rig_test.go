@@ -42,6 +42,8 @@ type cluster struct {
 	value  atomic.Uint64
 	forked atomic.Bool // a disk was rolled back, so replicas may differ
 
+	stateSize atomic.Int64 // the size that the machines report; entries are archived only for large states
+
 	mu      sync.Mutex
 	states  map[[2]uint64]state  // the state that the replicas had, by group and log index
 	votes   map[[2]uint64]uint64 // the candidate that each replica has voted for, by voter and term

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/internal/retry"
 	"petiole/internal/varint"
 )
 
@@ -21,10 +23,40 @@ import (
 //	state     the machines' bytes in both directions, then an empty chunk from the source
 //	trailer   index, its term, the source's term, members
 
+// trailer is the Raft metadata at the end of a transfer.
+type trailer struct {
+	id   entryID
+	term uint64 // the source's current term
+	conf *pb.ConfState
+}
+
+func encodeTrailer(id entryID, term uint64, conf *pb.ConfState) []byte {
+	return appendConf(appendUints(nil, id.index, id.term, term), conf)
+}
+
+func decodeTrailer(b []byte, self ReplicaID) (trailer, error) {
+	d := varint.NewReader(b)
+	t := trailer{entryID{d.Uint(), d.Uint()}, d.Uint(), readConf(&d)}
+	if !d.Failed() && !slices.Contains(members(t.conf), uint64(self)) {
+		return t, errors.New("this replica is no longer a member")
+	}
+	return t, readErr(&d)
+}
+
 // ServeSnapshot serves a connection from another host's [Transport.Dial], and closes it.
 func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
-	defer conn.Close()
-	defer context.AfterFunc(h.ctx, func() { conn.Close() })()
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	ctx, cancel := context.WithCancel(h.ctx)
+	defer cancel()
+	watch.Go(func() {
+		defer conn.Close()
+		for retry.Sleep(ctx, sourceTicks*tickInterval) {
+			if h.peers.get(from).silence.Load() > transferTicks {
+				return
+			}
+		}
+	})
 	if err := h.serveSnapshot(from, &chunks{conn: conn, began: time.Now()}); err != nil && h.ctx.Err() == nil {
 		h.o.Log.Info("a snapshot was not sent; the other node asks again", "node", from, "err", err)
 	}
@@ -39,10 +71,12 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	version, id, source, to, need := d.Uint(), ID(d.Uint()), ReplicaID(d.Uint()), ReplicaID(d.Uint()), d.Uint()
 	g := h.Group(id)
 	switch {
-	case d.Failed() || version != wireVersion || to.Node() != from:
+	case d.Failed() || version != wireVersion && version != backfillVersion || to.Node() != from:
 		return c.send([]byte("the request cannot be read"))
 	case g == nil || g.self != source:
 		return c.send([]byte("it has no such replica"))
+	case version == backfillVersion:
+		return g.serveBackfill(NewCopyConn(c.conn), need, d.Uint())
 	}
 	applied, generation, ok := g.beginShip(to, need)
 	if !ok {
@@ -84,9 +118,8 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 // then have another one there. A leader's log has every committed entry. A leader must not wait for the
 // commit either, because that may need the receiver of its snapshot.
 func (g *Group) describes(index uint64) bool {
-	changesMembers := func(s slot) bool { return s.entry.GetType() != pb.EntryNormal }
 	return index <= g.appliable ||
-		g.role == raft.StateLeader && index <= g.store.last() && !slices.ContainsFunc(g.store.span(g.appliable, index), changesMembers)
+		g.role == raft.StateLeader && index <= g.store.last() && !g.store.changesMembers(g.appliable, index)
 }
 
 // ship sends a snapshot, and reports whether the state machine has sent all its state. It runs
@@ -122,5 +155,5 @@ func (g *Group) trailer(index, generation uint64) ([]byte, error) {
 		return nil, errors.New("the group has moved on too far meanwhile")
 	}
 	g.hold.shipped = index
-	return appendConf(appendUints(nil, id.index, id.term, g.term), conf.conf), nil
+	return encodeTrailer(id, g.term, conf.conf), nil
 }

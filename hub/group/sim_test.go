@@ -78,6 +78,7 @@ func (s *simulation) run(c *cluster) {
 		})
 	}
 	for range 3 {
+		s.stateSize.Store([]int64{0, 64 << 10, 1 << 30, 1 << 30}[s.rand.IntN(4)])
 		for range 8 {
 			for _, id := range simGroups {
 				s.settled(id) // the result is ignored; the call also tells a new leader which members the group should have
@@ -167,7 +168,7 @@ func (s *simulation) pick() (ID, *node) {
 // fault injects a fault that loses no durable data. Any number of them may overlap.
 func (s *simulation) fault() {
 	id, n := s.pick()
-	r, kind := n.machine(id), s.rand.IntN(14)
+	r, kind := n.machine(id), s.rand.IntN(15)
 	if *verbose {
 		s.t.Logf("%v: fault %d, node %d, group %d", time.Now(), kind, n.id, id)
 	}
@@ -207,6 +208,12 @@ func (s *simulation) fault() {
 		if r != nil {
 			r.Save()
 		}
+	case 11: // an absence that outlasts the log; the next fault may strike the catch-up
+		s.heal()
+		s.bootAll()
+		crash(n)
+		time.Sleep(6 * time.Second)
+		n.boot()
 	default:
 		s.heal()
 		s.bootAll()

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -56,7 +57,10 @@ func (g *Group) Status() Status {
 		Restored: g.store.flags&replicaRestored != 0, Diverged: g.diverged(), EverCaughtUp: g.catchUp.ever,
 	}
 	if !s.CaughtUp {
-		s.SnapshotError = g.fetchError
+		s.SnapshotError, s.Behind = g.fetchError, time.Duration(g.catchUp.behind)*tickInterval
+	}
+	if s.Copy = cmp.Or(g.snapshotProgress(), g.backfilled); s.Copy.Done > 0 {
+		s.SnapshotError = "" // an earlier attempt's
 	}
 	if former := g.conf().VotersOutgoing; len(former) > 0 {
 		s.Entering = !slices.Contains(former, uint64(g.self))

@@ -54,6 +54,23 @@ func (s *store) weight(from, to uint64) int64 {
 	return span[len(span)-1].sum - span[0].sum + weight(span[0].entry)
 }
 
+// run copies the first entries with from < index <= to. It takes one, and more up to the size limit.
+func (s *store) run(from, to uint64, limit int64) store {
+	run := store{before: s.id(max(from, s.before.index))}
+	for _, e := range s.span(from, to) {
+		if limit -= weight(e.entry); limit < 0 && len(run.slots) > 0 {
+			break
+		}
+		run.put(e)
+	}
+	return run
+}
+
+// changesMembers reports whether an entry with from < index <= to changes the members.
+func (s *store) changesMembers(from, to uint64) bool {
+	return slices.ContainsFunc(s.span(from, to), func(e slot) bool { return e.entry.GetType() != pb.EntryNormal })
+}
+
 // id returns the index and term of the entry at an index. The term is 0 if the store does not know
 // the entry.
 func (s *store) id(index uint64) entryID {

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"errors"
 	"math"
 
 	"petiole/internal/retry"
@@ -20,22 +21,27 @@ const (
 type round struct {
 	cut     storage.LSN // state machines are asked to save their state if they still depend on entries below this LSN
 	force   storage.LSN // entries below this LSN that are still needed are copied to the log's end, without waiting for their state machine to save
+	stamp   int64       // saved entries whose slot.stamp is below this leave the memory
 	pin     storage.LSN // the oldest record that is still needed
 	carried int64       // the total size of the still needed entries that were copied to the log's end
 	refused int         // the size of the largest entry that could not be copied to the log's end for lack of space
 }
 
 func (h *Host) trimLoop() {
+	var removing bool // the archive has more obsolete files
 	for n := 1; retry.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
 		// The log may exceed Options.Budget by twice the size of the entries that earlier passes
 		// have copied to its end because they are still needed. Otherwise each pass would copy
 		// those entries again.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
+		r.stamp = h.stamp.Load() - h.o.Budget/2
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)
 		}
-		if r.cut > h.wal.Oldest() || n%trimTicks == 0 {
-			if err := h.trim(r); err != nil && n%(30*trimTicks) == 0 {
+		if r.cut > h.wal.Oldest() || n%trimTicks == 0 || removing {
+			var err error
+			removing, err = h.retain(r)
+			if err = errors.Join(err, h.trim(r)); err != nil && n%(30*trimTicks) == 0 {
 				h.o.Log.Warn("cannot trim the cluster's log; check the file system", "err", err)
 			}
 		}
@@ -127,7 +133,7 @@ func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.re
 // freed.
 func (g *Group) release(r *round) {
 	s := &g.store
-	g.forget()
+	g.forget(r.stamp)
 	if g.restartLSN < r.cut {
 		g.saveRestartPoint()
 	}
@@ -158,13 +164,16 @@ func (g *Group) oldest() storage.LSN {
 }
 
 // forget frees the memory of entries that the state machine has saved, if all members have them or
-// if half of Options.Budget has been written since.
-func (g *Group) forget() {
-	index, now := g.untailed(g.unheld(g.store.base.index)), g.h.stamp.Load()
+// if they are older than stamp.
+func (g *Group) forget(stamp int64) {
+	if g.machine == nil && g.lost == "" { // the replica may have to archive them when it starts
+		return
+	}
+	index := g.untailed(g.unheld(g.store.base.index))
 	if g.raft != nil {
 		index = min(index, g.applied)
 	}
-	g.store.compact(index, now-g.h.o.Budget/2)
+	g.store.compact(index, stamp)
 	g.store.compact(min(index, g.everywhere), math.MaxInt64)
 }
 

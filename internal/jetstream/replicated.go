@@ -37,6 +37,7 @@ type Replicated struct {
 	erasing  atomic.Bool // set if the replica's Raft log, which is being removed, has an unapplied command to erase a message
 
 	salvageLoss atomic.Uint64
+	receiving   atomic.Pointer[receiveProgress] // nil unless Receive runs
 
 	lead   atomic.Uint64  // the term between Lead and Follow, or 0; a halted stream has a leader, but no service
 	moving lifecycle.Lock // held during CommitMove
@@ -47,6 +48,7 @@ type Replicated struct {
 
 var (
 	_ replication.Machine = (*Replicated)(nil)
+	_ replication.Sizer   = (*Replicated)(nil)
 	_ replication.Pauser  = (*Replicated)(nil)
 )
 

@@ -79,6 +79,7 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 	for _, cmd := range e.Commands {
 		bytes, largest = bytes+len(cmd), max(largest, len(cmd))
 	}
+	s.replica.Table().SetBulk(e.Backlog)
 	r.env.checkpointer.Applied(int64(bytes), largest)
 	return len(e.Commands), nil
 }

@@ -73,7 +73,11 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 	rec.Group, rec.Replicated = uint64(group), true
 	snap := &snapshot{r: r, g: &generation{record: rec}}
 	o := msgstore.ReceiveOptions{Responses: conn, Base: base}
-	o.Room = func(written, more int64) error { return r.env.reserve(claim, base.g, written, more) }
+	defer r.receiving.Store(nil)
+	o.Room = func(written, more int64) error {
+		r.receiving.Store(&receiveProgress{written, written + more})
+		return r.env.reserve(claim, base.g, written, more)
+	}
 	current := *rec // this replica may have missed updates, so the sender's configuration decides on compression
 	o.Settings = func(config []byte) {
 		var cfg api.StreamConfig
@@ -94,6 +98,25 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 	}
 	rec.Config = snap.g.stream.Config()
 	return snap, nil
+}
+
+// receiveProgress counts the bytes of a snapshot's file.
+type receiveProgress struct{ done, total int64 }
+
+// Received implements [replication.Sizer].
+func (r *Replicated) Received() (done, total int64) {
+	if p := r.receiving.Load(); p != nil {
+		return p.done, p.total
+	}
+	return 0, 0
+}
+
+// Size implements [replication.Sizer]. It returns the bytes that count against the node's limit.
+func (r *Replicated) Size() int64 {
+	if s := r.Stream(); s != nil {
+		return int64(s.State().Bytes)
+	}
+	return 0
 }
 
 // reserve renews a snapshot's reservation. If the disk is full, a small snapshot gets the space of the

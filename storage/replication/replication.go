@@ -32,6 +32,9 @@ type Entry struct {
 	Commands [][]byte
 	// Tags holds each command's tag on the replica that proposed it, and is nil elsewhere.
 	Tags []any
+	// Backlog means that the replica is catching up after a long absence. The machine may then save less
+	// often. It must not affect the state.
+	Backlog bool
 }
 
 // Class selects what happens to a proposal when many entries are uncommitted or disks are full.
@@ -134,6 +137,17 @@ type Pauser interface {
 	Pause()
 	// Resume ends the pause after a failed transfer. Follow ends it too.
 	Resume()
+}
+
+// Sizer is a [Machine] whose state may be large. The log keeps old entries for a lagging replica of such
+// a machine, while they are cheaper than a snapshot. These methods may be called at any time, even after
+// the log has closed.
+type Sizer interface {
+	// Size returns the approximate size of the state in bytes.
+	Size() int64
+	// Received returns the bytes that a running Receive has stored, and an estimate of all. Both are 0
+	// if none runs. It is called with locks held, and must not block.
+	Received() (done, total int64)
 }
 
 // Snapshot is a received state that is not in use yet.

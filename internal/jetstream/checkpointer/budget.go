@@ -25,6 +25,10 @@ type Budget struct {
 // returned to the system. Burst gives headroom for the times when checkpoints fall behind.
 const Burst = 6
 
+// bulkFactor is the factor by which the memtables must exceed Budget.Tables before a stream with
+// [Table.SetBulk] is checkpointed.
+const bulkFactor = 4
+
 // On a nearly full disk, checkpoints start when the memtables take 1/tablePart of the free space,
 // but not below 1 MiB. Publishers wait when the memtables take 1/burstPart of it, but not below 2
 // MiB.

@@ -224,8 +224,9 @@ func (c *Checkpointer) largest() []load {
 		return nil
 	}
 	var all []load
+	urgent := c.tables.Load() > bulkFactor*limit || c.tableGate.shut.Load()
 	for s := range c.o.Streams {
-		if n := s.Table().Bytes(); n > 0 && !s.Busy() {
+		if n := s.Table().Bytes(); n > 0 && !s.Busy() && (urgent || !s.Table().bulk.Load()) {
 			all = append(all, load{stream: s, table: n})
 		}
 	}

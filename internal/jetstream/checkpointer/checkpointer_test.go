@@ -117,6 +117,18 @@ func newRig(t *testing.T, newest storage.LSN) *rig {
 	return r
 }
 
+func TestBulkTableGrowsLarger(t *testing.T) {
+	for size, want := range map[int64][]string{25: {"other"}, 35: {"bulk", "other"}} {
+		r := newRig(t, 1)
+		r.add("bulk", size, 0).table.SetBulk(true)
+		r.add("other", 11, 0)
+		err := r.keepBudget()
+		if slices.Sort(r.order); err != nil || !slices.Equal(r.order, want) {
+			t.Errorf("at %d bytes: checkpoints of %v, want %v; %v", size, r.order, want, err)
+		}
+	}
+}
+
 func TestKeepBudget(t *testing.T) {
 	for name, test := range map[string]struct {
 		newest storage.LSN

@@ -12,6 +12,7 @@ type Table struct {
 	// memtables together were over their limit. shutting is the value of gate.shuttings at that
 	// moment, and shows whether base belongs to the current overload or an earlier one.
 	base, shutting atomic.Int64
+	bulk           atomic.Bool
 }
 
 // Count includes a stream's memtable in the total from now on.
@@ -36,6 +37,10 @@ func (t *Table) Set(bytes int64) {
 		t.total.Add(bytes - t.bytes.Swap(bytes))
 	}
 }
+
+// SetBulk says whether the stream takes a backlog for which no client waits. It then gets fewer and larger
+// checkpoints, because each one rewrites a page for every active subject. SetBulk needs no lock.
+func (t *Table) SetBulk(on bool) { t.bulk.Store(on) }
 
 // Drop permanently removes the memtable of a closed stream from the total.
 func (t *Table) Drop() {

@@ -34,9 +34,10 @@ func (s *Store) backupFiles() (files []string, size int64, err error) {
 }
 
 // dirLeftOut reports whether the store's directory of that name is left out of backups: it holds
-// quarantined files, programs, or warnings. Those keep changing, which would fail the image of a running store.
+// quarantined files, programs, warnings, or entries for other nodes. Those keep changing, which
+// would fail the image of a running store.
 func dirLeftOut(name string) bool {
-	return name == "parked" || name == "streams/parked" || name == launcher.Dir || name == "log-outbox" || name == "edge-logs"
+	return name == "parked" || name == "streams/parked" || name == launcher.Dir || name == "log-outbox" || name == "edge-logs" || name == archiveDir
 }
 
 // leftOut reports whether the store's file of that name is left out of backups.

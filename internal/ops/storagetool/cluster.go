@@ -12,6 +12,8 @@ import (
 // Names of files in the store of a cluster node. The hub's replication code defines their contents.
 const (
 	clusterDir = "cluster"
+	// archiveDir has log entries for other nodes. A restored node has no use for them.
+	archiveDir = clusterDir + "/archive"
 	// stateFile appears once the node has founded or joined a cluster.
 	stateFile = "state"
 	// restoredMark is an empty file that Restore creates. It makes the next start treat all of the
