@@ -229,13 +229,15 @@ func TestRollbackEvidence(t *testing.T) {
 // must blame the disk only if the follower really is damaged.
 func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	s := &meta.Stream{Group: 1, Replicas: []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 2}}}
-	s.Config.Name = "S"
+	s.Config.Name, s.Config.Replicas = "S", 2
 	lead := group.Status{Serving: true, Members: []group.Member{{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true, Damaged: true}}}
 	for _, c := range []struct {
 		own  group.Status
 		want string
 	}{
 		{group.Status{}, "behind []"},
+		{group.Status{Behind: lagPatience}, "on node b stays behind"},
+		{group.Status{Behind: lagPatience, Copy: group.Progress{Done: 1, Total: 4}}, "has copied 25%"},
 		{group.Status{SnapshotError: "no space"}, "on node b cannot be copied: no space"},
 		{group.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
 		{group.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored replica_missing}"},

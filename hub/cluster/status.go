@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
@@ -11,6 +12,9 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
+
+// lagPatience is how long a replica may be behind before that is a problem.
+const lagPatience = 30 * time.Second
 
 // survey holds all inputs of the cluster status.
 type survey struct {
@@ -44,7 +48,7 @@ func (v *survey) status() admin.Replication {
 	disk := v.reports[v.self].Disk
 	out := admin.Replication{
 		Protocol: v.state.Version, Members: []admin.Member{}, Streams: []admin.Group{},
-		Log: admin.ReplicaLog{Bytes: disk.LogBytes, Syncs: disk.Syncs},
+		Log: admin.ReplicaLog{Bytes: disk.LogBytes, ArchiveBytes: disk.ArchiveBytes, Syncs: disk.Syncs},
 	}
 	for _, c := range v.contacts {
 		out.Founded = out.Founded || c.name == v.self && c.Cluster != ""
@@ -54,7 +58,7 @@ func (v *survey) status() admin.Replication {
 	if out.Founded && out.Meta.Leader == "" {
 		v.trouble(health.NoLeader, "the cluster has no meta leader, so streams cannot be created or changed; %s", v.remedy(meta.Key{}, &out.Meta))
 	}
-	v.checkSnapshots("the metadata", group.Meta, &out.Meta)
+	v.checkLag("the metadata", group.Meta, &out.Meta)
 	v.checkDivergence("the metadata", &out.Meta)
 	replicas, leads := map[string]int{}, map[string]int{}
 	for s := range v.state.All() {
@@ -152,7 +156,7 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 			v.trouble(health.ReplicaMissing, "the replica of stream %s on %s is %s, and is copied again%s", k, r.Node, r.State, causeOf(v.reports[r.Node].Groups[family]))
 		}
 	}
-	v.checkSnapshots("stream "+k.String(), family, &g)
+	v.checkLag("stream "+k.String(), family, &g)
 	v.checkDivergence("stream "+k.String(), &g)
 	return g
 }
@@ -169,11 +173,25 @@ func causeOf(st group.Status) string {
 	return ": " + st.Cause + "; check that disk if this recurs"
 }
 
-// checkSnapshots reports the replicas that stay behind because their snapshots fail.
-func (v *survey) checkSnapshots(label string, family group.ID, g *admin.Group) {
+// checkLag reports the replicas that stay behind. An additional replica, as in a move, may take its time.
+func (v *survey) checkLag(label string, family group.ID, g *admin.Group) {
+	current := 0
 	for _, r := range g.Replicas {
-		if why := v.reports[r.Node].Groups[family].SnapshotError; why != "" {
-			v.trouble(health.ReplicaMissing, "the replica of %s on node %s cannot be copied: %s", label, r.Node, why)
+		if r.State == admin.ReplicaCurrent {
+			current++
+		}
+	}
+	for _, r := range g.Replicas {
+		switch own := v.reports[r.Node].Groups[family]; {
+		case own.SnapshotError != "":
+			v.trouble(health.ReplicaMissing, "the replica of %s on node %s cannot be copied: %s", label, r.Node, own.SnapshotError)
+		case own.Full || g.Leader == "": // these have conditions of their own
+		case r.State != admin.ReplicaBehind || own.Behind < lagPatience || current >= g.Wanted:
+		case r.CopyBytes > 0:
+			v.trouble(health.ReplicaBehind, "the replica of %s on node %s is behind, and has copied %d%%; stop no other node until it is current",
+				label, r.Node, 100*r.Copied/r.CopyBytes)
+		default:
+			v.trouble(health.ReplicaBehind, "the replica of %s on node %s stays behind; check that node's disk, load and network, and stop no other node", label, r.Node)
 		}
 	}
 }
@@ -204,6 +222,7 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 		resp, answered := v.reports[r.Node]
 		own, m := resp.Groups[family], memberOf(lead, r.ID)
 		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied), Silent: v.silent(r.Node)}
+		out.Copied, out.CopyBytes = uint64(own.Copy.Done), uint64(own.Copy.Total)
 		out.Learner = len(voting) > 0 && !slices.Contains(voting, r.ID)
 		if lead.Serving {
 			out.Index, out.Lag = m.Match, lag(lead.Commit, m.Match)

@@ -2,7 +2,7 @@
 //
 // Three or five whole nodes (broker, engine and hub/node) run in one testing/synctest bubble. Their
 // logs are on simfs, their databases on simbolt, their connections on simnet. The logs are small, so
-// a node that was away needs snapshots. Clients speak the NATS protocol to random nodes. They publish
+// a node that was away needs snapshots or backfills. Clients speak the NATS protocol to random nodes. They publish
 // with message ids, consume, work off a queue, compare and set keys, purge, delete, scale a stream,
 // move leaders, and create and delete streams.
 //

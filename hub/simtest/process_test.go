@@ -35,7 +35,8 @@ const (
 	meshPort   = ":6222"
 
 	snapshotLine = "installed a snapshot" // the text that a node logs when it has installed a snapshot
-	metaState    = "cluster/state"        // the prefix of the meta group's files
+	backfillLine = "that this replica had missed"
+	metaState    = "cluster/state" // the prefix of the meta group's files
 )
 
 // process is one lifetime of a node's program, from its start until it exits or is killed.
@@ -158,7 +159,7 @@ func (p *process) Write(line []byte) (int, error) {
 	if has("has another history") && !p.dead.Load() {
 		p.w.violate("a replica on node %s has diverged", p.name)
 	}
-	if has(snapshotLine) || has("switched to") || has("step=") && !has("TEMP") {
+	if has(snapshotLine) || has(backfillLine) || has("switched to") || has("step=") && !has("TEMP") {
 		select {
 		case p.w.steps <- p.name:
 		default:

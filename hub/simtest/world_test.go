@@ -93,6 +93,7 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 		wg.Wait()
 		sum = w.audited
 		sum.Runs, sum.Faults, sum.Snapshots, sum.Simulated = 1, w.faults, w.logged(snapshotLine), time.Since(began)
+		sum.Backfills = w.logged(backfillLine)
 		w.close()
 	})
 	if report := w.report(); report != "" {

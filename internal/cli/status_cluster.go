@@ -25,6 +25,9 @@ func writeCluster(w io.Writer, st *admin.Status) {
 		for i := range r.Streams {
 			writeGroup(w, &r.Streams[i])
 		}
+		if n := r.Log.ArchiveBytes; n > 0 {
+			fmt.Fprintf(w, "\nThis node keeps %s on disk for replicas that are behind.\n", Bytes(uint64(n)))
+		}
 		writeMoves(w, r.Moves)
 	}
 	if g := st.Gateways; g != nil && len(g.Outbound) > 0 {
@@ -42,11 +45,16 @@ func writeMoves(w io.Writer, moves []admin.Move) {
 	for _, m := range moves {
 		stage := m.Stage
 		if stage == admin.MoveCopying {
-			total := Bytes(m.Bytes)
-			stage += ", " + strings.TrimSuffix(Bytes(m.Copied), total[strings.IndexByte(total, ' '):]) + " of " + total
+			stage += ", " + bytesOf(m.Copied, m.Bytes)
 		}
 		fmt.Fprintln(w, escape.Line(fmt.Sprintf("%s moves from %s to %s: %s", accounts.Label(m.Account, m.Name), m.From, m.To, stage)))
 	}
+}
+
+// bytesOf describes the progress of a copy.
+func bytesOf(done, all uint64) string {
+	total := Bytes(all)
+	return strings.TrimSuffix(Bytes(done), total[strings.IndexByte(total, ' '):]) + " of " + total
 }
 
 // writeNodes prints the members and the connected nodes. Nodes without JetStream are not members.
@@ -89,7 +97,9 @@ func writeGroup(w io.Writer, g *admin.Group) {
 	var replicas []string
 	for _, r := range g.Replicas {
 		text := r.Node + " " + string(r.State)
-		if r.Lag > 0 && r.Index > 0 { // Index is 0 if a new leader has not heard from the replica yet, so the lag means nothing
+		if r.CopyBytes > 0 {
+			text += " (copying, " + bytesOf(r.Copied, r.CopyBytes) + ")"
+		} else if r.Lag > 0 && r.Index > 0 { // Index is 0 if a new leader has not heard from the replica yet, so the lag means nothing
 			text += fmt.Sprintf(" (lag %d)", r.Lag)
 		}
 		if r.Learner {

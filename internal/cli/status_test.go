@@ -73,10 +73,13 @@ func TestClusterStatus(t *testing.T) {
 		Gateways:   &admin.Gateways{Missing: []admin.MissingGateway{{Cluster: "west", Reason: "why"}}},
 		Replication: &admin.Replication{
 			Founded: true,
+			Log:     admin.ReplicaLog{ArchiveBytes: 4 << 30},
 			Members: []admin.Member{{Name: "a", Replicas: 1, Leads: 1, Tags: []string{"ssd"}}, {Name: "b", Replicas: 1, Draining: true}},
 			Meta:    admin.Group{Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaOffline, Lag: 9}}},
-			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 3, Replicas: []admin.Replica{
-				{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
+			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 4, Replicas: []admin.Replica{
+				{Node: "a", State: admin.ReplicaCurrent},
+				{Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
+				{Node: "c", State: admin.ReplicaBehind, Index: 1, Lag: 8, Copied: 1 << 30, CopyBytes: 4 << 30},
 			}}},
 			Troubles: []admin.Trouble{{Severe: true, Text: "no leader", Code: health.NoLeader}},
 		},
@@ -90,7 +93,9 @@ b     1        0      -     not connected, draining
 
 STREAM      LEADER  INDEX  REPLICAS
 (metadata)  none    -      b offline
-SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), 1 missing
+SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), c behind (copying, 1.0 of 4.0 GiB), 1 missing
+
+This node keeps 4.0 GiB on disk for replicas that are behind.
 
 PROBLEMS
 `+strings.NewReplacer("leader\n", "leader [no_leader]\n", "node\n", "node [gateway_down]\n").Replace(problems)) {

@@ -497,6 +497,10 @@ var (
 		Code: "replica_missing", Severity: Warning,
 		Title: "A stream lacks a working replica", Remedy: "Wait for its copy, add a node, or lower the stream's replicas.",
 	})
+	ReplicaBehind = define(Kind{
+		Code: "replica_behind", Severity: Warning,
+		Title: "A replica has been behind for over 30 seconds", Remedy: "Stop no other node. Check its disk and network if `status` shows no progress.",
+	})
 	ReplicaStopped = define(Kind{
 		Code: "replica_stopped", Severity: Severe,
 		Title: "A replica has stopped", Remedy: "Follow the advice of `status`.",

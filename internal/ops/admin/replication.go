@@ -47,6 +47,8 @@ const (
 type ReplicaLog struct {
 	Bytes int64  `json:"bytes"`
 	Syncs uint64 `json:"syncs"` // number of syncs since the node started
+	// ArchiveBytes is the size of the older entries that the node keeps for lagging replicas.
+	ArchiveBytes int64 `json:"archive_bytes,omitempty"`
 }
 
 // Member is a node that stores streams.
@@ -113,6 +115,9 @@ type Replica struct {
 	LastTerm uint64        `json:"last_term,omitempty"`
 	Lag      uint64        `json:"lag"`                 // committed entries that the replica lacks
 	Active   time.Duration `json:"active_ns,omitempty"` // time since the leader last heard from the replica
+	// Copied and CopyBytes are the progress and the estimated size of a running copy from another node.
+	Copied    uint64 `json:"copied,omitempty"`
+	CopyBytes uint64 `json:"copy_bytes,omitempty"`
 }
 
 // Compare ranks two replicas by how recent their logs are, as a Raft election does: by the term of

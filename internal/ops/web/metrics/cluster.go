@@ -34,6 +34,7 @@ func (s *scrape) cluster(st *admin.Status) {
 func (s *scrape) replication(r *admin.Replication) {
 	s.put("cluster_has_leader", boolValue(r.Meta.Leader != ""))
 	s.put("cluster_log_bytes", float64(r.Log.Bytes))
+	s.put("cluster_archive_bytes", float64(r.Log.ArchiveBytes))
 	s.put("cluster_log_syncs_total", float64(r.Log.Syncs))
 	for _, m := range r.Members {
 		s.put("cluster_node_up", boolValue(m.Online), m.Name)
@@ -53,6 +54,9 @@ func (s *scrape) replication(r *admin.Replication) {
 		if leads++; leads <= maxStreams {
 			for _, replica := range g.Replicas {
 				s.put("replica_lag_entries", float64(replica.Lag), cmp.Or(g.Account, accounts.Global), g.Name, replica.Node)
+				if replica.CopyBytes > 0 {
+					s.put("replica_copy_remaining_bytes", float64(replica.CopyBytes-replica.Copied), cmp.Or(g.Account, accounts.Global), g.Name, replica.Node)
+				}
 			}
 		}
 	}

@@ -87,7 +87,7 @@ func source(t *testing.T) *metrics.Source {
 			st.Cluster = &admin.Cluster{}
 			st.Gateways = &admin.Gateways{Outbound: []admin.GatewayConn{{Cluster: "west", Dropped: 4}}}
 			st.Replication = &admin.Replication{Members: []admin.Member{{Name: self, Online: true}}, Streams: []admin.Group{
-				{Name: "SALES", Leader: self, Wanted: 3, Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaBehind, Lag: 7}}},
+				{Name: "SALES", Leader: self, Wanted: 3, Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaBehind, Lag: 7, Copied: 10, CopyBytes: 40}}},
 				{Name: "WELL", Leader: "b", Wanted: 1, Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaCurrent}}},
 				{Name: "DOWN", Wanted: 3},
 			}}
@@ -143,7 +143,7 @@ func TestMetrics(t *testing.T) {
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,
 		"petiole_mqtt_queued_messages": 5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
-		"petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
+		"petiole_replica_copy_remaining_bytes": 30, "petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
 		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,
 	} {
 		if v := got[name]; len(v) != 1 || v[0] != want {
