@@ -43,7 +43,7 @@ group=faults
 # The cluster mostly waits for elections, in a network namespace of its own. It runs beside the rigs
 # that judge no times.
 known[cluster]=1 # the background shell cannot set it
-rig cluster 400 -seed 1 -faults 3 -streams 30 -rows 60000 "${programs[@]}" >"$bin/cluster.out" &
+rig cluster 400 -seed 1 -faults 3 -streams 30 -rows 60000 -cases kill,powercut,damage,partition,failover,idle,backlog,gateways,copies "${programs[@]}" >"$bin/cluster.out" &
 cluster=$!
 rig crash 150 -kills 9 -edge "$bin/edge-small"
 rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
@@ -59,12 +59,14 @@ cat "$bin/cluster.out"
 rig regions 400 -cases shops "${programs[@]}"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
+rig cluster 300 -seed 1 -cases catchup "${programs[@]}"
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
 rig sweep 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
 rig outage 240 -short -variants drain,blackhole "${programs[@]}"
 
 group=upgrade rig upgrade 1800 -rows 300 "${programs[@]}" # builds the released programs
+group=upgrade rig cluster 900 -seed 1 -cases mixed "${programs[@]}" # builds the hub of 0.4
 group=mutants rig mutants 1800
 
 # The rest needs an idle machine.

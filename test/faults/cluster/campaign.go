@@ -151,7 +151,7 @@ func (r *round) addDisk(node *rig.Node) error {
 	if err := os.Mkdir(node.Store, 0o755); err != nil {
 		return err
 	}
-	d, err := rig.NewDisk(node.Store, 1<<30)
+	d, err := rig.NewDisk(node.Store, 2<<30) // a node keeps old entries only while 1 GiB is free
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func startLoad(ctx context.Context, c *rig.Cluster, pace time.Duration) (*load, 
 		}
 		l.clients = append(l.clients, js)
 		for k := range publishersPerNode {
-			l.repeat(ctx, pace, l.publisher(js, i*publishersPerNode+k))
+			l.repeat(ctx, pace, l.publisher(js, i*publishersPerNode+k, 16, 4096))
 		}
 		l.repeat(ctx, 4*pace, func(ctx context.Context) error { return l.register.step(ctx, js, i) })
 		l.repeat(ctx, 4*pace, func(ctx context.Context) error { return l.reader.step(ctx, js) })
@@ -95,8 +95,8 @@ func (l *crowd) repeat(ctx context.Context, every time.Duration, step func(conte
 
 // publisher returns a client operation that publishes one message. The message is resent with the
 // same message ID until it is acknowledged.
-func (l *load) publisher(js jetstream.JetStream, id int) func(context.Context) error {
-	rows := &rig.Sized{Seed: uint64(id), Min: 16, Max: 4096}
+func (l *load) publisher(js jetstream.JetStream, id, minSize, maxSize int) func(context.Context) error {
+	rows := &rig.Sized{Seed: uint64(id), Min: minSize, Max: maxSize}
 	var m *nats.Msg
 	return func(ctx context.Context) error {
 		if m == nil {

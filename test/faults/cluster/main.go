@@ -6,8 +6,10 @@
 //	powercut   the three nodes' file systems are cut off together
 //	damage     a stopped node's file gets a flipped bit, is truncated or is lost
 //	partition  one-way, partial and full partitions, paused nodes, frozen disks
+//	catchup    a node misses more than the logs hold; power cuts strike the others, and its catch-up
+//	mixed      the same with one node of release 0.4: first the leader, then the absent node
 //
-// These four run under the same load: publishers with message ids, a durable consumer and a
+// These six run under the same load: publishers with message ids, a durable consumer and a
 // register. Afterwards every acknowledged message is there once, the consumer has had them all,
 // the register's history is linearizable, and the replicas are equal. The others measure:
 //
@@ -19,7 +21,7 @@
 // The case copies adds an edge, and checks imports, mirrors and sources under kills, power cuts and
 // changes of leader.
 //
-// powercut, copies and partition need root, mkfs.ext4 and loop devices; partition also ip and nsenter.
+// powercut, catchup, mixed, copies and partition need root, mkfs.ext4 and loop devices; partition also ip and nsenter.
 package main
 
 import (
@@ -38,6 +40,7 @@ type options struct {
 	cases                  []string
 	faults, streams, rows  int
 	tally, natsServer, dir string
+	oldHub                 string
 	check                  bool
 	pace, duration         time.Duration
 	programs               rig.Programs
@@ -49,7 +52,7 @@ func main() { rig.Main("cluster", run) }
 func run(ctx context.Context, args []string) error {
 	var o options
 	c := rig.NewCommand("cluster")
-	c.Choice(&o.cases, "cases", []string{"kill", "powercut", "damage", "partition", "failover", "idle", "backlog", "gateways", "copies"}, "which cases to run")
+	c.Choice(&o.cases, "cases", []string{"kill", "powercut", "damage", "partition", "catchup", "mixed", "failover", "idle", "backlog", "gateways", "copies"}, "which cases to run")
 	c.IntVar(&o.faults, "faults", 50, "faults in each case")
 	c.IntVar(&o.streams, "streams", 1000, "streams in the case idle")
 	c.IntVar(&o.rows, "rows", 1_000_000, "messages in the case backlog")
@@ -57,6 +60,7 @@ func run(ctx context.Context, args []string) error {
 	c.DurationVar(&o.duration, "duration", 0, "in the case copies, repeat the faults for at least this long")
 	c.StringVar(&o.tally, "tally", "", "`file` that adds up the counts of several runs")
 	c.StringVar(&o.natsServer, "nats-server", "", "nats-server binary to measure in the case failover, too")
+	c.StringVar(&o.oldHub, "old-hub", "", "the hub `program` of release 0.4, for the case mixed (default: built from the history)")
 	c.BoolVar(&o.check, "check", false, "fail if a time misses its goal; needs an idle machine")
 	seed := c.Uint64("seed", uint64(time.Now().Unix()), "chooses the faults")
 	if err := c.Parse(args); err != nil {
@@ -66,13 +70,17 @@ func run(ctx context.Context, args []string) error {
 		return fmt.Errorf("-faults, -streams and -rows must be at least 1")
 	}
 	has := func(name string) bool { return slices.Contains(o.cases, name) }
-	c.NeedsHub, c.Mounts, c.Networks = true, has("powercut") || has("copies"), has("partition") || has("gateways")
+	c.NeedsHub, c.Mounts, c.Networks = true, has("powercut") || has("catchup") || has("mixed") || has("copies"), has("partition") || has("gateways")
 	c.Timeout = o.duration + time.Duration(len(o.cases)*(20+o.faults))*time.Minute
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
 		fmt.Println("cluster: seed", *seed)
 		o.dir, o.programs, o.rand = dir, p, rand.New(rand.NewPCG(*seed, 0))
 		return rig.Cases("cluster", o.cases, func(name string) error {
 			switch name {
+			case "catchup":
+				return o.catchUp(ctx, name)
+			case "mixed":
+				return o.catchUpMixed(ctx)
 			case "failover":
 				return o.failover(ctx)
 			case "gateways":

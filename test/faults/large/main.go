@@ -24,6 +24,7 @@ var cases = map[string]func(*bench, context.Context) error{
 	"stream":   (*bench).stream,
 	"age":      (*bench).lateAge,
 	"bytes":    (*bench).lateBytes,
+	"replica":  (*bench).replica,
 	"subject":  (*bench).purgeSubjects,
 	"turnover": (*bench).turnover,
 	"wear":     (*bench).wear,

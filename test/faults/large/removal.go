@@ -15,12 +15,12 @@ import (
 // removal judges a request that removes nine tenths of the sales, until their file has shrunk.
 // A client publishes to the stream meanwhile.
 func (b *bench) removal(ctx context.Context, s *server, request func() error) error {
-	_, before := s.file()
+	_, before := s.LargestFile()
 	after := before
 	var c cost
 	w, err := s.beside(ctx, []string{"s.shop0.pos.refund"}, 3500, func() (err error) {
 		c, err = costOf(s.Process, request, func() (err error) {
-			for ; after >= before && err == nil; _, after = s.file() {
+			for ; after >= before && err == nil; _, after = s.LargestFile() {
 				err = rig.Pause(ctx, 100*time.Millisecond)
 			}
 			return err

@@ -60,28 +60,22 @@ func (s *server) connect() (jetstream.JetStream, error) {
 	return jetstream.New(nc)
 }
 
-// file returns the path and the length of the largest stream's file.
-func (s *server) file() (path string, size int64) {
-	paths, _ := filepath.Glob(filepath.Join(s.Store, "streams", "*", "msgs.db")) // the pattern is valid
-	for _, p := range paths {
-		if fi, err := os.Stat(p); err == nil && fi.Size() > size {
-			path, size = p, fi.Size()
-		}
-	}
-	return path, size
-}
-
-// restartCold restarts the server with none of the sales in the page cache.
-func (s *server) restartCold(ctx context.Context) error {
+// stopCold stops the server, and drops the sales from the page cache.
+func (s *server) stopCold() error {
 	if err := s.Stop(rig.StopTimeout); err != nil {
 		return err
 	}
-	path, _ := s.file()
+	path, _ := s.LargestFile()
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close(), s.start()); err != nil {
+	return errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+}
+
+// restartCold restarts the server with none of the sales in the page cache.
+func (s *server) restartCold(ctx context.Context) (err error) {
+	if err := errors.Join(s.stopCold(), s.start()); err != nil {
 		return err
 	}
 	if s.sales, err = s.js.Stream(ctx, salesStream); err != nil {

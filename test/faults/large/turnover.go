@@ -31,7 +31,7 @@ func (b *bench) turnover(ctx context.Context) error {
 			if c.read == 0 {
 				return errors.New("nothing was read from a disk; give -dir a directory on one")
 			}
-			_, file := s.file()
+			_, file := s.LargestFile()
 			b.limit(fmt.Sprintf("after %d turnovers, %d MB from a file of %d MB read", done, size/10, file/megabyte), c.read, 0.15*float64(size)+3, "MB")
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -31,12 +32,24 @@ type Node struct {
 	Addr, RouteAddr string
 	JetStream       string   // further keys of the jetstream block
 	More            string   // further configuration
+	Program         string   // replaces the cluster's program, if set
 	Wrapper         []string // a command prefix, such as nsenter, that execs the server program
 	*Process                 // the running server; nil before the first start
 }
 
 // URL is where clients connect.
 func (n *Node) URL() string { return "nats://" + n.Addr }
+
+// LargestFile returns the path and the length of the largest stream's file.
+func (n *Node) LargestFile() (path string, size int64) {
+	paths, _ := filepath.Glob(filepath.Join(n.Store, "streams", "*", "msgs.db")) // the pattern is valid
+	for _, p := range paths {
+		if fi, err := os.Stat(p); err == nil && fi.Size() > size {
+			path, size = p, fi.Size()
+		}
+	}
+	return path, size
+}
 
 // NewCluster chooses names, ports and stores. It starts nothing.
 func NewCluster(dir, program string) (*Cluster, error) {
@@ -61,7 +74,7 @@ func (c *Cluster) Start(nodes ...*Node) (err error) {
 		if _, err := WriteFile(c.Dir, n.Name+".conf", c.configuration(n)); err != nil {
 			return err
 		}
-		args := append(slices.Clone(n.Wrapper), c.Program, "-c", c.Config(n))
+		args := append(slices.Clone(n.Wrapper), cmp.Or(n.Program, c.Program), "-c", c.Config(n))
 		if n.Process, err = Start("node "+n.Name, filepath.Join(c.Dir, n.Name+".log"), args[0], args[1:]...); err != nil {
 			return err
 		}
