@@ -12,21 +12,42 @@ import (
 // retryDelay is the delay before a failed compaction is retried.
 const retryDelay = time.Minute
 
-// schedule tracks which files the compactor can skip for now, because they are unchanged or their
-// compaction was postponed.
+// minFall is the loss of bytes between two looks from which a stream counts as shrinking.
+const minFall = 8 << 20
+
+// trend is a stream's size at the last look, and for how many looks in a row it has been shrinking.
+type trend struct {
+	bytes uint64
+	falls int
+}
+
+// schedule tracks which files the compactor can skip for now, because they are unchanged, still
+// shrinking, or their compaction was postponed.
 type schedule struct {
-	fine  map[Stream]storage.State // each stream's state at the time when its file was last found to need no compaction
-	later map[Stream]time.Time     // when to retry each file that could not be compacted
+	fine   map[Stream]storage.State // each stream's state at the time when its file was last found to need no compaction
+	later  map[Stream]time.Time     // when to retry each file that could not be compacted
+	trends map[Stream]trend
 }
 
 func newSchedule() schedule {
-	return schedule{map[Stream]storage.State{}, map[Stream]time.Time{}}
+	return schedule{map[Stream]storage.State{}, map[Stream]time.Time{}, map[Stream]trend{}}
 }
 
 // due reports whether the compactor should now examine the file of the stream x, whose state is st.
 func (s *schedule) due(x Stream, st storage.State, now time.Time) bool {
 	fine, known := s.fine[x]
-	return !(known && fine == st) && !now.Before(s.later[x])
+	return !s.shrinking(x, st) && !(known && fine == st) && !now.Before(s.later[x])
+}
+
+// shrinking notes a stream's size, and reports whether that keeps falling, as after a late max_age.
+// A compaction would copy messages that are about to go.
+func (s *schedule) shrinking(x Stream, st storage.State) bool {
+	now := trend{bytes: st.Bytes}
+	if last := s.trends[x]; last.bytes >= st.Bytes+minFall {
+		now.falls = last.falls + 1
+	}
+	s.trends[x] = now
+	return now.falls > 1
 }
 
 // small records that the stream's file needs no compaction while the stream stays in state st.
@@ -45,13 +66,10 @@ func (s *schedule) postpone(x Stream, now time.Time) (first bool) {
 
 // forget removes deleted and offline streams from the schedule.
 func (s *schedule) forget(serves func(Stream) bool) {
-	for x := range s.fine {
+	for x := range s.trends {
 		if !serves(x) {
+			delete(s.trends, x)
 			delete(s.fine, x)
-		}
-	}
-	for x := range s.later {
-		if !serves(x) {
 			delete(s.later, x)
 		}
 	}

@@ -56,6 +56,19 @@ func TestSchedule(t *testing.T) {
 	}
 }
 
+// A single fall, such as a purge, delays no compaction. A lasting one does, until it ends.
+func TestShrinkingStreamWaits(t *testing.T) {
+	s, a := newSchedule(), &fake{"a"}
+	for i, look := range []struct {
+		size uint64
+		due  bool
+	}{{9, true}, {8, true}, {7, false}, {2, false}, {2, true}} {
+		if got := s.due(a, storage.State{Bytes: look.size * minFall}, time.Time{}); got != look.due {
+			t.Errorf("look %d: due %t", i, got)
+		}
+	}
+}
+
 func TestOutcomes(t *testing.T) {
 	for _, test := range []struct {
 		err    error
