@@ -50,7 +50,12 @@ func connect(n *rig.Node) (jetstream.JetStream, error) {
 }
 
 func startLoad(ctx context.Context, c *rig.Cluster, pace time.Duration) (*load, error) {
-	if err := c.CreateStream(ctx, ledgerStream, ledgerSubject); err != nil {
+	// A publisher repeats its last message when its node returns. That may be after the default duplicate window.
+	config := jetstream.StreamConfig{Name: ledgerStream, Subjects: []string{ledgerSubject}, Replicas: 3, Duplicates: time.Hour}
+	if err := c.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		_, err := js.CreateStream(ctx, config)
+		return err
+	}); err != nil {
 		return nil, err
 	}
 	l := &load{cluster: c, ledger: rig.NewLedger()}
