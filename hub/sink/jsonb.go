@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"petiole/internal/fleet/reduce"
 )
 
 // The most digits that PostgreSQL's numeric has before and after the decimal point.
@@ -37,7 +39,7 @@ func ValidJSONB(b []byte) bool {
 
 // scanJSONB checks b, and adds up the sizes of its exponents.
 func scanJSONB(b []byte) (growth int64, ok bool) {
-	ok = utf8.Valid(b) && json.Valid(b)
+	ok = utf8.Valid(b) && (reduce.IsValue(b) || json.Valid(b))
 	for ok && len(b) > 0 {
 		switch c := b[0]; {
 		case c == '"':

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"encoding/hex"
+	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -124,6 +125,17 @@ func FuzzRow(f *testing.F) {
 		r := NewRow(&storage.Message{Subject: subject, Header: header})
 		if s := r.Subject + " " + r.Edge; !utf8.ValidString(s) || strings.Contains(s, "\x00") || r.Headers != nil && !ValidJSONB(r.Headers) {
 			t.Errorf("PostgreSQL would refuse %+v", r)
+		}
+	})
+}
+
+func FuzzJSONBIsJSON(f *testing.F) {
+	for _, seed := range []string{`{"a":[1e5,-0.1,"\u00e9\n",null] }`, `{"a":01}`, `[1,]`, `"\u12"`, `{"a" 1}`, "\"\t\"", `-`, `truefalse`} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if ValidJSONB(b) && !json.Valid(b) {
+			t.Errorf("%q passes", b)
 		}
 	})
 }

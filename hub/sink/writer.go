@@ -364,7 +364,11 @@ func (w *writer) flush(ctx context.Context) error {
 	next := pending{through: w.pending.through, passed: w.pending.passed, sources: w.pending.sources}
 	var reading sync.WaitGroup
 	if !w.limits.files() && w.pending.full(w.limits) {
-		reading.Go(func() { _ = w.read(&next) }) // the next step reads again, and handles the error
+		size := len(b.Rows)
+		reading.Go(func() {
+			next.rows = make([]Row, 0, size)
+			_ = w.read(&next) // the next step reads again, and handles the error
+		})
 	}
 	err := w.commit(ctx, b)
 	reading.Wait()

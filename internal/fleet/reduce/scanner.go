@@ -41,9 +41,12 @@ func scanRecords(text []byte, visit func(name, value []byte), end func()) bool {
 func IsCompound(text []byte) bool { return len(text) > 0 && (text[0] == '{' || text[0] == '[') }
 
 // isBroken reports whether text only begins like one.
-func isBroken(text []byte) bool {
+func isBroken(text []byte) bool { return IsCompound(text) && !IsValue(text) }
+
+// IsValue is a faster json.Valid that refuses blanks around the value, and very deep nesting.
+func IsValue(text []byte) bool {
 	s := scanner{text: text}
-	return IsCompound(text) && (!s.value() || s.at < len(text))
+	return s.value() && s.at == len(text)
 }
 
 func (s *scanner) peek() byte {
