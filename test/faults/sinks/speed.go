@@ -33,7 +33,7 @@ func measure(w *world, rows int) {
 
 // copyRows times the table's peer: psql's \copy of the same rows into an equal table, over TCP like the sink.
 func (w *world) copyRows() {
-	w.sql("\\copy sales TO rows.txt\nCREATE TABLE copied (LIKE sales INCLUDING ALL); GRANT INSERT ON copied TO PUBLIC; CHECKPOINT")
+	w.sql("\\copy sales TO rows.txt\nCREATE TABLE copied (LIKE sales INCLUDING ALL); GRANT INSERT ON copied TO PUBLIC")
 	database, begun := w.server.CPU(), time.Now()
 	_, err := w.server.SQL(w.server.URL(w.database), `\copy copied FROM rows.txt`)
 	w.must(err)
