@@ -23,6 +23,9 @@ const askTimeout = 5 * time.Second
 // CommandTimeout limits an admin command.
 const CommandTimeout = 2 * askTimeout
 
+// ReconfigureTimeout limits a command that applies a configuration, and so may restart the link.
+const ReconfigureTimeout = 2 * time.Minute
+
 // remoteTimeout limits a command to another machine, whose line may be slow.
 const remoteTimeout = 2 * time.Minute
 
@@ -52,6 +55,13 @@ func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
 		timeout = remoteTimeout
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	defer cancel()
+	return f.DoContext(ctx, cmd, name, request, answer)
+}
+
+// Reconfigure is like Do, with [ReconfigureTimeout].
+func (f *Flags) Reconfigure(cmd *cobra.Command, name string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), ReconfigureTimeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }

@@ -1,20 +1,15 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
 )
-
-// reloadTimeout allows for a reload that restarts the link.
-const reloadTimeout = 2 * time.Minute
 
 // reloadCommand returns the reload command.
 func reloadCommand(f *Flags) *cobra.Command {
@@ -27,8 +22,6 @@ func reloadCommand(f *Flags) *cobra.Command {
 command finds the program as "status" does. The exit code is 0 if the program has applied
 the configuration, and 78 if it has refused it and keeps the previous one.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), reloadTimeout)
-			defer cancel()
 			if service > 0 && f.needsSignal(cmd, service) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the service cannot be asked, so it gets a signal; its log has the result")
 				f.Signal = fmt.Sprint("reload=", service)
@@ -39,7 +32,7 @@ the configuration, and 78 if it has refused it and keeps the previous one.`,
 				request.File = app.FullPath(f.Config)
 			}
 			var r app.ReloadResult
-			if err := f.DoContext(ctx, cmd, app.ReloadCommand, request, &r); err != nil {
+			if err := f.Reconfigure(cmd, app.ReloadCommand, request, &r); err != nil {
 				return err
 			}
 			if asJSON {

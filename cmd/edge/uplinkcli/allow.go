@@ -107,7 +107,7 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool
 	if err := uplink.SaveConsent(app.Machine{}, cfg, given); err != nil {
 		return err
 	}
-	refusal := f.Do(cmd, app.ReloadCommand, app.ReloadRequest{}, &app.ReloadResult{})
+	refusal := f.Reconfigure(cmd, app.ReloadCommand, app.ReloadRequest{}, &app.ReloadResult{})
 	refused := refusal != nil && !errors.Is(refusal, admin.ErrNotRunning)
 	now, err := showConsent(f, cmd)
 	applied := (given.Logs == nil || *given.Logs == now.Logs) && (given.Upgrades == nil || slices.Equal(given.Upgrades, now.Upgrades))

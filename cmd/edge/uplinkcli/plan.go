@@ -79,7 +79,7 @@ command fails if the plan is not the one with the ID, or without an ID the one l
 				return fmt.Errorf("the hub has changed the plan since it was last shown; to apply this one, run `%s %s`", cmd.CommandPath(), before.Latest.ID)
 			}
 			id := append(args, before.Latest.ID)[0]
-			if err := f.Do(cmd, uplink.AcceptPlanCommand, id, &after); err != nil {
+			if err := f.Reconfigure(cmd, uplink.AcceptPlanCommand, id, &after); err != nil {
 				return err
 			}
 			fmt.Fprintf(out, "accepted plan %s\n", after.Latest.ID)
