@@ -144,12 +144,19 @@ func RunGuard() bool {
 		return false
 	}
 	setName(guardName)
-	signal.Ignore(syscall.SIGHUP) // a reload may be sent to all processes of the service
-	reason := guard(os.Stdin, trial)
+	// A service manager signals all processes of the service. The guard still ends only with the trial.
+	signal.Ignore(syscall.SIGHUP, syscall.SIGTERM)
+	watchdog := make(chan os.Signal, 1)
+	signal.Notify(watchdog, syscall.SIGABRT) // systemd's watchdog is quicker than the guard
+	store, reason := Store{vfs.OS, os.Args[1]}, guard(os.Stdin, trial)
 	if reason == "" {
+		signal.Stop(watchdog) // waits for a signal that is on its way
+		if len(watchdog) > 0 {
+			store.NoteReason(Reason{Phrase: hung})
+		}
 		return true
 	}
-	Store{vfs.OS, os.Args[1]}.NoteReason(Reason{Phrase: reason})
+	store.NoteReason(Reason{Phrase: reason})
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGKILL} { // the first leaves a stack in the log
 		if parent := os.Getppid(); strconv.Itoa(parent) == os.Args[3] { // otherwise the trial has ended
 			_ = syscall.Kill(parent, sig)

@@ -12,6 +12,7 @@ const (
 	BeatInterval = 10 * time.Second
 	// maxSilence is how long the guard waits for a beat.
 	maxSilence = 2 * time.Minute
+	hung       = "it hung"
 )
 
 // guard reads a trial's beats. It returns why the trial must be killed, or "" when the pipe closes:
@@ -30,7 +31,7 @@ func guard(pipe io.Reader, trial time.Duration) string {
 				return ""
 			}
 		case <-time.After(maxSilence):
-			return "it hung"
+			return hung
 		case <-limit:
 			return "it did not finish its trial in time"
 		}
