@@ -66,7 +66,7 @@ func (a *agent) run(ctx context.Context, script string) (string, error) {
 		return "", err
 	}
 	// The agent reports an exit only when asked, and each question costs the guest time.
-	for pause := 50 * time.Millisecond; ; pause = min(pause*5/4, time.Second) {
+	for pause := 400 * time.Millisecond; ; pause = min(pause*5/4, 4*time.Second) {
 		time.Sleep(pause)
 		var status struct {
 			Exited           bool
