@@ -5,23 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-func TestGuideOnOneMachine(t *testing.T) {
-	if dir := os.Getenv(packagesHere); dir != "" {
-		serveShell(t, dir)
-		return
-	}
-	t.Parallel()
-	m := boot(t, "both")
-	followGuide(t, m, m)
-}
+	"petiole/internal/testkit/tutorial"
+)
 
 func TestGuideOnTwoMachines(t *testing.T) {
 	if dir := os.Getenv(packagesHere); dir != "" {
@@ -30,11 +19,6 @@ func TestGuideOnTwoMachines(t *testing.T) {
 	}
 	t.Parallel()
 	hub, shop := twoMachines(t)
-	followGuide(t, hub, shop)
-}
-
-// followGuide provides what the guide needs, and follows it.
-func followGuide(t *testing.T, hub, shop *machine) {
 	if hub.run(t, "command -v pg_createcluster && command -v mosquitto_pub && command -v curl").Error != "" {
 		t.Skip("needs Debian's postgresql, mosquitto-clients and curl")
 	}
@@ -43,7 +27,7 @@ func followGuide(t *testing.T, hub, shop *machine) {
 		v=$(ls /usr/lib/postgresql | tail -n 1) && pg_createcluster -o dynamic_shared_memory_type=sysv $v main &&
 		pg_ctlcluster --skip-systemctl-redirect $v main start`)
 	for _, m := range []*machine{hub, shop} {
-		m.must(t, "ln -sfn /packages /tmp/petiole")
+		m.must(t, "ln -sfn /packages "+tutorial.Packages)
 	}
 	follow(t, "../docs/guide.md", map[string]*machine{"at the hub": hub, "in the shop": shop})
 }
@@ -75,143 +59,20 @@ func serveCheckout(t *testing.T) {
 	serveLines(t, source, append(os.Environ(), "PATH="+at+":"+os.Getenv("PATH")), func() {})
 }
 
-var (
-	codeBlock = regexp.MustCompile("(?ms)^```(sh|text)\n(?:# ([^,\n]+)(, in another terminal)?\n)?(.*?)\n```$")
-	joinToken = regexp.MustCompile(`edge join (\S+)`)
-	logFile   = regexp.MustCompile(` -l (\S+) &$`)
-	// looks matches the commands that change nothing, and that a reader would repeat.
-	looks = regexp.MustCompile(` (status|why|export ls|edges show|edges$|kv get|sub --stream)|SELECT |^curl `)
-)
-
-// otherTerminal is the file with the output of a machine's waiting commands.
-const otherTerminal = `"${TMPDIR:-/tmp}/terminal"`
-
-// follow does what a page says. A block of sh has one command a line, after a comment that names
-// the machine. A block of text has lines that the commands before it must print.
+// follow does what a page says, on the machines that its blocks name.
 func follow(t *testing.T, page string, machines map[string]*machine) {
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := codeBlock.FindAllStringSubmatch(string(text), -1)
-	if len(blocks) == 0 || 2*len(blocks) != strings.Count(string(text), "```") {
-		t.Fatalf("%s needs fenced blocks, each marked sh or text", page)
-	}
-	r := &reader{t: t, setup: make(map[*machine]string)}
-	for _, b := range blocks {
-		kind, place, waits, body := b[1], b[2], b[3] != "", b[4]
-		switch m := machines[place]; {
-		case kind == "text":
-			r.expect(body)
-		case m == nil:
-			t.Fatalf("%s: no machine is %q", page, place)
-		case waits:
-			r.at, r.waiting = m, m
-			r.enter(body + " &")
-		default:
-			r.at, r.earlier, r.output = m, "", ""
-			for line := range strings.SplitSeq(body, "\n") {
-				r.enter(line)
+	places := make(map[string]*tutorial.Machine)
+	for place, m := range machines {
+		places[place] = &tutorial.Machine{Name: m.name, Run: func(script string) (string, error) {
+			r := m.run(t, script)
+			if r.Error != "" {
+				return r.Output, fmt.Errorf("%s\n%s", r.Error, r.Output)
 			}
-		}
+			return r.Output, nil
+		}}
 	}
-}
-
-// reader types a page's commands.
-type reader struct {
-	t       *testing.T
-	at      *machine
-	waiting *machine            // has a command in another terminal
-	setup   map[*machine]string // the cd and export lines so far, because each line gets a new shell
-	token   string              // of the last invitation
-	line    string              // the last command
-	output  string              // its output
-	earlier string              // the output of its block's other commands
-}
-
-// enter runs a command, which must succeed.
-func (r *reader) enter(line string) {
-	r.t.Logf("%s# %s", r.at.name, line)
-	r.line, r.earlier, r.output = line, r.earlier+r.output, ""
-	script := r.setup[r.at] + strings.ReplaceAll(line, "TOKEN", r.token)
-	switch {
-	case strings.HasPrefix(line, "cd "), strings.HasPrefix(line, "export "):
-		r.at.must(r.t, script)
-		r.setup[r.at] = script + "\n"
-	case strings.HasSuffix(line, "&"):
-		r.at.must(r.t, "exec >>"+otherTerminal+" 2>&1\n"+script)
-		if log := logFile.FindStringSubmatch(line); log != nil { // the test types faster than a server starts
-			r.await("its start", func() bool {
-				r.output = r.at.run(r.t, "cat "+log[1]+" "+otherTerminal).Output
-				return strings.Contains(r.output, "Server is ready")
-			})
-		}
-	case looks.MatchString(line):
-		r.await("success", r.look)
-	default:
-		r.output = r.at.must(r.t, script)
-	}
-	if m := joinToken.FindStringSubmatch(r.output); m != nil {
-		r.token = m[1]
-	}
-}
-
-// look runs the last command, and reports whether it succeeded.
-func (r *reader) look() bool {
-	got := r.at.run(r.t, r.setup[r.at]+r.line)
-	r.output = got.Output
-	return got.Error == ""
-}
-
-// expect waits until the terminals show the wanted lines.
-func (r *reader) expect(want string) {
-	if shows(r.earlier+r.output, want) {
-		return
-	}
-	switch {
-	case looks.MatchString(r.line):
-		r.await(want, func() bool { return r.look() && shows(r.earlier+r.output, want) })
-	case r.waiting != nil:
-		r.await(want, func() bool {
-			r.output = r.waiting.must(r.t, "cat "+otherTerminal)
-			return shows(r.output, want)
-		})
-	default:
-		r.fail(want)
-	}
-}
-
-func (r *reader) await(want string, done func() bool) {
-	for began := time.Now(); !done(); time.Sleep(200 * time.Millisecond) {
-		if time.Since(began) > patience {
-			r.fail(want)
-		}
-	}
-}
-
-func (r *reader) fail(want string) {
-	r.t.Fatalf("%s# %s\n%s\nwant:\n%s", r.at.name, r.line, r.earlier+r.output, want)
-}
-
-// shows reports whether output has the wanted lines, whole and in order. … matches any text, and
-// the number of blanks does not matter.
-func shows(output, want string) bool {
-	var lines []string
-	for line := range strings.Lines(want) {
-		words := strings.Join(strings.Fields(regexp.QuoteMeta(line)), " +")
-		lines = append(lines, fmt.Sprintf(`^ *%s[ \r]*$`, strings.ReplaceAll(words, "…", ".*")))
-	}
-	return regexp.MustCompile("(?m)" + strings.Join(lines, "(?s:.+)")).MatchString(output)
-}
-
-func TestShows(t *testing.T) {
-	const output = "  stored  101\nwaiting 0\nlost 0\n"
-	for want, ok := range map[string]bool{
-		"stored 101\nlost 0": true, "stored …": true,
-		"stored 10": false, "stored 1.1": false, "lost 0\nwaiting 0": false, "lost 0\nlost 0": false, "stored … 0": false,
-	} {
-		if shows(output, want) != ok {
-			t.Errorf("%q: want %v", want, ok)
-		}
+	reader := tutorial.Reader{At: func(place string) *tutorial.Machine { return places[place] }, Patience: patience, Log: t.Output()}
+	if err := reader.Follow(t.Context(), page); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -28,13 +28,12 @@ const (
 	patience = 2 * time.Minute
 )
 
-// The packages are installed, run, upgraded and removed on a copy of this machine: an overlay of
-// its files, with separate process and network namespaces. The machine must be Debian-based, and
-// the test needs root.
-func TestInstallation(t *testing.T) {
+// The images' files and commands run on a copy of this machine: an overlay of its files, with separate
+// process and network namespaces. The machine must be Debian-based, and the test needs root.
+func TestImages(t *testing.T) {
 	if dir := os.Getenv(packagesHere); dir != "" {
 		enter(t, dir)
-		install(t)
+		command(t, "sh", "-c", "dpkg --force-unsafe-io -i /packages/*_amd64.deb")
 		for _, role := range roles {
 			contain(t, role)
 		}
@@ -109,6 +108,7 @@ func replaceFile(t *testing.T, path, text string, mode os.FileMode) {
 const asked = "/run/asked"
 
 // mockSystemd installs a systemctl that only records its calls. It is for use after enter.
+// test/machines/systemd tests the units and the packages' scripts under real systemd.
 func mockSystemd(t *testing.T) {
 	t.Helper()
 	replaceFile(t, "/usr/bin/systemctl", "#!/bin/sh\necho \"$*\" >>"+asked+"\ncase \"$*\" in *is-enabled*) echo enabled ;; *is-active*) exit 3 ;; esac\n", 0o755)
@@ -118,102 +118,11 @@ func mockSystemd(t *testing.T) {
 	}
 }
 
-func install(t *testing.T) {
-	mockSystemd(t)
-	// dpkg runs dpkg and returns its output. The calls of systemctl must match want, and must not
-	// match not.
-	dpkg := func(args, want, not string) string {
-		t.Helper()
-		replaceFile(t, asked, "", 0o666)
-		out := command(t, "dpkg", strings.Fields("--force-unsafe-io "+args)...)
-		text, err := os.ReadFile(asked)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !regexp.MustCompile(want).Match(text) || regexp.MustCompile(not).Match(text) {
-			t.Errorf("dpkg %s asked systemd for\n%swant %s, and not %s; it said\n%s", args, text, want, not, out)
-		}
-		return out
-	}
-	deb := func(role string) string { return "/packages/petiole-" + role + "_1.2.3~rc.1-1_amd64.deb" }
-	for _, role := range roles {
-		dpkg("-i "+deb(role), `(?s)preset petiole-`+role+`\.service.* start .*petiole-`+role+`\.service`, `restart|stop`)
-	}
-
-	hub, edge := start(t, "hub"), start(t, "edge")
-	connect(t, 4222) // edge and hub can run on one machine without a port conflict
-	connect(t, 4223)
-	listens(t, "127.0.0.1:8222")
-	listens(t, "127.0.0.1:8223")
-	edge.checkReloads(t, "edge")
-	hub.checkReloads(t, "hub")
-	for _, s := range []*service{edge, hub} {
-		s.stop(t)
-	}
-	reloadWithoutJetStream(t)
-	startWithoutPage(t, "edge", "127.0.0.1:8222")
-	startWithoutPage(t, "hub", "127.0.0.1:8223")
-
-	command(t, "sh", "-c", "echo '# ours' >>/etc/petiole/edge.conf")
-	// dpkg treats installing the same version again as an upgrade.
-	dpkg("-i "+deb("edge"), `try-restart petiole-edge\.service`, `preset|stop|disable`)
-	command(t, "grep", "-q", "# ours", "/etc/petiole/edge.conf")
-	dpkg("-r petiole-edge", `(?s)stop petiole-edge\.service.*disable`, `start`)
-	if said := dpkg("-P petiole-edge", ``, `start`); !strings.Contains(said, "rm -r /var/lib/petiole/edge") {
-		t.Errorf("purging does not say where the messages are:\n%s", said)
-	}
-	command(t, "test", "-e", "/var/lib/petiole/edge/wal")
-	command(t, "test", "!", "-e", "/etc/petiole/edge.conf")
-	command(t, "petiole-hub", "check") // the hub's installation must still work
-	dpkg("-i "+deb("edge"), ` start .*petiole-edge\.service`, `restart`)
-
-	for _, text := range []string{formerDefault, formerDefault + "# ours\n"} {
-		dpkg("-P petiole-edge", ``, `start`)
-		dpkg("-i "+formerPackage(t), ``, `start`)
-		configure(t, "edge", text)
-		// Some machines answer dpkg's question in /etc/dpkg.
-		dpkg("--refuse-confold,confdef,confnew -i "+deb("edge"), `try-restart`, `preset|stop|disable`)
-		if got := command(t, "sh", "-c", "cat /etc/petiole/edge.conf*"); got != text {
-			t.Errorf("an upgrade has changed the configuration %q to %q", text, got)
-		}
-	}
-}
-
-const formerDefault = "listen: 127.0.0.1:4222\n"
-
-// formerPackage builds a package whose configuration belongs to dpkg, as it did up to 0.4.
-func formerPackage(t *testing.T) string {
-	t.Helper()
-	for name, text := range map[string]string{
-		"DEBIAN/control":        "Package: petiole-edge\nVersion: 0.3.0\nArchitecture: amd64\nMaintainer: Petiole\nDescription: former\n",
-		"DEBIAN/conffiles":      "/etc/petiole/edge.conf\n",
-		"etc/petiole/edge.conf": formerDefault,
-	} {
-		replaceFile(t, "/tmp/former/"+name, text, 0o644)
-	}
-	command(t, "dpkg-deb", "-Znone", "-b", "/tmp/former")
-	return "/tmp/former.deb"
-}
-
 // listens checks that a TCP listener is bound to an address that matches addr.
 func listens(t *testing.T, addr string) {
 	t.Helper()
 	if all := command(t, "ss", "-Hltn"); !regexp.MustCompile(` (` + addr + `) `).MatchString(all) {
 		t.Errorf("nothing listens on %s:\n%s", addr, all)
-	}
-}
-
-// startWithoutPage starts a service while the port of its page is taken.
-func startWithoutPage(t *testing.T, role, addr string) {
-	t.Helper()
-	other, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer other.Close()
-	defer start(t, role).stop(t)
-	if status := command(t, "petiole-"+role, "status"); !strings.Contains(status, "off: cannot listen on "+addr) {
-		t.Errorf("the status does not explain the missing page:\n%s", status)
 	}
 }
 

@@ -1,0 +1,168 @@
+// Package tutorial follows a page of the manual as its reader would.
+//
+// A block of sh has one command a line, after a comment that names the machine. A block of text has
+// lines that the commands before it must print.
+package tutorial
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// Packages is the directory in which the guide expects the packages.
+const Packages = "/tmp/petiole"
+
+var (
+	codeBlock = regexp.MustCompile("(?ms)^```(sh|text)\n(?:# ([^,\n]+)(, in another terminal)?\n)?(.*?)\n```$")
+	joinToken = regexp.MustCompile(`edge join (\S+)`)
+	logFile   = regexp.MustCompile(` -l (\S+) &$`)
+	// looks matches the commands that change nothing, and that a reader would repeat.
+	looks = regexp.MustCompile(` (status|why|export ls|edges show|edges$|kv get|sub --stream)|SELECT |^curl `)
+)
+
+// otherTerminal is the file with the output of a machine's waiting commands.
+const otherTerminal = `"${TMPDIR:-/tmp}/terminal"`
+
+// Machine runs a page's commands.
+type Machine struct {
+	Name string
+	// Run runs a script in a new shell, and returns all that it prints. An error includes that too.
+	Run func(script string) (string, error)
+
+	setup string // the cd and export lines so far
+}
+
+// Reader types the commands of one page.
+type Reader struct {
+	At       func(place string) *Machine // returns the machine that a block names, or nil
+	Patience time.Duration               // bounds each wait
+	Log      io.Writer                   // gets each command
+
+	ctx     context.Context
+	at      *Machine
+	waiting *Machine // has a command in another terminal
+	token   string   // of the last invitation
+	line    string   // the last command
+	output  string   // its output
+	earlier string   // the output of its block's other commands
+}
+
+// Follow does what the page in that file says.
+func (r *Reader) Follow(ctx context.Context, page string) error {
+	r.ctx = ctx
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return err
+	}
+	blocks := codeBlock.FindAllStringSubmatch(string(text), -1)
+	if len(blocks) == 0 || 2*len(blocks) != strings.Count(string(text), "```") {
+		return fmt.Errorf("%s needs fenced blocks, each marked sh or text", page)
+	}
+	for _, b := range blocks {
+		kind, place, waits, body := b[1], b[2], b[3] != "", b[4]
+		switch m := r.At(place); {
+		case kind == "text":
+			err = r.expect(body)
+		case m == nil:
+			err = fmt.Errorf("no machine is %q", place)
+		case waits:
+			r.at, r.waiting = m, m
+			err = r.enter(body + " &")
+		default:
+			err = r.enterBlock(m, body)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", page, err)
+		}
+	}
+	return nil
+}
+
+func (r *Reader) enterBlock(m *Machine, body string) error {
+	r.at, r.earlier, r.output = m, "", ""
+	for line := range strings.SplitSeq(body, "\n") {
+		if err := r.enter(line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// enter runs a command, which must succeed.
+func (r *Reader) enter(line string) (err error) {
+	fmt.Fprintf(r.Log, "%s# %s\n", r.at.Name, line)
+	r.line, r.earlier, r.output = line, r.earlier+r.output, ""
+	script := r.at.setup + strings.ReplaceAll(line, "TOKEN", r.token)
+	switch {
+	case strings.HasPrefix(line, "cd "), strings.HasPrefix(line, "export "):
+		_, err = r.at.Run(script)
+		r.at.setup = script + "\n"
+	case strings.HasSuffix(line, "&"):
+		_, err = r.at.Run("exec >>" + otherTerminal + " 2>&1\n" + script)
+		if log := logFile.FindStringSubmatch(line); err == nil && log != nil { // the test types faster than a server starts
+			err = r.await("its start", func() bool {
+				return r.try(r.at, "cat "+log[1]+" "+otherTerminal) && strings.Contains(r.output, "Server is ready")
+			})
+		}
+	case looks.MatchString(line):
+		err = r.await("success", r.look)
+	default:
+		r.output, err = r.at.Run(script)
+	}
+	if m := joinToken.FindStringSubmatch(r.output); m != nil {
+		r.token = m[1]
+	}
+	return err
+}
+
+// try runs a script, keeps its output, and reports whether it succeeded.
+func (r *Reader) try(m *Machine, script string) bool {
+	var err error
+	r.output, err = m.Run(script)
+	return err == nil
+}
+
+// look tries the last command again.
+func (r *Reader) look() bool { return r.try(r.at, r.at.setup+r.line) }
+
+// expect waits until the terminals show the wanted lines.
+func (r *Reader) expect(want string) error {
+	switch {
+	case shows(r.earlier+r.output, want):
+		return nil
+	case looks.MatchString(r.line):
+		return r.await(want, func() bool { return r.look() && shows(r.earlier+r.output, want) })
+	case r.waiting != nil:
+		return r.await(want, func() bool { return r.try(r.waiting, "cat "+otherTerminal) && shows(r.output, want) })
+	}
+	return r.missing(want)
+}
+
+func (r *Reader) await(want string, done func() bool) error {
+	for began := time.Now(); !done(); time.Sleep(200 * time.Millisecond) {
+		if time.Since(began) > r.Patience || r.ctx.Err() != nil {
+			return r.missing(want)
+		}
+	}
+	return nil
+}
+
+func (r *Reader) missing(want string) error {
+	return fmt.Errorf("%s# %s\n%s\nwant:\n%s", r.at.Name, r.line, r.earlier+r.output, want)
+}
+
+// shows reports whether output has the wanted lines, whole and in order. … matches any text, and
+// the number of blanks does not matter.
+func shows(output, want string) bool {
+	var lines []string
+	for line := range strings.Lines(want) {
+		words := strings.Join(strings.Fields(regexp.QuoteMeta(line)), " +")
+		lines = append(lines, fmt.Sprintf(`^ *%s[ \r]*$`, strings.ReplaceAll(words, "…", ".*")))
+	}
+	return regexp.MustCompile("(?m)" + strings.Join(lines, "(?s:.+)")).MatchString(output)
+}
