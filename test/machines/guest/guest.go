@@ -42,13 +42,12 @@ type Config struct {
 	Image    Image
 	Dir      string // for its disks and console.log
 	MemoryMB int    // 2048 by default
-	CPUs     int    // 1 by default
 	// SlowClock makes a busy guest's clock count instructions, so that a slow host causes no timeouts in
 	// the guest. The clock falls behind the host's.
 	SlowClock bool
 }
 
-// Guest is a virtual machine. Only Run may be called concurrently.
+// Guest is a virtual machine with one processor. Only Run may be called concurrently.
 type Guest struct {
 	cfg   Config
 	qemu  *rig.Process // of the last boot
@@ -125,7 +124,7 @@ func (g *Guest) flags() []string {
 		-drive file=spare.img,format=raw,cache=unsafe,if=virtio
 		-chardev socket,id=agent,fd=3 -device virtio-serial -device virtserialport,chardev=agent,name=org.qemu.guest_agent.0
 		-nic tap,model=virtio-net-pci,script=no,downscript=no,ifname=`+tap),
-		"-m", strconv.Itoa(cmp.Or(g.cfg.MemoryMB, 2048)), "-smp", strconv.Itoa(cmp.Or(g.cfg.CPUs, 1)),
+		"-m", strconv.Itoa(cmp.Or(g.cfg.MemoryMB, 2048)),
 		"-kernel", g.cfg.Image.kernel(), "-append", args)
 }
 
