@@ -105,15 +105,3 @@ func selects(selector, labels map[string]string) bool {
 	}
 	return len(selector) > 0
 }
-
-// manualValues returns a flag for the example values of the manual.
-func manualValues(t *testing.T) string {
-	t.Helper()
-	page, err := os.ReadFile("../../../docs/kubernetes.md")
-	must(t, err)
-	_, values, _ := strings.Cut(string(page), "```yaml\n")
-	values, _, _ = strings.Cut(values, "```")
-	file := t.TempDir() + "/values.yaml"
-	must(t, os.WriteFile(file, []byte(values), 0o600))
-	return "--values=" + file
-}
