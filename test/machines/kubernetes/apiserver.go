@@ -25,6 +25,7 @@ var helmCases = map[string]func(helmCase) step{
 	"edge":       helmCase.upgradeEdge,
 	"nodes":      helmCase.changeNodes,
 	"ports":      helmCase.changePorts,
+	"scale":      helmCase.scaleByHand,
 	"upgrade":    helmCase.upgradeFormer,
 	"restricted": helmCase.refuseRoot,
 	"values":     helmCase.changeValues,
@@ -133,6 +134,20 @@ func (c helmCase) changeNodes() step {
 		hub.run("kubectl delete pvc store-hub-3"),
 		hub.run("helm uninstall hub --cascade foreground --wait"),
 		hub.run("kubectl get secret/hub pvc/store-hub-{0,1,2}"),
+	)
+}
+
+// scaleByHand stops and starts all pods, as a restore does. kubectl then owns the number of replicas.
+func (c helmCase) scaleByHand() step {
+	const more = "--set hub.nodes=4"
+	hub, grow := c.hub, c.hub.upgrade(more)
+	if c.serverSide {
+		grow = scenario.All(hub.refuses(hub.helm("upgrade", current, more), "conflict"), hub.upgrade(more, "--force-conflicts"))
+	}
+	return scenario.All(
+		c.installer.install(current),
+		hub.run("kubectl scale statefulset hub --replicas 0; kubectl scale statefulset hub --replicas 3"),
+		hub.upgrade(), grow,
 	)
 }
 

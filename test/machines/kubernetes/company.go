@@ -91,8 +91,12 @@ func (c company) uninstall() step {
 // awaitReady waits until n pods are ready with the latest values. It asks for the pods as well,
 // because the controller's counts may still include a deleted one.
 func (r release) awaitReady(n int) step {
+	var roll []step // each pod has a time limit of its own
+	for done := range n {
+		roll = append(roll, r.awaitCounts("a further updated pod", func(got podCounts) bool { return got.UpdatedReplicas > done }))
+	}
 	wait := fmt.Sprintf("kubectl wait --for condition=Ready pod/%s-{0..%d}", r.name, n-1)
-	return scenario.All(r.awaitPods(n, n, n), scenario.Eventually(r.run(wait)))
+	return scenario.All(scenario.All(roll...), r.awaitPods(n, n, n), scenario.Eventually(r.run(wait)))
 }
 
 func (r release) setSecret(key, value string) step {

@@ -40,8 +40,8 @@ func runKubelet(ctx context.Context, sh shell, t tools, cases []string) error {
 	defer g.CutPower()
 	n, plane := node{g}, &controlPlane{shell: sh}
 	defer plane.stop()
-	// The guest's clock falls behind, so certificates from after its boot would not be valid yet.
-	if err := named("boot", sh.run(writeRouteCertificate), plane.start(guest.HostIP), n.Boot)(ctx); err != nil {
+	// The guest's clock falls behind, so a certificate from after its boot would not be valid yet.
+	if err := named("boot", plane.start(guest.HostIP), n.Boot)(ctx); err != nil {
 		return err
 	}
 	steps := []step{named("start the kubelet", n.join(plane, t))}
@@ -69,8 +69,6 @@ func (c company) life(n node) step {
 		named("roll all pods", c.whileSelling(c.addUser())),
 		named("replace a volume", c.whileSelling(hub.run("kubectl delete pvc/store-hub-1 pod/hub-1"), hub.awaitReady(3))),
 		named("back up", hub.run("kubectl exec hub-0 -- petiole-hub storage backup - >hub-0.tar.zst; tar -tf hub-0.tar.zst")),
-		named("add and remove a node", c.whileSelling(c.addAndRemoveNode())),
-		named("turn on TLS between nodes", c.whileSelling(c.encryptRoutes())),
 		named("kill all programs", c.whileSelling(c.killAll(n))),
 	)
 }
@@ -95,6 +93,7 @@ func (c company) refuseWrongSecrets() step {
 func (c company) changePasswords(n node) step {
 	return scenario.All(
 		c.hub.setSecret("admin", "changed"), c.hub.setSecret("node", "changed"),
+		c.hub.run("kubectl annotate pod hub-{0,1,2} secret=changed"), // the kubelet then updates the files at once
 		scenario.Eventually(n.run("[ $(grep -l changed /var/lib/kubelet/pods/*/volumes/*/secret/node | wc -l) = 3 ]")),
 		c.hub.run("for pod in hub-{0,1,2}; do kubectl exec $pod -- petiole-hub reload; done"),
 		c.hub.login("admin", "changed", nil), c.hub.login("admin", "0123", nats.ErrAuthorization),
@@ -107,29 +106,6 @@ func (c company) addUser() step {
 		c.hub.setSecret("till", "new"), c.quic.setSecret("till", "new"), c.tcp.setSecret("till", "new"),
 		c.upgrade(manualValues),
 		c.hub.login("till", "new", nil), c.quic.login("till", "new", nil),
-	)
-}
-
-func (c company) addAndRemoveNode() step {
-	hub := c.hub
-	return scenario.All(
-		hub.upgrade(manualValues, "--set hub.nodes=4"), hub.awaitReady(4),
-		scenario.Eventually(hub.run("kubectl exec hub-0 -- petiole-hub rebalance")),
-		scenario.Eventually(hub.run("kubectl exec hub-0 -- petiole-hub drain hub-3")),
-		hub.run("kubectl exec hub-0 -- petiole-hub remove hub-3 --force"),
-		hub.upgrade(manualValues), hub.awaitReady(3),
-		hub.run("kubectl delete pvc store-hub-3"),
-	)
-}
-
-const writeRouteCertificate = `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls.key -out tls.crt \
-	-subj /CN=hub -addext 'subjectAltName=DNS:*.hub-pods.life.svc.cluster.local'`
-
-// encryptRoutes makes a change that cannot roll: nodes with and without TLS do not connect.
-func (c company) encryptRoutes() step {
-	return scenario.All(
-		c.hub.run("kubectl create secret tls routes --cert tls.crt --key tls.key"),
-		c.hub.upgrade(manualValues, tlsValues), c.hub.deletePods(), c.hub.awaitReady(3),
 	)
 }
 

@@ -118,6 +118,10 @@ type podCounts struct {
 // awaitPods waits until the controller has seen the last change, and reports these counts.
 func (r release) awaitPods(all, updated, ready int) step {
 	want := podCounts{all, updated, ready}
+	return r.awaitCounts(fmt.Sprintf("%+v", want), func(got podCounts) bool { return got == want })
+}
+
+func (r release) awaitCounts(want string, ok func(podCounts) bool) step {
 	return scenario.Eventually(func(ctx context.Context) error {
 		var set struct {
 			Metadata struct{ Generation int }
@@ -129,8 +133,8 @@ func (r release) awaitPods(all, updated, ready int) step {
 		if err := request(ctx, http.MethodGet, "/apis/apps/v1/namespaces/"+r.namespace+"/statefulsets/"+r.name, "", &set); err != nil {
 			return err
 		}
-		if set.Status.ObservedGeneration != set.Metadata.Generation || set.Status.podCounts != want {
-			return fmt.Errorf("StatefulSet %s has %+v, want %+v", r.name, set, want)
+		if set.Status.ObservedGeneration != set.Metadata.Generation || !ok(set.Status.podCounts) {
+			return fmt.Errorf("StatefulSet %s has %+v, want %s", r.name, set, want)
 		}
 		return nil
 	})

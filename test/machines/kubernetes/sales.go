@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	salePause    = 250 * time.Millisecond
+	salePause    = 2 * time.Second // more sales would starve an emulated node
 	replyTimeout = 20 * time.Second
 )
 
@@ -87,7 +87,7 @@ func (t *till) awaitSales(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, scenario.Patience)
 	defer cancel()
 	n, _ := t.asker.Ledger.Acknowledged()
-	if err := t.asker.Ledger.WaitAcknowledged(ctx, n+5); err != nil {
+	if err := t.asker.Ledger.WaitAcknowledged(ctx, n+2); err != nil {
 		return fmt.Errorf("sell at %s: %w", t.at.name, err)
 	}
 	return nil
