@@ -137,17 +137,18 @@ func (c helmCase) changeNodes() step {
 	)
 }
 
-// scaleByHand stops and starts all pods, as a restore does. kubectl then owns the number of replicas.
+// scaleByHand changes the number of nodes after kubectl has done so. A stop of all pods, as for a
+// restore, leaves no conflict.
 func (c helmCase) scaleByHand() step {
-	const more = "--set hub.nodes=4"
-	hub, grow := c.hub, c.hub.upgrade(more)
+	const scale = "kubectl scale statefulset hub --replicas "
+	hub, shrink := c.hub, c.hub.upgrade()
 	if c.serverSide {
-		grow = scenario.All(hub.refuses(hub.helm("upgrade", current, more), "conflict"), hub.upgrade(more, "--force-conflicts"))
+		shrink = scenario.All(hub.refuses(hub.helm("upgrade", current), "conflict"), hub.upgrade("--force-conflicts"))
 	}
 	return scenario.All(
 		c.installer.install(current),
-		hub.run("kubectl scale statefulset hub --replicas 0; kubectl scale statefulset hub --replicas 3"),
-		hub.upgrade(), grow,
+		hub.run(scale+"0"), hub.run(scale+"3"), hub.upgrade("--set hub.nodes=4"),
+		hub.run(scale+"5"), shrink,
 	)
 }
 
