@@ -17,7 +17,7 @@ import (
 //
 // The connection begins like a snapshot's. After the response it carries messages as in copy.go:
 //
-//	request   backfillVersion, group, source, receiver, lowest useful index, the receiver's applied index
+//	request   backfillVersion, group, source, receiver, lowest useful index, the receiver's applied and last index
 //	response  empty, or the reason for a refusal
 //	entries   repeated: a run, then the estimated bytes that remain; at the end an empty message
 //	trailer   as for a snapshot
@@ -27,9 +27,13 @@ const backfillVersion = 1<<8 | wireVersion
 
 var errNoBackfill = errors.New("the replica cannot continue with that node's entries")
 
-// serveBackfill sends the committed entries above after. It runs without the mutex.
-func (g *Group) serveBackfill(c *CopyConn, need, after uint64) error {
+// serveBackfill sends the committed entries above after, unless they begin beyond the receiver's last one.
+// It runs without the mutex.
+func (g *Group) serveBackfill(c *CopyConn, need, after, last uint64) error {
 	p, err := g.nextRun(need, after)
+	if err == nil && p.before > max(after, last) {
+		err = errors.New("it no longer has the next entries")
+	}
 	if err != nil {
 		return c.c.send([]byte(err.Error()))
 	}
@@ -47,6 +51,7 @@ func (g *Group) serveBackfill(c *CopyConn, need, after uint64) error {
 // part is one step of a backfill.
 type part struct {
 	run     []byte
+	before  uint64 // the index after which run begins
 	last    uint64 // the index at which run ends
 	left    int64  // the estimated bytes of later runs
 	trailer []byte // set for the last run
@@ -60,8 +65,8 @@ func (g *Group) nextRun(need, after uint64) (p part, err error) {
 	usable, archived := g.raft != nil && g.appliable >= need, after < s.before.index && len(files) > 0
 	run := s.run(min(after, g.appliable), g.appliable, g.h.runSize())
 	if archived {
-		p = part{last: files[0].last, left: sizeOf(files[1:]) + s.weight(files[len(files)-1].last, g.appliable)}
-	} else if p = (part{last: run.last(), left: s.weight(run.last(), g.appliable)}); p.left == 0 {
+		p = part{before: files[0].before, last: files[0].last, left: sizeOf(files[1:]) + s.weight(files[len(files)-1].last, g.appliable)}
+	} else if p = (part{before: run.before.index, last: run.last(), left: s.weight(run.last(), g.appliable)}); p.left == 0 {
 		p.trailer = encodeTrailer(s.id(p.last), g.term, g.conf())
 	}
 	g.mu.Unlock()
@@ -106,12 +111,12 @@ func (g *Group) backfill(ctx context.Context, sources []ReplicaID, need uint64) 
 }
 
 func (g *Group) backfillFrom(ctx context.Context, source ReplicaID, need uint64) error {
-	var applied uint64
+	var applied, last uint64
 	var ok bool
-	if g.drive(func() { applied, ok = g.applied, g.mayBackfill() }); !ok {
+	if g.drive(func() { applied, last, ok = g.applied, g.store.last(), g.mayBackfill() }); !ok {
 		return errNoBackfill
 	}
-	c, hangUp, err := g.request(ctx, source, backfillVersion, need, applied)
+	c, hangUp, err := g.request(ctx, source, backfillVersion, need, applied, last)
 	if err != nil {
 		return err
 	}
