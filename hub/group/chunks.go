@@ -23,6 +23,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // with an empty chunk.
 type chunks struct {
 	conn        net.Conn
+	peer        *peer     // the other node; nil if that is in another cluster
 	began       time.Time // when the transfer began; set only on the side that sends the snapshot
 	buf, unread []byte
 	out         []byte
@@ -44,7 +45,16 @@ func (c *chunks) send(p []byte) error {
 	c.out = append(binary.LittleEndian.AppendUint32(c.out, crc32.Checksum(p, castagnoli)), p...)
 	c.conn.SetWriteDeadline(c.deadline())
 	_, err := c.conn.Write(c.out)
+	if err == nil {
+		c.moved()
+	}
 	return err
+}
+
+func (c *chunks) moved() {
+	if c.peer != nil {
+		c.peer.unmoved.Store(0)
+	}
 }
 
 // next reads the next chunk. The result is valid until the next call.
@@ -63,6 +73,7 @@ func (c *chunks) next() ([]byte, error) {
 	if crc32.Checksum(c.buf, castagnoli) != sum {
 		return nil, errors.New("a part of the snapshot fails its checksum")
 	}
+	c.moved()
 	return c.buf, nil
 }
 

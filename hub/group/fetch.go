@@ -57,7 +57,7 @@ func (g *Group) tickSnapshots() {
 	if g.snapshotProgress().Total >= g.h.smallState() {
 		patience = transferTicks
 	}
-	if g.fetching && g.source.silence.Load() > patience {
+	if g.fetching && g.source.transferSilence() > patience {
 		g.cancelFetch()
 	}
 	if g.damage == nil && g.detached() {
@@ -215,7 +215,8 @@ func (g *Group) request(ctx context.Context, source ReplicaID, version uint64, i
 		conn.Close()
 	}
 	var refusal []byte
-	c, head := NewCopyConn(conn), appendUints(nil, version, uint64(g.id), uint64(source), uint64(g.self))
+	c := &CopyConn{chunks{conn: conn, peer: g.h.peers.get(source.Node())}}
+	head := appendUints(nil, version, uint64(g.id), uint64(source), uint64(g.self))
 	if err = c.c.send(appendUints(head, indexes...)); err == nil {
 		refusal, err = c.c.next()
 	}

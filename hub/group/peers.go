@@ -23,6 +23,7 @@ type peer struct {
 	node      NodeID
 	condition atomic.Uint32
 	silence   atomic.Int64 // the number of ticks since the last frame from this node arrived
+	unmoved   atomic.Int64 // the number of ticks since a transfer with this node last moved a chunk
 	garbled   atomic.Bool  // a malformed frame from this node has already been logged
 	lanes     [2]outbox
 }
@@ -34,6 +35,9 @@ type outbox struct {
 }
 
 func (p *peer) missed() bool { return p.silence.Load() > missTicks }
+
+// transferSilence counts chunks as signs of life too. After a pause, a transfer can resume long before the route.
+func (p *peer) transferSilence() int64 { return min(p.silence.Load(), p.unmoved.Load()) }
 
 func (ps *peers) all() []*peer {
 	if list := ps.list.Load(); list != nil {

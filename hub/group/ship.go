@@ -52,12 +52,12 @@ func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
 	watch.Go(func() {
 		defer conn.Close()
 		for retry.Sleep(ctx, sourceTicks*tickInterval) {
-			if h.peers.get(from).silence.Load() > transferTicks {
+			if h.peers.get(from).transferSilence() > transferTicks {
 				return
 			}
 		}
 	})
-	if err := h.serveSnapshot(from, &chunks{conn: conn, began: time.Now()}); err != nil && h.ctx.Err() == nil {
+	if err := h.serveSnapshot(from, &chunks{conn: conn, peer: h.peers.get(from), began: time.Now()}); err != nil && h.ctx.Err() == nil {
 		h.o.Log.Info("a snapshot was not sent; the other node asks again", "node", from, "err", err)
 	}
 }
@@ -76,7 +76,7 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	case g == nil || g.self != source:
 		return c.send([]byte("it has no such replica"))
 	case version == backfillVersion:
-		return g.serveBackfill(NewCopyConn(c.conn), need, d.Uint(), d.Uint())
+		return g.serveBackfill(&CopyConn{chunks{conn: c.conn, peer: c.peer}}, need, d.Uint(), d.Uint())
 	}
 	applied, generation, ok := g.beginShip(to, need)
 	if !ok {

@@ -36,6 +36,7 @@ func (h *Host) tickLoop() {
 		h.peers.setCondition(nodeFull, h.full())
 		for _, p := range h.peers.all() {
 			p.silence.Add(1)
+			p.unmoved.Add(1)
 		}
 		h.workers.tick()
 		h.Kick() // submit the lazy proposals, which do not start a sync themselves

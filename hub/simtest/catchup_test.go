@@ -135,9 +135,9 @@ func TestPausedSourceContinuesItsCopy(t *testing.T) {
 		absent.stop()
 		w.publishBulk(3 * bulkLimit / 2)
 		absent.returnSlowly(128<<10, 0)
-		time.Sleep(5 * time.Second) // the small streams are copied
+		time.Sleep(5 * time.Second) // the copy gets under way
 		leader.pause()
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // the route may take another 10 s to return
 		leader.heal()
 		time.Sleep(15 * time.Second)
 		r, st := absent.bulk()
@@ -145,7 +145,8 @@ func TestPausedSourceContinuesItsCopy(t *testing.T) {
 			w.violate("after the pause the status has %+v and %v", r, st.Troubles)
 		}
 		w.awaitBulk()
-		if w.logged("a snapshot was not sent") > 0 {
+		// Only BULK counts, because the copy of a small stream turns to another source at once.
+		if w.logged(fmt.Sprintf(`err="group %d: `, absent.proc.node.Cluster.State().Stream(accounts.Global, "BULK").Group)) > 0 {
 			w.violate("the copy has begun again")
 		}
 	})
