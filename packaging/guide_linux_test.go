@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -12,24 +13,43 @@ import (
 	"petiole/internal/testkit/tutorial"
 )
 
+const guide = "../docs/guide.md"
+
 func TestGuideOnTwoMachines(t *testing.T) {
 	if dir := os.Getenv(packagesHere); dir != "" {
 		serveShell(t, dir)
 		return
 	}
 	t.Parallel()
-	hub, shop := twoMachines(t)
-	if hub.run(t, "command -v pg_createcluster && command -v mosquitto_pub && command -v curl").Error != "" {
-		t.Skip("needs Debian's postgresql, mosquitto-clients and curl")
+	if err := newReader(t, newCompany(t).at).Follow(t.Context(), guide); err != nil {
+		t.Fatal(err)
 	}
-	// Empty directories hide the databases of the real machine.
-	hub.must(t, `mount -t tmpfs none /etc/postgresql && mount -t tmpfs none /var/lib/postgresql &&
-		v=$(ls /usr/lib/postgresql | tail -n 1) && pg_createcluster -o dynamic_shared_memory_type=sysv $v main &&
-		pg_ctlcluster --skip-systemctl-redirect $v main start`)
-	for _, m := range []*machine{hub, shop} {
-		m.must(t, "ln -sfn /packages "+tutorial.Packages)
+}
+
+// Each task begins with a hub, and a shop that has sold one coffee: the first three steps of the guide.
+func TestTasks(t *testing.T) {
+	if dir := os.Getenv(packagesHere); dir != "" {
+		serveShell(t, dir)
+		return
 	}
-	follow(t, "../docs/guide.md", map[string]*machine{"at the hub": hub, "in the shop": shop})
+	pages, _ := filepath.Glob("../docs/tasks/*.md") // the pattern is well-formed
+	text, err := os.ReadFile(guide)
+	start, _, found := strings.Cut(string(text), "\n### 4. ")
+	if err != nil || !found || len(pages) == 0 {
+		t.Fatalf("found %d tasks, and the guide's fourth step: %v, %v", len(pages), found, err)
+	}
+	for _, page := range pages {
+		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
+			t.Parallel()
+			reader := newReader(t, newCompany(t).at)
+			if err := reader.FollowText(t.Context(), start); err != nil {
+				t.Fatal(err)
+			}
+			if err := reader.Follow(t.Context(), page); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
 }
 
 // The README's commands run in an overlay of the repository, with a network of their own.
@@ -41,7 +61,9 @@ func TestREADME(t *testing.T) {
 	}
 	t.Parallel()
 	m := boot(t, "checkout")
-	follow(t, "../README.md", map[string]*machine{"": m})
+	if err := newReader(t, func(string) *machine { return m }).Follow(t.Context(), "../README.md"); err != nil {
+		t.Fatal(err)
+	}
 	m.must(t, "curl -sf --noproxy '*' http://127.0.0.1:8223/")
 }
 
@@ -52,27 +74,28 @@ func serveCheckout(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := t.TempDir()
+	paths, _ := toolPaths() // from the environment
 	command(t, "sh", "-ec", `ip link set lo up; mount -t proc proc /proc
 		mount -t tmpfs none "$0"; cd "$0"; mkdir changes work; ln -s "$2" nats
 		mount -t overlay -o "lowerdir=$1,upperdir=$0/changes,workdir=$0/work" overlay "$1"
-		rm -rf "$1/petiole-edge" "$1/petiole-hub" "$1/bin"`, at, source, os.Getenv(cliHere))
+		rm -rf "$1/petiole-edge" "$1/petiole-hub" "$1/bin"`, at, source, paths[0])
 	serveLines(t, source, append(os.Environ(), "PATH="+at+":"+os.Getenv("PATH")), func() {})
 }
 
-// follow does what a page says, on the machines that its blocks name.
-func follow(t *testing.T, page string, machines map[string]*machine) {
-	places := make(map[string]*tutorial.Machine)
-	for place, m := range machines {
-		places[place] = &tutorial.Machine{Name: m.name, Run: func(script string) (string, error) {
-			r := m.run(t, script)
-			if r.Error != "" {
-				return r.Output, fmt.Errorf("%s\n%s", r.Error, r.Output)
-			}
-			return r.Output, nil
-		}}
-	}
-	reader := tutorial.Reader{At: func(place string) *tutorial.Machine { return places[place] }, Patience: patience, Log: t.Output()}
-	if err := reader.Follow(t.Context(), page); err != nil {
-		t.Fatal(err)
-	}
+// newReader returns a reader who types on the machines that at returns.
+func newReader(t *testing.T, at func(place string) *machine) *tutorial.Reader {
+	terminals := make(map[*machine]*tutorial.Machine)
+	return &tutorial.Reader{Patience: patience, Log: t.Output(), At: func(place string) *tutorial.Machine {
+		m := at(place)
+		if m != nil && terminals[m] == nil {
+			terminals[m] = &tutorial.Machine{Name: m.name, Run: func(script string) (string, error) {
+				r := m.run(t, script)
+				if r.Error != "" {
+					return r.Output, fmt.Errorf("%s\n%s", r.Error, r.Output)
+				}
+				return r.Output, nil
+			}}
+		}
+		return terminals[m]
+	}}
 }

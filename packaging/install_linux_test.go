@@ -32,7 +32,7 @@ const (
 // process and network namespaces. The machine must be Debian-based, and the test needs root.
 func TestImages(t *testing.T) {
 	if dir := os.Getenv(packagesHere); dir != "" {
-		enter(t, dir)
+		enter(t, dir, nil)
 		command(t, "sh", "-c", "dpkg --force-unsafe-io -i /packages/*_amd64.deb")
 		for _, role := range roles {
 			contain(t, role)
@@ -57,8 +57,8 @@ func isolated(t *testing.T) *exec.Cmd {
 }
 
 // enter makes the copy the root directory of this process, with the packages in /packages and
-// this directory in /src/packaging.
-func enter(t *testing.T, packages string) {
+// this directory in /src/packaging. mounts maps further paths of the copy to real files or directories.
+func enter(t *testing.T, packages string, mounts map[string]string) {
 	t.Helper()
 	must := func(what string, err error) {
 		t.Helper()
@@ -80,6 +80,9 @@ func enter(t *testing.T, packages string) {
 	must("mount /proc", unix.Mount("proc", filepath.Join(root, "proc"), "proc", 0, ""))
 	for _, name := range []string{"run", "tmp"} {
 		must("mount /"+name, unix.Mount("none", filepath.Join(root, name), "tmpfs", 0, "mode=1777"))
+	}
+	for to, from := range mounts {
+		command(t, "sh", "-ec", `if [ -d "$0" ]; then mkdir -p "$1"; else touch "$1"; fi; mount --bind "$0" "$1"`, from, filepath.Join(root, to))
 	}
 	must("change the root", unix.Chroot(root))
 	must("enter it", os.Chdir("/"))

@@ -7,27 +7,36 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 )
 
-// cliHere tells a machine's process where the nats CLI is.
-const cliHere = "PETIOLE_NATS_CLI"
+// toolsHere tells a machine's process where the nats CLI and nats-server are.
+const toolsHere = "PETIOLE_TOOLS"
 
-// natsCLI returns the path of the nats CLI in Go's build cache.
-var natsCLI = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv(cliHere); path != "" {
-		return path, nil
+// tools are the programs of test/interop that the manual uses.
+var tools = []string{"nats", "nats-server"}
+
+// toolPaths returns the tools' paths in Go's build cache.
+var toolPaths = sync.OnceValues(func() (paths []string, err error) {
+	if list := os.Getenv(toolsHere); list != "" {
+		return filepath.SplitList(list), nil
 	}
-	var out []byte
-	var err error
-	for range 2 { // the call that builds it may print a temporary path
-		out, err = exec.Command("go", "-C", "../test/interop", "tool", "-n", "nats").Output()
+	for _, name := range tools {
+		var out []byte
+		for range 2 { // the call that builds it may print a temporary path
+			if out, err = exec.Command("go", "-C", "../test/interop", "tool", "-n", name).Output(); err != nil {
+				return nil, fmt.Errorf("build %s: %w", name, err)
+			}
+		}
+		paths = append(paths, strings.TrimSpace(string(out)))
 	}
-	return strings.TrimSpace(string(out)), err
+	return paths, nil
 })
 
 // machine is a process with its own root directory and network that runs shell commands.
@@ -42,17 +51,17 @@ type machine struct {
 type result struct{ Output, Error string }
 
 // boot starts a machine, which runs the current test again. It ends with the test, and its processes with it.
-func boot(t *testing.T, name string) *machine {
+func boot(t *testing.T, name string, env ...string) *machine {
 	t.Helper()
 	m := &machine{name: name, cmd: isolated(t)}
-	cli, err := natsCLI()
+	paths, err := toolPaths()
 	if err != nil {
-		t.Fatalf("build the nats CLI: %v", err)
+		t.Fatal(err)
 	}
 	in, err1 := m.cmd.StdinPipe()
 	out, err2 := m.cmd.StderrPipe()
 	m.cmd.Stdout = t.Output()
-	m.cmd.Env = append(m.cmd.Env, cliHere+"="+cli, "TMPDIR="+t.TempDir())
+	m.cmd.Env = slices.Concat(m.cmd.Env, env, []string{toolsHere + "=" + strings.Join(paths, ":"), "TMPDIR=" + t.TempDir()})
 	if err := errors.Join(err1, err2, m.cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
@@ -78,27 +87,17 @@ func (m *machine) must(t *testing.T, line string) string {
 	return r.Output
 }
 
-// twoMachines boots two machines with a cable between them.
-func twoMachines(t *testing.T) (hub, shop *machine) {
-	t.Helper()
-	hub, shop = boot(t, "hub"), boot(t, "shop")
-	command(t, "ip", strings.Fields(fmt.Sprintf("link add lan0 netns %d type veth peer name lan1 netns %d", hub.cmd.Process.Pid, shop.cmd.Process.Pid))...)
-	hub.must(t, "ip address add 192.0.2.1/24 dev lan0 && ip link set lan0 up")
-	shop.must(t, "ip address add 192.0.2.2/24 dev lan1 && ip link set lan1 up")
-	return hub, shop
-}
-
 // serveShell runs inside a machine with packages. After each command line it starts and stops the
 // units as the line has asked systemd to.
 func serveShell(t *testing.T, packages string) {
-	cli, err := os.ReadFile(os.Getenv(cliHere))
-	if err != nil {
-		t.Fatal(err)
+	paths, _ := toolPaths() // from the environment
+	mounts := map[string]string{share: os.Getenv(shareHere)}
+	for i, name := range tools {
+		mounts["/usr/bin/"+name] = paths[i]
 	}
-	enter(t, packages)
+	enter(t, packages, mounts)
 	t.Setenv("TMPDIR", "/tmp")
 	mockSystemd(t)
-	replaceFile(t, "/usr/bin/nats", string(cli), 0o755)
 	replaceFile(t, asked, "", 0o666)
 	calls := regexp.MustCompile(`(?m)(?:^| )(start|stop|restart) .*petiole-(\w+)`)
 	running := make(map[string]*service)

@@ -20,7 +20,8 @@ func TestNewcomer(t *testing.T) {
 		serveShell(t, dir)
 		return
 	}
-	hub, shop := twoMachines(t)
+	company := newCompany(t)
+	hub, shop := company.at("at the hub"), company.at("in the shop")
 
 	began, typing := time.Now(), pasting
 	typed := func(m *machine, line string) string {

@@ -44,7 +44,7 @@ func TestUpgrades(t *testing.T) {
 		}
 		return
 	}
-	enter(t, dir)
+	enter(t, dir, nil)
 	mockSystemd(t)
 	s := &shop{T: t}
 	s.sh("dpkg --force-unsafe-io -i /packages/*_amd64.deb && mkdir -m 700 /backups", "")

@@ -1,7 +1,14 @@
 // Package tutorial follows a page of the manual as its reader would.
 //
-// A block of sh has one command a line, after a comment that names the machine. A block of text has
-// lines that the commands before it must print.
+// A fenced block of sh has one command a line, after a comment that names the machine, such as
+// "# at the hub". Each command must succeed, unless it ends in a comment such as "# exits with 1".
+// The reader repeats a command that only looks, or whose comment begins with "repeat". A block of
+// text has lines that the commands before it must print.
+//
+// A block in another language is a file's content if its first comment says so, as in
+// "# at the hub, save as FILE", "add to FILE" or "add to the block edges in FILE".
+// An HTML comment such as <!-- in the shop: COMMAND --> is an event that the page only describes.
+// Indented blocks are left alone.
 package tutorial
 
 import (
@@ -18,11 +25,11 @@ import (
 const Packages = "/tmp/petiole"
 
 var (
-	codeBlock = regexp.MustCompile("(?ms)^```(sh|text)\n(?:# ([^,\n]+)(, in another terminal)?\n)?(.*?)\n```$")
 	joinToken = regexp.MustCompile(`edge join (\S+)`)
 	logFile   = regexp.MustCompile(` -l (\S+) &$`)
 	// looks matches the commands that change nothing, and that a reader would repeat.
-	looks = regexp.MustCompile(` (status|why|export ls|edges show|edges$|kv get|sub --stream)|SELECT |^curl `)
+	looks = regexp.MustCompile(`^(petiole-)?(edge|hub) (status|why|export ls|edges show|edges$)|^nats .*(kv get|sub --stream)|psql .*SELECT |^curl |# repeat`)
+	exits = regexp.MustCompile(` # (?:repeat until it )?exits with (\d+).*`)
 )
 
 // otherTerminal is the file with the output of a machine's waiting commands.
@@ -53,39 +60,50 @@ type Reader struct {
 }
 
 // Follow does what the page in that file says.
-func (r *Reader) Follow(ctx context.Context, page string) error {
+func (r *Reader) Follow(ctx context.Context, file string) error {
+	page, err := os.ReadFile(file)
+	if err == nil {
+		err = r.FollowText(ctx, string(page))
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	return nil
+}
+
+// FollowText does what a page, or a part of one, says.
+func (r *Reader) FollowText(ctx context.Context, page string) error {
 	r.ctx = ctx
-	text, err := os.ReadFile(page)
+	blocks, err := parse(page)
 	if err != nil {
 		return err
 	}
-	blocks := codeBlock.FindAllStringSubmatch(string(text), -1)
-	if len(blocks) == 0 || 2*len(blocks) != strings.Count(string(text), "```") {
-		return fmt.Errorf("%s needs fenced blocks, each marked sh or text", page)
-	}
 	for _, b := range blocks {
-		kind, place, waits, body := b[1], b[2], b[3] != "", b[4]
-		switch m := r.At(place); {
-		case kind == "text":
-			err = r.expect(body)
-		case m == nil:
-			err = fmt.Errorf("no machine is %q", place)
-		case waits:
-			r.at, r.waiting = m, m
-			err = r.enter(body + " &")
-		default:
-			err = r.enterBlock(m, body)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", page, err)
+		if err := r.follow(b); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
+func (r *Reader) follow(b block) error {
+	if b.kind == output {
+		return r.expect(b.body)
+	}
+	m := r.At(b.place)
+	switch {
+	case m == nil:
+		return fmt.Errorf("no machine is %q", b.place)
+	case b.kind == waitingCommand:
+		r.at, r.waiting = m, m
+		return r.enter(b.body + " &")
+	}
+	return r.enterBlock(m, b.body)
+}
+
 func (r *Reader) enterBlock(m *Machine, body string) error {
 	r.at, r.earlier, r.output = m, "", ""
-	for line := range strings.SplitSeq(body, "\n") {
+	for line := range strings.SplitSeq(strings.ReplaceAll(body, " \\\n", " "), "\n") {
 		if err := r.enter(line); err != nil {
 			return err
 		}
@@ -97,7 +115,7 @@ func (r *Reader) enterBlock(m *Machine, body string) error {
 func (r *Reader) enter(line string) (err error) {
 	fmt.Fprintf(r.Log, "%s# %s\n", r.at.Name, line)
 	r.line, r.earlier, r.output = line, r.earlier+r.output, ""
-	script := r.at.setup + strings.ReplaceAll(line, "TOKEN", r.token)
+	script := r.script()
 	switch {
 	case strings.HasPrefix(line, "cd "), strings.HasPrefix(line, "export "):
 		_, err = r.at.Run(script)
@@ -120,6 +138,12 @@ func (r *Reader) enter(line string) (err error) {
 	return err
 }
 
+// script returns the last command as the shell gets it.
+func (r *Reader) script() string {
+	line := exits.ReplaceAllString(r.line, " && exit 1 || test $$? = $1")
+	return r.at.setup + strings.ReplaceAll(line, "TOKEN", r.token)
+}
+
 // try runs a script, keeps its output, and reports whether it succeeded.
 func (r *Reader) try(m *Machine, script string) bool {
 	var err error
@@ -128,7 +152,7 @@ func (r *Reader) try(m *Machine, script string) bool {
 }
 
 // look tries the last command again.
-func (r *Reader) look() bool { return r.try(r.at, r.at.setup+r.line) }
+func (r *Reader) look() bool { return r.try(r.at, r.script()) }
 
 // expect waits until the terminals show the wanted lines.
 func (r *Reader) expect(want string) error {

@@ -19,6 +19,7 @@ func (s *shop) followGuide(ctx context.Context) error {
 	reader := tutorial.Reader{At: func(string) *tutorial.Machine { return here }, Patience: scenario.Patience, Log: os.Stdout}
 	return scenario.Do(ctx,
 		s.sh("ln -s /packages/"+current+" "+tutorial.Packages+"; systemctl start postgresql"),
+		s.sh("echo '127.0.0.1 hub.example.com' >>/etc/hosts"),
 		func(ctx context.Context) error { return reader.Follow(ctx, s.built.root+"/docs/guide.md") },
 		s.sh("systemctl stop postgresql; "+wipe))
 }
