@@ -48,7 +48,7 @@ type Machine struct {
 type Reader struct {
 	At       func(place string) *Machine // returns the machine that a block names, or nil
 	Patience time.Duration               // bounds each wait
-	Log      io.Writer                   // gets each command
+	Log      io.Writer                   // gets each command, and its output
 
 	ctx     context.Context
 	at      *Machine
@@ -132,6 +132,7 @@ func (r *Reader) enter(line string) (err error) {
 	default:
 		r.output, err = r.at.Run(script)
 	}
+	fmt.Fprint(r.Log, r.output)
 	if m := joinToken.FindStringSubmatch(r.output); m != nil {
 		r.token = m[1]
 	}
