@@ -2,6 +2,8 @@ package jetstream
 
 import (
 	"encoding/json"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,4 +51,27 @@ func (p *noPieces) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) er
 		return wal.ErrNoSpace
 	}
 	return p.Log.ProposeUrgent(g, tag, parts...)
+}
+
+// sweepLog is a log that notes the Sweep records.
+type sweepLog struct {
+	ordering.Log
+	mu     sync.Mutex
+	sweeps []command.Sweep
+}
+
+func (l *sweepLog) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) error {
+	var c command.Sweep
+	if command.KindOf(parts[0]) == command.KindSweep && c.Decode(slices.Concat(parts...)) == nil {
+		l.mu.Lock()
+		l.sweeps = append(l.sweeps, c)
+		l.mu.Unlock()
+	}
+	return l.Log.ProposeUrgent(g, tag, parts...)
+}
+
+func (l *sweepLog) first() command.Sweep {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sweeps[0]
 }

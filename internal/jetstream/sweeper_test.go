@@ -163,6 +163,37 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 	}
 }
 
+// One record removes all that a subject loses, unless that takes long: then it removes one slice.
+func TestRemovalTakesWholeSubjects(t *testing.T) {
+	const slice = 8
+	for name, c := range map[string]struct {
+		each, below  uint64 // the messages of each of two subjects, and the end of the purge
+		first, total uint64 // the messages that the first record removes, and all
+	}{
+		"all":        {each: 100, first: 100, total: 200},
+		"nearly all": {each: 100, below: 197, first: 100, total: 196},
+		"half":       {each: 100, below: 101, first: slice, total: 100},
+		"too many":   {each: 600, first: slice, total: 1200},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			log := &sweepLog{}
+			n := startInProcess(t, t.TempDir(), through(log, &log.Log), func(o *Options) { o.SweepSlice = slice })
+			_, js := n.connect()
+			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
+			s := must2(n.e.Stream("S"))
+			for i := range 2 * c.each {
+				must(s.propose(publishRecord(fmt.Sprint("s.sale.", i%2))))
+			}
+			must(s.propose(publishRecord("s.refund")))
+			must(s.propose((&command.Purge{Subject: "s.sale.*", Seq: c.below}).AppendTo(nil)))
+			synctest.Wait()
+			if first, left := log.first(), s.State().Msgs; first.Remove != c.first || left != 2*c.each+1-c.total {
+				t.Errorf("the first record is %+v, and %d messages stay", first, left)
+			}
+		})
+	}
+}
+
 // Consumers can be created and deleted during a removal, however long it takes.
 func TestConsumersDuringRemoval(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -199,6 +199,9 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 		subjects = append(subjects, subject)
 		msgs += n
 		size += len(subject)
+		if msgs > step && s.goesWhole(removal, cfg, subject, n) {
+			step = msgs
+		}
 		return msgs < step && size < maxSubjectBytes || flush(false)
 	})
 	if err := cmp.Or(err, scanErr); err != nil {
@@ -206,6 +209,14 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 	}
 	flush(true)
 	return err
+}
+
+// goesWhole reports whether one record should remove all n messages that a subject loses. The store then
+// reads only the sizes of the few that stay. For a part of the subject it reads the size of each removed
+// message, which takes a hundred times as long as the removal.
+func (s *Sweeper) goesWhole(removal *stream.Removal, cfg *api.StreamConfig, subject string, n uint64) bool {
+	slice := uint64(s.env.SweepSlice)
+	return n <= maxSteps*slice && removal.Spares(cfg, s.r.Store, subject) <= slice/4
 }
 
 // readAhead loads a subject's state before Apply needs it. It returns an error if damage hides the

@@ -103,6 +103,14 @@ func (r *Removal) Takes(cfg *api.StreamConfig, s storage.SubjectState) uint64 {
 	return 0
 }
 
+// Spares returns how many of a subject's messages the removal would leave.
+func (r *Removal) Spares(cfg *api.StreamConfig, store storage.Store, subject string) uint64 {
+	if r.kind == removePurged {
+		return store.NumPending(storage.Named(subject), r.below)
+	}
+	return uint64(max(cfg.MaxMsgsPer, 0))
+}
+
 // begin starts a long removal of messages, which later Sweep records carry out.
 func (m *Machine) begin(r *Result, rm Removal) {
 	rs := &m.removals
