@@ -326,7 +326,11 @@ func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 	d.waiting.Store(waitFor(err, time.Now(), free, freed))
 	if !d.logged {
 		d.logged = true
-		r.o.Log.Error("a stream is offline until there is room to repair or open its files; free disk space", "stream", d.ID().String(), "err", err)
+		if space.NoAddresses(err) { // the error names the remedy
+			r.o.Log.Error("a stream is offline until its files can be mapped into memory", "stream", d.ID().String(), "err", err)
+		} else {
+			r.o.Log.Error("a stream is offline until there is room to repair or open its files; free disk space", "stream", d.ID().String(), "err", err)
+		}
 	}
 	r.o.WakeHousekeeper() // meanwhile the housekeeper moves the stream's log records to its spill file, if there is space
 	r.o.Space.Try()
