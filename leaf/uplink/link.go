@@ -192,7 +192,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	return &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() health.List {
-			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems())
+			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals())
 		},
 		Review: live.Refresh, // a reload may have changed max_payload
 	}, nil
@@ -206,6 +206,14 @@ func proxyOf(configured string, log *slog.Logger) *httpproxy.Proxy {
 		log.Warn("the link uses no proxy", "error", err)
 	}
 	return proxy
+}
+
+// rivals reports a running copy of this edge's store. Both machines do, so the hub hears it from either.
+func (l *hubLink) rivals() (list health.List) {
+	if l.HasRival() {
+		list.Add(health.StoreCopied.Plain())
+	}
+	return list
 }
 
 func (l *hubLink) describe(st *admin.Status) {

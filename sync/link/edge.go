@@ -120,6 +120,7 @@ type Edge struct {
 	proxyGate  proxyGate
 	keepAlives keepAlives
 	upkeep     upkeep
+	takeovers  takeovers
 	unpaid     atomic.Bool   // the next attempt waits for the upkeep's allowance
 	checks     *rate.Limiter // see spareChecks
 
@@ -379,6 +380,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 		t.sentAway = now
 	}
 	if code == frame.CodeSuperseded {
+		e.takeovers.note(now)
 		err = fmt.Errorf("%w; if this edge has been cloned, run `edge storage reset` on each clone, and invite it under its own name", err)
 	}
 	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {

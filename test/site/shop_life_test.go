@@ -269,6 +269,26 @@ func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 	})
 }
 
+// A copy that sells nothing takes the link in turns, and with it the shop's commands.
+func TestShop_IdleCopyRunsUnderTheSameName(t *testing.T) {
+	runRetailers(t, func(r *retailer) {
+		leeds := r.open("leeds")
+		spare := r.clone(leeds, "spare")
+		leeds.Start()
+		spare.Start()
+		r.sell(leeds, "leeds")
+		time.Sleep(10 * time.Minute) // simulated: the turns are at their longest by now
+		for range 10 {
+			r.wantAlarm(health.StoreCopied, "`edge storage reset`")
+			time.Sleep(20 * time.Second)
+		}
+
+		spare.Stop()
+		time.Sleep(5 * time.Minute)
+		r.wantWell(leeds)
+	})
+}
+
 func (r *retailer) startWithNewKey(pc *site.Machine) {
 	pc.EditStore(func(dir string) { r.Must("remove the key", os.Remove(filepath.Join(dir, auth.DeviceFile))) })
 	pc.Start()
