@@ -72,6 +72,8 @@ func TestCompactBeforeRemovalIsSaved(t *testing.T) {
 	const n = 200
 	fillMessages(t, s, n, 64<<10, "old")
 	checkpoint(t, s, 1)
+	// A 32-bit program sizes the new file's map for the messages that stay, and would postpone this copy.
+	s.disk.mapping = s.disk.mapping.atLeast(2 * n * 64 << 10)
 	for seq := uint64(1); seq < n; seq++ {
 		if _, err := s.Remove(seq); err != nil {
 			t.Fatal(err)

@@ -409,7 +409,7 @@ func TestNoSpace(t *testing.T) {
 	add(10)
 	checkpoint(t, s, 1)
 	add(500)
-	s.disk.db.MaxSize = 1 << 20
+	s.disk.db.MaxSize, s.disk.mapping.most = 1<<20, 0 // a 32-bit program would otherwise enlarge its map
 	if !s.Freeze(2, []storage.KV{{Key: "k", Value: []byte("v")}}) {
 		t.Fatal("Freeze refused")
 	}

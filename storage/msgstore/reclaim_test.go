@@ -39,6 +39,12 @@ func afterLargeRemovals(t *testing.T, n int, test func(*testing.T, *Store)) {
 	}
 }
 
+func skipUnlessLazy(t *testing.T, s *Store) {
+	if !s.disk.reclaimsLazily(math.MaxInt64) {
+		t.Skip("a 32-bit program frees all deleted chunks at once")
+	}
+}
+
 func wasteOf(t *testing.T, s *Store) Waste {
 	t.Helper()
 	w, err := s.Waste()
@@ -49,6 +55,7 @@ func wasteOf(t *testing.T, s *Store) Waste {
 // The list of free pages stays short, and yet new messages take the place of the removed ones.
 func TestLargeRemovalIsFreedAsNeeded(t *testing.T) {
 	afterLargeRemovals(t, 10_000, func(t *testing.T, s *Store) {
+		skipUnlessLazy(t, s)
 		checkpoint(t, s, 2)
 		before := used(t, s)
 		for i := range 25 {
@@ -68,6 +75,7 @@ func TestLargeRemovalIsFreedAsNeeded(t *testing.T) {
 // A full disk gets the room for a compaction from pages that no checkpoint has freed.
 func TestReleaseFreesWhatWasLeft(t *testing.T) {
 	afterLargeRemovals(t, 10_000, func(t *testing.T, s *Store) {
+		skipUnlessLazy(t, s)
 		checkpoint(t, s, 2)
 		before := wasteOf(t, s)
 		noError(t, s.Release(func() bool { return false }))
@@ -107,6 +115,7 @@ func TestCrashWhileReclaiming(t *testing.T) {
 func TestUnfreedChunksAreWasteWhenCompressed(t *testing.T) {
 	for name, remove := range largeRemovals {
 		s := openFast(t, t.TempDir())
+		skipUnlessLazy(t, s)
 		s.disk.reserve, s.compress = 1, always
 		noise := rand.NewChaCha8([32]byte{})
 		for i := range 5000 {
