@@ -26,23 +26,26 @@ const (
 func (s *site) limit(ctx context.Context) error {
 	small, full, large := s.newStream("SMALL"), s.newStream("FULL"), s.newStream("LARGE")
 	return scenario.Do(ctx,
-		s.edgeOn(armv7), small.create, small.add(1), full.create, full.fill, scenario.Eventually(s.namesRemedy), s.kill,
+		s.edgeOn(armv7), small.create, small.add(1), full.create, full.fill, s.reports("messages are refused"), s.kill,
 		s.edgeOn(armv7), full.intact, s.kill,
 		s.edgeOn(arm64), full.add(10), s.stopEdge,
 		s.edgeOn(armv7), full.purge, scenario.Eventually(full.add(1)), s.stopEdge,
 
 		s.edgeOn(amd64), large.create, large.add(unmappableMiB), s.stopEdge,
-		s.edgeOn(armv7), large.offline, scenario.Eventually(s.namesRemedy), small.add(1), small.intact, s.stopEdge,
+		s.edgeOn(armv7), large.refuses(1), s.reports("LARGE.*cannot be opened"), small.add(1), small.intact, s.stopEdge,
 		s.edgeOn(amd64), large.intact)
 }
 
-func (s *site) namesRemedy(ctx context.Context) error {
-	out, err := s.AtEdge(ctx, "status", "--check")
-	if err == nil {
-		return fmt.Errorf("status --check passes: %s", out)
-	}
-	fmt.Print(out)
-	return scenario.Match("status --check", out, "64-bit")
+// reports expects that the edge's check fails with this problem, and names the remedy.
+func (s *site) reports(problem string) scenario.Action {
+	return scenario.Eventually(func(ctx context.Context) error {
+		out, err := s.AtEdge(ctx, "status", "--check")
+		if err == nil {
+			return fmt.Errorf("status --check passes: %s", out)
+		}
+		fmt.Print(out)
+		return scenario.Match("status --check", out, problem+".*64-bit")
+	})
 }
 
 // stream is one of the edge's streams, with large messages.
@@ -82,19 +85,20 @@ func (s *stream) fill(ctx context.Context) error {
 	if err := s.add(limitMiB * 9 / 10)(ctx); err != nil {
 		return fmt.Errorf("below the limit: %w", err)
 	}
-	err := s.add(limitMiB * 2 / 10)(ctx)
-	if refusal, ok := errors.AsType[*jetstream.APIError](err); !ok || refusal.ErrorCode != insufficientResources {
-		return fmt.Errorf("beyond the limit: got %v, want error %d", err, insufficientResources)
-	}
-	n, _ := s.publisher.Ledger.Acknowledged()
-	fmt.Printf("arm: after %d MiB: %v\n", n*messageSize>>20, err)
-	return nil
+	return s.refuses(limitMiB * 2 / 10)(ctx)
 }
 
-func (s *stream) offline(ctx context.Context) error {
-	err := s.add(1)(ctx)
-	fmt.Printf("arm: %s: %v\n", s.name, err)
-	return scenario.Match("a publish to "+s.name, fmt.Sprint(err), "offline")
+// refuses expects that the stream has no room for that many MiB.
+func (s *stream) refuses(mib int) scenario.Action {
+	return func(ctx context.Context) error {
+		err := s.add(mib)(ctx)
+		if refusal, ok := errors.AsType[*jetstream.APIError](err); !ok || refusal.ErrorCode != insufficientResources {
+			return fmt.Errorf("%s beyond the limit: got %v, want error %d", s.name, err, insufficientResources)
+		}
+		n, _ := s.publisher.Ledger.Acknowledged()
+		fmt.Printf("arm: %s after %d MiB: %v\n", s.name, n*messageSize>>20, err)
+		return nil
+	}
 }
 
 func (s *stream) purge(ctx context.Context) error {
