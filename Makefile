@@ -1,7 +1,7 @@
 # Shortcuts; CONTRIBUTING.md explains them.
 VERSION ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/app/version.go)
 
-.PHONY: build test lint check packages
+.PHONY: build test lint check manual packages
 
 build:
 	CGO_ENABLED=0 go build -o bin/ ./cmd/...
@@ -14,6 +14,10 @@ lint:
 
 check:
 	.ci/run
+
+manual:
+	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/edge ./cmd/hub ./internal/health ./internal/ops/web/metrics
+	PETIOLE_UPDATE=1 go test -C test/interop -count=1 -run '^TestManualHas' ./till
 
 packages:
 	go run -C packaging . -version $(VERSION) -out "$(CURDIR)/bin/packages"
