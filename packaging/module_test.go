@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Another program fetches the module from a git server, as docs/operating.md describes, and embeds
+// Another program fetches the module from a git server, as docs/install.md describes, and embeds
 // an edge. Git's settings redirect the server's URL to a local bare repository.
 func TestModuleFromGit(t *testing.T) {
 	dir := t.TempDir()
