@@ -7,14 +7,6 @@ import (
 	"petiole/sync/frame"
 )
 
-// errTakenOver ends an export on an edge's previous connection when a new connection opens the same
-// export. If the previous connection is still alive, it belongs to a clone of the edge. The error
-// code makes the clone wait, or the two would displace each other in a tight loop.
-var errTakenOver = &frame.Error{
-	Code: frame.CodeBusy,
-	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, run `edge storage reset` on each clone",
-}
-
 // fence waits until no earlier batch can change the export's stored position any more. Batches of
 // the edge's previous connection may still wait for a slow disk, or come through another node. If
 // those were stored after the position was reported, the edge would send their messages again.
@@ -23,7 +15,7 @@ func (t *target) fence(others []*target) error {
 		if older == t || older.req.exportKey != t.req.exportKey {
 			continue
 		}
-		older.end(errTakenOver)
+		older.end(frame.ErrExportTakenOver)
 		select {
 		case <-older.stopped:
 		case <-t.ctx.Done():

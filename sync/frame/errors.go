@@ -3,6 +3,7 @@ package frame
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // ErrIsolated says that the hub's node is cut off from its cluster. The hub then closes the
@@ -36,4 +37,21 @@ func CodeOf(err error) Code {
 // Errorf returns an error with a code and a formatted text.
 func Errorf(code Code, format string, args ...any) *Error {
 	return &Error{Code: code, Text: fmt.Sprintf(format, args...)}
+}
+
+// ErrExportTakenOver ends an export on an edge's previous connection when a new connection opens the same
+// export. If the previous connection is still alive, it belongs to a clone of the edge. The error
+// code makes the clone wait, or the two would displace each other in a tight loop.
+var ErrExportTakenOver = &Error{
+	Code: CodeBusy,
+	Text: exportTakenOver + "; if this edge has been cloned, run `edge storage reset` on each clone",
+}
+
+// exportTakenOver must not change: it tells this error from others with its code.
+const exportTakenOver = "another connection with the same device key has taken over the export"
+
+// IsExportTakenOver reports whether err is a peer's [ErrExportTakenOver].
+func IsExportTakenOver(err error) bool {
+	fe, ok := errors.AsType[*Error](err)
+	return ok && fe.Code == CodeBusy && strings.HasPrefix(fe.Text, exportTakenOver)
 }

@@ -183,7 +183,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
 		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger,
-		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, Log: e.log,
+		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, TakenOver: e.takeovers.note, Log: e.log,
 	}); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
@@ -380,7 +380,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 		t.sentAway = now
 	}
 	if code == frame.CodeSuperseded {
-		e.takeovers.note(now)
+		e.takeovers.note()
 		err = fmt.Errorf("%w; if this edge has been cloned, run `edge storage reset` on each clone, and invite it under its own name", err)
 	}
 	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {

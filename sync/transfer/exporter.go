@@ -314,6 +314,9 @@ func (x *exporter) drive(s *outbound) error {
 			x.fail(err)
 			return err
 		}
+		if frame.IsExportTakenOver(err) && x.sender.opts.TakenOver != nil {
+			x.sender.opts.TakenOver()
+		}
 		if progress {
 			backoff = 0
 		}

@@ -32,6 +32,7 @@ type SenderOptions struct {
 	Linger             time.Duration         // how long a message waits for others to share its batch
 	NoCompression      bool
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
+	TakenOver          func()        // called when another connection with the edge's key has taken an export; may be nil
 	Log                *slog.Logger
 }
 

@@ -278,9 +278,12 @@ func TestShop_IdleCopyRunsUnderTheSameName(t *testing.T) {
 		spare.Start()
 		r.sell(leeds, "leeds")
 		time.Sleep(10 * time.Minute) // simulated: the turns are at their longest by now
-		for range 10 {
-			r.wantAlarm(health.StoreCopied, "`edge storage reset`")
-			time.Sleep(20 * time.Second)
+		namesCopy := func(c health.Condition) bool { return c.Code == health.StoreCopied }
+		for range 40 {
+			if st, err := r.anyNode().Status(); !slices.ContainsFunc(st.Conditions.Failing(), namesCopy) {
+				r.T.Fatalf("the hub reports %v, %v", st.Troubles(), err)
+			}
+			time.Sleep(7 * time.Second)
 		}
 
 		spare.Stop()
