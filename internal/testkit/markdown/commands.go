@@ -25,7 +25,7 @@ func Commands(root *cobra.Command) string {
 		}
 		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s```\n", name, help)
 		for _, sub := range c.Commands() {
-			if sub.IsAvailableCommand() {
+			if sub.IsAvailableCommand() && sub.Name() != "completion" { // that one is cobra's own
 				add(sub)
 			}
 		}
