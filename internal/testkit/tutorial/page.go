@@ -26,7 +26,7 @@ var (
 	pageBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)\n```$|^<!-- ((?:at|in|on) [^:\n]+): ([^\n]*) -->$")
 	// heading matches the comment in a block's first line.
 	heading = regexp.MustCompile(`^(?:#|--|//) ((?:at|in|on) [^,\n]+)(?:, ([^\n]+))?\n`)
-	edit    = regexp.MustCompile("^(?:(save as)|(add to)|add to the block (\\w+) in) (\\S+)$")
+	edit    = regexp.MustCompile("^(?:(save as)|(add to)|add to the (?:block|list) (\\w+) in) (\\S+)$")
 )
 
 // parse returns the blocks of a page. It turns each edit of a file into a command.
@@ -67,7 +67,7 @@ func editCommand(m []string, text string) string {
 	case m[2] != "":
 		return write + " >>" + file
 	default:
-		opening := "^" + m[3] + " {$"
+		opening := "^ *" + m[3] + ":* [[{]$"
 		return fmt.Sprintf("grep -q '%s' %s && %s | sed -i '/%[1]s/r /dev/stdin' %[2]s", opening, file, write)
 	}
 }

@@ -6,7 +6,7 @@
 // text has lines that the commands before it must print.
 //
 // A block in another language is a file's content if its first comment says so, as in
-// "# at the hub, save as FILE", "add to FILE" or "add to the block edges in FILE".
+// "# at the hub, save as FILE", "add to FILE" or "add to the block edges in FILE". "list" may stand for "block".
 // An HTML comment such as <!-- in the shop: COMMAND --> is an event that the page only describes.
 // Indented blocks are left alone.
 package tutorial

@@ -32,7 +32,9 @@ func TestFollow(t *testing.T) {
 	for page, ok := range map[string]bool{
 		edits + "~sh\n# at home\ncat \\\n  f\n~\n~text\nedges {\na: $b\n}\nit's 100% \\n\nhidden\n~": true,
 
-		edits + "~conf\n# at home, add to the block mqtt in f\nx\n~":     false,
+		edits + "~conf\n# at home, add to the block mqtt in f\nx\n~":                                  false,
+		"~conf\n# at home, save as f\n  a: [\n  ]\n~\n~conf\n# at home, add to the list a in f\nb\n~": true,
+
 		"~conf\n# at home, safe as f\nx\n~":                              false,
 		"~sh\n# at sea\ntrue\n~":                                         false,
 		"~sh\n# at home\nfalse\n~":                                       false,
