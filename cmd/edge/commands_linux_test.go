@@ -5,8 +5,9 @@ import (
 
 	"petiole/internal/cli"
 	"petiole/internal/testkit/markdown"
+	"petiole/internal/testkit/markdown/help"
 )
 
 func TestManualHasTheCommands(t *testing.T) {
-	markdown.Generated(t, "../../docs/commands-edge.md", "commands", markdown.Commands(cli.Command(program())))
+	markdown.Generated(t, "../../docs/commands-edge.md", "commands", help.Commands(cli.Command(program())))
 }

@@ -1,4 +1,5 @@
-package markdown
+// Package help turns the help texts of a program into a page of the manual.
+package help
 
 import (
 	"fmt"
