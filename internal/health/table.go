@@ -11,7 +11,7 @@ const settle = time.Minute
 var (
 	StoreGone = define(Kind{
 		Code: "store_gone", Severity: Severe, Traits: Readiness,
-		Title: "The store's directory is gone", Remedy: "Move it back before the next restart, or stop the publishers and restore a backup.",
+		Title: "The store's directory is gone", Remedy: "Put the directory back before the next restart, or stop the publishers and restore a backup.",
 	})
 	DiskStalled = define(Kind{
 		Code: "disk_stalled", Severity: Severe, Traits: Readiness,
@@ -47,7 +47,7 @@ var (
 	})
 	StreamResting = define(Kind{
 		Code: "stream_resting", Severity: Warning, Traits: Trial,
-		Title: "A stream's account has no JetStream", Remedy: "Enable JetStream for the account again.",
+		Title: "A stream is not served, because JetStream is off for its account", Remedy: "Enable JetStream for the account again.",
 	})
 	StreamDamaged = define(Kind{
 		Code: "stream_damaged", Severity: Warning, Lasts: Day,
@@ -55,19 +55,19 @@ var (
 	})
 	StreamUnread = define(Kind{
 		Code: "stream_unread", Severity: Warning,
-		Title: "A mirror or source does not take the messages that are kept for it", Remedy: "Delete its consumer if the copy is gone, or create the copy again.",
+		Title: "A stream keeps messages for a mirror or source that no longer fetches them", Remedy: "If the mirror or source is gone, delete its consumer on this stream, or create it again.",
 	})
 	CopyFailing = define(Kind{
 		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
-		Title: "A mirror or source does not copy", Remedy: "Mend the cause that `nats stream info` shows.",
+		Title: "A mirror or source has stopped copying", Remedy: "Mend the cause that `nats stream info` shows.",
 	})
 	CopyMissed = define(Kind{
 		Code: "copy_missed", Severity: Warning, Lasts: Day,
-		Title: "A mirror or source has missed messages", Remedy: "Raise the limits of its origin if the copy needs all messages.",
+		Title: "A mirror or source has missed messages", Remedy: "If it needs every message, let the stream that it copies keep messages longer.",
 	})
 	CopyRepeats = define(Kind{
 		Code: "copy_repeats", Severity: Warning, Lasts: Day,
-		Title: "A source may have copied messages twice", Remedy: "Look for repeats among the messages that it has copied since its origin was restored.",
+		Title: "A source may have copied messages twice", Remedy: "The stream that it copies was restored. Look for duplicates among the messages that have arrived since then.",
 	})
 	CopyLost = define(Kind{
 		Code: "copy_lost", Severity: Warning, Lasts: Day,
@@ -75,7 +75,7 @@ var (
 	})
 	ConsumerStopped = define(Kind{
 		Code: "consumer_stopped", Severity: Warning,
-		Title: "A consumer or schedule is stopped, because its creator lacks a right", Remedy: "Delete it, or grant the right again.",
+		Title: "A consumer or message schedule has stopped, because it was created over the link with a right that has since ended", Remedy: "Delete it, or grant the right again.",
 	})
 )
 
@@ -159,7 +159,7 @@ var (
 	})
 	LeafSubscriptions = define(Kind{
 		Code: "leaf_subscriptions", Severity: Warning,
-		Title: "A leaf node has too many subscriptions", Remedy: "Raise `max_subscriptions` at the accepting server, and subscribe again.",
+		Title: "A leaf node has too many subscriptions", Remedy: "Raise `max_subscriptions` at the server that the leaf node connects to, and let the clients subscribe again.",
 	})
 	LeafNamesakes = define(Kind{
 		Code: "leaf_namesakes", Severity: Warning,
@@ -167,15 +167,15 @@ var (
 	})
 	LeafDropping = define(Kind{
 		Code: "leaf_dropping", Severity: Warning,
-		Title: "A leaf node's connection has just ended with unsent messages", Remedy: "Check that server and the network, and copy with a stream what must arrive.",
+		Title: "A leaf node's connection has just ended with unsent messages", Remedy: "Check that server and the network. Use a mirror or source for messages that must not be lost.",
 	})
 	LeafRepeats = define(Kind{
 		Code: "leaf_repeats", Severity: Warning,
-		Title: "Messages arrive twice, by the link and by a remote", Remedy: "Put their subjects into the remote's `deny_exports` and `deny_imports`.",
+		Title: "Messages arrive twice, over the link and over a leaf node connection", Remedy: "Put their subjects into `deny_exports` and `deny_imports` of that entry in `leafnodes { remotes }`.",
 	})
 	LeafExcluded = define(Kind{
 		Code: "leaf_excluded", Severity: Warning,
-		Title: "A server of a leaf cluster dials the wrong node", Remedy: "List all nodes of the hub in its remote.",
+		Title: "The servers of one leaf cluster must use the same node of the hub, but one of them dials another node", Remedy: "List all nodes of the hub in that server's `remotes`.",
 	})
 )
 
@@ -195,15 +195,15 @@ var (
 	})
 	LinkObstacle = define(Kind{
 		Code: "link_obstacle", Severity: Warning, After: settle, Traits: Link,
-		Title: "Work waits on the edge's path to the hub", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
+		Title: "The edge is connected, but its messages do not get through", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
 	})
 	LinkSetup = define(Kind{
 		Code: "link_setup", Severity: Warning, Traits: Link,
-		Title: "The link's settings keep it from its work", Remedy: "Correct the setting that `status` names, and reload.",
+		Title: "A setting keeps the link from carrying messages", Remedy: "Correct the setting that `status` names, and reload.",
 	})
 	LinkRestarting = define(Kind{
 		Code: "link_restarting", Severity: Warning, After: settle,
-		Title: "The link restarts to apply a change", Remedy: "Check the disk if that lasts.",
+		Title: "The link restarts to apply a change", Remedy: "If the restart does not end, check the disk.",
 	})
 	StrangerRefused = define(Kind{
 		Code: "stranger_refused", Severity: Warning, Traits: Link | Minor,
@@ -211,7 +211,7 @@ var (
 	})
 	RevokedBacklog = define(Kind{
 		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite it again, or keep its disk.",
+		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite the edge again so that it can deliver them, or keep its disk.",
 	})
 	RevokedDials = define(Kind{
 		Code: "revoked_dials", Severity: Note, Traits: Link,
@@ -223,7 +223,7 @@ var (
 	})
 	NameConflict = define(Kind{
 		Code: "name_conflict", Severity: Warning, Traits: Link,
-		Title: "A device has another edge's key, as after a copy of its disk", Remedy: "Follow the advice of `hub edges`. Its messages wait.",
+		Title: "A computer has the device key of another edge, for example because its disk is a copy", Remedy: "Follow the advice of `hub edges`. The computer keeps its messages meanwhile.",
 	})
 	StoreCopied = define(Kind{
 		Code: "store_copied", Severity: Warning, Traits: Link,
@@ -231,11 +231,11 @@ var (
 	})
 	BudgetUsed = define(Kind{
 		Code: "budget_used", Severity: Warning, After: settle, Traits: Link,
-		Title: "The monthly budget is used up", Remedy: "Raise it, or wait for the next month.",
+		Title: "The monthly budget is used up", Remedy: "Raise the budget, or wait for the next month.",
 	})
 	ScheduleMissed = define(Kind{
 		Code: "schedule_missed", Severity: Warning, After: settle, Traits: Link,
-		Title: "Messages have waited through the hours of their schedule", Remedy: "Widen the schedule, or keep the edge linked then.",
+		Title: "The hours of an export's or import's `schedule` have passed, and messages still wait", Remedy: "Allow more hours, or keep the edge connected during those hours.",
 	})
 	ClockWrong = define(Kind{
 		Code: "clock_wrong", Severity: Warning, After: settle, Traits: Link | Minor,
@@ -247,15 +247,15 @@ var (
 	})
 	PlanUnapplied = define(Kind{
 		Code: "plan_unapplied", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge has not applied its new plan", Remedy: "Run `edge plan` there, which says why.",
+		Title: "The edge has not applied its new plan", Remedy: "Run `edge plan` at the edge, which says why.",
 	})
 	PlanMistake = define(Kind{
 		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge's configuration does not suit its plan", Remedy: "Correct what `edge plan` names there.",
+		Title: "The edge's configuration file conflicts with its plan", Remedy: "Run `edge plan` at the edge, and correct the setting that it names.",
 	})
 	PlanDenied = define(Kind{
 		Code: "plan_denied", Severity: Note, Traits: Link,
-		Title: "The edge's owner refuses a part of its plan", Remedy: "Remove that part from the plan, or permit it there.",
+		Title: "The edge's owner refuses a part of its plan", Remedy: "Remove that part from the plan, or ask the owner to permit it.",
 	})
 )
 
@@ -271,15 +271,15 @@ var (
 	})
 	ExportSlow = define(Kind{
 		Code: "export_slow", Severity: Warning, After: settle, Traits: Link,
-		Title: "More messages come in than get out", Remedy: "Get a faster line, raise the link's rate, or export less.",
+		Title: "The edge gets messages faster than it can send them to the hub", Remedy: "Get a faster line, raise the link's rate, or export less.",
 	})
 	ExportQuiet = define(Kind{
 		Code: "export_quiet", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "No message has come within `expect`", Remedy: "Check the applications there, and their subjects.",
+		Title: "No message has come for longer than the setting `expect` allows", Remedy: "Check that the programs at the edge run, and that they publish on the right subjects.",
 	})
 	ExportBehind = define(Kind{
 		Code: "export_behind", Severity: Note, Traits: Link,
-		Title: "Messages are on the way", Remedy: "Check the line if this lasts.",
+		Title: "Messages wait at the edge, and have not reached the hub yet", Remedy: "Check the line if this lasts.",
 	})
 	ExportLost = define(Kind{
 		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link,
@@ -291,7 +291,7 @@ var (
 	})
 	ExportRefused = define(Kind{
 		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "Messages were refused", Remedy: "Check whether the export's stream is full, sealed or offline, or has a size limit.",
+		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream is full, sealed or offline, or has a size limit.",
 	})
 	ExportSurplus = define(Kind{
 		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
@@ -311,7 +311,7 @@ var (
 	})
 	StaleKeys = define(Kind{
 		Code: "stale_keys", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "The hub keeps removed keys", Remedy: "Purge them at the hub, and give a bucket with a TTL a marker TTL too.",
+		Title: "The hub still has keys that were removed from an exported bucket", Remedy: "Purge those keys at the hub. If the edge's bucket has a TTL, also set its `--marker-ttl`.",
 	})
 	RuleSlow = define(Kind{
 		Code: "rule_slow", Severity: Warning, After: settle, Traits: Link,
@@ -319,11 +319,11 @@ var (
 	})
 	RuleUnmatched = define(Kind{
 		Code: "rule_unmatched", Severity: Warning, After: settle, Traits: Link,
-		Title: "Readings lack a field of their rule", Remedy: "Correct the rule, or the publishers.",
+		Title: "An export's rule names a field that the readings do not have", Remedy: "Correct the rule, or the publishers.",
 	})
 	ReadingsUnreadable = define(Kind{
 		Code: "readings_unreadable", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "Readings were unreadable", Remedy: "Correct the rule, or the publishers.",
+		Title: "An export's rule could not read some messages", Remedy: "Correct the rule, or the publishers.",
 	})
 )
 
@@ -343,23 +343,23 @@ var (
 	})
 	ImportLost = define(Kind{
 		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "An import has lost unprocessed messages", Remedy: "Publish them again.",
+		Title: "An import has lost messages that the edge's programs had not processed yet", Remedy: "Publish them again.",
 	})
 	ImportRepeats = define(Kind{
 		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "An import may bring processed messages again", Remedy: "Check for repeated work.",
+		Title: "An import may deliver messages a second time, although the edge's programs have processed them", Remedy: "Check whether those programs have done any work twice.",
 	})
 	ImportWentBack = define(Kind{
 		Code: "import_went_back", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "An imported stream has gone back at the hub, and the edges' copies with it", Remedy: "Load its current content again, and run `hub ack`.",
+		Title: "An imported stream was restored or created again at the hub, so the edges now have its older content", Remedy: "Put the current content into the hub's stream, and run `hub ack`.",
 	})
 	ImportHeld = define(Kind{
 		Code: "import_held", Severity: Warning, Traits: Link,
-		Title: "A protected import gets no changes, because the hub's stream has gone back", Remedy: "Load its current content again, and run `hub edges accept`.",
+		Title: "A protected import gets no changes, because the hub's stream was restored or created again", Remedy: "Put the current content into the hub's stream, and run `hub edges accept`.",
 	})
 	ImportEmptied = define(Kind{
 		Code: "import_emptied", Severity: Warning, Traits: Link,
-		Title: "A protected bucket has been emptied", Remedy: "Load its content again.",
+		Title: "A protected bucket has been emptied", Remedy: "Put the bucket's content in again at the hub.",
 	})
 	DeliveryFailing = define(Kind{
 		Code: "delivery_failing", Severity: Warning, After: settle,
@@ -371,19 +371,19 @@ var (
 	})
 	DeliveryLost = define(Kind{
 		Code: "delivery_lost", Severity: Warning, Lasts: Day,
-		Title: "Stored messages were lost before their delivery", Remedy: "Publish them again, and mend the cause that `status` names.",
+		Title: "Stored messages were lost before `deliver` had passed them to subscribers", Remedy: "Publish them again, and mend the cause that `status` names.",
 	})
 	DeliveryLeft = define(Kind{
 		Code: "delivery_left", Severity: Warning,
-		Title: "`deliver` was removed, and its consumer has a backlog", Remedy: "Set `deliver` again, or delete the consumer.",
+		Title: "The setting `deliver` was removed, and undelivered messages pile up", Remedy: "Set `deliver` again, or delete the stream's consumer `petiole-deliver`.",
 	})
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,
-		Title: "The edge's `deny` stops some subjects of a live entry, which may carry copies of denied messages", Remedy: "Follow the advice of `edge status`, which names them.",
+		Title: "A live entry leaves out some subjects, because the edge renames messages that its `deny` list forbids to those subjects", Remedy: "Follow the advice of `edge status`, which names them.",
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
-		Title: "A live subject is off", Remedy: "Mend the cause that `status` names.",
+		Title: "A live entry is not in effect", Remedy: "Mend the cause that `status` names.",
 	})
 	LiveDropped = define(Kind{
 		Code: "live_dropped", Severity: Warning, Lasts: 15 * time.Minute, Traits: Link,
@@ -407,11 +407,11 @@ var (
 	})
 	ReleaseMissing = define(Kind{
 		Code: "release_missing", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge runs a lower version than it had confirmed", Remedy: "Upgrade it again, or install that version's package.",
+		Title: "The edge has fallen back to an older version after a successful upgrade", Remedy: "Upgrade it again, or install that version's package.",
 	})
 	RollbackWaits = define(Kind{
 		Code: "rollback_waits", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "A trial has failed, and the previous version could not start", Remedy: "Do not restart the edge. Mend what `edge upgrade` shows there.",
+		Title: "An upgrade has failed, and the edge cannot return to its previous version yet", Remedy: "Do not restart the edge. Run `edge upgrade` at the edge, and mend the cause that it shows.",
 	})
 	RolloutStopped = define(Kind{
 		Code: "rollout_stopped", Severity: Warning,
@@ -451,15 +451,15 @@ var (
 	})
 	SinkGap = define(Kind{
 		Code: "sink_gap", Severity: Warning, Lasts: Day,
-		Title: "A sink's destination lacks messages, or may lack them", Remedy: "Look up which in the sink's events, and publish them again.",
+		Title: "A sink's destination lacks messages, or may lack them", Remedy: "Find the missing messages in the sink's events, and publish them again.",
 	})
 	SinkRepeats = define(Kind{
 		Code: "sink_repeats", Severity: Warning, Lasts: Day,
-		Title: "A sink may have written messages twice", Remedy: "Look up which in the sink's events, and remove the doubles.",
+		Title: "A sink may have written messages twice", Remedy: "Find those messages in the sink's events, and remove the duplicate rows.",
 	})
 	SinkRestore = define(Kind{
 		Code: "sink_restore", Severity: Warning, Lasts: Day,
-		Title: "A sink's stream or destination has gone back", Remedy: "Compare the rows that the sink's events name.",
+		Title: "A sink's stream, table or directory was restored to an earlier state", Remedy: "Read the sink's events, and check that the rows which they name are complete.",
 	})
 	SinkRefused = define(Kind{
 		Code: "sink_refused", Severity: Warning, Lasts: Day,
@@ -487,11 +487,11 @@ var (
 	})
 	NodeUnwell = define(Kind{
 		Code: "node_unwell", Severity: Warning,
-		Title: "A node cannot do its part", Remedy: "Run `status` at that node.",
+		Title: "A node of the cluster has a problem that keeps it from working", Remedy: "Run `status` at that node.",
 	})
 	NodeLeaving = define(Kind{
 		Code: "node_leaving", Severity: Warning,
-		Title: "A node waits for others to take its replicas", Remedy: "Change the streams' placement if they cannot.",
+		Title: "A node that you have removed waits for other nodes to take its replicas", Remedy: "If no other node suits a stream, change that stream's placement.",
 	})
 	ReplicaMissing = define(Kind{
 		Code: "replica_missing", Severity: Warning,
@@ -511,7 +511,7 @@ var (
 	})
 	GatewayConflict = define(Kind{
 		Code: "gateway_conflict", Severity: Warning,
-		Title: "The streams of two clusters conflict", Remedy: "Delete or change one of the streams.",
+		Title: "Two clusters have streams with the same name or overlapping subjects", Remedy: "Delete or change one of the streams.",
 	})
 	MoveWaits = define(Kind{
 		Code: "move_waits", Severity: Warning,
@@ -527,11 +527,11 @@ var (
 	})
 	MoveDropped = define(Kind{
 		Code: "move_dropped", Severity: Warning, Lasts: Day,
-		Title: "Messages were dropped while their stream moved", Remedy: "Publish them again, and let publishers wait for acknowledgements.",
+		Title: "Messages were dropped while their stream moved to another cluster", Remedy: "Publish them again, and let publishers wait for acknowledgements.",
 	})
 	GatewayHolds = define(Kind{
 		Code: "gateway_holds", Severity: Severe,
-		Title: "MQTT messages wait for another cluster", Remedy: "Mend the cause that `status` names.",
+		Title: "MQTT messages are not acknowledged, because they wait for another cluster", Remedy: "Mend the cause that `status` names.",
 	})
 )
 
@@ -539,6 +539,6 @@ var (
 var (
 	Other = define(Kind{
 		Code: "other", Severity: Warning,
-		Title: "There is a further problem", Remedy: "Run `status` on that machine.",
+		Title: "There is a further problem, which has no code of its own here", Remedy: "Run `status` on that machine.",
 	})
 )
