@@ -11,11 +11,11 @@ const settle = time.Minute
 var (
 	StoreGone = define(Kind{
 		Code: "store_gone", Severity: Severe, Traits: Readiness,
-		Title: "The store's directory is gone", Remedy: "Put the directory back before the next restart, or stop the publishers and restore a backup.",
+		Title: "The store directory is gone", Remedy: "Put the directory back before the next restart, or stop the publishers and restore a backup.",
 	})
 	DiskStalled = define(Kind{
 		Code: "disk_stalled", Severity: Severe, Traits: Readiness,
-		Title: "The disk does not answer", Remedy: "Check the disk. Nothing is acknowledged until it answers.",
+		Title: "The disk does not answer", Remedy: "Check the disk. No message is acknowledged until the disk answers.",
 	})
 	DiskFull = define(Kind{
 		Code: "disk_full", Severity: Severe, Traits: Readiness | Link | Trial,
@@ -27,15 +27,15 @@ var (
 	})
 	StoreLimit = define(Kind{
 		Code: "store_limit", Severity: Severe, Traits: Link | Trial,
-		Title: "New messages are refused, because the streams have reached their limit", Remedy: "Raise the limit, or delete or purge streams.",
+		Title: "New messages are refused, because the streams have reached the storage limit", Remedy: "Raise `max_file` or `max_mem`, whichever `status` names, or delete or purge streams.",
 	})
 	AccountFull = define(Kind{
 		Code: "account_full", Severity: Severe,
-		Title: "An account's streams have reached its limit", Remedy: "Raise the account's limit, or delete or purge its streams.",
+		Title: "The streams of an account have reached the account's storage limit", Remedy: "Raise the account's limit, or delete or purge its streams.",
 	})
 	RestoreUnfinished = define(Kind{
 		Code: "restore_unfinished", Severity: Warning,
-		Title: "A restore or import of the store did not finish", Remedy: "Repeat it if streams are missing, and remove the leftover that `status` names.",
+		Title: "A restore or import into the store directory did not finish", Remedy: "If streams are missing, repeat the restore or import. Remove the leftover files that `status` names.",
 	})
 )
 
@@ -47,15 +47,15 @@ var (
 	})
 	StreamResting = define(Kind{
 		Code: "stream_resting", Severity: Warning, Traits: Trial,
-		Title: "A stream is not served, because JetStream is off for its account", Remedy: "Enable JetStream for the account again.",
+		Title: "A stream is unavailable, because JetStream is off for its account", Remedy: "Enable JetStream for the account again.",
 	})
 	StreamDamaged = define(Kind{
 		Code: "stream_damaged", Severity: Warning, Lasts: Day,
-		Title: "Damage on the disk has taken messages of a stream", Remedy: "Check the disk, and publish the messages again if you have them.",
+		Title: "A stream has lost messages, because its files are damaged", Remedy: "Check the disk, and publish the messages again if you have them.",
 	})
 	StreamUnread = define(Kind{
 		Code: "stream_unread", Severity: Warning,
-		Title: "A stream keeps messages for a mirror or source that no longer fetches them", Remedy: "If the mirror or source is gone, delete its consumer on this stream, or create it again.",
+		Title: "A stream keeps messages for a mirror or source that no longer fetches them", Remedy: "If the mirror or source is gone, create it again, or delete the consumer that it has left on this stream.",
 	})
 	CopyFailing = define(Kind{
 		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
@@ -63,19 +63,19 @@ var (
 	})
 	CopyMissed = define(Kind{
 		Code: "copy_missed", Severity: Warning, Lasts: Day,
-		Title: "A mirror or source has missed messages", Remedy: "If it needs every message, let the stream that it copies keep messages longer.",
+		Title: "A mirror or source has missed messages", Remedy: "If you need every message, raise the limits of the stream that the mirror or source copies from.",
 	})
 	CopyRepeats = define(Kind{
 		Code: "copy_repeats", Severity: Warning, Lasts: Day,
-		Title: "A source may have copied messages twice", Remedy: "The stream that it copies was restored. Look for duplicates among the messages that have arrived since then.",
+		Title: "A source may have copied messages twice", Remedy: "The stream that the source copies from was restored or recreated. Look for duplicates among the messages copied since then.",
 	})
 	CopyLost = define(Kind{
 		Code: "copy_lost", Severity: Warning, Lasts: Day,
-		Title: "A restored mirror or source has lost messages", Remedy: "Publish them again.",
+		Title: "A restored mirror or source has lost messages", Remedy: "Publish the lost messages again, because the stream that they were copied from has removed them.",
 	})
 	ConsumerStopped = define(Kind{
 		Code: "consumer_stopped", Severity: Warning,
-		Title: "A consumer or message schedule has stopped, because it was created over the link with a right that has since ended", Remedy: "Delete it, or grant the right again.",
+		Title: "A consumer or message schedule has stopped, because the right under which it was created over the link was withdrawn", Remedy: "Delete the consumer or schedule, or grant the right again.",
 	})
 )
 
@@ -99,15 +99,15 @@ var (
 	})
 	CertificateFiles = define(Kind{
 		Code: "certificate_files", Severity: Warning,
-		Title: "The files of a certificate are unusable", Remedy: "Correct them, or the next start will fail.",
+		Title: "The files of a certificate are unusable", Remedy: "Correct the files, or the program's next start will fail.",
 	})
 	CredentialsExpired = define(Kind{
 		Code: "credentials_expired", Severity: Warning,
-		Title: "The link's credentials have expired", Remedy: "Put new credentials into the file, or correct the machine's clock.",
+		Title: "The link's credentials have expired", Remedy: "Put new credentials into the edge's credentials file, or correct the machine's clock.",
 	})
 	CredentialsExpiring = define(Kind{
 		Code: "credentials_expiring", Severity: Warning, Traits: Minor,
-		Title: "The link's credentials expire within 14 days", Remedy: "Put new credentials into the file.",
+		Title: "The link's credentials expire within 14 days", Remedy: "Put new credentials into the edge's credentials file.",
 	})
 	ClientsRefused = define(Kind{
 		Code: "clients_refused", Severity: Warning,
@@ -127,11 +127,11 @@ var (
 var (
 	MQTTHeld = define(Kind{
 		Code: "mqtt_held", Severity: Warning,
-		Title: "MQTT messages wait for a stream that does not take them", Remedy: "Make room in the stream that `status` names, or bring it back.",
+		Title: "MQTT messages wait, because a stream refuses them", Remedy: "Make room in the stream that `status` names, or make that stream available again.",
 	})
 	MQTTStalled = define(Kind{
 		Code: "mqtt_stalled", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client repeats a message that is refused", Remedy: "Raise the limit that `status` names, or correct the client.",
+		Title: "An MQTT client keeps resending a message that the server refuses", Remedy: "Raise the limit that `status` names, or correct the client.",
 	})
 	MQTTLockedOut = define(Kind{
 		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,
@@ -139,7 +139,7 @@ var (
 	})
 	MQTTSharedID = define(Kind{
 		Code: "mqtt_shared_client_id", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "Two MQTT devices keep taking one client ID", Remedy: "Give each device an ID of its own.",
+		Title: "Two MQTT devices use the same client ID, and keep disconnecting each other", Remedy: "Give each device an ID of its own.",
 	})
 	MQTTLost = define(Kind{
 		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link,
@@ -151,11 +151,11 @@ var (
 var (
 	RemoteDown = define(Kind{
 		Code: "remote_down", Severity: Warning, Traits: Trial,
-		Title: "A remote of `leafnodes` is not connected", Remedy: "Check that server, the network and the login.",
+		Title: "A server listed in `leafnodes { remotes }` is not connected", Remedy: "Check that server, the network and the login.",
 	})
 	LeafTooLarge = define(Kind{
 		Code: "leaf_too_large", Severity: Warning,
-		Title: "A message was too large for a leaf node", Remedy: "Raise `max_payload` at both ends.",
+		Title: "A message was too large for a leaf node", Remedy: "Raise `max_payload` at both ends of the leaf node connection.",
 	})
 	LeafSubscriptions = define(Kind{
 		Code: "leaf_subscriptions", Severity: Warning,
@@ -163,19 +163,19 @@ var (
 	})
 	LeafNamesakes = define(Kind{
 		Code: "leaf_namesakes", Severity: Warning,
-		Title: "Two leaf nodes have one name", Remedy: "Give each a `server_name` of its own.",
+		Title: "Two leaf nodes have the same name", Remedy: "Give each a `server_name` of its own.",
 	})
 	LeafDropping = define(Kind{
 		Code: "leaf_dropping", Severity: Warning,
-		Title: "A leaf node's connection has just ended with unsent messages", Remedy: "Check that server and the network. Use a mirror or source for messages that must not be lost.",
+		Title: "A leaf node's connection has just ended with unsent messages", Remedy: "Check the server at the other end, and the network. Use a mirror or source for messages that must not be lost.",
 	})
 	LeafRepeats = define(Kind{
 		Code: "leaf_repeats", Severity: Warning,
-		Title: "Messages arrive twice, over the link and over a leaf node connection", Remedy: "Put their subjects into `deny_exports` and `deny_imports` of that entry in `leafnodes { remotes }`.",
+		Title: "Messages arrive twice, over the link and over a leaf node connection", Remedy: "In the edge's `leafnodes { remotes }`, add the subjects of these messages to the connection's `deny_exports` and `deny_imports`.",
 	})
 	LeafExcluded = define(Kind{
 		Code: "leaf_excluded", Severity: Warning,
-		Title: "The servers of one leaf cluster must use the same node of the hub, but one of them dials another node", Remedy: "List all nodes of the hub in that server's `remotes`.",
+		Title: "The servers of a leaf cluster connect to different nodes of the hub, but must all use the same node", Remedy: "List all nodes of the hub in the `remotes` of the server that `status` names.",
 	})
 )
 
@@ -187,15 +187,15 @@ var (
 	})
 	LinkRefused = define(Kind{
 		Code: "link_refused", Severity: Warning, After: settle, Traits: Link,
-		Title: "The link is refused", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
+		Title: "The link is refused", Remedy: "Mend the cause that `hub edges` or `edge status` shows.",
 	})
 	LinkNodeDown = define(Kind{
 		Code: "link_node_down", Severity: Warning, Traits: Link,
-		Title: "The edge's hub node is down, and it has reached no other", Remedy: "Start that node, and check that the edge can reach the others.",
+		Title: "The edge's hub node is down, and the edge has reached no other node", Remedy: "Start that node, and check that the edge can reach the others.",
 	})
 	LinkObstacle = define(Kind{
 		Code: "link_obstacle", Severity: Warning, After: settle, Traits: Link,
-		Title: "The edge is connected, but its messages do not get through", Remedy: "Follow the reason that `hub edges` or `edge status` gives.",
+		Title: "The edge is connected, but its messages do not get through", Remedy: "Mend the cause that `hub edges` or `edge status` shows.",
 	})
 	LinkSetup = define(Kind{
 		Code: "link_setup", Severity: Warning, Traits: Link,
@@ -207,11 +207,11 @@ var (
 	})
 	StrangerRefused = define(Kind{
 		Code: "stranger_refused", Severity: Warning, Traits: Link | Minor,
-		Title: "The hub refuses an edge that it does not know", Remedy: "Invite it again if it is yours.",
+		Title: "The hub refuses an edge that it does not know", Remedy: "If the edge is yours, invite it again with `hub invite`.",
 	})
 	RevokedBacklog = define(Kind{
 		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite the edge again so that it can deliver them, or keep its disk.",
+		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite the edge again so that it can deliver the messages, or keep its disk so that they are not lost.",
 	})
 	RevokedDials = define(Kind{
 		Code: "revoked_dials", Severity: Note, Traits: Link,
@@ -223,23 +223,23 @@ var (
 	})
 	NameConflict = define(Kind{
 		Code: "name_conflict", Severity: Warning, Traits: Link,
-		Title: "A computer has the device key of another edge, for example because its disk is a copy", Remedy: "Follow the advice of `hub edges`. The computer keeps its messages meanwhile.",
+		Title: "A computer has the device key of another edge, for example because its disk was copied from that edge", Remedy: "Follow the advice of `hub edges`. The computer keeps its messages meanwhile.",
 	})
 	StoreCopied = define(Kind{
 		Code: "store_copied", Severity: Warning, Traits: Link,
-		Title: "An edge's store runs on two machines", Remedy: "Run `edge storage reset` on the copy, and invite it under its own name.",
+		Title: "The same edge runs on two machines, because its store directory was copied", Remedy: "Run `edge storage reset` on the machine with the copy, and invite that machine under a new name.",
 	})
 	BudgetUsed = define(Kind{
 		Code: "budget_used", Severity: Warning, After: settle, Traits: Link,
-		Title: "The monthly budget is used up", Remedy: "Raise the budget, or wait for the next month.",
+		Title: "The link's monthly data budget is used up", Remedy: "Raise the link's setting `monthly`, or wait for the next month.",
 	})
 	ScheduleMissed = define(Kind{
 		Code: "schedule_missed", Severity: Warning, After: settle, Traits: Link,
-		Title: "The hours of an export's or import's `schedule` have passed, and messages still wait", Remedy: "Allow more hours, or keep the edge connected during those hours.",
+		Title: "The hours of an export's or import's `schedule` have passed, and messages still wait", Remedy: "Add hours to the `schedule`, or keep the edge connected during the scheduled hours.",
 	})
 	ClockWrong = define(Kind{
 		Code: "clock_wrong", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge's clock is wrong", Remedy: "Switch on time synchronisation there.",
+		Title: "The edge's clock is wrong", Remedy: "Switch on time synchronisation at the edge.",
 	})
 	HubClockWrong = define(Kind{
 		Code: "hub_clock_wrong", Severity: Warning, Traits: Link | Minor,
@@ -267,19 +267,19 @@ var (
 	})
 	ExportRefusing = define(Kind{
 		Code: "export_refusing", Severity: Severe, After: settle,
-		Title: "An export's stream refuses new messages", Remedy: "Raise the stream's limits, or let its backlog reach the hub.",
+		Title: "An export's stream refuses new messages", Remedy: "Raise the limits of the export's stream at the edge, or mend what keeps its messages from reaching the hub.",
 	})
 	ExportSlow = define(Kind{
 		Code: "export_slow", Severity: Warning, After: settle, Traits: Link,
-		Title: "The edge gets messages faster than it can send them to the hub", Remedy: "Get a faster line, raise the link's rate, or export less.",
+		Title: "The edge gets messages faster than it can send them to the hub", Remedy: "Get a faster network connection, raise the link's setting `rate`, or export less.",
 	})
 	ExportQuiet = define(Kind{
 		Code: "export_quiet", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "No message has come for longer than the setting `expect` allows", Remedy: "Check that the programs at the edge run, and that they publish on the right subjects.",
+		Title: "An export has had no new message for longer than its setting `expect` allows", Remedy: "Check that the programs at the edge run, and that they publish on the right subjects.",
 	})
 	ExportBehind = define(Kind{
 		Code: "export_behind", Severity: Note, Traits: Link,
-		Title: "Messages wait at the edge, and have not reached the hub yet", Remedy: "Check the line if this lasts.",
+		Title: "Messages wait at the edge, and have not reached the hub yet", Remedy: "If this lasts, check the edge's network connection.",
 	})
 	ExportLost = define(Kind{
 		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link,
@@ -291,19 +291,19 @@ var (
 	})
 	ExportRefused = define(Kind{
 		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream is full, sealed or offline, or has a size limit.",
+		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit.",
 	})
 	ExportSurplus = define(Kind{
 		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "Messages may be stored twice", Remedy: "Look for duplicates in the hub's stream.",
+		Title: "The hub may have stored exported messages twice", Remedy: "Look for duplicates in the hub's stream.",
 	})
 	ExportEnded = define(Kind{
 		Code: "export_ended", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "A change has left subjects without an export", Remedy: "Run `hub fleet undo`, or `hub ack` if you meant that.",
+		Title: "After a change of an edge's plan, some subjects are no longer exported", Remedy: "Undo the change with `hub fleet undo`. If you intended it, run `hub ack`.",
 	})
 	ExportUnread = define(Kind{
 		Code: "export_unread", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "A change sends messages to a stream without readers", Remedy: "Run `hub fleet undo` or give the stream a reader, or run `hub ack` if you meant that.",
+		Title: "After a change, exported messages go to a stream that nothing reads", Remedy: "Undo the change with `hub fleet undo`, or give the stream a consumer or a sink. If you intended the change, run `hub ack`.",
 	})
 	ExportNoSource = define(Kind{
 		Code: "export_no_source", Severity: Warning, Lasts: UntilAcknowledged,
@@ -311,11 +311,11 @@ var (
 	})
 	StaleKeys = define(Kind{
 		Code: "stale_keys", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "The hub still has keys that were removed from an exported bucket", Remedy: "Purge those keys at the hub. If the edge's bucket has a TTL, also set its `--marker-ttl`.",
+		Title: "The hub still has keys that were removed from an exported bucket", Remedy: "Purge those keys at the hub. If the edge's bucket has a TTL, also give it a marker TTL (`--marker-ttl` of `nats kv`).",
 	})
 	RuleSlow = define(Kind{
 		Code: "rule_slow", Severity: Warning, After: settle, Traits: Link,
-		Title: "A rule does not keep up with the readings", Remedy: "Check the edge's processor and its free space.",
+		Title: "An export's rule does not keep up with the readings", Remedy: "Check the edge's processor load and its free disk space.",
 	})
 	RuleUnmatched = define(Kind{
 		Code: "rule_unmatched", Severity: Warning, After: settle, Traits: Link,
@@ -335,15 +335,15 @@ var (
 	})
 	ImportBehind = define(Kind{
 		Code: "import_behind", Severity: Note, Traits: Link,
-		Title: "An import is catching up", Remedy: "Check the line if this lasts.",
+		Title: "An import is catching up", Remedy: "If this lasts, check the edge's network connection.",
 	})
 	ImportUnready = define(Kind{
 		Code: "import_unready", Severity: Warning, After: settle,
-		Title: "An import does not know its subjects yet, so MQTT messages for it are not stored", Remedy: "Give the import a filter, or wait for the hub.",
+		Title: "An import has not learned its subjects from the hub yet, so MQTT messages for it are not stored", Remedy: "Give the import a subject filter, or wait until the edge has reached the hub.",
 	})
 	ImportLost = define(Kind{
 		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "An import has lost messages that the edge's programs had not processed yet", Remedy: "Publish them again.",
+		Title: "An import has lost messages that the edge's programs had not processed yet", Remedy: "Publish the lost messages again at the hub.",
 	})
 	ImportRepeats = define(Kind{
 		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
@@ -351,27 +351,27 @@ var (
 	})
 	ImportWentBack = define(Kind{
 		Code: "import_went_back", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "An imported stream was restored or created again at the hub, so the edges now have its older content", Remedy: "Put the current content into the hub's stream, and run `hub ack`.",
+		Title: "An imported stream was restored or created again at the hub, so the edges now have its older content", Remedy: "Put the up-to-date content back into the hub's stream, and run `hub ack`.",
 	})
 	ImportHeld = define(Kind{
 		Code: "import_held", Severity: Warning, Traits: Link,
-		Title: "A protected import gets no changes, because the hub's stream was restored or created again", Remedy: "Put the current content into the hub's stream, and run `hub edges accept`.",
+		Title: "A protected import gets no changes, because the hub's stream was restored or created again", Remedy: "Put the up-to-date content back into the hub's stream, and run `hub edges accept`.",
 	})
 	ImportEmptied = define(Kind{
 		Code: "import_emptied", Severity: Warning, Traits: Link,
-		Title: "A protected bucket has been emptied", Remedy: "Put the bucket's content in again at the hub.",
+		Title: "A bucket was emptied at the hub, so its protected import at the edge is empty too", Remedy: "Load the bucket's content again at the hub.",
 	})
 	DeliveryFailing = define(Kind{
 		Code: "delivery_failing", Severity: Warning, After: settle,
-		Title: "A stream's messages do not reach subscribers", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
+		Title: "A stream has the setting `deliver`, but its messages do not reach subscribers", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
 	})
 	DeliveryPaused = define(Kind{
 		Code: "delivery_paused", Severity: Warning,
-		Title: "Delivery has waited five minutes for a slow subscriber", Remedy: "Check the client that `status` names.",
+		Title: "A stream with the setting `deliver` has waited five minutes for a slow subscriber", Remedy: "Check the client that `status` names.",
 	})
 	DeliveryLost = define(Kind{
 		Code: "delivery_lost", Severity: Warning, Lasts: Day,
-		Title: "Stored messages were lost before `deliver` had passed them to subscribers", Remedy: "Publish them again, and mend the cause that `status` names.",
+		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and mend the cause that `status` names.",
 	})
 	DeliveryLeft = define(Kind{
 		Code: "delivery_left", Severity: Warning,
@@ -379,7 +379,7 @@ var (
 	})
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,
-		Title: "A live entry leaves out some subjects, because the edge renames messages that its `deny` list forbids to those subjects", Remedy: "Follow the advice of `edge status`, which names them.",
+		Title: "A live entry skips some subjects, because they may carry renamed copies of messages that the edge's `deny` list blocks", Remedy: "Follow the advice of `edge status`, which names the subjects.",
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
@@ -403,11 +403,11 @@ var (
 	})
 	UpgradeFailed = define(Kind{
 		Code: "upgrade_failed", Severity: Warning, Lasts: Day, Traits: Link | Minor,
-		Title: "An upgrade has failed, and the previous version runs", Remedy: "Read the reason in `hub edges upgrade`.",
+		Title: "An upgrade has failed, and the previous version runs", Remedy: "Run `hub edges upgrade`, which shows the reason.",
 	})
 	ReleaseMissing = define(Kind{
 		Code: "release_missing", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge has fallen back to an older version after a successful upgrade", Remedy: "Upgrade it again, or install that version's package.",
+		Title: "The edge has fallen back to an older version after a successful upgrade", Remedy: "Upgrade the edge again, or install the newer version's package there.",
 	})
 	RollbackWaits = define(Kind{
 		Code: "rollback_waits", Severity: Warning, After: settle, Traits: Link | Minor,
@@ -435,11 +435,11 @@ var (
 	})
 	AccountUnused = define(Kind{
 		Code: "account_unused", Severity: Warning,
-		Title: "Edges export into an account without users", Remedy: "Give the account a user, or invite the edges with `--account`.",
+		Title: "Edges export into an account that has no users, so no client can read their messages", Remedy: "Give the account a user, or invite the edges into another account with `hub invite --account`.",
 	})
 	NameContested = define(Kind{
 		Code: "name_contested", Severity: Warning,
-		Title: "Two edges or leaf nodes want one name or domain", Remedy: "Rename one of them.",
+		Title: "Two edges or leaf nodes use the same name or JetStream domain", Remedy: "Change the name or domain of one of them.",
 	})
 	SinkFailing = define(Kind{
 		Code: "sink_failing", Severity: Warning,
@@ -447,27 +447,27 @@ var (
 	})
 	SinkBehind = define(Kind{
 		Code: "sink_behind", Severity: Warning,
-		Title: "A sink is behind", Remedy: "Check the load of its destination and of the hub.",
+		Title: "A sink is behind", Remedy: "Check the load on the sink's database or disk, and on the hub.",
 	})
 	SinkGap = define(Kind{
 		Code: "sink_gap", Severity: Warning, Lasts: Day,
-		Title: "A sink's destination lacks messages, or may lack them", Remedy: "Find the missing messages in the sink's events, and publish them again.",
+		Title: "Messages are missing, or may be missing, from a sink's table or files", Remedy: "Read the details in `hub status`, and publish the missing messages again.",
 	})
 	SinkRepeats = define(Kind{
 		Code: "sink_repeats", Severity: Warning, Lasts: Day,
-		Title: "A sink may have written messages twice", Remedy: "Find those messages in the sink's events, and remove the duplicate rows.",
+		Title: "A sink may have written messages twice", Remedy: "Read the details in `hub status`, and remove any duplicate rows.",
 	})
 	SinkRestore = define(Kind{
 		Code: "sink_restore", Severity: Warning, Lasts: Day,
-		Title: "A sink's stream, table or directory was restored to an earlier state", Remedy: "Read the sink's events, and check that the rows which they name are complete.",
+		Title: "A sink's stream, table or directory was restored to an earlier state", Remedy: "Read the details in `hub status`, and check that no rows are missing.",
 	})
 	SinkRefused = define(Kind{
 		Code: "sink_refused", Severity: Warning, Lasts: Day,
-		Title: "A sink's table has refused values", Remedy: "Correct the table or the publishers. The rows have the messages in the column `raw`.",
+		Title: "A sink's table has refused values", Remedy: "Correct the table or the publishers. The refused payloads are in the table's column `raw`.",
 	})
 	SinkClock = define(Kind{
 		Code: "sink_clock", Severity: Warning, Lasts: Day,
-		Title: "An edge's rows have a wrong time", Remedy: "Correct the edge's clock.",
+		Title: "A sink has written an edge's messages with a wrong time", Remedy: "Correct the edge's clock.",
 	})
 )
 
@@ -491,15 +491,15 @@ var (
 	})
 	NodeLeaving = define(Kind{
 		Code: "node_leaving", Severity: Warning,
-		Title: "A node that you have removed waits for other nodes to take its replicas", Remedy: "If no other node suits a stream, change that stream's placement.",
+		Title: "A node that you have removed waits for other nodes to take its replicas", Remedy: "If no other node matches a stream's placement, change that placement.",
 	})
 	ReplicaMissing = define(Kind{
 		Code: "replica_missing", Severity: Warning,
-		Title: "A stream lacks a working replica", Remedy: "Wait for its copy, add a node, or lower the stream's replicas.",
+		Title: "A stream lacks a working replica", Remedy: "Wait until the replica has been copied again, add a node, or lower the stream's number of replicas.",
 	})
 	ReplicaBehind = define(Kind{
 		Code: "replica_behind", Severity: Warning,
-		Title: "A replica has been behind for over 30 seconds", Remedy: "Stop no other node. Check its disk and network if `status` shows no progress.",
+		Title: "A replica has been behind for over 30 seconds", Remedy: "Do not stop any other node. If `status` shows no progress, check the disk and network of the replica's node.",
 	})
 	ReplicaStopped = define(Kind{
 		Code: "replica_stopped", Severity: Severe,
@@ -507,7 +507,7 @@ var (
 	})
 	GatewayDown = define(Kind{
 		Code: "gateway_down", Severity: Warning,
-		Title: "Another cluster is not connected", Remedy: "Check the network and `gateways`.",
+		Title: "Another cluster is not connected", Remedy: "Check the network, and the setting `gateways`.",
 	})
 	GatewayConflict = define(Kind{
 		Code: "gateway_conflict", Severity: Warning,
@@ -527,7 +527,7 @@ var (
 	})
 	MoveDropped = define(Kind{
 		Code: "move_dropped", Severity: Warning, Lasts: Day,
-		Title: "Messages were dropped while their stream moved to another cluster", Remedy: "Publish them again, and let publishers wait for acknowledgements.",
+		Title: "Messages were dropped while their stream moved to another cluster", Remedy: "Publish the messages again, and make publishers wait for acknowledgements.",
 	})
 	GatewayHolds = define(Kind{
 		Code: "gateway_holds", Severity: Severe,
@@ -539,6 +539,6 @@ var (
 var (
 	Other = define(Kind{
 		Code: "other", Severity: Warning,
-		Title: "There is a further problem, which has no code of its own here", Remedy: "Run `status` on that machine.",
+		Title: "There is a further problem, for which this program has no code", Remedy: "Run `status` on the machine that has the problem.",
 	})
 )
