@@ -26,7 +26,7 @@ var (
 	pageBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)\n```$|^<!-- ((?:at|in|on) [^:\n]+): ([^\n]*) -->$")
 	// heading matches the comment in a block's first line.
 	heading = regexp.MustCompile(`^(?:#|--|//) ((?:at|in|on) [^,\n]+)(?:, ([^\n]+))?\n`)
-	edit    = regexp.MustCompile("^(?:(save as)|(add to)|add to the (?:block|list) (\\w+) in) (\\S+)$")
+	edit    = regexp.MustCompile(`^(?:(save as)|(add to)|add to the (?:block|list) (\w+) in) (\S+)$`)
 )
 
 // parse returns the blocks of a page. It turns each edit of a file into a command.

@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -18,16 +18,25 @@ import (
 )
 
 func main() {
+	if err := run(); err != nil {
+		slog.Error("the till stops", "cause", err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
 	url := cmp.Or(os.Getenv("NATS_URL"), nats.DefaultURL)
 	nc, err := nats.Connect(url, nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1))
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
+	defer nc.Close()
 	js, err := jetstream.New(nc)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Scan() {
 		id, item, _ := strings.Cut(lines.Text(), " ")
 		if err := sell(js, id, item); err != nil {
 			fmt.Println(id, "has no price")
@@ -35,7 +44,7 @@ func main() {
 			fmt.Println(id, "is stored")
 		}
 	}
-	nc.Close()
+	return lines.Err()
 }
 
 // sell returns when the sale is on the edge's disk. It fails only if the item has no price.
@@ -70,7 +79,7 @@ func retry(request func(context.Context) error) error {
 		if err == nil || errors.Is(err, jetstream.ErrKeyNotFound) || errors.Is(err, jetstream.ErrInvalidKey) {
 			return err
 		}
-		log.Print("trying again: ", err)
+		slog.Warn("trying again", "cause", err)
 		time.Sleep(time.Second)
 	}
 }
