@@ -32,7 +32,10 @@ const (
 type CopyConn struct{ c chunks }
 
 // NewCopyConn wraps either end of a connection.
-func NewCopyConn(conn net.Conn) *CopyConn { return &CopyConn{chunks{conn: conn}} }
+func NewCopyConn(conn net.Conn) *CopyConn { return newCopyConn(conn, nil) }
+
+// newCopyConn also reports the transfer's progress to p, unless that is nil.
+func newCopyConn(conn net.Conn, p *peer) *CopyConn { return &CopyConn{chunks{conn: conn, peer: p}} }
 
 // Send sends a message. The two ends may use it for a greeting of their own.
 func (c *CopyConn) Send(message []byte) error {

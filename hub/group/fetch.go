@@ -215,7 +215,7 @@ func (g *Group) request(ctx context.Context, source ReplicaID, version uint64, i
 		conn.Close()
 	}
 	var refusal []byte
-	c := &CopyConn{chunks{conn: conn, peer: g.h.peers.get(source.Node())}}
+	c := newCopyConn(conn, g.h.peers.get(source.Node()))
 	head := appendUints(nil, version, uint64(g.id), uint64(source), uint64(g.self))
 	if err = c.c.send(appendUints(head, indexes...)); err == nil {
 		refusal, err = c.c.next()

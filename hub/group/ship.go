@@ -76,7 +76,7 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	case g == nil || g.self != source:
 		return c.send([]byte("it has no such replica"))
 	case version == backfillVersion:
-		return g.serveBackfill(&CopyConn{chunks{conn: c.conn, peer: c.peer}}, need, d.Uint(), d.Uint())
+		return g.serveBackfill(newCopyConn(c.conn, c.peer), need, d.Uint(), d.Uint())
 	}
 	applied, generation, ok := g.beginShip(to, need)
 	if !ok {
