@@ -215,10 +215,11 @@ func isMarker(block []byte) bool {
 
 // IsControl reports whether a message is one of the server's delete markers, or defines a schedule.
 func IsControl(block, data []byte) bool {
-	_, marks := wire.HeaderValue(block, headerMarker)
-	_, schedules := wire.HeaderValue(block, HeaderSchedule)
-	_, targets := wire.HeaderValue(block, headerScheduleTarget)
-	return marks && len(data) == 0 || schedules && targets
+	has := func(key string) bool {
+		_, ok := wire.HeaderValue(block, key)
+		return ok
+	}
+	return len(data) == 0 && has(headerMarker) || has(HeaderSchedule) && has(headerScheduleTarget)
 }
 
 // rollsUp reports whether a header block requests a subject rollup.
