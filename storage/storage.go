@@ -54,6 +54,8 @@ var (
 	ErrNotFound = errors.New("message not found")
 	// ErrEOF means that no message matches at or after a position.
 	ErrEOF = errors.New("no further message")
+	// ErrSlow means that [Store.TryNext] has left out a long search.
+	ErrSlow = errors.New("the search may be slow")
 	// ErrCorrupt means that stored data fails its checksum or is malformed.
 	ErrCorrupt = errors.New("corrupt data")
 	// ErrFailed means that an earlier write or fsync failed. Nothing may be acknowledged after it.
@@ -161,6 +163,9 @@ type Store interface {
 	// continue after that sequence. When few subjects match, LoadNext does not scan the messages of
 	// other subjects.
 	LoadNext(f Filter, seq uint64) (Message, error)
+	// TryNext is like LoadNext, but returns ErrSlow in place of a search that the writer should not wait
+	// for. The store caches what LoadNext finds, so TryNext then succeeds for the following messages.
+	TryNext(f Filter, seq uint64) (Message, error)
 	// LoadLast returns the last message at or below the sequence max that matches the pattern, or
 	// ErrNotFound. A max of 0 means no bound.
 	LoadLast(pattern string, max uint64) (Message, error)

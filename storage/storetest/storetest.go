@@ -239,7 +239,10 @@ func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, 
 	}
 	from := seq
 	for i := 0; i < 40 && i <= len(matching); i++ {
-		m, err := s.LoadNext(f, from)
+		m, err := s.TryNext(f, from)
+		if errors.Is(err, storage.ErrSlow) {
+			m, err = s.LoadNext(f, from)
+		}
 		if i == len(matching) {
 			if !errors.Is(err, storage.ErrEOF) {
 				t.Fatalf("LoadNext(%q, %d) = %s, %v, want the end", f.Patterns, from, show(m), err)

@@ -94,6 +94,7 @@ type Messages interface {
 	Load(seq uint64) (storage.Message, error)
 	Has(seq uint64) bool
 	LoadNext(f storage.Filter, seq uint64) (storage.Message, error)
+	TryNext(f storage.Filter, seq uint64) (storage.Message, error)
 	LoadLast(pattern string, max uint64) (storage.Message, error)
 	Range(seq uint64, fn func(storage.Message) bool) error
 	Subjects(pattern string, fn func(subject string, s storage.SubjectState) bool)

@@ -71,6 +71,10 @@ func (s *fakeStore) LoadNext(f storage.Filter, seq uint64) (storage.Message, err
 	return storage.Message{}, storage.ErrEOF
 }
 
+func (s *fakeStore) TryNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	return s.LoadNext(f, seq)
+}
+
 func (s *fakeStore) LoadLast(pattern string, limit uint64) (storage.Message, error) {
 	for i := len(s.msgs) - 1; i >= 0; i-- {
 		if m := s.msgs[i]; (limit == 0 || m.Seq <= limit) && storage.MatchSubject(pattern, m.Subject) {

@@ -21,6 +21,9 @@ const (
 	// the stream's lock in between.
 	pumpMsgs  = 1024
 	pumpBytes = 4 << 20
+	// Up to maxSkipCost skipped sequences before a message count towards pumpMsgs, because each of
+	// many scattered messages may need a read from the disk.
+	maxSkipCost = 15
 	// readAhead is the maximum number of messages read from the store at once. A read is also
 	// limited to the bytes that the current Pump call may still deliver.
 	readAhead = 128
@@ -121,6 +124,7 @@ type Machine struct {
 	pauseCheckAt int64
 	pinUntil     int64
 	inherited    inheritance
+	search       searchState
 	count        countState                        // of npc
 	defers       func(storage.Filter, uint64) bool // see DeferCounts; may be nil
 

@@ -11,8 +11,8 @@ import (
 )
 
 // Pump delivers the available messages, up to about 1000 messages or 4 MiB. If it reports more,
-// release the lock briefly and call it again. Pump is cheap when there is nothing to deliver. Call
-// it after messages are appended, and after the methods that ask for it.
+// release the lock briefly, see [Machine.WantsSearch], and call it again. Pump is cheap when there is
+// nothing to deliver. Call it after messages are appended, and after the methods that ask for it.
 func (m *Machine) Pump(now time.Time) (more bool) {
 	m.hold = 0
 	if !m.live || m.paused || m.count != counted {
@@ -72,7 +72,7 @@ const (
 	stopPending         // max_ack_pending is reached
 	stopReceiver        // no client can take another message
 	stopHold            // delivery is paused until the time in Machine.hold
-	stopBudget          // this Pump call has delivered its maximum of messages or bytes
+	stopBudget          // this Pump call has delivered its maximum, or needs a long search
 	stopError           // the store failed
 	stopExpired         // the next message has expired and is about to be removed
 )
@@ -114,6 +114,9 @@ func (m *Machine) deliver(now int64) int {
 		}
 		if expired != nil && expired(msg) {
 			return stopExpired
+		}
+		if msg.Seq > m.sseq {
+			n += int(min(msg.Seq-m.sseq, maxSkipCost))
 		}
 		size, stop := m.send(now, msg, attempt)
 		if size == 0 {
@@ -171,7 +174,9 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 			return msg, 1, 0
 		}
 	}
-	if err := m.fill(); err != nil {
+	if err := m.fill(); errors.Is(err, storage.ErrSlow) {
+		return nil, 0, stopBudget
+	} else if err != nil {
 		return nil, 0, stopError
 	}
 	if len(m.ahead) == 0 {
@@ -235,7 +240,7 @@ func (m *Machine) read() error {
 			return err
 		}
 	}
-	msg, err := m.env.Messages.LoadNext(m.filter, m.sseq)
+	msg, err := m.loadNext()
 	if errors.Is(err, storage.ErrEOF) || errors.Is(err, storage.ErrNotFound) {
 		return nil
 	}

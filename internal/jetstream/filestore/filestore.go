@@ -308,6 +308,17 @@ func (f *Store) LoadNext(filter storage.Filter, seq uint64) (m storage.Message, 
 	return m, f.checkDamage(err)
 }
 
+// TryNext implements storage.Store.
+func (f *Store) TryNext(filter storage.Filter, seq uint64) (m storage.Message, err error) {
+	st, err := f.Acquire()
+	if err != nil {
+		return m, err
+	}
+	defer f.Release()
+	m, err = st.TryNext(filter, seq)
+	return m, f.checkDamage(err)
+}
+
 // LoadLast implements storage.Store.
 func (f *Store) LoadLast(pattern string, max uint64) (m storage.Message, err error) {
 	st, err := f.Acquire()

@@ -23,8 +23,16 @@ type workQueueView struct {
 func (q workQueueView) Has(seq uint64) bool { return !q.m.Holds().Consumed(seq) && q.Store.Has(seq) }
 
 func (q workQueueView) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	return q.unconsumed(q.Store.LoadNext, f, seq)
+}
+
+func (q workQueueView) TryNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	return q.unconsumed(q.Store.TryNext, f, seq)
+}
+
+func (q workQueueView) unconsumed(next func(storage.Filter, uint64) (storage.Message, error), f storage.Filter, seq uint64) (storage.Message, error) {
 	for {
-		msg, err := q.Store.LoadNext(f, seq)
+		msg, err := next(f, seq)
 		if err != nil || !q.m.Holds().Consumed(msg.Seq) {
 			return msg, err
 		}

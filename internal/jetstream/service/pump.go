@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"petiole/storage"
 )
 
 // wakePump queues the consumer c for the delivery goroutine. If c is nil, it queues all consumers
@@ -57,15 +59,25 @@ func (d *Delivery) pump() {
 			if !d.deliver(&r) {
 				return
 			}
+			if s := r.search; s != nil {
+				_, _ = d.r.Store.LoadNext(s.filter, s.from) // the consumer reads again, and handles the error
+			}
 		}
 	}
+}
+
+// search is a consumer's long search for its next message. It runs between two holds of the lock.
+type search struct {
+	filter storage.Filter
+	from   uint64
 }
 
 // pumpRound is one pass of the delivery goroutine over the consumers that may have messages to
 // deliver.
 type pumpRound struct {
 	list, left []*liveConsumer
-	more       bool // some consumers have more to deliver
+	more       bool    // some consumers have more to deliver
+	search     *search // for left[0], or nil
 }
 
 // readyConsumers lists the consumers that may have messages to deliver. The pump skips all others,
@@ -114,7 +126,7 @@ func (d *Delivery) deliver(r *pumpRound) bool {
 		return false
 	}
 	if d.paused { // it is safe to skip the consumers: all of them are woken when the pause ends
-		r.left, r.more = nil, false
+		r.left, r.more, r.search = nil, false, nil
 		return true
 	}
 	if len(r.left) == 0 {
@@ -123,8 +135,16 @@ func (d *Delivery) deliver(r *pumpRound) bool {
 		r.left = r.list
 	}
 	now, began := d.env.Clock.Moment(), time.Now()
+	if r.search != nil {
+		r.left[0].m.Searched()
+		r.search = nil
+	}
 	for len(r.left) > 0 && time.Since(began) < pumpTime {
 		c := r.left[0]
+		if f, from, ok := c.m.WantsSearch(); ok && !c.deleted {
+			r.search = &search{f, from}
+			break
+		}
 		r.left = r.left[1:]
 		if _, held := d.held[c.m.Name()]; c.deleted || held {
 			continue

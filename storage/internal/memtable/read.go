@@ -224,6 +224,15 @@ func (t *Table) scan(f storage.Filter, all bool, seq uint64, budget int) (m stor
 
 // LoadNext returns the next message that f selects; see storage.Store.
 func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	return t.loadNext(f, seq, false)
+}
+
+// TryNext is LoadNext without a long search; see storage.Store.
+func (t *Table) TryNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	return t.loadNext(f, seq, true)
+}
+
+func (t *Table) loadNext(f storage.Filter, seq uint64, onlyQuickly bool) (storage.Message, error) {
 	all := f.All()
 	var key string
 	if !all {
@@ -256,6 +265,8 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 			return m, nil
 		case next == End:
 			return m, storage.ErrEOF
+		case onlyQuickly && !t.collectsQuickly(f, next):
+			return m, storage.ErrSlow
 		}
 		seqs, through, err := t.collect(f, next)
 		if err != nil {

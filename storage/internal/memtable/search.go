@@ -142,6 +142,17 @@ func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through u
 	return t.collectIn(f, from, st.Last)
 }
 
+// collectsQuickly reports whether collect reads the index of one subject at most, or only a few messages.
+func (t *Table) collectsQuickly(f storage.Filter, from uint64) bool {
+	if _, named := f.Name(); named {
+		return true
+	}
+	msgs, short := t.short(f, storage.Span{First: from, Last: End - 1})
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return short && (msgs <= tinySpan || from >= t.diskEnd())
+}
+
 // collectIn is collect for the sequences up to last.
 func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, through uint64, err error) {
 	through = last

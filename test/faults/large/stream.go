@@ -67,11 +67,12 @@ func (b *bench) counts(ctx context.Context, s *server, st jetstream.StreamState)
 		}
 		fmt.Printf("  counting %s: %v\n    a publish waited %v\n", filter, c, w)
 		b.limit("  read during one publish", w.most.read, max(c.read/2, 1), "MB")
+		b.limit("  the longest wait", 1000*w.longest.Seconds(), 50, "ms")
 	}
 	return nil
 }
 
-// countHalf creates or updates the consumer that starts in the middle, and takes a message.
+// countHalf creates or updates the consumer that starts in the middle, and takes a batch of messages.
 func (s *server) countHalf(ctx context.Context, filter string, st jetstream.StreamState) error {
 	c, err := s.sales.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{
 		Durable: "half", FilterSubject: filter, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: st.LastSeq / 2,
@@ -82,8 +83,16 @@ func (s *server) countHalf(ctx context.Context, filter string, st jetstream.Stre
 	if c.CachedInfo().NumPending == 0 {
 		return errors.New("the response came before the count")
 	}
-	_, err = c.Next()
-	return err
+	batch, err := c.Fetch(1000)
+	if err != nil {
+		return err
+	}
+	for m := range batch.Messages() {
+		if err := m.Ack(); err != nil {
+			return err
+		}
+	}
+	return batch.Error()
 }
 
 // storeAfterPurge compares the cost of storing before and after a purge that is too small for a compaction.
