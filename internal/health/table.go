@@ -113,6 +113,10 @@ var (
 		Code: "clients_refused", Severity: Warning,
 		Title: "New clients are refused", Remedy: "Raise `max_connections`, or the open-file limit if that is lower.",
 	})
+	LoginFailing = define(Kind{
+		Code: "login_failing", Severity: Warning,
+		Title: "A client in a private or local network has kept failing to log in for over a minute", Remedy: "Correct the login of the device that `status` names, or switch it off. The alarm ends at most five minutes after the last failure.",
+	})
 	SenderThrottled = define(Kind{
 		Code: "sender_throttled", Severity: Warning,
 		Title: "A sender has exceeded its publish limit for five minutes", Remedy: "Correct the device that `status` names, or raise its rate in `publish_limits`.",
@@ -131,7 +135,7 @@ var (
 	})
 	MQTTStalled = define(Kind{
 		Code: "mqtt_stalled", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client keeps resending a message that the server refuses", Remedy: "Raise the limit that `status` names, or correct the client.",
+		Title: "An MQTT client has sent a message that the server refuses, and may keep resending it", Remedy: "Raise the limit that `status` names, or correct the client.",
 	})
 	MQTTLockedOut = define(Kind{
 		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,
@@ -209,6 +213,10 @@ var (
 		Code: "stranger_refused", Severity: Warning, Traits: Link | Minor,
 		Title: "The hub refuses an edge that it does not know", Remedy: "If the edge is yours, invite it again with `hub invite`.",
 	})
+	HubDistrusted = define(Kind{
+		Code: "hub_distrusted", Severity: Warning,
+		Title: "The hub knows no edge, and edges reject its certificate", Remedy: "If the hub has started with an empty store directory, stop it, and mount or restore the right one.",
+	})
 	RevokedBacklog = define(Kind{
 		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite the edge again so that it can deliver the messages, or keep its disk so that they are not lost.",
@@ -248,6 +256,10 @@ var (
 	PlanUnapplied = define(Kind{
 		Code: "plan_unapplied", Severity: Warning, After: settle, Traits: Link | Minor,
 		Title: "The edge has not applied its new plan", Remedy: "Run `edge plan` at the edge, which says why.",
+	})
+	PlanSkipped = define(Kind{
+		Code: "plan_skipped", Severity: Warning, Traits: Minor,
+		Title: "An edge has missed a change of the fleet file, because it was revoked or its version was too old", Remedy: "Run `hub fleet apply` again.",
 	})
 	PlanMistake = define(Kind{
 		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,
@@ -304,6 +316,10 @@ var (
 	ExportUnread = define(Kind{
 		Code: "export_unread", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "After a change, exported messages go to a stream that nothing reads", Remedy: "Undo the change with `hub fleet undo`, or give the stream a consumer or a sink. If you intended the change, run `hub ack`.",
+	})
+	ExportFiltered = define(Kind{
+		Code: "export_filtered", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "An export's new prefix hides its messages from a reader with a subject filter", Remedy: "Put the former prefix back, or let the reader's filter match the new subjects.",
 	})
 	ExportNoSource = define(Kind{
 		Code: "export_no_source", Severity: Warning, Lasts: UntilAcknowledged,
