@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"os"
 	"os/exec"
@@ -29,7 +30,8 @@ type flow struct {
 }
 
 func (f *flow) client(ctx context.Context, program, port string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, program, append([]string{"-h", "127.0.0.1", "-p", port, "-q", f.qos, "-c", "-i", program}, args...)...)
+	id := program + "-" + hex.EncodeToString([]byte(f.topic+f.filter))
+	cmd := exec.CommandContext(ctx, program, append([]string{"-h", "127.0.0.1", "-p", port, "-q", f.qos, "-c", "-i", id}, args...)...)
 	cmd.Stderr = os.Stderr
 	return cmd
 }

@@ -4,7 +4,8 @@
 //
 // The case "once" sends messages at QoS 2 in both directions, cuts the link, and kills edge and hub while they
 // deliver. Each must arrive once and in order. In the case "backlog" a slow subscriber must get a whole backlog,
-// and the hub must need little more memory for it than for half of it.
+// and the hub must need little more memory for it than for half of it. With -soak, three nodes and twenty edges
+// also run a rule and sinks, through cuts. Their memory, goroutines, descriptors and disk must level off.
 //
 //	go run ./test/faults/bridge
 //	PETIOLE_FULL=1 go run ./test/faults/bridge   # 20,000 messages, and a backlog of 200,000
@@ -29,10 +30,15 @@ func main() {
 		c.Choice(&cases, "cases", []string{"once", "backlog"}, "which cases to run")
 		messages := c.Int("messages", effort.Pick(1000, 20_000), "messages in each direction")
 		waiting := c.Int("backlog", effort.Pick(10_000, 200_000), "messages in the backlog")
+		long := c.Duration("soak", 0, "only run a whole company for this long; an hour or more lets it level off")
 		if err := c.Parse(args); err != nil {
 			return err
 		}
+		c.Timeout += *long
 		return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
+			if *long > 0 {
+				return soak(ctx, dir, p, *long)
+			}
 			return rig.Cases("bridge", cases, func(name string) error {
 				ctx, cancel := context.WithCancel(ctx)
 				defer cancel()

@@ -24,15 +24,34 @@ import (
 // server is an edge or a hub with an MQTT port.
 type server struct {
 	*rig.Process
-	program, conf, addr, mqttPort string
+	program, conf, store, addr, http, mqttPort string
 }
 
 func newServer(dir, name, program string, maxQueued int, more string) (*server, error) {
 	port, err1 := rig.FreePort()
 	mqtt, err2 := rig.FreePort()
-	conf, err3 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d }\n%s\n",
-		rig.Addr(port), filepath.Join(dir, name), rig.Addr(mqtt), maxQueued, more))
-	return &server{program: program, conf: conf, addr: rig.Addr(port), mqttPort: strconv.Itoa(mqtt)}, errors.Join(err1, err2, err3)
+	http, err3 := rig.FreePort()
+	s := &server{program: program, store: filepath.Join(dir, name), addr: rig.Addr(port), http: rig.Addr(http), mqttPort: strconv.Itoa(mqtt)}
+	conf, err4 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\nhttp: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d }\n%s\n",
+		s.addr, s.http, s.store, rig.Addr(mqtt), maxQueued, more))
+	s.conf = conf
+	return s, errors.Join(err1, err2, err3, err4)
+}
+
+// join starts an edge with an invitation, and waits until it delivers commands.
+func (s *server) join(ctx context.Context, token string) error {
+	_, err := s.command(ctx, "", "join", token)
+	if err := errors.Join(err, s.start()); err != nil {
+		return err
+	}
+	_, err = s.command(ctx, `deliver CMD.* 0 waiting`, "status")
+	return err
+}
+
+func (s *server) close() {
+	if s != nil && s.Process != nil {
+		s.Kill()
+	}
 }
 
 func (s *server) start() (err error) {
@@ -82,12 +101,7 @@ func (s *site) open(ctx context.Context, dir string, p rig.Programs, maxQueued i
 	if err != nil {
 		return err
 	}
-	_, err = s.edge.command(ctx, "", "join", token)
-	if err := errors.Join(err, s.edge.start()); err != nil {
-		return err
-	}
-	_, err = s.edge.command(ctx, `deliver CMD.* 0 waiting`, "status")
-	return err
+	return s.edge.join(ctx, token)
 }
 
 func (s *site) createCommands(ctx context.Context) error {
@@ -104,11 +118,8 @@ func (s *site) createCommands(ctx context.Context) error {
 }
 
 func (s *site) close() {
-	for _, v := range []*server{s.edge, s.hub} {
-		if v != nil && v.Process != nil {
-			v.Kill()
-		}
-	}
+	s.edge.close()
+	s.hub.close()
 	if s.line != nil {
 		_ = s.line.Close()
 	}

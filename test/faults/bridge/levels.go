@@ -1,0 +1,100 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// needs are a program's use of the resources.
+type needs [len(resources)]int64
+
+// A need may rise by a tenth and the slack without counting as growth.
+var resources = [...]struct {
+	name  string
+	slack int64
+}{{"MiB of memory", 8}, {"goroutines", 20}, {"descriptors", 10}, {"MiB of disk", 16}}
+
+// levels has the peak needs in each quarter of a run, by the program's store.
+type levels map[string][4]needs
+
+func (l levels) sample(ctx context.Context, quarter int, servers []*server) error {
+	for _, s := range servers {
+		now, err := s.needs(ctx)
+		if err != nil {
+			return fmt.Errorf("measure %s: %w", s.conf, err)
+		}
+		peaks := l[s.store]
+		for i, n := range now {
+			peaks[quarter][i] = max(peaks[quarter][i], n)
+		}
+		l[s.store] = peaks
+	}
+	return nil
+}
+
+// judge prints the peaks, and compares the last quarter with the first half.
+func (l levels) judge() (err error) {
+	for _, store := range slices.Sorted(maps.Keys(l)) {
+		name, p := filepath.Base(store), l[store]
+		fmt.Printf("bridge: %s:", name)
+		for i, r := range resources {
+			fmt.Printf("  %d %d %d %d %s", p[0][i], p[1][i], p[2][i], p[3][i], r.name)
+			if early := max(p[0][i], p[1][i]); p[3][i] > early+early/10+r.slack {
+				err = errors.Join(err, fmt.Errorf("%s has grown from %d to %d %s", name, early, p[3][i], r.name))
+			}
+		}
+		fmt.Println()
+	}
+	return err
+}
+
+func (s *server) needs(ctx context.Context) (needs, error) {
+	usage, err1 := s.Usage()
+	page, err2 := s.metrics(ctx)
+	goroutines, err3 := metric(page, "go_goroutines")
+	descriptors, err4 := metric(page, "process_open_fds")
+	return needs{usage.Anon >> 20, goroutines, descriptors, sizeOf(s.store) >> 20}, errors.Join(err1, err2, err3, err4)
+}
+
+func (s *server) metrics(ctx context.Context) (string, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.http+"/metrics", nil)
+	if err != nil {
+		return "", err
+	}
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer res.Body.Close()
+	page, err := io.ReadAll(res.Body)
+	return string(page), err
+}
+
+func metric(page, name string) (n int64, _ error) {
+	_, rest, _ := strings.Cut(page, "\n"+name+" ")
+	if _, err := fmt.Sscan(rest, &n); err != nil {
+		return 0, fmt.Errorf("metric %s: %w", name, err)
+	}
+	return n, nil
+}
+
+// sizeOf adds up the files below dir, and skips those that vanish meanwhile.
+func sizeOf(dir string) (size int64) {
+	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, _ error) error {
+		if info != nil {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
+}

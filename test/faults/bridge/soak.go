@@ -1,0 +1,225 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testkit/pgtest"
+	"petiole/internal/testkit/udprelay"
+	"petiole/test/faults/rig"
+)
+
+const (
+	plants    = 20
+	database  = "soak"
+	round     = 10 * time.Second
+	keep      = 10 * time.Minute // in each stream
+	cutEvery  = 24               // rounds
+	cutRounds = 5
+)
+
+// company is a hub of three nodes with its plants and its database.
+type company struct {
+	nodes    []*server
+	lines    []*udprelay.Relay // to each node
+	plants   []plant
+	postgres *pgtest.Server
+}
+
+// plant is an edge with its traffic. A rule sums up the readings, so they have no subscriber.
+type plant struct {
+	name                     string
+	data, commands, readings *flow
+}
+
+// soak runs a company for d. The counts must then be exact, and no program's needs may still grow.
+func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c := new(company)
+	defer c.close()
+	if err := c.startHub(ctx, dir, p.Hub); err != nil {
+		return err
+	}
+	for i := range plants {
+		if err := c.openPlant(ctx, dir, p.Edge, fmt.Sprint("plant", i), c.nodes[i%len(c.nodes)]); err != nil {
+			return err
+		}
+	}
+	peaks := levels{}
+	for n, began := 0, time.Now(); time.Since(began) < d; n++ {
+		quarter, next := min(int(4*time.Since(began)/d), 3), time.Now().Add(round)
+		c.cut(n)
+		if err := errors.Join(c.publish(ctx), peaks.sample(ctx, quarter, c.servers()), rig.Pause(ctx, time.Until(next))); err != nil {
+			return err
+		}
+	}
+	c.cut(0)
+	return errors.Join(peaks.judge(), c.verify(ctx))
+}
+
+func (c *company) startHub(ctx context.Context, dir, program string) error {
+	cluster, err := rig.NewCluster(dir, program)
+	if err != nil {
+		return err
+	}
+	if c.postgres, err = pgtest.New(); err != nil {
+		return err
+	}
+	if err := c.postgres.CreateDatabase(database); err != nil {
+		return err
+	}
+	for _, n := range cluster.Nodes {
+		if err := c.startNode(cluster, n); err != nil {
+			return err
+		}
+	}
+	return cluster.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		for _, cfg := range []jetstream.StreamConfig{{Name: "DATA"}, {Name: "SUMS"}, {Name: "CMD", Subjects: []string{"*.cmd.>"}, NoAck: true}} {
+			cfg.Replicas, cfg.MaxAge = len(c.nodes), keep
+			if _, err := js.CreateStream(ctx, cfg); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (c *company) startNode(cluster *rig.Cluster, n *rig.Node) error {
+	port, err := rig.FreeUDPPort()
+	if err != nil {
+		return err
+	}
+	line, err := udprelay.New(rig.Addr(port))
+	if err != nil {
+		return err
+	}
+	c.lines = append(c.lines, line)
+	others := cluster.Others(n)
+	node, err := newServer(cluster.Dir, n.Name, cluster.Program, 1000, fmt.Sprintf(`server_name: %s
+cluster { name: soak, listen: %q, routes: [%q, %q] }
+edges { listen: %q, advertise: %q }
+deliver: [{ stream: DATA, subjects: "*.data.>" }]
+sinks: [{ stream: DATA, postgres: %[7]q, table: data }, { stream: SUMS, postgres: %[7]q, table: sums }]`,
+		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, rig.Addr(port), line.Addr(), c.postgres.URL(database)))
+	if err != nil {
+		return err
+	}
+	c.nodes, n.Addr = append(c.nodes, node), node.addr
+	return node.start()
+}
+
+// openPlant starts an edge whose clients at the hub use node.
+func (c *company) openPlant(ctx context.Context, dir, program, name string, node *server) error {
+	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic }")
+	if err != nil {
+		return err
+	}
+	p := plant{
+		name:     name,
+		data:     &flow{from: edge, to: node, topic: "data/a", filter: name + "/data/#", qos: "2", size: 500},
+		commands: &flow{from: node, to: edge, topic: name + "/cmd/a", filter: "cmd/#", qos: "2"},
+		readings: &flow{from: edge, topic: "temp/a", qos: "1"},
+	}
+	c.plants = append(c.plants, p)
+	token, err := node.command(ctx, `edge join (\S+)`, "invite", name, "--prefix", "{name}", "--keep", keep.String(),
+		"--export", "data.>=DATA", "--import", "CMD:{name}.cmd.>", "--deliver")
+	if err != nil {
+		return err
+	}
+	if err := edge.join(ctx, token); err != nil {
+		return err
+	}
+	if _, err := node.command(ctx, "", "edges", "set", name, "--keep", keep.String(), "--export", "temp.>=SUMS", "--reduce", "every=10s stats=sum"); err != nil {
+		return err
+	}
+	_, err = edge.command(ctx, "has reduced", "status")
+	return errors.Join(err, p.data.subscribe(ctx), p.commands.subscribe(ctx))
+}
+
+// cut sets the lines for round n. The cuts take each node's line in turn, and then all at once.
+func (c *company) cut(n int) {
+	turn := n / cutEvery % (len(c.lines) + 1)
+	for i, line := range c.lines {
+		line.SetBlackhole(n%cutEvery >= cutEvery-cutRounds && (turn == i || turn == len(c.lines)))
+	}
+}
+
+func (c *company) publish(ctx context.Context) error {
+	done := make(chan error)
+	for _, p := range c.plants {
+		go func() {
+			done <- errors.Join(p.data.publish(ctx, 30), p.commands.publish(ctx, 2), p.readings.publish(ctx, 30))
+		}()
+	}
+	var err error
+	for range c.plants {
+		err = errors.Join(err, <-done)
+	}
+	return err
+}
+
+// verify waits for the subscribers, the tables and all checks.
+func (c *company) verify(ctx context.Context) error {
+	for _, p := range c.plants {
+		for _, f := range []*flow{p.data, p.commands} {
+			if err := f.await(ctx, f.sent, func() {}); err != nil {
+				return err
+			}
+		}
+		rows, n := p.data.sent, p.readings.sent
+		err := errors.Join(
+			c.awaitTotals(ctx, "count(*), count(DISTINCT raw)", "data", p.name, rows, rows),
+			c.awaitTotals(ctx, "sum((data->>'count')::numeric), sum((data#>>'{fields,value,sum}')::numeric)", "sums", p.name, n, n*(n+1)/2))
+		if err != nil {
+			return err
+		}
+	}
+	for _, s := range c.servers() {
+		if _, err := s.command(ctx, "is well", "status", "--check"); err != nil {
+			return err
+		}
+	}
+	p := c.plants[0]
+	fmt.Printf("bridge: each of %d plants has exactly its %d messages, %d commands and %d readings\n", plants, p.data.sent, p.commands.sent, p.readings.sent)
+	return nil
+}
+
+func (c *company) awaitTotals(ctx context.Context, totals, table, edge string, want ...any) error {
+	query := fmt.Sprintf("SELECT concat_ws(' ', %s) FROM %s WHERE edge = '%s'", totals, table, edge)
+	return rig.Retry(ctx, func(context.Context) error {
+		got, err := c.postgres.SQL(database, query)
+		if err == nil && strings.TrimSpace(got) != fmt.Sprint(want...) {
+			return fmt.Errorf("%s gives %s, not %v", query, got, want)
+		}
+		return err
+	})
+}
+
+func (c *company) servers() []*server {
+	all := slices.Clone(c.nodes)
+	for _, p := range c.plants {
+		all = append(all, p.data.from)
+	}
+	return all
+}
+
+func (c *company) close() {
+	for _, s := range c.servers() {
+		s.close()
+	}
+	for _, line := range c.lines {
+		_ = line.Close()
+	}
+	if c.postgres != nil {
+		c.postgres.Close()
+	}
+}
