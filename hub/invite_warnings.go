@@ -10,6 +10,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 )
 
 // warnings says what new invitations change for the edges that have joined before. It names doubtful entries,
@@ -64,6 +65,9 @@ func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
 	old := cmp.Or(reportsByKey(e.scope.Report().Edges)[d.Key], &fleet.Edge{})
 	if old.Online {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
+	}
+	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))
 	}
 	if old.SharesLog || old.Reported == nil && e.logs.HasLines(d.Key) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))

@@ -27,6 +27,9 @@ func (e edgeServer) revoke(name string, by admin.Caller) (*Revocation, error) {
 	e.node.Log.Info("edge revoked", "name", name)
 	if d, err := e.invited.Device(name); err == nil {
 		done.Before = !done.Edge
+		if report := reportsByKey(e.scope.Report().Edges)[d.Key]; report != nil {
+			done.Unsent = report.Unsent()
+		}
 		e.Review(d.Account)
 	} else {
 		done.Invitation = true // it may have expired
@@ -39,6 +42,8 @@ type Revocation struct {
 	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
 	Before     bool `json:"before,omitempty"`     // the edge was revoked before
 	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
+
+	Unsent uint64 `json:"unsent_msgs,omitempty"` // at the edge's last report
 }
 
 // forget removes the offline edges and the strays with this name from the hub's list.

@@ -29,7 +29,7 @@ func collectedStanding(d *devices.Device, next id) standing {
 
 // revokedAt returns [fleet.Edge.Revoked]. A collected device may be switched off once it has delivered.
 func (s standing) revokedAt(e *fleet.Edge) time.Time {
-	if s.collected != nil && (e.Online || !s.collected.succeeded || slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.Waiting > 0 })) {
+	if s.collected != nil && (e.Online || !s.collected.succeeded || e.Unsent() > 0) {
 		return time.Time{}
 	}
 	return s.revoked

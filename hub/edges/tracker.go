@@ -349,7 +349,7 @@ func joinedByKey(invited map[id]standing, replaced []replacement) map[string]sta
 // leftAccount returns when an edge has joined another account, or zero. Its row here is then closed,
 // unless a backlog was left on replaced hardware: no other row would show that.
 func leftAccount(e *fleet.Edge, now standing) time.Time {
-	stranded := now.id.device != e.ID && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.Waiting > 0 })
+	stranded := now.id.device != e.ID && e.Unsent() > 0
 	if e.Online || stranded || now.id.account == idOf(e).account || e.Connected.After(now.joined) {
 		return time.Time{}
 	}

@@ -48,6 +48,7 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "lossy", Online: true, Exports: lossy}, Behind, "limit for pos.>: 23,104 messages"},
 		{Edge{Name: "slow", Online: true, Exports: waits(100, 2*time.Minute, 2, 2)}, Behind, "faster line"},
 		{Edge{Name: "closed", Revoked: ago(time.Minute), Exports: waits(20, time.Hour, 0, 0)}, Revoked, "it is revoked, and 20 messages have not"},
+		{Edge{Name: "mid-shift", Revoked: ago(30 * time.Second), Exports: []Export{{To: "SUMS/raw", Ledger: &Ledger{Stored: 3, Readings: Readings{Open: 3}}}}}, Revoked, "it is revoked, and 3 messages have not"},
 		{Edge{Name: "stolen", Revoked: ago(time.Second), Refused: "revoked", Exports: damaged}, Revoked, "damage has taken 2 messages"},
 		{Edge{Name: "broken", Online: true, Exports: damaged}, Check, "Check its disk: damage has taken 2 messages of pos.>."},
 		{Edge{Name: "new error", Online: true, Exports: []Export{{To: "SALES", Error: "denied"}}}, Check, "SALES: denied."},

@@ -52,10 +52,7 @@ func (e *Edge) strangerCondition() health.Condition {
 
 // revokedConditions treats the backlog of a revoked edge as a loss, because it will not arrive by itself.
 func (e *Edge) revokedConditions(now time.Time) (list health.List) {
-	var waiting uint64
-	for i := range e.Exports {
-		waiting += e.Exports[i].Waiting
-	}
+	waiting := e.Unsent()
 	backlog := health.RevokedBacklog.New("Invite it again, or keep its disk: it is revoked, and %s not reached the hub.",
 		plural(waiting, "message has", "messages have")).Occurred(waiting, e.Revoked)
 	if waiting > 0 && !e.Moved && !backlog.Expired(now) {

@@ -80,6 +80,15 @@ func (e *Edge) Reduces(to string) bool {
 	return slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Raw() && x.Target() == to && !x.Retired })
 }
 
+// Unsent counts the messages that would be lost with the edge's disk: those that wait, and the readings in
+// open windows.
+func (e *Edge) Unsent() (n uint64) {
+	for i := range e.Exports {
+		n += e.Exports[i].Waiting + e.Exports[i].Counts().Readings.Open
+	}
+	return n
+}
+
 // Outcome is one term of the sum of reduced readings.
 type Outcome struct {
 	Name, Text string // for metrics, and for display
@@ -131,7 +140,7 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
 	}
 	if r.LastUnreadable.Reason == rule.NoFields {
-		advice += " " + rule.PartialUpdates
+		advice += " Check the spelling in fields=. " + rule.PartialUpdates
 	}
 	return advice
 }
