@@ -76,6 +76,8 @@ type Options struct {
 	Key func(purpose string) ([32]byte, error)
 	// Node is used only by Listen. It names this node of a cluster, and is empty for a single hub.
 	Node string
+	// Distrusted is used only by Listen, and may be nil. It is called when an edge ends a handshake with a TLS alert.
+	Distrusted func()
 }
 
 // Listener accepts connections.

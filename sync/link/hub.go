@@ -98,6 +98,7 @@ type Hub struct {
 	pendingLogins *pending.Set // connections that have not logged in
 	queue         *handshakeQueue
 	refused       atomic.Uint64
+	distrusted    atomic.Int64 // see LastDistrusted
 
 	mu           sync.Mutex
 	edges        map[login]*edgeConn

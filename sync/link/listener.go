@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"petiole/internal/retry"
 	"petiole/sync/carrier"
@@ -80,7 +81,7 @@ func (h *Hub) listenTCP(addr string) error {
 	if _, port, _ := net.SplitHostPort(addr); slices.ContainsFunc(h.conf.OtherPorts, func(p int) bool { return strconv.Itoa(p) == port }) && !slices.Contains(h.conf.ListenTCP, addr) {
 		return errors.New("another listener of this hub has the port")
 	}
-	l, err := h.opts.TCP.Listen(addr, carrier.Options{TLS: h.certs.Config(), Handshake: session.HelloTimeout, Idle: h.conf.Timing.tcpSilence()})
+	l, err := h.opts.TCP.Listen(addr, carrier.Options{TLS: h.certs.Config(), Handshake: session.HelloTimeout, Idle: h.conf.Timing.tcpSilence(), Distrusted: h.noteDistrust})
 	if err == nil {
 		h.tcp = append(h.tcp, l)
 	}
@@ -96,12 +97,17 @@ func (h *Hub) tcpAddrs() (addrs []string) {
 
 func (h *Hub) open(addr string) (carrier.Listener, error) {
 	// The hub sends no pings: those of the edges are enough.
-	o := carrier.Options{TLS: h.queue.pace(h.ctx, h.certs.Config()), Handshake: session.HelloTimeout, Idle: h.silence(), Key: h.certs.Key}
+	o := carrier.Options{TLS: h.queue.pace(h.ctx, h.certs.Config()), Handshake: session.HelloTimeout, Idle: h.silence(), Key: h.certs.Key, Distrusted: h.noteDistrust}
 	if h.conf.Clustered {
 		o.Node = h.conf.Name
 	}
 	return h.opts.Carrier.Listen(addr, o)
 }
+
+func (h *Hub) noteDistrust() { h.distrusted.Store(time.Now().Unix()) }
+
+// LastDistrusted returns when an edge last rejected the hub's certificate, or the Unix epoch.
+func (h *Hub) LastDistrusted() time.Time { return time.Unix(h.distrusted.Load(), 0) }
 
 // accept serves connections until the hub closes or the listener fails.
 func (h *Hub) accept(l carrier.Listener) error {

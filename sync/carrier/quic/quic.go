@@ -142,6 +142,9 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	// its other attempts early, or wait for its turn (see Options.Answered).
 	limit := rate.NewLimiter(10, 50)
 	t.VerifySourceAddress = func(net.Addr) bool { return !limit.Allow() }
+	if o.Distrusted != nil {
+		watchAlerts(t, o.Distrusted)
+	}
 	conf := config(&o)
 	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = hubInitialStream, hubStreamWindow
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = hubConnWindow, hubConnWindow
@@ -158,6 +161,18 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	go readProbes(t, l.onProbe)
 	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelWarn, sock) })
 	return l, nil
+}
+
+// watchAlerts calls alerted for each connection of t that its peer ends with a TLS alert.
+func watchAlerts(t *quicgo.Transport, alerted func()) {
+	t.ConnContext = func(ctx context.Context, _ *quicgo.ClientInfo) (context.Context, error) {
+		context.AfterFunc(ctx, func() {
+			if e, ok := errors.AsType[*quicgo.TransportError](context.Cause(ctx)); ok && e.Remote && e.ErrorCode.IsCryptoError() {
+				alerted()
+			}
+		})
+		return ctx, nil
+	}
 }
 
 type listener struct {

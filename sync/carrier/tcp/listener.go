@@ -3,6 +3,7 @@ package tcp
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"petiole/internal/protocol/network"
 	"petiole/internal/retry"
 	"petiole/sync/carrier"
+	"petiole/sync/frame"
 )
 
 const (
@@ -89,13 +91,16 @@ func (l *listener) serve() {
 	}
 }
 
-// greet runs the handshake and passes the connection to Accept. It reports no failure, because an
-// open port gets noise all day, and edges abandon sockets when QUIC answers.
+// greet runs the handshake and passes the connection to Accept. It reports only an edge's alert, because
+// an open port gets noise all day, and edges abandon sockets when QUIC answers.
 func (l *listener) greet(ctx context.Context, sock net.Conn) {
 	limitUnsent(sock)
 	c := newConn(sock, &l.opts)
 	c.tls = tls.Server(&c.wire, l.opts.TLS)
-	if c.handshake(ctx, l.opts.Handshake) != nil {
+	if err := c.handshake(ctx, l.opts.Handshake); err != nil {
+		if isAlert(err) && c.tls.ConnectionState().NegotiatedProtocol == frame.ALPN && l.opts.Distrusted != nil {
+			l.opts.Distrusted()
+		}
 		return
 	}
 	stop := context.AfterFunc(l.ctx, func() { c.fail(net.ErrClosed) })
@@ -105,4 +110,10 @@ func (l *listener) greet(ctx context.Context, sock net.Conn) {
 	case <-ctx.Done():
 		c.fail(net.ErrClosed)
 	}
+}
+
+// isAlert reports whether the peer has sent a TLS alert. crypto/tls exports no type for that.
+func isAlert(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
 }
