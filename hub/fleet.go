@@ -2,10 +2,12 @@ package hub
 
 import (
 	"slices"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
 
 // Fleet is [app.Link.Fleet].
@@ -14,6 +16,10 @@ func (e edgeServer) Fleet() fleet.Report {
 	r.Hub.Streams = edges.Streams(r.Edges, e.scope.Measure)
 	edges.MarkStale(r.Edges, e.scope.Outlines)
 	r.Harms = change.Conditions(e.alarmingHarms(&r))
+	if laggards := e.invited.Laggards(); len(laggards) > 0 {
+		r.Harms = append(r.Harms, change.Skipped(laggards, reportsByKey(r.Edges))...)
+	}
+	r.Harms = append(r.Harms, e.distrust(&r)...)
 	e.markPending(&r)
 	e.addRollout(&r)
 	strays, forgotten := e.invited.Strays()
@@ -67,4 +73,15 @@ func addRefused(r *fleet.Report, refused []fleet.Edge) {
 		}
 		listed[e.ID] = true
 	}
+}
+
+// distrustFor is longer than an edge's pause between two dials.
+const distrustFor = 15 * time.Minute
+
+// distrust notices a hub that has lost its store. Such a hub has a new certificate, and misses no edge.
+func (e edgeServer) distrust(r *fleet.Report) (list health.List) {
+	if len(r.Edges) == 0 && time.Since(e.LastDistrusted()) < distrustFor {
+		list.Add(health.HubDistrusted.New("Check that the hub has its own store directory, and mount or restore that: it knows no edge, and edges that dial reject its certificate. If the hub is new, invite those edges."))
+	}
+	return list
 }

@@ -44,7 +44,12 @@ func (e edgeServer) measure(streams map[change.Stream]change.Use, targets []devi
 	readers := e.scope.Readers(list)
 	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range readers {
-		add(change.Stream{Account: r.Account, Name: r.Stream}, r.Text, false)
+		s := change.Stream{Account: r.Account, Name: r.Stream}
+		add(s, r.Text, false)
+		if use, wanted := streams[s]; wanted && len(r.Filters) > 0 {
+			use.Filtered = append(use.Filtered, change.FilteredReader{Text: r.Text, Filters: r.Filters})
+			streams[s] = use
+		}
 	}
 	for i := range targets {
 		for _, im := range targets[i].Imports {

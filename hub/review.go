@@ -96,10 +96,13 @@ func (r *review) announce(edges string) {
 func (r *review) groupNotes() func(*devices.Updated) []string {
 	groupOf := devices.GroupFinder(r.Groups, r.Targets)
 	return func(u *devices.Updated) []string {
-		if i := groupOf(u.Name); u.Changed && i >= 0 && !r.Groups[i].Fits(&u.Target) {
-			return []string{"it now differs from its group; `hub fleet show` prints a fleet file with this change"}
+		switch i := groupOf(u.Name); {
+		case !u.Changed || i < 0 || r.Groups[i].Fits(&u.Target):
+			return nil
+		case r.Lags(u):
+			return []string{"it has missed a change of its group; run `hub fleet apply` again"}
 		}
-		return nil
+		return []string{"it now differs from its group; `hub fleet show` prints a fleet file with this change"}
 	}
 }
 

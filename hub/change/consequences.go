@@ -23,6 +23,8 @@ type Use struct {
 	Reader  string // one of its readers, such as "the table sales"; empty if it has none
 	Sink    bool   // its messages reach a sink
 	Unknown bool   // its leader has not answered
+
+	Filtered []FilteredReader
 }
 
 // Facts are what a judgement needs beyond the registry.
@@ -70,7 +72,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
-		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), unsourced), doubts
+		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced), doubts
 	}
 	return effects
 }
@@ -95,7 +97,7 @@ func newJudge(p *devices.Proposal, f Facts) *judge {
 func StreamsOf(harms []devices.Harm, targets ...devices.Target) map[Stream]Use {
 	streams := map[Stream]Use{}
 	for i := range harms {
-		if h := &harms[i]; h.Code == health.ExportUnread {
+		if h := &harms[i]; h.Code == health.ExportUnread || h.Code == health.ExportFiltered {
 			streams[Stream{h.Account, h.Export.To}] = Use{}
 		}
 	}

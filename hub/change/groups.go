@@ -4,6 +4,9 @@ import (
 	"slices"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // Groups returns groups that give each edge what it has. Those of the edges that match no stored group, or
@@ -53,6 +56,20 @@ func templatesOf(t *devices.Target) (groups []devices.Group) {
 		}
 	}
 	return append(groups, devices.Group{Rights: essence})
+}
+
+// Skipped returns a condition if some of the laggards could now take their group's plan.
+func Skipped(laggards []devices.Target, reports map[string]*fleet.Edge) (list health.List) {
+	var names []string
+	for i := range laggards {
+		if t := &laggards[i]; reports[t.Key] != nil && CheckVersion(&plan.Plan{}, &t.Plan, reports[t.Key]) == nil {
+			names = append(names, t.Name)
+		}
+	}
+	if len(names) > 0 {
+		list.Add(health.PlanSkipped.New("Run `hub fleet apply` again: it has skipped %s, then revoked or too old.", Names(names)))
+	}
+	return list
 }
 
 // ErasesDifference reports whether an update undoes something in which the edge differs from its group.

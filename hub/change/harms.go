@@ -157,6 +157,8 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 		case h.Code == health.ExportUnread:
 			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }))
 			alarms = !use.Unknown // it may have been mended long ago
+		case h.Code == health.ExportFiltered: // an undo does not rename the stored messages
+			lasts, alarms = use.Unknown || use.misses(&h), !use.Unknown
 		case h.Code == health.ExportNoSource:
 			lasts = some(func(t *devices.Target, e *fleet.Edge) bool {
 				return covered(h.Export, t.Exports) && !hasStream(e, h.Export.Stream)

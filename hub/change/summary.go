@@ -163,6 +163,8 @@ func (h *harmClass) warning() []string {
 			fmt.Sprintf("%s export%s the stream %s, but never reported one of that name.", who, s, h.source),
 			fmt.Sprintf("For the MQTT topic or the subject, write --export 'topic %s=%s'.", h.source, to),
 		}
+	case h.Code == health.ExportFiltered:
+		return []string{fmt.Sprintf("%s send%s %s to %s with another prefix, which the filter of %s leaves out.", who, s, h.source, to, h.Reader)}
 	case h.Code == health.ExportEnded && len(h.Export.Except) > 0:
 		return []string{fmt.Sprintf("%s no longer export%s %s.", who, s, h.source), fmt.Sprintf("To keep the rest going to %s, add --inside, or `except` in a file.", to)}
 	case h.Code == health.ExportEnded:
@@ -202,6 +204,8 @@ func (h *harmClass) advice() string {
 		return fmt.Sprintf("Put the sink of %s back, and reload: edges fill that stream, and it no longer feeds %s.", to, h.Reader)
 	case h.Code == health.ExportEnded:
 		return fmt.Sprintf("Export %s again, as with `hub fleet undo`: a change has ended its export to %s at %s.", h.source, to, who)
+	case h.Code == health.ExportFiltered:
+		return fmt.Sprintf("Widen the filter of %s on %s, or put the former prefix back and deal with the messages since: a change of prefix has hidden %s of %s from it.", h.Reader, to, h.source, who)
 	case h.Code == health.ExportNoSource:
 		return fmt.Sprintf("Create the stream %s at %s: it is exported, but missing or unused there. For a topic, --remove that export and add 'topic %[1]s=%[3]s'.", h.source, who, to)
 	}

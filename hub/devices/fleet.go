@@ -2,6 +2,7 @@ package devices
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"petiole/internal/fleet"
@@ -37,6 +38,23 @@ type storedGroups struct {
 type laggards map[string]string
 
 func (l laggards) has(name string, r *Rights) bool { return l[name] != "" && l[name] == termsDigest(r) }
+
+// Laggards returns the laggards that are not revoked, each with the rights that its group would give it.
+func (b *Registry) Laggards() (list []Target) {
+	s := b.state.Load()
+	for _, name := range slices.Sorted(maps.Keys(s.fleet.laggards)) {
+		if d, ok := s.devices[name]; ok && d.Revoked.IsZero() && s.fleet.laggards.has(name, &d.Rights) {
+			list = append(list, Target{Name: name, Key: d.Key, Rights: d.Rights})
+		}
+	}
+	groupOf := GroupFinder(s.fleet.groups, list)
+	for i := range list {
+		if t, k := &list[i], groupOf(list[i].Name); k >= 0 {
+			t.Rights, _ = s.fleet.groups[k].For(t, t.Word()) // the next apply reports an error
+		}
+	}
+	return list
+}
 
 // termsDigest leaves out what only an invitation says.
 func termsDigest(r *Rights) string { return plan.HashOf([]byte(strings.Join(r.Terms(), "\n"))) }

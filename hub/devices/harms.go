@@ -15,10 +15,10 @@ type Harm struct {
 	Code    health.Code `json:"code"`
 	Edge    string      `json:"edge,omitempty"` // empty if the hub has ended the last sink of Export.To
 	Account string      `json:"account,omitempty"`
-	Export  plan.Export `json:"export"` // without its settings
+	Export  plan.Export `json:"export"` // without its settings, but for the prefix of [health.ExportFiltered]
 	Time    time.Time   `json:"time,omitzero"`
 
-	// These describe [health.ExportUnread].
+	// These describe [health.ExportUnread]. [health.ExportFiltered] has only a Reader.
 	From   string `json:"from,omitempty"`        // the stream that has readers
 	Others bool   `json:"from_others,omitempty"` // other edges fill it, and this one did not
 	Reader string `json:"reader,omitempty"`      // one of its readers, such as "the table sales"

@@ -20,7 +20,7 @@ type Report struct {
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
 	// Conditions has the hub's own problems. [Report.Judge] sets those that concern the fleet as a whole.
 	Conditions health.List `json:"conditions,omitempty"`
-	// Harms has the conditions that changes of plans have caused. [Report.Judge] adds them to Conditions.
+	// Harms has the conditions that changes of plans, or of the hub's store, have caused. [Report.Judge] adds them to Conditions.
 	Harms health.List `json:"-"`
 	// Acks has the acknowledgements of the reporting program's own events.
 	Acks health.Acks `json:"-"`

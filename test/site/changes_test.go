@@ -272,6 +272,43 @@ func TestHarmsLastUntilTheyAreMended(t *testing.T) {
 	})
 }
 
+func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
+	runShop(t, func(p planner, hubs []*site.Machine, _ *site.Machine, _ archive) {
+		office, err := p.Connect(p.hub).JetStream()
+		p.Must("open JetStream", err)
+		billing := &nats.ConsumerConfig{Durable: "billing", AckPolicy: nats.AckExplicitPolicy, FilterSubject: "*.pos.sale"}
+		_, err = office.AddConsumer("SALES", billing)
+		p.Must("add a reader", err)
+		for _, step := range [][2]string{{"leeds", ""}, {"shop7", ""}, {"", "export_filtered"}, {"leeds", "export_filtered"}} {
+			_, err := p.try(hub.SetRequest{Pattern: "*", Edit: devices.Edit{Prefix: &step[0], Entries: exportsOf("pos.>=SALES")}})
+			p.Must("set the prefix", err)
+			wantAlarms(p.Site, step[1], hubs...)
+		}
+		billing.FilterSubject = ">"
+		_, err = office.UpdateConsumer("SALES", billing)
+		p.Must("widen the filter", err)
+		wantAlarms(p.Site, "", hubs...)
+	})
+}
+
+func TestSkippedShopNeedsAnotherApply(t *testing.T) {
+	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+		file := p.shown()
+		p.fleet(hub.FleetApplyCommand, file)
+		shop.Stop()
+		p.Must("revoke", p.hub.Do(hub.RevokeCommand, shop.Name, &hub.Revocation{}))
+		file.Groups[0].Exports[0].Keep = "7d"
+		p.fleet(hub.FleetApplyCommand, file)
+		wantAlarms(p.Site, "", hubs...)
+		token, err := p.hub.Replace(shop.Name)
+		p.Must("replace", err)
+		p.Must("join", p.Edge("", "spare").Join(token))
+		wantAlarms(p.Site, "plan_skipped", hubs...)
+		p.fleet(hub.FleetApplyCommand, file)
+		wantAlarms(p.Site, "", hubs...)
+	})
+}
+
 func TestClosedShop(t *testing.T) {
 	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
 		profile := func(command string, req hub.ProfileRequest) {

@@ -1,0 +1,63 @@
+package change
+
+import (
+	"slices"
+	"strings"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/subject"
+)
+
+// FilteredReader is a reader that takes only some subjects of its stream.
+type FilteredReader struct {
+	Text    string // like [Use.Reader]
+	Filters []string
+}
+
+// takes reports whether a filter is meant for messages of x. An overlap would prove too little:
+// "*.pos.sale" overlaps "pos.>".
+func (r FilteredReader) takes(x plan.Export) bool {
+	return slices.ContainsFunc(r.Filters, func(filter string) bool {
+		rest, ok := afterPrefix(filter, x.Prefix)
+		nested := func(s string) bool { return subject.Subset(rest, s) || subject.Subset(s, rest) }
+		return ok && (x.Stream != "" || slices.ContainsFunc(x.Subjects, nested))
+	})
+}
+
+// afterPrefix returns what a filter demands of the tokens after a prefix. It returns false if the prefix does not match.
+func afterPrefix(filter, prefix string) (string, bool) {
+	for prefix != "" && filter != ">" {
+		var want, have string
+		want, filter, _ = strings.Cut(filter, ".")
+		have, prefix, _ = strings.Cut(prefix, ".")
+		if filter == "" || want != "*" && want != have {
+			return "", false
+		}
+	}
+	return filter, true
+}
+
+// filtered finds the exports whose new prefix hides their messages from a reader.
+func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
+	for _, y := range u.Exports {
+		k := slices.IndexFunc(u.Before.Exports, func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) })
+		if k < 0 || u.Account != u.Before.Account {
+			continue
+		}
+		former, use := y, j.Streams[Stream{u.Account, y.To}]
+		former.Prefix = u.Before.Exports[k].Prefix
+		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
+			h := j.harm(health.ExportFiltered, u, y)
+			h.Export.Prefix, h.Reader = y.Prefix, use.Filtered[i].Text
+			harms = append(harms, h)
+		}
+	}
+	return harms
+}
+
+// misses reports whether the harm's reader still leaves out the export's messages.
+func (u Use) misses(h *devices.Harm) bool {
+	return slices.ContainsFunc(u.Filtered, func(r FilteredReader) bool { return r.Text == h.Reader && !r.takes(h.Export) })
+}
