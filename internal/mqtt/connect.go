@@ -46,7 +46,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	}
 	c.awaitPredecessor()
 	state, err := c.openSession(&mqttsession.Connect{
-		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Clean: fields.CleanStart,
+		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Adopts: c.adopts(), Clean: fields.CleanStart,
 		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will, Address: c.address(),
 	})
 	if err != nil {

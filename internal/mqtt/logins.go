@@ -62,6 +62,12 @@ func (c *conn) formerOwner() string {
 	return former
 }
 
+// adopts returns [mqttsession.Connect.Adopts].
+func (c *conn) adopts() bool {
+	l := logins{Settings: c.srv.broker.Settings()}
+	return l.decides("") && l.find(c.acc.Name(), "") == nil
+}
+
 // logins looks users up in one configuration.
 type logins struct {
 	broker.Settings

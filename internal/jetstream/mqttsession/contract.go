@@ -67,6 +67,8 @@ type Connect struct {
 	// Former, if set, is the user as whom older versions admitted this client. The client inherits that user's
 	// session, unless it has a connection or a grant.
 	Former string
+	// Adopts says that every login now has a user. The client then inherits a session from before that.
+	Adopts bool
 	Clean  bool
 	Expiry uint32 // seconds for which the session outlives the connection, or Never
 	Window uint16 // the most messages that may be in flight to the client

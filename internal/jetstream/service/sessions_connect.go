@@ -146,7 +146,7 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 		return old, mqttsession.ErrUnavailable
 	case req.Again && (c != nil || stored):
 		return old, mqttsession.ErrTakenOver
-	case c != nil && c.owner != req.Owner, stored && !mayClaim(req, s):
+	case c != nil && !owns(req, c.owner), stored && !mayClaim(req, s):
 		return old, mqttsession.ErrNotOwner
 	case stored || req.Expiry == 0:
 	case q.m.Persistent()+q.creating >= cmp.Or(q.options().MaxSessions, mqttsession.DefaultMaxSessions):
@@ -179,9 +179,14 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	return old, nil
 }
 
+// owns reports whether a client may replace a connection of that owner.
+func owns(req *mqttsession.Connect, owner string) bool {
+	return owner == req.Owner || owner == "" && req.Adopts
+}
+
 // mayClaim reports whether a client may resume or end a stored session.
 func mayClaim(req *mqttsession.Connect, s *mqttsession.Session) bool {
-	return s.Owner == req.Owner || req.Former != "" && s.Owner == req.Former && s.Grant == (mqttsession.Grant{})
+	return owns(req, s.Owner) || req.Former != "" && s.Owner == req.Former && s.Grant == (mqttsession.Grant{})
 }
 
 // options returns the engine's options for sessions, which are empty until it serves MQTT.
