@@ -3,6 +3,7 @@ package app
 import (
 	"os"
 	"slices"
+	"strings"
 
 	"petiole/internal/config"
 	"petiole/internal/health"
@@ -81,6 +82,8 @@ func (n *Node) leftoverProblems() (list health.List) {
 	return list
 }
 
+const shownLockouts = 10
+
 // portProblems lists the reasons why new clients cannot connect.
 func (n *Node) portProblems() (list health.List) {
 	switch limit := n.Broker.Settings().MaxConn; {
@@ -90,6 +93,9 @@ func (n *Node) portProblems() (list health.List) {
 		list.Add(health.ClientsRefused.New("all clients are refused, because max_connections admits none: remove it, or raise it"))
 	case limit > 0 && n.Broker.Stats().Connections >= limit:
 		list.Add(health.ClientsRefused.New("new clients are refused, because the limit of %d is reached: raise max_connections, or the open-file limit if that is lower", limit))
+	}
+	if ips := n.Broker.LockedOut(); len(ips) > 0 {
+		list.Add(health.LoginFailing.New("logins from %s keep failing, and the log says why: correct the login there, or switch the client off", strings.Join(ips[:min(len(ips), shownLockouts)], ", ")))
 	}
 	return list
 }

@@ -104,6 +104,7 @@ type Server struct {
 
 	handshakes map[string]*rate                 // by the connection type of the port
 	observer   atomic.Pointer[func(*ConnEvent)] // see Observe
+	lockouts   lockouts
 
 	total, stalls, stale, authErrors, protoErrors atomic.Uint64
 }
