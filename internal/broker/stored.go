@@ -99,6 +99,22 @@ func (a *Account) SlowSubscriber(subjects []string, patience time.Duration) stri
 	return ""
 }
 
+// HasSubscriber reports whether a client or another server subscribes to one of the subjects. Handlers do not count.
+func (a *Account) HasSubscriber(subjects []string) bool {
+	subscribes := func(d destination) bool {
+		switch d.(type) {
+		case *clientSub, *PeerSubscription, *LeafSubscription:
+			return true
+		}
+		return false
+	}
+	var r subject.Result[destination]
+	return slices.ContainsFunc(subjects, func(subj string) bool {
+		a.index.Match(subj, &r)
+		return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, subscribes)
+	})
+}
+
 func slowGroup(members []destination, subj string, patience time.Duration) (slow string) {
 	for _, d := range members {
 		switch name, reads := lagOf(d, subj, patience); {

@@ -42,6 +42,7 @@ type deliverer struct {
 type term struct {
 	cursor       service.Cursor
 	tally, saved tally
+	awaitsReturn bool // the consumer is older than this process, and no subscriber was seen in this term
 	// unfinished is the batch whose messages subscribers may have had. It must not be published afresh.
 	unfinished *batch
 }
@@ -145,7 +146,7 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 	}
 	cursor, err := st.DeliverCursor()
 	if cursor != d.term.cursor {
-		d.term = term{cursor: cursor, tally: tallyOf(info), saved: tallyOf(info)}
+		d.term = term{cursor: cursor, tally: tallyOf(info), saved: tallyOf(info), awaitsReturn: info.Created.Before(d.set.began)}
 	}
 	return info, err
 }

@@ -30,7 +30,7 @@ type Answer struct {
 func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
 
 func narrow(a, b service.Room) service.Room {
-	return service.Room{Slow: cmp.Or(a.Slow, b.Slow), Msgs: min(a.Msgs, b.Msgs), Bytes: min(a.Bytes, b.Bytes)}
+	return service.Room{Slow: cmp.Or(a.Slow, b.Slow), Msgs: min(a.Msgs, b.Msgs), Bytes: min(a.Bytes, b.Bytes), Heard: a.Heard || b.Heard}
 }
 
 // AnswerForClients is [Set.Answer] for a node without JetStream.
@@ -39,6 +39,7 @@ func AnswerForClients(b *broker.Server, q *Query) Answer {
 	for account, subjects := range q.Subjects {
 		if acc, _ := b.Lookup(account); acc != nil && a.Slow == "" {
 			a.Slow = acc.SlowSubscriber(subjects, service.StuckAfter)
+			a.Heard = a.Heard || acc.HasSubscriber(subjects)
 		}
 	}
 	return a
@@ -59,6 +60,10 @@ func (s *Set) Answer(q *Query) Answer {
 	return a
 }
 
+// returnWithin is how long after a start a deliverer waits for its first subscriber. A backlog often arrives
+// before the clients are back: Paho's pause between two attempts grows to two minutes.
+const returnWithin = 150 * time.Second
+
 // askRoom sets d.room from the answers of all nodes.
 func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) error {
 	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects)}
@@ -73,6 +78,11 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) 
 				differs = a.Node
 			}
 		}
+	}
+	if room.Heard {
+		d.term.awaitsReturn = false
+	} else if d.term.awaitsReturn && len(subjects) > 0 && time.Since(d.set.began) < returnWithin {
+		room.Slow = cmp.Or(room.Slow, "its subscribers to reconnect")
 	}
 	d.room = room
 	d.paused.set(room.Slow)

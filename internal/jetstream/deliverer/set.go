@@ -66,6 +66,7 @@ func (s *Spec) isImport() bool { return s.Edge != "" }
 // Set runs the deliverers of a node.
 type Set struct {
 	o       Options
+	began   time.Time
 	starts  *starts
 	running sync.WaitGroup
 
@@ -77,7 +78,7 @@ type Set struct {
 
 // NewSet returns a set without deliverers.
 func NewSet(o Options) *Set {
-	return &Set{o: o, starts: &starts{meta: o.Engine.Meta()}, ended: map[broker.StreamID]chan struct{}{}}
+	return &Set{o: o, began: time.Now(), starts: &starts{meta: o.Engine.Meta()}, ended: map[broker.StreamID]chan struct{}{}}
 }
 
 // Apply makes the deliverers those of specs, from their next batches on. Calls must not overlap.

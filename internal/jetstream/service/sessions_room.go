@@ -21,6 +21,8 @@ type Room struct {
 	Slow  string `json:"slow,omitempty"` // names the one to wait for
 	Msgs  int    `json:"msgs"`           // the limits of a batch
 	Bytes uint64 `json:"bytes"`
+	// Heard says that a subscriber is connected.
+	Heard bool `json:"heard,omitempty"`
 }
 
 // Room judges the sessions that subscribe to the subjects.
@@ -33,6 +35,7 @@ func (q *Sessions) Room(subjects []string) Room {
 		room.Slow = "the queue of MQTT on a full disk"
 	}
 	for s, full := range q.m.Readers(subjects) {
+		room.Heard = room.Heard || q.conns[s.ClientID] != nil
 		if q.deservesPause(s, full) && room.Slow == "" { // visit all, so that the times of stuck ones run together
 			room.Slow = fmt.Sprintf("MQTT client %q", s.ClientID)
 		}

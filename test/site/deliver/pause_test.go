@@ -97,3 +97,25 @@ func TestLongPauseNamesTheClient(t *testing.T) {
 		w.well()
 	})
 }
+
+// After a restart, a backlog waits for the first subscriber, but not for ever.
+func TestBacklogAwaitsReturningSubscribers(t *testing.T) {
+	eachHub(t, func(w *world) {
+		w.join(recipe())
+		outage := func(absence time.Duration) []int {
+			for _, m := range w.hubs {
+				m.Stop()
+			}
+			backlog := w.up.send(5)
+			for _, m := range w.hubs {
+				m.Start()
+			}
+			time.Sleep(absence)
+			return backlog
+		}
+		outage(3 * time.Minute)
+		backlog := outage(2 * time.Minute)
+		w.well()
+		w.equal("the late subscriber", heard(w.listen(w.hub, "plant.data.>")), backlog)
+	})
+}
