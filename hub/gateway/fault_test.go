@@ -98,6 +98,23 @@ func TestNewLoginExcludesClusters(t *testing.T) {
 	})
 }
 
+// The connection that a node has dialled to a configured cluster outlasts a change of its own login.
+func TestOneWayGatewayIsReported(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, w *world) {
+		login := func(o *gateway.Options) { o.User, o.Password = "gw", "old" }
+		a, b := w.start("a1", login), w.start("b1", login)
+		pass(time.Minute)
+		equal(t, len(b.Status().Troubles), 0, "before")
+		b.SetLogins("gw", "new", nil)
+		pass(time.Minute)
+		equal(t, len(b.Status().Missing), 0, "missing clusters")
+		equal(t, len(b.Status().Troubles), 1, "with different logins")
+		a.SetLogins("gw", "new", nil)
+		pass(time.Minute)
+		equal(t, len(a.Status().Troubles)+len(b.Status().Troubles), 0, "with the new login")
+	})
+}
+
 // A discovered cluster without a login of its own would accept any call.
 func TestFirstLoginExcludesOpenClusters(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {

@@ -114,6 +114,11 @@ func (g *Gateway) onRemoteGossip(l *link, d *directory) {
 		}
 	}
 	l.view = addrs
+	if _, dials := d.Clusters[g.o.Cluster]; dials {
+		l.oneWay = time.Time{}
+	} else if l.oneWay.IsZero() {
+		l.oneWay = time.Now()
+	}
 	g.hintLocked(l.hello.Cluster, addrs)
 	for name, addrs := range d.Clusters {
 		g.hintLocked(name, addrs)

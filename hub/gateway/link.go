@@ -20,6 +20,8 @@ type link struct {
 	// view holds the addresses of the other node and of the nodes that it reaches in its cluster.
 	// It is guarded by Gateway.mu.
 	view []string
+	// oneWay is since when the other node has reported no connection to this cluster, or zero. It has the same guard.
+	oneWay time.Time
 }
 
 func newLink(g *Gateway, c *peering.Conn, h *peering.Hello) link {

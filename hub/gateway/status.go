@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
@@ -19,8 +20,23 @@ func (g *Gateway) Status() admin.Gateways {
 	for _, reason := range g.holdReasons() {
 		list.Add(health.GatewayHolds.New("%s: %s", holdsAll, reason))
 	}
-	st.Troubles = admin.TroublesOf(list)
+	st.Troubles = admin.TroublesOf(append(list, g.oneWayConditions()...))
 	return st
+}
+
+// dialBackWithin is how long another cluster gets to dial this one.
+const dialBackWithin = 30 * time.Second
+
+// oneWayConditions lists the clusters that take this one's messages, but can send none.
+func (g *Gateway) oneWayConditions() (list health.List) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for _, o := range *g.connected.Load() {
+		if !o.oneWay.IsZero() && time.Since(o.oneWay) >= dialBackWithin {
+			list.Add(health.GatewayDown.New("cluster %s cannot connect to this one, so its messages and replies do not arrive: `hub status --check` on its node %s says why", o.hello.Cluster, o.hello.Name))
+		}
+	}
+	return list
 }
 
 func (g *Gateway) connections() admin.Gateways {
