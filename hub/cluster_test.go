@@ -199,16 +199,16 @@ func TestGateways(t *testing.T) {
 }
 
 // A node is unhealthy until it is part of a cluster. If its configuration lacks the route to the
-// other nodes, a reload can add it.
+// other nodes, or misspells a name, a reload can correct that.
 func TestReloadRoutes(t *testing.T) {
-	first, second := startNode(t, 0, "nodes: [n0, n1]"), startNode(t, 1, "nodes: [n0, n1], routes: []")
+	first, second := startNode(t, 0, "nodes: [n0, n1]"), startNode(t, 1, "nodes: [m0, n1], routes: []")
 	sys := userOf(t, second, "sys")
 	document(t, sys, "HEALTHZ", "", `"status_code":503`)
 	document(t, sys, "HEALTHZ", `{"js-meta-only":true}`, `"status_code":503`)
 	document(t, sys, "HEALTHZ", `{"js-server-only":true}`, `"status":"ok"`)
 	next := load(t, second.Config().Path)
-	next.Cluster.Routes = []config.Route{{Addr: clusterOf(first).Addr}}
-	if changed, err := second.Reload(next); err != nil || fmt.Sprint(changed) != "[cluster.routes]" {
+	next.Cluster.Routes, next.Cluster.Nodes = []config.Route{{Addr: clusterOf(first).Addr}}, []string{"n0", "n1"}
+	if changed, err := second.Reload(next); err != nil || fmt.Sprint(changed) != "[cluster.routes cluster.nodes]" {
 		t.Fatalf("changed %v, %v", changed, err)
 	}
 	document(t, sys, "HEALTHZ", `{"server_name":"n1"}`, `"status":"ok"`)

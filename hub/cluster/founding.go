@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,13 +33,19 @@ func (n *Node) inFoundingGrace() bool {
 	return (end == nil || time.Now().Before(*end)) && !slices.ContainsFunc(n.dir.own().Founders, witness)
 }
 
+// SetNodes replaces [Options.Nodes]. That matters only until this node belongs to a cluster.
+func (n *Node) SetNodes(names []string) {
+	n.founders.Store(&names)
+	n.changes.raise()
+}
+
 // announceFounders tells the other nodes, through this node's nodeInfo, which nodes it expects to
 // found the cluster. It does so only while this node belongs to no cluster.
 func (n *Node) announceFounders() {
 	if n.dir.own().Cluster != "" {
 		return
 	}
-	names := slices.Clone(n.o.Nodes)
+	names := slices.Clone(*cmp.Or(n.founders.Load(), &n.o.Nodes))
 	if len(names) == 0 {
 		if reached, all := n.net.mesh.Load().RouteNames(); all && len(reached) > 0 {
 			names = append(slices.Clone(reached), n.o.Name)

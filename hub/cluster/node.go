@@ -79,6 +79,7 @@ type Node struct {
 
 	started   time.Time
 	opened    atomic.Bool               // true once Open has set the fields above
+	founders  atomic.Pointer[[]string]  // replaces Options.Nodes, unless it is nil
 	graceEnd  atomic.Pointer[time.Time] // until when a sole founder waits for other nodes before it founds a cluster; nil before MeshStarted
 	ready     chan struct{}
 	markReady func()

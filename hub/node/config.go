@@ -36,6 +36,7 @@ func (n *Node) Reload(c *config.Config, log *slog.Logger) {
 	if c.Cluster != nil {
 		n.Mesh.SetLogin(c.Cluster.User, c.Cluster.Password)
 		n.Mesh.SetRoutes(routes(c.Cluster.Routes))
+		n.Cluster.SetNodes(c.Cluster.Nodes)
 	}
 	if g := gatewayOptions(c.Gateway, log); g != nil {
 		n.Gateway.SetLogins(g.User, g.Password, g.Remotes)

@@ -142,7 +142,7 @@ var settings = []setting{
 			return nil
 		}
 		cl := *c.Cluster
-		cl.TLS, cl.Routes, cl.User, cl.Password = withoutContents(cl.TLS), nil, "", ""
+		cl.TLS, cl.Routes, cl.Nodes, cl.User, cl.Password = withoutContents(cl.TLS), nil, nil, "", ""
 		return cl
 	}},
 	{"cluster.routes", applied, func(c *config.Config) any {
@@ -150,6 +150,12 @@ var settings = []setting{
 			return nil
 		}
 		return c.Cluster.Routes
+	}},
+	{"cluster.nodes", applied, func(c *config.Config) any {
+		if c.Cluster == nil {
+			return nil
+		}
+		return c.Cluster.Nodes
 	}},
 	{"cluster.authorization", applied, func(c *config.Config) any {
 		if c.Cluster == nil {
