@@ -20,6 +20,9 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 			return context.Cause(ctx)
 		}
 	}
+	if len(g.h.archive.after(g.owner(), 0)) > 0 {
+		g.log.Warn(archiveEnds, "cause", "a message was erased, and they may contain it")
+	}
 	g.drive(func() { g.retention.dropped = max(g.retention.dropped, index) })
 	return g.h.Erase(ctx)
 }

@@ -34,6 +34,8 @@ func (r retention) keeps(f runFile) bool {
 	return !r.useless() && f.last > r.shared && f.before >= r.dropped
 }
 
+const archiveEnds = "this node stops keeping the entries that another replica lacks; that replica may need a full copy"
+
 func (g *Group) owner() owner { return owner{g.id, g.self} }
 
 // retain archives the entries that the trimming pass r will drop although a member lacks them. It also
@@ -81,7 +83,7 @@ func (g *Group) retain(r round, starved bool) (retention, bool) {
 	defer g.mu.Unlock()
 	if err != nil && !g.retention.useless() {
 		if len(files) > 0 || !errors.Is(err, errArchiveSize) {
-			g.log.Warn("this node stops keeping the entries that another replica lacks; that replica may need a full copy", "cause", err)
+			g.log.Warn(archiveEnds, "cause", err)
 		}
 		g.retention.dropped = max(g.retention.dropped, g.store.last())
 	}
