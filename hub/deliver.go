@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -92,7 +93,8 @@ func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error 
 	const twice = "so subscribers would get two copies"
 	switch {
 	case subject.AnyOverlap(cfg.Subjects, c.Subjects):
-		return fmt.Errorf("it captures the delivered subjects itself, %s: give it other subjects, because exports need none", twice)
+		return fmt.Errorf("it captures the delivered subjects itself (%s overlaps %s), %s: give it other subjects, because exports need none",
+			strings.Join(cfg.Subjects, " "), strings.Join(c.Subjects, " "), twice)
 	case cfg.RePublish != nil && subject.AnyOverlap([]string{cfg.RePublish.Destination}, c.Subjects):
 		return fmt.Errorf("it republishes on the delivered subjects, %s: remove its republish", twice)
 	}

@@ -30,7 +30,7 @@ func fleetCommand(f *cli.Flags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
 	c.PersistentFlags().Bool("json", false, "print JSON")
-	c.AddCommand(fleetShowCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), nameOtherClusters(f, fleetUndoCommand(f), allEdges))
+	c.AddCommand(fleetShowCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), fleetUndoCommand(f))
 	return c
 }
 

@@ -135,7 +135,7 @@ func furtherLines(now time.Time, e *fleet.Edge) (list []string) {
 // exportCells returns the table cells of an export: name, backlog, age of the oldest waiting
 // message, rate, time to catch up and losses.
 func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
-	name := x.Label()
+	name := cli.ShortLabel(x.Label())
 	if name != x.To {
 		name += " to " + x.To
 	}

@@ -119,8 +119,12 @@ func (t *step) settle(c *Settle) bool {
 
 // RecoveryRefusal refuses to recover a stream that another cluster may serve: the recovery could lose its halt.
 func (s *State) RecoveryRefusal(k Key, uid [16]byte) *api.Error {
-	if m := s.Move(k); m.Running() || m.In(Left) || s.Elsewhere(k, uid) {
+	switch m := s.Move(k); {
+	case m.Running():
 		return refusal("stream %s is in a move, and cluster %s may serve it; first run `%s`", k, m.Cluster, RecoverCommand(k, "--take"))
+	case m.In(Left) || s.Elsewhere(k, uid):
+		return refusal("stream %s belongs to cluster %s; remove the old copy with `%s`, or if that cluster is lost, run `%s`",
+			k, m.Cluster, RecoverCommand(k, "--discard"), RecoverCommand(k, "--take"))
 	}
 	return nil
 }

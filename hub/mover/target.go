@@ -43,7 +43,9 @@ func (m *Mover) offer(ctx context.Context, req *request) (o offer, _ error) {
 
 // arrive chooses the nodes for a stream, and returns them.
 func (m *Mover) arrive(ctx context.Context, req *request) (targets []api.DesiredPeer, _ error) {
-	if err := m.o.Router.LoadAccount(ctx, req.Account); err != nil {
+	if err := m.o.Router.LoadAccount(ctx, req.Account); errors.Is(err, api.ErrClusterNotAvail) {
+		return nil, fmt.Errorf("node %s cannot find the account %s", m.self, req.Account)
+	} else if err != nil {
 		return nil, err
 	}
 	if err := m.record(ctx, meta.MoveStep{Op: meta.MoveArrive, MoveID: req.MoveID, Cluster: req.Cluster, Stream: req.Stream}); err != nil {

@@ -281,7 +281,7 @@ func TestStatusShowsMessagesThatAreTooLarge(t *testing.T) {
 	old.Send(mqtttest.Message{Topic: "a", Payload: strings.Repeat("x", 2_000_000), QoS: 1, ID: 1}.Encode(packet.V311))
 	old.Closed()
 	st := n.Status()
-	if troubles := fmt.Sprint(st.Troubles()); !strings.Contains(troubles, "MQTT client old gets nothing through") {
+	if troubles := fmt.Sprint(st.Troubles()); !strings.Contains(troubles, "MQTT client old has sent a message that the server refuses") {
 		t.Errorf("the troubles are %s", troubles)
 	}
 	n.reloadMQTT(n.Config().MQTT)

@@ -193,7 +193,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			row("budget", "%v", h.Budget)
 		}
 		for _, e := range h.Exports {
-			row("export "+e.Label(), "%s", exportText(&e, time.Now()))
+			row("export "+ShortLabel(e.Label()), "%s", exportText(&e, time.Now()))
 		}
 		for _, im := range h.Imports {
 			row("import "+im.Label(), "%s", ImportText(&im, time.Now()))
@@ -408,3 +408,12 @@ func copyText(c *admin.Copy) string {
 
 // CarrierText names the carrier of a link. For TCP, reason says how and why.
 func CarrierText(name, reason string) string { return cmp.Or(reason, strings.ToUpper(name)) }
+
+// ShortLabel returns an export's label for a column. Of a long list of subjects it keeps the first.
+func ShortLabel(label string) string {
+	const widest = 60
+	if first, _, isList := strings.Cut(label, " "); isList && len(label) > widest {
+		return first + " ..."
+	}
+	return label
+}

@@ -156,7 +156,9 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if err != nil {
 		return err
 	}
-	if old := before.Uplink; old != nil && old.Name != w.Name {
+	old := before.Uplink
+	renamed := old != nil && old.Name != w.Name
+	if renamed {
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine was %q and is now %q, also for its waiting messages. To undo that, invite %[1]q again, and join with that token\n", old.Name, w.Name)
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: back up the hub now: after a restore of an older backup, this edge must join again, and messages may arrive twice. "+
 			"If this disk is a copy and %q still runs with the same key, the hub refuses that machine, and `hub edges` says what to do\n", old.Name)
@@ -182,7 +184,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if r, unreadable := uplink.ReportPlan(cfg); unreadable == nil {
 		writePlan(cmd.OutOrStdout(), r)
 	}
-	if sameHub && before.Plan != nil && cfg.Plan != nil {
+	if sameHub && !renamed && before.Plan != nil && cfg.Plan != nil {
 		warnOfEndedEntries(cmd, before.Plan, cfg.Plan)
 	}
 	if choices.HasConsent() || before.HubUnknown != "" || allowsAny(&before) || allowsAny(cfg) {

@@ -99,7 +99,7 @@ func (m *MQTT) conditions(imports []feed.Status) (list health.List) {
 			list.Add(code.New(format, id, escape.Line(r.Reason)).Of(health.Object{Type: "client", Account: r.Account, Name: id}).Occurred(0, r.Time))
 		}
 	}
-	add(health.MQTTStalled, m.Stalled, "MQTT client %s gets nothing through while it repeats a message that the server refuses: %s")
+	add(health.MQTTStalled, m.Stalled, "MQTT client %s has sent a message that the server refuses, and gets nothing through if it keeps repeating that: %s")
 	add(health.MQTTLockedOut, m.LockedOut, "MQTT client %s is refused: %s")
 	add(health.MQTTSharedID, m.SharedID, "two devices use the MQTT client ID %s, so each misses messages: %s; give each an ID of its own")
 	for i := range imports {
