@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/devices"
@@ -65,6 +66,9 @@ func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
 	old := cmp.Or(reportsByKey(e.scope.Report().Edges)[d.Key], &fleet.Edge{})
 	if old.Online {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
+	} else if !old.Seen.IsZero() && d.Revoked.IsZero() {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
+			d.Name, old.Seen.UTC().Format(time.DateTime+" MST")))
 	}
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))

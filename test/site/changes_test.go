@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -368,4 +369,17 @@ func TestFleetCostGrowsLinearly(t *testing.T) {
 			t.Errorf("%s allocates %d bytes for 200 edges, and %d for 2,000", command, cost[0], cost[1])
 		}
 	}
+}
+
+// The hub cannot count what a computer has taken without a link.
+func TestReplacingAnUnlinkedComputerWarns(t *testing.T) {
+	runShop(t, func(p planner, _ []*site.Machine, shop *site.Machine, _ archive) {
+		shop.PowerCut()
+		time.Sleep(2 * time.Minute)
+		req, got := hub.InviteRequest{Name: shop.Name, Replace: true, Valid: time.Hour}, hub.InviteResponse{}
+		p.Must("replace", p.hub.Do(req.Command(), req, &got))
+		if !strings.Contains(fmt.Sprint(got.Warnings), "is only on its disk") {
+			p.T.Errorf("the warnings are %q", got.Warnings)
+		}
+	})
 }
