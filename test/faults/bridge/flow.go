@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"strconv"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"petiole/test/faults/rig"
@@ -33,6 +34,7 @@ func (f *flow) client(ctx context.Context, program, port string, args ...string)
 	id := program + "-" + hex.EncodeToString([]byte(f.topic+f.filter))
 	cmd := exec.CommandContext(ctx, program, append([]string{"-h", "127.0.0.1", "-p", port, "-q", f.qos, "-c", "-i", id}, args...)...)
 	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // the rig may exit before ctx has ended the client
 	return cmd
 }
 
