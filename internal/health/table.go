@@ -145,6 +145,14 @@ var (
 		Code: "mqtt_shared_client_id", Severity: Warning, Lasts: 5 * time.Minute,
 		Title: "Two MQTT devices use the same client ID, and keep disconnecting each other", Remedy: "Give each device an ID of its own.",
 	})
+	MQTTWaiting = define(Kind{
+		Code: "mqtt_waiting", Severity: Note, After: 10 * time.Second,
+		Title: "Messages wait for MQTT clients that are not connected", Remedy: "Let the clients connect before you replace the computer; `edge mqtt sessions` lists them.",
+	})
+	MQTTLeftBehind = define(Kind{
+		Code: "mqtt_left_behind", Severity: Warning, Lasts: Day,
+		Title: "A replaced computer still had messages for MQTT clients", Remedy: "Publish again what the clients have missed, and run `hub ack`.",
+	})
 	MQTTLost = define(Kind{
 		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
@@ -365,6 +373,10 @@ var (
 		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "An import may deliver messages a second time, although the edge's programs have processed them", Remedy: "Check whether those programs have done any work twice.",
 	})
+	ImportSkipped = define(Kind{
+		Code: "import_skipped", Severity: Warning, Lasts: Day,
+		Title: "An import has got another filter, and the edge's programs skip its older messages", Remedy: "Check whether the programs need those messages, and publish them again if so.",
+	})
 	ImportWentBack = define(Kind{
 		Code: "import_went_back", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "An imported stream was restored or created again at the hub, so the edges now have its older content", Remedy: "Put the up-to-date content back into the hub's stream, and run `hub ack`.",
@@ -389,6 +401,10 @@ var (
 		Code: "delivery_lost", Severity: Warning, Lasts: Day,
 		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and mend the cause that `status` names.",
 	})
+	DeliveryRepeats = define(Kind{
+		Code: "delivery_repeats", Severity: Warning, Lasts: Day,
+		Title: "A stream with the setting `deliver` was restored, so subscribers may get messages again", Remedy: "Check whether the subscribers have done any work twice.",
+	})
 	DeliveryLeft = define(Kind{
 		Code: "delivery_left", Severity: Warning,
 		Title: "The setting `deliver` was removed, and undelivered messages pile up", Remedy: "Set `deliver` again, or delete the stream's consumer `petiole-deliver`.",
@@ -396,6 +412,10 @@ var (
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,
 		Title: "A live entry skips some subjects, because they may carry renamed copies of messages that the edge's `deny` list blocks", Remedy: "Follow the advice of `edge status`, which names the subjects.",
+	})
+	RetainedHeld = define(Kind{
+		Code: "retained_held", Severity: Warning,
+		Title: "The hub was restored and has outdated retained MQTT messages, so the edge keeps its own", Remedy: "Publish or clear those topics again at the hub; `edge status` names them.",
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
