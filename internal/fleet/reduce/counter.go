@@ -22,6 +22,7 @@ type base struct {
 type growth struct {
 	increase decimal.Sum
 	resets   uint64
+	starts   uint64 // readings without a base, whose steps are unknown
 }
 
 // countSteps adds the steps of a reading's counters to its window.
@@ -56,6 +57,7 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 func (b *base) step(n decimal.Number, g *growth) {
 	switch {
 	case !b.known:
+		g.starts++
 	case n.Compare(b.value) >= 0:
 		g.increase = g.increase.Plus(n).Plus(b.value.Negated())
 	case n.WithinPercent(decimal.Whole(noisePercent), b.value):
@@ -73,6 +75,9 @@ func (g *growth) appendStats(b []byte) []byte {
 	b = g.increase.Format(append(b, `,"increase":`...))
 	if g.resets > 0 {
 		b = strconv.AppendUint(append(b, `,"resets":`...), g.resets, 10)
+	}
+	if g.starts > 0 {
+		b = strconv.AppendUint(append(b, `,"starts":`...), g.starts, 10)
 	}
 	return b
 }

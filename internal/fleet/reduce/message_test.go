@@ -159,7 +159,7 @@ func TestFurtherCountersAddNothing(t *testing.T) {
 		d.add(0, subject, fmt.Sprint(i))
 	}
 	d.finish()
-	if got := string(d.sent[0].Data); !strings.Contains(got, `"count":4,"increase":2}`) || d.Unmatched() == "" {
+	if got := string(d.sent[0].Data); !strings.Contains(got, `"count":4,"increase":2,"starts":1}`) || d.Unmatched() == "" {
 		t.Errorf("got %s, and lacks %q", got, d.Unmatched())
 	}
 }

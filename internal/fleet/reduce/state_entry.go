@@ -29,7 +29,7 @@ func (r *Reducer) maxValue(kind entryKind) int {
 	case windowEntry:
 		perField = 3*maxVarint + 5*decimal.MaxEncoded
 		if r.rule.Stats&rule.Increase != 0 {
-			perField += maxVarint + decimal.MaxEncoded
+			perField += 2*maxVarint + decimal.MaxEncoded
 		}
 		if r.rule.Hold > 0 {
 			perField += 3*maxVarint + 2*decimal.MaxEncoded
@@ -173,7 +173,7 @@ func (a *aggregate) encode(b []byte, r *rule.Rule) []byte {
 		b = binary.AppendVarint(a.last.Sum().Encode(b), a.lastAt)
 	}
 	if r.Stats&rule.Increase != 0 {
-		b = binary.AppendUvarint(a.growth.increase.Encode(b), a.growth.resets)
+		b = binary.AppendUvarint(binary.AppendUvarint(a.growth.increase.Encode(b), a.growth.resets), a.growth.starts)
 	}
 	if h := &a.held; r.Hold > 0 {
 		b = h.value.Sum().Encode(h.integral.Encode(binary.AppendUvarint(b, h.covered)))
@@ -192,7 +192,7 @@ func (a *aggregate) decode(in *varint.Reader, r *rule.Rule) {
 		a.last, a.lastAt = decodeNumber(in), in.Int()
 	}
 	if r.Stats&rule.Increase != 0 {
-		a.growth = growth{decimal.Decode(in), in.Uint()}
+		a.growth = growth{decimal.Decode(in), in.Uint(), in.Uint()}
 	}
 	if h := &a.held; r.Hold > 0 {
 		*h = held{in.Uint(), decimal.Decode(in), decodeNumber(in), in.Int(), in.Int()}

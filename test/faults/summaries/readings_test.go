@@ -88,7 +88,7 @@ func TestRestoreForgetsBases(t *testing.T) {
 		p.publish(120, 121)
 		p.advance(2 * time.Hour)
 		p.expect("100/1", "110/1", "241/2")
-		if last := string(p.stored()[2].Data); !strings.Contains(last, `"increase":1}`) {
+		if last := string(p.stored()[2].Data); !strings.Contains(last, `"increase":1,"starts":1}`) {
 			p.T.Errorf("got %s", last)
 		}
 	})
