@@ -371,3 +371,13 @@ func (m *Machine) Info(s *Session) Info {
 	}
 	return info
 }
+
+// AwaitsClient reports whether a session without a connection has a message.
+func (m *Machine) AwaitsClient() bool {
+	for _, s := range m.sessions {
+		if !s.Connected && (len(s.flights) > 0 || m.Info(s).Queued > 0) {
+			return true
+		}
+	}
+	return false
+}

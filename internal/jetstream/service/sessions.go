@@ -193,5 +193,5 @@ func (q *Sessions) Stats() mqttsession.Stats {
 	q.r.Lock()
 	defer q.r.Unlock()
 	st := q.r.Store.State()
-	return mqttsession.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Dropped: q.drops.total}
+	return mqttsession.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Waiting: st.Msgs > 0 && q.m.AwaitsClient(), Dropped: q.drops.total}
 }
