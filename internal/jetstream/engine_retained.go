@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/stream"
@@ -113,6 +114,9 @@ func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page
 		return page, err
 	}
 	defer release()
+	if q.Locate {
+		page = s.locateRetained(q.Since)
+	}
 	for size := 0; q.After < q.Through; {
 		if len(page.Messages) >= q.Max || size >= retainedPageBytes {
 			page.Next = &q
@@ -136,6 +140,25 @@ func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page
 		}
 	}
 	return page, nil
+}
+
+// locateRetained answers [mqttsession.RetainedQuery.Locate].
+func (s *Stream) locateRetained(since mqttsession.RetainedMark) (page mqttsession.RetainedPage) {
+	s.replica.Lock()
+	st, epochs := s.replica.Store.State(), history.List(s.replica.Machine.Copies().Epochs(""))
+	s.replica.Unlock()
+	if len(epochs) > 0 && st.Last > 0 {
+		page.Mark = mqttsession.RetainedMark{Epoch: epochs[len(epochs)-1].ID, Place: st.Last, Time: st.LastTime}
+	}
+	if since.Epoch == 0 {
+		return page
+	}
+	shared := history.Shared(history.Seen{{Epoch: since.Epoch, Through: since.Place}}, epochs, st.Last)
+	page.Forked, page.Fork = shared.Through < since.Place, shared.Through
+	if !shared.Related { // the mark's epoch began after the backup
+		page.Fork = s.replica.Store.SeqAtTime(since.Time+1) - 1
+	}
+	return page
 }
 
 // retainedMessage converts a stored message. It reports false if the message has expired.

@@ -6,4 +6,6 @@ const (
 	FeatureConfirm uint64 = 1 << 27
 	// FeatureRetained says that this end keeps retained MQTT messages, and allows [TypeRetained].
 	FeatureRetained uint64 = 1 << 28
+	// FeatureRetainedMarks says that the ends exchange marks, which reveal that the hub's retained messages were restored.
+	FeatureRetainedMarks uint64 = 1 << 36
 )

@@ -64,6 +64,14 @@ func (e *Edge) VerifyRetained(ctx context.Context) {
 	}
 }
 
+// HeldRetained returns the subjects whose retained values the edge keeps, although its restored hub has others.
+func (e *Edge) HeldRetained() []string {
+	if l := e.Link(); l != nil {
+		return l.mqtt.retained.Held()
+	}
+	return nil
+}
+
 // sendsRetained reports whether an entry takes retained messages to the hub.
 func (e *Edge) sendsRetained() bool {
 	e.mu.Lock()

@@ -52,6 +52,15 @@ type RetainedQuery struct {
 	Max int
 	// Fence makes each later message get a place after Through, even if it repeats the stored one.
 	Fence bool
+	// Locate asks for the page's Mark, and for its Fork from Since unless that is zero. A node of 0.4 ignores it.
+	Locate bool
+	Since  RetainedMark
+}
+
+// RetainedMark is a point in the history of an account's retained messages.
+type RetainedMark struct {
+	Epoch, Place uint64
+	Time         int64
 }
 
 // RetainedPage is the answer to a [RetainedQuery].
@@ -59,6 +68,11 @@ type RetainedPage struct {
 	Messages []RetainedMessage
 	// Next is the query for the next page, or nil after the last page.
 	Next *RetainedQuery
+	// Mark is the stream's end. It is zero if the stream has no epoch.
+	Mark RetainedMark
+	// Forked says that the stream's history lacks the query's mark. The messages after the place Fork are newer than that.
+	Forked bool
+	Fork   uint64
 }
 
 // RetainedMessage is a message in the stream of retained messages.

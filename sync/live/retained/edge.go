@@ -119,7 +119,7 @@ func (e *Edge) watchLocal(acc *broker.Account, live plan.Live) {
 		defer k.mu.Unlock()
 		for scope, topics := range k.scopes {
 			if c, ok := topics[string(m.Subject)]; ok && strings.HasPrefix(scope, scopes) && c.overridden != (c.hash != hash) {
-				c.overridden = !c.overridden
+				c.overridden, c.held = !c.overridden, false
 				topics[string(m.Subject)] = c
 				k.touch(scope, string(m.Subject), true)
 				k.saveSoon()

@@ -14,11 +14,13 @@ import (
 
 // The kinds of requests. Each begins with its kind and the entry's channel.
 const (
-	kindDigest  = 1 // from the edge: the version of its interest, and 8 bytes for each bucket. It has no answer
+	kindDigest  = 1 // from the edge: the version of its interest, its last mark if the ends have marks, and 8 bytes for each bucket. It has no answer
 	kindOffer   = 2 // the entry's live messages so far; for each topic its subject, mode, hash, and version (down) or place (up)
 	kindValues  = 3 // for some topics of the last offer their index, version, header and data
 	kindScanned = 4 // from the hub: the buckets whose topics it has all offered. It has no answer
 	kindCompare = 5 // from the edge: 8 bytes for each bucket of the values that it sends
+	kindMark    = 6 // from the hub: an epoch, a place and a time. It has no answer
+	kindFork    = 7 // from a restored hub: the last place that its history shares with the edge's mark. It has no answer
 )
 
 // digestAgain is a bucket of kindScanned that asks for another digest, or for another comparison of an
@@ -83,6 +85,9 @@ func expires(m *mqttsession.Message) bool {
 
 // versionOf identifies one publication of a value at its sender.
 func versionOf(m *mqttsession.RetainedMessage) uint64 { return hashOf(&m.Message) + m.Place<<1 }
+
+// placeIn undoes versionOf.
+func placeIn(version, hash uint64) uint64 { return (version - hash) >> 1 }
 
 // remainingHeader returns the header of m with what is left of its expiry.
 func remainingHeader(m *mqttsession.RetainedMessage) []byte {

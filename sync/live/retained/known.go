@@ -39,6 +39,7 @@ type crossing struct {
 	hash    uint64 // going down, and in missedScope
 	// overridden says that a client of the edge has since replaced or cleared a value that came down.
 	overridden bool
+	held       bool // the value is from a restored hub, and the edge has kept its own. It implies overridden
 	expires    bool // in missedScope: the message has a Message Expiry. Only 0.4 reads it
 	underway   bool // in missedScope: the entry comes from an [Underway]
 }
@@ -54,6 +55,9 @@ func (c crossing) encode() []byte {
 	if c.underway {
 		b[0] |= 4
 	}
+	if c.held {
+		b[0] |= 8
+	}
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(b, c.version), c.place), c.hash)
 }
 
@@ -61,7 +65,7 @@ func (c crossing) encode() []byte {
 func decodeCrossing(b []byte) crossing {
 	in := varint.NewReader(b)
 	flags := in.Byte()
-	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, underway: flags&4 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
+	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, underway: flags&4 != 0, held: flags&8 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
 	if in.Failed() {
 		return crossing{}
 	}
@@ -79,13 +83,14 @@ type knownTopics struct {
 	mu     sync.Mutex
 	scopes map[string]map[string]crossing
 	dirty  map[[2]string]struct{} // scope and subject
+	held   map[[2]string]struct{} // an index of [crossing.held]
 	urgent bool                   // a change must not wait for saveVersionsEvery
 	soon   bool                   // the timer of saveSoon runs
 	saved  time.Time
 }
 
 func newKnownTopics(meta traffic.Meta, bucket, prefix string) *knownTopics {
-	return &knownTopics{meta: meta, bucket: bucket, prefix: prefix, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, saved: time.Now()}
+	return &knownTopics{meta: meta, bucket: bucket, prefix: prefix, scopes: map[string]map[string]crossing{}, dirty: map[[2]string]struct{}{}, held: map[[2]string]struct{}{}, saved: time.Now()}
 }
 
 // load reads the saved list. Call it before the other methods.
@@ -97,6 +102,7 @@ func (k *knownTopics) load() error {
 		key = key[len(k.prefix):]
 		n := strings.IndexByte(key, ' ') + 1
 		k.topics(key[:n])[key[n:]] = decodeCrossing(value)
+		k.index(key[:n], key[n:])
 		return nil
 	})
 }
@@ -109,8 +115,18 @@ func (k *knownTopics) topics(scope string) map[string]crossing {
 	return k.scopes[scope]
 }
 
+// index keeps k.held current. The caller holds k.mu.
+func (k *knownTopics) index(scope, subject string) {
+	if key := [2]string{scope, subject}; k.scopes[scope][subject].held {
+		k.held[key] = struct{}{}
+	} else {
+		delete(k.held, key)
+	}
+}
+
 // touch notes a change for the next write. The caller holds k.mu.
 func (k *knownTopics) touch(scope, subject string, urgent bool) {
+	k.index(scope, subject)
 	if k.meta != nil {
 		k.dirty[[2]string{scope, subject}], k.urgent = struct{}{}, k.urgent || urgent
 	}
@@ -139,7 +155,7 @@ func (k *knownTopics) set(scope, subject string, c crossing) (added bool) {
 	old, ok := k.scopes[scope][subject]
 	if !ok || old != c {
 		k.topics(scope)[subject] = c
-		k.touch(scope, subject, !ok)
+		k.touch(scope, subject, !ok || old.held)
 	}
 	return !ok
 }
@@ -149,9 +165,10 @@ func (k *knownTopics) verify(scope, subject string, version, hash uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	old, ok := k.scopes[scope][subject]
-	if c := (crossing{version: version, hash: hash, overridden: old.overridden && old.hash == hash}); c != old {
+	same := old.hash == hash
+	if c := (crossing{version: version, hash: hash, overridden: old.overridden && same, held: old.held && same}); c != old {
 		k.topics(scope)[subject] = c
-		k.touch(scope, subject, !ok)
+		k.touch(scope, subject, !ok || old.held)
 	}
 }
 

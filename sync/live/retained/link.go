@@ -10,6 +10,7 @@
 // changed. Then it sends a digest for each entry, in buckets, and the sender offers its topics in the buckets
 // that differ. That repairs a restore or a purge. Going down, the edge clears the other topics of those
 // buckets. Going up, it offers its latest clearings again. So a hub stores no list of an edge's topics.
+// Only a restored hub does not get its way: the edge holds its newer values (restore.go).
 package retained
 
 import (

@@ -67,6 +67,10 @@ func (r *Sync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) error {
 			answers = r.onValues(decode, f, &req)
 		case kind == kindScanned && r.known != nil:
 			r.onScanned(decode, r.flow(channel), &req)
+		case kind == kindMark && r.known != nil:
+			r.onMark(f, &req)
+		case kind == kindFork && r.known != nil:
+			r.onFork(f, &req)
 		default:
 			req.Fail()
 		}
@@ -95,14 +99,18 @@ func (r *Sync) onDigest(channel uint64, req *varint.Reader) {
 	if !r.l.AwaitInterest(req.Uint()) {
 		return
 	}
-	digest := req.Rest()
-	if n := len(digest); n == 0 || n%8 != 0 || n > 8*maxBuckets {
+	var digest edgeDigest
+	if r.s.Has(frame.FeatureRetainedMarks) {
+		digest.mark = readMark(req)
+	}
+	digest.buckets = bytes.Clone(req.Rest())
+	if n := len(digest.buckets); n == 0 || n%8 != 0 || n > 8*maxBuckets {
 		req.Fail()
 		return
 	}
 	if e := r.l.Entries()[channel]; e != nil && e.Outbound {
 		r.mu.Lock()
-		r.digests[channel] = bytes.Clone(digest)
+		r.digests[channel] = &digest
 		r.mu.Unlock()
 		r.WakeUp()
 	}
@@ -233,6 +241,8 @@ func (r *Sync) onOffer(decode Decoder, f *flow, req *varint.Reader) (answers []b
 		}
 		switch ours := have[local[i]]; {
 		case local[i] == "":
+		case ours.hash != hashes[i] && r.isFromBackup(f, topic, stamps[i], hashes[i]):
+			r.known.hold(f.scope, topic, stamps[i], hashes[i])
 		case modes[i] == modeMissed:
 			answers[i] = answerWant
 		case ours.hash == hashes[i] && (expiring || ours.expires && modes[i] == modeNew || r.hasOtherVersion(f, topic, stamps[i], hashes[i])):
@@ -304,7 +314,7 @@ func (r *Sync) goesUp(down *flow, topic string) (known, waits bool) {
 // the edge's value after the mappings.
 func (r *Sync) isOverridden(topic string, c crossing, ours storedValue) bool {
 	local := r.account().Mapped(topic)
-	if local == topic {
+	if local == topic || c.held {
 		return c.overridden
 	}
 	_, isCleared := r.known.get(mappedScope(r.account().Name()), local)
@@ -410,6 +420,10 @@ func (r *Sync) onScanned(decode Decoder, f *flow, req *varint.Reader) {
 		}
 	}
 	r.mu.Unlock()
+	if err := r.holdUnseen(f, values); err != nil {
+		r.s.Cancel(err) // before the next mark hides the restore
+		return
+	}
 	r.retain(decode, f, values, func(topic string) bool { // a topic that fails stays known, so the next connection tries again
 		_, ok := f.unseen[topic]
 		return ok

@@ -61,9 +61,7 @@ func (r *Sync) step() (next time.Time, err error) {
 				r.retry = f.retry
 			}
 		}
-		if !later.IsZero() && (next.IsZero() || later.Before(next)) {
-			next = later
-		}
+		next = sooner(next, later)
 	}
 	return next, nil
 }
@@ -125,7 +123,16 @@ func (r *Sync) stepFlow(f *flow) (next time.Time, err error) {
 	if next.IsZero() && (len(f.unconfirmed) > 0 || f.firstScan != nil) {
 		next = time.Now().Add(RescanAfter)
 	}
-	return next, nil
+	mark, err := r.sendMark(f)
+	return sooner(next, mark), err
+}
+
+// sooner returns the earlier of two times, of which zero means never.
+func sooner(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
 
 // RescanAfter is the time in which a cluster gets over the loss or the return of a node.
@@ -177,7 +184,10 @@ func (r *Sync) scan(f *flow) error {
 		if s := f.firstScan; s != nil && s.digest == nil {
 			s.digest = digestOf(have, 1)
 		}
-		return r.answerDigest(f, have, digest, changed)
+		if err := r.checkMark(f, digest.mark); err != nil {
+			return err
+		}
+		return r.answerDigest(f, have, digest.buckets, changed)
 	}
 	known := r.known.list(f.scope, f.covers)
 	for topic := range known {
@@ -249,6 +259,7 @@ func (r *Sync) sendDigest(f *flow) error {
 		}
 		maps.Copy(have, mapped)
 	}
+	maps.DeleteFunc(known, func(_ string, c crossing) bool { return c.held && c.hash == cleared }) // the hub lacks them
 	for topic, c := range known {
 		versions[topic] = unverified // the value is lost
 		if ours := have[r.account().Mapped(topic)]; ours.hash == c.hash && c.hash != cleared || r.isOverridden(topic, c, ours) {
@@ -261,7 +272,11 @@ func (r *Sync) sendDigest(f *flow) error {
 	f.buckets, f.unseen = n, known
 	r.mu.Unlock()
 	version := r.l.AnnounceInterest() // the hub waits for it, and so for the notice with the entry
-	err = r.send(f, append(binary.AppendUvarint(beginRequest(kindDigest, f), version), digest...))
+	req := binary.AppendUvarint(beginRequest(kindDigest, f), version)
+	if r.s.Has(frame.FeatureRetainedMarks) {
+		req = appendMark(req, r.lastMark(f))
+	}
+	err = r.send(f, append(req, digest...))
 	f.scanned = err == nil
 	return err
 }
@@ -328,7 +343,7 @@ func (r *Sync) onChange(f *flow, m *broker.Msg, sent bool) {
 	if fits {
 		f.changed[topic] = c
 	}
-	wake := len(f.changed) == 1 && !waits || !sent && !f.urgent
+	wake := f.marks.start() || len(f.changed) == 1 && !waits || !sent && !f.urgent
 	f.urgent = f.urgent || !sent
 	r.mu.Unlock()
 	if added := fits && r.known != nil && r.known.set(f.scope, topic, crossing{place: unknownPlace}); wake || added && sent {

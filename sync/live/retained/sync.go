@@ -52,10 +52,16 @@ type Sync struct {
 	applying lifecycle.Lock
 
 	mu      sync.Mutex
-	flows   map[uint64]*flow  // by channel; only run changes the map
-	digests map[uint64][]byte // at a hub, the digests that wait for their scan, by channel
+	flows   map[uint64]*flow       // by channel; only run changes the map
+	digests map[uint64]*edgeDigest // at a hub, the digests that wait for their scan, by channel
 	offered offered
 	reading bool // the peer has opened its lane
+}
+
+// edgeDigest is the content of [kindDigest].
+type edgeDigest struct {
+	mark    mqttsession.RetainedMark
+	buckets []byte
 }
 
 // flow is the state for one entry. Its subjects are those of the edge.
@@ -76,7 +82,11 @@ type flow struct {
 	retry       <-chan struct{} // set while the monthly budget pauses the flow
 	pausedUntil time.Time
 
+	// fork belongs to read. It is set at an edge whose hub was restored: the values up to that place are from the backup.
+	fork *uint64
+
 	// Guarded by Sync.mu.
+	marks   markTimer           // at a hub
 	changed map[string]change   // at the sender
 	resend  bool                // at an edge: the hub has asked for another digest
 	urgent  bool                // run will look at changed within OfferAfter
@@ -90,7 +100,7 @@ func attach(r *Sync) *Sync {
 		return nil
 	}
 	r.wake, r.answers, r.flushes = make(chan struct{}, 1), make(chan []byte, 1), make(chan chan struct{})
-	r.flows, r.digests = map[uint64]*flow{}, map[uint64][]byte{}
+	r.flows, r.digests = map[uint64]*flow{}, map[uint64]*edgeDigest{}
 	r.s.Register(r.service())
 	return r
 }
@@ -100,6 +110,7 @@ func (r *Sync) account() *broker.Account { return r.l.Leaf().Account() }
 func (r *Sync) service() session.Service {
 	return session.Service{
 		Feature: frame.FeatureRetained,
+		Options: frame.FeatureRetainedMarks,
 		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeRetained: r.read},
 		Notices: map[string]func([]byte){Topic: func(data []byte) {
 			select {
@@ -247,7 +258,7 @@ func (r *Sync) setFlows(active map[uint64]*traffic.Entry) {
 }
 
 func (r *Sync) newFlow(e *traffic.Entry) *flow {
-	f := &flow{Entry: e, changed: map[string]change{}, unconfirmed: map[string]offeredVersion{}}
+	f := &flow{Entry: e, changed: map[string]change{}, unconfirmed: map[string]offeredVersion{}, marks: r.newMarkTimer()}
 	if r.known != nil {
 		f.scope = scopeOf(r.account().Name(), r.s.Welcome().Account, e)
 	}

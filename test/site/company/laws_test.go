@@ -74,7 +74,7 @@ func (c *company) hubKnows() error {
 }
 
 // unmended are the states whose causes a history may leave behind. A sound world does not mend them.
-var unmended = []health.Code{health.CopyFailing}
+var unmended = []health.Code{health.CopyFailing, health.RetainedHeld}
 
 // acknowledged acknowledges all events at the hub. It returns an error while any check fails all the same.
 func (c *company) acknowledged() error {

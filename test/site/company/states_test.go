@@ -10,6 +10,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/mqtt/mqtttest"
 )
 
@@ -28,6 +29,7 @@ type states struct {
 	watchers []*device            // subscribe to all states
 	heirs    map[*machine]*device // subscribe to the wills of their place
 	purges   []span
+	held     map[*machine][]string // see findHeld
 }
 
 // deviceWill is the will of one connection.
@@ -181,7 +183,12 @@ func (s *states) check() error {
 	if err != nil {
 		return err
 	}
+	held, err := s.findHeld()
+	if err != nil {
+		return err
+	}
 	s.pool.Lock()
+	s.held = held
 	lost, err := s.checkWills()
 	for _, m := range s.c.places() {
 		unretained, wrong := s.checkCopies(m, values)
@@ -196,6 +203,25 @@ func (s *states) check() error {
 		return err
 	}
 	return s.c.counted(lost)
+}
+
+// findHeld returns the topics that each shop's alarm names: "the edge keeps each retained message that has changed
+// since the backup".
+func (s *states) findHeld() (map[*machine][]string, error) {
+	held := map[*machine][]string{}
+	for _, m := range s.c.shops {
+		st, err := m.Status()
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range st.Conditions.Filter(func(c health.Condition) bool { return c.Code == health.RetainedHeld }) {
+			if !s.c.ever(s.c.hubs, restored) {
+				return nil, vanished("%s reports a restore that never was: %s", m.Name, c.Text)
+			}
+			held[m] = strings.Split(topicOf(c.Text), `"`)
+		}
+	}
+	return held, nil
 }
 
 // checkOrigin checks that no acknowledged value has given way to an older one.
@@ -233,6 +259,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 			case want == nil && s.willMayBeUnstored(got):
 				lost = append(lost, loss{got, s.c.place(origin)})
 			case got == nil && s.forgotPurge(want), origin.isShop && s.metCrash(origin, topic):
+			case got != want && !origin.isShop && slices.Contains(s.held[at], topic):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
 				return nil, doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
 			}
