@@ -39,8 +39,14 @@ func (i importsEdge) close() {
 	i.uplink.removals = i.Unsaved()
 }
 
-// problems names the imports whose writes circle through a remote.
+// problems names the imports whose writes circle through a remote, and those whose readers skip messages.
 func (i importsEdge) problems() (list health.List) {
+	for _, st := range i.Status() {
+		if !st.SwitchedAt.IsZero() {
+			list.Add(health.ImportSkipped.New("the import %s has got another filter, and its readers skip %d of the older messages: "+
+				"publish again those that they have not processed", st.Stream, st.Withheld).Of(health.Object{Type: "import", Name: st.Stream}).Occurred(st.Withheld, st.SwitchedAt))
+		}
+	}
 	for _, stream := range i.Echoing() {
 		list.Add(health.LeafRepeats.New("a remote leads to the hub, which stores some writes to the import %s twice, so the remote's messages are not written for 10 minutes: "+
 			"remove the remote, or put the import's subjects into its deny_exports and deny_imports", stream))

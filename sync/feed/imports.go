@@ -414,6 +414,8 @@ type Status struct {
 	Repeats  uint64 `json:"repeats,omitempty"`  // see [api.ImportState]; shown for a day
 	Held     bool   `json:"held,omitempty"`     // see [fleet.Import]
 	Emptied  bool   `json:"emptied,omitempty"`  // see [fleet.Import]
+	// SwitchedAt is set for a day; see [api.ImportState].
+	SwitchedAt time.Time `json:"-"`
 	// SubjectsUnknown is set while the edge cannot tell which publishes are writes to a new import.
 	SubjectsUnknown bool `json:"subjects_unknown,omitempty"`
 
@@ -522,6 +524,9 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
 		if local := visible.SharedConfig().Import.Local; time.Since(time.Unix(local.RepeatsAt, 0)).Abs() < lossShown {
 			s.Repeats, s.RepeatsAt = local.Repeats, time.Unix(local.RepeatsAt, 0)
+		}
+		if at := time.Unix(visible.SharedConfig().Import.Local.SwitchedAt, 0); time.Since(at).Abs() < lossShown {
+			s.SwitchedAt = at
 		}
 		if s.Lost > 0 {
 			s.LostAt = time.Unix(visible.SharedConfig().Import.Local.LostAt, 0)

@@ -78,6 +78,8 @@ type ImportState struct {
 	// Withheld is the number of older messages that the last rebuild has brought through a new filter, and
 	// that a reader had passed.
 	Withheld uint64 `json:"withheld,omitempty"`
+	// SwitchedAt is the time of the last rebuild, in Unix seconds, if it has withheld messages and its filter was not just wider.
+	SwitchedAt int64 `json:"switched_at,omitempty"`
 	// ReadElsewhere is set once a mirror or a source on another server has read the import. Readers has
 	// the names of their consumers, and is empty if they are too many or unknown.
 	ReadElsewhere bool     `json:"read_elsewhere,omitempty"`

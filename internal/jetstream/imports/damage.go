@@ -131,5 +131,10 @@ func (s *Import) repeatMissed(old *Import, moved []*consumer.Machine, copies []l
 		s.log().Warn("an import's new filter selects older messages that its readers have passed; reset a consumer that needs them",
 			"stream", old.replica.ID.String(), "messages", withheld)
 	}
-	return s.updateLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Withheld = withheld })
+	return s.updateLocked(func(cfg *api.StreamConfig) {
+		cfg.Import.Local.Withheld = withheld
+		if withheld > 0 && !subject.Subset(filter, s.filter()) {
+			cfg.Import.Local.SwitchedAt = time.Now().Unix()
+		}
+	})
 }

@@ -118,7 +118,7 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	lost, local.Damaged, local.Withheld = lost+damaged+expired, false, 0
+	lost, local.Damaged, local.Withheld, local.SwitchedAt = lost+damaged+expired, false, 0, 0
 	local.Identity, local.GaveUp, local.Partial, local.Former = "", false, false, old.formerAfter(c, copies)
 	if back := returned(local.Former, c.Shared); c.Same {
 		local.Identity = old.replica.Identity()
