@@ -12,6 +12,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // warnings says what new invitations change for the edges that have joined before. It names doubtful entries,
@@ -72,6 +73,12 @@ func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
 	}
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))
+	}
+	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.WithoutHold(x.Reduce) != x.Reduce }) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q counts no run time once the new one has joined: move its devices right after the join", d.Name))
+	}
+	if old.Reported.List().Has(health.MQTTWaiting) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q has messages for absent MQTT clients, which the new one does not get: let those clients connect to it first", d.Name))
 	}
 	if old.SharesLog || old.Reported == nil && e.logs.HasLines(d.Key) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))

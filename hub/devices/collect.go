@@ -43,9 +43,14 @@ func (d *Device) collectionAfter(key string, now time.Time) Collection {
 }
 
 // collectedPlan returns the part of the plan that two machines can run at once. The old one must not answer
-// the shop's requests, or overwrite the keys of the new one.
+// the shop's requests, overwrite the keys of the new one, or count the run time of a device that has moved there.
 func (d *Device) collectedPlan() *plan.Plan {
 	exports := slices.DeleteFunc(slices.Clone(d.Exports), func(x plan.Export) bool { return plan.HasKeys(x.Stream) || plan.HasKeys(x.To) })
+	if d.Collection.Key != d.Key { // a revoked edge has no second machine
+		for i := range exports {
+			exports[i].Reduce = plan.WithoutHold(exports[i].Reduce)
+		}
+	}
 	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Changed: d.Changed}
 }
 

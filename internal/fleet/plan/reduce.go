@@ -49,6 +49,16 @@ func ParseRule(text string) (string, error) {
 // Summarises reports whether a canonical rule sends summaries, and so no reading.
 func Summarises(canonical string) bool { return strings.HasPrefix(canonical, "every=") }
 
+// WithoutHold returns a canonical rule that counts no run time. It returns any text without "hold" unchanged.
+func WithoutHold(canonical string) string {
+	r, err := rule.Parse(canonical)
+	if err != nil || r.Hold == 0 {
+		return canonical
+	}
+	r.Hold = 0
+	return r.String()
+}
+
 // HasRule reports whether one of the plan's exports has a rule.
 func (p *Plan) HasRule() bool { return countRules(p.Exports) > 0 }
 

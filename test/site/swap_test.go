@@ -1,0 +1,113 @@
+package site_test
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/hub"
+	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/test/site"
+)
+
+func (p *guardedPlant) collect(end bool) {
+	p.Must("collect", p.hub.Do(hub.CollectCommand, devices.CollectRequest{Edge: "plant", End: end}, &devices.Collected{}))
+}
+
+// swap lets a new computer join while the old one is collected.
+func (p *guardedPlant) swap() *site.Machine {
+	next := p.Edge("", "spare")
+	token, err := p.hub.Replace("plant")
+	p.Must("replace", err)
+	p.collect(false)
+	p.Must("join", next.Join(token))
+	return next
+}
+
+func TestSwapCountsNoRunTimeTwice(t *testing.T) {
+	runGuardedPlant(t, "", plantExport("RUN", "every=1m hold=1h stats=last"), func(p *guardedPlant) {
+		p.measure(1, "true", 5*time.Minute)
+		p.measure(1, "true", time.Second)
+		var err error
+		p.sensor, err = p.Connect(p.swap()).JetStream()
+		p.Must("move the sensor", err)
+		p.measure(1, "true", 10*time.Minute)
+		p.measure(1, "false", 5*time.Minute)
+
+		sub, err := p.office.SubscribeSync("", nats.BindStream("RUN"), nats.OrderedConsumer())
+		p.Must("read", err)
+		var ran float64
+		for m, err := sub.NextMsg(time.Second); err == nil; m, err = sub.NextMsg(time.Second) {
+			var summary struct {
+				Fields map[string]struct{ Integral float64 }
+			}
+			p.Must("decode", json.Unmarshal(m.Data, &summary))
+			ran += summary.Fields["value"].Integral
+		}
+		if int(ran) != 15*60 {
+			p.T.Errorf("the press has run for %v s, want 900", ran)
+		}
+		wantAlarms(p.Site, "", p.hub)
+	})
+}
+
+func TestSwapReportsMessagesInOldSessions(t *testing.T) {
+	for fetched, want := range map[bool]string{true: "", false: "mqtt_left_behind"} {
+		runGuardedPlant(t, withMQTT, plantExport("TEMPS", ""), func(p *guardedPlant) {
+			session := mqtttest.Connect{ClientID: "valve", Resume: true}
+			valve := dialMQTT(p.Site, p.edge, session)
+			valve.Subscribe("cmd", 1)
+			valve.Disconnect()
+			dialMQTT(p.Site, p.edge, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "cmd", Payload: "close", QoS: 1})
+			wantAlarms(p.Site, "", p.hub, p.edge)
+			p.swap()
+			if fetched {
+				valve = dialMQTT(p.Site, p.edge, session)
+				valve.Receive()
+				valve.Disconnect()
+			}
+			time.Sleep(time.Minute)
+			p.edge.Stop()
+			p.collect(true)
+			wantAlarms(p.Site, want, p.hub)
+			p.Must("ack", p.hub.Ack(""))
+			wantAlarms(p.Site, "", p.hub)
+		})
+	}
+}
+
+// A shop uses the token of another one, and then gets its name back.
+func TestWrongTokenReportsSkippedJobs(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		center, shop := s.Hubs("", "hub")[0], s.Edge("", "shop")
+		js, err := s.Connect(center).JetStream()
+		s.Must("connect", err)
+		office{js, s}.add(nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.*"}})
+		joinAs := func(name string) {
+			token, err := center.Invite(name, devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}}})
+			s.Must("invite", err)
+			s.Must("join", shop.Join(token))
+			time.Sleep(time.Minute)
+		}
+		joinAs("leeds")
+		till, err := s.Connect(shop).JetStream()
+		s.Must("connect", err)
+		_, err = till.Subscribe("", func(*nats.Msg) {}, nats.BindStream("JOBS"), nats.Durable("till"))
+		s.Must("subscribe", err)
+		joinAs("york")
+		for _, subject := range []string{"jobs.leeds", "jobs.york"} {
+			_, err = js.Publish(subject, nil)
+			s.Must("publish", err)
+		}
+		wantAlarms(s, "", center, shop)
+		joinAs("leeds")
+		wantAlarms(s, "import_skipped", center, shop)
+		s.Must("ack", center.AckEdges("leeds", health.ImportSkipped))
+		wantAlarms(s, "", center, shop)
+	})
+}
