@@ -119,6 +119,9 @@ func (s *Set) Conditions() (list health.List) {
 		if client := d.paused.after(pausedAfter); client != "" {
 			list.Add(condition(health.DeliveryPaused, d.id, "has waited five minutes to deliver to %s: make that read faster, or end its subscription", client))
 		}
+		if at, ok := d.wentBack(); ok {
+			list.Add(condition(health.DeliveryRepeats, d.id, "was restored, so subscribers may get the messages since the backup again: check for repeated work").Occurred(1, at))
+		}
 	}
 	for _, st := range s.o.Engine.Streams() {
 		id := broker.StreamID{Account: st.Account(), Name: st.Name()}
@@ -130,6 +133,19 @@ func (s *Set) Conditions() (list health.List) {
 		}
 	}
 	return list
+}
+
+// wentBack reports whether a restore has set the position back within the last day. The backup of a stopped
+// program counts as a move.
+func (d *deliverer) wentBack() (at time.Time, ok bool) {
+	e := d.set.o.Engine
+	st, ok := e.StreamOf(d.id.Account, d.id.Name)
+	if !ok || !st.Leading() {
+		return at, false
+	}
+	at, info := st.RestoredAt(), st.DeliverInfo()
+	moved := at.Equal(e.RestoredAt()) && !at.Equal(e.HotRestoredAt())
+	return at, !moved && info != nil && info.Created.Before(at) && time.Since(at).Abs() < health.Day
 }
 
 // condition returns a condition whose text begins with the stream.

@@ -172,6 +172,7 @@ func (h *history) restore(m *site.Machine) {
 	m.Kill()
 	m.Restore(backup)
 	m.Start()
+	h.shows(m, health.DeliveryRepeats, "restored")
 	for _, l := range h.ledgers {
 		l.restored = true
 	}
