@@ -26,11 +26,11 @@ func (e edgeServer) revoke(name string, by admin.Caller) (*Revocation, error) {
 	}
 	e.node.Log.Info("edge revoked", "name", name)
 	if d, err := e.invited.Device(name); err == nil {
+		e.Review(d.Account)
 		done.Before = !done.Edge
 		if report := reportsByKey(e.scope.Report().Edges)[d.Key]; report != nil {
 			done.Unsent = report.Unsent()
 		}
-		e.Review(d.Account)
 	} else {
 		done.Invitation = true // it may have expired
 	}

@@ -215,7 +215,7 @@ func writeRevocation(out io.Writer, r hub.Revocation, name string) {
 		fmt.Fprintf(out, "revoked %q: the hub closes its link and refuses the device; the messages at the hub stay\n", name)
 	}
 	if r.Unsent > 0 {
-		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %q`, and leave it on until they have arrived\n", r.Unsent, name)
+		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %s`, and leave it on until they have arrived\n", r.Unsent, shellWord(name))
 	}
 	if r.Invitation {
 		fmt.Fprintf(out, "withdrew the invitation for %q\n", name)
