@@ -179,15 +179,16 @@ func createStream(t *testing.T, nc *nats.Conn, replicas int) {
 	}
 }
 
+func startRegion(t *testing.T, name, remotes string) *app.Node {
+	return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`%s, server_name: %s1, jetstream { store_dir: %q }
+		gateway { name: %[2]s, listen: "127.0.0.1:-1", authorization { user: g, password: s3cret }, gateways: [%[4]s] }`,
+		clientsConfig, name, t.TempDir(), remotes))
+}
+
 // Two hubs without cluster blocks connect by gateways. Each is a cluster of one.
 func TestGateways(t *testing.T) {
-	start := func(name, remotes string) *app.Node {
-		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`%s, server_name: %s1, jetstream { store_dir: %q }
-			gateway { name: %[2]s, listen: "127.0.0.1:-1", authorization { user: g, password: s3cret }, gateways: [%[4]s] }`,
-			clientsConfig, name, t.TempDir(), remotes))
-	}
-	east := start("east", "")
-	west := start("west", fmt.Sprintf("{ name: east, url: %q }", east.Status().Gateways.Addr))
+	east := startRegion(t, "east", "")
+	west := startRegion(t, "west", fmt.Sprintf("{ name: east, url: %q }", east.Status().Gateways.Addr))
 	createStream(t, userOf(t, east, "one"), 1)
 	sys := userOf(t, west, "sys")
 	document(t, sys, "GATEWAYZ", `{"cluster":"west"}`, `"outbound_gateways":{"east":{"configured":true,"connection":{"name":"east1"`)
@@ -196,6 +197,17 @@ func TestGateways(t *testing.T) {
 	if doc := document(t, sys, "JSZ", `{"cluster":"east"}`, `"streams":1`); strings.Contains(doc, "meta_cluster") {
 		t.Errorf("the nats CLI would see two meta leaders: %s", doc)
 	}
+}
+
+func TestReloadGatewayAddresses(t *testing.T) {
+	east := startRegion(t, "east", "")
+	west := startRegion(t, "west", fmt.Sprintf("{ name: east, url: %q }", startRegion(t, "other", "").Status().Gateways.Addr))
+	next := load(t, west.Config().Path)
+	next.Gateway.Remotes[0].Routes[0].Addr = east.Status().Gateways.Addr
+	if changed, err := west.Reload(next); err != nil || fmt.Sprint(changed) != "[gateway.gateways]" {
+		t.Fatalf("changed %v, %v", changed, err)
+	}
+	document(t, userOf(t, west, "sys"), "GATEWAYZ", `{"cluster":"west"}`, `"east":{"configured":true,"connection":{"name":"east1"`)
 }
 
 // A node is unhealthy until it is part of a cluster. If its configuration lacks the route to the

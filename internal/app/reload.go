@@ -167,12 +167,9 @@ var settings = []setting{
 		if c.Gateway == nil {
 			return nil
 		}
-		logins := []config.Route{{User: c.Gateway.User, Password: c.Gateway.Password}}
-		for _, r := range c.Gateway.Remotes {
-			logins = append(logins, r.Routes...)
-		}
-		return logins
+		return []any{c.Gateway.User, c.Gateway.Password, ofGateways(c, func(r config.Route) string { return r.User + "\n" + r.Password })}
 	}},
+	{"gateway.gateways", applied, func(c *config.Config) any { return ofGateways(c, func(r config.Route) string { return r.Addr }) }},
 	{"gateway", restarts, func(c *config.Config) any {
 		if c.Gateway == nil {
 			return nil
@@ -182,10 +179,7 @@ var settings = []setting{
 		g.User, g.Password = "", ""
 		for i := range g.Remotes {
 			r := &g.Remotes[i]
-			r.TLS, r.Routes = withoutContents(r.TLS), slices.Clone(r.Routes)
-			for k := range r.Routes {
-				r.Routes[k].User, r.Routes[k].Password = "", ""
-			}
+			r.TLS, r.Routes = withoutContents(r.TLS), nil
 		}
 		return g
 	}},
@@ -288,6 +282,21 @@ func (s setting) changedKeys(written []string) []string {
 		return []string{s.key}
 	}
 	return keys
+}
+
+// ofGateways lists one part of the URLs of each configured gateway, without repeats in a row.
+func ofGateways(c *config.Config, part func(config.Route) string) (all [][]string) {
+	if c.Gateway == nil {
+		return nil
+	}
+	for _, remote := range c.Gateway.Remotes {
+		var parts []string
+		for _, r := range remote.Routes {
+			parts = append(parts, part(r))
+		}
+		all = append(all, slices.Compact(parts))
+	}
+	return all
 }
 
 // withoutContents returns t without the data that was read from its certificate and key files. Each
