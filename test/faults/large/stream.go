@@ -6,6 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -53,23 +56,76 @@ func (b *bench) counts(ctx context.Context, s *server, st jetstream.StreamState)
 	if _, err := s.js.CreateStream(ctx, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}}); err != nil {
 		return err
 	}
-	for _, filter := range []string{"s.*.pos.refund", "s.*.pos.sale"} { // a creation, and an update
+	for try := 1; ; try++ {
+		if err := b.countTwice(ctx, s, st, try < maxTries); !errors.Is(err, errDiskStalled) {
+			return err
+		}
+		if err := s.sales.DeleteConsumer(ctx, "half"); err != nil {
+			return err
+		}
+	}
+}
+
+// maxWait bounds a publish beside a count.
+const maxWait = 50 * time.Millisecond
+
+// A virtual disk may stall after the fill, and no publish is faster than a sync. Such a run is repeated. The last
+// try is always judged, so a server that causes the stall still fails.
+const maxTries = 3
+
+var errDiskStalled = errors.New("the disk has stalled")
+
+// countTwice creates the consumer, and updates it.
+func (b *bench) countTwice(ctx context.Context, s *server, st jetstream.StreamState, mayRepeat bool) error {
+	for _, filter := range []string{"s.*.pos.refund", "s.*.pos.sale"} {
 		if err := s.restartCold(ctx); err != nil {
 			return err
 		}
 		var c cost
-		w, err := s.beside(ctx, []string{"other", "s.shop1.pos.sale"}, 100, func() (err error) {
-			c, err = costOf(s.Process, func() error { return s.countHalf(ctx, filter, st) })
+		var w waits
+		plain, err := longestSync(b.dir, func() (err error) {
+			w, err = s.beside(ctx, []string{"other", "s.shop1.pos.sale"}, 100, func() (err error) {
+				c, err = costOf(s.Process, func() error { return s.countHalf(ctx, filter, st) })
+				return err
+			})
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		fmt.Printf("  counting %s: %v\n    a publish waited %v\n", filter, c, w)
+		fmt.Printf("  counting %s: %v\n    a publish waited %v\n    a sync of another file took at most %v\n", filter, c, w, plain.Round(time.Millisecond))
+		if mayRepeat && min(w.longest, plain) > maxWait {
+			fmt.Println("  the disk has stalled, so the counts are repeated")
+			return errDiskStalled
+		}
 		b.limit("  read during one publish", w.most.read, max(c.read/2, 1), "MB")
-		b.limit("  the longest wait", 1000*w.longest.Seconds(), 50, "ms")
+		b.limit("  the longest wait", 1000*w.longest.Seconds(), 1000*maxWait.Seconds(), "ms")
 	}
 	return nil
+}
+
+// longestSync writes and syncs a small file in dir again and again, until work returns.
+func longestSync(dir string, work func() error) (longest time.Duration, _ error) {
+	f, err := os.Create(filepath.Join(dir, "probe"))
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	done := make(chan error, 1)
+	go func() { done <- work() }()
+	for {
+		began := time.Now()
+		_, err := f.WriteAt([]byte{1}, 0)
+		if err = errors.Join(err, f.Sync()); err != nil {
+			return 0, errors.Join(err, <-done)
+		}
+		longest = max(longest, time.Since(began))
+		select {
+		case err := <-done:
+			return longest, err
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
 }
 
 // countHalf creates or updates the consumer that starts in the middle, and takes a batch of messages.
