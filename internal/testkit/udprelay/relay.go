@@ -186,7 +186,7 @@ func (r *Relay) listen() {
 			continue // ignore the error, which reports an ICMP message about an earlier datagram
 		}
 		ch := ups[from]
-		if ch == nil {
+		if ch == nil && !r.black.Load() { // each dial into a black hole has a new port, whose socket would never close
 			if ch, err = r.client(from); err != nil {
 				continue
 			}
