@@ -93,7 +93,7 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 		if former != nil && !former.gone && !former.edge.Online {
 			former.loseUndelivered(now, b.delivering())
 			b.reportUnfetched(now, former)
-			b.reportSessions(now, &former.edge)
+			b.reportSessions(now, &former.edge, next.edge.Name)
 			next.inherit(now, former)
 			former.gone = true
 		}
@@ -105,11 +105,11 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
-func (b *Tracker) reportSessions(now time.Time, former *fleet.Edge) {
+func (b *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
 	if b.o.RecordEvent != nil && former.Reported.List().Has(health.MQTTWaiting) {
 		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which may have missed them: `edge mqtt sessions` there lists the clients; "+
-			"publish again what they need, and run `hub ack`", former.Name)
-		b.o.RecordEvent(c.Of(health.Object{Type: "edge", Account: former.Account, Name: former.Name}).Occurred(1, now))
+			"publish again what they need, and run `hub ack`", name)
+		b.o.RecordEvent(c.Of(health.Object{Type: "edge", Account: former.Account, Name: name}).Occurred(1, now))
 	}
 }
 

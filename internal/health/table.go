@@ -146,7 +146,7 @@ var (
 		Title: "Two MQTT devices use the same client ID, and keep disconnecting each other", Remedy: "Give each device an ID of its own.",
 	})
 	MQTTWaiting = define(Kind{
-		Code: "mqtt_waiting", Severity: Note, After: 10 * time.Second,
+		Code: "mqtt_waiting", Severity: Note,
 		Title: "Messages wait for MQTT clients that are not connected", Remedy: "Let the clients connect before you replace the computer; `edge mqtt sessions` lists them.",
 	})
 	MQTTLeftBehind = define(Kind{

@@ -70,8 +70,9 @@ func TestSwapReportsMessagesInOldSessions(t *testing.T) {
 				valve = dialMQTT(p.Site, p.edge, session)
 				valve.Receive()
 				valve.Disconnect()
+				time.Sleep(time.Minute)
 			}
-			time.Sleep(time.Minute)
+			time.Sleep(3 * time.Second)
 			p.edge.Stop()
 			p.collect(true)
 			wantAlarms(p.Site, want, p.hub)
