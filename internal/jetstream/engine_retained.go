@@ -145,7 +145,7 @@ func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page
 // locateRetained answers [mqttsession.RetainedQuery.Locate].
 func (s *Stream) locateRetained(since mqttsession.RetainedMark) (page mqttsession.RetainedPage) {
 	s.replica.Lock()
-	st, epochs := s.replica.Store.State(), history.List(s.replica.Machine.Copies().Epochs(""))
+	st, epochs := s.replica.Store.State(), s.replica.Machine.Copies().Epochs("")
 	s.replica.Unlock()
 	if len(epochs) > 0 && st.Last > 0 {
 		page.Mark = mqttsession.RetainedMark{Epoch: epochs[len(epochs)-1].ID, Place: st.Last, Time: st.LastTime}
