@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +25,13 @@ var resources = [...]struct {
 	slack int64
 }{{"MiB of memory", 8}, {"goroutines", 20}, {"descriptors", 10}, {"MiB of disk", 16}}
 
-// levels has the peak needs in each quarter of a run, by the program's store.
-type levels map[string][4]needs
+// levels has the needs in each quarter of a run, by the program's store.
+type levels map[string][4][len(resources)]level
+
+// level is the range of one need. A leak raises both ends, and a busy moment only the peak.
+type level struct{ least, peak int64 }
+
+func (l level) String() string { return fmt.Sprintf("%d-%d", l.least, l.peak) }
 
 func (l levels) sample(ctx context.Context, quarter int, servers []*server) error {
 	for _, s := range servers {
@@ -33,24 +39,25 @@ func (l levels) sample(ctx context.Context, quarter int, servers []*server) erro
 		if err != nil {
 			return fmt.Errorf("measure %s: %w", s.conf, err)
 		}
-		peaks := l[s.store]
+		quarters := l[s.store]
 		for i, n := range now {
-			peaks[quarter][i] = max(peaks[quarter][i], n)
+			was := quarters[quarter][i]
+			quarters[quarter][i] = level{min(cmp.Or(was.least, n), n), max(was.peak, n)}
 		}
-		l[s.store] = peaks
+		l[s.store] = quarters
 	}
 	return nil
 }
 
-// judge prints the peaks, and compares the last quarter with the first half.
+// judge prints the levels, and compares the peaks of the last quarter and the first half.
 func (l levels) judge() (err error) {
 	for _, store := range slices.Sorted(maps.Keys(l)) {
 		name, p := filepath.Base(store), l[store]
 		fmt.Printf("bridge: %s:", name)
 		for i, r := range resources {
-			fmt.Printf("  %d %d %d %d %s", p[0][i], p[1][i], p[2][i], p[3][i], r.name)
-			if early := max(p[0][i], p[1][i]); p[3][i] > early+early/10+r.slack {
-				err = errors.Join(err, fmt.Errorf("%s has grown from %d to %d %s", name, early, p[3][i], r.name))
+			fmt.Printf("  %v %v %v %v %s", p[0][i], p[1][i], p[2][i], p[3][i], r.name)
+			if early := max(p[0][i].peak, p[1][i].peak); p[3][i].peak > early+early/10+r.slack {
+				err = errors.Join(err, fmt.Errorf("%s has grown from %d to %d %s", name, early, p[3][i].peak, r.name))
 			}
 		}
 		fmt.Println()

@@ -26,6 +26,9 @@ const (
 	cutRounds = 5
 )
 
+// sizes are those of the plants' messages. An edge trims its log at 64 MiB, which only the largest reaches in an hour.
+var sizes = []int{10_000, 500, 500, 500, 500}
+
 // company is a hub of three nodes with its plants and its database.
 type company struct {
 	nodes    []*server
@@ -50,7 +53,7 @@ func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) erro
 		return err
 	}
 	for i := range plants {
-		if err := c.openPlant(ctx, dir, p.Edge, fmt.Sprint("plant", i), c.nodes[i%len(c.nodes)]); err != nil {
+		if err := c.openPlant(ctx, dir, p.Edge, fmt.Sprint("plant", i), c.nodes[i%len(c.nodes)], sizes[i%len(sizes)]); err != nil {
 			return err
 		}
 	}
@@ -118,14 +121,14 @@ sinks: [{ stream: DATA, postgres: %[7]q, table: data }, { stream: SUMS, postgres
 }
 
 // openPlant starts an edge whose clients at the hub use node.
-func (c *company) openPlant(ctx context.Context, dir, program, name string, node *server) error {
+func (c *company) openPlant(ctx context.Context, dir, program, name string, node *server, size int) error {
 	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic }")
 	if err != nil {
 		return err
 	}
 	p := plant{
 		name:     name,
-		data:     &flow{from: edge, to: node, topic: "data/a", filter: name + "/data/#", qos: "2", size: 500},
+		data:     &flow{from: edge, to: node, topic: "data/a", filter: name + "/data/#", qos: "2", size: size},
 		commands: &flow{from: node, to: edge, topic: name + "/cmd/a", filter: "cmd/#", qos: "2"},
 		readings: &flow{from: edge, topic: "temp/a", qos: "1"},
 	}
