@@ -153,6 +153,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add(s.AppendTo(nil))
 	}
 	f.Add([]byte{byte(KindIngest), 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f})
+	f.Add([]byte("h\x00000\x00\x00\x00\x00\x00\x000\x00\x00\x00\x000")) // a time of damage without a count
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := empty(b)
 		if c == nil || c.Decode(b) != nil {

@@ -118,7 +118,9 @@ func ReadLoadedState(r *varint.Reader) *LoadedState {
 		s.Consumed = append(s.Consumed, r.Uint())
 	}
 	if r.Len() > 0 {
-		s.Damaged, s.DamagedTime = r.Uint(), int64(r.Uint())
+		if s.Damaged, s.DamagedTime = r.Uint(), int64(r.Uint()); s.Damaged == 0 {
+			s.DamagedTime = 0
+		}
 	}
 	if r.Len() > 0 {
 		for range r.Count(4) {
