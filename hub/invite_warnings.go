@@ -74,7 +74,7 @@ func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))
 	}
-	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.WithoutHold(x.Reduce) != x.Reduce }) {
+	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Hold(x.Reduce) > 0 }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q counts no run time once the new one has joined: move its devices right after the join", d.Name))
 	}
 	if old.Reported.List().Has(health.MQTTWaiting) {

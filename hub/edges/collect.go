@@ -7,6 +7,8 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 )
 
 // A collected device has a row of its own. Its counts pass to the new device when the collection ends.
@@ -15,12 +17,13 @@ import (
 type collection struct {
 	name      string // of its row
 	successor id
+	shop      *devices.Device
 	succeeded bool // the successor has a row; until then this one stands for the shop
 }
 
 // collectedStanding returns the standing of the device that d collects. next is d's present device.
 func collectedStanding(d *devices.Device, next id) standing {
-	c := &collection{name: d.Name, successor: next}
+	c := &collection{name: d.Name, successor: next, shop: d}
 	if d.Collection.Key != d.Key {
 		c.name += " (old)" // metrics and alerts keep the plain name for the new device
 	}
@@ -47,6 +50,34 @@ func (b *Tracker) separateCollected(invited map[id]standing) {
 		reported := slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return !x.Inferred })
 		if next != nil && reported {
 			next.disinherit(at.device)
+		}
+	}
+}
+
+// swapGrace is how long a linked device may take to apply the plan of its collection.
+const swapGrace = time.Minute
+
+// reportOverlaps raises an event if a collected device has held its last values while its successor has counted too.
+// A device stops that when it gets the plan of its collection, so this concerns one that had no link at the swap.
+func (b *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
+	for at, s := range invited {
+		e := b.edges[at]
+		if s.collected == nil || s.collected.successor == at || e == nil || !e.absence.from.Before(s.joined) {
+			continue
+		}
+		absence, shop := e.absence, s.collected.shop
+		for i := range e.edge.Exports {
+			x := &e.edge.Exports[i]
+			if !x.Raw() {
+				continue
+			}
+			e.absence = gap{} // the report has arrived
+			hold := plan.Hold(shop.RuleFor(x.Target()))
+			if overlap := min(absence.to.Sub(s.joined), x.LastMessage.Add(hold).Sub(s.joined)); hold > 0 && overlap > swapGrace {
+				b.o.RecordEvent(health.ExportSurplus.New("the old computer of %q had no link at the swap, so both computers may have counted run time for %s after %s: "+
+					"correct the summaries of that time in %s, and run `hub ack`", shop.Name, fleet.Span(overlap), s.joined.UTC().Format(time.DateTime+" MST"), x.Target()).
+					Of(objectOf(&e.edge, shop.Name)).Occurred(1, now))
+			}
 		}
 	}
 }

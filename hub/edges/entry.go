@@ -27,6 +27,7 @@ type entry struct {
 	// closedAt has the edge's messages in the target of a removed export when they were compared, by the row's key.
 	closedAt map[string]uint64
 	gap      gap // zero unless the entry was read from a record
+	absence  gap // precedes the present connection; see reportOverlaps
 	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
 	reportedOn map[string]time.Time
 	// firstLink is the start of the edge's first connection. It is zero if the entry comes from the bucket.
@@ -100,6 +101,9 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	}
 	if e.edge.ID == "" {
 		e.firstLink = is.Connected
+	}
+	if is.Connected.After(e.edge.Connected) {
+		e.absence = gap{e.edge.Seen, is.Connected}
 	}
 	for i := range is.Exports {
 		x := &is.Exports[i]

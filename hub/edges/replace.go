@@ -106,10 +106,10 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
 func (b *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
-	if b.o.RecordEvent != nil && former.Reported.List().Has(health.MQTTWaiting) {
+	if former.Reported.List().Has(health.MQTTWaiting) {
 		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which may have missed them: `edge mqtt sessions` there lists the clients; "+
 			"publish again what they need, and run `hub ack`", name)
-		b.o.RecordEvent(c.Of(health.Object{Type: "edge", Account: former.Account, Name: name}).Occurred(1, now))
+		b.o.RecordEvent(c.Of(objectOf(former, name)).Occurred(1, now))
 	}
 }
 

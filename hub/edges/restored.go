@@ -54,9 +54,9 @@ func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 // No ledger knows what it delivered after the backup.
 func (b *Tracker) reportUnfetched(now time.Time, former *entry) {
 	e := &former.edge
-	if b.o.RecordEvent == nil || len(former.exports) == 0 || !e.Seen.Before(b.o.Engine.HotRestoredAt()) && !former.gap.hides(e.Seen) {
+	if len(former.exports) == 0 || !e.Seen.Before(b.o.Engine.HotRestoredAt()) && !former.gap.hides(e.Seen) {
 		return
 	}
 	b.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+
-		"run `hub edges collect` for that edge, start the device, and run `hub ack`", e.Name).Of(health.Object{Type: "edge", Account: e.Account, Name: e.Name}).Occurred(1, now))
+		"run `hub edges collect` for that edge, start the device, and run `hub ack`", e.Name).Of(objectOf(e, e.Name)).Occurred(1, now))
 }

@@ -90,6 +90,11 @@ type id struct{ account, device string }
 
 func idOf(e *fleet.Edge) id { return id{cmp.Or(e.Account, accounts.Global), e.ID} }
 
+// objectOf returns the object of an event about the edge, under its present name.
+func objectOf(e *fleet.Edge, name string) health.Object {
+	return health.Object{Type: "edge", Account: e.Account, Name: name}
+}
+
 // Tracker holds the last known state of a hub's edges. It is safe for concurrent use.
 type Tracker struct {
 	o        Options
@@ -150,6 +155,9 @@ func newTracker(o Options, now time.Time) *Tracker {
 	}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
+	}
+	if o.RecordEvent == nil {
+		b.o.RecordEvent = func(health.Condition) {}
 	}
 	if o.Buckets == nil {
 		b.o.Buckets = localBuckets{o.Engine, map[string]*jetstream.Stream{}}
@@ -231,6 +239,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	r.Unsaved = b.unsavedAdvice()
 	b.inheritReplaced(now, replaced)
 	b.separateCollected(invited)
+	b.reportOverlaps(now, invited)
 	b.forgetVisitors(invited)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()

@@ -2,6 +2,7 @@ package site_test
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -27,6 +28,16 @@ func (p *guardedPlant) swap() *site.Machine {
 	p.collect(false)
 	p.Must("join", next.Join(token))
 	return next
+}
+
+// queueCommand leaves a message in the session that it returns.
+func (p *guardedPlant) queueCommand() mqtttest.Connect {
+	session := mqtttest.Connect{ClientID: "valve", Resume: true}
+	valve := dialMQTT(p.Site, p.edge, session)
+	valve.Subscribe("cmd", 1)
+	valve.Disconnect()
+	dialMQTT(p.Site, p.edge, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "cmd", Payload: "close", QoS: 1})
+	return session
 }
 
 func TestSwapCountsNoRunTimeTwice(t *testing.T) {
@@ -56,18 +67,55 @@ func TestSwapCountsNoRunTimeTwice(t *testing.T) {
 	})
 }
 
+// A computer without a link does not learn of the swap, and counts until its hold ends.
+func TestSwapReportsRunTimeOfUnlinkedComputer(t *testing.T) {
+	for name, c := range map[string]struct {
+		down        time.Duration // before the swap
+		collectLate bool
+		want        string
+	}{
+		"within the hold":       {down: time.Minute, want: "export_surplus"},
+		"collected after":       {down: time.Minute, collectLate: true, want: "export_surplus"},
+		"after the hold":        {down: time.Hour},
+		"after the hold, later": {down: time.Hour, collectLate: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGuardedPlant(t, "", plantExport("RUN", "every=1m hold=30m stats=last"), func(p *guardedPlant) {
+				p.measure(1, "true", 5*time.Minute)
+				p.edge.PowerCut()
+				time.Sleep(c.down)
+				token, err := p.hub.Replace("plant")
+				p.Must("replace", err)
+				if !c.collectLate {
+					p.collect(false)
+				}
+				p.Must("join", p.Edge("", "spare").Join(token))
+				time.Sleep(10 * time.Minute)
+				if c.collectLate {
+					p.collect(false)
+				}
+				p.edge.Start()
+				time.Sleep(2 * time.Minute)
+				wantAlarms(p.Site, c.want, p.hub)
+				if c.want != "" {
+					p.Must("ack", p.hub.Ack(health.ExportSurplus))
+				}
+				p.edge.Stop()
+				p.edge.Start()
+				wantAlarms(p.Site, "", p.hub)
+			})
+		})
+	}
+}
+
 func TestSwapReportsMessagesInOldSessions(t *testing.T) {
 	for fetched, want := range map[bool]string{true: "", false: "mqtt_left_behind"} {
 		runGuardedPlant(t, withMQTT, plantExport("TEMPS", ""), func(p *guardedPlant) {
-			session := mqtttest.Connect{ClientID: "valve", Resume: true}
-			valve := dialMQTT(p.Site, p.edge, session)
-			valve.Subscribe("cmd", 1)
-			valve.Disconnect()
-			dialMQTT(p.Site, p.edge, mqtttest.Connect{}).Publish(mqtttest.Message{Topic: "cmd", Payload: "close", QoS: 1})
+			session := p.queueCommand()
 			wantAlarms(p.Site, "", p.hub, p.edge)
 			p.swap()
 			if fetched {
-				valve = dialMQTT(p.Site, p.edge, session)
+				valve := dialMQTT(p.Site, p.edge, session)
 				valve.Receive()
 				valve.Disconnect()
 				time.Sleep(time.Minute)
@@ -78,6 +126,24 @@ func TestSwapReportsMessagesInOldSessions(t *testing.T) {
 			wantAlarms(p.Site, want, p.hub)
 			p.Must("ack", p.hub.Ack(""))
 			wantAlarms(p.Site, "", p.hub)
+		})
+	}
+}
+
+func TestReplaceWarnsOfRunTimeAndSessions(t *testing.T) {
+	for rule, want := range map[string]bool{"every=1m stats=last": false, "every=1m hold=1h stats=last": true} {
+		runGuardedPlant(t, withMQTT, plantExport("RUN", rule), func(p *guardedPlant) {
+			if want {
+				p.queueCommand()
+			}
+			wantAlarms(p.Site, "", p.hub)
+			request, response := &hub.InviteRequest{Name: "plant", Replace: true, Valid: time.Hour}, &hub.InviteResponse{}
+			p.Must("replace", p.hub.Do(request.Command(), request, response))
+			for _, text := range []string{"counts no run time", "absent MQTT clients"} {
+				if strings.Contains(strings.Join(response.Warnings, "\n"), text) != want {
+					p.T.Errorf("%s: the warnings are %q; want %q among them: %v", rule, response.Warnings, text, want)
+				}
+			}
 		})
 	}
 }

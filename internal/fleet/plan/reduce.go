@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"petiole/internal/fleet/reduce/rule"
@@ -57,6 +58,15 @@ func WithoutHold(canonical string) string {
 	}
 	r.Hold = 0
 	return r.String()
+}
+
+// Hold returns for how long a rule holds a value, or 0.
+func Hold(canonical string) time.Duration {
+	r, err := rule.Parse(canonical)
+	if err != nil {
+		return 0
+	}
+	return r.Hold
 }
 
 // HasRule reports whether one of the plan's exports has a rule.
