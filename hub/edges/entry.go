@@ -20,6 +20,7 @@ type entry struct {
 	omitted map[string]time.Time   // since when the connected edge has omitted an import, by stream
 	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
 	awaited map[string]Backlog     // see loseRemoved
+	rewinds []rewind               // until their messages are counted
 	// unoffered says since when the connected edge has had no accepted offer, by the hub's stream.
 	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.

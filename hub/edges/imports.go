@@ -77,6 +77,7 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 	is.Imports = slices.Clone(is.Imports)
 	omitted := map[string]time.Time{}
 	for _, had := range e.edge.Imports {
+		e.noteRewind(&had, is.Import(had.Stream))
 		switch im := is.Import(had.Stream); {
 		case im == nil && had.Removed: // see rememberLosses
 		case im == nil:
@@ -190,7 +191,7 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 		a, b := &had.Imports[i], &is.Imports[i]
 		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Current != b.Current
 		switch {
-		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building,
+		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building, b.Through < a.Through,
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
 		case moved && since >= countEvery:

@@ -31,6 +31,7 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.notifyUse(now, r.Edges)
 	b.sentAcks.send(r.Edges, b.o.NotifyAcks, ackNotice)
 	b.countImports(now)
+	b.reportRewinds(now)
 	if b.o.Buckets.Deleted() {
 		b.rewriteAll()
 	}

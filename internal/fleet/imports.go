@@ -28,6 +28,8 @@ type Import struct {
 	Oldest time.Time `json:"oldest,omitzero"`
 	// Watched is when the hub first saw the import, while Through is 0. It is zero at an edge.
 	Watched time.Time `json:"watched,omitzero"`
+	// Resumed is zero at an edge, and if the import has no durable consumer.
+	Resumed Resume `json:"resumed,omitzero"`
 	// Pending is the number of messages that the import's durable consumers had not processed at
 	// the edge's last report, summed over these consumers.
 	Pending uint64 `json:"pending_msgs,omitempty"`
@@ -55,6 +57,12 @@ type Import struct {
 	Emptied bool `json:"emptied,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
+}
+
+// Resume says after which sequence an edge has first asked for an import on its latest connection.
+type Resume struct {
+	After uint64    `json:"after"`
+	At    time.Time `json:"at"`
 }
 
 // Selection returns the stream and the filter.

@@ -12,6 +12,8 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/auth"
 	"petiole/sync/session"
 )
@@ -32,12 +34,13 @@ func (h *Hub) Fleet(id *auth.Identity) (list []fleet.Import) {
 			newest[st.Stream] = st
 		}
 	}
+	resumed := maps.Clone(e.resumed)
 	e.mu.Unlock()
 	for _, stream := range slices.Sorted(maps.Keys(newest)) {
 		st := newest[stream]
 		im := fleet.Import{
 			Stream: escape.Line(stream), Current: st.BehindSince.IsZero() && st.Error == "", Building: st.Building,
-			Through: st.Through, Lacks: st.Lacks, Error: escape.Line(st.Error),
+			Through: st.Through, Lacks: st.Lacks, Error: escape.Line(st.Error), Resumed: resumed[stream],
 		}
 		if len(st.Filters) > 0 {
 			im.Filter = st.Filters[0]
@@ -111,11 +114,13 @@ func (e *Edge) FailingCopy() (first string) {
 // pending sums the messages that a stream's durable consumers have not processed.
 func (e *Edge) pending(account, stream string) (n uint64) {
 	if s, ok := e.o.Engine.StreamOf(account, stream); ok {
-		for _, c := range s.ConsumerInfos() {
-			if c.Config.Durable != "" {
-				n += c.NumPending + uint64(c.NumAckPending)
-			}
+		for _, c := range durables(s) {
+			n += c.NumPending + uint64(c.NumAckPending)
 		}
 	}
 	return n
+}
+
+func durables(s *jetstream.Stream) []*api.ConsumerInfo {
+	return slices.DeleteFunc(s.ConsumerInfos(), func(c *api.ConsumerInfo) bool { return c.Config.Durable == "" })
 }

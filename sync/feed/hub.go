@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
@@ -141,7 +142,8 @@ type hubSession struct {
 	// feeds holds each feed by ID until the edge ends it. The edge ends a failed feed only just
 	// before it retries, so the failure stays visible in the hub's status until then.
 	feeds   map[uint64]*hubFeed
-	running int // number of goroutines that are running serve
+	running int                     // number of goroutines that are running serve
+	resumed map[string]fleet.Resume // by stream
 }
 
 func (e *hubSession) account() string { return cmp.Or(e.id.Account, accounts.Global) }
@@ -156,7 +158,7 @@ type hubFeed struct {
 
 // Attach registers the service with the session of an edge that has logged in.
 func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
-	e := &hubSession{hub: h, s: s, id: id}
+	e := &hubSession{hub: h, s: s, id: id, resumed: map[string]fleet.Resume{}}
 	id.OnRights(e.review)
 	s.Register(session.Service{
 		Feature: frame.FeatureFeed,
@@ -206,6 +208,9 @@ func (e *hubSession) onWant(content []byte) error {
 	if e.running >= 2*maxFeeds || len(e.feeds) >= maxFeeds && !e.freeSlot(w) {
 		e.s.Send(control(typeEnd, id, appendFailure(nil, errTooMany)))
 		return nil
+	}
+	if _, seen := e.resumed[w.Stream]; !seen && w.Consumed && !w.Building && len(e.resumed) < maxFeeds {
+		e.resumed[w.Stream] = fleet.Resume{After: w.Through, At: time.Now().Round(0)}
 	}
 	if !e.mayConsume(w) {
 		w.Consumer = ""

@@ -97,10 +97,10 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		position: positionOf(pos), RemovalsOnly: req.RemovalsOnly,
 	}
 	f.newest, f.through = pos.Newest, pos.Through
-	if !f.isImport {
-		if settings, _, _ := e.state(); settings.HubAPI {
-			w.Consumer = req.ConsumerName()
-		}
+	if f.isImport {
+		w.Consumed = len(durables(f.stream)) > 0
+	} else if settings, _, _ := e.state(); settings.HubAPI {
+		w.Consumer = req.ConsumerName()
 	}
 	if !pos.Started() {
 		w.StartSeq, w.StartTime = src.OptStartSeq, src.OptStartTime

@@ -62,6 +62,8 @@ type want struct {
 	Consumer string `json:"consumer,omitempty"`
 	// RemovalsOnly asks for batches without messages, which treat Through as the stream's end.
 	RemovalsOnly bool `json:"removals_only,omitempty"`
+	// Consumed says that the import has durable consumers.
+	Consumed bool `json:"consumed,omitempty"`
 
 	position
 	// Protected is the position of the copy that clients see, if the import has `protect`. During a
