@@ -81,7 +81,9 @@ type Options struct {
 	LinkedElsewhere func(account, device string) bool
 	// RecordEvent is [feed.HubOptions.RecordEvent].
 	RecordEvent func(health.Condition)
-	Log         *slog.Logger
+	// Refilled is [ingest.Options.Refilled].
+	Refilled func(account, stream string)
+	Log      *slog.Logger
 }
 
 // Member is the part of a cluster node that stores and serves data for edges. It survives reloads
@@ -124,7 +126,7 @@ func NewMember(o Options) (*Member, error) {
 	}); err != nil {
 		return nil, err
 	}
-	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Log: o.Log})
+	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Refilled: o.Refilled, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
 	gateway.Accept(o.Mesh, serviceExports, m.Sink.Serve)
 	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})

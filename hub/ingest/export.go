@@ -33,6 +33,7 @@ type request struct {
 	// is empty if the edge may write to such a stream.
 	IfOwn string `json:"if_own,omitempty"`
 	First uint64 `json:"first,omitempty"` // the first sequence that the edge's stream holds
+	Kept  uint64 `json:"kept,omitempty"`  // see [frame.Offer.Kept]
 	Far   bool   `json:"far,omitempty"`   // the edge belongs to another cluster than the stream
 
 	// Only the edge's node has these.
@@ -41,7 +42,7 @@ type request struct {
 }
 
 func newRequest(id *auth.Identity, o *frame.Offer) *request {
-	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, From: o.Stream, Invited: id.Invited(), First: o.First}
+	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, From: o.Stream, Invited: id.Invited(), First: o.First, Kept: o.Kept}
 	r.id, r.started = id, o.Incarnation > 1
 	if !id.MayWriteByName(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",

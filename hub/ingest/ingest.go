@@ -43,6 +43,8 @@ type Options struct {
 	// leads the stream calls it, because the node that the edge is connected to may have an
 	// outdated registry. Such a device also does not make a stream shared. The function must not block, and may be nil.
 	Revoked func(edge string) bool
+	// Refilled is called at a stream's leader if an edge is about to send messages that a hub has had before. It may be nil.
+	Refilled func(account, stream string)
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
 	// without limits.

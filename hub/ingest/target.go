@@ -63,6 +63,9 @@ func (t *target) start() error {
 	if err := t.stillFull(); err != nil {
 		return err
 	}
+	if refilled := t.sink.o.Refilled; refilled != nil && p.Through < t.req.Kept {
+		refilled(t.req.Account, t.req.To)
+	}
 	for _, r := range p.History {
 		t.pos.History = append(t.pos.History, frame.ChainPoint{Through: r.Through, Chain: r.Chain})
 	}

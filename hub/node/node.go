@@ -35,6 +35,8 @@ type Options struct {
 	Log    *slog.Logger
 	// RecordEvent is [edgepool.Options.RecordEvent].
 	RecordEvent func(health.Condition)
+	// Refilled is [edgepool.Options.Refilled].
+	Refilled func(account, stream string)
 	// Readers is [mover.Options.Readers].
 	Readers mover.Readers
 
@@ -96,7 +98,7 @@ func New(o Options) (*Node, error) {
 	if o.Engine != nil { // create the edgepool.Member before the router, because the member may still have to reconfigure the streams of a former single hub
 		n.Edges, err = edgepool.NewMember(edgepool.Options{
 			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Regions: regions{n}, LinkedElsewhere: n.linkedElsewhere,
-			RecordEvent: o.RecordEvent, Log: o.Cluster.Log,
+			RecordEvent: o.RecordEvent, Refilled: o.Refilled, Log: o.Cluster.Log,
 		})
 		if err != nil {
 			return nil, errors.Join(err, c.Close())

@@ -38,6 +38,18 @@ func (s *State) Acknowledged() uint64 {
 	return max(s.Base, 1) - 1
 }
 
+// Kept returns [frame.Offer.Kept] for a stream that begins at first.
+func (s *State) Kept(first uint64) uint64 {
+	through := s.Acknowledged()
+	if len(s.History) == 0 { // the incarnation may begin after sequences that no hub has had
+		through = min(through, s.Prior.End.Through)
+	}
+	if through < first {
+		return 0
+	}
+	return through
+}
+
 // Skip returns the first sequence from next on that other exports have not sent in this one's place.
 // A hub that lacks earlier messages gets the later ones too, except those in s.Reduced: a duplicate is
 // better than a loss. But no hub gets what the store's former owner has delivered.

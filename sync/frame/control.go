@@ -169,6 +169,9 @@ type Offer struct {
 	// source. Both need FeatureAnnotate.
 	Prefix string
 	Origin bool
+	// Kept is the last sequence that a hub has acknowledged, if the edge still has that message. A hub with an
+	// earlier position has gone back. Hubs before 0.5 ignore it.
+	Kept uint64
 }
 
 // MaxName is the longest name of a stream, in bytes.
@@ -187,7 +190,7 @@ func (o *Offer) Append(dst []byte) []byte {
 	c = binary.AppendUvarint(c, o.Base)
 	c = binary.AppendUvarint(c, o.First)
 	c = binary.AppendUvarint(c, o.Last)
-	marked := o.Prefix != "" || o.Origin
+	marked := o.Prefix != "" || o.Origin || o.Kept > 0
 	if o.Account != "" || marked {
 		c = appendString(c, o.Account)
 	}
@@ -198,6 +201,9 @@ func (o *Offer) Append(dst []byte) []byte {
 			flags = 1
 		}
 		c = append(c, flags)
+	}
+	if o.Kept > 0 {
+		c = binary.AppendUvarint(c, o.Kept)
 	}
 	return Append(dst, TypeOffer, c, false)
 }
@@ -214,6 +220,9 @@ func DecodeOffer(content []byte) (Offer, error) {
 	}
 	if in.Len() > 0 {
 		o.Prefix, o.Origin = in.Text(), in.Byte()&1 != 0
+	}
+	if in.Len() > 0 {
+		o.Kept = in.Uint()
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 || o.To == "" || len(o.To) > MaxName || len(o.Stream) > MaxName || len(o.Account) > MaxName {
 		return Offer{}, fmt.Errorf("offer: %w", ErrMalformed)

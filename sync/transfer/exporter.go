@@ -410,7 +410,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if err := s.offer(r, frame.Offer{
 		Account: x.conf.Account, Stream: x.stream(), To: x.conf.To, UID: st.UID,
 		Incarnation: st.Incarnation, Base: st.Base, First: have.First, Last: have.Last,
-		Prefix: x.conf.Prefix, Origin: x.conf.Origin,
+		Prefix: x.conf.Prefix, Origin: x.conf.Origin, Kept: st.Kept(have.First),
 	}); err != nil {
 		return false, err
 	}

@@ -32,7 +32,7 @@ type Options struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine
 	Now    func() time.Time // the engine's clock
-	// Lost records a loss. It returns when that is durable, if the disk allows.
+	// Lost records a loss or a repeat. It returns when that is durable, if the disk allows.
 	Lost func(health.Condition)
 	Log  *slog.Logger
 }

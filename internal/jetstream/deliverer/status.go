@@ -135,8 +135,19 @@ func (s *Set) Conditions() (list health.List) {
 	return list
 }
 
-// wentBack reports whether a restore has set the position back within the last day. The backup of a stopped
-// program counts as a move.
+// Refilled notes that an edge sends messages to a stream again. That reveals the restores that wentBack cannot see.
+func (s *Set) Refilled(account, stream string) {
+	d := s.find(broker.StreamID{Account: account, Name: stream})
+	if d == nil {
+		return
+	}
+	if _, reported := d.wentBack(); !reported {
+		s.o.Lost(condition(health.DeliveryRepeats, d.id, "was restored or created again, and edges resend messages that subscribers may have had: check for repeated work").Occurred(1, time.Now()))
+	}
+}
+
+// wentBack reports whether a restore has set the position back within the last day. A disk image leaves no
+// trace, and the backup of a stopped program may be a move.
 func (d *deliverer) wentBack() (at time.Time, ok bool) {
 	e := d.set.o.Engine
 	st, ok := e.StreamOf(d.id.Account, d.id.Name)
