@@ -226,8 +226,8 @@ func TestReloadRoutes(t *testing.T) {
 	document(t, sys, "HEALTHZ", `{"server_name":"n1"}`, `"status":"ok"`)
 }
 
-// Replacing the files renews a node's certificate without a restart or a reload. A later reload of
-// other settings still works.
+// Replacing the files renews a node's certificate without a restart or a reload. The next reload
+// still works, and names the renewal.
 func TestRenewNodeCertificates(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
@@ -262,8 +262,10 @@ func TestRenewNodeCertificates(t *testing.T) {
 	renew()
 	second := startNode(t, 1, fmt.Sprintf("%s, routes: [ %q ]", files, clusterOf(first).Addr))
 	testwait.Until(t, "nodes with new certificates", func() bool { return len(clusterOf(second).Nodes) == 1 })
-	if _, err := first.Reload(load(t, first.Config().Path)); err != nil {
-		t.Errorf("reload: %v", err)
+	for _, want := range []string{"cluster.tls", ""} {
+		if changed, err := first.Reload(load(t, first.Config().Path)); err != nil || strings.Join(changed, " ") != want {
+			t.Errorf("reload: %q, %v; want %q", changed, err, want)
+		}
 	}
 }
 

@@ -300,8 +300,8 @@ func ofGateways(c *config.Config, part func(config.Route) string) (all [][]strin
 }
 
 // withoutContents returns t without the data that was read from its certificate and key files. Each
-// new connection between hubs rereads those files, so a reload must not treat a renewed certificate
-// as a changed setting.
+// new connection between hubs rereads those files, so a renewed certificate needs no restart.
+// [renewedBlocks] reports it.
 func withoutContents(t *config.TLS) *config.TLS {
 	if t == nil {
 		return nil
@@ -380,6 +380,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if len(refused) > 0 {
 		return nil, &config.Error{Problems: refused}
 	}
+	changed = append(changed, renewedBlocks(cur, next)...)
 	if err := n.program.validate(next); err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"log/slog"
+	"slices"
 
 	"petiole/internal/access/certs"
 	"petiole/internal/config"
@@ -63,6 +64,30 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 		return next, nil
 	}
 	return conf
+}
+
+// renewedBlocks names the TLS blocks whose files have new contents. It covers only the blocks whose
+// other changes need a restart; [settings] finds the rest. Those blocks must be equal otherwise.
+func renewedBlocks(cur, next *config.Config) (keys []string) {
+	sameCert := func(a, b tls.Certificate) bool { return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal) }
+	compare := func(key string, a, b *config.TLS) {
+		if a != nil && (a.Digest != b.Digest || a.Config != nil && !slices.EqualFunc(a.Config.Certificates, b.Config.Certificates, sameCert)) {
+			keys = append(keys, key)
+		}
+	}
+	if cur.Cluster != nil {
+		compare("cluster.tls", cur.Cluster.TLS, next.Cluster.TLS)
+	}
+	if cur.Gateway != nil {
+		compare("gateway.tls", cur.Gateway.TLS, next.Gateway.TLS)
+		for i, remote := range cur.Gateway.Remotes {
+			compare("gateway.gateways.tls", remote.TLS, next.Gateway.Remotes[i].TLS)
+		}
+	}
+	if cur.Operator != nil {
+		compare("resolver_tls", cur.Operator.TLS, next.Operator.TLS)
+	}
+	return slices.Compact(keys)
 }
 
 // resolverTLS returns the TLS configuration for an account server. New connections present the current

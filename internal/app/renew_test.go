@@ -5,12 +5,15 @@ package app
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/access/operator/optest"
 	"petiole/internal/config"
 )
 
@@ -50,4 +53,28 @@ func TestCertificateRenewed(t *testing.T) {
 			t.Error("the renewed certificate is not shown")
 		}
 	})
+}
+
+func TestRenewedBlocks(t *testing.T) {
+	for want, text := range map[string]string{
+		"cluster.tls":          `cluster { name: C, port: 6222, TLS }`,
+		"gateway.tls":          `gateway { name: C, port: 7222, TLS }`,
+		"gateway.gateways.tls": `gateway { name: C, port: 7222, gateways: [{ name: D, url: "nats://d:7222", TLS }, { name: E, url: "nats://e:7222", TLS }] }`,
+		"resolver_tls":         `operator: OPERATOR, resolver: "URL(https://accounts.example/jwt/v1/accounts/)", resolver_TLS`,
+	} {
+		cert, key, _ := keyPair(t)
+		block := fmt.Sprintf("tls { cert_file: %q, key_file: %q }", cert, key)
+		text = "server_name: n, " + strings.NewReplacer("TLS", block, "OPERATOR", optest.NewOperator(t).JWT).Replace(text)
+		cur := loadHubText(t, text)
+		if got := renewedBlocks(cur, loadHubText(t, text)); len(got) > 0 {
+			t.Errorf("%s: without a renewal: %q", want, got)
+		}
+		newCert, newKey, _ := keyPair(t)
+		if err := errors.Join(os.Rename(newCert, cert), os.Rename(newKey, key)); err != nil {
+			t.Fatal(err)
+		}
+		if got := renewedBlocks(cur, loadHubText(t, text)); strings.Join(got, " ") != want {
+			t.Errorf("got %q, want %s", got, want)
+		}
+	}
 }
