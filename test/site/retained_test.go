@@ -11,7 +11,6 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
-	"petiole/internal/mqtt/packet"
 	"petiole/test/site"
 )
 
@@ -27,8 +26,7 @@ func TestRetainedCommandsOutlastAPowerCut(t *testing.T) {
 }
 
 func retainedCommandsOutlast(s *site.Site, entry plan.Live, senderFails bool) {
-	const settings = "mqtt { port: 1883 }"
-	from, to := s.Hubs(settings, "hub")[0], s.Edge(settings, "gw")
+	from, to := s.Hubs(withMQTT, "hub")[0], s.Edge(withMQTT, "gw")
 	token, err := from.Invite("gw", devices.Rights{Plan: plan.Plan{Live: []plan.Live{entry}}})
 	s.Must("invite", err)
 	s.Must("join", to.Join(token))
@@ -36,9 +34,7 @@ func retainedCommandsOutlast(s *site.Site, entry plan.Live, senderFails bool) {
 		from, to = to, from
 	}
 	dial := func(m *site.Machine) *mqtttest.Client {
-		conn, err := m.Dial(1883)
-		s.Must("dial", err)
-		return mqtttest.Dial(s.T, conn, packet.V311, mqtttest.Connect{ClientID: m.Name, Resume: true})
+		return dialMQTT(s, m, mqtttest.Connect{ClientID: m.Name, Resume: true})
 	}
 	js, err := s.Connect(to).JetStream()
 	s.Must("connect", err)

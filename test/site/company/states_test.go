@@ -29,7 +29,6 @@ type states struct {
 	watchers []*device            // subscribe to all states
 	heirs    map[*machine]*device // subscribe to the wills of their place
 	purges   []span
-	held     map[*machine][]string // see findHeld
 }
 
 // deviceWill is the will of one connection.
@@ -188,10 +187,9 @@ func (s *states) check() error {
 		return err
 	}
 	s.pool.Lock()
-	s.held = held
 	lost, err := s.checkWills()
 	for _, m := range s.c.places() {
-		unretained, wrong := s.checkCopies(m, values)
+		unretained, wrong := s.checkCopies(m, values, held)
 		lost, err = append(lost, unretained...), cmp.Or(err, s.checkOrigin(m, values[m]), wrong)
 	}
 	for _, d := range s.watchers {
@@ -246,7 +244,7 @@ func (s *states) checkOrigin(at *machine, values map[string]*message) error {
 
 // checkCopies checks that the other ends have the values of a place, and that no other shop has them. It returns
 // the wills that only another end retains, because their loss must be counted.
-func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message) (lost []loss, _ error) {
+func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*message, held map[*machine][]string) (lost []loss, _ error) {
 	for _, at := range s.c.places() {
 		for _, topic := range slices.Concat(slices.Sorted(maps.Keys(values[origin])), slices.Sorted(maps.Keys(values[at]))) {
 			switch want, got := values[origin][topic], values[at][topic]; {
@@ -259,7 +257,7 @@ func (s *states) checkCopies(origin *machine, values map[*machine]map[string]*me
 			case want == nil && s.willMayBeUnstored(got):
 				lost = append(lost, loss{got, s.c.place(origin)})
 			case got == nil && s.forgotPurge(want), origin.isShop && s.metCrash(origin, topic):
-			case got != want && !origin.isShop && slices.Contains(s.held[at], topic):
+			case got != want && !origin.isShop && slices.Contains(held[at], topic):
 			case got != want && (!origin.isShop || !s.forgotten(topic)):
 				return nil, doubled("%s retains %v on %s, but %s has %v", at.Name, got, topic, origin.Name, want)
 			}
