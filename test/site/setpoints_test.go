@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/effort"
 	"petiole/test/site"
 )
 
@@ -59,6 +61,13 @@ func (p *setpoints) device() *mqtttest.Client {
 // want checks what a device of the plant gets, and the alarms.
 func (p *setpoints) want(pairs, alarms string) {
 	p.T.Helper()
+	p.wantAtPlant(pairs, alarms)
+	wantAlarms(p.Site, alarms, p.hubs[0])
+}
+
+// wantAtPlant is want without the hub's alarms.
+func (p *setpoints) wantAtPlant(pairs, alarms string) {
+	p.T.Helper()
 	time.Sleep(2 * time.Minute)
 	var got []string
 	c := p.device()
@@ -69,24 +78,24 @@ func (p *setpoints) want(pairs, alarms string) {
 	if slices.Sort(got); strings.Join(got, " ") != pairs {
 		p.T.Fatalf("the plant has %q, want %q", got, pairs)
 	}
-	wantAlarms(p.Site, alarms, p.hubs[0], p.plant)
+	wantAlarms(p.Site, alarms, p.plant)
 }
 
 // backUp returns a function that restores the hub while the plant is cut off.
 func (p *setpoints) backUp(asImage bool) (restore func()) {
-	hub := p.hubs[0]
-	image := hub.Snapshot()
-	backup, err := hub.Backup()
+	node := p.hubs[0]
+	image := node.Snapshot()
+	backup, err := node.Backup()
 	p.Must("back up", err)
 	return func() {
-		hub.PowerCut()
-		p.Cut(p.plant, hub)
+		node.PowerCut()
+		p.Cut(p.plant, node)
 		if asImage {
-			hub.ReplaceDisk(image)
+			node.ReplaceDisk(image)
 		} else {
-			hub.Restore(backup)
+			node.Restore(backup)
 		}
-		hub.Start()
+		node.Start()
 	}
 }
 
@@ -130,6 +139,92 @@ func TestSetpointsOutlastABackupThatHasNone(t *testing.T) {
 		p.set("a=2")
 		p.want("a=2", "")
 	})
+}
+
+// replan gives the plant's live entry another subject.
+func (p *setpoints) replan(from, to string) {
+	entry := func(subject string) devices.Rights {
+		return devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: subject}}}}
+	}
+	p.Must("remove the entry", p.hubs[0].Set("plant", devices.Edit{Entries: entry(from), Remove: true}))
+	p.Must("add the entry", p.hubs[0].Set("plant", devices.Edit{Entries: entry(to)}))
+	time.Sleep(time.Minute)
+}
+
+// The plant drops its newer plan when the restored hub's plan is edited.
+func TestSetpointsOutlastARestoreOfAnotherSubject(t *testing.T) {
+	for name, subject := range map[string]string{"the backup's subject": "set.>", "a new subject": "set.*"} {
+		t.Run(name, func(t *testing.T) {
+			runSetpoints(t, []string{"hub"}, func(p *setpoints) {
+				p.set("a=1 b=1")
+				restore := p.backUp(false)
+				p.replan("set.>", "set.a")
+				p.set("a=2")
+				restore()
+				p.replan("set.>", subject)
+				p.Net.Heal()
+				p.want("a=2 b=1", "retained_held")
+				p.set("a=3")
+				p.want("a=3 b=1", "")
+
+				p.Cut(p.plant, p.hubs...) // the restore is over, so a clearing is no sign of it
+				p.set("b=")
+				cutPower(p.plant)
+				p.Net.Heal()
+				p.want("a=3", "")
+			})
+		})
+	}
+}
+
+// The plant first compares only a part of its topics with the restored hub.
+func TestSetpointsOutlastARestoreOfANarrowerSubject(t *testing.T) {
+	runSetpoints(t, []string{"hub"}, func(p *setpoints) {
+		p.set("a=1 b=1")
+		p.replan("set.>", "set.a")
+		restore := p.backUp(false)
+		p.replan("set.a", "set.>")
+		p.set("a=2 b=2")
+		restore()
+		p.replan("set.a", "set.a")
+		p.Net.Heal()
+		p.want("a=2 b=2", "retained_held")
+		p.set("a=3")
+		p.want("a=3 b=2", "")
+		p.replan("set.a", "set.>")
+		p.want("a=3 b=2", "retained_held")
+		p.set("b=3")
+		p.want("a=3 b=3", "")
+	})
+}
+
+// The node follows the rest of its cluster, unless that is gone.
+func TestSetpointsOutlastARestoreOfAClustersNode(t *testing.T) {
+	effort.Long(t)
+	for _, alone := range []bool{false, true} {
+		runSetpoints(t, []string{"a", "b", "c"}, func(p *setpoints) {
+			p.set("a=1 b=1")
+			p.want("a=1 b=1", "")
+			restore := p.backUp(false)
+			p.set("a=2")
+			if alone {
+				p.hubs[1].PowerCut()
+				p.hubs[2].PowerCut()
+			}
+			restore()
+			want := ""
+			if alone {
+				p.Await("the recovery", func() error {
+					return p.hubs[0].Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{})
+				})
+				want = "retained_held"
+			}
+			p.Net.Heal()
+			p.wantAtPlant("a=2 b=1", want) // a recovered node lacks replicas
+			p.set("a=3")
+			p.wantAtPlant("a=3 b=1", "")
+		})
+	}
 }
 
 func TestSetpointsFollowAHubThatOnlyRestarts(t *testing.T) {

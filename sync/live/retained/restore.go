@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/sync/frame"
 )
@@ -99,15 +100,40 @@ func (r *Sync) markScope(f *flow) string {
 	return fmt.Sprintf("mark:%x:%s", r.s.Welcome().Identity, f.scope)
 }
 
+// marksAround returns the marks of all present and former entries that share topics with f, and the one that
+// counts for f. That is its own, or else the latest.
+func (r *Sync) marksAround(f *flow) (all map[string]crossing, last crossing) {
+	all = r.known.list(r.markScope(f), func(other string) bool { return subject.Overlaps(other, f.Subject()) })
+	if own, ok := all[f.Subject()]; ok {
+		return all, own
+	}
+	for _, c := range all {
+		if int64(c.hash) >= int64(last.hash) {
+			last = c
+		}
+	}
+	return all, last
+}
+
 func (r *Sync) lastMark(f *flow) mqttsession.RetainedMark {
-	c, _ := r.known.get(r.markScope(f), f.Subject())
+	_, c := r.marksAround(f)
 	return mqttsession.RetainedMark{Epoch: c.version, Place: c.place, Time: int64(c.hash)}
 }
 
-// onMark keeps the hub's mark. f may be nil.
+// onMark keeps the hub's mark. The marks of former subjects advance too, because a restore may bring those back.
+// A mark that the hub's history may lack stays, unless f has compared all topics of its subject. f may be nil.
 func (r *Sync) onMark(f *flow, req *varint.Reader) {
-	if m := readMark(req); f != nil && !req.Failed() {
-		r.known.set(r.markScope(f), f.Subject(), crossing{version: m.Epoch, place: m.Place, hash: uint64(m.Time)})
+	m := readMark(req)
+	if f == nil || req.Failed() {
+		return
+	}
+	all, last := r.marksAround(f)
+	scope, next := r.markScope(f), crossing{version: m.Epoch, place: m.Place, hash: uint64(m.Time)}
+	r.known.set(scope, f.Subject(), next)
+	for other, c := range all {
+		if subject.Subset(other, f.Subject()) || c == last && f.fork == nil {
+			r.known.set(scope, other, next)
+		}
 	}
 }
 
@@ -154,11 +180,11 @@ func (r *Sync) holdUnseen(f *flow, topics []peerValue) error {
 }
 
 // hold records the value of a restored hub, which the edge does not take.
-func (k *knownTopics) hold(scope, subject string, version, hash uint64) {
+func (k *knownTopics) hold(scope, topic string, version, hash uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.topics(scope)[subject] = crossing{version: version, hash: hash, overridden: true, held: true}
-	k.touch(scope, subject, true)
+	k.topics(scope)[topic] = crossing{version: version, hash: hash, overridden: true, held: true}
+	k.touch(scope, topic, true)
 }
 
 // Held returns the topics of the active entries that the edge holds against a restored hub, in order. r may be nil.
