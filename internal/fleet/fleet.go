@@ -272,6 +272,8 @@ type Export struct {
 	LostLast time.Time `json:"lost_last,omitzero"`
 	Error    string    `json:"error,omitempty"`  // why the export is not making progress
 	Paused   string    `json:"paused,omitempty"` // the schedule or budget for which its messages wait
+	// Occurred is set if Error reports a loss that no count shows. That is an event, so it can be acknowledged.
+	Occurred time.Time `json:"error_occurred,omitzero"`
 	// Inferred is true if the edge has not reported on the export since it connected, so the values
 	// are only what the hub knows. The export's losses and the age of its backlog are then unknown.
 	Inferred bool `json:"-"`

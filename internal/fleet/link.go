@@ -77,7 +77,7 @@ func (e *Edge) blocks() (list health.List) {
 	}
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" {
-			list.Add(health.ExportFailing.New("Look at the export to %s: %s.", x.To, sentence(x.Error)).Of(x.object()).Because(x.Error))
+			list.Add(health.ExportFailing.New("Look at the export to %s: %s.", x.To, sentence(x.Error)).Of(x.object()).Because(x.Error).Occurred(0, x.Occurred))
 		}
 	}
 	if advice := e.budgetAdvice(); advice != "" {

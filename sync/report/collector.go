@@ -150,6 +150,9 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		}
 		x := *r.Status
 		x.Oldest = here(x.Oldest)
+		if !x.Occurred.IsZero() { // rounded like the ledger's times
+			x.Occurred = x.Occurred.Add(-e.Clock.Round(time.Minute))
+		}
 		x.Activity.Accept(e.Clock, now)
 		if x.Ledger != nil {
 			l := *x.Ledger

@@ -328,7 +328,13 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	}
 	// s.Failing is false between the attempts of an export that keeps failing. So also treat the
 	// export as failing if it is behind and has made no progress since its last error.
-	if s.Failing || g != nil && g.behind && s.LastErrorTime.After(g.at) {
+	stuckSince := func(at time.Time) bool { return g != nil && g.behind && at.After(g.at) }
+	switch {
+	case s.Displaced != nil && stuckSince(s.Displaced.Time):
+		x.Error = s.Displaced.Text
+	case s.Displaced != nil:
+		x.Error, x.Occurred = s.LastError, s.LastErrorTime
+	case s.Failing || stuckSince(s.LastErrorTime):
 		x.Error = s.LastError
 	}
 	return x

@@ -106,7 +106,7 @@ func (r *document) changeSince(r0 *document) int {
 
 func exportChange(a, b *fleet.Export) int {
 	switch {
-	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !a.Set().Equal(b.Set()),
+	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, !a.Occurred.Equal(b.Occurred), a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !a.Set().Equal(b.Set()),
 		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
 		return urgent
 	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:

@@ -122,9 +122,10 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 	if s.LagMsgs == 0 {
 		s.Paused = ""
 	}
+	var latest fleet.Error                         // an acknowledged loss must not hide a later one
 	uncounted := func(at time.Time, loss string) { // no count draws attention to such a loss
-		if !s.Failing && now.Sub(at).Abs() < 24*time.Hour {
-			s.Failing, s.LastErrorTime, s.LastError = true, at, loss
+		if now.Sub(at).Abs() < 24*time.Hour && at.After(latest.Time) {
+			latest = fleet.Error{Time: at, Text: loss}
 		}
 	}
 	if d := v.Windows; d.Unknown && d.Msgs == 0 {
@@ -138,6 +139,10 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 		uncounted(v.Vanished, "a crash has emptied the export's memory stream, so its last messages may be lost uncounted; the export goes on: use file storage")
 	default:
 		uncounted(v.Vanished, "the export's stream was deleted just before a crash, so its last messages may be lost uncounted; the export goes on: find out who deleted it")
+	}
+	if !s.Failing && latest.Text != "" {
+		s.Displaced = &fleet.Error{Time: s.LastErrorTime, Text: s.LastError}
+		s.Failing, s.LastErrorTime, s.LastError = true, latest.Time, latest.Text
 	}
 	var oldest time.Time
 	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {

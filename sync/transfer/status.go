@@ -61,6 +61,8 @@ type ExportStatus struct {
 	Retired bool `json:"retired,omitempty"`
 	// HubRefuses says that the export is failing for a cause at the hub.
 	HubRefuses bool `json:"-"`
+	// Displaced is set if LastError reports an uncounted loss, which blocks nothing. It has the exporter's own last error.
+	Displaced *fleet.Error `json:"-"`
 
 	view *export.View // nil in a status that was decoded from JSON
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/hub"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
@@ -162,6 +164,29 @@ func TestDetailsNeedConsent(t *testing.T) {
 			p.awaitSummarised(0) // the bucket of edges has no private text
 		})
 	}
+}
+
+// A crash empties the memory stream of a rule's readings, and no count says how many it had.
+func TestAcknowledgingAnUncountedLoss(t *testing.T) {
+	runGuardedPlant(t, "", devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+		for round := range 2 {
+			js, err := p.Connect(p.edge).JetStream()
+			p.Must("connect", err)
+			office{js, p.Site}.add(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, Storage: nats.MemoryStorage})
+			if round == 0 {
+				p.Must("export", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1m")}))
+			}
+			wantAlarms(p.Site, "", p.hub, p.edge)
+			p.sensor = js
+			p.measure(1, "20", 2*time.Minute)
+			cutPower(p.edge)
+			wantAlarms(p.Site, "export_failing", p.hub, p.edge)
+			p.Must("acknowledge", p.hub.AckEdges("plant", health.ExportFailing))
+			wantAlarms(p.Site, "", p.hub, p.edge)
+			cutPower(p.hub)
+			wantAlarms(p.Site, "", p.hub, p.edge)
+		}
+	})
 }
 
 func TestAlarmEndsWithItsRule(t *testing.T) {
