@@ -16,7 +16,9 @@ func TestAnEditSaysWhatItsRuleForgets(t *testing.T) {
 	}
 	const next = "every=1h read=json hold=2h"
 	for was, want := range map[string]string{
-		"every=1h read=json hold=1h":        "[the edit ends the holds for A",
+		"every=1h read=json hold=1h":        "[]",
+		"every=1h read=senml hold=2h":       "[the edit ends the holds for A",
+		"every=1h fields=on hold=2h":        "[the edit ends the holds for A",
 		"every=1h read=json stats=increase": "[the edit forgets the counters for A",
 		"every=1h":                          "[]",
 		next:                                "[]",

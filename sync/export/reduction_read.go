@@ -132,7 +132,7 @@ func (r *Reduction) Read(mayWait bool) (done bool, err error) {
 
 // applyEdit switches to the configured rule. It reports false if the record became full first.
 func (r *Reduction) applyEdit() bool {
-	if r.wanted != nil && r.closeEarly() {
+	if r.wanted != nil && r.repeat(func() bool { return r.core.PrepareEdit(r.wanted) }) {
 		r.core.SetRule(r.wanted)
 		r.Doubts, _, _ = r.ledger.results()
 		r.wanted, r.changed = nil, true

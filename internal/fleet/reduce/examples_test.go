@@ -18,7 +18,8 @@ const exampleDate = "2027-02-09T"
 //	> TIME SUBJECT PAYLOAD [last SEQ]  the next result, and its Summary-Last
 //	open N                             the messages in open windows
 //	lacks FIELDS                       what fails the check at the end
-//	edit, forget                       the rule is set again, or forgets its last values
+//	edit, forget                       the rule closes its windows early, or forgets its last values
+//	rule RULE                          the rule is replaced
 func examples(t testing.TB) (list [][]string) {
 	for _, name := range []string{"changes", "summaries", "tags"} {
 		file, err := os.ReadFile("testdata/" + name + ".txt")
@@ -76,6 +77,10 @@ func (p player) play(lines []string) {
 			}
 		case "edit":
 			p.repeat((*Reducer).CloseEarly)
+		case "rule":
+			next := parse(p.t, rest)
+			p.repeat(func(r *Reducer) bool { return r.PrepareEdit(next) })
+			p.repeat(func(r *Reducer) bool { r.SetRule(next); return false })
 		case "forget":
 			p.repeat((*Reducer).ForgetLast)
 		default:

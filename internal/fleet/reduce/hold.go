@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
 )
 
 // held weights one field of a window by time. Its times are milliseconds since the window's start.
@@ -82,6 +83,54 @@ func (r *Reducer) carryHolds(closed *entry) {
 		}
 	}
 	r.windows.touch(next)
+}
+
+// emptyWindow sends the partial summary of one window, which keeps only its held values. It returns false if
+// no window has more than those.
+func (r *Reducer) emptyWindow() bool {
+	for ; r.emptied < r.Windows(); r.emptied++ {
+		e := r.windows.queue[r.emptied]
+		if r.unpack(e); !r.sendSummary(e, r.lastArrival, true) {
+			continue
+		}
+		for i, a := range e.fields {
+			e.fields[i] = aggregate{held: held{value: a.held.value, from: a.held.from, until: a.held.until}}
+		}
+		id := sha256.Sum256(append(e.summary[:], "edit"...)) // carryHolds has the plain digest
+		e.window = window{end: e.end, summary: summaryID(id[:]), fields: e.fields}
+		r.windows.touch(e)
+		return true
+	}
+	return false
+}
+
+// resumeHolds opens a window for the values in an emptied one of the former rule. They count from where
+// its summary has ended, and for the present rule's time after their arrival.
+func (r *Reducer) resumeHolds(was *entry, former *rule.Rule) {
+	g, _ := parseKey(was.key) // Load has checked it
+	var next *entry
+	var start, end int64
+	for i, j := range former.KeptHolds(r.rule) {
+		h := was.fields[i].held
+		if j < 0 || !h.holds() {
+			continue
+		}
+		if h.until += (r.rule.Hold - former.Hold).Milliseconds(); !h.holds() {
+			continue
+		}
+		if next == nil {
+			start, end = r.calendar.period(g.start + h.from*int64(time.Millisecond))
+			r.key = append(r.key[:0], was.key...)
+			binary.BigEndian.PutUint64(r.key, uint64(start))
+			if r.windows.byKey[string(r.key)] != nil { // the clock has gone back, and that window has the later values
+				return
+			}
+			next = r.openWindow(was.summary, end, end)
+			r.windows.touch(next)
+		}
+		shift := millis(g.start - start)
+		next.fields[j].held = held{value: h.value, from: max(h.from+shift, 0), until: h.until + shift}
+	}
 }
 
 func (h *held) appendStats(b []byte) []byte {

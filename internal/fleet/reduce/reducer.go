@@ -101,7 +101,8 @@ type Reducer struct {
 	resultBytes int
 	dirty       bool
 
-	packed []*entry // the windows of the last batch, until Share
+	packed  []*entry // the windows of the last batch, until Share
+	emptied int      // how far emptyWindow has come in the queue
 
 	// Scratch space.
 	key, text []byte
@@ -129,11 +130,27 @@ func (r *Reducer) Rule() *rule.Rule { return r.rule }
 // Counts returns the totals, with the readings since the last batch.
 func (r *Reducer) Counts() Counts { return r.counts }
 
-// SetRule closes all windows early, and applies next from now on. To bound the size of a batch, call
-// [Reducer.CloseEarly] first.
-func (r *Reducer) SetRule(next *rule.Rule) {
-	for r.CloseEarly() {
+// PrepareEdit is [Reducer.CloseEarly] before a change to the rule next. If that keeps held values, their
+// windows stay open, and have nothing else.
+func (r *Reducer) PrepareEdit(next *rule.Rule) bool {
+	if r.rule == nil || r.rule.KeptHolds(next) == nil {
+		return r.CloseEarly()
 	}
+	return r.emptyWindow() || r.ForgetLast() || r.forget(&r.counters)
+}
+
+// SetRule closes all windows early, and applies next from now on. Values go on holding if they keep their
+// meaning. To bound the size of a batch, call [Reducer.PrepareEdit] first.
+func (r *Reducer) SetRule(next *rule.Rule) {
+	for r.emptied = 0; r.PrepareEdit(next); {
+	}
+	former, holding := r.rule, make([]*entry, r.Windows())
+	for i := range holding {
+		holding[i] = r.windows.first()
+		r.windows.remove(holding[i])
+		r.unpack(holding[i])
+	}
+	r.emptied = 0
 	r.rule, r.ruleText, r.dirty = next, next.String(), true
 	r.matched, r.spoilt = 0, 0
 	r.publishers, r.unseen = publishers{}, map[string]bool{}
@@ -149,6 +166,9 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	}
 	for _, t := range r.tables() {
 		t.maxValue = r.maxValue(t.kind)
+	}
+	for _, e := range holding {
+		r.resumeHolds(e, former)
 	}
 }
 

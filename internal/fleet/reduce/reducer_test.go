@@ -426,6 +426,9 @@ func FuzzLoad(f *testing.F) {
 		}
 		d.add(0, "a", `{"v":2,"k":"x","t":1e9}`)
 		d.SetRule(d.Rule())
+		if d.Rule().Hold > 0 { // its values outlast that
+			d.SetRule(parse(t, "every=1m"))
+		}
 		d.commit()
 		for _, m := range d.sent {
 			if !json.Valid(m.Data) {

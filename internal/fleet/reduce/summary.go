@@ -19,6 +19,11 @@ const soleField = "value"
 func (r *Reducer) closeWindow(e *entry, now int64, partial bool) {
 	r.windows.remove(e)
 	r.unpack(e)
+	r.sendSummary(e, now, partial)
+}
+
+// sendSummary sends the summary of an unpacked window, and reports false if that has no data.
+func (r *Reducer) sendSummary(e *entry, now int64, partial bool) bool {
 	g, _ := parseKey(e.key) // Load has checked it
 	r.counts.Open -= e.msgs
 	r.counts.Summarised += e.msgs
@@ -27,13 +32,14 @@ func (r *Reducer) closeWindow(e *entry, now int64, partial bool) {
 		r.settleHolds(e, g.start, partial)
 	}
 	if !slices.ContainsFunc(e.fields, aggregate.hasData) {
-		return
+		return false
 	}
 	if partial {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
 	r.emit(Result{Subject: g.subject, Header: e.header(r.rule.Read), Data: bytes.Clone(r.text), Time: now, Seq: e.seq})
+	return true
 }
 
 // appendSummary writes the JSON itself, so that its bytes do not depend on the version of Go.

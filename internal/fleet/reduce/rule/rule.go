@@ -4,6 +4,7 @@ package rule
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -116,6 +117,21 @@ func formatDuration(d time.Duration) string {
 		return fmt.Sprintf("%dh", d/time.Hour)
 	}
 	return fmt.Sprintf("%dd", d/Day)
+}
+
+// KeptHolds says which held values keep their meaning if next replaces r. For each value of a reading, it returns
+// the index under next, or -1. It returns nil if the rules have other keys, or one of them holds nothing.
+func (r *Rule) KeptHolds(next *Rule) (indexes []int) {
+	if r.Hold == 0 || next.Hold == 0 || r.readText() != next.readText() || !slices.Equal(r.By, next.By) {
+		return nil
+	}
+	if r.Fields == nil && next.Fields == nil {
+		return []int{0}
+	}
+	for _, p := range r.Fields {
+		indexes = append(indexes, slices.IndexFunc(next.Fields, func(q Path) bool { return slices.Equal(p, q) }))
+	}
+	return indexes
 }
 
 // CheckSubject fails if the rule names a token that no subject of the pattern has.
