@@ -64,6 +64,16 @@ func (e *Engine) SessionStats() map[string]mqttsession.Stats {
 	return stats
 }
 
+// AwaitsMQTTClient reports whether [service.Sessions.AwaitsClient] holds for a queue that this node leads.
+func (e *Engine) AwaitsMQTTClient() bool {
+	for _, q := range e.queues() {
+		if q.AwaitsClient() {
+			return true
+		}
+	}
+	return false
+}
+
 // queues returns the services of the queues that this node leads, by account.
 func (e *Engine) queues() map[string]*service.Sessions {
 	list := map[string]*service.Sessions{}

@@ -14,10 +14,8 @@ func (l *hubLink) heldRetained() (list health.List) {
 
 // waitingSessions tells the hub that a replacement of this computer would leave messages behind.
 func (u *Uplink) waitingSessions() health.List {
-	for _, queue := range u.node.Engine.SessionStats() {
-		if queue.Waiting {
-			return health.List{health.MQTTWaiting.Plain()}
-		}
+	if u.node.Engine.AwaitsMQTTClient() {
+		return health.List{health.MQTTWaiting.Plain()}
 	}
 	return nil
 }

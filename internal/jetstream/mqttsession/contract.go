@@ -207,7 +207,6 @@ type Stats struct {
 	Sessions int    // persistent sessions
 	Messages uint64 // messages in the queue
 	Bytes    uint64
-	Waiting  bool   // one of them is for a session without a connection
 	Dropped  uint64 // messages that a limit has dropped since this node began to serve the queue
 }
 

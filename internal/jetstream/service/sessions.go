@@ -193,5 +193,12 @@ func (q *Sessions) Stats() mqttsession.Stats {
 	q.r.Lock()
 	defer q.r.Unlock()
 	st := q.r.Store.State()
-	return mqttsession.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Waiting: st.Msgs > 0 && q.m.AwaitsClient(), Dropped: q.drops.total}
+	return mqttsession.Stats{Sessions: q.m.Persistent(), Messages: st.Msgs, Bytes: st.Bytes, Dropped: q.drops.total}
+}
+
+// AwaitsClient reports whether a session without a connection has a message. It scans all sessions.
+func (q *Sessions) AwaitsClient() bool {
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.r.Store.State().Msgs > 0 && q.m.AwaitsClient()
 }
