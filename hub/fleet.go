@@ -23,9 +23,11 @@ func (e edgeServer) Fleet() fleet.Report {
 	e.markPending(&r)
 	e.addRollout(&r)
 	strays, forgotten := e.invited.Strays()
-	e.addStrays(&r, strays)
+	departed := e.departures()
+	e.addStrays(&r, slices.DeleteFunc(strays, departed.explains))
 	refused := slices.DeleteFunc(e.scope.RefusedEdges(), func(edge fleet.Edge) bool { return slices.Contains(forgotten, edge.ID) })
 	addRefused(&r, e.markRevoked(refused))
+	departed.drop(&r)
 	for _, i := range e.invited.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
 	}

@@ -10,12 +10,15 @@ import (
 	"sync"
 	"time"
 
+	"petiole/hub/devices"
 	"petiole/hub/gateway"
 	"petiole/hub/internal/peering"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/names"
+	"petiole/internal/health"
 	"petiole/internal/subject"
 )
 
@@ -139,4 +142,47 @@ func (e edgeServer) otherClusters(_ context.Context, pattern string) ([]string, 
 		}
 	}
 	return nil, nil
+}
+
+// departures says, by device key, when the edges of the other reachable clusters joined them.
+type departures map[string]time.Time
+
+// lastDialSlack allows for the clocks of two clusters, and for a dial before the edge has read its new join file.
+const lastDialSlack = time.Minute
+
+func (e edgeServer) departures() departures {
+	if gatewayOf(e.node) == nil {
+		return nil
+	}
+	d := departures{}
+	for _, c := range e.node.Names.Elsewhere() {
+		if at := time.Unix(0, c.Since); c.Kind == names.Invited && at.After(d[c.Holder]) {
+			d[c.Holder] = at
+		}
+	}
+	return d
+}
+
+// explains reports whether a revoked device has joined another cluster since it last dialed this one.
+// A later dial comes from a copy of its disk.
+func (d departures) explains(m devices.Stray) bool {
+	return m.Code == health.RefusedDeviceRuns && m.Last.Before(d[m.Key].Add(lastDialSlack))
+}
+
+// drop removes the revoked edges that have since joined another cluster, which gets their backlog.
+// An edge stays while it has another alarm, such as a loss.
+func (d departures) drop(r *fleet.Report) {
+	other := func(c health.Condition) bool { return c.Fails() && c.Code != health.RevokedBacklog }
+	kept := r.Edges[:0]
+	for i := range r.Edges {
+		e := &r.Edges[i]
+		if !e.Revoked.IsZero() && !e.Online && d[e.ID].After(e.Connected) {
+			if e.Stray == nil && !slices.ContainsFunc(e.Conditions, other) {
+				continue
+			}
+			e.Moved, e.Refused = true, ""
+		}
+		kept = append(kept, *e)
+	}
+	r.Edges = kept
 }

@@ -118,7 +118,7 @@ type Edge struct {
 	Connected time.Time `json:"connected,omitzero"`
 	// Revoked is when the edge was revoked, or zero.
 	Revoked time.Time `json:"revoked,omitzero"`
-	// Moved is true if Revoked is when the edge joined another account. It delivers its backlog there.
+	// Moved is true if the revoked edge has joined another account or cluster. It delivers its backlog there.
 	Moved bool `json:"moved,omitempty"`
 	// Refused is the reason why a reachable hub refuses the edge, or why the edge does not trust
 	// the hub.
