@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -351,7 +352,11 @@ func (in *intake) stop(err error) {
 		in.fail(&fe)
 		return
 	}
+	reason := fe.Text
+	if frame.IsExportTakenOver(&fe) { // omit the advice on clones: a fail-over causes this too, and only a clone is still there to receive it
+		reason, _, _ = strings.Cut(reason, ";")
+	}
 	in.c.opts.Refuse(in.c.id.EdgeID, "ingest "+in.o.To+fe.Text, "export stopped", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
-		"stream", source(&in.o), "to", in.c.target(&in.o), "error", fe.Text)
+		"stream", source(&in.o), "to", in.c.target(&in.o), "error", reason)
 	in.fail(&fe)
 }

@@ -22,6 +22,7 @@ type Machine struct {
 	Disk       *simdisk.Disk    // replaced when the program ends
 	Clock      time.Duration    // how far the engine's clock is ahead, from the next start on
 	Now        func() time.Time // if set, it replaces that clock, from the next start on
+	Logged     func(string)     // if set before the start, it gets each line of the log
 
 	site    *Site
 	ports   string // the part of the configuration that [Machine.Configure] keeps
@@ -111,6 +112,9 @@ type processLog struct {
 func (l processLog) Write(line []byte) (int, error) {
 	if !l.p.dead.Load() {
 		fmt.Fprintf(l.m.site.T.Output(), "%s %s", l.m.Name, line)
+		if l.m.Logged != nil {
+			l.m.Logged(string(line))
+		}
 	}
 	return len(line), nil
 }
