@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"sort"
 	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
@@ -88,6 +89,9 @@ func (r *Reducer) carryHolds(closed *entry) {
 // emptyWindow sends the partial summary of one window, which keeps only its held values. It returns false if
 // no window has more than those.
 func (r *Reducer) emptyWindow() bool {
+	if r.emptied == 0 {
+		sort.Sort(r.windows.queue) // a heap's layout differs after each Load; a sorted queue is still a heap
+	}
 	for ; r.emptied < r.Windows(); r.emptied++ {
 		e := r.windows.queue[r.emptied]
 		if r.unpack(e); !r.sendSummary(e, r.lastArrival, true) {
