@@ -8,9 +8,14 @@ import (
 	"fmt"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"petiole/internal/fleet/invite"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/pgtest"
 	"petiole/test/faults/rig"
 )
@@ -144,6 +149,32 @@ func (c *chain) await(m *machine, text string, args ...string) {
 	c.must(rig.Retry(c.ctx, func(context.Context) error {
 		out, err := c.try(m, args...)
 		return cmp.Or(contains(out, text), err)
+	}))
+}
+
+// awaitHandover waits until the hub has saved that a shop's counts have passed to its new computer. An earlier
+// backup still has the old computer, so its restore would ask for that computer's messages.
+func (c *chain) awaitHandover(shop string) {
+	nc, err := nats.Connect(c.hub.addr, nats.Timeout(rig.StartTimeout))
+	c.must(err)
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	c.must(err)
+	c.must(rig.Retry(c.ctx, func(ctx context.Context) error {
+		bucket, err := js.KeyValue(ctx, api.EdgesBucket)
+		if err != nil {
+			return err
+		}
+		keys, err := bucket.Keys(ctx)
+		keys = slices.DeleteFunc(keys, func(key string) bool { return !strings.HasPrefix(key, shop) })
+		if err != nil || len(keys) != 1 {
+			return cmp.Or(err, fmt.Errorf("%s has the records %q", shop, keys))
+		}
+		record, err := bucket.Get(ctx, keys[0])
+		if err != nil {
+			return err
+		}
+		return contains(string(record.Value()), `"replaced":`)
 	}))
 }
 

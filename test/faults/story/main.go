@@ -90,6 +90,7 @@ func swap(c *chain) {
 	c.verify() // both sell
 	c.retire(old)
 	c.run(c.hub, "edges", "collect", "york", "--end")
+	c.awaitHandover("york")
 }
 
 func pause(c *chain) {
