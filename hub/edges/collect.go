@@ -62,7 +62,7 @@ const swapGrace = time.Minute
 func (b *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
 		e := b.edges[at]
-		if s.collected == nil || s.collected.successor == at || e == nil || !e.absence.from.Before(s.joined) {
+		if s.collected == nil || s.collected.successor == at || e == nil || e.absence.to.IsZero() || !e.absence.from.Before(s.joined) {
 			continue
 		}
 		absence, shop := e.absence, s.collected.shop

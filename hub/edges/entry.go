@@ -27,7 +27,9 @@ type entry struct {
 	reportedLost map[string]uint64
 	// closedAt has the edge's messages in the target of a removed export when they were compared, by the row's key.
 	closedAt map[string]uint64
-	gap      gap // zero unless the entry was read from a record
+	// downtime lasts from the hub's last heartbeat to its start. It was down then, or has forgotten it by a restore:
+	// a disk image leaves no other trace. It is zero unless the entry was read from a record.
+	downtime gap
 	absence  gap // precedes the present connection; see reportOverlaps
 	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
 	reportedOn map[string]time.Time

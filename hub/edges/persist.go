@@ -100,7 +100,7 @@ func (b *Tracker) load() {
 	}
 	for _, e := range b.edges {
 		e.markOffline(b.stopped)
-		e.gap = gap{b.stopped, b.started}
+		e.downtime = gap{b.stopped, b.started}
 	}
 }
 

@@ -10,8 +10,7 @@ import (
 // An edge notices a restored hub when it offers an export. This file covers the exports that it never offers
 // again: the removed ones, and those of a replaced device.
 
-// gap is the time from the hub's last heartbeat to its start. It was down then, or has forgotten it by a restore.
-// A disk image leaves no other trace.
+// gap is a time in which the hub has heard nothing of an edge.
 type gap struct{ from, to time.Time }
 
 // longGap is longer than a restart of the hub, and shorter than a swap of computers and a restore.
@@ -29,7 +28,7 @@ func (g gap) hides(seen time.Time) bool {
 func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 	for i := range former {
 		j := indexOf(e.exports, &former[i])
-		if j < 0 && e.gap.contains(former[i].LastMessage) && !former[i].Raw() { // the backup is older than the export
+		if j < 0 && e.downtime.contains(former[i].LastMessage) && !former[i].Raw() { // the backup is older than the export
 			e.exports = append(e.exports, former[i])
 			e.exports[len(e.exports)-1].Accepted = true
 		}
@@ -54,7 +53,7 @@ func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 // No ledger knows what it delivered after the backup.
 func (b *Tracker) reportUnfetched(now time.Time, former *entry) {
 	e := &former.edge
-	if len(former.exports) == 0 || !e.Seen.Before(b.o.Engine.HotRestoredAt()) && !former.gap.hides(e.Seen) {
+	if len(former.exports) == 0 || !e.Seen.Before(b.o.Engine.HotRestoredAt()) && !former.downtime.hides(e.Seen) {
 		return
 	}
 	b.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+
