@@ -8,7 +8,7 @@ import (
 )
 
 func (n *Node) newDeliverers() *deliverer.Set {
-	return deliverer.NewSet(deliverer.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Log: n.Log, Lost: func(c health.Condition) {
+	return deliverer.NewSet(deliverer.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Log: n.Log, RecordEvent: func(c health.Condition) {
 		n.journal.record(c)
 		n.journal.flush()
 	}})

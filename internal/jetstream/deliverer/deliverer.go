@@ -246,7 +246,7 @@ func (d *deliverer) count(b *batch) {
 func (d *deliverer) lose(n uint64, cause string) {
 	if n > 0 {
 		d.term.tally.Lost += n
-		d.set.o.Lost(condition(health.DeliveryLost, d.id, "has lost messages before their delivery: %s", cause).Occurred(n, time.Now()))
+		d.set.o.RecordEvent(condition(health.DeliveryLost, d.id, "has lost messages before their delivery: %s", cause).Occurred(n, time.Now()))
 	}
 }
 

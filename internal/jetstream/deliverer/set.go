@@ -32,9 +32,9 @@ type Options struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine
 	Now    func() time.Time // the engine's clock
-	// Lost records a loss or a repeat. It returns when that is durable, if the disk allows.
-	Lost func(health.Condition)
-	Log  *slog.Logger
+	// RecordEvent records a loss or a repeat. It returns when that is durable, if the disk allows.
+	RecordEvent func(health.Condition)
+	Log         *slog.Logger
 }
 
 // Spec describes one deliverer. Its functions may run on any goroutine.

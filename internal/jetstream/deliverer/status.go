@@ -105,7 +105,7 @@ func (d *deliverer) status() Status {
 	return s
 }
 
-// Conditions lists the present problems. Losses go to [Options.Lost]. s may be nil.
+// Conditions lists the present problems. Losses go to [Options.RecordEvent]. s may be nil.
 func (s *Set) Conditions() (list health.List) {
 	if s == nil {
 		return nil
@@ -142,7 +142,7 @@ func (s *Set) Refilled(account, stream string) {
 		return
 	}
 	if _, reported := d.wentBack(); !reported {
-		s.o.Lost(condition(health.DeliveryRepeats, d.id, "was restored or created again, and edges resend messages that subscribers may have had: check for repeated work").Occurred(1, time.Now()))
+		s.o.RecordEvent(condition(health.DeliveryRepeats, d.id, "was restored or created again, and edges resend messages that subscribers may have had: check for repeated work").Occurred(1, time.Now()))
 	}
 }
 
