@@ -44,14 +44,14 @@ func Errorf(code Code, format string, args ...any) *Error {
 // code makes the clone wait, or the two would displace each other in a tight loop.
 var ErrExportTakenOver = &Error{
 	Code: CodeBusy,
-	Text: exportTakenOver + "; if this edge has been cloned, run `edge storage reset` on each clone",
+	Text: ExportTakenOver + "; if this edge has been cloned, run `edge storage reset` on each clone",
 }
 
-// exportTakenOver must not change: it tells this error from others with its code.
-const exportTakenOver = "another connection with the same device key has taken over the export"
+// ExportTakenOver is the cause without the advice. It must not change: it tells this error from others with its code.
+const ExportTakenOver = "another connection with the same device key has taken over the export"
 
 // IsExportTakenOver reports whether err is a peer's [ErrExportTakenOver].
 func IsExportTakenOver(err error) bool {
 	fe, ok := errors.AsType[*Error](err)
-	return ok && fe.Code == CodeBusy && strings.HasPrefix(fe.Text, exportTakenOver)
+	return ok && fe.Code == CodeBusy && strings.HasPrefix(fe.Text, ExportTakenOver)
 }

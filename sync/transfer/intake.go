@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -354,7 +353,7 @@ func (in *intake) stop(err error) {
 	}
 	reason := fe.Text
 	if frame.IsExportTakenOver(&fe) { // omit the advice on clones: a fail-over causes this too, and only a clone is still there to receive it
-		reason, _, _ = strings.Cut(reason, ";")
+		reason = frame.ExportTakenOver
 	}
 	in.c.opts.Refuse(in.c.id.EdgeID, "ingest "+in.o.To+fe.Text, "export stopped", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
 		"stream", source(&in.o), "to", in.c.target(&in.o), "error", reason)
