@@ -172,7 +172,9 @@ type Edge struct {
 	Zone   int                    `json:"utc_offset_seconds,omitempty"` // of the edge's local time
 
 	Imports []Import `json:"imports,omitempty"`
-	Live    []Live   `json:"live,omitempty"`
+	// Handovers describes the imports that the edge has recently lost with a former device, or by a removal. Only a hub sets it.
+	Handovers []Handover `json:"handovers,omitempty"`
+	Live      []Live     `json:"live,omitempty"`
 	// LiveQuiet is since when the hub has had no message on the edge's "up" entries.
 	LiveQuiet time.Time `json:"live_quiet_since,omitzero"`
 	// EarlierLive holds the part of the counts in Live that the hub made on earlier connections.

@@ -33,8 +33,10 @@ type Import struct {
 	// Pending is the number of messages that the import's durable consumers had not processed at
 	// the edge's last report, summed over these consumers.
 	Pending uint64 `json:"pending_msgs,omitempty"`
-	Error   string `json:"error,omitempty"`  // why the import makes no progress
-	Paused  string `json:"paused,omitempty"` // the schedule or budget for which it waits
+	// Read is zero for a bucket or an object store, and for an edge before 0.5.
+	Read   ReadProgress `json:"read,omitzero"`
+	Error  string       `json:"error,omitempty"`  // why the import makes no progress
+	Paused string       `json:"paused,omitempty"` // the schedule or budget for which it waits
 	// Stale says why the hub's stream, a mirror or one with sources, may itself lack messages. Only a hub sets it.
 	Stale string `json:"stale,omitempty"`
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
@@ -63,6 +65,27 @@ type Import struct {
 type Resume struct {
 	After uint64    `json:"after"`
 	At    time.Time `json:"at"`
+}
+
+// ReadProgress says how far an import's readers have come: its durable consumers, mirrors and sources.
+type ReadProgress struct {
+	First    uint64 `json:"first,omitempty"`    // the lowest sequence with which one has begun since the edge's start
+	Last     uint64 `json:"last,omitempty"`     // the highest sequence that one has got
+	Finished uint64 `json:"finished,omitempty"` // none needs a message up to this sequence
+}
+
+// Reached returns the highest sequence that a reader has got, or that all have skipped.
+func (p ReadProgress) Reached() uint64 { return max(p.Last, p.Finished) }
+
+// Handover says how far the readers of an import had come on a replaced device, or before the import was removed.
+type Handover struct {
+	Stream   string    `json:"stream"`
+	Device   string    `json:"edge_id"`
+	Seen     time.Time `json:"seen"`               // the last contact with that device, or the removal
+	Noted    time.Time `json:"noted"`              // when the hub last copied these figures
+	Finished uint64    `json:"finished,omitempty"` // as in [ReadProgress], at its last report
+	Through  uint64    `json:"through"`            // the highest sequence that they may have got
+	Repeated uint64    `json:"repeated,omitempty"` // repeats up to this sequence are reported
 }
 
 // Selection returns the stream and the filter.

@@ -72,8 +72,8 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		if !errors.Is(st.Cause, session.ErrNoLink) { // the fleet view shows a missing link once, for the whole edge
 			im.Error = escape.Line(st.Error)
 		}
-		if st.Readable {
-			im.Pending = e.pending(accountOf(settings), st.Stream)
+		if s, ok := e.o.Engine.StreamOf(accountOf(settings), st.Stream); ok && st.Readable {
+			im.Pending, im.Read = pending(s), readProgress(s)
 		}
 		list = append(list, im)
 	}
@@ -112,13 +112,19 @@ func (e *Edge) FailingCopy() (first string) {
 }
 
 // pending sums the messages that a stream's durable consumers have not processed.
-func (e *Edge) pending(account, stream string) (n uint64) {
-	if s, ok := e.o.Engine.StreamOf(account, stream); ok {
-		for _, c := range durables(s) {
-			n += c.NumPending + uint64(c.NumAckPending)
-		}
+func pending(s *jetstream.Stream) (n uint64) {
+	for _, c := range durables(s) {
+		n += c.NumPending + uint64(c.NumAckPending)
 	}
 	return n
+}
+
+// readProgress returns [fleet.Import.Read].
+func readProgress(s *jetstream.Stream) (p fleet.ReadProgress) {
+	if cfg := s.SharedConfig(); cfg.Import != nil && !cfg.ImportsBucket() {
+		p.First, p.Last, p.Finished = s.Import().ReadProgress()
+	}
+	return p
 }
 
 func durables(s *jetstream.Stream) []*api.ConsumerInfo {

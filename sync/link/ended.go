@@ -41,7 +41,7 @@ func (h *Hub) keepEnded(of login, last *fleet.Edge) {
 }
 
 // FleetAndEnded is [Hub.Fleet], followed by the last state of each edge's latest link that has ended.
-// Those are not online, and lack live entries and imports.
+// Those are not online, and lack live entries. Of the imports they have only what the edge has reported.
 func (h *Hub) FleetAndEnded(now time.Time) []fleet.Edge {
 	list := h.Fleet(now) // first, so that a link that ends meanwhile is not missed
 	h.mu.Lock()

@@ -10,7 +10,7 @@ import (
 )
 
 // The hub itself knows how far each import has come. So an edge reports only the imports that fail,
-// are paused or have lost messages, or whose consumers have messages pending.
+// are paused or have lost messages, and what their consumers have got or have pending.
 
 // maxImports bounds the number of imports in a report.
 const maxImports = 16
@@ -29,6 +29,8 @@ type importReport struct {
 	Repeats  uint64 `json:"repeats,omitempty"`
 	Held     bool   `json:"held,omitempty"`
 	Emptied  bool   `json:"emptied,omitempty"`
+
+	Read fleet.ReadProgress `json:"read,omitzero"`
 }
 
 // stalled reports whether the import fails, is paused or emptied, or has lost or may repeat messages.
@@ -38,33 +40,40 @@ func (r *importReport) stalled() bool {
 
 // reportImports returns the imports that need a report, the stalled ones first.
 func reportImports(all []fleet.Import) []importReport {
-	var stalled, pending []importReport
+	var stalled, pending, read []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied}); r.stalled() {
+		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied, im.Read}); r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 || r.Kept > 0 || r.Withheld > 0 {
 			pending = append(pending, r)
+		} else if r.Read.Reached() > 0 {
+			read = append(read, r)
 		}
 	}
-	list := slices.Concat(stalled, pending)
+	list := slices.Concat(stalled, pending, read)
 	return list[:min(len(list), maxImports)]
 }
 
 // importsChange returns how urgently a change of the imports must be reported. It is urgent that an
-// import begins or ceases to stall, or doubles its loss. An error's text is not, because it may contain a changing number.
+// import begins or ceases to stall, or doubles its loss, and where its readers begin. An error's text is not, because it
+// may contain a changing number.
 func importsChange(was, is []importReport) int {
-	stalled := func(list []importReport) (streams []string) {
+	news := func(list []importReport) (streams []string) {
 		for _, r := range list {
+			if r.Read.First > 0 {
+				streams = append(streams, fmt.Sprint(r.Stream, " from ", r.Read.First))
+			}
 			if r.stalled() {
 				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", bits.Len64(r.Lost), r.Removed, r.Repeats, r.Held, r.Emptied))
 			}
 		}
+		slices.Sort(streams) // an import with pending messages moves up in the list
 		return streams
 	}
 	switch {
 	case slices.Equal(was, is):
 		return unchanged
-	case slices.Equal(stalled(was), stalled(is)):
+	case slices.Equal(news(was), news(is)):
 		return minor
 	}
 	return urgent
@@ -84,7 +93,8 @@ func acceptImports(list []importReport) (safe []importReport) {
 func addImports(e *fleet.Edge, reported []importReport) {
 	for _, r := range reported {
 		im := e.Import(r.Stream)
-		if im == nil && !r.stalled() { // the import has been removed since the report
+		ended := !e.Online && r.Read.Reached() > 0 // a link that has ended lists no imports, but its last report counts
+		if im == nil && !r.stalled() && !ended {   // the import has been removed since the report
 			continue
 		} else if im == nil {
 			e.Imports = append(e.Imports, fleet.Import{Stream: r.Stream, Filter: r.Filter})
@@ -93,7 +103,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 		if r.Removed { // the hub may still list the last feed
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
-		im.Kept, im.Withheld, im.Repeats, im.Emptied = r.Kept, r.Withheld, r.Repeats, r.Emptied
+		im.Kept, im.Withheld, im.Repeats, im.Emptied, im.Read = r.Kept, r.Withheld, r.Repeats, r.Emptied, r.Read
 		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
 			im.Error, im.Held, im.Current = r.Error, r.Held, false
 		}

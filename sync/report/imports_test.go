@@ -9,7 +9,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Only the start and the end of a failure trigger a report. Pending messages wait for other traffic.
+// Only the start and the end of a failure, and a reader's start, trigger a report. Its progress waits for other traffic.
 func TestImportReports(t *testing.T) {
 	var rep reporter
 	now, im := time.Now(), fleet.Import{Stream: "JOBS"}
@@ -25,6 +25,9 @@ func TestImportReports(t *testing.T) {
 		{func() { im.Error = "1 byte is missing" }, false, true},
 		{func() { im.Error = "2 bytes are missing" }, false, false},
 		{func() { im.Error = "" }, false, true},
+		{func() { im.Read = fleet.ReadProgress{First: 7, Last: 7} }, false, true},
+		{func() { im.Pending, im.Read = 0, fleet.ReadProgress{First: 7, Last: 9, Finished: 9} }, false, false},
+		{func() {}, true, true},
 	} {
 		now = now.Add(10 * time.Second)
 		s.change()

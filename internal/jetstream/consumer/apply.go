@@ -125,6 +125,9 @@ func (m *Machine) settled(seq uint64) {
 
 // setDelivered updates the state for one delivery attempt at the time t. For stored, see pending.
 func (m *Machine) setDelivered(seq, dseq, attempt uint64, t, stored int64) {
+	if m.firstS == 0 {
+		m.firstS = seq
+	}
 	m.dseq = dseq + 1
 	m.lastDlv = t
 	if m.skip.len() > 0 && attempt == 1 {
@@ -280,7 +283,7 @@ func (m *Machine) applyReset(seq uint64) {
 	m.order.reset()
 	m.dues = m.dues[:0]
 	m.skip, m.resume = seqList{}, 0
-	m.sseq, m.dseq, m.lastS = seq, 1, seq-1
+	m.sseq, m.dseq, m.firstS, m.lastS = seq, 1, 0, seq-1
 	m.floorD, m.floorS = 0, seq-1
 	m.lastDlv, m.lastAck = 0, 0
 	if m.cfg.AckPolicy == api.AckFlowControl { // the client has restarted, so it will not answer the outstanding flow control request

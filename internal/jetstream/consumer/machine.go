@@ -88,6 +88,7 @@ type Machine struct {
 	// although their ack record is not applied yet. The stream must keep them until that record is
 	// applied. The field is used only with interest or work-queue retention.
 	unsettled map[uint64]struct{}
+	firstS    uint64  // stream sequence of the first delivery; a reset clears it, and no checkpoint has it
 	lastDlv   int64   // time of the last delivery, Unix ns; 0: never
 	lastAck   int64   // time of the last acknowledgement
 	dirty     bool    // changed since the last Snapshot

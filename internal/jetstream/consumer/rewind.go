@@ -66,6 +66,10 @@ func (m *Machine) Resume(p api.ConsumerProgress, after, through uint64) {
 // Unused reports whether the consumer has never delivered a message.
 func (m *Machine) Unused() bool { return m.dseq <= 1 }
 
+// Delivered returns two stream sequences. first is that of the first delivery since the machine was created, reset
+// or restored, or 0. last is the highest that it has delivered, or else the one before its start.
+func (m *Machine) Delivered() (first, last uint64) { return m.firstS, m.lastS }
+
 // Passed reports whether the consumer's filter and start select msg, and it has moved beyond it.
 func (m *Machine) Passed(msg *storage.Message) bool {
 	if msg.Seq >= m.backlogFrom() || !m.Wants(msg.Subject) {
@@ -91,6 +95,9 @@ func (m *Machine) Repeating(seqs []uint64) *Machine {
 
 // Filters returns the consumer's filter subjects, or nil if it wants all.
 func (m *Machine) Filters() []string { return m.cfg.Filters() }
+
+// CaughtUp reports whether a live consumer has finished all the messages that it wants.
+func (m *Machine) CaughtUp() bool { return m.count == counted && m.npc <= 0 && len(m.pend) == 0 }
 
 // Finished returns a sequence up to which the consumer needs no message.
 func (m *Machine) Finished() uint64 {

@@ -142,7 +142,7 @@ func (m *Machine) Clone() *Machine {
 	c := newMachine(m.name, m.cfg, m.created, m.env)
 	c.durable = m.durable
 	c.rev, c.sseq, c.dseq, c.lastS, c.floorD, c.floorS, c.resume = m.rev, m.sseq, m.dseq, m.lastS, m.floorD, m.floorS, m.resume
-	c.lastDlv, c.lastAck = m.lastDlv, m.lastAck
+	c.firstS, c.lastDlv, c.lastAck = m.firstS, m.lastDlv, m.lastAck
 	maps.Copy(c.pend, m.pend)
 	maps.Copy(c.redeliv, m.redeliv)
 	maps.Copy(c.unsettled, m.unsettled)

@@ -1,6 +1,7 @@
 package imports
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -151,6 +152,35 @@ func (s *Import) readers(c Continuity, copies []localCopy) (list []reader) {
 		}
 	}
 	return list
+}
+
+// ReadProgress returns the lowest and the highest sequence that the import's durable consumers, mirrors and sources
+// have got, and one up to which all have finished. See [consumer.Machine.Delivered]. The deliverer does not count.
+func (s *Import) ReadProgress() (first, last, finished uint64) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	svc := s.stream.ActiveLocked()
+	if svc == nil {
+		return 0, 0, 0
+	}
+	reached, finished := uint64(0), uint64(math.MaxUint64)
+	for name, r := range s.replica.Consumers.All() {
+		if cfg := r.Machine.Config(); cfg.ForDeliverer() || cfg.Durable == "" && !cfg.ForCopy() {
+			continue
+		}
+		m := svc.Delivery.MachineLocked(name)
+		from, to := m.Delivered()
+		if reached = max(reached, to); !m.Unused() {
+			last = max(last, to)
+		}
+		if from > 0 {
+			first = min(cmp.Or(first, from), from)
+		}
+		if !m.CaughtUp() {
+			finished = min(finished, m.Finished())
+		}
+	}
+	return first, last, min(finished, reached)
 }
 
 // certainReaders returns the consumers that process messages, and the mirrors and sources on this server.
