@@ -80,6 +80,12 @@ func (e edgeServer) oldDeviceWarnings(d *devices.Device) (warnings []string) {
 	if old.Reported.List().Has(health.MQTTWaiting) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q has messages for absent MQTT clients, which the new one does not get: let those clients connect to it first", d.Name))
 	}
+	for _, im := range old.Imports {
+		if im.Read.Reached() > 0 {
+			warnings = append(warnings, fmt.Sprintf("the consumers of %s stay on the old computer of %q, and new ones would repeat its messages: "+
+				"after the join, `hub edges show` says where they must start", im.Stream, d.Name))
+		}
+	}
 	if old.SharesLog || old.Reported == nil && e.logs.HasLines(d.Key) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))
 	}

@@ -122,6 +122,11 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		for j := range e.Imports {
 			fmt.Fprintf(&text, "import %s: %s\n", e.Imports[j].Label(), cli.ImportText(&e.Imports[j], now))
 		}
+		for _, h := range e.Handovers {
+			if im := e.Import(h.Stream); h.Finished > 0 && im != nil && !im.Removed {
+				fmt.Fprintf(&text, "earlier consumers have processed %s through %d: new ones should start at sequence %d\n", h.Stream, h.Finished, h.Finished+1)
+			}
+		}
 		for j := range e.Exports {
 			writeLedger(&text, now, &e.Exports[j])
 		}

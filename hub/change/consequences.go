@@ -188,15 +188,20 @@ func (j *judge) undoNotes(u *devices.Updated) (notes []string) {
 	return notes
 }
 
-// abandoned returns a note for each import of edge e that has unprocessed messages, and that the
-// edge's next plan lacks. e may be nil.
+// abandoned returns a note for each import of edge e that has unprocessed messages or has been read,
+// and that the edge's next plan lacks. e may be nil.
 func abandoned(e *fleet.Edge, next []plan.Import) (notes []string) {
 	if e == nil {
 		return nil
 	}
 	for _, im := range e.Imports {
-		if im.Pending > 0 && !slices.ContainsFunc(next, func(n plan.Import) bool { return n.Stream == im.Stream }) {
-			notes = append(notes, fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; messages still pending for them: %s", im.Stream, fleet.Number(im.Pending)))
+		deleted := fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; ", im.Stream)
+		switch {
+		case slices.ContainsFunc(next, func(n plan.Import) bool { return n.Stream == im.Stream }):
+		case im.Pending > 0:
+			notes = append(notes, deleted+"messages still pending for them: "+fleet.Number(im.Pending))
+		case im.Read.Reached() > 0:
+			notes = append(notes, deleted+"if you import it again, new consumers repeat its messages")
 		}
 	}
 	return notes

@@ -27,7 +27,7 @@ func collectedStanding(d *devices.Device, next id) standing {
 	if d.Collection.Key != d.Key {
 		c.name += " (old)" // metrics and alerts keep the plain name for the new device
 	}
-	return standing{revoked: cmp.Or(d.Revoked, d.Joined), id: id{next.account, d.Collection.Key}, joined: d.Joined, collected: c}
+	return standing{revoked: cmp.Or(d.Revoked, d.Joined), imports: d.Imports, id: id{next.account, d.Collection.Key}, joined: d.Joined, collected: c}
 }
 
 // revokedAt returns [fleet.Edge.Revoked]. A collected device may be switched off once it has delivered.

@@ -44,7 +44,7 @@ func (b *Tracker) inherited(device id, replaced []replacement) bool {
 	})
 }
 
-// finish records the last state of a link. That lacks live entries, imports and upgrades, so the entry
+// finish records the last state of a link. That lacks live entries, upgrades and most of the imports, so the entry
 // keeps what it knows of those.
 func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	if e.edge.ID == "" {
@@ -58,6 +58,7 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	}
 	rememberConditions(now, &e.edge, last)
 	e.edge.Reported = last.Reported
+	e.takeLastReads(last)
 	if e.edge.Online {
 		e.doubtLive()
 	}

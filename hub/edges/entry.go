@@ -21,6 +21,7 @@ type entry struct {
 	counted map[string]uint64      // the position of each import when its backlog was last counted, by stream
 	awaited map[string]Backlog     // see loseRemoved
 	rewinds []rewind               // until their messages are counted
+	dropped []fleet.Handover       // of imports that the edge no longer lists, until its plan is compared
 	// unoffered says since when the connected edge has had no accepted offer, by the hub's stream.
 	unoffered map[string]time.Time
 	// reportedLost has each import's loss as the edge has reported it on its current connection, by stream.
@@ -120,6 +121,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.withdrawLosses(is)
 	e.mergeImports(now, is)
 	rememberLosses(now, &e.edge, is)
+	e.mergeReads(now, is)
 	rememberConditions(now, &e.edge, is)
 	rememberAcks(&e.edge, is)
 	rememberRelease(&e.edge, is)
@@ -223,7 +225,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()), had.Crashes.Later(is.Crashes) != had.Crashes,
 		!slices.Equal(is.Wildcards, had.Wildcards), is.Stopped != had.Stopped, is.SharesLog != had.SharesLog, is.Label != had.Label, is.PauseText() != had.PauseText(),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
-		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon:
+		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon,
+		!slices.EqualFunc(is.Handovers, had.Handovers, alikeHandovers):
 		if since < pause {
 			return never
 		}

@@ -189,9 +189,9 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 	}
 	for i := range is.Imports {
 		a, b := &had.Imports[i], &is.Imports[i]
-		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Current != b.Current
+		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Read != b.Read || a.Current != b.Current
 		switch {
-		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building, b.Through < a.Through,
+		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building, b.Through < a.Through, a.Read.First != b.Read.First,
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
 		case moved && since >= countEvery:

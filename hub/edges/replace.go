@@ -94,6 +94,7 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 			former.loseUndelivered(now, b.delivering())
 			b.reportUnfetched(now, former)
 			b.reportSessions(now, &former.edge, next.edge.Name)
+			next.takeHandovers(handoversOf(now, &former.edge, r.joined))
 			next.inherit(now, former)
 			former.gone = true
 		}
@@ -129,4 +130,7 @@ func (e *entry) doubtExports() {
 }
 
 // replacement pairs a replaced device with its successor.
-type replacement struct{ former, next id }
+type replacement struct {
+	former, next id
+	joined       time.Time // of next
+}

@@ -240,6 +240,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	b.inheritReplaced(now, replaced)
 	b.separateCollected(invited)
 	b.reportOverlaps(now, invited)
+	b.reportHandovers(now, invited)
 	b.forgetVisitors(invited)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
@@ -315,6 +316,7 @@ func (b *Tracker) evictIfFull() {
 type standing struct {
 	revoked time.Time // zero if it is not revoked
 	expect  map[string]plan.Expect
+	imports []plan.Import
 	id      id
 	joined  time.Time
 
@@ -331,13 +333,13 @@ func (b *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 	invited = map[id]standing{}
 	for _, d := range b.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, id: next, joined: d.Joined}
+		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, imports: d.Imports, id: next, joined: d.Joined}
 		if d.Collecting(now) {
 			old := collectedStanding(&d, next)
 			invited[old.id] = old
 		}
 		for _, key := range d.Former {
-			replaced = append(replaced, replacement{id{next.account, key}, next})
+			replaced = append(replaced, replacement{id{next.account, key}, next, d.Joined})
 		}
 	}
 	return invited, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := invited[r.former]; return current })
