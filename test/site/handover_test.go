@@ -80,6 +80,13 @@ func (j *jobShop) till(m *site.Machine, stream string) jetstream.Consumer {
 	return c
 }
 
+// source copies the jobs from start on into the work queue QUEUE.
+func (j *jobShop) source(start uint64) {
+	queue := jetstream.StreamConfig{Name: "QUEUE", Retention: jetstream.WorkQueuePolicy, Sources: []*jetstream.StreamSource{{Name: "JOBS", OptStartSeq: start}}}
+	_, err := j.connect(j.edge).CreateStream(context.Background(), queue)
+	j.Must("create the source", err)
+}
+
 // wantRun lets the till run all that waits.
 func (j *jobShop) wantRun(m *site.Machine, stream, want string) {
 	j.T.Helper()
@@ -186,10 +193,15 @@ func TestJobsAcrossASwap(t *testing.T) {
 		"a source repeats them": func(j *jobShop) {
 			j.edge.Stop()
 			j.replace(false)
-			queue := jetstream.StreamConfig{Name: "QUEUE", Retention: jetstream.WorkQueuePolicy, Sources: []*jetstream.StreamSource{{Name: "JOBS"}}}
-			_, err := j.connect(j.edge).CreateStream(context.Background(), queue)
-			j.Must("create the source", err)
+			j.source(0)
 			j.wantRepeats("2 to 4")
+		},
+		"a source continues": func(j *jobShop) {
+			j.edge.Stop()
+			j.replace(false)
+			j.source(5)
+			j.publish("c")
+			j.wantRun(j.edge, "QUEUE", "c")
 		},
 		"the consumer continues after a failure": func(j *jobShop) {
 			j.edge.PowerCut()
