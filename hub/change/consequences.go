@@ -197,7 +197,7 @@ func abandoned(e *fleet.Edge, next []plan.Import) (notes []string) {
 	for _, im := range e.Imports {
 		deleted := fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; ", im.Stream)
 		switch {
-		case slices.ContainsFunc(next, func(n plan.Import) bool { return n.Stream == im.Stream }):
+		case slices.ContainsFunc(next, im.Selection().Conflicts):
 		case im.Pending > 0:
 			notes = append(notes, deleted+"messages still pending for them: "+fleet.Number(im.Pending))
 		case im.Read.Reached() > 0:

@@ -90,7 +90,7 @@ func (e *entry) takeHandovers(list []fleet.Handover) {
 // takeDropped makes handovers of the dropped imports. One that is still planned was only omitted.
 func (e *entry) takeDropped(planned []plan.Import) {
 	for _, h := range e.dropped {
-		if !slices.ContainsFunc(planned, func(im plan.Import) bool { return im.Stream == h.Stream }) {
+		if !slices.ContainsFunc(planned, plan.Import{Stream: h.Stream}.Conflicts) {
 			others := slices.DeleteFunc(slices.Clone(e.edge.Handovers), func(x fleet.Handover) bool { return x.Stream == h.Stream })
 			e.edge.Handovers = append(others, h)
 		}

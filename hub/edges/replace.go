@@ -84,7 +84,7 @@ func (e *entry) show(x *fleet.Export) {
 
 // inheritReplaced transfers the message counts of each replaced device to its replacement, once the
 // replacement has connected.
-func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
+func (b *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replaced []replacement) {
 	for _, r := range replaced {
 		former, next := b.edges[r.former], b.edges[r.next]
 		if next == nil || next.gone {
@@ -94,7 +94,7 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 			former.loseUndelivered(now, b.delivering())
 			b.reportUnfetched(now, former)
 			b.reportSessions(now, &former.edge, next.edge.Name)
-			next.takeHandovers(handoversOf(now, &former.edge, r.joined))
+			next.takeHandovers(handoversOf(now, &former.edge, invited[r.next].joined))
 			next.inherit(now, former)
 			former.gone = true
 		}
@@ -130,7 +130,4 @@ func (e *entry) doubtExports() {
 }
 
 // replacement pairs a replaced device with its successor.
-type replacement struct {
-	former, next id
-	joined       time.Time // of next
-}
+type replacement struct{ former, next id }

@@ -237,7 +237,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	b.mu.Lock()
 	b.observe(now, links, replaced)
 	r.Unsaved = b.unsavedAdvice()
-	b.inheritReplaced(now, replaced)
+	b.inheritReplaced(now, invited, replaced)
 	b.separateCollected(invited)
 	b.reportOverlaps(now, invited)
 	b.reportHandovers(now, invited)
@@ -339,7 +339,7 @@ func (b *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 			invited[old.id] = old
 		}
 		for _, key := range d.Former {
-			replaced = append(replaced, replacement{id{next.account, key}, next, d.Joined})
+			replaced = append(replaced, replacement{id{next.account, key}, next})
 		}
 	}
 	return invited, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := invited[r.former]; return current })
