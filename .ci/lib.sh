@@ -124,7 +124,7 @@ unskipped() {
 # the source. It also skips the programs' scripts, which cover the same code as the packages' tests, and
 # the tests in which one goroutine tries every cut or damage of a file. The section "tests" runs all.
 with_race() {
-	local alone='petiole|petiole/cmd/(edge|hub)|petiole/hub/meta|petiole/sync/(export|frame|replay)'
+	local alone='petiole|petiole/cmd/(edge|hub)|petiole/hub/meta|petiole/sync/(export|frame|inflight)'
 	alone+='|petiole/internal/(access/(accounts|secret)|config|escape|fleet(/invite|/plan)?|protocol/wire|subject/transform|varint)'
 	alone+='|petiole/internal/(mqtt/(packet|topic)|jetstream/(api|command|cron|mqttsession|stream))'
 	alone+='|petiole/storage/internal/(boltpages|crcspan|memtable)'

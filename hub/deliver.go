@@ -138,10 +138,10 @@ func outlineOf(n *app.Node, account, stream string) (_ edges.Outline, known bool
 	return edges.Outline{}, false
 }
 
-// answerableSink opens a delivered export once live messages can reach its edge. A subscriber may answer the first message
+// answerableTargets opens a delivered export once live messages can reach its edge. A subscriber may answer the first message
 // of a backlog at once, as a Sparkplug host asks for a rebirth.
-type answerableSink struct {
-	transfer.Sink
+type answerableTargets struct {
+	transfer.Targets
 	node *app.Node
 	live *live.Hub
 }
@@ -149,8 +149,8 @@ type answerableSink struct {
 // answerableWithin limits that wait.
 const answerableWithin = 3 * time.Second
 
-// Open implements [transfer.Sink].
-func (s answerableSink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+// Open implements [transfer.Targets].
+func (s answerableTargets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if s.node.Config().Deliver.Overlaps(id.Account, o.To, ">") {
 		ctx, cancel := context.WithTimeout(ctx, answerableWithin)
 		defer cancel()
@@ -162,7 +162,7 @@ func (s answerableSink) Open(ctx context.Context, id *auth.Identity, o *frame.Of
 			}
 		}
 	}
-	return s.Sink.Open(ctx, id, o)
+	return s.Targets.Open(ctx, id, o)
 }
 
 // edgeClocks judges the timestamps of an account's edges for one deliverer.

@@ -69,7 +69,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	if c.Operator != nil {
 		credentials = edgeLogin(n)
 	}
-	sink, invited, err := openStores(n, kept.invited)
+	targets, invited, err := openStores(n, kept.invited)
 	if err != nil {
 		return nil, app.Exit(app.ExitStorage, err)
 	}
@@ -107,7 +107,7 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
-		Sink:       answerableSink{edges.Guard(sink), n, liveHub},
+		Targets:    answerableTargets{edges.Guard(targets), n, liveHub},
 		Login:      credentials,
 		Rights:     edgeRights(n.Config, invitedToken(invited, n.Names)),
 		Devices:    invited.Edges(),

@@ -14,11 +14,11 @@ import (
 	"petiole/sync/link"
 )
 
-// openStores returns the sink for exported messages and the registry of invited edges.
+// openStores returns the targets for exported messages and the registry of invited edges.
 // It opens the registry unless invited is one.
-func openStores(n *app.Node, invited *devices.Registry) (*ingest.Sink, *devices.Registry, error) {
+func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devices.Registry, error) {
 	if member := clusterNode(n); member != nil {
-		return member.Edges.Sink, member.Edges.Devices, nil
+		return member.Edges.Targets, member.Edges.Devices, nil
 	}
 	if invited == nil {
 		var err error

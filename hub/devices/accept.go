@@ -30,8 +30,8 @@ func decodeAccepted(value []byte) (list []accepted) {
 }
 
 // Acceptances implements [feed.AcceptanceStore].
-func (b *Registry) Acceptances(account, stream, edge string) (list []feed.Acceptance) {
-	for _, a := range b.state.Load().accepted {
+func (r *Registry) Acceptances(account, stream, edge string) (list []feed.Acceptance) {
+	for _, a := range r.state.Load().accepted {
 		if a.Account == account && a.Stream == stream && Matcher(a.Pattern, a.IsName)(edge) {
 			list = append(list, a.Acceptance)
 		}
@@ -40,9 +40,9 @@ func (b *Registry) Acceptances(account, stream, edge string) (list []feed.Accept
 }
 
 // Accept stores acceptances for the edges that match a pattern. edges names those that the hub knows.
-func (b *Registry) Accept(streams []feed.Acceptance, pattern string, edges []string, by admin.Caller) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := b.fleetReady("accept"); err != nil {
+func (r *Registry) Accept(streams []feed.Acceptance, pattern string, edges []string, by admin.Caller) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
+		if err := r.fleetReady("accept"); err != nil {
 			return nil, err
 		}
 		list, event := slices.Clone(s.accepted), Event{By: by, Command: "accept", Pattern: pattern, Edges: edges}

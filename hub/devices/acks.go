@@ -12,11 +12,11 @@ import (
 const acksKey = "acks"
 
 // Acks returns the acknowledgements of the hub's own events.
-func (b *Registry) Acks() health.Acks { return b.state.Load().acks }
+func (r *Registry) Acks() health.Acks { return r.state.Load().acks }
 
 // Acknowledge ends the alarms of the hub's own events on all nodes.
-func (b *Registry) Acknowledge(events health.List, by admin.Caller) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) Acknowledge(events health.List, by admin.Caller) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		open := slices.DeleteFunc(s.fleet.allHarms(), func(h Harm) bool { return h.Among(events) })
 		changes := append(s.record(now, AckEvent(events, by)), s.fleet.setHarms(open)...)
 		return append(changes, entry(acksKey, s.acks.Add(events.Acks()))), nil

@@ -69,27 +69,27 @@ type Collected struct {
 }
 
 // Collect begins or ends the collection of an edge's old device.
-func (b *Registry) Collect(r CollectRequest, by admin.Caller) (done Collected, err error) {
-	err = b.change(func(s *state, now time.Time) ([]Entry, error) {
-		d, ok := s.devices[r.Edge]
+func (r *Registry) Collect(req CollectRequest, by admin.Caller) (done Collected, err error) {
+	err = r.change(func(s *state, now time.Time) ([]Entry, error) {
+		d, ok := s.devices[req.Edge]
 		if !ok {
-			d, ok = s.devices[s.names[r.Edge]]
+			d, ok = s.devices[s.names[req.Edge]]
 		}
 		if !ok {
-			return nil, unknown(r.Edge)
+			return nil, unknown(req.Edge)
 		}
-		err := b.fleetReady("collect")
+		err := r.fleetReady("collect")
 		if err != nil {
 			return nil, err
 		}
 		event := Event{By: by, Command: "collect"}
-		if r.End {
+		if req.End {
 			done = Collected{Name: d.Name, Collection: Collection{d.Collection.Key, now}, Ended: true}
 			if !d.endCollection(&event, now) {
 				return nil, fmt.Errorf("no computer of %q is being collected: `hub edges history` shows when that has ended", d.Name)
 			}
 		} else {
-			if d.Collection, err = s.newCollection(&d, r.Edge, now); err != nil {
+			if d.Collection, err = s.newCollection(&d, req.Edge, now); err != nil {
 				return nil, err
 			}
 			done = Collected{Name: d.Name, Collection: d.Collection, Pending: d.holds(d.Collection.Key)}
@@ -157,9 +157,9 @@ func (s *state) oldDevice(d *Device, now time.Time) string {
 }
 
 // CollectAs returns the name of a device's edge if a collection takes that for the device, and else the key.
-func (b *Registry) CollectAs(key string) string {
-	s := b.state.Load()
-	if d := s.devices[s.names[key]]; s.oldDevice(&d, b.now()) == key {
+func (r *Registry) CollectAs(key string) string {
+	s := r.state.Load()
+	if d := s.devices[s.names[key]]; s.oldDevice(&d, r.now()) == key {
 		return d.Name
 	}
 	return key

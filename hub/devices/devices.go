@@ -62,25 +62,25 @@ func Open(store Store) (*Registry, error) {
 // Close waits for a change in progress, and refuses later ones. The caller may then open another
 // registry on the store without missing a change. Close does nothing on the registry of a cluster's
 // node.
-func (b *Registry) Close() {
-	b.writing.Lock()
-	defer b.writing.Unlock()
-	b.closed = true
+func (r *Registry) Close() {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	r.closed = true
 }
 
 // change calls decide to compute the entries to write, saves them, and then applies them to the
 // in-memory state.
-func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
-	if b.replica != nil {
-		return b.changeShared(context.Background(), decide)
+func (r *Registry) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
+	if r.replica != nil {
+		return r.changeShared(context.Background(), decide)
 	}
-	b.writing.Lock()
-	defer b.writing.Unlock()
-	if b.closed {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	if r.closed {
 		return ErrClosed
 	}
-	s := b.state.Load()
-	changes, err := decide(s, b.now().Round(0))
+	s := r.state.Load()
+	changes, err := decide(s, r.now().Round(0))
 	if err != nil || len(changes) == 0 {
 		return err
 	}
@@ -88,10 +88,10 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 	if err != nil {
 		return err
 	}
-	if err := b.store.Save(changes); err != nil {
+	if err := r.store.Save(changes); err != nil {
 		return fmt.Errorf("cannot save the change: %w", err)
 	}
-	b.setState(next)
+	r.setState(next)
 	return nil
 }
 
@@ -117,7 +117,7 @@ func CheckName(name string) error {
 }
 
 // CheckNew returns an error if name is invalid, or belongs to an edge that is not revoked.
-func (b *Registry) CheckNew(name string) error { return b.state.Load().checkNew(name) }
+func (r *Registry) CheckNew(name string) error { return r.state.Load().checkNew(name) }
 
 func (s *state) checkNew(name string) error {
 	if d, ok := s.devices[name]; ok && d.Revoked.IsZero() {
@@ -149,46 +149,46 @@ type Invited struct {
 
 // Invite creates the requested invitations atomically. Each new invitation withdraws earlier ones
 // for the same edge name.
-func (b *Registry) Invite(requests ...Request) ([]Invited, error) {
-	return b.invite(func(*state, time.Time) ([]Request, error) { return requests, nil })
+func (r *Registry) Invite(requests ...Request) ([]Invited, error) {
+	return r.invite(func(*state, time.Time) ([]Request, error) { return requests, nil })
 }
 
 // InviteMany invites n edges under unused names of the form prefix-N. It calls request for each
 // name to get the edge's rights.
-func (b *Registry) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
-	return b.invite(func(s *state, now time.Time) ([]Request, error) {
+func (r *Registry) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
+	return r.invite(func(s *state, now time.Time) ([]Request, error) {
 		list := make([]Request, 0, n)
 		for k := 1; len(list) < n; k++ {
 			name := fmt.Sprintf("%s-%d", prefix, k)
 			if s.inUse(name, now) {
 				continue
 			}
-			r, err := request(name)
+			req, err := request(name)
 			if err != nil {
 				return nil, err
 			}
-			if b.checkElsewhere(&r) == nil {
-				list = append(list, r)
+			if r.checkElsewhere(&req) == nil {
+				list = append(list, req)
 			}
 		}
 		return list, nil
 	})
 }
 
-func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invited, error) {
+func (r *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invited, error) {
 	var made []Invited
-	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
+	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
 		requests, err := whom(s, now)
 		if err != nil {
 			return nil, err
 		}
-		for _, r := range requests {
-			if err := cmp.Or(s.checkNew(r.Name), b.checkElsewhere(&r)); err != nil {
+		for _, req := range requests {
+			if err := cmp.Or(s.checkNew(req.Name), r.checkElsewhere(&req)); err != nil {
 				return nil, err
 			}
 		}
 		var changes []Entry
-		changes, made, err = b.newInvitations(s, now, "invite", requests...)
+		changes, made, err = r.newInvitations(s, now, "invite", requests...)
 		return changes, err
 	})
 	return made, err
@@ -196,13 +196,13 @@ func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 
 // Replace invites another device to take over an edge's name. The current device stays valid until
 // the new one joins.
-func (b *Registry) Replace(r Request) (Invited, error) {
+func (r *Registry) Replace(req Request) (Invited, error) {
 	var made Invited
-	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
-		if _, ok := s.devices[r.Name]; !ok {
-			return nil, unknown(r.Name)
+	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
+		if _, ok := s.devices[req.Name]; !ok {
+			return nil, unknown(req.Name)
 		}
-		changes, list, err := b.newInvitations(s, now, "replace", r)
+		changes, list, err := r.newInvitations(s, now, "replace", req)
 		if err == nil {
 			made = list[0]
 		}
@@ -212,8 +212,8 @@ func (b *Registry) Replace(r Request) (Invited, error) {
 }
 
 // Revoke bans an edge, ends its collection, and withdraws the invitations for its name. It is idempotent.
-func (b *Registry) Revoke(name string, by admin.Caller) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) Revoke(name string, by admin.Caller) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
 		event := Event{By: by, Command: "revoke"}
 		if len(changes) > 0 {
@@ -243,8 +243,8 @@ func unknown(name string) error {
 }
 
 // Device returns the edge of that name, or an error that wraps [ErrUnknown].
-func (b *Registry) Device(name string) (Device, error) {
-	d, ok := b.state.Load().devices[name]
+func (r *Registry) Device(name string) (Device, error) {
+	d, ok := r.state.Load().devices[name]
 	if !ok {
 		return d, unknown(name)
 	}
@@ -252,15 +252,15 @@ func (b *Registry) Device(name string) (Device, error) {
 }
 
 // List returns all devices, sorted by name.
-func (b *Registry) List() []Device {
-	return slices.SortedFunc(maps.Values(b.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
+func (r *Registry) List() []Device {
+	return slices.SortedFunc(maps.Values(r.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // Unused returns the invitations that were neither used nor withdrawn, sorted by name. It includes
 // expired invitations until they are withdrawn or pruned, because the invited edge has still not
 // joined.
-func (b *Registry) Unused() (list []Invitation) {
-	s, now := b.state.Load(), b.now()
+func (r *Registry) Unused() (list []Invitation) {
+	s, now := r.state.Load(), r.now()
 	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
 		var latest Invitation
 		for _, hash := range s.unused[name] {
@@ -280,10 +280,10 @@ func (b *Registry) Unused() (list []Invitation) {
 
 // Join redeems the invitation with this secret for the device with this key. The same device may
 // repeat the call, because the response may have been lost.
-func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
+func (r *Registry) Join(key, secret string) (*invite.Welcome, error) {
 	hash := invite.Hash(secret)
 	var w *invite.Welcome
-	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
+	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
 		i, ok := s.invitations[hash]
 		again := ok && !i.Used.IsZero() && i.Key == key && s.devices[i.Name].Key == key && s.devices[i.Name].Revoked.IsZero()
 		if why := i.refusal(ok, now); why != "" && !again {
@@ -299,7 +299,7 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		if again {
 			return nil, nil
 		}
-		return s.join(hash, key, b.keepsNamed(), now), nil
+		return s.join(hash, key, r.keepsNamed(), now), nil
 	})
 	if err != nil {
 		return nil, err
@@ -336,7 +336,7 @@ func replacedRetry(ago time.Duration) uint32 {
 
 // Find returns the device with this public key. If the device is revoked or replaced, and is not
 // being collected, it returns the error to send to the edge. Both results are nil for an unknown key.
-func (b *Registry) Find(key string) (*Device, error) { return b.state.Load().find(key, b.now()) }
+func (r *Registry) Find(key string) (*Device, error) { return r.state.Load().find(key, r.now()) }
 
 func (s *state) find(key string, now time.Time) (*Device, error) {
 	d, ok := s.devices[s.names[key]]
@@ -356,8 +356,8 @@ func (s *state) find(key string, now time.Time) (*Device, error) {
 
 // Revoked returns the name under which a device had joined, and when it was revoked or replaced. The
 // name is empty for any other key.
-func (b *Registry) Revoked(key string) (name string, since time.Time) {
-	s := b.state.Load()
+func (r *Registry) Revoked(key string) (name string, since time.Time) {
+	s := r.state.Load()
 	switch d, ok := s.devices[s.names[key]]; {
 	case ok && d.Key != key:
 		return d.Name, d.Joined

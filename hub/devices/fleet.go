@@ -40,8 +40,8 @@ type laggards map[string]string
 func (l laggards) has(name string, r *Rights) bool { return l[name] != "" && l[name] == termsDigest(r) }
 
 // Laggards returns the laggards that are not revoked, each with the rights that its group would give it.
-func (b *Registry) Laggards() (list []Target) {
-	s := b.state.Load()
+func (r *Registry) Laggards() (list []Target) {
+	s := r.state.Load()
 	for _, name := range slices.Sorted(maps.Keys(s.fleet.laggards)) {
 		if d, ok := s.devices[name]; ok && d.Revoked.IsZero() && s.fleet.laggards.has(name, &d.Rights) {
 			list = append(list, Target{Name: name, Key: d.Key, Rights: d.Rights})

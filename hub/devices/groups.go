@@ -20,9 +20,9 @@ type Group struct {
 }
 
 // Fleet returns the stored groups, and the edges and open invitations of the same moment.
-func (b *Registry) Fleet() ([]Group, []Target) {
-	s := b.state.Load()
-	return s.fleet.groups, s.targets(b.now())
+func (r *Registry) Fleet() ([]Group, []Target) {
+	s := r.state.Load()
+	return s.fleet.groups, s.targets(r.now())
 }
 
 // SameGroups reports whether two lists of groups give the same edges the same rights.

@@ -36,7 +36,7 @@ func (h *Harm) Same(other Harm) bool {
 const maxHarms = 32
 
 // Harms returns the stored harms, sorted by edge. Some may have been mended.
-func (b *Registry) Harms() []Harm { return b.state.Load().fleet.allHarms() }
+func (r *Registry) Harms() []Harm { return r.state.Load().fleet.allHarms() }
 
 func (f *fleetState) allHarms() (all []Harm) {
 	for _, name := range slices.Sorted(maps.Keys(f.harms)) {
@@ -67,8 +67,8 @@ func (f *fleetState) setHarms(all []Harm) (changes []Entry) {
 }
 
 // EditHarms replaces the stored harms by the result of edit, which may modify its argument.
-func (b *Registry) EditHarms(edit func([]Harm) []Harm) error {
-	return b.change(func(s *state, _ time.Time) ([]Entry, error) { return s.fleet.setHarms(edit(s.fleet.allHarms())), nil })
+func (r *Registry) EditHarms(edit func([]Harm) []Harm) error {
+	return r.change(func(s *state, _ time.Time) ([]Entry, error) { return s.fleet.setHarms(edit(s.fleet.allHarms())), nil })
 }
 
 // Among reports whether one of the events stands for the harm, or for a later one of its kind.

@@ -32,7 +32,7 @@ func (s *state) admit(h auth.Hello, now time.Time) (*Device, error) {
 }
 
 // learn returns the changes that a hello causes. Most cause none.
-func (b *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
+func (r *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
 	refused := Stray{Code: health.RefusedDeviceRuns, Key: h.Key, Name: s.names[h.Key], Addr: h.Addr, Version: h.Version}
 	conflict := refused
 	conflict.Code, conflict.Name = health.NameConflict, h.Name
@@ -49,7 +49,7 @@ func (b *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
 		return nil
 	}
 	changes := s.dropStrays(func(m Stray) bool { return m.id() == refused.id() || m.id() == conflict.id() })
-	if !d.Named && d.Key == h.Key && h.TakesPlans && h.Name == d.Name && b.keepsNamed() {
+	if !d.Named && d.Key == h.Key && h.TakesPlans && h.Name == d.Name && r.keepsNamed() {
 		d.Named = true
 		changes = append(changes, entry(deviceKey+d.Name, d))
 	}
@@ -57,7 +57,7 @@ func (b *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
 }
 
 // keepsNamed reports whether all nodes know [Device.Named].
-func (b *Registry) keepsNamed() bool { return b.fleetReady("") == nil }
+func (r *Registry) keepsNamed() bool { return r.fleetReady("") == nil }
 
 // Hellos are saved in batches, because a whole fleet links at once after the hub's upgrade.
 const (
@@ -92,19 +92,19 @@ func (q *helloBatch) take() (hellos map[[2]string]auth.Hello) {
 }
 
 // noteHello saves soon what a hello shows. It does not block.
-func (b *Registry) noteHello(h auth.Hello) {
-	if len(b.learn(b.state.Load(), h, b.now())) > 0 && b.hellos.add(h) {
-		time.AfterFunc(helloDelay, b.saveHellos)
+func (r *Registry) noteHello(h auth.Hello) {
+	if len(r.learn(r.state.Load(), h, r.now())) > 0 && r.hellos.add(h) {
+		time.AfterFunc(helloDelay, r.saveHellos)
 	}
 }
 
 // saveHellos judges the batch again, because a join may have come between.
-func (b *Registry) saveHellos() {
-	hellos := b.hellos.take()
-	_ = b.change(func(s *state, now time.Time) ([]Entry, error) { // after an error, each edge's next hello repeats this
+func (r *Registry) saveHellos() {
+	hellos := r.hellos.take()
+	_ = r.change(func(s *state, now time.Time) ([]Entry, error) { // after an error, each edge's next hello repeats this
 		changes := s.dropEndedStrays(now)
 		for h := range maps.Values(hellos) {
-			changes = append(changes, b.learn(s, h, now)...)
+			changes = append(changes, r.learn(s, h, now)...)
 		}
 		return changes, nil
 	})

@@ -212,8 +212,8 @@ func applyLog(prefix string, events, changes []Entry) []Entry {
 }
 
 // Record adds an event about a change outside the registry.
-func (b *Registry) Record(e Event) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) { return s.record(now, e), nil })
+func (r *Registry) Record(e Event) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) { return s.record(now, e), nil })
 }
 
 // History is a list of events, and says what the list lacks.
@@ -227,10 +227,10 @@ type History struct {
 
 // History returns the latest events, or all if limit is 0. If edge is not empty, it returns only what
 // concerns that edge.
-func (b *Registry) History(edge string, limit int) History {
-	current := b.catchUp()
+func (r *Registry) History(edge string, limit int) History {
+	current := r.catchUp()
 	h := History{Events: []Event{}, Stale: !current}
-	for _, stored := range slices.Backward(b.state.Load().history) {
+	for _, stored := range slices.Backward(r.state.Load().history) {
 		var e Event
 		if err := unpack(stored.Value, &e); err != nil {
 			h.Unreadable++

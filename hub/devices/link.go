@@ -9,7 +9,7 @@ import (
 )
 
 // Edges returns the registry as the interface that the hub's link listener uses.
-func (b *Registry) Edges() auth.Devices { return edges{b} }
+func (r *Registry) Edges() auth.Devices { return edges{r} }
 
 type edges struct{ b *Registry }
 

@@ -14,18 +14,18 @@ import (
 
 // Announce keeps d informed of the names that the registry has given out, and makes the registry
 // respect those of other clusters. Call it before the registry is used.
-func (b *Registry) Announce(d *names.Directory) {
-	b.names = d
-	b.setState(b.state.Load())
+func (r *Registry) Announce(d *names.Directory) {
+	r.names = d
+	r.setState(r.state.Load())
 }
 
 // setState makes s the current state. Calls must not overlap.
-func (b *Registry) setState(s *state) {
-	before := b.state.Swap(s)
+func (r *Registry) setState(s *state) {
+	before := r.state.Swap(s)
 	if before != nil && before != s {
 		close(before.superseded)
 	}
-	if b.names == nil {
+	if r.names == nil {
 		return
 	}
 	var claims []names.Claim
@@ -46,7 +46,7 @@ func (b *Registry) setState(s *state) {
 		}
 		claims = append(claims, c)
 	}
-	b.names.SetInvited(claims)
+	r.names.SetInvited(claims)
 }
 
 // claim returns the claim of the named edge with these rights, without its kind and holder.
@@ -72,12 +72,12 @@ func (r *Rights) claim(name string) names.Claim {
 }
 
 // checkElsewhere returns an error if another cluster has given out the requested name.
-func (b *Registry) checkElsewhere(r *Request) error {
-	if b.names == nil {
+func (r *Registry) checkElsewhere(req *Request) error {
+	if r.names == nil {
 		return nil
 	}
-	if cluster := b.names.InvitedElsewhere(r.claim(r.Name)); cluster != "" {
-		return fmt.Errorf("edge %q %w in cluster %q: choose another name, or revoke it there", r.Name, ErrTaken, cluster)
+	if cluster := r.names.InvitedElsewhere(req.claim(req.Name)); cluster != "" {
+		return fmt.Errorf("edge %q %w in cluster %q: choose another name, or revoke it there", req.Name, ErrTaken, cluster)
 	}
 	return nil
 }
@@ -99,13 +99,13 @@ func (s *state) inUse(name string, now time.Time) bool {
 type neighbors struct{ all, dotted []*names.Claim }
 
 // neighbors returns those of this cluster, which has the targets all, and of the other clusters.
-func (b *Registry) neighbors(all []Target) *neighbors {
+func (r *Registry) neighbors(all []Target) *neighbors {
 	n := &neighbors{}
 	for i := range all {
 		n.add(all[i].claim(all[i].Name))
 	}
-	if b.names != nil {
-		for _, c := range b.names.Elsewhere() {
+	if r.names != nil {
+		for _, c := range r.names.Elsewhere() {
 			n.add(c)
 		}
 	}

@@ -8,12 +8,12 @@ import (
 )
 
 // Profiles returns the edges' labels and pauses by name. The caller must not modify the map.
-func (b *Registry) Profiles() map[string]fleet.Profile { return b.state.Load().fleet.profiles }
+func (r *Registry) Profiles() map[string]fleet.Profile { return r.state.Load().fleet.profiles }
 
 // EditProfiles changes the profiles of the named edges, and records that as event. It returns the names of those
 // that have changed.
-func (b *Registry) EditProfiles(names []string, event Event, edit func(*fleet.Profile)) (changed []string, _ error) {
-	err := b.change(func(s *state, now time.Time) (changes []Entry, _ error) {
+func (r *Registry) EditProfiles(names []string, event Event, edit func(*fleet.Profile)) (changed []string, _ error) {
+	err := r.change(func(s *state, now time.Time) (changes []Entry, _ error) {
 		event := event
 		for _, name := range names {
 			before := s.fleet.profiles[name].At(now)
@@ -32,7 +32,7 @@ func (b *Registry) EditProfiles(names []string, event Event, edit func(*fleet.Pr
 		if changed = event.Edges; len(changed) == 0 {
 			return nil, nil
 		}
-		return append(changes, s.record(now, event)...), b.fleetReady(event.Command)
+		return append(changes, s.record(now, event)...), r.fleetReady(event.Command)
 	})
 	return changed, err
 }

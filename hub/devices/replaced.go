@@ -4,8 +4,8 @@ import "slices"
 
 // Replaced returns the public keys of the devices whose place the device with that key has taken. It
 // leaves out those that have joined again under another name.
-func (b *Registry) Replaced(key string) []string {
-	s := b.state.Load()
+func (r *Registry) Replaced(key string) []string {
+	s := r.state.Load()
 	d := s.devices[s.names[key]]
 	if d.Key != key {
 		return nil

@@ -9,12 +9,12 @@ import (
 // ReplyKey returns the secret that the hub uses in the reply subjects of its requests to edges. It
 // creates the secret on first use. All nodes of a cluster get the same secret, so any node accepts
 // an edge's reply.
-func (b *Registry) ReplyKey() ([]byte, error) {
-	if key := b.state.Load().replyKey; key != nil {
+func (r *Registry) ReplyKey() ([]byte, error) {
+	if key := r.state.Load().replyKey; key != nil {
 		return key, nil
 	}
 	var key []byte
-	err := b.change(func(s *state, _ time.Time) ([]Entry, error) {
+	err := r.change(func(s *state, _ time.Time) ([]Entry, error) {
 		if key = s.replyKey; key != nil {
 			return nil, nil
 		}

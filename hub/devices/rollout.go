@@ -66,21 +66,21 @@ func (s *state) rolloutEntries(c waves.Change, now time.Time) (entries []Entry) 
 }
 
 // Rollout returns the rollout as this node knows it, and a channel that the registry's next change closes.
-func (b *Registry) Rollout() (*waves.Rollout, <-chan struct{}) {
-	s := b.state.Load()
+func (r *Registry) Rollout() (*waves.Rollout, <-chan struct{}) {
+	s := r.state.Load()
 	return s.rollout, s.superseded
 }
 
 // Changed returns a channel that the registry's next change closes.
-func (b *Registry) Changed() <-chan struct{} { return b.state.Load().superseded }
+func (r *Registry) Changed() <-chan struct{} { return r.state.Load().superseded }
 
 // SyncRollout catches up with the cluster, and reports whether that has succeeded.
-func (b *Registry) SyncRollout() bool { return b.catchUp() }
+func (r *Registry) SyncRollout() bool { return r.catchUp() }
 
 // CheckPattern returns an error unless an edge or an open invitation matches a rollout's pattern.
-func (b *Registry) CheckPattern(pattern string) error {
-	b.catchUp()
-	_, err := b.state.Load().matchingNames(pattern, b.now())
+func (r *Registry) CheckPattern(pattern string) error {
+	r.catchUp()
+	_, err := r.state.Load().matchingNames(pattern, r.now())
 	return err
 }
 
@@ -95,8 +95,8 @@ func (s *state) matchingNames(pattern string, now time.Time) (names []string, _ 
 }
 
 // StartRollout replaces the rollout. It sets the order's ID and time.
-func (b *Registry) StartRollout(by admin.Caller, o waves.Order) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) StartRollout(by admin.Caller, o waves.Order) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		names, err := s.matchingNames(o.Pattern, now)
 		if err != nil {
 			return nil, err
@@ -111,34 +111,34 @@ func (b *Registry) StartRollout(by admin.Caller, o waves.Order) error {
 }
 
 // PauseRollout applies [waves.Rollout.Pause].
-func (b *Registry) PauseRollout(by admin.Caller) error {
-	return b.steerRollout(by, "upgrade --stop", (*waves.Rollout).Pause)
+func (r *Registry) PauseRollout(by admin.Caller) error {
+	return r.steerRollout(by, "upgrade --stop", (*waves.Rollout).Pause)
 }
 
 // ResumeRollout applies [waves.Rollout.Resume].
-func (b *Registry) ResumeRollout(by admin.Caller) error {
-	return b.steerRollout(by, "upgrade --resume", (*waves.Rollout).Resume)
+func (r *Registry) ResumeRollout(by admin.Caller) error {
+	return r.steerRollout(by, "upgrade --resume", (*waves.Rollout).Resume)
 }
 
-func (b *Registry) steerRollout(by admin.Caller, command string, decide func(*waves.Rollout) waves.Change) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
-		r := s.rollout
-		if r.ID == "" {
+func (r *Registry) steerRollout(by admin.Caller, command string, decide func(*waves.Rollout) waves.Change) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
+		ro := s.rollout
+		if ro.ID == "" {
 			return nil, errors.New("no upgrade has been started: start one with `hub edges upgrade PATTERN FILE`")
 		}
-		c := decide(r)
+		c := decide(ro)
 		if c.Empty() {
 			return nil, nil
 		}
-		names, _ := s.matchingNames(r.Pattern, now) // all may be revoked by now
-		event := Event{By: by, Command: command, Pattern: r.Pattern, Edges: names, Changes: []string{"to " + r.Manifest.Version}}
+		names, _ := s.matchingNames(ro.Pattern, now) // all may be revoked by now
+		event := Event{By: by, Command: command, Pattern: ro.Pattern, Edges: names, Changes: []string{"to " + ro.Manifest.Version}}
 		return append(s.rolloutEntries(c, now), s.record(now, event)...), nil
 	})
 }
 
 // AdvanceRollout stores a decision about trials, and returns it. decide gets the latest rollout, and is
 // called again if another node has changed the registry.
-func (b *Registry) AdvanceRollout(ctx context.Context, decide func(*waves.Rollout, time.Time) waves.Change) (c waves.Change, err error) {
+func (r *Registry) AdvanceRollout(ctx context.Context, decide func(*waves.Rollout, time.Time) waves.Change) (c waves.Change, err error) {
 	entries := func(s *state, now time.Time) ([]Entry, error) {
 		c = decide(s.rollout, now)
 		if event := results(c); len(event.Changes) > 0 {
@@ -146,10 +146,10 @@ func (b *Registry) AdvanceRollout(ctx context.Context, decide func(*waves.Rollou
 		}
 		return s.rolloutEntries(c, now), nil
 	}
-	if b.replica != nil {
-		err = b.changeShared(ctx, entries)
+	if r.replica != nil {
+		err = r.changeShared(ctx, entries)
 	} else {
-		err = b.change(entries)
+		err = r.change(entries)
 	}
 	return c, err
 }

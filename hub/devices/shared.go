@@ -105,63 +105,63 @@ func OpenShared(o SharedOptions) (*Registry, error) {
 
 // Refresh updates the in-memory registry with the changes that have reached this node from the
 // cluster.
-func (b *Registry) Refresh() error {
-	_, err := b.refresh()
+func (r *Registry) Refresh() error {
+	_, err := r.refresh()
 	return err
 }
 
 // catchUp applies all changes that were made before the call, and reports whether it succeeded.
 // Without a majority it gives up after syncTimeout.
-func (b *Registry) catchUp() bool {
-	if b.replica == nil {
+func (r *Registry) catchUp() bool {
+	if r.replica == nil {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), syncTimeout)
 	defer cancel()
-	if err := errors.Join(b.replica.Shared.Sync(ctx), b.Refresh()); err != nil {
-		b.replica.Log.Debug("this node may not know all invited edges", "error", err)
+	if err := errors.Join(r.replica.Shared.Sync(ctx), r.Refresh()); err != nil {
+		r.replica.Log.Debug("this node may not know all invited edges", "error", err)
 		return false
 	}
 	return true
 }
 
 // Adopt copies the entries of the former single hub into the cluster, unless that has been done.
-func (b *Registry) Adopt(ctx context.Context) error {
-	if v, err := b.refresh(); err != nil || len(v.unadopted) == 0 {
+func (r *Registry) Adopt(ctx context.Context) error {
+	if v, err := r.refresh(); err != nil || len(v.unadopted) == 0 {
 		return err
 	}
-	return b.changeShared(ctx, func(*state, time.Time) ([]Entry, error) { return nil, nil })
+	return r.changeShared(ctx, func(*state, time.Time) ([]Entry, error) { return nil, nil })
 }
 
-func (b *Registry) refresh() (view, error) {
-	r := b.replica
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.entries != nil && r.Shared.Version() == r.view.version {
-		return r.view, nil
+func (r *Registry) refresh() (view, error) {
+	rep := r.replica
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	if rep.entries != nil && rep.Shared.Version() == rep.view.version {
+		return rep.view, nil
 	}
-	entries, version := r.Shared.Entries()
-	unadopted := r.addFormer(entries)
-	before := r.view.state
-	next, err := before.apply(difference(r.entries, entries))
+	entries, version := rep.Shared.Entries()
+	unadopted := rep.addFormer(entries)
+	before := rep.view.state
+	next, err := before.apply(difference(rep.entries, entries))
 	if err != nil {
 		return view{}, fmt.Errorf("invited edges: %w", err)
 	}
-	r.entries, r.view = entries, view{next, version, unadopted}
-	b.setState(next)
+	rep.entries, rep.view = entries, view{next, version, unadopted}
+	r.setState(next)
 	changed := map[string]bool{}
 	for name, was := range before.devices {
 		if !changed[was.Account] && !reflect.DeepEqual(next.devices[name], was) {
 			changed[was.Account] = true
-			r.Changed(was.Account)
+			rep.Changed(was.Account)
 		}
 	}
 	for name := range next.devices {
-		if _, known := before.devices[name]; !known && r.Joined != nil {
-			r.Joined(name)
+		if _, known := before.devices[name]; !known && rep.Joined != nil {
+			rep.Joined(name)
 		}
 	}
-	return r.view, nil
+	return rep.view, nil
 }
 
 // addFormer adds to entries those entries from the node's time as a single hub that are not yet
@@ -197,35 +197,35 @@ func difference(from, to map[string][]byte) (changes []Entry) {
 
 // changeShared is the cluster's variant of the method change. If another node has changed the
 // registry meanwhile, it calls decide again.
-func (b *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
-	r := b.replica
+func (r *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
+	rep := r.replica
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	select {
-	case r.writing <- struct{}{}:
-		defer func() { <-r.writing }()
+	case rep.writing <- struct{}{}:
+		defer func() { <-rep.writing }()
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
-		if err := r.Shared.Sync(ctx); err != nil {
+		if err := rep.Shared.Sync(ctx); err != nil {
 			return unconfirmed(err)
 		}
-		v, err := b.refresh()
+		v, err := r.refresh()
 		if err != nil {
 			return err
 		}
 		changes := v.unadopted
 		if len(changes) == 0 {
-			if changes, err = decide(v.state, b.now().Round(0)); err != nil || len(changes) == 0 {
+			if changes, err = decide(v.state, r.now().Round(0)); err != nil || len(changes) == 0 {
 				return err
 			}
 		}
-		if err := r.checkRules(changes); err != nil {
+		if err := rep.checkRules(changes); err != nil {
 			return err
 		}
-		switch err := r.Shared.Swap(ctx, v.version, changes); {
+		switch err := rep.Shared.Swap(ctx, v.version, changes); {
 		case err == nil && len(v.unadopted) == 0:
-			b.catchUp()
+			r.catchUp()
 			return nil
 		case err != nil && !errors.Is(err, ErrConflict):
 			return unconfirmed(err)

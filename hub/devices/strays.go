@@ -83,8 +83,8 @@ func (s *state) dropMendedStrays(key, name string) []Entry {
 }
 
 // Strays returns the machines that have dialed within the last two hours, and the keys of the forgotten ones.
-func (b *Registry) Strays() (running []Stray, forgotten []string) {
-	s, now := b.state.Load(), b.now()
+func (r *Registry) Strays() (running []Stray, forgotten []string) {
+	s, now := r.state.Load(), r.now()
 	for _, id := range slices.Sorted(maps.Keys(s.strays)) {
 		m := s.strays[id]
 		if m.Forgotten {
@@ -98,11 +98,11 @@ func (b *Registry) Strays() (running []Stray, forgotten []string) {
 }
 
 // NameOf returns the name of the edge that has or had a device key, or "".
-func (b *Registry) NameOf(key string) string { return b.state.Load().names[key] }
+func (r *Registry) NameOf(key string) string { return r.state.Load().names[key] }
 
 // NoteStray records a machine that the hub has admitted, but that cannot deliver.
-func (b *Registry) NoteStray(m Stray) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) NoteStray(m Stray) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		// An original that takes its name back may dial before it has read its new join file. It then sees the
 		// traces of the copy once more.
 		if d := s.devices[m.Name]; d.Renamed && now.Sub(d.Joined).Abs() < conflictAfter {
@@ -114,8 +114,8 @@ func (b *Registry) NoteStray(m Stray) error {
 
 // Forget ends the alarms of strays, and records the event. Only a revoked or replaced device stays
 // forgotten when it dials again: it may be stolen, and never stop.
-func (b *Registry) Forget(strays []Stray, event Event) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) Forget(strays []Stray, event Event) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.record(now, event)
 		for _, m := range strays {
 			change := Entry{Key: strayKey + m.id()}

@@ -14,8 +14,8 @@ func (r *Rights) TokenOf(name string) string { return plan.Token(cmp.Or(r.Token,
 
 // HasToken reports whether this subject token addresses a joined edge of the account: as what the
 // placeholder {name} stands for, or as the edge's prefix for commands.
-func (b *Registry) HasToken(account, token string) bool {
-	for name, d := range b.state.Load().devices {
+func (r *Registry) HasToken(account, token string) bool {
+	for name, d := range r.state.Load().devices {
 		if d.Account == account && (d.TokenOf(name) == token || d.Revoked.IsZero() && d.commandedAs(token)) {
 			return true
 		}
@@ -30,8 +30,8 @@ func (r *Rights) commandedAs(token string) bool {
 
 // SharesToken reports whether the account has another joined edge, not revoked, whose name gives the
 // same subject token as name. That is possible while no plan uses the token.
-func (b *Registry) SharesToken(account, name string) bool {
-	all := b.state.Load().devices
+func (r *Registry) SharesToken(account, name string) bool {
+	all := r.state.Load().devices
 	own := all[name]
 	token := own.TokenOf(name)
 	for other, d := range all {

@@ -80,9 +80,9 @@ func (s *state) saveStep(p *Proposal, e Event, regrouped bool) []Entry {
 const remedyForUndo = "`hub edges history` shows the former entries, which `hub edges set` restores"
 
 // Undo takes back the latest step that has not been undone. It ignores u.Pattern and u.Edit.
-func (b *Registry) Undo(u Update) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := b.fleetReady("undo"); err != nil { // an older node saves no steps
+func (r *Registry) Undo(u Update) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
+		if err := r.fleetReady("undo"); err != nil { // an older node saves no steps
 			return nil, err
 		}
 		if len(s.fleet.undo) == 0 {
@@ -105,7 +105,7 @@ func (b *Registry) Undo(u Update) error {
 		p := &Proposal{Time: now, Targets: s.targets(now), Undoes: &step.Step}
 		chosen := slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return step.Edges[t.Name] == nil })
 		u.Edit, u.SpelledPrefix = step.former, true
-		changes, err := b.update(s, &u, p, chosen, Event{By: u.By, Command: "undo", Pattern: step.Pattern}, groups)
+		changes, err := r.update(s, &u, p, chosen, Event{By: u.By, Command: "undo", Pattern: step.Pattern}, groups)
 		return append(changes, Entry{Key: last.Key}), err
 	})
 }

@@ -57,10 +57,10 @@ type Updated struct {
 }
 
 // Update changes all matching edges and open invitations, or none. It returns them sorted by name.
-func (b *Registry) Update(u Update) ([]Updated, error) {
+func (r *Registry) Update(u Update) ([]Updated, error) {
 	var p *Proposal
-	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := b.plansReady(); err != nil {
+	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
+		if err := r.plansReady(); err != nil {
 			return nil, err
 		}
 		p = &Proposal{Time: now, Targets: s.targets(now)}
@@ -72,7 +72,7 @@ func (b *Registry) Update(u Update) ([]Updated, error) {
 		if u.Renew {
 			event.Command = "set --force"
 		}
-		return b.update(s, &u, p, chosen, event, s.fleet.groups)
+		return r.update(s, &u, p, chosen, event, s.fleet.groups)
 	})
 	if err != nil {
 		return nil, err
@@ -81,22 +81,22 @@ func (b *Registry) Update(u Update) ([]Updated, error) {
 }
 
 // Apply is [Registry.Update] for all edges and open invitations. It stores the groups in the same change.
-func (b *Registry) Apply(groups []Group, u Update) error {
-	return b.change(func(s *state, now time.Time) ([]Entry, error) {
+func (r *Registry) Apply(groups []Group, u Update) error {
+	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		p := &Proposal{Time: now, Targets: s.targets(now)}
-		changes, err := b.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, groups)
-		return changes, cmp.Or(err, b.fleetReady("a fleet file"))
+		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, groups)
+		return changes, cmp.Or(err, r.fleetReady("a fleet file"))
 	})
 }
 
 // update edits the chosen targets, and adds them to p. It returns the changes that store them and the
 // groups, with their event, their harms and the step that undoes them.
-func (b *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, groups []Group) (changes []Entry, _ error) {
-	tokens, neighbors := tokensOf(p.Targets), b.neighbors(p.Targets)
+func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, groups []Group) (changes []Entry, _ error) {
+	tokens, neighbors := tokensOf(p.Targets), r.neighbors(p.Targets)
 	for _, t := range chosen {
 		next, err := u.Edit(t)
 		if err == nil {
-			err = b.checkEdit(u, &t, &next, tokens, neighbors)
+			err = r.checkEdit(u, &t, &next, tokens, neighbors)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("edge %q: %w", t.Name, err)
@@ -131,8 +131,8 @@ func (b *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 }
 
 // checkEdit returns an error if a target's next rights do not fit the cluster or the other edges.
-func (b *Registry) checkEdit(u *Update, t *Target, next *Rights, tokens tokens, neighbors *neighbors) error {
-	err := b.fieldsReady(t.Name, &t.Rights, next)
+func (r *Registry) checkEdit(u *Update, t *Target, next *Rights, tokens tokens, neighbors *neighbors) error {
+	err := r.fieldsReady(t.Name, &t.Rights, next)
 	if err == nil && (u.UniqueToken || next.UsesToken(t.Name) && !t.UsesToken(t.Name)) {
 		err = tokens.check(t.Name, next, true)
 	}
@@ -165,8 +165,8 @@ func addedLive(before, after []plan.Live) []plan.Live {
 }
 
 // Target returns the edge with that name, or else its open invitation.
-func (b *Registry) Target(name string) (Target, bool) {
-	for _, t := range b.state.Load().targets(b.now()) {
+func (r *Registry) Target(name string) (Target, bool) {
+	for _, t := range r.state.Load().targets(r.now()) {
 		if t.Name == name {
 			return t, true
 		}
@@ -175,7 +175,7 @@ func (b *Registry) Target(name string) (Target, bool) {
 }
 
 // Targets returns all edges that are not revoked, and all open invitations.
-func (b *Registry) Targets() []Target { return b.state.Load().targets(b.now()) }
+func (r *Registry) Targets() []Target { return r.state.Load().targets(r.now()) }
 
 // targets returns all edges and open invitations that can be updated, sorted by name. A device
 // comes before the invitation for its replacement.
@@ -222,25 +222,25 @@ func (d *Device) Outdated() bool { return !d.OnlyExports() || d.Changed.After(d.
 
 // plansReady returns an error while some node of the cluster runs an older version that would
 // ignore the edges' plans (configurations), or lose them when it rewrites a registry entry.
-func (b *Registry) plansReady() error {
-	if b.replica == nil || b.replica.PlansReady == nil {
+func (r *Registry) plansReady() error {
+	if r.replica == nil || r.replica.PlansReady == nil {
 		return nil
 	}
-	return b.replica.PlansReady()
+	return r.replica.PlansReady()
 }
 
 // fieldsReady is like plansReady for rights that give an import max_bytes, or the named edge a new
 // token or expectation. An older node would drop those when it edits the edge.
-func (b *Registry) fieldsReady(name string, before, next *Rights) error {
+func (r *Registry) fieldsReady(name string, before, next *Rights) error {
 	if setting := next.Beyond(plan.Version04); setting != "" {
-		return b.fleetReady(setting)
+		return r.fleetReady(setting)
 	}
 	for _, e := range next.Expect {
 		if e.Days != "" {
-			return b.fleetReady("the days of --expect")
+			return r.fleetReady("the days of --expect")
 		}
 	}
-	if b.replica == nil || b.replica.FieldsReady == nil {
+	if r.replica == nil || r.replica.FieldsReady == nil {
 		return nil
 	}
 	var what string
@@ -254,18 +254,18 @@ func (b *Registry) fieldsReady(name string, before, next *Rights) error {
 	default:
 		return nil
 	}
-	if err := b.replica.FieldsReady(); err != nil {
+	if err := r.replica.FieldsReady(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
 // fleetReady is like plansReady for what release 0.5 has added. what names the addition.
-func (b *Registry) fleetReady(what string) error {
-	if b.replica == nil || b.replica.FleetReady == nil {
+func (r *Registry) fleetReady(what string) error {
+	if r.replica == nil || r.replica.FleetReady == nil {
 		return nil
 	}
-	if err := b.replica.FleetReady(); err != nil {
+	if err := r.replica.FleetReady(); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
@@ -273,42 +273,42 @@ func (b *Registry) fleetReady(what string) error {
 
 // newInvitations returns the changes that create invitations, and their secrets. The history
 // lists them under command.
-func (b *Registry) newInvitations(s *state, now time.Time, command string, requests ...Request) (changes []Entry, made []Invited, err error) {
+func (r *Registry) newInvitations(s *state, now time.Time, command string, requests ...Request) (changes []Entry, made []Invited, err error) {
 	all := s.targets(now)
-	taken, neighbors := tokensOf(all), b.neighbors(all)
+	taken, neighbors := tokensOf(all), r.neighbors(all)
 	changes = s.forget(now)
 	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all}
 	var review Review
-	for _, r := range requests {
-		former, claim := s.devices[r.Name], r.claim(r.Name)
-		if !r.ExportsOnly() {
-			err = b.plansReady()
+	for _, req := range requests {
+		former, claim := s.devices[req.Name], req.claim(req.Name)
+		if !req.ExportsOnly() {
+			err = r.plansReady()
 		}
 		if err == nil {
-			err = b.fieldsReady(r.Name, &former.Rights, &r.Rights)
+			err = r.fieldsReady(req.Name, &former.Rights, &req.Rights)
 		}
-		t := &Target{Name: r.Name, Rights: r.Rights}
+		t := &Target{Name: req.Name, Rights: req.Rights}
 		if err == nil {
-			err = taken.check(r.Name, &r.Rights, r.UniqueToken || r.UsesToken(r.Name))
+			err = taken.check(req.Name, &req.Rights, req.UniqueToken || req.UsesToken(req.Name))
 		}
 		// While an edge was revoked, its neighbors may have got entries within its own.
-		readmitted := !former.Revoked.IsZero() && r.Same(&former.Plan)
-		if err == nil && (r.UniqueToken || readmitted) {
-			err = neighbors.check(claim, r.Live)
+		readmitted := !former.Revoked.IsZero() && req.Same(&former.Plan)
+		if err == nil && (req.UniqueToken || readmitted) {
+			err = neighbors.check(claim, req.Live)
 		}
 		taken.add(t)
 		neighbors.add(claim)
 		if err != nil {
 			return nil, nil, err
 		}
-		r.Changed = former.Changed
-		r.Touch(now)
-		i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
+		req.Changed = former.Changed
+		req.Touch(now)
+		i := Invited{req.Name, invite.NewSecret(), now.Add(req.Valid)}
 		made = append(made, i)
-		event.By, review = r.By, r.Review
+		event.By, review = req.By, req.Review
 		p.Updates = append(p.Updates, Updated{Target: *t, Before: former.Rights, Changed: true})
-		event.add(r.Name, s.describe(&r, now)...)
-		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: r.Name, Rights: r.Rights, Made: now, Expires: i.Expires})...)
+		event.add(req.Name, s.describe(&req, now)...)
+		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: req.Name, Rights: req.Rights, Made: now, Expires: i.Expires})...)
 	}
 	harms, err := s.review(review, p)
 	return slices.Concat(changes, harms, s.record(now, event)), made, err

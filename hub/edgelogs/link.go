@@ -16,8 +16,8 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
 	"petiole/sync/logs"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 const (
@@ -74,9 +74,9 @@ func (l *edgeLink) ask(ctx context.Context, topic string, data []byte) ([]byte, 
 		return nil, errors.New(refusal.Text)
 	case errors.Is(err, session.ErrNoLink):
 		return nil, ErrNotLinked
-	case errors.Is(err, window.ErrUpkeep) && l.Window().Limits().Stopped.Has(carrier.UrgencyLive):
+	case errors.Is(err, priority.ErrUpkeep) && l.Window().Limits().Stopped.Has(carrier.UrgencyLive):
 		return nil, errNoBudget
-	case errors.Is(err, window.ErrUpkeep):
+	case errors.Is(err, priority.ErrUpkeep):
 		return nil, errors.New(tooSlow)
 	}
 	return data, err

@@ -131,7 +131,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		must(0, <-stored)
 	}
 	simulate(t, single, func(t *testing.T, r *rig) {
-		if pos, _ := must(r.Nodes[0].Node.Edges.Sink.Open(t.Context(), id, offer)).Position(); pos.Through != 1 {
+		if pos, _ := must(r.Nodes[0].Node.Edges.Targets.Open(t.Context(), id, offer)).Position(); pos.Through != 1 {
 			t.Errorf("the position is %+v", pos)
 		}
 		for i, m := range r.Nodes {

@@ -154,7 +154,7 @@ func firstBatch() *frame.Batch {
 func TestFormerConnectionIsFenced(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		open := func(node int) transfer.Target {
-			return must(r.Nodes[node%3].Node.Edges.Sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "SALES"}))
+			return must(r.Nodes[node%3].Node.Edges.Targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "SALES"}))
 		}
 		open(0)
 		i := r.Leader("SALES")
@@ -301,7 +301,7 @@ func TestStreamMayLiveInUnheardCluster(t *testing.T) {
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 		for incarnation, refused := range map[uint64]bool{1: false, frame.NextIncarnation(1, false): true} {
 			offer := &frame.Offer{Stream: "POS", To: fmt.Sprint("SALES", incarnation), Incarnation: incarnation}
-			_, err := south.Nodes[0].Node.Edges.Sink.Open(t.Context(), id, offer)
+			_, err := south.Nodes[0].Node.Edges.Targets.Open(t.Context(), id, offer)
 			if refused != (err != nil) || refused && !strings.Contains(err.Error(), `may live in cluster "north"`) {
 				t.Errorf("incarnation %d: %v", incarnation, err)
 			}

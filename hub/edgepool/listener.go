@@ -25,7 +25,7 @@ const (
 // ListenerOptions describe a node's listener for edges.
 type ListenerOptions struct {
 	// Hub must already be started. It must be configured with HubConfig.Clustered, and with the
-	// Sink and the Devices of the [Member].
+	// Targets and the Devices of the [Member].
 	Hub *link.Hub
 	// Advertise are the URLs at which edges reach this node.
 	Advertise []string

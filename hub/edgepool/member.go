@@ -89,7 +89,7 @@ type Options struct {
 // Member is the part of a cluster node that stores and serves data for edges. It survives reloads
 // of the configuration.
 type Member struct {
-	Sink    *ingest.Sink
+	Targets *ingest.Targets
 	Feeds   *feed.Hub
 	Devices *devices.Registry
 
@@ -126,9 +126,9 @@ func NewMember(o Options) (*Member, error) {
 	}); err != nil {
 		return nil, err
 	}
-	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Refilled: o.Refilled, Log: o.Log})
-	o.Mesh.Accept(serviceExports, m.Sink.Serve)
-	gateway.Accept(o.Mesh, serviceExports, m.Sink.Serve)
+	m.Targets = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Refilled: o.Refilled, Log: o.Log})
+	o.Mesh.Accept(serviceExports, m.Targets.Serve)
+	gateway.Accept(o.Mesh, serviceExports, m.Targets.Serve)
 	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
 	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
 	gateway.Accept(o.Mesh, serviceFeed, m.Feeds.Serve)
@@ -144,7 +144,7 @@ func NewMember(o Options) (*Member, error) {
 // Start starts the background work. The cluster must have been started.
 func (m *Member) Start() {
 	m.work.follow(func(context.Context) error {
-		m.Sink.Reroute()
+		m.Targets.Reroute()
 		m.Feeds.Reroute()
 		return m.Devices.Refresh()
 	})
@@ -175,7 +175,7 @@ func (m *Member) reviewNamesakes(name string) {
 // before the mesh's Close.
 func (m *Member) Close() {
 	m.work.stop()
-	m.Sink.Close()
+	m.Targets.Close()
 }
 
 // workers is a set of goroutines that are stopped together.

@@ -109,7 +109,7 @@ func (r *rig) listen(i int) {
 			Listen: fmt.Sprint("127.0.0.1:", 7000+i), Name: m.Name, TLS: auth.ServerTLS{Dir: m.Dir}, Clustered: true,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
 		},
-		Sink: edges.Guard(m.Node.Edges.Sink), Devices: m.Node.Edges.Devices.Edges(), Obstacles: m.Node.Edges.Obstacles,
+		Targets: edges.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Devices.Edges(), Obstacles: m.Node.Edges.Obstacles,
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
 		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),

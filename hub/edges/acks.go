@@ -33,36 +33,36 @@ type ackCall struct {
 }
 
 // Acknowledge ends the alarms of the reported events, and saves that.
-func (b *Tracker) Acknowledge(req AckRequest) (AckResult, error) {
+func (t *Tracker) Acknowledge(req AckRequest) (AckResult, error) {
 	call := ackCall{req, make(chan AckResult, 1)}
 	select {
-	case b.ackCalls <- call:
+	case t.ackCalls <- call:
 		return <-call.result, nil
-	case <-b.done:
+	case <-t.done:
 		return AckResult{}, devices.ErrClosed
 	}
 }
 
-func (b *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
-	result, changed := b.addAcks(req, b.report(now).Edges)
+func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
+	result, changed := t.addAcks(req, t.report(now).Edges)
 	if len(changed) > 0 {
-		b.flush(now)
+		t.flush(now)
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	result.Unsaved = slices.ContainsFunc(changed, func(e *entry) bool { return e.wrote.IsZero() })
 	return result
 }
 
 // addAcks changes the entries in memory. It drops their acknowledgements of events that have ended.
-func (b *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
+func (t *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
 	result.Events, result.Left = health.List{}, health.List{}
 	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for i := range edges {
 		is := &edges[i]
-		e := b.edges[idOf(is)]
+		e := t.edges[idOf(is)]
 		if e == nil || !matches(is.Name) {
 			continue
 		}

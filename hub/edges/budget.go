@@ -38,11 +38,11 @@ type Hardware struct {
 }
 
 // MostUsed returns the highest count that any of the devices has reported in the latest month.
-func (b *Tracker) MostUsed(h Hardware) (most fleet.Use) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (t *Tracker) MostUsed(h Hardware) (most fleet.Use) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for _, key := range h.Keys {
-		if e := b.edges[id{cmp.Or(h.Account, accounts.Global), key}]; e != nil {
+		if e := t.edges[id{cmp.Or(h.Account, accounts.Global), key}]; e != nil {
 			most = higherUse(most, e.edge.MostUsed)
 		}
 	}
@@ -58,9 +58,9 @@ func forgotUse(now time.Time, e *fleet.Edge) bool {
 	return b.Month != most.Month || b.Used < most.Used
 }
 
-// notifyUse sends one notice on each connection of such an edge. The caller holds b.writing.
-func (b *Tracker) notifyUse(now time.Time, edges []fleet.Edge) {
-	b.sentUse.send(edges, b.o.NotifyUse, func(e *fleet.Edge) (fleet.UseNotice, bool) {
+// notifyUse sends one notice on each connection of such an edge. The caller holds t.writing.
+func (t *Tracker) notifyUse(now time.Time, edges []fleet.Edge) {
+	t.sentUse.send(edges, t.o.NotifyUse, func(e *fleet.Edge) (fleet.UseNotice, bool) {
 		return fleet.UseNotice{Account: e.Account, Edge: e.ID, Use: e.MostUsed}, forgotUse(now, e)
 	})
 }

@@ -39,13 +39,13 @@ func (s standing) revokedAt(e *fleet.Edge) time.Time {
 }
 
 // separateCollected names the rows of collected devices, and takes their counts out of their successors'.
-func (b *Tracker) separateCollected(invited map[id]standing) {
+func (t *Tracker) separateCollected(invited map[id]standing) {
 	for at, s := range invited {
-		e := b.edges[at]
+		e := t.edges[at]
 		if s.collected == nil || e == nil || e.gone {
 			continue
 		}
-		next := b.edges[s.collected.successor]
+		next := t.edges[s.collected.successor]
 		e.edge.Name, s.collected.succeeded = s.collected.name, next != nil
 		reported := slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return !x.Inferred })
 		if next != nil && reported {
@@ -59,9 +59,9 @@ const swapGrace = time.Minute
 
 // reportOverlaps raises an event if a collected device has held its last values while its successor has counted too.
 // A device stops that when it gets the plan of its collection, so this concerns one that had no link at the swap.
-func (b *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
+func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
-		e := b.edges[at]
+		e := t.edges[at]
 		if s.collected == nil || s.collected.successor == at || e == nil || e.absence.to.IsZero() || !e.absence.from.Before(s.joined) {
 			continue
 		}
@@ -74,7 +74,7 @@ func (b *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 			e.absence = gap{} // the report has arrived
 			hold := plan.Hold(shop.RuleFor(x.Target()))
 			if overlap := min(absence.to.Sub(s.joined), x.LastMessage.Add(hold).Sub(s.joined)); hold > 0 && overlap > swapGrace {
-				b.o.RecordEvent(health.ExportSurplus.New("the old computer of %q had no link at the swap, so both computers may have counted run time for %s after %s: "+
+				t.o.RecordEvent(health.ExportSurplus.New("the old computer of %q had no link at the swap, so both computers may have counted run time for %s after %s: "+
 					"correct the summaries of that time in %s, and run `hub ack`", shop.Name, fleet.Span(overlap), s.joined.UTC().Format(time.DateTime+" MST"), x.Target()).
 					Of(objectOf(&e.edge, shop.Name)).Occurred(1, now))
 			}

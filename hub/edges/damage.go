@@ -15,37 +15,37 @@ import (
 
 // measureDamage asks the streams that the edges fill for their damage. A stream that is offline or
 // has no leader keeps its last count.
-func (b *Tracker) measureDamage() {
+func (t *Tracker) measureDamage() {
 	filled := map[fleet.Stream]bool{}
-	b.mu.Lock()
-	for _, e := range b.edges {
+	t.mu.Lock()
+	for _, e := range t.edges {
 		for i := range e.edge.Exports {
 			filled[streamKey(e.edge.Account, e.edge.Exports[i].Target())] = true
 		}
 	}
-	b.mu.Unlock()
+	t.mu.Unlock()
 	if len(filled) == 0 {
 		return
 	}
-	streams := b.o.Measure(slices.Collect(maps.Keys(filled)))
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	maps.DeleteFunc(b.damaged, func(_, s fleet.Stream) bool { return s.Damaged.Msgs == 0 })
+	streams := t.o.Measure(slices.Collect(maps.Keys(filled)))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.damaged, func(_, s fleet.Stream) bool { return s.Damaged.Msgs == 0 })
 	for _, s := range streams {
 		s.Damaged.Msgs -= min(s.Damaged.Msgs, s.Reset)
-		b.damaged[streamKey(s.Account, s.Name)] = s
+		t.damaged[streamKey(s.Account, s.Name)] = s
 	}
 }
 
-// soleFillers returns the only listed edge that exports to each damaged stream. The caller holds b.mu.
-func (b *Tracker) soleFillers() map[fleet.Stream]*entry {
+// soleFillers returns the only listed edge that exports to each damaged stream. The caller holds t.mu.
+func (t *Tracker) soleFillers() map[fleet.Stream]*entry {
 	sole := map[fleet.Stream]*entry{}
-	for key, s := range b.damaged {
+	for key, s := range t.damaged {
 		if s.Damaged.Msgs == 0 || s.Own {
 			continue
 		}
 		var fillers []*entry
-		for _, e := range b.edges {
+		for _, e := range t.edges {
 			if !e.gone && slices.ContainsFunc(e.edge.Exports, func(x fleet.Export) bool { return streamKey(e.edge.Account, x.To) == key }) {
 				fillers = append(fillers, e)
 			}
@@ -58,13 +58,13 @@ func (b *Tracker) soleFillers() map[fleet.Stream]*entry {
 }
 
 // chargeDamage counts each edge's damaged messages as lost. That count stays with the edge when
-// others join, unless a restore undoes the damage. The caller holds b.mu.
-func (b *Tracker) chargeDamage(edges []fleet.Edge) {
+// others join, unless a restore undoes the damage. The caller holds t.mu.
+func (t *Tracker) chargeDamage(edges []fleet.Edge) {
 	for i := range edges {
 		e := &edges[i]
-		known := b.edges[idOf(e)]
+		known := t.edges[idOf(e)]
 		for to, damaged := range known.damage {
-			if s, measured := b.damaged[streamKey(e.Account, to)]; measured {
+			if s, measured := t.damaged[streamKey(e.Account, to)]; measured {
 				damaged.Msgs = min(damaged.Msgs, s.Damaged.Msgs)
 				known.setDamage(to, damaged)
 			}
@@ -108,21 +108,21 @@ func (e *entry) loadDamage() {
 }
 
 // notifyDamage sends a notice to each connected edge whose counts of damage differ from those in the
-// report. The caller holds b.writing.
-func (b *Tracker) notifyDamage(edges []fleet.Edge) {
-	b.sentDamage.send(edges, b.o.NotifyDamage, func(e *fleet.Edge) (fleet.DamageNotice, bool) {
-		news := b.damageNews(e)
+// report. The caller holds t.writing.
+func (t *Tracker) notifyDamage(edges []fleet.Edge) {
+	t.sentDamage.send(edges, t.o.NotifyDamage, func(e *fleet.Edge) (fleet.DamageNotice, bool) {
+		news := t.damageNews(e)
 		return fleet.DamageNotice{Account: e.Account, Edge: e.ID, Exports: news}, len(news) > 0
 	})
 }
 
 // damageNews returns the counts of damage that a connected edge lacks, by the exports' keys.
-func (b *Tracker) damageNews(e *fleet.Edge) (news map[string]uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (t *Tracker) damageNews(e *fleet.Edge) (news map[string]uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		if _, measured := b.damaged[streamKey(e.Account, x.To)]; !measured || !e.Online || x.Key == "" || x.Ledger == nil {
+		if _, measured := t.damaged[streamKey(e.Account, x.To)]; !measured || !e.Online || x.Key == "" || x.Ledger == nil {
 			continue
 		}
 		n := x.Charged

@@ -7,27 +7,27 @@ import (
 	"petiole/internal/fleet"
 )
 
-// observeEnded takes the last counts of the links that have ended, and notes in b.saved which of
-// them it no longer needs. The caller holds b.mu.
-func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]*fleet.Edge, replaced []replacement) {
-	b.saved = nil
+// observeEnded takes the last counts of the links that have ended, and notes in t.saved which of
+// them it no longer needs. The caller holds t.mu.
+func (t *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]*fleet.Edge, replaced []replacement) {
+	t.saved = nil
 	for i := range links {
 		last := &links[i]
 		if last.Online {
 			continue
 		}
-		switch known, next := b.edges[idOf(last)], online[idOf(last)]; {
+		switch known, next := t.edges[idOf(last)], online[idOf(last)]; {
 		case next != nil && next.Connected.Equal(last.Connected): // it has ended during the poll
 			continue
 		case next != nil: // the edge has reconnected, and sends a new report
-		case known == nil && b.inherited(idOf(last), replaced):
+		case known == nil && t.inherited(idOf(last), replaced):
 		case known == nil, !last.Connected.Before(known.edge.Connected) && !endsWith(&known.edge, last):
-			b.entryOf(last).finish(now, last)
+			t.entryOf(last).finish(now, last)
 			continue
 		case !known.gone && endsWith(&known.edge, last) && !endsWith(&known.stored, last):
 			continue
 		}
-		b.saved = append(b.saved, fleet.Link{Account: last.Account, Edge: last.ID, Connected: last.Connected})
+		t.saved = append(t.saved, fleet.Link{Account: last.Account, Edge: last.ID, Connected: last.Connected})
 	}
 }
 
@@ -35,12 +35,12 @@ func (b *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]
 func endsWith(e, last *fleet.Edge) bool { return !e.Online && e.Seen.Equal(last.Seen) }
 
 // inherited reports whether a device's counts have passed to its replacement.
-func (b *Tracker) inherited(device id, replaced []replacement) bool {
+func (t *Tracker) inherited(device id, replaced []replacement) bool {
 	lists := func(x fleet.Export) bool {
 		return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return m.ID == device.device })
 	}
 	return slices.ContainsFunc(replaced, func(r replacement) bool {
-		return r.former == device && b.edges[r.next] != nil && slices.ContainsFunc(b.edges[r.next].exports, lists)
+		return r.former == device && t.edges[r.next] != nil && slices.ContainsFunc(t.edges[r.next].exports, lists)
 	})
 }
 
@@ -66,12 +66,12 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	e.edge.Seen, e.edge.Connected, e.edge.Node = last.Seen, last.Connected, last.Node
 }
 
-// confirmSaved passes b.saved on.
-func (b *Tracker) confirmSaved() {
-	b.mu.Lock()
-	saved := b.saved
-	b.mu.Unlock()
-	if len(saved) > 0 && b.o.Saved != nil {
-		b.o.Saved(saved)
+// confirmSaved passes t.saved on.
+func (t *Tracker) confirmSaved() {
+	t.mu.Lock()
+	saved := t.saved
+	t.mu.Unlock()
+	if len(saved) > 0 && t.o.Saved != nil {
+		t.o.Saved(saved)
 	}
 }

@@ -99,29 +99,29 @@ func (e *entry) takeDropped(planned []plan.Import) {
 }
 
 // reportHandovers follows the readers of collected devices, which still import, and reports the repeats of all edges.
-func (b *Tracker) reportHandovers(now time.Time, invited map[id]standing) {
+func (t *Tracker) reportHandovers(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
 		if s.collected == nil || s.collected.successor == at {
 			continue
 		}
-		if former, next := b.edges[at], b.edges[s.collected.successor]; former != nil && !former.gone && next != nil {
+		if former, next := t.edges[at], t.edges[s.collected.successor]; former != nil && !former.gone && next != nil {
 			next.takeHandovers(handoversOf(now, &former.edge, s.joined))
 		}
 	}
-	for at, e := range b.edges {
+	for at, e := range t.edges {
 		e.takeDropped(invited[at].imports)
 		e.edge.Handovers = slices.DeleteFunc(slices.Clone(e.edge.Handovers), func(h fleet.Handover) bool {
-			created, _, _ := b.lifeOf(at.account, h.Stream) // a newer stream uses the sequences again
+			created, _, _ := t.lifeOf(at.account, h.Stream) // a newer stream uses the sequences again
 			return h.Through == 0 || now.Sub(h.Noted) > handoverTTL || created.After(h.Seen)
 		})
 		for i := range e.edge.Handovers {
-			b.reportRepeats(now, &e.edge, &e.edge.Handovers[i])
+			t.reportRepeats(now, &e.edge, &e.edge.Handovers[i])
 		}
 	}
 }
 
 // reportRepeats raises an event if the edge's readers have got further messages that h covers.
-func (b *Tracker) reportRepeats(now time.Time, e *fleet.Edge, h *fleet.Handover) {
+func (t *Tracker) reportRepeats(now time.Time, e *fleet.Edge, h *fleet.Handover) {
 	im := e.Import(h.Stream)
 	if im == nil || im.Read.First == 0 {
 		return
@@ -131,7 +131,7 @@ func (b *Tracker) reportRepeats(now time.Time, e *fleet.Edge, h *fleet.Handover)
 		return
 	}
 	h.Repeated = last
-	b.o.RecordEvent(health.ImportRepeats.New("new consumers of %q have got the messages of %s in the sequences %d to %d, which it may have processed before "+
+	t.o.RecordEvent(health.ImportRepeats.New("new consumers of %q have got the messages of %s in the sequences %d to %d, which it may have processed before "+
 		"its computer was replaced or the import removed: check for repeated work, and run `hub ack`", e.Name, h.Stream, first, last).Of(objectOf(e, e.Name)).Occurred(1, now))
 }
 

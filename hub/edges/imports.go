@@ -113,10 +113,10 @@ func byStream(a, b fleet.Import) int { return strings.Compare(a.Stream, b.Stream
 
 // eachUncounted calls fn for each import whose backlog must be counted. That is every import except
 // those that their connection proves to be current. fn may change the import.
-func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for id, e := range b.edges {
+func (t *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, e := range t.edges {
 		e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 		for i := range e.edge.Imports {
 			im := &e.edge.Imports[i]
@@ -125,7 +125,7 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 			}
 			p := Position{id.account, im.Stream, im.Selection().Subject(), im.Through}
 			if !e.edge.Online {
-				if created, restored, exists := b.lifeOf(id.account, im.Stream); !exists {
+				if created, restored, exists := t.lifeOf(id.account, im.Stream); !exists {
 					im.Current = false
 				} else if created.After(e.edge.Seen) { // the edge has an earlier stream of that name
 					p.Through = 0
@@ -139,23 +139,23 @@ func (b *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 }
 
 // countImports updates what the imports lack. It counts once for all edges at the same position.
-// The caller holds b.writing.
-func (b *Tracker) countImports(now time.Time) {
-	if now.Before(b.nextCount) {
+// The caller holds t.writing.
+func (t *Tracker) countImports(now time.Time) {
+	if now.Before(t.nextCount) {
 		return
 	}
 	positions := map[Position]bool{}
-	b.eachUncounted(func(_ *entry, _ *fleet.Import, p Position) { positions[p] = true })
+	t.eachUncounted(func(_ *entry, _ *fleet.Import, p Position) { positions[p] = true })
 	if len(positions) == 0 {
 		return
 	}
 	start, backlogs := time.Now(), map[Position]Backlog{}
-	for _, backlog := range b.o.Count(slices.Collect(maps.Keys(positions))) {
+	for _, backlog := range t.o.Count(slices.Collect(maps.Keys(positions))) {
 		backlogs[backlog.Position] = backlog
 	}
-	b.nextCount = now.Add(countPause * time.Since(start))
-	delivers := b.delivering()
-	b.eachUncounted(func(e *entry, im *fleet.Import, p Position) {
+	t.nextCount = now.Add(countPause * time.Since(start))
+	delivers := t.delivering()
+	t.eachUncounted(func(e *entry, im *fleet.Import, p Position) {
 		backlog, ok := backlogs[p]
 		if !ok {
 			return
@@ -202,22 +202,22 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 }
 
 // lifeOf returns when a stream of any cluster was created and restored. An unknown time is zero.
-func (b *Tracker) lifeOf(account, stream string) (created, restored time.Time, exists bool) {
-	if created = b.created(account, stream); created.IsZero() && b.o.RemoteCreated != nil {
-		if created, exists = b.o.RemoteCreated(account, stream); exists {
+func (t *Tracker) lifeOf(account, stream string) (created, restored time.Time, exists bool) {
+	if created = t.created(account, stream); created.IsZero() && t.o.RemoteCreated != nil {
+		if created, exists = t.o.RemoteCreated(account, stream); exists {
 			return created, time.Time{}, true
 		}
-		created = b.created(account, stream) // it may have moved here meanwhile
+		created = t.created(account, stream) // it may have moved here meanwhile
 	}
-	return created, b.o.Engine.RestoredAt(), !created.IsZero()
+	return created, t.o.Engine.RestoredAt(), !created.IsZero()
 }
 
 // created calls [Options.Created], or its default.
-func (b *Tracker) created(account, stream string) time.Time {
-	if b.o.Created != nil {
-		return b.o.Created(account, stream)
+func (t *Tracker) created(account, stream string) time.Time {
+	if t.o.Created != nil {
+		return t.o.Created(account, stream)
 	}
-	if st, ok := b.o.Engine.StreamOf(account, stream); ok {
+	if st, ok := t.o.Engine.StreamOf(account, stream); ok {
 		return st.Created()
 	}
 	return time.Time{}

@@ -25,14 +25,14 @@ const electionGrace = 30 * time.Second
 
 // noteWrite records the outcome of a write to an account's bucket. An error is passing if an election
 // or a restart ends it.
-func (b *Tracker) noteWrite(account string, now time.Time, err error, passing bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (t *Tracker) noteWrite(account string, now time.Time, err error, passing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if err == nil || errors.Is(err, api.ErrStreamNotFound) { // the next write creates a deleted bucket
-		delete(b.unsaved, account)
+		delete(t.unsaved, account)
 		return
 	}
-	o, lasts := b.unsaved[account]
+	o, lasts := t.unsaved[account]
 	if !lasts {
 		o.first = now
 	}
@@ -40,20 +40,20 @@ func (b *Tracker) noteWrite(account string, now time.Time, err error, passing bo
 	if age := now.Sub(o.first); age >= electionGrace || age > 0 && !passing {
 		o.cause = err
 	}
-	b.unsaved[account] = o
+	t.unsaved[account] = o
 }
 
 // endOutages forgets the outages of buckets for which no write is due any more.
-func (b *Tracker) endOutages(now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	maps.DeleteFunc(b.unsaved, func(_ string, o outage) bool { return now.Sub(o.last) > heartbeatInterval })
+func (t *Tracker) endOutages(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.unsaved, func(_ string, o outage) bool { return now.Sub(o.last) > heartbeatInterval })
 }
 
-// unsavedAdvice returns [fleet.Report.Unsaved]. The caller holds b.mu.
-func (b *Tracker) unsavedAdvice() string {
-	for _, account := range slices.Sorted(maps.Keys(b.unsaved)) {
-		if cause := b.unsaved[account].cause; cause != nil {
+// unsavedAdvice returns [fleet.Report.Unsaved]. The caller holds t.mu.
+func (t *Tracker) unsavedAdvice() string {
+	for _, account := range slices.Sorted(maps.Keys(t.unsaved)) {
+		if cause := t.unsaved[account].cause; cause != nil {
 			return fmt.Sprintf("Give the bucket %s room and a leader: the hub cannot save its list of edges (%v), so a restart forgets silent edges and their losses.",
 				accounts.Label(account, Bucket), cause)
 		}

@@ -37,22 +37,22 @@ const logInterval = time.Hour
 
 // bucketAccount returns the account whose key-value bucket holds the records of the edges that
 // write to the given account.
-func (b *Tracker) bucketAccount(account string) string {
+func (t *Tracker) bucketAccount(account string) string {
 	if account == accounts.Global {
 		return account
 	}
-	if u := b.o.Engine.Usage(account); u == nil || u.Limits.MaxStreams >= 0 || u.Limits.MaxStore >= 0 || u.Limits.MaxBytesRequired {
+	if u := t.o.Engine.Usage(account); u == nil || u.Limits.MaxStreams >= 0 || u.Limits.MaxStore >= 0 || u.Limits.MaxBytesRequired {
 		return accounts.Global
 	}
 	return account
 }
 
 // put writes changes to the account's bucket atomically, and returns when they are durable.
-func (b *Tracker) put(account string, now time.Time, list []change) error {
-	if !b.o.Engine.Serves(account) {
+func (t *Tracker) put(account string, now time.Time, list []change) error {
+	if !t.o.Engine.Serves(account) {
 		return api.ErrNotEnabledForAccount // the account is disabled, so its edges are not connected
 	}
-	home, behind := b.bucketAccount(account), ""
+	home, behind := t.bucketAccount(account), ""
 	if home != account {
 		behind = tokens(account) + "."
 	}
@@ -60,69 +60,69 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	for i, c := range list {
 		records[i] = Record{behind + c.key, now, c.value}
 	}
-	err := b.o.Buckets.Write(home, records)
+	err := t.o.Buckets.Write(home, records)
 	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
-	b.noteWrite(home, now, err, passing)
+	t.noteWrite(home, now, err, passing)
 	if err == nil {
 		return nil
 	}
-	b.refused = b.refused || !passing
+	t.refused = t.refused || !passing
 	if errors.Is(err, api.ErrStreamNotFound) { // a client has deleted the key-value bucket
-		b.rewriteAll()
+		t.rewriteAll()
 		return err
 	}
-	if !passing && now.Sub(b.failed[home]) > logInterval {
-		b.failed[home] = now
-		b.log.Warn("cannot save the edges' state; the hub keeps it in memory until it stops", "bucket", accounts.Label(home, Bucket), "error", err)
+	if !passing && now.Sub(t.failed[home]) > logInterval {
+		t.failed[home] = now
+		t.log.Warn("cannot save the edges' state; the hub keeps it in memory until it stops", "bucket", accounts.Label(home, Bucket), "error", err)
 	}
 	return err
 }
 
 // rewriteAll makes the next scan write the records of all edges to the key-value buckets again.
-func (b *Tracker) rewriteAll() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, e := range b.edges {
+func (t *Tracker) rewriteAll() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.edges {
 		e.wrote, e.key = time.Time{}, ""
 	}
 }
 
 // load reads the records of all edges from the key-value buckets.
-func (b *Tracker) load() {
-	all, err := b.o.Buckets.Read()
+func (t *Tracker) load() {
+	all, err := t.o.Buckets.Read()
 	if err != nil {
-		b.log.Warn("cannot read the saved state of some edges", "error", err)
+		t.log.Warn("cannot read the saved state of some edges", "error", err)
 	}
 	for account, records := range all {
 		for _, r := range records {
-			b.read(account, r.Key, r.Time, r.Value)
+			t.read(account, r.Key, r.Time, r.Value)
 		}
 	}
-	for _, e := range b.edges {
-		e.markOffline(b.stopped)
-		e.downtime = gap{b.stopped, b.started}
+	for _, e := range t.edges {
+		e.markOffline(t.stopped)
+		e.downtime = gap{t.stopped, t.started}
 	}
 }
 
-func (b *Tracker) read(account, key string, at time.Time, value []byte) {
-	now := b.started.Round(0)
-	past := func(t time.Time) time.Time { // the clock may have been ahead when the record was written
-		if t.After(now) {
+func (t *Tracker) read(account, key string, at time.Time, value []byte) {
+	now := t.started.Round(0)
+	past := func(at time.Time) time.Time { // the clock may have been ahead when the record was written
+		if at.After(now) {
 			return now
 		}
-		return t
+		return at
 	}
 	at = past(at)
 	if key == hubKey {
 		var was heartbeat
 		if account == accounts.Global && json.Unmarshal(value, &was) == nil { // `storage move` may have taken an old one to another account
-			b.stopped, b.curve = past(was.Time), fleet.CurveOf(past(was.Time), was.History)
+			t.stopped, t.curve = past(was.Time), fleet.CurveOf(past(was.Time), was.History)
 		}
 		return
 	}
 	var was fleet.Edge
 	if err := json.Unmarshal(value, &was); err != nil || was.ID == "" {
-		b.log.Warn("cannot read the saved state of an edge", "bucket", Bucket, "key", key, "error", err)
+		t.log.Warn("cannot read the saved state of an edge", "bucket", Bucket, "key", key, "error", err)
 		return
 	}
 	was.Seen = past(was.Seen)
@@ -131,14 +131,14 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	} else if was.Account != "" {
 		key = strings.TrimPrefix(key, tokens(was.Account)+".")
 	}
-	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // skip an older record of the same edge, left in another bucket when the account's limits were added or removed
+	if had := t.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // skip an older record of the same edge, left in another bucket when the account's limits were added or removed
 		return
 	}
 	e := &entry{edge: was, stored: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}
 	e.stored.History, e.edge.History, e.edge.Verdict, e.edge.Refused = nil, nil, fleet.Verdict{}, ""
 	e.loadDamage()
 	e.loadLosses()
-	b.edges[idOf(&was)] = e
+	t.edges[idOf(&was)] = e
 }
 
 // markOffline adjusts an entry that was loaded from the bucket. An edge that was stored as online
@@ -164,16 +164,16 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Guard wraps a sink so that edges cannot export to the stream of the key-value bucket that stores
+// Guard wraps a targets so that edges cannot export to the stream of the key-value bucket that stores
 // the edges' health.
-func Guard(s transfer.Sink) transfer.Sink { return guard{s} }
+func Guard(s transfer.Targets) transfer.Targets { return guard{s} }
 
-type guard struct{ transfer.Sink }
+type guard struct{ transfer.Targets }
 
-// Open implements [transfer.Sink].
+// Open implements [transfer.Targets].
 func (g guard) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if o.To == Stream {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", Stream)}
 	}
-	return g.Sink.Open(ctx, id, o)
+	return g.Targets.Open(ctx, id, o)
 }

@@ -84,16 +84,16 @@ func (e *entry) show(x *fleet.Export) {
 
 // inheritReplaced transfers the message counts of each replaced device to its replacement, once the
 // replacement has connected.
-func (b *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replaced []replacement) {
+func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replaced []replacement) {
 	for _, r := range replaced {
-		former, next := b.edges[r.former], b.edges[r.next]
+		former, next := t.edges[r.former], t.edges[r.next]
 		if next == nil || next.gone {
 			continue
 		}
 		if former != nil && !former.gone && !former.edge.Online {
-			former.loseUndelivered(now, b.delivering())
-			b.reportUnfetched(now, former)
-			b.reportSessions(now, &former.edge, next.edge.Name)
+			former.loseUndelivered(now, t.delivering())
+			t.reportUnfetched(now, former)
+			t.reportSessions(now, &former.edge, next.edge.Name)
 			next.takeHandovers(handoversOf(now, &former.edge, invited[r.next].joined))
 			next.inherit(now, former)
 			former.gone = true
@@ -106,11 +106,11 @@ func (b *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replac
 
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
-func (b *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
+func (t *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
 	if former.Reported.List().Has(health.MQTTWaiting) {
 		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which may have missed them: `edge mqtt sessions` there lists the clients; "+
 			"publish again what they need, and run `hub ack`", name)
-		b.o.RecordEvent(c.Of(objectOf(former, name)).Occurred(1, now))
+		t.o.RecordEvent(c.Of(objectOf(former, name)).Occurred(1, now))
 	}
 }
 

@@ -51,11 +51,11 @@ func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 
 // reportUnfetched raises an event if a device is replaced that has not linked since a restore of the hub.
 // No ledger knows what it delivered after the backup.
-func (b *Tracker) reportUnfetched(now time.Time, former *entry) {
+func (t *Tracker) reportUnfetched(now time.Time, former *entry) {
 	e := &former.edge
-	if len(former.exports) == 0 || !e.Seen.Before(b.o.Engine.HotRestoredAt()) && !former.downtime.hides(e.Seen) {
+	if len(former.exports) == 0 || !e.Seen.Before(t.o.Engine.HotRestoredAt()) && !former.downtime.hides(e.Seen) {
 		return
 	}
-	b.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+
+	t.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+
 		"run `hub edges collect` for that edge, start the device, and run `hub ack`", e.Name).Of(objectOf(e, e.Name)).Occurred(1, now))
 }

@@ -28,23 +28,23 @@ func (e *entry) noteRewind(had, im *fleet.Import) {
 }
 
 // reportRewinds raises an event for each rewind that has messages. A filter may select none.
-func (b *Tracker) reportRewinds(now time.Time) {
+func (t *Tracker) reportRewinds(now time.Time) {
 	found := map[health.Object][]rewind{}
-	b.mu.Lock()
-	for _, e := range b.edges {
+	t.mu.Lock()
+	for _, e := range t.edges {
 		if len(e.rewinds) > 0 {
 			edge := objectOf(&e.edge, e.edge.Name)
 			found[edge], e.rewinds = append(found[edge], e.rewinds...), nil
 		}
 	}
-	b.mu.Unlock()
+	t.mu.Unlock()
 	for edge, rewinds := range found {
 		for _, r := range rewinds {
-			after := b.o.Count([]Position{r.from, r.to})
+			after := t.o.Count([]Position{r.from, r.to})
 			if len(after) == 2 && after[0].Msgs <= after[1].Msgs { // without an answer, assume that there are messages
 				continue
 			}
-			b.o.RecordEvent(health.ImportRepeats.New("%q was restored, and fetches messages of %s again that its consumers or subscribers may have had: "+
+			t.o.RecordEvent(health.ImportRepeats.New("%q was restored, and fetches messages of %s again that its consumers or subscribers may have had: "+
 				"check for repeated work, and run `hub ack`", edge.Name, r.from.Stream).Of(edge).Occurred(1, now))
 		}
 	}

@@ -20,44 +20,44 @@ type change struct {
 
 // scan updates the edges' backlog histories, and writes the changed records to the key-value
 // buckets. pause is the least time between two writes of one edge's record.
-func (b *Tracker) scan(now time.Time, pause time.Duration) {
-	b.writing.Lock()
-	defer b.writing.Unlock()
-	b.measureDamage()
-	b.measureShares(now)
-	r := b.report(now)
-	b.confirmSaved()
-	b.notifyDamage(r.Edges)
-	b.notifyUse(now, r.Edges)
-	b.sentAcks.send(r.Edges, b.o.NotifyAcks, ackNotice)
-	b.countImports(now)
-	b.reportRewinds(now)
-	if b.o.Buckets.Deleted() {
-		b.rewriteAll()
+func (t *Tracker) scan(now time.Time, pause time.Duration) {
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	t.measureDamage()
+	t.measureShares(now)
+	r := t.report(now)
+	t.confirmSaved()
+	t.notifyDamage(r.Edges)
+	t.notifyUse(now, r.Edges)
+	t.sentAcks.send(r.Edges, t.o.NotifyAcks, ackNotice)
+	t.countImports(now)
+	t.reportRewinds(now)
+	if t.o.Buckets.Deleted() {
+		t.rewriteAll()
 	}
-	for account, list := range b.changes(now, &r, pause) {
-		if err := b.put(account, now, list); err != nil {
+	for account, list := range t.changes(now, &r, pause) {
+		if err := t.put(account, now, list); err != nil {
 			continue // put has logged the error, and the next scan tries again
 		}
-		b.mu.Lock()
+		t.mu.Lock()
 		for i := range list {
-			b.markStored(now, &list[i])
+			t.markStored(now, &list[i])
 		}
-		b.mu.Unlock()
+		t.mu.Unlock()
 	}
-	if now.Sub(b.lastHeartbeat) >= heartbeatInterval {
-		b.writeHeartbeat(now)
+	if now.Sub(t.lastHeartbeat) >= heartbeatInterval {
+		t.writeHeartbeat(now)
 	}
-	b.endOutages(now)
+	t.endOutages(now)
 }
 
 // markStored records that a change has been written to the bucket.
-func (b *Tracker) markStored(now time.Time, c *change) {
-	e := b.edges[c.of]
+func (t *Tracker) markStored(now time.Time, c *change) {
+	e := t.edges[c.of]
 	switch {
 	case e == nil:
 	case c.edge == nil && e.gone:
-		delete(b.edges, c.of)
+		delete(t.edges, c.of)
 	case c.edge == nil && c.key == e.key: // the edge's record was deleted, but the edge has come back meanwhile, so the record must be written again
 		e.key, e.wrote = "", time.Time{}
 	case c.edge != nil:
@@ -67,7 +67,7 @@ func (b *Tracker) markStored(now time.Time, c *change) {
 
 // changes returns the writes that are due, by account. It takes the most urgent first, until the
 // rate limit is reached. The last writes of a tracker, with a pause of 0, have no limit.
-func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
+func (t *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
 	type candidate struct {
 		e    *entry
 		is   *fleet.Edge
@@ -76,14 +76,14 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 	var due []candidate
 	unhealthy := int64(0)
 	list := map[string][]change{}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for i := range r.Edges {
 		is := &r.Edges[i]
 		if is.State == fleet.Silent || is.State == fleet.Behind {
 			unhealthy++
 		}
-		e := b.edges[idOf(is)]
+		e := t.edges[idOf(is)]
 		if e == nil {
 			continue
 		}
@@ -93,10 +93,10 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 			due = append(due, candidate{e, is, how})
 		}
 	}
-	b.curve.Note(now, unhealthy)
-	for id, e := range b.edges {
+	t.curve.Note(now, unhealthy)
+	for id, e := range t.edges {
 		if e.gone && e.key == "" { // the bucket has no record of this edge, so there is nothing to delete
-			delete(b.edges, id)
+			delete(t.edges, id)
 		} else if e.gone {
 			list[id.account] = append(list[id.account], change{key: e.key, of: id})
 		}
@@ -105,14 +105,14 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 		return cmp.Or(cmp.Compare(b.soon, a.soon), a.e.wrote.Compare(b.e.wrote))
 	})
 	for _, c := range due {
-		if pause > 0 && c.soon == sometime && b.budget.TokensAt(now) < writeBurst/2 { // the rest is for changes of state
+		if pause > 0 && c.soon == sometime && t.budget.TokensAt(now) < writeBurst/2 { // the rest is for changes of state
 			break
 		}
 		is := *c.is
 		is.History = trim(c.e.curve.Values())
 		is.DropDetails() // the hub's clients read the bucket
 		doc, err := json.Marshal(&is)
-		if err != nil || pause > 0 && !b.budget.AllowN(now, min(len(doc), writeBurst)) {
+		if err != nil || pause > 0 && !t.budget.AllowN(now, min(len(doc), writeBurst)) {
 			break
 		}
 		id, at := idOf(&is), key(&is)
@@ -144,18 +144,18 @@ type heartbeat struct {
 
 // writeHeartbeat records in the bucket that the hub is running. The record also holds the history
 // of the number of silent or lagging edges.
-func (b *Tracker) writeHeartbeat(now time.Time) {
-	hub := heartbeat{Time: now.Round(0), Hub: b.o.Hub()}
-	b.mu.Lock()
-	hub.Started, hub.Stopped, hub.History = b.started.Round(0), b.stopped, trim(b.curve.Values())
-	any := len(b.edges) > 0
-	b.mu.Unlock()
+func (t *Tracker) writeHeartbeat(now time.Time) {
+	hub := heartbeat{Time: now.Round(0), Hub: t.o.Hub()}
+	t.mu.Lock()
+	hub.Started, hub.Stopped, hub.History = t.started.Round(0), t.stopped, trim(t.curve.Values())
+	any := len(t.edges) > 0
+	t.mu.Unlock()
 	if !any {
 		return
 	}
 	hub.Streams = []fleet.Stream{}
 	doc, err := json.Marshal(&hub)
-	if err == nil && b.put(accounts.Global, now, []change{{key: hubKey, value: doc}}) == nil {
-		b.lastHeartbeat = now
+	if err == nil && t.put(accounts.Global, now, []change{{key: hubKey, value: doc}}) == nil {
+		t.lastHeartbeat = now
 	}
 }

@@ -77,10 +77,10 @@ func (e *entry) replacedSenders() (list []Sender) {
 
 // measureShares compares the ledgers with the streams' positions. A stream that is offline or has no
 // leader changes nothing.
-func (b *Tracker) measureShares(now time.Time) {
+func (t *Tracker) measureShares(now time.Time) {
 	var senders, expected []Sender
-	b.mu.Lock()
-	for _, e := range b.edges {
+	t.mu.Lock()
+	for _, e := range t.edges {
 		unaware := append(e.replacedSenders(), e.unofferedSenders(now)...)
 		for _, from := range e.removed() {
 			unaware = append(unaware, from)
@@ -92,33 +92,33 @@ func (b *Tracker) measureShares(now time.Time) {
 		}
 		senders = append(senders, unaware...)
 	}
-	suspects := b.soleFillers()
+	suspects := t.soleFillers()
 	for key, e := range suspects {
 		senders = append(senders, e.senders(key.Name)...)
 		if e.hasFilled(key.Name) {
 			expected = append(expected, e.senders(key.Name)...)
 		}
 	}
-	b.mu.Unlock()
+	t.mu.Unlock()
 	if len(senders) == 0 {
 		return
 	}
 	shares := map[Sender]Share{}
-	for _, s := range b.o.Shares(senders) {
+	for _, s := range t.o.Shares(senders) {
 		shares[s.Sender] = s
 	}
-	for _, s := range b.sharesOfDeleted(expected, shares) {
+	for _, s := range t.sharesOfDeleted(expected, shares) {
 		s.remote = true
 		shares[s.Sender] = s
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	for key, e := range suspects {
 		if sentAll(e.senders(key.Name), shares) {
-			e.setDamage(key.Name, b.damaged[key].Damaged)
+			e.setDamage(key.Name, t.damaged[key].Damaged)
 		}
 	}
-	for _, e := range b.edges {
+	for _, e := range t.edges {
 		for _, from := range e.replacedSenders() {
 			if s, ok := shares[from]; ok {
 				e.countMissing(now, &s)
@@ -139,13 +139,13 @@ func (b *Tracker) measureShares(now time.Time) {
 
 // sharesOfDeleted returns the shares of those senders whose streams this cluster lacks. They are empty, unless
 // another cluster has the stream. found has the shares in the streams that have responded.
-func (b *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (list []Share) {
+func (t *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (list []Share) {
 	senders = slices.DeleteFunc(senders, func(from Sender) bool {
 		_, ok := found[from]
-		return ok || !b.deleted(from.Account, from.Stream)
+		return ok || !t.deleted(from.Account, from.Stream)
 	})
-	if b.o.RemoteShares != nil {
-		return b.o.RemoteShares(senders)
+	if t.o.RemoteShares != nil {
+		return t.o.RemoteShares(senders)
 	}
 	for _, from := range senders {
 		list = append(list, Share{Sender: from})
@@ -154,9 +154,9 @@ func (b *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (lis
 }
 
 // deleted reports whether the hub no longer has a stream, not even offline.
-func (b *Tracker) deleted(account, name string) bool {
+func (t *Tracker) deleted(account, name string) bool {
 	offline := func(s jetstream.OfflineStream) bool { return s.Name == name }
-	return b.created(account, name).IsZero() && b.o.Engine.Serves(account) && !slices.ContainsFunc(b.o.Engine.OfflineStreams(), offline)
+	return t.created(account, name).IsZero() && t.o.Engine.Serves(account) && !slices.ContainsFunc(t.o.Engine.OfflineStreams(), offline)
 }
 
 // sentAll reports whether a stream has messages of no other devices than these.

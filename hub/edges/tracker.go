@@ -186,28 +186,28 @@ func newTracker(o Options, now time.Time) *Tracker {
 func Peek(o Options) fleet.Report { return newTracker(o, time.Now()).Report() }
 
 // Abandon stops the tracker without a final write. Call it when another node has taken over.
-func (b *Tracker) Abandon() {
-	b.cancel()
-	<-b.done
+func (t *Tracker) Abandon() {
+	t.cancel()
+	<-t.done
 }
 
 // Close stops the tracker, and persists the edges' current state.
-func (b *Tracker) Close() {
-	b.Abandon()
-	b.flush(time.Now())
+func (t *Tracker) Close() {
+	t.Abandon()
+	t.flush(time.Now())
 }
 
 // flush writes all pending changes to the key-value buckets. A bucket that a client has written to
 // takes three rounds: the first deletes the bucket, the second finds it gone, and the third fills
 // the new one.
-func (b *Tracker) flush(now time.Time) {
+func (t *Tracker) flush(now time.Time) {
 	for range 3 {
-		b.scan(now, 0)
-		b.writing.Lock()
-		b.writeHeartbeat(now)
-		again := b.refused
-		b.refused = false
-		b.writing.Unlock()
+		t.scan(now, 0)
+		t.writing.Lock()
+		t.writeHeartbeat(now)
+		again := t.refused
+		t.refused = false
+		t.writing.Unlock()
 		if !again {
 			return
 		}
@@ -215,13 +215,13 @@ func (b *Tracker) flush(now time.Time) {
 }
 
 // Report returns the health of all edges, the worst first.
-func (b *Tracker) Report() fleet.Report {
-	r := b.report(time.Now())
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r.Hub.History = b.curve.Values()
+func (t *Tracker) Report() fleet.Report {
+	r := t.report(time.Now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.Hub.History = t.curve.Values()
 	for i := range r.Edges {
-		if e := b.edges[idOf(&r.Edges[i])]; e != nil {
+		if e := t.edges[idOf(&r.Edges[i])]; e != nil {
 			r.Edges[i].History = e.curve.Values()
 		}
 	}
@@ -229,37 +229,37 @@ func (b *Tracker) Report() fleet.Report {
 }
 
 // report is like Report, but leaves out the backlog histories.
-func (b *Tracker) report(now time.Time) fleet.Report {
-	r := fleet.Report{Time: now, Hub: b.o.Hub()}
-	links := b.o.Links(now)
-	invited, replaced := b.devices(now)
+func (t *Tracker) report(now time.Time) fleet.Report {
+	r := fleet.Report{Time: now, Hub: t.o.Hub()}
+	links := t.o.Links(now)
+	invited, replaced := t.devices(now)
 	joined := joinedByKey(invited, replaced)
-	b.mu.Lock()
-	b.observe(now, links, replaced)
-	r.Unsaved = b.unsavedAdvice()
-	b.inheritReplaced(now, invited, replaced)
-	b.separateCollected(invited)
-	b.reportOverlaps(now, invited)
-	b.reportHandovers(now, invited)
-	b.forgetVisitors(invited)
-	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
-	r.Edges = b.remembered()
-	b.chargeDamage(r.Edges)
-	b.mu.Unlock()
+	t.mu.Lock()
+	t.observe(now, links, replaced)
+	r.Unsaved = t.unsavedAdvice()
+	t.inheritReplaced(now, invited, replaced)
+	t.separateCollected(invited)
+	t.reportOverlaps(now, invited)
+	t.reportHandovers(now, invited)
+	t.forgetVisitors(invited)
+	r.Hub.Started, r.Hub.Stopped = t.started, t.stopped
+	r.Edges = t.remembered()
+	t.chargeDamage(r.Edges)
+	t.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revokedAt(e), invited[idOf(e)].expect
-		if b.o.Profiles != nil {
-			e.Profile = b.o.Profiles()[e.Name].At(now)
+		if t.o.Profiles != nil {
+			e.Profile = t.o.Profiles()[e.Name].At(now)
 		}
 		_, here := invited[idOf(e)]
 		if !here {
 			e.Revoked = leftAccount(e, joined[e.ID])
 		}
 		e.Moved = !here && !e.Revoked.IsZero()
-		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
-		if !e.Online && b.o.Refused != nil {
-			e.Refused = b.o.Refused(e.ID)
+		e.Orphaned = !e.Online && t.o.Orphaned != nil && t.o.Orphaned(e)
+		if !e.Online && t.o.Refused != nil {
+			e.Refused = t.o.Refused(e.ID)
 		}
 	}
 	r.Judge()
@@ -267,20 +267,20 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 }
 
 // observe records the state of the links, and marks the edges without one as offline.
-func (b *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacement) {
+func (t *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacement) {
 	online := make(map[id]*fleet.Edge, len(links))
 	for i := range links {
 		if e := &links[i]; e.Online {
 			online[idOf(e)] = e
 		}
 	}
-	b.observeEnded(now, links, online, replaced)
+	t.observeEnded(now, links, online, replaced)
 	for i := range links {
 		if e := &links[i]; e.Online {
-			b.entryOf(e).observe(now, e)
+			t.entryOf(e).observe(now, e)
 		}
 	}
-	for id, e := range b.edges {
+	for id, e := range t.edges {
 		if e.edge.Online && online[id] == nil {
 			e.edge.Online = false
 			e.doubtLive()
@@ -289,27 +289,27 @@ func (b *Tracker) observe(now time.Time, links []fleet.Edge, replaced []replacem
 }
 
 // entryOf returns the entry of an edge, and creates it if necessary.
-func (b *Tracker) entryOf(e *fleet.Edge) *entry {
-	if b.edges[idOf(e)] == nil {
-		b.evictIfFull()
-		b.edges[idOf(e)] = &entry{}
+func (t *Tracker) entryOf(e *fleet.Edge) *entry {
+	if t.edges[idOf(e)] == nil {
+		t.evictIfFull()
+		t.edges[idOf(e)] = &entry{}
 	}
-	return b.edges[idOf(e)]
+	return t.edges[idOf(e)]
 }
 
 // evictIfFull drops the edge that has been offline longest, if maxEdges is reached.
-func (b *Tracker) evictIfFull() {
-	if len(b.edges) < maxEdges {
+func (t *Tracker) evictIfFull() {
+	if len(t.edges) < maxEdges {
 		return
 	}
 	var oldest *entry
 	var at id
-	for id, e := range b.edges {
+	for id, e := range t.edges {
 		if !e.edge.Online && (oldest == nil || e.edge.Seen.Before(oldest.edge.Seen)) {
 			oldest, at = e, id
 		}
 	}
-	delete(b.edges, at)
+	delete(t.edges, at)
 }
 
 // standing is what the registry says about an invited edge.
@@ -326,12 +326,12 @@ type standing struct {
 // devices returns the standing of each invited edge, and which devices have replaced which.
 // A replaced edge stays listed until its successor has connected, so that a
 // site never drops out of the list.
-func (b *Tracker) devices(now time.Time) (invited map[id]standing, replaced []replacement) {
-	if b.o.Devices == nil {
+func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []replacement) {
+	if t.o.Devices == nil {
 		return nil, nil
 	}
 	invited = map[id]standing{}
-	for _, d := range b.o.Devices() {
+	for _, d := range t.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
 		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, imports: d.Imports, id: next, joined: d.Joined}
 		if d.Collecting(now) {

@@ -13,11 +13,11 @@ import (
 // delivering lists the imports that deliver, by device key. Replaced hardware has those of its successor.
 type delivering map[string][]plan.Import
 
-func (b *Tracker) delivering() delivering {
-	if b.o.Devices == nil {
+func (t *Tracker) delivering() delivering {
+	if t.o.Devices == nil {
 		return nil
 	}
-	all, invited := delivering{}, b.o.Devices()
+	all, invited := delivering{}, t.o.Devices()
 	for i := range invited {
 		for _, im := range invited[i].Imports {
 			if d := &invited[i]; im.Deliver && d.Revoked.IsZero() {

@@ -31,7 +31,7 @@ func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 		c.Users = append(c.Users, auth.User{Name: name, Password: "pw", Account: account, Streams: []string{"*"}})
 	}
 	l, err := link.NewHub(link.HubOptions{
-		Config: c, Carrier: network, Sink: ingest.New(ingest.Options{Engine: n.engine}),
+		Config: c, Carrier: network, Targets: ingest.New(ingest.Options{Engine: n.engine}),
 		Admit: func(id *auth.Identity) error {
 			if id.Account == "" || n.engine.Serves(id.Account) {
 				return nil

@@ -30,7 +30,7 @@ func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err 
 
 // addOrigin turns the origin headers on if the stream needs them.
 func (t *target) addOrigin(k *command.Annotation) {
-	if k.Edge == "" && t.sink.o.Engine.NeedsOrigin(t.req.Account, t.req.To) {
+	if k.Edge == "" && t.targets.o.Engine.NeedsOrigin(t.req.Account, t.req.To) {
 		k.Edge, k.Stream = headerValue(cmp.Or(t.req.Name, t.req.Edge)), headerValue(t.req.From)
 	}
 }

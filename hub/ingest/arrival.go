@@ -9,7 +9,7 @@ import (
 
 // writers describes the open exports to one stream.
 type writers struct {
-	names  map[string]map[string]int // the number of exports by the edge's name and device key; guarded by Sink.mu
+	names  map[string]map[string]int // the number of exports by the edge's name and device key; guarded by Targets.mu
 	latest atomic.Pointer[string]    // the edge that proposed the latest batch
 	newest atomic.Pointer[stamp]     // the latest batch with messages, which may not be applied yet
 }
@@ -46,8 +46,8 @@ func (w *writers) remove(r *request) {
 }
 
 // writesArrivals reports whether records may have a [command.Arrival].
-func (s *Sink) writesArrivals() bool {
-	return s.o.Cluster == nil || s.o.Cluster.RequireArrivals() == nil
+func (ts *Targets) writesArrivals() bool {
+	return ts.o.Cluster == nil || ts.o.Cluster.RequireArrivals() == nil
 }
 
 // limitTimes replaces the times that are too far ahead, in a record without an arrival. With one,
@@ -61,7 +61,7 @@ func limitTimes(in *command.Ingest) {
 
 // propose adds the arrival to a batch and proposes it. The caller holds t.writing.
 func (t *target) propose(in *command.Ingest, done func(command.Position, error)) {
-	if t.sink.writesArrivals() {
+	if t.targets.writesArrivals() {
 		in.Arrival = command.Arrival{Time: time.Now().UnixNano(), Shared: t.shared() || t.overtaken(in), Offered: t.offered()}
 		if n := len(in.Msgs); n > 0 {
 			t.writers.newest.Store(&stamp{&t.req.exportKey, in.Arrival.Timestamp(in.Msgs[n-1].Time)})
@@ -70,14 +70,14 @@ func (t *target) propose(in *command.Ingest, done func(command.Position, error))
 		limitTimes(in)
 	}
 	t.stream.Ingest(in, done)
-	t.sink.o.Engine.Kick()
+	t.targets.o.Engine.Kick()
 }
 
 // shared reports whether another edge or the hub's clients also write to the stream. A revoked or
 // replaced device does not count.
 func (t *target) shared() bool {
 	counts := func(edge string) bool {
-		return edge != "" && edge != t.req.Edge && (t.sink.o.Revoked == nil || !t.sink.o.Revoked(edge))
+		return edge != "" && edge != t.req.Edge && (t.targets.o.Revoked == nil || !t.targets.o.Revoked(edge))
 	}
 	latest := t.writers.latest.Swap(&t.req.Edge)
 	switch {

@@ -12,8 +12,8 @@ import (
 // so that clients can read them as buckets. The converted buckets keep all revisions. One kind is
 // left unchanged: a bucket that was exported under another name has its keys under the old name,
 // where clients would not find them. It stays so until it is deleted and recreated from the edge.
-func (s *Sink) adoptBuckets() {
-	for _, st := range s.o.Engine.Streams() {
+func (ts *Targets) adoptBuckets() {
+	for _, st := range ts.o.Engine.Streams() {
 		cfg := st.Config()
 		if st.Account() != accounts.Global || !st.Leading() { // skip this stream: older versions had neither accounts nor replicas, so they cannot have stored it
 			continue
@@ -32,12 +32,12 @@ func (s *Sink) adoptBuckets() {
 			continue
 		}
 		if !st.Within(home + ">") {
-			s.log.Warn("a bucket was exported under another name and cannot be read as one; delete it at the hub, and it is recreated from the edge",
+			ts.log.Warn("a bucket was exported under another name and cannot be read as one; delete it at the hub, and it is recreated from the edge",
 				"stream", st.Name())
 			continue
 		}
 		if err := st.Reconfigure(become); err != nil {
-			s.log.Warn("a bucket cannot be read as one", "stream", st.Name(), "err", err)
+			ts.log.Warn("a bucket cannot be read as one", "stream", st.Name(), "err", err)
 		}
 	}
 }

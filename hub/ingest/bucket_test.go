@@ -133,7 +133,7 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The sink has already converted the empty stream into a key-value bucket. Undo that,
+			// New has already converted the empty stream into a key-value bucket. Undo that,
 			// so that the stream looks as an older version left it.
 			st, _ := n.engine.Stream(name)
 			if err := st.Reconfigure(func(c *api.StreamConfig) { c.MaxMsgsPer, c.AllowRollup, c.AllowDirect = -1, false, false }); err != nil {

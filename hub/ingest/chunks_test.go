@@ -30,14 +30,14 @@ func TestObjectBearsRepeatedChunks(t *testing.T) {
 	} {
 		subtest(t, name, func(t *testing.T) {
 			n := startNode(t, t.TempDir())
-			sink := ingest.New(ingest.Options{Engine: n.engine})
+			targets := ingest.New(ingest.Options{Engine: n.engine})
 			sum := sha256.Sum256([]byte("abc"))
 			info := fmt.Sprintf(`{"name":"o","bucket":"D","nuid":"N","size":3,"chunks":3,"digest":"SHA-256=%s"}`, base64.URLEncoding.EncodeToString(sum[:]))
 			var sent uint64
 			for i, p := range c.parts {
 				uid, run, first := frame.UID{p.edge}, uint64(i+1), uint64(p.from+1)+uint64(p.edge)*c.offset
 				id := &auth.Identity{EdgeID: fmt.Sprint("E", p.edge), Streams: []string{"*"}}
-				target, err := sink.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "OBJ_D", To: "OBJ_D", UID: uid})
+				target, err := targets.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "OBJ_D", To: "OBJ_D", UID: uid})
 				must(t, err)
 				var b frame.Builder
 				b.Reset(1, run, first, first, frame.Seed(uid, run, first))

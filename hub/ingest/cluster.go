@@ -13,7 +13,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Cluster is what a Sink needs from the cluster on a hub with several nodes.
+// Cluster is what Targets need from the cluster on a hub with several nodes.
 type Cluster interface {
 	// Name returns this node's name.
 	Name() string
@@ -34,7 +34,7 @@ type Cluster interface {
 	RequireArrivals() error
 	// Isolated reports whether this node reaches no majority.
 	Isolated() bool
-	// Dial connects to another node, which passes its end of the connection to [Sink.Serve]. The
+	// Dial connects to another node, which passes its end of the connection to [Targets.Serve]. The
 	// connection closes when that node goes down.
 	Dial(ctx context.Context, node string) (net.Conn, error)
 	// Home is like Elsewhere, but does not wait.
@@ -66,16 +66,16 @@ func transient(err error) bool {
 
 // route opens an export on the node that leads the hub's stream. The argument from is the name of
 // the edge's stream.
-func (s *Sink) route(ctx context.Context, r *request, from string) (writer, error) {
+func (ts *Targets) route(ctx context.Context, r *request, from string) (writer, error) {
 	search, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for search.Err() == nil {
 		var w writer
-		to, err := s.locate(search, r, from)
-		if err == nil && to.node == s.o.Cluster.Name() {
-			w, err = s.openLed(ctx, r)
+		to, err := ts.locate(search, r, from)
+		if err == nil && to.node == ts.o.Cluster.Name() {
+			w, err = ts.openLed(ctx, r)
 		} else if err == nil {
-			w, err = s.relayTo(to).open(ctx, r)
+			w, err = ts.relayTo(to).open(ctx, r)
 		}
 		if err == nil || !transient(err) {
 			return w, err
@@ -85,7 +85,7 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case s.o.Cluster.Isolated():
+	case ts.o.Cluster.Isolated():
 		return nil, frame.ErrIsolated
 	}
 	return nil, &frame.Error{Code: frame.CodeStorage, RetryAfter: 1, Text: fmt.Sprintf(
@@ -93,49 +93,49 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 }
 
 // locate returns the leader of the export's stream. It creates the stream if no cluster has it.
-func (s *Sink) locate(ctx context.Context, r *request, from string) (leader, error) {
-	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
+func (ts *Targets) locate(ctx context.Context, r *request, from string) (leader, error) {
+	node, err := ts.o.Cluster.Locate(ctx, r.Account, r.To)
 	if errors.Is(err, api.ErrStreamNotFound) {
-		switch home, err := s.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
+		switch home, err := ts.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
 		case err != nil:
 			return leader{}, err
 		case home != "":
-			s.sight(r, home)
-			return leader{home: home, account: r.Account, stream: r.To}, s.checkCrossing(r, home)
+			ts.sight(r, home)
+			return leader{home: home, account: r.Account, stream: r.To}, ts.checkCrossing(r, home)
 		}
-		refused := s.create(ctx, r, from)
-		if node, err = s.o.Cluster.Locate(ctx, r.Account, r.To); err != nil { // it may also have moved here meanwhile
+		refused := ts.create(ctx, r, from)
+		if node, err = ts.o.Cluster.Locate(ctx, r.Account, r.To); err != nil { // it may also have moved here meanwhile
 			err = cmp.Or(refused, err)
 		}
 	}
 	if err == nil {
-		s.sight(r, "")
+		ts.sight(r, "")
 	}
 	return leader{node: node}, err
 }
 
-func (s *Sink) create(ctx context.Context, r *request, from string) error {
-	if err := s.checkNameFree(r); err != nil {
+func (ts *Targets) create(ctx context.Context, r *request, from string) error {
+	if err := ts.checkNameFree(r); err != nil {
 		return err
 	}
-	cfg, err := s.template(r.To, from)
+	cfg, err := ts.template(r.To, from)
 	if err != nil {
 		return err
 	}
-	created, err := s.o.Cluster.Create(ctx, r.Account, cfg)
+	created, err := ts.o.Cluster.Create(ctx, r.Account, cfg)
 	if created && err == nil {
-		s.logCreated(r)
+		ts.logCreated(r)
 	}
 	return err
 }
 
 // openLed opens an export on a stream that this node is expected to lead.
-func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
-	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
+func (ts *Targets) openLed(ctx context.Context, r *request) (*target, error) {
+	st, ok := ts.o.Engine.StreamOf(r.Account, r.To)
 	if !ok || !st.Leading() {
 		return nil, errMoved
 	}
-	return s.openTarget(ctx, st, r)
+	return ts.openTarget(ctx, st, r)
 }
 
 // untilEnd wraps the callback done so that it is called with an error if the export ends before the

@@ -105,7 +105,7 @@ type export struct {
 }
 
 // Ingest implements transfer.Target. It ignores its context argument, and uses the context that was
-// passed to Sink.Open.
+// passed to Targets.Open.
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	in := x.commandOf(b)
 	x.onlySummaries = b.OnlySummaries

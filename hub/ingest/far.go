@@ -11,21 +11,21 @@ import (
 // so the edge's own node checks its rights and its revocation, for each batch.
 
 // checkCrossing returns an error unless the export may go on to the cluster home.
-func (s *Sink) checkCrossing(r *request, home string) error {
+func (ts *Targets) checkCrossing(r *request, home string) error {
 	switch {
-	case s.revoked(r):
+	case ts.revoked(r):
 		return errRevoked
 	case !r.id.NamesExport(r.To):
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q lives in cluster %q, and only a right that names it without a wildcard reaches another cluster: %s", r.label(), home, r.id.Remedy(r.To))}
-	case s.o.Cluster.Isolated(): // this node would not hear of a revocation
+	case ts.o.Cluster.Isolated(): // this node would not hear of a revocation
 		return errMoved
 	}
 	return nil
 }
 
-func (s *Sink) revoked(r *request) bool {
-	return r.Invited && s.o.Revoked != nil && s.o.Revoked(r.Edge)
+func (ts *Targets) revoked(r *request) bool {
+	return r.Invited && ts.o.Revoked != nil && ts.o.Revoked(r.Edge)
 }
 
 // sighting says when an export last found its stream in another cluster.
@@ -39,22 +39,22 @@ type sighting struct {
 const nameReserved = time.Hour
 
 // sight records where an export has found its stream. home is empty for this cluster.
-func (s *Sink) sight(r *request, home string) {
+func (ts *Targets) sight(r *request, home string) {
 	if name := [2]string{r.Account, r.To}; home == "" {
-		s.elsewhere.Delete(name)
+		ts.elsewhere.Delete(name)
 	} else {
-		s.elsewhere.Store(name, sighting{home, time.Now()})
+		ts.elsewhere.Store(name, sighting{home, time.Now()})
 	}
 }
 
 // Reserve keeps exports from creating a stream of a removed cluster. That ends once an export has found the stream.
-func (s *Sink) Reserve(account, stream, cluster string) {
-	s.elsewhere.Store([2]string{account, stream}, sighting{cluster: cluster})
+func (ts *Targets) Reserve(account, stream, cluster string) {
+	ts.elsewhere.Store([2]string{account, stream}, sighting{cluster: cluster})
 }
 
 // checkNameFree returns an error if a stream that no cluster lists may still belong to another one.
-func (s *Sink) checkNameFree(r *request) error {
-	found, _ := s.elsewhere.Load([2]string{r.Account, r.To})
+func (ts *Targets) checkNameFree(r *request) error {
+	found, _ := ts.elsewhere.Load([2]string{r.Account, r.To})
 	switch seen, ok := found.(sighting); {
 	case ok && seen.at.IsZero():
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
@@ -63,7 +63,7 @@ func (s *Sink) checkNameFree(r *request) error {
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q was in cluster %q within the last hour, and may be restored there: wait, or create it in either cluster", r.label(), seen.cluster)}
 	}
-	if cluster := s.o.Cluster.Unheard(); cluster != "" && r.started { // the edge would take a new stream for the loss of its own
+	if cluster := ts.o.Cluster.Unheard(); cluster != "" && r.started { // the edge would take a new stream for the loss of its own
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q may live in cluster %q, which has not answered since this node started: wait for that cluster, or create the stream in this one", r.label(), cluster)}
 	}

@@ -50,9 +50,9 @@ func (f stallingFile) Datasync() error {
 var exportUID = frame.UID{9}
 
 // openExport opens an edge's export to the stream PLANT, with origin headers.
-func openExport(ctx context.Context, t *testing.T, sink *ingest.Sink, edge string) transfer.Target {
+func openExport(ctx context.Context, t *testing.T, targets *ingest.Targets, edge string) transfer.Target {
 	t.Helper()
-	target, err := sink.Open(ctx, &auth.Identity{EdgeID: edge, Streams: []string{"PLANT"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: exportUID, Origin: true})
+	target, err := targets.Open(ctx, &auth.Identity{EdgeID: edge, Streams: []string{"PLANT"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: exportUID, Origin: true})
 	if err != nil {
 		t.Error(err)
 	}
@@ -78,13 +78,13 @@ func TestPositionWaitsForEarlierBatches(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		var stall atomic.Pointer[chan struct{}]
 		n := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = stallingDisk{vfs.OS, &stall} })
-		sink := ingest.New(ingest.Options{Engine: n.engine})
-		old := openExport(t.Context(), t, sink, "E")
+		targets := ingest.New(ingest.Options{Engine: n.engine})
+		old := openExport(t.Context(), t, targets, "E")
 		resume := make(chan struct{})
 		stall.Store(&resume)
 		submit(t, old, 1, 1, time.Now())
 		opened := make(chan transfer.Target, 1)
-		go func() { opened <- openExport(t.Context(), t, sink, "E") }()
+		go func() { opened <- openExport(t.Context(), t, targets, "E") }()
 		time.Sleep(2 * transfer.DrainTimeout)
 		synctest.Wait()
 		close(resume)
@@ -101,7 +101,7 @@ func TestPositionWaitsForEarlierBatches(t *testing.T) {
 func TestOvertakenOffer(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		n := startNode(t, t.TempDir())
-		open := func() transfer.Target { // each sink knows nothing of the others' exports
+		open := func() transfer.Target { // each Targets value knows nothing of the others' exports
 			return openExport(t.Context(), t, ingest.New(ingest.Options{Engine: n.engine}), "E")
 		}
 		for seq := uint64(1); seq <= 2; seq++ {
@@ -137,10 +137,10 @@ func TestTimestampAtTheHub(t *testing.T) {
 	} {
 		subtest(t, c.name, func(t *testing.T) {
 			n := startNode(t, t.TempDir())
-			newSink := func() *ingest.Sink {
+			newTargets := func() *ingest.Targets {
 				return ingest.New(ingest.Options{Engine: n.engine, Revoked: func(edge string) bool { return edge == "REVOKED" }})
 			}
-			openExport(t.Context(), t, newSink(), "E")
+			openExport(t.Context(), t, newTargets(), "E")
 			st, _ := n.engine.Stream("PLANT")
 			var err error
 			switch c.earlier {
@@ -148,14 +148,14 @@ func TestTimestampAtTheHub(t *testing.T) {
 				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{"readings.>"} })
 				publish(t, connect(t, n), 1, 1)
 			case "OTHER", "REVOKED":
-				err = <-submit(t, openExport(t.Context(), t, newSink(), c.earlier), 1, 1, time.Now().Add(-2*time.Hour))
+				err = <-submit(t, openExport(t.Context(), t, newTargets(), c.earlier), 1, 1, time.Now().Add(-2*time.Hour))
 			}
 			time.Sleep(time.Second)
 			sold, want := time.Now().Add(c.offset), time.Now()
 			if c.keeps {
 				want = sold
 			}
-			if err = errors.Join(err, <-submit(t, openExport(t.Context(), t, newSink(), "E"), 1, 1, sold)); err != nil {
+			if err = errors.Join(err, <-submit(t, openExport(t.Context(), t, newTargets(), "E"), 1, 1, sold)); err != nil {
 				t.Fatal(err)
 			}
 			var got storage.Message

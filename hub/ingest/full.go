@@ -35,7 +35,7 @@ type accountLoad struct {
 // cluster sees only its own, so it may use only its share of the space.
 func (t *target) accountHasRoom() bool {
 	n := t.account.bytes.Load()
-	if c := t.sink.o.Cluster; c != nil {
+	if c := t.targets.o.Cluster; c != nil {
 		n *= int64(max(c.Nodes(), 1))
 	}
 	return t.stream.Room(n)
@@ -43,7 +43,7 @@ func (t *target) accountHasRoom() bool {
 
 // hasRoom reports whether the stream, its account and the server have space for all batches in flight.
 func (t *target) hasRoom() bool {
-	if !t.accountHasRoom() || !t.stream.ServerRoom(t.sink.total.used()) {
+	if !t.accountHasRoom() || !t.stream.ServerRoom(t.targets.total.used()) {
 		return false
 	}
 	cfg := t.stream.Config()
@@ -51,8 +51,8 @@ func (t *target) hasRoom() bool {
 		return true
 	}
 	st := t.stream.State()
-	return (cfg.MaxMsgs <= 0 || st.Msgs+uint64(t.sink.msgs.Load()) <= uint64(cfg.MaxMsgs)) &&
-		(cfg.MaxBytes <= 0 || st.Bytes+uint64(t.sink.total.used()) <= uint64(cfg.MaxBytes))
+	return (cfg.MaxMsgs <= 0 || st.Msgs+uint64(t.targets.msgs.Load()) <= uint64(cfg.MaxMsgs)) &&
+		(cfg.MaxBytes <= 0 || st.Bytes+uint64(t.targets.total.used()) <= uint64(cfg.MaxBytes))
 }
 
 // writeInParts stores a batch of size bytes in parts, as space becomes free.
@@ -68,7 +68,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		return nil
 	}
 	for {
-		if now, ok := t.sink.o.Engine.StreamOf(t.stream.Account(), t.stream.Name()); ok && now != t.stream {
+		if now, ok := t.targets.o.Engine.StreamOf(t.stream.Account(), t.stream.Name()); ok && now != t.stream {
 			// A repair has replaced the stream, so t.stream no longer shows its free space. End the
 			// export, so that the edge opens it again.
 			done(frame.Position{}, &frame.Error{
@@ -215,7 +215,7 @@ func gapsThrough(in *command.Ingest, through uint64) (n int) {
 // Options.Patience. Only one export of each edge may wait, because a waiting export's data uses up
 // the connection's flow-control window.
 func (t *target) await(ctx context.Context, need stream.Need) error {
-	s := t.sink
+	s := t.targets
 	edge := [2]string{t.req.Account, t.req.Edge}
 	if _, another := s.waiting.LoadOrStore(edge, t); another {
 		return stream.ErrFull
@@ -253,7 +253,7 @@ const shortageTTL = 5 * time.Minute
 
 func (t *target) remember(short shortage) {
 	short.at, short.offered = time.Now(), t.offered()
-	t.sink.stuck.Store(t.req.exportKey, short)
+	t.targets.stuck.Store(t.req.exportKey, short)
 }
 
 // offered returns the position in the response to the edge's offer.
@@ -276,7 +276,7 @@ func (t *target) refusedBatch(err error) *frame.Error {
 
 // refusedRoom returns the error for an export whose account has no storage left for the stream.
 func (t *target) refusedRoom() error {
-	if !t.sink.o.Engine.Serves(t.stream.Account()) {
+	if !t.targets.o.Engine.Serves(t.stream.Account()) {
 		return api.ErrNotEnabledForAccount
 	}
 	return api.ErrAccountResourcesExceeded
@@ -294,14 +294,14 @@ func (t *target) refusedFull(short *shortage) error {
 // stillFull returns an error if the hub had no space for this export earlier and still has none. The
 // edge then learns that when it opens the export, without having to send a batch.
 func (t *target) stillFull() error {
-	found, ok := t.sink.stuck.Load(t.req.exportKey)
+	found, ok := t.targets.stuck.Load(t.req.exportKey)
 	if !ok {
 		return nil
 	}
 	short := found.(shortage)
 	err := t.lasts(&short)
 	if err == nil {
-		t.sink.stuck.Delete(t.req.exportKey)
+		t.targets.stuck.Delete(t.req.exportKey)
 		return nil
 	}
 	fe := *t.failure(err)
@@ -331,7 +331,7 @@ func (t *target) lasts(short *shortage) error {
 func (t *target) probe() error {
 	outcome := make(chan error, 1)
 	t.stream.Ingest(&command.Ingest{Edge: t.req.Edge, UID: t.req.UID}, func(_ command.Position, err error) { outcome <- err })
-	t.sink.o.Engine.Kick()
+	t.targets.o.Engine.Kick()
 	select {
 	case err := <-outcome:
 		if lacksRoom(err) {

@@ -27,7 +27,7 @@ func TestReservedHeaders(t *testing.T) {
 			{"NATS/1.0\rPetiole-Edge: a\r\nUnit: Petiole-bar\r\nX: y\rPetiole-Time: now\r\n\r\n", unit},
 		}
 		n := startNode(t, t.TempDir())
-		sink := ingest.New(ingest.Options{Engine: n.engine, Patience: 1})
+		targets := ingest.New(ingest.Options{Engine: n.engine, Patience: 1})
 		for room := 1; room <= len(headers); room++ {
 			name, uid := fmt.Sprint("S", room), frame.UID{9}
 			s, err := n.engine.EnsureStream(api.StreamConfig{
@@ -36,7 +36,7 @@ func TestReservedHeaders(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{name}}, &frame.Offer{ID: 1, To: name, UID: uid})
+			target, err := targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{name}}, &frame.Offer{ID: 1, To: name, UID: uid})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-// Package ingest stores the edges' exports at the hub. It implements the link's Sink on top of the
+// Package ingest stores the edges' exports at the hub. It implements the link's Targets on top of the
 // JetStream engine, and creates missing streams. Each batch becomes one record of the stream's log,
 // so its messages and the export's new position are stored atomically.
 //
@@ -34,7 +34,7 @@ const (
 	DefaultTotal     = 256 << 20
 )
 
-// Options configure a Sink.
+// Options configure Targets.
 type Options struct {
 	Engine *jetstream.Engine
 	// Cluster is nil on a single hub.
@@ -60,8 +60,8 @@ type Options struct {
 	Log      *slog.Logger
 }
 
-// Sink implements transfer.Sink.
-type Sink struct {
+// Targets implements transfer.Targets.
+type Targets struct {
 	o     Options
 	log   *slog.Logger
 	total *budget
@@ -86,10 +86,10 @@ type Sink struct {
 	writers map[*jetstream.Stream]*writers // the same exports by stream; guarded by mu
 }
 
-var _ transfer.Sink = (*Sink)(nil)
+var _ transfer.Targets = (*Targets)(nil)
 
-// New returns a sink on the engine.
-func New(o Options) *Sink {
+// New returns the targets in the engine.
+func New(o Options) *Targets {
 	if o.PerExport <= 0 {
 		o.PerExport = DefaultPerExport
 	}
@@ -99,7 +99,7 @@ func New(o Options) *Sink {
 	if o.Patience <= 0 {
 		o.Patience = DefaultPatience
 	}
-	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[leader]*relay{}}
+	s := &Targets{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[leader]*relay{}}
 	s.writers = map[*jetstream.Stream]*writers{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.log == nil {
@@ -109,8 +109,8 @@ func New(o Options) *Sink {
 	return s
 }
 
-// Open implements transfer.Sink. The identity determines which streams the edge may write.
-func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+// Open implements transfer.Targets. The identity determines which streams the edge may write.
+func (ts *Targets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if !id.MayWrite(o.To) {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
 			"user %q may not write stream %q of the hub: %s", id.User, o.To, id.Remedy(o.To))}
@@ -125,10 +125,10 @@ func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (tra
 	r := newRequest(id, o)
 	var w writer
 	switch {
-	case s.o.Cluster != nil:
-		w, err = s.route(ctx, r, o.Stream)
-	case s.o.Engine.Serves(r.Account):
-		w, err = s.openSingle(ctx, r, o.Stream)
+	case ts.o.Cluster != nil:
+		w, err = ts.route(ctx, r, o.Stream)
+	case ts.o.Engine.Serves(r.Account):
+		w, err = ts.openSingle(ctx, r, o.Stream)
 	default:
 		err = api.ErrNotEnabledForAccount
 	}
@@ -138,49 +138,49 @@ func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (tra
 	if err != nil {
 		return nil, failure(r.label(), err)
 	}
-	return &export{writer: w, req: r, annotation: mark, objects: namingOf(o), log: s.log}, nil
+	return &export{writer: w, req: r, annotation: mark, objects: namingOf(o), log: ts.log}, nil
 }
 
 // openSingle opens an export on a hub without a cluster. The argument from is the name of the
 // edge's stream.
-func (s *Sink) openSingle(ctx context.Context, r *request, from string) (*target, error) {
-	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
+func (ts *Targets) openSingle(ctx context.Context, r *request, from string) (*target, error) {
+	st, ok := ts.o.Engine.StreamOf(r.Account, r.To)
 	if !ok {
-		cfg, err := s.template(r.To, from)
+		cfg, err := ts.template(r.To, from)
 		if err != nil {
 			return nil, err
 		}
-		if st, err = s.o.Engine.EnsureStreamOf(r.Account, cfg); err != nil {
+		if st, err = ts.o.Engine.EnsureStreamOf(r.Account, cfg); err != nil {
 			return nil, err
 		}
-		s.logCreated(r)
+		ts.logCreated(r)
 	}
-	return s.openTarget(ctx, st, r)
+	return ts.openTarget(ctx, st, r)
 }
 
-func (s *Sink) logCreated(r *request) {
-	s.log.Info("stream created for an export", "stream", r.label(), "edge", r.Edge, "name", r.Name)
+func (ts *Targets) logCreated(r *request) {
+	ts.log.Info("stream created for an export", "stream", r.label(), "edge", r.Edge, "name", r.Name)
 }
 
 // template returns the configuration for a new stream on the hub. That stream receives the messages
 // of an edge's stream, whose name is in the argument from.
-func (s *Sink) template(name, from string) (api.StreamConfig, error) {
-	cfg := s.o.Template
-	if s.o.NoCreate {
+func (ts *Targets) template(name, from string) (api.StreamConfig, error) {
+	cfg := ts.o.Template
+	if ts.o.NoCreate {
 		return cfg, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"the hub has no stream %q and does not create any: create it with metadata %s=true", name, jetstream.MetaIngest)}
 	}
 	cfg.Name, cfg.Subjects, cfg.Replicas = name, nil, max(cfg.Replicas, 1)
 	cfg.Metadata = map[string]string{jetstream.MetaIngest: "true"}
-	maps.Copy(cfg.Metadata, s.o.Template.Metadata)
+	maps.Copy(cfg.Metadata, ts.o.Template.Metadata)
 	cfg.BucketFrom(from)
 	return cfg, nil
 }
 
 // Close ends the connections to and from other nodes. A single hub need not call it.
-func (s *Sink) Close() {
-	s.mu.Lock() // taking and releasing the lock ensures that no new relay connection starts after this point
-	s.cancel()
-	s.mu.Unlock()
-	s.running.Wait()
+func (ts *Targets) Close() {
+	ts.mu.Lock() // taking and releasing the lock ensures that no new relay connection starts after this point
+	ts.cancel()
+	ts.mu.Unlock()
+	ts.running.Wait()
 }

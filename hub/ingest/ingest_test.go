@@ -116,7 +116,7 @@ func startHub(t testing.TB, dir, listen string, mod func(*ingest.Options), mods 
 		mod(&o)
 	}
 	conf := link.HubOptions{
-		Sink: ingest.New(o), Log: o.Log, Carrier: network,
+		Targets: ingest.New(o), Log: o.Log, Carrier: network,
 		Config: link.HubConfig{
 			Listen: listen, Name: "hub", TLS: auth.ServerTLS{Dir: dir}, Timing: timing,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},
@@ -484,9 +484,9 @@ func take(t *testing.T, target transfer.Target, b *frame.Builder) weak.Pointer[b
 func TestIdleExportKeepsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
-		sink := ingest.New(ingest.Options{Engine: h.engine})
+		targets := ingest.New(ingest.Options{Engine: h.engine})
 		uid := frame.UID{9}
-		target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
+		target, err := targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -506,10 +506,10 @@ func TestIdleExportKeepsNothing(t *testing.T) {
 func TestClockAhead(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
-		sink := ingest.New(ingest.Options{Engine: h.engine})
+		targets := ingest.New(ingest.Options{Engine: h.engine})
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 		uid := frame.UID{9}
-		target, err := sink.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
+		target, err := targets.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -546,11 +546,11 @@ func TestPositionIsDurable(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { e.Close() })
-		sink := ingest.New(ingest.Options{Engine: e})
+		targets := ingest.New(ingest.Options{Engine: e})
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 		uid := frame.UID{9}
 		offer := &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid}
-		target, err := sink.Open(t.Context(), id, offer)
+		target, err := targets.Open(t.Context(), id, offer)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -573,7 +573,7 @@ func TestPositionIsDurable(t *testing.T) {
 		// Saving the list of streams may sync the log at any moment. So compare the reported
 		// position with what is durable when it is reported.
 		testwait.Until(t, "applied", func() bool { return st.State().Last == 1 })
-		if target, err = sink.Open(t.Context(), id, offer); err != nil {
+		if target, err = targets.Open(t.Context(), id, offer); err != nil {
 			t.Fatal(err)
 		}
 		if p, known := target.Position(); !known || p.Through != 1 {

@@ -33,9 +33,9 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		sink := ingest.New(ingest.Options{Engine: n.engine})
+		targets := ingest.New(ingest.Options{Engine: n.engine})
 		open := func(stream string, may ...string) (transfer.Target, error) {
-			return sink.Open(ctx, &auth.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: frame.UID{9}})
+			return targets.Open(ctx, &auth.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: frame.UID{9}})
 		}
 		target, err := open("FILLED", "*")
 		if err != nil {
@@ -84,7 +84,7 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			take(t, target, &b)
 		}
 		for stream, denied := range map[string]bool{"KV_own": true, "FILLED": true, "FRESH": false} {
-			_, err := sink.Open(ctx, &auth.Identity{EdgeID: "OTHER", Streams: []string{"*"}}, &frame.Offer{ID: 1, To: stream})
+			_, err := targets.Open(ctx, &auth.Identity{EdgeID: "OTHER", Streams: []string{"*"}}, &frame.Offer{ID: 1, To: stream})
 			if (err != nil) != denied {
 				t.Errorf("%s by another edge: %v, want denied %v", stream, err, denied)
 			}

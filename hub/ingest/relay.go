@@ -26,7 +26,7 @@ type leader struct {
 // relay is a connection to another node. It carries the exports of this node's edges to the streams
 // that the other node leads.
 type relay struct {
-	sink    *Sink
+	targets *Targets
 	to      leader
 	wire    *wire
 	total   *budget
@@ -38,37 +38,37 @@ type relay struct {
 }
 
 // relayTo returns the relay to a leader. A new one connects in the background.
-func (s *Sink) relayTo(to leader) *relay {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.relays[to]; r != nil && r.wire.ctx.Err() == nil {
+func (ts *Targets) relayTo(to leader) *relay {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if r := ts.relays[to]; r != nil && r.wire.ctx.Err() == nil {
 		return r
 	}
-	maps.DeleteFunc(s.relays, func(_ leader, r *relay) bool { return r.wire.ctx.Err() != nil })
-	r := &relay{sink: s, to: to, wire: newWire(s.ctx), total: s.budgetLocked(to), exports: map[uint32]*relayed{}}
-	s.relays[to] = r
-	if s.ctx.Err() == nil {
-		s.running.Go(r.run)
+	maps.DeleteFunc(ts.relays, func(_ leader, r *relay) bool { return r.wire.ctx.Err() != nil })
+	r := &relay{targets: ts, to: to, wire: newWire(ts.ctx), total: ts.budgetLocked(to), exports: map[uint32]*relayed{}}
+	ts.relays[to] = r
+	if ts.ctx.Err() == nil {
+		ts.running.Go(r.run)
 	}
 	return r
 }
 
 // budgetLocked returns the budget of a new relay. All relays to one other cluster share theirs.
-func (s *Sink) budgetLocked(to leader) *budget {
-	for other, r := range s.relays {
+func (ts *Targets) budgetLocked(to leader) *budget {
+	for other, r := range ts.relays {
 		if to.home != "" && other.home == to.home {
 			return r.total
 		}
 	}
-	return newBudget(s.o.Total / 4)
+	return newBudget(ts.o.Total / 4)
 }
 
 // Reroute ends the exports that this node relays to another node, if that node no longer leads
 // their stream. The former leader cannot end them itself if it is paused or cut off.
-func (s *Sink) Reroute() {
-	s.mu.Lock()
-	relays := slices.Collect(maps.Values(s.relays))
-	s.mu.Unlock()
+func (ts *Targets) Reroute() {
+	ts.mu.Lock()
+	relays := slices.Collect(maps.Values(ts.relays))
+	ts.mu.Unlock()
 	for _, r := range relays {
 		r.mu.Lock()
 		exports := slices.Collect(maps.Values(r.exports))
@@ -87,16 +87,16 @@ func (r *relay) run() {
 	} else if fe, ok := errors.AsType[*frame.Error](err); ok {
 		r.refusal.Store(fe)
 	}
-	r.sink.log.Debug("the connection for exports to another node has ended", "to", cmp.Or(r.to.node, r.to.home), "error", err)
+	r.targets.log.Debug("the connection for exports to another node has ended", "to", cmp.Or(r.to.node, r.to.home), "error", err)
 }
 
 func (r *relay) dial() (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(r.wire.ctx, stallTimeout)
 	defer cancel()
 	if r.to.home != "" {
-		return r.sink.o.Cluster.DialHome(ctx, r.to.home, r.to.account, r.to.stream)
+		return r.targets.o.Cluster.DialHome(ctx, r.to.home, r.to.account, r.to.stream)
 	}
-	return r.sink.o.Cluster.Dial(ctx, r.to.node)
+	return r.targets.o.Cluster.Dial(ctx, r.to.node)
 }
 
 // handle processes a frame from the leader.
@@ -163,7 +163,7 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := &relayed{opened: newOpened(ctx, req), relay: r, own: newBudget(r.sink.o.PerExport / 2), accepted: make(chan frame.Accept, 1)}
+	x := &relayed{opened: newOpened(ctx, req), relay: r, own: newBudget(r.targets.o.PerExport / 2), accepted: make(chan frame.Accept, 1)}
 	r.mu.Lock()
 	r.lastID++
 	x.id = r.lastID
@@ -186,7 +186,7 @@ func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 }
 
 func (x *relayed) checkLeader() {
-	c, to := x.relay.sink.o.Cluster, x.relay.to
+	c, to := x.relay.targets.o.Cluster, x.relay.to
 	if c.Leader(x.req.Account, x.req.To) != to.node || c.Home(x.req.Account, x.req.To) != to.home {
 		x.end(errMoved)
 	}
@@ -209,7 +209,7 @@ func (x *relayed) charge(size int64) int64 {
 // write implements writer.
 func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) error {
 	if home := x.relay.to.home; home != "" {
-		if err := x.relay.sink.checkCrossing(x.req, home); err != nil {
+		if err := x.relay.targets.checkCrossing(x.req, home); err != nil {
 			x.end(err)
 			return err
 		}
@@ -226,7 +226,7 @@ func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) er
 		x.failPending()
 		return nil
 	}
-	if !x.relay.sink.writesArrivals() { // the leader may be of an older version, which relies on this node
+	if !x.relay.targets.writesArrivals() { // the leader may be of an older version, which relies on this node
 		limitTimes(in)
 	}
 	content := newBuffer()
@@ -264,7 +264,7 @@ func (x *relayed) failPending() {
 func (x *relayed) close() {
 	r := x.relay
 	if r.to.home != "" {
-		r.sink.sight(x.req, r.to.home)
+		r.targets.sight(x.req, r.to.home)
 	}
 	r.mu.Lock()
 	delete(r.exports, x.id)

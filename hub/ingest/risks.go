@@ -10,7 +10,7 @@ const SafeReplicas = 3
 
 // warnOfRisks logs how the export's stream may lose messages, once for each stream and risk.
 func (t *target) warnOfRisks() {
-	s, cfg, label := t.sink, t.stream.SharedConfig(), t.req.label()
+	s, cfg, label := t.targets, t.stream.SharedConfig(), t.req.label()
 	first := func(risk string) bool {
 		_, warned := s.warned.LoadOrStore([2]string{label, risk}, true)
 		return !warned

@@ -16,7 +16,7 @@ import (
 // server is the leader's end of a connection over which another node relays exports. Only the
 // goroutine that reads the connection uses the field exports.
 type server struct {
-	sink    *Sink
+	targets *Targets
 	wire    *wire
 	exports map[uint32]*served
 	workers sync.WaitGroup
@@ -35,11 +35,11 @@ type served struct {
 }
 
 // Serve stores the exports that another node relays. It returns when the connection has ended.
-func (s *Sink) Serve(node string, conn net.Conn) {
-	v := &server{sink: s, wire: newWire(s.ctx), exports: map[uint32]*served{}}
+func (ts *Targets) Serve(node string, conn net.Conn) {
+	v := &server{targets: ts, wire: newWire(ts.ctx), exports: map[uint32]*served{}}
 	err := v.wire.run(conn, v.handle)
 	v.workers.Wait()
-	s.log.Debug("the connection for exports from another node has ended", "node", node, "error", err)
+	ts.log.Debug("the connection for exports from another node has ended", "node", node, "error", err)
 }
 
 func (v *server) handle(t frame.Type, content []byte) error {
@@ -93,7 +93,7 @@ func (v *server) open(content []byte) error {
 // store opens a relayed export and stores its batches until the export ends. It returns the reason
 // why it ended.
 func (v *server) store(x *served, req *request) error {
-	t, err := v.sink.openLed(x.ctx, req)
+	t, err := v.targets.openLed(x.ctx, req)
 	if err != nil {
 		return err
 	}

@@ -273,9 +273,9 @@ func TestSealedWhileFull(t *testing.T) {
 		if _, err := n.engine.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 1, Discard: api.DiscardNew}); err != nil {
 			t.Fatal(err)
 		}
-		sink := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
+		targets := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
 		uid := frame.UID{9}
-		target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
+		target, err := targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 // target stores an export's batches on the node that leads the stream.
 type target struct {
 	opened
-	sink    *Sink
+	targets *Targets
 	stream  *jetstream.Stream
 	writers *writers // shared by all exports to the stream
 	other   string   // another edge that fills the stream, or ""; guarded by writing
@@ -28,10 +28,10 @@ type target struct {
 
 // openTarget opens an export. The export ends when ctx ends, the stream is deleted, or this node
 // loses the leadership.
-func (s *Sink) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
-	load, _ := s.accounts.LoadOrStore(r.Account, &accountLoad{turn: make(chan struct{}, 1)})
+func (ts *Targets) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
+	load, _ := ts.accounts.LoadOrStore(r.Account, &accountLoad{turn: make(chan struct{}, 1)})
 	t := &target{
-		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), account: load.(*accountLoad),
+		opened: newOpened(ctx, r), targets: ts, stream: st, own: newBudget(ts.o.PerExport), account: load.(*accountLoad),
 		writing: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
 	if err := t.start(); err != nil {
@@ -48,7 +48,7 @@ func (t *target) start() error {
 	t.warnOfRisks()
 	used := t.register()
 	context.AfterFunc(t.ctx, t.stream.OnDelete(func() { t.end(t.failure(api.ErrStreamNotFound)) }))
-	if t.sink.o.Cluster != nil {
+	if t.targets.o.Cluster != nil {
 		context.AfterFunc(t.ctx, t.stream.WatchRole(func() { t.end(errMoved) }))
 	}
 	if err := t.fence(used); err != nil {
@@ -63,7 +63,7 @@ func (t *target) start() error {
 	if err := t.stillFull(); err != nil {
 		return err
 	}
-	if refilled := t.sink.o.Refilled; refilled != nil && p.Through < t.req.Kept {
+	if refilled := t.targets.o.Refilled; refilled != nil && p.Through < t.req.Kept {
 		refilled(t.req.Account, t.req.To)
 	}
 	for _, r := range p.History {
@@ -127,12 +127,12 @@ func (t *target) intrudes(cfg *api.StreamConfig) bool {
 }
 
 // revoked leaves an edge of another cluster to that cluster, which may have invited it after this one revoked it.
-func (t *target) revoked() bool { return !t.req.Far && t.sink.revoked(t.req) }
+func (t *target) revoked() bool { return !t.req.Far && t.targets.revoked(t.req) }
 
-// register adds the target to the sink's open exports until it has stopped, and returns all open
+// register adds the target to the open exports until it has stopped, and returns all open
 // exports of the same edge.
 func (t *target) register() []*target {
-	s, edge := t.sink, t.req.Edge
+	s, edge := t.targets, t.req.Edge
 	s.mu.Lock()
 	if s.open[edge] == nil {
 		s.open[edge] = map[*target]struct{}{}
@@ -177,7 +177,7 @@ func (t *target) renew(used []*target) {
 			continue
 		}
 		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // this can fail on a full disk, for example; the position is then not marked as recently used
-			t.sink.log.Debug("the position of an export in use is not renewed", "edge", x.req.Edge, "stream", x.req.label(), "err", err)
+			t.targets.log.Debug("the position of an export in use is not renewed", "edge", x.req.Edge, "stream", x.req.label(), "err", err)
 		}
 	}
 }
@@ -203,16 +203,16 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	}
 	t.addOrigin(&in.Annotation)
 	size, msgs := sizeOf(in), int64(len(in.Msgs))
-	if err := takeBoth(t.ctx, t.own, t.sink.total, size, size); err != nil {
+	if err := takeBoth(t.ctx, t.own, t.targets.total, size, size); err != nil {
 		return err
 	}
-	t.sink.msgs.Add(msgs)
+	t.targets.msgs.Add(msgs)
 	t.account.bytes.Add(size)
 	give := func() {
 		t.account.bytes.Add(-size)
 		t.own.give(size)
-		t.sink.total.give(size)
-		t.sink.msgs.Add(-msgs)
+		t.targets.total.give(size)
+		t.targets.msgs.Add(-msgs)
 	}
 	t.account.pipelined.Add(size) // before the check, so that no other export misses this batch
 	if !t.hasRoom() {
@@ -220,7 +220,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 		defer give()
 		return t.writeInParts(t.ctx, in, size, done)
 	}
-	if t.sink.o.Cluster != nil {
+	if t.targets.o.Cluster != nil {
 		done = t.untilEnd(done)
 	}
 	t.propose(in, func(p command.Position, err error) {
@@ -240,7 +240,7 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 // edge then gets errMoved instead.
 func (t *target) failure(err error) *frame.Error {
 	fe := failure(t.req.label(), err)
-	if t.sink.o.Cluster != nil && (fe.Code == frame.CodeShutdown || !t.stream.Leading()) {
+	if t.targets.o.Cluster != nil && (fe.Code == frame.CodeShutdown || !t.stream.Leading()) {
 		return errMoved
 	}
 	return fe

@@ -20,7 +20,7 @@ func (n *Node) reserveLost(o Options) {
 		configured = o.Gateway.Remotes
 	}
 	for _, s := range gateway.LostStreams(o.Engine.Meta(), configured) {
-		n.Edges.Sink.Reserve(s.Account, s.Name, s.Cluster)
+		n.Edges.Targets.Reserve(s.Account, s.Name, s.Cluster)
 	}
 }
 

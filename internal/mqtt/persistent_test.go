@@ -17,7 +17,7 @@ import (
 )
 
 // slowSession is a persistent session whose records become durable only when the test says so.
-// internal/testkit/simtest runs the real one.
+// test/sim/storage runs the real one.
 type slowSession struct {
 	mqttsession.Service
 	mqttsession.Conn

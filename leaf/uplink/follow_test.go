@@ -19,12 +19,12 @@ import (
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/priority"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
-	"petiole/sync/window"
 )
 
-// nowhere is a hub's sink for tests in which no edge exports anything.
+// nowhere is a hub's targets for tests in which no edge exports anything.
 type nowhere struct{}
 
 func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Target, error) {
@@ -39,8 +39,8 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		t.Fatal(err)
 	}
 	hub, err := link.NewHub(link.HubOptions{
-		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "till", Password: "p"}}},
-		Sink:   nowhere{}, Respond: func(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
+		Config:  link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "till", Password: "p"}}},
+		Targets: nowhere{}, Respond: func(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 			if about != resolver.Topic {
 				return nil, app.UnknownTopic(about)
 			}
@@ -115,8 +115,8 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	})
 	has()
 	usedUp := current.Load().Window() // a change passes a budget that has no room for other requests
-	usedUp.SetLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive)})
-	usedUp.Charge(window.Requests, 1<<20)
+	usedUp.SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive)})
+	usedUp.Charge(priority.Requests, 1<<20)
 	account.Limits.Conn = 5
 	push()
 	testwait.Until(t, "the change", func() bool { return len(changed) > 0 })

@@ -16,8 +16,8 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/sync/export"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 const (
@@ -57,12 +57,12 @@ type Meter struct {
 	month          month
 	sent, received int64 // since New
 	session        *session.Session
-	asked          bool          // the hub's time has been requested on this session
-	hubTime, heard time.Time     // the hub's last answer, and when it arrived
-	recalled       fleet.Use     // the hub's last notice
-	stopped        window.Set    // by the count alone
-	limits         window.Limits // of the session
-	applied        plan.Volume   // the monthly budget that limits come from
+	asked          bool            // the hub's time has been requested on this session
+	hubTime, heard time.Time       // the hub's last answer, and when it arrived
+	recalled       fleet.Use       // the hub's last notice
+	stopped        priority.Set    // by the count alone
+	limits         priority.Limits // of the session
+	applied        plan.Volume     // the monthly budget that limits come from
 }
 
 // New returns a meter that continues the count in store. Close it after the link.
@@ -115,7 +115,7 @@ func (m *Meter) Count(sent, received int) {
 func (m *Meter) Attach(s *session.Session) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.session, m.asked, m.limits = s, false, window.Limits{}
+	m.session, m.asked, m.limits = s, false, priority.Limits{}
 	m.enableWindow()
 	m.apply()
 	s.Register(session.Service{Prompt: []string{clockTopic}, Notices: map[string]func([]byte){UseTopic: m.onUse}, Welcomed: func() {
@@ -160,7 +160,7 @@ func (m *Meter) apply() {
 		return
 	}
 	w := m.session.Window()
-	limits := window.Limits{Rate: int64(m.budget.Rate) / 8, Stopped: stopped, Allowance: allowance(monthly)}
+	limits := priority.Limits{Rate: int64(m.budget.Rate) / 8, Stopped: stopped, Allowance: allowance(monthly)}
 	if reserved := w.SetLeft(int64(monthly) - m.month.used); reserved > 0 {
 		limits.Stopped = m.month.stopped(monthly, reserved)
 		if !lifted && monthly == m.applied { // the estimate wavers while the message crosses, and the stop must not

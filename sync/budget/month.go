@@ -6,7 +6,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/carrier"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // blocks is the number of blocks in a monthly budget. The edge saves its count between one and two
@@ -65,7 +65,7 @@ func (m *month) next(monthly plan.Volume) (r record, due bool) {
 	return r, tooFar || monthly > 0 && (m.name != m.saved.Month || m.used+block > m.saved.Used)
 }
 
-// allowance returns [window.Limits.Allowance]. The month may end three allowances above the budget,
+// allowance returns [priority.Limits.Allowance]. The month may end three allowances above the budget,
 // which with headers is within 2 % of it or 200 kB, whichever is more.
 func allowance(monthly plan.Volume) int64 {
 	if monthly == 0 {
@@ -76,15 +76,15 @@ func allowance(monthly plan.Volume) int64 {
 
 // stopped returns the urgencies that the monthly budget stops, if so many more bytes are reserved.
 // A reservation stops others only if it takes the whole rest, because they may be more urgent.
-func (m *month) stopped(monthly plan.Volume, reserved int64) (s window.Set) {
+func (m *month) stopped(monthly plan.Volume, reserved int64) (s priority.Set) {
 	b := fleet.Budget{Budget: plan.Budget{Monthly: monthly}, Used: plan.Volume(m.used)}
 	bulk := b.StopsBulk()
 	b.Used += plan.Volume(reserved)
 	if bulk || b.StopsLive() {
-		s |= window.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
+		s |= priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
 	}
 	if b.StopsLive() {
-		s |= window.SetOf(carrier.UrgencyLive)
+		s |= priority.SetOf(carrier.UrgencyLive)
 	}
 	return s
 }

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/carrier"
-	lanes "petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 func TestBudgetStopsImports(t *testing.T) {
@@ -21,7 +21,7 @@ func TestBudgetStopsImports(t *testing.T) {
 		r.imports("S")
 		r.connect()
 		r.await(Current, "")
-		r.session.Load().Window().SetLimits(lanes.Limits{Stopped: lanes.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
 		time.Sleep(time.Second)
 		r.publish("s.a=1")
 		time.Sleep(time.Minute)
@@ -36,7 +36,7 @@ func TestBudgetStopsImports(t *testing.T) {
 		r.publish("s.a=2")
 		time.Sleep(time.Minute)
 		r.expect("S", "1=1")
-		r.session.Load().Window().SetLimits(lanes.Limits{})
+		r.session.Load().Window().SetLimits(priority.Limits{})
 		r.expect("S", "1=1 2=2")
 		r.await(Current, "")
 	})
@@ -51,13 +51,13 @@ func TestPauseKeepsNoMessages(t *testing.T) {
 		r.await(Current, "")
 		got := must(r.edge.nc.SubscribeSync("till"))
 		must(r.edge.js.CreatePushConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "till", DeliverSubject: "till", AckPolicy: natsjs.AckNonePolicy}))
-		r.session.Load().Window().SetLimits(lanes.Limits{Stopped: lanes.SetOf(carrier.UrgencyBulk)})
+		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk)})
 		time.Sleep(time.Second)
 		r.publish("s.a=1")
 		time.Sleep(time.Second)
 		check(s.Purge(r.ctx))
 		r.publish("s.a=2")
-		r.session.Load().Window().SetLimits(lanes.Limits{})
+		r.session.Load().Window().SetLimits(priority.Limits{})
 		if m := must(got.NextMsg(time.Minute)); string(m.Data) != "2" {
 			t.Errorf("the consumer gets %q", m.Data)
 		}
@@ -70,7 +70,7 @@ func TestImportIsBehindWhileALargeMessageArrives(t *testing.T) {
 		r.imports("S")
 		r.connect()
 		r.await(Current, "")
-		r.session.Load().Window().SetLimits(lanes.Limits{Rate: 2000})
+		r.session.Load().Window().SetLimits(priority.Limits{Rate: 2000})
 		time.Sleep(time.Minute)
 		data, published := make([]byte, 100_000), time.Now()
 		rand.Read(data)
@@ -94,7 +94,7 @@ func TestTooLargePausesOneImport(t *testing.T) {
 		r.await(Current, "")
 		w := r.session.Load().Window()
 		w.SetLeft(100_000)
-		w.SetLimits(lanes.Limits{Allowance: 60_000})
+		w.SetLimits(priority.Limits{Allowance: 60_000})
 		time.Sleep(time.Second)
 		data := make([]byte, 200_000)
 		rand.Read(data)
@@ -115,7 +115,7 @@ func TestRefusedImportsKeepTheBudget(t *testing.T) {
 		r.connect()
 		time.Sleep(time.Minute)
 		w := r.session.Load().Window()
-		w.SetLimits(lanes.Limits{Stopped: lanes.SetOf(carrier.UrgencyBulk)})
+		w.SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk)})
 		requests := func() uint64 {
 			_, l, _ := r.edgeFeeds.state()
 			l.mu.Lock()
@@ -129,7 +129,7 @@ func TestRefusedImportsKeepTheBudget(t *testing.T) {
 		}
 		r.permit("S")
 		r.publish("s.a=1")
-		w.SetLimits(lanes.Limits{})
+		w.SetLimits(priority.Limits{})
 		r.expect("S", "1=1")
 	})
 }
@@ -147,8 +147,8 @@ func TestPausedMirrorSaysSo(t *testing.T) {
 		}
 		mirror("EARLY")
 		r.expect("EARLY", "1=1")
-		for _, stopped := range []lanes.Set{lanes.SetOf(carrier.UrgencyBulk), 0} {
-			r.session.Load().Window().SetLimits(lanes.Limits{Stopped: stopped})
+		for _, stopped := range []priority.Set{priority.SetOf(carrier.UrgencyBulk), 0} {
+			r.session.Load().Window().SetLimits(priority.Limits{Stopped: stopped})
 			mirror("LATE")
 			time.Sleep(time.Minute)
 			for _, name := range []string{"EARLY", "LATE"} {

@@ -21,8 +21,8 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	lanes "petiole/sync/window"
 )
 
 // maxFeeds bounds the number of streams that one edge may copy from the hub at a time. Each feed
@@ -326,8 +326,8 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	var lane *lanes.Lane
-	var packer *lanes.Packer
+	var lane *priority.Lane
+	var packer *priority.Packer
 	urgency := carrier.BulkUrgency(f.req.Priority)
 	if err := e.s.Window().Await(ctx, urgency); err != nil { // a feed that fails would be requested again and again
 		return err
@@ -344,7 +344,7 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 			context.AfterFunc(ctx, lane.Cancel)
 			lane.SetUrgency(urgency)
 			frames = append(control(typeWant, f.id, nil)(nil), frames...)
-			packer = lanes.NewPacker(lane, changesLayout, e.s.Has(frame.FeatureZstd))
+			packer = priority.NewPacker(lane, changesLayout, e.s.Has(frame.FeatureZstd))
 		}
 		frames = packer.Pack(frames, moreChanges)
 		if retry := lane.Begin(len(frames)); retry != nil {
@@ -362,7 +362,7 @@ var errResumed = &frame.Error{Code: frame.CodeMoved, Text: "the import's pause h
 
 // awaitBudget waits until n bytes fit the monthly budget, and returns the error that ends the feed. The
 // pause may last for weeks, and the stream may remove the messages that were read before it.
-func awaitBudget(ctx context.Context, lane *lanes.Lane, n int, retry <-chan struct{}) error {
+func awaitBudget(ctx context.Context, lane *priority.Lane, n int, retry <-chan struct{}) error {
 	for ; retry != nil; retry = lane.Begin(n) {
 		select {
 		case <-retry:

@@ -228,7 +228,7 @@ func (r *rig) startHub(dir string) {
 	r.hubFeeds = NewHub(r.hubOpts)
 	r.hubLink = must(link.NewHub(link.HubOptions{
 		Config:   link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: r.certs}, Users: []auth.User{{Name: "shop", Password: "a"}}},
-		Sink:     linktest.NewSink(),
+		Targets:  linktest.NewTargets(),
 		Rights:   func(*auth.Identity) *plan.Rights { return r.rights.Load() },
 		Services: []func(*session.Session, *auth.Identity){r.hubFeeds.Attach},
 		Carrier:  r.net,

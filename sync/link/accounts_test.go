@@ -31,10 +31,10 @@ func TestOneDeviceInTwoAccounts(t *testing.T) {
 			o.Config.Exports[0].Account = "OWN"
 			o.States = linktest.NewStates()
 		})
-		r.sink.WaitCount(t, "A/PLANT", 10)
-		r.sink.WaitCount(t, "B/PLANT", 20)
+		r.targets.WaitCount(t, "A/PLANT", 10)
+		r.targets.WaitCount(t, "B/PLANT", 20)
 		r.stream.AddN(10, 10)
-		r.sink.WaitCount(t, "A/PLANT", 20)
+		r.targets.WaitCount(t, "A/PLANT", 20)
 		if a, b := a.Status(), b.Status(); a.Connects != 1 || b.Connects != 1 || a.HubAccount != "A" || b.HubAccount != "B" || b.Exports[0].Label() != "OWN/READINGS" {
 			t.Errorf("%+v\n%+v", a, b)
 		}
@@ -58,7 +58,7 @@ func TestReview(t *testing.T) {
 		r.prepareHub(t, func(o *HubOptions) { o.Admit = admit })
 		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		r.hub.Review()
 		closed.Store(true)
 		r.hub.Review()
@@ -73,8 +73,8 @@ func TestReview(t *testing.T) {
 			t.Errorf("connected %d times", st.Connects)
 		}
 		closed.Store(false)
-		r.sink.WaitCount(t, "PLANT", 20)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
+		r.targets.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 20)
 	})
 }
 
@@ -92,7 +92,7 @@ func TestReviewDuringOutage(t *testing.T) {
 		r.prepareHub(t, func(o *HubOptions) { o.Admit = admit })
 		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		r.net.SetBlackhole(true)
 		r.stream.AddN(10, 10)
 		closed.Store(true)
@@ -100,11 +100,11 @@ func TestReviewDuringOutage(t *testing.T) {
 		testwait.Until(t, "the hub to end the link", func() bool { return len(r.hub.Status().Edges) == 0 })
 		r.net.SetBlackhole(false)
 		testwait.Until(t, "the reason", func() bool { return strings.Contains(e.Status().LastError, "account closed") })
-		if n := r.sink.Count("PLANT"); n != 10 {
+		if n := r.targets.Count("PLANT"); n != 10 {
 			t.Errorf("%d messages arrived", n)
 		}
 		closed.Store(false)
-		r.sink.WaitCount(t, "PLANT", 20)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
+		r.targets.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 20)
 	})
 }

@@ -138,7 +138,7 @@ func (c *edgeConn) attachServices() {
 	}
 	c.Register(own)
 	c.receiver = transfer.NewReceiver(c.Session, c.id, transfer.ReceiverOptions{
-		Sink: h.opts.Sink, MaxMessage: h.conf.MaxMessage, Payload: c.limits.Payload, Large: h.large,
+		Targets: h.opts.Targets, MaxMessage: h.conf.MaxMessage, Payload: c.limits.Payload, Large: h.large,
 		PartTimeout: h.conf.Timing.Part, KnowsNodes: c.knowsNodes(), Log: h.log, Refuse: h.refuse, RuleState: c.plan.RuleState,
 		Watchdog: h.opts.Obstacles != nil && c.hello.Features&frame.FeatureObstacles != 0,
 	})

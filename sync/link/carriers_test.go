@@ -254,15 +254,15 @@ func TestCarriersComeAndGo(t *testing.T) {
 	for _, order := range orders {
 		t.Run(order, func(t *testing.T) {
 			simulateSite(t, 40*time.Millisecond, func(s *site) {
-				// A slow sink lets the replay last for about three simulated minutes, whatever its size.
+				// A slow hub lets the replay last for about three simulated minutes, whatever its size.
 				n := *replayed
 				size := max(100, 2<<20/n)
-				s.sink.Delay = 3 * time.Minute / time.Duration(n*size/frame.MaxPayload)
+				s.targets.Delay = 3 * time.Minute / time.Duration(n*size/frame.MaxPayload)
 				s.stream.AddN(n, size)
 				e := s.runEdge(func(c *EdgeConfig) { c.Window = frame.MaxPayload })
-				s.sink.WaitCount(s.t, "PLANT", 1)
+				s.targets.WaitCount(s.t, "PLANT", 1)
 				for _, step := range order {
-					if s.sink.Count("PLANT") == n {
+					if s.targets.Count("PLANT") == n {
 						s.t.Fatalf("the replay has ended before %c", step)
 					}
 					if step == 'U' || step == 'u' {
@@ -279,10 +279,10 @@ func TestCarriersComeAndGo(t *testing.T) {
 						s.awaitError(e, "TCP port 7423: connection refused")
 						continue
 					}
-					s.sink.WaitCount(s.t, "PLANT", min(s.sink.Count("PLANT")+1, n))
+					s.targets.WaitCount(s.t, "PLANT", min(s.targets.Count("PLANT")+1, n))
 				}
 				s.await(e, "the end of the replay", func(st EdgeStatus) bool { return st.Exports[0].Through == uint64(n) })
-				linktest.InOrder(s.t, s.sink.Seqs("PLANT"), 1, uint64(n))
+				linktest.InOrder(s.t, s.targets.Seqs("PLANT"), 1, uint64(n))
 			})
 		})
 	}
@@ -295,7 +295,7 @@ func TestWithoutUDP(t *testing.T) {
 		s.dropUDP.Store(true)
 		s.stream.AddN(1, 100)
 		began, e := time.Now(), s.runEdge(nil)
-		if s.sink.WaitCount(s.t, "PLANT", 1); time.Since(began) > 2*time.Second {
+		if s.targets.WaitCount(s.t, "PLANT", 1); time.Since(began) > 2*time.Second {
 			s.t.Errorf("the first message took %v", time.Since(began))
 		}
 		time.Sleep(time.Minute)
@@ -337,7 +337,7 @@ func TestReturn(t *testing.T) {
 					s.line.Reset("hub", "edge") // or the old TCP connection would deliver the message
 					s.line.Heal()
 					began := time.Now()
-					s.sink.WaitCount(s.t, "PLANT", i+1)
+					s.targets.WaitCount(s.t, "PLANT", i+1)
 					if took = append(took, time.Since(began)); e.Status().Carrier != was {
 						s.t.Errorf("%q after %q", e.Status().Carrier, was)
 					}
@@ -357,7 +357,7 @@ func TestQUICBreaks(t *testing.T) {
 		s.stream.AddN(1000, 100)
 		e := s.runEdge(func(c *EdgeConfig) { c.NoCompression = true }) // or the backlog fits into those packets
 		s.awaitCarrier(e, carrier.TCP)
-		s.sink.WaitCount(s.t, "PLANT", 1000)
+		s.targets.WaitCount(s.t, "PLANT", 1000)
 		before := e.Status()
 		if time.Sleep(5 * time.Minute); e.Status().Connects != before.Connects || !strings.Contains(before.CarrierReason, "fall silent") {
 			s.t.Errorf("%+v, then %+v", before, e.Status())
@@ -366,7 +366,7 @@ func TestQUICBreaks(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		s.runHub(nil)
 		s.stream.AddN(1000, 100)
-		if s.sink.WaitCount(s.t, "PLANT", 2000); e.Status().Connects != before.Connects+1 || e.Status().Carrier != carrier.TCP {
+		if s.targets.WaitCount(s.t, "PLANT", 2000); e.Status().Connects != before.Connects+1 || e.Status().Carrier != carrier.TCP {
 			s.t.Errorf("after the hub's restart: %+v", e.Status())
 		}
 	})
@@ -453,7 +453,7 @@ func TestFailoverOverTCP(t *testing.T) {
 		s.line.Partition([]string{"edge"}, []string{"hub"})
 		s.stream.AddN(1, 100)
 		began := time.Now()
-		if s.sink.WaitCount(s.t, "PLANT", 1); time.Since(began) > DefaultIdle/2 || e.Status().URL != second {
+		if s.targets.WaitCount(s.t, "PLANT", 1); time.Since(began) > DefaultIdle/2 || e.Status().URL != second {
 			s.t.Errorf("at %s after %v", e.Status().URL, time.Since(began))
 		}
 	})
@@ -516,7 +516,7 @@ func TestProxy(t *testing.T) {
 			e := s.runEdge(through(c.proxy))
 			time.Sleep(30 * time.Second)
 			st := e.Status()
-			if c.want == "" && (s.sink.Count("PLANT") != 100 || st.RTT < 100*time.Millisecond || !strings.HasPrefix(st.CarrierReason, "TCP port 443 through proxy proxy:3128") || st.LastError != "") {
+			if c.want == "" && (s.targets.Count("PLANT") != 100 || st.RTT < 100*time.Millisecond || !strings.HasPrefix(st.CarrierReason, "TCP port 443 through proxy proxy:3128") || st.LastError != "") {
 				s.t.Errorf("with the right login: %+v", st)
 			}
 			if !strings.Contains(st.LastError, c.want) || strings.Contains(st.LastError, "hidden") || st.Refused {

@@ -38,7 +38,7 @@ func TestCertificateChanges(t *testing.T) {
 		}
 		e = r.edge(t, r.url(), pinned)
 		r.stream.AddN(5, 8)
-		r.sink.WaitCount(t, "PLANT", 5)
+		r.targets.WaitCount(t, "PLANT", 5)
 		testwait.Until(t, "first one given up", func() bool { return !slices.Contains(trusted(e), "pin/"+first[len("sha256:"):][:12]) })
 		e.Close()
 

@@ -43,7 +43,7 @@ type EdgeConfig struct {
 	TLS     auth.ClientTLS
 	Exports []transfer.Export
 	// Window is the number of bytes under way per export (0:
-	// replay.DefaultWindow).
+	// inflight.DefaultWindow).
 	Window int64
 	// Linger is how long a message waits for further messages to share its batch. One batch of
 	// several small messages takes far fewer bytes than one batch for each.

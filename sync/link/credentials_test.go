@@ -94,7 +94,7 @@ func TestCredentialsFile(t *testing.T) {
 			o.Config.Exports = append(o.Config.Exports, transfer.Export{Stream: "READINGS", To: "SECRET"})
 			o.Log = log.Logger()
 		})
-		r.sink.WaitCount(t, "A/PLANT", 10)
+		r.targets.WaitCount(t, "A/PLANT", 10)
 		testwait.Until(t, "what is not permitted to be told", func() bool {
 			return strings.Contains(e.Status().Exports[1].LastError, "may not write stream SECRET")
 		})
@@ -115,7 +115,7 @@ func TestCredentialsFile(t *testing.T) {
 		d.set(user, grantOf("press", "PLANT"), "")
 		r.hub.Review()
 		r.stream.AddN(10, 10)
-		r.sink.WaitCount(t, "A/PLANT", 20)
+		r.targets.WaitCount(t, "A/PLANT", 20)
 
 		d.set("", nil, "these credentials have been revoked")
 		began := time.Now()
@@ -129,8 +129,8 @@ func TestCredentialsFile(t *testing.T) {
 		}
 		r.stream.AddN(10, 10)
 		d.set(writeCredentials(t, file), grantOf("press2", "PLANT"), "these credentials have been revoked")
-		r.sink.WaitCount(t, "A/PLANT", 30)
-		linktest.InOrder(t, r.sink.Seqs("A/PLANT"), 1, 30)
+		r.targets.WaitCount(t, "A/PLANT", 30)
+		linktest.InOrder(t, r.targets.Seqs("A/PLANT"), 1, 30)
 		if log.Count("have been revoked") == 0 {
 			t.Errorf("the log does not say why: %v", log.All())
 		}
@@ -164,7 +164,7 @@ func TestCredentialsExpire(t *testing.T) {
 		r.prepareHub(t, func(o *HubOptions) { o.Login = d.login })
 		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{Credentials: file} })
-		r.sink.WaitCount(t, "A/PLANT", 10)
+		r.targets.WaitCount(t, "A/PLANT", 10)
 		d.set(user, expiring(300*time.Millisecond), "these credentials have expired")
 		r.hub.Review()
 		testwait.Until(t, "the link to end", func() bool {
@@ -173,7 +173,7 @@ func TestCredentialsExpire(t *testing.T) {
 		})
 		r.stream.AddN(10, 10)
 		d.set(user, expiring(time.Hour), "")
-		r.sink.WaitCount(t, "A/PLANT", 20)
+		r.targets.WaitCount(t, "A/PLANT", 20)
 	})
 }
 

@@ -26,8 +26,8 @@ import (
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/export"
 	"petiole/sync/frame"
+	"petiole/sync/inflight"
 	"petiole/sync/internal/loglimit"
-	"petiole/sync/replay"
 	"petiole/sync/report"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
@@ -42,7 +42,7 @@ type EdgeOptions struct {
 	Software string // version for display
 	// Limiter returns the limit on bytes in flight, for each attempt to send an export. If it is
 	// nil, the limit is fixed at Config.Window.
-	Limiter func() replay.Limiter
+	Limiter func() inflight.Limiter
 	// Respond handles the hub's requests and notices that no service has registered. It may be nil.
 	Respond session.Responder
 	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
@@ -156,7 +156,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		e.urgent = func() bool { return false }
 	}
 	if o.Limiter == nil {
-		o.Limiter = func() replay.Limiter { return replay.Fixed(cmp.Or(max(c.Window, 0), replay.DefaultWindow)) }
+		o.Limiter = func() inflight.Limiter { return inflight.Fixed(cmp.Or(max(c.Window, 0), inflight.DefaultWindow)) }
 	}
 	var err error
 	if e.cred, err = auth.LoadCredentials(o.Device, c.Auth); err != nil {

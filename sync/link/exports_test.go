@@ -114,7 +114,7 @@ func TestTooManyOffers(t *testing.T) {
 			}
 		}
 		h.export(goodBatch(1)) // the first offer, which was accepted, still works
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 	})
 }
 
@@ -147,9 +147,9 @@ func TestLedgerOverRestart(t *testing.T) {
 // The hub learns an edge's backlog and its cause within seconds.
 func TestReportArrives(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.sink.Lock()
-		r.sink.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
-		r.sink.Unlock()
+		r.targets.Lock()
+		r.targets.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.targets.Unlock()
 		r.edge(t, r.url(), func(o *EdgeOptions) {
 			o.Disk = func() fleet.Disk { return fleet.Disk{Free: 5 << 30, Size: 8 << 30} }
 		})
@@ -175,9 +175,9 @@ func TestReportArrives(t *testing.T) {
 			!strings.Contains(x.Error, "raise its limits") || len(e.Errors) == 0 {
 			t.Errorf("%+v, %+v", x, e.Errors)
 		}
-		r.sink.Lock()
-		r.sink.Fail = nil
-		r.sink.Unlock()
+		r.targets.Lock()
+		r.targets.Fail = nil
+		r.targets.Unlock()
 		testwait.Until(t, "all to have arrived", find(func() bool { return e.Exports[0].Waiting == 0 && e.Exports[0].Error == "" }))
 	})
 }
@@ -203,9 +203,9 @@ func TestLinger(t *testing.T) {
 			r.stream.AddN(1, 10)
 		}
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == many+10 })
-		r.sink.Lock()
-		defer r.sink.Unlock()
-		for _, p := range r.sink.Streams["PLANT"].Positions {
+		r.targets.Lock()
+		defer r.targets.Unlock()
+		for _, p := range r.targets.Streams["PLANT"].Positions {
 			if n := len(p.History); p.History[n-1].Through-p.History[n-2].Through < 5 {
 				t.Errorf("messages went one by one: %+v", p.History)
 			}

@@ -83,7 +83,7 @@ func TestFailover(t *testing.T) {
 					t.Error("that is more than 3 s")
 				}
 			}
-			linktest.InOrder(t, c.sink.Seqs("PLANT"), 1, 3)
+			linktest.InOrder(t, c.targets.Seqs("PLANT"), 1, 3)
 		})
 	}
 }
@@ -189,6 +189,6 @@ func TestMove(t *testing.T) {
 		if st := e.Status(); st.HubName != "c" || st.Connects != 4 {
 			t.Errorf("%+v", st)
 		}
-		linktest.InOrder(t, c.sink.Seqs("PLANT"), 1, c.stream.DurableState().Last)
+		linktest.InOrder(t, c.targets.Seqs("PLANT"), 1, c.stream.DurableState().Last)
 	})
 }

@@ -38,7 +38,7 @@ type rig struct {
 	sources *linktest.Sources
 	stream  *linktest.Stream
 	states  *linktest.States
-	sink    *linktest.Sink
+	targets *linktest.Targets
 	hubDir  string
 	hub     *Hub
 	device  nkeys.KeyPair
@@ -47,7 +47,7 @@ type rig struct {
 
 func newRigWithoutHub(t *testing.T) *rig {
 	t.Cleanup(func() { time.Sleep(testwait.Patience) }) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
-	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), sink: linktest.NewSink(), hubDir: t.TempDir(), device: linktest.Device(t), net: simcarrier.New()}
+	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), targets: linktest.NewTargets(), hubDir: t.TempDir(), device: linktest.Device(t), net: simcarrier.New()}
 	r.sources = linktest.NewSources("READINGS", r.stream)
 	return r
 }
@@ -66,7 +66,7 @@ func simulate(t *testing.T, test func(*testing.T, *rig)) {
 // newHub returns a hub that is not started.
 func (r *rig) newHub(t *testing.T, mod func(*HubOptions)) *Hub {
 	t.Helper()
-	o := HubOptions{Sink: r.sink, Carrier: r.net, Software: "test", Config: HubConfig{
+	o := HubOptions{Targets: r.targets, Carrier: r.net, Software: "test", Config: HubConfig{
 		Listen: anyPort, Name: "hub", ID: "HUB1", TLS: auth.ServerTLS{Dir: r.hubDir}, Timing: quick,
 		Users: []auth.User{{Name: "edge", Password: password, Streams: []string{"PLANT*"}}},
 	}}

@@ -206,13 +206,13 @@ func TestHostileEdges(t *testing.T) {
 				t.Errorf("%s: closed with %v, want %v", c.name, got, c.want)
 			}
 		}
-		if n := r.sink.Count("PLANT"); n != 0 {
+		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Errorf("%d messages of hostile edges stored", n)
 		}
 		// A well-behaved edge can still export afterwards.
 		r.stream.AddN(10, 10)
 		r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 	})
 }
 
@@ -263,7 +263,7 @@ func TestLargeMessageOnSlowLine(t *testing.T) {
 				time.Sleep(part * 6 / 10)
 			}
 		}
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 	})
 }
 
@@ -278,7 +278,7 @@ func TestLargeMessageThatStops(t *testing.T) {
 		if got := h.closed(); got != frame.CodeTimeout {
 			t.Errorf("closed with %v", got)
 		}
-		if n := r.sink.Count("PLANT"); n != 0 {
+		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Errorf("%d messages stored", n)
 		}
 	})
@@ -330,9 +330,9 @@ func TestRandomKills(t *testing.T) {
 			n := rnd.IntN(most)
 			r.stream.AddN(n, rnd.IntN(300))
 			total += n
-			r.sink.Lock()
-			r.sink.Delay = time.Duration(rnd.IntN(2000)) * time.Microsecond
-			r.sink.Unlock()
+			r.targets.Lock()
+			r.targets.Delay = time.Duration(rnd.IntN(2000)) * time.Microsecond
+			r.targets.Unlock()
 			time.Sleep(time.Duration(rnd.IntN(100)) * time.Millisecond)
 			switch rnd.IntN(5) {
 			case 0: // the hub drops the connection
@@ -358,12 +358,12 @@ func TestRandomKills(t *testing.T) {
 				})
 			}
 		}
-		r.sink.Lock()
-		r.sink.Delay = 0
-		r.sink.Unlock()
+		r.targets.Lock()
+		r.targets.Delay = 0
+		r.targets.Unlock()
 		for _, name := range []string{"PLANT1", "PLANT2"} {
-			r.sink.WaitCount(t, name, total)
-			linktest.InOrder(t, r.sink.Seqs(name), 1, uint64(total))
+			r.targets.WaitCount(t, name, total)
+			linktest.InOrder(t, r.targets.Seqs(name), 1, uint64(total))
 		}
 		for _, x := range e.Status().Exports {
 			if x.Incarnation != 1 {
@@ -447,7 +447,7 @@ func TestSilentCrowd(t *testing.T) {
 		r.stream.AddN(1, 10)
 		start := time.Now()
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		if st := e.Status(); st.Attempts > 1 || st.LastError != "" {
 			t.Errorf("linked after %v: %+v", time.Since(start), st)
 		}

@@ -27,7 +27,7 @@ import (
 // HubOptions holds a Hub's configuration and dependencies.
 type HubOptions struct {
 	Config   HubConfig
-	Sink     transfer.Sink
+	Targets  transfer.Targets
 	Software string // version for display
 	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
 	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.

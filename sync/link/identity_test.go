@@ -31,16 +31,16 @@ func TestAnotherHubAt443(t *testing.T) {
 		for range 2 {
 			s.awaitError(e, `leads to the hub "test", but port 7423 led to "production"`)
 			time.Sleep(2 * time.Minute)
-			if n, st := s.sink.Count("PLANT"), e.Status(); n > 0 || st.Connected {
+			if n, st := s.targets.Count("PLANT"), e.Status(); n > 0 || st.Connected {
 				s.t.Fatalf("the other hub has %d messages: %+v", n, st)
 			}
 			e.Close()
 			e = runEdge()
 		}
 		runHub("production", true)
-		s.sink.WaitCount(s.t, "PLANT", 10)
+		s.targets.WaitCount(s.t, "PLANT", 10)
 		runHub("renamed", true)
 		s.stream.AddN(10, 10)
-		s.sink.WaitCount(s.t, "PLANT", 20)
+		s.targets.WaitCount(s.t, "PLANT", 20)
 	})
 }

@@ -100,7 +100,7 @@ func TestJoin(t *testing.T) {
 		var log linktest.Log
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name, o.Log = auth.Login{}, "NCXY", log.Logger() })
 		r.stream.AddN(10, 8)
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		if st := r.hub.Status().Edges; len(st) != 1 || st[0].Name != "store-1" || st[0].User != "store-1" {
 			t.Errorf("%+v", st)
 		}
@@ -118,7 +118,7 @@ func TestJoin(t *testing.T) {
 		testwait.Until(t, "link ended", func() bool { st := e.Status(); return !st.Connected && strings.Contains(st.LastError, "shut out") })
 		b.set(func() { b.who.Streams, b.why = []string{"PLANT"}, nil })
 		r.stream.AddN(10, 8)
-		r.sink.WaitCount(t, "PLANT", 20)
+		r.targets.WaitCount(t, "PLANT", 20)
 	})
 }
 
@@ -132,11 +132,11 @@ func TestWithdrawnExportIsAcknowledged(t *testing.T) {
 		}
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{} })
 		r.stream.AddN(1, 8)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		const storing = 200 * time.Millisecond
-		r.sink.Lock()
-		r.sink.Delay = storing
-		r.sink.Unlock()
+		r.targets.Lock()
+		r.targets.Delay = storing
+		r.targets.Unlock()
 		r.stream.AddN(1, 8)
 		time.Sleep(storing / 2)
 		b.set(func() { b.who.Streams = nil })
@@ -144,7 +144,7 @@ func TestWithdrawnExportIsAcknowledged(t *testing.T) {
 		r.stream.AddN(1, 8)
 		testwait.Until(t, "export refused", func() bool { return e.Status().Exports[0].Failing })
 		time.Sleep(2 * storing)
-		if stored, acked := r.sink.Count("PLANT"), e.Status().Exports[0].Through; stored != 2 || acked != 2 {
+		if stored, acked := r.targets.Count("PLANT"), e.Status().Exports[0].Through; stored != 2 || acked != 2 {
 			t.Errorf("the hub has stored %d messages and acknowledged %d, want 2 and 2", stored, acked)
 		}
 	})
@@ -225,9 +225,9 @@ func TestJoinElsewhere(t *testing.T) {
 	})
 }
 
-// markSink records the prefix and origin of the latest offer for each stream.
-type markSink struct {
-	transfer.Sink
+// markTargets records the prefix and origin of the latest offer for each stream.
+type markTargets struct {
+	transfer.Targets
 	marks sync.Map
 }
 
@@ -236,15 +236,15 @@ type marks struct {
 	origin bool
 }
 
-func (s *markSink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+func (s *markTargets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	s.marks.Store(o.To, marks{o.Prefix, o.Origin})
-	return s.Sink.Open(ctx, id, o)
+	return s.Targets.Open(ctx, id, o)
 }
 
 func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		key, _ := r.device.PublicKey()
-		b, sink := &book{edge: key, who: auth.Invited{Name: "store-1", Streams: []string{"*"}}}, &markSink{Sink: r.sink}
+		b, targets := &book{edge: key, who: auth.Invited{Name: "store-1", Streams: []string{"*"}}}, &markTargets{Targets: r.targets}
 		cases := map[string]struct{ invited, configured, want marks }{
 			"OTHER":    {marks{"store-1", true}, marks{"store-2", false}, marks{"store-1", true}},
 			"NONE":     {marks{"store-1", false}, marks{}, marks{"store-1", false}},
@@ -257,12 +257,12 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 			b.who.Exports = append(b.who.Exports, invite.Export{To: to, ExportSettings: plan.ExportSettings{Prefix: c.invited.prefix, Origin: c.invited.origin}})
 			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, ExportSettings: plan.ExportSettings{Prefix: c.configured.prefix, Origin: c.configured.origin}})
 		}
-		r.prepareHub(t, func(o *HubOptions) { o.Devices, o.Sink = b, sink })
+		r.prepareHub(t, func(o *HubOptions) { o.Devices, o.Targets = b, targets })
 		r.stream.AddN(1, 8)
 		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Exports = auth.Login{}, exports })
 		for to, c := range cases {
-			r.sink.WaitCount(t, to, 1)
-			if got, _ := sink.marks.Load(to); got != c.want {
+			r.targets.WaitCount(t, to, 1)
+			if got, _ := targets.marks.Load(to); got != c.want {
 				t.Errorf("%s: %v, want %v", to, got, c.want)
 			}
 		}
@@ -270,6 +270,6 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 			b.who.Exports = []invite.Export{{To: "FREE", ExportSettings: plan.ExportSettings{Prefix: "now"}}}
 		})
 		r.hub.Review()
-		testwait.Until(t, "the new prefix", func() bool { got, _ := sink.marks.Load("FREE"); return got == marks{prefix: "now"} })
+		testwait.Until(t, "the new prefix", func() bool { got, _ := targets.marks.Load("FREE"); return got == marks{prefix: "now"} })
 	})
 }

@@ -67,10 +67,10 @@ func TestPayloadLimit(t *testing.T) {
 		r.stream.AddN(1, 8)
 		e := r.edge(t, r.url(), nil)
 		testwait.Until(t, "the cause", func() bool { return strings.Contains(e.Status().Exports[0].LastError, "`payload`") })
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 1)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 1)
 		set(Limits{Payload: 101})
-		r.sink.WaitCount(t, "PLANT", 3)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 3)
+		r.targets.WaitCount(t, "PLANT", 3)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 3)
 	})
 }
 

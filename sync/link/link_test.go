@@ -26,10 +26,10 @@ func TestReplay(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(5000, 128)
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 5000)
+		r.targets.WaitCount(t, "PLANT", 5000)
 		r.stream.AddN(1, 128) // the backlog has been sent, so this message is sent as soon as it is published
-		r.sink.WaitCount(t, "PLANT", 5001)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 5001)
+		r.targets.WaitCount(t, "PLANT", 5001)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 5001)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5001 })
 		st := e.Status()
 		x := st.Exports[0]
@@ -47,7 +47,7 @@ func TestReplay(t *testing.T) {
 			t.Errorf("hub's export status %+v", hx)
 		}
 		want := r.stream.Msgs[17]
-		got := r.sink.Streams["PLANT"].Msgs[16]
+		got := r.targets.Streams["PLANT"].Msgs[16]
 		if got.Subject != want.Subject || !bytes.Equal(got.Data, want.Data) || got.Time != want.Time {
 			t.Errorf("message 17 arrived as %+v", got)
 		}
@@ -58,7 +58,7 @@ func TestGapsAreReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(100, 50)
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 100)
+		r.targets.WaitCount(t, "PLANT", 100)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
 		e.Close()
 		r.stream.AddN(100, 50) // these are published while the edge has no link
@@ -69,16 +69,16 @@ func TestGapsAreReported(t *testing.T) {
 		r.stream.Remove(append(lost, 150, 151, 200)...)
 		e = r.edge(t, r.url(), nil)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 200 })
-		r.sink.Lock()
-		got := fmt.Sprint(r.sink.Streams["PLANT"].Gaps)
-		r.sink.Unlock()
+		r.targets.Lock()
+		got := fmt.Sprint(r.targets.Streams["PLANT"].Gaps)
+		r.targets.Unlock()
 		if want := "[{101 120 removed} {150 151 deleted} {200 200 deleted}]"; got != want {
 			t.Errorf("gaps %v, want %v", got, want)
 		}
 		if x := e.Status().Exports[0]; x.Gaps != 3 || x.GapMsgs != 23 {
 			t.Errorf("edge counts %d gaps of %d", x.Gaps, x.GapMsgs)
 		}
-		if n := r.sink.Count("PLANT"); n != 177 {
+		if n := r.targets.Count("PLANT"); n != 177 {
 			t.Errorf("hub holds %d, want 177", n)
 		}
 	})
@@ -99,9 +99,9 @@ func TestDamagedIsReported(t *testing.T) {
 		if log.Count("damaged on disk") == 0 || !strings.Contains(log.All(), "first_seq=40") {
 			t.Errorf("log says %s", log.All())
 		}
-		r.sink.Lock()
-		got := fmt.Sprint(r.sink.Streams["PLANT"].Gaps)
-		r.sink.Unlock()
+		r.targets.Lock()
+		got := fmt.Sprint(r.targets.Streams["PLANT"].Gaps)
+		r.targets.Unlock()
 		if want := "[{40 40 damaged} {41 41 damaged} {100 100 damaged}]"; got != want {
 			t.Errorf("gaps %v, want %v", got, want)
 		}
@@ -131,7 +131,7 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 		}
 		testwait.Until(t, "several failures to store the state", failed(3))
 		synctest.Wait()
-		if n := r.sink.Count("PLANT"); n != 0 {
+		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Fatalf("%d messages were sent under a state that is not stored", n)
 		}
 		if text := e.Status().Exports[0].LastError; !strings.Contains(text, "disk full") {
@@ -140,7 +140,7 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 		r.states.Lock()
 		r.states.PutError = nil
 		r.states.Unlock()
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		// Likewise, nothing is sent under a new incarnation that could not be stored.
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
 		e.Close()
@@ -151,7 +151,7 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 		r.states.Unlock()
 		e = r.edge(t, r.url(), nil)
 		testwait.Until(t, "several failures to store the state", failed(3))
-		if n := r.sink.Count("PLANT"); n != 10 {
+		if n := r.targets.Count("PLANT"); n != 10 {
 			t.Fatalf("hub has %d messages, want 10", n)
 		}
 		r.states.Lock()
@@ -235,8 +235,8 @@ func TestRepairedMeanwhile(t *testing.T) {
 		again := r.stream.Clone()
 		r.sources.Set("READINGS", again)
 		again.AddN(10, 50)
-		r.sink.WaitCount(t, "PLANT", 20)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
+		r.targets.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 20)
 	})
 }
 
@@ -252,10 +252,10 @@ func TestLargeMessages(t *testing.T) {
 			r.stream.Add([]byte("small"), d)
 		}
 		r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 4)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 4)
+		r.targets.WaitCount(t, "PLANT", 4)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 4)
 		for i, s := range sums {
-			if sha256.Sum256(r.sink.Streams["PLANT"].Msgs[2*i+1].Data) != s {
+			if sha256.Sum256(r.targets.Streams["PLANT"].Msgs[2*i+1].Data) != s {
 				t.Errorf("large message %d has changed", i)
 			}
 		}
@@ -268,12 +268,12 @@ func TestTooLargeForHubIsReported(t *testing.T) {
 		r.startHub(t, anyPort, func(c *HubConfig) { c.MaxMessage = 1000 })
 		r.stream.Add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // the limit counts only the payload, so the first message fits despite its subject, and the second does not
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		testwait.Until(t, "the cause in the status", func() bool {
 			return strings.Contains(e.Status().Exports[0].LastError, "have the hub take larger ones")
 		})
 		r.stream.Remove(2)
-		r.sink.WaitCount(t, "PLANT", 2)
+		r.targets.WaitCount(t, "PLANT", 2)
 	})
 }
 
@@ -285,7 +285,7 @@ func TestHubRestart(t *testing.T) {
 		for round := range 5 {
 			r.stream.AddN(300, 100)
 			total += 300
-			r.sink.WaitCount(t, "PLANT", total)
+			r.targets.WaitCount(t, "PLANT", total)
 			if round%2 == 0 {
 				r.hub.Close()
 			} else { // as if the hub had been killed: the edge is not told that the connection has ended
@@ -297,10 +297,10 @@ func TestHubRestart(t *testing.T) {
 			time.Sleep(time.Duration(round) * 150 * time.Millisecond)
 			r.startHub(t, addr, nil)
 			start := time.Now()
-			r.sink.WaitCount(t, "PLANT", total)
+			r.targets.WaitCount(t, "PLANT", total)
 			t.Logf("back %v after the hub listened again", time.Since(start))
 		}
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, uint64(total))
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, uint64(total))
 	})
 }
 
@@ -310,39 +310,39 @@ func TestBlackHole(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.net.SetDelay(5 * time.Millisecond)
 		const total = 20_000
-		r.sink.Lock()
-		r.sink.After = func(n int) {
+		r.targets.Lock()
+		r.targets.After = func(n int) {
 			if n >= total/4 {
-				r.sink.After = nil
+				r.targets.After = nil
 				r.net.SetBlackhole(true)
 			}
 		}
-		r.sink.Unlock()
+		r.targets.Unlock()
 		r.stream.AddN(total, 100)
 		timing := brisk()
 		e := r.edge(t, r.url(), func(o *EdgeOptions) {
 			o.Config.Timing = timing
 			o.Config.Window = 10_000 // compressed bytes; a small part of the backlog
 		})
-		r.sink.WaitCount(t, "PLANT", total/4)
+		r.targets.WaitCount(t, "PLANT", total/4)
 		start := time.Now()
 		testwait.Until(t, "outage seen", func() bool { return !e.Status().Connected })
 		if seen := time.Since(start); seen > timing.Idle+2*timing.Ping {
 			t.Errorf("outage seen after %v", seen)
 		}
-		before := r.sink.Count("PLANT")
+		before := r.targets.Count("PLANT")
 		time.Sleep(time.Second)
-		if n := r.sink.Count("PLANT"); n != before || n == total {
+		if n := r.targets.Count("PLANT"); n != before || n == total {
 			t.Fatalf("%d messages before the outage was seen, %d a second later", before, n)
 		}
 		r.net.SetBlackhole(false)
 		start = time.Now()
-		r.sink.WaitCount(t, "PLANT", before+1)
+		r.targets.WaitCount(t, "PLANT", before+1)
 		if back := time.Since(start); back > 2*timing.Reconnect {
 			t.Errorf("resumed after %v", back)
 		}
-		r.sink.WaitCount(t, "PLANT", total)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, total)
+		r.targets.WaitCount(t, "PLANT", total)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, total)
 	})
 }
 
@@ -353,7 +353,7 @@ func TestSeveralURLs(t *testing.T) {
 		e := r.edge(t, "quic://127.0.0.1:9", func(o *EdgeOptions) {
 			o.Config.URLs = []string{"quic://127.0.0.1:9", "quic://127.0.0.1:10", r.url()}
 		})
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		testwait.Until(t, "connected", func() bool { return e.Status().URL == r.url() })
 	})
 }
@@ -375,7 +375,7 @@ func TestLostTail(t *testing.T) {
 		if x.Incarnation != 2 || x.Base != 96 || x.Regressions != 1 {
 			t.Errorf("after the lost tail: %+v", x)
 		}
-		seqs := r.sink.Seqs("PLANT")
+		seqs := r.targets.Seqs("PLANT")
 		linktest.InOrder(t, seqs[:100], 1, 100)
 		linktest.InOrder(t, seqs[100:], 96, 115)
 	})
@@ -404,7 +404,7 @@ func TestRestoredBackup(t *testing.T) {
 		if x.Incarnation != 2 || x.Base != 51 {
 			t.Errorf("after the restore: %+v", x)
 		}
-		seqs := r.sink.Seqs("PLANT")
+		seqs := r.targets.Seqs("PLANT")
 		linktest.InOrder(t, seqs[:100], 1, 100)
 		linktest.InOrder(t, seqs[100:], 51, 110)
 	})
@@ -440,7 +440,7 @@ func TestDamagedState(t *testing.T) {
 				t.Errorf("damage %d: the state is not restored: %v", i, err)
 			}
 		}
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, last)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, last)
 	})
 }
 
@@ -475,17 +475,17 @@ func TestRecreatedStream(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		e := r.edge(t, r.url(), nil)
 		r.stream.AddN(50, 20)
-		r.sink.WaitCount(t, "PLANT", 50)
+		r.targets.WaitCount(t, "PLANT", 50)
 		r.sources.Set("READINGS", nil)
 		testwait.Until(t, "export idle", func() bool { return !e.Status().Exports[0].Active })
 		again := linktest.NewStream(2)
 		again.AddN(30, 20)
 		r.sources.Set("READINGS", again)
-		r.sink.WaitCount(t, "PLANT", 80)
-		seqs := r.sink.Seqs("PLANT")
+		r.targets.WaitCount(t, "PLANT", 80)
+		seqs := r.targets.Seqs("PLANT")
 		linktest.InOrder(t, seqs[:50], 1, 50)
 		linktest.InOrder(t, seqs[50:], 1, 30)
-		if n := len(r.sink.Streams["PLANT"].Positions); n != 2 {
+		if n := len(r.targets.Streams["PLANT"].Positions); n != 2 {
 			t.Errorf("hub keeps %d positions, want one per life of the stream", n)
 		}
 	})
@@ -498,11 +498,11 @@ func TestHubForgetsAndStartsOver(t *testing.T) {
 		r.stream.AddN(50, 20)
 		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
 		r.hub.Close()
-		r.sink = linktest.NewSink()
+		r.targets = linktest.NewTargets()
 		r.startHub(t, addr, nil)
 		r.stream.AddN(50, 20)
-		r.sink.WaitCount(t, "PLANT", 100)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 100)
+		r.targets.WaitCount(t, "PLANT", 100)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 100)
 	})
 }
 
@@ -540,7 +540,7 @@ func TestRefusals(t *testing.T) {
 				if n := log.Count(c.want); n != 1 {
 					t.Errorf("cause logged %d times: %v", n, log.All())
 				}
-				if n := r.sink.Count("PLANT") + r.sink.Count("SECRET"); n != 0 {
+				if n := r.targets.Count("PLANT") + r.targets.Count("SECRET"); n != 0 {
 					t.Errorf("%d messages arrived", n)
 				}
 			})
@@ -619,7 +619,7 @@ func TestWrongCertificate(t *testing.T) {
 			r.edge(t, r.url(), func(o *EdgeOptions) {
 				o.Config.TLS = auth.ClientTLS{CAFile: filepath.Join(r.hubDir, auth.HubCertFile)}
 			})
-			r.sink.WaitCount(t, "PLANT", 1)
+			r.targets.WaitCount(t, "PLANT", 1)
 		})
 	})
 }
@@ -628,7 +628,7 @@ func TestNewestConnectionWins(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(10, 10)
 		one := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		// Start a clone of the edge: it has the same device key, but its own stream.
 		clone := linktest.NewStream(9)
 		clone.AddN(5, 10)
@@ -636,12 +636,12 @@ func TestNewestConnectionWins(t *testing.T) {
 			o.Sources = linktest.NewSources("READINGS", clone)
 			o.States = linktest.NewStates()
 		})
-		r.sink.WaitCount(t, "PLANT", 15)
+		r.targets.WaitCount(t, "PLANT", 15)
 		testwait.Until(t, "the older is told", func() bool { return strings.Contains(one.Status().LastError, "same device key") })
 		if n := len(r.hub.Status().Edges); n > 1 {
 			t.Errorf("%d connections of one edge", n)
 		}
-		seqs := r.sink.Seqs("PLANT")
+		seqs := r.targets.Seqs("PLANT")
 		linktest.InOrder(t, seqs[:10], 1, 10)
 		linktest.InOrder(t, seqs[10:15], 1, 5)
 	})
@@ -649,19 +649,19 @@ func TestNewestConnectionWins(t *testing.T) {
 
 func TestStorageFullIsReported(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.sink.Lock()
-		r.sink.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
-		r.sink.Unlock()
+		r.targets.Lock()
+		r.targets.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.targets.Unlock()
 		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), nil)
 		testwait.Until(t, "the cause in the status", func() bool {
 			x := e.Status().Exports[0]
 			return x.Failing && strings.Contains(x.LastError, "raise its limits")
 		})
-		r.sink.Lock()
-		r.sink.Fail = nil
-		r.sink.Unlock()
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.Lock()
+		r.targets.Fail = nil
+		r.targets.Unlock()
+		r.targets.WaitCount(t, "PLANT", 10)
 		if e.Status().Connects != 1 {
 			t.Error("a full stream took the connection down")
 		}

@@ -59,7 +59,7 @@ func TestLoginsFreeHandshakeSlots(t *testing.T) {
 		time.Sleep(pendingGrace)
 		r.stream.AddN(1, 10)
 		r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		if len(hub.queue.slots) > 0 {
 			t.Error("an edge that has logged in still holds its slot")
 		}

@@ -79,7 +79,7 @@ func TestRequestTooLarge(t *testing.T) {
 			t.Errorf("a large answer: %v", err)
 		}
 		r.stream.AddN(10, 10)
-		r.sink.WaitCount(t, "PLANT", 10)
+		r.targets.WaitCount(t, "PLANT", 10)
 		if n := e.Status().Connects; n != 1 {
 			t.Errorf("connected %d times", n)
 		}

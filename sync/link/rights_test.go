@@ -30,7 +30,7 @@ func TestReviewChangesRights(t *testing.T) {
 		})
 		r.stream.AddN(1, 10)
 		e := r.edge(t, r.url(), nil)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		for _, want := range []bool{false, true, false} {
 			granted.Store(want)
 			r.hub.Review()

@@ -76,7 +76,7 @@ func TestService(t *testing.T) {
 					o.Services = append(o.Services, func(s *session.Session) { echoService(s, "edge", events) })
 				}
 			})
-			r.sink.WaitCount(t, "PLANT", 10)
+			r.targets.WaitCount(t, "PLANT", 10)
 			time.Sleep(time.Second)
 			var got []string
 			for len(events) > 0 {

@@ -10,7 +10,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// A session paces its own frames under a used-up budget; see [window.Class]. That does not bound what
+// A session paces its own frames under a used-up budget; see [priority.Class]. That does not bound what
 // links cost that keep ending: each takes a handshake, a plan and reports, and quick rounds before them.
 // So the edge keeps one allowance across links, and charges it with what the carriers count.
 

@@ -17,13 +17,13 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 // usedUpSession makes the edge's sessions keep the pace of a used-up budget.
 func usedUpSession(s *session.Session) {
-	s.Window().SetLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+	s.Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
 }
 
 // Notices, requests and reports keep their pace under a used-up budget, and none is lost.
@@ -83,7 +83,7 @@ func TestUpkeepIsFixed(t *testing.T) {
 		}
 
 		atHub.Notify("changed", []byte("last"))
-		current.Load().Window().SetLimits(window.Limits{})
+		current.Load().Window().SetLimits(priority.Limits{})
 		time.Sleep(5 * time.Second)
 		if _, ok := heard.Load("last"); !ok || s.hub.Fleet(time.Now())[0].Disk.Free != free.Load() {
 			t.Errorf("with a higher budget the notice has arrived: %v; the hub knows %+v", ok, s.hub.Fleet(time.Now())[0].Disk)
@@ -113,7 +113,7 @@ func TestBacklogInTheFirstAndLastReport(t *testing.T) {
 		if waiting, _ := reported(); waiting != 50 {
 			t.Errorf("the first report says that %d of 50 messages wait", waiting)
 		}
-		current.Load().Window().Charge(window.Reports, 100_000)
+		current.Load().Window().Charge(priority.Reports, 100_000)
 		s.stream.AddN(50, 10)
 		time.Sleep(5 * time.Second)
 		e.Close()
@@ -231,7 +231,7 @@ func TestHighPriorityLinksAreFree(t *testing.T) {
 		for i := range 20 {
 			s.stream.AddN(1, 50_000)
 			s.linkedWithin(e, 2*time.Second)
-			s.sink.WaitCount(s.t, "PLANT", i+1)
+			s.targets.WaitCount(s.t, "PLANT", i+1)
 			s.hub.conns()[0].Cancel(&frame.Error{Code: frame.CodeShutdown})
 			time.Sleep(time.Second)
 		}
@@ -265,7 +265,7 @@ func TestHighPriorityPassesTheAllowance(t *testing.T) {
 		}
 		s.stream.AddN(1, 10)
 		s.linkedWithin(e, 30*time.Second)
-		s.sink.WaitCount(t, "PLANT", 1)
+		s.targets.WaitCount(t, "PLANT", 1)
 	})
 }
 

@@ -112,10 +112,10 @@ func TestNarrowFromTheStart(t *testing.T) {
 // No path helps against a slow disk.
 func TestSlowStreamMovesNoEdge(t *testing.T) {
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
-		s.sink.Delay = 40 * time.Second
+		s.targets.Delay = 40 * time.Second
 		s.stream.AddN(5, 1000)
 		e := s.runEdge(nil)
-		s.sink.WaitCount(t, "PLANT", 5)
+		s.targets.WaitCount(t, "PLANT", 5)
 		if st := e.Status(); st.Connects != 1 || st.Attempts != 0 || st.Obstacle != "" {
 			t.Errorf("%+v", st)
 		}
@@ -164,7 +164,7 @@ func TestHubNoticesLostEdge(t *testing.T) {
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
 		s.runEdge(nil)
 		s.stream.AddN(1, 10)
-		s.sink.WaitCount(t, "PLANT", 1)
+		s.targets.WaitCount(t, "PLANT", 1)
 		s.line.Partition([]string{"edge"}, []string{"hub"})
 		time.Sleep(15 * time.Second)
 		s.hub.Notify("news", nil)

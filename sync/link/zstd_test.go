@@ -11,14 +11,14 @@ import (
 
 	"petiole/internal/testkit/linktest"
 	"petiole/sync/frame"
+	"petiole/sync/priority"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
-	"petiole/sync/window"
 )
 
 // More exports have a backlog than may keep a history. All save bytes, and the hub refuses none.
 func TestFarExportsTakeFewerBytes(t *testing.T) {
-	const exports, rows = 3 * window.MaxHistories, 2000
+	const exports, rows = 3 * priority.MaxHistories, 2000
 	traffic := func(delay time.Duration) (n uint64) {
 		simulate(t, func(t *testing.T, r *rig) {
 			r.net.SetDelay(delay)
@@ -35,8 +35,8 @@ func TestFarExportsTakeFewerBytes(t *testing.T) {
 				}
 			})
 			for i := range exports {
-				r.sink.WaitCount(t, fmt.Sprint("PLANT", i), rows)
-				linktest.InOrder(t, r.sink.Seqs(fmt.Sprint("PLANT", i)), 1, rows)
+				r.targets.WaitCount(t, fmt.Sprint("PLANT", i), rows)
+				linktest.InOrder(t, r.targets.Seqs(fmt.Sprint("PLANT", i)), 1, rows)
 			}
 			if log.Count("compression history") > 0 {
 				t.Error(log.All())

@@ -7,8 +7,8 @@ import (
 	"petiole/internal/broker"
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 // announcements holds what this end tells the peer about its subscriptions and consumers.
@@ -145,7 +145,7 @@ func (n *announcements) appendInterest(dst []byte) []byte {
 	if !changed {
 		return dst
 	}
-	postponed := n.s.Window().Postponed(window.Interest)
+	postponed := n.s.Window().Postponed(priority.Interest)
 	// Under a used-up budget no message waits for the changes of entries without high priority.
 	onlyHigh := postponed && n.s.Window().Limits().Stopped.Has(carrier.UrgencyLive)
 	n.mu.Lock()
@@ -173,7 +173,7 @@ func (n *announcements) appendInterest(dst []byte) []byte {
 	out := frame.AppendInterest(dst, n.Version(), changes)
 	n.mu.Unlock()
 	if !onlyHigh || covers { // otherwise high priority would starve the other entries
-		n.s.Window().Charge(window.Interest, len(out)-len(dst))
+		n.s.Window().Charge(priority.Interest, len(out)-len(dst))
 	}
 	return out
 }

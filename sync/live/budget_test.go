@@ -18,7 +18,7 @@ import (
 	"petiole/sync/link"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // budgetLine is slow enough that little is under way when a budget stops the exports.
@@ -101,7 +101,7 @@ func TestBudgetStopsDomains(t *testing.T) {
 		hub, e := r.client(r.single().broker), r.opened("s1")
 		edge := r.client(e.broker)
 		stop := func(urgencies ...carrier.Urgency) {
-			e.live.Link().s.Window().SetLimits(window.Limits{Stopped: window.SetOf(urgencies...)})
+			e.live.Link().s.Window().SetLimits(priority.Limits{Stopped: priority.SetOf(urgencies...)})
 			settle()
 		}
 		for domain, c := range map[string]struct{ near, far client }{"hub": {hub, edge}, "s1": {edge, hub}} {

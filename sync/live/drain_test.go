@@ -10,7 +10,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // objectRig is an edge at 64 kbit/s, with an object store at either end.
@@ -33,7 +33,7 @@ func onSlowObjects(t *testing.T, test func(*testing.T, *objectRig)) {
 					r.near, r.far = r.far, r.near
 				}
 				r.got = must(r.far.SubscribeSync("$O.F.>"))
-				r.e.limit(window.Limits{Rate: 64 * kbit}, 0)
+				r.e.limit(priority.Limits{Rate: 64 * kbit}, 0)
 				test(t, r)
 			})
 		})

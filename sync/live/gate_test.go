@@ -15,7 +15,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/carrier/quic"
 	"petiole/sync/link"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 func noise(n int) []byte {
@@ -69,7 +69,7 @@ func TestBudgetIsACeiling(t *testing.T) {
 		"an exported message": func(t *testing.T, r *lineRig) {
 			stream.Add(noise(600_000), noise(600_000))
 			time.Sleep(time.Minute)
-			if x, n := r.shop.link.Status().Exports[0], r.sink.Count("PLANTS0"); x.Paused != fleet.TooLarge || n != 1 || r.wire() > 750_000 {
+			if x, n := r.shop.link.Status().Exports[0], r.targets.Count("PLANTS0"); x.Paused != fleet.TooLarge || n != 1 || r.wire() > 750_000 {
 				t.Errorf("%d messages have arrived, in %d bytes: %+v", n, r.wire(), x)
 			}
 		},
@@ -92,7 +92,7 @@ func TestBudgetIsACeiling(t *testing.T) {
 					t.Errorf("the line has carried %d bytes", used)
 				}
 				meter.Set(&plan.Settings{Budget: plan.Budget{Monthly: 2 * monthly}})
-				testwait.Until(t, "the rest of the export", func() bool { return uint64(r.sink.Count("PLANTS0")) == stream.DurableState().Last })
+				testwait.Until(t, "the rest of the export", func() bool { return uint64(r.targets.Count("PLANTS0")) == stream.DurableState().Last })
 			})
 		})
 	}
@@ -102,7 +102,7 @@ func TestBudgetIsACeiling(t *testing.T) {
 func TestInterestIsUpkeep(t *testing.T) {
 	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond}
 	sc.run(t, func(t *testing.T, r *lineRig) {
-		r.setLimits(window.Limits{Stopped: window.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+		r.setLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
 		time.Sleep(time.Minute)
 		const seconds = 600
 		before := r.wire()
@@ -135,7 +135,7 @@ func TestInterestIsUpkeep(t *testing.T) {
 		time.Sleep(sc.rtt)
 		r.atEdge.publish("alarm.fire")
 		equal(t, "an alarm", got(), "shop.alarm.fire")
-		r.setLimits(window.Limits{})
+		r.setLimits(priority.Limits{})
 		time.Sleep(2 * sc.rtt)
 		r.atEdge.expect("log.last", "hub shop.log.last")
 	})
@@ -145,7 +145,7 @@ func TestInterestIsUpkeep(t *testing.T) {
 func TestLargeMessagesAtTheLowestRate(t *testing.T) {
 	const size, rate = 140_000, 4 * kbit
 	var streams []*linktest.Stream
-	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond, onlyExports: true, priorities: []plan.Priority{plan.High, plan.Low, plan.Low}, limits: window.Limits{Rate: rate}}
+	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond, onlyExports: true, priorities: []plan.Priority{plan.High, plan.Low, plan.Low}, limits: priority.Limits{Rate: rate}}
 	sc.edit = func(o *link.EdgeOptions) {
 		streams = []*linktest.Stream{exported(o, 0), exported(o, 1), exported(o, 2)}
 	}
@@ -156,7 +156,7 @@ func TestLargeMessagesAtTheLowestRate(t *testing.T) {
 		streams[0].Add(noise(size))
 		for i, want := range []string{"1 0 0", "1 1 1"} {
 			time.Sleep(size / rate * time.Second * time.Duration(17+i*3) / 10)
-			equal(t, "stored", fmt.Sprint(r.sink.Count("PLANTS0"), r.sink.Count("PLANTS1"), r.sink.Count("PLANTS2")), want)
+			equal(t, "stored", fmt.Sprint(r.targets.Count("PLANTS0"), r.targets.Count("PLANTS1"), r.targets.Count("PLANTS2")), want)
 		}
 		for _, x := range r.shop.link.Status().Exports {
 			equal(t, "the error of "+x.To, x.LastError, "")

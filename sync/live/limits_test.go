@@ -17,18 +17,18 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // The limits of a small monthly budget: below 90 %, from there on, and when it is used up.
 var (
-	belowNinety = window.Limits{Allowance: 60_000}
-	atNinety    = window.Limits{Allowance: 60_000, Stopped: window.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)}
-	usedUp      = window.Limits{Allowance: 60_000, Stopped: atNinety.Stopped | window.SetOf(carrier.UrgencyLive)}
+	belowNinety = priority.Limits{Allowance: 60_000}
+	atNinety    = priority.Limits{Allowance: 60_000, Stopped: priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)}
+	usedUp      = priority.Limits{Allowance: 60_000, Stopped: atNinety.Stopped | priority.SetOf(carrier.UrgencyLive)}
 )
 
 // limit gives the edge's connection the limits and the bytes that are left of the month.
-func (e *edgeNode) limit(limits window.Limits, left int64) {
+func (e *edgeNode) limit(limits priority.Limits, left int64) {
 	w := e.live.Link().s.Window()
 	w.Enable()
 	w.SetLeft(left)
@@ -61,7 +61,7 @@ func TestQueuedWritesFailWithTheBudget(t *testing.T) {
 
 		slow := atNinety
 		slow.Rate = 10_000
-		e.limit(window.Limits{Rate: slow.Rate}, 0)
+		e.limit(priority.Limits{Rate: slow.Rate}, 0)
 		r.must(shop.Publish("jobs.a", randomBytes(40_000))) // it keeps the writer busy
 		settle()
 		answers := must(shop.SubscribeSync("answers"))
@@ -73,7 +73,7 @@ func TestQueuedWritesFailWithTheBudget(t *testing.T) {
 		for range 5 {
 			contains(t, "a queued write", string(must(answers.NextMsg(time.Minute)).Data), lanes.RefusedStopped)
 		}
-		e.limit(window.Limits{}, 0)
+		e.limit(priority.Limits{}, 0)
 		equal(t, "stored after a raise", hub.stored("JOBS"), 2)
 	})
 }
@@ -122,7 +122,7 @@ func TestWatcherIsSilentWhileDeliveriesStop(t *testing.T) {
 		edge.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // it misses heartbeats
 		kv := must(hub.js("").CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "B"}))
 		w := must(must(edge.js("hub").KeyValue(ctx, "B")).WatchAll(t.Context(), jetstream.UpdatesOnly()))
-		for _, limits := range []window.Limits{atNinety, usedUp} {
+		for _, limits := range []priority.Limits{atNinety, usedUp} {
 			e.limit(limits, 100_000)
 			time.Sleep(time.Minute)
 			before := e.live.Status().Sent

@@ -26,8 +26,8 @@ import (
 	"petiole/sync/carrier/quic"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/link"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 // These tests run exports and live messages together, over the real carriers on a simulated line.
@@ -44,7 +44,7 @@ type lineRig struct {
 	*rig
 	hosts         *simnet.Network
 	near          string // the host at the edge's end of the line
-	sink          *linktest.Sink
+	targets       *linktest.Targets
 	shop          *edgeNode
 	atHub, atEdge client
 
@@ -59,7 +59,7 @@ type scenario struct {
 	rtt         time.Duration
 	backlog     int             // bytes of each export
 	priorities  []plan.Priority // of the exports; nil: one of normal priority
-	limits      window.Limits
+	limits      priority.Limits
 	onlyExports bool
 	jetStream   bool
 	edit        func(*link.EdgeOptions) // makes further changes to the edge; may be nil
@@ -74,7 +74,7 @@ func (sc scenario) on(t *testing.T, carriers string, test func(*testing.T, *line
 
 func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 	simulate(t, func(t *testing.T, base *rig) {
-		r := &lineRig{rig: base, hosts: simnet.New(), near: "edge", sink: linktest.NewSink()}
+		r := &lineRig{rig: base, hosts: simnet.New(), near: "edge", targets: linktest.NewTargets()}
 		edge, hub := r.hosts.Host("edge"), r.hosts.Host("hub")
 		var proxy *httpproxy.Proxy
 		if sc.carrier == "proxy" { // the line begins at the proxy, so the edge's socket knows nothing of it
@@ -83,7 +83,7 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 		r.setLine(sc.line, sc.rtt)
 		r.hubOptions = func(o *link.HubOptions) {
 			o.Config.Users[0].Streams = []string{"PLANT*"}
-			o.Sink, o.Carrier, o.TCP = r.sink, &quic.Carrier{Network: hub}, &tcp.Carrier{Network: hub}
+			o.Targets, o.Carrier, o.TCP = r.targets, &quic.Carrier{Network: hub}, &tcp.Carrier{Network: hub}
 		}
 		r.edgeOptions = func(o *link.EdgeOptions) {
 			sources := linktest.NewSources("UNUSED", linktest.NewStream(1))
@@ -167,7 +167,7 @@ func (r *lineRig) setLine(line simnet.Line, rtt time.Duration) {
 	}
 }
 
-func (r *lineRig) setLimits(l window.Limits) {
+func (r *lineRig) setLimits(l priority.Limits) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.session.Window().SetLimits(l)
@@ -175,7 +175,7 @@ func (r *lineRig) setLimits(l window.Limits) {
 
 // stored returns the bytes of data that the hub has of an export.
 func (r *lineRig) stored(export int) int {
-	return r.sink.Count(fmt.Sprint("PLANTS", export)) * messageSize
+	return r.targets.Count(fmt.Sprint("PLANTS", export)) * messageSize
 }
 
 // share runs during, and returns the first export's data as a percentage of the rate in that time.
@@ -326,7 +326,7 @@ func TestExportsLeaveByPriority(t *testing.T) {
 	sc.backlog, sc.onlyExports, sc.priorities = 100_000, true, []plan.Priority{plan.Low, plan.Normal, plan.High}
 	sc.on(t, "quic tcp", func(t *testing.T, r *lineRig) {
 		for done := 2; done >= 0; done-- {
-			r.sink.WaitCount(t, fmt.Sprint("PLANTS", done), sc.backlog/messageSize)
+			r.targets.WaitCount(t, fmt.Sprint("PLANTS", done), sc.backlog/messageSize)
 			for i := range done {
 				if got := r.stored(i); got > sc.backlog/10 {
 					t.Errorf("export %d has sent %d bytes before export %d was done", i, got, done)
@@ -338,7 +338,7 @@ func TestExportsLeaveByPriority(t *testing.T) {
 
 func TestRate(t *testing.T) {
 	const rate = 64 * kbit
-	sc := scenario{line: simnet.Line{Rate: 10_000 * kbit}, rtt: 100 * time.Millisecond, backlog: 2 << 20, limits: window.Limits{Rate: rate}}
+	sc := scenario{line: simnet.Line{Rate: 10_000 * kbit}, rtt: 100 * time.Millisecond, backlog: 2 << 20, limits: priority.Limits{Rate: rate}}
 	sc.on(t, "quic tcp", func(t *testing.T, r *lineRig) {
 		// minute checks the bytes on the wire in both directions. They may differ from the rate only
 		// by the bucket's contents.
@@ -373,10 +373,10 @@ func TestRate(t *testing.T) {
 
 func TestStoppedUrgencies(t *testing.T) {
 	sc := scenario{carrier: "quic", line: simnet.Line{Rate: 1000 * kbit}, rtt: 40 * time.Millisecond, backlog: 100_000, priorities: []plan.Priority{plan.Normal, plan.High}}
-	sc.limits.Stopped = window.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
+	sc.limits.Stopped = priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
 	sc.run(t, func(t *testing.T, r *lineRig) {
-		r.sink.WaitCount(t, "PLANTS1", sc.backlog/messageSize)
-		r.setLimits(window.Limits{Stopped: sc.limits.Stopped | window.SetOf(carrier.UrgencyLive)})
+		r.targets.WaitCount(t, "PLANTS1", sc.backlog/messageSize)
+		r.setLimits(priority.Limits{Stopped: sc.limits.Stopped | priority.SetOf(carrier.UrgencyLive)})
 		settle()
 		r.atEdge.expect("alarm.fire", "hub shop.alarm.fire")
 		if _, err := r.atHub.Request("shop.cmd.open", nil, time.Second); !errors.Is(err, nats.ErrTimeout) {
@@ -389,8 +389,8 @@ func TestStoppedUrgencies(t *testing.T) {
 			t.Errorf("the stopped link has sent %d bytes in ten minutes, and the hub has %d of the export", sent, r.stored(0))
 		}
 
-		r.setLimits(window.Limits{})
-		r.sink.WaitCount(t, "PLANTS0", sc.backlog/messageSize)
+		r.setLimits(priority.Limits{})
+		r.targets.WaitCount(t, "PLANTS0", sc.backlog/messageSize)
 		r.atHub.expect("shop.cmd.open", "edge cmd.open")
 	})
 }

@@ -180,7 +180,7 @@ func (r *rig) reopen(n *hubNode, change func(*HubOptions)) {
 func (r *rig) listen(n *hubNode, clustered bool) {
 	o := link.HubOptions{
 		Config:  link.HubConfig{Listen: n.addr, TLS: auth.ServerTLS{Dir: r.certs}, Clustered: clustered, Users: []auth.User{{Name: "shop", Password: "a"}}},
-		Sink:    linktest.NewSink(),
+		Targets: linktest.NewTargets(),
 		Rights:  func(id *auth.Identity) *plan.Rights { return r.rights.Load().For(id.Name) },
 		Carrier: r.net,
 	}

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/retry"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // aboutConditions is the number of the document with the edge's conditions. It needs [frame.FeatureConditions].
@@ -169,7 +169,7 @@ func (o *Observer) onAck(data []byte) {
 func (o *Observer) watchConditions(ctx context.Context) {
 	for retry.Sleep(ctx, 2*lookEvery) {
 		o.sending.Lock()
-		if s := o.to; s != nil && s == o.session.Load() && s.Context().Err() == nil && !s.Window().Postponed(window.Reports) {
+		if s := o.to; s != nil && s == o.session.Load() && s.Context().Err() == nil && !s.Window().Postponed(priority.Reports) {
 			o.write(o.withConditions(nil, time.Now(), false))
 		}
 		o.sending.Unlock()

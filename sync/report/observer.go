@@ -12,19 +12,19 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/health"
 	"petiole/sync/frame"
+	"petiole/sync/inflight"
 	"petiole/sync/internal/display"
-	"petiole/sync/replay"
+	"petiole/sync/priority"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
-	"petiole/sync/window"
 )
 
 // gauge detects whether an export is falling behind its stream.
 type gauge struct {
 	lasts   []uint64 // the stream's last sequence at each recent observation, oldest first
 	through uint64
-	inRate  replay.Meter
-	outRate replay.Meter
+	inRate  inflight.Meter
+	outRate inflight.Meter
 	behind  bool
 	young   bool      // too few observations exist to tell whether the export is behind
 	moved   bool      // the hub acknowledged something since the previous observation
@@ -152,7 +152,7 @@ func (o *Observer) Run(ctx context.Context) {
 		} else {
 			busy = 0
 		}
-		if s.Window().Postponed(window.Reports) {
+		if s.Window().Postponed(priority.Reports) {
 			continue
 		}
 		// Time minor reports so that they add little traffic. A report sent just before a ping is
@@ -201,7 +201,7 @@ func (o *Observer) write(list []*document) {
 	for _, r := range list {
 		if doc := r.encode(); doc != nil {
 			report := o.wire.Append(nil, doc)
-			o.to.Window().Charge(window.Reports, len(report))
+			o.to.Window().Charge(priority.Reports, len(report))
 			o.to.Send(func(b []byte) []byte { return append(b, report...) })
 		}
 	}

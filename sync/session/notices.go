@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"petiole/sync/frame"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // notices holds the notices that wait for the upkeep: one for each topic.
@@ -39,9 +39,9 @@ func (s *Session) Notify(topic string, data []byte) {
 	}
 	q := &s.notices
 	q.mu.Lock()
-	if len(q.waiting) == 0 && !s.conn.Postponed(window.Requests) {
+	if len(q.waiting) == 0 && !s.conn.Postponed(priority.Requests) {
 		q.mu.Unlock() // the outbox takes its lock first
-		s.conn.Charge(window.Requests, len(topic)+len(data))
+		s.conn.Charge(priority.Requests, len(topic)+len(data))
 		s.Send((&frame.Request{Topic: topic, Data: data}).Append)
 		return
 	}
@@ -65,7 +65,7 @@ func (s *Session) appendNotices(dst []byte) []byte {
 	q := &s.notices
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.waiting) == 0 || s.conn.Postponed(window.Requests) {
+	if len(q.waiting) == 0 || s.conn.Postponed(priority.Requests) {
 		return dst
 	}
 	before := len(dst)
@@ -73,6 +73,6 @@ func (s *Session) appendNotices(dst []byte) []byte {
 		dst = (&frame.Request{Topic: n.topic, Data: n.data}).Append(dst)
 	}
 	q.waiting = nil
-	s.conn.Charge(window.Requests, len(dst)-before)
+	s.conn.Charge(priority.Requests, len(dst)-before)
 	return dst
 }

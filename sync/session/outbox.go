@@ -15,7 +15,7 @@ const (
 )
 
 // Send queues the frames that fn appends, and never blocks. It ends the session if the peer does not read.
-// No budget holds them back, so they must follow from the traffic of a lane, or keep the pace of a window.Class.
+// No budget holds them back, so they must follow from the traffic of a lane, or keep the pace of a priority.Class.
 func (s *Session) Send(fn func(dst []byte) []byte) { s.out.add(fn) }
 
 // Flush makes the session collect and send the frames of [Service.Pending] soon.

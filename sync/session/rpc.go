@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"petiole/sync/frame"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // Errors of [Session.Request].
@@ -105,7 +105,7 @@ func (r *rpc) onResponse(content []byte) error {
 		return err
 	}
 	a.Data = bytes.Clone(a.Data)
-	r.s.conn.Charge(window.Requests, len(content)) // the end that asks pays, so responses need not wait
+	r.s.conn.Charge(priority.Requests, len(content)) // the end that asks pays, so responses need not wait
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if got := r.waiting[a.ID]; got != nil {

@@ -11,7 +11,7 @@ import (
 
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // HelloTimeout is how long an end waits for the first frame on a lane.
@@ -55,7 +55,7 @@ type Service struct {
 	Requests map[string]Responder
 	// Prompt lists the topics whose notices and requests this end sends at once, and in order with
 	// its other frames. They must follow from the traffic of a lane, or from an operator's change. All
-	// other topics keep the pace of [window.Requests].
+	// other topics keep the pace of [priority.Requests].
 	Prompt []string
 	// Lanes reads the one-way lanes that the peer opens, by the type of their first frame. Each has
 	// its own goroutine, and is canceled when the handler returns.
@@ -94,7 +94,7 @@ type LaneHandler func(l carrier.ReceiveLane, r *frame.Reader, first []byte) erro
 
 // Session is one end's state of one connection.
 type Session struct {
-	conn     *window.Conn
+	conn     *priority.Conn
 	side     Side
 	services []Service // constant after Start
 	out      outbox
@@ -117,7 +117,7 @@ type Session struct {
 // New returns a session that ends with ctx or with the connection. The caller must close conn.
 func New(ctx context.Context, conn carrier.Conn, side Side) *Session {
 	s := &Session{side: side, ready: make(chan struct{})}
-	s.conn = window.New(conn, s.Flush)
+	s.conn = priority.New(conn, s.Flush)
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(conn.Context(), func() { s.cancel(conn.Err()) })
 	s.out.s, s.rpc.s, s.rpc.limit = s, s, MaxResponse
@@ -163,7 +163,7 @@ func (s *Session) Start(control carrier.Lane) {
 func (s *Session) Conn() carrier.Conn { return s.conn }
 
 // Window returns the connection's window and limits.
-func (s *Session) Window() *window.Conn { return s.conn }
+func (s *Session) Window() *priority.Conn { return s.conn }
 
 // EnableWindow turns the window on at an edge. From the welcome on, it covers every later write to a lane,
 // and all that the hub sends in answer to later frames. One batch that passed it could fill a slow line

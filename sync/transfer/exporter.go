@@ -19,8 +19,8 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
+	"petiole/sync/inflight"
 	"petiole/sync/internal/loglimit"
-	"petiole/sync/replay"
 )
 
 // exporter runs one configured export. It outlives connections.
@@ -56,9 +56,9 @@ type exporter struct {
 	// durable before more is sent. safe is the value of need that has been saved durably. Sending
 	// may start when safe reaches need.
 	need, safe uint64
-	win        *replay.Window
+	win        *inflight.Window
 	active     bool
-	meter      replay.Meter
+	meter      inflight.Meter
 	sent       uint64
 	gaps       uint64
 	gapped     uint64
@@ -352,7 +352,7 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	t := &x.sender.opts
 	least := t.RetryMin
 	var fe *frame.Error
-	if errors.Is(err, replay.ErrAck) {
+	if errors.Is(err, inflight.ErrAck) {
 		least = t.RetryMin / 100
 	}
 	if errors.As(err, &fe) {

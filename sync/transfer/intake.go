@@ -10,7 +10,7 @@ import (
 
 	"petiole/sync/carrier"
 	"petiole/sync/frame"
-	"petiole/sync/replay"
+	"petiole/sync/inflight"
 )
 
 // intake is the hub's state for one export that an edge has offered. It lasts until the lane that
@@ -18,7 +18,7 @@ import (
 type intake struct {
 	c      *Receiver
 	o      frame.Offer
-	ready  chan struct{} // closed when Sink.Open has returned
+	ready  chan struct{} // closed when Targets.Open has returned
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -30,7 +30,7 @@ type intake struct {
 	pos     frame.Position
 	failed  *frame.Error
 	denied  *frame.Error // ends the export once no batch is pending; see withdraw
-	meter   replay.Meter
+	meter   inflight.Meter
 	fresh   time.Time                    // when a message last arrived that is newer than the offer; it saves the edge a report
 	lost    [frame.GapDamaged + 1]uint64 // number of sequences that the edge reported as missing and that are not logged yet, by reason
 	lostLog time.Time

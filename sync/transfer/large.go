@@ -10,7 +10,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // The hub must buffer a message larger than a frame until it is complete. It never stops reading a
@@ -41,7 +41,7 @@ const (
 
 // maxHistories bounds the zstd histories that the hub keeps for one edge. It is above the edge's own
 // limit, because the hub learns later that a lane has ended.
-const maxHistories = 2 * window.MaxHistories
+const maxHistories = 2 * priority.MaxHistories
 
 // errHistories ends an export that would exceed it.
 var errHistories = errors.New("the hub keeps no further compression history for this edge; this export goes on in a moment")
@@ -179,7 +179,7 @@ func (t *turn) acked(through uint64) {
 // patience ends the read of a large message when none of the edge's lanes has delivered a byte for a
 // while. The message itself may take any time: the line may be slow, or busy with more urgent lanes.
 type patience struct {
-	conn    *window.Conn
+	conn    *priority.Conn
 	lane    carrier.ReceiveLane
 	timeout time.Duration
 

@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/retry"
 	"petiole/sync/carrier"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // Offers pass a used-up budget. Only the hub's response shows what its stream has lost, and makes the
@@ -17,7 +17,7 @@ const meteredRetry = 30 * time.Minute
 
 // meteredBackoff returns the least time between two offers of an export that has been failing for so
 // long. exports is the number of the edge's exports.
-func meteredBackoff(l window.Limits, u carrier.Urgency, failing time.Duration, exports int) time.Duration {
+func meteredBackoff(l priority.Limits, u carrier.Urgency, failing time.Duration, exports int) time.Duration {
 	switch {
 	case l.Allowance == 0, u == carrier.UrgencyBulkHigh:
 		return 0

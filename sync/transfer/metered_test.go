@@ -5,19 +5,19 @@ import (
 	"time"
 
 	"petiole/sync/carrier"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 func TestMeteredBackoff(t *testing.T) {
 	const week = 7 * 24 * time.Hour
-	metered := window.Limits{Allowance: 1}
-	usedUp := window.Limits{Allowance: 1, Stopped: window.SetOf(carrier.UrgencyBulk)}
+	metered := priority.Limits{Allowance: 1}
+	usedUp := priority.Limits{Allowance: 1, Stopped: priority.SetOf(carrier.UrgencyBulk)}
 	for name, c := range map[string]struct {
-		limits        window.Limits
+		limits        priority.Limits
 		urgency       carrier.Urgency
 		failing, want time.Duration
 	}{
-		"no budget":       {window.Limits{}, carrier.UrgencyBulk, week, 0},
+		"no budget":       {priority.Limits{}, carrier.UrgencyBulk, week, 0},
 		"high priority":   {usedUp, carrier.UrgencyBulkHigh, week, 0},
 		"the first retry": {usedUp, carrier.UrgencyBulk, 0, 0},
 		"an election":     {usedUp, carrier.UrgencyBulk, 8 * time.Second, 2 * time.Second},

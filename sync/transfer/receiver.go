@@ -19,8 +19,8 @@ import (
 	"petiole/sync/session"
 )
 
-// Sink stores exported messages at the hub.
-type Sink interface {
+// Targets opens the hub's streams for exports.
+type Targets interface {
 	// Open finds or creates the hub stream that an offer names, and checks that the edge may write
 	// it. An error of type *frame.Error is sent to the edge as it is; any other is sent with
 	// CodeInternal. The returned target is in use until ctx ends.
@@ -55,7 +55,7 @@ const DrainTimeout = 5 * time.Second
 
 // ReceiverOptions configure a [Receiver].
 type ReceiverOptions struct {
-	Sink        Sink
+	Targets     Targets
 	MaxMessage  int           // the hub's limit for one message, in bytes
 	Payload     int           // this edge's limit on a message's header and data, in bytes; 0 means no limit, and a negative value allows nothing
 	Large       *Budget       // shared by all receivers of the hub
@@ -250,7 +250,7 @@ func (c *Receiver) open(in *intake) (Target, error) {
 	if fe := c.checkOffer(&in.o); fe != nil {
 		return nil, fe
 	}
-	return c.opts.Sink.Open(in.ctx, c.id, &in.o)
+	return c.opts.Targets.Open(in.ctx, c.id, &in.o)
 }
 
 // refuse logs why an offer is refused, and returns the error for the edge.

@@ -15,8 +15,8 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/export"
 	"petiole/sync/frame"
-	"petiole/sync/replay"
-	"petiole/sync/window"
+	"petiole/sync/inflight"
+	"petiole/sync/priority"
 )
 
 // run is one attempt to send an export on a connection, from its offer until it fails, its stream
@@ -31,11 +31,11 @@ type run struct {
 	large  turn          // the permission to send messages larger than a frame
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	slow   *replay.SlowStart // nil unless the hub had no room in the previous attempt
-	sent   *exports.Sent     // set with x.win, under x.mu
+	slow   *inflight.SlowStart // nil unless the hub had no room in the previous attempt
+	sent   *exports.Sent       // set with x.win, under x.mu
 
 	// Only send uses these.
-	packer  *window.Packer
+	packer  *priority.Packer
 	cut     bool // the connection has ended in the middle of a large batch
 	shelved bool // a pause has outdated the batches that were read ahead
 }
@@ -56,13 +56,13 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	x.mu.Lock()
 	limit := x.sender.opts.Limiter()
 	if w := r.s.Welcome().Window; w > 0 {
-		limit = replay.Capped{Limiter: limit, Bound: int64(min(w, 1<<40))}
+		limit = inflight.Capped{Limiter: limit, Bound: int64(min(w, 1<<40))}
 	}
 	if x.hubFull {
-		r.slow = &replay.SlowStart{Limiter: limit}
+		r.slow = &inflight.SlowStart{Limiter: limit}
 		limit = r.slow
 	}
-	win := replay.NewWindow(d.Next-1, limit)
+	win := inflight.NewWindow(d.Next-1, limit)
 	x.win, x.active, x.failing, x.copied = win, true, false, false
 	r.sent = d.Sent
 	sentBefore := x.sent + x.gapped
@@ -218,10 +218,10 @@ func (r *run) drain(through uint64, err error) error {
 
 // send writes batches as fast as the limit on bytes in flight allows, until this attempt to send
 // the export ends.
-func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.Batch) error {
+func (r *run) send(stream *priority.Lane, win *inflight.Window, in <-chan []*export.Batch) error {
 	stop := context.AfterFunc(r.ctx, stream.Cancel)
 	defer stop()
-	r.packer = window.NewPacker(stream, frame.BatchLayout, r.s.Has(frame.FeatureZstd))
+	r.packer = priority.NewPacker(stream, frame.BatchLayout, r.s.Has(frame.FeatureZstd))
 	for {
 		var acked <-chan struct{}
 		if r.packer.Unsettled() {
@@ -245,7 +245,7 @@ func (r *run) send(stream *window.Lane, win *replay.Window, in <-chan []*export.
 			if frame.Continued(frames) && !r.large.take(b.End.Through, r.weight(b), r.room, r.ctx.Done()) {
 				return nil
 			}
-			it := replay.Item{
+			it := inflight.Item{
 				End: b.End, Wire: int64(len(frames)), Bytes: b.Bytes, Msgs: b.Msgs, Repeats: b.Repeats,
 				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged, Withheld: b.Withheld,
 			}
@@ -284,7 +284,7 @@ func (r *run) broke(err error) bool {
 
 // await waits until the monthly budget and the export's schedule permit a batch of n bytes. It returns
 // false if this attempt to send the export ends first.
-func (r *run) await(lane *window.Lane, n int) bool {
+func (r *run) await(lane *priority.Lane, n int) bool {
 	for {
 		var minute <-chan time.Time
 		reason, changed := "", r.s.Window().Stopped(r.urgency())
@@ -329,7 +329,7 @@ func (r *run) brief(a frame.Ack) {
 	}
 	x.mu.Unlock()
 	if !known {
-		r.cancel(fmt.Errorf("position %d: %w", a.Through, replay.ErrAck))
+		r.cancel(fmt.Errorf("position %d: %w", a.Through, inflight.ErrAck))
 		return
 	}
 	r.ack(frame.Position{Through: point.Through, Chain: point.Chain}, nil)
@@ -347,7 +347,7 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 	if x.win != nil && r.ctx.Err() == nil {
 		again, x.errLogged = x.errLogged && p.Through > x.through, x.errLogged && p.Through <= x.through
 		sent, through, repeats := x.sent, x.through, uint64(0)
-		err = x.win.Ack(p.Through, p.Chain, now, func(it replay.Item) {
+		err = x.win.Ack(p.Through, p.Chain, now, func(it inflight.Item) {
 			x.state.Acknowledge(it.End)
 			x.sent += it.Msgs
 			repeats += it.Repeats

@@ -1,6 +1,6 @@
 // Package transfer moves exports over a session. At the edge a [Sender] offers each export and
-// replays what the hub lacks. At the hub a [Receiver] hands the batches to a [Sink], and
-// acknowledges what the sink has made durable.
+// replays what the hub lacks. At the hub a [Receiver] hands the batches to its [Targets], and
+// acknowledges what they have made durable.
 package transfer
 
 import (
@@ -19,8 +19,8 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
 	"petiole/sync/export"
+	"petiole/sync/inflight"
 	"petiole/sync/internal/loglimit"
-	"petiole/sync/replay"
 )
 
 // SenderOptions configure a [Sender]. All but Exports, Linger and NoCompression are required.
@@ -28,8 +28,8 @@ type SenderOptions struct {
 	Exports            []Export
 	Sources            export.Sources
 	States             export.StateStore
-	Limiter            func() replay.Limiter // returns the limiter of the bytes in flight, for each attempt to send an export
-	Linger             time.Duration         // how long a message waits for others to share its batch
+	Limiter            func() inflight.Limiter // returns the limiter of the bytes in flight, for each attempt to send an export
+	Linger             time.Duration           // how long a message waits for others to share its batch
 	NoCompression      bool
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
 	TakenOver          func()        // called when another connection with the edge's key has taken an export; may be nil

@@ -36,8 +36,8 @@ func connect(t *testing.T, open upgrade.Opener, drive func(*upgrade.Hub)) *upgra
 	net, e := simcarrier.New(), &upgrade.Edge{}
 	net.SetDelay(10 * time.Millisecond)
 	hub := must(link.NewHub(link.HubOptions{
-		Config: link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "edge", Password: "pw"}}},
-		Sink:   linktest.NewSink(), Carrier: net,
+		Config:  link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "edge", Password: "pw"}}},
+		Targets: linktest.NewTargets(), Carrier: net,
 		Services: []func(*session.Session, *auth.Identity){func(s *session.Session, _ *auth.Identity) {
 			if open != nil {
 				upgrade.Serve(s, false, open, drive)

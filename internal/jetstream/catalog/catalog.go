@@ -71,10 +71,10 @@ func (k consumerKey) String() string {
 }
 
 // Deleting reports whether the files of a deleted stream wait for the next save.
-func (b *Catalog) Deleting() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return len(b.deleting) > 0
+func (c *Catalog) Deleting() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.deleting) > 0
 }
 
 func New() *Catalog {
@@ -88,170 +88,170 @@ func New() *Catalog {
 
 // Load initializes the catalog from the meta database's contents. Call it before any concurrent
 // use.
-func (b *Catalog) Load(c *Contents) {
-	b.next = max(b.next, c.Next, c.used+1)
-	b.applied = c.Applied
-	for i := range c.Records {
-		r := &c.Records[i]
-		b.set(r)
-		b.next = max(b.next, r.Group+1)
+func (c *Catalog) Load(from *Contents) {
+	c.next = max(c.next, from.Next, from.used+1)
+	c.applied = from.Applied
+	for i := range from.Records {
+		r := &from.Records[i]
+		c.set(r)
+		c.next = max(c.next, r.Group+1)
 	}
-	b.consumers = c.consumers
-	b.orphans.logs = c.erasure
+	c.consumers = from.consumers
+	c.orphans.logs = from.erasure
 }
 
 // Knows reports whether a stream with that group ID exists or is being deleted.
-func (b *Catalog) Knows(group uint64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	_, there := b.records[group]
-	_, dying := b.deleting[group]
+func (c *Catalog) Knows(group uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, there := c.records[group]
+	_, dying := c.deleting[group]
 	return there || dying
 }
 
 // Touch marks a stream's record as changed, so that the next save writes it.
-func (b *Catalog) Touch(group uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.dirty[group] = struct{}{}
+func (c *Catalog) Touch(group uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dirty[group] = struct{}{}
 }
 
 // Removed records that a deleted stream's files are gone. The next save removes the tombstone that
 // marks the stream's directory for removal.
-func (b *Catalog) Removed(group uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.removed[group] = struct{}{}
-	b.next = max(b.next, group+1) // never reuse the ID: one that Scratch allocated for a temporary directory may be recorded nowhere else
+func (c *Catalog) Removed(group uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.removed[group] = struct{}{}
+	c.next = max(c.next, group+1) // never reuse the ID: one that Scratch allocated for a temporary directory may be recorded nowhere else
 }
 
 // Pause blocks saves until Resume. It is for tests.
-func (b *Catalog) Pause() { b.saveMu.Lock() }
+func (c *Catalog) Pause() { c.saveMu.Lock() }
 
 // Resume ends Pause.
-func (b *Catalog) Resume() { b.saveMu.Unlock() }
+func (c *Catalog) Resume() { c.saveMu.Unlock() }
 
 // Used records that a group ID is taken, so that it is not allocated again.
-func (b *Catalog) Used(group uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.next = max(b.next, group+1)
+func (c *Catalog) Used(group uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.next = max(c.next, group+1)
 }
 
 // advance records that the log record at lsn has been applied. Until the next save, the log must
 // keep all records starting at the LSN from. The caller holds mu.
-func (b *Catalog) advance(lsn, from storage.LSN) {
-	b.from = storage.Earlier(b.from, from)
-	b.applied = max(b.applied, lsn)
+func (c *Catalog) advance(lsn, from storage.LSN) {
+	c.from = storage.Earlier(c.from, from)
+	c.applied = max(c.applied, lsn)
 }
 
 // Put adds or replaces a stream's record. lsn is the log record that caused the change, or 0.
-func (b *Catalog) Put(r *Record, lsn storage.LSN) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.set(r)
-	b.next = max(b.next, r.Group+1)
-	b.dirty[r.Group] = struct{}{}
-	b.advance(lsn, lsn)
+func (c *Catalog) Put(r *Record, lsn storage.LSN) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.set(r)
+	c.next = max(c.next, r.Group+1)
+	c.dirty[r.Group] = struct{}{}
+	c.advance(lsn, lsn)
 }
 
 // Remove removes a stream. lsn is the log record that caused the change. The stream's files are
 // removed after the next save. held is the oldest log record that the stream needs, or 0 if it
 // needs none. The log keeps the records from there on until that save. Otherwise a crash could
 // bring the stream back with records missing.
-func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.remove(group, s)
-	b.advance(lsn, storage.Earlier(lsn, held))
+func (c *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(group, s)
+	c.advance(lsn, storage.Earlier(lsn, held))
 }
 
 // Swap removes the stream with the given group ID and adds r, as Remove and Put do. It does both in
 // one step, so that no save includes only one of the changes. If group is 0, no stream is removed.
-func (b *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.remove(group, s)
-	b.set(r)
-	b.dirty[r.Group] = struct{}{}
-	b.advance(lsn, storage.Earlier(lsn, held))
+func (c *Catalog) Swap(r *Record, group uint64, s Files, lsn, held storage.LSN) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(group, s)
+	c.set(r)
+	c.dirty[r.Group] = struct{}{}
+	c.advance(lsn, storage.Earlier(lsn, held))
 }
 
-func (b *Catalog) set(r *Record) {
-	b.records[r.Group] = r
-	if b.OnRecord != nil {
-		b.OnRecord(r.Group, r)
+func (c *Catalog) set(r *Record) {
+	c.records[r.Group] = r
+	if c.OnRecord != nil {
+		c.OnRecord(r.Group, r)
 	}
 }
 
-func (b *Catalog) remove(group uint64, s Files) {
-	if _, ok := b.records[group]; ok {
-		delete(b.removed, group) // keep the tombstone: an unsaved call of Replace may have scheduled its removal
-		delete(b.records, group)
-		if b.OnRecord != nil {
-			b.OnRecord(group, nil)
+func (c *Catalog) remove(group uint64, s Files) {
+	if _, ok := c.records[group]; ok {
+		delete(c.removed, group) // keep the tombstone: an unsaved call of Replace may have scheduled its removal
+		delete(c.records, group)
+		if c.OnRecord != nil {
+			c.OnRecord(group, nil)
 		}
-		for name := range b.consumers[group] {
-			b.changed[consumerKey{group, name}] = struct{}{}
+		for name := range c.consumers[group] {
+			c.changed[consumerKey{group, name}] = struct{}{}
 		}
-		delete(b.consumers, group)
-		b.dirty[group] = struct{}{}
-		b.deleting[group] = s
+		delete(c.consumers, group)
+		c.dirty[group] = struct{}{}
+		c.deleting[group] = s
 	}
 }
 
 // PutConsumer adds or replaces a consumer's record, or removes it if r is nil.
-func (b *Catalog) PutConsumer(group uint64, name string, r *Consumer) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if _, ok := b.records[group]; !ok {
+func (c *Catalog) PutConsumer(group uint64, name string, r *Consumer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, ok := c.records[group]; !ok {
 		return
 	}
 	switch {
 	case r == nil:
-		delete(b.consumers[group], name)
-	case b.consumers[group] == nil:
-		b.consumers[group] = map[string]*Consumer{name: r}
+		delete(c.consumers[group], name)
+	case c.consumers[group] == nil:
+		c.consumers[group] = map[string]*Consumer{name: r}
 	default:
-		b.consumers[group][name] = r
+		c.consumers[group][name] = r
 	}
-	b.changed[consumerKey{group, name}] = struct{}{}
+	c.changed[consumerKey{group, name}] = struct{}{}
 }
 
 // ConsumersOf returns the records of a stream's consumers.
-func (b *Catalog) ConsumersOf(group uint64) map[string]*Consumer {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return maps.Clone(b.consumers[group])
+func (c *Catalog) ConsumersOf(group uint64) map[string]*Consumer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.consumers[group])
 }
 
 // Record returns a stream's record.
-func (b *Catalog) Record(group uint64) (*Record, bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r, ok := b.records[group]
+func (c *Catalog) Record(group uint64) (*Record, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.records[group]
 	return r, ok
 }
 
 // Holds returns the oldest log record that the catalog needs, or 0 if it needs none. The catalog
 // needs the records of its unsaved changes, and the records of streams whose deletion is not saved
 // yet.
-func (b *Catalog) Holds() storage.LSN {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return storage.Earlier(b.from, b.saving)
+func (c *Catalog) Holds() storage.LSN {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return storage.Earlier(c.from, c.saving)
 }
 
 func deletedKey(g uint64) string { return prefixDeleted + strconv.FormatUint(g, 10) }
 
 // Close closes the files of deleted streams that have not been removed yet.
-func (b *Catalog) Close() error {
-	b.saveMu.Lock()
-	defer b.saveMu.Unlock()
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (c *Catalog) Close() error {
+	c.saveMu.Lock()
+	defer c.saveMu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var errs []error
-	for _, s := range b.deleting {
+	for _, s := range c.deleting {
 		if s != nil {
 			errs = append(errs, s.Close())
 		}
@@ -262,24 +262,24 @@ func (b *Catalog) Close() error {
 // Save writes the catalog's changes to the meta database, after which the log need not keep their
 // records. It returns the deleted streams by group ID: their files may now be removed. Save first
 // calls sync, which must sync the log, so that the database is never ahead of the log.
-func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
-	b.saveMu.Lock()
-	defer b.saveMu.Unlock()
-	b.mu.Lock()
-	if len(b.dirty) == 0 && len(b.changed) == 0 && len(b.removed) == 0 && b.from == 0 && !b.orphans.unsaved {
-		b.mu.Unlock()
+func (c *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
+	c.saveMu.Lock()
+	defer c.saveMu.Unlock()
+	c.mu.Lock()
+	if len(c.dirty) == 0 && len(c.changed) == 0 && len(c.removed) == 0 && c.from == 0 && !c.orphans.unsaved {
+		c.mu.Unlock()
 		return nil, nil
 	}
-	dirty, dead, changed := b.dirty, b.removed, b.changed
-	b.changed = map[consumerKey]struct{}{}
-	b.saving, b.from = b.from, 0
-	b.dirty, b.removed = map[uint64]struct{}{}, map[uint64]struct{}{}
+	dirty, dead, changed := c.dirty, c.removed, c.changed
+	c.changed = map[consumerKey]struct{}{}
+	c.saving, c.from = c.from, 0
+	c.dirty, c.removed = map[uint64]struct{}{}, map[uint64]struct{}{}
 	gone = map[uint64]Files{}
 	var kvs []metadb.KV
 	for g := range dirty {
-		r, ok := b.records[g]
+		r, ok := c.records[g]
 		if !ok {
-			gone[g] = b.deleting[g]
+			gone[g] = c.deleting[g]
 			kvs = append(kvs, metadb.KV{Key: Key(g)}, metadb.KV{Key: deletedKey(g), Value: []byte{}})
 			continue
 		}
@@ -290,7 +290,7 @@ func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 	}
 	for k := range changed {
 		kv := metadb.KV{Key: k.String()}
-		if r := b.consumers[k.group][k.name]; r != nil {
+		if r := c.consumers[k.group][k.name]; r != nil {
 			v, err := json.Marshal(r)
 			if err != nil {
 				continue
@@ -302,32 +302,32 @@ func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 	for g := range dead {
 		kvs = append(kvs, metadb.KV{Key: deletedKey(g)})
 	}
-	erasure := b.orphans.unsaved
-	if b.orphans.unsaved = false; erasure {
-		kvs = append(kvs, metadb.KV{Key: keyErasure, Value: b.orphans.value()})
+	erasure := c.orphans.unsaved
+	if c.orphans.unsaved = false; erasure {
+		kvs = append(kvs, metadb.KV{Key: keyErasure, Value: c.orphans.value()})
 	}
 	kvs = append(kvs,
-		metadb.KV{Key: keyLastGroup, Value: strconv.AppendUint(nil, b.next-1, 10)},
-		metadb.KV{Key: keyNextGroup, Value: appendGroups(b.next, slices.Sorted(maps.Keys(b.records)))},
-		metadb.KV{Key: keyMetaApplied, Value: strconv.AppendUint(nil, uint64(b.applied), 10)})
-	b.mu.Unlock()
+		metadb.KV{Key: keyLastGroup, Value: strconv.AppendUint(nil, c.next-1, 10)},
+		metadb.KV{Key: keyNextGroup, Value: appendGroups(c.next, slices.Sorted(maps.Keys(c.records)))},
+		metadb.KV{Key: keyMetaApplied, Value: strconv.AppendUint(nil, uint64(c.applied), 10)})
+	c.mu.Unlock()
 
 	if err = sync(); err == nil {
 		err = meta.Put(Bucket, kvs...)
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if err != nil { // keep the changes for the next save
-		maps.Copy(b.dirty, dirty)
-		maps.Copy(b.removed, dead)
-		maps.Copy(b.changed, changed)
-		b.orphans.unsaved = b.orphans.unsaved || erasure
-		b.from, b.saving = storage.Earlier(b.from, b.saving), 0
+		maps.Copy(c.dirty, dirty)
+		maps.Copy(c.removed, dead)
+		maps.Copy(c.changed, changed)
+		c.orphans.unsaved = c.orphans.unsaved || erasure
+		c.from, c.saving = storage.Earlier(c.from, c.saving), 0
 		return nil, fmt.Errorf("saving the list of streams: %w", err)
 	}
-	b.saving = 0
+	c.saving = 0
 	for g := range gone {
-		delete(b.deleting, g)
+		delete(c.deleting, g)
 	}
 	return gone, nil
 }

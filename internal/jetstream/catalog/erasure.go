@@ -24,10 +24,10 @@ type orphans struct {
 // AdoptErasure records that a stream which is about to be removed has deleted messages that still
 // have to be overwritten in the logs. Call it before Remove, so that the removal is never saved
 // without this record. lsn is a record of the local log after all of the stream's messages.
-func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	o := &b.orphans
+func (c *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	o := &c.orphans
 	o.through, o.count, o.unsaved = max(o.through, lsn), o.count+1, true
 	if replicated {
 		o.logs = erasureReplicas
@@ -39,18 +39,18 @@ func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 // Erasure returns how far the logs must be overwritten for removed streams. done is nil if there is
 // nothing to overwrite. Calling done clears the request, unless AdoptErasure has been called again
 // since.
-func (b *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	o := b.orphans
+func (c *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	o := c.orphans
 	if o.logs == "" {
 		return 0, false, nil
 	}
 	return o.through, o.logs != erasureLocal, func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if b.orphans.count == o.count {
-			b.orphans = orphans{count: o.count, unsaved: true}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.orphans.count == o.count {
+			c.orphans = orphans{count: o.count, unsaved: true}
 		}
 	}
 }

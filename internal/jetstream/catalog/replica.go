@@ -51,33 +51,33 @@ func ReadReplicaIdentity(store storage.Store) (m *ReplicaIdentity, err error) {
 func (r *Record) InMemory() bool { return r.Config.Storage == api.MemoryStorage && !r.Replicated }
 
 // Replicated reports whether a group ID belongs to a replicated stream.
-func (b *Catalog) Replicated(group uint64) bool {
-	r, ok := b.Record(group)
+func (c *Catalog) Replicated(group uint64) bool {
+	r, ok := c.Record(group)
 	return ok && r.Replicated
 }
 
 // Allocate returns an unused group ID.
-func (b *Catalog) Allocate() storage.GroupID {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.next++
-	return storage.GroupID(b.next - 1)
+func (c *Catalog) Allocate() storage.GroupID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.next++
+	return storage.GroupID(c.next - 1)
 }
 
 // Scratch allocates a group ID for a temporary directory, such as that of an incoming snapshot. The
 // next start removes the directory, unless Replace has made it a stream's directory and the catalog
 // has been saved.
-func (b *Catalog) Scratch(meta *metadb.DB) (storage.GroupID, error) {
-	g := b.Allocate()
+func (c *Catalog) Scratch(meta *metadb.DB) (storage.GroupID, error) {
+	g := c.Allocate()
 	return g, meta.Put(Bucket, metadb.KV{Key: deletedKey(uint64(g)), Value: []byte{}})
 }
 
 // Replace moves a stream from the group ID old to r.Group, which Scratch has allocated. One
 // transaction saves the change, and the old files are removed afterwards.
-func (b *Catalog) Replace(old uint64, files Files, r *Record) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.set(r) // first, so that OnRecord never sees the stream absent
-	b.remove(old, files)
-	b.dirty[r.Group], b.removed[r.Group] = struct{}{}, struct{}{}
+func (c *Catalog) Replace(old uint64, files Files, r *Record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.set(r) // first, so that OnRecord never sees the stream absent
+	c.remove(old, files)
+	c.dirty[r.Group], c.removed[r.Group] = struct{}{}, struct{}{}
 }

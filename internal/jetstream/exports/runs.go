@@ -111,15 +111,15 @@ func NewHistory(meta *metadb.DB, log *slog.Logger) *History { return &History{me
 // Open loads the history and marks the earlier server runs as ended. Call it before any stream
 // stores a new message. opened holds the last sequence of each online stream. waiting reports
 // whether an offline stream may come online later. put writes to the meta database.
-func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.opened, b.groups = opened, map[storage.GroupID]*runs{}
+func (h *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.opened, h.groups = opened, map[storage.GroupID]*runs{}
 	var kvs []metadb.KV
 	damaged := func(key string, err error) {
-		b.log.Error("a stream's export history is damaged; the hub's position will be compared with the stream", "group", key, "err", err)
+		h.log.Error("a stream's export history is damaged; the hub's position will be compared with the stream", "group", key, "err", err)
 	}
-	err := b.meta.ForEachIntact(bucketRuns, "", func(key string, value []byte) error {
+	err := h.meta.ForEachIntact(bucketRuns, "", func(key string, value []byte) error {
 		n, err := strconv.ParseUint(key, 10, 64)
 		r, derr := decodeRuns(value)
 		if err := errors.Join(err, derr); err != nil {
@@ -132,7 +132,7 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 			kvs = append(kvs, metadb.KV{Key: key}) // the stream has been deleted
 			return nil
 		}
-		b.groups[g] = r
+		h.groups[g] = r
 		if !up {
 			r.unsettled = true
 		} else if r.settle(last) {
@@ -148,64 +148,64 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 
 // Reopen does the work of Open for a stream that was offline at the start and has now come online.
 // last is the stream's last sequence.
-func (b *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.groups == nil {
+func (h *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.groups == nil {
 		return // recovery is still running, and Open will cover the stream
 	}
-	if _, known := b.opened[g]; !known {
-		b.opened[g] = last
+	if _, known := h.opened[g]; !known {
+		h.opened[g] = last
 	}
-	if r := b.of(g, uid); r.unsettled {
-		r.settle(b.opened[g])
+	if r := h.of(g, uid); r.unsettled {
+		r.settle(h.opened[g])
 	}
 }
 
 // of returns a stream's export history. The caller holds mu.
-func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
-	r := b.groups[g]
+func (h *History) of(g storage.GroupID, uid [16]byte) *runs {
+	r := h.groups[g]
 	if r == nil || r.uid != uid {
 		r = &runs{uid: uid}
-		b.groups[g] = r
+		h.groups[g] = r
 	}
 	return r
 }
 
 // OpenedAt returns the last sequence that a stream had when it first came online in this run of the
 // server.
-func (b *History) OpenedAt(g storage.GroupID) uint64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.opened[g]
+func (h *History) OpenedAt(g storage.GroupID) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.opened[g]
 }
 
 // List returns how far a stream was exported during each run of the server. The caller owns the
 // slice.
-func (b *History) List(g storage.GroupID, uid [16]byte) []Run {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Clone(b.of(g, uid).list)
+func (h *History) List(g storage.GroupID, uid [16]byte) []Run {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.of(g, uid).list)
 }
 
 // Note adds entries to a stream's export history, replacing those with the same incarnation
 // numbers. If durable is set, it also writes them to the meta database. When the history is too
 // long, the least recently updated entries are dropped, and not the oldest. The server run in which
 // a hub last received messages stays relevant, however many later runs have sent nothing.
-func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	r := b.of(g, uid)
+func (h *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r := h.of(g, uid)
 	had := r.list
 	r.list = slices.Clone(had)
 	for _, n := range list {
-		r.list = append(slices.DeleteFunc(r.list, func(h Run) bool { return h.Incarnation == n.Incarnation }), n)
+		r.list = append(slices.DeleteFunc(r.list, func(run Run) bool { return run.Incarnation == n.Incarnation }), n)
 	}
 	r.list = r.list[max(0, len(r.list)-MaxRuns):]
 	if !durable {
 		return nil
 	}
-	err := b.meta.Put(bucketRuns, metadb.KV{Key: strconv.FormatUint(uint64(g), 10), Value: r.encode()})
+	err := h.meta.Put(bucketRuns, metadb.KV{Key: strconv.FormatUint(uint64(g), 10), Value: r.encode()})
 	if err != nil {
 		r.list = had
 	}
@@ -213,13 +213,13 @@ func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Ru
 }
 
 // Drop forgets a deleted stream.
-func (b *History) Drop(g storage.GroupID) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.opened, g)
-	if b.groups[g] == nil {
+func (h *History) Drop(g storage.GroupID) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.opened, g)
+	if h.groups[g] == nil {
 		return nil
 	}
-	delete(b.groups, g)
-	return b.meta.Put(bucketRuns, metadb.KV{Key: strconv.FormatUint(uint64(g), 10)})
+	delete(h.groups, g)
+	return h.meta.Put(bucketRuns, metadb.KV{Key: strconv.FormatUint(uint64(g), 10)})
 }

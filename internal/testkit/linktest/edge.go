@@ -1,4 +1,4 @@
-// Package linktest has in-memory streams, stores and sinks for tests of the link.
+// Package linktest has in-memory streams, stores and targets for tests of the link.
 package linktest
 
 import (

@@ -31,7 +31,7 @@ type rig struct {
 	sources *linktest.Sources
 	stream  *linktest.Stream
 	states  *linktest.States
-	sink    *linktest.Sink
+	targets *linktest.Targets
 	hubDir  string
 	hub     *link.Hub
 	device  nkeys.KeyPair
@@ -41,7 +41,7 @@ type rig struct {
 }
 
 func newRigWithoutHub(t *testing.T) *rig {
-	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), sink: linktest.NewSink(), hubDir: t.TempDir(), device: linktest.Device(t)}
+	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), targets: linktest.NewTargets(), hubDir: t.TempDir(), device: linktest.Device(t)}
 	r.sources = linktest.NewSources("READINGS", r.stream)
 	return r
 }
@@ -66,7 +66,7 @@ func (r *rig) startHub(t *testing.T, listen string, mod func(*link.HubConfig)) {
 	}
 	open := r.socket
 	r.sock = nil
-	h, err := link.NewHub(link.HubOptions{Config: c, Sink: r.sink, Carrier: &quic.Carrier{
+	h, err := link.NewHub(link.HubOptions{Config: c, Targets: r.targets, Carrier: &quic.Carrier{
 		Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := open(network, addr)
 			if r.sock == nil {

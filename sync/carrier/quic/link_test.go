@@ -67,12 +67,12 @@ func TestSmallMTU(t *testing.T) {
 	relay.SetMTU(least)
 	r.stream.AddN(2000, 100)
 	e := r.edge(t, "quic://"+relay.Addr(), nil)
-	r.sink.WaitCount(t, "PLANT", 2000)
+	r.targets.WaitCount(t, "PLANT", 2000)
 	relay.SetMTU(0)
 	r.stream.AddN(20_000, 100)
-	r.sink.WaitCount(t, "PLANT", 3000)
+	r.targets.WaitCount(t, "PLANT", 3000)
 	relay.SetMTU(least)
-	r.sink.WaitCount(t, "PLANT", 22_000)
+	r.targets.WaitCount(t, "PLANT", 22_000)
 	if _, _, dropped := relay.Counts(); dropped > 0 || e.Status().Connects != 1 {
 		t.Errorf("%d packets were too large, %d connections", dropped, e.Status().Connects)
 	}
@@ -98,7 +98,7 @@ func TestGarbageOnThePort(t *testing.T) {
 		c.Write(p)
 	}
 	r.stream.AddN(1000, 100)
-	r.sink.WaitCount(t, "PLANT", 1000)
+	r.targets.WaitCount(t, "PLANT", 1000)
 	if st := e.Status(); st.Connects != 1 {
 		t.Errorf("edge had to connect %d times", st.Connects)
 	}
@@ -119,7 +119,7 @@ func TestResumeRoundTrips(t *testing.T) {
 		r.net.setDelay(rtt / 2)
 		r.stream.AddN(1000, 100)
 		r.edge(t, r.url(), func(o *link.EdgeOptions) { o.Config.Timing = link.Timing{} })
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		if d := time.Since(r.net.from(r.hub.Addr()).first); d > rtt*5/2 {
 			t.Errorf("took %.2f RTT, want 2.5 at most", float64(d)/float64(rtt))
 		}
@@ -229,7 +229,7 @@ func TestListensAgain(t *testing.T) {
 		r.edge(t, r.url(), nil)
 		for round := 1; round <= 2; round++ {
 			r.stream.AddN(1, 8)
-			r.sink.WaitCount(t, "PLANT", round)
+			r.targets.WaitCount(t, "PLANT", round)
 			if err := r.hub.Err(); err != nil {
 				t.Fatal(err)
 			}
@@ -238,8 +238,8 @@ func TestListensAgain(t *testing.T) {
 			broken.Store(false)
 		}
 		r.stream.AddN(1, 8)
-		r.sink.WaitCount(t, "PLANT", 3)
-		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 3)
+		r.targets.WaitCount(t, "PLANT", 3)
+		linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 3)
 	})
 }
 
@@ -267,12 +267,12 @@ func TestNoRoute(t *testing.T) {
 			}}}
 		})
 		r.stream.AddN(1, 8)
-		r.sink.WaitCount(t, "PLANT", 1)
+		r.targets.WaitCount(t, "PLANT", 1)
 		down.Store(true)
 		r.stream.AddN(1, 8)
 		time.Sleep(time.Second)
 		down.Store(false)
-		r.sink.WaitCount(t, "PLANT", 2)
+		r.targets.WaitCount(t, "PLANT", 2)
 		if st := e.Status(); st.Connects != 1 {
 			t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
 		}

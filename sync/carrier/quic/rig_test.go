@@ -30,7 +30,7 @@ func TestRigHubRestart(t *testing.T) {
 	for i := range tries {
 		r.stream.AddN(1, 100)
 		total++
-		r.sink.WaitCount(t, "PLANT", total)
+		r.targets.WaitCount(t, "PLANT", total)
 		r.sock.Close() // as if the hub had been killed: the edge is not told that the connection has ended
 		r.hub.Close()
 		r.stream.AddN(1, 100)
@@ -39,7 +39,7 @@ func TestRigHubRestart(t *testing.T) {
 		time.Sleep(time.Duration(i%8) * 1100 * time.Millisecond)
 		r.startHub(t, addr, real)
 		start := time.Now()
-		r.sink.WaitCount(t, "PLANT", total)
+		r.targets.WaitCount(t, "PLANT", total)
 		took = append(took, time.Since(start))
 	}
 	slices.Sort(took)
@@ -61,27 +61,27 @@ func TestRigBlackHole(t *testing.T) {
 	}
 	defer relay.Close()
 	relay.SetDelay(20 * time.Millisecond)
-	r.sink.Lock()
-	r.sink.Delay = 5 * time.Millisecond
-	r.sink.Unlock()
+	r.targets.Lock()
+	r.targets.Delay = 5 * time.Millisecond
+	r.targets.Unlock()
 	e := r.edge(t, "quic://"+relay.Addr(), func(o *link.EdgeOptions) {
 		o.Config.Timing = link.Timing{}
 		o.Config.Window = 500_000
 	})
 	r.stream.AddN(200_000, 100)
-	r.sink.WaitCount(t, "PLANT", 10_000)
+	r.targets.WaitCount(t, "PLANT", 10_000)
 	start := time.Now()
 	relay.SetBlackhole(true)
 	testwait.Until(t, "outage seen", func() bool { return !e.Status().Connected })
 	detected := time.Since(start)
-	before := r.sink.Count("PLANT")
+	before := r.targets.Count("PLANT")
 	time.Sleep(time.Until(start.Add(20 * time.Second)))
 	relay.SetBlackhole(false)
 	start = time.Now()
-	r.sink.WaitCount(t, "PLANT", before+1)
+	r.targets.WaitCount(t, "PLANT", before+1)
 	resumed := time.Since(start)
-	r.sink.WaitCount(t, "PLANT", 200_000)
-	linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 200_000)
+	r.targets.WaitCount(t, "PLANT", 200_000)
+	linktest.InOrder(t, r.targets.Seqs("PLANT"), 1, 200_000)
 	t.Logf("detected after %v, resumed %v after packets flowed again", detected, resumed)
 	if detected > 12*time.Second || resumed > 2*time.Second {
 		t.Error("too slow")

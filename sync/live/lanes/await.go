@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // AwaitWriters waits until no lane has a writer. It reports false if ctx ends first.
@@ -39,7 +39,7 @@ func (s *Set) WhileWriting() <-chan struct{} {
 }
 
 // Writing reports whether a lane has a writer, apart from those that the budget has stopped.
-func (s *Set) Writing(stopped window.Set) bool {
+func (s *Set) Writing(stopped priority.Set) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.anyLane(func(ln *lane) bool { return ln.writing && !stopped.Has(ln.urgency) })

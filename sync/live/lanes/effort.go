@@ -2,7 +2,7 @@ package lanes
 
 import (
 	"petiole/sync/live/traffic"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // On most lines bytes are scarce, and a writer compresses every frame. On a very fast one the processor is.
@@ -24,9 +24,9 @@ type effort struct {
 }
 
 // observe takes the lane's speed, the line's speed and the link's limits before each batch.
-func (e *effort) observe(s speed, line int, limits window.Limits) {
+func (e *effort) observe(s speed, line int, limits priority.Limits) {
 	e.line = line
-	e.ample = s >= ampleLine && limits == window.Limits{}
+	e.ample = s >= ampleLine && limits == priority.Limits{}
 }
 
 // batchSize returns how many bytes the writer takes from its queue. The peer writes to its subscribers

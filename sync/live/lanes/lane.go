@@ -7,7 +7,7 @@ import (
 
 	"petiole/sync/carrier"
 	"petiole/sync/live/traffic"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // lane queues and sends the live messages of one priority. It has a goroutine only while messages
@@ -15,7 +15,7 @@ import (
 type lane struct {
 	Queue        // guarded by Set.mu, as is the field writing
 	writing bool // a goroutine runs write
-	out     *window.Lane
+	out     *priority.Lane
 	effort  effort         // only the writer uses it
 	encode  Encoder        // outlives that goroutine, because keying its HMAC costs more than a tag
 	idle    traffic.Signal // wakes when that goroutine ends; guarded by Set.mu, as are the fields below

@@ -11,7 +11,7 @@ import (
 	"petiole/sync/carrier"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
-	"petiole/sync/window"
+	"petiole/sync/priority"
 )
 
 // Whatever is packed, a queue gives back its oldest messages unchanged, counts the others, and frees its memory.
@@ -96,14 +96,14 @@ func TestEffort(t *testing.T) {
 	const frames = 2 * (1 + skipFrames)
 	for _, c := range []struct {
 		speed            speed
-		limits           window.Limits
+		limits           priority.Limits
 		wire, compressed int
 	}{
-		{ampleLine, window.Limits{}, traffic.PartSize, 2},
-		{ampleLine, window.Limits{}, traffic.PartSize / 2, frames},
-		{ampleLine / 2, window.Limits{}, traffic.PartSize, frames},
-		{ampleLine, window.Limits{Allowance: 1}, traffic.PartSize, frames},
-		{ampleLine, window.Limits{Rate: ampleLine}, traffic.PartSize, frames},
+		{ampleLine, priority.Limits{}, traffic.PartSize, 2},
+		{ampleLine, priority.Limits{}, traffic.PartSize / 2, frames},
+		{ampleLine / 2, priority.Limits{}, traffic.PartSize, frames},
+		{ampleLine, priority.Limits{Allowance: 1}, traffic.PartSize, frames},
+		{ampleLine, priority.Limits{Rate: ampleLine}, traffic.PartSize, frames},
 	} {
 		var e effort
 		compressed := 0

@@ -17,8 +17,8 @@ import (
 	"petiole/internal/protocol/wire"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
+	"petiole/sync/priority"
 	"petiole/sync/session"
-	"petiole/sync/window"
 )
 
 // Sync is one end of the exchange, on one connection.
@@ -45,7 +45,7 @@ type Sync struct {
 	rights  atomic.Pointer[plan.Rights] // at a hub, those of the edge at the last step
 	flushes chan chan struct{}
 	flushed chan struct{}   // is closed after the current step; belongs to run
-	out     *window.Lane    // belongs to run
+	out     *priority.Lane  // belongs to run
 	retry   <-chan struct{} // ends the pauses of flows; belongs to run
 
 	// applying is held while a value is published, so that a live message comes before its check or after it.

@@ -42,7 +42,7 @@ var regressions = []bug{
 	failing("nofence", "hub/ingest", "TestPositionWaitsForEarlierBatches"),
 	failing("silentrebuild", "sync/feed", "TestUnprocessedMessagesAreReported"),
 	failing("newidentity", "sync/feed", "TestCopiesContinueThroughRebuilds"),
-	failing("reexport", "test/faults/ledger", "TestRestoredCopies"),
+	failing("reexport", "test/site/ledger", "TestRestoredCopies"),
 	failing("ackwhensent", "sync/live", "TestMQTTWriteToImport"),
 	failing("absentasconnected", "internal/mqtt", "TestSharePrefersConnectedMember"),
 	failing("queuedeliveries", "internal/mqtt", "TestSessionQueuesOnlyPublications"),
@@ -61,7 +61,7 @@ var invented = []bug{
 	{
 		// This mutant needs the simulated disk. On a real disk a later sync usually persists a new
 		// segment's name too, which hides the fault.
-		name: "nodirsync", rig: goTest, pkg: "internal/testkit/simtest", args: []string{"-test.run", "TestSimulation", "-seeds", "200"},
+		name: "nodirsync", rig: goTest, pkg: "test/sim/storage", args: []string{"-test.run", "TestSimulation", "-seeds", "200"},
 		evidence: `what was acknowledged is not what is there`,
 	},
 	{
@@ -129,9 +129,9 @@ var invented = []bug{
 	failing("lostpeer", "hub/node", "TestMQTTGivesNoAcknowledgementForLostNode"),
 	failing("publishbeforeopen", "internal/mqtt", "TestQoS2FromClientWaitsForItsRecords"),
 	failing("earlyfloor", "internal/mqtt", "TestQoS2FromClientWaitsForItsRecords"),
-	failing("answerbeforesync", "internal/testkit/simtest", "TestMQTTModel"),
+	failing("answerbeforesync", "test/sim/storage", "TestMQTTModel"),
 	failing("skipfreesid", "internal/mqtt", "TestQoS2ToClientWaitsForItsRecords"),
-	failing("sessionepoch", "internal/testkit/simtest", "TestMQTTModel"),
+	failing("sessionepoch", "test/sim/storage", "TestMQTTModel"),
 	failing("oldepoch", "internal/jetstream/mqttsession", "TestOldEpochIsRefused"),
 	simulated("damagedlimit", "TestTwin"),
 	simulated("liveinterest", "TestTwin"),
@@ -194,7 +194,7 @@ func searched(list []bug, d time.Duration) (generated []bug) {
 // simulated returns a mutant that the engine's simulation must find. It stops at the first finding.
 func simulated(name, test string) bug {
 	return bug{
-		name: name, rig: goTest, pkg: "internal/testkit/simtest", args: []string{"-test.run", test, "-seeds", "1000"},
+		name: name, rig: goTest, pkg: "test/sim/storage", args: []string{"-test.run", test, "-seeds", "1000"},
 		evidence: `^ +(sim|twin)_test.go:\d+: seed \d+`,
 	}
 }
@@ -202,7 +202,7 @@ func simulated(name, test string) bug {
 // unaccounted returns a mutant that the ledger's simulation must find.
 func unaccounted(name string) bug {
 	return bug{
-		name: name, rig: goTest, pkg: "test/faults/ledger", args: []string{"-test.failfast", "-test.run", "^TestLedger$", "-seeds", "300"},
+		name: name, rig: goTest, pkg: "test/site/ledger", args: []string{"-test.failfast", "-test.run", "^TestLedger$", "-seeds", "300"},
 		evidence: `^ +ledger_test.go:\d+: seed \d+`,
 	}
 }
