@@ -74,11 +74,13 @@ var layers = [][]string{
 	{"sync/live", "internal/compat/leafnode"},
 	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/sink", "hub/waves", "hub/devices", "hub/edges", "hub/edgelogs", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
 	{"hub/meta", "hub/change", "hub/fleetfile", "hub/rollout", "hub/gateway"},
-	{"hub/cluster", "hub/handover"},
+	{"hub/cluster", "hub/handover", "hub/impact"},
 	{"hub/mover"},
 	{"hub/router", "hub/edgepool", "hub/mqttrelay"},
-	{"hub/node"},
+	{"hub/node", "internal/ops/why"},
+	{"hub/commands/explain", "hub/commands/overview"},
 	{"internal"},
+	{"hub/commands"},
 	{"leaf", "hub"},
 	{"internal/cli"},
 	{"cmd", "test"},
@@ -97,6 +99,8 @@ var never = []struct{ from, to, why string }{
 	{"sync/session", "sync/auth", "a session runs the same for every login"},
 	{"sync/session", "sync/export", "services register with a session, which knows none of them"},
 	{"internal/app", "sync/live", "a node does not know its program's link"},
+	{"hub/commands", "hub/node", "a command runs the same at a single hub and in a cluster"},
+	{"hub/commands", "hub/edgepool", "a command reaches the other nodes through its Scope"},
 	{"sync", "hub", "the edge links sync and must not carry the hub along"},
 	{"leaf", "hub", "what embeds an edge must not carry the hub along"},
 	{"internal", "leaf", "shared wiring must not carry the edge into the hub"},
@@ -435,7 +439,7 @@ func TestNodeDoesNotKnowItsRole(t *testing.T) {
 // uses templates only if the program sets its own.
 func TestProgramsHaveNoTemplates(t *testing.T) {
 	for _, p := range packages(t) {
-		if rel, _ := local(p.ImportPath); !under(rel, "cmd") && !under(rel, "internal") && !under(rel, "leaf") && rel != "hub" {
+		if rel, _ := local(p.ImportPath); !under(rel, "cmd") && !under(rel, "internal") && !under(rel, "leaf") && !under(rel, "hub") {
 			continue
 		}
 		for _, imp := range p.Imports {

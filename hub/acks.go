@@ -2,43 +2,12 @@ package hub
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"petiole/hub/devices"
-	"petiole/hub/edges"
 	"petiole/internal/app"
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
-
-// AckCommand takes an [edges.AckRequest], and returns an [edges.AckResult].
-const AckCommand = "edge-ack"
-
-func (e edgeServer) acknowledge(ctx context.Context, req edges.AckRequest) (edges.AckResult, error) {
-	result, err := e.scope.Acknowledge(req)
-	if err != nil {
-		return result, err
-	}
-	harms, err := e.acknowledgeHarms(req)
-	switch result.Events = append(result.Events, harms...); {
-	case err != nil:
-		return result, err
-	case result.Edges+len(harms) == 0:
-		return result, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
-	case len(result.Events) == 0:
-		return result, app.CheckAckCode(req.Code, nil)
-	}
-	event := devices.AckEvent(result.Events, admin.CallerOf(ctx))
-	event.Pattern = req.Pattern
-	if err := e.invited.Record(event); err != nil {
-		return result, fmt.Errorf("the events are acknowledged, but the history may not say so: %w", err)
-	}
-	if result.Unsaved {
-		return result, errors.New("the acknowledgement holds, but is not saved yet, so a restart would undo it: see `hub status`")
-	}
-	return result, nil
-}
 
 // sharedAcks is [app.Hooks.SharedAcks].
 func sharedAcks(n *app.Node) app.AckStore {

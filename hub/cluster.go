@@ -8,7 +8,9 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub/cluster"
+	"petiole/hub/commands/overview"
 	"petiole/hub/edgepool"
+	"petiole/hub/gateway"
 	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/internal/app"
@@ -71,7 +73,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	}
 	serveRoom(n, m.node)
 	if m.node.Gateway != nil {
-		serveFleet(n, m.node.Gateway)
+		overview.Serve(n, m.node.Gateway)
 		m.idle = newIdleReaders(n, m.node)
 	}
 	if m.node.Edges != nil {
@@ -201,3 +203,11 @@ func (m *clusterMember) Stream(account, name string) *api.ClusterInfo {
 func (m *clusterMember) Health() error { return m.node.Cluster.Health() }
 
 func (m *clusterMember) Removed() error { return m.node.Cluster.Removed() }
+
+// gatewayOf returns a node's gateway, or nil.
+func gatewayOf(n *app.Node) *gateway.Gateway {
+	if member := clusterNode(n); member != nil {
+		return member.Gateway
+	}
+	return nil
+}

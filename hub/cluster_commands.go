@@ -3,10 +3,10 @@ package hub
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"time"
 
+	"petiole/hub/commands"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/jetstream/api"
@@ -36,30 +36,19 @@ const (
 func (m *clusterMember) Command(name string) admin.Command {
 	switch name {
 	case VerifyCommand:
-		return decoding(m.verify)
+		return commands.Typed(m.verify)
 	case DrainCommand:
-		return decoding(m.drain)
+		return commands.Typed(m.drain)
 	case RebalanceCommand:
-		return decoding(m.rebalance)
+		return commands.Typed(m.rebalance)
 	case RemoveCommand:
-		return decoding(m.remove)
+		return commands.Typed(m.remove)
 	case RecoverMoveCommand:
-		return decoding(m.recoverMove)
+		return commands.Typed(m.recoverMove)
 	case RecoverCommand:
-		return decoding(m.recover)
+		return commands.Typed(m.recover)
 	}
 	return nil
-}
-
-// decoding adapts a function with a typed request to an admin command that receives JSON.
-func decoding[Request, Answer any](do func(context.Context, Request) (Answer, error)) admin.Command {
-	return func(ctx context.Context, _ string, text []byte) (any, error) {
-		var req Request
-		if err := json.Unmarshal(text, &req); err != nil {
-			return nil, err
-		}
-		return do(ctx, req)
-	}
 }
 
 // survey returns the state of all replicas in the cluster.
@@ -74,11 +63,11 @@ func (m *clusterMember) survey(ctx context.Context) *admin.Replication {
 func (m *clusterMember) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	return explain(m.node.Cluster.Sync(ctx))
+	return forOperator(m.node.Cluster.Sync(ctx))
 }
 
-// explain translates a JetStream API error into a message for the operator.
-func explain(err error) error {
+// forOperator translates a JetStream API error into a message for the operator.
+func forOperator(err error) error {
 	var refusal *api.Error
 	switch {
 	case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, context.DeadlineExceeded):
@@ -124,5 +113,5 @@ func (m *clusterMember) remove(ctx context.Context, node string) (gone bool, _ e
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	err := m.node.Cluster.RemoveNode(ctx, node)
-	return m.node.Cluster.State().Peer(node) == nil, explain(err)
+	return m.node.Cluster.State().Peer(node) == nil, forOperator(err)
 }

@@ -2,125 +2,119 @@ package hub
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
+	"maps"
+	"os/user"
 
+	"petiole/hub/commands"
+	"petiole/hub/commands/explain"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/app"
-	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 )
 
-// The admin commands of a hub that accepts edges, with their request and response.
-const (
-	EdgesCommand  = "edges"     // nothing; [EdgeList]
-	PlanCommand   = "edge-plan" // an edge's name; [PlanView], or null
-	RevokeCommand = "revoke"    // an edge's name; [Revocation]
-	ForgetCommand = "forget"    // an edge's name; nothing
-)
+// edgeCommands joins the packages that serve the operator's commands about edges.
+type edgeCommands struct {
+	node      *app.Node
+	planner   planning.Planner
+	upkeep    upkeep.Service
+	overview  overview.Builder
+	explainer explain.Explainer
+}
 
-// The names that [InviteRequest.Command] and [SetRequest.Command] choose from. An older hub would
-// silently ignore the fields that it does not know, but it refuses an unknown command.
-const (
-	inviteCommand       = "invite"
-	invitePlanCommand   = "invite-plan"
-	inviteExpectCommand = "invite-expect"
-	inviteReduceCommand = "invite-reduce"
-	invite05Command     = "invite-0.5"
-	inviteDryRunCommand = "invite-dry-run"
-	setCommand          = "set"
-	setExpectCommand    = "set-expect"
-	setReduceCommand    = "set-reduce"
-	set05Command        = "set-0.5"
-	setDryRunCommand    = "set-dry-run"
-)
-
-// Command is [app.Link.Command].
-func (e edgeServer) Command(ctx context.Context, name string, request []byte) (any, error) {
-	ctx = withUserName(ctx)
-	switch name {
-	case admin.WhyCommand:
-		return e.why(request)
-	case EdgesCommand:
-		list, _ := listEdges(ctx, e.node)
-		return list, nil
-	case OtherClustersCommand:
-		return decoding(e.otherClusters)(ctx, name, request)
-	case setCommand, setExpectCommand, setReduceCommand, set05Command, setDryRunCommand:
-		req := &SetRequest{Intent: Intent{DryRun: name == setDryRunCommand}}
-		if err := decodeRequest(request, req); err != nil {
-			return nil, err
-		}
-		return e.set(ctx, req)
-	case AcceptCommand:
-		return decoding(e.accept)(ctx, name, request)
-	case AckCommand:
-		return decoding(e.acknowledge)(ctx, name, request)
-	case HistoryCommand:
-		return decoding(e.history)(ctx, name, request)
-	case PlanCommand:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return e.planOf(edge), nil
-	case inviteCommand, inviteExpectCommand, invitePlanCommand, inviteReduceCommand, invite05Command, inviteDryRunCommand:
-		i := &InviteRequest{Intent: Intent{DryRun: name == inviteDryRunCommand}}
-		if err := decodeRequest(request, i); err != nil {
-			return nil, err
-		}
-		return e.invite(ctx, i)
-	case FleetShowCommand, FleetDiffCommand, FleetApplyCommand, FleetUndoCommand, FleetUndoDryRunCommand:
-		return e.fleetCommand(ctx, name, request)
-	case LabelCommand, PauseCommand, ResumeCommand:
-		return e.editProfiles(ctx, name, request)
-	case upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeProgressCommand, UpgradeStopCommand, UpgradeResumeCommand:
-		return e.upgrade(ctx, name, request)
-	case LogsCommand:
-		var q fleet.LogRequest
-		if err := decodeRequest(request, &q); err != nil {
-			return nil, err
-		}
-		return e.logsOf(ctx, q)
-	case RevokeCommand:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return e.revoke(edge, admin.CallerOf(ctx))
-	case CollectCommand:
-		return decoding(e.collect)(ctx, name, request)
-	case ForgetCommand:
-		var edge string
-		if err := decodeRequest(request, &edge); err != nil {
-			return nil, err
-		}
-		return struct{}{}, e.forget(edge, admin.CallerOf(ctx))
+func newEdgeCommands(e edgeServer) *edgeCommands {
+	n := e.node
+	return &edgeCommands{
+		node: n,
+		planner: planning.Planner{
+			Node: n, Engine: n.Engine, Link: e.Hub, Scope: e.scope, Streams: streamsOf(n), URLs: e.urls,
+			Registry: e.invited, Impact: e.impact, Logs: e.logs, Log: n.Log,
+		},
+		upkeep: upkeep.Service{
+			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Feeds: e.feeds, Logs: e.logs, Rollout: e.rollout, Log: n.Log,
+		},
+		overview: overview.Builder{
+			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Rollout: e.rollout, Names: n.Names, Gateway: gatewayOf(n),
+		},
+		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
 	}
-	return nil, app.UnknownCommand(name)
+}
+
+func (c *edgeCommands) table() commands.Table {
+	t := commands.Table{
+		admin.WhyCommand:              {Run: whyCommand(c.explainer.Why)},
+		overview.EdgesCommand:         {Role: admin.Viewer, Run: c.listEdges},
+		overview.OtherClustersCommand: {Role: admin.Viewer, Run: commands.Typed(c.overview.OtherClusters)},
+	}
+	maps.Copy(t, c.planner.Commands())
+	maps.Copy(t, c.upkeep.Commands())
+	return t
+}
+
+// run is [app.Link.Command].
+func (c *edgeCommands) run(ctx context.Context, name string, request []byte) (any, error) {
+	command, ok := c.table()[name]
+	if !ok {
+		return nil, app.UnknownCommand(name)
+	}
+	return command.Run(withUserName(ctx), name, request)
+}
+
+// remoteRoles returns [app.Hooks.RemoteRoles]. They hold also while the hub accepts no edges.
+func remoteRoles() map[string]admin.Role {
+	roles := map[string]admin.Role{admin.StatusCommand: admin.Viewer, admin.AckCommand: admin.Admin}
+	for name, command := range new(edgeCommands).table() {
+		if command.Role != 0 {
+			roles[name] = command.Role
+		}
+	}
+	return roles
+}
+
+func (c *edgeCommands) listEdges(ctx context.Context, _ string, _ []byte) (any, error) {
+	list, _ := overview.List(ctx, c.node, gatewayOf(c.node))
+	return list, nil
+}
+
+func whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
+	return func(_ context.Context, _ string, request []byte) (any, error) {
+		q, err := app.ParseWhy(request)
+		if err != nil {
+			return nil, err
+		}
+		paths, err := why(q)
+		if _, unknown := errors.AsType[explain.UnknownEdgeError](err); unknown {
+			return nil, app.Exit(app.ExitUsage, err)
+		}
+		return paths, err
+	}
 }
 
 // commandWithoutEdges runs an admin command at a hub that accepts no edges.
-func commandWithoutEdges(n *app.Node, name string, request []byte) (any, error) {
+func commandWithoutEdges(ctx context.Context, n *app.Node, name string, request []byte) (any, error) {
 	if name == admin.WhyCommand {
-		return whyWithoutEdges(n, request)
+		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
+		return whyCommand(e.WithoutEdges)(ctx, name, request)
 	}
-	if name == EdgesCommand {
-		if list, ok := listEdges(context.Background(), n); ok { // other nodes accept edges
+	if name == overview.EdgesCommand {
+		if list, ok := overview.List(ctx, n, gatewayOf(n)); ok { // other nodes accept edges
 			return list, nil
 		}
 	}
 	return nil, app.Exit(app.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
 }
 
-// decodeRequest decodes the JSON request of an admin command.
-func decodeRequest(request []byte, to any) error {
-	if err := json.Unmarshal(request, to); err != nil {
-		return usage("invalid request: %v", err)
+// withUserName adds the name of the socket's peer to a command's context. The history stores the name,
+// because a user ID means nothing on another node or after the user has left.
+func withUserName(ctx context.Context) context.Context {
+	by := admin.CallerOf(ctx)
+	if by.UID == "" {
+		return ctx
 	}
-	return nil
-}
-
-func usage(format string, args ...any) error {
-	return app.Exit(app.ExitUsage, fmt.Errorf(format, args...))
+	if u, err := user.LookupId(by.UID); err == nil {
+		by.User = u.Username
+	}
+	return admin.WithCaller(ctx, by)
 }

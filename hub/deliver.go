@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/hub/devices"
-	"petiole/hub/edges"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/broker"
@@ -104,40 +103,6 @@ func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error 
 	return nil
 }
 
-// checkImportDeliveries refuses the imports of a plan that the edge would not deliver.
-func (e edgeServer) checkImportDeliveries(r *devices.Rights) error {
-	for _, im := range r.Imports {
-		if slip := config.FilterSlip(im); im.Deliver && slip != nil {
-			return usage("the import of %s would deliver nothing: %s; %s", im.Stream, slip.What(), slip.Remedy())
-		}
-		if !im.Deliver {
-			continue
-		}
-		stream, known := outlineOf(e.node, cmp.Or(r.Account, accounts.Global), im.Stream)
-		if !known {
-			continue
-		}
-		if stream.Memory {
-			return usage("the memory stream %s loses its messages at a restart, so it cannot be delivered; create it with file storage", im.Stream)
-		}
-		if err := im.CheckDelivery(stream.Subjects, r.Live); err != nil {
-			return usage("%v", err)
-		}
-	}
-	return nil
-}
-
-// outlineOf returns the subjects and the storage of a stream in any cluster.
-func outlineOf(n *app.Node, account, stream string) (_ edges.Outline, known bool) {
-	if cfg := streamConfig(n, account, stream); cfg != nil {
-		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage}, true
-	}
-	if member := clusterNode(n); member != nil {
-		return member.Edges.FarOutline(account, stream)
-	}
-	return edges.Outline{}, false
-}
-
 // answerableTargets opens a delivered export once live messages can reach its edge. A subscriber may answer the first message
 // of a backlog at once, as a Sparkplug host asks for a rebirth.
 type answerableTargets struct {
@@ -157,7 +122,7 @@ func (s answerableTargets) Open(ctx context.Context, id *auth.Identity, o *frame
 		s.live.AwaitInterest(ctx, id)
 		if member := clusterNode(s.node); member != nil {
 			_ = member.Mesh.Settle(ctx) // a silent node must not stop the export
-			if homeOf(s.node, id.Account, o.To) != "" {
+			if streamsOf(s.node).Home(id.Account, o.To) != "" {
 				member.SettleGateways(ctx)
 			}
 		}

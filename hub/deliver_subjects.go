@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/hub/commands/explain"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -38,7 +39,7 @@ func (c *subjectCheck) mismatch(missed string) error {
 
 func (c *subjectCheck) readPlans() {
 	c.asked, c.planned, c.reached = time.Now(), false, false
-	registry, cfg := registryOf(c.node), streamConfig(c.node, cmp.Or(c.Account, accounts.Global), c.Stream)
+	registry, cfg := registryOf(c.node), streamsOf(c.node).Config(cmp.Or(c.Account, accounts.Global), c.Stream)
 	if registry == nil || cfg == nil || cfg.SubjectTransform != nil {
 		return
 	}
@@ -59,6 +60,6 @@ func (c *subjectCheck) readPlans() {
 
 // differsInPrefix reports whether a subject would match with another prefix. Edges with a login have no plan.
 func (c *subjectCheck) differsInPrefix(missed string) bool {
-	return mayExport(subject.SetOf(c.Subjects...), missed) ||
+	return explain.MayExport(subject.SetOf(c.Subjects...), missed) ||
 		slices.ContainsFunc(c.Subjects, func(pattern string) bool { return subject.Matches(strings.TrimPrefix(pattern, "*."), missed) })
 }

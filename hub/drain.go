@@ -30,7 +30,7 @@ func (m *clusterMember) drain(ctx context.Context, req DrainRequest) (DrainRepor
 	change, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := m.node.Cluster.Drain(change, r.Node, !req.Undo); err != nil || req.Undo {
-		return r, explain(err)
+		return r, forOperator(err)
 	}
 	if n := m.node.Cluster.State().Peer(r.Node); n != nil {
 		r.Node = n.Name // use the node's name from here on, because the request may have identified it by its peer ID

@@ -1,5 +1,5 @@
-// Package hub assembles the hub: the parts that make an [app.Node] accept edges and join a cluster,
-// and the admin commands that they serve. Start one with [app.Start] and [Program].
+// Package hub assembles the hub: the parts that make an [app.Node] accept edges and join a cluster.
+// Start one with [app.Start] and [Program].
 package hub
 
 import (
@@ -23,11 +23,11 @@ func hooks(n *app.Node) app.Hooks {
 	return app.Hooks{
 		Cluster:   newClusterMember(n.Config()),
 		StartLink: func() (*app.Link, error) { return startLink(n, kept) },
-		Command: func(_ context.Context, name string, request []byte) (any, error) {
-			return commandWithoutEdges(n, name, request)
+		Command: func(ctx context.Context, name string, request []byte) (any, error) {
+			return commandWithoutEdges(ctx, n, name, request)
 		},
 		SharedAcks:  func() app.AckStore { return sharedAcks(n) },
-		RemoteRoles: remoteRoles,
+		RemoteRoles: remoteRoles(),
 		Started:     func() { deliveries.apply(); sinks.apply() },
 		Sinks:       sinks.status,
 		Reloaded:    func() { sinks.reloaded(); deliveries.apply() },

@@ -23,6 +23,7 @@ import (
 const (
 	// readersService lists a cluster's [configuredReader] values.
 	readersService  = "readers.configured"
+	readersTimeout  = 5 * time.Second
 	askReadersEvery = 10 * time.Second
 	// readerPatience leaves time to reload the clusters one after the other.
 	readerPatience = 30 * time.Second
@@ -93,7 +94,7 @@ func (r *idleReaders) home(c configuredReader) string {
 
 // findLacking skips a cluster that does not answer. It is older than 0.5, or fails the check by its absence.
 func (r *idleReaders) findLacking(ctx context.Context) (lacking []configuredReader) {
-	ctx, cancel := context.WithTimeout(ctx, fleetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readersTimeout)
 	defer cancel()
 	byHome := map[string][]configuredReader{}
 	for _, c := range configuredReaders(r.app.Config()) {

@@ -13,6 +13,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
 	"petiole/hub/edges"
+	"petiole/hub/impact"
 	"petiole/hub/rollout"
 	"petiole/internal/app"
 	"petiole/internal/broker"
@@ -39,6 +40,7 @@ type edgeServer struct {
 	logs    *edgelogs.Keeper
 	rollout *rollout.Driver
 	scope   edgeScope
+	impact  *impact.Monitor
 	unwatch func()
 	ungate  func()
 	kept    *keptForRestart
@@ -150,8 +152,10 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	logs.Start()
 	e.unwatch = watchLogins(n.Broker, hub)
 	e.ungate = stopOrphans(liveHub, invited)
+	e.impact = &impact.Monitor{Node: n, Scope: e.scope, Streams: streamsOf(n), Registry: invited, SinkLabel: destinationLabel, Log: n.Log}
+	served := newEdgeCommands(e)
 	return &app.Link{
-		Describe: e.Describe, Fleet: e.Fleet, Command: e.Command, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
+		Describe: e.Describe, Fleet: served.overview.Report, Command: served.run, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
 		Suspend: e.suspend, Orphans: liveHub.Orphans,
 	}, nil
 }

@@ -3,9 +3,14 @@ package hub
 import (
 	"context"
 
+	"petiole/hub/commands/explain"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/edgepool"
 	"petiole/hub/edges"
+	"petiole/hub/impact"
 	"petiole/hub/ingest"
 	"petiole/internal/app"
 	"petiole/internal/fleet"
@@ -50,13 +55,14 @@ func registryOf(n *app.Node) *devices.Registry {
 // must already be listening.
 func (e edgeServer) openScope() (edgeScope, error) {
 	n := e.node
+	local := explain.Local{Node: n, Link: e.Hub, Live: e.live}
 	member := clusterNode(n)
 	if member == nil {
 		e.advertise()
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles, RecordEvent: n.RecordEvent,
-		}), n.Engine, e.Hub, e.whyHere}, nil
+		}), n.Engine, e.Hub, local.Why}, nil
 	}
 	urls, _, err := e.urls(nil)
 	if err != nil {
@@ -65,23 +71,18 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	if n.Config().Edges.NoAdvertise {
 		urls = nil
 	}
-	return member.Edges.Listen(edgepool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: e.whyHere, Rollout: e.rollout}), nil
+	return member.Edges.Listen(edgepool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: local.Why, Rollout: e.rollout}), nil
 }
 
 // edgeScope gives access to all edges of a hub: those of a single hub, or those of all nodes of a
 // cluster. [edgepool.Listener] documents the methods.
 type edgeScope interface {
-	Sync(context.Context) error
-	URLs() []string
-	Report() fleet.Report
+	planning.Scope
+	upkeep.Scope
+	overview.Scope
+	explain.Scope
+	impact.Scope
 	MostUsed(edges.Hardware) fleet.Use
-	RefusedEdges() []fleet.Edge
-	Measure([]fleet.Stream) []fleet.Stream
-	Readers([]fleet.Stream) []edges.Reader
-	Outlines([]fleet.Stream) []edges.Outline
-	Forget(name string) (int, error)
-	Acknowledge(edges.AckRequest) (edges.AckResult, error)
-	Why(admin.WhyRequest) [][]admin.Path
 	Close()
 }
 

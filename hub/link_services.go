@@ -8,10 +8,13 @@ import (
 	"sync"
 
 	"petiole/hub/devices"
+	"petiole/hub/edgelogs"
+	"petiole/hub/rollout"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/auth"
 	"petiole/sync/feed"
@@ -112,6 +115,44 @@ func announceLink(n *app.Node) func(*session.Session, *auth.Identity) {
 		}})
 		if member := clusterNode(n); member != nil {
 			member.AnnounceLink(s, id)
+		}
+	}
+}
+
+func newLogKeeper(n *app.Node) *edgelogs.Keeper {
+	o := edgelogs.Options{Store: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk, Log: n.Log}
+	member := clusterNode(n)
+	if member == nil {
+		return edgelogs.New(o)
+	}
+	o.CallAll = member.Edges.CallLogs
+	k := edgelogs.New(o)
+	member.Edges.SetLogs(k)
+	return k
+}
+
+func newRollout(n *app.Node, invited *devices.Registry) *rollout.Driver {
+	o := rollout.Options{Registry: invited, Disk: n.Machine().Disk, StoreDir: n.Config().JetStream.StoreDir, Log: n.Log}
+	if member := clusterNode(n); member != nil {
+		o.Peers = member.Edges.ReleasePeers()
+	}
+	return rollout.New(o)
+}
+
+// unlessCollected keeps a service from an edge's old device. The shop's name belongs to the new one.
+func unlessCollected(attach func(*session.Session, *auth.Identity)) func(*session.Session, *auth.Identity) {
+	return func(s *session.Session, id *auth.Identity) {
+		if !id.Collected() {
+			attach(s, id)
+		}
+	}
+}
+
+// noteCopy returns [link.HubOptions.Copied].
+func noteCopy(n *app.Node, invited *devices.Registry) func(*auth.Identity) {
+	return func(id *auth.Identity) {
+		if err := invited.NoteStray(devices.Stray{Code: health.StoreCopied, Key: id.EdgeID, Name: id.Name, Addr: id.Addr}); err != nil {
+			n.Log.Warn("cannot record that an edge's store is copied, so `hub edges` does not show it yet", "name", id.Name, "error", err)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func (m *clusterMember) recoverMove(ctx context.Context, req RecoverMoveRequest)
 		err = r.Run(ctx)
 	}
 	if err != nil {
-		return "", explain(err)
+		return "", forOperator(err)
 	}
 	return fmt.Sprintf("%s: %s", k, r.Effect), nil
 }
@@ -90,7 +90,7 @@ func (r streamReaders) Leaving(ctx context.Context, k meta.Key) (list []mover.Re
 // reader in their own cluster.
 func (r streamReaders) checkOrigins(moving, read meta.Key, reader string) error {
 	state := clusterNode(r.node).Cluster.State()
-	together := slices.DeleteFunc(feeders(r.node, read.Account, read.Name), func(name string) bool { return state.Stream(read.Account, name) == nil })
+	together := slices.DeleteFunc(streamsOf(r.node).Feeders(read.Account, read.Name), func(name string) bool { return state.Stream(read.Account, name) == nil })
 	if moving.Account == read.Account && len(together) > 1 && slices.Contains(together, moving.Name) {
 		return fmt.Errorf("%s needs the streams %s in one cluster; let it read each origin directly, or leave them here", reader, strings.Join(together, ", "))
 	}

@@ -20,5 +20,5 @@ func (m *clusterMember) rebalance(ctx context.Context, _ struct{}) (r RebalanceR
 	wg.Go(func() { r.Edges, r.Uneven = m.node.Edges.Rebalance(ctx) })
 	r.Replicas, r.Leaders, err = m.node.Cluster.Rebalance(ctx)
 	wg.Wait()
-	return r, explain(err)
+	return r, forOperator(err)
 }

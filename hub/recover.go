@@ -44,7 +44,7 @@ func (m *clusterMember) recover(ctx context.Context, req RecoverRequest) (list [
 	}
 	if req.Stream != "" && !stranded(&now.Meta) {
 		if err := m.node.Cluster.State().RecoveryRefusal(streamKey(req.Account, req.Stream), [16]byte{}); err != nil {
-			return nil, explain(err)
+			return nil, forOperator(err)
 		}
 	}
 	if stranded(&now.Meta) {
@@ -142,7 +142,7 @@ func (m *clusterMember) recoverGroup(ctx context.Context, g *admin.Group, force 
 		r.LostMsgs = own.SalvageLoss() - lostBefore
 	}
 	if err != nil {
-		r.Problem = explain(err).Error()
+		r.Problem = forOperator(err).Error()
 	}
 	return r
 }

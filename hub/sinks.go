@@ -16,7 +16,6 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
-	"petiole/internal/jetstream/api"
 )
 
 // sinks runs the sinks of a node's configuration. The node's lock orders its changes.
@@ -69,7 +68,7 @@ func (s *sinks) reloaded() {
 	}
 	s.apply()
 	if e, ok := s.node.Edges().(edgeServer); ok {
-		e.noteEndedSinks(before)
+		e.impact.NoteEndedSinks(before)
 	}
 }
 
@@ -116,10 +115,10 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
-		Config: func(account, name string) *api.StreamConfig { return streamConfig(n, account, name) },
+		Config: streamsOf(n).Config,
 	}
 	if member := clusterNode(n); member != nil {
-		o.Cluster, o.Home = member.Cluster, func() string { return homeOf(n, c.Account, c.Stream) }
+		o.Cluster, o.Home = member.Cluster, func() string { return streamsOf(n).Home(c.Account, c.Stream) }
 	}
 	return sink.Start(o), nil
 }

@@ -8,7 +8,6 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/jetstream"
-	"petiole/internal/jetstream/api"
 )
 
 // feedsSink returns the function that reports whether a stream's messages reach a sink of n, or have
@@ -27,27 +26,9 @@ func feedsSink(n *app.Node, running []sinkEntry) func(*jetstream.Stream) bool {
 		inAccount := func(m sink.Memo) bool { return cmp.Or(m.Account, accounts.Global) == st.Account() }
 		fed := func(m sink.Memo) bool { return inAccount(m) && slices.Contains(m.Feeders, st.Name()) }
 		feeds := func(m sink.Memo) bool {
-			return inAccount(m) && slices.Contains(feeders(n, m.Account, m.Stream), st.Name())
+			return inAccount(m) && slices.Contains(streamsOf(n).Feeders(m.Account, m.Stream), st.Name())
 		}
 		return slices.ContainsFunc(running, func(e sinkEntry) bool { return e.sink != nil && fed(e.sink.Memo()) }) ||
 			slices.ContainsFunc(known, fed) || slices.ContainsFunc(known, feeds)
 	}
-}
-
-// feeders returns the [sink.Feeders] of a stream. account is empty for the global one.
-func feeders(n *app.Node, account, stream string) []string {
-	return sink.Feeders(cmp.Or(account, accounts.Global), stream, func(account, name string) *api.StreamConfig { return streamConfig(n, account, name) })
-}
-
-// streamConfig returns the configuration of a stream on any node, or nil.
-func streamConfig(n *app.Node, account, name string) *api.StreamConfig {
-	if st, ok := n.Engine.StreamOf(account, name); ok {
-		return st.SharedConfig()
-	}
-	if member := clusterNode(n); member != nil {
-		if st := member.Cluster.State().Stream(account, name); st != nil {
-			return &st.Config
-		}
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -42,8 +43,8 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 		return cfg, err
 	})
 
-	invite := &InviteRequest{Name: "shop", Valid: time.Hour, Rights: devices.Rights{Streams: []string{"SALES"}}}
-	token, err := uplink.ReadToken(do[*InviteResponse](t, hub, invite.Command(), invite).Tokens[0].Token)
+	invite := &planning.InviteRequest{Name: "shop", Valid: time.Hour, Rights: devices.Rights{Streams: []string{"SALES"}}}
+	token, err := uplink.ReadToken(do[*planning.InviteResponse](t, hub, invite.Command(), invite).Tokens[0].Token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,9 +54,9 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 	do[uplink.LinkResult](t, edge, uplink.LinkCommand, nil)
 	testwait.Until(t, "the link", func() bool { return edge.Status().Hub.Connected })
 
-	set := &SetRequest{Pattern: "shop"}
+	set := &planning.SetRequest{Pattern: "shop"}
 	set.Edit.Entries.Live = []plan.Live{{Up: "alarm.>"}}
-	do[[]SetResult](t, hub, set.Command(), set)
+	do[[]planning.SetResult](t, hub, set.Command(), set)
 	var report *uplink.PlanReport
 	testwait.Until(t, "the new plan", func() bool {
 		report = do[*uplink.PlanReport](t, edge, uplink.PlanCommand, nil)

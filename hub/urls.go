@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/hub/commands"
 	"petiole/internal/config"
 )
 
@@ -26,10 +27,10 @@ func (e edgeServer) urls(given []string) (urls []string, guess bool, err error) 
 		}
 		p, err := url.Parse(u)
 		if err != nil || p.Scheme != "quic" || p.Hostname() == "" || p.User != nil || strings.Trim(p.Path, "/") != "" || p.RawQuery != "" {
-			return nil, false, usage("--url %q: accepted: HOST, HOST:PORT or quic://HOST:PORT", u)
+			return nil, false, commands.Usage("--url %q: accepted: HOST, HOST:PORT or quic://HOST:PORT", u)
 		}
 		if n, err := strconv.Atoi(cmp.Or(p.Port(), port)); err != nil || n < 1 || n > 65535 {
-			return nil, false, usage("--url %q: the port must be 1 to 65535", u)
+			return nil, false, commands.Usage("--url %q: the port must be 1 to 65535", u)
 		}
 		urls = append(urls, "quic://"+net.JoinHostPort(p.Hostname(), cmp.Or(p.Port(), port)))
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
 	"petiole/internal/fleet/plan"
@@ -33,12 +33,12 @@ Offline edges follow when they return. After another restore the copies are held
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req := hub.AcceptRequest{Pattern: args[0]}
+			req := upkeep.AcceptRequest{Pattern: args[0]}
 			for _, text := range imports {
 				req.Streams = append(req.Streams, plan.ParseImport(text).Stream)
 			}
-			var done hub.AcceptResult
-			if err := f.Do(cmd, hub.AcceptCommand, req, &done); err != nil {
+			var done upkeep.AcceptResult
+			if err := f.Do(cmd, upkeep.AcceptCommand, req, &done); err != nil {
 				return err
 			}
 			if asJSON {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/edges"
 	"petiole/internal/cli"
 	"petiole/internal/health"
@@ -33,7 +33,7 @@ be acknowledged: it ends with its cause.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done edges.AckResult
-			if err := f.Do(cmd, hub.AckCommand, edges.AckRequest{Pattern: args[0], Code: health.Code(cmp.Or(args[1:]...))}, &done); err != nil {
+			if err := f.Do(cmd, upkeep.AckCommand, edges.AckRequest{Pattern: args[0], Code: health.Code(cmp.Or(args[1:]...))}, &done); err != nil {
 				return err
 			}
 			out := cmd.OutOrStdout()

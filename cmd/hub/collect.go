@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
@@ -27,7 +27,7 @@ revoke" end the collection early.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done devices.Collected
-			if err := f.Do(cmd, hub.CollectCommand, devices.CollectRequest{Edge: args[0], End: end}, &done); err != nil {
+			if err := f.Do(cmd, upkeep.CollectCommand, devices.CollectRequest{Edge: args[0], End: end}, &done); err != nil {
 				return err
 			}
 			out, key, until := cmd.OutOrStdout(), escape.Line(done.Key), done.Until.Local().Format("2006-01-02 15:04 MST")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
@@ -47,8 +47,8 @@ of other clusters follow in tables of their own.
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
 			show := func() error {
-				var r hub.EdgeList
-				if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &r); err != nil {
+				var r overview.EdgeList
+				if err := f.Do(cmd, overview.EdgesCommand, struct{}{}, &r); err != nil {
 					return err
 				}
 				if asJSON {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/hub/change"
+	"petiole/hub/commands/planning"
 	"petiole/hub/fleetfile"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -46,8 +46,8 @@ func fleetShowCommand(f *cli.Flags) *cobra.Command {
 		Long: `Print a fleet file that gives each edge what it has. Edges that match no stored group, or
 differ from theirs, come first. The hub stores no comments and no variables.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var view hub.FleetView
-			if err := f.Do(cmd, hub.FleetShowCommand, struct{}{}, &view); err != nil {
+			var view planning.FleetView
+			if err := f.Do(cmd, planning.FleetShowCommand, struct{}{}, &view); err != nil {
 				return err
 			}
 			if wantsJSON(cmd) {
@@ -59,11 +59,11 @@ differ from theirs, come first. The hub stores no comments and no variables.`,
 	}
 }
 
-// fleetCall sends a [hub.FleetRequest].
+// fleetCall sends a [planning.FleetRequest].
 type fleetCall struct {
 	*cli.Flags
-	req    hub.FleetRequest
-	result hub.FleetResult
+	req    planning.FleetRequest
+	result planning.FleetResult
 	asked  bool // a person has seen the change
 }
 
@@ -74,7 +74,7 @@ func fleetDiffCommand(f *cli.Flags) *cobra.Command {
 		Short: "Say what a fleet file would change; exit with 1 if anything",
 		Args:  call.readFile,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := call.send(cmd, hub.FleetDiffCommand); err != nil || len(call.result.Changes) == 0 && !call.result.Regroups {
+			if err := call.send(cmd, planning.FleetDiffCommand); err != nil || len(call.result.Changes) == 0 && !call.result.Regroups {
 				return err
 			}
 			return app.Exit(app.ExitFailure, errors.New(""))
@@ -94,7 +94,7 @@ The hub stores the groups, so "hub invite NAME" then needs no entries.
 The command asks before a harm. Without a terminal it refuses one, unless you add --yes.`,
 		Args: call.readFile,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return call.change(cmd, hub.FleetApplyCommand, hub.FleetDiffCommand)
+			return call.change(cmd, planning.FleetApplyCommand, planning.FleetDiffCommand)
 		},
 	}
 	call.define(c)
@@ -111,7 +111,7 @@ func fleetUndoCommand(f *cli.Flags) *cobra.Command {
 before. It has the guards of "apply", and refuses if those edges have changed since in
 another way. It moves no messages.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return call.change(cmd, hub.FleetUndoCommand, hub.FleetUndoDryRunCommand)
+			return call.change(cmd, planning.FleetUndoCommand, planning.FleetUndoDryRunCommand)
 		},
 	}
 	call.define(c)
@@ -168,7 +168,7 @@ func (c *fleetCall) change(cmd *cobra.Command, command, dryRun string) error {
 	case c.req.Yes || wantsJSON(cmd) || !atTerminal() || !confirmed(cmd):
 		return errors.New("nothing is changed: if you mean the harm, add --yes")
 	}
-	c.asked, c.req.Yes, c.req.Step, c.result = true, true, c.result.Undoes, hub.FleetResult{}
+	c.asked, c.req.Yes, c.req.Step, c.result = true, true, c.result.Undoes, planning.FleetResult{}
 	return c.change(cmd, command, dryRun)
 }
 
@@ -182,7 +182,7 @@ func confirmed(cmd *cobra.Command) bool {
 // maxListed is how many edges a remark names.
 const maxListed = 12
 
-func writeFleetResult(out io.Writer, r *hub.FleetResult) {
+func writeFleetResult(out io.Writer, r *planning.FleetResult) {
 	if r.Undoes != nil {
 		fmt.Fprintln(out, "undo of the", r.Undoes)
 	}
@@ -203,7 +203,7 @@ func writeFleetResult(out io.Writer, r *hub.FleetResult) {
 }
 
 // writeFleetCounts prints nothing for a diff without a change.
-func writeFleetCounts(out io.Writer, r *hub.FleetResult) {
+func writeFleetCounts(out io.Writer, r *planning.FleetResult) {
 	changed := map[string]bool{}
 	for _, s := range r.Changes {
 		for _, name := range s.Edges {

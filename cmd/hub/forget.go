@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/cli"
 )
 
@@ -20,7 +20,7 @@ machine dials again. A revoked or replaced device that still dials raises no fur
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}
-			return f.Do(cmd, hub.ForgetCommand, args[0], &done)
+			return f.Do(cmd, upkeep.ForgetCommand, args[0], &done)
 		},
 	}
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/hub/change"
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/cli"
 )
@@ -18,7 +18,7 @@ import (
 // harmPause is the time that a person has to interrupt a harmful change.
 const harmPause = 15 * time.Second
 
-func defineIntent(c *cobra.Command, i *hub.Intent) {
+func defineIntent(c *cobra.Command, i *planning.Intent) {
 	c.Flags().BoolVar(&i.DryRun, "dry-run", false, "say what the command would do, and change nothing")
 	c.Flags().BoolVar(&i.Yes, "yes", false, `accept the harms that the command marks with "!", without a wait or an alarm`)
 }
@@ -27,7 +27,7 @@ func atTerminal() bool { return cli.IsTerminal(os.Stdin) && cli.IsTerminal(os.St
 
 // pauseBeforeHarm lets a person at a terminal interrupt a harmful change. A question would stop a script that runs
 // there, so it only waits. try sends the request, and returns no harms after an error.
-func pauseBeforeHarm(cmd *cobra.Command, intent *hub.Intent, try func() []devices.Harm) {
+func pauseBeforeHarm(cmd *cobra.Command, intent *planning.Intent, try func() []devices.Harm) {
 	if intent.Yes || intent.DryRun || !atTerminal() {
 		return
 	}
@@ -42,7 +42,7 @@ func pauseBeforeHarm(cmd *cobra.Command, intent *hub.Intent, try func() []device
 }
 
 // writeOutcome ends the output of `set`, `invite` and `replace`. remedy takes the change back.
-func writeOutcome(cmd *cobra.Command, intent hub.Intent, harms []devices.Harm, remedy string) {
+func writeOutcome(cmd *cobra.Command, intent planning.Intent, harms []devices.Harm, remedy string) {
 	switch {
 	case intent.DryRun:
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: this was a dry run, and nothing is changed\n", cmd.Root().Name())

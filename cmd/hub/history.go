@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/cli"
 	"petiole/internal/ops/admin"
@@ -18,7 +18,7 @@ import (
 // historyCommand returns `hub edges history`.
 func historyCommand(f *cli.Flags) *cobra.Command {
 	var (
-		req    hub.HistoryRequest
+		req    upkeep.HistoryRequest
 		asJSON bool
 	)
 	c := &cobra.Command{
@@ -29,7 +29,7 @@ With NAME, show what each command has changed for that edge.`,
 		Args: optionalArg(&req.Edge, "edge"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var h devices.History
-			if err := f.Do(cmd, hub.HistoryCommand, req, &h); err != nil {
+			if err := f.Do(cmd, upkeep.HistoryCommand, req, &h); err != nil {
 				return err
 			}
 			if asJSON {

@@ -8,8 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/hub/change"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -20,7 +21,7 @@ import (
 
 // inviteFlags holds the flags that `hub invite` and `hub edges replace` share.
 type inviteFlags struct {
-	hub.InviteRequest
+	planning.InviteRequest
 	given rightsFlags // send converts them into the request's Rights
 }
 
@@ -61,7 +62,7 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 				return err
 			}
 			if cmd.Flags().Changed("count") && i.Count < 1 {
-				return usage("--count %d: accepted: 1 to %d", i.Count, hub.MaxInvited)
+				return usage("--count %d: accepted: 1 to %d", i.Count, planning.MaxInvited)
 			}
 			return i.send(cmd, f)
 		},
@@ -74,7 +75,7 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 
 // replaceCommand returns `hub edges replace`.
 func replaceCommand(f *cli.Flags) *cobra.Command {
-	i := &inviteFlags{InviteRequest: hub.InviteRequest{Replace: true}}
+	i := &inviteFlags{InviteRequest: planning.InviteRequest{Replace: true}}
 	c := &cobra.Command{
 		Use:   "replace NAME",
 		Short: "Invite new hardware that takes the name and the rights of an edge",
@@ -105,8 +106,8 @@ messages; "hub invite NAME" admits it again. If it has a backlog, "hub status --
 fails for a day, or until "hub edges forget NAME".`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var done hub.Revocation
-			if err := f.Do(cmd, hub.RevokeCommand, args[0], &done); err != nil {
+			var done upkeep.Revocation
+			if err := f.Do(cmd, upkeep.RevokeCommand, args[0], &done); err != nil {
 				return err
 			}
 			writeRevocation(cmd.OutOrStdout(), done, args[0])
@@ -147,11 +148,11 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	i.Rights, i.Expected = rights, i.given.expect.value
 	i.Options = i.given.options()
 	pauseBeforeHarm(cmd, &i.Intent, func() []devices.Harm {
-		var trial hub.InviteResponse
+		var trial planning.InviteResponse
 		_ = f.Do(cmd, i.Command(), &i.InviteRequest, &trial) // the real request reports the error
 		return trial.Harms
 	})
-	var got hub.InviteResponse
+	var got planning.InviteResponse
 	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 
 // writeJoinCommands prints the join command for each edge. If named is true, it appends the edge's name as a
 // shell comment.
-func writeJoinCommands(out io.Writer, tokens []hub.Invitation, named bool) error {
+func writeJoinCommands(out io.Writer, tokens []planning.Invitation, named bool) error {
 	for _, t := range tokens {
 		line := app.CommandName(config.Edge) + " join " + t.Token
 		if named {
@@ -207,7 +208,7 @@ func writeToken(out io.Writer, name, token string) {
 	}
 }
 
-func writeRevocation(out io.Writer, r hub.Revocation, name string) {
+func writeRevocation(out io.Writer, r upkeep.Revocation, name string) {
 	switch {
 	case r.Before:
 		fmt.Fprintf(out, "%q was revoked before\n", name)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/edgelogs"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -38,7 +38,7 @@ Times are UTC, by the edge's clock. NAME may be a device key.`,
 			defer cancel()
 			q.Edge = args[0]
 			var raw json.RawMessage // DoContext would escape the line breaks of a stack
-			if err := f.DoContext(ctx, cmd, hub.LogsCommand, q, &raw); err != nil {
+			if err := f.DoContext(ctx, cmd, upkeep.LogsCommand, q, &raw); err != nil {
 				return err
 			}
 			var log fleet.Log

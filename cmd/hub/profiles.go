@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/hub/change"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/cli"
 	"petiole/internal/fleet/plan"
 )
@@ -40,11 +40,11 @@ with "hub edges resume".`,
 	var until parsedFlag[time.Time]
 	until.define(pause, "until", parseUntil, "local `time` at which the pause ends, such as 2027-03-01 or '2027-03-01 08:00'; or a duration such as 14d")
 	resume := &cobra.Command{Use: "resume NAME|PATTERN", Short: "End the pause of edges", Args: oneName}
-	for c, name := range map[*cobra.Command]string{label: hub.LabelCommand, pause: hub.PauseCommand, resume: hub.ResumeCommand} {
+	for c, name := range map[*cobra.Command]string{label: upkeep.LabelCommand, pause: upkeep.PauseCommand, resume: upkeep.ResumeCommand} {
 		c.Flags().Bool("json", false, "print JSON")
 		c.RunE = func(cmd *cobra.Command, args []string) error {
-			req := hub.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until.value, &time.Time{})}
-			var results []hub.ProfileResult
+			req := upkeep.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until.value, &time.Time{})}
+			var results []upkeep.ProfileResult
 			if err := f.Do(cmd, name, req, &results); err != nil {
 				return err
 			}
@@ -54,7 +54,7 @@ with "hub edges resume".`,
 	return []*cobra.Command{label, pause, resume}
 }
 
-func writeProfiles(cmd *cobra.Command, command string, results []hub.ProfileResult) error {
+func writeProfiles(cmd *cobra.Command, command string, results []upkeep.ProfileResult) error {
 	if wantsJSON(cmd) {
 		return cli.WriteJSON(cmd.OutOrStdout(), results)
 	}
@@ -62,7 +62,7 @@ func writeProfiles(cmd *cobra.Command, command string, results []hub.ProfileResu
 	var state string
 	for _, r := range results {
 		names, state = append(names, r.Name), cmp.Or(r.PauseText(), "not paused")
-		if command == hub.LabelCommand {
+		if command == upkeep.LabelCommand {
 			state = cmp.Or(r.Label, "no label")
 		}
 	}

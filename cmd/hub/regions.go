@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
@@ -16,7 +16,7 @@ import (
 )
 
 // writeClusters prints the table of `hub edges` for each cluster, the hub's own first.
-func writeClusters(out io.Writer, list *hub.EdgeList, which selection) error {
+func writeClusters(out io.Writer, list *overview.EdgeList, which selection) error {
 	if err := writeEdges(out, &list.Report, which); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func writeClusters(out io.Writer, list *hub.EdgeList, which selection) error {
 }
 
 // selectEdges removes the edges that the filter flags leave out, in all clusters.
-func (s selection) selectEdges(list *hub.EdgeList) {
+func (s selection) selectEdges(list *overview.EdgeList) {
 	list.Edges = s.of(list.Edges)
 	for _, c := range list.Others {
 		if c.Report != nil {
@@ -44,8 +44,8 @@ func (s selection) selectEdges(list *hub.EdgeList) {
 }
 
 // reportOn returns the report of the first cluster that has edges of a name or a key, with only those edges.
-func reportOn(list *hub.EdgeList, edge string) *fleet.Report {
-	for _, c := range append([]hub.ClusterEdges{{Report: &list.Report}}, list.Others...) {
+func reportOn(list *overview.EdgeList, edge string) *fleet.Report {
+	for _, c := range append([]overview.ClusterEdges{{Report: &list.Report}}, list.Others...) {
 		if c.Report == nil {
 			continue
 		}
@@ -64,7 +64,7 @@ func nameOtherClusters(f *cli.Flags, c *cobra.Command, edges func(args []string)
 		err := run(cmd, args)
 		var clusters []string
 		if pattern := edges(args); pattern != "" && (err == nil || app.ExitCode(err) == app.ExitFailure) {
-			_ = f.Do(cmd, hub.OtherClustersCommand, pattern, &clusters) // a hub before 0.5 lacks the command
+			_ = f.Do(cmd, overview.OtherClustersCommand, pattern, &clusters) // a hub before 0.5 lacks the command
 		}
 		if len(clusters) > 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "hub: each cluster manages its own edges, so run this command also in: %s\n", escape.Line(strings.Join(clusters, ", ")))

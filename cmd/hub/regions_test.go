@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
 	"petiole/internal/fleet"
 )
 
@@ -14,7 +14,7 @@ func TestListHasAllClusters(t *testing.T) {
 			Name: name, Verdict: fleet.Verdict{State: fleet.InStep}, Imports: []fleet.Import{{Stream: "P", Current: true, Stale: stale}},
 		}}}
 	}
-	list := &hub.EdgeList{Report: shop("oslo", ""), Others: []hub.ClusterEdges{
+	list := &overview.EdgeList{Report: shop("oslo", ""), Others: []overview.ClusterEdges{
 		{Cluster: "east", Silent: "it is not connected"}, {Cluster: "south", Report: new(shop("rome", "no origin"))},
 	}}
 	const want = `P: 1 current, 0 not current, 0 without this import

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/hub/change"
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/cli"
 	"petiole/internal/fleet/plan"
@@ -18,7 +18,7 @@ import (
 func setCommand(f *cli.Flags) *cobra.Command {
 	var (
 		flags          rightsFlags
-		req            hub.SetRequest
+		req            planning.SetRequest
 		asJSON, remove bool
 	)
 	c := &cobra.Command{
@@ -65,11 +65,11 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 				req.Expect, e.PerExport = &plan.Expect{}, nil
 			}
 			pauseBeforeHarm(cmd, &req.Intent, func() []devices.Harm {
-				var trial []hub.SetResult
+				var trial []planning.SetResult
 				_ = f.Do(cmd, req.Command(), &req, &trial) // the real request reports the error
 				return harmsOf(trial)
 			})
-			var results []hub.SetResult
+			var results []planning.SetResult
 			if err := f.Do(cmd, req.Command(), &req, &results); err != nil {
 				return err
 			}
@@ -97,7 +97,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 // the notes, each text once.
 const maxShown = 3
 
-func writeResults(out io.Writer, results []hub.SetResult) {
+func writeResults(out io.Writer, results []planning.SetResult) {
 	var edges, invitations int
 	var notes []string
 	noted := map[string][]string{} // the names of the unlisted edges that have each note
@@ -138,7 +138,7 @@ func writeResults(out io.Writer, results []hub.SetResult) {
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
 }
 
-func harmsOf(results []hub.SetResult) (harms []devices.Harm) {
+func harmsOf(results []planning.SetResult) (harms []devices.Harm) {
 	for _, r := range results {
 		harms = append(harms, r.Harms...)
 	}

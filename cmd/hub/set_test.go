@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
 )
 
 func TestNotesOfUnlistedEdges(t *testing.T) {
-	var results []hub.SetResult
+	var results []planning.SetResult
 	for i, notes := range [][]string{nil, nil, nil, {"shared"}, {"shared", "own"}, {"shared"}} {
-		results = append(results, hub.SetResult{Name: fmt.Sprint("store-", i+1), Changed: true, Notes: notes})
+		results = append(results, planning.SetResult{Name: fmt.Sprint("store-", i+1), Changed: true, Notes: notes})
 	}
 	var out strings.Builder
 	writeResults(&out, results)

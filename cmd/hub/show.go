@@ -12,7 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/planning"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
@@ -33,8 +34,8 @@ Each loss is listed under its cause, and refused publishes beside the sum. NAME 
 be a device key, where several edges have one name.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var all hub.EdgeList
-			if err := f.Do(cmd, hub.EdgesCommand, struct{}{}, &all); err != nil {
+			var all overview.EdgeList
+			if err := f.Do(cmd, overview.EdgesCommand, struct{}{}, &all); err != nil {
 				return err
 			}
 			r := reportOn(&all, args[0])
@@ -42,8 +43,8 @@ be a device key, where several edges have one name.`,
 			if len(r.Edges) > 0 {
 				name = r.Edges[0].Name
 			}
-			var view *hub.PlanView
-			if err := f.Do(cmd, hub.PlanCommand, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // ExitUnavailable is tolerated, because the running hub may be an older version without this command
+			var view *planning.PlanView
+			if err := f.Do(cmd, planning.PlanCommand, name, &view); err != nil && app.ExitCode(err) != app.ExitUnavailable { // ExitUnavailable is tolerated, because the running hub may be an older version without this command
 				return err
 			}
 			list := make([]shownEdge, len(r.Edges))
@@ -75,7 +76,7 @@ be a device key, where several edges have one name.`,
 // settings that the hub gives it.
 type shownEdge struct {
 	fleet.Edge
-	Invited *hub.PlanView `json:"invited,omitempty"`
+	Invited *planning.PlanView `json:"invited,omitempty"`
 }
 
 // writeLedgers prints each edge's plan (its configuration from the hub) and the ledgers (message

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
@@ -14,7 +14,7 @@ import (
 
 // writePlan prints an edge's plan (its configuration from the hub), rights and JetStream domain. st
 // is the edge's response to the plan, or nil if it has never responded.
-func writePlan(out io.Writer, v *hub.PlanView, st *plan.Status) {
+func writePlan(out io.Writer, v *planning.PlanView, st *plan.Status) {
 	var state string
 	switch {
 	case v.Key == "":

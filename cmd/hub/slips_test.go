@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
@@ -46,7 +46,7 @@ func TestFlagsAndFilesAgree(t *testing.T) {
 		flags.warn(cmd)
 		rights, flagErr := flags.invitation()
 		if flagErr == nil {
-			flagErr = hub.CheckRights(&rights)
+			flagErr = planning.CheckRights(&rights)
 		}
 
 		path := filepath.Join(t.TempDir(), "edge.conf")
@@ -61,7 +61,7 @@ func TestFlagsAndFilesAgree(t *testing.T) {
 		if flagErr != nil || fileErr != nil {
 			continue
 		}
-		exports, _ := config.ParseExports(rights.Exports) // hub.CheckRights has accepted them
+		exports, _ := config.ParseExports(rights.Exports) // planning.CheckRights has accepted them
 		if a, b := describe(exports, rights.Live), describe(file.Exports, file.Link.Live); a != b {
 			t.Errorf("%+v: the flags mean %s, the file %s", c, a, b)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/cli"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
@@ -54,11 +54,11 @@ A new rollout replaces the last. Repeat the command to let failed edges try agai
 			case len(args) == 2:
 				progress, err = startUpgrade(f, cmd, args[0], args[1], cmp.Or(hours...))
 			case stop:
-				err = f.Do(cmd, hub.UpgradeStopCommand, struct{}{}, &progress)
+				err = f.Do(cmd, upkeep.UpgradeStopCommand, struct{}{}, &progress)
 			case resume:
-				err = f.Do(cmd, hub.UpgradeResumeCommand, struct{}{}, &progress)
+				err = f.Do(cmd, upkeep.UpgradeResumeCommand, struct{}{}, &progress)
 			default:
-				err = f.Do(cmd, hub.UpgradeProgressCommand, struct{}{}, &progress)
+				err = f.Do(cmd, upkeep.UpgradeProgressCommand, struct{}{}, &progress)
 			}
 			if err != nil {
 				return err
@@ -91,7 +91,7 @@ func startUpgrade(f *cli.Flags, cmd *cobra.Command, pattern, path, hours string)
 	if err != nil {
 		return nil, usage("%s: %v", path, err)
 	}
-	return hub.StartUpgrade(func(command string, request, answer any) error {
+	return upkeep.StartUpgrade(func(command string, request, answer any) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), uploadTimeout)
 		defer cancel()
 		return f.DoContext(ctx, cmd, command, request, answer)

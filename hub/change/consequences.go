@@ -232,3 +232,14 @@ func backlog(e *fleet.Edge, x plan.Export) string {
 	}
 	return ""
 }
+
+// ReportsByKey returns the reports of the hub's own edges, by device key.
+func ReportsByKey(edges []fleet.Edge) map[string]*fleet.Edge {
+	reports := map[string]*fleet.Edge{}
+	for i := range edges {
+		if e := &edges[i]; e.ID != "" && !e.Moved && !e.Stranger {
+			reports[e.ID] = e
+		}
+	}
+	return reports
+}

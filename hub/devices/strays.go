@@ -127,3 +127,14 @@ func (r *Registry) Forget(strays []Stray, event Event) error {
 		return changes, nil
 	})
 }
+
+// DistinctName is how the list shows a stray beside the edge of its name.
+func (m Stray) DistinctName() string {
+	switch m.Code {
+	case health.RefusedDeviceRuns:
+		return m.Name + " (revoked)"
+	case health.StoreCopied:
+		return m.Name + " (copied)"
+	}
+	return m.Name + " (refused)"
+}

@@ -15,7 +15,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/fleetfile"
 	"petiole/internal/fleet"
@@ -41,7 +42,7 @@ func exportsOf(texts ...string) (r devices.Rights) {
 	return r
 }
 
-func (p planner) try(req hub.SetRequest) (results []hub.SetResult, _ error) {
+func (p planner) try(req planning.SetRequest) (results []planning.SetResult, _ error) {
 	err := p.hub.Do(req.Command(), req, &results)
 	return results, err
 }
@@ -49,11 +50,11 @@ func (p planner) try(req hub.SetRequest) (results []hub.SetResult, _ error) {
 // export does what `hub edges set '*' --force --export` does.
 func (p planner) export(text string) {
 	p.T.Helper()
-	_, err := p.try(hub.SetRequest{Pattern: "*", Force: true, Edit: devices.Edit{Entries: exportsOf(text)}})
+	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Edit: devices.Edit{Entries: exportsOf(text)}})
 	p.Must("export "+text, err)
 }
 
-func (p planner) fleet(command string, req hub.FleetRequest) (r hub.FleetResult) {
+func (p planner) fleet(command string, req planning.FleetRequest) (r planning.FleetResult) {
 	p.T.Helper()
 	p.Must(command, p.hub.Do(command, req, &r))
 	return r
@@ -61,29 +62,29 @@ func (p planner) fleet(command string, req hub.FleetRequest) (r hub.FleetResult)
 
 func (p planner) undo() {
 	p.T.Helper()
-	if r := p.fleet(hub.FleetUndoCommand, hub.FleetRequest{Force: true, Intent: hub.Intent{Yes: true}}); !r.Done {
+	if r := p.fleet(planning.FleetUndoCommand, planning.FleetRequest{Force: true, Intent: planning.Intent{Yes: true}}); !r.Done {
 		p.T.Fatalf("undo: %+v", r)
 	}
 }
 
 // shown returns the output of `hub fleet show`, as `diff` reads it.
-func (p planner) shown() hub.FleetRequest {
+func (p planner) shown() planning.FleetRequest {
 	p.T.Helper()
-	var view hub.FleetView
-	p.Must("show", p.hub.Do(hub.FleetShowCommand, struct{}{}, &view))
+	var view planning.FleetView
+	p.Must("show", p.hub.Do(planning.FleetShowCommand, struct{}{}, &view))
 	path, text := filepath.Join(p.T.TempDir(), "fleet.conf"), fleetfile.Format(view.Groups, view.Unstored)
 	p.Must("save", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	p.Must(text, err)
-	return hub.FleetRequest{File: file}
+	return planning.FleetRequest{File: file}
 }
 
 // rights returns the rights of the named edges, without their times.
 func (p planner) rights(names []string) map[string]devices.Rights {
 	all := map[string]devices.Rights{}
 	for _, name := range names {
-		var view hub.PlanView
-		p.Must("show "+name, p.hub.Do(hub.PlanCommand, name, &view))
+		var view planning.PlanView
+		p.Must("show "+name, p.hub.Do(planning.PlanCommand, name, &view))
 		view.Changed = time.Time{}
 		all[name] = view.Rights
 	}
@@ -92,14 +93,14 @@ func (p planner) rights(names []string) map[string]devices.Rights {
 
 func (p planner) events() int {
 	var h devices.History
-	p.Must("history", p.hub.Do(hub.HistoryCommand, hub.HistoryRequest{}, &h))
+	p.Must("history", p.hub.Do(upkeep.HistoryCommand, upkeep.HistoryRequest{}, &h))
 	return len(h.Events)
 }
 
 func oneOf[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
-func randomChange(r *rand.Rand, names []string) hub.SetRequest {
-	req := hub.SetRequest{Pattern: oneOf(r, "*", "shop-*", oneOf(r, names...))}
+func randomChange(r *rand.Rand, names []string) planning.SetRequest {
+	req := planning.SetRequest{Pattern: oneOf(r, "*", "shop-*", oneOf(r, names...))}
 	e := &req.Edit
 	e.Entries = exportsOf(oneOf(r, "a.>", "a.>", "a.b.>", "a.*.c", "a.b.c", "a.x,b.>", "b.>", "topic c", "S") + "=" + oneOf(r, "A", "B", "C", "D_{name}"))
 	e.Inside, e.Remove = r.IntN(2) == 0, r.IntN(6) == 0
@@ -125,7 +126,7 @@ func exported(exports []plan.Export, sample string) bool {
 }
 
 // checkEnded fails if a subject has lost its export, and neither a harm nor --remove names it.
-func checkEnded(t *testing.T, req hub.SetRequest, r hub.SetResult, before, after devices.Rights) {
+func checkEnded(t *testing.T, req planning.SetRequest, r planning.SetResult, before, after devices.Rights) {
 	var named []plan.Export
 	for _, h := range r.Harms {
 		if h.Code == health.ExportEnded {
@@ -143,7 +144,7 @@ func checkEnded(t *testing.T, req hub.SetRequest, r hub.SetResult, before, after
 	}
 }
 
-func withoutTimes(results []hub.SetResult) string {
+func withoutTimes(results []planning.SetResult) string {
 	for _, r := range results {
 		for i := range r.Harms {
 			r.Harms[i].Time = time.Time{}
@@ -183,10 +184,10 @@ func TestRandomChanges(t *testing.T) {
 					steps = append(steps, before)
 				}
 				file := p.shown()
-				if d := p.fleet(hub.FleetDiffCommand, file); d.Unchanged != len(names) || d.Regroups {
+				if d := p.fleet(planning.FleetDiffCommand, file); d.Unchanged != len(names) || d.Regroups {
 					s.T.Fatalf("the diff of\n%s is %+v", fleetfile.Format(file.Groups, 0), d)
 				}
-				if s.Rand.IntN(8) == 0 && p.fleet(hub.FleetApplyCommand, file).Regroups {
+				if s.Rand.IntN(8) == 0 && p.fleet(planning.FleetApplyCommand, file).Regroups {
 					steps = append(steps, after)
 				}
 			}
@@ -281,7 +282,7 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 		_, err = office.AddConsumer("SALES", billing)
 		p.Must("add a reader", err)
 		for _, step := range [][2]string{{"leeds", ""}, {"shop7", ""}, {"", "export_filtered"}, {"leeds", "export_filtered"}} {
-			_, err := p.try(hub.SetRequest{Pattern: "*", Edit: devices.Edit{Prefix: &step[0], Entries: exportsOf("pos.>=SALES")}})
+			_, err := p.try(planning.SetRequest{Pattern: "*", Edit: devices.Edit{Prefix: &step[0], Entries: exportsOf("pos.>=SALES")}})
 			p.Must("set the prefix", err)
 			wantAlarms(p.Site, step[1], hubs...)
 		}
@@ -295,29 +296,29 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 func TestSkippedShopNeedsAnotherApply(t *testing.T) {
 	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
 		file := p.shown()
-		p.fleet(hub.FleetApplyCommand, file)
+		p.fleet(planning.FleetApplyCommand, file)
 		shop.Stop()
-		p.Must("revoke", p.hub.Do(hub.RevokeCommand, shop.Name, &hub.Revocation{}))
+		p.Must("revoke", p.hub.Do(upkeep.RevokeCommand, shop.Name, &upkeep.Revocation{}))
 		file.Groups[0].Exports[0].Keep = "7d"
-		p.fleet(hub.FleetApplyCommand, file)
+		p.fleet(planning.FleetApplyCommand, file)
 		wantAlarms(p.Site, "", hubs...)
 		token, err := p.hub.Replace(shop.Name)
 		p.Must("replace", err)
 		p.Must("join", p.Edge("", "spare").Join(token))
 		wantAlarms(p.Site, "plan_skipped", hubs...)
-		p.fleet(hub.FleetApplyCommand, file)
+		p.fleet(planning.FleetApplyCommand, file)
 		wantAlarms(p.Site, "", hubs...)
 	})
 }
 
 func TestClosedShop(t *testing.T) {
 	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
-		profile := func(command string, req hub.ProfileRequest) {
+		profile := func(command string, req upkeep.ProfileRequest) {
 			req.Pattern = shop.Name
-			p.Must(command, p.hub.Do(command, req, &[]hub.ProfileResult{}))
+			p.Must(command, p.hub.Do(command, req, &[]upkeep.ProfileResult{}))
 		}
-		profile(hub.LabelCommand, hub.ProfileRequest{Label: "Leeds North"})
-		_, err := p.try(hub.SetRequest{Pattern: "*", Expect: &plan.Expect{Within: time.Hour, Days: "Tue-Thu"}}) // simulated time begins on a Saturday
+		profile(upkeep.LabelCommand, upkeep.ProfileRequest{Label: "Leeds North"})
+		_, err := p.try(planning.SetRequest{Pattern: "*", Expect: &plan.Expect{Within: time.Hour, Days: "Tue-Thu"}}) // simulated time begins on a Saturday
 		p.Must("expect", err)
 		shop.Stop()
 		wantAlarms(p.Site, "", hubs...)
@@ -332,12 +333,12 @@ func TestClosedShop(t *testing.T) {
 		shop.PowerCut()
 		time.Sleep(time.Minute)
 		wantAlarms(p.Site, "link_down", hubs...)
-		profile(hub.PauseCommand, hub.ProfileRequest{Until: time.Now().Add(45 * time.Second)})
+		profile(upkeep.PauseCommand, upkeep.ProfileRequest{Until: time.Now().Add(45 * time.Second)})
 		wantAlarms(p.Site, "", hubs...)
 		wantAlarms(p.Site, "link_down", hubs...)
-		profile(hub.PauseCommand, hub.ProfileRequest{})
+		profile(upkeep.PauseCommand, upkeep.ProfileRequest{})
 		wantAlarms(p.Site, "", hubs...)
-		profile(hub.ResumeCommand, hub.ProfileRequest{})
+		profile(upkeep.ResumeCommand, upkeep.ProfileRequest{})
 		wantAlarms(p.Site, "link_down", hubs...)
 	})
 }
@@ -348,11 +349,11 @@ func TestFleetCostGrowsLinearly(t *testing.T) {
 	for _, n := range []int{200, 2000} {
 		site.Run(t, 1, func(s *site.Site) {
 			p := planner{s, s.Hubs("", "hub")[0]}
-			req := hub.InviteRequest{Name: "shop", Count: n, Valid: time.Hour, Rights: (&devices.Edit{Prefix: new("s-{n}")}).Complete(exportsOf("pos.>=SALES"))}
-			s.Must("invite", p.hub.Do(req.Command(), req, &hub.InviteResponse{}))
+			req := planning.InviteRequest{Name: "shop", Count: n, Valid: time.Hour, Rights: (&devices.Edit{Prefix: new("s-{n}")}).Complete(exportsOf("pos.>=SALES"))}
+			s.Must("invite", p.hub.Do(req.Command(), req, &planning.InviteResponse{}))
 			file := p.shown()
 			file.Groups[0].Exports[0].Keep, file.Groups[0].Live = "7d", []plan.Live{{Down: "cmd.>", Prefix: "{name}"}}
-			for _, command := range []string{hub.FleetDiffCommand, hub.FleetApplyCommand, hub.FleetUndoCommand} {
+			for _, command := range []string{planning.FleetDiffCommand, planning.FleetApplyCommand, planning.FleetUndoCommand} {
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)
 				r := p.fleet(command, file)
@@ -376,7 +377,7 @@ func TestReplacingAnUnlinkedComputerWarns(t *testing.T) {
 	runShop(t, func(p planner, _ []*site.Machine, shop *site.Machine, _ archive) {
 		shop.PowerCut()
 		time.Sleep(2 * time.Minute)
-		req, got := hub.InviteRequest{Name: shop.Name, Replace: true, Valid: time.Hour}, hub.InviteResponse{}
+		req, got := planning.InviteRequest{Name: shop.Name, Replace: true, Valid: time.Hour}, planning.InviteResponse{}
 		p.Must("replace", p.hub.Do(req.Command(), req, &got))
 		if !strings.Contains(fmt.Sprint(got.Warnings), "is only on its disk") {
 			p.T.Errorf("the warnings are %q", got.Warnings)

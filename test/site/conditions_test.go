@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
@@ -99,7 +99,7 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 					wantAlarms(s, "", all...)
 
 					var h devices.History
-					s.Must("read the history", hubs[0].Do(hub.HistoryCommand, hub.HistoryRequest{Edge: "shop", Limit: 1}, &h))
+					s.Must("read the history", hubs[0].Do(upkeep.HistoryCommand, upkeep.HistoryRequest{Edge: "shop", Limit: 1}, &h))
 					if e := h.Events[0]; e.Command != "ack" || !strings.HasPrefix(e.Changes[0], code) {
 						s.T.Errorf("the history ends with %+v", e)
 					}

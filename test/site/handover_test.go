@@ -11,7 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -117,7 +118,7 @@ func (j *jobShop) replace(collect bool) (old *site.Machine) {
 }
 
 func (j *jobShop) collect(end bool) {
-	j.Must("collect", j.hubs[0].Do(hub.CollectCommand, devices.CollectRequest{Edge: "leeds", End: end}, &devices.Collected{}))
+	j.Must("collect", j.hubs[0].Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "leeds", End: end}, &devices.Collected{}))
 }
 
 func (j *jobShop) removeAndImport() {
@@ -329,7 +330,7 @@ func TestJobsAcrossASwap(t *testing.T) {
 
 func TestReplaceWarnsOfConsumers(t *testing.T) {
 	runJobShop(t, []string{"hub"}, func(j *jobShop) {
-		request, response := &hub.InviteRequest{Name: "leeds", Replace: true, Valid: time.Hour}, &hub.InviteResponse{}
+		request, response := &planning.InviteRequest{Name: "leeds", Replace: true, Valid: time.Hour}, &planning.InviteResponse{}
 		j.Must("replace", j.hubs[0].Do(request.Command(), request, response))
 		if text := strings.Join(response.Warnings, "\n"); !strings.Contains(text, "the consumers of JOBS stay") || strings.Contains(text, "PRICES") {
 			j.T.Errorf("the warnings are %q", response.Warnings)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/site"
 )
@@ -71,7 +71,7 @@ func TestLinkStateReachesOnlyItsAccount(t *testing.T) {
 		wantStates(s, "0r", own)
 		edge.Start()
 		wantStates(s, "1", own)
-		s.Must("revoke", center.Do(hub.RevokeCommand, "Leeds North", &hub.Revocation{}))
+		s.Must("revoke", center.Do(upkeep.RevokeCommand, "Leeds North", &upkeep.Revocation{}))
 		if m := own.Receive(); m.Payload != "0" {
 			t.Errorf("after the revocation: %+v", m)
 		}

@@ -6,7 +6,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/edges"
 	"petiole/internal/config"
@@ -45,7 +47,7 @@ func (m *Machine) Reload() error {
 
 // Edges does what `hub edges` does.
 func (m *Machine) Edges() (r fleet.Report, err error) {
-	err = m.Do(hub.EdgesCommand, nil, &r)
+	err = m.Do(overview.EdgesCommand, nil, &r)
 	return r, err
 }
 
@@ -54,28 +56,28 @@ func (m *Machine) Ack(code health.Code) error { return m.Do(admin.AckCommand, co
 
 // AckEdges does what `hub edges ack` does.
 func (m *Machine) AckEdges(pattern string, code health.Code) error {
-	return m.Do(hub.AckCommand, edges.AckRequest{Pattern: pattern, Code: code}, &edges.AckResult{})
+	return m.Do(upkeep.AckCommand, edges.AckRequest{Pattern: pattern, Code: code}, &edges.AckResult{})
 }
 
 // Set does what `hub edges set --force --yes` does.
 func (m *Machine) Set(pattern string, edit devices.Edit) error {
-	request := &hub.SetRequest{Pattern: pattern, Edit: edit, Force: true, Intent: hub.Intent{Yes: true}}
-	return m.Do(request.Command(), request, &[]hub.SetResult{})
+	request := &planning.SetRequest{Pattern: pattern, Edit: edit, Force: true, Intent: planning.Intent{Yes: true}}
+	return m.Do(request.Command(), request, &[]planning.SetResult{})
 }
 
 // Invite does what `hub invite` does, and returns the token.
 func (m *Machine) Invite(name string, rights devices.Rights) (token string, _ error) {
-	return m.invite(&hub.InviteRequest{Name: name, Rights: rights})
+	return m.invite(&planning.InviteRequest{Name: name, Rights: rights})
 }
 
 // Replace does what `hub edges replace` does, and returns the token.
 func (m *Machine) Replace(name string) (token string, _ error) {
-	return m.invite(&hub.InviteRequest{Name: name, Replace: true})
+	return m.invite(&planning.InviteRequest{Name: name, Replace: true})
 }
 
-func (m *Machine) invite(request *hub.InviteRequest) (token string, _ error) {
+func (m *Machine) invite(request *planning.InviteRequest) (token string, _ error) {
 	request.Valid = time.Hour
-	response := &hub.InviteResponse{}
+	response := &planning.InviteResponse{}
 	if err := m.Do(request.Command(), request, response); err != nil {
 		return "", err
 	}

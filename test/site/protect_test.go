@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -89,7 +89,7 @@ func (p *priceList) wantPrice(want string, shops ...*site.Machine) {
 }
 
 func (p *priceList) accept(at *site.Machine, pattern string) error {
-	return at.Do(hub.AcceptCommand, hub.AcceptRequest{Pattern: pattern, Streams: []string{priceStream}}, &hub.AcceptResult{})
+	return at.Do(upkeep.AcceptCommand, upkeep.AcceptRequest{Pattern: pattern, Streams: []string{priceStream}}, &upkeep.AcceptResult{})
 }
 
 // backUp saves a single hub's store.

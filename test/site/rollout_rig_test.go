@@ -15,7 +15,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
@@ -79,7 +79,7 @@ func (c *chain) close() {
 func (c *chain) upgrade(pattern string) {
 	c.T.Helper()
 	c.Await("upgrade", func() error {
-		_, err := hub.StartUpgrade(c.desk.Do, c.file, pattern, "")
+		_, err := upkeep.StartUpgrade(c.desk.Do, c.file, pattern, "")
 		return err
 	})
 }
@@ -95,7 +95,7 @@ func (c *chain) await(format string, args ...any) fleet.Rollout {
 	c.T.Helper()
 	want := ": " + fmt.Sprintf(format, args...)
 	for began := time.Now(); ; time.Sleep(2 * time.Second) {
-		r := c.do(hub.UpgradeProgressCommand)
+		r := c.do(upkeep.UpgradeProgressCommand)
 		if strings.HasSuffix(r.Summary(), want) {
 			return r
 		}

@@ -10,7 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/edges"
 	"petiole/hub/rollout"
 	"petiole/internal/fleet"
@@ -66,7 +67,7 @@ func TestRolloutInACluster(t *testing.T) {
 		for _, e := range c.shops {
 			e.crashes.Store(false)
 		}
-		c.do(hub.UpgradeResumeCommand)
+		c.do(upkeep.UpgradeResumeCommand)
 		c.Await("a third of the trials", func() error {
 			if begun := c.count(0, 0); begun < n/3 {
 				return fmt.Errorf("%d have begun", begun)
@@ -99,7 +100,7 @@ func TestRolloutFollowsTheRegistry(t *testing.T) {
 		later := c.open("store-4", crashing)
 		later.awaitState(fleet.UpgradeReady)
 		c.Net.Partition([]string{silent.name}, []string{"hub"})
-		c.Must("revoke", c.desk.Do(hub.RevokeCommand, first.name, &hub.Revocation{}))
+		c.Must("revoke", c.desk.Do(upkeep.RevokeCommand, first.name, &upkeep.Revocation{}))
 		r := c.await("stopped; 0 done, 1 waiting, 1 failed, 1 not possible")
 		if reason := r.Edges[2].Reason; !strings.HasPrefix(reason, "it crashed: private") || strings.Contains(reason, "\x1b") {
 			c.T.Errorf("the reason is %q", reason)
@@ -118,11 +119,11 @@ func TestRolloutFollowsTheRegistry(t *testing.T) {
 		if r := c.await("stopped; 0 done, 2 waiting, 1 not possible"); len(r.Former) != 1 || r.Former[0].Name != later.name {
 			c.T.Errorf("the stop's cause is not shown: %+v", r)
 		}
-		c.do(hub.UpgradeStopCommand)
+		c.do(upkeep.UpgradeStopCommand)
 		if c.alarmed() {
 			c.T.Error("--stop has not ended the alarm")
 		}
-		c.do(hub.UpgradeResumeCommand)
+		c.do(upkeep.UpgradeResumeCommand)
 		c.await("incomplete; 2 done, 1 not possible")
 		if other.fetched() > 0 {
 			c.T.Error("an edge outside the pattern has got the release")
@@ -134,7 +135,7 @@ func TestRolloutFollowsTheRegistry(t *testing.T) {
 func (c *chain) checkNoDetails() {
 	time.Sleep(time.Minute) // the bucket is written
 	var view json.RawMessage
-	c.Must("the fleet view", c.desk.Do(hub.EdgesCommand, nil, &view))
+	c.Must("the fleet view", c.desk.Do(overview.EdgesCommand, nil, &view))
 	stream, _ := c.desk.Node().Engine.Stream(edges.Stream)
 	records, err := edges.ReadBucket(stream)
 	c.Must("read the bucket", err)
@@ -169,7 +170,7 @@ func TestRolloutAtARestoredHub(t *testing.T) {
 		c.Must("back up", err)
 		first.start()
 		c.await("running; 1 done, 1 waiting")
-		c.do(hub.UpgradeStopCommand)
+		c.do(upkeep.UpgradeStopCommand)
 		c.desk.Stop()
 		c.desk.Restore(backup)
 		c.desk.Start()
@@ -219,7 +220,7 @@ func TestRolloutDownload(t *testing.T) {
 						e.start()
 					},
 					func() {
-						c.do(hub.UpgradeStopCommand)
+						c.do(upkeep.UpgradeStopCommand)
 						time.Sleep(2 * time.Second)
 						before := e.fetched()
 						time.Sleep(time.Minute)
@@ -227,7 +228,7 @@ func TestRolloutDownload(t *testing.T) {
 							c.T.Error("the download continues after --stop")
 						}
 						e.awaitState(fleet.UpgradeWaiting)
-						c.do(hub.UpgradeResumeCommand)
+						c.do(upkeep.UpgradeResumeCommand)
 						e.awaitState(fleet.UpgradeFetching)
 					},
 					func() { c.upgrade("store-*") },
@@ -253,7 +254,7 @@ func TestRolloutKeepsTheBudget(t *testing.T) {
 		e := c.open("store-1", func(e *standIn) { e.budget = plan.Budget{Rate: 8 * perSecond, Monthly: 2 * size} })
 		c.upgrade(e.name)
 		time.Sleep(3 * time.Minute)
-		if r := c.do(hub.UpgradeProgressCommand); e.fetched() > 0 || !strings.Contains(r.Edges[0].Reason, "monthly budget") {
+		if r := c.do(upkeep.UpgradeProgressCommand); e.fetched() > 0 || !strings.Contains(r.Edges[0].Reason, "monthly budget") {
 			c.T.Errorf("%d bytes have crossed: %+v", e.fetched(), r)
 		}
 		e.stop()
@@ -298,10 +299,10 @@ func TestRolloutNamesANodeWithoutTheRelease(t *testing.T) {
 		c.desk = full
 		c.open("store-1")
 		c.desk = c.hubs[0]
-		_, err := hub.StartUpgrade(c.desk.Do, c.file, "store-*", "02:00-05:00")
+		_, err := upkeep.StartUpgrade(c.desk.Do, c.file, "store-*", "02:00-05:00")
 		c.Must("upgrade", err)
 		time.Sleep(time.Minute)
-		got := c.do(hub.UpgradeProgressCommand).Trouble
+		got := c.do(upkeep.UpgradeProgressCommand).Trouble
 		if !strings.Contains(got, "node c lacks") || !strings.Contains(got, "'store-*' FILE --at '02:00-05:00'") || !c.alarmed() {
 			c.T.Errorf("trouble: %q", got)
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -292,8 +292,8 @@ func TestRestoredHubKeepsARuleThatItHasForgotten(t *testing.T) {
 		p.hub.Restore(backup)
 		p.hub.Start()
 		p.await("the edge", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Online && e.Reduces("TEMPS") })
-		request := &hub.SetRequest{Pattern: "plant", Edit: devices.Edit{HubAPI: new(true)}}
-		if err := p.hub.Do(request.Command(), request, &[]hub.SetResult{}); err == nil || !strings.Contains(err.Error(), "set the rule again") {
+		request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{HubAPI: new(true)}}
+		if err := p.hub.Do(request.Command(), request, &[]planning.SetResult{}); err == nil || !strings.Contains(err.Error(), "set the rule again") {
 			p.T.Errorf("an unrelated edit gives %v", err)
 		}
 	})
@@ -303,8 +303,8 @@ func TestRestoredHubKeepsARuleThatItHasForgotten(t *testing.T) {
 // tells a steady sensor from a dead one.
 func TestAnHourWithoutResults(t *testing.T) {
 	runGuardedPlant(t, `link { carrier: quic, keepalive: "50s" }`, plantExport("TEMPS", "changes"), func(p *guardedPlant) {
-		request := &hub.SetRequest{Pattern: "plant", Edit: devices.Edit{Entries: plantExport("TEMPS", "")}, Expect: &plan.Expect{Within: time.Minute}}
-		p.Must("expect", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+		request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{Entries: plantExport("TEMPS", "")}, Expect: &plan.Expect{Within: time.Minute}}
+		p.Must("expect", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 		onLine := func() int64 { return p.Net.Bytes("plant", "hub") + p.Net.Bytes("hub", "plant") }
 		p.measure(60, "20", 5*time.Second)
 		start := onLine()

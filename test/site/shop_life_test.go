@@ -13,7 +13,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -78,7 +79,7 @@ func (r *retailer) replacement(shop string) (token string) {
 }
 
 func (r *retailer) collect(req devices.CollectRequest) {
-	r.Must("collect", r.anyNode().Do(hub.CollectCommand, req, &devices.Collected{}))
+	r.Must("collect", r.anyNode().Do(upkeep.CollectCommand, req, &devices.Collected{}))
 }
 
 func (r *retailer) jetStream(m *site.Machine) nats.JetStreamContext {
@@ -262,7 +263,7 @@ func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 		r.Must("reset", resetStore(ripon, storagetool.ResetOptions{Delete: true}))
 		ripon.Start()
 		r.join(ripon, "ripon")
-		r.Must("forget", r.anyNode().Do(hub.ForgetCommand, "leeds (copied)", &struct{}{}))
+		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "leeds (copied)", &struct{}{}))
 		r.sell(leeds, "leeds")
 		r.sell(ripon, "ripon")
 		r.wantWell(leeds, ripon)
@@ -443,21 +444,21 @@ func restoreAcrossASwap(t *testing.T, save func(*retailer, *site.Machine) (resto
 func TestShop_FollowsTheFleetFile(t *testing.T) {
 	runRetailer(t, []string{"hub"}, func(r *retailer) {
 		pc := r.open("ely")
-		var view hub.FleetView
-		r.Must("show", r.hubs[0].Do(hub.FleetShowCommand, struct{}{}, &view))
+		var view planning.FleetView
+		r.Must("show", r.hubs[0].Do(planning.FleetShowCommand, struct{}{}, &view))
 		apply := func(refusal string, imports ...plan.Import) {
 			r.T.Helper()
-			var req hub.FleetRequest
-			var result hub.FleetResult
+			var req planning.FleetRequest
+			var result planning.FleetResult
 			req.Groups, view.Groups[0].Imports = view.Groups, imports
-			r.Must("apply", r.hubs[0].Do(hub.FleetApplyCommand, req, &result))
+			r.Must("apply", r.hubs[0].Do(planning.FleetApplyCommand, req, &result))
 			if result.Done != (refusal == "") || !strings.Contains(fmt.Sprint(result.Refusals), refusal) {
 				r.T.Fatalf("%+v; want the refusal %q", result, refusal)
 			}
 		}
 		prices, commands := plan.Import{Stream: "KV_PRICES", Protect: true}, plan.Import{Stream: "CMD", Deliver: true}
 		apply("")
-		r.Must("revoke", r.hubs[0].Do(hub.RevokeCommand, "ely", &hub.Revocation{}))
+		r.Must("revoke", r.hubs[0].Do(upkeep.RevokeCommand, "ely", &upkeep.Revocation{}))
 		apply("", prices)
 		apply("", prices, commands)
 		r.join(pc, "ely")
@@ -533,7 +534,7 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 
 		r.collect(devices.CollectRequest{Edge: "york", End: true})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges forget U")
-		r.Must("forget", r.anyNode().Do(hub.ForgetCommand, "york", &struct{}{}))
+		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
 		r.wantList("york: step 20/0")
 		old.Stop()
 		old.Start()

@@ -8,7 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -17,7 +18,7 @@ import (
 )
 
 func (p *guardedPlant) collect(end bool) {
-	p.Must("collect", p.hub.Do(hub.CollectCommand, devices.CollectRequest{Edge: "plant", End: end}, &devices.Collected{}))
+	p.Must("collect", p.hub.Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "plant", End: end}, &devices.Collected{}))
 }
 
 // swap lets a new computer join while the old one is collected.
@@ -137,7 +138,7 @@ func TestReplaceWarnsOfRunTimeAndSessions(t *testing.T) {
 				p.queueCommand()
 			}
 			wantAlarms(p.Site, "", p.hub)
-			request, response := &hub.InviteRequest{Name: "plant", Replace: true, Valid: time.Hour}, &hub.InviteResponse{}
+			request, response := &planning.InviteRequest{Name: "plant", Replace: true, Valid: time.Hour}, &planning.InviteResponse{}
 			p.Must("replace", p.hub.Do(request.Command(), request, response))
 			for _, text := range []string{"counts no run time", "absent MQTT clients"} {
 				if strings.Contains(strings.Join(response.Warnings, "\n"), text) != want {

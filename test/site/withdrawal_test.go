@@ -8,7 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -123,7 +124,7 @@ func consumerOfARevokedEdgeStops(t *testing.T, to string) {
 			if _, err := feed.NextMsg(time.Second); (err == nil) != delivers {
 				t.Errorf("with the right: %t; the delivery: %v", delivers, err)
 			}
-			p.Must("revoke", p.hub.Do(hub.RevokeCommand, "plant", &hub.Revocation{}))
+			p.Must("revoke", p.hub.Do(upkeep.RevokeCommand, "plant", &upkeep.Revocation{}))
 			time.Sleep(time.Second)
 		}
 		p.awaitTrouble(p.hub, "consumer C of stream J is stopped")
@@ -137,8 +138,8 @@ func TestRepeatedChangeSendsNoRestoredPlan(t *testing.T) {
 		p.Must("back up", err)
 		set := func(e devices.Edit, want plan.State) {
 			t.Helper()
-			request := &hub.SetRequest{Pattern: "plant", Edit: e}
-			p.Must("set", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+			request := &planning.SetRequest{Pattern: "plant", Edit: e}
+			p.Must("set", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 			time.Sleep(3 * time.Second)
 			p.await("the plan", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Plan != nil && e.Plan.State == want })
 		}
@@ -160,9 +161,9 @@ func TestCommandForAnExportedStreamIsReported(t *testing.T) {
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 		p.Must("add the stream", err)
-		request := &hub.SetRequest{Pattern: "plant"}
+		request := &planning.SetRequest{Pattern: "plant"}
 		request.Edit.Entries.Exports = []plan.Export{{Subjects: []string{"orders.>"}, To: "ORD"}}
-		p.Must("set", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+		p.Must("set", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 		time.Sleep(3 * time.Second)
 		if _, err := p.office.Publish("orders.new", nil); !strings.Contains(fmt.Sprint(err), "a stream that the edge exports") {
 			t.Errorf("the publisher gets %v", err)
@@ -205,12 +206,12 @@ func TestScheduleEndsWithItsRight(t *testing.T) {
 		}
 		fires(true)
 		for _, remove := range []bool{true, false} {
-			request := &hub.SetRequest{Pattern: "plant", Edit: devices.Edit{Remove: remove}}
+			request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{Remove: remove}}
 			request.Edit.Entries.Live = rights.Live[1:]
-			p.Must("set", p.hub.Do(request.Command(), request, &[]hub.SetResult{}))
+			p.Must("set", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 			fires(!remove)
 		}
-		p.Must("revoke", p.hub.Do(hub.RevokeCommand, "plant", &hub.Revocation{}))
+		p.Must("revoke", p.hub.Do(upkeep.RevokeCommand, "plant", &upkeep.Revocation{}))
 		fires(false)
 		p.awaitTrouble(p.hub, `the schedule on "jobs.plant.s" in stream JOBS is stopped`)
 	})

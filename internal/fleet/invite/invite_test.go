@@ -3,6 +3,7 @@ package invite
 import (
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -78,6 +79,14 @@ func TestTokenSavedOnWindows(t *testing.T) {
 	for _, text := range []string{"\ufeff" + line, "\xff\xfe" + strings.Join(strings.Split(line, ""), "\x00") + "\x00"} {
 		if got, err := Parse(text); err != nil || got.Secret != want.Secret {
 			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestBeginWith(t *testing.T) {
+	for first, want := range map[string]string{"a": "[a b c]", "c": "[c a b]", "d": "[d a b]"} {
+		if got := fmt.Sprint(BeginWith([]string{"a", "b", "c"}, first)); got != want {
+			t.Errorf("%s first: %s, want %s", first, got, want)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 )
 
@@ -127,4 +128,11 @@ func decode(b *bytes.Buffer) (*Token, error) {
 		return nil, ErrToken
 	}
 	return t, nil
+}
+
+// BeginWith returns urls with the URL first at the front, where it is moved or inserted. The result
+// has the same length as urls.
+func BeginWith(urls []string, first string) []string {
+	others := slices.DeleteFunc(slices.Clone(urls), func(u string) bool { return u == first })
+	return append([]string{first}, others...)[:len(urls)]
 }

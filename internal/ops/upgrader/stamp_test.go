@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/fleet"
 	"petiole/sync/upgrade"
 )
@@ -43,7 +43,7 @@ func TestStopOutlastsAnImageOfTheHub(t *testing.T) {
 		p.edge.Stop()
 		p.order()
 		image := p.hub.Snapshot()
-		p.Must("stop", p.hub.Do(hub.UpgradeStopCommand, nil, &fleet.Rollout{}))
+		p.Must("stop", p.hub.Do(upkeep.UpgradeStopCommand, nil, &fleet.Rollout{}))
 		p.edge.Start()
 		time.Sleep(5 * time.Second)
 		p.hub.Stop()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simdisk"
@@ -222,7 +223,7 @@ func (c *company) revoke(a args) {
 	end := c.begin(revoked, m)
 	c.discardBackups(m)
 	m.revoke = func() error {
-		if err := c.hub().Do(hub.RevokeCommand, m.Name, &hub.Revocation{}); err != nil {
+		if err := c.hub().Do(upkeep.RevokeCommand, m.Name, &upkeep.Revocation{}); err != nil {
 			return err
 		}
 		since := time.Now()

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -288,9 +288,9 @@ func TestSecondFilterIsRefused(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
 		w.join(recipe())
 		for _, c := range [][2]string{{"plant.sync.>", "would end the delivery of plant.cmd.>"}, {"plant.sync.>,plant.cmd.>", "cannot have several"}, {"plant.>", "<nil>"}} {
-			req := hub.SetRequest{Pattern: "*"}
+			req := planning.SetRequest{Pattern: "*"}
 			req.Edit.Entries.Imports = []plan.Import{{Stream: "CMD", Filter: c[0]}}
-			if err := w.hub.Do(req.Command(), req, &[]hub.SetResult{}); !strings.Contains(fmt.Sprint(err), c[1]) {
+			if err := w.hub.Do(req.Command(), req, &[]planning.SetResult{}); !strings.Contains(fmt.Sprint(err), c[1]) {
 				w.T.Errorf("%s: %v", c[0], err)
 			}
 		}

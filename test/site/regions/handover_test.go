@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/upkeep"
 	"petiole/internal/health"
 )
 
@@ -35,7 +35,7 @@ func TestOldRegionLetsGoOfAShop(t *testing.T) {
 				limit(3)
 				w.sell(2, bern)
 				w.wantRow(w.north, "stored 3, waiting 2, lost 0.", ledger)
-				w.Must("revoke", w.north.Do(hub.RevokeCommand, "bern", &hub.Revocation{}))
+				w.Must("revoke", w.north.Do(upkeep.RevokeCommand, "bern", &upkeep.Revocation{}))
 				limit(-1)
 				bern.Stop()
 				bern.Start()
@@ -62,7 +62,7 @@ func TestOldRegionKeepsTheLossOfAShopThatHasLeft(t *testing.T) {
 		rome.Stop()
 		w.Must("delete", w.north.js().DeleteStream("SALES"))
 		w.wantAlarm(w.south, health.ExportLost)
-		w.Must("revoke", w.south.Do(hub.RevokeCommand, "rome", &hub.Revocation{}))
+		w.Must("revoke", w.south.Do(upkeep.RevokeCommand, "rome", &upkeep.Revocation{}))
 		rome.Start()
 		w.join(w.north, rome.Machine, shopRights())
 		for _, m := range w.south.nodes {
@@ -83,7 +83,7 @@ func TestOldRegionReportsACopyOfAShopThatHasLeft(t *testing.T) {
 		w.wantRows()
 		backup, err := bern.Backup()
 		w.Must("back up", err)
-		w.Must("revoke", w.north.Do(hub.RevokeCommand, "bern", &hub.Revocation{}))
+		w.Must("revoke", w.north.Do(upkeep.RevokeCommand, "bern", &upkeep.Revocation{}))
 		w.join(w.south, bern.Machine, shopRights())
 		w.wantWell(bern)
 

@@ -8,7 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
@@ -44,7 +45,7 @@ func TestShopsOfBothRegionsOutlastEachNode(t *testing.T) {
 		}
 		for pattern, want := range map[string]string{"*": "south", "rome": "south", "oslo": "", "bern": ""} {
 			var got []string
-			if w.Must("ask", w.north.Do(hub.OtherClustersCommand, pattern, &got)); strings.Join(got, " ") != want {
+			if w.Must("ask", w.north.Do(overview.OtherClustersCommand, pattern, &got)); strings.Join(got, " ") != want {
 				t.Errorf("%s concerns %v", pattern, got)
 			}
 		}
@@ -102,11 +103,11 @@ func TestEdgesOwnClusterRevokesIt(t *testing.T) {
 		bern := w.open(w.north, "bern", "", shopRights())
 		w.sell(1, bern)
 		w.wantRows()
-		w.Must("revoke", w.north.Do(hub.RevokeCommand, "bern", &hub.Revocation{}))
+		w.Must("revoke", w.north.Do(upkeep.RevokeCommand, "bern", &upkeep.Revocation{}))
 		w.sell(1, bern)
 		w.join(w.south, bern.Machine, shopRights())
 		w.wantRows()
-		w.Must("revoke", w.south.Do(hub.RevokeCommand, "bern", &hub.Revocation{}))
+		w.Must("revoke", w.south.Do(upkeep.RevokeCommand, "bern", &upkeep.Revocation{}))
 		w.sell(1, bern)
 		if time.Sleep(10 * time.Second); len(w.rows()) != 2 {
 			t.Errorf("the rows are %v", w.rows())
@@ -141,7 +142,7 @@ func TestEdgesOwnClusterAcceptsARecreatedBucket(t *testing.T) {
 		w.setPrice("1.00")
 		w.wantRow(w.south, "held", importState)
 		w.wantPrice("2.00", rome)
-		w.Must("accept", w.south.Do(hub.AcceptCommand, hub.AcceptRequest{Pattern: "*", Streams: []string{prices}}, &hub.AcceptResult{}))
+		w.Must("accept", w.south.Do(upkeep.AcceptCommand, upkeep.AcceptRequest{Pattern: "*", Streams: []string{prices}}, &upkeep.AcceptResult{}))
 		w.wantPrice("1.00", rome)
 	})
 }

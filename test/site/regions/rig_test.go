@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
+	"petiole/hub/commands/overview"
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/fleet"
@@ -201,8 +201,8 @@ func (w *world) wantPrice(want string, shops ...*client) {
 	}
 }
 
-func (w *world) list(r *region) (list hub.EdgeList) {
-	w.Must("hub edges", r.Do(hub.EdgesCommand, nil, &list))
+func (w *world) list(r *region) (list overview.EdgeList) {
+	w.Must("hub edges", r.Do(overview.EdgesCommand, nil, &list))
 	return list
 }
 

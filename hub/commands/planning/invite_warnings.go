@@ -1,0 +1,105 @@
+package planning
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/hub/change"
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+)
+
+// warnings says what new invitations change for the edges that have joined before. It names doubtful entries,
+// a shared prefix and a difference from the group for one edge only.
+func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []string) {
+	var shared, differing, targets []string
+	prefixes, groupNotes, targetNotes := devices.PrefixUsersOf(r.After()), r.groupNotes(), r.targetNotes(ctx)
+	seen := map[string]bool{}
+	for k := range r.Updates {
+		u := &r.Updates[k]
+		if account := cmp.Or(u.Account, accounts.Global); !seen[account] {
+			if seen[account] = true; !r.Node.Config().Reachable(account) {
+				warnings = append(warnings, fmt.Sprintf("account %s has no users, so no client can read what %q sends: repeat the command with --account, or give that account a user", account, u.Name))
+			}
+		}
+		if k == 0 {
+			warnings = append(warnings, u.Warnings(&u.Before)...)
+		}
+		if _, unknown := r.Registry.Device(u.Name); unknown == nil {
+			warnings = append(warnings, changeWarnings(u.Name, &u.Before, &u.Rights)...)
+		}
+		if len(shared) == 0 {
+			shared = prefixes.Shared(i.Prefix, u.Name, &u.Rights)
+		}
+		if notes := groupNotes(u); len(differing) == 0 && len(notes) > 0 {
+			differing = []string{fmt.Sprintf("%q: %s", u.Name, notes[0])}
+		}
+		targets = append(targets, targetNotes(&u.Rights, &devices.Rights{})...)
+	}
+	slices.Sort(targets)
+	warnings = slices.Concat(warnings, shared, differing, slices.Compact(targets))
+	if !i.Replace && len(r.Updates)+len(r.Registry.List()) > 1 { // a replacement inherits these options
+		warnings = append(warnings, change.UnnamedNotes(i.Exports...)...)
+	}
+	return warnings
+}
+
+// changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
+// know its backlog at that time, so an export that ends is no error.
+func changeWarnings(name string, before, next *devices.Rights) (warnings []string) {
+	for _, line := range next.GrantsFrom(before) {
+		warnings = append(warnings, fmt.Sprintf("%q changes: %s", name, line))
+	}
+	for _, x := range devices.Ended(before.Exports, next.Exports) {
+		warnings = append(warnings, fmt.Sprintf("the export %q of %q ends or loses subjects; if the same store joins, the hub may never get the messages that wait there: to keep them, repeat the command with that export", x, name))
+	}
+	return warnings
+}
+
+// oldDeviceWarnings names what stays in the store of a replaced device: its messages, and what its owner has allowed.
+func (p *Planner) oldDeviceWarnings(d *devices.Device) (warnings []string) {
+	old := cmp.Or(change.ReportsByKey(p.Scope.Report().Edges)[d.Key], &fleet.Edge{})
+	if old.Online {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
+	} else if !old.Seen.IsZero() && d.Revoked.IsZero() {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
+			d.Name, old.Seen.UTC().Format(time.DateTime+" MST")))
+	}
+	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))
+	}
+	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Hold(x.Reduce) > 0 }) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q counts no run time once the new one has joined: move its devices right after the join", d.Name))
+	}
+	if old.Reported.List().Has(health.MQTTWaiting) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q has messages for absent MQTT clients, which the new one does not get: let those clients connect to it first", d.Name))
+	}
+	for _, im := range old.Imports {
+		if im.Read.Reached() > 0 {
+			warnings = append(warnings, fmt.Sprintf("the consumers of %s stay on the old computer of %q, and new ones would repeat its messages: "+
+				"after the join, `hub edges show` says where they must start", im.Stream, d.Name))
+		}
+	}
+	if old.SharesLog || old.Reported == nil && p.Logs.HasLines(d.Key) {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))
+	}
+	if old.Upgrade != nil && old.Upgrade.State != fleet.UpgradeOff {
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed upgrades: run `edge allow --upgrades KEY` on the new one", d.Name))
+	}
+	return warnings
+}
+
+// grantsOf lists all that invitations grant.
+func grantsOf(invitations []devices.Updated) []change.Summary {
+	var single []change.Summary
+	for i := range invitations {
+		single = append(single, about(&invitations[i], invitations[i].GrantsFrom(&devices.Rights{})...))
+	}
+	return change.Summarise(single)
+}

@@ -1,0 +1,100 @@
+// Package planning serves the commands that give edges their plans: invite, replace, set and those of the fleet file.
+package planning
+
+import (
+	"context"
+	"log/slog"
+
+	"petiole/hub/commands"
+	"petiole/hub/devices"
+	"petiole/hub/edgelogs"
+	"petiole/hub/edges"
+	"petiole/hub/impact"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
+)
+
+// Planner runs the commands.
+type Planner struct {
+	Node    Node
+	Engine  Engine
+	Link    commands.Link
+	Scope   Scope
+	Streams Streams
+	// URLs completes the given addresses, or returns this node's. guess is true if they are those of its interfaces.
+	URLs func(given []string) (urls []string, guess bool, err error)
+
+	Registry *devices.Registry
+	Impact   *impact.Monitor
+	Logs     *edgelogs.Keeper
+	Log      *slog.Logger
+}
+
+// Node is the running hub.
+type Node interface {
+	Config() *config.Config
+	FindAccount(key string)
+}
+
+// Engine is the hub's JetStream.
+type Engine interface {
+	Domain() string
+	Serves(account string) bool
+}
+
+// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+type Scope interface {
+	Report() fleet.Report
+	Sync(context.Context) error
+	URLs() []string
+}
+
+// Streams looks up the streams of all nodes and clusters.
+type Streams interface {
+	Outline(account, stream string) (_ edges.Outline, known bool)
+	TargetWarning(ctx context.Context, account, stream string) string
+}
+
+// The names that [InviteRequest.Command] and [SetRequest.Command] choose from. An older hub would
+// silently ignore the fields that it does not know, but it refuses an unknown command.
+const (
+	inviteCommand       = "invite"
+	invitePlanCommand   = "invite-plan"
+	inviteExpectCommand = "invite-expect"
+	inviteReduceCommand = "invite-reduce"
+	invite05Command     = "invite-0.5"
+	inviteDryRunCommand = "invite-dry-run"
+	setCommand          = "set"
+	setExpectCommand    = "set-expect"
+	setReduceCommand    = "set-reduce"
+	set05Command        = "set-0.5"
+	setDryRunCommand    = "set-dry-run"
+)
+
+// Commands lists the package's admin commands.
+func (p *Planner) Commands() commands.Table {
+	t := commands.Table{}
+	t.Add(admin.Viewer, commands.Typed(p.planOf), PlanCommand)
+	t.Add(admin.Viewer, p.fleetCommand, FleetShowCommand, FleetDiffCommand)
+	t.Add(admin.Admin, p.fleetCommand, FleetApplyCommand, FleetUndoCommand, FleetUndoDryRunCommand)
+	t.Add(admin.Admin, p.serveInvite, inviteCommand, invitePlanCommand, inviteExpectCommand, inviteReduceCommand, invite05Command, inviteDryRunCommand)
+	t.Add(admin.Admin, p.serveSet, setCommand, setExpectCommand, setReduceCommand, set05Command, setDryRunCommand)
+	return t
+}
+
+func (p *Planner) serveInvite(ctx context.Context, name string, request []byte) (any, error) {
+	req := &InviteRequest{Intent: Intent{DryRun: name == inviteDryRunCommand}}
+	if err := commands.Decode(request, req); err != nil {
+		return nil, err
+	}
+	return p.invite(ctx, req)
+}
+
+func (p *Planner) serveSet(ctx context.Context, name string, request []byte) (any, error) {
+	req := &SetRequest{Intent: Intent{DryRun: name == setDryRunCommand}}
+	if err := commands.Decode(request, req); err != nil {
+		return nil, err
+	}
+	return p.set(ctx, req)
+}

@@ -1,0 +1,118 @@
+package planning
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"petiole/hub/change"
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+)
+
+// review gathers the facts for one command that changes plans, and keeps their judgement.
+type review struct {
+	*Planner
+	reports map[string]*fleet.Edge // by device key; nil for an invitation, which concerns no running edge
+	Intent
+
+	*devices.Proposal // nil until the registry has called judge
+	effects           []change.Effect
+}
+
+// errWithheld cancels a change whose review is the command's result.
+var errWithheld = errors.New("nothing is changed")
+
+func withheldIsDone(err error) error {
+	if errors.Is(err, errWithheld) {
+		return nil
+	}
+	return err
+}
+
+// judge returns the [devices.Review]. decide sees the effects, and may cancel the change.
+func (r *review) judge(decide func() error) devices.Review {
+	return func(p *devices.Proposal) ([]devices.Harm, error) {
+		after := p.After()
+		facts := change.Facts{Reports: r.reports, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
+		r.Impact.Measure(facts.Streams, after)
+		r.Proposal, r.effects = p, change.Consequences(p, facts)
+		if err := decide(); err != nil || r.DryRun {
+			return nil, cmp.Or(err, errWithheld)
+		}
+		open := p.Harms
+		if r.reports != nil { // a mended harm must not return with a change that is meant
+			open, _ = change.Open(open, p.Targets, facts, p.Time)
+		}
+		for i := range r.effects {
+			if !r.Yes {
+				open = append(append(open, r.effects[i].Harms...), r.effects[i].Doubts...)
+			}
+		}
+		return open, nil
+	}
+}
+
+func (r *review) harms() (all []devices.Harm) {
+	for i := range r.effects {
+		all = append(all, r.effects[i].Harms...)
+	}
+	return all
+}
+
+// behind is [devices.Update.Behind].
+func (r *review) behind(t devices.Target) bool {
+	return r.reports[t.Key] != nil && r.reports[t.Key].Plan.HasNewer()
+}
+
+// announce sends the changed plans to the linked edges.
+func (r *review) announce(edges string) {
+	var changed []string
+	for i := range r.Updates {
+		if u := &r.Updates[i]; u.Changed && !slices.Contains(changed, u.Account) {
+			changed = append(changed, u.Account)
+		}
+	}
+	if len(changed) > 0 && !r.DryRun {
+		r.Log.Info("plans changed", "edges", edges, "count", len(r.Updates))
+		r.Link.Review(changed...)
+	}
+}
+
+// groupNotes returns a function that notes if an update leaves an edge unlike its group.
+func (r *review) groupNotes() func(*devices.Updated) []string {
+	groupOf := devices.GroupFinder(r.Groups, r.Targets)
+	return func(u *devices.Updated) []string {
+		switch i := groupOf(u.Name); {
+		case !u.Changed || i < 0 || r.Groups[i].Fits(&u.Target):
+			return nil
+		case r.Lags(u):
+			return []string{"it has missed a change of its group; run `hub fleet apply` again"}
+		}
+		return []string{"it now differs from its group; `hub fleet show` prints a fleet file with this change"}
+	}
+}
+
+// targetNotes returns a function that warns about the streams that an edge's exports begin to fill. It asks
+// the cluster once for each stream.
+func (r *review) targetNotes(ctx context.Context) func(next, before *devices.Rights) []string {
+	known := map[change.Stream]string{}
+	return func(next, before *devices.Rights) (notes []string) {
+		for _, x := range next.Exports {
+			if slices.ContainsFunc(before.Exports, func(y plan.Export) bool { return y.To == x.To }) {
+				continue
+			}
+			to := change.Stream{Account: cmp.Or(next.Account, accounts.Global), Name: x.To}
+			if _, asked := known[to]; !asked {
+				known[to] = r.Streams.TargetWarning(ctx, to.Account, to.Name)
+			}
+			if known[to] != "" && !slices.Contains(notes, known[to]) {
+				notes = append(notes, known[to])
+			}
+		}
+		return notes
+	}
+}

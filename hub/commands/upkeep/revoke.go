@@ -1,0 +1,86 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"petiole/hub/change"
+	"petiole/hub/commands"
+	"petiole/hub/devices"
+	"petiole/internal/ops/admin"
+)
+
+// These admin commands take an edge's name.
+const (
+	RevokeCommand = "revoke" // returns a [Revocation]
+	ForgetCommand = "forget" // returns nothing
+)
+
+// revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
+// its invitation.
+func (s *Service) revoke(ctx context.Context, name string) (*Revocation, error) {
+	done := &Revocation{}
+	for _, t := range s.Registry.Targets() {
+		if t.Name == name {
+			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
+		}
+	}
+	if err := s.Registry.Revoke(name, admin.CallerOf(ctx)); errors.Is(err, devices.ErrUnknown) {
+		_, err = commands.Device(s.Registry, s.Link, name)
+		return nil, err
+	} else if err != nil {
+		return nil, err
+	}
+	s.Log.Info("edge revoked", "name", name)
+	if d, err := s.Registry.Device(name); err == nil {
+		s.Link.Review(d.Account)
+		done.Before = !done.Edge
+		if report := change.ReportsByKey(s.Scope.Report().Edges)[d.Key]; report != nil {
+			done.Unsent = report.Unsent()
+		}
+	} else {
+		done.Invitation = true // it may have expired
+	}
+	return done, nil
+}
+
+// Revocation says what `hub edges revoke` has done. An older hub leaves it empty.
+type Revocation struct {
+	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
+	Before     bool `json:"before,omitempty"`     // the edge was revoked before
+	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
+
+	Unsent uint64 `json:"unsent_msgs,omitempty"` // at the edge's last report
+}
+
+// forget removes the offline edges and the strays with this name from the hub's list.
+func (s *Service) forget(ctx context.Context, name string) (none struct{}, _ error) {
+	event := devices.Event{By: admin.CallerOf(ctx), Command: "forget", Pattern: name, Edges: []string{name}}
+	for _, edge := range s.Scope.Report().Edges {
+		if edge.ID == name { // the command also takes a device key
+			event.Edges[0] = edge.Name
+		}
+		if (edge.ID == name || edge.Name == name) && edge.ID != "" && !edge.Online && !edge.Stranger {
+			event.Changes = append(event.Changes, forgottenKey+edge.ID)
+		}
+	}
+	strays, _ := s.Registry.Strays()
+	strays = slices.DeleteFunc(strays, func(m devices.Stray) bool { return name != m.Name && name != m.Key && name != m.DistinctName() })
+	for _, m := range strays {
+		event.Edges[0], event.Changes = m.Name, append(event.Changes, fmt.Sprintf("- %s of %s", m.Code, m.Key))
+	}
+	n, err := s.Scope.Forget(name)
+	if err != nil {
+		return none, err
+	}
+	if n+len(strays) == 0 {
+		return none, fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
+	}
+	s.Log.Info("edge forgotten", "name", name)
+	if err := s.Registry.Forget(strays, event); err != nil {
+		return none, fmt.Errorf("the edge is forgotten, but its alarm may stay, and the history may not say so: %w", err)
+	}
+	return none, nil
+}

@@ -1,0 +1,79 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+
+	"petiole/hub/edges"
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+)
+
+// streamFinder looks up the streams of all nodes and clusters.
+type streamFinder struct{ node *app.Node }
+
+func streamsOf(n *app.Node) streamFinder { return streamFinder{n} }
+
+// Config returns the configuration of a stream on any node, or nil.
+func (f streamFinder) Config(account, name string) *api.StreamConfig {
+	if st, ok := f.node.Engine.StreamOf(account, name); ok {
+		return st.SharedConfig()
+	}
+	if member := clusterNode(f.node); member != nil {
+		if st := member.Cluster.State().Stream(account, name); st != nil {
+			return &st.Config
+		}
+	}
+	return nil
+}
+
+// Home returns the other cluster that has a stream, or "". account may be empty for the global one.
+func (f streamFinder) Home(account, stream string) string {
+	if member := clusterNode(f.node); member != nil {
+		return member.Home(cmp.Or(account, accounts.Global), stream)
+	}
+	return ""
+}
+
+// Feeders returns the [sink.Feeders] of a stream. account is empty for the global one.
+func (f streamFinder) Feeders(account, stream string) []string {
+	return sink.Feeders(cmp.Or(account, accounts.Global), stream, f.Config)
+}
+
+// Outline returns the subjects and the storage of a stream in any cluster.
+func (f streamFinder) Outline(account, stream string) (_ edges.Outline, known bool) {
+	if cfg := f.Config(account, stream); cfg != nil {
+		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage}, true
+	}
+	if member := clusterNode(f.node); member != nil {
+		return member.Edges.FarOutline(account, stream)
+	}
+	return edges.Outline{}, false
+}
+
+// NameFar names the streams of other clusters among the receivers of a dry run. The broker knows them only
+// by their subjects.
+func (f streamFinder) NameFar(receivers []broker.Receiver) {
+	for i, r := range receivers {
+		if r.Kind != broker.KindCluster {
+			continue
+		}
+		for _, s := range gatewayOf(f.node).Streams(r.Account) {
+			if subject.AnyOverlap(s.Subjects, []string{r.As}) {
+				receivers[i].Leader = s.Name
+			}
+		}
+	}
+}
+
+// TargetWarning returns a cluster's warning about a stream that exports begin to fill, or "".
+func (f streamFinder) TargetWarning(ctx context.Context, account, stream string) string {
+	if member := clusterNode(f.node); member != nil {
+		return member.Edges.TargetWarning(ctx, account, stream)
+	}
+	return ""
+}
