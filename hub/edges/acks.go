@@ -109,10 +109,9 @@ func rememberConditions(now time.Time, had, is *fleet.Edge) {
 	}
 }
 
-// rememberAcks sets is.Acks. An event may be acknowledged from the hub's figures before the edge lists it, as
+// rememberAcks extends is.Acks. An event may be acknowledged from the hub's figures before the edge lists it, as
 // before an upgrade from 0.4. It then has the same time, but for the offset of the clocks.
 func rememberAcks(had, is *fleet.Edge) {
-	is.Acks = had.Acks
 	for _, c := range is.Reported.List().With(health.Link) {
 		seen := func(a health.Ack) bool {
 			return health.Acks{a}.Cover(c.Of(a.Object).Occurred(c.Count, c.Last.Add(-is.Clock.Round(time.Minute))))

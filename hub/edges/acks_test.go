@@ -16,7 +16,7 @@ func TestAckOutlastsTheEdgesUpgrade(t *testing.T) {
 		r.Judge()
 		return r.Edges[0].Verdict
 	}
-	had := fleet.Edge{Online: true, Clock: time.Minute, Exports: []fleet.Export{{To: "SALES", Ledger: &l}}}
+	had := fleet.Edge{Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "SALES", Ledger: &l}}}, EdgeReport: fleet.EdgeReport{Clock: time.Minute}}
 	had.Acks = judged(had).Conditions.Acks()
 	for later, alarms := range map[time.Duration]bool{0: false, time.Second: true} {
 		is := had

@@ -11,9 +11,8 @@ import (
 // An edge counts its monthly budget itself, so a restore from a backup or new hardware lowers the count. The hub
 // remembers the highest count of the month, and returns it to an edge that reports less.
 
-// rememberUse sets is.MostUsed.
-func rememberUse(now time.Time, had, is *fleet.Edge) {
-	is.MostUsed = had.MostUsed
+// rememberUse raises is.MostUsed.
+func rememberUse(now time.Time, is *fleet.Edge) {
 	b := is.Budget
 	if b == nil || b.Month != now.UTC().Format(fleet.MonthLayout) {
 		return

@@ -1,7 +1,6 @@
 package edges
 
 import (
-	"reflect"
 	"slices"
 	"time"
 
@@ -30,10 +29,9 @@ type entry struct {
 	closedAt map[string]uint64
 	// downtime lasts from the hub's last heartbeat to its start. It was down then, or has forgotten it by a restore:
 	// a disk image leaves no other trace. It is zero unless the entry was read from a record.
-	downtime gap
-	absence  gap // precedes the present connection; see reportOverlaps
-	// reportedOn has the latest connection on which the edge has reported a rule's readings, by the row's key.
-	reportedOn map[string]time.Time
+	downtime    gap
+	absence     gap                   // precedes the present connection; see reportOverlaps
+	lastReports map[string]lastReport // by the row's key
 	// firstLink is the start of the edge's first connection. It is zero if the entry comes from the bucket.
 	firstLink time.Time
 	// newestLink is the latest start of a connection whose counts of live messages were added to another's.
@@ -117,6 +115,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 			}
 		}
 	}
+	is.EdgeRecord = e.edge.EdgeRecord
 	e.mergeLedgers(now, is)
 	e.withdrawLosses(is)
 	e.mergeImports(now, is)
@@ -124,9 +123,9 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.mergeReads(now, is)
 	rememberConditions(now, &e.edge, is)
 	rememberAcks(&e.edge, is)
-	rememberRelease(&e.edge, is)
+	rememberRelease(is)
 	rememberCrashes(now, &e.edge, is)
-	rememberUse(now, &e.edge, is)
+	rememberUse(now, is)
 	e.mergeLive(is)
 	e.noteLive(now, is)
 	e.edge = *is
@@ -190,85 +189,4 @@ func impliedSample(kept *fleet.Edge) int64 {
 	} else {
 		return n
 	}
-}
-
-// These values say how urgently an edge's record must be written to the key-value bucket.
-const (
-	never = iota
-	sometime
-	soon
-)
-
-const (
-	// minWriteInterval is the least time between two writes of the record of an edge whose state
-	// keeps changing. It does not apply when the hub stops.
-	minWriteInterval = 10 * time.Second
-	// If only an edge's numbers have changed, its record is rewritten rarely: at most once per
-	// countEvery for its ledgers, and at most once per restEvery for its history, free disk space or
-	// clock. A backlog is what a replacement or a restore loses, so a change by an eighth does not wait.
-	countEvery = 5 * time.Minute
-	restEvery  = 30 * time.Minute
-)
-
-// due returns the urgency of writing the edge's current state to the bucket.
-func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
-	had, since := &e.stored, now.Sub(e.wrote)
-	imports := importsDue(had, is, since, pause == 0)
-	switch {
-	case e.wrote.IsZero():
-		return soon
-	case !is.Online && !slices.EqualFunc(is.Exports, had.Exports, sameCounts): // these may be the edge's last counts for good
-		return soon
-	case is.State == fleet.Awaited:
-		return never // the hub has just restarted, or has lost the node that the edge was connected to; write nothing until the edge reconnects or counts as silent
-	case is.Online != had.Online, is.Absent != had.Absent, !is.Online && !is.Connected.Equal(had.Connected), is.State != had.State, !sameKinds(is, had), is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, is.KnowsRules != had.KnowsRules, is.PlanVersion != had.PlanVersion, is.Carrier != had.Carrier, !is.Revoked.Equal(had.Revoked),
-		!reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()), had.Crashes.Later(is.Crashes) != had.Crashes,
-		!slices.Equal(is.Wildcards, had.Wildcards), is.Stopped != had.Stopped, is.SharesLog != had.SharesLog, is.Label != had.Label, is.PauseText() != had.PauseText(),
-		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, !had.MQTTLoss.Alike(is.MQTTLoss), lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike),
-		!slices.EqualFunc(is.Live, had.Live, alikeLive), !reflect.DeepEqual(is.Plan, had.Plan), is.Budget.Percent() != had.Budget.Percent(), is.Domain != had.Domain, is.DomainRefused != had.DomainRefused, imports == soon,
-		!slices.EqualFunc(is.Handovers, had.Handovers, alikeHandovers):
-		if since < pause {
-			return never
-		}
-		return soon
-	case !is.Online && !is.Seen.Equal(had.Seen) && since >= pause:
-		return sometime
-	case !is.Online:
-		return imports
-	case since >= pause && differs(waiting(had), waiting(is), 8),
-		(since >= countEvery || pause == 0) && !slices.EqualFunc(is.Exports, had.Exports, sameCounts),
-		since >= restEvery && (e.stale || differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
-		return sometime
-	}
-	return imports
-}
-
-// alike reports whether two descriptions of an export are equal except for their counts. The counts
-// of lost and refused messages must be equal too.
-func alike(a, b fleet.Export) bool {
-	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch && a.Accepted == b.Accepted &&
-		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
-		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
-		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
-		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Set().Equal(b.Set())
-}
-
-// sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,
-// lost and held messages.
-func sameCounts(a, b fleet.Export) bool {
-	return a.Counts().Stored == b.Counts().Stored && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
-}
-
-// alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in
-// their message counts.
-func alikeLive(a, b fleet.Live) bool { return a.Is(&b) && a.Problem() == b.Problem() }
-
-// differs reports whether b differs from a by more than a/n.
-func differs(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }
-
-func lastError(e *fleet.Edge) string {
-	if len(e.Errors) > 0 {
-		return e.Errors[0].Text
-	}
-	return ""
 }

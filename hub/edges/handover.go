@@ -16,9 +16,8 @@ import (
 // handoverTTL is how long a new consumer is taken for the successor of an earlier one.
 const handoverTTL = 30 * health.Day
 
-// mergeReads keeps the handovers, and what an edge omits before its first report or after a restart.
+// mergeReads keeps what an edge omits before its first report or after a restart.
 func (e *entry) mergeReads(now time.Time, is *fleet.Edge) {
-	is.Handovers = e.edge.Handovers
 	for i := range e.edge.Imports {
 		had := &e.edge.Imports[i]
 		if im := is.Import(had.Stream); im != nil && !im.Removed {

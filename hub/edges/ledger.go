@@ -39,44 +39,9 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		if j < 0 {
 			j, e.exports, reported = len(e.exports), append(e.exports, fleet.Export{}), append(reported, true)
 		}
-		was := &e.exports[j]
-		reported[j], x.Replaced, x.Accepted = true, was.Replaced, x.Accepted || was.Accepted
-		counted := *was
-		withdrawMissing(now, was)
-		// The hub notes the time of a message for as long as an offer lasts. The edge's report may be far older.
-		unknown := x.LastMessage.IsZero() && x.Began.IsZero() // the edge is older, or has not reported yet
-		if unknown || x.Epoch == was.Epoch && was.LastMessage.After(x.LastMessage) && !was.LastMessage.After(now) {
-			x.LastMessage = was.LastMessage
-		}
-		x.Watched = time.Time{}
-		if x.LastMessage.IsZero() && x.Began.IsZero() {
-			x.Watched = cmp.Or(was.Watched, was.Began, is.Connected)
-		}
-		switch {
-		case x.Ledger != nil:
-			if x.Raw() && is.Connected.After(e.reportedOn[x.Key]) {
-				countRolledBack(now, was, x)
-				e.noteReport(x, is.Connected)
-			}
-			carry(now, was, x)
-			if _, unoffered := e.unoffered[x.To]; unoffered {
-				keepMissing(x, &counted, was.Counts().Stored)
-			}
-		case was.Key != "" && x.Inferred: // the edge's own report has not arrived yet, so keep the last known counts
-			l := was.Counts()
-			l.Waiting = x.Waiting
-			x.Key, x.Epoch, x.Carried, x.Provisional = was.Key, was.Epoch, was.Carried, was.Provisional
-			x.Restore, x.Reported = was.Restore, cmp.Or(was.Reported, was.Ledger)
-			x.SetLedger(l)
-		default:
-			e.accumulateLosses(now, x)
-			if x.Carried = was.Carried; x.Carried != nil {
-				l := x.Counts()
-				l.Add(x.Carried)
-				x.SetLedger(l)
-			}
-		}
-		*was = *x
+		reported[j] = true
+		e.mergeExport(now, is.Connected, &e.exports[j], x)
+		e.exports[j] = *x
 	}
 	// Keep listing an export that the edge no longer reports if it has recent losses that only the
 	// hub knows of.
@@ -87,8 +52,8 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		case was.Missing > 0 && new(was.Counts()).Recent(now):
 			is.Exports = append(is.Exports, removedRow(&was))
 		case was.Carried != nil && (was.Carried.Recent(now) || e.damage[was.To].Recent(now) || justReplaced(now, &was)):
-			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
-			x.SetLedger(*was.Carried)
+			x := retiredRow(&was, *was.Carried)
+			x.Held, x.Missing = 0, 0 // the row has no counts of the present device
 			is.Exports = append(is.Exports, x)
 		}
 		// Forget a backlog that was only inferred from an offer. The report counts it under a key.
@@ -100,15 +65,85 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	e.exports = kept
 }
 
-// removedRow describes an export that the edge no longer reports, and whose messages the hub lacks.
-func removedRow(was *fleet.Export) fleet.Export {
-	x := fleet.Export{
-		Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Epoch: was.Epoch, Restore: was.Restore,
-		Carried: was.Carried, Replaced: was.Replaced, Held: was.Held, Missing: was.Missing, Retired: true,
+// lastReport is what the tracker still needs of an export's last report. It is not saved.
+type lastReport struct {
+	link   time.Time     // the latest connection on which the edge has reported a rule's readings
+	ledger *fleet.Ledger // set while the row's own ledger has an inferred backlog
+}
+
+// mergeExport completes x, which was observed on the given connection, from its former description.
+func (e *entry) mergeExport(now, connected time.Time, was, x *fleet.Export) {
+	counted, accepted := *was, x.Accepted || was.Accepted
+	withdrawMissing(now, was)
+	x.ExportRecord = was.ExportRecord
+	x.Accepted = accepted
+	mergeActivity(now, connected, was, x)
+
+	last := e.lastReports[cmp.Or(x.Key, was.Key)]
+	next := lastReport{link: last.link}
+	switch {
+	case x.Ledger != nil:
+		// An observation may be older than the previous one, and must not look like an image.
+		if x.Raw() && connected.After(last.link) {
+			countRolledBack(now, was, x, last)
+			next.link = connected
+		}
+		carry(now, was, x, last)
+		if _, unoffered := e.unoffered[x.To]; unoffered {
+			keepMissing(x, &counted, was.Counts().Stored)
+		}
+	case was.Key != "" && x.Inferred: // the edge's own report has not arrived yet, so keep the last known counts
+		l := was.Counts()
+		l.Waiting = x.Waiting
+		x.Key, x.Epoch, x.Restore, x.Provisional = was.Key, was.Epoch, was.Restore, was.Provisional
+		x.SetLedger(l)
+		next.ledger = cmp.Or(last.ledger, was.Ledger)
+	default:
+		e.accumulateLosses(now, x)
+		if x.Carried != nil {
+			l := x.Counts()
+			l.Add(x.Carried)
+			x.SetLedger(l)
+		}
 	}
+	if next != last {
+		if e.lastReports == nil {
+			e.lastReports = map[string]lastReport{}
+		}
+		e.lastReports[cmp.Or(x.Key, was.Key)] = next
+	}
+}
+
+// mergeActivity sets when x had its last message, or else since when the hub has watched it.
+func mergeActivity(now, connected time.Time, was, x *fleet.Export) {
+	// The hub notes the time of a message for as long as an offer lasts. The edge's report may be far older.
+	unknown := x.LastMessage.IsZero() && x.Began.IsZero() // the edge is older, or has not reported yet
+	if unknown || x.Epoch == was.Epoch && was.LastMessage.After(x.LastMessage) && !was.LastMessage.After(now) {
+		x.LastMessage = was.LastMessage
+	}
+	x.Watched = time.Time{}
+	if x.LastMessage.IsZero() && x.Began.IsZero() {
+		x.Watched = cmp.Or(was.Watched, was.Began, connected)
+	}
+}
+
+// retiredRow describes an export that the edge no longer reports, with the given counts.
+func retiredRow(was *fleet.Export, l fleet.Ledger) fleet.Export {
+	x := fleet.Export{
+		ExportReport: fleet.ExportReport{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Retired: true},
+		ExportRecord: was.ExportRecord,
+	}
+	x.Accepted, x.Watched = false, time.Time{} // the hub expects nothing more
+	x.SetLedger(l)
+	return x
+}
+
+// removedRow is the retired row of an export whose messages the hub lacks.
+func removedRow(was *fleet.Export) fleet.Export {
 	l := was.Counts()
 	l.Waiting = 0 // another export has taken them over
-	x.SetLedger(l)
+	x := retiredRow(was, l)
+	x.Epoch, x.Restore = was.Epoch, was.Restore
 	return x
 }
 
@@ -169,17 +204,17 @@ func heard(now time.Time, l, before *fleet.Ledger) {
 
 // notInBackup returns how many messages waited at the last report of an export, and are not in the
 // backup from which its edge has been restored since.
-func notInBackup(was *fleet.Export, restore fleet.Restore) uint64 {
+func (r lastReport) notInBackup(was *fleet.Export, restore fleet.Restore) uint64 {
 	if was.Epoch == 0 || restore.ID == 0 || restore.ID == was.Restore.ID || restore.Copies {
 		return 0
 	}
-	return unsentBeyond(was, restore.Taken)
+	return r.unsentBeyond(was, restore.Taken)
 }
 
 // unsentBeyond returns how many messages waited at the last report of an export, and are not among its
 // first n.
-func unsentBeyond(was *fleet.Export, n uint64) uint64 {
-	reported := cmp.Or(was.Reported, was.Ledger)
+func (r lastReport) unsentBeyond(was *fleet.Export, n uint64) uint64 {
+	reported := cmp.Or(r.ledger, was.Ledger)
 	if reported == nil {
 		return 0
 	}
@@ -193,12 +228,12 @@ func unsentBeyond(was *fleet.Export, n uint64) uint64 {
 // countRolledBack counts the readings that an edge has lost to an image of its store. The edge notices an
 // image only by the hub's results, and open windows have none. But reduced readings are durable, so a
 // ledger that has fewer readings in all than it had reduced has gone back. x is the first report of a connection.
-func countRolledBack(now time.Time, was, x *fleet.Export) {
+func countRolledBack(now time.Time, was, x *fleet.Export, last lastReport) {
 	if before := ownPart(was); was.Epoch != x.Epoch || x.Ledger.Taken() >= before.Ledger.Stored {
 		return
 	}
 	var lost fleet.Ledger
-	lost.Lost[fleet.EdgeRestored].Add(unsentBeyond(was, x.Ledger.Taken()), now)
+	lost.Lost[fleet.EdgeRestored].Add(last.unsentBeyond(was, x.Ledger.Taken()), now)
 	addCarried(was, lost)
 }
 
@@ -213,19 +248,10 @@ func addCarried(x *fleet.Export, more fleet.Ledger) {
 	x.Carried = &more
 }
 
-// noteReport records on which connection a rule's readings were last reported. An observation may be
-// older than the previous one, and must not look like an image.
-func (e *entry) noteReport(x *fleet.Export, connected time.Time) {
-	if e.reportedOn == nil {
-		e.reportedOn = map[string]time.Time{}
-	}
-	e.reportedOn[x.Key] = connected
-}
-
 // carry preserves message counts that the edge reported earlier but no longer reports, for example
 // after it was restored from a backup. It adds them to the counts that the edge now reports for the
 // export.
-func carry(now time.Time, was, x *fleet.Export) {
+func carry(now time.Time, was, x *fleet.Export, last lastReport) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
 		carried = *was.Carried
@@ -244,7 +270,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 	heard(now, &l, &before)
 	switch {
 	case was.Epoch != x.Epoch:
-		forgotten.Lost[fleet.EdgeRestored].Add(notInBackup(was, x.Restore), now)
+		forgotten.Lost[fleet.EdgeRestored].Add(last.notInBackup(was, x.Restore), now)
 		carried.Add(&forgotten)
 	case !was.Provisional:
 		// The edge no longer reports these losses, but it may be about to detect that it was
@@ -260,6 +286,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 		}
 		l.Add(&forgotten)
 	}
+	x.Carried = nil
 	if carried != (fleet.Ledger{}) {
 		carried.Clamp(now)
 		x.Carried = new(carried)

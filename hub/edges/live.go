@@ -13,7 +13,6 @@ import (
 // mergeLive adds the hub's counts of live messages from the edge's earlier connections to those of
 // its current one. A node counts for one connection only, and the edge may move between nodes.
 func (e *entry) mergeLive(is *fleet.Edge) {
-	is.EarlierLive = e.edge.EarlierLive
 	if !is.Connected.Equal(e.edge.Connected) {
 		is.EarlierLive = hubCounts(&e.edge)
 		if e.edge.Connected.After(e.newestLink) {
@@ -68,7 +67,6 @@ func (e *entry) doubtLive() {
 
 // noteLive records since when no live message has come from the edge. Call it after mergeLive.
 func (e *entry) noteLive(now time.Time, is *fleet.Edge) {
-	is.LiveQuiet = e.edge.LiveQuiet
 	for i := range is.Live {
 		l := &is.Live[i]
 		if l.Direction != "up" {

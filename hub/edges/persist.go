@@ -164,7 +164,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Guard wraps a targets so that edges cannot export to the stream of the key-value bucket that stores
+// Guard wraps targets so that edges cannot export to the stream of the key-value bucket that stores
 // the edges' health.
 func Guard(s transfer.Targets) transfer.Targets { return guard{s} }
 

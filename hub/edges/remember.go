@@ -68,9 +68,8 @@ func rememberLosses(now time.Time, had, is *fleet.Edge) {
 
 // rememberRelease marks a confirmed release as missing while the edge runs a lower version. An edge that
 // was restored from an earlier backup no longer knows of it.
-func rememberRelease(had, is *fleet.Edge) {
+func rememberRelease(is *fleet.Edge) {
 	u := *cmp.Or(is.Upgrade, &fleet.Upgrade{State: fleet.UpgradeOff, Running: is.Version})
-	is.Confirmed = had.Confirmed
 	if u.Program != "" && release.Compare(u.Running, is.Confirmed) > 0 {
 		is.Confirmed = u.Running
 	}

@@ -44,7 +44,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 
 		j := indexOf(e.exports, &old)
 		if j < 0 {
-			j, e.exports = len(e.exports), append(e.exports, fleet.Export{Stream: old.Stream, Subjects: old.Subjects, To: old.To})
+			j, e.exports = len(e.exports), append(e.exports, fleet.Export{ExportReport: fleet.ExportReport{Stream: old.Stream, Subjects: old.Subjects, To: old.To}})
 		}
 		x := &e.exports[j]
 		x.Key = cmp.Or(x.Key, old.Key)

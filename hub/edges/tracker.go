@@ -125,13 +125,13 @@ type Tracker struct {
 
 // Open reads the buckets, and returns a tracker that updates them until Close.
 func Open(o Options) *Tracker {
-	b := newTracker(o, time.Now())
+	t := newTracker(o, time.Now())
 	ctx, cancel := context.WithCancel(context.Background())
-	b.cancel = cancel
+	t.cancel = cancel
 	go func() {
-		defer close(b.done)
-		b.measureDamage()
-		b.measureShares(time.Now())
+		defer close(t.done)
+		t.measureDamage()
+		t.measureShares(time.Now())
 		tick := time.NewTicker(scanInterval)
 		defer tick.Stop()
 		for {
@@ -139,46 +139,46 @@ func Open(o Options) *Tracker {
 			case <-ctx.Done():
 				return
 			case now := <-tick.C:
-				b.scan(now, minWriteInterval)
-			case call := <-b.ackCalls:
-				call.result <- b.acknowledge(time.Now(), call.AckRequest)
+				t.scan(now, minWriteInterval)
+			case call := <-t.ackCalls:
+				call.result <- t.acknowledge(time.Now(), call.AckRequest)
 			}
 		}
 	}()
-	return b
+	return t
 }
 
 func newTracker(o Options, now time.Time) *Tracker {
-	b := &Tracker{
+	t := &Tracker{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), ackCalls: make(chan ackCall), budget: rate.NewLimiter(writeRate, writeBurst),
 		failed: map[string]time.Time{}, unsaved: map[string]outage{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
-	if b.log == nil {
-		b.log = slog.New(slog.DiscardHandler)
+	if t.log == nil {
+		t.log = slog.New(slog.DiscardHandler)
 	}
 	if o.RecordEvent == nil {
-		b.o.RecordEvent = func(health.Condition) {}
+		t.o.RecordEvent = func(health.Condition) {}
 	}
 	if o.Buckets == nil {
-		b.o.Buckets = localBuckets{o.Engine, map[string]*jetstream.Stream{}}
+		t.o.Buckets = localBuckets{o.Engine, map[string]*jetstream.Stream{}}
 	}
 	if o.Count == nil {
-		b.o.Count = func(list []Position) []Backlog { return Count(o.Engine, list) }
+		t.o.Count = func(list []Position) []Backlog { return Count(o.Engine, list) }
 	}
 	if o.Measure == nil {
-		b.o.Measure = func(list []fleet.Stream) []fleet.Stream { return Measure(o.Engine, list) }
+		t.o.Measure = func(list []fleet.Stream) []fleet.Stream { return Measure(o.Engine, list) }
 	}
 	if o.Shares == nil {
-		b.o.Shares = func(list []Sender) []Share { return Shares(o.Engine, list) }
+		t.o.Shares = func(list []Sender) []Share { return Shares(o.Engine, list) }
 	}
-	b.load()
+	t.load()
 	if !o.Started.IsZero() {
-		b.started = o.Started
+		t.started = o.Started
 	}
-	if b.stopped.After(b.started) { // another node has run the tracker since this one started, so the hub as a whole was not down
-		b.stopped = time.Time{}
+	if t.stopped.After(t.started) { // another node has run the tracker since this one started, so the hub as a whole was not down
+		t.stopped = time.Time{}
 	}
-	return b
+	return t
 }
 
 // Peek reads the key-value buckets and returns a report on the edges' health, without writing

@@ -81,7 +81,7 @@ func TestMissingStoreIsUnhealthy(t *testing.T) {
 
 func TestStrandedEdges(t *testing.T) {
 	now := time.Now()
-	york := fleet.Edge{Name: "york", Exports: []fleet.Export{{To: "SALES"}}}
+	york := fleet.Edge{Name: "york", Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "SALES"}}}}
 	moved, revoked := york, york
 	moved.Account, revoked.Revoked = "SHOPS", now
 	reader := fleet.Edge{Name: "reader", Imports: []fleet.Import{{Stream: "SALES"}}}

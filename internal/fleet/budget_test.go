@@ -27,9 +27,9 @@ func TestBudgetAdvice(t *testing.T) {
 	own := full
 	own.Own = true
 	for want, e := range map[string]Edge{
-		"Raise its monthly budget, or wait":        {Budget: &full},
-		"Raise `monthly` in its own configuration": {Budget: &own},
-		"look at its new plan (it waits)":          {Budget: &full, Plan: &plan.Status{State: plan.Pending, Reason: "it waits"}},
+		"Raise its monthly budget, or wait":        {EdgeReport: EdgeReport{Budget: &full}},
+		"Raise `monthly` in its own configuration": {EdgeReport: EdgeReport{Budget: &own}},
+		"look at its new plan (it waits)":          {Plan: &plan.Status{State: plan.Pending, Reason: "it waits"}, EdgeReport: EdgeReport{Budget: &full}},
 	} {
 		if got := e.budgetAdvice(); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
@@ -39,7 +39,7 @@ func TestBudgetAdvice(t *testing.T) {
 
 func TestLossDoesNotHideTheBudget(t *testing.T) {
 	r := Report{Time: time.Now()}
-	e := &Edge{Online: true, Budget: &Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}
+	e := &Edge{Online: true, EdgeReport: EdgeReport{Budget: &Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}}
 	if got := r.judge(e, false, 0); !strings.HasPrefix(got.Advice, "Raise its monthly budget") || len(got.Conditions) != 2 || got.Conditions[1].Text != e.MQTTLoss.Advice(r.Time) {
 		t.Errorf("the verdict is %+v", got)
 	}

@@ -54,13 +54,13 @@ func TestClosedEdges(t *testing.T) {
 	}{
 		"switched off":          {Edge{Stopped: true}, sunday, Closed, false},
 		"not switched on":       {Edge{Stopped: true}, monday, Silent, true},
-		"still night there":     {Edge{Stopped: true, Zone: -8 * 3600}, monday, Closed, false},
+		"still night there":     {Edge{Stopped: true, EdgeReport: EdgeReport{Zone: -8 * 3600}}, monday, Closed, false},
 		"a power cut":           {Edge{}, sunday, Silent, true},
-		"a backlog":             {Edge{Stopped: true, Exports: []Export{{Waiting: 1}}}, sunday, Silent, true},
-		"a fridge has no hours": {Edge{Stopped: true, Exports: []Export{{Activity: Activity{Expect: plan.Expect{Within: time.Hour}}}}}, sunday, Silent, true},
+		"a backlog":             {Edge{Stopped: true, Exports: []Export{{ExportReport: ExportReport{Waiting: 1}}}}, sunday, Silent, true},
+		"a fridge has no hours": {Edge{Stopped: true, Exports: []Export{{ExportReport: ExportReport{Activity: Activity{Expect: plan.Expect{Within: time.Hour}}}}}}, sunday, Silent, true},
 		"paused":                {Edge{Profile: paused}, monday, Closed, false},
 		"paused and refused":    {Edge{Profile: paused, Refused: "no"}, monday, Silent, true},
-		"paused with a loss":    {Edge{Profile: paused, Exports: []Export{{Lost: 1, LostLast: monday}}}, monday, Closed, true},
+		"paused with a loss":    {Edge{Profile: paused, Exports: []Export{{ExportReport: ExportReport{Lost: 1, LostLast: monday}}}}, monday, Closed, true},
 		"quiet":                 {Edge{Online: true}, monday, Check, true},
 		"paused, quiet, behind": {Edge{Online: true, Profile: paused, Imports: []Import{{Lacks: 1, Oldest: sunday}}}, monday, InStep, false},
 	} {

@@ -76,7 +76,8 @@ func (c *edgeConn) recordRefusal(id *auth.Identity, why string, badLogin bool, w
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
 		Name: display.Printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: display.Printable(c.hello.Software), Address: id.Addr,
-		Seen: now, BadLogin: badLogin, Refused: display.Readable(display.Shorten(why, maxRefusalText)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
+		Seen: now, BadLogin: badLogin, Refused: display.Readable(display.Shorten(why, maxRefusalText)), Exports: []fleet.Export{},
+		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

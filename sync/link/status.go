@@ -133,9 +133,13 @@ func (st *HubStatus) findNamesakes() {
 // Fleet converts the status to the fleet view. The caller adds where the edge runs.
 func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	e := fleet.Edge{
-		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT, Imports: s.Imports, Live: s.Live, Budget: s.Budget,
-		Disk: fleet.Disk{Free: -1}, Exports: []fleet.Export{}, Errors: report.Errors(fleet.Error{Time: s.LastErrorTime, Text: s.LastError}, s.Exports),
+		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT, Imports: s.Imports, Live: s.Live,
+		Exports: []fleet.Export{},
 		Carrier: s.Carrier, CarrierReason: s.CarrierReason, Obstacle: s.Obstacle,
+		EdgeReport: fleet.EdgeReport{
+			Budget: s.Budget,
+			Disk:   fleet.Disk{Free: -1}, Errors: report.Errors(fleet.Error{Time: s.LastErrorTime, Text: s.LastError}, s.Exports),
+		},
 	}
 	if s.Connected {
 		e.Seen = now
@@ -178,7 +182,8 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 func (c *edgeConn) describe(now time.Time) fleet.Edge {
 	return fleet.Edge{
 		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.Conn().RemoteAddr().String(),
-		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Disk: fleet.Disk{Free: -1}, Plan: c.plan.Status(),
+		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Plan: c.plan.Status(),
 		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules), PlanVersion: c.plan.Version(),
+		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
 	}
 }

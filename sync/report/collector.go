@@ -1,8 +1,8 @@
 package report
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
@@ -23,18 +23,14 @@ type Collector struct {
 	mu         sync.Mutex
 	conditions *fleet.Reported
 	wire       frame.ReportDecoder
-	disk       *fleet.Disk
+	edge       *fleet.EdgeReport // what needs no conversion to the hub's clock; nil before the first report
 	errors     []fleet.Error
 	live       []fleet.Live
 	imports    []importReport
-	budget     *fleet.Budget
 	mqtt       *fleet.MQTTLoss
-	copies     string // see fleet.Edge.FailingCopy
-	sharesLog  bool
 	exports    []*document // by export number minus 1; nil: not reported
 	clock      time.Time   // the edge's clock in its last report
-	zone       int
-	at         time.Time // when that report arrived
+	at         time.Time   // when that report arrived
 }
 
 // Attach registers the collector with a session.
@@ -57,7 +53,7 @@ func (t *Collector) onReport(rest []byte) error {
 		return err
 	}
 	var r document
-	if json.Unmarshal(doc, &r) != nil {
+	if r.unmarshal(doc) != nil {
 		return nil
 	}
 	if r.Export == aboutConditions {
@@ -71,13 +67,13 @@ func (t *Collector) onReport(rest []byte) error {
 		for i := range r.Errors {
 			r.Errors[i].Text = display.Readable(r.Errors[i].Text)
 		}
-		if r.Disk != nil {
-			r.Disk.Limit = display.Printable(r.Disk.Limit)
+		t.edge = &fleet.EdgeReport{
+			Disk: *cmp.Or(r.Disk, &fleet.Disk{Free: -1}), Zone: r.Zone % (24 * 60 * 60), Budget: acceptBudget(r.Budget),
+			FailingCopy: display.Readable(r.FailingCopy), SharesLog: r.SharesLog,
 		}
-		t.zone = r.Zone % (24 * 60 * 60)
-		t.disk, t.errors, t.clock, t.at = r.Disk, r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
-		t.live, t.imports, t.budget = acceptLive(r.Live), acceptImports(r.Imports), acceptBudget(r.Budget)
-		t.mqtt, t.copies, t.sharesLog = r.MQTTLoss, display.Readable(r.FailingCopy), r.SharesLog
+		t.edge.Disk.Limit = display.Printable(t.edge.Disk.Limit)
+		t.errors, t.clock, t.at = r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
+		t.live, t.imports, t.mqtt = acceptLive(r.Live), acceptImports(r.Imports), r.MQTTLoss
 		return nil
 	}
 	x := r.Status
@@ -85,9 +81,7 @@ func (t *Collector) onReport(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
-	x.Paused, x.Reduce = display.Readable(x.Paused), display.Readable(x.Reduce)
-	x.Key, x.Carried, x.Replaced, x.Rejected, x.Charged = display.Readable(x.Key), nil, nil, 0, 0 // clear the fields that only the hub may set
-	x.Held, x.Missing, x.Accepted = 0, 0, false
+	x.Paused, x.Reduce, x.Key = display.Readable(x.Paused), display.Readable(x.Reduce), display.Readable(x.Key)
 	if x.Ledger != nil {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
@@ -123,13 +117,12 @@ func (t *Collector) ahead(now time.Time, rtt time.Duration) time.Duration {
 func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e.Clock, e.Budget = t.ahead(now, e.RTT), t.budget
-	e.Zone, e.FailingCopy, e.Reported, e.SharesLog = t.zone, t.copies, t.conditions, t.sharesLog
+	if t.edge != nil {
+		e.EdgeReport = *t.edge
+	}
+	e.Clock, e.Reported = t.ahead(now, e.RTT), t.conditions
 	if e.Reported == nil && t.session != nil && t.session.Has(frame.FeatureConditions) {
 		e.Reported = &fleet.Reported{Pending: true}
-	}
-	if t.disk != nil {
-		e.Disk = *t.disk
 	}
 	here := func(at time.Time) time.Time { // converts to the hub's clock
 		if at.IsZero() {

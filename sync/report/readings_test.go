@@ -8,7 +8,7 @@ import (
 )
 
 func readingsRow(now time.Time, l fleet.Ledger) *document {
-	x := &fleet.Export{Stream: "RAW_T", To: "T/raw", Reduce: "changes"}
+	x := &fleet.Export{ExportReport: fleet.ExportReport{Stream: "RAW_T", To: "T/raw", Reduce: "changes"}}
 	l.Stored = l.Readings.Reduced()
 	x.SetLedger(l)
 	return &document{Export: 2, Status: x, at: now}
@@ -44,7 +44,7 @@ func TestOlderHubLearnsOfARulesProblem(t *testing.T) {
 	for unreadable := range uint64(2) {
 		now, l := time.Now(), fleet.Ledger{}
 		l.Readings.Unreadable.Add(unreadable, now)
-		results := &fleet.Export{Stream: "REDUCED_T", To: "T"}
+		results := &fleet.Export{ExportReport: fleet.ExportReport{Stream: "REDUCED_T", To: "T"}}
 		list := withoutReadings([]*document{{}, {Export: 1, Status: results}, readingsRow(now, l)}, now)
 		if len(list) != 2 || (results.Error != "") != (unreadable > 0) {
 			t.Errorf("%d unreadable: %d reports, error %q", unreadable, len(list), results.Error)

@@ -21,7 +21,7 @@ import (
 type document struct {
 	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. See also aboutConditions.
 	Export int           `json:"n"`
-	Status *fleet.Export `json:"export,omitempty"`
+	Status *fleet.Export `json:"-"` // see wireDocument
 	// Sending is how many of the export's messages stored at the hub came from the stream that is
 	// being sent. The hub replaces this number with its own current count, so mere progress needs
 	// no new report.
@@ -43,6 +43,31 @@ type document struct {
 	Conditions []condition `json:"conditions,omitempty"`
 
 	at time.Time // when the edge observed the export or the conditions
+}
+
+// wireDocument is a document on the link. It has only the edge's part of an export, so no edge can write the hub's.
+type wireDocument struct {
+	document
+	Status *fleet.ExportReport `json:"export,omitempty"`
+}
+
+func (r *document) marshal() ([]byte, error) {
+	w := wireDocument{document: *r}
+	if r.Status != nil {
+		w.Status = &r.Status.ExportReport
+	}
+	return json.Marshal(&w)
+}
+
+func (r *document) unmarshal(b []byte) error {
+	var w wireDocument
+	if err := json.Unmarshal(b, &w); err != nil {
+		return err
+	}
+	if *r = w.document; w.Status != nil {
+		r.Status = &fleet.Export{ExportReport: *w.Status}
+	}
+	return nil
 }
 
 // topicFinish is the request that follows an edge's last report. Its response is empty.
@@ -221,7 +246,7 @@ func (r *document) encode() []byte {
 	brief.Clock = r.Clock.Truncate(time.Millisecond).UTC()
 	r = &brief
 	for {
-		b, err := json.Marshal(r)
+		b, err := r.marshal()
 		if err == nil && len(b) <= frame.MaxReport {
 			return b
 		}

@@ -2,6 +2,7 @@ package report
 
 import (
 	"encoding/json"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -61,17 +62,17 @@ func TestReporter(t *testing.T) {
 		state []*document
 		want  int
 	}{
-		{0, false, []*document{self(disk), export(fleet.Export{Stream: "A"})}, 2},
-		{time.Hour / 2, true, []*document{self(disk), export(fleet.Export{Stream: "A"})}, 0},
-		{time.Minute, false, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{Stream: "A"})}, 0},
-		{time.Minute, true, []*document{self(fleet.Disk{Free: 990, Size: 4000}), export(fleet.Export{Stream: "A"})}, 0},
-		{time.Minute, true, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{Stream: "A"})}, 1},
-		{time.Minute, false, []*document{self(fleet.Disk{Free: 800, Size: 4000}), export(fleet.Export{Stream: "A", Waiting: 1})}, 2},
-		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 2})}, 0}, // not sent: too soon after the previous report
-		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3000})}, 2},
-		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001})}, 0},
-		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1},
-		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{Stream: "A", Waiting: 3001, Error: "refused"})}, 1}, // sent because the edge's clock is due to be reported again
+		{0, false, []*document{self(disk), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 2},
+		{time.Hour / 2, true, []*document{self(disk), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
+		{time.Minute, false, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
+		{time.Minute, true, []*document{self(fleet.Disk{Free: 990, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 0},
+		{time.Minute, true, []*document{self(fleet.Disk{Free: 900, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A"}})}, 1},
+		{time.Minute, false, []*document{self(fleet.Disk{Free: 800, Size: 4000}), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 1}})}, 2},
+		{time.Second / 2, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 2}})}, 0}, // not sent: too soon after the previous report
+		{time.Second, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3000}})}, 2},
+		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001}})}, 0},
+		{time.Minute, false, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001, Error: "refused"}})}, 1},
+		{2 * time.Hour, true, []*document{self(disk, "x"), export(fleet.Export{ExportReport: fleet.ExportReport{Stream: "A", Waiting: 3001, Error: "refused"}})}, 1}, // sent because the edge's clock is due to be reported again
 	} {
 		now = now.Add(s.after)
 		if s.state[0].Clock = now; len(rep.next(now, s.state, s.along)) != s.want {
@@ -118,13 +119,13 @@ func TestLedgerChange(t *testing.T) {
 // A report with long fields is shortened until it fits.
 func TestReportFits(t *testing.T) {
 	long := strings.Repeat("<", 255)
-	x := fleet.Export{Stream: long, To: "SALES", Error: strings.Repeat("\x01", maxErrorText)}
+	x := fleet.Export{ExportReport: fleet.ExportReport{Stream: long, To: "SALES", Error: strings.Repeat("\x01", maxErrorText)}}
 	for range 200 {
 		x.Subjects = append(x.Subjects, long)
 	}
 	b := (&document{Export: 1, Status: &x}).encode()
 	var got document
-	if err := json.Unmarshal(b, &got); err != nil || got.Status.To != "SALES" || len(b) > frame.MaxReport {
+	if err := got.unmarshal(b); err != nil || got.Status.To != "SALES" || len(b) > frame.MaxReport {
 		t.Errorf("%d bytes, %v: %.200s", len(b), err, b)
 	}
 }
@@ -133,5 +134,20 @@ func TestErrorTextIsBounded(t *testing.T) {
 	got := bounded("x" + strings.Repeat("Köln, größer als я ", 20))
 	if !utf8.ValidString(got) || len(got) > maxErrorText || !strings.Contains(got, "…") {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestEdgeCannotWriteTheHubsFields(t *testing.T) {
+	want := fleet.Export{ExportReport: fleet.ExportReport{Stream: "S", To: "SALES", Waiting: 3}}
+	forged := want
+	forged.ExportRecord = fleet.ExportRecord{Carried: &fleet.Ledger{Stored: 9}, Held: 1, Missing: 2, Accepted: true}
+	forged.Rejected, forged.Charged = 4, 5
+	b, err := json.Marshal(map[string]any{"n": 1, "export": forged})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got document
+	if err := got.unmarshal(b); err != nil || !reflect.DeepEqual(got.Status, &want) {
+		t.Errorf("%s is read as %+v (%v)", b, got.Status, err)
 	}
 }

@@ -72,7 +72,7 @@ func source(t *testing.T) *metrics.Source {
 		Fleet: func() (fleet.Report, bool) {
 			r, ok := edges.Report(sample.Start)
 			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
-			readings := fleet.Export{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}
+			readings := fleet.Export{ExportReport: fleet.ExportReport{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}}
 			r.Edges[0].Exports = append([]fleet.Export{readings}, r.Edges[0].Exports...)
 			r.Rollout = sample.Rollout(r.Edges)
 			return r, ok
@@ -234,7 +234,7 @@ func TestManyEdges(t *testing.T) {
 	src.Fleet = func() (fleet.Report, bool) {
 		r := fleet.Report{Edges: make([]fleet.Edge, edges)}
 		for i := range r.Edges {
-			r.Edges[i] = fleet.Edge{Name: "till\xff", ID: string(rune('A' + i)), Exports: []fleet.Export{{Stream: "A", To: "B"}, {Stream: "A", To: "B"}}}
+			r.Edges[i] = fleet.Edge{Name: "till\xff", ID: string(rune('A' + i)), Exports: []fleet.Export{{ExportReport: fleet.ExportReport{Stream: "A", To: "B"}}, {ExportReport: fleet.ExportReport{Stream: "A", To: "B"}}}}
 		}
 		return r, true
 	}

@@ -1,0 +1,38 @@
+package edges
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"petiole/internal/fleet"
+)
+
+// A restart of the hub loses a change that causes no write. So each new field needs a decision.
+func TestPlainFieldsAreVital(t *testing.T) {
+	exempt := []string{
+		"ID", "Account", // they identify the record
+		"Address", "RTT", "CarrierReason", "Obstacle", "Clock", "Zone", // they go with the next write
+		"Moved", "Stranger", "BadLogin", "Orphaned", "Advice", "Act", "Shared", "Rank", // derived for each report
+		"Confirmed", "FailingCopy", // they change with Upgrade, or with the conditions
+		"BytesSent", "BytesReceived", // only an edge has them
+	}
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[fleet.Edge]()) {
+		var had, is fleet.Edge
+		switch v := reflect.ValueOf(&is).Elem().FieldByIndex(f.Index); {
+		case v.Kind() == reflect.Bool:
+			v.SetBool(true)
+		case v.Kind() == reflect.String:
+			v.SetString("x")
+		case v.CanInt():
+			v.SetInt(1)
+		case v.CanUint():
+			v.SetUint(1)
+		default:
+			continue
+		}
+		if vital := vitalsOf(&is) != vitalsOf(&had); vital == slices.Contains(exempt, f.Name) {
+			t.Errorf("Edge.%s must be either in vitals or exempt here", f.Name)
+		}
+	}
+}
