@@ -36,6 +36,8 @@ var oldScript = []struct {
 	{v03, "edges set shop-2 --remove --up none"},
 	{v03, "edges set " + shopName + " --export iotgateway=KEP"},
 	{v04, "edges set shop-3 --export t.>=T --reduce every=1h --expect 1h --monthly 1GiB"},
+	{v05, "edges set shop-3 --export u.>=U --except u.debug.> --duplicate-window 48h"},
+	{v05, "edges set shop-2 --import CMD --deliver --protect"},
 	{v02, "edges replace " + shopName + " --export other.>=OTHER"},
 }
 
@@ -66,7 +68,7 @@ func runCommands(ctx context.Context, s setup) error {
 	}
 	p, upgraded := sites[0], sites[1].site.Programs
 	if s.old.version < v04 {
-		return errors.Join(p.switchTo(upgraded), checkFleetFile(ctx, p.site))
+		return errors.Join(p.switchTo(upgraded), checkFleetFile(ctx, p.site, s.old.version))
 	}
 	before, err := firstRowID(ctx, p.site, "before")
 	if err := errors.Join(err, p.switchTo(upgraded)); err != nil {
@@ -75,7 +77,7 @@ func runCommands(ctx context.Context, s setup) error {
 	if after, err := firstRowID(ctx, p.site, "after"); after != before {
 		return errors.Join(err, fmt.Errorf("the ID of a row was %q, and is now %q", before, after))
 	}
-	return checkFleetFile(ctx, p.site)
+	return checkFleetFile(ctx, p.site, s.old.version)
 }
 
 func runOldScript(ctx context.Context, site *rig.Site, v version) []outcome {
@@ -145,7 +147,7 @@ func firstRowID(ctx context.Context, site *rig.Site, name string) (string, error
 }
 
 // checkFleetFile starts a file from an old registry. The old edge must get no setting that it would reject.
-func checkFleetFile(ctx context.Context, site *rig.Site) error {
+func checkFleetFile(ctx context.Context, site *rig.Site, v version) error {
 	use := func(command, text string) (string, error) {
 		path, err := rig.WriteFile(site.Dir, "fleet.conf", text)
 		if err != nil {
@@ -160,7 +162,11 @@ func checkFleetFile(ctx context.Context, site *rig.Site) error {
 	if diff, failed := use("diff", shown); err != nil || failed != nil || diff != "" {
 		return errors.Join(err, failed, fmt.Errorf("the diff of\n%s is\n%s", shown, diff))
 	}
-	if _, err := site.HubCommand(ctx, "edges", "set", shopName, "--import", "KV_K", "--protect", "--force"); !strings.Contains(fmt.Sprint(err), "upgrade it") {
+	_, err = site.HubCommand(ctx, "edges", "set", shopName, "--import", "KV_K", "--protect", "--force")
+	if v >= v05 {
+		return err
+	}
+	if !strings.Contains(fmt.Sprint(err), "upgrade it") {
 		return errors.Join(errors.New("--protect is not refused for an old edge"), err)
 	}
 	out, err := use("apply", fmt.Sprintf(`groups: [{ edges: [%q], exports: [{ subjects: ["SALES.>", "other.>"], to: SALES, duplicate_window: "2d" }] }]`, shopName))
@@ -170,7 +176,7 @@ func checkFleetFile(ctx context.Context, site *rig.Site) error {
 	return err
 }
 
-// checkNewCommands demands that a new node refuses what an old one would drop, while the cluster has such a node.
+// checkNewCommands demands that a new node refuses what 0.4 would drop, but only while the cluster has such a node.
 func checkNewCommands(ctx context.Context, c *rig.Cluster, n *rig.Node, mixed bool) error {
 	file, err := rig.WriteFile(c.Dir, "fleet.conf", "groups: [{ edges: [none], exports: [A] }]")
 	for _, args := range [][]string{

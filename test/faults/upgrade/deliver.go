@@ -14,8 +14,8 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// runDeliver checks that a released edge's backlog reaches the subscribers of a hub with `deliver`, and that the latest
-// released hub then opens the store.
+// runDeliver checks that a released edge's backlog reaches the subscribers of a hub with `deliver`, and that a hub
+// of 0.4 or later then opens the store.
 func runDeliver(ctx context.Context, c setup) error {
 	s := &rig.Site{
 		Dir: c.dir, Programs: rig.Programs{Edge: c.old.Edge, Hub: c.now.Hub}, Exports: []rig.Export{{Stream: exported, To: arrived}},
@@ -43,7 +43,7 @@ func runDeliver(ctx context.Context, c setup) error {
 			return fmt.Errorf("in place of message %d the subscriber gets %+v: %v", i, m, err)
 		}
 	}
-	if c.old.version != latest {
+	if c.old.version < v04 {
 		return nil
 	}
 	s.Programs.Hub, s.HubMore = c.old.Hub, ""

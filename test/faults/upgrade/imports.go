@@ -40,7 +40,7 @@ func runImports(ctx context.Context, s setup) error {
 		{"an old edge imports an old hub's bucket", s.old.Programs, p.begin},
 		{"a new hub reports that the old edge's copy goes back", oldEdge, p.goBack},
 		{"the new edge protects its copy", s.now, p.protect},
-		{"it keeps the copy when an old hub is restored", s.now, func(ctx context.Context) error { return p.hold(ctx, oldHub) }},
+		{"it keeps the copy when an old hub is restored", s.now, func(ctx context.Context) error { return p.hold(ctx, oldHub, s.old.version) }},
 		{"the new hub accepts the stream", s.now, p.release},
 		{"the old edge again, without protect", oldEdge, func(ctx context.Context) error { return p.change(ctx, "last") }},
 	} {
@@ -86,9 +86,13 @@ func (p *pricing) protect(ctx context.Context) error {
 }
 
 // hold starts the old hub only after the restore. Before that, its plan would rightly end the protection.
-func (p *pricing) hold(ctx context.Context, oldHub rig.Programs) error {
+func (p *pricing) hold(ctx context.Context, oldHub rig.Programs, v version) error {
+	remedy := "hub edges accept"
+	if v < v05 {
+		remedy = "a hub before 0.5"
+	}
 	p.site.Programs = oldHub
-	return errors.Join(p.restore(), awaitOutput(ctx, "a hub before 0.5", p.site.EdgeCommand, "status"), p.awaitPrice(ctx, "new"))
+	return errors.Join(p.restore(), awaitOutput(ctx, remedy, p.site.EdgeCommand, "status"), p.awaitPrice(ctx, "new"))
 }
 
 func (p *pricing) release(ctx context.Context) error {

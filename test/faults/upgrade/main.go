@@ -10,21 +10,21 @@
 // work between them; with a hub that lacks live subjects, `edge status` must ask for its upgrade.
 //
 // These cases start from 0.1, or from -from. The cases whose names begin with a version start from that
-// release. "0.4 cluster" upgrades three filled nodes one by one, while an edge exports to them.
-// "0.1 restores" to "0.4 restores" restore each end, with that release before, after or beside this checkout.
-// "0.2 names" to "0.4 names" keep that edge while its hub stalls, moves, and meets a copy of its key.
-// "0.1 deliver" to "0.4 deliver" export from that release's edge to a hub with `deliver`.
+// release. "0.4 cluster" and "0.5 cluster" upgrade three filled nodes one by one, while an edge exports to them.
+// "0.1 restores" to "0.5 restores" restore each end, with that release before, after or beside this checkout.
+// "0.2 names" to "0.5 names" keep that edge while its hub stalls, moves, and meets a copy of its key.
+// "0.1 deliver" to "0.5 deliver" export from that release's edge to a hub with `deliver`.
 //
 // The case "plans" starts from the last release without plans. Its edge joins its hub, both are
 // upgraded, the edge gets a plan, and both are downgraded and upgraded again. The case "cluster"
 // upgrades three nodes of that release one by one: they serve MQTT only when all are new.
 //
-// "0.2 commands" to "0.4 commands" compare what a script sees of both hubs, and start a fleet file from the old registry.
+// "0.2 commands" to "0.5 commands" compare what a script sees of both hubs, and start a fleet file from the old registry.
 //
 // The case "rules" starts from the last release without rules. It mixes old and new programs around an
 // export with a rule, and searches the hub's store for the readings after each step.
 //
-// "0.3 imports" and "0.4 imports" restore the hub under an imported bucket, with and without `protect`.
+// "0.3 imports" to "0.5 imports" restore the hub under an imported bucket, with and without `protect`.
 //
 // The case "compression" starts from the same release. That must refuse a store while it has compressed
 // messages, and open it after decompression. A new node beside old ones must be able to go back.
@@ -41,7 +41,7 @@
 // With -trial it runs the check before a release instead; see trial.go.
 //
 //	go run ./test/faults/upgrade
-//	go run ./test/faults/upgrade -cases '0.4 hub first' -rows 300
+//	go run ./test/faults/upgrade -cases '0.5 hub first' -rows 300
 //	go run ./test/faults/upgrade -trial -from COMMIT
 //	go run ./test/faults/upgrade -from COMMIT -cases 'hub first'
 package main
@@ -99,9 +99,6 @@ func allCases() (list []testCase) {
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})
 	}
-	for _, w := range ways {
-		list = append(list, testCase{latest.String() + " " + w.name, latest.release(), w.run})
-	}
 	for _, r := range releases {
 		list = append(list, testCase{r.version.String() + " restores", r, runRestores}, testCase{r.version.String() + " deliver", r, runDeliver})
 		if r.version >= v02 {
@@ -110,8 +107,14 @@ func allCases() (list []testCase) {
 		if r.version >= v03 {
 			list = append(list, testCase{r.version.String() + " imports", r, runImports})
 		}
+		if r.version >= v04 {
+			for _, w := range ways {
+				list = append(list, testCase{r.version.String() + " " + w.name, r, w.run})
+			}
+			list = append(list, testCase{r.version.String() + " cluster", r, runFilledCluster})
+		}
 	}
-	return append(list, testCase{latest.String() + " cluster", latest.release(), runFilledCluster})
+	return list
 }
 
 func main() { rig.Main("upgrade", run) }

@@ -20,8 +20,7 @@ const (
 	v02         // adds invitations and clusters
 	v03         // adds plans, live subjects, mirrors, sources, snapshots, MQTT and schedules
 	v04         // adds rules, compression and upgrades from the hub
-
-	latest = v04
+	v05         // adds the fleet file, conditions, deliver, protect and moves between clusters
 )
 
 func (v version) String() string { return fmt.Sprintf("0.%d", int(v)) }
@@ -39,6 +38,7 @@ var releases = []*released{
 	{version: v02, commit: "b1a2fc5"},
 	{version: v03, commit: "3560237"},
 	{version: v04, commit: "bb29d45a"},
+	{version: v05, commit: "07dda017"},
 }
 
 func (v version) release() *released { return releases[v-v01] }

@@ -10,8 +10,8 @@ import (
 
 // The last release, from which the tests upgrade. [rig.Unpack] gets its source.
 const (
-	FormerVersion = "0.4.0"
-	FormerCommit  = "bb29d45a"
+	FormerVersion = "0.5.0"
+	FormerCommit  = "07dda017"
 )
 
 // Go runs the go command in a directory.
