@@ -7,18 +7,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// entriesOf lists the flags whose entries each option applies to.
-var entriesOf = map[string][]string{
-	"reduce": {"export"}, "keep": {"export"}, "on-full": {"export"}, "origin": {"export"}, "outbox": {"export"},
-	"expect": {"export"}, "duplicate-window": {"export"},
-	"max-bytes": {"import"}, "protect": {"import"}, "deliver": {"import"},
-	"schedule":  {"export", "import"},
-	"prefix":    {"export", "up", "down"},
-	"no-retain": {"up", "down", "broadcast"},
-	"priority":  {"export", "import", "up", "down", "broadcast"},
-	"rate":      nil, "monthly": nil, "manage": nil, "hub-api": nil,
-}
-
 // flagOrder has the entries and options of a command line in their order. If each entry is followed by exactly
 // one value of an option, it gets that value. Otherwise all get the last.
 type flagOrder []givenFlag

@@ -142,7 +142,7 @@ func (c *fleetCall) readFile(cmd *cobra.Command, args []string) error {
 
 // send runs a command, and prints its result.
 func (c *fleetCall) send(cmd *cobra.Command, command string) error {
-	if err := c.Do(cmd, command, &c.req, &c.result); err != nil {
+	if err := c.Do(cmd, c.req.Command(command), &c.req, &c.result); err != nil {
 		return err
 	}
 	if wantsJSON(cmd) {

@@ -145,7 +145,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 		return err
 	}
 	rights.Account = i.Account
-	i.Rights, i.Expected = rights, i.given.expect.value
+	i.Rights, i.Expected = rights, i.given.expect
 	i.Options = i.given.options()
 	pauseBeforeHarm(cmd, &i.Intent, func() []devices.Harm {
 		var trial planning.InviteResponse

@@ -37,13 +37,13 @@ import. Their messages still flow, and losses still alarm. The pause ends at --u
 with "hub edges resume".`,
 		Args: oneName,
 	}
-	var until parsedFlag[time.Time]
-	until.define(pause, "until", parseUntil, "local `time` at which the pause ends, such as 2027-03-01 or '2027-03-01 08:00'; or a duration such as 14d")
+	var until *time.Time
+	parsedOption(pause.Flags(), &until, "until", parseUntil, "local `time` at which the pause ends, such as 2027-03-01 or '2027-03-01 08:00'; or a duration such as 14d")
 	resume := &cobra.Command{Use: "resume NAME|PATTERN", Short: "End the pause of edges", Args: oneName}
 	for c, name := range map[*cobra.Command]string{label: upkeep.LabelCommand, pause: upkeep.PauseCommand, resume: upkeep.ResumeCommand} {
 		c.Flags().Bool("json", false, "print JSON")
 		c.RunE = func(cmd *cobra.Command, args []string) error {
-			req := upkeep.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until.value, &time.Time{})}
+			req := upkeep.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until, &time.Time{})}
 			var results []upkeep.ProfileResult
 			if err := f.Do(cmd, name, req, &results); err != nil {
 				return err

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
@@ -15,49 +16,42 @@ import (
 type rightsFlags struct {
 	streams, up, down, broadcast, imports, publish, subscribe, read []string
 
-	exports                            exportFlag
-	priority                           parsedFlag[plan.Priority]
-	schedule                           parsedFlag[plan.Schedule]
-	reduce                             parsedFlag[string]
-	expect                             parsedFlag[plan.Expect]
-	rate                               parsedFlag[plan.Rate]
-	monthly, maxBytes                  parsedFlag[plan.Volume]
-	prefix, keep, onFull               string
-	origin, outbox, manage, hubAPI     bool
-	noRetain, protect, deliver, inside bool
-	window                             parsedFlag[plan.Duration]
+	exports exportFlag
+	last    devices.Edit // the last value of each option
+	expect  *plan.Expect
 
+	flags *pflag.FlagSet
 	order flagOrder
 }
 
 func (r *rightsFlags) define(c *cobra.Command) {
 	fl := c.Flags()
-	fl.SortFlags = false
+	fl.SortFlags, r.flags = false, fl
 	fl.Var((*input.ListFlag)(&r.streams), "streams", "`streams` of the hub that the edge may fill; * matches any characters")
 	fl.Var(&r.exports, "export", "`source=stream`: export the edge's subjects, one of its streams, or 'topic FILTER', to a stream of the hub; may be repeated")
-	fl.BoolVar(&r.inside, "inside", false, "take the subjects of --export out of a wider export, which goes on for the rest")
+	fl.BoolVar(&r.last.Inside, "inside", false, "take the subjects of --export out of a wider export, which goes on for the rest")
 	fl.Var((*input.SubjectsFlag)(&r.up), "up", "`subjects`, or 'topic FILTER', whose messages go from the edge to the hub as they are published")
 	fl.Var((*input.SubjectsFlag)(&r.down), "down", "`subjects`, or 'topic FILTER', whose messages go from the hub to the edge as they are published")
 	fl.Var((*input.SubjectsFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
-	fl.BoolVar(&r.noRetain, "no-retain", false, "do not keep the retained MQTT messages of this command's live subjects current at the other end")
+	boolOption(fl, &r.last.NoRetain, "no-retain", "do not keep the retained MQTT messages of this command's live subjects current at the other end")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
-	r.maxBytes.define(c, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
-	fl.BoolVar(&r.protect, "protect", false, "keep the edge's copies of this command's imports when the hub's stream goes back, or the edge is full")
-	fl.BoolVar(&r.deliver, "deliver", false, "publish the messages of this command's imports to the edge's subscribers, without the prefix")
-	fl.StringVar(&r.prefix, "prefix", "", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
-	r.priority.define(c, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
-	r.schedule.define(c, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
-	r.expect.define(c, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h Mon-Sat 08:00-20:00'; or none")
-	r.rate.define(c, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
-	r.monthly.define(c, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
-	r.reduce.define(c, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
-	fl.BoolVar(&r.origin, "origin", false, "add headers at the hub that identify the source of each exported message")
-	fl.StringVar(&r.keep, "keep", "", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
-	r.window.define(c, "duplicate-window", parseWindow, "`duration` for which the edge ignores a repeated Nats-Msg-Id on exported subjects, such as 2d; or none")
-	fl.StringVar(&r.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
-	fl.BoolVar(&r.outbox, "outbox", false, "make the edge remove delivered messages from an exported work queue that has no consumer")
-	fl.BoolVar(&r.manage, "manage", false, "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
-	fl.BoolVar(&r.hubAPI, "hub-api", false, "let the edge's clients use the hub's JetStream as the domain hub, as far as --publish permits")
+	parsedOption(fl, &r.last.MaxBytes, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
+	boolOption(fl, &r.last.Protect, "protect", "keep the edge's copies of this command's imports when the hub's stream goes back, or the edge is full")
+	boolOption(fl, &r.last.Deliver, "deliver", "publish the messages of this command's imports to the edge's subscribers, without the prefix")
+	textOption(fl, &r.last.Prefix, "prefix", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
+	parsedOption(fl, &r.last.Priority, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
+	parsedOption(fl, &r.last.Schedule, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
+	parsedOption(fl, &r.expect, "expect", input.Expect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h Mon-Sat 08:00-20:00'; or none")
+	parsedOption(fl, &r.last.Rate, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
+	parsedOption(fl, &r.last.Monthly, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
+	parsedOption(fl, &r.last.Reduce, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
+	boolOption(fl, &r.last.Origin, "origin", "add headers at the hub that identify the source of each exported message")
+	textOption(fl, &r.last.Keep, "keep", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	parsedOption(fl, &r.last.DuplicateWindow, "duplicate-window", parseWindow, "`duration` for which the edge ignores a repeated Nats-Msg-Id on exported subjects, such as 2d; or none")
+	textOption(fl, &r.last.OnFull, "on-full", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
+	boolOption(fl, &r.last.Outbox, "outbox", "make the edge remove delivered messages from an exported work queue that has no consumer")
+	boolOption(fl, &r.last.Manage, "manage", "let the hub's clients use the edge's JetStream, with the edge's name as the domain")
+	boolOption(fl, &r.last.HubAPI, "hub-api", "let the edge's clients use the hub's JetStream as the domain hub, as far as --publish permits")
 	fl.Var((*input.ListFlag)(&r.publish), "publish", "further `subjects` of the hub that the edge may publish to")
 	fl.Var((*input.ListFlag)(&r.subscribe), "subscribe", "further `subjects` of the hub that the edge may subscribe to")
 	fl.StringArrayVar(&r.read, "read", nil, "further `stream[:filter]` that the edge may import; may be repeated")
@@ -73,29 +67,8 @@ func (r *rightsFlags) counts() map[string]int {
 // name. It does not apply the flags that set options on those entries.
 func (r *rightsFlags) entries() (devices.Rights, error) {
 	out := devices.Rights{Streams: r.streams}
-	if len(r.exports) == 0 && (r.origin || r.keep != "" || r.onFull != "" || r.outbox) {
-		return out, usage("--origin, --keep, --on-full and --outbox apply to exports: name those with --export")
-	}
-	if r.reduce.value != nil && len(r.exports) == 0 {
-		return out, usage("--reduce applies to exports: name those with --export")
-	}
-	if (r.window.value != nil || r.inside) && len(r.exports) == 0 {
-		return out, usage("--duplicate-window and --inside apply to exports: name those with --export")
-	}
-	if (r.protect || r.deliver) && len(r.imports) == 0 {
-		return out, usage("--protect and --deliver apply to imports: name those with --import")
-	}
-	if r.priority.value != nil && len(r.exports)+len(r.imports)+len(r.up)+len(r.down)+len(r.broadcast) == 0 {
-		return out, usage("--priority applies to the entries of this command: name those with --export, --import, --up, --down or --broadcast")
-	}
-	if r.schedule.value != nil && len(r.exports)+len(r.imports) == 0 {
-		return out, usage("--schedule applies to the entries of this command: name those with --export or --import")
-	}
-	if r.maxBytes.value != nil && len(r.imports) == 0 {
-		return out, usage("--max-bytes applies to imports: name those with --import")
-	}
-	if r.noRetain && len(r.up)+len(r.down)+len(r.broadcast) == 0 {
-		return out, usage("--no-retain applies to live subjects: name those with --up, --down or --broadcast")
+	if err := r.checkOptions(); err != nil {
+		return out, err
 	}
 	out.Exports = r.exports
 	for _, s := range r.up {
@@ -117,7 +90,7 @@ func (r *rightsFlags) entries() (devices.Rights, error) {
 
 // options returns the options on the command line.
 func (r *rightsFlags) options() devices.Edit {
-	e := r.lastOptions()
+	e := r.last
 	e.PerExport, e.PerImport, e.PerLive = r.ownOptions("export"), r.ownOptions("import"), r.ownOptions("up", "down", "broadcast")
 	return e
 }
@@ -130,32 +103,11 @@ func (r *rightsFlags) ownOptions(flags ...string) (list []devices.Edit) {
 		for name, text := range given {
 			_ = c.Flags().Set(name, text) // the command has accepted it before
 		}
-		e := own.lastOptions()
-		e.Expect = own.expect.value
+		e := own.last
+		e.Expect = own.expect
 		list = append(list, e)
 	}
 	return list
-}
-
-// lastOptions returns the last value of each option on the command line.
-func (r *rightsFlags) lastOptions() devices.Edit {
-	e := devices.Edit{Inside: r.inside}
-	e.Manage, e.HubAPI = ifGiven(r, "manage", &r.manage), ifGiven(r, "hub-api", &r.hubAPI)
-	e.Prefix, e.Keep, e.OnFull = ifGiven(r, "prefix", &r.prefix), ifGiven(r, "keep", &r.keep), ifGiven(r, "on-full", &r.onFull)
-	e.Origin, e.Outbox = ifGiven(r, "origin", &r.origin), ifGiven(r, "outbox", &r.outbox)
-	e.NoRetain = ifGiven(r, "no-retain", &r.noRetain)
-	e.Priority, e.Schedule, e.Rate, e.Monthly = r.priority.value, r.schedule.value, r.rate.value, r.monthly.value
-	e.MaxBytes, e.Reduce, e.DuplicateWindow = r.maxBytes.value, r.reduce.value, r.window.value
-	e.Protect, e.Deliver = ifGiven(r, "protect", &r.protect), ifGiven(r, "deliver", &r.deliver)
-	return e
-}
-
-// ifGiven returns value if the flag is on the command line, and otherwise nil.
-func ifGiven[T any](r *rightsFlags, flag string, value *T) *T {
-	if len(r.order.values(flag)) == 0 {
-		return nil
-	}
-	return value
 }
 
 func parseWindow(text string) (plan.Duration, error) {
@@ -180,29 +132,9 @@ func parseImports(flag string, texts []string) (list []plan.Import, _ error) {
 // invitation converts the flags into the rights that an invitation gives to an edge.
 func (r *rightsFlags) invitation() (devices.Rights, error) {
 	out, err := r.entries()
-	if err == nil && r.prefix != "" && len(out.Exports)+len(out.Live) == 0 && !r.deliver {
+	if err == nil && isSet(r.last.Prefix) && len(out.Exports)+len(out.Live) == 0 && !isSet(r.last.Deliver) {
 		err = usage("--prefix applies to exports and live subjects: name those with --export, --up or --down")
 	}
 	options := r.options()
 	return options.Complete(out), err
-}
-
-// parsedFlag is the value of a flag that a function of package plan parses.
-type parsedFlag[T any] struct {
-	value *T // nil if the flag is not given
-	parse func(string) (T, error)
-}
-
-func (f *parsedFlag[T]) define(c *cobra.Command, name string, parse func(string) (T, error), usage string) {
-	f.parse = parse
-	c.Flags().Var(f, name, usage)
-}
-
-func (*parsedFlag[T]) String() string { return "" }
-func (*parsedFlag[T]) Type() string   { return "value" }
-
-func (f *parsedFlag[T]) Set(text string) error {
-	v, err := f.parse(text)
-	f.value = &v
-	return err
 }

@@ -22,27 +22,20 @@ type Edit struct {
 	Manage *bool `json:"manage,omitempty"`
 	HubAPI *bool `json:"hub_api,omitempty"`
 
-	// These options apply to the exports in Entries. Prefix also applies to the live subjects in
-	// Entries.
-	Prefix *string `json:"prefix,omitempty"`
-	Origin *bool   `json:"origin,omitempty"`
-	Keep   *string `json:"keep,omitempty"`
-	OnFull *string `json:"on_full,omitempty"`
-	Outbox *bool   `json:"outbox,omitempty"`
-	Reduce *string `json:"reduce,omitempty"`
-
+	// Each row of [plan.Options] has a field here, which applies to the entries of its kinds.
+	Prefix          *string        `json:"prefix,omitempty"`
+	Origin          *bool          `json:"origin,omitempty"`
+	Keep            *string        `json:"keep,omitempty"`
+	OnFull          *string        `json:"on_full,omitempty"`
+	Outbox          *bool          `json:"outbox,omitempty"`
+	Reduce          *string        `json:"reduce,omitempty"`
 	DuplicateWindow *plan.Duration `json:"duplicate_window,omitempty"`
-
-	// Priority applies to the exports, imports and live subjects in Entries.
-	Priority *plan.Priority `json:"priority,omitempty"`
-	// NoRetain applies to the live subjects in Entries.
-	NoRetain *bool `json:"no_retain,omitempty"`
-	// Schedule applies to the exports and imports in Entries.
-	Schedule *plan.Schedule `json:"schedule,omitempty"`
-	// These apply to the imports in Entries.
-	MaxBytes *plan.Volume `json:"max_bytes,omitempty"`
-	Protect  *bool        `json:"protect,omitempty"`
-	Deliver  *bool        `json:"deliver,omitempty"`
+	Priority        *plan.Priority `json:"priority,omitempty"`
+	NoRetain        *bool          `json:"no_retain,omitempty"`
+	Schedule        *plan.Schedule `json:"schedule,omitempty"`
+	MaxBytes        *plan.Volume   `json:"max_bytes,omitempty"`
+	Protect         *bool          `json:"protect,omitempty"`
+	Deliver         *bool          `json:"deliver,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`
@@ -218,7 +211,7 @@ func (e *Edit) add(r, given *Rights) {
 	r.Extra.Subscribe.Allow = union(r.Extra.Subscribe.Allow, given.Extra.Subscribe.Allow)
 	r.Extra.Read = union(r.Extra.Read, given.Extra.Read)
 	for k, l := range given.Live {
-		e.of(e.PerLive, k).setLiveOptions(&l, first(r.Live, l.Conflicts))
+		setOptions(e.of(e.PerLive, k), &l, first(r.Live, l.Conflicts))
 		r.Live = replace(r.Live, l, l.Conflicts)
 	}
 	for k, i := range given.Imports {
@@ -247,7 +240,7 @@ func (e *Edit) addExports(r, given *Rights) {
 			x.Prefix = named.Prefix
 		}
 		options := e.of(e.PerExport, k)
-		options.setExportOptions(&x, x)
+		setOptions(options, &x.ExportSettings, x.ExportSettings)
 		override(&x.Reduce, options.Reduce)
 		if named.Parent() != "" && x.OmitParent() != "" {
 			named.Subjects = x.Subjects // another export may keep the parent

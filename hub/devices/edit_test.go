@@ -377,7 +377,7 @@ func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
 func TestPlansWaitForAllNodes(t *testing.T) {
 	older, reviews := errors.New("upgrade b"), 0
 	b, err := OpenShared(SharedOptions{
-		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, PlansReady: func() error { return older },
+		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, Require: lacking(plansProtocol, &older),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -411,7 +411,7 @@ func TestNewFieldsWaitForAllNodes(t *testing.T) {
 	} {
 		older := errors.New("upgrade b")
 		b, err := OpenShared(SharedOptions{
-			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, FieldsReady: func() error { return older },
+			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, Require: lacking(fieldsProtocol, &older),
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -30,6 +30,15 @@ func SameGroups(a, b []Group) bool {
 	return slices.EqualFunc(a, b, func(x, y Group) bool { return slices.Equal(x.Edges, y.Edges) && x.Meaning() == y.Meaning() })
 }
 
+// GroupsNeed returns the first version that knows groups, and all settings of these.
+func GroupsNeed(groups []Group) plan.Version {
+	v := plan.Version05
+	for i := range groups {
+		v = max(v, groups[i].Needs())
+	}
+	return v
+}
+
 // GroupFinder returns a function that finds the index of the first group that matches a name, or -1.
 func GroupFinder(groups []Group, all []Target) func(name string) int {
 	isName := map[string]bool{}
@@ -122,8 +131,7 @@ func (r *Rights) Essence() Rights {
 	drop(&out.Streams, exported)
 	maps.DeleteFunc(out.Expect, func(to string, _ plan.Expect) bool { return to != "" && !exported(to) })
 	for i := range out.Exports {
-		x := &out.Exports[i]
-		x.Keep, x.DuplicateWindow = plan.DurationOf(x.Keep.Value()), plan.DurationOf(x.DuplicateWindow.Value())
+		out.Exports[i].ExportSettings = out.Exports[i].Canonical()
 	}
 	return out
 }

@@ -2,12 +2,11 @@ package devices
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 
 	"petiole/internal/fleet/plan"
 )
-
-// This file lists the options that an entry keeps through an edit or a replacement. former is the entry
-// that it continues, or zero. An export's prefix and rule are left to the callers, which treat them differently.
 
 // of returns the options of the entry with index i. own is PerExport, PerImport or PerLive.
 func (e *Edit) of(own []Edit, i int) *Edit {
@@ -53,23 +52,6 @@ func (e *Edit) SetExpect(r *Rights, common *plan.Expect, targets []string) {
 	}
 }
 
-// Beyond04 reports whether a hub of release 0.4 would ignore a part of the edit.
-func (e *Edit) Beyond04() bool {
-	return e.Inside || e.DuplicateWindow != nil || e.Protect != nil || e.Deliver != nil || len(e.PerExport)+len(e.PerImport)+len(e.PerLive) > 0
-}
-
-func (e *Edit) setExportOptions(x *plan.Export, former plan.Export) {
-	former.Prefix, former.Reduce = "", ""
-	x.ExportSettings = x.Or(former.ExportSettings)
-	override(&x.Origin, e.Origin)
-	override((*string)(&x.Keep), e.Keep)
-	override((*string)(&x.OnFull), e.OnFull)
-	override(&x.Outbox, e.Outbox)
-	override(&x.Priority, e.Priority)
-	override(&x.Schedule, e.Schedule)
-	override(&x.DuplicateWindow, e.DuplicateWindow)
-}
-
 // commonOptions returns an export with the options that a and b share. It has the given prefix if theirs differ.
 func commonOptions(a, b plan.Export, prefix string) plan.Export {
 	shared := a.Common(b.ExportSettings)
@@ -80,29 +62,47 @@ func commonOptions(a, b plan.Export, prefix string) plan.Export {
 	return plan.Export{ExportSettings: shared}
 }
 
-func (e *Edit) setLiveOptions(l *plan.Live, former plan.Live) {
-	setOption(&l.Priority, e.Priority, former.Priority)
-	setOption(&l.NoRetain, e.NoRetain, former.NoRetain)
+// Needs returns the first version whose hub ignores no part of the edit.
+func (e *Edit) Needs() (v plan.Version) {
+	if e.Inside {
+		v = plan.Version05
+	}
+	for _, own := range slices.Concat(e.PerExport, e.PerImport, e.PerLive) {
+		v = max(v, plan.Version05, own.Needs())
+	}
+	for o, flag := range plan.OptionFields(e) {
+		if !flag.IsNil() {
+			v = max(v, o.Since)
+		}
+	}
+	return v
+}
+
+// setOptions gives each option of an entry the edit's value, and reports whether the edit has any. Otherwise an empty
+// option gets its value from former, the entry that this one continues.
+// The prefix and the rule are left to the callers, which treat them differently.
+func setOptions[E plan.ExportSettings | plan.Import | plan.Live](e *Edit, entry *E, former E) (edited bool) {
+	flags, before := maps.Collect(plan.OptionFields(e)), maps.Collect(plan.OptionFields(&former))
+	for o, v := range plan.OptionFields(entry) {
+		switch {
+		case o.Key == "prefix", o.Key == "reduce":
+		case !flags[o].IsNil():
+			v.Set(flags[o].Elem().Convert(v.Type()))
+			edited = true
+		case v.IsZero():
+			v.Set(before[o])
+		}
+	}
+	return edited
 }
 
 // setImportOptions takes the prefix of the command, or else of the edge.
 func (e *Edit) setImportOptions(im *plan.Import, former plan.Import, prefix string) {
-	if e.Priority != nil || e.Schedule != nil || e.MaxBytes != nil || e.Protect != nil || e.Deliver != nil { // setting an option must not grant the whole stream
+	if setOptions(e, im, former) { // setting an option must not grant the whole stream
 		im.Filter = cmp.Or(im.Filter, former.Filter)
 	}
-	setOption(&im.Priority, e.Priority, former.Priority)
-	setOption(&im.Schedule, e.Schedule, former.Schedule)
-	setOption(&im.MaxBytes, e.MaxBytes, former.MaxBytes)
-	setOption(&im.Protect, e.Protect, former.Protect)
-	setOption(&im.Deliver, e.Deliver, former.Deliver)
 	if e.Prefix == nil && former.Deliver {
 		prefix = former.Prefix
 	}
 	im.SetPrefix(prefix)
-}
-
-// setOption gives an option the value of its flag. Without a flag, an empty option gets its former value.
-func setOption[T comparable](option, flag *T, former T) {
-	*option = cmp.Or(*option, former)
-	override(option, flag)
 }

@@ -22,10 +22,10 @@ func (e Entry) hasRule() bool {
 
 // checkRules returns an error if one of the changes has a rule, and the cluster admits older nodes.
 func (r *replica) checkRules(changes []Entry) error {
-	if r.RulesReady == nil {
+	if r.Require == nil {
 		return nil
 	}
-	if err := r.RulesReady(); err != nil && slices.ContainsFunc(changes, Entry.hasRule) {
+	if err := r.Require(rulesProtocol); err != nil && slices.ContainsFunc(changes, Entry.hasRule) {
 		return fmt.Errorf("an export with a rule: %w", err)
 	}
 	return nil

@@ -48,7 +48,7 @@ func TestRulesWaitForAllNodes(t *testing.T) {
 		&memory{}: func(b *Registry) error { _, err := b.Invite(request); return err },
 	} {
 		older, shared := errors.New("upgrade b"), &oneNode{entries: map[string][]byte{}}
-		b, err := OpenShared(SharedOptions{Shared: shared, Former: former, Changed: func(string) {}, RulesReady: func() error { return older }})
+		b, err := OpenShared(SharedOptions{Shared: shared, Former: former, Changed: func(string) {}, Require: lacking(rulesProtocol, &older)})
 		if err != nil {
 			t.Fatal(err)
 		}

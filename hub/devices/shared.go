@@ -53,16 +53,9 @@ type SharedOptions struct {
 	Changed func(account string)
 	// Joined is called with the name of each new device. It must not block, and may be nil.
 	Joined func(name string)
-	// PlansReady returns an error while some node runs an older version that cannot store plans
-	// (edge configurations beyond exports). It may be nil.
-	PlansReady func() error
-	// FieldsReady is like PlansReady for the max_bytes of imports, and for Token and Expect of [Rights].
-	FieldsReady func() error
-	// RulesReady is like PlansReady for the rules of exports.
-	RulesReady func() error
-	// FleetReady is like PlansReady for all that release 0.5 has added.
-	FleetReady func() error
-	Log        *slog.Logger
+	// Require returns an error while some node is older than that version of the cluster protocol. It may be nil.
+	Require func(protocol int) error
+	Log     *slog.Logger
 }
 
 // replica is a registry's local copy of the shared entries.

@@ -57,10 +57,10 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 		if e.Prefix == nil {
 			x.Prefix = cmp.Or(x.Prefix, former.Prefix)
 		}
-		e.of(e.PerExport, i).setExportOptions(x, former)
+		setOptions(e.of(e.PerExport, i), &x.ExportSettings, former.ExportSettings)
 	}
 	for i, l := range given.Live {
-		e.of(e.PerLive, i).setLiveOptions(&given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
+		setOptions(e.of(e.PerLive, i), &given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))
 	}
 	for i, im := range given.Imports {
 		e.of(e.PerImport, i).setImportOptions(&given.Imports[i], first(r.Imports, im.Conflicts), given.Prefix)

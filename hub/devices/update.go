@@ -60,7 +60,7 @@ type Updated struct {
 func (r *Registry) Update(u Update) ([]Updated, error) {
 	var p *Proposal
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := r.plansReady(); err != nil {
+		if err := r.require(plansProtocol); err != nil {
 			return nil, err
 		}
 		p = &Proposal{Time: now, Targets: s.targets(now)}
@@ -85,7 +85,7 @@ func (r *Registry) Apply(groups []Group, u Update) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		p := &Proposal{Time: now, Targets: s.targets(now)}
 		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, groups)
-		return changes, cmp.Or(err, r.fleetReady("a fleet file"))
+		return changes, cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
 	})
 }
 
@@ -220,57 +220,6 @@ func (r *Rights) equal(other *Rights) bool {
 // version. Such an edge receives only exports, and only when it joins.
 func (d *Device) Outdated() bool { return !d.OnlyExports() || d.Changed.After(d.Joined) }
 
-// plansReady returns an error while some node of the cluster runs an older version that would
-// ignore the edges' plans (configurations), or lose them when it rewrites a registry entry.
-func (r *Registry) plansReady() error {
-	if r.replica == nil || r.replica.PlansReady == nil {
-		return nil
-	}
-	return r.replica.PlansReady()
-}
-
-// fieldsReady is like plansReady for rights that give an import max_bytes, or the named edge a new
-// token or expectation. An older node would drop those when it edits the edge.
-func (r *Registry) fieldsReady(name string, before, next *Rights) error {
-	if setting := next.Beyond(plan.Version04); setting != "" {
-		return r.fleetReady(setting)
-	}
-	for _, e := range next.Expect {
-		if e.Days != "" {
-			return r.fleetReady("the days of --expect")
-		}
-	}
-	if r.replica == nil || r.replica.FieldsReady == nil {
-		return nil
-	}
-	var what string
-	switch {
-	case next.Token != "" && next.Token != before.Token:
-		what = fmt.Sprintf("the token %s for the name %q", next.Token, name)
-	case len(next.Expect) > 0 && !maps.Equal(next.Expect, before.Expect):
-		what = "--expect"
-	case next.BoundsImports():
-		what = "max_bytes of an import"
-	default:
-		return nil
-	}
-	if err := r.replica.FieldsReady(); err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return nil
-}
-
-// fleetReady is like plansReady for what release 0.5 has added. what names the addition.
-func (r *Registry) fleetReady(what string) error {
-	if r.replica == nil || r.replica.FleetReady == nil {
-		return nil
-	}
-	if err := r.replica.FleetReady(); err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return nil
-}
-
 // newInvitations returns the changes that create invitations, and their secrets. The history
 // lists them under command.
 func (r *Registry) newInvitations(s *state, now time.Time, command string, requests ...Request) (changes []Entry, made []Invited, err error) {
@@ -282,7 +231,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	for _, req := range requests {
 		former, claim := s.devices[req.Name], req.claim(req.Name)
 		if !req.ExportsOnly() {
-			err = r.plansReady()
+			err = r.require(plansProtocol)
 		}
 		if err == nil {
 			err = r.fieldsReady(req.Name, &former.Rights, &req.Rights)

@@ -16,17 +16,6 @@ import (
 // serves as the registry's version.
 const devicesKey = "edges/devices/"
 
-// plansVersion is the first version of the cluster protocol in which all nodes can store plans, the
-// configurations that the hub sends to edges.
-const plansVersion = 2
-
-// rulesVersion is the first version of the cluster protocol in which all nodes keep the rules of exports.
-const rulesVersion = 4
-
-// fleetVersion is the first version of the cluster protocol in which all nodes keep what release 0.5 has
-// added to the registry.
-const fleetVersion = 5
-
 // sharedDevices implements [devices.Shared].
 type sharedDevices struct{ *cluster.Node }
 

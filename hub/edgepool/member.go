@@ -104,9 +104,6 @@ type Member struct {
 	wanted   chan struct{} // a signal to poll the other nodes for their state again
 }
 
-// fieldsVersion is the cluster protocol from which nodes keep the fields of [devices.SharedOptions.FieldsReady].
-const fieldsVersion = 3
-
 // NewMember registers the services. The mesh must not be started yet.
 func NewMember(o Options) (*Member, error) {
 	if o.Log == nil {
@@ -119,10 +116,7 @@ func NewMember(o Options) (*Member, error) {
 	var err error
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
 		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
-		PlansReady:  func() error { return o.Cluster.State().Require(plansVersion) },
-		FieldsReady: func() error { return o.Cluster.State().Require(fieldsVersion) },
-		RulesReady:  func() error { return o.Cluster.State().Require(rulesVersion) },
-		FleetReady:  func() error { return o.Cluster.State().Require(fleetVersion) },
+		Require: func(protocol int) error { return o.Cluster.State().Require(protocol) },
 	}); err != nil {
 		return nil, err
 	}

@@ -175,8 +175,7 @@ func withPlan(head string, choices config.Choices, exports []plan.Export) []byte
 	}
 	exports = slices.Clone(exports)
 	for i := range exports {
-		x := &exports[i]
-		x.Outbox, x.Priority, x.Schedule, x.DuplicateWindow = false, plan.Normal, "", "" // earlier releases refuse these keys
+		exports[i].ExportSettings = exports[i].Copied()
 	}
 	return []byte(head + followsPlan + invite.ExportsConfig(exports))
 }

@@ -16,7 +16,6 @@ import (
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/launcher"
 	"petiole/internal/ops/upgrader"
-	"petiole/storage/metadb"
 	"petiole/sync/session"
 	"petiole/sync/upgrade"
 )
@@ -85,12 +84,13 @@ func (g *upgrades) review() {
 func (g *upgrades) onTrial() bool { return g.upgrader != nil && g.upgrader.OnTrial() }
 
 // planVersion says which settings the edge takes. On trial those are its fallback's, because a rollback
-// must find a plan that it can read. The store format tells which release the fallback is.
+// must find a plan that it can read.
 func (g *upgrades) planVersion() plan.Version {
-	if g.onTrial() && g.process.Trial().Fallback.Formats.Store < metadb.VersionCapture {
-		return plan.Version04
+	if !g.onTrial() {
+		return plan.Latest
 	}
-	return plan.Version05
+	fallback := g.process.Trial().Fallback
+	return plan.VersionOf(fallback.Version, fallback.Formats.Store)
 }
 
 func (g *upgrades) checkReload() error {

@@ -141,8 +141,9 @@ const (
 	FeatureRules uint64 = 1 << 26
 	// FeatureConditions says that the edge reports its conditions, and takes the hub's acknowledgements.
 	FeatureConditions uint64 = 1 << 30
-	// FeaturePlan05 says that this end knows the settings that release 0.5 has added to plans.
-	FeaturePlan05 uint64 = 1 << 31
+	// FeaturePlanVersions reserves bit 31 and bits 48 to 55. Each says that this end knows the settings that one
+	// release has added to plans. Package plan assigns them.
+	FeaturePlanVersions uint64 = 1<<31 | 0xff<<48
 )
 
 // Type says what a frame holds.

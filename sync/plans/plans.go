@@ -79,10 +79,7 @@ func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
 func (e *Edge) options() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.version < plan.Version05 {
-		return 0
-	}
-	return frame.FeaturePlan05
+	return e.version.Features()
 }
 
 // SetVersion says which settings the edge takes, and sends a change to the hub. It must not decrease.
@@ -164,7 +161,7 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		return
 	}
 	h.s, h.id = s, id
-	s.Register(session.Service{Feature: frame.FeaturePlan, Options: frame.FeaturePlan05, Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
+	s.Register(session.Service{Feature: frame.FeaturePlan, Options: plan.Latest.Features(), Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
 }
 
 func (h *Hub) onStatus(data []byte) {
@@ -227,10 +224,11 @@ func (h *Hub) RuleState(x plan.Export) plan.RuleState {
 
 // Version says which settings the edge knows.
 func (h *Hub) Version() plan.Version {
-	if h.s != nil && h.s.Has(frame.FeaturePlan05) {
-		return plan.Version05
+	offered := plan.Version04
+	for offered < plan.Latest && h.s != nil && h.s.Has((offered + 1).Release().Feature) {
+		offered++
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return min(max(h.version, plan.Version04), plan.Version05)
+	return min(max(h.version, offered), plan.Latest)
 }

@@ -42,6 +42,11 @@ type FleetRequest struct {
 	Step *devices.Step `json:"step,omitempty"`
 }
 
+// Command returns the name under which r goes to one of the commands above.
+func (r *FleetRequest) Command(name string) string {
+	return versioned(name, devices.GroupsNeed(r.Groups))
+}
+
 // FleetResult says what a [FleetRequest] does, or would do.
 type FleetResult struct {
 	Done      bool             `json:"done"`             // false for a diff, and if Refusals or Harms have stopped it

@@ -39,11 +39,11 @@ type InviteRequest struct {
 
 // Command returns the name of the admin command that takes i, and returns an [InviteResponse].
 func (i *InviteRequest) Command() string {
-	switch {
+	switch v := needs(&i.Options, i.Expected); {
 	case i.DryRun:
-		return inviteDryRunCommand
-	case i.Options.Beyond04(), i.Expected != nil && i.Expected.Days != "":
-		return invite05Command
+		return versioned(inviteDryRunCommand, v)
+	case v > plan.Version04:
+		return versioned(inviteCommand, v)
 	case i.HasRule():
 		return inviteReduceCommand
 	case i.Expected != nil:

@@ -56,30 +56,15 @@ type Streams interface {
 	TargetWarning(ctx context.Context, account, stream string) string
 }
 
-// The names that [InviteRequest.Command] and [SetRequest.Command] choose from. An older hub would
-// silently ignore the fields that it does not know, but it refuses an unknown command.
-const (
-	inviteCommand       = "invite"
-	invitePlanCommand   = "invite-plan"
-	inviteExpectCommand = "invite-expect"
-	inviteReduceCommand = "invite-reduce"
-	invite05Command     = "invite-0.5"
-	inviteDryRunCommand = "invite-dry-run"
-	setCommand          = "set"
-	setExpectCommand    = "set-expect"
-	setReduceCommand    = "set-reduce"
-	set05Command        = "set-0.5"
-	setDryRunCommand    = "set-dry-run"
-)
-
 // Commands lists the package's admin commands.
 func (p *Planner) Commands() commands.Table {
 	t := commands.Table{}
 	t.Add(admin.Viewer, commands.Typed(p.planOf), PlanCommand)
 	t.Add(admin.Viewer, p.fleetCommand, FleetShowCommand, FleetDiffCommand)
 	t.Add(admin.Admin, p.fleetCommand, FleetApplyCommand, FleetUndoCommand, FleetUndoDryRunCommand)
-	t.Add(admin.Admin, p.serveInvite, inviteCommand, invitePlanCommand, inviteExpectCommand, inviteReduceCommand, invite05Command, inviteDryRunCommand)
-	t.Add(admin.Admin, p.serveSet, setCommand, setExpectCommand, setReduceCommand, set05Command, setDryRunCommand)
+	t.Add(admin.Admin, p.serveInvite, inviteCommand, invitePlanCommand, inviteExpectCommand, inviteReduceCommand, inviteDryRunCommand)
+	t.Add(admin.Admin, p.serveSet, setCommand, setExpectCommand, setReduceCommand, setDryRunCommand)
+	addVersions(t)
 	return t
 }
 

@@ -32,11 +32,11 @@ type Intent struct {
 
 // Command returns the name of the admin command that takes r, and returns a list of [SetResult].
 func (r *SetRequest) Command() string {
-	switch {
+	switch v := needs(&r.Edit, r.Expect); {
 	case r.DryRun:
-		return setDryRunCommand
-	case r.Edit.Beyond04(), r.Expect != nil && r.Expect.Days != "":
-		return set05Command
+		return versioned(setDryRunCommand, v)
+	case v > plan.Version04:
+		return versioned(setCommand, v)
 	case r.Edit.Reduce != nil:
 		return setReduceCommand
 	case r.Expect != nil:

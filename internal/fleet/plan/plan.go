@@ -55,12 +55,7 @@ func (p *Plan) OnlyExports() bool {
 
 // needsPlan reports whether the export has a setting that only a plan can carry. Every new one is such.
 func (x Export) needsPlan() bool {
-	for key := range x.Given() {
-		if !slices.Contains([]string{"prefix", "origin", "keep", "on_full", "outbox"}, key) {
-			return true
-		}
-	}
-	return len(x.Except) > 0 || x.Set().Yields()
+	return firstGiven(&x.ExportSettings, func(o Option) bool { return !o.Planless }) != "" || len(x.Except) > 0 || x.Set().Yields()
 }
 
 // BoundsImports reports whether an import has max_bytes.

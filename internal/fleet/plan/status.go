@@ -52,28 +52,15 @@ func (p *Plan) Lines() (lines []string) {
 		}
 		lines = append(lines, entry)
 	}
-	value := func(key, value string) string { return flag(key+" "+value, value != "") }
 	for _, x := range p.Exports {
 		likeStream := len(x.Subjects) == 1 && !strings.ContainsAny(x.Subjects[0], ".*>")
-		details := []string{flag("a subject", likeStream), value("except", strings.Join(x.Except, ","))}
-		for key, v := range x.Given() {
-			switch {
-			case v == true:
-				details = append(details, flag(key, true))
-			case key == "reduce": // a rule has blanks and commas
-				details = append(details, value(key, "'"+x.Reduce+"'"))
-			default:
-				details = append(details, value(key, fmt.Sprint(v)))
-			}
-		}
-		add("export "+x.String(), details...)
+		add("export "+x.String(), flag("a subject", likeStream), flag("except "+strings.Join(x.Except, ","), len(x.Except) > 0), optionsText(&x.ExportSettings))
 	}
 	for _, i := range p.Imports {
-		add("import "+i.String(), value("priority", string(i.Priority)), value("schedule", string(i.Schedule)), flag("max_bytes "+i.MaxBytes.String(), i.MaxBytes != 0),
-			flag("protect", i.Protect), flag("deliver", i.Deliver), value("prefix", i.Prefix))
+		add("import "+i.String(), optionsText(&i))
 	}
 	for _, l := range p.Live {
-		add(l.String(), value("prefix", l.Prefix), value("priority", string(l.Priority)), flag("no_retain", l.NoRetain))
+		add(l.String(), optionsText(&l))
 	}
 	if p.Budget.Rate > 0 {
 		add("rate " + p.Budget.Rate.String())
@@ -88,6 +75,21 @@ func (p *Plan) Lines() (lines []string) {
 		add("hub_api: the edge's clients may use the hub's JetStream")
 	}
 	return lines
+}
+
+// optionsText lists the options of an entry, each after a comma.
+func optionsText[T any](entry *T) (text string) {
+	for key, v := range given(entry) {
+		switch {
+		case v == true:
+			text += ", " + key
+		case key == "reduce": // a rule has blanks and commas
+			text += fmt.Sprintf(", %s '%v'", key, v)
+		default:
+			text += fmt.Sprintf(", %s %v", key, v)
+		}
+	}
+	return text
 }
 
 func flag(text string, set bool) string {

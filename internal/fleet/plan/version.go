@@ -1,40 +1,98 @@
 package plan
 
-import "petiole/internal/fleet/reduce/rule"
+import (
+	"cmp"
+	"strings"
+
+	"petiole/internal/fleet/reduce/rule"
+)
 
 // Version says which settings a program knows. An edge rejects a whole plan for one unknown setting.
 type Version int
 
 // The versions. Earlier differences have checks of their own, such as [Plan.HasRule].
 const (
-	Version04 Version = iota // release 0.4
-	Version05                // release 0.5
+	Version04 Version = iota
+	Version05
+
+	Latest = Version(len(releases) - 1) // this program's
 )
 
+// releases has a row for each release that has added settings.
+var releases = [...]Release{
+	Version04: {Name: "0.4", Protocol: 4, Store: 7},
+	Version05: {Name: "0.5", Feature: 1 << 31, Protocol: 5, Store: 8},
+}
+
+// Release says how other programs recognize a [Version].
+type Release struct {
+	Name     string // also ends the name of an admin command that needs the release
+	Feature  uint64 // the link's feature bit, from those that package frame reserves
+	Protocol int    // of the cluster
+	Store    int    // the highest store format
+}
+
+// Release returns the row of a version up to [Latest].
+func (v Version) Release() Release { return releases[v] }
+
+// Features returns the feature bits of the version and of all before it.
+func (v Version) Features() (bits uint64) {
+	for _, r := range releases[:v+1] {
+		bits |= r.Feature
+	}
+	return bits
+}
+
+// VersionOf returns the version of the program with a number such as "0.5.1", and this highest store format.
+// A custom build may have any number, so the number decides only among releases that share the format.
+func VersionOf(number string, store int) Version { return versionAmong(releases[:], number, store) }
+
+func versionAmong(list []Release, number string, store int) (v Version) {
+	for i, r := range list {
+		if r.Store < store || r.Store == store && (list[v].Store < store || strings.HasPrefix(number, r.Name+".")) {
+			v = Version(i)
+		}
+	}
+	return v
+}
+
+// Needs returns the first version that knows all settings of the plan.
+func (p *Plan) Needs() (v Version) {
+	for p.Beyond(v) != "" {
+		v++
+	}
+	return v
+}
+
 // Beyond returns the key of a setting that the plan has and that version v lacks, or "".
-func (p *Plan) Beyond(v Version) string {
-	if v >= Version05 {
+func (p *Plan) Beyond(v Version) (key string) {
+	if v >= Latest {
 		return ""
 	}
+	unknown := func(o Option) bool { return o.Since > v }
 	for _, x := range p.Exports {
-		switch {
-		case !rule.IsStrict(x.Reduce):
-			return "read"
-		case len(x.Except) > 0:
-			return "except"
-		case x.Set().Yields():
-			return "leading wildcards"
-		case x.DuplicateWindow != "":
-			return "duplicate_window"
-		}
+		key = cmp.Or(key, x.syntaxBeyond(v), firstGiven(&x.ExportSettings, unknown))
 	}
 	for _, i := range p.Imports {
-		switch {
-		case i.Protect:
-			return "protect"
-		case i.Deliver, i.Prefix != "":
-			return "deliver"
-		}
+		i.Deliver = i.Deliver || i.Prefix != "" // an import's prefix came with that option
+		key = cmp.Or(key, firstGiven(&i, unknown))
+	}
+	for _, l := range p.Live {
+		key = cmp.Or(key, firstGiven(&l, unknown))
+	}
+	return key
+}
+
+// syntaxBeyond is [Plan.Beyond] for the export's subjects and the words of its rule.
+func (x Export) syntaxBeyond(v Version) string {
+	switch {
+	case v >= Version05:
+	case !rule.IsStrict(x.Reduce):
+		return "read"
+	case len(x.Except) > 0:
+		return "except"
+	case x.Set().Yields():
+		return "leading wildcards"
 	}
 	return ""
 }

@@ -33,7 +33,7 @@ func TestNewerPlanWaitsForTheEndOfATrial(t *testing.T) {
 				return nil
 			})
 		}
-		want(plan.Version05, plan.Applied, 2*time.Minute)
+		want(plan.Latest, plan.Applied, 2*time.Minute)
 		edge.Stop()
 		at.Must("change the plan", hub.Set("shop", devices.Edit{Entries: sales, DuplicateWindow: new(plan.Duration("1h"))}))
 
@@ -47,6 +47,6 @@ func TestNewerPlanWaitsForTheEndOfATrial(t *testing.T) {
 		edge.Start()
 		want(plan.Version04, plan.TooNew, 2*time.Minute)
 		time.Sleep(trialLength)
-		want(plan.Version05, plan.Applied, time.Hour)
+		want(plan.Latest, plan.Applied, time.Hour)
 	})
 }

@@ -1,0 +1,47 @@
+package devices
+
+import (
+	"encoding/json"
+	"errors"
+	"iter"
+	"reflect"
+	"testing"
+
+	"petiole/internal/fleet/plan"
+)
+
+// lacking returns [SharedOptions.Require] for a cluster that lacks a protocol until *err is nil.
+func lacking(protocol int, err *error) func(int) error {
+	return func(needed int) error {
+		if needed < protocol {
+			return nil
+		}
+		return *err
+	}
+}
+
+func TestNewOptionsWaitForAllNodes(t *testing.T) {
+	r := Rights{Plan: plan.Plan{Exports: make([]plan.Export, 1), Imports: make([]plan.Import, 1), Live: make([]plan.Live, 1)}}
+	older := errors.New("upgrade b")
+	check := func(protocol int) error {
+		b := &Registry{replica: &replica{SharedOptions: SharedOptions{Require: lacking(protocol+1, &older)}}}
+		return b.fieldsReady("shop", &Rights{}, &r)
+	}
+	for _, fields := range []iter.Seq2[plan.Option, reflect.Value]{
+		plan.OptionFields(&r.Exports[0].ExportSettings), plan.OptionFields(&r.Imports[0]), plan.OptionFields(&r.Live[0]),
+	} {
+		for o, v := range fields {
+			if o.Since == plan.Version04 {
+				continue
+			}
+			for _, sample := range []string{`true`, `"1h"`, `1`} {
+				_ = json.Unmarshal([]byte(sample), v.Addr().Interface()) // one of them fits
+			}
+			refused(t, check((o.Since - 1).Release().Protocol), o.Key+": upgrade b")
+			if err := check(o.Since.Release().Protocol); err != nil {
+				t.Error(err)
+			}
+			v.SetZero()
+		}
+	}
+}

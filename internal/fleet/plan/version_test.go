@@ -1,0 +1,60 @@
+package plan
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestVersionOfAFallback(t *testing.T) {
+	list := []Release{{Name: "0.4", Store: 7}, {Name: "0.5", Store: 8}, {Name: "0.6", Store: 8}, {Name: "0.7", Store: 9}}
+	for _, c := range []struct {
+		number string
+		store  int
+		want   string
+	}{
+		{"0.4.0", 6, "0.4"}, {"0.6.0", 7, "0.4"}, {"0.5.2", 8, "0.5"}, {"0.6.1", 8, "0.6"},
+		{"0.60.0", 8, "0.5"}, {"3.0.0", 8, "0.5"}, {"3.0.0", 9, "0.7"}, {"0.8.0", 10, "0.7"},
+	} {
+		if got := list[versionAmong(list, c.number, c.store)].Name; got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+// A released program learns no option. A release adds its line here.
+func TestReleasedOptions(t *testing.T) {
+	for v, want := range map[Version]string{
+		Version04: "prefix origin keep on_full outbox reduce priority schedule max_bytes no_retain",
+		Version05: "duplicate_window protect deliver",
+	} {
+		var keys []string
+		for _, o := range Options {
+			if o.Since == v {
+				keys = append(keys, o.Key)
+			}
+		}
+		if got := strings.Join(keys, " "); got != want {
+			t.Errorf("%s has added %s, not %s: give a new option the next version", v.Release().Name, want, got)
+		}
+	}
+}
+
+func TestEveryOptionHasARow(t *testing.T) {
+	for kind, c := range map[Kinds]struct {
+		entry  any
+		others string
+	}{OfExport: {Export{}, "subjects except stream to"}, OfImport: {Import{}, "stream filter prefix"}, OfLive: {Live{}, "up down broadcast"}} {
+		var unlisted []string
+		for _, field := range reflect.VisibleFields(reflect.TypeOf(c.entry)) {
+			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if !field.Anonymous && !slices.ContainsFunc(Options, func(o Option) bool { return o.Key == key && o.Kinds&kind != 0 }) {
+				unlisted = append(unlisted, key)
+			}
+		}
+		if got := strings.Join(unlisted, " "); got != c.others {
+			t.Errorf("Options lacks %s of %T, but may lack only %s", got, c.entry, c.others)
+		}
+	}
+}
