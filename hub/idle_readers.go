@@ -36,13 +36,30 @@ type configuredReader struct {
 }
 
 func configuredReaders(cfg *config.Config) (list []configuredReader) {
-	for _, c := range cfg.Sinks {
-		list = append(list, configuredReader{streamKey(c.Account, c.Stream), c.Name})
-	}
 	for _, c := range cfg.Deliver {
 		list = append(list, configuredReader{Stream: streamKey(c.Account, c.Stream)})
 	}
+	for _, c := range cfg.Sinks {
+		list = append(list, configuredReader{streamKey(c.Account, c.Stream), c.Name})
+	}
 	return list
+}
+
+func (c configuredReader) String() string {
+	if c.Sink == "" {
+		return "`deliver`"
+	}
+	return "sink " + c.Sink
+}
+
+// sinkIn returns the reader's entry of `sinks`, or nil.
+func (c configuredReader) sinkIn(cfg *config.Config) *config.Sink {
+	for i, s := range cfg.Sinks {
+		if s.Name == c.Sink && streamKey(s.Account, s.Stream) == c.Stream {
+			return &cfg.Sinks[i]
+		}
+	}
+	return nil
 }
 
 // idleReaders finds this node's readers that the cluster of their stream lacks.

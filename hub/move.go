@@ -62,34 +62,31 @@ func streamKey(account, stream string) meta.Key {
 }
 
 func (r streamReaders) Leaving(ctx context.Context, k meta.Key) (list []mover.Reader, _ error) {
-	for _, c := range r.node.Config().Deliver {
-		if err := r.checkOrigins(k, streamKey(c.Account, c.Stream), "`deliver`"); err != nil {
+	cfg := r.node.Config()
+	for _, c := range configuredReaders(cfg) {
+		if err := r.checkOrigins(k, c); err != nil {
 			return nil, err
 		}
-		if streamKey(c.Account, c.Stream) == k {
-			list = append(list, mover.Reader{})
-		}
-	}
-	for _, c := range r.node.Config().Sinks {
-		if err := r.checkOrigins(k, streamKey(c.Account, c.Stream), "sink "+c.Name); err != nil {
-			return nil, err
-		}
-		if streamKey(c.Account, c.Stream) != k {
+		if c.Stream != k {
 			continue
 		}
-		pos, err := r.peek(ctx, &c)
-		if err != nil {
-			return nil, fmt.Errorf("the position of sink %s cannot be read: %w; try again when the sink works", c.Name, err)
+		if c.Sink == "" {
+			list = append(list, mover.Reader{})
+			continue
 		}
-		list = append(list, mover.Reader{Sink: c.Name, Sequence: pos.Sequence, Time: pos.Time})
+		pos, err := r.peek(ctx, c.sinkIn(cfg))
+		if err != nil {
+			return nil, fmt.Errorf("the position of sink %s cannot be read: %w; try again when the sink works", c.Sink, err)
+		}
+		list = append(list, mover.Reader{Sink: c.Sink, Sequence: pos.Sequence, Time: pos.Time})
 	}
 	return list, nil
 }
 
 // checkOrigins refuses to separate the stream of a reader from its origins. They add origin headers only for a
 // reader in their own cluster.
-func (r streamReaders) checkOrigins(moving, read meta.Key, reader string) error {
-	state := clusterNode(r.node).Cluster.State()
+func (r streamReaders) checkOrigins(moving meta.Key, reader configuredReader) error {
+	read, state := reader.Stream, clusterNode(r.node).Cluster.State()
 	together := slices.DeleteFunc(streamsOf(r.node).Feeders(read.Account, read.Name), func(name string) bool { return state.Stream(read.Account, name) == nil })
 	if moving.Account == read.Account && len(together) > 1 && slices.Contains(together, moving.Name) {
 		return fmt.Errorf("%s needs the streams %s in one cluster; let it read each origin directly, or leave them here", reader, strings.Join(together, ", "))
@@ -106,11 +103,11 @@ func (r streamReaders) Arriving(ctx context.Context, k meta.Key, want mover.Read
 		return nil
 	}
 	const remedy = "give both clusters the same `sinks`, with the same table or a shared directory, and reload"
-	i := slices.IndexFunc(cfg.Sinks, func(c config.Sink) bool { return c.Name == want.Sink && streamKey(c.Account, c.Stream) == k })
-	if i < 0 {
+	own := configuredReader{k, want.Sink}.sinkIn(cfg)
+	if own == nil {
 		return fmt.Errorf("lacks sink %s; %s", want.Sink, remedy)
 	}
-	pos, err := r.peek(ctx, &cfg.Sinks[i])
+	pos, err := r.peek(ctx, own)
 	if err == nil && (pos.Sequence < want.Sequence || pos.Time.Before(want.Time)) {
 		err = errors.New("its destination has an older one")
 	}
