@@ -235,7 +235,7 @@ var (
 	})
 	RefusedDeviceRuns = define(Kind{
 		Code: "refused_device_runs", Severity: Warning, Traits: Link,
-		Title: "A revoked or replaced device still runs", Remedy: "Fetch its messages with `hub edges collect`, and switch it off.",
+		Title: "A revoked or replaced device still runs", Remedy: "If you still have it, fetch its messages with `hub edges collect`, and switch it off. If it was stolen, run `hub edges forget`.",
 	})
 	NameConflict = define(Kind{
 		Code: "name_conflict", Severity: Warning, Traits: Link,
