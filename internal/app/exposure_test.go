@@ -146,10 +146,12 @@ func TestDefaultPortKeepsForeignPagesOut(t *testing.T) {
 			t.Errorf("%s%s: status %d, origins %q, want %d and none", host, path, resp.StatusCode, origins, want)
 		}
 	}
-	for _, path := range []string{"/varz", "/connz", "/subscriptionsz", "/jsz", "/accountz", "/leafz", "/metrics", "/fleet.json"} {
+	for _, path := range []string{"/varz", "/connz", "/subscriptionsz", "/jsz", "/accountz", "/leafz", "/fleet.json"} {
 		get(path, "localhost:8222", "", http.StatusOK)
 		get(path, "news.example:8222", "", http.StatusUnauthorized)
 		get(path, "proxy.example", "u", http.StatusOK)
 	}
+	get("/metrics", "hub.example:8222", "", http.StatusOK)
+	get("/metrics", "hub.example:8222", "u", http.StatusOK)
 	get("/healthz", "proxy.example", "", http.StatusOK)
 }

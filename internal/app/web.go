@@ -34,7 +34,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
 		Private:      func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
-		LinkProblems: n.linkProblems,
+		LinkProblems: func() health.List { return n.acks().Apply(n.linkProblems()) },
 		Conditions:   func() health.List { return shareable(n.survey(n.mqttTotals()).status.Conditions) },
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.unready(); err != nil {

@@ -94,7 +94,7 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 		}
 	}
 	if s.o.LinkProblems != nil && (name == "" || name == report.Here) {
-		for _, c := range s.o.LinkProblems() {
+		for _, c := range s.o.LinkProblems().Failing() {
 			doc.Errors = append(doc.Errors, exportProblem{Type: "EXPORT", Error: c.Text})
 		}
 	}

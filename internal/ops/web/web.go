@@ -60,7 +60,8 @@ type Options struct {
 	// Private reports whether nats-server's documents and all metrics need Guard's login too. It may be nil.
 	Private func() bool
 	// Foreign is set for a port that the owner has not asked for. No page of another origin may then read
-	// a response, and the requests that it reports need the login, as under Private.
+	// a response, and the requests that it reports need the login for nats-server's documents. The metrics
+	// name no user, client or subject, and scrapers use any host name.
 	Foreign func(*http.Request) bool
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
@@ -148,7 +149,7 @@ func (s *Server) handler() http.Handler {
 		}
 	}
 	for path, e := range endpoints {
-		h := count(path, s.private(func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) }))
+		h := count(path, s.private(s.o.Foreign, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) }))
 		mux.HandleFunc(path, h)
 		if path == "/subsz" {
 			mux.HandleFunc("/subscriptionsz", h) // an older name of /subsz
@@ -160,7 +161,7 @@ func (s *Server) handler() http.Handler {
 		mux.Handle("/healthz/all", s.guarded(s.all))
 	}
 	if s.o.Metrics != nil {
-		mux.Handle("/metrics", s.private(s.o.Metrics.ServeHTTP))
+		mux.Handle("/metrics", s.private(nil, s.o.Metrics.ServeHTTP))
 	}
 	if s.o.Page != nil {
 		mux.Handle("/", s.o.Page)
@@ -184,14 +185,14 @@ func (s *Server) handler() http.Handler {
 	})
 }
 
-// private applies [Options.Private] and [Options.Foreign] to a handler.
-func (s *Server) private(open http.HandlerFunc) http.HandlerFunc {
+// private applies [Options.Private] to a handler. foreign is [Options.Foreign], or nil.
+func (s *Server) private(foreign func(*http.Request) bool, open http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var refusal string
 		switch {
 		case s.o.Private != nil && s.o.Private():
 			refusal = "this hub has admins or viewers, so its monitoring endpoints need a login: send the page's user and password"
-		case s.o.Foreign != nil && s.o.Foreign(r):
+		case foreign != nil && foreign(r):
 			refusal = "under this host name the port of `http_default` needs a login: use 127.0.0.1, send the page's user and password, or set `http` and restart"
 		default:
 			open(w, r)

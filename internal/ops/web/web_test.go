@@ -105,6 +105,13 @@ func TestExportsWithoutALink(t *testing.T) {
 	}
 }
 
+func TestNoteDoesNotFailExports(t *testing.T) {
+	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, LinkProblems: func() health.List { return health.List{health.MQTTWaiting.Plain()} }})
+	if code, body := get(t, s.URL()+"/healthz/exports"); code != http.StatusOK {
+		t.Errorf("%d %s", code, body)
+	}
+}
+
 // The health of exports is checked separately from the server's health.
 func TestExports(t *testing.T) {
 	s := serve(t, Options{Documents: func() (*monitor.Documents, error) { return nil, nil }, Fleet: func() (fleet.Report, bool) {
