@@ -153,7 +153,7 @@ func (n *Node) settingProblems() (list health.List) {
 			list.Add(health.ConfigMistake.New("%s", w.String()))
 		}
 	}
-	return list
+	return append(list, webSocketProblems(n.Config())...)
 }
 
 // fleetProblems lists the node's own problems that only a report on the edges shows. link may be nil.

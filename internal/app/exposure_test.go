@@ -73,6 +73,40 @@ func TestOpenPorts(t *testing.T) {
 	}
 }
 
+// Each configuration with a remedy is followed by one that has taken it.
+func TestWebSocketPortGuardsBothProtocols(t *testing.T) {
+	fill := strings.NewReplacer(
+		"WS", "websocket { port: 2, no_tls: true",
+		"LOGIN", "mqtt { port: 3, authorization { user: valve, password: p } }",
+		"ACL", fmt.Sprintf("acl_file: %q", writeTemp(t, "topic read a/#")),
+		"PASSWORDS", fmt.Sprintf("password_file: %q", writeTemp(t, "# no devices yet")),
+		"SYSTEM", "accounts { $SYS { users: [{ user: s, password: p }] } }",
+		"USER", "authorization { users: [{ user: u, password: p",
+	)
+	for _, c := range []struct{ text, remedy string }{
+		{"WS }, mqtt { port: 3 }", ""},
+		{"WS }, LOGIN", "to the `websocket` block"},
+		{"WS, authorization { token: t } }, LOGIN", ""},
+		{"WS, host: 127.0.0.1 }, LOGIN", ""},
+		{"WS }, mqtt { port: 3, ACL }", "to the `websocket` block"},
+		{"WS, authorization { token: t } }, mqtt { port: 3, ACL }", ""},
+		{"WS }, mqtt { port: 3, PASSWORDS }, SYSTEM", "top-level"},
+		{"WS }, mqtt { port: 3, PASSWORDS }, SYSTEM, USER }] }", ""},
+		{"WS, no_auth_user: u }, mqtt { port: 3 }, USER }] }", ""},
+		{"WS, no_auth_user: u }, mqtt { port: 3, ACL }, USER }] }", "`permissions`"},
+		{"WS, no_auth_user: u }, mqtt { port: 3, ACL }, USER, permissions { publish: a } }] }", ""},
+		{"WS }, mqtt { port: 3, allow_anonymous: true }, USER }] }", ""},
+		{"WS }, mqtt { port: 3, host: 127.0.0.1, allow_anonymous: true }, USER }] }", "`acl_file`"},
+		{"WS }, mqtt { port: 3, host: 127.0.0.1, allow_anonymous: true, ACL }, USER }] }", ""},
+	} {
+		t.Run(c.text, func(t *testing.T) {
+			var n Node
+			n.conf.Store(loadHubText(t, fill.Replace(c.text)))
+			wantTrouble(t, n.settingProblems(), c.remedy)
+		})
+	}
+}
+
 func TestGuardsWithoutEffect(t *testing.T) {
 	cert, key, _ := keyPair(t)
 	cfg := loadHubText(t, fmt.Sprintf("edges { tls { cert_file: %q, key_file: %q, ca_file: %[1]q, verify: true, timeout: 2 } }", cert, key))

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/protocol/websocket"
 )
@@ -51,9 +52,23 @@ func addPorts(o *broker.Options, c *config.Config) {
 }
 
 // ListenerWarnings returns a warning for each port that anyone on the network may use.
-func ListenerWarnings(c *config.Config) []string {
+func ListenerWarnings(c *config.Config) []string { return c.ListenerWarnings(openings(c)) }
+
+// webSocketProblems reports a WebSocket port on which one protocol leads past the guards of the other.
+func webSocketProblems(c *config.Config) (list health.List) {
+	if c.WebSocket == nil || c.MQTT == nil {
+		return nil
+	}
+	if text := c.WebSocketBypass(openings(c)); text != "" {
+		list.Add(health.WebSocketOpen.New("%s", text))
+	}
+	return list
+}
+
+// openings asks the broker which ports would admit a client without a login.
+func openings(c *config.Config) config.Openings {
 	if c.Operator != nil { // every client needs a JWT
-		return c.ListenerWarnings(config.Openings{})
+		return config.Openings{}
 	}
 	open, _ := broker.Strangers(new(brokerOptions(c))) // Check and Start report wrong options
 	why := func(port string) config.Opening {
@@ -67,10 +82,10 @@ func ListenerWarnings(c *config.Config) []string {
 		}
 		return config.ByNoAuthUser
 	}
-	return c.ListenerWarnings(config.Openings{
+	return config.Openings{
 		NATS: why(broker.ConnStandard), WebSocket: why(broker.ConnWebSocket),
 		MQTT: why(broker.ConnMQTT), MQTTOverWebSocket: why(broker.ConnMQTTWS), PlainMQTT: why(broker.PortMQTTPlain),
-	})
+	}
 }
 
 // renewCertificates makes all ports for clients follow changes of their certificate files.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
 )
 
@@ -213,6 +214,9 @@ const (
 	ByAnonymous          // allow_anonymous has no limits
 )
 
+// howToClose has the beginning of each reason's remedy.
+var howToClose = map[Opening]string{NoLogins: "add `authorization`, or ", ByNoAuthUser: restrictGuests, ByAnonymous: "limit `allow_anonymous` with `acl_file`, or "}
+
 // Openings has the broker's verdict on each port for clients.
 type Openings struct{ NATS, WebSocket, MQTTOverWebSocket, MQTT, PlainMQTT Opening }
 
@@ -223,8 +227,7 @@ func (c *Config) ListenerWarnings(open Openings) []string {
 		if why == Closed || loopback(host) {
 			return
 		}
-		remedy := map[Opening]string{NoLogins: "add `authorization`, or ", ByNoAuthUser: restrictGuests, ByAnonymous: "limit `allow_anonymous` with `acl_file`, or "}
-		warnings = append(warnings, openPort(port, remedy[why]+toLoopback))
+		warnings = append(warnings, openPort(port, howToClose[why]+toLoopback))
 	}
 	if w := c.WebSocket; w != nil && open.WebSocket != Closed {
 		warn(open.WebSocket, w.Host, w.Port, c.loopbackIn("websocket"))
@@ -241,4 +244,35 @@ func (c *Config) ListenerWarnings(open Openings) []string {
 		warn(open.NATS, c.Host, c.Port, "listen on 127.0.0.1 only")
 	}
 	return warnings
+}
+
+// WebSocketBypass returns cause and remedy if one protocol of the WebSocket port leads past the logins or the ACL
+// of the other. Otherwise it returns "". c must have the blocks `websocket` and `mqtt`.
+func (c *Config) WebSocketBypass(open Openings) string {
+	if loopback(c.WebSocket.Host) {
+		return ""
+	}
+	const pastMQTT = "the WebSocket port admits NATS clients without a login, and MQTT's logins and ACL do not apply to them: "
+	m, toLoopback := c.MQTT, c.loopbackIn("websocket")
+	switch open.WebSocket {
+	case NoLogins:
+		if open.MQTTOverWebSocket != Closed && m.Logins.ACL == nil {
+			return ""
+		}
+		if len(c.Auth.Users) > 0 { // a list of users excludes a login of the port
+			return pastMQTT + "add a user to the top-level `authorization`, or " + toLoopback
+		}
+		return pastMQTT + "add `authorization { token: SECRET }` to the `websocket` block, or " + toLoopback
+	case ByNoAuthUser: // the owner wants guests, but may think that mosquitto's files limit them
+		guest := c.user(cmp.Or(c.WebSocket.NoAuthUser, c.Auth.NoAuthUser))
+		if guest != nil && (m.Logins.ACL != nil || m.Logins.Passwords != nil) && cmp.Or(guest.Account, accounts.Global) == cmp.Or(m.Logins.Account, accounts.Global) {
+			return pastMQTT + restrictGuests + toLoopback
+		}
+	case Closed:
+		wanted := c.WebSocket.NoAuthUser != "" || open.MQTT != Closed && !loopback(m.Host) || open.PlainMQTT != Closed && m.PlainPort != 0 && !loopback(m.PlainHost)
+		if open.MQTTOverWebSocket != Closed && !wanted {
+			return "the WebSocket port admits MQTT clients from other machines without a login, although the MQTT port does not: " + howToClose[open.MQTTOverWebSocket] + toLoopback
+		}
+	}
+	return ""
 }
