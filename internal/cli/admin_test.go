@@ -34,7 +34,7 @@ func TestAnswersAreEscaped(t *testing.T) {
 		code       int
 	}{
 		{"status", `\x1b[2J\nforged`, app.ExitOK},
-		{"status --check", "it does not listen\n" + `edge \x1b[2J\nforged`, app.ExitNotWell},
+		{"status --check", "it does not listen [edge_port_down]\n" + `edge \x1b[2J\nforged`, app.ExitNotWell},
 		{"status --json", `"\u001b[2J\nforged"`, app.ExitOK},
 	} {
 		var out strings.Builder

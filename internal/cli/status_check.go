@@ -32,7 +32,7 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	}
 	if !asJSON {
 		for _, t := range list {
-			fmt.Fprintln(out, t.Text)
+			fmt.Fprintln(out, ConditionText(health.Condition{Code: t.Code, Text: t.Text}))
 		}
 	}
 	if code == app.ExitOK {

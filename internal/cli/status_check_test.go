@@ -20,17 +20,17 @@ func TestCheckStatus(t *testing.T) {
 		want string
 	}{
 		"well":    {admin.Status{Program: "edge", JetStream: stream("")}, app.ExitOK, "edge is well\n"},
-		"resting": {admin.Status{JetStream: stream("resting")}, app.ExitFailure, "stream SALES rests: why\n"},
-		"damaged": {admin.Status{JetStream: stream("quarantined"), Attention: edges}, app.ExitNotWell, "stream SALES is out of service: why\nedge store-42: Call the shop.\n"},
-		"full":    {admin.Status{JetStream: &admin.JetStream{Space: admin.Space{Full: true, Reason: "why"}}}, app.ExitNotWell, "the disk is full, messages are refused until there is room: why\n"},
-		"limited": {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, because streams have reached their limit: raise max_file, or delete or purge streams\n"},
-		"stalled": {admin.Status{JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 7 * time.Second, Waiting: "fsync 1.wal"}}}, app.ExitNotWell, "the disk does not answer, for 7s so far (fsync 1.wal): nothing is acknowledged until it does\n"},
-		"reload":  {admin.Status{Refused: &admin.Refused{Reasons: []string{"a", "b"}}}, app.ExitFailure, "the previous configuration is in force, because the reload failed: a\nthe previous configuration is in force, because the reload failed: b\n"},
+		"resting": {admin.Status{JetStream: stream("resting")}, app.ExitFailure, "stream SALES rests: why [stream_resting]\n"},
+		"damaged": {admin.Status{JetStream: stream("quarantined"), Attention: edges}, app.ExitNotWell, "stream SALES is out of service: why [stream_offline]\nedge store-42: Call the shop. [other]\n"},
+		"full":    {admin.Status{JetStream: &admin.JetStream{Space: admin.Space{Full: true, Reason: "why"}}}, app.ExitNotWell, "the disk is full, messages are refused until there is room: why [disk_full]\n"},
+		"limited": {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, because streams have reached their limit: raise max_file, or delete or purge streams [store_limit]\n"},
+		"stalled": {admin.Status{JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 7 * time.Second, Waiting: "fsync 1.wal"}}}, app.ExitNotWell, "the disk does not answer, for 7s so far (fsync 1.wal): nothing is acknowledged until it does [disk_stalled]\n"},
+		"reload":  {admin.Status{Refused: &admin.Refused{Reasons: []string{"a", "b"}}}, app.ExitFailure, "the previous configuration is in force, because the reload failed: a [reload_refused]\nthe previous configuration is in force, because the reload failed: b [reload_refused]\n"},
 		"copy": {
 			admin.Status{JetStream: &admin.JetStream{Streams: []admin.Stream{{Name: "ALL", Copies: []admin.Copy{{Origin: "A"}, {Origin: "B", Error: "why"}}}}}},
-			app.ExitFailure, "stream ALL does not copy B: why\n",
+			app.ExitFailure, "stream ALL does not copy B: why [copy_failing]\n",
 		},
-		"attended": {admin.Status{Attention: edges}, app.ExitFailure, "edge store-42: Call the shop.\n"},
+		"attended": {admin.Status{Attention: edges}, app.ExitFailure, "edge store-42: Call the shop. [other]\n"},
 	} {
 		var out strings.Builder
 		if err := checkStatus(&out, &tc.st, false); app.ExitCode(err) != tc.code || out.String() != tc.want {

@@ -84,7 +84,7 @@ func TestClusterStatus(t *testing.T) {
 			Troubles: []admin.Trouble{{Severe: true, Text: "no leader", Code: health.NoLeader}},
 		},
 	}
-	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node\n"
+	const problems = "no leader [no_leader]\ncluster west is not connected (why): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node [gateway_down]\n"
 	var out strings.Builder
 	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `
 NODE  STREAMS  LEADS  TAGS  CONNECTION
@@ -98,7 +98,7 @@ SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), c behind (copy
 This node keeps 4.0 GiB on disk for replicas that are behind.
 
 PROBLEMS
-`+strings.NewReplacer("leader\n", "leader [no_leader]\n", "node\n", "node [gateway_down]\n").Replace(problems)) {
+`+problems) {
 		t.Errorf("%v\n%s", err, &out)
 	}
 	out.Reset()
