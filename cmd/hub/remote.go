@@ -62,6 +62,9 @@ func (h *remoteHub) do(ctx context.Context, name string, request, answer any) er
 		req.Header.Set("Expect", "100-continue")
 	}
 	resp, err := h.transport.RoundTrip(req)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("no answer from %s in time: check the line, and the hub's load and log; %s", h.url, mayHaveRun)
+	}
 	if err != nil {
 		return fmt.Errorf("no answer from %s: %w; %s", h.url, err, remedyFor(err))
 	}

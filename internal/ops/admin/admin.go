@@ -269,7 +269,7 @@ func (at Socket) call(ctx context.Context, method, path string, body io.Reader, 
 		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) || errors.As(err, new(*fs.PathError)) {
 			return fmt.Errorf("%w on %s: %w", ErrNotRunning, at.Path, err)
 		}
-		return fmt.Errorf("ask on %s: %w", at.Path, err)
+		return at.failure(method, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusServiceUnavailable {
@@ -278,9 +278,20 @@ func (at Socket) call(ctx context.Context, method, path string, body io.Reader, 
 	}
 	var refusal *CommandError
 	if err := read(resp); err != nil && !errors.As(err, &refusal) {
-		return fmt.Errorf("ask on %s: %w", at.Path, err)
+		return at.failure(method, err)
 	} else if err != nil {
 		return err
 	}
 	return nil
+}
+
+// failure describes a request that has got no whole answer.
+func (at Socket) failure(method string, err error) error {
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("ask on %s: %w", at.Path, err)
+	case method == http.MethodGet:
+		return fmt.Errorf("the program on %s has not answered in time: %s", at.Path, timeoutRemedy)
+	}
+	return fmt.Errorf("the program on %s has not answered in time%s", at.Path, commandTimedOut)
 }

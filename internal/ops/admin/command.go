@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -35,6 +36,20 @@ type CommandError struct {
 }
 
 func (r *CommandError) Error() string { return r.Text }
+
+const (
+	timeoutRemedy   = "read its log, and check the machine's load, its disk, and the other nodes if it is in a cluster"
+	commandTimedOut = ", and a change may still take effect: " + timeoutRemedy + "; then see whether you must repeat the command"
+)
+
+// errorText returns the text of a command's error. It explains a timeout that the command has left unexplained.
+func errorText(err error) string {
+	// The text decides, because an error from another node has lost its type.
+	if step, ok := strings.CutSuffix(err.Error(), context.DeadlineExceeded.Error()); ok {
+		return step + "the program has not finished in time" + commandTimedOut
+	}
+	return err.Error()
+}
 
 // Handle sets the function that runs commands.
 func (s *Server) Handle(fn Command) { s.command.Store(&fn) }
@@ -76,7 +91,7 @@ func ServeCommand(w http.ResponseWriter, r *http.Request, by Caller, log *slog.L
 		refusal := &CommandError{Exit: 1}
 		errors.As(err, &refusal)
 		w.WriteHeader(http.StatusUnprocessableEntity)
-		answer = &CommandError{Text: err.Error(), Exit: refusal.Exit}
+		answer = &CommandError{Text: errorText(err), Exit: refusal.Exit}
 	}
 	if err := json.NewEncoder(w).Encode(answer); err != nil {
 		log.Debug("admin answer not sent", "error", err)
