@@ -61,6 +61,7 @@ type decoder struct {
 	where    map[string]position
 	vars     map[string]string // the values of variables, as written
 	includes Includes
+	cut      cutValueIndex
 
 	keepCommas   bool // a comma never separates subjects
 	placeholders bool // {name} and {n} count in all texts
@@ -161,14 +162,15 @@ func (d *decoder) block(v value, keys []key) bool {
 			continue
 		}
 		if k == nil {
-			if restOfSecret(c.file, c.line, name) {
+			cut := d.cut.at(c.file, c.line)
+			if cut.restOfSecret(name) {
 				c.key = v.key
 				d.fail(c, "a password or token without quotes ends at its first comma or semicolon", "", "put it in quotes")
 				continue
 			}
-			if line, remedy := findUnquotedAmount(c.file, c.line); line > 0 && line == c.line { // the parser took the decimals for a key
+			if cut.amount != nil { // the parser took the decimals for a key
 				c.key = v.key
-				d.fail(c, needsQuotes, "", remedy)
+				d.fail(c, needsQuotes, "", quoteAmount(cut.amount))
 				continue
 			}
 			remedy, accepts := "see docs/configuration.md", ""

@@ -76,8 +76,8 @@ func syntax(path string, err error) *Problem {
 	} else if line := unclosedLine(path); line > 0 {
 		p.Line = line
 	}
-	if line, remedy := findUnquotedAmount(path, p.Line); line > 0 {
-		p.Line, p.What, p.Remedy = line, "Parse error: "+needsQuotes, remedy
+	if line, m := findLine(path, p.Line, unquotedAmount()); line > 0 {
+		p.Line, p.What, p.Remedy = line, "Parse error: "+needsQuotes, quoteAmount(m)
 	} else if line, _ := findLine(path, p.Line, numberAtListEnd()); line > 0 {
 		p.Line, p.What, p.Remedy = line, "Parse error: a number cannot touch the ] of a list", "put a blank between them"
 	}
@@ -104,15 +104,8 @@ var unquotedAmount = lazyregexp.New(`^[^#]*?\b(monthly|rate)[ \t]*[:=]?[ \t]*(\d
 
 const needsQuotes = "a value with a point, a comma or a blank needs quotes"
 
-// findUnquotedAmount looks for such a value in a file, up to the line of a mistake that it may have
-// caused. It returns the value's line and the remedy, or 0.
-func findUnquotedAmount(path string, last int) (line int, remedy string) {
-	line, m := findLine(path, last, unquotedAmount())
-	if line == 0 {
-		return 0, ""
-	}
-	return line, fmt.Sprintf("write %s: %q", m[1], m[2])
-}
+// quoteAmount returns the remedy for a match of [unquotedAmount].
+func quoteAmount(match []string) string { return fmt.Sprintf("write %s: %q", match[1], match[2]) }
 
 // These match the parser's errors for single values, which quote the value even if it is a secret.
 var (
@@ -162,17 +155,43 @@ func describeUnparsed(p *Problem, text string) bool {
 // unquoted matches a secret without quotes, up to the next blank.
 var unquoted = lazyregexp.New(`(?i)(?:password|pass|token|postgres(?:ql)?://)["']?[ \t]*[:=]?[ \t]*([^"'\s]+)`)
 
-// restOfSecret reports whether name, which the parser took for a key, is really the rest of an
-// unquoted secret after a comma or semicolon on that line.
-func restOfSecret(path string, line int, name string) bool {
-	text, err := reread(path)
-	lines := strings.Split(string(text), "\n")
-	if err != nil || line < 1 || line > len(lines) {
-		return false
+// cutValues are the values of one line that lack quotes, so that the parser may take their rest for a key.
+type cutValues struct {
+	secrets []string
+	amount  []string // the match of [unquotedAmount], or nil
+}
+
+// restOfSecret reports whether name follows a comma or a semicolon in a secret.
+func (c cutValues) restOfSecret(name string) bool {
+	return slices.ContainsFunc(c.secrets, func(s string) bool { return strings.Contains(s, ";"+name) || strings.Contains(s, ","+name) })
+}
+
+// cutValueIndex has the cutValues by file and line. It reads a file once, however many keys are unknown.
+type cutValueIndex struct{ files map[string]map[int]cutValues }
+
+func (x *cutValueIndex) at(path string, line int) cutValues {
+	if x.files == nil {
+		x.files = map[string]map[int]cutValues{}
 	}
-	return slices.ContainsFunc(unquoted().FindAllStringSubmatch(lines[line-1], -1), func(m []string) bool {
-		return strings.Contains(m[1], ";"+name) || strings.Contains(m[1], ","+name)
-	})
+	if x.files[path] == nil {
+		x.files[path] = findCutValues(path)
+	}
+	return x.files[path][line]
+}
+
+func findCutValues(path string) map[int]cutValues {
+	text, _ := reread(path) // an unreadable file has none
+	found := map[int]cutValues{}
+	for i, line := range strings.Split(string(text), "\n") {
+		c := cutValues{amount: unquotedAmount().FindStringSubmatch(line)}
+		for _, m := range unquoted().FindAllStringSubmatch(line, -1) {
+			c.secrets = append(c.secrets, m[1])
+		}
+		if c.amount != nil || c.secrets != nil {
+			found[i+1] = c
+		}
+	}
+	return found
 }
 
 // atSecret reports whether $name is the value of a password or token key in the file.
