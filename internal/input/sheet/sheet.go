@@ -5,7 +5,6 @@ package sheet
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -14,9 +13,9 @@ import (
 	"slices"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 
+	"petiole/internal/input"
 	"petiole/internal/input/spelling"
 )
 
@@ -69,14 +68,11 @@ func Open(in io.Reader, wanted []string) (*Sheet, error) {
 }
 
 func (s *Sheet) decode(data []byte) error {
+	data, _ = io.ReadAll(input.FromUTF16(bytes.NewReader(data))) // reading memory cannot fail
 	begins := func(mark string) bool { return bytes.HasPrefix(data, []byte(mark)) }
 	switch {
 	case begins("PK\x03\x04"), begins("\xd0\xcf\x11\xe0"), begins("\x1f\x8b"):
 		return errors.New("the file is a workbook or an archive; save or unpack it as CSV")
-	case begins("\xff\xfe"), len(data) > 1 && data[1] == 0:
-		s.text = fromUTF16(data, binary.LittleEndian)
-	case begins("\xfe\xff"), begins("\x00"):
-		s.text = fromUTF16(data, binary.BigEndian)
 	case utf8.Valid(data):
 		s.text = string(data)
 	default:
@@ -88,14 +84,6 @@ func (s *Sheet) decode(data []byte) error {
 	}
 	s.text = strings.ReplaceAll(strings.ReplaceAll(strings.TrimLeft(s.text, "\ufeff"), "\r\n", "\n"), "\r", "\n")
 	return nil
-}
-
-func fromUTF16(data []byte, order binary.ByteOrder) string {
-	units := make([]uint16, len(data)/2)
-	for i := range units {
-		units[i] = order.Uint16(data[2*i:])
-	}
-	return string(utf16.Decode(units))
 }
 
 // findHeader tries each separator. Of rows with equally many wanted columns, the first widest wins.

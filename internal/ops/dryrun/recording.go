@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/input"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/subject"
 )
@@ -41,7 +42,7 @@ func NewRecording(r *rule.Rule, filter string, show uint) (*Recording, error) {
 
 // Read takes the messages of a file. Each arrives at the latest time so far, as it would in a stream.
 func (r *Recording) Read(name string, in io.Reader) error {
-	lines := bufio.NewScanner(in)
+	lines := bufio.NewScanner(input.FromUTF16(in))
 	lines.Buffer(nil, maxLine+len("\r\n"))
 	var early oddCells
 	line := 1

@@ -42,6 +42,7 @@ var recordings = []struct {
 	{"every=1h", "", `{"tst":"2027-02-09T03:45:00.123456-0500","topic":"a","payload":"1"}`, `{a {"start":"2027-02-09T08:00`},
 	{"every=1h fields=v", "", `{"tst":1802160000,"topic":"a","payload":{"v":1}}`, `{a {"start":"2027-02-09T08:00`},
 	{"changes", "", "\ufeff{\"topic\":\"a\",\"payload\":\"\xb0C\"}\r\n\r\n{\"topic\":\"a\",\"payload\":null}", `[{a °C} {a }]`},
+	{"changes", "", "\xff\xfe" + strings.Join(strings.Split(messages("1", "2"), ""), "\x00") + "\x00", `[{a 1} {a 2}]`},
 	{"changes", "b.*", `{"subject":"a","payload":"1"}` + "\n" + `{"subject":"b.c","payload":"2"}`, `[{b.c 2}]`},
 	{"changes", "", `{"subject":"a","time":2e9,"payload":"1"}` + "\n" + `{"subject":"a","time":1e9,"payload":"2"}`, `out of order, which arrive at the latest time before them: 1, first "a" in line 2`},
 	{"every=1h fields=v", "", `{"subject":"a","time":1e9,"payload":"{}"}`, "add read=json"},
