@@ -87,6 +87,7 @@ var definitions = []definition{
 	{"gateway_sent_bytes_total", "gateway", "Bytes sent to the cluster named in the label."},
 	{"gateway_dropped_messages_total", "gateway", "Dropped messages that were meant for the cluster named in the label."},
 
+	{"fleet_info", "cluster_name", "Always 1. Only the nodes of a cluster report this metric. Nodes with the same label report the same edges."},
 	{"edges", "state", "Number of edges in each state that `hub edges` shows: step (shown as in step), behind, silent, check, awaited, closed or revoked."},
 	{"rollout_edges", "version state", "Number of edges in each state of the latest upgrade: done, trying, waiting, failed, refused or unable."},
 	{"rollout_state", "version state", "Always 1. The label state has the state of the latest upgrade of edges."},

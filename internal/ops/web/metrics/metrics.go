@@ -114,6 +114,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	s.cluster(&st)
 	if r, ok := src.Fleet(); ok {
 		s.fleet(&r)
+		if st.Cluster != nil && st.Replication != nil {
+			s.put("fleet_info", 1, st.Cluster.Name)
+		}
 	}
 }
 
