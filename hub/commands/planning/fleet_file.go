@@ -19,11 +19,11 @@ import (
 
 // The admin commands of `hub fleet`, with their request and response.
 const (
-	FleetShowCommand       = "fleet-show"         // nothing; [FleetView]
-	FleetDiffCommand       = "fleet-diff"         // [FleetRequest]; [FleetResult]
-	FleetApplyCommand      = "fleet-apply"        // likewise
-	FleetUndoCommand       = "fleet-undo"         // likewise, without a file
-	FleetUndoDryRunCommand = "fleet-undo-dry-run" // likewise
+	FleetShowCommand       = "fleet-show"           // nothing; [FleetView]
+	FleetDiffCommand       = admin.FleetDiffCommand // [FleetRequest]; [FleetResult]
+	FleetApplyCommand      = "fleet-apply"          // likewise
+	FleetUndoCommand       = "fleet-undo"           // likewise, without a file
+	FleetUndoDryRunCommand = "fleet-undo-dry-run"   // likewise
 )
 
 // FleetView has the groups that give each edge what it has.

@@ -28,6 +28,9 @@ const (
 // LogsCommand returns the log of an edge. The page sends it to a hub.
 const LogsCommand = "edge-logs"
 
+// FleetDiffCommand is the hub's command that compares a fleet file with the plans.
+const FleetDiffCommand = "fleet-diff"
+
 type callerKey struct{}
 
 // WithCaller returns the context for a command that c has sent.

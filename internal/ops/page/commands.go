@@ -22,8 +22,8 @@ type Commands struct {
 }
 
 const (
-	uploadTimeout = 10 * time.Minute // for an admin's request, which may be a piece of a release
-	maxQuery      = 512 << 10        // maximum size of a viewer's request in bytes; it may have a fleet file
+	uploadTimeout = 10 * time.Minute // for a request that may have a fleet file or a piece of a release
+	maxQuery      = 512 << 10        // maximum size of a viewer's other requests in bytes
 )
 
 func (c *Commands) on() bool { return c != nil && c.On() }
@@ -69,7 +69,7 @@ func (h *Handler) runCommand(w http.ResponseWriter, r *http.Request, v *Visitor,
 		writeError(w, http.StatusForbidden, err.Error())
 		return
 	}
-	if v.role() == admin.Admin {
+	if v.role() == admin.Admin || r.PathValue("name") == admin.FleetDiffCommand {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout)) // otherwise the usual deadline stays
 	} else {
 		r.Body = http.MaxBytesReader(w, r.Body, maxQuery)

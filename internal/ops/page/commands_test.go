@@ -31,7 +31,7 @@ func (s *staff) Admit(ctx context.Context, c *page.Credentials) (*page.Visitor, 
 func commanded(roles map[string]admin.Role) http.Handler {
 	return page.New(page.Options{Login: &staff{roles: roles}, Public: true, Commands: &page.Commands{
 		On:    func() bool { return len(roles) > 0 },
-		Roles: map[string]admin.Role{admin.LogsCommand: admin.Viewer, "read": admin.Viewer, "change": admin.Admin},
+		Roles: map[string]admin.Role{admin.LogsCommand: admin.Viewer, admin.FleetDiffCommand: admin.Viewer, "read": admin.Viewer, "change": admin.Admin},
 		Run: func(ctx context.Context, _ string, _ []byte) (any, error) {
 			by := admin.CallerOf(ctx)
 			return "ran " + by.User + by.Sudo, nil
@@ -53,6 +53,7 @@ func TestCommands(t *testing.T) {
 			{"a viewer reads", "ben", "read", "", "", 0, 200},
 			{"a viewer changes", "ben", "change", "", "", 0, 403},
 			{"a viewer uploads", "ben", "read", "", "", 1 << 20, 400},
+			{"a viewer compares a large fleet file", "ben", admin.FleetDiffCommand, "", "", 4 << 20, 200},
 			{"another user of the page", "cy", "read", "", "", 0, 403},
 			{"an unclassified command", "ada", "reload", "", "", 0, 403},
 			{"an unclassified command without a role", "cy", "reload", "", "", 0, 403},
