@@ -44,7 +44,7 @@ func (t *Tracker) Acknowledge(req AckRequest) (AckResult, error) {
 }
 
 func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
-	result, changed := t.addAcks(req, t.report(now).Edges)
+	result, changed := t.addAcks(now, req, t.report(now).Edges)
 	if len(changed) > 0 {
 		t.flush(now)
 	}
@@ -54,8 +54,8 @@ func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
 	return result
 }
 
-// addAcks changes the entries in memory. It drops their acknowledgements of events that have ended.
-func (t *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
+// addAcks changes the entries in memory.
+func (t *Tracker) addAcks(now time.Time, req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
 	result.Events, result.Left = health.List{}, health.List{}
 	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
 	t.mu.Lock()
@@ -67,9 +67,8 @@ func (t *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult,
 			continue
 		}
 		result.Edges++
-		events := slices.Concat(is.Conditions, is.Reported.List()).Events("")
-		acks := events.Filter(func(c health.Condition) bool { return req.Code == "" || c.Code == req.Code || is.Acks.Cover(c) }).Acks()
-		if slices.ContainsFunc(events.Events(req.Code), func(c health.Condition) bool { return !is.Acks.Cover(c) }) {
+		acks, added := nextAcks(now, is, req.Code)
+		if added {
 			e.edge.Acks, e.wrote, changed = acks, time.Time{}, append(changed, e)
 		}
 		for _, c := range is.Conditions.Failing() {
@@ -82,6 +81,33 @@ func (t *Tracker) addAcks(req AckRequest, edges []fleet.Edge) (result AckResult,
 		}
 	}
 	return result, changed
+}
+
+// nextAcks returns an edge's acknowledgements with those of its events with this code, or of all if that is empty.
+// It drops those of events that have ended.
+func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks, added bool) {
+	events := slices.Concat(e.Conditions, e.Reported.List())
+	acks = slices.DeleteFunc(slices.Clone(e.Acks), func(a health.Ack) bool { return !slices.ContainsFunc(events, health.Acks{a}.Cover) })
+	for _, c := range events.Events(code) {
+		if !e.Acks.Cover(c) {
+			acks, added = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c)}), true
+		}
+	}
+	return acks, added
+}
+
+// ackUntil returns [health.Ack.Until]. It is zero where a late report is news: an absent edge may have had any
+// trouble, and the operator must see the ledger's full loss.
+func ackUntil(now time.Time, e *fleet.Edge, c health.Condition) time.Time {
+	if !e.Online || e.Reported != nil && e.Reported.Pending || c.Last.IsZero() || c.Code == health.ExportLost || c.Code == health.ExportDamaged {
+		return time.Time{}
+	}
+	ahead := e.Clock
+	if c.Heard.IsZero() { // the figures have the hub's time, or the edge's with whole minutes corrected
+		ahead = min(e.Clock-e.Clock.Round(time.Minute), 0)
+	}
+	uncertainty := e.RTT + time.Second // of e.Clock
+	return now.Add(ahead - uncertainty).Truncate(time.Millisecond).UTC()
 }
 
 // rememberConditions dates the events that is reports by the hub's clock. It adds the losses that had shows,

@@ -27,3 +27,30 @@ func TestAckOutlastsTheEdgesUpgrade(t *testing.T) {
 		}
 	}
 }
+
+func TestAckCoversRepeatsThatAreReportedLate(t *testing.T) {
+	for _, c := range []struct {
+		code   health.Code
+		online bool
+		repeat time.Duration // after the acknowledgement
+		covers bool
+	}{
+		{health.MQTTSharedID, true, -5 * time.Second, true},
+		{health.MQTTSharedID, true, 0, false},
+		{health.MQTTSharedID, true, -time.Hour, false}, // the clock has gone back
+		{health.CopyLost, false, -5 * time.Second, false},
+		{health.ExportLost, true, -5 * time.Second, false},
+	} {
+		for _, clock := range []time.Duration{0, time.Hour, -time.Hour} {
+			seen := c.code.Plain().Occurred(1, noon.Add(clock-time.Minute))
+			seen.Heard = noon
+			var e fleet.Edge
+			e.Online, e.Clock, e.Reported = c.online, clock, &fleet.Reported{Conditions: health.List{seen}}
+			e.Acks, _ = nextAcks(noon, &e, "")
+			e.Acks, _ = nextAcks(noon.Add(time.Minute), &e, health.Crashed) // this must not extend the first
+			if got := e.Acks.Cover(seen.Occurred(2, noon.Add(clock+c.repeat))); got != c.covers || !e.Acks.Cover(seen) {
+				t.Errorf("%+v, clock %v: %+v", c, clock, e.Acks)
+			}
+		}
+	}
+}

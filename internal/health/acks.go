@@ -1,6 +1,9 @@
 package health
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Ack is an operator's acknowledgement of an event, as it was reported then.
 type Ack struct {
@@ -8,13 +11,17 @@ type Ack struct {
 	// Object is zero for an event that an edge has reported, because the hub does not learn its object.
 	Object Object `json:"object,omitzero"`
 	Occurrences
+	// Until is when the operator gave it at the hub, by the clock of Last. It then also covers the repeats before
+	// that time, which an edge may report minutes later. It may be zero.
+	Until time.Time `json:"until,omitzero"`
 }
 
-// covers reports whether c has no occurrence that the operator has not seen. It asks for the same time,
-// not an earlier one: a count may restart, and a clock may go back.
+// covers reports whether c has no occurrence that is news to the operator. A time before a.Last is news:
+// a count may restart, and a clock may go back.
 func (a Ack) covers(c Condition) bool {
-	return a.Code == c.Code && (a.Object == Object{} || a.Object == c.Object) &&
-		a.Last.Equal(c.Last) && c.Count <= a.Count && (a.AtLeast || !c.AtLeast)
+	seen := a.Last.Equal(c.Last) && c.Count <= a.Count
+	reportedLate := c.Last.After(a.Last) && c.Last.Before(a.Until)
+	return a.Code == c.Code && (a.Object == Object{} || a.Object == c.Object) && (seen || reportedLate) && (a.AtLeast || !c.AtLeast)
 }
 
 // Acks is a list of acknowledgements, the oldest first.
@@ -47,7 +54,7 @@ func (as Acks) Add(more Acks) Acks {
 // Acks returns an acknowledgement for each condition.
 func (l List) Acks() (as Acks) {
 	for _, c := range l {
-		as = append(as, Ack{c.Code, c.Object, c.Occurrences})
+		as = append(as, Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences})
 	}
 	return as
 }

@@ -189,6 +189,28 @@ func TestAcknowledgingAnUncountedLoss(t *testing.T) {
 	})
 }
 
+// The edge reports mere repeats only after minutes, or in answer to the acknowledgement.
+func TestOneAcknowledgementCoversUnreportedRepeats(t *testing.T) {
+	for code, happen := range map[string]func(*guardedPlant){
+		"copy_lost":           func(p *guardedPlant) { loseCopy(p.edge) },
+		"readings_unreadable": func(p *guardedPlant) { p.measure(1, `{"temp":20}`, 0) },
+	} {
+		runGuardedPlant(t, "", plantExport("TEMPS", "every=1m fields=tmep"), func(p *guardedPlant) {
+			wantAlarms(p.Site, "", p.hub, p.edge)
+			for range 2 {
+				happen(p)
+				wantAlarms(p.Site, code, p.hub, p.edge)
+			}
+			p.Must("acknowledge", p.hub.AckEdges("plant", ""))
+			for range 12 {
+				wantAlarms(p.Site, "", p.hub, p.edge)
+			}
+			happen(p)
+			wantAlarms(p.Site, code, p.hub, p.edge)
+		})
+	}
+}
+
 func TestAlarmEndsWithItsRule(t *testing.T) {
 	for _, rule := range []string{"every=1m fields=temp", ""} {
 		runGuardedPlant(t, "", plantExport("TEMPS", "every=1m fields=tmep"), func(p *guardedPlant) {
