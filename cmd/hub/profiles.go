@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,16 +60,25 @@ func writeProfiles(cmd *cobra.Command, command string, results []upkeep.ProfileR
 	if wantsJSON(cmd) {
 		return cli.WriteJSON(cmd.OutOrStdout(), results)
 	}
-	var names []string
-	var state string
+	byState := map[string][]string{}
 	for _, r := range results {
-		names, state = append(names, r.Name), cmp.Or(r.PauseText(), "not paused")
-		if command == upkeep.LabelCommand {
+		state := cmp.Or(r.PauseText(), "not paused")
+		switch {
+		case command == upkeep.LabelCommand:
 			state = cmp.Or(r.Label, "no label")
+		case command == upkeep.ResumeCommand && r.Changed:
+			state = "resumed"
+		case command == upkeep.ResumeCommand:
+			state = "had no pause to end"
+		}
+		byState[state] = append(byState[state], r.Name)
+	}
+	for _, state := range slices.Sorted(maps.Keys(byState)) {
+		if _, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", change.Names(byState[state]), state); err != nil {
+			return err
 		}
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", change.Names(names), state)
-	return err
+	return nil
 }
 
 func parseUntil(text string) (time.Time, error) {
