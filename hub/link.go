@@ -148,7 +148,10 @@ func startLink(n *app.Node, kept *keptForRestart) (*app.Link, error) {
 	scope, *kept = e.scope, keptForRestart{}
 	close(tracking)
 	upgrades.Start()
-	n.Names.OnInvited(func(names []string) { go hub.ReviewNamesakes(names...) })
+	n.Names.OnInvited(func(names []string) {
+		go hub.ReviewNamesakes(names...)
+		go invited.SaveDepartures()
+	})
 	logs.Start()
 	e.unwatch = watchLogins(n.Broker, hub)
 	e.ungate = stopOrphans(liveHub, invited)

@@ -71,6 +71,7 @@ type state struct {
 	names       map[string]string     // device names by public key, including the keys of replaced devices
 	unused      map[string][]string   // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
 	strays      map[string]Stray      // by [Stray.id]
+	departures  map[string]time.Time  // by device key
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 	history     []Entry               // the encoded events, oldest first
 	acks        health.Acks
@@ -81,7 +82,10 @@ type state struct {
 }
 
 func emptyState() *state {
-	return &state{devices: map[string]Device{}, invitations: map[string]Invitation{}, strays: map[string]Stray{}, rollout: &waves.Rollout{}}
+	return &state{
+		devices: map[string]Device{}, invitations: map[string]Invitation{}, strays: map[string]Stray{}, departures: map[string]time.Time{},
+		rollout: &waves.Rollout{},
+	}
 }
 
 func entry(key string, v any) Entry {
@@ -98,7 +102,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
 		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
-		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), accepted: s.accepted,
+		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), departures: maps.Clone(s.departures), accepted: s.accepted,
 	}
 	for _, c := range changes {
 		var err error
@@ -108,6 +112,8 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.invitations, hash, c.Value)
 		} else if id, ok := strings.CutPrefix(c.Key, strayKey); ok {
 			err = set(next.strays, id, c.Value)
+		} else if key, ok := strings.CutPrefix(c.Key, departureKey); ok {
+			err = set(next.departures, key, c.Value)
 		} else if c.Key == replyKeyKey {
 			next.replyKey = c.Value
 		} else if c.Key == acceptedKey {

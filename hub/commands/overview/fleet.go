@@ -24,7 +24,7 @@ func (b *Builder) Report() fleet.Report {
 	b.markPending(&r)
 	b.addRollout(&r)
 	strays, forgotten := b.Registry.Strays()
-	departed := b.departures()
+	departed := departures(b.Registry.Departures())
 	b.addStrays(&r, slices.DeleteFunc(strays, departed.explains))
 	refused := slices.DeleteFunc(b.Scope.RefusedEdges(), func(edge fleet.Edge) bool { return slices.Contains(forgotten, edge.ID) })
 	addRefused(&r, b.markRevoked(refused))

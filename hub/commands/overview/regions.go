@@ -13,7 +13,6 @@ import (
 	"petiole/hub/gateway"
 	"petiole/hub/internal/peering"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/names"
 	"petiole/internal/health"
 )
 
@@ -111,24 +110,11 @@ func (b *Builder) OtherClusters(_ context.Context, pattern string) ([]string, er
 	return nil, nil
 }
 
-// departures says, by device key, when the edges of the other reachable clusters joined them.
+// departures is the result of [devices.Registry.Departures].
 type departures map[string]time.Time
 
 // lastDialSlack allows for the clocks of two clusters, and for a dial before the edge has read its new join file.
 const lastDialSlack = time.Minute
-
-func (b *Builder) departures() departures {
-	if b.Gateway == nil {
-		return nil
-	}
-	d := departures{}
-	for _, c := range b.Names.Elsewhere() {
-		if at := time.Unix(0, c.Since); c.Kind == names.Invited && at.After(d[c.Holder]) {
-			d[c.Holder] = at
-		}
-	}
-	return d
-}
 
 // explains reports whether a revoked device has joined another cluster since it last dialed this one.
 // A later dial comes from a copy of its disk.

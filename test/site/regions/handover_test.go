@@ -54,6 +54,36 @@ func TestOldRegionLetsGoOfAShop(t *testing.T) {
 	}
 }
 
+// The new region's claim on the shop ends, and nobody has asked the old region meanwhile.
+func TestOldRegionRemembersThatAShopHasLeft(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		run(t, nodes, func(w *world) {
+			bern := w.open(w.north, "bern", "", shopRights())
+			w.sell(1, bern)
+			w.wantRows()
+			revoke := func(r *region) {
+				w.Must("revoke", r.Do(upkeep.RevokeCommand, "bern", &upkeep.Revocation{}))
+				bern.Stop()
+				bern.Start()
+				w.wantAlarm(r, health.RefusedDeviceRuns)
+			}
+			revoke(w.north)
+			w.join(w.south, bern.Machine, shopRights())
+			revoke(w.south)
+			w.north.Stop()
+			w.north.Start()
+			time.Sleep(time.Minute)
+			if list := w.list(w.north); len(list.Edges) > 0 {
+				t.Errorf("north lists %+v", list.Edges)
+			}
+
+			w.join(w.north, bern.Machine, shopRights())
+			w.wantWell(bern)
+			revoke(w.north)
+		})
+	}
+}
+
 func TestOldRegionKeepsTheLossOfAShopThatHasLeft(t *testing.T) {
 	run(t, 3, func(w *world) {
 		rome := w.open(w.south, "rome", "", shopRights())
