@@ -31,6 +31,7 @@ type Use struct {
 type Facts struct {
 	Reports map[string]*fleet.Edge // by device key
 	Streams map[Stream]Use         // those that [StreamsOf] lists
+	Given   devices.Rights         // what the command's flags name, with placeholders
 }
 
 // Effect is what a change does to one edge or invitation.
@@ -41,6 +42,8 @@ type Effect struct {
 	Omission error
 	Notes    []string
 	Harms    []devices.Harm
+	// Clashes are notes on the prefixes and filters that the edge already had, and shares with another.
+	Clashes []string
 	// Doubts become harms only if the edge confirms them after it has joined.
 	Doubts []devices.Harm
 }
@@ -61,7 +64,7 @@ type sending struct {
 
 // Consequences returns the effect of each of the proposal's updates.
 func Consequences(p *devices.Proposal, f Facts) []Effect {
-	j := newJudge(p, f)
+	j, finder := newJudge(p, f), newClashFinder(p, &f.Given)
 	effects := make([]Effect, len(p.Updates))
 	for i := range p.Updates {
 		u, e := &p.Updates[i], &effects[i]
@@ -72,7 +75,8 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
-		e.Harms, e.Doubts = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced), doubts
+		clashes, notes := finder.clashes(u)
+		e.Harms, e.Doubts, e.Clashes = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes), doubts, notes
 	}
 	return effects
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 
@@ -143,6 +144,7 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 	for i := range targets {
 		byName[targets[i].Name] = append(byName[targets[i].Name], &targets[i])
 	}
+	addresses := sync.OnceValue(func() holders { return holdersOf(targets) })
 	for _, h := range harms {
 		some := func(has func(t *devices.Target, e *fleet.Edge) bool) bool {
 			return slices.ContainsFunc(byName[h.Edge], func(t *devices.Target) bool { return has(t, f.Reports[t.Key]) })
@@ -152,6 +154,9 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 		switch use := f.Streams[to]; {
 		case h.Edge == "":
 			lasts = !use.Sink && (use.Msgs > h.Had || Filled(to, targets, f))
+		case h.Code == health.SubjectsShared:
+			lasts, h.With = addresses().find(h.Account, h.Shared, h.Edge)
+			lasts = lasts && h.With != ""
 		case h.Code == health.ExportEnded:
 			lasts = some(func(t *devices.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
 		case h.Code == health.ExportUnread:

@@ -121,7 +121,7 @@ type harmClass struct {
 func classifyHarms(harms []devices.Harm) (list []harmClass) {
 	forms := func(i int) []string {
 		h := &harms[i]
-		source := cmp.Or(h.Export.Stream, h.Export.Set().String())
+		source := cmp.Or(h.Shared, h.Export.Stream, h.Export.Set().String())
 		return textForms(strings.Join([]string{source, h.Export.To, h.From, h.Reader, fmt.Sprint(h.Code, h.Account, h.Others)}, "\x00"), h.Edge)
 	}
 	for _, c := range classify(len(harms), forms) {
@@ -158,6 +158,8 @@ func (h *harmClass) warning() []string {
 		who, s = fleet.Number(uint64(n))+" edges", ""
 	}
 	switch {
+	case h.Code == health.SubjectsShared:
+		return h.clashLines()
 	case h.Code == health.ExportNoSource:
 		return []string{
 			fmt.Sprintf("%s export%s the stream %s, but never reported one of that name.", who, s, h.source),
@@ -192,6 +194,9 @@ func (h *harmClass) readers() string {
 func Conditions(harms []devices.Harm) (list health.List) {
 	for _, h := range classifyHarms(harms) {
 		object := health.Object{Type: "export", Account: h.Account, Name: h.Export.To, Part: h.source}
+		if h.Code == health.SubjectsShared {
+			object = health.Object{Type: "subjects", Account: h.Account, Name: h.source}
+		}
 		list.Add(h.Code.New("%s If that is right, run `hub ack %s`.", h.advice(), h.Code).Of(object).Occurred(uint64(len(h.edges)), h.Time))
 	}
 	return list
@@ -200,6 +205,8 @@ func Conditions(harms []devices.Harm) (list health.List) {
 func (h *harmClass) advice() string {
 	who, to := Names(h.edges), h.Export.To
 	switch {
+	case h.Code == health.SubjectsShared:
+		return strings.Join(h.clashLines(), " ")
 	case h.Edge == "":
 		return fmt.Sprintf("Put the sink of %s back, and reload: edges fill that stream, and it no longer feeds %s.", to, h.Reader)
 	case h.Code == health.ExportEnded:

@@ -48,9 +48,12 @@ type Edit struct {
 	Expect *plan.Expect `json:"expect,omitempty"`
 }
 
+// Prefixed returns the edit's entries with the prefixes that it names, and with their placeholders.
+func (e *Edit) Prefixed() Rights { return e.withPrefixes(e.Entries) }
+
 // given returns the edit's entries for the named edge, whose rights are r.
 func (e *Edit) given(name string, r *Rights) (Rights, error) {
-	prefixed := e.withPrefixes(e.Entries)
+	prefixed := e.Prefixed()
 	given, err := prefixed.Expand(name)
 	if err != nil {
 		return given, err

@@ -24,12 +24,16 @@ type Harm struct {
 	Reader string `json:"reader,omitempty"`      // one of its readers, such as "the table sales"
 	Had    uint64 `json:"had_msgs,omitempty"`    // the messages of Export.To before the change
 
+	// These describe [health.SubjectsShared], which has no Export.
+	Shared string `json:"shared,omitempty"`      // such as "prefix shops.7"
+	With   string `json:"shared_with,omitempty"` // one of the other edges
+
 	Offline bool `json:"offline,omitempty"` // the edge had no link at the change
 }
 
 // Same reports whether both harms have one cause.
 func (h *Harm) Same(other Harm) bool {
-	return h.Code == other.Code && h.Edge == other.Edge && h.Account == other.Account && h.Export.String() == other.Export.String()
+	return h.Code == other.Code && h.Edge == other.Edge && h.Account == other.Account && h.Shared == other.Shared && h.Export.String() == other.Export.String()
 }
 
 // maxHarms is how many harms are kept for one edge. The oldest give way.

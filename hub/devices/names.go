@@ -154,33 +154,3 @@ func coversInner(outer *names.Claim, pattern string, inner *names.Claim) bool {
 	}
 	return false
 }
-
-// PrefixUsers lists the edges that have exports or live entries with each prefix, by account and prefix.
-type PrefixUsers map[[2]string][]string
-
-// PrefixUsersOf returns the users among the targets.
-func PrefixUsersOf(targets []Target) PrefixUsers {
-	users := PrefixUsers{}
-	for _, t := range targets {
-		for prefix := range t.prefixes(func(plan.Live) bool { return true }) {
-			k := [2]string{t.Account, prefix}
-			users[k] = append(users[k], t.Name)
-		}
-	}
-	return users
-}
-
-// Shared returns a warning if another edge has the prefix that pattern gives the named edge, although
-// pattern has a placeholder. r holds the named edge's rights.
-func (users PrefixUsers) Shared(pattern, name string, r *Rights) []string {
-	prefix, err := plan.Expand(pattern, r.TokenOf(name))
-	if err != nil || !plan.HasPlaceholder(pattern) {
-		return nil
-	}
-	for _, other := range users[[2]string{r.Account, prefix}] {
-		if other != name {
-			return []string{fmt.Sprintf("%q shares the prefix %s with %q, so their subjects mix at the hub; give one of them another --prefix", name, prefix, other)}
-		}
-	}
-	return nil
-}

@@ -9,6 +9,8 @@ import (
 type Proposal struct {
 	Time    time.Time
 	Updates []Updated // for an invitation, Before has the rights of the name's device, if it has one
+	// NextGroups are the groups after the change.
+	NextGroups []Group
 
 	// These describe the registry before the change.
 	Targets  []Target

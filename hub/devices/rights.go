@@ -99,8 +99,13 @@ func (r *Rights) ExpandVerbatim(name string) (Rights, error) {
 		if number == "" && strings.Contains(text, "{n}") {
 			return "", fmt.Errorf("{n} needs --count, or a name that ends with a number, and %q does not: use {name}", name)
 		}
-		return strings.ReplaceAll(strings.ReplaceAll(text, "{n}", number), "{name}", name), nil
+		return ExpandVerbatim(text, name), nil
 	})
+}
+
+// ExpandVerbatim is [Rights.ExpandVerbatim] for one text.
+func ExpandVerbatim(text, name string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(text, "{n}", NumberOf(name)), "{name}", name)
 }
 
 // NumberOf returns the digits that end a name.

@@ -120,6 +120,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(groups))}
 		changes = append(changes, Entry{groupsKey, pack(storedGroups{groups, s.laggardsAfter(&event, groups, p.Targets)})})
 	}
+	p.NextGroups = groups
 	harms, err := s.review(u.Review, p)
 	if err != nil || len(changes) == 0 {
 		return nil, err
@@ -226,7 +227,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	all := s.targets(now)
 	taken, neighbors := tokensOf(all), r.neighbors(all)
 	changes = s.forget(now)
-	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all}
+	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups}
 	var review Review
 	for _, req := range requests {
 		former, claim := s.devices[req.Name], req.claim(req.Name)

@@ -329,6 +329,10 @@ var (
 		Code: "export_unread", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "After a change, exported messages go to a stream that nothing reads", Remedy: "Undo the change with `hub fleet undo`, or give the stream a consumer or a sink. If you intended the change, run `hub ack`.",
 	})
+	SubjectsShared = define(Kind{
+		Code: "subjects_shared", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "`{n}` or `{name}` has given two edges the same prefix or filter", Remedy: "Give one of them another prefix or filter, for example with `{name}` in place of `{n}`.",
+	})
 	ExportFiltered = define(Kind{
 		Code: "export_filtered", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "An export's new prefix hides its messages from a reader with a subject filter", Remedy: "Put the former prefix back, or let the reader's filter match the new subjects.",

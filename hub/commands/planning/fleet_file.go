@@ -228,6 +228,9 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 		case i == 0 || c.Updates[i-1].Name != u.Name:
 			r.Unchanged++
 		}
+		for _, note := range c.effects[i].Clashes {
+			notes = append(notes, about(u, note))
+		}
 		if c.behind(u.Target) {
 			notes = append(notes, about(u, noteBehind))
 		}

@@ -109,7 +109,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 		}
 	}
 	i.tokens = p.newTokenChooser(i.Manage || mentions(i.Rights, "{name}"), i.ExportsOnly(), i.account(), append(slices.Clone(i.Names), invite.Name{Name: i.Name}))
-	r := &review{Planner: p, Intent: i.Intent}
+	r := &review{Planner: p, given: i.Rights, Intent: i.Intent}
 	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(ctx.Err), p.groupFinder()
 	var made []devices.Invited
 	switch {

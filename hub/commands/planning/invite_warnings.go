@@ -19,7 +19,7 @@ import (
 // a shared prefix and a difference from the group for one edge only.
 func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []string) {
 	var shared, differing, targets []string
-	prefixes, groupNotes, targetNotes := devices.PrefixUsersOf(r.After()), r.groupNotes(), r.targetNotes(ctx)
+	groupNotes, targetNotes := r.groupNotes(), r.targetNotes(ctx)
 	seen := map[string]bool{}
 	for k := range r.Updates {
 		u := &r.Updates[k]
@@ -35,7 +35,7 @@ func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []str
 			warnings = append(warnings, changeWarnings(u.Name, &u.Before, &u.Rights)...)
 		}
 		if len(shared) == 0 {
-			shared = prefixes.Shared(i.Prefix, u.Name, &u.Rights)
+			shared = r.effects[k].Clashes
 		}
 		if notes := groupNotes(u); len(differing) == 0 && len(notes) > 0 {
 			differing = []string{fmt.Sprintf("%q: %s", u.Name, notes[0])}

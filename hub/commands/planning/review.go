@@ -17,6 +17,7 @@ import (
 type review struct {
 	*Planner
 	reports map[string]*fleet.Edge // by device key; nil for an invitation, which concerns no running edge
+	given   devices.Rights         // see [change.Facts.Given]
 	Intent
 
 	*devices.Proposal // nil until the registry has called judge
@@ -37,7 +38,7 @@ func withheldIsDone(err error) error {
 func (r *review) judge(decide func() error) devices.Review {
 	return func(p *devices.Proposal) ([]devices.Harm, error) {
 		after := p.After()
-		facts := change.Facts{Reports: r.reports, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
+		facts := change.Facts{Reports: r.reports, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
 		r.Impact.Measure(facts.Streams, after)
 		r.Proposal, r.effects = p, change.Consequences(p, facts)
 		if err := decide(); err != nil || r.DryRun {

@@ -69,7 +69,7 @@ func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error)
 	if err := checkPlaceholders(req.Edit, false); err != nil && !req.Edit.Remove {
 		return nil, err
 	}
-	r := &review{Planner: p, reports: change.ReportsByKey(p.Scope.Report().Edges), Intent: req.Intent}
+	r := &review{Planner: p, reports: change.ReportsByKey(p.Scope.Report().Edges), given: req.Edit.Prefixed(), Intent: req.Intent}
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
 	tokens := p.newTokenChooser(adds, false, "", nil)
 	_, err := p.Registry.Update(devices.Update{
@@ -117,19 +117,16 @@ func (r *SetRequest) decide(v *review) error {
 
 // results describes each update. tokens has what {name} stands for, where that is not the name.
 func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]string) (results []SetResult) {
-	prefixes, groupNotes, targetNotes := devices.PrefixUsersOf(v.After()), v.groupNotes(), v.targetNotes(ctx)
+	groupNotes, targetNotes := v.groupNotes(), v.targetNotes(ctx)
 	for i := range v.Updates {
 		u := &v.Updates[i]
 		notes := r.editNotes(u, cmp.Or(tokens[u.Name], u.Name))
 		if v.behind(u.Target) && !r.Force {
 			notes = append(notes, noteBehind)
 		}
-		if r.Edit.Prefix != nil && !r.Edit.Remove {
-			notes = append(notes, prefixes.Shared(*r.Edit.Prefix, u.Name, &u.Rights)...)
-		}
 		results = append(results, SetResult{
 			Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: u.ChangesFrom(&u.Before), NameToken: tokens[u.Name],
-			Notes: slices.Concat(notes, v.effects[i].Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u)), Harms: v.effects[i].Harms,
+			Notes: slices.Concat(notes, v.effects[i].Clashes, v.effects[i].Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u)), Harms: v.effects[i].Harms,
 		})
 	}
 	return results
