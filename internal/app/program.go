@@ -99,6 +99,9 @@ type Link struct {
 	// Edges are the edges that the link accepts.
 	Edges Edges
 
+	// Exports says that the link delivers what streams acknowledge. A stop then ends their acknowledgements first.
+	Exports bool
+
 	// AwaitInterest waits until the link knows the subscriptions at its other end. Stored wills
 	// wait for it.
 	AwaitInterest func(context.Context)

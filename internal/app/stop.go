@@ -13,9 +13,9 @@ const (
 	linkTimeout  = 2 * time.Second
 )
 
-// Stop shuts the node down in the reverse order of Start. It hands over leaderships, closes the
-// link, notifies waiting pull requests, flushes queued messages to clients and writes a final
-// checkpoint.
+// Stop shuts the node down in the reverse order of Start. It hands over leaderships, stops
+// acknowledging, closes the link, notifies waiting pull requests, flushes queued messages to clients
+// and writes a final checkpoint.
 func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()

@@ -196,7 +196,7 @@ func (e *Engine) recover() error {
 	e.factory.services = service.Env{
 		Log: e.log, Life: e.life, Order: e.order, Clock: e.clock, Meta: e.meta, Space: e.space, Quota: e.accounts.Quota,
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
-		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches),
+		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches), Acks: new(service.Gate),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
 		Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, BeforeCopy: e.o.BeforeCopy, ImportRoom: e.importer.Room,
 	}
@@ -284,6 +284,16 @@ func (e *Engine) Leave() {
 			svc.Delivery.Leave()
 		}
 	}
+}
+
+// StopAcknowledging makes all streams ignore further publishes that ask for a PubAck. It then waits until the
+// earlier messages are durable, so that exports see them. ctx does not end the wait for the disk.
+func (e *Engine) StopAcknowledging(ctx context.Context) error {
+	if !e.factory.services.Acks.Close(ctx) {
+		return ctx.Err()
+	}
+	// The first commit makes streams republish, and the second stores those messages.
+	return errors.Join(e.order.Commit(), e.Drain(ctx), e.admin.awaitStored())
 }
 
 // Drain waits until the messages that the server itself has published are proposed, or ctx ends. Close would drop them.

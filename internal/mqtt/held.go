@@ -113,7 +113,7 @@ func (q *ackQueue) round() (more bool) {
 	for _, p := range list {
 		q.mu.Lock()
 		lacks := p.lacks
-		if q.stopped || within(lacks, refusing) {
+		if q.stopped || within(lacks, refusing) || !q.c.srv.gate.enter() {
 			q.mu.Unlock()
 			continue
 		}
@@ -121,6 +121,7 @@ func (q *ackQueue) round() (more bool) {
 		q.mu.Unlock()
 
 		q.c.acc.PublishCheckedWithReceipt(p.msg, r)
+		q.c.srv.gate.leave()
 
 		q.mu.Lock()
 		if p.open {

@@ -194,7 +194,8 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Problems: func() health.List {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions())
 		},
-		Review: live.Refresh, // a reload may have changed max_payload
+		Exports: len(exports) > 0,
+		Review:  live.Refresh, // a reload may have changed max_payload
 	}, nil
 }
 

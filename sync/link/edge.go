@@ -246,7 +246,10 @@ func (e *Edge) Shutdown(ctx context.Context) error {
 		wait = time.Until(deadline) * 3 / 4
 	}
 	deadline := time.Now().Add(wait)
-	e.sender.Drain(wait * 2 / 3) // the last report needs a round trip too
+	if !e.restarting.Load() {
+		e.sender.Flush(wait / 3)
+	}
+	e.sender.Drain(time.Until(deadline) - wait/3) // the last report needs a round trip too
 	if !e.restarting.Load() {
 		e.observer.Finish(deadline)
 	}

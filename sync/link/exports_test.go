@@ -192,9 +192,12 @@ func TestLinger(t *testing.T) {
 		testwait.Until(t, "the backlog is acknowledged", func() bool { return e.Status().Exports[0].Through == many })
 		r.stream.AddN(1, 10)
 		time.Sleep(time.Second)
-		e.Close() // Close does not wait for the linger time
 		if x := e.Status().Exports[0]; x.Through != many {
 			t.Errorf("a message did not wait for others: %+v", x)
+		}
+		e.Close() // Close does not wait for the linger time
+		if x := e.Status().Exports[0]; x.Through != many+1 {
+			t.Errorf("the stop has left a message behind: %+v", x)
 		}
 		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = 500 * time.Millisecond })
 		testwait.Until(t, "the export runs", func() bool { return e.Status().Exports[0].Active })

@@ -106,7 +106,7 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 
 // recordReadings lets each reducer store a record of the readings so far. While the clock is behind a stream's
 // timestamps, only the record says in which window a reading is. A restored edge would put it into another.
-func (s *Sender) recordReadings() error {
+func (s *Sender) recordReadings(limit time.Duration) error {
 	var waiting []chan struct{}
 	for _, x := range s.exports {
 		done := make(chan struct{})
@@ -117,7 +117,7 @@ func (s *Sender) recordReadings() error {
 		default: // it has no reducer, or that is stuck since the last backup
 		}
 	}
-	timeout := time.After(recordPatience)
+	timeout := time.After(limit)
 	for _, done := range waiting {
 		select {
 		case <-done:

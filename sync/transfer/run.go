@@ -196,7 +196,7 @@ func (r *run) linger(src export.Source, next uint64) bool {
 	if d <= 0 || last < next || last-next+1 >= noLinger {
 		return true
 	}
-	return retry.Sleep(r.ctx, d)
+	return retry.SleepOrWake(r.ctx, d, r.x.sender.hurry)
 }
 
 // drain waits until the hub has acknowledged what was sent, then returns err.

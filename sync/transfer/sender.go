@@ -46,6 +46,7 @@ type Sender struct {
 
 	stop    func()        // undoes Start
 	saver   chan struct{} // wakes the goroutine that saves the exports' states
+	hurry   chan struct{} // closed by Flush: no batch waits for more messages
 	closing atomic.Bool   // no further batch is sent
 	acked   chan struct{} // wakes Drain
 	advised sync.Map      // the exporters that have logged their advice
@@ -56,7 +57,7 @@ type Sender struct {
 
 // NewSender checks the exports and opens their ledgers.
 func NewSender(o SenderOptions) (*Sender, error) {
-	s := &Sender{opts: o, log: o.Log, saver: make(chan struct{}, 1), acked: make(chan struct{}, 1), streams: make(chan struct{})}
+	s := &Sender{opts: o, log: o.Log, saver: make(chan struct{}, 1), acked: make(chan struct{}, 1), hurry: make(chan struct{}), streams: make(chan struct{})}
 	for _, x := range o.Exports {
 		x.To = cmp.Or(x.To, x.Stream)
 		twice := slices.ContainsFunc(s.exports, func(o *exporter) bool { return o.conf.same(&x) })
@@ -276,7 +277,7 @@ func (s *Sender) save(ctx context.Context) {
 
 // SavePositions saves the reducers' and the acknowledged positions now, so that a backup has them.
 func (s *Sender) SavePositions() error {
-	err := s.recordReadings()
+	err := s.recordReadings(recordPatience)
 	for _, x := range s.exports {
 		err = errors.Join(err, x.saveLazy())
 	}

@@ -32,7 +32,7 @@ type Intake struct {
 	leftOutAt atomic.Int64  // time of the last warning about such rejected messages, Unix nanoseconds
 
 	handover handover
-	gate     gate
+	gate     Gate
 	lastTime atomic.Int64 // the stream's latest timestamp
 
 	// Guarded by the lock.
@@ -125,6 +125,15 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		})
 		return
 	}
+	if in.env.Acks == nil || len(m.Reply) == 0 || in.r.Config().NoAck {
+		in.publishRelayed(m) // also during a stop, because its publisher would not send it again
+		return
+	}
+	in.env.Acks.pass(in.publishRelayed, m) // a closed gate gives no response, like a stopped server
+}
+
+// publishRelayed proposes a message from a client or another server.
+func (in *Intake) publishRelayed(m *broker.Msg) {
 	in.awaitRepublished()
 	m.NoteWrite()
 	if t := m.Trace(); t != nil {

@@ -80,6 +80,8 @@ type Env struct {
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
 	// may be nil.
 	Inherits func(catalog.ID) bool
+	// Acks admits the publishes that get a PubAck. A stopping edge closes it. It may be nil.
+	Acks *Gate
 	// Exports reports how a stream exports a subject to a hub; see [broker.Msg.Capture].
 	Exports func(id catalog.ID, subject []byte) (selected, sent bool)
 	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the

@@ -9,8 +9,8 @@ import (
 	"petiole/internal/retry"
 )
 
-// gate lets a leader in a cluster stop taking publishes, without failing one that is on its way.
-type gate struct {
+// Gate lets streams stop taking publishes, without failing one that is on its way. The zero value is open.
+type Gate struct {
 	closed atomic.Bool
 	inside atomic.Int32 // publishers that have entered, and may not have proposed yet
 }
@@ -19,13 +19,24 @@ type gate struct {
 const withdrawWait = time.Second
 
 // pass calls h, and reports true, unless the gate is closed.
-func (g *gate) pass(h broker.Handler, m *broker.Msg) bool {
+func (g *Gate) pass(h broker.Handler, m *broker.Msg) bool {
 	g.inside.Add(1)
 	defer g.inside.Add(-1)
 	if g.closed.Load() {
 		return false
 	}
 	h(m)
+	return true
+}
+
+// Close waits until the publishers that have entered have left, or ctx ends. It reports whether they have.
+func (g *Gate) Close(ctx context.Context) bool {
+	g.closed.Store(true)
+	for g.inside.Load() > 0 {
+		if !retry.Sleep(ctx, time.Millisecond) {
+			return false
+		}
+	}
 	return true
 }
 
@@ -52,12 +63,9 @@ func (in *Intake) Withdraw() {
 	in.r.Unlock()
 	ctx, cancel := context.WithTimeout(in.env.Life.Context(), withdrawWait)
 	defer cancel()
-	for in.gate.inside.Load() > 0 {
-		if !retry.Sleep(ctx, time.Millisecond) {
-			return
-		}
+	if in.gate.Close(ctx) {
+		_ = in.env.Async.Drain(ctx) // what is left fails as in a change of leaders
 	}
-	_ = in.env.Async.Drain(ctx) // what is left fails as in a change of leaders
 }
 
 // Resubscribe undoes Withdraw, unless the service has ended.
