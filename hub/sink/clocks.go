@@ -13,7 +13,8 @@ const (
 
 var (
 	stuckAhead = warning{Clock, "all have the same time in the future, because the edge's clock was once ahead, and timestamps never decrease: " +
-		"query them by the column `stored`, or by the header Edge-Clock if they have it; correct that clock, and recreate the edge's stream once the hub has its messages"}
+		"query them by the column `stored`, or by the header Edge-Clock if they have it; " +
+		"correct that clock and upgrade the edge to 0.6 or later, and new rows get the right time, unless the edge's stream is a mirror or has sources or schedules"}
 	reusedPlace = warning{PossibleGap, "have a possible gap: the edge seems to have been restored while its clock was behind, " +
 		"so new messages that equal older ones got no row; take them from the hub's stream, correct that clock, and upgrade the edge"}
 )

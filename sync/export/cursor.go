@@ -1,12 +1,16 @@
 package export
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/exports"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -213,7 +217,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			withheld++
 		default:
 			c.points.Add(c.b.End().Chain)
-			c.b.Msg(m.Time, m.Subject, m.Header, m.Data)
+			c.b.Msg(exportTime(&m), m.Subject, m.Header, m.Data)
 			c.points.Add(c.b.End().Chain)
 		}
 		return true
@@ -265,6 +269,18 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		return out, fmt.Errorf("read stream from %d: %w", c.next, err)
 	}
 	return out, nil
+}
+
+// exportTime returns when the edge stored m. It depends on m alone, so a resent message has the same time.
+func exportTime(m *storage.Message) int64 {
+	if !bytes.Contains(m.Header, []byte(api.HeaderExportTime)) {
+		return m.Time
+	}
+	value, _ := wire.HeaderValue(m.Header, api.HeaderExportTime)
+	if t, err := time.Parse(time.RFC3339Nano, string(value)); err == nil {
+		return t.UnixNano()
+	}
+	return m.Time
 }
 
 // scan reads the source. fn must keep no part of a message.

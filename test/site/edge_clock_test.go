@@ -4,7 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )
@@ -37,4 +40,49 @@ func TestMessagesCarryTheClockWhileTheirTimeIsStuck(t *testing.T) {
 			p.T.Errorf("the hub has %d messages", len(got))
 		}
 	})
+}
+
+func TestCorrectedClockDatesLaterMessages(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, kind := range []string{"captured", "own stream", "changes"} {
+		t.Run(kind, func(t *testing.T) {
+			rights := plantExport("SALES", "")
+			rights.Exports[0].Origin, rights.Exports[0].Keep = true, "1000d"
+			if kind == "changes" {
+				rights.Exports[0].Reduce = kind
+			}
+			runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+				if kind == "own stream" {
+					_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "POS", Subjects: []string{"plant.>"}})
+					p.Must("create a stream", err)
+				}
+				p.awaitDelivery()
+				backup, err := p.hub.Backup()
+				p.Must("back up", err)
+				// Neither the header of an older release nor a client's copy sets the time.
+				old := []string{"1990-01-01T00:00:00Z"}
+				_, err = p.sensor.PublishMsg(&nats.Msg{Subject: "plant.m1", Data: []byte("first"), Header: nats.Header{api.HeaderClock: old, api.HeaderExportTime: old}})
+				p.Must("publish", err)
+				for _, p.edge.Clock = range []time.Duration{-20 * year, year, 0} {
+					p.reboot(0)
+					p.measure(1, p.edge.Clock.String(), 5*time.Second)
+				}
+				p.awaitStored("SALES", 4)
+				first := p.messages("SALES")
+				for i, ahead := range []time.Duration{0, 0, year, 0} {
+					at, _ := time.Parse(time.RFC3339, first[i].Header.Get(command.HeaderTime))
+					if (time.Until(at) - ahead).Abs() > time.Hour {
+						p.T.Errorf("message %s has the time %v", first[i].Data, at)
+					}
+				}
+				p.restoreHub(backup)
+				p.awaitStored("SALES", 4)
+				for i, m := range p.messages("SALES") {
+					if m.Header.Get(command.HeaderTime) != first[i].Header.Get(command.HeaderTime) {
+						p.T.Errorf("resent with %v, first with %v", m.Header, first[i].Header)
+					}
+				}
+			})
+		})
+	}
 }

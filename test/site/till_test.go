@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
+	"petiole/test/site"
 )
 
 // reboot cuts the edge's power for a while.
@@ -17,6 +18,16 @@ func (p *guardedPlant) reboot(downtime time.Duration) {
 	p.edge.Start()
 	var err error
 	p.sensor, err = p.Connect(p.edge).JetStream()
+	p.Must("connect", err)
+}
+
+// restoreHub kills the hub, and starts it from a backup.
+func (p *guardedPlant) restoreHub(b site.Backup) {
+	p.hub.Kill()
+	p.hub.Restore(b)
+	p.hub.Start()
+	var err error
+	p.office, err = p.Connect(p.hub).JetStream()
 	p.Must("connect", err)
 }
 

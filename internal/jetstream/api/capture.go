@@ -21,6 +21,10 @@ const (
 // HeaderClock holds the edge's clock, in messages whose timestamp is stuck ahead of it.
 const HeaderClock = "Edge-Clock"
 
+// HeaderExportTime holds the time that an export sends in place of such a timestamp. A sink's key includes the
+// time, so the messages of older releases, which have only [HeaderClock], keep theirs. The hub removes this header.
+const HeaderExportTime = "Petiole-Clock"
+
 // ReasonExcepted is what a trace says about a message that a capture stream leaves out.
 const ReasonExcepted = "its export leaves the subject out, by `except` or for another export"
 

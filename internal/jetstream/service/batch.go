@@ -37,7 +37,7 @@ func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 	}
 	now := in.env.Clock.Now()
 	msgs, no := in.atomic.Take(string(id), &command.Publish{
-		Time: now.UnixNano(), Steady: in.ages.steady(now), Subject: string(subj), Header: header, Data: data,
+		Time: now.UnixNano(), Steady: in.ages.steady(now), Subject: string(subj), Header: in.withClock(subj, header, data, now), Data: data,
 	})
 	switch {
 	case no != nil:
@@ -126,6 +126,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 	if !store { // do not use m any more: Take may have returned it to its pool
 		return
 	}
+	header = in.withClock(subj, header, data, now)
 	m.Head = command.AppendFastHead(m.Head[:0], number, now.UnixNano(), in.ages.steady(now), subj, len(header))
 	if in.r.Memory {
 		r, ok := in.storeInMemory(nil, m.Head, header, data)

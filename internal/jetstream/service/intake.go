@@ -255,7 +255,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	p, rec := proposal.NewPublish(in.acc, reply), recordPool.Get().(*record)
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
-	header = in.withClock(header, data, now)
+	header = in.withClock(subj, header, data, now)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	err := in.order.Propose(in.r.Group, p, rec[:]...)
 	if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
@@ -375,6 +375,7 @@ func logRefusal(err error) *api.Error {
 func (in *Intake) publishMemory(subject, reply, header, data []byte) {
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
+	header = in.withClock(subject, header, data, now)
 	var room [128]byte
 	head := command.AppendPublishHead(room[:0], now.UnixNano(), in.ages.steady(now), subject, len(header))
 	in.storeInMemory(reply, head, header, data)

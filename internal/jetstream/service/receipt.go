@@ -79,7 +79,7 @@ func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	}
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
-	header = in.withClock(header, data, now)
+	header = in.withClock(subj, header, data, now)
 	rec := recordPool.Get().(*record)
 	defer func() {
 		rec[1], rec[2] = nil, nil

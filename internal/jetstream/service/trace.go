@@ -73,7 +73,7 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	}
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
-	header = in.withClock(header, m.Data, now)
+	header = in.withClock(m.Subject, header, m.Data, now)
 	rec := command.AppendPublishHead(nil, now.UnixNano(), in.ages.steady(now), m.Subject, len(header))
 	r, err := in.propose(append(append(rec, header...), m.Data...))
 	switch {
