@@ -70,6 +70,16 @@ type streamView struct {
 	hotRestored     time.Time // likewise, without the backups of a stopped hub
 	replicated      bool
 	memo            Memo
+	// storedAt returns the timestamp of the last message up to a sequence, or the zero time. It may be nil.
+	storedAt func(seq uint64) time.Time
+}
+
+// timeOf returns a time before the arrival of all messages after seq, or the zero time.
+func (h *streamView) timeOf(seq uint64) time.Time {
+	if seq == 0 || h.storedAt == nil {
+		return time.Time{}
+	}
+	return h.storedAt(seq)
 }
 
 func (h *streamView) has(epoch uint64) bool { return h.epochs.Index(epoch) >= 0 }
@@ -170,12 +180,12 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		}
 		gone.Last = max(gone.Last, last)
 		unread = gone.after(p.Sequence)
-		b.rewind(0, "the stream was recreated, or is that of another hub", now)
+		b.rewind(0, time.Time{}, "the stream was recreated, or is that of another hub", now)
 	case shared < last:
 		cause = "the stream was restored"
 		unread.add(max(shared, p.Sequence)+1, last)
 		if shared < p.Sequence {
-			b.rewind(shared, cause, now)
+			b.rewind(shared, h.timeOf(shared), cause, now)
 		}
 	case h.movedSince(&p):
 		b.Events = append(b.Events, Event{Time: now, Kind: Moved, Text: "the hub was restored from a backup made while it was stopped, and the sink goes on where it was; " +
@@ -233,11 +243,22 @@ const checkResent = "edges send again what they still keep, and `hub edges` coun
 // canRepeat names the messages whose ID changes when they come again.
 const canRepeat = "look for double rows only among those without an edge's name, those of counters, and those whose prefix, subject transform or edge's name has changed"
 
-// rewind moves the position back to the last sequence that it shares with the stream.
-func (b *Batch) rewind(shared uint64, cause string, now time.Time) {
+// canReturn warns that a message which comes again gets a row if it has none. since may be zero.
+func canReturn(since, until time.Time) string {
+	end := until.Add(time.Second).UTC().Format(time.RFC3339) // the format rounds down
+	period := "before " + end
+	if !since.IsZero() && !since.After(until) {
+		period = "between " + since.UTC().Format(time.RFC3339) + " and " + end
+	}
+	return "rows that you have deleted can come back if their messages first reached the hub " + period + ", so delete those again"
+}
+
+// rewind moves the position back to the last sequence that it shares with the stream. since is that message's time.
+func (b *Batch) rewind(shared uint64, since time.Time, cause string, now time.Time) {
 	p := &b.Position
 	b.Report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
-		"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s", cause, p.Sequence, shared, canRepeat)})
+		"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s; %s",
+		cause, p.Sequence, shared, canReturn(since, p.Time), canRepeat)})
 	p.State.Former = min(p.State.Former, shared)
 	p.State.Abandoned += p.Sequence - shared
 	p.State.Sources = p.State.Sources.rewound()

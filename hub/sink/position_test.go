@@ -55,6 +55,20 @@ func TestResume(t *testing.T) {
 	}
 }
 
+func TestRestoreSaysWhichDeletedRowsCanReturn(t *testing.T) {
+	for identity, want := range map[string]string{
+		"x":         "between 2030-01-01T04:00:00Z and 2030-01-01T12:00:01Z",
+		"recreated": "before 2030-01-01T12:00:01Z",
+	} {
+		h := &streamView{identity: identity, epochs: epochs{{ID: 1}, {ID: 2, Last: 4}}, last: 20}
+		h.storedAt = func(seq uint64) time.Time { return noon.Add((time.Duration(seq) - 12) * time.Hour) }
+		text := resume(positionAt(12, 12, h.epochs[:1]), h, noon.Add(time.Hour)).Events[0].Text
+		if !strings.Contains(text, "deleted can come back") || !strings.Contains(text, want) {
+			t.Errorf("%q lacks %q", text, want)
+		}
+	}
+}
+
 func TestRestoreThatCoversTheLastCommit(t *testing.T) {
 	for name, x := range map[string]struct {
 		restored, now time.Duration // after the last commit

@@ -28,7 +28,7 @@ func TestSourceMarks(t *testing.T) {
 		var got []int
 		for i, value := range c.values {
 			if value == "" {
-				b.rewind(0, "", noon)
+				b.rewind(0, noon, "", noon)
 			}
 			header := wire.AppendHeader(nil, "Nats-Stream-Source", value)
 			if r := b.Position.State.Sources.advance(header, sources); r != nil {

@@ -232,9 +232,21 @@ func (w *writer) history() (*streamView, error) {
 	w.sample()
 	return &streamView{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
-		last: w.stream.State().Last, replicated: w.stream.Replicated(), memo: w.progress.remembered(),
+		last: w.stream.State().Last, replicated: w.stream.Replicated(), memo: w.progress.remembered(), storedAt: w.storedAt,
 		restored: w.restored(w.o.Engine.RestoredAt()), hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
 	}, w.stream.AwaitDurable()
+}
+
+// storedAt implements [streamView.storedAt].
+func (w *writer) storedAt(seq uint64) (at time.Time) {
+	_ = w.stream.View(func(store storage.Store, _ sync.Locker) error { // without the time, an event names a longer period
+		m, err := store.LoadLast(">", seq)
+		if err == nil {
+			at = time.Unix(0, m.Time)
+		}
+		return err
+	})
+	return at
 }
 
 // restored returns when the stream last came from a backup, or the zero time. store is when the whole store did.

@@ -408,6 +408,7 @@ func TestSinkNoticesARestoredStream(t *testing.T) {
 			}
 			a.await("both histories", map[string]int{"1": 2, "2": 3, "3": 4})
 			wantCheck(s, writerOf(s, hubs), "from sequence 5 to 2")
+			wantCheck(s, writerOf(s, hubs), "first reached the hub between")
 		})
 	}
 }
