@@ -11,7 +11,8 @@ import (
 
 // An export may leave a stream to a rule, and return later. A hub that then loses the export's earlier
 // messages fetches the stream again from before the rule. The readings in between must not follow their
-// results, so the export keeps a list of them, and sends them as gaps.
+// results, so the export keeps a list of them, and sends them as gaps. The list also has the backlog
+// that other exports have taken from a capture stream; see kept.go.
 
 func reducedKey(uid frame.UID, to string) string { return "ceded/" + Key(uid, to) }
 
@@ -20,11 +21,12 @@ func LoadReduced(states StateStore, uid frame.UID, to string) (Repeats, error) {
 	return loadList(states, reducedKey(uid, to))
 }
 
-// noteReduced adds a range that an export has ceded to its list, if a rule has read in that range.
+// noteReduced adds a range that an export has ceded to its list, if a rule has read in that range,
+// or src is a retired capture stream.
 func noteReduced(states StateStore, src Source, to string, ceded storage.Span, log *slog.Logger) error {
 	var history ruleHistory
 	_, _ = (&ledgerStore{states: states, log: log}).get(historyKey, &history) // get logs the error
-	if !slices.ContainsFunc(history.of(src, states), func(s span) bool { return s.Through >= ceded.First }) {
+	if !wasHandedOver(src) && !slices.ContainsFunc(history.of(src, states), func(s span) bool { return s.Through >= ceded.First }) {
 		return nil
 	}
 	list, _ := LoadReduced(states, src.UID(), to) // a damaged list is replaced
@@ -33,8 +35,12 @@ func noteReduced(states StateStore, src Source, to string, ceded storage.Span, l
 		earlier[n-1].Last = min(earlier[n-1].Last, ceded.First-1)
 	}
 	list.Spans = append(earlier[max(0, len(earlier)-maxHistory):], ceded)
-	encoded, _ := json.Marshal(&list) // numbers always encode
-	return states.Put(reducedKey(src.UID(), to), encoded)
+	return saveReduced(states, src.UID(), to, &list)
+}
+
+func saveReduced(states StateStore, uid frame.UID, to string, list *Repeats) error {
+	encoded, _ := json.Marshal(list) // numbers always encode
+	return states.Put(reducedKey(uid, to), encoded)
 }
 
 // countReduced returns how many stored messages of the export are in s.Reduced, between the sequences
@@ -66,4 +72,14 @@ func (x *Ledger) crossedReduced(d *Decision) (behind, ahead uint64) {
 		return 0, 0
 	}
 	return d.State.countReduced(src, d.Next-1, had), d.State.countReduced(src, had, d.Next-1)
+}
+
+// catchUp is [streamLedger.catchUp], but does not count as stored what other exports have sent.
+func (ls *Ledgers) catchUp(r *record, l *streamLedger, through uint64, t *Tally) {
+	if wasHandedOver(l.src) {
+		state := State{Only: l.Only}
+		state.Reduced, _ = LoadReduced(ls.store.states, l.src.UID(), r.To) // the exporter reports errors
+		l.skip(min(state.countReduced(l.src, l.Through, through), uint64(max(l.missing(t.Pending), 0))))
+	}
+	l.catchUp(through, t)
 }

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -89,7 +90,7 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 func rejoin(states StateStore, st *jetstream.Stream, to string, through uint64, log *slog.Logger) {
 	state, known := formerState(states, st.UID(), to)
 	have := st.DurableState()
-	if _, held := holdFor(st, to); held || !known || through < have.First || !state.cede(min(through, have.Last)) {
+	if _, held := holdFor(st, to); held || !known || through < have.First || !state.cede(deliveredBefore(states, st, to), min(through, have.Last)) {
 		return
 	}
 	if err := errors.Join(noteReduced(states, st, to, state.Ceded, log), states.Put(Key(st.UID(), to), state.Encode())); err != nil {
@@ -194,7 +195,9 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 // handOver passes the unsent messages in a retired capture stream to the exports that now
 // list their subjects. It returns the number of messages that no export takes over.
 func (s locator) handOver(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
-	for _, old := range st.Holds() {
+	holds := st.Holds() // an heir of several begins at the earliest backlog, and rejoin records only its first
+	slices.SortStableFunc(holds, func(a, b Hold) int { return cmp.Compare(a.Through, b.Through) })
+	for _, old := range holds {
 		gone := s.gone(st, &old)
 		heirs := s.choices
 		if !gone {
@@ -233,6 +236,8 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 	rest := *old
 	if !s.gone(st, old) { // it goes on keeping what it has sent
 		rest.Through = 0
+	} else if err := keepDelivered(st, old, states); err != nil {
+		return err
 	}
 	old.Subjects = remainder(st, &rest, taken)
 	if len(old.Subjects) == 0 {
@@ -304,6 +309,9 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 	}
 	n, first := st.Pending(share, old.Through)
 	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub accepts each sequence once per export, so c cannot send messages before its acknowledged position
+		return heir, 0
+	}
+	if ceded, _ := LoadReduced(states, st.UID(), c.To); wasHandedOver(st) && ceded.within(first.Seq, st.State().Last) { // c would send gaps for them
 		return heir, 0
 	}
 	heir = c.Hold(&Location{Only: share, Captured: captureOf(st) != ""})

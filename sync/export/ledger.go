@@ -34,7 +34,7 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	x.current.Memory = InMemory(src)
 	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the messages that the hub has acknowledged as stored now, before the stream removes them and they look lost
 		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
-			l.catchUp(through, &t)
+			ls.catchUp(r, l, through, &t)
 		}
 	}
 	r.measureRestore()
@@ -73,8 +73,8 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 		empty := !known && len(hub.Others) == 0
 		r.enter(account, empty)
 		cause := r.causeAtHub(hub, known)
-		l.Acked += behind // they wait until the cursor passes them, and then count as superseded
-		l.Counts.Superseded += ahead
+		l.Acked += behind // they wait until the cursor passes them
+		l.skip(ahead)
 		l.resume(hub, known, cause, d, &t, now)
 		if d.Relisted {
 			r.doubt(l, hub.Incarnation, d.Doubtful, now)

@@ -236,7 +236,7 @@ func (ls *Ledgers) discover(holds []Held, now time.Time) {
 			continue // the export's own exporter starts its ledger, in Ledger.Follow
 		}
 		src, ok := ls.sources.Stream(h.Account, h.Stream)
-		if !ok {
+		if !ok || isKeeper(&h.Hold) {
 			continue
 		}
 		r := ls.record(&Spec{Account: h.Account, Subjects: h.Subjects, To: h.To})
@@ -295,7 +295,7 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	l.Deleting = false
 	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
-		l.catchUp(t.Hold.Through, &t)
+		ls.catchUp(r, l, t.Hold.Through, &t)
 	}
 	l.looked = l.Through
 	ls.compare(r, l, true, now)

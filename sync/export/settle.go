@@ -190,6 +190,9 @@ func (s locator) retireCapture(st *jetstream.Stream, states StateStore, log *slo
 		stranded, err = s.handOver(st, states, log)
 	}
 	if err == nil {
+		err = s.reclaim(st, states, log)
+	}
+	if err == nil {
 		deleted, err = tidy(st)
 	}
 	switch {

@@ -62,9 +62,9 @@ func (s *State) Skip(next uint64) uint64 {
 }
 
 // cede records that other exports have sent the messages after the hub's position, up to through. It
-// reports whether there are any.
-func (s *State) cede(through uint64) bool {
-	first := s.Acknowledged() + 1
+// reports whether there are any. delivered is a position that may be later than the saved one.
+func (s *State) cede(delivered, through uint64) bool {
+	first := max(s.Acknowledged(), delivered) + 1
 	if through < first {
 		return false
 	}

@@ -10,11 +10,11 @@ import (
 // export's own messages gets them again.
 func TestCededRanges(t *testing.T) {
 	st := State{Base: 1, History: []frame.ChainPoint{{Through: 3}}}
-	if st.cede(3) || !st.cede(5) {
+	if st.cede(0, 3) || !st.cede(0, 5) {
 		t.Fatalf("ceded %v", st.Ceded)
 	}
 	st.Base, st.History = 6, nil
-	st.cede(9)
+	st.cede(0, 9)
 	st, err := DecodeState(st.Encode())
 	if err != nil {
 		t.Fatal(err)

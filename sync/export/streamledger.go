@@ -164,7 +164,17 @@ func (l *streamLedger) dropSurplus(n uint64) uint64 {
 // leftOut counts n messages that the export has passed because the hub has them already.
 func (l *streamLedger) leftOut(n uint64) {
 	l.Repeats += n
-	l.Counts.Superseded += n
+	l.skip(n)
+}
+
+// skip ends the wait of n messages that the export does not send. A backlog that was handed over counts only
+// in the ledger of its heir.
+func (l *streamLedger) skip(n uint64) {
+	if n > 0 && wasHandedOver(l.src) {
+		l.Acked -= min(l.Acked, n)
+	} else {
+		l.Counts.Superseded += n
+	}
 }
 
 // lose counts n messages as lost.
