@@ -183,6 +183,12 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 		}
 	}
 	row("refused", l.Refused)
+	if l.Repeated > 0 {
+		row("repeats", fleet.Count{Msgs: l.Repeated})
+	}
+	if l.Reused.Msgs > 0 {
+		row("  of these with another payload", l.Reused)
+	}
 	if l.Readings.Late+l.Readings.Partial > 0 {
 		row("late readings", fleet.Count{Msgs: l.Readings.Late})
 		row("partial summaries", fleet.Count{Msgs: l.Readings.Partial})

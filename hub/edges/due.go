@@ -102,13 +102,13 @@ func alike(a, b fleet.Export) bool {
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
 		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
 		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
-		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Set().Equal(b.Set())
+		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Counts().Reused.Msgs == b.Counts().Reused.Msgs && a.Set().Equal(b.Set())
 }
 
 // sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,
 // lost and held messages.
 func sameCounts(a, b fleet.Export) bool {
-	return a.Counts().Stored == b.Counts().Stored && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
+	return a.Counts().Stored == b.Counts().Stored && a.Counts().Repeated == b.Counts().Repeated && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
 }
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in

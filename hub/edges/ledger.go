@@ -158,13 +158,14 @@ func own(x *fleet.Export) fleet.Ledger {
 	if x.Carried != nil {
 		l = without(l, x.Carried)
 	}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Surplus: l.Surplus, Stale: l.Stale, Readings: fleet.Readings{Unreadable: l.Readings.Unreadable}}
+	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Surplus: l.Surplus, Stale: l.Stale, Readings: fleet.Readings{Unreadable: l.Readings.Unreadable}}
 }
 
 // without returns the message counts in l minus those in part.
 func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
 	l.Stored -= min(l.Stored, part.Stored)
 	l.Superseded -= min(l.Superseded, part.Superseded)
+	l.Repeated -= min(l.Repeated, part.Repeated)
 	readings := part.Readings.Counters()
 	for i, n := range l.Readings.Counters() {
 		*n -= min(*n, *readings[i])

@@ -20,6 +20,10 @@ type Ledger struct {
 	Lost    Losses `json:"lost,omitzero"`
 	// Refused counts the publishes that the edge did not accept. They were never acknowledged.
 	Refused Count `json:"refused,omitzero"`
+	// Repeated counts the publishes that the edge did not store because it knew their Nats-Msg-Id.
+	Repeated uint64 `json:"repeated_msgs,omitempty"`
+	// Reused counts those of them whose payload differed from the first. Only capture streams compare payloads.
+	Reused Count `json:"reused,omitzero"`
 	// Superseded counts messages that were removed before they were sent, by a newer message on the
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
 	// so they count neither as acknowledged nor as lost. Nor do the messages that a restored stream
@@ -110,18 +114,19 @@ func (l *Ledger) Acknowledged() uint64 {
 func (l *Ledger) Taken() uint64 { return l.Acknowledged() + l.Superseded }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
-func (l *Ledger) Alarms() (list [NumCauses + 4]*Count) {
+func (l *Ledger) Alarms() (list [NumCauses + 5]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
 	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
-	list[NumCauses+3] = &l.Readings.Unreadable
+	list[NumCauses+3], list[NumCauses+4] = &l.Readings.Unreadable, &l.Reused
 	return list
 }
 
 // Add adds the counts of another ledger.
 func (l *Ledger) Add(o *Ledger) {
 	l.Stored, l.Waiting, l.Superseded = l.Stored+o.Stored, l.Waiting+o.Waiting, l.Superseded+o.Superseded
+	l.Repeated += o.Repeated
 	l.Readings.add(&o.Readings)
 	theirs := o.Alarms()
 	for i, c := range l.Alarms() {

@@ -40,6 +40,13 @@ func (l *Ledger) Details() []string {
 	if l.Refused.Msgs > 0 {
 		list = append(list, l.Refused.String()+" refused")
 	}
+	if l.Repeated > 0 {
+		text := plural(l.Repeated, "repeat", "repeats") + " not stored"
+		if l.Reused.Msgs > 0 {
+			text += " (" + l.Reused.String() + " with another payload)"
+		}
+		list = append(list, text)
+	}
 	if l.Surplus.Msgs > 0 {
 		list = append(list, "up to "+Number(l.Surplus.Msgs)+" stored twice")
 	}
@@ -81,6 +88,10 @@ func (x *Export) losses(now time.Time) (list health.List) {
 	}
 	if n := l.Refused; n.Recent(now) && !x.Retired {
 		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(n.Msgs, "message has", "messages have")))
+	}
+	if n := l.Reused; n.Recent(now) {
+		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs: "+
+			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Stale; n.Recent(now) {
 		add(n, health.StaleKeys.New("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, plural(n.Msgs, "key", "keys")))

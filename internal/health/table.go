@@ -317,6 +317,10 @@ var (
 		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit.",
 	})
+	ExportReusedID = define(Kind{
+		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "The edge has not stored messages that had the ID of a different message", Remedy: "Give each message a `Nats-Msg-Id` of its own, and send these messages again with new IDs.",
+	})
 	ExportSurplus = define(Kind{
 		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "The hub may have stored exported messages twice", Remedy: "Look for duplicates in the hub's stream.",

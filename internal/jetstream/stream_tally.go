@@ -96,5 +96,5 @@ type Refusal = replica.Refusal
 
 // TakeRefusals returns the counts of publishes that streams have refused since the last call. It
 // counts those refused for lack of room, for being too large, or because the stream was sealed or
-// offline.
+// offline. It also counts repeated IDs.
 func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }

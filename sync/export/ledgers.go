@@ -173,9 +173,21 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 		}
 		for _, r := range ls.records {
 			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Streams, takes)) {
-				r.Rest.Refused.Add(n, now)
+				r.turnedAway(refusal, n, now)
 			}
 		}
+	}
+}
+
+// turnedAway counts n publishes that the export's stream has not stored.
+func (r *record) turnedAway(why jetstream.Refusal, n uint64, now time.Time) {
+	if !why.Repeat {
+		r.Rest.Refused.Add(n, now)
+		return
+	}
+	r.Rest.Repeated += n
+	if why.Reused {
+		r.Rest.Reused.Add(n, now)
 	}
 }
 

@@ -165,6 +165,8 @@ func ledgerChange(r0, r *document) int {
 	case (r0.Sending == nil) != (r.Sending == nil), r0.Status.Epoch != r.Status.Epoch, r0.Status.Restore != r.Status.Restore,
 		r0.Status.Provisional != r.Status.Provisional, a.Stored != b.Stored:
 		return urgent
+	case differs(float64(a.Repeated), float64(b.Repeated), 8), a.Repeated != b.Repeated && r.at.Sub(r0.at) > time.Minute:
+		return urgent // a repeat causes no batch that a report could accompany
 	case a == b:
 		return unchanged
 	}

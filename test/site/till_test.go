@@ -1,13 +1,16 @@
 package site_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/test/site"
 )
 
@@ -59,4 +62,48 @@ func TestDuplicateWindowOutlastsAPowerCut(t *testing.T) {
 		p.awaitDelivery()
 		sell(false)
 	})
+}
+
+// Without keep, the first sale has left a capture stream when its ID comes again.
+func TestReusedIDsAreCounted(t *testing.T) {
+	for _, captured := range []bool{true, false} {
+		t.Run(fmt.Sprint("captured ", captured), func(t *testing.T) {
+			rights := plantExport("SALES", "")
+			rights.Exports[0].DuplicateWindow = "2d"
+			runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+				if !captured {
+					_, err := p.sensor.AddStream(&nats.StreamConfig{Name: "POS", Subjects: []string{"plant.>"}, Duplicates: time.Hour})
+					p.Must("create a stream", err)
+				}
+				sell := func(payload string, repeated, reused uint64) {
+					p.T.Helper()
+					if ack, err := p.sensor.Publish("plant.sale", []byte(payload), nats.MsgId("till1-1")); err != nil || ack.Duplicate != (repeated > 0) {
+						p.T.Fatalf("%+v, %v", ack, err)
+					}
+					p.await("the counts", func(e fleet.Edge, _ fleet.Ledger) bool {
+						if len(e.Exports) == 0 {
+							return false
+						}
+						l := e.Exports[0].Counts()
+						return l.Stored == 1 && l.Repeated == repeated && l.Reused.Msgs == reused
+					})
+				}
+				sell("tea", 0, 0)
+				sell("tea", 1, 0)
+				p.awaitDelivery()
+				p.edge.Stop() // the ID now comes from a checkpoint
+				p.edge.Start()
+				p.reboot(0)
+				if captured {
+					sell("milk", 2, 1)
+					p.awaitTrouble(p.edge, "another payload")
+					p.awaitTrouble(p.hub, "another payload")
+					p.Must("acknowledge", p.hub.AckEdges("plant", health.ExportReusedID))
+				} else {
+					sell("milk", 2, 0)
+				}
+				p.awaitDelivery()
+			})
+		})
+	}
 }

@@ -13,6 +13,8 @@ import (
 type Refusal struct {
 	Stream  catalog.ID
 	Subject string // empty if unknown
+	// Repeat says that the stream knew their IDs, and acknowledged them. Reused says that their payloads differed.
+	Repeat, Reused bool
 }
 
 // maxRefusals limits the number of distinct subjects that Refusals counts.
@@ -27,12 +29,15 @@ type Refusals struct {
 
 // Add counts n refused publishes to a subject of the stream id.
 func (rs *Refusals) Add(id catalog.ID, subject string, n uint64) {
+	rs.add(Refusal{Stream: id, Subject: subject}, n)
+}
+
+func (rs *Refusals) add(key Refusal, n uint64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.counts == nil {
 		rs.counts = map[Refusal]uint64{}
 	}
-	key := Refusal{id, subject}
 	if len(rs.counts) >= maxRefusals && rs.counts[key] == 0 {
 		key.Subject = ""
 	}
@@ -76,8 +81,24 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 	if !r.counts(res.Refused) {
 		return
 	}
-	var msgs []command.Publish
-	switch res.Kind {
+	if res.Kind == command.KindProduced && stream.Temporary(res.Refused) { // the publisher keeps a message that may fit later
+		return
+	}
+	for _, m := range published(cmd) {
+		r.env.Refusals.Add(r.ID, m.Subject, 1)
+	}
+}
+
+// RepeatedLocked counts a publish that is not stored because the stream knows its ID.
+func (r *Replica) RepeatedLocked(subject string, header, data []byte) {
+	if r.env.Refusals != nil && !r.Replicated {
+		r.env.Refusals.add(Refusal{Stream: r.ID, Subject: subject, Repeat: true, Reused: r.Machine.Reuses(header, data)}, 1)
+	}
+}
+
+// published returns the clients' messages in a record.
+func published(cmd []byte) (msgs []command.Publish) {
+	switch command.KindOf(cmd) {
 	case command.KindPublish:
 		var c command.Publish
 		if c.Decode(cmd) == nil {
@@ -85,7 +106,7 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 		}
 	case command.KindProduced:
 		var c command.Produced
-		if !stream.Temporary(res.Refused) && c.Decode(cmd) == nil { // the publisher keeps a message that may fit later
+		if c.Decode(cmd) == nil {
 			msgs = append(msgs, c.Publish)
 		}
 	case command.KindFast:
@@ -99,7 +120,5 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 			msgs = c.Msgs
 		}
 	}
-	for i := range msgs {
-		r.env.Refusals.Add(r.ID, msgs[i].Subject, 1)
-	}
+	return msgs
 }

@@ -242,7 +242,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		refused = in.admit()
 	}
 	if refused != nil {
-		if !in.answerDuplicate(reply, header) { // a duplicate is acknowledged instead of refused, because it needs no space
+		if !in.answerDuplicate(subj, reply, header, data) { // a duplicate is acknowledged instead of refused, because it needs no space
 			in.r.Refused(string(subj), refused)
 			in.refuse(reply, refused)
 		}
@@ -279,12 +279,15 @@ var recordPool = sync.Pool{New: func() any { return new(record) }}
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
 // It never acknowledges a message of an atomic batch, because the client would take that as the
 // acknowledgement of the whole batch.
-func (in *Intake) answerDuplicate(reply, header []byte) bool {
+func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 	if len(header) == 0 || len(batchID(header)) > 0 {
 		return false
 	}
 	in.r.Lock()
 	seq, ok := in.r.Machine.Known(header, in.ages.steady(in.env.Clock.Now()))
+	if ok {
+		in.r.RepeatedLocked(string(subj), header, data)
+	}
 	in.r.Unlock()
 	if ok && len(reply) > 0 {
 		in.acc.PublishBytes(reply, nil, nil, in.acc.WithDomain(api.AppendPubAck(nil, in.r.ID.Name, seq, true)))

@@ -80,7 +80,7 @@ func (m *Machine) loadID(c *command.Load, id string, seq uint64, stored int64) {
 	if age := c.Time - min(max(stored, 0), c.Time); id != "" && age < int64(m.cfg.Duplicates) {
 		m.ids.tick(c.Steady, c.Time)
 		m.ids.prune(&m.cfg)
-		m.ids.add(dedupID(id), seq, c.Steady-age)
+		m.ids.add(dedupID(id), seq, c.Steady-age, 0)
 	}
 }
 

@@ -1,9 +1,11 @@
 package stream
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/crc32"
 	"slices"
 	"time"
 
@@ -36,8 +38,13 @@ func dedupID(id string) string {
 type ddEntry struct {
 	id   string
 	seq  uint64
-	time int64 // when the message was stored, on the steady clock
+	time int64  // when the message was stored, on the steady clock
+	sum  uint32 // see payloadSum; 0 if unknown
 }
+
+// payloadSum returns a checksum that is never 0. A capture stream remembers it with each ID, because it may remove
+// the message long before the ID.
+func payloadSum(data []byte) uint32 { return max(crc32.ChecksumIEEE(data), 1) }
 
 // dedup is the duplicate window. It holds a map to look up message IDs, a time-ordered queue to
 // expire them, and the changes for the next checkpoint. It uses the steady clock; see
@@ -94,12 +101,12 @@ func (d *dedup) lookup(id string) (uint64, bool) {
 	return 0, false
 }
 
-func (d *dedup) add(id string, seq uint64, time int64) {
+func (d *dedup) add(id string, seq uint64, time int64, sum uint32) {
 	if _, ok := d.byID[id]; ok { // possible only if deduplication is off
 		return
 	}
 	d.byID[id] = d.shifted + uint64(len(d.queue))
-	d.queue = append(d.queue, ddEntry{id: id, seq: seq, time: time})
+	d.queue = append(d.queue, ddEntry{id: id, seq: seq, time: time, sum: sum})
 }
 
 // expired reports whether the queue's entry i has left the window at the steady clock time now.
@@ -144,8 +151,11 @@ func (d *dedup) changes(kvs []storage.KV) []storage.KV {
 		}
 	}
 	for _, e := range d.queue[d.fresh:] {
-		v := binary.AppendUvarint(nil, e.seq)
-		kvs = append(kvs, storage.KV{Key: PrefixDedup + e.id, Value: binary.AppendVarint(v, e.time)})
+		v := binary.AppendVarint(binary.AppendUvarint(nil, e.seq), e.time)
+		if e.sum != 0 { // older releases ignore it
+			v = binary.AppendUvarint(v, uint64(e.sum))
+		}
+		kvs = append(kvs, storage.KV{Key: PrefixDedup + e.id, Value: v})
 	}
 	return kvs
 }
@@ -168,6 +178,23 @@ func (m *Machine) Known(header []byte, steady int64) (uint64, bool) {
 		return 0, false
 	}
 	return m.ids.queue[i].seq, true
+}
+
+// Reuses reports whether a capture stream knows the ID in header from a message with another payload.
+func (m *Machine) Reuses(header, data []byte) bool {
+	if !m.cfg.IsCapture() {
+		return false
+	}
+	i, ok := m.ids.index(dedupID(parseHeaders(header).msgID))
+	if !ok {
+		return false
+	}
+	e := &m.ids.queue[i]
+	if e.sum != 0 {
+		return e.sum != payloadSum(data)
+	}
+	first, err := m.store.Load(e.seq) // the ID comes from an older release, or from a snapshot
+	return err == nil && !bytes.Equal(first.Data, data)
 }
 
 // DuplicateSpan returns how far back the stream recognizes repeats at the given steady clock time.

@@ -26,7 +26,7 @@ const (
 	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock
 	KeyAges     = "ages"      // the index of when messages were stored; see type ages
 	KeyEnded    = "ended"     // uvarints: the fast batches that ended because one of their messages was refused
-	PrefixDedup = "d/"        // followed by a message ID; value: uvarint sequence, varint time by the steady clock
+	PrefixDedup = "d/"        // followed by a message ID; value: uvarint sequence, varint time by the steady clock, optional uvarint payloadSum
 	PrefixPos   = "i/"        // followed by edge "/" uid in hex; value: command.Position
 	PrefixPast  = "p/"        // followed by edge "/" uid in hex; value: list of command.IncarnationEnd
 	maxHeader   = 64*1024 - 1 // size limit of a header block, in bytes
@@ -211,7 +211,8 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 				m.unreadable = append(m.unreadable, key)
 				break
 			}
-			saved = append(saved, ddEntry{id: strings.Clone(key[len(PrefixDedup):]), seq: seq, time: t})
+			sum, _ := binary.Uvarint(value[n+k:])
+			saved = append(saved, ddEntry{id: strings.Clone(key[len(PrefixDedup):]), seq: seq, time: t, sum: uint32(sum)})
 		case strings.HasPrefix(key, PrefixPos):
 			p := new(command.Position)
 			if err := p.Decode(value); err != nil {

@@ -322,6 +322,9 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 	s.put("export_lost_messages_total", float64(lost.Msgs), edge, stream, to)
 	s.put("export_losses_unknown", boolValue(lost.Unknown), edge, stream, to)
 	s.put("export_refused_messages_total", float64(l.Refused.Msgs), edge, stream, to)
+	if l.Repeated > 0 {
+		s.put("export_repeated_messages_total", float64(l.Repeated), edge, stream, to)
+	}
 	s.put("export_surplus_messages", float64(l.Surplus.Msgs), edge, stream, to)
 	s.put("export_stale_keys_total", float64(l.Stale.Msgs), edge, stream, to)
 	for cause, c := range l.Lost {

@@ -117,6 +117,7 @@ var definitions = []definition{
 	{"export_losses_unknown", "edge stream to", "1 if more messages may be lost than the loss counters show."},
 	{"export_acknowledged_messages", "edge stream to", "Messages that the edge has accepted for the export. This is the sum of the stored, waiting and lost messages."},
 	{"export_stored_messages", "edge stream to", "Messages that the hub has stored. The number falls when the hub is restored. If the label `to` ends in /raw, the metric instead counts the readings that the export's rule has processed."},
+	{"export_repeated_messages_total", "edge stream to", "Publishes that the edge has not stored because it knew their Nats-Msg-Id. An export has no series until its first repeat."},
 	{"export_refused_messages_total", "edge stream to", "Messages for the export that the edge has refused, for example because its disk was full."},
 	{"export_surplus_messages", "edge stream to", "Messages that the hub may have stored twice."},
 	{"export_stale_keys_total", "edge stream to", "The most keys that the hub may still have although the edge has removed them from an exported bucket. This happens to keys removed without a delete marker."},
