@@ -212,3 +212,47 @@ func TestDeliverCrossesInBothDirections(t *testing.T) {
 		}
 	})
 }
+
+// The session must get each message, so the stream keeps them for all subscribers.
+func TestDeliverAwaitsTheSessionOfAnUnreachableRegion(t *testing.T) {
+	run(t, 1, func(w *world) {
+		for _, r := range []*region{w.north, w.south} {
+			r.Stop()
+			r.Configure(w.settings(r)+"mqtt { port: 1883 }\n"+`deliver: [{ stream: SALES, subjects: "pos.>" }]`, "")
+			r.Start()
+		}
+		york := w.open(w.north, "york", "", shopRights())
+		w.wantWell(york)
+		subscribe := func(r *region, persistent bool) *mqtttest.Client {
+			conn, err := r.Dial(1883)
+			w.Must("dial", err)
+			c := mqtttest.Dial(w.T, conn, packet.V311, mqtttest.Connect{ClientID: "office", Resume: persistent})
+			c.Subscribe("pos/#", 1)
+			return c
+		}
+		sellWhileCut := func() {
+			w.wantWell(york)
+			w.cutGateway()
+			time.Sleep(time.Minute)
+			for _, sale := range []string{"1", "2", "3"} {
+				w.Must("sell", errorOf(york.js().PublishMsg(&nats.Msg{Subject: "pos.till", Data: []byte(sale), Header: nats.Header{"Nmqtt-Pub": {"1"}}})))
+			}
+		}
+		wantSales := func(c *mqtttest.Client) {
+			if got := c.Receive().Payload + c.Receive().Payload + c.Receive().Payload; got != "123" {
+				w.T.Errorf("a subscriber has got the sales %s", got)
+			}
+		}
+		near, far := subscribe(w.north, true), subscribe(w.south, true)
+		sellWhileCut()
+		w.shows("the alarm", "of cluster south", func() any { return w.north.Node().Deliverers.Conditions() })
+		w.Net.Heal()
+		w.wantWell(york)
+		wantSales(near)
+		wantSales(far)
+
+		subscribe(w.south, false)
+		sellWhileCut()
+		wantSales(near)
+	})
+}
