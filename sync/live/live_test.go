@@ -185,6 +185,34 @@ func TestChanges(t *testing.T) {
 	})
 }
 
+func TestTooManyGroups(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		node := r.hub(1)
+		e := r.shop("s1")
+		hub, shop := r.client(node.broker), r.client(e.broker)
+		got := make(chan *nats.Msg, 2*traffic.MaxGroups)
+		must(shop.ChanSubscribe("cmd.all", got))
+		receivers := func() (n int) {
+			settle()
+			hub.publish("s1.cmd.all")
+			for settle(); len(got) > 0; n++ {
+				<-got
+			}
+			return n
+		}
+		for i := range traffic.MaxGroups + 10 {
+			must(shop.ChanQueueSubscribe("cmd.all", fmt.Sprint("q", i), got))
+		}
+		equal(t, "groups and the plain subscriber", receivers(), traffic.MaxGroups+1)
+		r.outage(e, func() {})
+		equal(t, "on a new connection", receivers(), traffic.MaxGroups+1)
+		for i := range traffic.MaxMembers {
+			shop.serve(fmt.Sprint("cmd.", i), "q0", "shop")
+		}
+		equal(t, "with too many pairs too", receivers(), 1)
+	})
+}
+
 // With too many subscribed subjects, a live subject's whole pattern is announced instead. With too
 // many queue groups, the latest get nothing.
 func TestManySubscriptions(t *testing.T) {
