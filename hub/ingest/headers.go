@@ -2,5 +2,5 @@ package ingest
 
 import protocol "petiole/internal/protocol/wire"
 
-// reserved matches the headers that only the hub may set in exported messages.
-var reserved protocol.Reserved = func(line []byte) bool { return protocol.HasPrefixFold(line, "Petiole-") }
+// reserved matches the headers and user properties that only the hub may set in exported messages.
+var reserved = protocol.ReservePrefix("Petiole-")

@@ -22,6 +22,7 @@ func TestReservedHeaders(t *testing.T) {
 		headers := []struct{ sent, stored string }{
 			{unit, unit},
 			{"NATS/1.0\r\nPetiole-Edge: store-2\r\n\r\n", ""},
+			{"NATS/1.0\r\nNmqtt-Prop: Petiole-Edge=a\r\nUnit: Petiole-bar\r\nNmqtt-Prop:%20%70etiole-Time=now\r\n\r\n", unit},
 			{"NATS/1.0\r\npetiole-edge: a\r\nUnit: Petiole-bar\r\n PETIOLE-Later : b\r\n\r\n", unit},
 			{"", ""},
 			{"NATS/1.0\rPetiole-Edge: a\r\nUnit: Petiole-bar\r\nX: y\rPetiole-Time: now\r\n\r\n", unit},

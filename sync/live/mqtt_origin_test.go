@@ -150,3 +150,22 @@ func TestMessagesThatCannotCrossAreLosses(t *testing.T) {
 		r.equal("losses after an answer", r.mqttLosses.Load(), 2)
 	})
 }
+
+func TestHubRemovesForgedProperties(t *testing.T) {
+	bothWays(t, func(w *way) {
+		sent, want := mqtttest.User("Petiole-Edge", "s2", "Status", "ok", " petiole-time", "now"), mqtttest.User("Status", "ok")
+		if w.to == w.edge.broker {
+			want = sent
+		}
+		office := w.subscriber("t/#")
+		publish := func(topic string) {
+			w.sender.Publish(mqtttest.Message{Topic: topic, Payload: "1", QoS: 1, Retain: true, Properties: sent})
+		}
+		publish("t/live")
+		w.equal("a live message", office.Receive().Properties, want)
+		w.outage(w.edge, func() { publish("t/missed") })
+		w.equal("a missed message", office.Receive().Properties, want)
+		w.outage(w.edge, func() {})
+		office.Quiet(5 * time.Minute) // both ends take their values for equal
+	})
+}

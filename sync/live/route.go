@@ -250,6 +250,9 @@ func (c *codec) decodeAnswer(f *frame.Message, m *broker.LeafMsg) (refused strin
 // peer. So subscribers get the message wherever that is safe.
 func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused string) {
 	l, onEntry := c.l, f.Channel >= traffic.FirstEntry
+	if l.id != nil {
+		m.Header = traffic.WithoutHubProperties(m.Header)
+	}
 	if l.id != nil && !m.Answer {
 		m.Header = domain.WithoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
 	}

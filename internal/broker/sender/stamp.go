@@ -16,14 +16,7 @@ const (
 	headerPrefix = "Nats-Sender-"
 )
 
-// forged also matches the header that MQTT 5 subscribers would get as a user property of such a name.
-var forged wire.Reserved = func(line []byte) bool {
-	if property, ok := bytes.CutPrefix(line, []byte("Nmqtt-Prop:")); ok {
-		name, _, _ := bytes.Cut(property, []byte("="))
-		line = bytes.TrimSpace(wire.Unescape(name))
-	}
-	return wire.HasPrefixFold(line, headerPrefix)
-}
+var forged = wire.ReservePrefix(headerPrefix)
 
 // Strip returns a header block without the headers that name a sender. It does not modify header.
 func Strip(header []byte) []byte { return forged.Strip(header) }

@@ -11,6 +11,22 @@ func HasPrefixFold(line []byte, prefix string) bool {
 	return len(line) >= len(prefix) && bytes.EqualFold(line[:len(prefix)], []byte(prefix))
 }
 
+// PropertyHasPrefix reports whether MQTT 5 subscribers would get an Nmqtt-Prop line as a user property whose name
+// begins with prefix, in any case.
+func PropertyHasPrefix(line []byte, prefix string) bool {
+	property, ok := bytes.CutPrefix(line, []byte("Nmqtt-Prop:"))
+	if !ok {
+		return false
+	}
+	name, _, _ := bytes.Cut(property, []byte("="))
+	return HasPrefixFold(bytes.TrimSpace(Unescape(name)), prefix)
+}
+
+// ReservePrefix reserves the headers and the user properties whose names begin with prefix.
+func ReservePrefix(prefix string) Reserved {
+	return func(line []byte) bool { return HasPrefixFold(line, prefix) || PropertyHasPrefix(line, prefix) }
+}
+
 // In reports whether a header block has a reserved line.
 func (r Reserved) In(header []byte) bool {
 	for line := range bytes.Lines(header) {

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
+	"petiole/sync/live/traffic"
 )
 
 // The kinds of requests. Each begins with its kind and the entry's channel.
@@ -67,7 +68,7 @@ func hashOf(m *mqttsession.Message) uint64 {
 		return cleared
 	}
 	h := sha256.New()
-	h.Write(wire.WithoutHeaders(nil, m.Header, func(key []byte) bool {
+	h.Write(wire.WithoutHeaders(nil, traffic.WithoutHubProperties(m.Header), func(key []byte) bool {
 		switch string(key) {
 		case mqttsession.HeaderExpiry, broker.HeaderFromHub, broker.HeaderUntrusted:
 			return true
