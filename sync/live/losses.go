@@ -67,10 +67,11 @@ type past struct {
 
 // pastFlow holds the counts of one entry on a connection that has ended.
 type pastFlow struct {
-	live  plan.Live
-	tally *traffic.Tally
-	sent  uint64
-	acked flight.Runs
+	live   plan.Live
+	tally  *traffic.Tally
+	sent   uint64
+	acked  flight.Runs
+	states flight.Runs // their values follow, so they are never lost
 }
 
 // countArrivals counts n messages for the entry that their channel names.
@@ -124,7 +125,7 @@ func (l *Link) remember(objects pastObjects) *past {
 	for _, e := range l.allEntries() {
 		switch n := e.Crossed.Load(); {
 		case e.Outbound && n > 0:
-			p.entries[e.Channel] = pastFlow{e.Live, e.Tally, n, acked[e.Channel]}
+			p.entries[e.Channel] = pastFlow{e.Live, e.Tally, n, acked[e.Channel], l.mqtt.flight.States(e.Channel)}
 			p.other.sent -= n
 		case !e.Outbound && n > 0:
 			p.got.Entries[e.Channel] = n
@@ -190,7 +191,7 @@ func (p *past) settle(got *arrivals, report func(f pastFlow, lost uint64, known 
 	count := func(f pastFlow, arrived uint64) {
 		lost := uint64(0)
 		if known {
-			lost = f.sent - min(arrived, f.sent)
+			lost = f.sent - min(arrived, f.sent) - f.states.After(arrived)
 		}
 		f.tally.Lose(lost, p.ended)
 		report(f, lost, known)

@@ -2,9 +2,40 @@ package live
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
+
+	"petiole/internal/mqtt/mqtttest"
 )
+
+func (w *way) dropped() uint64 {
+	return w.nodes[0].live.Totals().Dropped + w.edge.live.total.Counters().Dropped
+}
+
+// Some messages of the burst have left when the line fails, and the others wait in the queue.
+func TestRetainedBurstOnAFailedLineIsNoDrop(t *testing.T) {
+	bothWays(t, func(w *way) {
+		device := w.subscriber("t/+")
+		w.net.SetBlackhole(true)
+		const n = 300
+		random := rand.NewChaCha8([32]byte{})
+		for i := range n {
+			payload := make([]byte, 1000)
+			random.Read(payload)
+			w.sender.Publish(mqtttest.Message{Topic: fmt.Sprint("t/", i), Payload: fmt.Sprintf("%x", payload), QoS: uint8(i % 3 / 2), Retain: true})
+		}
+		w.sender.Publish(mqtttest.Message{Topic: "t/event", Payload: "lost"})
+		time.Sleep(2 * time.Minute) // both ends give up the connection
+		w.net.SetBlackhole(false)
+		time.Sleep(2 * time.Minute)
+		topics := map[string]bool{}
+		for range n {
+			topics[device.Receive().Topic] = true
+		}
+		w.equal("values and drops", []any{len(topics), w.dropped()}, []any{n, 1})
+	})
+}
 
 func TestRetainedMessagesLostOnTheWayFollow(t *testing.T) {
 	bothWays(t, func(w *way) {
@@ -18,6 +49,7 @@ func TestRetainedMessagesLostOnTheWayFollow(t *testing.T) {
 		w.outage(w.edge, func() {})
 		w.equal("what has followed", heard(device), "t/repeat=close t/state=idle")
 		w.equal("losses, which only the group has", w.losses.Load(), 1)
+		w.equal("drops", w.dropped(), 1)
 	})
 }
 
@@ -39,5 +71,6 @@ func TestDroppedRetainedMessageFollows(t *testing.T) {
 		l.work.Unlock()
 		time.Sleep(time.Minute)
 		w.equal("the repeat, and the losses", []any{heard(device), w.losses.Load()}, "[t/a=close 0]")
+		w.equal("drops", w.dropped(), 0)
 	})
 }

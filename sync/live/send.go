@@ -137,11 +137,14 @@ func (l *Link) noteSent(m *lanes.Item) {
 	if m.Route.Write && m.Route.Channel == traffic.ChannelConfirmed {
 		l.writes.Sent(m.Msg)
 	}
-	switch e := m.Route.Entry; {
-	case e == nil || !traffic.IsPromised(m.Msg, &m.Route):
+	switch e, promised := m.Route.Entry, traffic.IsPromised(m.Msg, &m.Route); {
+	case e == nil:
 	case traffic.IsState(m.Msg, &m.Route):
-		l.mqtt.states.Sent(m.Msg, e.Channel, e.Crossed.Load())
-	default:
+		l.mqtt.flight.SentState(e.Channel, e.Crossed.Load())
+		if promised {
+			l.mqtt.states.Sent(m.Msg, e.Channel, e.Crossed.Load())
+		}
+	case promised:
 		l.mqtt.flight.Sent(e.Channel, e.Crossed.Load())
 	}
 }

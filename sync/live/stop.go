@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/frame"
+	"petiole/sync/live/flight"
 	"petiole/sync/live/traffic"
 )
 
@@ -115,10 +116,11 @@ type lastRun struct {
 
 // savedFlow holds the counts of one entry, or of the other messages if Live is the zero value.
 type savedFlow struct {
-	Live    plan.Live `json:"live,omitzero"`
-	Channel uint64    `json:"channel,omitempty"`
-	Sent    uint64    `json:"sent,omitempty"`    // on the last connection
-	Dropped uint64    `json:"dropped,omitempty"` // during the stop
+	Live    plan.Live   `json:"live,omitzero"`
+	Channel uint64      `json:"channel,omitempty"`
+	Sent    uint64      `json:"sent,omitempty"`    // on the last connection
+	Dropped uint64      `json:"dropped,omitempty"` // during the stop
+	States  flight.Runs `json:"states,omitempty"`  // see pastFlow
 }
 
 // Save stores what the stop may have lost. The next run shows it. Call it after [Edge.Finish].
@@ -132,7 +134,7 @@ func (e *Edge) Save() {
 	if p := e.past; p != nil {
 		run.Got, run.Flows = &p.got, []savedFlow{{Sent: p.other.sent}}
 		for channel, f := range p.entries {
-			run.Flows = append(run.Flows, savedFlow{Live: f.live, Channel: channel, Sent: f.sent})
+			run.Flows = append(run.Flows, savedFlow{Live: f.live, Channel: channel, Sent: f.sent, States: f.states})
 		}
 	}
 	dropped := func(live plan.Live, t *traffic.Tally) {
@@ -186,7 +188,7 @@ func (e *Edge) restore() {
 		t.Add(c)
 		e.total.Add(c)
 		if f.Channel > 0 {
-			p.entries[f.Channel] = pastFlow{live: f.Live, tally: t, sent: f.Sent}
+			p.entries[f.Channel] = pastFlow{live: f.Live, tally: t, sent: f.Sent, states: f.States}
 		} else if f.Sent > 0 {
 			p.other = pastFlow{tally: t, sent: f.Sent}
 		}

@@ -8,7 +8,7 @@ import "petiole/sync/live/traffic"
 // maxRuns limits the runs that an entry remembers. It forgets the older half beyond that.
 const maxRuns = 4096
 
-// Runs has the numbers of an entry's latest messages at QoS 1 and 2, as runs from first to last.
+// Runs has the numbers of an entry's latest messages of one kind, as runs from first to last.
 type Runs [][2]uint64
 
 func (a Runs) with(number uint64) Runs {
@@ -24,9 +24,17 @@ func (a Runs) with(number uint64) Runs {
 
 // LoseAfter reports a loss for each message after the first n.
 func (a Runs) LoseAfter(n uint64, t *traffic.Tally) {
+	for range a.After(n) {
+		t.LoseMQTT()
+	}
+}
+
+// After counts the messages whose numbers are above n.
+func (a Runs) After(n uint64) (count uint64) {
 	for _, run := range a {
-		for number := max(run[0], n+1); number <= run[1]; number++ {
-			t.LoseMQTT()
+		if run[1] > n {
+			count += run[1] - max(run[0]-1, n)
 		}
 	}
+	return count
 }

@@ -16,6 +16,7 @@ type Tracker struct {
 	flight *Flight         // nil if all messages have arrived
 	last   time.Time       // when the link took or sent the latest one
 	sent   map[uint64]Runs // by channel
+	states map[uint64]Runs // like sent, for the retained messages
 }
 
 // Track returns a tracker for the connection that ends with conn. stalled reports whether the line or the peer
@@ -43,6 +44,23 @@ func (t *Tracker) Sent(channel, number uint64) {
 		t.sent = map[uint64]Runs{}
 	}
 	t.sent[channel], t.last = t.sent[channel].with(number), time.Now()
+}
+
+// SentState is Sent for a retained message at any QoS, whose value follows if it is lost.
+func (t *Tracker) SentState(channel, number uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.states == nil {
+		t.states = map[uint64]Runs{}
+	}
+	t.states[channel] = t.states[channel].with(number)
+}
+
+// States returns the retained messages that a connection that has ended has sent on a channel.
+func (t *Tracker) States(channel uint64) Runs {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.states[channel]
 }
 
 // watch ends the flight when the peer has had the time to get all its messages.

@@ -39,7 +39,7 @@ func isPackable(m *broker.LeafMsg, r *traffic.Route) bool {
 	case r.Entry == nil, r.Refused != "", isBulk(r.Urgency):
 	case len(m.Reply) > 0, len(m.Data) == 0 && !m.Request: // the lane's codec tags reply subjects, also in heartbeats
 	case len(m.To) > 0, len(m.Groups) > 0, m.GroupsOnly:
-	case m.Shared(), traffic.IsPromised(m, r):
+	case m.Shared(), traffic.IsPromised(m, r), traffic.IsState(m, r):
 	default:
 		return m.Size() <= maxPacked
 	}

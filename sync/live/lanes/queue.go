@@ -126,13 +126,16 @@ func (q *Queue) Refuses(m *broker.LeafMsg, now time.Time) string {
 	return ""
 }
 
-// Drop counts a message that will not be sent, and its pack.
+// Drop counts a message that will not be sent, and its pack. A state that only misses the connection counts as sent,
+// because its value follows.
 func (q *Queue) Drop(m Item, reason string, now time.Time) {
 	q.Lost.Add(m.Msg.Target())
-	m.Route.Tally.DropMany(m.count(), reason, now)
-	if traffic.IsPromised(m.Msg, &m.Route) {
-		m.Route.DropPromised(m.Msg)
+	n := m.count()
+	if m.Route.Abandon(m.Msg) && (m.Route.Refused != "" || reason == traffic.DropClosed || reason == DropExpired) {
+		m.Route.Tally.Send(1)
+		n--
 	}
+	m.Route.Tally.DropMany(n, reason, now)
 }
 
 // Push appends an item, whatever the limits.

@@ -20,8 +20,7 @@ type MissedTopic struct {
 	Crossing []byte `json:"crossing"`
 }
 
-// WasUnderway reports whether a connection had taken the message. It may have arrived, and is otherwise
-// among that connection's drops.
+// WasUnderway reports whether a connection has sent the message, so that it may have arrived.
 func (t MissedTopic) WasUnderway() bool { return decodeCrossing(t.Crossing).underway }
 
 // NewMissed returns a hub's empty list for one edge. Its keys begin with prefix. meta may be nil.

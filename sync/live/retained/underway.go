@@ -36,7 +36,7 @@ func hashOfLive(m *broker.LeafMsg) uint64 {
 
 // Dropped is [Missed.Add] for a message that has not left.
 func (u *Underway) Dropped(m *broker.LeafMsg) bool {
-	return u.missed.miss(string(m.Subject), crossing{hash: hashOfLive(m), underway: true})
+	return u.missed.miss(string(m.Subject), crossing{hash: hashOfLive(m)})
 }
 
 // Sent records a message that has left. number counts all messages of the channel, from 1.

@@ -26,22 +26,26 @@ func IsPromised(m *broker.LeafMsg, r *Route) bool {
 		len(m.To) == 0 && !r.Write && isAcknowledged(m.Header) && !HasPrefix(m.Subject, guard.LinkPrefix)
 }
 
-// IsState reports whether a promised message is a retained one, whose topic's current value follows if it does not
+// IsState reports whether a message is a retained one, whose topic's current value follows if it does not
 // arrive. No queue group would get that value.
 func IsState(m *broker.LeafMsg, r *Route) bool {
-	if r.Entry == nil || r.Entry.Owe == nil || len(m.Groups) > 0 {
+	if r.Entry == nil || r.Entry.Owe == nil || len(m.Header) == 0 || len(m.Groups) > 0 || len(m.To) > 0 {
 		return false
 	}
 	retain, _ := wire.HeaderValue(m.Header, broker.HeaderRetain)
 	return string(retain) == "1"
 }
 
-// DropPromised reports the loss of a promised message that will not be sent, unless it is a state that can follow.
-func (r *Route) DropPromised(m *broker.LeafMsg) {
+// Abandon is called for a message that will not be sent. It reports whether that is a state which will follow.
+// Otherwise a promised message counts as a loss of MQTT.
+func (r *Route) Abandon(m *broker.LeafMsg) (follows bool) {
 	passing := r.Refused == "" || r.Refused == RefusedAway || r.Refused == RefusedClosed || r.Refused == DropClosed
-	if !passing || !IsState(m, r) || !r.Entry.Owe(m) {
+	promised := IsPromised(m, r)
+	follows = passing && IsState(m, r) && (!promised || r.Entry.Owe(m))
+	if promised && !follows {
 		r.Tally.LoseMQTT()
 	}
+	return follows
 }
 
 // ArrivesPromised is [IsPromised] for the receiver, which must check for sessions if the message is exported.
