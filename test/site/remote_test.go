@@ -2,6 +2,8 @@ package site_test
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/simnet"
 	"petiole/test/site"
 )
 
@@ -91,4 +94,56 @@ func TestRemoteBesideTheLink(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The leaf node's connection stays, so only the missing heartbeats show that the consumer has died.
+func TestSourceBehindARemoteOutlastsItsOriginsLeader(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		ctx, hubs := s.T.Context(), s.AddHubs("shop", "a", "b", "c")
+		for _, m := range hubs {
+			m.Configure("leafnodes { port: 7422 }", "domain: shop")
+			m.Start()
+		}
+		open := func(m *site.Machine) jetstream.JetStream {
+			js, err := jetstream.New(s.Connect(m, nats.NoReconnect()))
+			s.Must("open JetStream", err)
+			return js
+		}
+		var origin jetstream.Stream
+		s.Await("create the origin", func() (err error) {
+			origin, err = open(hubs[0]).CreateStream(ctx, jetstream.StreamConfig{Name: "SALES", Replicas: 3})
+			return err
+		})
+		leader := slices.IndexFunc(hubs, func(m *site.Machine) bool { return m.Name == origin.CachedInfo().Cluster.Leader })
+		other := hubs[(leader+1)%len(hubs)]
+		edge := s.Edge(`leafnodes { remotes: [{url: "nats://`+other.Name+`:7422"}] }`, "leaf")
+		out, err := open(edge).CreateStream(ctx, jetstream.StreamConfig{Name: "OUT", Sources: []*jetstream.StreamSource{{Name: "SALES", Domain: "shop"}}})
+		s.Must("create the copy", err)
+		till := open(other)
+		copies := func(data []byte, within time.Duration) {
+			began := time.Now()
+			var ack *jetstream.PubAck
+			s.Await("publish", func() (err error) {
+				ack, err = till.Publish(ctx, "SALES", data)
+				return err
+			})
+			s.Await("the copy", func() error {
+				_, err := out.GetMsg(ctx, ack.Sequence)
+				return err
+			})
+			if took := time.Since(began); took > within {
+				s.T.Errorf("message %d has taken %v", ack.Sequence, took)
+			}
+		}
+		copies(nil, 5*time.Second)
+		hubs[leader].Kill()
+		copies(nil, 15*time.Second)
+
+		// A message that holds up the heartbeats crosses only once.
+		s.Net.SetLine(other.Name, edge.Name, simnet.Line{Rate: 10_000, Queue: time.Minute})
+		large := make([]byte, 250_000)
+		rand.NewChaCha8([32]byte{}).Read(large)
+		copies(large, 30*time.Second)
+		copies(nil, 5*time.Second)
+	})
 }

@@ -36,8 +36,11 @@ type client struct {
 	self     *broker.ClientInfo
 	prefix   string           // the origin's API prefix
 	domain   bool             // the origin is in another JetStream domain
+	viaLeaf  bool             // a leaf node leads to that domain, as of the latest consumer
 	rerouted lifecycle.Signal // signals that the origin's API has gained or lost subscribers; nil unless domain is set
 	timeout  time.Duration
+	// unanswered counts the latest requests for a consumer that have had no response.
+	unanswered int
 	// grace is how late the first delivery or heartbeat of a new consumer in another domain may be.
 	grace  time.Duration
 	branch branch // that the copying stream has stored
@@ -134,11 +137,12 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	var header []byte
 	var err error
 	src := c.req.Source
+	c.viaLeaf = c.domain && c.req.Account.BehindLeafNode(strings.TrimSuffix(c.req.Account.Mapped(c.prefix+".INFO"), "INFO"))
 	expect := wire.AppendHeader(nil, api.HeaderStreamIdentity, pos.Origin, api.HeaderNewestCopied, fmt.Sprint(pos.Newest.Seq, pos.Newest.Time),
 		api.HeaderEpochs, FormatEpochs(c.branch.epochs()))
 	if named := src.Consumer; named != nil {
 		info.subject = named.DeliverSubject
-		header, err = c.request(ctx, c.timeout, "CONSUMER.RESET."+src.Name+"."+named.Name, expect, nil, &res)
+		header, err = c.request(ctx, c.startTimeout(), "CONSUMER.RESET."+src.Name+"."+named.Name, expect, nil, &res)
 	} else {
 		cfg := c.consumerConfig(pos)
 		info.subject = cfg.DeliverSubject
@@ -150,7 +154,8 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	}
 	if errors.Is(err, errNoResponse) {
 		c.timeout = min(2*c.timeout, maxTimeout)
-	} else if !c.domain {
+		c.unanswered++
+	} else if c.unanswered = 0; !c.domain {
 		c.timeout = minTimeout
 	}
 	identity, _ := wire.HeaderValue(header, api.HeaderStreamIdentity)
@@ -189,6 +194,15 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	return &info, nil
 }
 
+// startTimeout returns how long a request for a consumer waits. Through a leaf node, the first attempts are short
+// and together outlast an election. The later ones suit a slow line.
+func (c *client) startTimeout() time.Duration {
+	if c.viaLeaf && c.unanswered < 4 {
+		return leafTimeout
+	}
+	return c.timeout
+}
+
 // predatesSourcing reports whether the answer to a request for a sourcing consumer comes from a
 // nats-server before 2.14. Version 2.12 rejects the request. Older ones ignore what they do not know,
 // and take the request as an update if the previous consumer still exists.
@@ -211,7 +225,7 @@ func (c *client) createConsumer(ctx context.Context, cfg *api.ConsumerConfig, he
 	if err != nil {
 		return nil, err
 	}
-	return c.request(ctx, c.timeout, op, header, body, res)
+	return c.request(ctx, c.startTimeout(), op, header, body, res)
 }
 
 // LinkConsumer returns the consumer that an edge's mirror or source would ask its hub for, to continue after the
@@ -251,6 +265,9 @@ func (c *client) consumerConfig(pos *command.CopyPosition) *api.ConsumerConfig {
 	}
 	if c.domain { // the origin is in another domain, so our subscription to the deliveries may take long to reach its server
 		cfg.Heartbeat, cfg.InactiveThreshold = domainHeartbeat, domainHeartbeat
+	}
+	if c.viaLeaf {
+		cfg.Heartbeat = leafHeartbeat
 	}
 	setFilters(cfg, src.Filters())
 	switch {

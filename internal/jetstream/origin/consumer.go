@@ -23,9 +23,11 @@ const (
 	maxPause       = 500 * time.Millisecond
 	maxDomainPause = 30 * time.Second
 	// These are the heartbeat intervals requested from an origin in the same account, from an
-	// external one, and from one in another domain.
+	// external one, from another domain behind a leaf node, and from one across the link. The link
+	// reports a lost node itself; see watchRoute.
 	heartbeat         = 500 * time.Millisecond
 	externalHeartbeat = time.Second
+	leafHeartbeat     = 2 * time.Second
 	domainHeartbeat   = 30 * time.Second
 	// heartbeatDelay is how late the heartbeat of an origin in the same account may be. The sum with
 	// heartbeat is a second, so copying resumes within a second of a killed origin's return.
@@ -33,6 +35,8 @@ const (
 	// The wait for a response doubles from minTimeout to maxTimeout while none arrives.
 	minTimeout = time.Second
 	maxTimeout = 16 * time.Second
+	// leafTimeout is the first wait for a response through a leaf node. An election there swallows requests.
+	leafTimeout = 3 * time.Second
 	// client.grace doubles from minGrace to maxGrace while new consumers send nothing, because a slow
 	// line or a stopped budget may be the cause.
 	minGrace = 3 * time.Second

@@ -235,7 +235,11 @@ func (s *session) patience() time.Duration {
 func (s *session) wait(ctx context.Context) error {
 	timer := time.NewTimer(s.patience())
 	defer timer.Stop()
-	for began := time.Now(); ; timer.Reset(domainHeartbeat) {
+	askEvery, timeout := domainHeartbeat, s.timeout
+	if s.viaLeaf {
+		askEvery, timeout = leafHeartbeat, leafTimeout
+	}
+	for began := time.Now(); ; timer.Reset(askEvery) {
 		select {
 		case <-s.arrived:
 			return nil
@@ -245,10 +249,15 @@ func (s *session) wait(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		switch underWay, err := s.underWay(ctx); {
+		switch underWay, err := s.underWay(ctx, timeout); {
 		case errors.Is(err, errRerouted):
 			return err
 		case len(s.arrived) > 0:
+		case s.viaLeaf && errors.Is(err, errNoResponse) && time.Since(began) < maxGrace:
+			// A leaf node has one connection, so the response may be behind a large message.
+			if time.Since(began) >= domainHeartbeat {
+				s.req.Report(err)
+			}
 		case !underWay:
 			return fmt.Errorf("the origin's consumer sends nothing: check that messages on %s reach this account", s.info.subject)
 		case time.Since(began) >= maxGrace:
@@ -260,7 +269,7 @@ func (s *session) wait(ctx context.Context) error {
 // underWay asks an origin in another domain whether a delivery is on its way. A large message takes
 // minutes on a slow line, and a new consumer would send it again. If it was lost instead, the next
 // heartbeat shows the gap.
-func (s *session) underWay(ctx context.Context) (bool, error) {
+func (s *session) underWay(ctx context.Context, timeout time.Duration) (bool, error) {
 	if !s.domain {
 		return false, nil
 	}
@@ -268,7 +277,7 @@ func (s *session) underWay(ctx context.Context) (bool, error) {
 	received := s.last.ConsumerSeq
 	s.mu.Unlock()
 	var res api.ConsumerInfoResponse
-	_, err := s.request(ctx, s.timeout, "CONSUMER.INFO."+s.req.Source.Name+"."+s.info.Name, nil, nil, &res)
+	_, err := s.request(ctx, timeout, "CONSUMER.INFO."+s.req.Source.Name+"."+s.info.Name, nil, nil, &res)
 	return err == nil && res.ConsumerInfo != nil && res.Config != nil && res.Config.DeliverSubject == s.info.Config.DeliverSubject &&
 		res.PushBound && res.Delivered.Consumer > received, err
 }
